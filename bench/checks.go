@@ -15,7 +15,7 @@ import (
 // errNoAnswer is recorded when a response contains no result.
 var errNoAnswer = errors.New("missing result in response")
 
-// subject returns the id for a number from keyPicker.
+// subject returns the subject id for an index chosen by keyPicker.
 func (l *load) subject(n uint64) string { return string(l.appendSubject(make([]byte, 0, 32), n)) }
 
 func (l *load) appendSubject(to []byte, n uint64) []byte {
@@ -63,8 +63,8 @@ func answered(isRight bool) outcome {
 	return outcome{units: 1, checked: 1, wrong: 1}
 }
 
-// newSDKCaller checks through the Go SDK, like an application. The SDK retries calls where that is
-// safe, so fewer errors are counted than occur.
+// newSDKCaller sends checks through the Go SDK, as an application would. The SDK retries when that
+// is safe, which hides some errors from the report.
 func newSDKCaller(l *load, _ *grpc.ClientConn) callerFunc {
 	return func(ctx context.Context, i uint64) outcome {
 		n := l.keys.pick(i)
@@ -119,8 +119,8 @@ func newBatchCaller(size uint64) func(*load, *grpc.ClientConn) callerFunc {
 	}
 }
 
-// mix returns a callerFunc that sends every n-th request through nth, and all others through rest.
-// Each request counts as one unit, and is labeled with nthKind or restKind.
+// mix combines two callerFuncs: the first handles every nth request, and the second handles the
+// rest. Each request counts as one unit, and is labeled with nthKind or restKind.
 func mix(n uint64, nthKind string, nth callerFunc, restKind string, rest callerFunc) callerFunc {
 	return func(ctx context.Context, i uint64) outcome {
 		kind, ask := restKind, rest

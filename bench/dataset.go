@@ -136,7 +136,7 @@ func (d dataset) rows(from, to uint64, at time.Time) (rows []*consentv1.ImportRo
 // a new id, which has no record and is denied.
 const newVisitor = math.MaxUint64
 
-// keyPicker selects the subject of the i-th request, which depends only on the seed.
+// keyPicker selects each request's subject. The choice is deterministic for a given seed.
 type keyPicker struct {
 	n, seed     uint64
 	zipf        *zipf  // nil for a uniform distribution
@@ -182,7 +182,7 @@ type zipf struct {
 	n, zeta, half, alpha, eta float64
 }
 
-// rank returns the rank, counted from 0, for a number in [0, 1).
+// rank maps a uniform random number in [0, 1) to a zero-based Zipf rank.
 func (z *zipf) rank(u float64) uint64 {
 	switch at := u * z.zeta; {
 	case at < 1:

@@ -60,7 +60,8 @@ func (l *load) findDataset(ctx context.Context) (datasetState, error) {
 
 	switch {
 	case marker.GetDecision() == consentv1.Decision_DECISION_ALLOW:
-		// If the data set is complete, a conflict is a wrong answer. Let the run report it.
+		// The data set was fully written, so any mismatch is a wrong answer from the server. Let
+		// the run report it.
 		return datasetComplete, nil
 	case hasConflict:
 		return datasetConflicts, nil
@@ -75,8 +76,8 @@ func fullyConsistent() *consentv1.Consistency {
 	}
 }
 
-// checkMarker returns the answer for the subject that is written last, or nil if the response has
-// none.
+// checkMarker checks the marker subject, whose presence shows that the data set is complete. It
+// returns nil if the response contains no answer.
 func (l *load) checkMarker(ctx context.Context) (answer *consentv1.Answer, err error) {
 	request := &consentv1.CheckRequest{
 		Tenant: l.o.Tenant, Subject: l.data.marker(), Permissions: []string{permission},

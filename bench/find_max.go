@@ -53,10 +53,10 @@ type search struct {
 // With Options.Empty, the search alternates between the server and an empty handler. The metric
 // "beside-empty" is the ratio of their maximum rates: use it to compare searches.
 //
-// To exclude the machine's pauses, latency percentiles are judged by Result.Usual, unless the empty
-// handler shows that the pauses are the server's. If no rate meets the thresholds, or a trial would
-// have too few requests to judge them, "max-rate" is 0. A note then says whether the server or the
-// generator's machine is the cause.
+// Latency thresholds are compared with Result.Usual, which excludes pauses, unless the empty
+// handler shows that the server causes the pauses. "max-rate" is 0 if no rate meets the thresholds,
+// or if a trial would have too few samples. In that case, a note says whether the server or the
+// load generator's machine is the cause.
 func FindMax(ctx context.Context, o Options, slo []Threshold) (*Report, error) {
 	scenario, err := findScenario(o.Scenario)
 	switch {
@@ -108,7 +108,8 @@ func (s *search) completeReport(rate float64) {
 }
 
 func newSearch(o Options, scenario *Scenario, slo []Threshold) *search {
-	start := o.Rate // Read before defaults apply: 0 lets the search choose.
+	// Save the rate before setDefaults replaces 0, which lets the search choose a starting rate.
+	start := o.Rate
 	o.setDefaults(scenario)
 	o.slo = slo
 	s := &search{slo: slo, full: o, trial: o, measure: Run}
@@ -281,8 +282,9 @@ func (s *search) trialAt(rate float64) Options {
 	return o
 }
 
-// room evaluates a trial and returns its headroom: the factor by which its percentiles could grow,
-// which exceeds 1 if the thresholds were met. If other metrics decide, it returns 0 or +Inf.
+// room returns a trial's headroom: the factor by which its latency percentiles could grow and still
+// meet the thresholds. A trial that passes has a headroom above 1. If the percentiles don't explain
+// the verdict, the headroom is 0 for a failure and +Inf for a pass.
 func (s *search) room(r *Report) float64 {
 	met := s.judge(r)
 
@@ -338,8 +340,10 @@ func (s *search) judge(r *Report) bool {
 }
 
 const (
-	firstStep, lastStep = 2, 1.1 // initial and final limits of the factor between trial rates
-	lastSteps           = 40     // trials that determine the result
+	// Consecutive trial rates differ by at most a factor of firstStep at the start of the search,
+	// and lastStep at the end.
+	firstStep, lastStep = 2, 1.1
+	lastSteps           = 40 // number of final trials whose median rate is the result
 )
 
 // rateEstimate converges on the highest rate that meets the thresholds. Each step scales the rate
@@ -347,9 +351,9 @@ const (
 // direction. The result is the median of the final rates, which tolerates noisy trials.
 type rateEstimate struct {
 	next    float64   // rate of the next trial
-	step    float64   // highest factor between the rates of two trials
+	step    float64   // maximum factor by which the rate changes between trials
 	room    float64   // headroom of the last trial: see search.room
-	reached []float64 // rates since step reached lastStep
+	reached []float64 // rates chosen since e.step shrank to lastStep
 }
 
 func newRateEstimate(start float64) *rateEstimate {
@@ -362,8 +366,8 @@ func (e *rateEstimate) add(room float64) {
 		e.step = max(math.Sqrt(e.step), lastStep)
 	}
 	e.room = room
-	// The square root damps oscillation, for latencies that rise up to four times as steeply as the
-	// rate.
+	// Scale the rate by the square root of the headroom to damp oscillation. This converges as long
+	// as latency grows more slowly than the fourth power of the rate.
 	e.next *= min(max(math.Sqrt(room), 1/e.step), e.step)
 	if e.step == lastStep {
 		e.reached = append(e.reached, e.next)

@@ -28,7 +28,7 @@ const (
 	defaultWriteRate = 10
 	maxWriteRate     = 1e6
 
-	// Caches start in steps, because a burst of handshakes would overload the replicas.
+	// Caches start in batches, because a burst of handshakes would overload the replicas.
 	cachesPerStep = 25
 	stepTimeout   = 30 * time.Second
 
@@ -52,13 +52,14 @@ func checkOpenFiles(ctx context.Context, o *Options, limit uint64) error {
 
 // countAddresses returns the number of addresses that target resolves to.
 func countAddresses(ctx context.Context, target string) int {
-	servers, _ := serveraddr.ParseList(target) // connecting reports an invalid target
+	servers, _ := serveraddr.ParseList(target) // an invalid target is reported when connecting
 	isOneName := len(servers) == 1 && servers[0].Socket == ""
 	if !isOneName {
 		return len(servers)
 	}
 
-	resolved, _ := net.DefaultResolver.LookupHost(ctx, servers[0].Host) // reported on connect too
+	// Lookup errors are also reported when connecting.
+	resolved, _ := net.DefaultResolver.LookupHost(ctx, servers[0].Host)
 	return max(1, len(resolved))
 }
 
@@ -152,7 +153,8 @@ func (l *load) measureFleet(ctx context.Context) (*Result, error) {
 		withdrawals.verifyAllCaches(ctx)
 	}
 
-	// Requests that the generator dropped aren't cluster failures. A note reports them.
+	// Exclude requests dropped by the load generator. They aren't cluster failures, and are
+	// reported in a separate note.
 	unanswered := result.Errors + withdrawals.checks.Unanswered
 	result.Extra = append(result.Extra,
 		newFigure("unanswered-checks", float64(unanswered), ""),

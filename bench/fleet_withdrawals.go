@@ -31,12 +31,13 @@ type withdrawalProbe struct {
 	*load
 	consents []fleet.Consent // written, and not yet withdrawn
 
-	// The next writer takes a consent from due, withdraws it, and sends the result to written. The
-	// result is nil if the write failed.
+	// The next available writer receives a consent from the due channel, withdraws it, and sends
+	// the result on the written channel. The result is nil if the write failed.
 	due     chan fleet.Consent
 	written chan *fleet.Withdrawal
 
-	toEach, toLast *hdrhistogram.Histogram // delays to each cache, and to the last cache
+	// Propagation delay to each cache and to the slowest cache.
+	toEach, toLast *hdrhistogram.Histogram
 	overdue        uint64
 	checks         fleet.Tally
 	failure        error // last error that prevented a withdrawal
@@ -49,7 +50,7 @@ func newWithdrawalProbe(l *load) *withdrawalProbe {
 	}
 }
 
-// writeConsents writes consents for the next withdrawals.
+// writeConsents writes a batch of consents for the probe to withdraw later.
 func (p *withdrawalProbe) writeConsents(ctx context.Context) error {
 	consents := make([]fleet.Consent, consentsPerWrite)
 	var events []*consentv1.Event
@@ -106,8 +107,8 @@ func (p *withdrawalProbe) nextConsent(ctx context.Context, witnesses int) (fleet
 	return c, nil
 }
 
-// wrapWriter returns a callerFunc that writes a pending withdrawal if there is one, and calls usual
-// otherwise.
+// wrapWriter returns a callerFunc that writes a pending withdrawal if there is one, and otherwise
+// delegates to the wrapped callerFunc.
 func (p *withdrawalProbe) wrapWriter(conn *grpc.ClientConn, usual callerFunc) callerFunc {
 	return func(ctx context.Context, i uint64) outcome {
 		select {
@@ -125,8 +126,8 @@ func (p *withdrawalProbe) wrapWriter(conn *grpc.ClientConn, usual callerFunc) ca
 	}
 }
 
-// run measures withdrawals from the end of the warm-up to the end of the window. It waits for the
-// last withdrawal beyond the window, because that withdrawal may be the slowest.
+// run measures withdrawal propagation during the measured window. It lets the last withdrawal
+// finish even after the window ends, because it may be the slowest.
 func (p *withdrawalProbe) run(ctx context.Context) {
 	window, cancel := context.WithTimeout(ctx, p.o.Warmup+p.o.Duration)
 	defer cancel()
@@ -155,7 +156,7 @@ func (p *withdrawalProbe) run(ctx context.Context) {
 		p.checks.Add(propagation.Checks)
 		p.overdue += propagation.Overdue
 
-		// RecordValue can't fail, because ticks clamps its result.
+		// RecordValue can't fail, because the values are clamped to the histogram's range.
 		for _, delay := range propagation.Delays {
 			_ = p.toEach.RecordValue(int64(ticks(delay)))
 		}
@@ -163,8 +164,9 @@ func (p *withdrawalProbe) run(ctx context.Context) {
 	}
 }
 
-// verifyAllCaches withdraws a consent that all caches hold. It runs after the window, because it
-// causes two misses in each cache. Its delays aren't recorded, because the load has ended.
+// verifyAllCaches loads a consent into every cache, withdraws it, and verifies the answers. It runs
+// after the measured window, because it causes two misses in each cache. Propagation delays aren't
+// recorded, because the load has ended.
 func (p *withdrawalProbe) verifyAllCaches(ctx context.Context) {
 	c, err := p.nextConsent(ctx, p.fleet.Len())
 	if err != nil {

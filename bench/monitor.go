@@ -37,7 +37,8 @@ func (r *run) monitor(ctx context.Context) {
 			r.collect()
 		case <-ctx.Done():
 			r.ended = time.Now()
-			if time.Since(r.lastRead) > between/2 { // a shorter interval has too few samples
+			// Report the final, partial interval only if it is long enough to be meaningful.
+			if time.Since(r.lastRead) > between/2 {
 				r.collect()
 			}
 			r.after = r.usages(context.WithoutCancel(ctx))
@@ -144,7 +145,7 @@ func (r *run) addUsualLatency(result *Result) {
 
 		for _, check := range checks {
 			if check.latency > 0 {
-				_ = r.allChecks.RecordValue(int64(check.latency)) // ticks clamps the values
+				_ = r.allChecks.RecordValue(int64(check.latency)) // can't fail: already clamped
 			}
 		}
 		overall := newFigure("overall-p99", micros(r.allChecks, 99), "µs")
@@ -159,8 +160,8 @@ const (
 	maxLagShare  = 0.5
 )
 
-// reachedRate reports whether a run reached its rate. One or two requests still in flight at the
-// end don't count against it.
+// reachedRate reports whether a run sustained its target rate. It tolerates a shortfall of about
+// one request, which may still have been in flight at the end.
 func reachedRate(r *Result) bool {
 	return r.Rate >= minRateShare*r.Offered || (r.Offered-r.Rate)*r.Seconds < 1.5
 }

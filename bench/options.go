@@ -23,10 +23,11 @@ type Options struct {
 	// Address of an empty handler (see ServeEmpty) on the generator's machine. FindMax uses it as
 	// a baseline, to tell the server's pauses from the machine's. Empty: none.
 	Empty string
-	// BesideEmpty follows each run with a run against Empty, and adds metrics. usual-p50 and
-	// usual-p99 are the medians of the per-interval percentiles of the server's checks, empty-p50
-	// and empty-p99 are the same for the handler, and added-p50 and added-p99 are the differences.
-	// overall-p99 is the p99 of the server's checks in all runs so far, including pauses.
+	// BesideEmpty follows each run with a run against the empty handler, and adds these metrics:
+	//   - usual-p50, usual-p99: the server's check latency, as the median across intervals
+	//   - empty-p50, empty-p99: the same for the empty handler
+	//   - added-p50, added-p99: the difference between the two
+	//   - overall-p99: the server's check latency across all runs so far, including pauses
 	BesideEmpty bool
 	// Tenant for the test data, in which Run installs its own policy. Empty: "bench".
 	Tenant  string
@@ -38,12 +39,13 @@ type Options struct {
 	// next request. The default is an open loop, in which requests follow a schedule.
 	Closed   bool
 	Rate     float64  // target requests/s. 0: the scenario's default
-	Arrivals Arrivals // distribution of the schedule. Empty: Even
+	Arrivals Arrivals // inter-arrival time distribution. Empty: Even
 	// Maximum number of requests in flight. 0: 64 in a closed loop, 256 in an open loop.
 	Callers int
 	Conns   int // connections that the workers share. 0: 1
 
-	// Only for ScenarioFleet, whose Rate is the rate of checks in all caches together.
+	// These fields apply only to ScenarioFleet, where Rate is the total check rate across all
+	// caches.
 	Caches    int     // near caches, each with its own connections. 0: 100
 	WriteRate float64 // writes/s. 0: 10; negative: none
 
@@ -54,10 +56,10 @@ type Options struct {
 
 	Subjects int     // size of the data set. 0: 100,000
 	Skew     float64 // skew of the Zipf distribution of subjects, below 1. 0: uniform
-	Allowed  float64 // share of subjects whose answer is ALLOW. 0: 0.5; negative: none
+	Allowed  float64 // fraction of subjects that are allowed. 0: 0.5; negative: none
 	Seed     uint64  // seeds the data set and the request order
-	// Share of the checks, from 0 to 1, for IDs that have no record and never repeat. Each of them
-	// is a miss at a sidecar, and must be denied.
+	// Fraction of checks, from 0 to 1, that use a new id without a record. Each such check misses a
+	// sidecar's cache, and must be denied.
 	NewVisitors float64
 
 	Profiles string // directory for profiles of the measured window. Empty: none
@@ -67,7 +69,8 @@ type Options struct {
 
 	Version, Commit string                         // the load generator's build, for the report
 	Message         func(text string, args ...any) // receives log messages. nil: discards them
-	// Receives the progress about once a second. Moment.At counts from the first run. nil: none.
+	// Observe, if set, is called with the progress about once a second. Moment.At is relative to
+	// the start of the first run.
 	Observe func(m Moment, left time.Duration)
 }
 
@@ -83,8 +86,8 @@ const (
 
 // Cluster controls the processes of a cluster.
 type Cluster interface {
-	// KillLeader kills the leader's process like a crash, and returns its name and the CPU time
-	// that it had used.
+	// KillLeader kills the leader's process to simulate a crash. It returns the leader's name and
+	// total CPU time.
 	KillLeader() (name string, used time.Duration, err error)
 	// Restart starts the process again at the same addresses, and waits until it is ready.
 	Restart(name string) error
@@ -233,7 +236,7 @@ func (o *Options) settings() Settings {
 		s.Rate = 0
 		s.Arrivals = ""
 	case o.Scenario == scenarioOverload:
-		// The measured peak determines the rate.
+		// This scenario has no fixed rate. It derives its rates from the measured peak throughput.
 		s.Rate = 0
 	}
 	return s

@@ -6,12 +6,12 @@ import (
 	"time"
 )
 
-// Phases of an overload test. Each takes an equal share of the duration.
+// Overload test parameters. The duration is split equally among the phases.
 const (
 	peakCallers     = 64
 	overCallers     = 1024 // the capacity of four connections
 	overloadParts   = 5
-	calmShare       = 0.1 // share of the peak at which requests don't queue
+	calmShare       = 0.1 // fraction of the peak rate that is low enough to avoid queueing
 	recoveredFactor = 2.0 // tolerated multiple of the pre-overload p99
 )
 
@@ -80,7 +80,7 @@ func (l *load) runPhase(
 	return l.run(ctx, o, peakCallers)
 }
 
-// overloadFigures returns the metrics of a phase that offered a multiple of the peak rate.
+// overloadFigures returns the metrics for a phase that ran at a multiple of the peak rate.
 func overloadFigures(times float64, overloaded, peak, calm *Result) []Figure {
 	share := func(name string, part, whole float64, unit string) Figure {
 		return newFigure(fmt.Sprintf("%.0fx-%s", times, name), ratio(part, whole), unit)

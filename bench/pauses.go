@@ -23,8 +23,8 @@ func ServeEmpty(ctx context.Context, l net.Listener) error {
 	return srv.Serve(l)
 }
 
-// RunEmpty measures the empty handler at o.Empty, at the rate of o. Its latency is the baseline of
-// the generator's machine, and doesn't depend on the server at o.Target.
+// RunEmpty measures the empty handler at o.Empty, using o.Rate. The result is the baseline latency
+// of the load generator's machine, independent of the server at o.Target.
 func RunEmpty(ctx context.Context, o Options) (*Report, error) { return runEmpty(ctx, o, Run) }
 
 func runEmpty(
@@ -58,10 +58,11 @@ func runEmpty(
 // attributed to noise.
 const maxMachineFactor = 2
 
-// DueToMachine reports whether the generator's machine explains why a server misses percentile
-// thresholds. That is the case if the empty handler misses them too, and the server's p99 is at
-// most twice the handler's. If even the server's median misses them, it must also be at most twice
-// the handler's median.
+// DueToMachine reports whether the load generator's machine, rather than the server, is to blame
+// for missed latency thresholds. All of the following must hold:
+//   - The empty handler misses the thresholds too.
+//   - The server's p99 is at most twice the handler's.
+//   - The server's median is within the thresholds, or at most twice the handler's.
 func DueToMachine(slo []Threshold, server, empty Latency) bool {
 	meets := func(l Latency) bool {
 		return (&Report{Runs: []Result{{Rate: 1, Latency: l}}}).Judge(slo)
@@ -80,7 +81,8 @@ func percentiles(slo []Threshold) []Threshold {
 	})
 }
 
-// latency returns the latency by which a run is judged, with or without pauses.
+// latency returns the latency to compare with the thresholds. It excludes pauses unless
+// s.withPauses is set.
 func (s *search) latency(run *Result) Latency {
 	if s.withPauses {
 		return run.Latency
@@ -117,8 +119,9 @@ func (s *search) explainMiss(ctx context.Context) error {
 	return nil
 }
 
-// explainPauses adds a note if the full run misses the thresholds when pauses are included. It then
-// runs an empty handler at the same rate, and sets withPauses if only the server pauses.
+// explainPauses adds a note if the full run meets the thresholds only when pauses are excluded. It
+// runs an empty handler at the same rate for comparison, and sets s.withPauses if the pauses come
+// from the server rather than the machine.
 func (s *search) explainPauses(ctx context.Context, rate float64) error {
 	if (&Report{Runs: s.last.Runs}).Judge(percentiles(s.slo)) {
 		return nil
@@ -159,13 +162,13 @@ func (s *search) explainPauses(ctx context.Context, rate float64) error {
 // intervalLength is longer than most VM pauses, and much shorter than the gaps between them.
 const intervalLength = 10 * time.Millisecond
 
-// intervals divide a run's requests, in the order in which they were due, into short intervals.
+// intervals groups a run's requests into short intervals, in schedule order.
 //
 // A pause slows the requests of one interval, whereas overload slows all intervals. The median over
 // the intervals therefore excludes pauses, as long as they affect fewer than half of the intervals.
 type intervals struct {
-	latencies []int32 // in histogram units; the highest value for a failed request
-	length    float64 // requests in intervalLength
+	latencies []int32 // in histogram units; failed requests count as the maximum
+	length    float64 // requests per intervalLength
 }
 
 func newIntervals(samples []sample, ran time.Duration) intervals {
@@ -177,7 +180,8 @@ func newIntervals(samples []sample, ran time.Duration) intervals {
 	return i
 }
 
-// percentiles returns a percentile of each interval in microseconds, in ascending order.
+// percentiles computes the given latency percentile for each interval. The results are in
+// microseconds, in ascending order.
 func (i intervals) percentiles(percentile float64) []float64 {
 	// Small samples underestimate a high percentile, so enforce a minimum sample size. At this
 	// size, an interval has a 50 % chance of containing a request above the true percentile.
@@ -195,7 +199,8 @@ func (i intervals) percentiles(percentile float64) []float64 {
 	return all
 }
 
-// usual returns the medians of the intervals' percentiles, and the whole run's mean and maximum.
+// usual computes each percentile per interval, and returns the median across intervals. The mean
+// and maximum are taken from the whole run.
 func (i intervals) usual(whole Latency) *Latency {
 	if len(i.latencies) == 0 {
 		return &whole
@@ -210,7 +215,8 @@ func (i intervals) usual(whole Latency) *Latency {
 	}
 }
 
-// missing returns the highest share of intervals that miss a percentile's threshold.
+// missing returns the fraction of intervals that violate a latency threshold. If there are several
+// thresholds, it returns the largest fraction.
 func (i intervals) missing(slo []Threshold) (share float64) {
 	for _, t := range slo {
 		percentile, found := t.Percentile()

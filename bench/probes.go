@@ -150,8 +150,8 @@ func (p *poller) lastAllow(ctx context.Context) (last time.Time, err error) {
 // recoveryTimeout limits how long a cluster may refuse writes after its leader was killed.
 const recoveryTimeout = time.Minute
 
-// killLeader kills the leader after a third of the run and measures the time until a write
-// succeeds. The scenario's own load continues meanwhile.
+// killLeader kills the leader a third of the way through the run, under load, and measures the time
+// until a write succeeds.
 func killLeader(ctx context.Context, l *load, within time.Duration) ([]Figure, error) {
 	if ctxsleep.For(ctx, within/3) != nil {
 		return nil, nil //nolint:nilerr // the run ended early, so there is nothing to measure
@@ -179,7 +179,8 @@ func killLeader(ctx context.Context, l *load, within time.Duration) ([]Figure, e
 	return []Figure{newFigure("first-write", micros, "µs")}, nil
 }
 
-// waitForWrite tries to write until a write succeeds. The end of the run doesn't stop it.
+// waitForWrite retries a write until it succeeds or recoveryTimeout expires, even if ctx is
+// canceled.
 func (l *load) waitForWrite(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), recoveryTimeout)
 	defer cancel()

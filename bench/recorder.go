@@ -38,12 +38,12 @@ type outcome struct {
 	kind    string // kind of request, in scenarios with several
 }
 
-// counters sum up the outcomes of several requests.
+// counters aggregates request outcomes.
 type counters struct {
 	requests, late, dropped, errors uint64
 	checked, wrong                  uint64
-	generatorLate                   uint64            // sent late although the caller was free
-	answered, answeredUnits         uint64            // completed within the window
+	generatorLate                   uint64            // requests sent late despite an idle worker
+	answered, answeredUnits         uint64            // completed within the measured window
 	errorKinds                      map[string]uint64 // number of errors by kind
 	longest                         time.Duration     // latency of the slowest failed request
 }
@@ -67,16 +67,17 @@ func (c *counters) add(o counters) {
 	}
 }
 
-// recorder collects the outcomes of one caller, so that callers don't contend for a lock. It stores
-// samples instead of a histogram: histograms of a thousand callers would take a hundred megabytes,
-// and too long to read every second.
+// recorder collects one worker's outcomes, so that workers don't contend for a lock. It stores raw
+// samples, because a thousand per-worker histograms would use a hundred megabytes and be too slow
+// to read every second.
 type recorder struct {
 	mu       sync.Mutex
 	samples  []sample
 	counters counters
 }
 
-// timestamps holds a request's times. free is when its caller finished the previous request.
+// timestamps records a request's timing. The free field is when the worker finished its previous
+// request.
 type timestamps struct{ due, free, sent, answered time.Time }
 
 // sample holds the measured times of a request in histogram units.
@@ -129,7 +130,7 @@ func (r *recorder) drainTo(to *window) {
 		to.samples = append(to.samples, r.samples...)
 	}
 	for _, t := range r.samples {
-		_ = to.lag.RecordValue(int64(t.lag)) // ticks clamps the values to the histogram's range
+		_ = to.lag.RecordValue(int64(t.lag)) // can't fail: samples are clamped to the valid range
 		if t.latency == 0 {
 			continue
 		}

@@ -165,7 +165,8 @@ func firstWords(file string, n int) string {
 	return strings.Join(words[:min(n, len(words))], " ")
 }
 
-// serverInfo returns the server's description of itself. A sidecar describes its replicas.
+// serverInfo describes the server's version, cluster size and staleness bound. For a sidecar, it
+// describes the upstream cluster.
 func (l *load) serverInfo(ctx context.Context) string {
 	ctx, cancel := context.WithTimeout(ctx, l.o.Timeout)
 	defer cancel()

@@ -30,10 +30,10 @@ import (
 	"golang.org/x/sync/errgroup"
 )
 
-// Run measures a server and returns the report. It writes the data set first, unless it exists.
-// If the context is canceled, Run returns the results so far, with Interrupted set and no error.
-// It returns ErrOptions for invalid options, or the error that prevented the measurement. Failed
-// requests of the load are only counted in the report.
+// Run benchmarks a server and returns the report. It first writes the data set if it is missing. If
+// the context is canceled, Run returns the results so far, with Interrupted set and no error. It
+// returns ErrOptions for invalid options, or the error that prevented the measurement. Requests
+// that fail during a run are counted in the report and don't cause an error.
 func Run(ctx context.Context, o Options) (*Report, error) {
 	scenario, err := findScenario(o.Scenario)
 	if err != nil {
@@ -129,7 +129,7 @@ type run struct {
 	began     time.Time
 	queue     chan uint64   // open loop: due requests
 	issued    atomic.Uint64 // closed loop: number of requests started
-	stopped   atomic.Bool   // closed loop: no more requests start
+	stopped   atomic.Bool   // closed loop: tells the workers to stop
 
 	// Scheduled time of the first request dropped in the measurement window. Set only by pace.
 	firstDrop time.Time
@@ -144,7 +144,7 @@ type run struct {
 }
 
 // run generates load, monitors it, and returns the result. In an open loop, at most maxWaiting
-// requests wait for a caller.
+// requests can be queued for a free worker.
 func (l *load) run(ctx context.Context, o Options, maxWaiting int) (*Result, error) {
 	return l.newRun(o, maxWaiting).measure(ctx)
 }
@@ -165,7 +165,7 @@ func (r *run) measure(ctx context.Context) (*Result, error) {
 		callers = append(callers, l.scenario.newCaller(l, l.conn()))
 		r.recorders = append(r.recorders, new(recorder))
 	}
-	// The last recorder belongs to pace, which counts the requests that it drops.
+	// Add one more recorder for the requests that r.pace drops.
 	r.recorders = append(r.recorders, new(recorder))
 
 	ctx, stop := context.WithTimeout(ctx, o.Warmup+o.Duration)
@@ -233,7 +233,7 @@ func (r *run) pace(ctx context.Context) {
 			if ctx.Err() != nil {
 				return
 			}
-			// The upper bound keeps the loop responsive to cancellation.
+			// Cap the sleep to keep the loop responsive to cancellation.
 			timer.sleep(min(max(wait, batchDelay), 50*time.Millisecond))
 			continue
 		}
@@ -276,7 +276,7 @@ func (r *run) execute(caller callerFunc, i uint64, at timestamps, to *recorder) 
 	at.sent = time.Now()
 	o := caller(ctx, i)
 	at.answered = time.Now()
-	if r.inWindow(at.answered.Sub(r.began)) { // later answers aren't part of the rate
+	if r.inWindow(at.answered.Sub(r.began)) {
 		to.count(func(c *counters) {
 			c.answeredUnits += o.units
 			if o.err == nil {
@@ -297,7 +297,8 @@ type schedule struct {
 	cycle    float64 // duration of one pass through offsets
 }
 
-// gapCount is the largest number of random intervals for Poisson arrivals. They repeat after that.
+// gapCount is the maximum number of precomputed Poisson inter-arrival times. Longer runs cycle
+// through them.
 const gapCount = 1 << 16
 
 func newSchedule(o *Options) schedule {

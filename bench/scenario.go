@@ -15,7 +15,7 @@ type Scenario struct {
 	Doc  string // one-line description for --help
 	Unit string // unit of Result.Units
 
-	defaultRate float64                                  // requests/s without Options.Rate
+	defaultRate float64                                  // requests/s if Options.Rate is 0
 	newCaller   func(*load, *grpc.ClientConn) callerFunc // called once per worker
 	probe       probe                                    // runs during the load; may be nil
 	// runPhases, if set, runs a multi-phase scenario instead of a single run.

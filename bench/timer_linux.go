@@ -7,8 +7,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// preciseTimer sleeps to within some microseconds. The runtime's own timers are up to a millisecond
-// late on an idle machine, which would count as the server's latency.
+// preciseTimer is a timer that is accurate to a few microseconds. Go's timers fire up to a
+// millisecond late on an idle machine, and that delay would be counted as server latency.
 //
 // It uses a timerfd, which goes through the netpoller. Sleeping in a system call would hold the
 // goroutine's P, so every request would first have to wake another thread.
@@ -46,6 +46,6 @@ func (t *preciseTimer) wait(d time.Duration) error {
 
 func (t *preciseTimer) close() {
 	if t.file != nil {
-		_ = t.file.Close() // nothing was written
+		_ = t.file.Close() // read-only, so the error doesn't matter
 	}
 }

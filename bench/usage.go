@@ -25,7 +25,7 @@ type usages struct {
 	servers   float64 // CPU time of all servers in seconds; NaN if it isn't known
 
 	eachServer     []serverUsage // in the order of Options.Ops
-	changeMessages uint64        // received by the caches of a fleet
+	changeMessages uint64        // change stream messages received by the fleet's caches
 }
 
 // serverUsage holds values from a server's /metrics. An unknown value is NaN.
@@ -105,9 +105,10 @@ func opsURL(address string) string {
 	return "http://" + address
 }
 
-// profile saves each server's CPU profile for the window, and its heap profile at the end, in dir.
-// Later runs get numbered file names. The channel receives the result. Canceling the context aborts
-// the profiles, but its deadline, which is the end of the window, doesn't.
+// profile saves each server's CPU profile for the measured window in dir, followed by a heap
+// profile. File names are numbered from the second run on. The result is sent on the returned
+// channel. Canceling ctx aborts profiling, but its deadline is ignored, because it coincides with
+// the end of the window.
 func (l *load) profile(ctx context.Context, dir string, over time.Duration) chan error {
 	name := l.scenario.Name
 	if n := l.profileCount.Add(1); n > 1 {

@@ -29,7 +29,7 @@ func peakMemory() int64 {
 	if runtime.GOOS == "darwin" {
 		return peak
 	}
-	return peak << 10 // other systems count KiB
+	return peak << 10 // Maxrss is in KiB, except on macOS
 }
 
 // openFileLimit returns the open file limit, or 0 if it is unknown.

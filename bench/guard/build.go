@@ -43,8 +43,8 @@ func (s *side) link(ctx context.Context, suites []suite, layout int) error {
 	return err
 }
 
-// buildEarlier builds the test binaries for the last release, and for the commit against if it is
-// set. If the release is missing, as in a shallow clone, it logs a message and skips it.
+// buildEarlier builds the test binaries for the last release and, optionally, for the given commit.
+// If the release is missing, as in a shallow clone, it logs a message and skips it.
 func buildEarlier(ctx context.Context, w io.Writer, against, scratch string) ([]*side, error) {
 	var commits []string
 	if release, err := resolve(ctx, released.Last); err == nil {
@@ -90,12 +90,13 @@ func buildCommit(ctx context.Context, commit, scratch string) (*side, error) {
 	return s, nil
 }
 
-// resolve returns the full name of a commit.
+// resolve returns a commit's full hash.
 func resolve(ctx context.Context, commit string) (string, error) {
 	return output(ctx, ".", "git", "rev-parse", "--verify", commit+"^{commit}")
 }
 
-// outcome holds one run's results by benchmark, such as store.Get/hit, and unit.
+// outcome holds one run's results, keyed by benchmark name (such as store.Get/hit) and then by
+// unit.
 type outcome map[string]map[string]float64
 
 // run runs the suites once with the given GOMAXPROCS, and skips any that the tree lacks. GC is off,
@@ -141,7 +142,7 @@ func (o outcome) add(pkg, printed string) error {
 			o[name] = map[string]float64{}
 		}
 
-		// The name and the number of iterations are followed by pairs of a value and its unit.
+		// Parse the value-unit pairs that follow the name and the iteration count.
 		for i := 2; i+1 < len(words); i += 2 {
 			value, err := strconv.ParseFloat(words[i], 64)
 			if err != nil {

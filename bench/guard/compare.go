@@ -11,9 +11,10 @@ import (
 )
 
 const (
-	// Tolerated extra allocations per operation, only where background work also allocates.
+	// allocsTolerance is the tolerated increase in allocations per operation. It applies only to
+	// benchmarks in which background work also allocates.
 	allocsTolerance = 0.5
-	bytesFactor     = 1.05 // maximum ratio to the baseline's allocated bytes
+	bytesFactor     = 1.05 // maximum growth in allocated bytes since the earlier commit
 	bytesTolerance  = 16
 	sizeStep        = 1.125 // Go's size classes are up to an eighth apart
 	ratioFactor     = 1.5
@@ -26,19 +27,20 @@ const (
 	verdictContention = "CONTENTION"
 )
 
-// row is a benchmark's comparison with its baseline, here and in the earlier commit. Missing values
-// are NaN.
+// row compares a benchmark's results in the working tree and in an earlier commit. Ratios are
+// relative to the benchmark's baseline. Missing values are NaN.
 type row struct {
 	name                      string
 	allocs, allocsBefore      float64
 	bytes, bytesBefore        float64
-	ratio, ratioBefore, times float64 // medians; times is the quotient of the ratios
+	ratio, ratioBefore, times float64 // medians; times is the slowdown, ratio/ratioBefore
 	limit                     float64
 	verdict                   string
 }
 
-// judge compares the outcomes of both sides; the earlier side may have none. It returns an error if
-// an expected benchmark is missing, or if a measured one has no baseline.
+// judge compares the working tree's results with their limits, and with an earlier commit's results
+// if there are any. It returns an error if an expected benchmark is missing, or if a measured one
+// has no baseline.
 func judge(here, before []outcome, comparisons []comparison) ([]row, error) {
 	var rows []row
 	isCompared := map[string]bool{}
@@ -144,8 +146,8 @@ func aboveBaseline(of []outcome, c comparison) (allocs, bytes float64, isFractio
 	return allocs - baseAllocs, bytes - baseBytes, isFractional
 }
 
-// allocations returns the minimum allocations and bytes per operation. They are fractional if the
-// benchmark reports them itself, because package testing rounds.
+// allocations returns the minimum allocations and bytes per operation. It prefers a benchmark's own
+// fractional metrics, if any, to the integers that package testing reports.
 func allocations(of []outcome, name string) (allocs, bytes float64, isFractional bool) {
 	_, isFractional = of[0][name]["allocs/check"]
 	operation := "op"
@@ -172,8 +174,8 @@ func ratiosOf(of []outcome, c comparison) (all []float64) {
 	return all
 }
 
-// fastestRatio returns the ratio of the shortest durations. Other load on the machine only
-// increases them.
+// fastestRatio divides a benchmark's best time by its baseline's best time. Best times are the
+// least noisy, because background load can only slow a run down.
 func fastestRatio(of []outcome, c comparison) float64 {
 	return smallest(of, c.name, "ns/op") / smallest(of, c.baseline, "ns/op")
 }

@@ -28,7 +28,8 @@ type contention struct {
 
 func (c contention) isTooHigh() bool { return c.times > c.limit }
 
-// guardContention prints a table, and returns the benchmarks beyond their limit.
+// guardContention runs the parallel benchmarks, prints the results, and returns the benchmarks that
+// exceed their limit.
 func guardContention(ctx context.Context, w io.Writer, s *side) ([]contention, error) {
 	processors := runtime.GOMAXPROCS(0)
 	if processors == 1 {
@@ -78,8 +79,8 @@ func parallelSuites(benchmarks []string) []suite {
 // judgeContention returns the contention of each benchmark, or an error if one is missing. It uses
 // the minimum duration across runs, because background load can only add time.
 func judgeContention(of []outcome, processors int) ([]contention, error) {
-	// With a lock around the operation, the ratio is at least the number of CPUs. Otherwise it is
-	// about 1, or somewhat more with hyperthreading.
+	// An operation that holds a global lock slows down by a factor of at least the CPU count.
+	// Without contention the factor is about 1, or somewhat more with hyperthreading.
 	limit := max(1.6, 0.75*float64(processors))
 	var rows []contention
 	for _, name := range parallelBenchmarks {

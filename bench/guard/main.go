@@ -1,20 +1,21 @@
-// Guard fails if the hot path has become slower. It never judges nanoseconds, because they differ
-// between machines, and on one machine from hour to hour. Each benchmark has a baseline in the same
+// Guard fails if the hot path has become slower. It never compares absolute times, because they
+// vary between machines and from hour to hour. Instead, each benchmark has a baseline in the same
 // run, such as a Go map for a lookup, or an empty gRPC handler for Check.
 //
 // Each ratio to the baseline has a fixed limit in suites.go, so that small regressions can't
 // accumulate across releases.
 //
-// The guard also builds the benchmarks of the last release, runs both alternately, and compares
+// The guard also builds the last release's benchmarks and runs the two builds alternately.
 //
-//   - allocations. One more for each operation fails; half of one is tolerated where background
-//     work allocates as well.
-//   - bytes. An increase by more than a twentieth and 16 bytes fails.
-//   - ratios. A ratio above half its limit fails if it is more than 1.5 times the earlier one.
+// A benchmark fails the comparison with the last release if:
+//   - It allocates more often. Half an extra allocation per operation is tolerated if background
+//     work also allocates.
+//   - Its allocated bytes grow by more than 16 bytes plus 5 % (12.5 % for a single allocation).
+//   - Its ratio to the baseline grows by more than 50 % and exceeds half of its fixed limit.
 //
-// A ratio fails only if both the median and the fastest turn exceed the limit. Suspected
-// regressions are remeasured up to four times, each time with a different function layout. The
-// minimum counts, because other load can only increase a result. A baseline's allocations are
+// A ratio fails only if both the median and the fastest run exceed the limit. Suspected regressions
+// are remeasured up to four times, each time with a different function layout. The best result is
+// used, because background load can only make a result worse. The baseline's allocations are
 // subtracted, so that a gRPC upgrade doesn't count as a regression.
 //
 // The guard also checks the working tree for contention: operations that are slower on all CPUs at
@@ -150,7 +151,8 @@ func linkAll(ctx context.Context, sides []*side, suites []suite, layout int) err
 	return nil
 }
 
-// runInTurns runs each side's suites once per turn, and records the outcomes. It rotates the order.
+// runInTurns runs the suites for each build once per turn, in rotating order, and records the
+// results.
 func runInTurns(ctx context.Context, w io.Writer, sides []*side, suites []suite, turns int) error {
 	for turn := range turns {
 		for i := range sides {

@@ -30,7 +30,7 @@ func frame() map[string]float64 {
 // maxShown is the largest value that is plotted. Only corrupt reports have larger ones.
 const maxShown = 1e15
 
-// A plot is a chart in the form that the template draws.
+// A plot is the template data for one chart.
 type plot struct {
 	ID, Title, Desc string
 	XLabel          string
@@ -81,8 +81,8 @@ func (r *Report) percentileChart() plot {
 	return r.draw(p, "Latency distribution", "p99", x, logScale(bounds(curves)), curves)
 }
 
-// percentilePoints returns a run's points in the percentile chart. A run without a histogram has
-// only the percentiles of its summary.
+// percentilePoints returns a run's points in the percentile chart. If the run has no histogram, it
+// falls back to the percentiles in r.Latency.
 func (r Result) percentilePoints() (points []point) {
 	add := func(percentile, latency float64) {
 		if percentile < 100 && latency > 0 {
@@ -105,7 +105,8 @@ func (r Result) percentilePoints() (points []point) {
 	return points
 }
 
-// momentCharts plot latencies and rate over time, if a run has a series.
+// momentCharts returns charts of latency and throughput over time, or nil if no run has a time
+// series.
 func (r *Report) momentCharts() []plot {
 	longest := 0.0
 	hasSeries := false
@@ -265,12 +266,12 @@ func (r *Report) draw(p plot, what, figure string, x, y scale, curves []curve) p
 	return p
 }
 
-// scale maps values to coordinates of an axis.
+// scale maps values to coordinates along an axis.
 type scale struct {
 	ticks    []float64 // in ascending order
 	from, to float64
 	text     func(float64) string
-	position func(float64) float64 // transformation of the values, linear or logarithmic
+	position func(float64) float64 // linear or logarithmic transform
 }
 
 // coordinate maps a value to the range from start to end.
@@ -303,7 +304,7 @@ func linearScale(largest float64, tickLimit int) scale {
 // logScale returns a logarithmic latency axis from smallest to largest, with as many round ticks as
 // fit. Both bounds must be positive.
 func logScale(smallest, largest float64) scale {
-	// The ticks repeat in each power of ten. The densest steps that fit are used.
+	// Each pattern lists the ticks within one power of ten. Use the densest pattern that fits.
 	var ticks []float64
 	for _, steps := range [][]float64{
 		{1, 1.2, 1.5, 2, 2.5, 3, 4, 5, 6, 8}, {1, 1.5, 2, 3, 5, 7}, {1, 2, 5}, {1},
@@ -352,6 +353,6 @@ func bounds(curves []curve) (smallest, largest float64) {
 		return 1, 1
 	}
 
-	// The axis starts at 1 ns or more.
+	// Clamp both bounds to at least 1 ns.
 	return max(smallest, 1e-3), max(largest, 1e-3)
 }

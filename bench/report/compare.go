@@ -95,9 +95,9 @@ func parseRegress(text string) (Regress, error) {
 // A metric with a limit also counts as regressed if it is missing from the new report. A latency
 // percentile counts as regressed if too many requests failed or were dropped: over 1 % for p99.
 //
-// Compare returns ErrIncomparable if scenario, client, loop, rate or data set differ, or if the old
-// report lacks a metric with a limit. Other differences, such as the machine, become warnings.
-// So do the notes of both reports.
+// Compare returns ErrIncomparable if the scenario, client, loop type, rate or data set differs, or
+// if a limit refers to a metric that the old report lacks. Other differences, such as the machine,
+// are listed as warnings, along with both reports' notes.
 func Compare(before, after *Report, limits []Regress) (*Comparison, error) {
 	if all := loadDifferences(before.Settings, after.Settings); len(all) > 0 {
 		return nil, fmt.Errorf("%w: they differ in %s: measure again with the same settings and "+
@@ -133,7 +133,7 @@ func Compare(before, after *Report, limits []Regress) (*Comparison, error) {
 	return c, nil
 }
 
-// loadDifferences lists the settings in which two loads differ.
+// loadDifferences lists the workload settings that differ between two reports.
 func loadDifferences(before, after Settings) []string {
 	load := []difference{
 		{"scenario", before.Scenario, after.Scenario},
@@ -355,7 +355,7 @@ func comparisonWarnings(before, after *Report) []string {
 	)
 }
 
-// environmentDifferences lists how the machines of two reports differ.
+// environmentDifferences lists the differences between two benchmark environments.
 func environmentDifferences(before, after Environment) []string {
 	placement := map[bool]string{true: "the server's host", false: "a separate host"}
 	return differing(differenceWarning, []difference{
@@ -369,7 +369,8 @@ func environmentDifferences(before, after Environment) []string {
 	})
 }
 
-// methodDifferences lists the settings in which two measurements of the same load differ.
+// methodDifferences lists differences in how the same workload was measured, such as the transport
+// or the duration.
 func methodDifferences(before, after Settings) []string {
 	method := []difference{
 		{"target", before.Target, after.Target},

@@ -22,7 +22,7 @@ type standardFigure struct {
 	label      string // name in reports
 	unit       string
 	value      float64
-	isMeasured bool // the run measured it
+	isMeasured bool // false if the run has no value for this metric
 }
 
 // standardFigures returns the metrics that every scenario has.
@@ -201,7 +201,7 @@ func FormatNumber(value float64) string {
 		return strconv.FormatFloat(value, 'g', 4, 64)
 	case size >= 100 || value == math.Trunc(value):
 		digits := strconv.FormatFloat(value, 'f', 0, 64)
-		first := len(digits) - len(strings.TrimPrefix(digits, "-")) // the first digit
+		first := len(digits) - len(strings.TrimPrefix(digits, "-")) // index of the first digit
 		for at := len(digits) - 3; at > first; at -= 3 {
 			digits = digits[:at] + "," + digits[at:]
 		}

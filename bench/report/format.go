@@ -55,7 +55,7 @@ func Write(w io.Writer, format string, r *Report) error {
 	)
 }
 
-// csvCell is a value with the name of its column.
+// csvCell is a CSV value and its column name.
 type csvCell struct {
 	column string
 	value  any
@@ -210,7 +210,8 @@ func (r Result) gobenchMetrics() (metrics string) {
 	return metrics
 }
 
-// oneWord replaces characters that would split a field of the line.
+// oneWord replaces whitespace and unprintable characters with dashes, so that text is parsed as a
+// single field.
 func oneWord(text string) string {
 	return strings.Map(func(r rune) rune {
 		if unicode.IsSpace(r) || !unicode.IsPrint(r) {
@@ -223,8 +224,8 @@ func oneWord(text string) string {
 // ErrSchema is returned when a report has an unsupported schema version.
 var ErrSchema = errors.New("unsupported report schema")
 
-// WriteJSON writes a report in the form that ReadReport reads, with a summary of each metric over
-// the runs, which ReadReport ignores. Times are in microseconds.
+// WriteJSON writes a report as JSON, with durations in microseconds. It adds a summary of each
+// metric across the runs. ReadReport parses the output and ignores that summary.
 func WriteJSON(w io.Writer, r *Report) error {
 	summary := map[string]Spread{}
 	for _, name := range append(Figures(), r.extraNames()...) {
@@ -335,8 +336,10 @@ func latencyOf(h *hdrhistogram.Histogram) Latency {
 func inMicroseconds(value int64) float64 { return float64(value) / perMicro }
 
 const (
-	perMilli         = 1000 * perMicro
-	ticksPerHalfLife = 5 // lines for each halving of the remaining tail, as in HdrHistogram's tools
+	perMilli = 1000 * perMicro
+	// ticksPerHalfLife is HdrHistogram's "ticks per half distance": the number of percentiles
+	// reported each time the distance to 100 % halves.
+	ticksPerHalfLife = 5
 )
 
 // writeHgrm writes the percentile distribution of all runs together in milliseconds, in the format

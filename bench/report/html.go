@@ -14,7 +14,7 @@ var (
 	//go:embed page.css
 	pageCSS string
 
-	// The template reads the report itself, and formats it with these functions.
+	// pageTemplate renders a Report as HTML.
 	pageTemplate = template.Must(template.New("page").Funcs(template.FuncMap{
 		"began": began, "load": Settings.loadText, "duration": Settings.durationText,
 		"summary": (*Report).verdictSummary, "notes": (*Report).notes,

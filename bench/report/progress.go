@@ -30,15 +30,15 @@ type Progress struct {
 	errors uint64  // errors of this run
 }
 
-// NewProgress returns a Progress that writes to w. The function width is called before each live
-// line, because terminals are resized; nil, or a result of 0 or less, means 80 columns.
+// NewProgress returns a Progress that writes to w. It calls width before each redraw, in case the
+// terminal was resized. If width is nil or returns 0 or less, it assumes 80 columns.
 func NewProgress(w io.Writer, style ProgressStyle, width func() int) *Progress {
 	return &Progress{w: w, style: style, width: width, last: time.Now()}
 }
 
 // Show displays an interval's results and the remaining time. LiveProgress rewrites its line on
-// each call, and PlainProgress writes a line at most every 5 seconds. A Moment.At up to 0 belongs
-// to the warm-up. A Moment.At before the previous one starts a new run and resets the error count.
+// each call, and PlainProgress writes a line at most every 5 seconds. m.At is zero or negative
+// during the warm-up. If m.At decreases, Show assumes a new run and resets the error count.
 func (p *Progress) Show(m Moment, left time.Duration) {
 	if m.At < p.at {
 		p.errors = 0
@@ -54,7 +54,8 @@ func (p *Progress) Show(m Moment, left time.Duration) {
 		if p.width != nil && p.width() > 0 {
 			width = p.width()
 		}
-		line := []rune(p.line(m, left)) // cut, because a carriage return can't undo line wrapping
+		// Truncate to the terminal width, because a carriage return can't overwrite a wrapped line.
+		line := []rune(p.line(m, left))
 		fmt.Fprintf(p.w, "\r\x1b[K%s", string(line[:min(len(line), width-1)]))
 	case PlainProgress:
 		if time.Since(p.last) >= plainInterval {

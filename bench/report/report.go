@@ -25,7 +25,7 @@ type Report struct {
 	Began       time.Time   `json:"began"`
 	Settings    Settings    `json:"settings"`
 	Environment Environment `json:"environment"`
-	Runs        []Result    `json:"runs"` // one for each repeat
+	Runs        []Result    `json:"runs"` // one per repetition
 	// The last run is incomplete, or later ones are missing.
 	Interrupted bool      `json:"interrupted,omitempty"`
 	Verdicts    []Verdict `json:"verdicts,omitempty"` // results of the thresholds
@@ -51,7 +51,7 @@ type Settings struct {
 	Subjects    int     `json:"subjects"`
 	Skew        float64 `json:"skew"`    // Zipf exponent; 0: uniform
 	Allowed     float64 `json:"allowed"` // share of subjects whose answer is ALLOW
-	// Share of the checks for IDs that have no record and never repeat.
+	// Fraction of checks that use a new id without a record.
 	NewVisitors float64 `json:"new_visitors,omitempty"`
 
 	// Caches and WriteRate are set only in the fleet scenario.
@@ -85,7 +85,7 @@ type Result struct {
 	Late     uint64            `json:"late"`     // sent more than 1 ms behind schedule
 	Dropped  uint64            `json:"dropped"`  // never sent: too many were in flight
 	Errors   uint64            `json:"errors"`
-	ErrorsBy map[string]uint64 `json:"errors_by,omitempty"` // by code, and reason if there is one
+	ErrorsBy map[string]uint64 `json:"errors_by,omitempty"` // by status code and optional reason
 	Wrong    uint64            `json:"wrong"`               // answers that differ from the data set
 	Checked  uint64            `json:"checked"`             // answers compared with the data set
 	Latency  Latency           `json:"latency"`
@@ -97,8 +97,9 @@ type Result struct {
 	Series []Moment `json:"series"`
 	Extra  []Figure `json:"extra,omitempty"`
 	// Warnings about the validity of the run, for example that the generator was the bottleneck.
-	Notes   []string `json:"notes,omitempty"`
-	Encoded string   `json:"histogram"` // in 100 ns: HdrHistogram V2, compressed, base64
+	Notes []string `json:"notes,omitempty"`
+	// Latency histogram in units of 100 ns, as base64-encoded, compressed HdrHistogram V2.
+	Encoded string `json:"histogram"`
 
 	histogram *hdrhistogram.Histogram
 }
@@ -124,7 +125,7 @@ type Usage struct {
 
 // Moment holds the metrics of one interval of a run.
 type Moment struct {
-	At     float64 `json:"at_seconds"` // end of the interval, from the end of the warm-up
+	At     float64 `json:"at_seconds"` // end of the interval, in seconds since the warm-up ended
 	Rate   float64 `json:"rate"`
 	P50    float64 `json:"p50_us"`
 	P99    float64 `json:"p99_us"`
@@ -133,7 +134,7 @@ type Moment struct {
 
 // Figure is a scenario-specific metric.
 type Figure struct {
-	// Words joined by dashes, such as "last-allow". The dash distinguishes it from a misspelled
+	// Name is hyphenated, such as "last-allow", so that it can be told apart from a misspelled
 	// standard metric.
 	Name  string  `json:"name"`
 	Value float64 `json:"value"`

@@ -140,8 +140,8 @@ func (s Settings) loopText() string {
 	return load + " (" + joinNonEmpty(", ", ifSet("%s arrivals", s.Arrivals), limit) + ")"
 }
 
-// targetText describes the target. Settings.Target keeps its released wording, because Compare
-// matches it with the target of older reports.
+// targetText rewords Settings.Target for display. The stored wording can't change, because Compare
+// matches it against older reports.
 func (s Settings) targetText() string {
 	return strings.NewReplacer(" beside ", " and ", " of its own", " started by bench").
 		Replace(s.Target)
@@ -231,7 +231,8 @@ func (r *Report) shownFigures() []shownFigure {
 				add(f.name, units)
 			}
 		case r.Settings.Caches > 0 && strings.HasSuffix(f.name, "cpu"):
-			// The CPU time per check would mislead, because it includes fan-out and writes.
+			// Omit CPU time per check, which would be misleading because it includes fan-out and
+			// writes.
 		case oneUnit != "" && strings.HasSuffix(f.name, "cpu"):
 			add(f.name, f.label+" per "+oneUnit)
 		default:
@@ -245,7 +246,8 @@ func (r *Report) shownFigures() []shownFigure {
 	return rows
 }
 
-// tabulated aligns rows with cells separated by tabs.
+// tabulated aligns the tab-separated output of the write callback into columns, and returns the
+// lines.
 func tabulated(write func(io.Writer)) []string {
 	var text strings.Builder
 	w := tabwriter.NewWriter(&text, 0, 0, 2, ' ', 0)
@@ -320,7 +322,8 @@ func (v Verdict) gotText() string {
 	if v.Why != "" {
 		return sanitize(v.Why)
 	}
-	t, _ := parseThreshold(v.Threshold) // without a unit if the report is corrupt
+	// Parsing fails only for a corrupt report, in which case the value is printed without a unit.
+	t, _ := parseThreshold(v.Threshold)
 	return quantityText(v.Got, t.Unit)
 }
 

@@ -17,7 +17,9 @@ type Threshold struct {
 	Figure  string
 	Compare string  // "<", "<=", ">", ">=" or "="
 	Value   float64 // in microseconds if Unit is "µs"
-	Unit    string  // "µs", empty, or "%" of all requests (for "wrong": of verified answers)
+	// Unit is "µs", "%" or empty. Percentages are relative to all requests, except for the "wrong"
+	// metric, where they are relative to verified answers.
+	Unit string
 
 	text string
 }

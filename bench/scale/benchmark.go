@@ -96,7 +96,7 @@ func (b *benchmark) generate(ctx context.Context) error {
 		return err
 	}
 
-	defer debug.FreeOSMemory() // leave the memory to the replicas
+	defer debug.FreeOSMemory() // free memory for the replica processes
 	return b.people.Inflate(first.ledgerDir(), store.NewPseudonymizer(b.key))
 }
 
@@ -140,7 +140,7 @@ func (b *benchmark) run(ctx context.Context, op operation) (result, error) {
 	}
 	took := time.Since(began)
 
-	// Compactions and snapshots that follow are part of the operation's cost.
+	// Wait for any resulting compactions and snapshots, which are part of the operation's cost.
 	if !op.startsNext {
 		if err := meter.waitUntilQuiet(ctx); err != nil {
 			return result{}, err

@@ -28,7 +28,7 @@ const (
 // expected answer for a check never changes.
 type load struct {
 	people population.Population
-	stops  map[*replica]func() // the replicas under load
+	stops  map[*replica]func() // functions that stop the load on each replica
 
 	mu        sync.Mutex
 	calls     calls
@@ -39,7 +39,7 @@ type load struct {
 type calls struct {
 	checks, withdrawals tally
 	wrong               int // checks that contradict the data set
-	lost                int // acknowledged withdrawals that a replica lacks afterwards
+	lost                int // acknowledged withdrawals later found missing on a replica
 }
 
 func (c calls) isClean() bool {
@@ -163,7 +163,8 @@ func (l *load) countLostWithdrawals(ctx context.Context) (lost int, err error) {
 	l.mu.Unlock()
 
 	for member := range l.stops {
-		// Retry errors: the load already counts them, and only the answers matter here.
+		// Retry on error. Only the answers matter here, and the background load already counts
+		// errors.
 		err := waitUntil(ctx, func() (bool, error) {
 			allowed, err := member.countAllowed(ctx, withdrawn)
 			lost += allowed

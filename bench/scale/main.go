@@ -82,7 +82,7 @@ func run() (isClean bool, err error) {
 		return false, err
 	}
 
-	// An upgrade refolds records only if this version has a newer fold than the last release.
+	// There is a refold to measure only if the fold rules have changed since the last release.
 	if o.only.MatchString(refoldName) && foldrules.Newest > consent.OldestRules {
 		fmt.Fprintf(os.Stderr, "building the last release, %s\n", released.Last)
 		o.earlier, err = released.Build(ctx, released.Last, o.dir)
@@ -95,7 +95,7 @@ func run() (isClean bool, err error) {
 	return measure(ctx, o, os.Stdout, os.Stderr)
 }
 
-// parseFlags returns the options, and the parent of the run's directory.
+// parseFlags returns the options, and the directory in which to create the run's data directory.
 func parseFlags() (o options, parent string, err error) {
 	flag.StringVar(&o.program, "program", "bin/consentd", "the `binary` to measure")
 	flag.StringVar(&parent, "dir", "", "`directory` for the data (default: the temporary one)")
@@ -128,7 +128,7 @@ func checkDisk(o options) error {
 		return err
 	}
 
-	// A restore needs the most space by far.
+	// diskPerID allows for a restore, which needs far more space than the other operations.
 	needed := float64(diskPerID) * float64(o.ids) * float64(o.replicas)
 	if !o.hasRestore() {
 		needed /= 2

@@ -38,7 +38,8 @@ type usage struct {
 	peakDisk   int64 // bytes in the data directory
 }
 
-// meter measures the replicas during one operation. They may start meanwhile, but not stop.
+// meter measures the replicas' resource usage during one operation. A replica may start during the
+// measurement, but must not stop.
 type meter struct {
 	members   []*replica
 	cpuBefore []time.Duration
@@ -95,11 +96,11 @@ func (m *meter) waitUntilQuiet(ctx context.Context) error {
 	return nil
 }
 
-// cpuTimes returns the CPU time of each member's process, or 0 if it doesn't run.
+// cpuTimes returns the CPU time of each member's process, or 0 if it isn't running.
 func cpuTimes(members []*replica) []time.Duration {
 	times := make([]time.Duration, len(members))
 	for i, member := range members {
-		// The name of the program comes first, and may contain spaces.
+		// Skip past the process name before splitting the fields, because it may contain spaces.
 		stat := readProc(member.pid.Load(), "stat")
 		fields := bytes.Fields(stat[bytes.LastIndexByte(stat, ')')+1:])
 

@@ -29,14 +29,14 @@ const (
 // operation is a step of the benchmark.
 type operation struct {
 	name    string
-	prepare func(context.Context) error                    // not measured; may be nil
-	run     func(context.Context) (note string, err error) // measured
+	prepare func(context.Context) error                    // optional setup, not measured
+	run     func(context.Context) (note string, err error) // the work to measure
 
 	// startsNext means that the next operation starts automatically, so the replicas won't go idle.
 	startsNext bool
 }
 
-// operations returns the selected operations in order, and those that they depend on.
+// operations returns the selected operations and their prerequisites, in execution order.
 func (b *benchmark) operations() []operation {
 	var list []operation
 	add := func(op operation, isNeeded bool) {
@@ -120,7 +120,8 @@ func (b *benchmark) backUp(ctx context.Context) (string, error) {
 	return "file size: " + megabytes(diskUsage(b.path(backupFile))) + " MB", err
 }
 
-// changePolicy previews and applies a policy under which most consents to measurement expire.
+// changePolicy previews and applies a policy that expires most consents for the measurement
+// purpose.
 func (b *benchmark) changePolicy(ctx context.Context) (string, error) {
 	path := b.path("changed.yaml")
 	if err := os.WriteFile(path, []byte(population.Policy("3mo")), 0o600); err != nil {

@@ -164,7 +164,7 @@ func (r *replica) withdraw(ctx context.Context, id string) error {
 	return err
 }
 
-// countAllowed returns the number of ids for which the latest state allows ads.
+// countAllowed returns how many of the ids have the ads permission, using fully consistent checks.
 func (r *replica) countAllowed(ctx context.Context, ids []string) (allowed int, err error) {
 	const batchSize = 5_000
 	for batch := range slices.Chunk(ids, batchSize) {

@@ -1,7 +1,7 @@
 // Steady shows that forget_after keeps a replica at a steady size. It writes new cookie ids to a
 // store on disk, with an injected clock, and deletes the expired ones every day.
 //
-// The exit status is 1 if memory or disk have grown beyond the limit, and 2 after an error.
+// The exit status is 1 if memory or disk usage grew beyond the limit, and 2 on error.
 // bench/DESIGN.md describes the method.
 package main
 
@@ -19,7 +19,8 @@ import (
 const (
 	// turnovers is the number of times that all ids are replaced after the store is filled.
 	turnovers = 5
-	// maxGrowth limits the sizes after the last turnover, relative to those after the first.
+	// maxGrowth is the factor by which memory and disk usage may grow between the first and the
+	// last turnover.
 	maxGrowth = 1.3
 )
 
@@ -29,7 +30,7 @@ var errGrowth = errors.New("growth limit exceeded")
 // options describe a run.
 type options struct {
 	dir  string // an empty directory for the store
-	ids  int    // the number of new ids in each turnover
+	ids  int    // number of new ids per retention period
 	days int    // forget_after in days; one expiry pass runs per day
 }
 

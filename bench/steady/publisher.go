@@ -24,7 +24,8 @@ const (
 	eventsPerWrite = 100
 )
 
-// policyFormat takes expires_after and forget_after in days.
+// policyFormat is the format string for the policy. Its arguments are expires_after and
+// forget_after, in days.
 const policyFormat = `purposes:
   ads:
     bases: [consent]
@@ -40,8 +41,8 @@ const policyFormat = `purposes:
     {bases: [consent], terminal_equipment: true, expires_after: %[1]dd, forget_after: %[2]dd}
 `
 
-// publisher applies cookie banner events directly to a store, without Raft. The mix of answers
-// matches package population.
+// publisher applies cookie banner events directly to a store, without Raft. Visitors' choices have
+// the same distribution as in package population.
 type publisher struct {
 	store     *store.Store
 	idsPerDay int
@@ -52,7 +53,7 @@ type publisher struct {
 	withdrawing []store.Key // the ids that withdraw their consent on the next day
 }
 
-// openPublisher creates a store with the policy. The caller must close the store.
+// openPublisher creates a store and installs the benchmark policy. The caller must close the store.
 func openPublisher(o options) (*publisher, error) {
 	s, err := store.Open(store.Options{Dir: o.dir, Logger: slog.New(slog.DiscardHandler)})
 	if err != nil {
@@ -103,8 +104,8 @@ func (p *publisher) runDay(ctx context.Context) error {
 	return err
 }
 
-// drawEvents returns the events of a day, without their times. Of the new ids, 30 % refuse, 63 %
-// accept, and 7 % accept and withdraw.
+// drawEvents generates one day's events, without timestamps. Of the new visitors, 30 % refuse, 63 %
+// accept, and 7 % accept but withdraw the next day.
 func (p *publisher) drawEvents() (events []store.KeyedEvent) {
 	banner := consent.Scope{Permissions: []string{"ads/web", "measurement", "recommendations"}}
 	for _, key := range p.withdrawing {

@@ -16,11 +16,11 @@ import (
 // quietTime is how long the ledger size must be stable before compactions are considered done.
 const quietTime = time.Second
 
-// size is the state of the store after a turnover.
+// size holds the store's memory and disk usage after a turnover.
 type size struct {
 	store.Stats
 	resident uint64 // process RSS, or zero if unavailable
-	peakDisk uint64 // the largest daily size of the ledger in the turnover
+	peakDisk uint64 // peak ledger size during the turnover, sampled daily
 }
 
 // measureSize returns the store's size after pending compactions finish, as they would during a
@@ -60,7 +60,7 @@ func printHeader(out io.Writer, o options) {
 		"disk MB", "peak disk MB", "records B/id", "disk B/id")
 }
 
-// print prints a row. Turnover 0 fills the store.
+// print writes s as a table row. Turnover 0 is the initial fill.
 func (s size) print(out io.Writer, turnover int) {
 	megabytes := func(bytes float64) string { return fmt.Sprintf("%.1f", bytes/1e6) }
 	perID := func(bytes float64) string { return fmt.Sprintf("%.0f", bytes/float64(s.Subjects)) }
@@ -85,7 +85,7 @@ func judge(out io.Writer, first, last size) (err error) {
 		{"disk", float64(first.DiskBytes), float64(last.DiskBytes)},
 	} {
 		if part.first == 0 {
-			continue // this system doesn't report it
+			continue // metric unavailable on this platform
 		}
 
 		growth := part.last / part.first

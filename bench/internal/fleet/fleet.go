@@ -89,7 +89,7 @@ func (f *Fleet) addMember() (err error) {
 		Conn: m.conn, MaxBytes: cache.MinBytes, Tenants: []string{f.o.Tenant},
 	})
 	if err != nil {
-		_ = m.conn.Close() // only a second Close fails
+		_ = m.conn.Close() // fails only if already closed
 		return err
 	}
 
@@ -122,14 +122,14 @@ func (m *member) waitReady(ctx context.Context) error {
 func (f *Fleet) Close() {
 	for _, m := range f.members {
 		m.near.Close()
-		_ = m.conn.Close() // only a second Close fails
+		_ = m.conn.Close() // fails only if already closed
 	}
 }
 
 // Answer is the result of a check.
 type Answer struct {
 	Allowed bool
-	IsHit   bool // the cache held the record; also set with an error
+	IsHit   bool // the record was cached; valid even if the check failed
 }
 
 // Check decides the permission for a subject in one cache, as a sidecar does. It returns

@@ -40,7 +40,8 @@ func (m *member) interceptStream(
 	return &changeStream{ClientStream: stream, member: m}, nil
 }
 
-// changeStream folds the buckets in a cache's change stream, and observes the cache's progress.
+// changeStream wraps a cache's change stream to reduce bucket numbers modulo foldedBuckets and to
+// track the cache's progress.
 type changeStream struct {
 	grpc.ClientStream
 	member *member
@@ -76,10 +77,11 @@ func foldFill(fill *consentv1.FillResponse) {
 	}
 }
 
-// foldChanges folds the buckets of WatchChanges, which are ascending, unique, and encoded as
-// varints of their differences. It returns invalid input unchanged, so that the cache rejects it.
+// foldChanges reduces the bucket numbers in a WatchChanges message modulo foldedBuckets. The list
+// is sorted, deduplicated and delta-encoded as varints. Invalid input is returned unchanged, so
+// that the cache rejects it.
 func foldChanges(encoded []byte) []byte {
-	buckets := make([]uint64, 0, 256) // on the stack
+	buckets := make([]uint64, 0, 256) // a constant capacity avoids a heap allocation
 	var bucket uint64
 	for rest := encoded; len(rest) > 0; {
 		difference, n := binary.Uvarint(rest)

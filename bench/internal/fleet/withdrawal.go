@@ -29,8 +29,8 @@ func (t *Tally) Add(other Tally) {
 type Consent struct {
 	Subject  string
 	Revision consent.Revision // revision at which the consent was written
-	// Witnesses are the numbers of the caches that hold the consent before the withdrawal, and are
-	// checked after it.
+	// Witnesses lists, by index, the caches that load the consent before the withdrawal and are
+	// checked afterward.
 	Witnesses []int
 }
 
@@ -73,21 +73,22 @@ func (f *Fleet) verify(
 			return nil
 		})
 	}
-	_ = all.Wait() // errors are counted
+	_ = all.Wait() // always nil; failed checks are counted in tally
 	return tally
 }
 
 // Withdrawal records when each cache applies an acknowledged withdrawal.
 //
-// Each cache's stream reader reports the arrival. Polling all caches would cost more CPU time than
-// the change streams do, and waiting for the revision could make a replica flush changes early.
+// Each cache's stream reader reports when the withdrawal arrives. Polling all caches would cost
+// more CPU time than the change streams do, and waiting for the revision could make a replica flush
+// changes early.
 type Withdrawal struct {
 	fleet        *Fleet
 	ended        Consent
 	revision     consent.Revision
 	acknowledged time.Time
 
-	delays  []atomic.Int64 // by cache: nanoseconds since the acknowledgement; 0 until it arrives
+	delays  []atomic.Int64 // per-cache propagation delay in nanoseconds; 0 while pending
 	missing atomic.Int64   // number of caches that haven't applied the withdrawal
 	arrived chan struct{}  // closed when missing reaches 0
 }
@@ -140,8 +141,8 @@ type Propagation struct {
 }
 
 // Wait blocks until all caches have applied the withdrawal, or the staleness bound has passed. It
-// then checks the witnesses and the overdue caches, counting ALLOW as wrong. It returns an error
-// only if ctx is done.
+// then checks the subject in the caches listed in Consent.Witnesses and in any overdue cache,
+// counting ALLOW as a wrong answer. It returns an error only if ctx is done.
 func (w *Withdrawal) Wait(ctx context.Context) (Propagation, error) {
 	var bound time.Duration
 	for _, m := range w.fleet.members {

@@ -23,7 +23,7 @@ import (
 // Consentd is a single replica with default options and the example shop's policy.
 type Consentd struct {
 	People  *People
-	Socket  string // target of its unix socket
+	Socket  string // gRPC target for the replica's Unix socket
 	Address string
 	PID     int
 }
@@ -125,7 +125,7 @@ func (c Consentd) SDK(b *testing.B, target string, options ...client.Option) Sid
 	}}
 }
 
-// Checks is a client made by protoc-gen-go-grpc, with one connection that all callers share.
+// Checks wraps the generated gRPC client. All callers share one connection.
 type Checks struct {
 	consentv1.PermissionServiceClient
 	People *People
@@ -157,7 +157,7 @@ func (c Checks) Unary() Side {
 	}}
 }
 
-// Batch sends atOnce checks per call.
+// Batch returns a Side that sends BatchCheck calls of the given size.
 func (c Checks) Batch(atOnce int) Side {
 	ctx := context.Background()
 	return Side{AtOnce: atOnce, Ask: func(_ int, subjects []int, allowed []bool) error {

@@ -20,7 +20,8 @@ import (
 // Length is the duration of one service's measurement turn.
 const Length = 100 * time.Millisecond
 
-// Side is one of the compared services. Ask checks AtOnce subjects on behalf of the given caller.
+// Side is a client for one of the services under test. Each call to Ask checks a batch of subjects,
+// and AtOnce is the batch size.
 type Side struct {
 	AtOnce int
 	Ask    func(caller int, subjects []int, allowed []bool) error
@@ -132,7 +133,7 @@ func Verify(subjects []int, allowed []bool) error {
 	return nil
 }
 
-// Server is a compared service in a separate process.
+// Server is a service under test, running in its own process.
 type Server struct {
 	Name string // metric name prefix
 	PID  int
@@ -173,7 +174,7 @@ func (p *People) Rounds(b *testing.B, callers int, servers []Server) {
 
 func report(b *testing.B, servers []Server, all []standing) {
 	b.Helper()
-	b.ReportMetric(0, "ns/op") // the duration of a round has no meaning
+	b.ReportMetric(0, "ns/op") // suppress ns/op, which is meaningless here
 	var costs []float64
 	for i, s := range servers {
 		_, memory := usage(b, s.PID)
@@ -195,7 +196,8 @@ func report(b *testing.B, servers []Server, all []standing) {
 // usage returns a process's CPU time and its resident memory in bytes.
 func usage(tb testing.TB, pid int) (used time.Duration, memory int) {
 	tb.Helper()
-	// The fields of stat after the process name. Times are in clock ticks: 100 a second on Linux.
+	// Field indexes in /proc/PID/stat, counted from after the process name. CPU times are in clock
+	// ticks of 10 ms.
 	const user, system, resident, tick = 11, 12, 21, 10 * time.Millisecond
 	text, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
 	if err != nil {

@@ -22,15 +22,15 @@ const pseudonymBytes = 16
 
 // pseudonymOffsets maps each per-id key type to the offset of its pseudonym.
 var pseudonymOffsets = map[byte]int{
-	'e': 1,     // an event
-	'o': 1,     // the links
-	'r': 1,     // the record
-	'u': 1 + 8, // an imported event; the import number comes first
+	'e': 1,     // event key
+	'o': 1,     // link key
+	'r': 1,     // record key
+	'u': 1 + 8, // import key, in which the import number comes first
 }
 
 // checksumOffsets maps each key type whose value ends in a record to the offset of the checksum.
 var checksumOffsets = map[byte]int{
-	'o': 2 + pseudonymBytes, // after the format, the number of links, and one link
+	'o': 2 + pseudonymBytes, // skips the format byte, the link count and one link
 	'r': 0,
 }
 
@@ -67,7 +67,7 @@ type inflater struct {
 	out        *streamWriter
 }
 
-// member is an id of the population.
+// member identifies one id in the population by its pseudonym and index.
 type member struct {
 	pseudonym store.Key
 	number    int
@@ -76,8 +76,8 @@ type member struct {
 // template is a key-value pair that belongs to an id in the sample.
 type template struct {
 	pair
-	// Offsets in the value, or -1 if absent. bothAt locates a link event's sorted pair of
-	// pseudonyms, and partnerAt the linked id's pseudonym.
+	// bothAt is the offset of a link event's sorted pair of pseudonyms within the value. partnerAt
+	// is the offset of the linked id's pseudonym. Each is -1 if the value has no such field.
 	bothAt, partnerAt int
 }
 
@@ -111,7 +111,8 @@ func (f *inflater) sortedMembers() []member {
 	return members
 }
 
-// writeKind expands the sample's pairs of one key type to all members.
+// writeKind writes the key-value pairs of one key type, cloning the sample's per-id pairs for every
+// id in the population.
 func (f *inflater) writeKind(sample []pair, members []member) error {
 	at, belongsToID := pseudonymOffsets[sample[0].key[0]]
 	if !belongsToID {
@@ -141,7 +142,8 @@ func (f *inflater) writeKind(sample []pair, members []member) error {
 	return f.out.err
 }
 
-// templates groups pairs by the number of their id. at is the offset of the pseudonym in the keys.
+// templates groups the sample's key-value pairs by the index of the id that they belong to. The at
+// argument is the pseudonym's offset within each key.
 func (f *inflater) templates(sample []pair, at int) ([][]template, error) {
 	numbers := make(map[[pseudonymBytes]byte]int, f.Sample)
 	for i := range f.Sample {
@@ -177,7 +179,7 @@ func (f *inflater) assign(copied pair, t template, m member) {
 		copy(copied.value[t.partnerAt:], encode(f.pseudonym(other)))
 	}
 
-	// The checksum of a record covers its key.
+	// Recompute the record's checksum, because it covers the key.
 	if at, hasRecord := checksumOffsets[kind]; hasRecord {
 		sum := crc32.Checksum(copied.key, castagnoli)
 		sum = crc32.Update(sum, castagnoli, copied.value[at+crc32.Size:])

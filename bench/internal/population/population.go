@@ -25,7 +25,7 @@ const Tenant = "default"
 // GroupSize is the length of the repeating pattern of id kinds. Sizes must be multiples of it.
 const GroupSize = 6
 
-// The positions in a group. The first four are cookies without a link.
+// Positions of ids within a group. The first four ids are unlinked cookies.
 const (
 	linkedCookie = GroupSize - 2
 	address      = GroupSize - 1
@@ -37,8 +37,8 @@ const (
 	newsletter = "newsletter/email"
 )
 
-// Policy returns the tenant's policy. Consents to measurement expire after the given period, such
-// as "13mo". No result of Population.Check depends on it.
+// Policy returns the tenant's policy. measurementExpiry, such as "13mo", is the consent lifetime
+// for the measurement purpose. It doesn't affect the results of Population.Check.
 func Policy(measurementExpiry string) string {
 	return `purposes:
   ads:

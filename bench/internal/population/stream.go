@@ -50,7 +50,7 @@ func readStore(s *store.Store) ([]pair, error) {
 // streamWriter writes a snapshot stream. It keeps the first error.
 type streamWriter struct {
 	to       io.Writer
-	buffered *bufio.Writer // writes to both to and sum
+	buffered *bufio.Writer // writes to both the destination and the hash
 	sum      hash.Hash
 	pairs    uint64
 	err      error

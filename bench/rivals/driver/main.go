@@ -98,7 +98,8 @@ func (w way) connect(ctx context.Context, permission string) (call, error) {
 	}, err
 }
 
-// run makes one call per position. Its contexts are cancelable, as in a web server.
+// run checks the id at each index in t.Positions. It uses cancelable contexts, as a web server
+// would.
 func (t turn) run(ctx context.Context, ask call, ids []string) (result, error) {
 	took := make([]time.Duration, len(t.Positions))
 	var next, allowed atomic.Int64
