@@ -11,15 +11,16 @@ import (
 	"github.com/prebid/openrtb/v20/openrtb2"
 )
 
-// bidder is a company that gets bid requests.
+// bidder is a company that receives bid requests.
 type bidder struct {
 	Name string `json:"name"`
-	// Vendor is the company's id in the Global Vendor List of the IAB. Without one, it gets no
+	// Vendor is the company's id in the IAB Global Vendor List. A bidder without an id receives no
 	// personal data.
 	Vendor uint32 `json:"vendor"`
 }
 
-// readBidders reads a list of bidders, and sorts them by id: consentd reads such a list faster.
+// readBidders reads the bidder list and sorts it by vendor id, because consentd checks sorted
+// vendor lists faster.
 func readBidders(file string) (bidders []bidder, err error) {
 	text, err := os.ReadFile(file)
 	if err != nil {
@@ -88,12 +89,12 @@ func (s *adserver) auction(
 
 // Explanation is the response extension for a request in test mode (test: 1).
 type Explanation struct {
-	Personalization string              `json:"personalization"` // the reason of the decision
+	Personalization string              `json:"personalization"` // decision reason
 	Measurement     string              `json:"measurement"`
 	Kept            map[string][]string `json:"kept"` // the kinds of personal data, by bidder
 }
 
-// ad is an advertisement of the example's bidders.
+// ad is an advertisement that the example's bidders can offer.
 type ad struct {
 	topic, text string
 	price       float64 // CPM in dollars
@@ -107,7 +108,7 @@ var ads = []ad{
 
 var anyAd = ad{"", "Books for everybody", 0.8}
 
-// Personalized ads sell for more than contextual ads.
+// personalFactor is the price of a personalized ad relative to a contextual ad.
 const personalFactor = 1.5
 
 // bid simulates the bidders, which all have the same ads. They see only the stripped request, and

@@ -7,7 +7,7 @@ import (
 	"github.com/consentd/consentd/client"
 )
 
-// The permissions of policy.yaml that the ad server asks for.
+// permissions lists the permissions that the ad server checks. They are defined in policy.yaml.
 var permissions = []string{"ad_personalization", "ad_measurement"}
 
 // usesOf lists the uses that each permission allows.
@@ -35,7 +35,7 @@ type checker interface {
 // decision says what each bidder may do with the personal data in a request.
 type decision struct {
 	allowed []uses    // by bidder
-	reasons [2]string // for each of the permissions, as docs/decisions.md explains them
+	reasons [2]string // one per permission: see docs/decisions.md
 }
 
 func deny(bidders []bidder, reason string) decision {
@@ -68,7 +68,7 @@ func check(
 		choice.Vendors = vendors
 		q := client.Question{Subject: ids[0], Signals: &choice}
 
-		// An opt-out under any id applies, so aliases beyond the limit go into additional checks.
+		// An opt-out under any id applies, so check all aliases, in batches of maxFurtherIDs.
 		for others := ids[1:]; ; {
 			n := min(len(others), maxFurtherIDs)
 			q.AlsoKnownAs = client.NewIDs(others[:n]...)
@@ -102,7 +102,7 @@ func (d *decision) add(results []client.Result, bidders []bidder) {
 		switch {
 		case r.Err != nil:
 			d.reasons[i] = reasonNoAnswer
-		case d.reasons[i] == "" || !r.Allowed: // the last denial explains the permission
+		case d.reasons[i] == "" || !r.Allowed: // a denial's reason overrides any earlier reason
 			d.reasons[i] = r.Reason.String()
 		}
 	}
@@ -110,7 +110,8 @@ func (d *decision) add(results []client.Result, bidders []bidder) {
 	for b := range bidders {
 		var allowed uses
 		for i := range results {
-			// This server can't meet obligations, such as recording each use, so it denies.
+			// Treat a result with obligations, such as recording each use, as a denial, because
+			// this server can't fulfill them.
 			if r := &results[i]; r.Obligations == 0 && r.AllowsVendor(bidders[b].Vendor) {
 				allowed |= usesOf[i]
 			}

@@ -1,5 +1,5 @@
-// Adserver answers bid requests of OpenRTB, and gives bidders only the personal data that consentd
-// allows for the person.
+// Adserver handles OpenRTB bid requests, and gives bidders only the personal data that consentd
+// allows.
 package main
 
 import (

@@ -14,14 +14,14 @@ import (
 type uses uint8
 
 const (
-	personalize uses = 1 << iota // choose ads by a profile
-	measure                      // count views of ads, and clicks
+	personalize uses = 1 << iota // select ads based on a profile
+	measure                      // count ad impressions and clicks
 	locate                       // use the precise location
 
 	everything = personalize | measure | locate
 )
 
-// The kinds of personal data, as reports name them.
+// Categories of personal data, as shown in reports.
 const (
 	kindIDs        = "ids"
 	kindCookies    = "cookies"
@@ -33,16 +33,17 @@ const (
 
 // personalField is a field of a bid request that holds personal data.
 type personalField struct {
-	path  string // as in JSON; "*.ext" is the field ext of every object that no other row covers
+	path  string // JSON path; "*.ext" matches any ext field that isn't listed explicitly
 	kind  string
 	needs uses // all of these uses must be allowed
-	// shorten returns the part that needs no permission. If it is nil, the field is removed.
+	// shorten reduces a value to the part that may be shared without permission. If shorten is nil,
+	// the whole field is removed.
 	shorten func(string) string
 }
 
-// personalData lists the personal data of a bid request, and the permission that each field needs.
-// The fields that aren't personal data are in testdata/not_personal.txt: a test finds fields that
-// are in neither list, such as those of a new version of OpenRTB.
+// personalData lists the bid request fields that hold personal data, and the permission that each
+// requires. testdata/not_personal.txt lists all other fields. A test fails if a field is in neither
+// list, for example after an OpenRTB upgrade.
 var personalData = []personalField{
 	{"user.id", kindIDs, personalize, nil},
 	{"user.buyeruid", kindIDs, personalize, nil},
@@ -94,8 +95,8 @@ func withoutQuery(address string) string {
 	return address
 }
 
-// network returns the network of an IP address: 24 bits of IPv4, 48 bits of IPv6. Some exchanges
-// write IPv6 addresses to device.ip.
+// network truncates an IP address to its /24 (IPv4) or /48 (IPv6) prefix. It detects the address
+// family, because some exchanges put IPv6 addresses in device.ip.
 func network(address string) string {
 	ip, err := netip.ParseAddr(address)
 	if err != nil {
@@ -103,7 +104,7 @@ func network(address string) string {
 	}
 	ip = ip.Unmap().WithZone("")
 	if sixToFour := netip.MustParsePrefix("2002::/16"); sixToFour.Contains(ip) {
-		return "" // it contains an IPv4 address
+		return "" // a 6to4 prefix embeds the full IPv4 address
 	}
 	bits := 48
 	if ip.Is4() {
@@ -128,7 +129,7 @@ func onlySignals(ext string) string {
 		return ""
 	}
 
-	// A longer value isn't a flag, and may contain personal data.
+	// Drop values that are too long to be a flag, because they may contain personal data.
 	const longest = len(`"false"`)
 	for _, flag := range []*json.RawMessage{
 		&signals.ATTS, &signals.GDPR, &signals.GPC, &signals.Minors,
@@ -145,17 +146,17 @@ func onlySignals(ext string) string {
 	return string(text)
 }
 
-// node is a field to visit in an object of a bid request.
+// node is an element in the tree of bid request fields that contain personal data.
 type node struct {
 	index  int
-	data   *personalField // nil for an object that holds personal data
-	fields []node         // children of that object
+	data   *personalField // set for leaf nodes only
+	fields []node         // child nodes, if the field is an object
 }
 
-// personalNodes are the fields of a bid request that lead to personal data.
+// personalNodes is the tree of bid request fields that contain personal data.
 var personalNodes = nodesOf(reflect.TypeFor[openrtb2.BidRequest](), "")
 
-// nodesOf returns the nodes of an object, or of the objects in a list.
+// nodesOf builds the tree of personal data fields for type t, following pointers and slices.
 func nodesOf(t reflect.Type, path string) (nodes []node) {
 	for t.Kind() == reflect.Pointer || t.Kind() == reflect.Slice {
 		t = t.Elem()
@@ -200,7 +201,7 @@ type stripper struct {
 	kept    []string
 }
 
-// strip replaces an object, or a list of objects, by a copy without the personal data.
+// strip replaces an object or a list of objects with a copy that omits the personal data.
 func (s *stripper) strip(v reflect.Value, nodes []node) {
 	switch {
 	case v.Kind() == reflect.Struct:

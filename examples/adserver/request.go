@@ -28,7 +28,8 @@ type request struct {
 	isForMinors bool
 }
 
-// readRequest reads a bid request of OpenRTB 2.6 or older, and normalizes it to the 2.6 layout.
+// readRequest parses an OpenRTB bid request (version 2.6 or older), and normalizes it to the 2.6
+// layout.
 func readRequest(body io.Reader) (r request, err error) {
 	text, err := io.ReadAll(io.LimitReader(body, maxRequestBytes+1))
 	switch {
@@ -56,8 +57,8 @@ func readRequest(body io.Reader) (r request, err error) {
 	return r, err
 }
 
-// readExtensions reads the person's choices, and moves the fields that OpenRTB 2.5 had in
-// extensions to their places in 2.6.
+// readExtensions reads the person's privacy choices, and copies OpenRTB 2.5 extension fields to
+// their OpenRTB 2.6 equivalents.
 func (r *request) readExtensions() error {
 	var user struct {
 		Consent string         `json:"consent"`
@@ -123,9 +124,9 @@ func readExtension(of string, text json.RawMessage, to any) error {
 // an IP address, and a withdrawal applies wherever the person travels. A request without a consent
 // string therefore gets a contextual ad.
 //
-// For visitors from the US, give each purpose the channels eu and us, so that a refusal in Europe
-// denies both. If a request has a section for the US and no TC string, ask for the channel us. Each
-// bidder then gets that permission's answer. See ../../docs/ads.md.
+// To support US visitors, define the channels "eu" and "us" for each purpose, so that a refusal in
+// Europe denies both. If a request has a US section in its GPP string and no TC string, check the
+// "us" channel. That result then applies to every bidder. See ../../docs/ads.md.
 func newSignals(consent, gpp string, gppSID []int8, objects bool) client.Signals {
 	s := client.Signals{TCString: consent, GPP: gpp, GPC: objects}
 	for _, id := range gppSID {
@@ -179,8 +180,8 @@ func optsOut(usPrivacy string) bool {
 	return err != nil || optOuts.Any()
 }
 
-// isChild reports whether the person may be under 18. Bidders get no profile of minors (Regulation
-// (EU) 2022/2065, Article 28).
+// isChild reports whether the person may be under 18. Minors' profiles aren't shared with bidders
+// (Regulation (EU) 2022/2065, Article 28).
 func (r *request) isChild(now time.Time) bool {
 	mayBeUnder18 := r.User.Yob != 0 && int64(now.Year())-r.User.Yob <= 18
 	return r.Regs.COPPA != 0 || r.isForMinors || mayBeUnder18
@@ -200,7 +201,7 @@ func (r *request) ids() (all []string) {
 		for _, e := range r.User.EIDs {
 			for _, u := range e.UIDs {
 				if u.ID != "" && (u.AType == adcom1.AgentTypePerson) == ofPersons {
-					add(e.Source + ":" + u.ID) // ids are unique at their source only
+					add(e.Source + ":" + u.ID) // ids are only unique within a source
 				}
 			}
 		}
@@ -231,8 +232,8 @@ func (r *request) sharesLocation(now time.Time) bool {
 	})
 }
 
-// euStrings returns the TC strings among the signals, or none if a section for another region may
-// be in force.
+// euStrings returns the TC strings in s. It returns nil if a GPP section for a region outside the
+// EU may apply.
 func euStrings(s *client.Signals) (all []string) {
 	isEU := func(id int32) bool { return id == int32(tcf.SectionEU) }
 	if slices.ContainsFunc(s.GPPSID, func(id int32) bool { return id > 0 && !isEU(id) }) {

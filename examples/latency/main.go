@@ -88,7 +88,7 @@ func run(args []string, out io.Writer) error {
 		return err
 	}
 
-	// A tenth of the checks warm the connection up, and aren't measured.
+	// Warm up the connection with an extra 10 % of checks, which aren't measured.
 	if _, err := ask(c, o, (o.checks+9)/10); err != nil {
 		return err
 	}

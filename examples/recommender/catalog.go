@@ -35,7 +35,7 @@ func profileOf(visitor string) offer {
 	return interests[crc32.ChecksumIEEE([]byte(visitor))%uint32(len(interests))]
 }
 
-// pageFor picks products and an ad. It reads the visitor's profile only for what is allowed.
+// pageFor picks products and an ad. It reads the visitor's profile only for allowed purposes.
 func pageFor(visitor string, allowed decision) page {
 	p := page{
 		Title: "bestsellers", Products: everybody.products, Ad: ad{"contextual", everybody.ad},

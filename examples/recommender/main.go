@@ -17,7 +17,7 @@ import (
 	"github.com/consentd/consentd/client"
 )
 
-// checkTimeout is how long a page waits for consentd. Then it goes out without personal data.
+// checkTimeout is how long the shop waits for consentd before it serves an unpersonalized page.
 const checkTimeout = 50 * time.Millisecond
 
 func main() {
@@ -36,7 +36,7 @@ func main() {
 }
 
 func run(ctx context.Context, addr, listen string, near int64) error {
-	// WithoutWaiting: the shop also sells while consentd can't be reached.
+	// Use WithoutWaiting so that the shop starts even if consentd is unreachable.
 	options := []client.Option{client.WithTimeout(checkTimeout), client.WithoutWaiting()}
 	if near > 0 {
 		options = append(options, client.WithNearCache(near))

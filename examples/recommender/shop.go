@@ -29,13 +29,13 @@ type consentd interface {
 // decision says which uses of a visitor's profile are allowed. The zero value allows none.
 type decision struct {
 	products, ad bool
-	reasons      []string // for each of the permissions
+	reasons      []string // one per permission
 }
 
-// check asks consentd about a visitor. Without an answer, nothing is allowed.
+// check asks consentd which uses of a visitor's profile are allowed. It fails closed.
 func check(ctx context.Context, c consentd, visitor string) decision {
 	if visitor == "" {
-		return decision{} // nobody to ask about
+		return decision{} // anonymous visitor
 	}
 	results, err := c.CheckAll(ctx, client.Question{Subject: visitor}, permissions...)
 	if err != nil {
@@ -47,8 +47,8 @@ func check(ctx context.Context, c consentd, visitor string) decision {
 	}
 }
 
-// isAllowed is false for an answer with obligations, such as recording each use, because the shop
-// doesn't meet any.
+// isAllowed reports whether r is an unconditional ALLOW. The shop can't fulfill obligations, such
+// as recording each use, so it treats a result that has any as a denial.
 func isAllowed(r client.Result) bool { return r.Err == nil && r.Allowed && r.Obligations == 0 }
 
 func reasonOf(r client.Result) string {
@@ -79,8 +79,8 @@ func newHandler(c consentd) http.Handler {
 	return http.NewCrossOriginProtection().Handler(mux)
 }
 
-// visitorOf returns the customer number of a visitor who is logged in. A real shop finds it in the
-// session, because anybody can write a cookie.
+// visitorOf returns the logged-in visitor's customer id. A real shop would take it from the
+// session, because cookies can be forged.
 func visitorOf(r *http.Request) string {
 	cookie, err := r.Cookie("visitor")
 	if err != nil {
@@ -110,7 +110,8 @@ func saveAnswer(w http.ResponseWriter, r *http.Request, c consentd) {
 		form.Choices[permission] = answer == "yes"
 	}
 
-	// The client finishes an opt-out even if the visitor closes the browser.
+	// RecordForm still records an opt-out if the visitor closes the browser and cancels the
+	// request.
 	if err := c.RecordForm(r.Context(), form); err != nil {
 		slog.Error("answer not saved", "error", err)
 		http.Error(w, "your answer isn't saved: please try again", http.StatusServiceUnavailable)

@@ -76,7 +76,7 @@ func run(ctx context.Context, o options, out io.Writer) (err error) {
 	return show(adserver.Running, adserver.URL, views, out)
 }
 
-// biddersFile returns the file with the bidders. The last one has no id in the Global Vendor List.
+// biddersFile returns the bidder list as JSON. The last bidder has no Global Vendor List id.
 func biddersFile() []byte {
 	list := make([]map[string]any, bidderCount)
 	for i := range list {

@@ -13,7 +13,7 @@ import (
 )
 
 const (
-	ownIDs  = "shop.example" // the source of customer numbers
+	ownIDs  = "shop.example" // EID source for the shop's customer ids
 	website = "news.example"
 )
 
@@ -32,7 +32,8 @@ type answer struct {
 	gpc     bool
 	// record returns the events to record before the request. It may be nil.
 	record func(p *person) []*consentv1.Event
-	// The expected numbers of bidders that receive ids and profiles, and the full IP address.
+	// Expected bidder counts. personalized counts bidders that receive ids and profiles, and
+	// measured counts bidders that receive the full IP address.
 	personalized, measured int
 }
 
@@ -70,7 +71,7 @@ func (c choice) with(vendors int) choice {
 	return c
 }
 
-// refusingAdServer returns the choice without a consent to the ad server's own vendor.
+// refusingAdServer returns a copy of c that withholds consent from the ad server's own vendor id.
 func (c choice) refusingAdServer() choice {
 	c.vendors = withoutOwnVendor(c.vendors)
 	return c

@@ -17,7 +17,7 @@ import (
 // show sends the requests and prints the report.
 func show(ctx context.Context, server string, views []view, out io.Writer) error {
 	results := make([]reply, len(views))
-	var first demo.Times // checks of people whom the ad server saw for the first time
+	var first demo.Times // check latency of each person's first request
 	seen := map[*person]bool{}
 	for i, v := range views {
 		var err error
@@ -134,7 +134,7 @@ func compare(
 
 	for i := range 3 * len(views) {
 		v := views[i%len(views)]
-		live := bytes.Replace(v.body, []byte(`"test":1,`), nil, 1) // without an explanation
+		live := bytes.Replace(v.body, []byte(`"test":1,`), nil, 1) // turn off test mode
 		for turn := range paths {
 			path := (i + turn) % len(paths)
 			r, err := send(ctx, server+paths[path], live)
@@ -164,7 +164,7 @@ func compare(
 	return nil
 }
 
-// view is a bid request that is sent for a person.
+// view is a page view: a person and the encoded bid request.
 type view struct {
 	person *person
 	body   []byte

@@ -19,7 +19,7 @@ type choice struct {
 	disclosed []int // vendors that the banner listed
 }
 
-// String returns the TC string of version 2.3.
+// String encodes c as a TCF v2.3 consent string.
 func (c choice) String() string {
 	const (
 		version          = 2
@@ -34,8 +34,8 @@ func (c choice) String() string {
 
 	var core bits
 	core.number(version, 6)
-	core.number(tenths, 36) // created
-	core.number(tenths, 36) // updated
+	core.number(tenths, 36) // creation time
+	core.number(tenths, 36) // time of the last update
 	core.number(consentPlatform, 12)
 	core.number(platformVersion, 12)
 	core.number(screen, 6)
@@ -43,16 +43,16 @@ func (c choice) String() string {
 	core.number(vendorList, 12)
 	core.number(policyVersion, 6)
 	core.number(1, 1) // service-specific, which is mandatory
-	core.number(0, 1) // standard texts
+	core.number(0, 1) // no non-standard texts
 
 	core.set(c.features, 12)
 	core.set(c.purposes, 24)
 	core.set(c.interests, 24)
-	core.number(0, 1) // purpose 1 was asked for
+	core.number(0, 1) // purpose 1 was disclosed
 	core.letters("DE")
 	core.vendors(c.vendors)
 	core.vendors(c.vendors)
-	core.number(0, 12) // publisher restrictions
+	core.number(0, 12) // no publisher restrictions
 
 	var disclosed bits
 	disclosed.number(disclosedVendors, 3)
@@ -72,7 +72,8 @@ func (b *bits) letters(code string) {
 	}
 }
 
-// set writes a bit for each number from 1 to size.
+// set writes a bit field of the given size, in which bit n (counting from 1) is set if n is in
+// members.
 func (b *bits) set(members []int, size int) {
 	for n := 1; n <= size; n++ {
 		if slices.Contains(members, n) {

@@ -9,10 +9,11 @@ import (
 	"strconv"
 )
 
-// Every measuringEvery-th bidder only measures ads, and has registered no purpose for profiles.
+// measuringEvery makes every fifth bidder measurement-only, with no profiling purposes registered.
 const measuringEvery = 5
 
-// withProfiles returns how many of the first bidders have registered the purposes for profiles.
+// withProfiles returns how many of the given number of bidders are registered for the profiling
+// purposes.
 func withProfiles(bidders int) int { return bidders - bidders/measuringEvery }
 
 // vendorListFile returns a made-up Global Vendor List, in the format of the IAB's vendor-list.json.
@@ -31,8 +32,8 @@ func vendorListFile() []byte {
 	return toJSON(map[string]any{"gvlSpecificationVersion": 3, "vendors": vendors})
 }
 
-// policyWithVendors writes a copy of the policy with the registrations of all vendors into a
-// directory, and returns its path.
+// policyWithVendors copies the policy to dir, adds all vendor registrations to the copy, and
+// returns its path.
 func policyWithVendors(ctx context.Context, o options, dir string) (string, error) {
 	document, err := os.ReadFile(o.policy)
 	if err != nil {

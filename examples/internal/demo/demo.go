@@ -55,7 +55,7 @@ func (o output) Write(text []byte) (int, error) {
 	return n, err
 }
 
-// Times are measured durations.
+// Times is a list of latency samples.
 type Times []time.Duration
 
 // Percentile returns the given percentile, or 0 without samples.
@@ -105,7 +105,7 @@ const StartTimeout = time.Minute
 
 // Servers are programs that run until the demo ends.
 type Servers struct {
-	Dir     string // temporary directory for their files
+	Dir     string // temporary directory for the servers' files
 	started []*Server
 }
 

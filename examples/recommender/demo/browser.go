@@ -12,7 +12,7 @@ import (
 	"github.com/consentd/consentd/examples/internal/demo"
 )
 
-// browser sends the requests of visitors to the shop.
+// browser sends requests to the shop on behalf of visitors.
 type browser struct {
 	shop string
 }
@@ -34,7 +34,7 @@ func (p *page) isPersonal() bool {
 	return p.Title != "bestsellers" || p.Ad.Kind != "contextual"
 }
 
-// reason returns consentd's reason, or both if they differ.
+// reason returns the decision reasons for the page's two permissions, without duplicates.
 func (p *page) reason() string {
 	if len(p.Reasons) == 2 && p.Reasons[0] == p.Reasons[1] {
 		return p.Reasons[0]

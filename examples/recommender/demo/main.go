@@ -85,7 +85,7 @@ func run(ctx context.Context, o options, out io.Writer) (err error) {
 // scope lists the permissions that the shop checks.
 var scope = &consentv1.Scope{Permissions: []string{"recommendations/web", "ad_personalization/web"}}
 
-// consent returns the event of a visitor who agreed before the demo.
+// consent returns a consent event for a visitor who opted in before the demo starts.
 func consent(visitor string) *consentv1.Event {
 	return &consentv1.Event{
 		Subject: visitor, Kind: consentv1.EventKind_EVENT_KIND_GRANTED, Scope: scope,

@@ -20,7 +20,7 @@ type story struct {
 	out    io.Writer
 }
 
-// The reason for an ALLOW, and the shop's reason when consentd doesn't answer.
+// Decision reasons. The shop reports noAnswer itself when consentd doesn't respond.
 const (
 	agreed   = "CONSENT"
 	noAnswer = "NO_ANSWER"
@@ -83,7 +83,8 @@ with TCF), make demo-cluster (failover), make demo-lists (mailing lists).`)
 
 func (s *story) say(format string, args ...any) { fmt.Fprintf(s.out, format+"\n", args...) }
 
-// show prints a page, or returns an error if consentd's reason differs or the shop ignores it.
+// show loads and prints a visitor's page. It returns an error if the decision reason isn't the
+// expected one, or if the page contradicts the decision.
 func (s *story) show(ctx context.Context, visitor, reason string) error {
 	p, err := s.shop.answered(ctx, visitor, reason)
 	if err != nil {
@@ -106,7 +107,8 @@ func (b *browser) answered(ctx context.Context, visitor, reason string) (page, e
 	}
 }
 
-// verify returns an error for a page that doesn't fit the expected reason.
+// verify returns an error unless the page has the expected reason, and is personalized exactly when
+// the visitor has consented.
 func (p *page) verify(visitor, reason string) error {
 	if p.reason() == reason && p.isPersonal() == (reason == agreed) {
 		return nil
@@ -181,8 +183,8 @@ func (s *story) withdraw(ctx context.Context, visitor string) (time.Duration, er
 type latencies struct {
 	shop         *browser
 	path, reason string
-	first        demo.Times // the check of each visitor's first page
-	whole, check demo.Times // page and check times of later pages
+	first        demo.Times // check latency on each visitor's first page load
+	whole, check demo.Times // total and check latency on subsequent page loads
 	unanswered   int        // checks that timed out
 }
 
