@@ -89,7 +89,7 @@ func writeTar(w io.Writer, entries []entry, at time.Time) error {
 	return archive.Close()
 }
 
-// filesBelow returns an entry for each file at or below a path in a directory.
+// filesBelow returns an archive entry for each file in the tree at folder/root.
 func filesBelow(folder, root string) (entries []entry, err error) {
 	err = fs.WalkDir(os.DirFS(folder), root, func(name string, d fs.DirEntry, err error) error {
 		if err != nil || d.IsDir() {

@@ -61,7 +61,7 @@ func (r *release) writeImage(targets []platform, program string) error {
 	})
 }
 
-// image returns the image of a program for one architecture, with a single layer.
+// image builds a program's single-layer container image for one architecture.
 func (r *release) image(target platform, program string) (v1.Image, error) {
 	path := filepath.Join(r.scratch, "layer_"+program+target.arch+".tar")
 	file, err := os.Create(path)
@@ -70,7 +70,7 @@ func (r *release) image(target platform, program string) (v1.Image, error) {
 	}
 	err = writeTar(file, []entry{
 		{name: "usr/bin/" + program, source: r.binary(target, program), mode: 0o755},
-		{name: "tmp", mode: 0o777}, // commands spool stdin there
+		{name: "tmp", mode: 0o777}, // for commands that spool stdin to a file
 		{name: "var/lib/consentd", mode: 0o700, owner: imageUser},
 	}, r.time)
 	if err := errors.Join(err, file.Close()); err != nil {

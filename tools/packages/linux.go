@@ -103,8 +103,9 @@ func (r *release) contentsOf(target platform, program, format string) (contents 
 	return contents
 }
 
-// writeSidecarFiles adapts the sidecar's unit and settings for the consentd package: the unit runs
-// 'consentd sidecar', and the settings omit HTTP, so that an upgrade opens no new port.
+// writeSidecarFiles adapts the sidecar's systemd unit and configuration for the consentd package.
+// The unit runs 'consentd sidecar', and the configuration omits HTTP, so that an upgrade opens no
+// new port.
 func (r *release) writeSidecarFiles() error {
 	deploy := filepath.Join(r.root, "deploy", "systemd")
 	unit, unitErr := os.ReadFile(filepath.Join(deploy, "consentd-sidecar.service"))

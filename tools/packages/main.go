@@ -125,7 +125,8 @@ func (r *release) build(ctx context.Context) error {
 	return r.writeChecksums()
 }
 
-// buildTarget writes the archive of a platform, and for Linux the packages of both programs.
+// buildTarget builds the archive for a platform. On Linux targets, it also builds deb and rpm
+// packages for both programs.
 func (r *release) buildTarget(ctx context.Context, target platform) error {
 	if err := r.compile(ctx, target, "consentd"); err != nil {
 		return err

@@ -107,7 +107,7 @@ var (
 	roff        = strings.NewReplacer(`\`, `\e`, "-", `\-`, "\n.", "\n\\&.", "\n'", "\n\\&'")
 )
 
-// writeManual writes the help of a command and of its subcommands as sections of a manual page.
+// writeManual writes the help text for a command and each of its subcommands as man page sections.
 func writeManual(page *bytes.Buffer, ask func(...string) ([]byte, error), command ...string) error {
 	help, err := ask(append(command, "--help")...)
 	if err != nil {
