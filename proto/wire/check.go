@@ -32,9 +32,10 @@ type Question struct {
 // Size returns the encoded size of a decoded request.
 func (q *Question) Size() int { return q.size }
 
-// MaxSize returns an upper bound on the request's encoded size within Questions.
+// MaxSize returns an upper bound on the request's encoded size when it is nested in a
+// StreamCheckRequest.
 func (q *Question) MaxSize() int {
-	const framing = 11 + 2*6 // an id, and two tags and lengths
+	const framing = 11 + 2*6 // correlation id, plus two tag/length prefixes
 	const numbers = 2 + 11   // SimilarGoods and SubjectType
 	most := framing + numbers + fieldSize(len(q.Tenant)) + fieldSize(len(q.Subject))
 	for _, texts := range [][]string{q.Permissions, q.AlsoKnownAs} {
@@ -46,7 +47,7 @@ func (q *Question) MaxSize() int {
 		most += fieldSize(proto.Size(q.Consistency))
 	}
 	if s := q.Signals; s != nil {
-		const rest = 2 + 3*6 // GPC, and three tags with their lengths
+		const rest = 2 + 3*6 // GPC, plus three tag/length prefixes
 		most += rest + fieldSize(len(s.TCString)) + fieldSize(len(s.GPP)) + 10*len(s.GPPSID) +
 			5*len(s.Vendors)
 	}
@@ -266,7 +267,7 @@ func (r *Result) append(b []byte) ([]byte, error) {
 		b = appendDuration(b, 6, r.CacheFor)
 	}
 
-	// The field "allowed" repeats the decision.
+	// Derive the "allowed" field from the decision.
 	if r.Decision == consentv1.Decision_DECISION_ALLOW {
 		b = append(b, 7<<3|varintType, 1)
 	}

@@ -15,7 +15,7 @@ type Asked = StreamQuestion
 // Deprecated: use Question.
 type BatchQuestion = Question
 
-// Most returns an upper bound on the request's encoded size within Questions.
+// Most is the former name of MaxSize.
 //
 // Deprecated: use MaxSize.
 func (q *Question) Most() int { return q.MaxSize() }

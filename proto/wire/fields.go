@@ -16,7 +16,7 @@ const (
 	bytesType  = 2 // length-delimited: a string, a message, or packed numbers
 )
 
-// The functions below append a field to a message. They omit a field with its default value.
+// The functions below append one field to an encoded message, omitting default values.
 
 func appendVarint(b []byte, field byte, n uint64) []byte {
 	if n == 0 {
@@ -44,7 +44,7 @@ func appendMessage(b []byte, field byte, m proto.Message) ([]byte, error) {
 	return endMessage(b, at), err
 }
 
-// encodable is a pointer to a message of this package, or to a part of one.
+// encodable is the constraint for pointers to messages that can append their own encoding.
 type encodable[M any] interface {
 	*M
 	append(to []byte) ([]byte, error)
@@ -114,13 +114,13 @@ func endMessage(b []byte, at int) []byte {
 	return b
 }
 
-// fieldReader decodes the fields of a message on the fast path. If slow is set, the result is
-// invalid, and the generated code has to decode the message first: see read.
+// fieldReader is the fast-path field decoder. If it sets r.slow, its result is invalid and the
+// message must first be normalized by the generated code.
 type fieldReader struct {
 	left  string
 	slow  bool
 	field byte   // number of the current field
-	seen  uint32 // bitset of the fields passed to once
+	seen  uint32 // bitset of field numbers, for detecting duplicates
 }
 
 // more reports whether there is another field.

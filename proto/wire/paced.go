@@ -27,8 +27,9 @@ type unpaced struct{}
 
 func (unpaced) Pace() {}
 
-// UnmarshalPaced decodes like Codec.Unmarshal, into BatchQuestions, a Chunk, or a generated message
-// of this API. The message shares the memory of data, so the caller must never change data again.
+// UnmarshalPaced is like Codec.Unmarshal, but calls p.Pace periodically. It supports
+// BatchQuestions, Chunk and this API's generated messages. The result may alias data, which must
+// not be modified afterwards.
 func UnmarshalPaced(data []byte, into any, p Pacer) error {
 	text := unsafe.String(unsafe.SliceData(data), len(data)) //nolint:gosec // data is never changed
 	switch m := into.(type) {
@@ -101,8 +102,8 @@ func partSize(data []byte) (size int) {
 	return size
 }
 
-// nestedMessage returns the target and the content of a part that consists of one large message
-// field. It returns nil for other parts, including elements of repeated fields.
+// nestedMessage returns the submessage to decode into and its encoded bytes, if part is a single
+// large, non-repeated message field. Otherwise it returns nil.
 func nestedMessage(part []byte, of protoreflect.Message) (nested proto.Message, content []byte) {
 	number, wireType, tagSize := protowire.ConsumeTag(part)
 	if len(part) <= partBytes || tagSize < 0 || wireType != protowire.BytesType {
