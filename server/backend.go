@@ -10,14 +10,14 @@ import (
 	peerv1 "github.com/consentd/consentd/proto/peer/v1"
 )
 
-// State is the state that checks are decided from: the cluster's node on a replica, the SDK's near
-// cache on a sidecar.
+// State provides the data for checks. It is the cluster node on a replica, and the SDK's near cache
+// on a sidecar.
 type State interface {
 	// View returns the newest state that satisfies c. It may return ErrStale, ErrNotReady, ErrEpoch
 	// or the context's error.
 	View(ctx context.Context, c consent.Consistency) (consent.View, error)
-	// Record returns a subject's record, or nil if there is none. The record is in buf, or
-	// allocated if it is longer. It is at least as new as any View loaded before.
+	// Record returns a subject's record, or nil if there is none. The record is stored in buf if it
+	// fits, and is at least as new as any previously loaded View.
 	Record(
 		ctx context.Context, t *consent.Tenant, subject string, buf *consent.Buffer,
 	) (consent.Record, error)
@@ -84,8 +84,8 @@ type Policies interface {
 type Cluster interface {
 	// Status returns the members, and the health of those that are reachable.
 	Status(ctx context.Context) (*consentv1.GetClusterStatusResponse, error)
-	// Join adds this new replica to a cluster, and returns the cluster's id. The addresses are API
-	// addresses of members, and the first that answers is used.
+	// Join adds this replica to an existing cluster and returns the cluster's id. addresses lists
+	// the members' API addresses, and the first one to respond is used.
 	Join(ctx context.Context, addresses []string) (clusterID string, err error)
 	// RemoveMember removes a replica from the cluster.
 	RemoveMember(ctx context.Context, id string) error
@@ -96,7 +96,7 @@ type Cluster interface {
 	// TransferLeadership makes another voter the leader and returns its id. An empty id leaves the
 	// choice to the cluster.
 	TransferLeadership(ctx context.Context, id string) (leader string, err error)
-	// TakeSnapshot takes a snapshot of this replica, and returns the last index in it.
+	// TakeSnapshot snapshots this replica's state and returns the snapshot's last log index.
 	TakeSnapshot(ctx context.Context) (index uint64, err error)
 	// BackUp writes a consistent copy of the whole state, which includes every write acknowledged
 	// before the call.
@@ -109,9 +109,8 @@ type Cluster interface {
 // Watching provides a replica's change feed to near caches. A position is a Raft log index, so it
 // is the same on every replica.
 type Watching interface {
-	// Changes returns the changes between a position and the newest position. It stops early if the
-	// number of subjects exceeds most. For a zero position it returns the newest position and all
-	// tenants.
+	// Changes returns the changes after the given position, stopping early once the subject limit
+	// (most) is exceeded. Given a zero position, it returns the newest position and all tenants.
 	//
 	// If nothing changed, Changes returns the same position. It may return ErrEpoch,
 	// ErrPositionGone, or ErrOverrun if the reader fell behind. The space buffer is reused for the
@@ -122,8 +121,8 @@ type Watching interface {
 	// Beyond returns a channel that is closed once there may be changes after index. A caller that
 	// stops waiting must call leave.
 	Beyond(index uint64) (reached <-chan struct{}, leave func())
-	// Fill returns a copy of a subject's record at one exact position, which is no older than
-	// atLeast. The id has to be normalized.
+	// Fill returns a copy of a subject's record as of a single log position, no older than atLeast.
+	// The id must be normalized.
 	Fill(
 		ctx context.Context, tenant, subject string, atLeast consent.Revision,
 	) (consent.FillResult, error)
@@ -139,7 +138,7 @@ type Discovery interface {
 	// Promise records this new replica's commitment to join the cluster that another replica is
 	// about to bootstrap.
 	Promise(ctx context.Context, promise *peerv1.PromiseRequest) error
-	// Enrol adds a new replica to the cluster (a join).
+	// Enrol handles a new replica's request to join the cluster.
 	Enrol(ctx context.Context, enrol *peerv1.EnrolRequest) (*peerv1.EnrolResponse, error)
 }
 
@@ -156,7 +155,7 @@ type CacheState interface {
 	Look(
 		ctx context.Context, t *consent.Tenant, subject string,
 	) (consent.View, consent.Record, error)
-	// Held returns the result of Look if the record is cached. It never blocks.
+	// Held is like Look, but never blocks. It returns false on a cache miss.
 	Held(t *consent.Tenant, subject string) (consent.View, consent.Record, bool)
 	// Foresee prefetches the CPU cache lines that Held will read for the subjects. It doesn't
 	// retain the slice.

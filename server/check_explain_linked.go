@@ -17,9 +17,8 @@ import (
 
 // GroupRecords is a Records that finds the records of linked ids. cluster.Node implements it.
 type GroupRecords interface {
-	// LinkedRecords returns the records of a subject's linked ids, as checks read them. at is
-	// consent.MaxTime for the present. Records for a past time include events that were recorded
-	// later.
+	// LinkedRecords returns the records of a subject's linked ids, as a check would see them. Pass
+	// consent.MaxTime for the present. Records for a past time include events recorded after it.
 	LinkedRecords(
 		ctx context.Context, t *consent.Tenant, subject string, at consent.Time,
 	) (map[consent.Pseudonym]consent.Record, error)
@@ -31,8 +30,8 @@ type linkedID struct {
 	record    consent.Record // includes the blocking events of the request's aliases
 }
 
-// readLinkedIDs loads the subject's linked ids into x, if the request asks for them. at is as for
-// LinkedRecords, and aliases contains the aliases' records at that time.
+// readLinkedIDs loads the subject's linked ids into x, if requested. It takes the time to read at
+// (consent.MaxTime for the present) and the aliases' records at that time.
 func (s *permissionService) readLinkedIDs(
 	ctx context.Context, r *consentv1.ExplainRequest, at consent.Time, aliases []consent.Record,
 	x *explainer,

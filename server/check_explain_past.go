@@ -26,7 +26,7 @@ type PastRecords interface {
 type pastQuestion struct {
 	records        PastRecords
 	at             consent.Time
-	byNewestPolicy bool // the tenant had no policy yet
+	byNewestPolicy bool // set if the tenant had no policy at that time
 }
 
 // explainPast implements Explain for a past time.
@@ -176,8 +176,8 @@ func (s *permissionService) readPast(
 	return nil
 }
 
-// withRecords returns an explainer that answers the same request from different records of the
-// subject and its aliases. It omits the steps.
+// withRecords returns an explainer for the same request that uses the given records (the subject's,
+// then its aliases') and omits the evaluation steps.
 func (x *explainer) withRecords(records []consent.Record) *explainer {
 	return &explainer{
 		person:    x.person,

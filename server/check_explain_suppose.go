@@ -38,7 +38,7 @@ func (s *permissionService) supposedRecord(
 		return nil, err
 	}
 
-	// A record that was folded from the subject's history lacks the blocking events of linked ids.
+	// Add back the blocking events of linked ids, which refolding the subject's history drops.
 	if stored.HasLinks() {
 		record = checkcore.Join(tenant, record, stored)
 	}
@@ -116,7 +116,7 @@ func supposedEvents(
 			return nil, rpcerror.Invalid(field+".occurred_at",
 				"missing: set the time of the hypothetical event")
 		}
-		// A consent in the future would be clamped to now, and could then override a withdrawal.
+		// Reject a future-dated consent: clamping it to now could make it override a withdrawal.
 		if event.OccurredAt > now && !event.IsDenial() {
 			return nil, rpcerror.Invalid(field+".occurred_at",
 				"only blocking events can be in the future")

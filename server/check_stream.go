@@ -14,11 +14,11 @@ import (
 	"google.golang.org/grpc"
 )
 
-// streamCheck answers the checks of many callers on one stream. A check with local data is answered
-// by the goroutine that reads the stream: it takes about a microsecond, less than a switch to
-// another goroutine. A check that may block is deferred to another goroutine, so that later checks
-// can overtake it. A message costs several times as much as a check, so checks that arrive in one
-// message are answered in one message, and their cache misses in a second one.
+// streamCheck serves checks that many callers multiplex on one stream. Checks with local data run
+// inline on the reading goroutine, since they take about a microsecond, less than a goroutine
+// switch. Checks that may block run in other goroutines to avoid head-of-line blocking. A message
+// costs several times as much as a check, so checks that arrive together are answered in one
+// message, and their cache misses in a second.
 func (s *permissionService) streamCheck(_ any, stream grpc.ServerStream) error {
 	checks := checkStream{
 		service: s,
@@ -95,8 +95,8 @@ func (s *checkStream) answerMessage() error {
 	return s.send(&s.answers)
 }
 
-// prefetch loads the cache lines of the records that the checks of a message need. It is only an
-// optimization: it covers the tenant of the first check, and ids that are already normalized.
+// prefetch warms the CPU cache with the records for a message's checks. It is best effort, covering
+// only the first check's tenant and ids that are already normalized.
 func (s *checkStream) prefetch() {
 	questions := s.questions.List
 	hasOneID := len(questions) == 1 && len(questions[0].Check.AlsoKnownAs) == 0

@@ -17,12 +17,12 @@ import (
 // immediately, because waiting for a slot would block the checks that can be answered locally.
 const maxDeferredQuestions = 1024
 
-// missTimeout limits how long a slow fetch delays the other misses of its message. The fetch
-// continues after the timeout, and the check that needs the record joins it.
+// missTimeout limits how long one slow fetch can delay the other cache misses in the same message.
+// The fetch keeps running after the timeout, and the check that needs its record waits for it.
 const missTimeout = 20 * time.Millisecond
 
-// deferredQuestion is a streamed check that waits for a record, a revision or a replica. It was
-// admitted once, and holds its capacity and a slot until it is answered.
+// deferredQuestion is a streamed check that is waiting for a record, a revision or a replica. It
+// holds its admission reservation and one of the stream's slots until it is answered.
 type deferredQuestion struct {
 	wire.StreamQuestion
 	held auth.Reservation

@@ -64,7 +64,7 @@ func (s *clusterService) JoinCluster(
 		}
 	}
 
-	// Joining may last until the deadline, and must not hold up Drain.
+	// Join may block until the deadline, so stop waiting for it if the server drains.
 	response := &consentv1.JoinClusterResponse{}
 	err := s.tasks.UntilDrained(func() error {
 		return s.tasks.Try(ctx, func() (err error) {
@@ -81,8 +81,8 @@ func (s *clusterService) JoinCluster(
 // GoneMemberRemover is a Cluster that can remove a replica even if it held the last copy of
 // acknowledged writes.
 type GoneMemberRemover interface {
-	// RemoveGoneMember removes a replica whose data is lost. If that may have been the last copy of
-	// acknowledged writes, it returns the reason why the replica had stopped.
+	// RemoveGoneMember removes a replica whose data is lost. If the replica may have held the last
+	// copy of acknowledged writes, the result describes why it stopped.
 	RemoveGoneMember(ctx context.Context, id string) (lost *consentv1.MemberStop, err error)
 }
 

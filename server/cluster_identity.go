@@ -98,7 +98,7 @@ func (c *clusterIdentity) noteUpstreamCluster(ctx context.Context) {
 	case <-ctx.Done():
 	}
 
-	// If no replica has ever answered, an empty id makes the client ask again.
+	// If no replica has ever responded, report an empty cluster id so that the client asks again.
 	c.named.CompareAndSwap(nil, new(namedCluster))
 }
 

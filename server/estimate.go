@@ -15,8 +15,8 @@ import (
 
 // RecordSampler is a Records that can read a random sample. cluster.Node implements it.
 type RecordSampler interface {
-	// SampleRecords is EachRecord for a random sample, which grows until shouldStop reports true.
-	// It returns the sample's fraction of the tenant's records: above 0, and 1 for all.
+	// SampleRecords is like EachRecord, but visits a random sample until shouldStop returns true.
+	// It returns the fraction of the tenant's records sampled, in (0, 1].
 	SampleRecords(
 		ctx context.Context, t *consent.Tenant, shouldStop func() bool,
 		f func(consent.Record) error,
@@ -26,9 +26,8 @@ type RecordSampler interface {
 // UndoSampler is an ImportLister that can preview an undo for a random sample. cluster.Node
 // implements it.
 type UndoSampler interface {
-	// SampleUndo is PreviewUndo for a random sample of the import's subjects, which grows until
-	// shouldStop reports true. It returns the sample's size, and its fraction as SampleRecords
-	// does.
+	// SampleUndo is like PreviewUndo, but visits a random sample of the import's subjects until
+	// shouldStop returns true. It returns the number and fraction of subjects sampled.
 	SampleUndo(
 		ctx context.Context, tenant string, number uint64, shouldStop func() bool,
 		visit func(consent.RecordChange),

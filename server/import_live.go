@@ -41,9 +41,9 @@ func (s *importSession) writeMessage(ctx context.Context, m *importMessage) erro
 	return s.writeSteps(ctx, m, append(steps, erasures)...)
 }
 
-// stepsOf splits rows into groups that are written in sequence. Blocking events are written before
-// the other rows, so that the clock-skew check of consents sees them. A blocking event that may
-// override an earlier row starts a new pair of groups, so that it is written after that row.
+// stepsOf splits rows into groups to be written in sequence, alternating between blocking events
+// and other rows. Blocking events go first, so that consents are checked against them for clock
+// skew. A blocking event that may override an earlier row is deferred until that row is written.
 func (s *importSession) stepsOf(
 	ctx context.Context, t *writeTenant, rows []importRow,
 ) (steps [][]importRow, err error) {
@@ -87,7 +87,7 @@ func (s *importSession) mayOverrideRow(
 
 	var datedLater []string
 	for _, row := range earlierRows {
-		// Any consent may belong to this person, because a later message may link the ids.
+		// Consider consents under any id, because a later message may link that id to this person.
 		if slices.ContainsFunc(row.events, mayFollow) {
 			return true, nil
 		}
@@ -124,9 +124,9 @@ func (s *importSession) writeSteps(
 	return nil
 }
 
-// correctClockSkew lets an opt-out override a recorded consent that is dated up to five minutes
-// later, and rejects a consent that is dated less than ten seconds after a recorded opt-out.
-// A stream may lag, so the events may be of any age.
+// correctClockSkew lets an opt-out override a recorded consent dated up to five minutes later, and
+// rejects a consent dated less than ten seconds after a recorded opt-out. It applies to events of
+// any age, because the source stream may lag.
 func (s *importSession) correctClockSkew(
 	ctx context.Context, t *writeTenant, rows []importRow,
 ) error {
@@ -169,7 +169,7 @@ func (s *importSession) correctClockSkew(
 }
 
 // personOf returns the record of an event's subject, and the records of all ids that the event
-// applies to. A linked id has its Subject only if it is among the named ids.
+// applies to. For a linked id, RecordChange.Subject is set only if the id is in the given list.
 func (s *importSession) personOf(
 	ctx context.Context, t *writeTenant, sent *consent.SubjectEvent,
 	named []string, buf *consent.Buffer,

@@ -142,8 +142,8 @@ const maxCounted = 10_000
 
 // ImportLister is a Records that can list imports and preview an undo.
 type ImportLister interface {
-	// Imports returns up to limit imports of a tenant, in descending order starting at newest. Each
-	// subject count is capped by most.
+	// Imports returns up to limit of a tenant's imports, in descending order from the given import
+	// number. The last argument caps each import's subject count.
 	Imports(
 		ctx context.Context, tenant string, newest uint64, limit, most int,
 	) ([]consent.ListedImport, error)
@@ -190,11 +190,11 @@ func (s *recordService) ListImports(
 	return response, nil
 }
 
-// listImports returns a response with the result of ImportLister.Imports.
+// listImports fetches a page of imports and converts it to an API response.
 func listImports(
 	ctx context.Context, lister ImportLister, tenant string, newest uint64, limit, most int,
 ) (*consentv1.ListImportsResponse, error) {
-	// Count up to most+1 subjects, to detect whether the count is truncated.
+	// Count one subject beyond the cap to detect truncation.
 	imports, err := lister.Imports(ctx, tenant, newest, limit, most+1)
 	if err != nil {
 		return nil, err
@@ -207,7 +207,7 @@ func listImports(
 	return response, nil
 }
 
-// protoListedImport converts an import to its message. The subject count is capped by most.
+// protoListedImport converts an import to protobuf, capping its subject count at the given limit.
 func protoListedImport(listed consent.ListedImport, most int) *consentv1.ListedImport {
 	beganAt := consent.Time(listed.Number) //nolint:gosec // the number is a time
 	return &consentv1.ListedImport{

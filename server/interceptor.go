@@ -54,8 +54,8 @@ func newInterceptor(c *sharedState) *interceptor {
 func (i *interceptor) unary(
 	ctx context.Context, request any, info *grpc.UnaryServerInfo, handler grpc.UnaryHandler,
 ) (any, error) {
-	// Build measure on each call, so that the compiler inlines it and keeps the run closure on the
-	// stack. If measure were a struct field, run would escape to the heap.
+	// Construct the metrics interceptor on each call, so that the compiler can inline it. Storing
+	// it in a struct field would make the closure below escape to the heap.
 	measure := interceptors.UnaryServerInterceptor(i.calls)
 	run := func(ctx context.Context, request any) (any, error) {
 		return i.runUnary(ctx, request, info, handler)
@@ -121,8 +121,8 @@ func (i *interceptor) admit(
 	return call.Acquire(request)
 }
 
-// stream is the grpc.StreamServerInterceptor. The handlers of streams acquire capacity themselves,
-// for each message.
+// stream is the grpc.StreamServerInterceptor. It reserves no capacity, because stream handlers do
+// that per message.
 func (i *interceptor) stream(
 	service any, stream grpc.ServerStream, info *grpc.StreamServerInfo, handler grpc.StreamHandler,
 ) (err error) {

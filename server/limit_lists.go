@@ -15,9 +15,10 @@ import (
 
 // Slack values: see listlimit.Limit. Each amounts to about a megabyte once decoded.
 const (
-	callSlack = 1000 // for a list whose handler refuses the whole call
-	rowSlack  = 5000 // for the events in the rows of an import
-	// itemSlack is for names, ids and vendors. No check within its size limit exceeds it.
+	callSlack = 1000 // for lists where exceeding the limit fails the whole call
+	rowSlack  = 5000 // for events in import rows
+	// itemSlack applies to lists of names, ids and vendors. A check that fits in MaxCheckBytes
+	// can't exceed it.
 	itemSlack = convert.MaxCheckBytes
 )
 
@@ -41,11 +42,11 @@ var (
 	chunkLimit = listlimit.Limit{
 		Each: convert.MaxChunkIDs, Slack: callSlack, Remedy: "split the ids into several messages",
 	}
-	// unusualLimit is for lists that no handler limits, and that have a few elements in practice.
+	// unusualLimit applies to lists that are short in practice and have no limit in their handler.
 	unusualLimit = listlimit.Limit{Each: 1000, Slack: itemSlack, Remedy: "send fewer"}
 )
 
-// listLimits contains the limit of each list in a request of package consent.v1.
+// listLimits holds the length limit for each repeated field in consent.v1 requests.
 var listLimits = map[protoreflect.FullName]listlimit.Limit{
 	"consent.v1.CheckRequest.permissions":   permissionsLimit,
 	"consent.v1.CheckRequest.also_known_as": aliasesLimit,
@@ -120,7 +121,7 @@ func withTotal(limit listlimit.Limit, total int) listlimit.Limit {
 	return limit
 }
 
-// listLimitOf returns the limit of a list in the requests of a method.
+// listLimitOf returns the length limit for a repeated field in a method's requests.
 func listLimitOf(method string, list protoreflect.FieldDescriptor) listlimit.Limit {
 	limit := listLimits[list.FullName()]
 

@@ -39,10 +39,10 @@ type Options struct {
 	Ready      func() error
 	Logger     *slog.Logger          // nil disables logging
 	Registerer prometheus.Registerer // nil disables metrics
-	Now        func() time.Time      // needs a monotonic reading. Default: time.Now
+	Now        func() time.Time      // must include a monotonic reading. Default: time.Now
 
-	// MaxInFlight is the capacity for running calls, beyond which calls are refused. Large calls
-	// get half of it, and small lists three quarters. Default: DefaultInFlight.
+	// MaxInFlight is the concurrency limit, beyond which calls are rejected. Large calls may use
+	// half of it, and small lists three quarters. Default: DefaultInFlight.
 	MaxInFlight int64
 
 	// ClusterID returns the cluster id that is reported to clients. A sidecar gets it from Upstream
@@ -51,24 +51,24 @@ type Options struct {
 	NodeID    string // lets clients detect a cloned replica; empty for a sidecar
 	Release   string // version reported in point-in-time results
 
-	// RequireTenant refuses calls without a tenant, instead of using the tenant "default". It has
-	// no effect on sidecars in front of a replica, which have their own option.
+	// RequireTenant rejects calls that don't name a tenant, instead of using "default". Sidecars
+	// don't inherit this option from their replicas.
 	RequireTenant bool
 
 	// Callers enables authentication and role-based authorization. If nil, every client may make
 	// every call.
 	Callers *callers.File
 
-	// TransportCredentials secure the connections; nil for none. They come from NewTLS.
+	// TransportCredentials, if non-nil, enables TLS. See NewTLS.
 	TransportCredentials credentials.TransportCredentials
 
-	HTTP *HTTPOptions // adds the API as HTTP/JSON on a separate listener; nil for none
+	HTTP *HTTPOptions // if non-nil, also serves the API as HTTP/JSON
 
-	// StatsHandler observes all calls, for example for tracing. nil for none.
+	// StatsHandler, if non-nil, observes all calls, for example for tracing.
 	StatsHandler stats.Handler
 
-	// MaxConnectionAge is the age, give or take a tenth, at which a connection stops taking new
-	// calls. Its client then reconnects, and a load balancer may choose another replica. Running
+	// MaxConnectionAge is the age, with 10% jitter, at which a connection stops accepting new
+	// calls. The client reconnects, which lets a load balancer pick another replica. In-flight
 	// calls and streams continue. 0 means no limit.
 	MaxConnectionAge time.Duration
 }

@@ -39,7 +39,8 @@ type PeerServer struct {
 	server *peerrpc.Server
 }
 
-// NewPeerServer returns a server that doesn't listen yet, or an error if Backend is missing.
+// NewPeerServer creates a server without starting it. It fails if o.Backend is nil or a metric
+// can't be registered.
 func NewPeerServer(o PeerServerOptions) (*PeerServer, error) {
 	if o.Backend == nil {
 		return nil, errors.New("server: PeerServerOptions.Backend is missing")
@@ -54,8 +55,8 @@ func NewPeerServer(o PeerServerOptions) (*PeerServer, error) {
 	return &PeerServer{server}, nil
 }
 
-// Serve answers calls on a listener until Stop, and then returns nil. It closes the listener. It
-// may be called once.
+// Serve accepts calls on l until Stop is called, then closes l and returns nil. It must be called
+// at most once.
 func (s *PeerServer) Serve(l net.Listener) error { return s.server.Serve(l) }
 
 // Stop rejects new calls and waits for in-flight calls. If ctx is done first, Stop cancels them and
@@ -75,8 +76,8 @@ type DialPeer func(ctx context.Context, id, address string) (net.Conn, error)
 // PeersOptions configure Peers.
 type PeersOptions struct {
 	Dial DialPeer // connects to the peer port of another replica
-	// TLS authenticates this replica and the others at their API addresses. With nil, replicas
-	// aren't authenticated there.
+	// TLS provides mutual authentication when calling another replica's API address. If nil, those
+	// calls are unauthenticated.
 	TLS PeerTLS
 	// RequireTLS rejects replicas that can't authenticate at their API address. Otherwise calls
 	// fall back to plaintext, for older versions without API TLS.
@@ -123,7 +124,7 @@ func (p *Peers) Report(ctx context.Context, of Peer) (*peerv1.ReportResponse, er
 	return p.client.Report(ctx, of)
 }
 
-// ChangeMembership makes the leader change the members of the cluster.
+// ChangeMembership forwards a membership change to the leader.
 func (p *Peers) ChangeMembership(
 	ctx context.Context, leader Peer, change *peerv1.ChangeMembershipRequest,
 ) error {
@@ -151,5 +152,5 @@ func (p *Peers) Enrol(
 // Keep closes the connections to all replicas that aren't in the list.
 func (p *Peers) Keep(peers []Peer) { p.client.Keep(peers) }
 
-// Close closes all connections. Running and later calls return an error.
+// Close closes all connections. In-flight and subsequent calls fail.
 func (p *Peers) Close() error { return p.client.Close() }

@@ -16,7 +16,7 @@ import (
 )
 
 const (
-	// ctxCheckInterval is the number of records between two checks of the context.
+	// ctxCheckInterval is the number of records to process between cancellation checks.
 	ctxCheckInterval = 256
 	// maxRefusedNames limits the opted-out names listed in a response.
 	maxRefusedNames = 5
@@ -68,7 +68,8 @@ func (s *policyService) comparePolicies(
 	needsSaleDay := slices.ContainsFunc(to.Permissions, func(p consent.Permission) bool {
 		return p.SaleDayNeeded && p.HasBasis(consent.BasisExistingCustomer)
 	})
-	// optOuts counts, for each name, the newly allowed people who once opted out of that name.
+	// optOuts counts the newly allowed people who have an earlier opt-out, keyed by the name that
+	// they opted out of.
 	optOuts := map[consent.NameID]int{}
 
 	now := consent.TimeOf(s.Now())

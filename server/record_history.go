@@ -68,13 +68,13 @@ func (s *recordService) ListEvents(
 	return response, nil
 }
 
-// pageRetractions connects the events of a page with their retractions, which may be on other
-// pages. Both maps are nil for a subject without retractions.
+// pageRetractions matches the events on a page with their retractions, which may be on other pages.
+// Both maps are nil if the subject has no retractions.
 type pageRetractions struct {
 	// retractionOf contains the effective retraction of each retracted event.
 	retractionOf map[consent.EventID]*consent.Event
-	// named contains the targets of the retractions on the page. A value is nil if the event is
-	// gone.
+	// named holds the events that this page's retractions refer to, or nil for an event that no
+	// longer exists.
 	named map[consent.EventID]*consent.RecordedEvent
 }
 

@@ -11,9 +11,9 @@ import (
 
 // missList collects the cache misses of a small list on a sidecar.
 //
-// The sidecar first decides the cached subjects, and sets the others aside. It then fetches their
-// records in one round trip, and decides them too. Each record is exact at the list's view or a
-// newer one, as on a replica. The fetched records stay in the batch, so the cache may reject them.
+// The sidecar evaluates the cached subjects first, then fetches the remaining records in one round
+// trip and evaluates those. As on a replica, each record is at least as new as the list's view. The
+// batch holds on to the fetched records, so it doesn't matter whether the cache admits them.
 //
 // The fetch isn't retried. If a record arrives late or has changed, the whole list is proxied to a
 // replica.
@@ -33,9 +33,8 @@ func (r *recordReader) newMissList(isSmall bool) *missList {
 	return &missList{records: r.batcher.NewBatch()}
 }
 
-// readBlock reads the available records of a block, and takes the other subjects out of the block.
-// It returns readview.ErrWouldBlock for a missing record after the fetch, and for an uncacheable
-// id.
+// readBlock reads a block's cached records and moves the remaining subjects to the miss list. It
+// returns readview.ErrWouldBlock if an id is uncacheable or is still missing after the fetch.
 func (m *missList) readBlock(t *consent.Tenant, b *block) error {
 	kept := 0
 	for i, subject := range b.subjects[:b.used] {
@@ -63,7 +62,7 @@ func (m *missList) readBlock(t *consent.Tenant, b *block) error {
 // isEmpty reports whether no record is missing. The list may be nil.
 func (m *missList) isEmpty() bool { return m == nil || len(m.subjects)+len(m.persons) == 0 }
 
-// fetch waits for the missing records. It first releases the job's pacer slot for other lists.
+// fetch waits for the missing records, after releasing the job's pacer slot so that others can run.
 func (m *missList) fetch(ctx context.Context, job *pacer.Loop) {
 	job.End()
 	m.records.Fetch(ctx)

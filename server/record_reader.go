@@ -13,8 +13,7 @@ import (
 	"github.com/consentd/consentd/server/internal/tasks"
 )
 
-// recordReader reads the records that checks are decided from, into pooled memory. It is safe for
-// concurrent use.
+// recordReader reads records for checks into pooled buffers. It is safe for concurrent use.
 type recordReader struct {
 	state      State
 	batchState BatchState        // state, if it supports batch reads; otherwise nil
@@ -109,8 +108,8 @@ func (r *recordReader) readPerson(
 
 // readReplica reads a person's records on a replica, after the view was loaded.
 //
-// The records are read one by one, so a write may come in between. They are consistent if none has
-// changed since the view. Otherwise they are read again, with a view that includes the change.
+// Records are read one at a time, so the reads may race with a write. They form a consistent
+// snapshot if no record is newer than the view. Otherwise they are reread under a newer view.
 func (r *recordReader) readReplica(
 	ctx context.Context, view consent.View, t *consent.Tenant, p *person, mode readview.Mode,
 ) (err error) {
@@ -137,7 +136,7 @@ func (r *recordReader) readReplica(
 		} else {
 			view, err = r.views.LocalView(ctx, consent.Consistency{AtLeast: at})
 		}
-		if errors.Is(err, consent.ErrEpoch) { // a backup was restored meanwhile
+		if errors.Is(err, consent.ErrEpoch) { // a backup was restored concurrently
 			return consent.ErrNotReady
 		}
 		if err != nil {
@@ -146,8 +145,8 @@ func (r *recordReader) readReplica(
 	}
 }
 
-// heldRecords reads the records of a sidecar, and returns the view at which they are exact. If a
-// record isn't cached, or the tenant has changed, it returns readview.ErrWouldBlock.
+// heldRecords reads records from a sidecar's cache and returns the view that they correspond to. It
+// returns readview.ErrWouldBlock on a cache miss or if the tenant has changed.
 func heldRecords(
 	cache checkcore.Cache, t *consent.Tenant, ids []string, records []consent.Record,
 ) (consent.View, error) {
@@ -179,7 +178,7 @@ type block struct {
 	indexes  [consent.BlockSize]int    // each subject's position in its batch or chunk
 	used     int
 
-	misses *missList // collects the subjects that a sidecar lacks; nil unless the list is small
+	misses *missList // collects a sidecar's cache misses; nil except for small lists
 }
 
 func (r *recordReader) getBlock() *block {
@@ -204,8 +203,8 @@ func (b *block) add(subject string, index int) {
 	b.used++
 }
 
-// readBlock reads the records of a block's subjects. If a sidecar lacks a record, the subject moves
-// to the block's misses. If that isn't possible, readBlock returns readview.ErrWouldBlock.
+// readBlock reads the records of a block's subjects. On a sidecar, a cache miss is deferred to
+// b.misses if possible, and otherwise fails with readview.ErrWouldBlock.
 func (r *recordReader) readBlock(ctx context.Context, t *consent.Tenant, b *block) (err error) {
 	if r.batchState != nil {
 		return r.batchState.Records(ctx, t, b.subjects[:b.used], &b.Block)

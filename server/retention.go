@@ -33,8 +33,8 @@ func (s *clusterService) PurgeTenant(
 	return response, rpcerror.Public(err)
 }
 
-// policyChecker is a Policies that knows which records retention has deleted. cluster.Node
-// implements it.
+// policyChecker is an optional interface of Policies. It validates a policy against the deletions
+// that retention has already made. cluster.Node implements it.
 type policyChecker interface {
 	CheckPolicy(tenant string, policy *consent.Policy, document []byte) error
 }

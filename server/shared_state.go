@@ -22,7 +22,7 @@ import (
 type sharedState struct {
 	Options
 
-	// The stages of a call.
+	// Request processing.
 	gate        *auth.Gate
 	audit       *auth.AuditLog
 	views       *readview.Loader
@@ -35,7 +35,7 @@ type sharedState struct {
 	tasks     *tasks.Group
 	pacer     *pacer.Pacer
 
-	// The metrics.
+	// Metrics.
 	calls        *telemetry.Calls
 	checkCounter *checkcount.Counter
 	decisions    *telemetry.Decisions
@@ -101,8 +101,8 @@ type pacedState interface {
 	Pacer() *pacer.Pacer
 }
 
-// pacerOf returns the server's pacer. The state's bulk work shares it, because only the server
-// observes check traffic.
+// pacerOf returns the state's pacer, or a new one if it has none. Sharing the pacer lets the
+// state's bulk work yield to check traffic, which only the server sees.
 func pacerOf(state State) *pacer.Pacer {
 	if paced, ok := state.(pacedState); ok {
 		return paced.Pacer()
@@ -120,7 +120,7 @@ func (c *sharedState) needsReplica(err error, unknownFields bool) bool {
 		(errors.Is(err, consent.ErrUnknownTenant) || (err == nil && unknownFields))
 }
 
-// ownRecord returns the records of a linked subject as LinkedRecords does.
+// ownRecord calls LinkedRecords.OwnRecord, or returns ErrUnimplemented if the backend lacks it.
 func (c *sharedState) ownRecord(
 	ctx context.Context, t *consent.Tenant, subject string,
 ) (own, served consent.Record, err error) {

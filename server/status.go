@@ -15,15 +15,15 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// statusMapper turns the errors of handlers into statuses. It adds the causes that only the server
-// knows, and logs unexpected errors.
+// statusMapper converts handler errors to gRPC statuses. It adds server-level causes, such as why
+// the server isn't ready, and logs unexpected errors.
 type statusMapper struct {
 	state State
 	ready func() error
 	log   *slog.Logger
 }
 
-// callError returns the error that ends a failed call. Its status fits into the response's headers.
+// callError converts err to a call's final gRPC status, truncated to fit in the response headers.
 func (m *statusMapper) callError(ctx context.Context, method string, err error) error {
 	return rpcerror.FitHeaders(m.toStatus(ctx, method, err)).Err()
 }
@@ -53,7 +53,7 @@ func (m *statusMapper) toStatus(ctx context.Context, method string, err error) *
 	return result
 }
 
-// logInternalError logs an error that ends as INTERNAL.
+// logInternalError logs an error that is reported to the caller as INTERNAL.
 func (m *statusMapper) logInternalError(ctx context.Context, method string, err error) {
 	// A status without a reason comes from grpc-go, for example for an undecodable message.
 	// Replicas always include a reason.
@@ -68,7 +68,7 @@ func (m *statusMapper) logInternalError(ctx context.Context, method string, err 
 		slog.Any("error", err))
 }
 
-// lossStatus returns the STALE status for lost writes, or nil.
+// lossStatus returns a STALE status if the cluster has lost writes, and nil otherwise.
 func (m *statusMapper) lossStatus() *status.Status {
 	loss := readview.LostWrites(m.state)
 	switch {
@@ -93,8 +93,9 @@ func (m *statusMapper) otherClusterStatus() *status.Status {
 	return rpcerror.Status(rpcerror.WithText(consent.ErrStale, cause.Error()))
 }
 
-// migrationStatus returns the STALE status for a migration, or nil. A partitioned server is stale
-// for a different reason, and may have missed the end of the migration.
+// migrationStatus returns a STALE status if a migration has suspended checks, and nil otherwise. It
+// also returns nil on a partitioned server, which is stale anyway and may have missed the end of
+// the migration.
 func (m *statusMapper) migrationStatus() *status.Status {
 	cause := readview.Migrating(m.state)
 	if cause == nil || m.ready() != nil {

@@ -22,7 +22,7 @@ var (
 	ErrSocketInUse = transport.ErrSocketInUse
 )
 
-// ListenOptions restrict the addresses of Listen.
+// ListenOptions control which addresses Listen accepts.
 type ListenOptions struct {
 	AllowNonLoopback bool
 }
@@ -47,11 +47,10 @@ type TLSOptions struct {
 	// Cert and Key are the server's certificate and private key. Without them, only replicas can
 	// connect over TLS.
 	Cert, Key string
-	// ClientCA contains the CAs that verify the certificates of callers. Without it, callers aren't
-	// asked for a certificate.
+	// ClientCA is the CA bundle for verifying client certificates. If empty, none are requested.
 	ClientCA string
-	// Replicas authenticates other replicas, which look for a cluster at the API's address. With
-	// nil, replicas aren't authenticated there.
+	// Replicas authenticates other replicas when they connect to the API address for cluster
+	// discovery. If nil, they aren't authenticated on that address.
 	Replicas PeerTLS
 	Logger   *slog.Logger     // nil disables logging
 	Now      func() time.Time // clock for certificate validation. Default: time.Now

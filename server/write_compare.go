@@ -9,7 +9,7 @@ import (
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
-// maxCompared is the largest number of answers in a comparison.
+// maxCompared is the maximum number of answers in a comparison.
 const maxCompared = 10_000
 
 // compare returns the decisions before and after a pending write. It returns nil on failure,

@@ -14,9 +14,9 @@ import (
 // If the cluster rejects a write because its memory or disk is nearly full, the server still
 // records the write's blocking events. It completes the write when the caller retries.
 //
-// The blocking events are written under the caller's request id. A retry during the shortage is
-// then idempotent, and a later retry of the whole write fails with consent.ErrRequestReused. That
-// error tells any replica to look for a partial write, and costs other writes nothing.
+// The blocking events are written under the caller's request id. Retries are therefore idempotent
+// while storage is still full, and fail with consent.ErrRequestReused once it isn't. That error
+// tells any replica to look for a partial write, so ordinary writes need no extra lookup.
 //
 // A simpler design would write the blocking events under a new request id and let the retry write
 // everything. However, an opt-out without a timestamp would then be stamped again, and override any
@@ -48,7 +48,7 @@ func writeKeepingOptOuts(
 		return result, partialWriteError(err, err)
 	}
 
-	// If the id is in use, this writes nothing, and returns the result of the earlier attempt.
+	// If the request id was already used, this writes nothing and returns the earlier result.
 	first, partialErr := records.Write(ctx, partial)
 	switch {
 	case isFull:
@@ -74,7 +74,7 @@ func partialWriteError(rejection, partialErr error) error {
 		return fmt.Errorf("%w. An earlier write has this request id, so this attempt recorded "+
 			"nothing", rejection)
 	default:
-		// Clients retry a transient error, whereas they wouldn't retry the rejection.
+		// Return the transient error rather than the rejection, so that the client retries.
 		return partialErr
 	}
 }
@@ -115,9 +115,9 @@ func completeWrite(
 // remainderOf returns the write that completes w, and the index in w of each remaining event. stamp
 // is the time at which the blocking events were written.
 func remainderOf(w consent.Write, stamp consent.Time) (remainder consent.Write, positions []int) {
-	// Give events without a timestamp the time of the first write, as an unsplit write would. With
-	// the time of the retry, a consent would override the opt-outs in its own request, and all
-	// opt-outs since.
+	// Stamp events that lack a timestamp with the first attempt's time, as an unsplit write would.
+	// Using the retry's time would let a consent override the opt-outs in its own request, and any
+	// recorded since.
 	events := slices.Clone(w.Events)
 	var isAnyAhead bool
 	for i := range events {
@@ -151,8 +151,8 @@ func remainderOf(w consent.Write, stamp consent.Time) (remainder consent.Write, 
 	return remainder, positions
 }
 
-// remainderID returns the request id of a remainder. It keeps the time, the version and the variant
-// of the caller's UUID, which are in its first nine bytes.
+// remainderID derives the request id for the write that completes a partial write. It keeps the
+// first nine bytes of the caller's UUID, which hold the timestamp, version and variant.
 func remainderID(id consent.RequestID) consent.RequestID {
 	sum := sha256.Sum256(id[:])
 	copy(id[9:], sum[:])

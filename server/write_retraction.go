@@ -57,7 +57,7 @@ func (h historyReader) resolveRetraction(
 	}
 
 	event.Retraction.Of = retracted.ID()
-	// A retraction can't be older than its event, but the caller's clock may be slow.
+	// Ensure that the retraction doesn't predate its target, even if the caller's clock is slow.
 	if event.OccurredAt != 0 {
 		event.OccurredAt = max(event.OccurredAt, retracted.OccurredAt)
 	}

@@ -10,18 +10,18 @@ import (
 	"github.com/consentd/consentd/server/internal/convert"
 )
 
-// writeTenant is the tenant of a write in the local state. That state may lag a little behind,
-// which is sufficient to validate most permissions, and the state machine validates again. If a
-// name is unknown locally, the newest state is loaded once.
+// writeTenant holds the tenant that a write is validated against. It comes from local state, which
+// may lag slightly. That is safe because the state machine validates the write again. If a name is
+// unknown locally, the tenant is reloaded once from the newest state.
 type writeTenant struct {
 	shared *sharedState
 	name   string
 	tenant *consent.Tenant // nil if the tenant is unknown
-	newest bool            // the state had all acknowledged writes when it was loaded
-	now    consent.Time    // the time of the cluster's clocks when the state was loaded
+	newest bool            // loaded with full consistency
+	now    consent.Time    // cluster time when the tenant was loaded
 }
 
-// writeTenantOf returns the tenant of a write.
+// writeTenantOf validates a tenant name and loads the tenant for a write.
 func (c *sharedState) writeTenantOf(ctx context.Context, tenant string) (*writeTenant, error) {
 	name, err := convert.TenantName(tenant)
 	if err != nil {
@@ -57,7 +57,7 @@ func (t *writeTenant) load(ctx context.Context, c consent.Consistency) error {
 	return nil
 }
 
-// loadNewest waits until the local state has all acknowledged writes, and takes the tenant from it.
+// loadNewest loads the tenant once the local state includes all acknowledged writes.
 func (t *writeTenant) loadNewest(ctx context.Context) error {
 	return t.load(ctx, consent.Consistency{Full: true})
 }
@@ -79,13 +79,12 @@ func convertFor[Q, A any](
 	return converter(part, t.tenant, t.now)
 }
 
-// tenantAfterWrite returns the tenant in the state that includes a write. If the local state
-// doesn't reach the write soon, it returns the tenant as the write found it. The result is nil for
-// an unknown tenant.
+// tenantAfterWrite returns the tenant as of a completed write. If the write isn't applied locally
+// in time, it falls back to the tenant from before the write. It returns nil for an unknown tenant.
 type tenantAfterWrite func() *consent.Tenant
 
-// afterWrite returns the tenantAfterWrite of a revision. Only its first call waits, so a response
-// that needs no tenant doesn't wait at all.
+// afterWrite returns a function that lazily loads the tenant as of the written revision. It waits
+// for that revision at most once, and not at all if the response doesn't need the tenant.
 func (t *writeTenant) afterWrite(ctx context.Context, written consent.Revision) tenantAfterWrite {
 	return sync.OnceValue(func() *consent.Tenant {
 		view, err := t.shared.views.ViewSoon(ctx, written)

@@ -19,8 +19,9 @@ import (
 // maxReported limits each list of warnings in a response.
 const maxReported = 100
 
-// laterConsents returns the consents that override opt-outs of the write. Anna unsubscribed in May
-// and consented again in June. If the May event arrives in July, it changes nothing.
+// laterConsents returns the recorded consents that override opt-outs in this write. For example, if
+// Anna unsubscribed in May and consented again in June, importing the May event in July changes
+// nothing.
 func (s *recordService) laterConsents(
 	ctx context.Context, events []consent.SubjectEvent, stamp consent.Time,
 	tenantAfter tenantAfterWrite,
@@ -98,9 +99,9 @@ func (s *recordService) hasApplied(ctx context.Context, written consent.Revision
 		view.Revision.Index >= written.Index
 }
 
-// lacksEventAtItsTime reports whether a subject's history definitely has no event with the kind and
-// time of sent. Undated events are skipped, because their replays keep the time of the first
-// import.
+// lacksEventAtItsTime reports whether the subject's history definitely has no event with the given
+// event's kind and timestamp. It returns false for an undated event, because a replay keeps the
+// timestamp of the first import.
 func (s *recordService) lacksEventAtItsTime(
 	ctx context.Context, tenant *consent.Tenant, sent *consent.SubjectEvent,
 ) bool {

@@ -18,18 +18,18 @@ import (
 // Roles is a set of roles. Each allows a caller some RPCs; the zero value allows none.
 type Roles uint16
 
-// The roles.
+// Roles that can be granted to a caller.
 const (
-	Check   Roles = 1 << iota // checks, and recording uses
-	Record                    // events and imports, except for erasures
-	Refuse                    // blocking events, except for erasures
-	Read                      // records, histories, explanations and policies
-	Erase                     // erasures, of a subject or a whole tenant
-	Policy                    // policies
-	Operate                   // the cluster and its backups
-	Follow                    // the change stream of near caches and sidecars
-	Observe                   // the status of the cluster, and metrics
-	BackUp                    // backups
+	Check   Roles = 1 << iota // run checks and record uses
+	Record                    // write and import events, except erasures
+	Refuse                    // write blocking events, except erasures
+	Read                      // read records, histories, explanations and policies
+	Erase                     // erase a subject or a whole tenant
+	Policy                    // manage policies
+	Operate                   // manage the cluster and its backups
+	Follow                    // follow the change stream, as near caches and sidecars do
+	Observe                   // read the cluster status and metrics
+	BackUp                    // take backups
 )
 
 // clusterRoles are the cluster-wide roles, which can't be limited to tenants.

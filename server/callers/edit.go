@@ -100,7 +100,7 @@ func Add(text []byte, e Entry, now time.Time) ([]byte, error) {
 		f.Lines = append(f.Lines, ownFile...)
 
 	default:
-		// The callers are missing or in flow style, so the whole file is re-encoded.
+		// The "callers" mapping is empty or in flow style, so re-encode the whole file.
 		callers := f.root.Content[1]
 		makeBlockMapping(callers)
 		callers.Content = append(callers.Content, scalar(e.Name), entry)
@@ -291,7 +291,7 @@ func openCaller(text []byte, name string, now time.Time) (*fileText, int, error)
 			suggest.Hint(name, names), cmp.Or(strings.Join(names, ", "), "none"))
 	}
 
-	// A caller in a flow-style mapping isn't in keys.
+	// f.keys is empty for a flow-style mapping, which can't be edited line by line.
 	index := slices.IndexFunc(f.keys, func(key *yaml.Node) bool { return key.Value == name })
 	if index < 0 {
 		return nil, 0, ErrLayout

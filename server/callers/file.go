@@ -117,8 +117,8 @@ func (f *File) Close() {
 	f.stopped.Wait()
 }
 
-// read returns the callers in the file. If nothing has changed, it returns nil and the current
-// error. Unless atOnce is set, it ignores contents that differ from the previous read.
+// read parses the file and returns its callers, or nil and f.Err() if it is unchanged. Unless
+// atOnce is set, new contents are accepted only after two consecutive reads agree.
 func (f *File) read(atOnce bool) (*List, error) {
 	var (
 		text []byte

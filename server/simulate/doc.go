@@ -1,6 +1,6 @@
-// Package simulate tests long, ordinary histories. It models three years of a shop against a server
-// and a replica, and compares the answers with a naive oracle every night. It complements
-// store/enumerate, which tries all short histories.
+// Package simulate tests long, realistic histories. It runs three simulated years of an online shop
+// against a single-replica server, and compares the answers with a naive oracle after each day. It
+// complements store/enumerate, which exhaustively tests short histories.
 //
 // People answer the banner at each visit, save their preferences, order, log in and out, change
 // their address, and have their data erased. The shop delivers some events late or twice, its CRM
@@ -14,14 +14,14 @@
 //	         opt-out has no time. Consents may arrive late or twice.
 //	none     No event has a time. Events arrive in order, and consents may arrive again.
 //
-// TestPublisherForgets models a publisher instead, whose visitors leave for years. It sends
-// everything to two tenants, of which only one deletes records by forget_after, and compares their
-// answers. They may differ only by the two limits in docs/retention.md.
+// TestPublisherForgets models a publisher whose visitors may stay away for years. It sends the same
+// traffic to two tenants, only one of which sets forget_after. Their answers must match, except for
+// the two limitations in docs/retention.md.
 //
 // # What to read
 //
-// Begin with oracle_test.go: the last thing that a person really said decides. The other files,
-// without their _test.go:
+// Start with oracle_test.go, which derives the expected decision from the person's most recent
+// actual choice. The other _test.go files are:
 //
 //	people      what people do
 //	delivery    how and when their statements reach the server
@@ -40,8 +40,8 @@
 //	go test ./server/simulate -people 200 -days 2000 -run TestShop/stamped
 //	go test ./server/simulate -v -person 7   # one person, with a trace of all calls
 //
-// CONSENTD_SEED repeats a run. A person's life depends only on the seed and on the person's number,
-// so it is the same alone, in a crowd, and in a shorter run.
+// Set CONSENTD_SEED to reproduce a run. Each person's actions depend only on the seed and the
+// person's number, not on the population size or the length of the run.
 //
 // # When it fails
 //
@@ -51,7 +51,7 @@
 //
 // # Limits
 //
-// There is one replica, and nothing fails. A replica doesn't trust a clock that jumps unless other
-// replicas confirm it, so the shop's replica never removes evidence or request ids that are due.
-// The publisher restores no backup: store/enumerate tries restores and races.
+// The simulation has one replica and injects no faults. A replica distrusts a clock jump unless
+// other replicas confirm it, so the shop's replica never removes expired evidence or request ids.
+// The publisher never restores a backup; store/enumerate covers restores and races.
 package simulate

@@ -56,10 +56,10 @@ func replayOf(recorded *consent.Event, p *consent.Permission) consent.Event {
 	return e
 }
 
-// renewing returns the event to write for the opt-out e, given an equal opt-out that is already
-// recorded, or nil. If e is newer, and an event since then may have overridden the recorded
-// opt-out, e is marked as its renewal. Otherwise the recorded opt-out is replayed. The store keeps
-// only the original and the latest renewal.
+// renewing returns the event to write for opt-out e, given the matching recorded opt-out, if any.
+// If e is newer and the recorded opt-out may have been overridden since, e is marked as its
+// renewal. Otherwise the recorded opt-out is replayed. The store keeps only the original and the
+// latest renewal.
 func (h *History) renewing(
 	e consent.Event, recorded *consent.Event, p *consent.Permission,
 ) consent.Event {
@@ -104,8 +104,8 @@ func (s *Statement) refusal(p *consent.Permission, h *History) consent.Event {
 		e.OccurredAt = min(s.stringTime+dayLength-1, s.now)
 	}
 
-	// If the TC string's date differs from the event's, append it to the source for dayAfter to
-	// read.
+	// If the event's date differs from the TC string's, preserve the string's date in
+	// Evidence.Source, where dayAfter looks for it.
 	if startOfDay(consent.TimeOf(s.tcString.At)) != startOfDay(e.OccurredAt) {
 		e.Evidence.Source += otherDay + s.tcString.At.Format(time.DateOnly)
 	}
@@ -123,9 +123,9 @@ func (s *Statement) objection(
 		Evidence: consent.Evidence{Source: s.objectionSource},
 	}
 
-	// The caller's time is ignored if it belongs to a TC string in the request, or if a later
-	// string would override the objection. The objection is then dated on arrival, after all
-	// recorded events.
+	// Ignore the caller's timestamp if the request has a TC string, since the timestamp then dates
+	// that string, or if a recorded string would be newer and override the objection. Without a
+	// timestamp, the objection is dated on arrival, after all recorded events.
 	isLaterString := func(known consent.Event) bool {
 		return isFromString(&known) && mayOverride(&known) && known.OccurredAt >= s.occurredAt
 	}
@@ -209,8 +209,8 @@ func (s *Statement) datedConsent(p *consent.Permission, h *History) consent.Even
 }
 
 // firstKnownAt returns the earliest time at which the TC string's consent was given or recorded
-// under any id, or consent.MaxTime. It caps the click time, so that resending the TC string with a
-// newer timestamp can't override a withdrawal.
+// under any id, or consent.MaxTime if it never was. The click time is capped at this value, so that
+// resending the string with a newer timestamp can't override a withdrawal.
 func (s *Statement) firstKnownAt(h *History) consent.Time {
 	first := consent.MaxTime
 	for _, events := range append(h.ids(), h.all) {
@@ -265,10 +265,10 @@ func (s *Statement) mayBeFromOldTab(refusal *consent.Event, h *History) bool {
 // timeWithoutClick returns the timestamp for a consent that has no click time, and whether the
 // consent overrides an erasure or the refusal. refusal may be nil.
 //
-// Anna rejected all in May, and a string from June accepts. A change to any choice updates a
-// string's date, but this string has a consent that the older one lacked, so she consented after
-// the refusal. Likewise, a string dated after the day of her erasure can't be one of the erased
-// strings.
+// Suppose Anna rejected everything in May, and a string dated June grants consent. The date alone
+// proves little, since changing any choice updates it. But the May string lacked this consent, so
+// she must have given it after the refusal. Likewise, a string dated after the day of her erasure
+// can't be one of the erased strings.
 func (s *Statement) timeWithoutClick(
 	refusal *consent.Event, p *consent.Permission, h *History,
 ) (at consent.Time, isAllowed bool) {
@@ -287,7 +287,7 @@ func (s *Statement) timeWithoutClick(
 		return 0, false
 	}
 
-	// A timestamp at midnight would be mistaken for a date without a time.
+	// Add a millisecond, because exactly midnight would be mistaken for a date without a time.
 	at++
 
 	// If a TC string's consent is already recorded at that time or later, only a newer TC string
@@ -300,9 +300,9 @@ func (s *Statement) timeWithoutClick(
 }
 
 // revocation returns the event, if any, that revokes an earlier TC string refusal. Under legal
-// bases other than consent, a refusal acts as an objection, and needs this separate event. That
-// applies to every permission, because a refusal also blocks other advertising that needs no
-// consent, under the current or a later policy.
+// bases other than consent, a refusal acts as an objection, which takes a separate event to revoke.
+// The event is generated whatever p's basis is, because the refusal also blocks other advertising
+// that doesn't require consent, under this policy or a later one.
 func (s *Statement) revocation(p *consent.Permission, h *History) (consent.Event, bool) {
 	refusal := h.stringRefusal(p)
 	if refusal == nil || h.hasOptOutFromElsewhere(p, 0) {

@@ -21,12 +21,12 @@ type History struct {
 	linked [][]consent.Event
 	// lacksLinked is set if the linked ids have too many events to read.
 	lacksLinked bool
-	// A recorded refusal or objection is renewed if it predates the corresponding time.
+	// Recorded refusals and objections older than these cutoffs are renewed.
 	renewRefusalsBefore, renewObjectionsBefore consent.Time
 
 	tenant *consent.Tenant
-	// elsewhere caches one record per id, folded from the blocking events that didn't come from a
-	// TC string. The key is the time up to which erasures are ignored.
+	// elsewhere caches each id's record as folded from only its non-TC-string blocking events. It
+	// is keyed by a cutoff time, up to which erasures are ignored.
 	elsewhere map[consent.Time][]consent.Record
 }
 
@@ -228,8 +228,8 @@ func mayOverride(e *consent.Event) bool {
 }
 
 // currentOptOut returns the id's latest matching opt-out of a permission. It returns nil if there
-// is none, or if a later event may have overridden the original opt-out of that run of renewals.
-// Events for linked ids and other permissions count too, because an opt-out also applies to them.
+// is none, or if any event since the opt-out was first made (ignoring renewals) may have overridden
+// it. That includes events for linked ids and other permissions, which an opt-out also covers.
 func (h *History) currentOptOut(
 	p *consent.Permission, matches func(*consent.Event) bool,
 ) *consent.Event {
@@ -238,9 +238,9 @@ func (h *History) currentOptOut(
 		return nil
 	}
 
-	// Look for overrides since the original opt-out, not since its latest renewal. That renewal may
-	// have ended a consent of an id that was linked later. A further renewal would delete it from
-	// the store, but point-in-time queries still need it.
+	// Look for overrides since the original opt-out, not just since its latest renewal. That
+	// renewal may have overridden a consent under an id that was linked later, in which case
+	// point-in-time queries need it. Renewing again would delete it from the store.
 	isFirst := func(e *consent.Event) bool { return matches(e) && e.Replaces == 0 }
 	first := cmp.Or(latest(h.own, p, isFirst), optOut)
 	overrides := func(e consent.Event) bool {
@@ -278,7 +278,7 @@ func (h *History) hasSignalObjection(p *consent.Permission) bool {
 	}
 	revokedHere := latest(h.own, p, revokesAll)
 
-	// An objection under any id is revoked by a later event under that id, or under the subject's.
+	// A later revocation counts if it is under the objection's own id or the subject's id.
 	return slices.ContainsFunc(h.ids(), func(events []consent.Event) bool {
 		objection := latest(events, p, isSignalObjection)
 		if objection == nil {
@@ -337,8 +337,9 @@ func (h *History) foldElsewhere(erasedAt consent.Time) []consent.Record {
 	return records
 }
 
-// otherDay separates a refusal's source from the string's date, which is appended if it differs
-// from the event's date. For example, some CMPs write the local date, which may be ahead of UTC.
+// otherDay is the separator in a refusal's source, as in "<source> of 2026-07-10". The TC string's
+// date is appended like this if it differs from the event's, for example because the CMP wrote a
+// local date that is ahead of UTC.
 const otherDay = " of "
 
 // dayAfter returns the midnight that follows the date of a refusal's TC string.

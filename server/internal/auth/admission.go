@@ -28,14 +28,14 @@ type admission struct {
 	running  atomic.Int64 // the total weight of the running calls
 }
 
-// Reservation is the capacity that a call holds. The zero value is none.
+// Reservation is the capacity held by an admitted call. The zero value holds nothing.
 type Reservation struct {
 	admission *admission
 	caller    *callerLoad // nil without authentication
 	weight    int64
 }
 
-// Release frees the capacity. It has to be called once.
+// Release frees the reserved capacity. It must be called exactly once.
 func (r Reservation) Release() {
 	if r.admission != nil {
 		r.admission.running.Add(-r.weight)
@@ -70,7 +70,8 @@ func (a *admission) acquireList(caller *callerLoad, questions int) (Reservation,
 	return a.reserve(caller, weight, a.capacity-quarter)
 }
 
-// acquireBackup admits a backup, within the whole capacity.
+// acquireBackup reserves capacity for a backup. Unlike other bulk work, a backup is admitted up to
+// the server's full capacity.
 func (a *admission) acquireBackup() (Reservation, error) {
 	half := max(a.capacity/2, 1)
 	return a.reserve(nil, min(backupWeight, half), a.capacity)
@@ -115,8 +116,8 @@ type callerLoad struct {
 	running   atomic.Int64 // the total weight of the caller's running calls
 	maxChecks atomic.Int64 // checks per second; 0 for no limit
 
-	// checkedFor is the time up to which the caller has used up its rate, in nanoseconds since
-	// 1970. Each check moves it forward.
+	// checkedFor is the rate limiter's virtual clock: the time, in Unix nanoseconds, through which
+	// the caller's allowance is spent. Each check advances it.
 	checkedFor atomic.Int64
 }
 
@@ -143,7 +144,7 @@ func newCallerLoads() *callerLoads {
 	}
 }
 
-// of returns the load of a caller, with its current rate limit. It returns nil for nil.
+// of returns the caller's load state, updated with its current rate limit, or nil if caller is nil.
 func (l *callerLoads) of(caller *callers.Caller) *callerLoad {
 	if caller == nil {
 		return nil

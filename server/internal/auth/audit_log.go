@@ -37,7 +37,7 @@ type AuditLog struct {
 type callerReads struct {
 	logged  map[consent.Pseudonym]struct{}
 	further int         // reads not logged individually
-	end     *time.Timer // ends the period
+	end     *time.Timer // fires at the end of the period
 	// ended is set if the period is over, but its summary line couldn't be logged yet.
 	ended bool
 }
@@ -47,8 +47,8 @@ func NewAuditLog(log *slog.Logger) *AuditLog {
 	return &AuditLog{log: log, callers: map[string]*callerReads{}}
 }
 
-// Operation logs a successful call with its caller, if it has changed the cluster or a policy. The
-// request is nil for a stream.
+// Operation logs a successful call that changed the cluster or a policy, and ignores other calls.
+// request is nil for streaming calls.
 func (l *AuditLog) Operation(ctx context.Context, method string, request any) {
 	if !methodAccess[method].logged {
 		return
@@ -113,7 +113,7 @@ func (l *AuditLog) periodOf(caller string) (*callerReads, error) {
 	reads.end = time.AfterFunc(readPeriod, func() {
 		l.mutex.Lock()
 		defer l.mutex.Unlock()
-		_ = l.finish(caller) // after an error, finish sets the timer again
+		_ = l.finish(caller) // on failure, l.finish schedules a retry
 	})
 	l.callers[caller] = reads
 	return reads, nil

@@ -14,12 +14,12 @@ import (
 	"google.golang.org/grpc/peer"
 )
 
-// extraHeader marks optional calls. The command line makes such calls to
-// improve its messages. If the caller's roles don't cover them, no alert fires.
+// extraHeader marks a call as optional, so that rejecting it for a missing role triggers no alert.
+// The CLI makes such calls to add detail to its output.
 const extraHeader = "consentd-extra"
 
-// forwardedHeader marks the calls that a sidecar proxies for its own caller. The sidecar's
-// connection then adds no token, and replicas ignore the sidecar's certificate.
+// forwardedHeader marks a call that a sidecar is proxying for a client. The sidecar doesn't attach
+// its own token to such a call, and replicas ignore its certificate.
 const forwardedHeader = "consentd-forwarded"
 
 // Authenticate identifies the caller. It requires Options.Callers to be set. If the caller has
@@ -141,17 +141,17 @@ func authenticateReplica(ctx context.Context) error {
 		// Peer certificates are required, but the caller presented none.
 		return errNoPeerCertificate
 	case local:
-		// Without certificates, a process on this machine can reach the peer port anyway.
+		// Trust local callers: without peer certificates, they can reach the peer port anyway.
 		return nil
 	default:
 		return errNotLocal
 	}
 }
 
-// ForwardedCredentials returns the headers with which a sidecar proxies a call for its caller. The
-// caller then has the same rights as on a replica, and the history names the right caller. It
-// returns an error if the credentials can't be forwarded safely. isPlaintext says whether the
-// sidecar reaches other machines without TLS.
+// ForwardedCredentials returns the headers that a sidecar sends to proxy a call on its caller's
+// behalf, so that the replica authorizes and records the original caller. It returns an error if
+// the credentials can't be forwarded safely. isPlaintext must be set if the sidecar connects to
+// remote replicas without TLS.
 func (g *Gate) ForwardedCredentials(ctx context.Context, isPlaintext bool) (metadata.MD, error) {
 	tokens := metadata.ValueFromIncomingContext(ctx, tokenHeader)
 	switch {

@@ -109,14 +109,15 @@ func (g *Gate) refuse(
 		name = caller.Name
 	}
 
-	// An optional call has a separate label and isn't logged, so that it triggers no alert.
+	// If the client marked the call as optional, count the rejection under a separate label and
+	// don't log it, so that it triggers no alert.
 	if caller != nil && len(metadata.ValueFromIncomingContext(ctx, extraHeader)) > 0 {
 		g.refused.WithLabelValues(name, "extra").Inc()
 		return
 	}
 
-	// Label the metric with only the policy role, which alerts match on. The read role also admits
-	// PutPolicy, but only for validation.
+	// PutPolicy also accepts the read role, but only for dry runs. Leave that role out of the
+	// metric label, because alerts match on the policy role.
 	if method == consentv1.PolicyService_PutPolicy_FullMethodName {
 		needs = callers.Policy
 	}

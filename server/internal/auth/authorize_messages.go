@@ -13,9 +13,9 @@ import (
 	"github.com/consentd/consentd/server/internal/rpcerror"
 )
 
-// Requests are authorized before their handler runs: a tenant must be set if Options.RequireTenant
-// is, and the caller must have access to the tenants and event kinds. This also covers proxied
-// calls and methods of later versions.
+// Requests are authorized before their handler runs, which also covers proxied calls and methods
+// added later. The caller must have access to the request's tenants and event kinds. With
+// Options.RequireTenant, the request must also name a tenant.
 
 // authorizeMessage refuses a message that the caller may not send, and a message without a required
 // tenant.
@@ -97,8 +97,8 @@ func rolesToWrite(kind consentv1.EventKind) callers.Roles {
 	case kind == consentv1.EventKind_EVENT_KIND_ERASED:
 		return callers.Erase
 	case isBlocking(kind):
-		// Only the kind matters. An invalid consent blocks too, but still requires the record role,
-		// so that authorization doesn't depend on a consent's validity.
+		// Authorization depends only on the event kind. An invalid consent is also a blocking
+		// event, but it requires the record role like any other consent.
 		return callers.Record | callers.Refuse
 	default:
 		return callers.Record
@@ -146,8 +146,8 @@ func checkMayName(caller *callers.Caller, tenant string) error {
 		errPermission, caller.Name, caller.Tenants, tenant))
 }
 
-// tenantOf returns the tenant in a message, and whether the message is about a tenant. The first
-// message of a stream names the tenant for all later messages.
+// tenantOf returns the tenant that a message names, or false if it has no tenant field. On segment
+// and import streams, the first message names the tenant for the whole stream.
 func tenantOf(message any) (tenant string, hasTenant bool) {
 	switch m := message.(type) {
 	case *wire.Question:

@@ -10,7 +10,7 @@
 //     always admitted.
 //
 // A [Stream] repeats step 3 for each message, and its handler acquires capacity for each unit of
-// work. It ends when its caller expires, or the caller's roles or tenants change.
+// work. The stream is closed if its caller expires or the caller's roles or tenants change.
 //
 // Admission is in this package because its limits are per caller. Fixed per-caller shares would
 // need configuration and be wasted on idle callers. Instead, a caller may hold as much capacity as
@@ -56,7 +56,8 @@ type Gate struct {
 	logLimiter *logs.Limiter
 	refused    *prometheus.CounterVec
 
-	// Every call writes to admission. The padding prevents false sharing with the read-only fields.
+	// Padding prevents false sharing between the read-only fields and the admission counter, which
+	// every call updates.
 	_         [64]byte
 	admission admission
 }
@@ -79,7 +80,7 @@ func NewGate(o Options) *Gate {
 	}
 }
 
-// Collectors returns the metrics by caller. There are none without authentication.
+// Collectors returns the per-caller metrics, or nil if authentication is disabled.
 func (g *Gate) Collectors() []prometheus.Collector {
 	if g.callers == nil {
 		return nil
@@ -126,14 +127,14 @@ func (g *Gate) Acquire(ctx context.Context) (Reservation, error) {
 	return g.admission.acquire(g.loads.of(callerOf(ctx)))
 }
 
-// AcquireLarge is like Acquire for the given number of checks. Large work may use only half of the
-// capacity, but work of any size fits on an idle server.
+// AcquireLarge is like Acquire, but reserves capacity for many checks. Such requests may use only
+// half of the capacity, though an idle server admits a request of any size.
 func (g *Gate) AcquireLarge(ctx context.Context, checks int) (Reservation, error) {
 	return g.admission.acquireLarge(g.loads.of(callerOf(ctx)), checks)
 }
 
-// AcquireList is AcquireLarge for a batch or a chunk. If that is a small list, it may use three
-// quarters of the capacity, so that jobs can't crowd it out.
+// AcquireList is like AcquireLarge for a batch or a segment chunk. Small lists may use three
+// quarters of the capacity, so that bulk jobs can't starve them.
 func (g *Gate) AcquireList(ctx context.Context, checks int, isSmall bool) (Reservation, error) {
 	if !isSmall {
 		return g.AcquireLarge(ctx, checks)
@@ -153,8 +154,8 @@ type Call struct {
 	load   *callerLoad     // nil without a caller
 }
 
-// Check counts the request of a unary call. It returns an error if the caller exceeds its rate
-// limit, or may not send the request.
+// Check charges a unary request to its caller and authorizes its contents. It fails if the caller
+// is over its rate limit or isn't allowed to send the request.
 func (c *Call) Check(ctx context.Context, request any) error {
 	if c.load != nil {
 		requests, areChecks := requestsIn(request)
@@ -167,11 +168,11 @@ func (c *Call) Check(ctx context.Context, request any) error {
 	return c.authorizeMessage(ctx, request)
 }
 
-// Acquire admits the request of a unary call, or refuses it at once.
+// Acquire reserves capacity for a unary request, or rejects it without waiting.
 func (c *Call) Acquire(request any) (Reservation, error) {
 	switch request := request.(type) {
 	case *healthpb.HealthCheckRequest, *consentv1.GetClusterStatusRequest:
-		// These calls need no capacity, so that they work on an overloaded server.
+		// These calls bypass admission control, so that they work on an overloaded server.
 		return Reservation{}, nil
 	case *consentv1.WriteEventsRequest:
 		// Never shed opt-outs under load.
@@ -189,8 +190,8 @@ func (c *Call) Acquire(request any) (Reservation, error) {
 	return c.gate.admission.acquire(c.load)
 }
 
-// AdmitQuestion is Check and Acquire for one check of StreamCheck. Many requests share that stream,
-// so a refusal must fail only its check. The stream has counted the check already.
+// AdmitQuestion authorizes and admits one check on a StreamCheck stream, which has already counted
+// it. The stream is shared, so an error must fail only that check.
 func (c *Call) AdmitQuestion(ctx context.Context, q *wire.Question) (Reservation, error) {
 	if err := c.authorizeMessage(ctx, q); err != nil {
 		return Reservation{}, err
@@ -214,9 +215,9 @@ func (c *Call) exceedsRate(checks int) bool {
 	return true
 }
 
-// Context returns the context for the call's handler. Each value costs an allocation, so it carries
-// the caller only if the handler acquires capacity, and the name only if the store or the audit log
-// needs it.
+// Context returns the context for the call's handler. To save allocations, it attaches the caller
+// only if the handler reserves capacity itself, and the caller's name only if the store or the
+// audit log records it.
 func (c *Call) Context(ctx context.Context) context.Context {
 	if c.caller == nil {
 		return ctx

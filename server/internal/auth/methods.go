@@ -19,15 +19,16 @@ type access struct {
 	replicas bool          // only replicas may call the RPC: see authenticateReplica
 
 	reads  bool // the RPC changes nothing, so it can be retried
-	writes bool // the RPC changes records or policies, so the store keeps the caller's name
+	writes bool // the RPC changes records or policies; the caller's name is stored with them
 	logged bool // each successful call is logged with the caller's name
 	person bool // the RPC reads a person's record, and the reader is logged: see AuditLog
 }
 
 // methodAccess lists every RPC. A test keeps it in sync with docs/security.md.
 //
-//   - The events of WriteEvents and ImportEvents need roles by kind: see checkEvents.
-//   - With the role read, PutPolicy only validates: see checkMessage.
+//   - For WriteEvents and ImportEvents, the required role depends on the event kind: see
+//     checkEvents.
+//   - The read role allows PutPolicy only as a dry run: see checkMessage.
 var methodAccess = map[string]access{
 	consentv1.PermissionService_Check_FullMethodName:        {roles: callers.Check, reads: true},
 	consentv1.PermissionService_BatchCheck_FullMethodName:   {roles: callers.Check, reads: true},

@@ -31,7 +31,7 @@ func (c *Call) Stream(stream grpc.ServerStream) *Stream {
 	return &Stream{ServerStream: stream, call: *c, ctx: ctx}
 }
 
-// Context returns the context of the stream, with the caller.
+// Context returns the stream's context, which carries the authenticated caller.
 func (s *Stream) Context() context.Context { return s.ctx }
 
 // RecvMsg receives a message, and returns an error if the caller may not send it.

@@ -6,9 +6,9 @@
 // a backup was restored, the stream sends a reset. The stream also serves records, at a third of
 // the CPU time of a Fill call.
 //
-// A near cache proves its freshness with pings. A pong carries the age of the replica's state, and
-// follows all changes that this age covers. While checks are suspended (after lost writes, or
-// during a migration), the age is sent in a different field. A sidecar that reads that field stays
+// A near cache pings to confirm its freshness. The pong carries the age of the replica's state, and
+// is sent after all changes in that state. While checks are suspended (after lost writes, or during
+// a migration), the age is sent in a different field. A sidecar that understands that field stays
 // ready and forwards opt-outs, but answers no checks. Trade-off: older sidecars become unready.
 //
 // Each stream reads the change log itself, so a slow stream delays no other stream. A near cache
@@ -34,7 +34,7 @@ import (
 	"google.golang.org/grpc"
 )
 
-// Log is a replica's change log, with its records. server.Watching describes the methods.
+// Log provides access to a replica's change log and records. See server.Watching for the methods.
 type Log interface {
 	fanout.Log
 	Fill(
@@ -95,9 +95,9 @@ func (s *Service) Collectors() []prometheus.Collector {
 
 type watchStream = grpc.BidiStreamingServer[consentv1.WatchRequest, consentv1.WatchResponse]
 
-// Watch sends changes until the near cache disconnects or is disconnected. One goroutine sends and
-// one receives. Watch doesn't wait for them, because a client that reads nothing blocks the sender
-// forever. gRPC ends both after Watch has returned, and Drain waits for that.
+// Watch streams changes until either side disconnects. It doesn't wait for its send and receive
+// goroutines, because a client that stops reading blocks the sender indefinitely. gRPC unblocks
+// both once Watch returns, and Drain waits for them.
 func (s *Service) Watch(stream watchStream) error {
 	first, err := stream.Recv()
 	if err != nil {
@@ -167,7 +167,8 @@ func (s *Service) newReader(
 	return r, nil
 }
 
-// Fill returns a copy of one record. The caller has normalized the id by the tenant's policy.
+// Fill returns a copy of one record. The id must already be normalized according to the tenant's
+// policy.
 func (s *Service) Fill(
 	ctx context.Context, r *consentv1.FillRequest,
 ) (*consentv1.FillResponse, error) {
@@ -201,7 +202,6 @@ func (s *Service) Fill(
 	}, nil
 }
 
-// metrics are the metrics of change streams.
 type metrics struct {
 	readers         prometheus.Gauge
 	changes, cutOff prometheus.Counter

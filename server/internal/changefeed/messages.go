@@ -80,7 +80,8 @@ func (r *reader) sendReset(
 	return sendPart(false)
 }
 
-// filterTenants returns the tenants that the near cache follows, and stores their numbers.
+// filterTenants returns the changed tenants that the near cache follows, and adds them to
+// r.tenantNumbers.
 func (r *reader) filterTenants(changes *consent.Changes) []*consent.Tenant {
 	r.numbersAt = changes.To.Index
 	if r.tenants == nil {
@@ -106,7 +107,7 @@ func (r *reader) sendChanges(changes *consent.Changes) error {
 			return err
 		}
 		if newest.To.Epoch != changes.To.Epoch {
-			// A concurrent restore may have renumbered the tenants.
+			// Reset the near cache, because a concurrent restore may have renumbered the tenants.
 			return r.reset(consentv1.WatchResetReason_WATCH_RESET_REASON_EPOCH)
 		}
 		r.filterTenants(&newest)

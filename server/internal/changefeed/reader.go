@@ -19,24 +19,23 @@ import (
 )
 
 const (
-	// MaxFills is the largest number of records that one message of a change stream may request.
+	// MaxFills is the maximum number of records requested in one change stream message.
 	MaxFills = 64
 
-	maxPings       = 16   // unanswered pings on a stream
+	maxPings       = 16   // maximum unanswered pings per stream
 	maxFilledWords = 4096 // size of the largest record that a change stream returns: 32 KiB
 
-	// sendTimeoutBounds is the timeout for sending a message, in staleness bounds. After one bound
-	// without a message, a near cache already answers STALE.
+	// sendTimeoutBounds is the send timeout, as a multiple of the staleness bound. A near cache
+	// already answers STALE after one bound without a message.
 	sendTimeoutBounds = 2
 )
 
 // reader is the server's side of one near cache's change stream.
 //
-// When a pong arrives, the near cache must be at least as new as the pong claims. So the reader
-// loads the freshness proof and then the newest revision (see State.View), sends all changes up to
-// that revision, and only then sends the pong. The pong's age is measured at the ping's arrival.
-// The near cache counts back from the earlier time at which it sent the ping, which is
-// conservative.
+// A pong must never claim that the near cache is fresher than it is. The reader therefore loads the
+// freshness proof, then the newest revision (see State.View), and sends all changes up to that
+// revision before the pong. The pong's age is relative to the ping's arrival. The near cache
+// subtracts it from the time at which it sent the ping, which is earlier and thus conservative.
 type reader struct {
 	service *Service
 	stream  watchStream
@@ -47,10 +46,10 @@ type reader struct {
 	// mu serializes sends, and protects the following fields.
 	mu            sync.Mutex
 	position      consent.Revision         // the near cache has all changes up to here
-	tenantNumbers map[uint32]bool          // the numbers of the followed tenants that exist
-	numbersAt     uint64                   // the index up to which tenantNumbers is complete
-	caughtUp      bool                     // the near cache has reached the newest state once
-	sequence      uint64                   // the number of the last message
+	tenantNumbers map[uint32]bool          // internal numbers of the followed tenants
+	numbersAt     uint64                   // log index as of which tenantNumbers is complete
+	caughtUp      bool                     // the initial catch-up is complete
+	sequence      uint64                   // sequence number of the last message sent
 	subjectBuf    []consent.ChangedSubject // scratch buffer
 	bucketBuf     []uint32                 // scratch buffer
 
@@ -160,7 +159,7 @@ func (r *reader) catchUp() error {
 		return err
 	}
 
-	// If the position is from another epoch, sendUpTo sends the reset.
+	// A position from a different epoch needs no case here: sendUpTo resets the near cache.
 	switch r.position.Epoch {
 	case 0:
 		// The near cache has no position yet.
@@ -182,8 +181,8 @@ func (r *reader) catchUp() error {
 	})
 }
 
-// waitForWork waits until changes are due or a ping arrives, and returns an error if the stream
-// ends first. It releases the lock meanwhile, so that sendRecords can send.
+// waitForWork blocks until changes are due or a ping arrives, and returns an error if the stream
+// ends first. It releases r.mu while waiting, so that sendRecords can proceed.
 func (r *reader) waitForWork() (p ping, isPing bool, err error) {
 	due, cancel := r.follower.Beyond(r.position.Index)
 	r.mu.Unlock()
@@ -231,7 +230,7 @@ func (r *reader) sendNext() error {
 		// The near cache was up to date, and has fallen behind the change log since.
 		return apierrors.ErrSlowReader
 	case errors.Is(err, consent.ErrPositionGone):
-		// The near cache's position is older than the change log.
+		// The change log no longer reaches back to the near cache's position.
 		return r.reset(consentv1.WatchResetReason_WATCH_RESET_REASON_POSITION_GONE)
 	case err != nil:
 		return err
@@ -299,8 +298,8 @@ func (r *reader) setProof(pong *consentv1.WatchPong, view *consent.View, pingedA
 
 // setAge stores the view's age in the pong.
 func (r *reader) setAge(pong *consentv1.WatchPong, view *consent.View, age time.Duration) {
-	// After lost writes, the age goes in a separate field. Older near caches don't read that field,
-	// so the pong proves nothing to them.
+	// After lost writes, send the age in a separate field. Older near caches ignore that field, so
+	// they don't treat the pong as proof of freshness.
 	if loss := readview.LostWrites(r.service.state); loss != nil {
 		pong.LostWrites = &consentv1.WatchLostWrites{Error: loss.Error(), Age: durationpb.New(age)}
 		return
@@ -312,8 +311,8 @@ func (r *reader) setAge(pong *consentv1.WatchPong, view *consent.View, age time.
 		return
 	}
 
-	// A zero bound means that the view dates from when checks were suspended, so it proves no
-	// freshness.
+	// Omit the age if the bound is zero: the view was loaded while checks were suspended, and isn't
+	// proof of freshness.
 	if view.Bound > 0 {
 		pong.Age = durationpb.New(age)
 	}
@@ -341,8 +340,8 @@ func (r *reader) sendRecords(fills *consentv1.WatchFills) error {
 		return err
 	}
 
-	// A write may have arrived after the view was loaded. A record from after that write would be
-	// useless to the near cache until the next round of changes.
+	// A concurrent write may have made a record newer than the stream's position. Send the pending
+	// changes first, because the near cache can't use the record until it has them.
 	isAhead := func(f *consentv1.FillResponse) bool { return f.GetPosition() > r.position.Index }
 	if slices.ContainsFunc(response.GetResponses(), isAhead) {
 		if err := r.sendNext(); err != nil {
@@ -354,15 +353,15 @@ func (r *reader) sendRecords(fills *consentv1.WatchFills) error {
 	})
 }
 
-// fillAtOnce returns a record for the change stream. It returns an empty response if the near cache
-// has to call Fill instead. Pongs must not wait for a large record, or for a position that this
-// replica hasn't reached.
+// fillAtOnce looks up a record to send on the change stream. If the record is large or this replica
+// is behind the requested position, serving it would delay pongs. In that case the response is
+// empty, which tells the near cache to call Fill.
 func (r *reader) fillAtOnce(
 	request *consentv1.FillRequest, reached consent.Revision,
 ) *consentv1.FillResponse {
 	hasPosition := reached.Epoch == request.GetEpoch() && reached.Index >= request.GetPosition()
 
-	// The caller's access was checked only for the tenants that the stream follows.
+	// Serve only the tenants that the stream follows: the caller was authorized for no others.
 	if !hasPosition || !r.follows(request.GetTenant()) {
 		return new(consentv1.FillResponse)
 	}

@@ -22,8 +22,8 @@ import (
 	"google.golang.org/grpc/metadata"
 )
 
-// call is a kind of call. Each kind has its own series, because the millions of ids of a segment
-// would hide an outage of single checks.
+// call is the type of RPC that carried a check. Each type has its own series, so that segments with
+// millions of ids can't mask an outage of single checks.
 type call uint8
 
 const (
@@ -36,7 +36,7 @@ const (
 
 var callLabels = [...]string{"check", "batch", "segment", "explain", "compare"}
 
-// callOf returns the kind of a method, and false for a method without checks.
+// callOf returns the call type for an RPC method, or false if the method performs no checks.
 func callOf(method string) (_ call, hasChecks bool) {
 	switch method {
 	case consentv1.PermissionService_Check_FullMethodName,
@@ -94,8 +94,8 @@ func (c *Counter) seriesOf(ctx context.Context, method string) *series {
 	}
 }
 
-// seriesOfUnary is seriesOf with a fast path that skips the costly header lookup. A check without a
-// consistency requirement can't be forwarded, because sidecars always add one.
+// seriesOfUnary is like seriesOf, but skips the costly header lookup for a check without a
+// consistency requirement. Such a check didn't come from a sidecar, since sidecars always set one.
 func (c *Counter) seriesOfUnary(ctx context.Context, method string, request any) *series {
 	if q, isCheck := request.(*wire.Question); isCheck && q.Consistency == nil {
 		return &c.direct[callCheck]
@@ -103,8 +103,8 @@ func (c *Counter) seriesOfUnary(ctx context.Context, method string, request any)
 	return c.seriesOf(ctx, method)
 }
 
-// Unary counts the checks of a unary call that has ended. The request is nil if it was refused
-// before it was decoded. An answered check takes no allocation and no lock.
+// Unary counts the checks in a completed unary call. request is nil if the call was rejected before
+// decoding. Counting an answered check doesn't allocate or lock.
 func (c *Counter) Unary(ctx context.Context, method string, request, response any, err error) {
 	s := c.seriesOfUnary(ctx, method, request)
 	if s == nil {

@@ -90,7 +90,7 @@ func (s *series) addFailuresIn(response any) (failures int) {
 	return failures
 }
 
-// addFailure counts a check with an error and returns 1, or returns 0 for nil.
+// addFailure counts one failed check unless failure is nil, and returns the number counted.
 func (s *series) addFailure(failure *statuspb.Status) int {
 	if failure == nil {
 		return 0
@@ -112,7 +112,8 @@ func ownFailure(whole *statuspb.Status, results []wire.Result) *statuspb.Status 
 	return nil
 }
 
-// firstFailure is ownFailure for generated messages.
+// firstFailure returns the check-level error, or else the first per-permission error, of a
+// generated message.
 func firstFailure[R interface{ GetStatus() *statuspb.Status }](
 	whole *statuspb.Status, results []R,
 ) *statuspb.Status {
@@ -139,8 +140,9 @@ func reasonOf(s *status.Status) string {
 
 func reasonOfError(err error) string { return reasonOf(rpcerror.Status(err)) }
 
-// reasonOfRejection returns the reason for a request that couldn't be read. gRPC reports an
-// undecodable message, such as an id that isn't UTF-8, as INTERNAL. But the error is the caller's.
+// reasonOfRejection returns the error reason for a request that couldn't be read. gRPC reports
+// decoding errors, such as invalid UTF-8, as INTERNAL. They are the caller's fault, so they are
+// mapped to INVALID_ARGUMENT.
 func reasonOfRejection(err error) string {
 	reason := reasonOfError(err)
 	if reason == consentv1.ErrorReason_INTERNAL.String() {
@@ -157,7 +159,7 @@ func outcomeOf(reason string) string {
 	case reason == otherReason:
 		return "failed"
 	case known == nil:
-		// This is a forward-auth reason: the visitor's id is unusable.
+		// Reasons outside the API's error table come from forward auth, for an invalid visitor id.
 		return "rejected"
 	case known.Repeat != 0:
 		// A retry may succeed after these errors, which include client timeouts and cancellations.

@@ -51,7 +51,7 @@ func (s *Stream) Received(request any, err error) {
 	defer s.mu.Unlock()
 	s.hasChecks = true
 
-	// A handler may still read after a drain has ended its stream.
+	// A handler may still receive checks after a drain has ended the stream. They go unanswered.
 	if s.endReason != "" {
 		s.series.addUnanswered(s.endReason, checks)
 		return

@@ -38,7 +38,8 @@ func Read(text string, question any) bool {
 	return !r.slow && r.left == ""
 }
 
-// reader decodes JSON. If slow is set, the result is invalid, and protojson has to read the text.
+// reader is the fast-path JSON decoder. If it sets r.slow, its result is invalid and the caller
+// must fall back to protojson.
 type reader struct {
 	left string
 	slow bool
@@ -56,7 +57,7 @@ var (
 		"questions", "permissions", "similar_goods", "subject_type", "tenant", "consistency",
 	}
 
-	// nestedFields are the fields of a check in "also". Deeper nesting is left to protojson.
+	// nestedFields are the fields of a nested stream request. Deeper nesting is left to protojson.
 	nestedFields = []string{"correlation_id", "check"}
 	streamFields = slices.Concat(nestedFields, []string{"also"})
 
@@ -83,7 +84,8 @@ func (r *reader) question(q *wire.Question) {
 	})
 }
 
-// streamQuestion appends a check of a stream to the list, and then the checks nested in it.
+// streamQuestion reads a StreamCheckRequest and appends its check to q, followed by any nested
+// checks.
 func (r *reader) streamQuestion(q *wire.Questions, fields []string) {
 	// Appending nested checks may reallocate the slice, so keep an index instead of a pointer.
 	index := len(q.List)
@@ -143,7 +145,7 @@ func (r *reader) batch(q *wire.BatchQuestions) {
 	})
 }
 
-// chunk reads a message of a segment: its definition, or a list of ids.
+// chunk reads one CheckSegment message: either the segment definition or a list of ids.
 func (r *reader) chunk(c *wire.Chunk) {
 	c.Reset()
 
@@ -239,7 +241,7 @@ func (r *reader) subjectType() consentv1.SubjectType {
 	return consentv1.SubjectType(r.enum(consentv1.SubjectType_value))
 }
 
-// enum reads the full name of a value, and returns its number.
+// enum reads an enum value's full name and returns its number.
 func (r *reader) enum(numbers map[string]int32) int32 {
 	number, known := numbers[r.text()]
 	r.require(known)

@@ -240,7 +240,8 @@ func (w *writer) counts(counts []*consentv1.ReasonCount) {
 	w.add("]")
 }
 
-// numbers writes an integer array field. name includes everything up to the opening bracket.
+// numbers writes an integer array field. name is the literal JSON prefix, through the opening
+// bracket.
 func (w *writer) numbers(name string, list []uint32) {
 	w.add(name)
 	for i, number := range list {
@@ -345,7 +346,8 @@ func (w *writer) enum(names map[int32]string, value int32) {
 	w.add(`"`)
 }
 
-// time writes a timestamp field. name includes everything up to the value's opening quote.
+// time writes a timestamp field. name is the literal JSON prefix, through the value's opening
+// quote.
 func (w *writer) time(name string, t time.Time) {
 	w.add(name)
 	w.text = t.UTC().AppendFormat(w.text, "2006-01-02T15:04:05")
@@ -353,8 +355,8 @@ func (w *writer) time(name string, t time.Time) {
 	w.add(`Z"`)
 }
 
-// duration writes a field with a non-negative duration. name includes everything up to the value's
-// opening quote.
+// duration writes a non-negative duration field. name is the literal JSON prefix, through the
+// value's opening quote.
 func (w *writer) duration(name string, d time.Duration) {
 	w.add(name)
 	w.text = strconv.AppendInt(w.text, int64(d/time.Second), 10)

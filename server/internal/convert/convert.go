@@ -88,8 +88,8 @@ var obligationSets = [...][]consentv1.Obligation{
 // Obligations returns a set of obligations as a list. The list is shared, and must not be changed.
 func Obligations(set consent.Obligations) []consentv1.Obligation { return obligationSets[set] }
 
-// Subject returns the normalized id of a tenant's subject, or an error for an unusable id.
-// All code behind the handlers uses the normalized form.
+// Subject validates a subject id and normalizes it for the tenant. Downstream code uses only the
+// normalized form.
 func Subject(id string, t *consent.Tenant) (string, error) {
 	normalized, usable := consent.NormalizeSubject(id, t.KeepsCase())
 	if !usable {
@@ -116,7 +116,7 @@ func Permissions(q *wire.BatchQuestions, one *wire.Question) []string {
 	return q.Permissions
 }
 
-// maxNameBytes limits the name of a replica or a cluster, and the address of a replica.
+// maxNameBytes is the maximum length of a replica name, cluster name or replica address.
 const maxNameBytes = 255
 
 // CheckName validates a request field that holds a replica or cluster name.

@@ -54,8 +54,8 @@ func subjectEvent(
 		event = event.WithPlausibleTime()
 	}
 
-	// The event is also validated with the time that it will be clamped to. Otherwise an expired
-	// consent or a future birth date would pass if the event has no time.
+	// Validate again with the clamped timestamp. Otherwise an event without a timestamp could carry
+	// an expired consent or a future birth date.
 	if !event.IsDenial() {
 		if err := consent.ValidateEvent(event.Clamped(now)); err != nil {
 			return consent.SubjectEvent{}, err
@@ -131,7 +131,7 @@ func FitPolicy(e *consent.Event, t *consent.Tenant) error {
 	if !needsDeclaredPermissions(e) {
 		return nil
 	}
-	if t == nil || t.Policy == nil { // a tenant without a policy exists only for blocking events
+	if t == nil || t.Policy == nil { // without a policy, a tenant accepts only blocking events
 		return consent.ErrUnknownTenant
 	}
 
@@ -146,8 +146,8 @@ func FitPolicy(e *consent.Event, t *consent.Tenant) error {
 	return nil
 }
 
-// needsDeclaredPermissions reports whether the policy has to declare the permissions of an event. A
-// blocking event is never refused, and a consent by an invalid method is a blocking event.
+// needsDeclaredPermissions reports whether e's permissions must be declared in the policy. Blocking
+// events are exempt, including consents obtained by an invalid method.
 func needsDeclaredPermissions(e *consent.Event) bool {
 	switch e.Kind {
 	case consent.Granted, consent.Requested, consent.Confirmed, consent.EvidenceAdded, consent.Used:
@@ -168,8 +168,8 @@ func keepConfirmed(e *consent.Event, policy *consent.Policy) error {
 		}
 	}
 
-	// First-release clients send no method. Their confirmation is recorded even if no permission is
-	// left.
+	// Reject a confirmation that applies to none of its permissions, unless the method is unset.
+	// Clients of the first release don't send one.
 	if len(confirmed) == 0 && e.Evidence.Method != consent.MethodUnknown {
 		name := e.Scope.Permissions[0]
 		method := strings.TrimPrefix(consentv1.Method(e.Evidence.Method).String(), "METHOD_")
@@ -228,7 +228,7 @@ func Event(sent *consentv1.Event) (consent.Event, error) {
 		return consent.Event{}, err
 	}
 
-	// Callers may mark only non-blocking events as possible replays.
+	// Ignore Stamped on blocking events, which callers may not mark as possible replays.
 	event.Stamped = event.Stamped && !event.IsDenial()
 	event.Dormant = nil // set by the store
 	event = event.WithPlausibleTime()
@@ -261,8 +261,8 @@ func checkEnumRanges(e *consentv1.Event) error {
 	return nil
 }
 
-// checkNames refuses invalid names. consent.ValidateEvent would quote them in its message, and
-// they may be a subject's id in the wrong field.
+// checkNames rejects invalid scope names without quoting them, unlike consent.ValidateEvent. An
+// invalid name may be a subject's id in the wrong field.
 func checkNames(s *consent.Scope) error {
 	lists := [...]struct {
 		field    string

@@ -14,14 +14,14 @@ type IDList struct {
 	lengths []uint32
 }
 
-// IDs returns the ids of a list, or an error if its form is invalid or it has more ids than limit.
+// IDs converts a SubjectList. It fails if the list is malformed or has more than limit ids.
 func IDs(list *consentv1.SubjectList, limit int) (IDList, error) {
 	ids := IDList{ids: list.GetIds(), packed: string(list.GetPacked()), lengths: list.GetLengths()}
 	err := ids.validate(limit)
 	return ids, err
 }
 
-// ChunkIDs returns the ids in a chunk of a segment, or an error if its form is invalid.
+// ChunkIDs returns the ids in a segment chunk, or an error if the chunk is malformed.
 func ChunkIDs(message *wire.Chunk) (IDList, error) {
 	if message.Other == nil {
 		ids := IDList{packed: message.Packed, lengths: message.Lengths}
@@ -72,7 +72,7 @@ func (l *IDList) Bytes() int {
 	return total
 }
 
-// Next returns the id at position i. It consumes packed ids, so i has to count up from 0.
+// Next returns the i'th id. It consumes the list, so it must be called with i = 0, 1, 2 and so on.
 func (l *IDList) Next(i int) string {
 	if len(l.ids) > 0 {
 		return l.ids[i]

@@ -9,17 +9,17 @@ import (
 )
 
 const (
-	// MaxCheckBytes is the size limit of a single check, in gRPC's encoding.
+	// MaxCheckBytes is the maximum protobuf-encoded size of a single check.
 	MaxCheckBytes = 64 << 10
 
-	// MaxChunkIDs is the largest number of ids in one message of a segment.
+	// MaxChunkIDs is the maximum number of ids per CheckSegment message.
 	MaxChunkIDs = 100_000
 
 	// MaxStreamQuestions is the maximum number of checks in a StreamCheck message. It bounds
 	// head-of-line blocking within a message.
 	MaxStreamQuestions = 64
 
-	// ClockSkew is the permitted difference between the clocks of callers and replicas.
+	// ClockSkew is the tolerated clock skew between callers and replicas.
 	ClockSkew = consent.Time(5 * time.Minute / time.Millisecond)
 )
 

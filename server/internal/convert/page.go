@@ -19,7 +19,7 @@ const (
 	ImportPages  Pages = 3
 )
 
-// MaxPageSize is the largest number of results in a page.
+// MaxPageSize is the maximum number of results per page.
 const MaxPageSize = 1000
 
 const defaultPageSize = 100
@@ -59,7 +59,7 @@ func (p Pages) Parse(token string, last any) error {
 
 	size := 1 + binary.Size(last)
 	raw, err := base64.RawURLEncoding.Strict().DecodeString(token)
-	// The decoder skips line breaks, so the token's length is compared as well.
+	// Check the encoded length too, because the base64 decoder ignores newlines.
 	hasSize := len(raw) == size && len(token) == base64.RawURLEncoding.EncodedLen(size)
 	if err != nil || !hasSize || raw[0] != byte(p) {
 		return rpcerror.Invalid("page_token",

@@ -28,8 +28,8 @@ import (
 	"google.golang.org/protobuf/reflect/protoregistry"
 )
 
-// maxUncountedBytes is the size up to which a request is decoded without counting its lists. Valid
-// gRPC checks are never counted, and such a request takes no more memory than a valid batch.
+// maxUncountedBytes is the largest request that is decoded without counting its lists first. Every
+// valid gRPC check fits, and a request this small decodes to no more memory than a valid batch.
 const maxUncountedBytes = convert.MaxCheckBytes
 
 // Options configure a Limiter. All fields are required.
@@ -37,7 +37,7 @@ type Options struct {
 	// LimitOf returns the length limit for a repeated field in a method's requests.
 	LimitOf func(method string, list protoreflect.FieldDescriptor) listlimit.Limit
 	Pacer   *pacer.Pacer
-	// Checks counts the checks that can't be decoded, which no interceptor sees.
+	// Checks is the counter for undecodable checks, which never reach an interceptor.
 	Checks *checkcount.Counter
 }
 

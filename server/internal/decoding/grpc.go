@@ -17,9 +17,9 @@ import (
 	"google.golang.org/grpc/stats"
 )
 
-// Only the codec sees a gRPC request before it is decoded. But the codec doesn't know the method,
-// and grpc-go turns every codec error into INTERNAL. So the server decodes into a receiver, which
-// passes the method to the codec, and carries a rejection back to the call.
+// Only the codec sees a gRPC request before it is decoded, but it isn't told the method, and
+// grpc-go turns every codec error into INTERNAL. The server therefore decodes into a wrapper (the
+// receiver type), which passes the method to the codec and carries any rejection back.
 
 // receiver decodes the requests of one call, one at a time.
 type receiver struct {
@@ -55,7 +55,7 @@ func (r *receiver) check(request []byte) error {
 		return err
 	}
 
-	// A check that is too large must not end a stream that many callers share.
+	// Blank out oversized checks and count again, so that they don't fail the whole shared stream.
 	blankLargeChecks(request)
 	return r.limiter.check(r.method, request, (*listlimit.Schema).CountBinary)
 }
@@ -71,7 +71,7 @@ type limitingCodec struct {
 	pacer *pacer.Pacer
 }
 
-// Unmarshal decodes a message. If the message is rejected, the error is stored in the receiver.
+// Unmarshal decodes a message. A rejection is stored in v's refusal field instead of returned.
 func (c limitingCodec) Unmarshal(data mem.BufferSlice, v any) error {
 	r, ok := v.(*receiver)
 	if !ok {
@@ -108,12 +108,12 @@ func (c limitingCodec) unmarshalPaced(data mem.BufferSlice, r *receiver) error {
 
 	r.refusal = r.check(whole)
 	if r.refusal != nil {
-		return nil // receive returns the refusal
+		return nil // the error is reported through r.refusal
 	}
 	return wire.UnmarshalPaced(whole, r.into, job)
 }
 
-// LimitMethods returns a service whose unary methods refuse requests that are too large.
+// LimitMethods returns a copy of service whose unary methods reject oversized requests.
 func (l *Limiter) LimitMethods(service *grpc.ServiceDesc) *grpc.ServiceDesc {
 	limited := *service
 	limited.Methods = slices.Clone(service.Methods)
@@ -124,8 +124,8 @@ func (l *Limiter) LimitMethods(service *grpc.ServiceDesc) *grpc.ServiceDesc {
 	return &limited
 }
 
-// limitUnary returns a handler that decodes its request through a receiver. It counts a check that
-// can't be decoded.
+// limitUnary wraps a handler to enforce the request limits during decoding. Undecodable checks are
+// counted as rejected.
 func (l *Limiter) limitUnary(method string, handler grpc.MethodHandler) grpc.MethodHandler {
 	// The receiver and its bound method are pooled, to save two allocations per check.
 	type pooled struct {
@@ -171,7 +171,7 @@ func InterceptRefusal(
 	return err
 }
 
-// LimitStreams returns an interceptor whose streams refuse requests that are too large.
+// LimitStreams wraps a stream interceptor to reject oversized request messages.
 func (l *Limiter) LimitStreams(
 	intercept grpc.StreamServerInterceptor,
 ) grpc.StreamServerInterceptor {
@@ -189,7 +189,7 @@ func (l *Limiter) LimitStreams(
 	}
 }
 
-// limitedStream is a stream that decodes its requests through a receiver.
+// limitedStream enforces the request limits on each message it receives.
 type limitedStream struct {
 	grpc.ServerStream
 	receiver receiver
@@ -198,7 +198,8 @@ type limitedStream struct {
 // RecvMsg decodes the next request, unless it is too large.
 func (s *limitedStream) RecvMsg(into any) error { return s.receiver.receive(into) }
 
-// StatsHandler wraps h so that it sees the decoded messages instead of their receivers.
+// StatsHandler wraps h so that its payload events carry the decoded messages, not this package's
+// wrapper type.
 func StatsHandler(h stats.Handler) stats.Handler { return payloadStats{h} }
 
 type payloadStats struct{ stats.Handler }

@@ -8,8 +8,8 @@ import (
 )
 
 // Many callers share a StreamCheck stream, so an oversized check must not fail the others. Its
-// lists are overwritten before the message is decoded. The check keeps its size and tenant, so the
-// handler still rejects it.
+// lists are blanked out before the message is decoded. Its encoded size and tenant are preserved,
+// so that the handler still rejects it.
 
 // Field numbers in StreamCheckRequest and CheckRequest.
 const (
@@ -67,7 +67,8 @@ func lastContent(message []byte, field protowire.Number) (last []byte, occurrenc
 	return last, occurrences
 }
 
-// contentsOf returns each occurrence of a length-delimited field, up to an error in the encoding.
+// contentsOf yields the payload of each occurrence of a length-delimited field. It stops at the
+// first encoding error.
 func contentsOf(message []byte, field protowire.Number) iter.Seq[[]byte] {
 	return func(yield func([]byte) bool) {
 		for rest := message; len(rest) > 0; {

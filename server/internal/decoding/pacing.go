@@ -29,7 +29,8 @@ const (
 	idsField, lengthsField protowire.Number = 1, 3
 )
 
-// maxListBytes bounds the decoding time of a small list, while leaving room for maximum-length ids.
+// maxListBytes is the maximum size of a request that counts as a small list. It bounds the decoding
+// time while leaving room for maximum-length ids.
 const maxListBytes = 1 << 20
 
 // isSmallList reports whether an encoded request is a batch or a chunk with few ids.
@@ -53,7 +54,7 @@ func isSmallList(method string, request []byte) bool {
 	}
 }
 
-// fitsSmallList reports whether a repeated field has no more elements than a small list.
+// fitsSmallList reports whether a repeated field has at most checkcore.MaxListIDs elements.
 func fitsSmallList(message []byte, field protowire.Number) bool {
 	elements := 0
 	for range contentsOf(message, field) {
@@ -74,8 +75,8 @@ type decodingJob struct {
 	needsSlot bool // the next call of Pace waits for a slot
 }
 
-// begin sets the priority of the decoding, once the request has been copied. Until then, the job
-// has no slot.
+// begin chooses the decoding priority once the request has been copied. The job holds no pacer slot
+// before this call.
 func (j *decodingJob) begin(method string, request []byte) {
 	switch {
 	case isSmallList(method, request):
@@ -85,7 +86,7 @@ func (j *decodingJob) begin(method string, request []byte) {
 		// An import takes no slot, because its opt-outs mustn't wait behind segments.
 	case method == consentv1.PermissionService_BatchCheck_FullMethodName:
 		// A large request may be just a few checks with long consent strings, which shouldn't wait.
-		// So defer taking a slot until the decoder has found many items and calls Pace.
+		// Take a slot only once the decoder has found many items and calls Pace.
 		j.needsSlot = true
 	default:
 		j.loop = j.pacer.BeginUnlessBusy(j.ctx)

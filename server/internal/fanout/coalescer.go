@@ -31,9 +31,9 @@ type coalescer struct {
 	cancel  context.CancelFunc
 	running sync.WaitGroup
 
-	// Only the goroutine uses these fields.
-	position consent.Revision         // the log is read up to here
-	subjects int                      // the number of changed subjects since the current round
+	// These fields are owned by the coalescer's goroutine.
+	position consent.Revision         // read position in the log
+	subjects int                      // subjects changed since the last round started
 	buf      []consent.ChangedSubject // scratch buffer
 }
 
@@ -45,7 +45,8 @@ func startCoalescer(g *Group) *coalescer {
 	return c
 }
 
-// stop ends the goroutine, and wakes the followers, which then wait for the log themselves.
+// stop terminates the coalescer's goroutine and wakes the followers, which fall back to waiting on
+// the change log directly.
 func (c *coalescer) stop() {
 	c.cancel()
 	c.running.Wait()

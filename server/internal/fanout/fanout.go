@@ -1,19 +1,20 @@
-// Package fanout bounds the CPU time that a replica spends on its change streams, the followers.
+// Package fanout bounds the CPU time that a replica spends on change streams. Each stream is called
+// a follower.
 //
-// A message costs far more CPU time than the changes in it, and each follower needs a separate
-// message. With a message for each entry, the cost would grow with followers times writes. With
-// many followers, changes are therefore sent in rounds. A round wakes all followers, and the next
-// round begins no earlier than one interval later. The interval grows with the number of followers.
+// A message costs far more CPU time than the changes in it, and each follower needs its own.
+// Sending one per log entry would cost O(followers * writes), so with many followers, changes are
+// sent in rounds. Each round wakes all followers. The minimum interval between rounds grows with
+// the number of followers.
 //
-// A round only wakes followers. Each follower reads the log from its own position, and may do so at
-// any time. So a round can't lose or reorder a change, and never waits for a follower.
+// A round only wakes followers, each of which reads the log from its own position at any time.
+// Rounds therefore can't lose or reorder changes, and never block on a follower.
 //
 // # Invariants
 //
-//  1. A follower that lacks a change is woken within one interval.
-//  2. A change after a quiet interval begins a round at once. So does a full batch of changes.
-//  3. A follower that lacks changes of a past round doesn't wait.
-//  4. With few followers, the package has no timer and no goroutine.
+//  1. A follower that is behind the log is woken within one interval.
+//  2. A round starts immediately on a full batch, or on the first change after an idle interval.
+//  3. A follower that is still behind the last round doesn't wait for the next one.
+//  4. With few followers, no timer or goroutine runs.
 package fanout
 
 import (
@@ -25,21 +26,21 @@ import (
 )
 
 const (
-	// MaxBatch is the number of changed subjects that are copied from the log at once: 64 KiB.
+	// MaxBatch is the number of changed subjects to read from the log at a time (64 KiB).
 	MaxBatch = 8192
 
-	// MaxDirect is the largest number of followers that are woken for every entry.
+	// MaxDirect is the follower count up to which every log entry wakes all followers.
 	MaxDirect = 16
 
-	// intervalPerFollower limits the rounds to about 13,000 messages per second for all followers.
+	// intervalPerFollower limits the total rate to about 13,000 messages per second.
 	intervalPerFollower = 75 * time.Microsecond
 
 	// maxInterval is half of the 150 ms within which a withdrawal should reach every follower. The
 	// other half is for sending the round.
 	maxInterval = 75 * time.Millisecond
 
-	// intervalsPerBound limits the interval for low staleness bounds. A sidecar waits an eighth of
-	// the bound for its own write, and the interval may take half of that time.
+	// intervalsPerBound caps the round interval at 1/16 of the staleness bound. That is half of the
+	// time that a sidecar waits to see its own write.
 	intervalsPerBound = 16
 )
 
@@ -56,9 +57,9 @@ type Log interface {
 type Group struct {
 	log Log
 
-	mu        sync.Mutex // serializes the writers of the following fields
+	mu        sync.Mutex // serializes writes to the fields below
 	followers atomic.Int64
-	coalescer atomic.Pointer[coalescer] // nil with at most MaxDirect followers
+	coalescer atomic.Pointer[coalescer] // nil unless followers exceeds MaxDirect
 }
 
 // NewGroup returns a group without followers.
@@ -122,7 +123,7 @@ func (f *Follower) Beyond(index uint64) (due <-chan struct{}, cancel func()) {
 	return c.beyond(index), func() {}
 }
 
-// NotePing records the arrival of a periodic ping, for which the follower reads all changes.
+// NotePing records the arrival of a periodic ping. Each ping makes the follower catch up.
 //
 // A sidecar with a lower staleness bound than its cluster pings more often. After forwarding a
 // write, it waits only one ping period for the change, so the next ping may deliver it too late. If

@@ -11,7 +11,8 @@ const (
 	// because most of them have the same position.
 	packerSlots = 61
 
-	// minCachedBuckets is the length from which sorting a list costs more than caching it.
+	// minCachedBuckets is the minimum length of a cached list. Shorter lists are cheaper to
+	// re-sort.
 	minCachedBuckets = 16
 )
 

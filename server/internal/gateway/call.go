@@ -31,7 +31,7 @@ const (
 	jsonType  = "application/json"
 	linesType = "application/x-ndjson"
 
-	// pingHeader asks a check stream for a blank line, see answerPing.
+	// pingHeader asks the server to start a StreamCheck response with a blank line. See answerPing.
 	pingHeader = "Consentd-Ping"
 
 	// largeReply is the size above which a response may not fit in the connection's buffers.
@@ -54,10 +54,10 @@ type call struct {
 	message  []byte                // the request's only message, or nil once it is read
 	lines    *lineReader           // reads a streaming request; otherwise nil
 	fault    atomic.Pointer[error] // the first error in reading the request
-	owesPing bool                  // the client has sent pingHeader, and nothing is read yet
+	owesPing bool                  // the client requested a ping that hasn't been sent yet
 
-	// isSingleList is set once the request has turned out to be a segment with one chunk. The
-	// status follows its only result immediately, so both are sent in one write.
+	// isSingleList is set if the request is a segment with a single chunk. The result and the final
+	// status are then sent in one write.
 	isSingleList atomic.Bool
 
 	writing sync.Mutex // held while a response message is written
@@ -128,7 +128,7 @@ func (c *call) openBody(r *http.Request) error {
 		c.lines = newLineReader(r.Body, r.ContentLength)
 		c.owesPing = r.Header.Get(pingHeader) != "" &&
 			c.method.Name == consentv1.PermissionService_StreamCheck_FullMethodName
-		_ = c.conn.SetReadDeadline(time.Time{}) // a stream may take any time
+		_ = c.conn.SetReadDeadline(time.Time{}) // streams have no read timeout
 		return nil
 	}
 	if c.message != nil {
@@ -144,7 +144,7 @@ func (c *call) openBody(r *http.Request) error {
 	return nil
 }
 
-// callUnary calls a unary method. The messages may have the types of package wire.
+// callUnary calls a unary method. The request and response may be types from package wire.
 func (g *Gateway) callUnary(
 	parent context.Context, method string, decode func(any) error,
 ) (reply any, err error) {
@@ -204,7 +204,7 @@ func (c *call) writeReply(text []byte) {
 	c.w.Header().Set("Content-Type", jsonType)
 	c.w.Header().Set("Content-Length", strconv.Itoa(len(text)))
 
-	// A small response fits into the buffers, so a client that doesn't read can't block it.
+	// A small response needs no write deadline: it fits in the buffers, so writing can't block.
 	if len(text) <= largeReply {
 		_, _ = c.w.Write(text) // fails only if the client is gone
 		return
@@ -255,7 +255,7 @@ func (c *call) decodeNext(into any) error {
 	// protobuf encoding, which is never longer than the JSON.
 	limit := transport.MaxMessageBytes
 	switch into.(type) {
-	case *wire.Question, *wire.Questions: // checkjson doesn't measure each check of a line
+	case *wire.Question, *wire.Questions: // the fast path doesn't enforce the per-check size limit
 		limit = convert.MaxCheckBytes
 	}
 	if len(text) <= limit && checkjson.Read(string(text), into) {

@@ -77,8 +77,8 @@ func writeError(w http.ResponseWriter, err error) {
 
 // httpStatus returns the HTTP status code for an error.
 func httpStatus(err error) int {
-	// These are client errors, but their reasons are shared with errors that aren't, so the table
-	// has the wrong HTTP status for them.
+	// These client errors share their reasons with other errors, so the table lookup below would
+	// return the wrong HTTP status.
 	switch {
 	case errors.Is(err, errSlowBody):
 		return http.StatusRequestTimeout

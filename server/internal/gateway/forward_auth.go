@@ -45,10 +45,10 @@ type forwardAuth struct {
 	enforce     bool   // respond to a denial with 403
 }
 
-// serveForwardAuth returns the decision in headers. A denial has status 200, so that the page is
-// served without the denied purpose, or 403 with enforce. It is never a 5xx, on which some proxies
-// fail open. An invalid URL is an error in both modes, because the mistake may be in enforce
-// itself.
+// serveForwardAuth reports the decisions in response headers. A denial returns 200, so that the
+// page is still served without the denied purpose, or 403 if the "enforce" parameter is set. It
+// never returns a 5xx, because some proxies fail open on those. An invalid query is always an
+// error, since the mistake may be in "enforce" itself.
 //
 // Proxies forward the visitor's headers, so a foreign Origin is accepted here. The Host check still
 // applies, and Cross-Origin-Resource-Policy keeps other sites from learning the status.

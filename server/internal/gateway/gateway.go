@@ -20,7 +20,7 @@ import (
 	"google.golang.org/grpc/stats"
 )
 
-// Limits of the HTTP listener. The limits of gRPC apply to each message as well.
+// HTTP server limits. Each message is also subject to the gRPC limits.
 const (
 	// MaxBodyBytes is the maximum size of a request body or stream line. A JSON message can be up
 	// to four times as large as its protobuf encoding.
@@ -43,9 +43,9 @@ type Services interface {
 	HasUnary(method string) bool
 	// CallUnary runs a unary method through the interceptors. decode fills in its request.
 	CallUnary(ctx context.Context, method string, decode func(any) error) (reply any, err error)
-	// CallStream runs any other method behind the interceptors, and refuses an unknown method.
+	// CallStream runs a streaming method through the interceptors. It rejects unknown methods.
 	CallStream(info *grpc.StreamServerInfo, stream grpc.ServerStream) error
-	// CheckSize returns an error for a request in JSON that is too large to be decoded.
+	// CheckSize returns an error if a JSON request is too large to decode.
 	CheckSize(method string, request []byte) error
 	// CountRejected counts a request or a line that the gateway can't dispatch to a method.
 	CountRejected(ctx context.Context, method string, err error)
@@ -53,7 +53,7 @@ type Services interface {
 	CountRejectedVisitor(reason string)
 	// IsServing reports whether the server's health is SERVING.
 	IsServing(ctx context.Context) bool
-	// HandlePanic logs the panic of a call, and returns the error for its caller.
+	// HandlePanic logs a recovered panic and returns the error to send to the client.
 	HandlePanic(ctx context.Context, value any) error
 }
 
@@ -151,7 +151,8 @@ func newHTTPServer(handler http.Handler, logger *slog.Logger) *http.Server {
 		MaxHeaderBytes:    maxHeaderBytes,
 		ConnContext:       withPeer,
 
-		// Clients cause these errors, for example by aborting a handshake.
+		// Log at debug level, because these errors are caused by clients, such as aborted
+		// handshakes.
 		ErrorLog: slog.NewLogLogger(logger.Handler(), slog.LevelDebug),
 	}
 }

@@ -24,7 +24,7 @@ type lineReader struct {
 func newLineReader(body io.Reader, length int64) *lineReader {
 	size := lineBufferBytes
 	if 0 <= length && length < lineBufferBytes {
-		size = int(length) + 1 // a full buffer would look like a longer line
+		size = int(length) + 1 // the extra byte avoids bufio.ErrBufferFull on the last line
 	}
 
 	r := &lineReader{body: watchedBody{from: body}}

@@ -123,7 +123,7 @@ func (g *siteGuard) knowsHost(r *http.Request) bool {
 	case g.certificate != nil:
 		return g.certificate.Covers(host)
 	default:
-		// With TLS, the browser has compared the name with the certificate.
+		// Accept the TLS server name, which the browser has verified against the certificate.
 		return r.TLS != nil && host != "" && strings.EqualFold(r.TLS.ServerName, host)
 	}
 }

@@ -60,9 +60,9 @@ func (g *Gateway) callStream(ctx context.Context, cancel context.CancelFunc, c *
 // connection. Once false, it stays false.
 func (c *call) hasUnreadRequest() bool { return c.lines != nil && !c.lines.hasArrived() }
 
-// beginReply decides whether the connection can be reused, before the header is written. That
-// requires that the whole request has been read, which is the case for a single list of any size.
-// Otherwise the unread part could be mistaken for the next request.
+// beginReply sets the response headers. It disables HTTP/1 connection reuse if part of the request
+// is unread, because that part could be mistaken for the next request. A single-chunk segment of
+// any size has been fully read by this point.
 //
 // Reading short requests ahead of the handler would allow more connection reuse. However, it would
 // require a size limit and a buffer, and would hang clients that wait for a result before sending
@@ -148,7 +148,7 @@ func (c *call) writeStatusLine(callErr error) {
 		var err error
 		text, err = checkjson.Options.Marshal(withKnownDetails(rpcerror.Status(callErr)).Proto())
 		if err != nil {
-			// Clients treat a stream without a status as truncated.
+			// Omit the status line. Clients will treat the stream as truncated.
 			return
 		}
 	}
@@ -210,17 +210,16 @@ func (c *call) RecvMsg(into any) (err error) {
 // ping is the message that SendMsg writes as a blank line.
 type ping struct{}
 
-// answerPing sends a blank line once the request's first byte has arrived. That tells the client
-// that it is authorized, and that no proxy buffers either direction. A check would tell the same,
-// but metrics and rate limits would count it.
+// answerPing sends a blank line once the request's first byte arrives. This shows the client that
+// it is authorized and that no proxy is buffering in either direction. Unlike a dummy check, a ping
+// doesn't count toward metrics or rate limits.
 func (c *call) answerPing() {
 	if _, err := c.lines.buffer.Peek(1); err == nil {
-		_ = c.SendMsg(ping{}) // the next read fails too
+		_ = c.SendMsg(ping{}) // if this fails, so does the next read
 	}
 }
 
-// noteSingleList sets isSingleList if the request has ended after the segment's definition and one
-// chunk.
+// noteSingleList sets c.isSingleList if the entire request is a segment definition and one chunk.
 func (c *call) noteSingleList() {
 	isSegment := c.method.Name == consentv1.PermissionService_CheckSegment_FullMethodName
 	if isSegment && c.lines.messages == 2 && c.lines.isExhausted() {
@@ -244,8 +243,8 @@ func (c *call) SendMsg(message any) (err error) {
 		return status.FromContextError(context.Canceled).Err()
 	}
 
-	// Check the context after setting the deadline. In the opposite order, a write could block with
-	// this deadline in place of the shorter one that c.end sets.
+	// Check the context only after setting the deadline, which may have overwritten the shorter one
+	// set by a concurrent c.end.
 	_ = c.conn.SetWriteDeadline(time.Now().Add(transferTimeout))
 	if c.ctx.Err() != nil {
 		return status.FromContextError(c.ctx.Err()).Err()
@@ -302,7 +301,7 @@ func (c *call) encodable(message any) (any, error) {
 		return message, nil
 
 	case *wire.Answers:
-		// A detail that can't be encoded as JSON would end the stream for all checks.
+		// Drop status details that can't be encoded as JSON, or they would fail the whole stream.
 		for i := range message.List {
 			if answer := &message.List[i]; answer.Status != nil {
 				answer.Status = withKnownDetails(status.FromProto(answer.Status)).Proto()
@@ -316,7 +315,7 @@ func (c *call) encodable(message any) (any, error) {
 	}
 }
 
-// transcode copies a message to another type with the same encoding, such as one of package wire.
+// transcode converts between message types that share a wire format, by encoding and decoding.
 func transcode(from, to any) error {
 	codec := wire.NewCodec()
 	data, err := codec.Marshal(from)

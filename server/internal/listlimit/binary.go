@@ -51,7 +51,7 @@ func (c *counter) binaryNested(f *field, content []byte, lens *lengths) {
 		return
 	}
 
-	// Each list element tracks its lengths separately. See the lengths type.
+	// A repeated message starts fresh list counts. A singular one shares its parent's.
 	if f.isList {
 		var own lengths
 		c.binaryMessage(f.message, content, &own)

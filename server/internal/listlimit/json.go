@@ -10,7 +10,7 @@ import (
 const (
 	// framing is the minimum size of a tag and a length in the binary encoding.
 	framing = 2
-	// maxKeyBytes exceeds the length of every field name.
+	// maxKeyBytes is an upper bound on the length of a field name.
 	maxKeyBytes = 64
 	// unicodeEscape is the size of an escape such as \u0061.
 	unicodeEscape = 6
@@ -67,7 +67,7 @@ func (c *jsonCounter) object(m *message, lens *lengths) {
 		case c.peek() == '[':
 			c.list(f, lens)
 		default:
-			// The value of a list field is null or invalid, so a decoder builds no element.
+			// A null or invalid list has no elements to count.
 			c.skipValue()
 		}
 	}
@@ -114,7 +114,7 @@ func (c *jsonCounter) nested(f *field, lens *lengths) {
 		return
 	}
 
-	// Each list element tracks its lengths separately. See the lengths type.
+	// A repeated message starts fresh list counts. A singular one shares its parent's.
 	if f.isList {
 		var own lengths
 		c.object(f.message, &own)
@@ -199,7 +199,8 @@ func minTextSize(quoted []byte, kind protoreflect.Kind) int {
 		return plain + escapes
 	}
 
-	// Escapes may be newlines, which base64 ignores. Up to two characters may be padding.
+	// For base64, exclude escapes, which may be ignored newlines, and two bytes of possible
+	// padding.
 	return max(plain-2, 0) * 3 / 4
 }
 

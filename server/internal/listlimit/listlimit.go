@@ -2,9 +2,8 @@
 // can be rejected before it is decoded. An empty element takes two or three bytes on the wire, and
 // up to a hundred times as much once decoded.
 //
-// The package doesn't validate the encoding. It counts at least the elements that a decoder would
-// build before its first error, and leaves that error to the decoder. It allocates nothing for an
-// element.
+// The package doesn't validate the encoding. For malformed input, it counts at least as many
+// elements as a decoder would build before failing. It makes no per-element allocations.
 package listlimit
 
 import (
@@ -21,7 +20,7 @@ const (
 	maxLists = 16
 )
 
-// Limit is the limit of a list field. The zero Limit allows any number of elements.
+// Limit bounds the length of a repeated field. The zero value means no limit.
 type Limit struct {
 	Each  int // maximum elements per list
 	Total int // maximum elements of this field per request; 0 for no limit
@@ -68,7 +67,7 @@ func New(
 // builder builds a Schema from descriptors.
 type builder struct {
 	limitOf func(protoreflect.FieldDescriptor) Limit
-	known   map[protoreflect.FullName]*message // a message may contain its own type
+	known   map[protoreflect.FullName]*message // memoized, since types may be recursive
 	lists   []*field
 }
 
@@ -117,7 +116,7 @@ func (b *builder) field(descriptor protoreflect.FieldDescriptor) (f *field, err 
 
 // Result is the result of counting a request.
 type Result struct {
-	// MinSize is a lower bound of the request's size in the binary encoding, in bytes.
+	// MinSize is a lower bound on the request's binary-encoded size, in bytes.
 	MinSize int
 	// Violation is a list that exceeds its limit by more than the slack, or nil.
 	Violation *Violation
@@ -139,9 +138,9 @@ type step struct {
 	index int // element index, if field is a list
 }
 
-// tally is the count of one list field in a whole request.
+// tally counts the elements of one list field across a whole request.
 type tally struct {
-	total   int    // elements of all lists
+	total   int    // elements across all occurrences of the field
 	surplus int    // elements beyond Limit.Each
 	longest int    // length of the longest list
 	parents []step // path of the message with the longest list

@@ -19,7 +19,8 @@ import (
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 )
 
-// startupTimeout is how long an application waits for its sidecar.
+// startupTimeout is the time after which the startup probe succeeds even if the server isn't ready.
+// It bounds how long an application waits for its sidecar.
 const startupTimeout = 30 * time.Second
 
 // Options configure NewHandler. server.OpsOptions describes the fields.

@@ -156,7 +156,7 @@ func (s *liveSettings) restore(name string) {
 	s.set(level, profiling, "setting reverted to its startup value", "setting", name)
 }
 
-// set applies the settings, and logs them at any log level. s.mu must be held.
+// set applies the settings and logs them regardless of the log level. s.mu must be held.
 func (s *liveSettings) set(level slog.Level, profiling bool, message string, args ...any) {
 	s.level.Set(level)
 	s.profiling = profiling

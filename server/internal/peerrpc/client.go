@@ -25,17 +25,16 @@ import (
 )
 
 const (
-	// maxPeerBytes is the size limit of a message between replicas.
+	// maxPeerBytes is the maximum size of a peer RPC message.
 	maxPeerBytes = 16 << 20
 
-	// peerWindow is the flow control window of streams and connections between replicas. It is
-	// static, because grpc-go's dynamic window sends a ping with nearly every message of a quiet
-	// connection. It holds the largest message, and is as large as grpc-go's dynamic window can
-	// grow, so it doesn't limit throughput on a slow link.
+	// peerWindow is the flow control window for peer streams and connections. It is static because
+	// grpc-go's dynamic sizing sends a ping with nearly every message on a quiet connection. It
+	// fits the largest message and equals grpc-go's dynamic maximum, so it doesn't limit throughput
+	// on a slow link.
 	peerWindow = maxPeerBytes
 
-	// peerConnectTime is the timeout for a connection, including the round trips of the handshakes
-	// on a slow link.
+	// peerConnectTime is the connect timeout. It allows for handshakes over a slow link.
 	peerConnectTime = 3 * time.Second
 
 	// The backoff is short, because writes on this replica fail until a restarted leader is
@@ -43,8 +42,7 @@ const (
 	firstPeerBackoff = 50 * time.Millisecond
 	lastPeerBackoff  = time.Second
 
-	// peerPing is the interval of keepalive pings, which detect dead connections. grpc-go permits
-	// no shorter interval.
+	// peerPing is the keepalive interval, set to the minimum that grpc-go allows.
 	peerPing        = 10 * time.Second
 	peerPingTimeout = 2 * time.Second
 )
@@ -109,8 +107,8 @@ func (c *Client) Propose(
 	return response.GetOutcomes(), err
 }
 
-// recordLeaderSteps adds the leader's steps to the trace of a call that has just ended. The
-// leader's clock may differ, so its steps are placed in the middle of the call.
+// recordLeaderSteps adds the leader's steps to the trace of a call that just returned. The two
+// clocks may differ, so the steps are centered within the call's duration.
 func recordLeaderSteps(
 	recorder *writetrace.Recorder, leaderSteps []*peerv1.WriteStep, began time.Time,
 ) {
@@ -135,7 +133,7 @@ func (c *Client) Report(ctx context.Context, of Peer) (*peerv1.ReportResponse, e
 	return callPeer(ctx, c, of, peerv1.PeerServiceClient.Report, &peerv1.ReportRequest{})
 }
 
-// ChangeMembership makes the leader change the members of the cluster.
+// ChangeMembership forwards a membership change to the leader.
 func (c *Client) ChangeMembership(
 	ctx context.Context, leader Peer, change *peerv1.ChangeMembershipRequest,
 ) error {
@@ -156,7 +154,7 @@ func (c *Client) Keep(peers []Peer) {
 	}
 }
 
-// Close closes all connections. Running and later calls return an error.
+// Close closes all connections. In-flight and subsequent calls fail.
 func (c *Client) Close() error {
 	c.Keep(nil)
 
@@ -188,14 +186,14 @@ func (c *Client) conn(to Peer) (*grpc.ClientConn, error) {
 	return conn, nil
 }
 
-// newConn returns a connection that dial establishes on first use, and again after it breaks. Names
-// aren't resolved.
+// newConn returns a gRPC connection that connects and reconnects lazily using dial, bypassing name
+// resolution.
 func newConn(dial func(context.Context) (net.Conn, error)) (*grpc.ClientConn, error) {
 	return grpc.NewClient("passthrough:///replica",
 		grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) {
 			return dial(ctx)
 		}),
-		// grpc-go adds no TLS, because dial secures the connection if it has to be secure.
+		// The dialer handles TLS where required.
 		grpc.WithTransportCredentials(insecure.NewCredentials()),
 		grpc.WithConnectParams(grpc.ConnectParams{
 			Backoff: backoff.Config{
@@ -214,12 +212,12 @@ func newConn(dial func(context.Context) (net.Conn, error)) (*grpc.ClientConn, er
 	)
 }
 
-// peerMethod is a method of a service between replicas.
+// peerMethod is a method expression on a generated client stub.
 type peerMethod[Stub, Request, Response any] func(
 	stub Stub, ctx context.Context, request Request, o ...grpc.CallOption,
 ) (Response, error)
 
-// callPeer calls a replica. If the call never had a connection, the error is ErrUnreached.
+// callPeer calls a replica. The error wraps ErrUnreached if the request was never sent.
 func callPeer[Request, Response any](
 	ctx context.Context, c *Client, to Peer,
 	call peerMethod[peerv1.PeerServiceClient, Request, Response], request Request,

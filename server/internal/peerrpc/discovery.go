@@ -74,7 +74,7 @@ func (s *discoveryService) Enrol(
 	return response, rpcerror.Public(err)
 }
 
-// checkKeyCheck validates the value by which replicas compare their pseudonym keys.
+// checkKeyCheck validates the length of a pseudonym key fingerprint.
 func checkKeyCheck(check []byte) error {
 	if n := len(check); n == 0 || n > maxKeyCheck {
 		return rpcerror.Invalid("key_check", "expected 1 to %d bytes, got %d", maxKeyCheck, n)
@@ -126,8 +126,7 @@ func callDiscovery[Request, Response any](
 	return response, nil
 }
 
-// fromDiscoveryStatus is fromPeerStatus with a short message for a failed connection, because
-// grpc-go's message is long.
+// fromDiscoveryStatus is like fromPeerStatus, but shortens grpc-go's verbose connection errors.
 func fromDiscoveryStatus(statusErr error) error {
 	err := fromPeerStatus(statusErr)
 	cause := apierrors.ConnectionCause(err.Error())

@@ -1,13 +1,14 @@
 // Package peerrpc implements the client and server for gRPC calls between replicas, except for
 // Raft's own messages.
 //
-// Members of a cluster call each other's peer port, whose connections package cluster has
-// authenticated: see [Server]. Replicas without a common cluster know only each other's API
-// addresses, so discovery is a service of the API's server: see [NewDiscoveryService]. A [Client]
-// makes both kinds of calls.
+// Cluster members call each other on the peer port, where package cluster authenticates the
+// connections (see [Server]). Before replicas share a cluster, they know only each other's API
+// addresses, so discovery runs on the API server (see [NewDiscoveryService]). A [Client] makes both
+// kinds of calls.
 //
-// An error keeps its sentinel and its message across a call. consent.ErrUnreached means that the
-// call can't have arrived, so a proposal is safe to retry. After any other error it may have.
+// Errors keep their sentinel and message across a call. consent.ErrUnreached means that the request
+// was definitely not delivered, so a proposal is safe to retry. After any other error, it may have
+// been delivered.
 package peerrpc
 
 import (
@@ -34,12 +35,12 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// maxPeerCalls is the number of concurrent calls on a connection. Further calls wait at the
-// forwarding replica. An overloaded leader refuses calls itself.
+// maxPeerCalls limits concurrent calls per connection. Excess calls queue at the forwarding
+// replica. The leader sheds load independently of this limit.
 const maxPeerCalls = 8192
 
-// peerMetrics is the prefix of the metrics of calls between replicas. It separates their errors
-// from the errors of API callers.
+// peerMetrics is the name prefix for peer RPC metrics, which keeps their errors separate from API
+// errors.
 const peerMetrics = "consentd_peers_"
 
 // Backend answers the calls of other replicas. server.PeerBackend describes the methods.
@@ -63,11 +64,11 @@ type Server struct {
 	grpc *grpc.Server
 }
 
-// NewServer returns a server that doesn't listen yet, or an error if a metric can't be registered.
+// NewServer creates a server without starting it. It fails if a metric can't be registered.
 func NewServer(o ServerOptions) (*Server, error) {
 	o.Logger = cmp.Or(o.Logger, slog.New(slog.DiscardHandler))
 
-	// The calling replica logs slow calls, so these metrics need no log.
+	// Discard the slow-call log, because the calling replica already logs them.
 	metrics := telemetry.NewCalls(slog.New(slog.DiscardHandler))
 	s := &Server{grpc: grpc.NewServer(
 		grpc.MaxRecvMsgSize(maxPeerBytes),
@@ -99,8 +100,8 @@ func NewServer(o ServerOptions) (*Server, error) {
 	return s, nil
 }
 
-// Serve answers calls on a listener until Stop, and then returns nil. It closes the listener. It
-// may be called once.
+// Serve accepts calls on l until Stop is called, then closes l and returns nil. It must be called
+// at most once.
 func (s *Server) Serve(l net.Listener) error {
 	if err := s.grpc.Serve(l); !errors.Is(err, grpc.ErrServerStopped) {
 		return err
@@ -117,14 +118,14 @@ func (s *Server) Stop(ctx context.Context) error {
 		return nil
 	}
 
-	// The forced stop has begun in another goroutine. A second Stop waits until it is complete.
+	// A forced stop is running in another goroutine. Call Stop again to wait for it.
 	s.grpc.Stop()
 	return ctx.Err()
 }
 
-// peerInterceptor adds metrics, and turns errors and panics of handlers into statuses. Errors
-// aren't logged here, because the calling replica gets the full message. During an election many
-// calls fail, which is normal.
+// peerInterceptor records metrics and converts handler errors and panics to statuses. It doesn't
+// log errors, because the calling replica receives the full message and failures are expected
+// during elections.
 func peerInterceptor(metrics *telemetry.Calls, log *slog.Logger) grpc.UnaryServerInterceptor {
 	reported := interceptors.UnaryServerInterceptor(metrics)
 	return func(

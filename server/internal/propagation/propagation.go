@@ -1,10 +1,10 @@
 // Package propagation delays the acknowledgement of a write until the write is in effect everywhere
 // (WAIT_FOR_EVERYWHERE).
 //
-// No decision rests on a proof of freshness older than the staleness bound, and every proof that
-// begins after the commit includes the write. So one bound after the commit, no replica or sidecar
-// answers without the write. The wait needs no list of these processes, and no message to them.
-// Trade-off: it always takes the whole bound.
+// Every decision requires a freshness proof no older than the staleness bound, and any proof
+// started after a commit includes that write. Once the bound has elapsed since the commit, every
+// answer from a replica or sidecar therefore reflects the write. This works without tracking or
+// contacting those processes. Trade-off: the wait always lasts the full bound.
 package propagation
 
 import (
@@ -25,7 +25,7 @@ import (
 // clockDriftParts sets the clock drift margin to 1/100 of the staleness bound.
 const clockDriftParts = 100
 
-// Write is a request whose caller chooses when it is acknowledged.
+// Write is a write request whose wait_for field controls when it is acknowledged.
 type Write interface {
 	GetWaitFor() consentv1.WaitFor
 	GetValidateOnly() bool
@@ -124,7 +124,7 @@ func (w *Waiter) Wait(ctx context.Context, response any) error {
 	}
 
 	takes, err := w.propagationTimeAfter(ctx, revision)
-	if err != nil { // the write has succeeded, so its outcome can't be reported as a failure
+	if err != nil { // the write is committed, so don't report a definite failure
 		return fmt.Errorf("%w (%w)", consent.ErrOutcomeUnknown, err)
 	}
 
@@ -136,7 +136,8 @@ func (w *Waiter) Wait(ctx context.Context, response any) error {
 	return ctxsleep.For(ctx, takes-time.Since(committed))
 }
 
-// propagationTimeAfter returns the propagationTime for a write with a revision.
+// propagationTimeAfter is like propagationTime, but first waits to learn the staleness bound in
+// effect at the given revision.
 //
 // The staleness bound may have been raised just before the write. A replica sees the new bound once
 // it has applied the write. A sidecar sees it in a freshness proof requested after the write.
@@ -153,7 +154,7 @@ func (w *Waiter) propagationTimeAfter(
 	return w.propagationTime()
 }
 
-// NoteRevision stores the time at which the local state has reached its revision.
+// NoteRevision records that the local state has reached its current revision by now.
 func (w *Waiter) NoteRevision() {
 	view, err := w.state.View(context.Background(), consent.Consistency{})
 	if err != nil || view.Head == nil {
@@ -164,25 +165,24 @@ func (w *Waiter) NoteRevision() {
 	}
 }
 
-// revisionTime is a time at which the state had reached a revision.
+// revisionTime records when the local state was observed at a revision.
 type revisionTime struct {
 	revision consent.Revision
 	at       time.Time // includes a monotonic clock reading
 }
 
-// revisionTimes contains the times of recent revisions, oldest first. Every write in a state was
-// committed before the time of its revision.
+// revisionTimes records when recent revisions were observed, oldest first. Each time is an upper
+// bound on the commit time of all writes up to that revision.
 type revisionTimes struct {
 	mu   sync.Mutex
 	list []revisionTime
 }
 
-// revisionTimeParts is the resolution of revisionTimes: the number of intervals per period, each
-// with at most one element.
+// revisionTimeParts is the maximum number of samples that revisionTimes takes per period.
 const revisionTimeParts = 32
 
-// add appends an element, unless the last element is recent. It removes the elements that are older
-// than the period, except for the newest of them.
+// add appends a sample, unless one was added recently. Samples older than period are pruned, except
+// for the newest of them.
 func (s *revisionTimes) add(seen revisionTime, period time.Duration) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

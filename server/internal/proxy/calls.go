@@ -20,8 +20,8 @@ import (
 	"google.golang.org/protobuf/reflect/protoregistry"
 )
 
-// proxiedServices are proxied as a whole. They are registered from their descriptors under their
-// own names, so that reflection, health and metrics are the same as on a replica.
+// proxiedServices lists the services whose methods are all forwarded. They are registered under
+// their real names, so that reflection, health checks and metrics match a replica's.
 var proxiedServices = []*grpc.ServiceDesc{
 	&consentv1.RecordService_ServiceDesc, &consentv1.PolicyService_ServiceDesc,
 	&consentv1.ClusterService_ServiceDesc, &consentv1.WatchService_ServiceDesc,
@@ -122,8 +122,8 @@ func (m *proxiedMethod) forwardUnary(ctx context.Context, request proto.Message)
 			// The sidecar doesn't know the staleness bound yet, so let the replica wait.
 			defer setWaitFor(write, consentv1.WaitFor_WAIT_FOR_COMMITTED)
 		} else {
-			// The replica only commits, and the interceptor waits. At the replica, each such call
-			// would occupy one of the connection's streams for as long as the bound.
+			// Ask the replica only to commit, and wait locally. Waiting on the replica would tie up
+			// one of the connection's streams for the whole staleness bound.
 			if err := m.propagation.Check(ctx, write); err != nil {
 				return nil, err
 			}

@@ -12,8 +12,8 @@ import (
 	"github.com/consentd/consentd/server/internal/rpcerror"
 )
 
-// Check forwards a check to a replica. The view must meet the check's consistency. It returns an
-// error if the replica ignored part of the request, as older versions do.
+// Check forwards a check to a replica. view must satisfy the check's consistency requirement. Check
+// fails if the replica ignored part of the request, as older versions do.
 func (p *Proxy) Check(
 	ctx context.Context, view consent.View, q *wire.Question,
 ) (*consentv1.CheckResponse, error) {
@@ -27,7 +27,7 @@ func (p *Proxy) Check(
 	return response, hasConsidered(response.GetConsidered(), q.AlsoKnownAs, q.Signals)
 }
 
-// Batch forwards a whole batch to a replica. The view must meet the batch's consistency.
+// Batch forwards a whole batch to a replica. view must satisfy the batch's consistency requirement.
 func (p *Proxy) Batch(
 	ctx context.Context, view consent.View, q *wire.BatchQuestions,
 ) (any, error) {

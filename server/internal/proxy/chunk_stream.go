@@ -80,7 +80,8 @@ func (s *chunkStream) Run(replicas grpc.ClientConnInterface, first *consentv1.Ch
 	s.receive(stream)
 }
 
-// send sends the first message and the queued chunks. An error also ends receive.
+// send sends the opening message and then the queued chunks. It needn't report errors, because they
+// also terminate s.receive.
 func (s *chunkStream) send(stream grpc.ClientStream, first *consentv1.CheckSegmentRequest) {
 	if err := stream.SendMsg(first); err != nil {
 		return

@@ -1,5 +1,5 @@
 // Package proxy forwards the calls that a sidecar can't answer from its cache. [Proxy.Services]
-// forwards whole services. The handlers of checks decide for each request, and call [Proxy.Check],
+// forwards entire services. Check handlers forward individual requests with [Proxy.Check],
 // [Proxy.Batch], [Proxy.Segment] or [Proxy.Explain]. A replica's status is returned unchanged.
 //
 // # Freshness
@@ -7,20 +7,19 @@
 // Reads through a sidecar are monotonic. A proxied request carries the local revision as its
 // minimum, and its response is held back until the local state has reached the response's revision.
 //
-// The age of a response is measured by the local clock, from before the request was sent. A
-// response older than the local staleness bound is STALE. If an older replica has ignored a part of
-// a request, the answer is UPGRADE_REPLICAS.
+// A response's age is measured on the local clock, starting before the request was sent. A response
+// older than the local staleness bound fails with STALE. If an older replica ignored part of the
+// request, it fails with UPGRADE_REPLICAS.
 //
 // # Credentials
 //
-// A sidecar calls replicas with two credentials. Its own credential comes from its connection, and
-// is for checks, whose callers the sidecar has authorized. Every other call has the token of the
-// sidecar's caller.
+// A sidecar forwards checks with its own connection-level credentials, after authorizing the caller
+// itself. All other calls are forwarded with the original caller's token.
 //
 // # Retries
 //
-// A read is retried on another replica if its connection fails. Any other call isn't: it fails with
-// NOT_WRITTEN if it can't have arrived, and otherwise with OUTCOME_UNKNOWN.
+// A read is retried on another replica if its connection fails. Other calls aren't retried: they
+// fail with NOT_WRITTEN if they were definitely not delivered, and with OUTCOME_UNKNOWN otherwise.
 package proxy
 
 import (

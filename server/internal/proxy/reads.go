@@ -43,11 +43,13 @@ func (p *Proxy) read(
 		return err
 	}
 
-	// Reads are still served after lost writes. The replica rejects those that need a decision.
+	// Forward reads even if lost writes have suspended checks. The replica rejects any read that
+	// involves a decision.
 	return p.readAt(ctx, p.views.DespiteLoss(view), method, r, response)
 }
 
-// readAt is read with a view that meets the request's consistency.
+// readAt forwards a read at view's revision or later. view must already satisfy the request's
+// consistency requirement.
 func (p *Proxy) readAt(
 	ctx context.Context, view consent.View, method string, r readRequest, response proto.Message,
 ) error {
@@ -59,8 +61,8 @@ func (p *Proxy) readAt(
 	})
 }
 
-// callFresh calls a replica, and adjusts the response to the local clock and bound. namesRevision
-// reports whether the caller has asked for a minimum revision.
+// callFresh calls a replica and adjusts the response to the sidecar's clock and staleness bound.
+// namesRevision is set if the caller requested a minimum revision.
 func (p *Proxy) callFresh(
 	ctx context.Context, view consent.View, namesRevision bool, response proto.Message,
 	call func(context.Context) error,
@@ -110,10 +112,10 @@ func readError(ctx context.Context, err error, namesRevision bool) error {
 	}
 }
 
-// waitForRevision returns nil once the local state includes the revision of a response. Otherwise a
-// later answer from the cache could be older than this response. If the changes don't arrive within
-// the rest of the bound, the response is STALE. The local state is stale by then too, because any
-// new proof of freshness arrives after the changes.
+// waitForRevision waits for the local state to reach a response's revision, so that later answers
+// from the cache can't be older than the response. It returns ErrStale if the staleness bound
+// expires first. By then the local state is stale too, because freshness proofs never overtake the
+// changes they cover.
 func (p *Proxy) waitForRevision(
 	ctx context.Context, response proto.Message, left time.Duration,
 ) error {
@@ -139,7 +141,7 @@ func (p *Proxy) waitForRevision(
 	case err == nil:
 		return nil
 	case errors.Is(err, consent.ErrEpoch):
-		// A backup was restored meanwhile.
+		// A backup was restored during the call.
 		return consent.ErrNotReady
 	default:
 		return consent.ErrStale
@@ -186,9 +188,9 @@ func (p *Proxy) adjustAge(response proto.Message, bound time.Duration, began tim
 	return nil
 }
 
-// adjustAnswers replaces a response's staleness bound by the local bound. It subtracts the elapsed
-// time from each cache_for, and limits cache_for to the time that is left of the bound. It also
-// sets the "allowed" field, which older replicas leave out.
+// adjustAnswers replaces a response's staleness bound with the sidecar's. It subtracts the elapsed
+// time from each cache_for and caps it at the time remaining until the response is stale. It also
+// sets the "allowed" field, which older replicas omit.
 func adjustAnswers(response proto.Message, bound, elapsed, left time.Duration) {
 	adjustResults := func(results []*consentv1.CheckResult) {
 		for _, result := range results {

@@ -20,37 +20,38 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// A sidecar's cache is built for single checks. It takes twice as long for an id as a replica, and
-// seldom has all records of a large chunk. So a sidecar forwards large chunks without consulting
-// its cache. While it waits for a response, it reads and forwards the next chunks on the same
-// stream. Trade-off: segments load the replicas even if the cache has their records.
+// A sidecar's cache is optimized for single checks. It is half as fast per id as a replica, and
+// rarely holds every record in a large chunk. A sidecar therefore forwards large chunks without
+// consulting its cache, pipelining them on one stream. Trade-off: segments put load on the replicas
+// even if their records are cached.
 //
 // The pipeline is only a prefetch. A prefetched response is used if it still meets the freshness
-// rules for proxied reads when it is due. Otherwise the chunk is handled like a small one: from the
-// cache, or else by proxyChunk. This keeps errors and failover on a single code path.
+// rules for proxied reads when its turn comes. Otherwise the chunk is handled like a small one:
+// from the cache if possible, or else by proxyChunk. This keeps errors and failover on one code
+// path.
 //
-// A segment is a small list while its chunks total at most checkcore.MaxListIDs ids. These chunks
-// go to the cache, which fetches their missing records. Later chunks fetch nothing, so that a job
-// with small chunks doesn't flush the cache.
+// Until a segment exceeds checkcore.MaxListIDs ids, it counts as a small list: its chunks are
+// served from the cache, and misses are fetched. Beyond that, misses aren't fetched, so that a bulk
+// job sending small chunks can't flush the cache.
 //
-// One stream per chunk would be simpler. But chunks could reach different replicas, which breaks
-// monotonic reads, and one job would take several pacer slots.
+// One stream per chunk would be simpler, but chunks could reach different replicas, which breaks
+// monotonic reads, and one job would occupy several pacer slots.
 
 const (
 	// minForwardedIDs is the smallest chunk size for which forwarding is faster than cache lookups.
 	minForwardedIDs = 1000
-	// maxPipelineBytes is the size of the ids in flight at which a sidecar stops reading ahead.
+	// maxPipelineBytes is the total size of queued ids at which a sidecar stops reading ahead.
 	maxPipelineBytes = 2 << 20
 
 	// maxHedgeDelay is the longest wait for a replica's response before trying the cache.
 	maxHedgeDelay = 100 * time.Millisecond
-	// forwardingBackoff is how long the cache is preferred after it has answered faster than a
-	// replica.
+	// forwardingBackoff is how long to prefer the cache after it answers faster than a replica.
 	forwardingBackoff = time.Second
 )
 
-// duringChecksHeader marks the segment of a sidecar that is answering checks. The replica may share
-// the sidecar's machine, so it paces the segment as if it had these checks itself.
+// duringChecksHeader is set on a forwarded segment stream if the sidecar is also serving checks.
+// The replica may share the sidecar's machine, so it throttles the segment as if it were serving
+// those checks itself.
 const duringChecksHeader = "consentd-during-checks"
 
 // errUnusableResponse is returned when the pipeline fails or its response must be discarded. It
@@ -64,8 +65,8 @@ func IsDuringChecks(ctx context.Context) bool {
 
 // SegmentCache answers the chunks of one segment from a sidecar's cache.
 type SegmentCache interface {
-	// DecideLocally answers a chunk from the cache. If that needs a replica, it returns
-	// readview.ErrWouldBlock, and a view that meets the segment's consistency.
+	// DecideLocally answers a chunk from the cache. If the chunk must be forwarded, it returns
+	// readview.ErrWouldBlock and a view that satisfies the segment's consistency requirement.
 	DecideLocally(
 		ctx context.Context, chunk *wire.Chunk, ids convert.IDList, isSmall bool,
 	) (*consentv1.CheckSegmentResponse, consent.View, error)
@@ -95,7 +96,8 @@ type segmentProxy struct {
 	replica      *chunkStream
 	backoffUntil time.Time
 
-	// reading delivers the caller's next message. It is nil unless a goroutine reads ahead.
+	// reading receives the next message from the read-ahead goroutine. It is nil if none is
+	// running.
 	reading chan *queuedChunk
 	// received is the total number of ids received. It is owned by the reading goroutine.
 	received int
@@ -105,7 +107,7 @@ type segmentProxy struct {
 type queuedChunk struct {
 	message wire.Chunk
 	ids     convert.IDList
-	isSmall bool // the segment is a small list up to and including this chunk
+	isSmall bool // the segment has at most checkcore.MaxListIDs ids so far
 	err     error
 
 	// These fields are set when the chunk is forwarded.
@@ -152,7 +154,7 @@ func (p *segmentProxy) nextChunk() *queuedChunk {
 	return c
 }
 
-// receive reads and validates a message of the caller.
+// receive reads and validates the caller's next message.
 func (p *segmentProxy) receive(c *queuedChunk) (err error) {
 	if err := p.caller.RecvMsg(&c.message); err != nil {
 		return err
@@ -164,7 +166,8 @@ func (p *segmentProxy) receive(c *queuedChunk) (err error) {
 	return err
 }
 
-// dequeue removes the oldest chunk, and finishes the stream after the last chunk in flight.
+// dequeue removes the oldest chunk. If it was the last one in flight, dequeue also closes the
+// upstream stream.
 func (p *segmentProxy) dequeue() {
 	p.queue = slices.Delete(p.queue, 0, 1)
 	if p.inFlight == 0 {
@@ -187,8 +190,8 @@ func (p *segmentProxy) cancelPipeline() {
 	p.inFlight = 0
 }
 
-// answer returns the response to the oldest chunk. As on a replica, a segment holds capacity for
-// one chunk at a time.
+// answer returns the response to the oldest queued chunk. As on a replica, admission capacity is
+// reserved for one chunk at a time.
 func (p *segmentProxy) answer(
 	ctx context.Context, oldest *queuedChunk,
 ) (*consentv1.CheckSegmentResponse, error) {
@@ -246,8 +249,8 @@ func (p *segmentProxy) answerForwarded(
 	return p.proxyChunk(ctx, view, oldest.message.Message())
 }
 
-// awaitResponse returns nil once the response of the oldest chunk may be sent to the caller. It
-// returns context.DeadlineExceeded after the timeout, and may then be called again.
+// awaitResponse waits until the oldest chunk's response is ready to send to the caller. On timeout,
+// it returns context.DeadlineExceeded and may be called again.
 func (p *segmentProxy) awaitResponse(
 	ctx context.Context, oldest *queuedChunk, timeout time.Duration,
 ) error {
@@ -271,8 +274,8 @@ func (p *segmentProxy) awaitResponse(
 		}
 	}
 
-	// The stream's minimum revision is that of its first chunk. A replica that lags behind this
-	// sidecar may answer a later chunk without an opt-out that the sidecar has already served.
+	// Discard a response that is older than this chunk's view. The stream enforces only the first
+	// chunk's revision, so a lagging replica could miss an opt-out that the sidecar already serves.
 	revision, err := consent.ParseRevision(oldest.response.GetRevision())
 	required := oldest.view.Revision
 	if err != nil || revision.Epoch != required.Epoch || revision.Index < required.Index {
@@ -285,8 +288,9 @@ func (p *segmentProxy) awaitResponse(
 	return p.adjustAge(oldest.response, oldest.view.Bound, oldest.sentAt)
 }
 
-// fillPipeline forwards the queued chunks, and starts to read the next message if there is room.
-// It stops at a chunk that can't be forwarded now, which then waits until it is the oldest.
+// fillPipeline forwards queued chunks, then starts reading the next message if the pipeline has
+// room. It stops at the first chunk that can't be forwarded yet, leaving it to be handled at the
+// head of the queue.
 func (p *segmentProxy) fillPipeline(ctx context.Context) {
 	for _, c := range p.queue[p.inFlight:] {
 		if !p.shouldForward(c) {
@@ -322,10 +326,10 @@ func (p *segmentProxy) shouldForward(c *queuedChunk) bool {
 	return c.err == nil && isLarge && !p.now().Before(p.backoffUntil)
 }
 
-// forward sends the first queued chunk that isn't in flight. It returns an error if the sidecar has
-// no fresh view that meets the segment's consistency.
+// forward sends the first queued chunk that isn't in flight. It fails unless the sidecar has a
+// fresh view that satisfies the segment's consistency requirement.
 func (p *segmentProxy) forward(ctx context.Context, c *queuedChunk, mode readview.Mode) error {
-	// The replica may know a tenant that this sidecar doesn't follow.
+	// Forward even if the tenant is unknown here, because this sidecar may just not follow it.
 	view, _, err := p.views.Tenant(ctx, p.request.GetTenant(), p.request.GetConsistency(), mode)
 	if err != nil && !errors.Is(err, consent.ErrUnknownTenant) {
 		return err

@@ -59,7 +59,7 @@ func convertError(ctx context.Context, method string, err error, upstream *peer.
 			status.Convert(err).Message()+"): correct its --upstream-token-file or "+
 			"--upstream-tls-cert")
 	case rpcerror.ReasonOf(err) != "":
-		// Only statuses from the replica have a reason.
+		// A status with an error reason came from the replica, so pass it through.
 		return err
 	case ctx.Err() != nil:
 		return ctx.Err()

@@ -9,7 +9,8 @@ import "github.com/consentd/consentd/consent"
 // lossReporter is a State that knows whether its cluster has lost acknowledged writes. A replica's
 // node and a near cache implement it.
 type lossReporter interface {
-	// LostWrites returns a consent.ErrLostWrites with the remedy, or nil if no writes are lost.
+	// LostWrites returns an error wrapping consent.ErrLostWrites if writes were lost. The message
+	// says how to recover.
 	LostWrites() error
 }
 
@@ -24,7 +25,7 @@ func LostWrites(state State) error {
 // migrationReporter is a State that knows whether the replicas may have diverged after an
 // upgrade. A replica's node and a near cache implement it.
 type migrationReporter interface {
-	// Migrating returns a consent.ErrStale with the cause, or nil if no migration suspends checks.
+	// Migrating returns an error wrapping consent.ErrStale if a migration has suspended checks.
 	Migrating() error
 }
 

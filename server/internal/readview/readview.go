@@ -53,9 +53,9 @@ func NewLoader(o Options) *Loader {
 type Mode bool
 
 const (
-	// Blocking is the mode of a check with its own goroutine.
+	// Blocking is for a check that runs in its own goroutine.
 	Blocking Mode = true
-	// NonBlocking is the mode of a check on a shared stream, where others would wait behind it.
+	// NonBlocking is for a check on a shared stream, where blocking would delay other checks.
 	NonBlocking Mode = false
 )
 
@@ -63,7 +63,7 @@ const (
 // callers of the API.
 var ErrWouldBlock = errors.New("check would block")
 
-// View returns the newest view that meets the consistency, and may wait for it. It returns
+// View returns the newest view, waiting until it satisfies the consistency requirement. It returns
 // consent.ErrNotReady if the process has no state yet.
 func (l *Loader) View(
 	ctx context.Context, consistency consent.Consistency,
@@ -130,9 +130,8 @@ func (l *Loader) Tenant(
 	return view, nil, consent.ErrUnknownTenant
 }
 
-// Refresh returns the newest view for a job that has waited for its slot. It returns the old
-// view if the tenant or the epoch has changed, or after an error. The job then fails only if the
-// old view is stale.
+// Refresh reloads the view after a job has waited for a pacer slot. On error, or if the tenant or
+// epoch has changed, it returns the old view, which remains usable until it is stale.
 func (l *Loader) Refresh(
 	ctx context.Context, old consent.View, t *consent.Tenant,
 ) consent.View {
@@ -163,9 +162,9 @@ func (l *Loader) ViewSoon(
 	return l.View(ctx, consent.Consistency{AtLeast: revision})
 }
 
-// EverywhereWithin returns the staleness bound that applies to a write: the cluster's, or the
-// former bound for a while after it was lowered. It returns 0 while the bound is unknown. A sidecar
-// gets it from replicas.
+// EverywhereWithin returns the staleness bound within which a write takes effect everywhere, or 0
+// if it isn't known yet. This is the cluster's bound, except that the previous value still applies
+// for a while after the bound is lowered. Sidecars learn it from the replicas.
 func (l *Loader) EverywhereWithin() time.Duration {
 	if changing, ok := l.bounds.(interface{ EverywhereWithin() time.Duration }); ok {
 		return changing.EverywhereWithin()
@@ -176,8 +175,8 @@ func (l *Loader) EverywhereWithin() time.Duration {
 	return 0
 }
 
-// ClusterTime returns the time for validating events and request ids. It is the local time,
-// unless that is outside the interval of the cluster's clocks.
+// ClusterTime returns the local time, clamped to the range of the cluster's clocks. It is used to
+// validate events and request ids.
 func (l *Loader) ClusterTime(view consent.View) consent.Time {
 	now := l.now()
 	return view.Interval(now).Clamp(consent.TimeOf(now))
@@ -189,8 +188,8 @@ type revisionToken struct {
 	text     string
 }
 
-// Token returns the session token of a revision. The last token is cached, because most calls
-// between two writes have the same revision.
+// Token returns the session token for a revision. It caches the last result, since consecutive
+// calls usually have the same revision.
 func (l *Loader) Token(r consent.Revision) string {
 	if t := l.lastToken.Load(); t != nil && t.revision == r {
 		return t.text

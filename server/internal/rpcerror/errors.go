@@ -1,8 +1,8 @@
 // Package rpcerror turns errors into gRPC statuses, each with exactly one google.rpc.ErrorInfo.
 //
-// An error's own text may contain a subject's id, which must not reach the logs of callers. So a
-// status has the fixed text of the error's reason, unless the error is marked as Public, or is of a
-// kind that never names a subject.
+// An error message may contain a subject's id, which must not end up in callers' logs. A status
+// therefore uses a fixed message for each reason, unless the error is wrapped with [Public] or is
+// of a type that never includes ids.
 package rpcerror
 
 import (
@@ -48,9 +48,8 @@ type publicError struct{ error }
 
 func (e *publicError) Unwrap() error { return e.error }
 
-// Public marks an error whose message can't contain a subject's id, such as an error about the
-// cluster. Callers get that message unchanged if the error has a reason. Public returns nil for
-// nil.
+// Public marks err's message as free of subject ids, and thus safe to return to callers. The
+// message is passed through if err maps to an API error reason. Public(nil) returns nil.
 func Public(err error) error {
 	if err == nil {
 		return nil

@@ -27,11 +27,11 @@ func (e *InvalidError) Error() string {
 	return fmt.Sprintf("%s: %s", first.GetField(), first.GetDescription())
 }
 
-// HasViolations reports whether Add has added an invalid field.
+// HasViolations reports whether any field violations have been added.
 func (e *InvalidError) HasViolations() bool { return len(e.violations) > 0 }
 
-// Add adds the invalid fields of a part of the request, such as "events[3]". It returns false if
-// err is neither an *InvalidError nor a *consent.EventError.
+// Add appends err's field violations, prefixing their paths with part, such as "events[3]". It
+// returns false if err is neither an *InvalidError nor a *consent.EventError.
 func (e *InvalidError) Add(part string, err error) bool {
 	if event, ok := errors.AsType[*consent.EventError](err); ok {
 		err = Invalid(event.Field, "%s", event.Message)

@@ -52,7 +52,7 @@ func Status(err error) *status.Status {
 	return knownStatus(known, err)
 }
 
-// noQuorumMessages replace the generic messages of a write that found no leader.
+// noQuorumMessages override the generic error messages when a write fails for lack of a leader.
 var noQuorumMessages = map[consentv1.ErrorReason]string{
 	consentv1.ErrorReason_NOT_WRITTEN: "not written: no leader is reachable, so the cluster may " +
 		"have lost its quorum: run 'consentd cluster status', and try again",
@@ -85,8 +85,7 @@ func policyStatus(err *consent.PolicyError) *status.Status {
 		&errdetails.BadRequest{FieldViolations: faults})
 }
 
-// publicStatus returns a status with the error's own message. The message of an unexpected error
-// stays hidden, although the error is marked as public.
+// publicStatus returns a status that carries err's message, unless err maps to INTERNAL.
 func publicStatus(err *publicError) *status.Status {
 	reason := Lookup(err.error).Reason
 	if reason == consentv1.ErrorReason_INTERNAL {
@@ -185,8 +184,8 @@ func libraryStatus(s *status.Status) (withReason *status.Status, ok bool) {
 	}
 }
 
-// Lookup returns an error's entry in the API's table. An unexpected error gets the entry INTERNAL,
-// whose message hides the cause.
+// Lookup returns err's entry in apierrors.Table. Unknown errors map to INTERNAL, whose message
+// hides the cause.
 func Lookup(err error) *apierrors.Error {
 	return cmp.Or(apierrors.Of(err), apierrors.For(consentv1.ErrorReason_INTERNAL))
 }

@@ -18,11 +18,10 @@ import (
 // A status is sent in headers. Many clients accept only 8 KiB of headers, and report a larger
 // response as INTERNAL, without the details.
 const (
-	// MaxHeaderBytes is the largest size of a status in the headers. The rest of the 8 KiB is for
-	// the headers of gRPC and of proxies.
+	// MaxHeaderBytes is the header budget for a status. It leaves 2 KiB for gRPC and proxy headers.
 	MaxHeaderBytes = 6 << 10
 
-	// MaxMessageBytes is the size limit of an error's message.
+	// MaxMessageBytes is the maximum length of an error message.
 	MaxMessageBytes = 1 << 10
 
 	// If a list of violations is too long, their strings are truncated to these sizes, so that more
@@ -31,8 +30,8 @@ const (
 	maxDescriptionBytes = 384
 )
 
-// FitHeaders shortens a status to the size that every client accepts. A long list of violations
-// keeps its beginning, and ends with the number of omitted violations.
+// FitHeaders truncates a status to MaxHeaderBytes, so that clients accept it. Excess violations are
+// replaced with a single entry that says how many were omitted.
 func FitHeaders(s *status.Status) *status.Status {
 	full := s.Proto()
 	if HeaderBytes(full) <= MaxHeaderBytes {
@@ -76,7 +75,7 @@ func fitDetail(s *statuspb.Status, detail *anypb.Any) *anypb.Any {
 	return without(omitted)
 }
 
-// hasRoom reports whether a status fits into the headers with one more detail.
+// hasRoom reports whether detail can be added to s without exceeding MaxHeaderBytes.
 func hasRoom(s *statuspb.Status, detail *anypb.Any) bool {
 	longer := &statuspb.Status{
 		Code:    s.GetCode(),
@@ -101,8 +100,8 @@ func omitLast(all []*violation, omitted int) []*violation {
 	return append(slices.Clip(kept), omittedViolation(last.GetField(), omitted))
 }
 
-// omittedViolation returns a placeholder for omitted violations. Its field is the list or document
-// that contains the given field.
+// omittedViolation returns a placeholder for omitted violations. It is attributed to the top-level
+// field: "events" for "events[3].kind".
 func omittedViolation(field string, omitted int) *violation {
 	if end := strings.IndexAny(field, "[."); end > 0 {
 		field = field[:end]
@@ -128,7 +127,7 @@ func HeaderBytes(s *statuspb.Status) int {
 	return message + details
 }
 
-// Truncate shortens a message to the limit for a status.
+// Truncate shortens a status message to MaxMessageBytes.
 func Truncate(text string) string { return truncateTo(MaxMessageBytes, text) }
 
 // truncateTo truncates a string to limit bytes at a rune boundary, and appends an ellipsis.

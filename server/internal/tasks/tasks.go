@@ -1,9 +1,9 @@
-// Package tasks supervises the goroutines of handlers. A panic fails only its call, open streams
-// end when the server drains, and no goroutine outlives the server.
+// Package tasks supervises goroutines started by RPC handlers. It confines a panic to its call,
+// ends open streams when the server drains, and ensures that no goroutine outlives the server.
 //
-// A goroutine that is blocked in a stream's Recv or Send can't be interrupted: gRPC unblocks it
-// only after the handler has returned. So a handler does such work in a goroutine of the [Group],
-// and returns without it. The server waits for the group at the end of its drain.
+// A stream's Recv or Send can't be interrupted: gRPC unblocks it only after the handler returns.
+// Handlers therefore make such calls in a [Group] goroutine, and can return without waiting for it.
+// The server waits for the group as the last step of draining.
 package tasks
 
 import (
@@ -32,7 +32,7 @@ func NewGroup(log *slog.Logger) *Group {
 	return g
 }
 
-// Go runs f in a goroutine that may outlive its handler. f has to return when its call ends.
+// Go runs f in a goroutine that may outlive the handler. f must return once the RPC ends.
 func (g *Group) Go(f func()) { g.running.Go(f) }
 
 // Drain unblocks all calls of UntilDrained and WhileAllowed, and cancels the Draining context.
@@ -44,14 +44,14 @@ func (g *Group) Draining() context.Context { return g.draining }
 // Wait returns when all goroutines of the group have returned.
 func (g *Group) Wait() { g.running.Wait() }
 
-// UntilDrained returns the result of f, or rpcerror.ErrDraining if the server drains first. f may
-// be blocked in a stream's Recv then. gRPC ends that Recv once the handler has returned.
+// UntilDrained returns the result of f, or rpcerror.ErrDraining if the server drains first. In that
+// case f may still be blocked in a stream's Recv, which gRPC cancels once the handler returns.
 func (g *Group) UntilDrained(f func() error) error { return g.WhileAllowed(unguarded{}, f) }
 
 // Guard decides whether a stream may continue.
 type Guard interface {
-	// Recheck returns an error if the stream has to end. Otherwise it returns a channel that is
-	// closed when the next Recheck is due, or nil for never.
+	// Recheck returns an error if the stream must end. Otherwise it returns a channel that is
+	// closed when Recheck should be called again, or nil if that is never necessary.
 	Recheck() (changed <-chan struct{}, err error)
 }
 
@@ -59,7 +59,7 @@ type unguarded struct{}
 
 func (unguarded) Recheck() (<-chan struct{}, error) { return nil, nil }
 
-// WhileAllowed is UntilDrained, but also returns at the first error of a guard.
+// WhileAllowed is like UntilDrained, but also returns as soon as guard.Recheck fails.
 func (g *Group) WhileAllowed(guard Guard, f func() error) error {
 	done := make(chan error, 1)
 	g.Go(func() { done <- f() })
@@ -80,8 +80,8 @@ func (g *Group) WhileAllowed(guard Guard, f func() error) error {
 	}
 }
 
-// Try runs f, and turns a panic into an error. Goroutines that a handler starts need it, because
-// the recovery interceptor doesn't cover them.
+// Try runs f and converts a panic to an error. Use it in goroutines started by a handler, which the
+// recovery interceptor doesn't cover.
 func (g *Group) Try(ctx context.Context, f func() error) (err error) {
 	defer g.Recover(ctx, &err)
 	return f()

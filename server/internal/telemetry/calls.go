@@ -1,12 +1,12 @@
 // Package telemetry provides the Prometheus metrics for calls and decisions, and the load that a
 // replica reports in the cluster status.
 //
-// Every check updates these metrics, so an update takes no contended lock, and doesn't allocate.
-// The decision and latency counters are striped by CPU, and are converted to metrics only when
+// These metrics are on the check path, so updates avoid contended locks and allocations. The
+// decision and latency counters are striped by CPU, and are converted to metrics only when
 // collected.
 //
-// Labels come from policies, registered services and the callers file, never from requests. So no
-// caller can create series, and no label contains a person's id.
+// Label values come from policies, registered services and the callers file, never from requests,
+// so callers can't create series and no label contains a person's id.
 package telemetry
 
 import (
@@ -99,7 +99,7 @@ func NewCalls(log *slog.Logger, untimed ...string) *Calls {
 	}
 }
 
-// Resolve prepares the metrics of every method. It has to be called before the first call.
+// Resolve sets up the per-method metrics. It must be called before any RPC is served.
 func (m *Calls) Resolve(services map[string]grpc.ServiceInfo) {
 	m.methods = map[methodName]*methodMetrics{}
 	for service, info := range services {
@@ -143,9 +143,9 @@ func (m *Calls) newMethod(kind interceptors.GRPCType, service, method string) *m
 	}
 }
 
-// ServerReporter implements interceptors.ServerReportable. It counts the start of a call, and
-// returns its reporter. All calls of a method share one reporter. Only a StreamCheck gets its own,
-// which remembers the open checks.
+// ServerReporter implements interceptors.ServerReportable. It counts a call as started and returns
+// its reporter. Calls to a method share one reporter, except that each StreamCheck call has its own
+// to track its pending checks.
 func (m *Calls) ServerReporter(
 	ctx context.Context, call interceptors.CallMeta,
 ) (interceptors.Reporter, context.Context) {
@@ -218,8 +218,8 @@ type methodMetrics struct {
 // lazySeries is a series that is created on first use.
 type lazySeries[S any] struct{ atomic.Pointer[S] }
 
-// in returns the series of vector with the given labels. The arguments must be the same in every
-// call.
+// in returns the vector's series for the given labels and caches it. Every call must pass the same
+// arguments.
 func (l *lazySeries[S]) in(vector interface{ WithLabelValues(...string) S }, labels []string) S {
 	if series := l.Load(); series != nil {
 		return *series
@@ -231,7 +231,7 @@ func (l *lazySeries[S]) in(vector interface{ WithLabelValues(...string) S }, lab
 	return series
 }
 
-// PostCall counts the end of a call, and logs a slow call.
+// PostCall records the metrics for a completed call, and logs the call if it was slow.
 func (m *methodMetrics) PostCall(err error, took time.Duration) {
 	code := status.Code(err)
 	if int(code) >= len(m.handled) {

@@ -20,7 +20,7 @@ type checkTimes [1 << countStripeBits]struct {
 	sum    atomic.Uint64                          // in nanoseconds
 }
 
-// observe records a number of checks with the same duration.
+// observe records the same latency for the given number of checks.
 func (t *checkTimes) observe(checks int, took time.Duration) {
 	bucket := 0
 	for bucket < len(latencyBuckets) && took.Seconds() > latencyBuckets[bucket] {
@@ -35,7 +35,7 @@ func (t *checkTimes) observe(checks int, took time.Duration) {
 // checkCounts holds the check count for each latency bucket.
 type checkCounts [len(latencyBuckets) + 1]uint64
 
-// read returns the sums of the stripes.
+// read returns the bucket counts and total duration, summed over all stripes.
 func (t *checkTimes) read() (counts checkCounts, sum time.Duration) {
 	for i := range t {
 		for bucket := range counts {
@@ -97,7 +97,7 @@ type streamedChecks struct {
 
 	mu       sync.Mutex
 	received time.Time            // arrival time of the newest message
-	newest   []uint64             // ids of that message's unanswered checks
+	newest   []uint64             // ids of the newest message's unanswered checks
 	earlier  map[uint64]time.Time // arrival times of older unanswered checks
 }
 
@@ -145,7 +145,7 @@ func (s *streamedChecks) PostMsgSend(message any, err error, took time.Duration)
 	defer s.mu.Unlock()
 	now := time.Now()
 
-	// Answers to the newest message are matched in the order of its checks.
+	// Fast path: match answers against the latest request's checks, in order.
 	asked := len(s.newest)
 	s.newest = slices.DeleteFunc(s.newest, func(id uint64) bool {
 		if len(answers) == 0 || answers[0].ID != id {

@@ -17,8 +17,8 @@ import (
 
 const (
 	maxCountedPermissions = 1024 // maximum number of permissions with their own series
-	// otherPermissions is the label of the permissions beyond that limit. It isn't a valid
-	// permission name.
+	// otherPermissions is the label shared by permissions beyond maxCountedPermissions. It can't
+	// collide with a valid permission name.
 	otherPermissions = "(other)"
 	maxReasons       = 64 // upper bound on the number of reasons
 )
@@ -66,7 +66,7 @@ func (c *reasonCounts) add(r consent.Reason, n uint64) {
 	c[stripes.Own(countStripeBits)][int(r)%maxReasons].Add(n)
 }
 
-// byReason returns the sums of the stripes.
+// byReason returns the count for each reason, summed over all stripes.
 func (c *reasonCounts) byReason() (sums Tally) {
 	for stripe := range c {
 		for reason := range sums {
@@ -92,7 +92,7 @@ func (d *Decisions) forPermission(permission string) *reasonCounts {
 	return d.addPermission(permission)
 }
 
-// addPermission is the slow path of forPermission: it replaces the map by a larger copy.
+// addPermission is the slow path of forPermission. It adds an entry to the copy-on-write map.
 func (d *Decisions) addPermission(permission string) *reasonCounts {
 	d.adding.Lock()
 	defer d.adding.Unlock()
@@ -102,7 +102,7 @@ func (d *Decisions) addPermission(permission string) *reasonCounts {
 		permission = otherPermissions
 	}
 
-	// Another call may have added the permission meanwhile.
+	// A concurrent call may have already added the permission.
 	if counts := known[permission]; counts != nil {
 		return counts
 	}
@@ -110,7 +110,7 @@ func (d *Decisions) addPermission(permission string) *reasonCounts {
 	grown := make(map[string]*reasonCounts, len(known)+1)
 	maps.Copy(grown, known)
 	counts := new(reasonCounts)
-	grown[strings.Clone(permission)] = counts // it may share memory with a request
+	grown[strings.Clone(permission)] = counts // the name may alias a request buffer
 	d.byPermission.Store(&grown)
 	return counts
 }
@@ -138,7 +138,8 @@ func (d *Decisions) Collect(metrics chan<- prometheus.Metric) {
 	d.collect(metrics, decisionsDesc)
 }
 
-// collect sends a metric with the labels decision, reason and permission, and additional labels.
+// collect emits the nonzero counters, labeled by decision, reason, permission and any extra label
+// values.
 func (d *Decisions) collect(
 	metrics chan<- prometheus.Metric, desc *prometheus.Desc, further ...string,
 ) {
@@ -208,7 +209,7 @@ type Comparisons struct {
 	unanswered      atomic.Uint64
 }
 
-// Add counts consentd's decision on a check that the application has allowed or denied.
+// Add counts one comparison, given the application's decision and consentd's reason.
 func (c *Comparisons) Add(ownAllows bool, permission string, r consent.Reason) {
 	if ownAllows {
 		c.allowed.Add(permission, r)

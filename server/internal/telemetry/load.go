@@ -52,7 +52,7 @@ func (l *LoadMonitor) read(now time.Time) loadSample {
 	}
 }
 
-// Sample stores the load, if the last sample is old enough.
+// Sample takes a snapshot of the counters, at most once per loadInterval.
 func (l *LoadMonitor) Sample(now time.Time) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -37,7 +37,7 @@ var (
 		"or choose another path")
 )
 
-// ListenOptions restrict the addresses of Listen.
+// ListenOptions control which addresses Listen accepts.
 type ListenOptions struct {
 	AllowNonLoopback bool
 }
@@ -121,7 +121,7 @@ func (l *unixListener) listen() error {
 	// The file belongs to the new socket now, so closing the old socket must not remove it.
 	if l.UnixListener != nil {
 		l.SetUnlinkOnClose(false)
-		_ = l.UnixListener.Close() // it is no longer reachable
+		_ = l.UnixListener.Close() // clients can no longer reach the old socket
 	}
 	l.UnixListener = listener
 	return nil
@@ -162,7 +162,7 @@ func (l *unixListener) Close() error {
 	return l.UnixListener.Close()
 }
 
-// removeStale removes a socket without a listener.
+// removeStale removes a socket file if no process is listening on it.
 func removeStale(ctx context.Context, path string) error {
 	info, err := os.Lstat(path)
 	switch {

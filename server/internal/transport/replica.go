@@ -35,13 +35,13 @@ type PeerTLS interface {
 
 // ReplicaDialer connects a replica to the API address of another replica.
 type ReplicaDialer struct {
-	// TLS authenticates both replicas. With nil, connections are plaintext.
+	// TLS provides mutual authentication. If nil, connections are plaintext.
 	TLS PeerTLS
 	// RequireTLS disables the fallback to plaintext for a replica without TLS.
 	RequireTLS bool
 }
 
-// Dial connects to an address in the format of Listen.
+// Dial connects to a TCP address (host:port) or a unix socket (unix:///path).
 func (d ReplicaDialer) Dial(ctx context.Context, address string) (net.Conn, error) {
 	raw, err := dial(ctx, address)
 	if err != nil {
@@ -62,7 +62,7 @@ func (d ReplicaDialer) Dial(ctx context.Context, address string) (net.Conn, erro
 	raw.Close() //nolint:errcheck // the connection is discarded
 	switch {
 	case err == nil:
-		// The server supports TLS but not the protocol, so this isn't a replica's API address.
+		// The server didn't negotiate replicaProtocol, so this isn't a replica's API address.
 		return nil, ErrWrongPort
 	case isRemoteTLSAlert(err):
 		return nil, fmt.Errorf("%w (%w)", errForeignTLS, err)
@@ -71,7 +71,7 @@ func (d ReplicaDialer) Dial(ctx context.Context, address string) (net.Conn, erro
 	case d.RequireTLS:
 		return nil, errPlaintextReplica
 	default:
-		// The other replica has no TLS at its API address, so it is called in plaintext.
+		// The peer's API address doesn't support TLS, so fall back to plaintext.
 		return dial(ctx, address)
 	}
 }
@@ -91,7 +91,7 @@ func showsMissingTLS(err error) bool {
 	return isPlaintext || hasHungUp
 }
 
-// dial connects to an address in the format of Listen, without TLS.
+// dial opens a plaintext connection to a TCP address or a unix socket.
 func dial(ctx context.Context, address string) (net.Conn, error) {
 	var dialer net.Dialer
 	if path, found := strings.CutPrefix(address, UnixScheme); found {

@@ -45,11 +45,11 @@ type TLSOptions struct {
 	Now       func() time.Time
 }
 
-// TLS is the server's side of TLS. It reloads its files when they change. TLS itself verifies
-// certificates only during the handshake, so this type tracks the connections with a certificate,
-// and closes those whose certificate is no longer valid.
+// TLS implements server-side TLS and reloads its certificate files when they change. Since
+// crypto/tls verifies certificates only during the handshake, it also tracks open connections and
+// closes those whose client certificate is no longer valid.
 type TLS struct {
-	certs    *certs.Store // nil without a certificate for callers
+	certs    *certs.Store // nil if no server certificate is configured
 	replicas PeerTLS
 	warnings *logs.Remote
 	now      func() time.Time
@@ -67,8 +67,8 @@ type clientCerts struct {
 	chain   []*x509.Certificate
 	replica bool
 
-	verifiedBy *certs.Set // the content of the files at the last verification
-	validUntil time.Time  // the expiry according to that verification
+	verifiedBy *certs.Set // certificate set that chain was last verified against
+	validUntil time.Time  // when the last verification expires
 }
 
 // NewTLS loads the TLS files and reloads them on change until Close. If a file is unreadable or
@@ -193,7 +193,7 @@ func (t *TLS) Handshake(raw net.Conn) (net.Conn, credentials.AuthInfo, error) {
 	return secured, info, nil
 }
 
-// warnOfHandshake logs why a handshake has failed.
+// warnOfHandshake logs a failed TLS handshake.
 func (t *TLS) warnOfHandshake(remote net.Addr, err error) {
 	// Port probes connect and hang up, which is normal.
 	if errors.Is(err, io.EOF) {
@@ -206,7 +206,7 @@ func (t *TLS) warnOfHandshake(remote net.Addr, err error) {
 	t.warnings.Warn(remote, "refused a connection", "error", err)
 }
 
-// config returns the configuration for a new connection of the API.
+// config returns the TLS configuration for a new API connection.
 func (t *TLS) config(hello *tls.ClientHelloInfo) (*tls.Config, error) {
 	if t.replicas == nil || !slices.Contains(hello.SupportedProtos, replicaProtocol) {
 		return t.callerConfig(hello, "h2")
@@ -229,10 +229,10 @@ func (t *TLS) callerConfig(hello *tls.ClientHelloInfo, protocols ...string) (*tl
 		MinVersion: tls.VersionTLS12, CipherSuites: cipherSuites,
 		Certificates: []tls.Certificate{own.Certificate},
 		NextProtos:   protocols, Time: t.now,
-		SessionTicketsDisabled: true, // every connection verifies the certificates again
+		SessionTicketsDisabled: true, // resumption would skip certificate verification
 	}
 	if own.Authorities != nil {
-		// A caller may send a token instead of a certificate.
+		// Client certificates are optional, because a caller may use a token instead.
 		config.ClientAuth = tls.VerifyClientCertIfGiven
 		config.ClientCAs = own.Authorities
 		t.trackCerts(config, hello, false)
@@ -240,8 +240,7 @@ func (t *TLS) callerConfig(hello *tls.ClientHelloInfo, protocols ...string) (*tl
 	return config, nil
 }
 
-// trackCerts makes a configuration record the certificates of the other end, so that refresh can
-// verify them again.
+// trackCerts hooks config to record the peer's certificates, so that t.refresh can re-verify them.
 func (t *TLS) trackCerts(config *tls.Config, hello *tls.ClientHelloInfo, replica bool) {
 	verify := config.VerifyConnection
 	config.VerifyConnection = func(s tls.ConnectionState) error {

@@ -124,7 +124,7 @@ const tlsHandshake = 0x16
 type tlsConn struct {
 	net.Conn
 	tls   *TLS
-	first []byte // the byte that peek has read, until Read returns it
+	first []byte // peeked byte not yet returned by Read
 }
 
 // peek reads the first byte of the connection. Read still returns that byte.
@@ -137,7 +137,7 @@ func (c *tlsConn) peek() error {
 	return nil
 }
 
-// beginsWithTLS reports whether the byte from peek starts a TLS handshake.
+// beginsWithTLS reports whether the peeked first byte starts a TLS handshake.
 func (c *tlsConn) beginsWithTLS() bool { return c.first[0] == tlsHandshake }
 
 func (c *tlsConn) Read(p []byte) (int, error) {

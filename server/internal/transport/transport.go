@@ -21,18 +21,17 @@ import (
 
 // Limits shared by the gRPC server, the HTTP gateway and the peer server.
 const (
-	// MaxMessageBytes is the size limit of a message, in gRPC's encoding.
+	// MaxMessageBytes is the maximum size of a protobuf-encoded message.
 	MaxMessageBytes = 4 << 20
 
-	// MaxHeaderBytes is the size limit of the headers of a gRPC call.
+	// MaxHeaderBytes is the maximum size of a gRPC call's headers.
 	MaxHeaderBytes = 8 << 10
 
-	// HandshakeTimeout is the time for a new connection to send its handshake or its headers.
+	// HandshakeTimeout is how long a new connection may take to send its handshake or headers.
 	HandshakeTimeout = 5 * time.Second
 
-	// DrainGrace is the time for the last responses to reach their callers, and for callers to
-	// learn that no new calls are taken. The gRPC library alone waits 6 s for an unresponsive
-	// client.
+	// DrainGrace is how long a drain waits for callers to receive the final responses and the
+	// shutdown notice. By itself, grpc-go waits 6 s for an unresponsive client.
 	DrainGrace = time.Second
 )
 
@@ -42,9 +41,9 @@ const (
 	idlePing        = time.Minute      // server keepalive interval
 	idlePingTimeout = 20 * time.Second
 
-	// streamWindow is the flow control window of a stream in bytes. It is static, because grpc-go's
-	// dynamic window sends a ping with nearly every message of a quiet connection. With a round
-	// trip of 50 ms, an import still reaches 20 MB/s.
+	// streamWindow is the per-stream flow control window in bytes. It is static because grpc-go's
+	// dynamic sizing sends a ping with nearly every message on a quiet connection. It allows
+	// imports to reach 20 MB/s at a 50 ms RTT.
 	streamWindow = 1 << 20
 )
 
@@ -69,6 +68,6 @@ func ConnectionLimits(maxAge time.Duration) []grpc.ServerOption {
 	}
 }
 
-// WasSent reports whether a finished call may have reached a replica. grpc-go fills in the peer of
-// a call as soon as it has a connection for the call, before the first byte.
+// WasSent reports whether a finished call may have reached a replica. It relies on grpc-go setting
+// the call's peer when it picks a connection, before sending anything.
 func WasSent(replica *peer.Peer) bool { return replica.Addr != nil || replica.AuthInfo != nil }
