@@ -23,7 +23,7 @@ type person struct {
 	unusable bool // one of the person's rows is invalid, so an alias may be missing
 
 	mutex    sync.Mutex
-	decisive []string // see decisiveIDs
+	decisive []string // cached result of decisiveIDs
 }
 
 // people holds the subjects that have aliases or invalid rows, keyed by personKey.

@@ -78,7 +78,7 @@ type Row struct {
 	Answer   *consentv1.Explanation // nil for a rejected row
 	Rejected error                  // why the row was rejected
 
-	checked client.Result      // the result from stored records only
+	checked client.Result      // check result, ignoring the list's events
 	events  []*consentv1.Event // the person's events in the list
 	aliases []string           // the aliases to check
 	month   time.Time          // see deniedIn

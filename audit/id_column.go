@@ -18,7 +18,7 @@ import (
 // ColumnUse describes what a program does with the ids of a list.
 type ColumnUse struct {
 	Server    *client.Client
-	Tenant    string // the tenant of Server
+	Tenant    string // the tenant that the client uses
 	Question  client.Segment
 	IsLasting bool // see lists.ColumnUse
 }
@@ -26,7 +26,7 @@ type ColumnUse struct {
 // ConfirmColumn calls [lists.Reader.ConfirmColumn] with a server's records. The command line and
 // the console both use it, so they choose columns in the same way. Call it before New.
 func ConfirmColumn(ctx context.Context, list *lists.Reader, use ColumnUse) error {
-	// Mark the calls as optional, so that the server doesn't report a missing role.
+	// Mark the calls as optional, so that an authorization failure doesn't trigger an alert.
 	ctx = metadata.AppendToOutgoingContext(ctx, "consentd-extra", "1")
 	return list.ConfirmColumn(ctx, serverRecords(use), lists.ColumnUse{
 		Permission: use.Question.Permission, IsLasting: use.IsLasting,

@@ -36,9 +36,8 @@ func (a *Auditor) decide(ctx context.Context, rows []*Row) error {
 		}
 	}
 
-	// Mark the check as optional, so that the server doesn't report a missing role if the caller is
-	// authorized only for Explain. In that case every result has an error, and all rows fall back
-	// to Explain.
+	// Mark the check as optional, so that no alert fires if the caller is authorized only for
+	// Explain. In that case every result has an error, and all rows fall back to Explain.
 	extra := metadata.AppendToOutgoingContext(ctx, "consentd-extra", "1")
 	var checked []client.Result
 	err := a.server.Retry(extra, func(ctx context.Context) (err error) {
@@ -190,8 +189,8 @@ type knownExplanations struct {
 
 // find returns a cached explanation that is also valid for row, or nil.
 //
-// If no condition failed, the policy's first legal basis allows the use. Additional consents from
-// the list can't change that.
+// An allowed result without failed conditions uses the policy's first legal basis. Additional
+// consents can't change it, so it is also reused for rows that add only consents.
 func (k *knownExplanations) find(row *Row) *consentv1.Explanation {
 	if row.checked.Err != nil {
 		return nil
@@ -225,7 +224,7 @@ func (k *knownExplanations) add(row *Row) {
 	if !isAsChecked {
 		return
 	}
-	// Failed conditions may come from this row's events, which other rows don't have.
+	// Don't cache failed conditions that this row's own events may have caused.
 	if len(row.events) > 0 && len(row.Answer.GetFailed()) > 0 {
 		return
 	}

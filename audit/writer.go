@@ -59,7 +59,7 @@ func (w *Writer) Flush() error { return w.out.Flush() }
 // separator separates several values in a cell.
 const separator = "; "
 
-// cells returns the cells of Columns. Only denials have a remedy and advice.
+// cells returns the row's values, one per entry in Columns. Allowed rows have no remedy or advice.
 func (r *Row) cells() []string {
 	if r.Rejected != nil {
 		return []string{"REJECTED", "", "", "", "", "", r.Rejected.Error()}
