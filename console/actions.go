@@ -21,12 +21,12 @@ import (
 type action struct {
 	// Name is the last segment of the form's URL, and its key in neededRoles.
 	Name string
-	// Says is the menu label, in the person's words. If it is empty, the action is reachable only
-	// from another action's pages.
+	// Says is the menu label, phrased as the person's request. If it is empty, the action is
+	// reachable only from another action's pages.
 	Says phrase
-	// Hint is the explanation shown with Says.
+	// Hint is the help text for the menu label.
 	Hint phrase
-	// Title is the heading of the form, if Says is empty.
+	// Title is the form's heading for an action without a menu label.
 	Title phrase
 	// Fields are the parts of the form: see the template "field".
 	Fields []string
@@ -137,7 +137,7 @@ var actions = []action{
 	},
 }
 
-// Heading returns the form's heading: Says in quotation marks, or Title if Says is empty.
+// Heading returns the form's heading: the menu label in quotation marks, or else a.Title.
 func (a action) Heading() phrase {
 	if a.Says == (phrase{}) {
 		return a.Title
@@ -172,8 +172,8 @@ func (r *request) eventFromForm(kind consentv1.EventKind) (*consentv1.Event, err
 	}}
 	isDenial := people.EventOf(event).IsDenial()
 
-	// A blocking event without a time gets the server's time. Any other event needs a time, or it
-	// could be mistaken for a replay.
+	// The server timestamps a blocking event that has no time. Other events default to the time of
+	// the preview, because they could otherwise be mistaken for replays.
 	at := timeIn(r.PostForm)
 	if at == "" && isDenial {
 		return event, nil
@@ -477,7 +477,7 @@ func (r *request) bounce() ([]*consentv1.Event, error) {
 
 func (r *request) erasure() ([]*consentv1.Event, error) {
 	again := r.PostFormValue("again")
-	ids, _ := parseID(again, r.country()) // +49 171 1234567 is +491711234567
+	ids, _ := parseID(again, r.country()) // normalizes phone numbers
 	if !slices.ContainsFunc(append(ids, again), func(id string) bool {
 		return strings.EqualFold(strings.TrimSpace(id), strings.TrimSpace(r.who.ID))
 	}) {

@@ -174,8 +174,8 @@ type loadHistory struct {
 	polls   bool
 }
 
-// record adds a sample, unless there is a recent one, no status, or no replica that reports its
-// load. It returns the samples of the last hour.
+// record adds a load sample from status, and returns the samples of the last hour. It skips the
+// sample if the previous one is too recent, or if no replica reports its load.
 func (h *loadHistory) record(
 	status *consentv1.GetClusterStatusResponse, now time.Time,
 ) []loadSample {
@@ -201,8 +201,8 @@ func (h *loadHistory) record(
 	return slices.Clone(h.samples)
 }
 
-// poll records samples in the background until ctx is done, or ask fails because its session has
-// ended. It does nothing if polling is already active.
+// poll records samples in the background until ctx is done, or the status callback fails because
+// its session has ended. It does nothing if polling is already active.
 func (h *loadHistory) poll(
 	ctx context.Context, ask func(context.Context) (*consentv1.GetClusterStatusResponse, error),
 ) {
@@ -267,8 +267,8 @@ func (r *request) plot(
 		var last time.Time
 		for _, s := range samples {
 			format := "L%.1f %.1f"
-			if s.at.Sub(last) > 3*sampleInterval { // samples are missing
-				format = "M%.1f %.1fh1" // h1 makes an isolated sample visible
+			if s.at.Sub(last) > 3*sampleInterval { // leave a gap where samples are missing
+				format = "M%.1f %.1fh1" // a short stroke keeps an isolated sample visible
 			}
 			last = s.at
 			fmt.Fprintf(&path, format, 600*(1-now.Sub(s.at).Seconds()/historyLength.Seconds()),

@@ -175,7 +175,7 @@ func (c *Console) guard(next http.Handler) http.Handler {
 		header.Set("Cache-Control", "no-store")
 
 		if !slices.Contains(c.o.Hosts, r.Host) {
-			// This prevents DNS rebinding, which would pass the same-origin check.
+			// Reject unknown hosts to prevent DNS rebinding, which passes the same-origin check.
 			http.Error(w, "Unrecognized host: use the URL that the console printed at startup.",
 				http.StatusMisdirectedRequest)
 			return
@@ -195,7 +195,7 @@ func (c *Console) guard(next http.Handler) http.Handler {
 			size = 8 * maxUpload // data beyond maxUpload is read and discarded
 		}
 		if r.URL.Path == "/policy/try" {
-			size = 4 << 20 // a policy of 1 MiB, escaped
+			size = 4 << 20 // fits a URL-encoded policy of 1 MiB
 		}
 		r.Body = http.MaxBytesReader(w, r.Body, size)
 		next.ServeHTTP(w, r)

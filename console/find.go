@@ -93,7 +93,7 @@ func findPerson(r *request) error {
 		return r.redirect(r.pathOf(chosen, typed))
 	}
 
-	// The code field is set if the user was asked for the phone number's country.
+	// The form includes a calling code if the user was prompted for the phone number's country.
 	country := r.country()
 	if code := r.PostFormValue("code"); code != "" {
 		country = lists.CountryOfCode(code)
@@ -173,7 +173,8 @@ func parseID(typed, country string) ([]string, error) {
 // format of a phone number, or under a customer number that looks like one, so known ids take
 // precedence. An unknown id is listed after the known ids that it may be a typo of.
 //
-// If a phone number lacks its country, it returns the email addresses in the same input.
+// If a phone number requires a country, subjectsIn returns the error along with any email addresses
+// in the input.
 func (r *request) subjectsIn(typed, country string) ([]string, error) {
 	ids, err := parseID(typed, country)
 	if len(ids) > 0 && strings.Contains(ids[0], "@") {
@@ -183,7 +184,7 @@ func (r *request) subjectsIn(typed, country string) ([]string, error) {
 		}
 		return ids, err
 	}
-	if err == nil && !isPhone(typed, country) { // it may be a number of another country
+	if err == nil && !isPhone(typed, country) { // retry as a foreign phone number
 		ids, err = parseID(typed, "")
 	}
 	known, failed := r.knownOf(append([]string{typed}, ids...))
@@ -199,8 +200,8 @@ func (r *request) subjectsIn(typed, country string) ([]string, error) {
 	return ids, err
 }
 
-// otherSpellings returns the ids that a user may mean: K-4471 for 4471, k4471 and
-// "customer k-4471".
+// otherSpellings returns likely variants of a typed id. For example, 4471, k4471 and "customer
+// k-4471" all yield K-4471.
 func otherSpellings(id string) (list []string) {
 	words := []string{id}
 	for _, word := range strings.Fields(id) {
@@ -212,7 +213,7 @@ func otherSpellings(id string) (list []string) {
 		words = append(words, "customer-"+number, "kunde-"+number, "K-"+number, "C-"+number)
 	}
 
-	// Each spelling is looked up, so their number is limited.
+	// Limit the variants, because each one costs a lookup.
 	const most = 24
 	for _, word := range words {
 		parts := idPart.FindAllString(word, -1)

@@ -59,7 +59,7 @@ func describeEvent(words *people.Renderer, e *consentv1.RecordedEvent) eventData
 	return entry
 }
 
-// Evidence returns a use's description without the prefix that its group already shows.
+// Evidence returns the description of a use event, without the prefix shown in its group's heading.
 func (e eventData) Evidence() string { return strings.Trim(strings.TrimPrefix(e.Text, e.what), ".") }
 
 // history returns a person's history, filtered as the URL specifies. denied contains the uses that
@@ -74,7 +74,7 @@ func (r *request) history(
 	for _, event := range slices.Backward(events) {
 		entry := describeEvent(words, event)
 
-		// An entry matches several filters. The empty filter matches all entries.
+		// Collect the filters that the entry matches. The empty filter matches everything.
 		parts := []string{""}
 		if entry.IsUse {
 			r.describeUse(&entry, words, event.GetEvent())
@@ -97,7 +97,7 @@ func (r *request) history(
 	}
 	data.Shown = groupUses(words, shown)
 
-	// A history without uses needs no filters.
+	// Offer filters only if the history contains use events.
 	for _, part := range [...]string{"", historyAnswers, historyUses, historyDenied} {
 		if counts[historyUses] > 0 && counts[part] > 0 {
 			data.Choices = append(data.Choices, historyChoice{part, counts[part], part == chosen})
@@ -152,8 +152,8 @@ func groupUses(words *people.Renderer, entries []eventData) (list []eventData) {
 	return list
 }
 
-// collectUses assigns each data use to a group, regardless of group size. A use with details
-// remains a separate entry, and closes the current groups, as other event kinds do.
+// collectUses groups similar use events, even if a group has only one member. Any other event, or a
+// use with details, remains a separate entry and ends the open groups.
 func collectUses(entries []eventData) (list []eventData) {
 	type group struct{ what, denied string }
 	indexOf := map[group]int{}
@@ -184,6 +184,7 @@ func (p person) reportPath(permission string, at time.Time) string {
 	if !at.IsZero() {
 		when = at.UTC().Format(time.RFC3339Nano)
 	}
-	// A slash would start a new path segment, so use a colon, which no name contains.
+	// Encode the permission's slash as a colon to keep it in one path segment. Permission names
+	// can't contain colons.
 	return p.Path + "/allowed/" + strings.Replace(permission, "/", ":", 1) + "/" + when
 }

@@ -29,7 +29,7 @@ type letterData struct {
 // NewLetter returns the default values of the letter form.
 func (f frame) NewLetter() url.Values { return url.Values{"language": {f.Lang}} }
 
-// showLetter offers the proof of each consent, and a letter with all recorded data.
+// showLetter shows the page for downloading proof of a consent, or a letter with all recorded data.
 func showLetter(r *request) error {
 	data, err := r.readPerson(time.Time{})
 	if err != nil {

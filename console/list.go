@@ -81,7 +81,7 @@ type listReason struct {
 	NeedsProof         bool
 	Count              int
 	People             []person    // at most maxShownPeople
-	More               bool        // People is truncated
+	More               bool        // the list of people is truncated
 	Months             []listMonth // newest first; nil if no date is known
 }
 
@@ -200,7 +200,7 @@ func classOfReason(reason audit.Reason) string {
 	case reason.Allowed:
 		return "yes"
 	case reason.Remedy <= consentv1.Remedy_REMEDY_DONT_CONTACT:
-		// An unspecified remedy counts as none.
+		// Treat an unspecified remedy like REMEDY_DONT_CONTACT.
 		return "no"
 	}
 	return "amber"

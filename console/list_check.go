@@ -23,7 +23,7 @@ import (
 const (
 	maxShownRows   = 100 // rejected rows
 	maxShownPeople = 20  // people per reason
-	maxShownTexts  = 50  // cell values per shared answer
+	maxShownTexts  = 50  // cell values listed under one question
 )
 
 // listResult is the result of checking a list.
@@ -34,7 +34,7 @@ type listResult struct {
 	// excluded, and the rest.
 	Waiting, LeftOut, Unusable int
 	Ignored                    int      // rows of a bought list with an opt-out or a bounce
-	Skipped                    []string // files without a list
+	Skipped                    []string // files that contain no list
 	IsUnclear                  bool     // nothing can be recorded until all questions are answered
 
 	at       time.Time
@@ -53,7 +53,7 @@ type checkedList struct {
 	lists.Schema
 	missing map[lists.Option]bool // options that could make more rows usable
 	ids     int                   // rows with a plausible id in the id column
-	noIDs   int                   // rows with any other value in the id column
+	noIDs   int                   // rows whose id cell doesn't look like an id
 }
 
 // wrongColumnError is returned if the id column that the user chose contains no ids. Opt-outs in
@@ -84,8 +84,8 @@ func (u *upload) noteError(err error) {
 	u.setColumns(unreadable.List, columns)
 }
 
-// refuseColumn returns an error if a chosen id column mostly contains non-ids, and removes it from
-// the candidates.
+// refuseColumn returns an error if most values in the chosen id column don't look like ids. It also
+// removes that column from the candidates.
 func (u *upload) refuseColumn(checked []*checkedList) error {
 	for _, list := range checked {
 		column := u.optionsOf(list.List).Column
@@ -118,7 +118,7 @@ func isID(text string) bool {
 		return false
 	}
 
-	// An id has a space only after a short prefix, as in K 4711.
+	// Accept a space only after a short prefix, as in "K 4711".
 	const longestPrefix = 2
 	return !isSplit || (len(start) <= longestPrefix && !strings.Contains(rest, " "))
 }
@@ -140,7 +140,7 @@ func (m *missedOptOuts) add(row *lists.Row) {
 	}
 
 	open := row.Err
-	if row.Undecided { // otherwise another opt-out in the row applies
+	if row.Undecided { // a partly invalid row otherwise keeps its opt-out
 		open = row.LeftOut
 	}
 	if missingIn(open) == lists.OptionAnswers {
@@ -151,7 +151,7 @@ func (m *missedOptOuts) add(row *lists.Row) {
 	case row.MissedPhone == nil:
 	case missingIn(row.MissedPhone) == lists.OptionCountry:
 		m.NoCountry++
-	case row.Err == nil: // otherwise the whole row is rejected
+	case row.Err == nil: // don't count rows that were rejected entirely
 		m.Unread++
 	}
 }
@@ -184,7 +184,7 @@ func (p *listPeople) add(row *lists.Row) {
 		switch {
 		case isConsent(e):
 			p.consents.add(row.Subject)
-		// Counted separately from opt-outs.
+		// Count bounces separately from opt-outs.
 		case e.GetKind() == consentv1.EventKind_EVENT_KIND_UNDELIVERABLE:
 			p.bounces.add(row.Subject)
 		case importer.IsRefusal(e):
@@ -319,7 +319,8 @@ func newListResult(list *lists.Reader) *listResult {
 	// A list that can't be written back is still checked, but has no download.
 	if output, err := list.Output(); err == nil {
 		rows := &listRows{output: output, areMixed: len(result.lists) > 1, isASCII: true}
-		rows.packed, _ = gzip.NewWriterLevel(&rows.text, gzip.BestSpeed) // the level is valid
+		// NewWriterLevel fails only for an invalid compression level.
+		rows.packed, _ = gzip.NewWriterLevel(&rows.text, gzip.BestSpeed)
 		rows.encoding = gob.NewEncoder(rows.packed)
 		result.rows = rows
 	}

@@ -36,7 +36,7 @@ type listChange struct {
 
 // deniedChannel is a channel, other than the list's, that people in the list opt out of.
 type deniedChannel struct {
-	Way       string // such as "by phone"
+	Way       string // display text, such as "by phone"
 	People    int
 	IsUnknown bool // the policy has no permission for this channel
 }
@@ -179,7 +179,7 @@ func (c *Console) compareList(
 	options := importer.Options{Tenant: c.o.Tenant, RefusalsOnly: part == recordOptOuts}
 	changes, _ := importer.Compare(ctx, check.owner.client.ForTenant(c.o.Tenant), list, options, visit)
 
-	// Keep only the ids from bought lists. bought.add returns true for any other id.
+	// Keep only the ids from bought lists: bought.add returns true for ids not yet in the set.
 	changes.Blocked = slices.DeleteFunc(changes.Blocked, bought.add)
 	return changes
 }

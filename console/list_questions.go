@@ -80,7 +80,7 @@ func (q *listQuestions) add(choice lists.Choice, answers map[string]string) {
 		given = string(choice.Proposal)
 	}
 	if choice.Column == lists.NotesColumn && given != string(lists.SaysNothing) {
-		given = "" // the note can't be attributed to an id
+		given = "" // a note has no id, so the only valid answer is to ignore it
 	}
 	if choice.ReadAs == "" && given == "" {
 		q.IsOpen = true
@@ -107,11 +107,11 @@ func (q *listQuestions) add(choice lists.Choice, answers map[string]string) {
 // AreJoined reports whether a single form control classifies all values in Others.
 func (t *columnTexts) AreJoined() bool { return len(t.Others) > 3 }
 
-// First returns up to maxShownTexts of Others.
+// First returns t.Others, truncated to maxShownTexts entries.
 func (t *columnTexts) First() []listChoice { return t.Others[:min(len(t.Others), maxShownTexts)] }
 
-// join presets the form control that classifies all values in Others at once, if they have a shared
-// answer. It does nothing unless AreJoined is true.
+// join preselects the bulk answer for t.Others, based on the user's earlier answers. It does
+// nothing if the form lists the values individually.
 func (t *columnTexts) join() {
 	if !t.AreJoined() {
 		return
@@ -126,7 +126,8 @@ func (t *columnTexts) join() {
 		t.Given = nothing
 	}
 
-	// Preselect a value's own classification only if it differs from the shared one.
+	// Preselect an answer for an individual value only if it differs from the answer for all
+	// values.
 	for i := range t.Others {
 		t.Others[i].IsOther = true
 		if t.Others[i].Given == t.Given {
@@ -189,7 +190,8 @@ func (c *listCheck) newQuestions(list string, language int) listQuestions {
 		IsBought: c.options.IsBought(),
 	}
 
-	// After an error, the lists of the other files may not be known yet.
+	// A failed check may have stopped before it opened the other files, so c.lists may be
+	// incomplete.
 	mayHaveOthers := c.err != nil && len(c.files) > 1
 	if len(c.lists) > 1 || mayHaveOthers {
 		q.Name = listTitle(list, language)
@@ -252,7 +254,8 @@ func (c *listCheck) questionsAfterResult(checked *checkedList, language int) lis
 	lacksMeaning := checked.IsPlain && own.AllRows == 0 && !own.DenialsOnly
 	q.IsOpen = len(checked.missing) > 0 || lacksMeaning
 
-	// Setting At or AllRows may turn the rows into consents, so also ask for their evidence.
+	// Once the user supplies a default time or event kind, the rows may become consents. Ask for
+	// the consent evidence in the same form.
 	if !q.IsBought && (q.Asks["At"] || q.Asks["AllRows"]) {
 		q.Asks["At"], q.Asks["Method"], q.Asks["NoticeVersion"] = true, true, true
 		q.Asks["Confirmed"] = q.Asks["Confirmed"] || q.IsEmail
@@ -392,7 +395,7 @@ func (r *request) answerTo(c *listCheck, choice lists.Choice) string {
 		}
 	}
 
-	// A column's shared answer never applies to a possible opt-out.
+	// Fall back to the answer for the whole column, unless the value may be an opt-out.
 	given := r.PostForm.Get(answerField(asked))
 	if given == "" && asked.HasRemarks && !mayDeny(asked) {
 		return r.PostForm.Get(fieldOfOthers(asked))

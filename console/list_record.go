@@ -26,7 +26,7 @@ const (
 // maxLater limits the people listed on the result page of an undo.
 const maxLater = 100
 
-// recordedList is an import of a list by the console, or an undo of any import.
+// recordedList tracks an import or undo that was started from the console.
 type recordedList struct {
 	listPeople // people in the rows that the server accepted
 
@@ -43,8 +43,8 @@ type recordedList struct {
 
 // recordList imports a checked list, or only its opt-outs. Duplicate form submissions are ignored.
 func recordList(r *request, now listCheck, c *listCheck) error {
-	// The form carries the number of imports when it was rendered. A mismatch means a duplicate
-	// submission.
+	// The sequence field is the import count at the time the form was rendered. A mismatch means a
+	// duplicate submission.
 	sent, err := strconv.Atoi(r.PostFormValue("sequence"))
 	switch {
 	case err != nil || now.stop != nil || sent != len(now.recorded):
@@ -160,7 +160,7 @@ func (r *request) recordedLists(c *listCheck) (all []importData) {
 // outcomeData is the template data for the result page of an import or undo.
 type outcomeData struct {
 	importData
-	List, Name string // List is the path of the check's result, if there is one
+	List, Name string // List is the URL path of the check's result page, if any
 	Detail     string // why the operation stopped early
 	IsDenied   bool
 	Undone     uint64 // number of ids reverted
@@ -192,7 +192,8 @@ func showRecordedList(r *request, c listCheck, _ *listCheck) error {
 	return r.render(http.StatusOK, "list-recorded", data)
 }
 
-// holds reports whether part has been imported since the last check, and not undone.
+// holds reports whether the given part of the list has been imported since the last check, and
+// hasn't been undone.
 func (c *listCheck) holds(part string) bool {
 	return slices.ContainsFunc(c.recorded, func(one *recordedList) bool {
 		includesPart := one.part == part || one.part == recordAll

@@ -31,7 +31,7 @@ type listRows struct {
 // listRow is a row and its consent decision.
 type listRow struct {
 	Cells       []string
-	List        string // with areMixed, the name of the row's file or sheet
+	List        string // the row's file or sheet; set only if listRows.areMixed
 	IsAllowed   bool
 	IsDuplicate bool
 	Reason      consentv1.Reason // 0 for a rejected row

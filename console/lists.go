@@ -44,7 +44,8 @@ type listCheck struct {
 	next   string             // redirect target once the task has finished
 	task   string             // "" for a check, otherwise a recordedList.part
 	undoes uint64             // import number, if this entry only tracks an undo
-	// expiry evicts the check. unwatch cancels the cleanup that runs when the session ends.
+	// The expiry timer evicts the check. Calling unwatch cancels the cleanup that runs when the
+	// session ends.
 	expiry  *time.Timer
 	unwatch func() bool
 
@@ -110,8 +111,8 @@ var (
 	}
 )
 
-// reserve marks a check as running, and registers it if it is new. It returns a context derived
-// from parent, which is the session's context except for imports and undos.
+// reserve marks a check as running, and registers it if it is new. It returns a cancelable child of
+// parent. Callers pass the session's context, except for imports and undos.
 func (l *listChecks) reserve(parent context.Context, c *listCheck) (context.Context, error) {
 	l.mutex.Lock()
 	defer l.mutex.Unlock()
@@ -171,8 +172,8 @@ func (l *listChecks) register(c *listCheck) {
 	})
 }
 
-// release ends a reservation, and stores the outcome. A check without an outcome is evicted
-// immediately, and any other after keepResult.
+// release marks a check as no longer running, and stores its result or error. The check is evicted
+// when the keepResult timeout expires, or immediately if it has nothing to show.
 func (l *listChecks) release(c *listCheck, result *listResult, err error) {
 	l.mutex.Lock()
 	defer l.mutex.Unlock()
@@ -200,7 +201,7 @@ func (l *listChecks) release(c *listCheck, result *listResult, err error) {
 func (l *listChecks) leave(c *listCheck) {
 	switch {
 	case c.stop != nil && c.task == "":
-		c.stop() // release will remove the check
+		c.stop() // l.release removes the check once it has stopped
 	case c.stop != nil:
 	case len(c.recorded) == 0:
 		l.remove(c)
@@ -353,7 +354,7 @@ func (r *request) receiveList() (upload, error) {
 		Policy: r.words(0).Policy(), IgnoreBought: true,
 	}
 
-	// A list of unspecified origin is treated as bought, so it proves no consent.
+	// Treat a list of unspecified origin as bought, so that its consents are ignored.
 	origin := form.Get("format")
 	u.options.DenialsOnly = origin != "auto"
 	if origin != "auto" && origin != "records" {
@@ -361,7 +362,8 @@ func (r *request) receiveList() (upload, error) {
 	}
 	err = r.setListOptions(&u.options, form, "")
 
-	// The notice version may apply to only one of several files, so it is only suggested.
+	// With several files, the notice version may not apply to all of them. Keep it as a suggestion
+	// instead of applying it.
 	if len(files) > 1 {
 		u.notice = u.options.NoticeVersion
 		u.options.NoticeVersion = 0
@@ -369,7 +371,7 @@ func (r *request) receiveList() (upload, error) {
 	return u, err
 }
 
-// nameOfUpload joins the names of the first files.
+// nameOfUpload returns an upload's display name, which lists up to maxNames file names.
 func nameOfUpload(files []lists.MemoryFile) string {
 	var names []string
 	for _, file := range files[:min(len(files), maxNames)] {

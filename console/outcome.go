@@ -36,7 +36,7 @@ type outcome struct {
 	attempt chan struct{}
 	// sent is when the form was first sent, by the servers' clock. It is zero if that is unknown.
 	sent    time.Time
-	isRetry bool  // an attempt has failed
+	isRetry bool  // an earlier attempt failed
 	inDoubt bool  // an attempt may have been committed
 	err     error // error of the last attempt
 	// Reply is nil before the write has succeeded.
@@ -119,7 +119,8 @@ func (r *request) showAttempt(o *outcome) error {
 		}))
 	}
 
-	// The form keeps the time of its first submission, because another session may resubmit it.
+	// Store the time of the first submission in the form, because it may be resubmitted from
+	// another session.
 	if !o.sent.IsZero() {
 		r.PostForm.Set("sent", o.sent.Format(time.RFC3339Nano))
 	}
@@ -231,7 +232,7 @@ func datedDenials(events []*consentv1.Event, at time.Time) []*consentv1.Event {
 type serverClock struct {
 	mutex   sync.Mutex
 	stamp   time.Time
-	askedAt time.Time // taken before the request, so that the estimate is never early
+	askedAt time.Time // local time before the request, so that the estimate never lags
 }
 
 // now returns the estimated server time, or the zero time before the first response.

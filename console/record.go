@@ -33,7 +33,7 @@ type formData struct {
 	Channels     []channel       // choices in the bounce form
 	Receipt      *people.Receipt // erasure preview; nil without the read role
 	Changes      []changes       // decisions that an erasure would change
-	IsUnclear    bool            // Changes is unavailable
+	IsUnclear    bool            // Changes couldn't be computed
 	IsUnknown    bool            // the person to erase has no record
 	RequestID    string
 	Mistake      string     // validation error for the submitted form
@@ -211,9 +211,9 @@ func submitForm(r *request) error {
 	return r.record(events)
 }
 
-// goToPreview saves the form as a draft with a new request id, and redirects to its preview. The
-// preview has a URL, so that the Back button works. The URL of the form's previous preview leads to
-// the new one.
+// goToPreview saves the form as a draft with a new request id, and redirects to its preview. Each
+// preview has its own URL, so that the Back button works. The draft is also stored under the
+// previous request id, so that the old URL shows the new preview.
 func (r *request) goToPreview() error {
 	id, earlier := newRequestID(), r.PostForm.Get("request_id")
 	r.PostForm.Set("request_id", id)
@@ -274,7 +274,8 @@ func showForm(r *request) error {
 		err = r.preview(http.StatusOK, events, "")
 	}
 	if _, kind := failureOf(err); kind == silent && !now.IsZero() && r.firstSent().IsZero() {
-		// Save the submission time, so that an opt-out keeps it when retried after the outage.
+		// The server is unavailable. Save the submission time, so that a retried opt-out keeps its
+		// original timestamp.
 		r.PostForm.Set("sent", now.Format(time.RFC3339Nano))
 		r.session.drafts.Store(draftKey(id, r.PathValue("action"), r.who.ID), r.PostForm)
 	}
@@ -301,7 +302,7 @@ type previewData struct {
 // changes lists the decisions that a write changes for one of a person's ids.
 type changes struct {
 	ID      string // empty for linked ids, which are stored only as pseudonyms
-	IDs     int    // number of ids with these changes; above 1 only for linked ids
+	IDs     int    // number of ids with these changes; only linked ids are grouped
 	Answers []change
 }
 
@@ -420,6 +421,7 @@ func describeChanges(words *people.Renderer, compared *consentv1.Comparison) (li
 func (r *request) isUnknown(id string) bool {
 	ctx, cancel := context.WithTimeout(r.Context(), r.console.o.AnswerTimeout/2)
 	defer cancel()
-	record, err := r.recordOf(ctx, id) // the other half of the timeout is for the write
+	// Use only half of the timeout, to leave time for the write.
+	record, err := r.recordOf(ctx, id)
 	return err == nil && record == nil
 }

@@ -108,7 +108,7 @@ func (c *Console) serve(p page) http.HandlerFunc {
 	return func(w http.ResponseWriter, httpRequest *http.Request) {
 		path := httpRequest.URL.Path
 		isAboutRows := path == "/lists" && httpRequest.Method == http.MethodPost
-		if !isAboutRows && !strings.HasPrefix(path, "/lists/") { // list pages may take longer
+		if !isAboutRows && !strings.HasPrefix(path, "/lists/") { // list pages have no timeout
 			ctx, cancel := context.WithTimeout(httpRequest.Context(), c.o.AnswerTimeout)
 			defer cancel()
 			httpRequest = httpRequest.WithContext(ctx)
@@ -224,7 +224,7 @@ func (e *mistakeError) Error() string { return e[0] }
 
 // failure is the template data for an error page.
 type failure struct {
-	Kind   string // selects the text
+	Kind   string // selects the message in the template
 	Detail string // the error message; server errors are in English
 	Person string // sealed id, if the page is about a person
 	Path   string // URL of the page that failed
@@ -234,8 +234,9 @@ type failure struct {
 	Again url.Values
 }
 
-// failures maps errors to a kind and an HTTP status. The first match wins, because a write with an
-// unknown outcome also wraps its last error. Unmatched errors are "silent".
+// failures maps errors to a kind and an HTTP status. The first match wins, and the order matters,
+// because ErrOutcomeUnknown also wraps the last attempt's error. Unmatched errors are shown as an
+// unavailable server.
 var failures = []struct {
 	kind   string
 	status int
@@ -281,7 +282,8 @@ func (r *request) fail(err error) {
 	if mistake, found := errors.AsType[*mistakeError](err); found {
 		page.Detail = mistake[r.language]
 	}
-	if page.Person != "" { // other forms may contain a token or a file
+	// Offer to resubmit only forms about a person. Other forms may contain a token or a file.
+	if page.Person != "" {
 		page.Again = r.PostForm
 	}
 	if kind == silent {

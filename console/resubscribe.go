@@ -11,8 +11,8 @@ import (
 )
 
 // revocableReasons maps each denial reason that resubscribing can clear to the kind of block to
-// revoke. A new consent alone overrides most of these, but not for permissions with another legal
-// basis.
+// revoke. A new consent overrides most of these by itself, but permissions with another legal basis
+// require an explicit revocation.
 var revocableReasons = map[consentv1.Reason]string{
 	consentv1.Reason_REASON_OBJECTED_MARKETING: "objection",
 	consentv1.Reason_REASON_OBJECTED:           "objection",
@@ -29,7 +29,8 @@ func (r *request) resubscribe() ([]*consentv1.Event, error) {
 		return nil, err
 	}
 
-	// The preview determines the revocations, and stores them in the form for the final submission.
+	// Find the blocks to revoke once, during the preview. The form carries them over to the final
+	// submission.
 	if r.PostFormValue("lifts") == "" {
 		if err := r.findRevocations(given); err != nil {
 			return nil, err
@@ -125,7 +126,8 @@ func (r *request) withRevocations(given *consentv1.Event) (events []*consentv1.E
 	return append(events, given)
 }
 
-// denied returns the decisions that remain denials after a consent or its confirmation.
+// denied returns the decisions for e's subject and permissions that are still denials after the
+// write.
 func denied(reply *consentv1.WriteEventsResponse, e *consentv1.Event) []*consentv1.ComparedAnswer {
 	for _, s := range reply.GetComparison().GetSubjects() {
 		if s.GetSubject() == e.GetSubject() {
@@ -138,7 +140,7 @@ func denied(reply *consentv1.WriteEventsResponse, e *consentv1.Event) []*consent
 	return nil
 }
 
-// missing describes why a new consent doesn't allow its permission yet.
+// missing describes a permission that is still denied after a new consent.
 type missing struct {
 	Permission, Title string
 	Why               string // empty if only the confirmation is missing

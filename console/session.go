@@ -36,8 +36,8 @@ type session struct {
 	imports      int // running imports, which keep the client open
 }
 
-// work is a caller's state in one browser. It outlives an expired session, so that the caller can
-// resume after signing in again.
+// work holds a user's form drafts and write results for one browser. It outlives an expired
+// session, so that the user can resume after signing in again.
 type work struct {
 	seals    cipher.AEAD // encrypts the ids in URLs
 	drafts   sync.Map    // maps a draftKey to url.Values
@@ -58,7 +58,7 @@ func (s *sessions) begin(
 	id = rand.Text() + rand.Text()
 	var key [32]byte
 	rand.Read(key[:])
-	block, _ := aes.NewCipher(key[:])               // the length is valid
+	block, _ := aes.NewCipher(key[:])               // can't fail for a 32-byte key
 	seals, _ := cipher.NewGCMWithRandomNonce(block) // can't fail for AES
 	ended, end := context.WithCancel(context.Background())
 	next := &session{
@@ -228,7 +228,7 @@ func (s *session) start() string {
 }
 
 const (
-	maxTries  = 5 // failed sign-ins per address and tryPeriod
+	maxTries  = 5 // failed sign-ins allowed per address in each tryPeriod
 	tryPeriod = time.Minute
 )
 

@@ -96,8 +96,8 @@ func (r *request) beginSession(c *client.Client, isOwn bool, caller *consentv1.G
 const rolesTimeout = 2 * time.Second
 
 // openLink exchanges the link's secret for a session. The secret is single-use, because it stays in
-// the browser history. The response is a page that navigates onward, because browsers withhold the
-// session cookie from a redirect that another application initiated.
+// the browser history. The response uses a Refresh header, because browsers withhold the session
+// cookie on a redirect if another application opened the link.
 func openLink(r *request) error {
 	given, secret := r.URL.Query().Get("secret"), r.console.secret.Load()
 	if r.console.o.Client == nil || subtle.ConstantTimeCompare([]byte(given), []byte(*secret)) != 1 ||
@@ -114,7 +114,7 @@ func openLink(r *request) error {
 	defer cancel()
 	caller, err := callerOf(ctx, r.console.o.Client)
 	if err != nil {
-		r.console.o.Logger.Debug("failed to get roles", "error", err) // pages report the error
+		r.console.o.Logger.Debug("failed to get roles", "error", err) // later pages show the error
 	}
 	r.beginSession(r.console.o.Client, false, caller)
 	r.w.Header().Set("Refresh", "0; url=/")
@@ -123,7 +123,7 @@ func openLink(r *request) error {
 
 // signInData is the template data for the sign-in page.
 type signInData struct {
-	To             string // return path, which may lead to a saved form
+	To             string // path to redirect to after signing in
 	Lost           bool   // a form was sent without a session
 	Wrong, TooMany bool
 }
@@ -229,7 +229,8 @@ func callerOf(ctx context.Context, c *client.Client) (*consentv1.GetCallerRespon
 func signOut(r *request) error {
 	r.console.sessions.forget(r.cookie(r.sessionCookie()))
 	r.session = nil
-	r.setCookie(r.sessionCookie(), "") // otherwise Back shows the last page in Chromium
+	// Clear the cookie, or Chromium's Back button would still show the previous page.
+	r.setCookie(r.sessionCookie(), "")
 	if r.console.o.SignIn == nil {
 		return r.render(http.StatusOK, "closed", signInData{})
 	}

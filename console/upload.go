@@ -44,8 +44,8 @@ func readUpload(r *http.Request, limit int) (url.Values, []lists.MemoryFile, err
 			return nil, nil, errListCut
 		}
 
-		// Count the whole header, because the field and file names are substrings that keep it in
-		// memory. Add a fixed overhead, so that empty parts count too.
+		// Count the whole header against the limit, because the field and file names are substrings
+		// that pin it in memory. Add a fixed overhead to bound the number of empty parts.
 		const partBytes = 64
 		fieldBytes += partBytes + len(part.Header.Get("Content-Disposition"))
 
@@ -128,8 +128,8 @@ func (b *uploadBuffer) addFile(name string, from io.Reader) error {
 
 // files returns the files once all have been added.
 func (b *uploadBuffer) files() []lists.MemoryFile {
-	// The GC target is based on the live heap, which includes a buffer's unused capacity. Shrink
-	// the buffer and collect, so that the check starts with the same heap as for a known length.
+	// An upload of unknown length leaves spare buffer capacity, which inflates the GC's heap
+	// target. Shrink the buffer and force a collection before the check starts.
 	if b.hasGrown {
 		if len(b.data) <= cap(b.data)/2 {
 			b.data = slices.Clone(b.data)
