@@ -12,8 +12,8 @@ import (
 // the surrounding text: names, brackets, quotes, mailto:, punctuation, a spreadsheet's leading
 // apostrophe, and invisible characters.
 //
-// It returns none if any part of the cell looks like an address but can't be parsed. An opt-out in
-// the row may concern that address, so the whole row must be reported.
+// It returns nil if any part of the cell looks like an address but can't be parsed. An opt-out in
+// the row may apply to that address, so the whole row must be reported.
 func findAddresses(cell string) []string {
 	if isPlainAddress(cell) && isValidAddress(cell) {
 		return []string{cell}

@@ -67,7 +67,7 @@ func (l *autoLayout) readWithoutAddress(row *Row, b *eventBuilder, state *consen
 		(state.status.isDenial() || len(state.elsewhere) > 0 || l.listsOptOut(row.Line))
 	isNational := errors.Is(err, errNoCountry)
 	if isLost && !isNational {
-		// The released SDK examples assert this text, together with that of errNoAddress.
+		// Don't reword this message or errNoAddress: the released SDK examples assert on both.
 		err = rowError(reasonLostDenial,
 			"the row has an opt-out, and %w: correct it, and import it again", err)
 	}
@@ -77,7 +77,7 @@ func (l *autoLayout) readWithoutAddress(row *Row, b *eventBuilder, state *consen
 	}
 	b.otherSubjects = nil
 	_ = l.addEvents(b, state, cells)   // only the opt-outs are used
-	row.Events = slices.Clip(b.events) // as in fillRow
+	row.Events = slices.Clip(b.events) // the row and the builder may both append
 	l.addOtherIDs(row, b, state.elsewhere, cells)
 	if isLost && isNational {
 		row.MissedPhone = err
@@ -164,8 +164,9 @@ func (l *autoLayout) deniesGenerally(line int, cells []string) bool {
 	return found
 }
 
-// copyDenials copies the row's opt-outs to another id of the person. If the permission's channel
-// doesn't use that kind of id, a general opt-out is widened to the whole purpose.
+// copyDenials copies the row's opt-outs to another id of the person. If the id is for a different
+// channel, such as a phone number in an email list, a general opt-out is widened to the whole
+// purpose.
 func (b *eventBuilder) copyDenials(row *Row, id string, isGeneral bool) {
 	if strings.EqualFold(id, strings.TrimSpace(b.subject)) {
 		return
@@ -214,7 +215,8 @@ func (s *subjectReader) readAlias(cells []string) ([]string, error) {
 			"a separate column")
 	}
 
-	restored, _ := subjectid.Restore(found[0]) // older servers don't restore aliases
+	// Include the unmangled form, because older servers don't derive it for aliases.
+	restored, _ := subjectid.Restore(found[0])
 	return slices.Compact([]string{found[0], restored}), nil
 }
 

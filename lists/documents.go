@@ -71,7 +71,7 @@ func (e *eventRows) readEvent(row *Row, text json.RawMessage) (counts bool) {
 		row.Err = e.file.options.applyDefaults(event)
 	}
 	if row.Err != nil {
-		// An event without a kind may have been meant as an opt-out.
+		// Count an event without a kind as a lost opt-out too, since it may have been one.
 		row.LostOptOut = event.GetKind() == 0 || isDenial(event)
 		return true
 	}
@@ -140,10 +140,10 @@ func parseEvent(text []byte) (*consentv1.Event, error) {
 // HeldDenials returns the blocking events that a tenant has stored for a person.
 type HeldDenials func(subject string) ([]*consentv1.RecordedEvent, error)
 
-// KeepDenials protects a tenant's blocking events when importing subject documents from another
-// tenant. A consent or revoked objection in that tenant must not override an opt-out in this one.
-// Next rejects the events that could do so, and returns any error from held. held is called
-// concurrently.
+// KeepDenials protects the destination tenant's blocking events when importing subject documents
+// from another tenant. Next rejects any consent or revoked objection that could override one of
+// them. The held callback looks up the stored events, and is called concurrently. If it fails, Next
+// returns its error.
 func (r *Reader) KeepDenials(held HeldDenials) {
 	for _, f := range r.files {
 		f.options.held = held
@@ -161,7 +161,7 @@ const heldRowsAhead = 64
 // heldRows is the read-ahead buffer for KeepDenials.
 type heldRows struct {
 	rows     []heldRow
-	end      error // returned after the buffered rows
+	end      error // error to return once the buffer is drained
 	document string
 	subjects map[string]*heldSubject // the ids in the current document
 }
@@ -225,7 +225,7 @@ func isSameDenial(a, b *consentv1.Event) bool {
 	return isSameKind && isSameTime && proto.Equal(a.GetScope(), b.GetScope())
 }
 
-// mayEnd reports whether event could override a blocking event whose scope is denied. It is always
+// mayEnd reports whether event could override a blocking event with the given scope. It is always
 // true if event lists no permissions.
 func mayEnd(event *consentv1.Event, denied *consentv1.Scope) bool {
 	// Ignore the scope of a revoked objection. An opt-out also disables legitimate interest for

@@ -105,7 +105,7 @@ func (t tool) roleOf(name string) (role columnRole, isOwn bool) {
 	isNeutral := role == roleUnclear &&
 		!p.has(denialWords|endedWord|notWord|limitWord|wishWord|allowWord)
 	if isTool && isNeutral && matchesName(toolColumns, folded) {
-		return roleOther, false // may be a custom column
+		return roleOther, false // not definitive: a custom column may have the same name
 	}
 	return role, t.Name != "" && role == roleOther
 }

@@ -25,7 +25,7 @@ import (
 type file struct {
 	name    string // base name, used in proof references
 	folder  string // fileSet.above plus the relative directory, with a trailing slash
-	earlier int    // the number of files before it with the same name
+	earlier int    // number of earlier files with the same name
 	list    string // unique name, with the sheet name and a number if needed
 	options *Options
 	size    int64 // in bytes; 0 if unknown
@@ -36,7 +36,7 @@ type file struct {
 	sheet *xlsx.Sheet
 	marks []int // the formatting marks that are appended as extra columns
 
-	format     Format // Auto only for a table
+	format     Format // detected format; remains Auto only for tables
 	json       jsonForm
 	isObjects  bool // a table of JSON objects
 	encoding   string
@@ -57,7 +57,7 @@ type file struct {
 	layout     layout
 	consent    *consentColumns // the layout's consent columns, or nil
 	known      []Choice        // the columns with a known meaning
-	about      string          // answers key, if other lists have the same columns
+	about      string          // scopes saved answers to this file or its id column
 	mayAsk     bool            // some rows may require user input
 
 	schema *Schema
@@ -124,7 +124,8 @@ func (f *file) denialTitle() (text string, meaning status) {
 			continue
 		}
 
-		// A name such as "expire.csv" isn't an opt-out. A legend for dashes is handled per cell.
+		// Skip names such as "expire.csv", which aren't opt-outs. Also skip legends such as "- = no
+		// newsletter", which apply to individual cells.
 		p := words().parse(candidate.text)
 		if p.hasNothingBut(limitWord|untilWord|pastWord) || candidate.explainsDashes() {
 			continue
@@ -246,7 +247,7 @@ func (s *fileSet) addPath(name string) error {
 	if err != nil {
 		return err
 	}
-	if !info.IsDir() && !info.Mode().IsRegular() { // files are read more than once
+	if !info.IsDir() && !info.Mode().IsRegular() { // inspection requires several passes
 		return fmt.Errorf("%s is a pipe or a device, which can be read only once: redirect it "+
 			"to standard input, and pass - as the file name", name)
 	}

@@ -46,10 +46,10 @@ func (p partition) isAboutConsent(o *Options, t tool) bool {
 	value := words().parse(p.value)
 
 	switch {
-	case isGiven, o.mapsColumn(p.key): // the caller has named the key
+	case isGiven, o.mapsColumn(p.key): // the options refer to this key as a column
 	case role.in(meaningfulRoles | 1<<rolePending), key.has(denialWords):
-	case isBool && key.has(answering): // "calls=false"
-	case value.unknown == 0 && value.has(denialWords): // "segment=unsubscribed"
+	case isBool && key.has(answering): // e.g. calls=false
+	case value.unknown == 0 && value.has(denialWords): // e.g. segment=unsubscribed
 	default:
 		return false
 	}
@@ -126,8 +126,8 @@ func (f *file) isBelowOptOuts() bool {
 		func(t title) bool { return statusOfTitle(t.text).isDenial() })
 }
 
-// placeBelow prepends the directory of entry, a path within a directory or ZIP, to each file's
-// folder.
+// placeBelow prepends the directory part of entry to each file's folder. The entry is a path within
+// a directory or ZIP.
 func placeBelow(entry string, files []*file) {
 	folder, _ := path.Split(entry)
 	for _, f := range files {
@@ -135,8 +135,9 @@ func placeBelow(entry string, files []*file) {
 	}
 }
 
-// foldersOfFolder returns the directory names that apply to the files in a directory argument: any
-// opt-out names in its path, and its own name. Each name ends with a slash.
+// foldersOfFolder returns the directory names that may imply a status for the files in folder:
+// parent directories that indicate an opt-out, followed by folder's own name if it is relevant.
+// Each name ends with a slash.
 func foldersOfFolder(folder string, o *Options) (string, error) {
 	absolute, err := filepath.Abs(folder) // resolves "." and ".."
 	if err != nil {
@@ -182,9 +183,9 @@ var pipelineFolder = regexp.MustCompile(
 	`(?i)(?:^|[^a-z])(?:invalid|cleaned|junk|dead.?letters?|on.?hold|objects)(?:$|[^a-z])`)
 
 // optOutFolders returns the directories in a path that indicate an opt-out, each with a trailing
-// slash. It considers all partitions and, if leadsToPart is set, the innermost other directory. The
-// rest of the path may be unrelated to the export, and is ignored. The result never implies
-// consent.
+// slash. It considers every key=value directory and, if leadsToPart is set, the innermost ordinary
+// directory. Other directories may be unrelated to the export, and are ignored. The result never
+// implies consent.
 func optOutFolders(folders string, leadsToPart bool, o *Options) (found string) {
 	if o.SubjectsOnly {
 		return ""
@@ -229,7 +230,7 @@ func statesOptOut(partition string, o *Options) bool {
 		folder: partition + "/", options: &options,
 		open: func() (io.ReadCloser, error) { return io.NopCloser(strings.NewReader(list)), nil },
 	}
-	if sample.inspect() != nil { // the sample contains no consent data
+	if sample.inspect() != nil { // fails if the partition isn't about consent
 		return false
 	}
 

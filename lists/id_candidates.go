@@ -29,8 +29,8 @@ type rival struct {
 	isFields bool
 	// isPeer is set if this column must be checked even if the guessed column's ids have records.
 	isPeer bool
-	// needsEvidence is set if this column makes the guess ambiguous unless stored records confirm
-	// the guessed column.
+	// needsEvidence is set if this candidate is so likely that stored records must confirm the
+	// guessed column.
 	needsEvidence bool
 	// skipsNumbers is set if the column's numbers are amounts, which match records only by chance.
 	skipsNumbers bool
@@ -94,8 +94,8 @@ func (f *file) otherColumns(subjects *subjectReader, sample []textfile.Record,
 	isBare := isBareID(subjects.name)
 	isContact := subjects.isContact || hasCell(sample, subjects.column, hasAddress)
 
-	// A name such as user_id is strong evidence. With "id" or "email", the records may well be
-	// stored under another column.
+	// A specific name such as user_id makes the guess reliable. If the name is just "id" or
+	// "email", the server may key its records by another column.
 	isVague := isBare || isContact || f.noHeader
 
 	var rivals []rival
@@ -195,7 +195,8 @@ func (f *file) otherReading(chosen column) rival {
 	switch {
 	case f.options.NoHeader, named == noColumn, int(position) >= f.width():
 	case !f.noHeader && numbersColumns(f.head):
-		// Even if both interpretations select the same column, the header may be a data row.
+		// A numeric header may really be a data row, so check it even if the name and the position
+		// select the same column.
 		other.column = position
 	case named != chosen:
 		other.column = named
@@ -204,8 +205,8 @@ func (f *file) otherReading(chosen column) rival {
 	return other
 }
 
-// fieldsRival returns an alternative candidate if the id cell may consist of several fields, joined
-// by a delimiter that wasn't specified or detected.
+// fieldsRival returns a candidate that splits the id cell into fields. It reports false unless the
+// cell may contain a delimiter that was neither specified nor detected.
 func (f *file) fieldsRival(subjects *subjectReader, sample []textfile.Record) (rival, bool) {
 	r := rival{column: subjects.column, isFields: true}
 	mayBeUnsplit := subjects.isAlone || (f.noHeader && f.options.Column != "")

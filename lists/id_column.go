@@ -34,8 +34,8 @@ type ColumnUse struct {
 // the rule.
 //
 // Call it before the first row is read. It reads a list only if there is another candidate, and
-// only until the result is certain. It keeps that part of standard input until Close, in a
-// temporary file if the part is large.
+// stops once the result is certain. Data read from standard input is buffered until Close, and
+// spills to a temporary file if it is large.
 func (r *Reader) ConfirmColumn(ctx context.Context, records Records, use ColumnUse) error {
 	lookup := &recordLookup{records: records, unknownIDs: map[string]struct{}{}}
 	var surveys []*columnSurvey
@@ -90,12 +90,13 @@ type recordLookup struct {
 	records     Records
 	cannotCount bool
 	cannotCheck bool
-	// unknownIDs caches ids without a relevant record, because most columns repeat a few values.
+	// unknownIDs caches the ids that have no relevant record. Most columns repeat a few values, so
+	// this saves lookups.
 	unknownIDs map[string]struct{}
 }
 
-// count returns how many ids have a record. Without Records.Count, it counts only the records that
-// affect a decision.
+// count returns how many of the ids have a record. If Records.Count is unsupported, it falls back
+// to checks, which detect only records that affect a decision.
 func (l *recordLookup) count(ctx context.Context, ids []string) (int, error) {
 	if !l.cannotCount {
 		known, err := l.records.Count(ctx, ids)
@@ -112,7 +113,7 @@ func (l *recordLookup) count(ctx context.Context, ids []string) (int, error) {
 // idAnswer is the check result for an id.
 type idAnswer struct {
 	isAllowed  bool
-	isByRecord bool // the reason differs from an unknown person's
+	isByRecord bool // a stored record determined the decision's reason
 }
 
 // check returns the check result for each id, or nil if Records.Check is unsupported.
@@ -240,7 +241,7 @@ func (s *columnSurvey) addCell(r *rivalEvidence, cell, subject, country string) 
 	}
 }
 
-// lookUp flushes the lookup queues. It skips any queue whose length is below fewest.
+// lookUp looks up the queued ids. It skips queues that are shorter than the given minimum.
 func (s *columnSurvey) lookUp(ctx context.Context, fewest int) error {
 	if len(s.pending) >= fewest {
 		if err := s.lookUpGuess(ctx); err != nil {
@@ -299,8 +300,8 @@ func (s *columnSurvey) lookUpRival(
 		other, guessed := answers[i], answers[len(ids)+i]
 		s.decides = s.decides || guessed.isByRecord
 
-		// If the other id is allowed, recording an opt-out under the guessed id would leave it
-		// allowed.
+		// An allowed id in the candidate column is a conflict for lasting uses: an opt-out recorded
+		// under the guessed id wouldn't block it.
 		keepsConsent := s.use.IsLasting && other.isAllowed
 		isHeader := subjects[i] == ""
 		switch {
@@ -324,7 +325,7 @@ func (s *columnSurvey) isSettled() bool {
 	return isRefuted || !slices.ContainsFunc(s.rivals, s.matters)
 }
 
-// doubts reports whether the guess must be rejected because of r.
+// doubts reports whether candidate r makes the guessed id column too uncertain to use.
 func (s *columnSurvey) doubts(r *rivalEvidence, canWarn bool) bool {
 	switch {
 	case !s.matters(r):
@@ -332,7 +333,7 @@ func (s *columnSurvey) doubts(r *rivalEvidence, canWarn bool) bool {
 	case r.contradicts:
 		return true
 	case !s.use.IsLasting:
-		// Both columns yield the same decision for every row.
+		// Both columns yield the same decisions, so either one works for a one-time check.
 		return false
 	case r.hasRecords && s.known == 0:
 		return true

@@ -52,7 +52,7 @@ func outlineEvent(text []byte) eventOutline {
 func (o eventOutline) isEvent() bool {
 	has := func(key string) bool { return slices.Contains(o.keys, key) }
 	switch {
-	case has("allowed"): // the output of watch
+	case has("allowed"): // a decision from "consentd watch"
 		return false
 	case o.kind != 0:
 		return has("subject") || has("scope")
@@ -63,7 +63,8 @@ func (o eventOutline) isEvent() bool {
 }
 
 // rejectEvent rejects a row whose event can't be parsed. The row counts as a lost opt-out unless it
-// is valid JSON with a non-blocking kind, because a truncated line may have merged with the next.
+// is valid JSON with a non-blocking kind. Invalid JSON may be a truncated line joined to an
+// opt-out.
 func (r *Row) rejectEvent(text []byte, why error) {
 	kind := outlineEvent(text).kind
 	r.Err = why
@@ -103,13 +104,14 @@ func (f *file) holdsEvents() (bool, error) {
 		}
 		return nil
 	})
-	if errors.Is(err, io.EOF) { // a stream may have more data after the sample
+	if errors.Is(err, io.EOF) { // only the sample was read, so events may still follow
 		return true, nil
 	}
 	return found, err
 }
 
-// hasSecondEvent reports whether the second line is an event. The first line may be truncated.
+// hasSecondEvent reports whether the second line is an event. This detects an event file whose
+// first line is truncated.
 func hasSecondEvent(start []byte) bool {
 	_, rest, _ := bytes.Cut(start, []byte("\n"))
 	second, _, _ := bytes.Cut(rest, []byte("\n"))

@@ -21,7 +21,7 @@ import (
 // eventRows iterates over the events in a JSON file.
 type eventRows struct {
 	lines     *textfile.Lines
-	values    *textfile.Values    // nil if each line is an event
+	values    *textfile.Values    // nil for JSON Lines
 	documents *textfile.Documents // nil unless the file contains subject documents
 	file      *file
 	held      heldRows
@@ -189,10 +189,10 @@ func jsonError(err error) error {
 type jsonForm uint8
 
 const (
-	jsonLines     jsonForm = iota // one per line
+	jsonLines     jsonForm = iota // one event per line
 	jsonValues                    // concatenated multi-line values
-	jsonArray                     // in one array
-	jsonDocuments                 // in subject documents, one per person
+	jsonArray                     // a single array of events
+	jsonDocuments                 // one subject document per person
 )
 
 // errNotEvents is returned for JSON that contains neither events nor contacts.
@@ -203,8 +203,8 @@ var errNotEvents = errors.New("unsupported JSON (expected contacts or consentd e
 var errWatched = errors.New("the file is the output of 'consentd watch', which contains " +
 	"decisions, not events: omit it")
 
-// inspectEvents detects the arrangement of the events in a JSON file. An incomplete document is
-// rejected before its first event is used, unless it is a stream.
+// inspectEvents detects the layout of a JSON event file, such as an array or JSON Lines. It rejects
+// a truncated document up front, unless the input is a stream.
 func (f *file) inspectEvents(lines *textfile.Lines, start []byte) error {
 	if textfile.AreDocuments(start, documentSubject, documentEvents) {
 		f.json = jsonDocuments
@@ -217,7 +217,7 @@ func (f *file) inspectEvents(lines *textfile.Lines, start []byte) error {
 	first, err := firstNonBlankLine(lines) // invalidates start
 	text := strings.TrimSpace(first.Text)
 	switch {
-	case errors.Is(err, io.EOF) && f.stream != nil && !isEmpty: // more may follow
+	case errors.Is(err, io.EOF) && f.stream != nil && !isEmpty: // only the sample is blank
 	case errors.Is(err, io.EOF):
 		return errEmpty
 	case err != nil:
@@ -411,9 +411,9 @@ func (r *objectReader) isFlattened(name string) bool {
 	return isInside(o.Column) || slices.ContainsFunc(o.FurtherColumns, isInside)
 }
 
-// readItems stores an array in one cell as a comma-separated list. With SubjectsOnly, it keeps a
-// non-empty array as raw JSON. With DenialsOnly, it does so for nested values and for multiple
-// values in an id column. Otherwise, nested values are an error.
+// readItems stores an array in one cell as a comma-separated list, and rejects nested values. With
+// SubjectsOnly, it stores any non-empty array as raw JSON instead. With DenialsOnly, it stores raw
+// JSON if the array has nested values, or holds several ids.
 func (r *objectReader) readItems(row *textfile.Record, array gjson.Result, name string) error {
 	o := r.options
 	var items []string

@@ -8,14 +8,15 @@ import (
 // lastChange is a row's last-modified time, from a column such as updated_at. It is only an upper
 // bound for the time of the consent or opt-out, because any other cell may have changed since.
 type lastChange struct {
-	// first and last are the earliest and latest times, if there are several such columns. Consents
-	// use first, and opt-outs use last.
+	// first and last are the earliest and latest values among the row's last-modified columns.
+	// Consents use the earliest, and opt-outs the latest.
 	first, last interval
 	err         error // cell parse error, if any
 }
 
 var (
-	// wholeRow matches name parts that still refer to the whole row, such as "last" and "record".
+	// wholeRow matches qualifiers such as "last" and "record", which don't narrow a last-modified
+	// column to a single field.
 	wholeRow = regexp.MustCompile(`(?i)last|latest|row|record|user|customer|profile|utc|_ts$|` +
 		`zuletzt|letzte|derni[eè]re|[uú]ltima|laatste?`)
 	// timeOfUpdate matches names in which "update" means a modification rather than a newsletter.

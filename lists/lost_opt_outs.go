@@ -8,7 +8,7 @@ import (
 // hidesOptOut reports whether a table row's error may have caused an opt-out to be lost.
 func (f *file) hidesOptOut(r *Row) bool {
 	err := r.Err
-	if r.Undecided { // other partial rows already include their opt-out
+	if r.Undecided { // a partly invalid row otherwise keeps its opt-out
 		err = r.LeftOut
 	}
 	why, isRejected := errors.AsType[*RowError](err)
@@ -19,7 +19,7 @@ func (f *file) hidesOptOut(r *Row) bool {
 	case why.reason == reasonLostDenial:
 	case why.reason == reasonUnreadableRow:
 		return !f.excludesOptOuts() // the row's content is unknown
-	case errors.Is(err, errNoStatus): // the contact may have unsubscribed
+	case errors.Is(err, errNoStatus): // the missing status may have been an opt-out
 	case r.Err != nil && r.MissedPhone != nil: // the unparsed phone number is the row's only id
 	default:
 		return false

@@ -39,7 +39,7 @@ func newMailchimpExport(o *Options, f *file, s *inferredSchema) (*mailchimpExpor
 		}
 		found[name] = c
 		if c != noColumn {
-			s.profile.columns[c].hasTimes = true // even if no cell can be read
+			s.profile.columns[c].hasTimes = true // even if none of its cells parses as a time
 		}
 	}
 
@@ -135,8 +135,8 @@ func (m *mailchimpExport) complete(state *consentState, cells []string) error {
 	return nil
 }
 
-// evidence returns the evidence for an opt-in, which refers to the export by file name and line. An
-// IP address or a hash of the row would be personal data.
+// evidence returns the evidence for an opt-in. It references the export by file name and line,
+// rather than by IP address or row hash, which would be personal data.
 func (m *mailchimpExport) evidence(line int, cells []string) *consentv1.Evidence {
 	e := &consentv1.Evidence{NoticeVersion: m.options.NoticeVersion}
 	if m.optinTime.cell(cells) != "" {

@@ -16,8 +16,8 @@ import (
 // This file rejects ids that an export tool has mangled. A mangled id looks like an unknown person:
 // a legitimate interest would allow it, and an opt-out recorded under it would have no effect.
 //
-// Surrounding whitespace and integers written as 16.0 are accepted. The server needs the original
-// form, and looks up the restored form too: see subjectid.Restore.
+// Ids with surrounding whitespace, and integers written as 16.0, are passed on unchanged. The
+// server looks up both that form and the cleaned-up one: see subjectid.Restore.
 
 // errDamagedID is wrapped by all errors for mangled ids.
 var errDamagedID = errors.New("malformed id")
@@ -98,7 +98,8 @@ func (s *subjectReader) joinsByBar(id string) bool {
 		return true
 	}
 
-	// A single-column header rules out a missed delimiter.
+	// If the file has a header, it would contain the delimiter too, so suspect only headerless
+	// files.
 	return s.name == "" && !prefixedID.MatchString(id)
 }
 
@@ -113,8 +114,8 @@ func problemOfValue(id string) string {
 		return subjectid.Rounded
 	}
 
-	// Report only placeholders. An address with surrounding text is fine, because the server still
-	// applies its opt-out.
+	// Of the remaining problems, report only placeholder ids. An address with surrounding text is
+	// fine, because the server still applies its opt-out.
 	_, problem := subjectid.Checkable(id, false)
 	if problem != "" && subjectid.Placeholder(id) != "" {
 		return problem
@@ -170,10 +171,10 @@ func isMissingID(cell string) bool {
 	return false
 }
 
-// quotedID matches an id within quotes or brackets, and a part of an array. A single quote or
-// bracket may belong to a name, as in chris' and [clan]bo.
+// quotedID matches an id in quotes or brackets, or a fragment of a serialized array. It doesn't
+// match user names such as chris' and [clan]bo.
 var quotedID = regexp.MustCompile(`^(?:` + strings.Join([]string{
-	`=?".*"|'.*'|\[+[^\]]*\]+`,              // enclosed, also as a formula: ="1002"
+	`=?".*"|'.*'|\[+[^\]]*\]+`,              // quoted or bracketed, including ="1002"
 	`(?:\[+|\{)\s*["'].*|\[+[0-9A-Fa-f.-]+`, // the start of an array or object
 	`.*["']\]+|[0-9A-Fa-f.-]+\]+`,           // the end of an array
 	`.*(?:[,;]|,\))`,                        // an item of an array or tuple
@@ -240,7 +241,8 @@ func isControlSeparator(r rune) bool { return r < ' ' && !unicode.IsSpace(r) }
 // isHash reports whether text looks like a hash: MD5, SHA-1, SHA-256 or SHA-512 in hex, or SHA-256
 // in base64.
 func isHash(text string) bool {
-	text = strings.TrimPrefix(strings.TrimPrefix(text, "0x"), `\x`) // SQL Server, PostgreSQL
+	// Strip the hex prefixes that SQL Server and PostgreSQL add.
+	text = strings.TrimPrefix(strings.TrimPrefix(text, "0x"), `\x`)
 	switch len(text) {
 	case 32, 40, 64, 128:
 		return strings.Trim(text, "0123456789abcdefABCDEF") == ""

@@ -13,7 +13,7 @@ type mappedLayout struct {
 	options         *Options
 	subjects        subjectReader
 	fields          []mappedField
-	consent         *consentColumns     // the columns that aren't mapped
+	consent         *consentColumns     // reads consents and opt-outs from unmapped columns
 	defaultsToGrant bool                // a row without any event is a consent
 	allRows         consentv1.EventKind // default event kind for all rows, or 0
 	// grantsAtChange is set if granted_at is mapped to the last-modified column, which is filled
@@ -143,7 +143,7 @@ func (l *mappedLayout) addEvents(b *eventBuilder, cells []string) error {
 	if len(b.events) > 0 && !slices.ContainsFunc(b.events, isConsent) {
 		doubt = nil
 	}
-	// An unmapped column may contradict the consent, or contain an unrecognized value.
+	// Drop the consent if an unmapped column contradicts it, or contains an unrecognized value.
 	isUnanswered := state.status == statusPending || state.status == statusNone
 	lacksConsent := doubt != nil || isUnanswered || l.lacksYes(&state)
 	if lacksConsent {

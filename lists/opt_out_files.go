@@ -35,7 +35,7 @@ var (
 // isAuxiliary reports whether the file's name marks it as metadata rather than a list.
 func (f *file) isAuxiliary() bool {
 	extension := f.extension()
-	isMarker := strings.Contains("/"+f.folder+f.name, "/_") // _SUCCESS, _delta_log/
+	isMarker := strings.Contains("/"+f.folder+f.name, "/_") // e.g. _SUCCESS or _delta_log/
 
 	switch {
 	case f.sheet != nil:
@@ -85,7 +85,8 @@ func (s *fileSet) isList(name string) bool {
 // leaveOut records a skipped directory or ZIP entry. It returns an error if skipping the entry
 // could lose opt-outs.
 func (s *fileSet) leaveOut(name string) error {
-	hasAdvice := unsupportedExtensions[strings.ToLower(path.Ext(name))] != "" // see unreadable
+	// Files in known unsupported formats are reported separately, by fileSet.unreadable.
+	hasAdvice := unsupportedExtensions[strings.ToLower(path.Ext(name))] != ""
 	if !hasAdvice && s.entry(name).isAmongOptOuts() {
 		return textfile.UnreadableOptOuts.Wrap(
 			fmt.Errorf("%s: unsupported file may contain opt-outs: save it as CSV, or "+

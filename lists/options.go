@@ -80,8 +80,8 @@ type Options struct {
 	// At is the default time for rows without a timestamp. If it is zero, such rows are rejected,
 	// except for their blocking events.
 	At time.Time
-	// AtLatest is the end of the day if At is a date without a time. It is the default time for
-	// blocking events. Zero means At.
+	// AtLatest is the default time for blocking events. If At is a date without a time, it should
+	// be the end of that day. It defaults to At.
 	AtLatest time.Time
 	// Zone is the time zone for timestamps without one. If it is nil, a consent gets the earliest
 	// possible time, and a blocking event the latest. Mailchimp exports are always read as UTC.
@@ -133,8 +133,8 @@ type Options struct {
 	Column string
 	// FurtherColumns lists the alias columns, which populate Row.AlsoKnownAs.
 	FurtherColumns []string
-	// Delimiter separates the cells of CSV. 0 means that it is detected for each file: comma,
-	// semicolon or tab.
+	// Delimiter separates the cells of CSV. If it is 0, it is detected for each file: a comma,
+	// semicolon, tab, pipe or control character.
 	Delimiter rune
 	// Separator is a delimiter of any length, such as "::", or Whitespace. It overrides Delimiter.
 	Separator string
@@ -186,9 +186,9 @@ func (o *Options) defaultTime() interval {
 	return interval{start: o.At.UTC(), length: length, undated: true}
 }
 
-// importTime returns the time for blocking events without a timestamp: At if set, or else now. Auto
-// uses At only if all rows are blocking events. Otherwise At is the time of the consents, and the
-// list's opt-outs must be later.
+// importTime returns the time for blocking events without a timestamp: o.At if set, or else now. In
+// the Auto format, o.At applies only if all rows are blocking events. In a mixed list it dates the
+// consents, and the opt-outs must come after them.
 func (o *Options) importTime() interval {
 	if !o.At.IsZero() && (o.Format != Auto || isDenialKind(o.AllRows)) {
 		return o.defaultTime()
@@ -354,8 +354,8 @@ func (o *Options) normalizeColumns() error {
 	return nil
 }
 
-// UndatedFacts returns the mapped attribute fields if neither facts_at nor At supplies their time.
-// Rows with such attributes yield only their blocking events.
+// UndatedFacts returns the mapped attribute fields if they have no timestamp, from either a
+// facts_at column or o.At. Rows with such attributes yield only their blocking events.
 func (o Options) UndatedFacts() []string {
 	if o.Columns["facts_at"] != "" || !o.At.IsZero() {
 		return nil

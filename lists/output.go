@@ -103,8 +103,9 @@ type OutputWriter struct {
 // that a spreadsheet would evaluate are escaped with an apostrophe. Harmless ids such as -Ab7c_2xQ
 // stay unchanged.
 //
-// CSV keeps the list's encoding if no column is added, and is UTF-8 otherwise. Unless isASCII is
-// set, UTF-8 gets a byte order mark, without which spreadsheets assume Windows-1252.
+// CSV output keeps the list's encoding if no column is added, and is UTF-8 otherwise. Unless
+// isASCII is set, UTF-8 output starts with a byte order mark, so that spreadsheets don't read it as
+// Windows-1252.
 func (o *Output) NewWriter(w io.Writer, isASCII bool, added ...string) (*OutputWriter, error) {
 	header := slices.Clone(o.header)
 	for _, name := range added {

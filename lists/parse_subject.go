@@ -45,7 +45,7 @@ func parseTypedAddresses(text, country string) (ids []string, err error) {
 		meant := findAddresses(repaired)
 		switch {
 		case repaired == text || len(meant) == 0 || slices.Equal(meant, found):
-			// Typo correction found no additional addresses.
+			// Typo correction didn't help, so keep the original text.
 		case isSure && !slices.ContainsFunc(meant, hasUnknownEnding):
 			text, found = repaired, meant
 		case len(found) == 0:
@@ -67,7 +67,7 @@ func parseTypedAddresses(text, country string) (ids []string, err error) {
 }
 
 // appendNumberBeside appends the phone number in text, if any, because an opt-out for an address
-// doesn't cover the number. The only error is a missing country.
+// doesn't cover the number. It fails only if the number requires a country and none is given.
 func appendNumberBeside(addresses []string, text, country string) ([]string, error) {
 	beside := numberInText.FindString(wordWithAt.ReplaceAllString(text, " "))
 	number, err := parsePhone(strings.TrimLeft(beside, notDialled), country)
@@ -187,15 +187,17 @@ func cutTypedHost(text string) (host, rest string, isSure bool) {
 	}
 }
 
-// continuesHost reports whether the label after a separator is part of host.
+// continuesHost reports whether label belongs to the domain name that starts with host, assuming
+// that separator is a mistyped dot.
 func continuesHost(host, separator, label string) bool {
 	longer := host + "." + label
 	if hasUnknownEnding(host) {
-		// Treat another separator as a mistyped dot only if the label completes the host.
+		// Treat a separator such as a comma as a dot only if the result has a known domain suffix.
 		return !hasUnknownEnding(longer) || strings.Trim(separator, ".") == ""
 	}
 
-	// A complete host can only be extended to a longer public suffix, as in "example.co,uk".
+	// The host is already valid. Extend it only if that forms a multi-label public suffix, as in
+	// "example.co,uk".
 	ending, isKnown := publicsuffix.PublicSuffix(strings.ToLower(longer))
 	return isKnown && strings.Contains(ending, ".") && !strings.Contains(separator, " ")
 }

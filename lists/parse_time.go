@@ -19,7 +19,8 @@ type interval struct {
 	start   time.Time
 	length  time.Duration
 	undated bool // a fallback, because the event's real time is unknown
-	// neverNew is set if the row contradicts Options.NewConsents, so that the event stays undated.
+	// neverNew keeps the event undated despite Options.NewConsents. It is set if the row's own data
+	// contradicts that option.
 	neverNew bool
 }
 

@@ -191,9 +191,9 @@ func phonesInText(text string) (found []string) {
 	return found
 }
 
-// beginsWithPhone reports whether a cell begins with a phone number. Unless isNamed marks the
-// column as a phone column, the number needs a prefix: few other numbers begin with + or a single
-// 0.
+// beginsWithPhone reports whether a cell begins with a phone number. isNamed is set for a known
+// phone column. In other columns, the number must be recognizable by its format, such as a leading
+// + or 0.
 func beginsWithPhone(cell string, isNamed bool) bool {
 	isPrefixed := cell != "" && strings.ContainsRune("+0(", rune(cell[0])) &&
 		!strings.HasPrefix(cell, "0.") && !strings.HasPrefix(cell, "000")
@@ -226,7 +226,7 @@ func cutPhone(text, country string) (number, rest string, err error) {
 	return number, "", err
 }
 
-// e164 returns the E.164 form of a number that passes the check.
+// e164 parses a phone number, validates it with the check callback, and returns its E.164 form.
 func e164(text, country string, check func(*phonenumbers.PhoneNumber) bool) (string, error) {
 	number, err := phonenumbers.Parse(text, country)
 	if err != nil || !check(number) {
@@ -294,7 +294,8 @@ func phoneDigits(text string) string {
 func isNumber(text string) bool { return text != "" && strings.Trim(text, "0123456789") == "" }
 
 // phoneInText matches phone numbers in free text, including masked digits such as XXXX.
-var phoneInText = regexp.MustCompile(`(?:^|[^\pL\pN-]|[^\pL\pN]-)` + // not KD-30123456
+// Excludes ids like KD-30123456.
+var phoneInText = regexp.MustCompile(`(?:^|[^\pL\pN-]|[^\pL\pN]-)` +
 	`([+(]*[0-9][0-9 /().–‐‑·-]*[0-9](?:[\pL*]+| [xX*]{2,})?)`)
 
 // noDigit matches everything except digits and characters that replace masked or mistyped digits.

@@ -76,7 +76,7 @@ func numbersColumns(header []string) bool {
 	if len(header) == 0 {
 		return false
 	}
-	if len(header) > 1 && header[0] == "" { // the index has no name
+	if len(header) > 1 && header[0] == "" { // skip the unnamed index column
 		header = header[1:]
 	}
 

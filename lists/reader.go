@@ -41,15 +41,16 @@ type Row struct {
 	Fields []string
 	// Err is the reason why the row was rejected, or nil. It wraps a *RowError.
 	Err error
-	// LeftOut is the reason why everything except the row's opt-outs was dropped from Events, or
-	// nil. It wraps a *RowError.
+	// LeftOut is set if the row is partly invalid, and Events contains only its opt-outs. It gives
+	// the reason, and wraps a *RowError.
 	LeftOut error
 	// OtherChannels lists the channels that the row opts out of, other than the channel of
 	// Options.Permission. Each has one event, which may cover several channels of that kind: see
 	// OtherChannel.
 	OtherChannels []string
-	// Undecided is set if the row's events concern only other channels, and the part that was left
-	// out may contain an opt-out from the permission. The person must not be treated as allowed.
+	// Undecided is set if a partly invalid row yields events only for other channels, and its
+	// invalid part may contain an opt-out from Options.Permission. The person must not be treated
+	// as allowed.
 	Undecided bool
 	// MissedPhone is set if an opt-out also applies to a phone number in the row that can't be
 	// parsed. It gives the reason, and wraps a *RowError.
@@ -175,8 +176,8 @@ func (r *Reader) separateAnswers() {
 	}
 }
 
-// nameInAnswers returns the key for a file's answers. It omits directories that imply no status, so
-// that the answers also apply to an export in the next day's directory.
+// nameInAnswers returns the key under which a file's answers are saved. It omits directories that
+// imply no status, so that answers carry over between exports in dated directories.
 func (f *file) nameInAnswers() string {
 	if f.hasMeaningfulFolder() {
 		return f.fullName()
@@ -346,7 +347,8 @@ func (r *Reader) completeRow(row *Row, f *file) {
 				return isConsent(e)
 			}
 
-			// A bought list keeps only blocking events, excluding invalid consents.
+			// Keep only a bought list's blocking events. Drop its consents, even invalid ones that
+			// count as blocking.
 			isGrant := e.GetKind() == consentv1.EventKind_EVENT_KIND_GRANTED
 			return isGrant || !isDenial(e)
 		})
@@ -396,7 +398,7 @@ type RowError struct {
 	missing         Option
 	open            []openCell // cells that the user must classify
 	columns         []string   // candidate id columns
-	cause           error      // nil if there is none
+	cause           error      // underlying error, if any
 }
 
 // Option is the name of a field of Options.

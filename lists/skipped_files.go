@@ -27,7 +27,7 @@ const (
 	// activityReport lists contacts with their opens and clicks, but nothing about their consent.
 	activityReport
 	noContacts
-	emptyPart // empty, or only a header shared with another file
+	emptyPart // a part file without data rows
 )
 
 // addInspected adds and inspects a source's files. If there are several, it skips those that aren't
@@ -66,7 +66,8 @@ func (r *Reader) addInspected(from source) error {
 		return cmp.Or(failures...)
 	}
 
-	// One of several lists may hold the opt-outs, so they can't all be declared consents.
+	// Refuse to treat all rows as consents if there are several lists, because one of them may
+	// contain the opt-outs.
 	if len(lists) > 1 && r.options.AllRows == consentv1.EventKind_EVENT_KIND_GRANTED {
 		return fmt.Errorf("can't treat all rows as consents, because %s and %s are separate "+
 			"lists: save the list of consents to a separate file, and pass that file",
@@ -231,8 +232,9 @@ func (f *file) wrapError(err error, files int) error {
 	return &FileError{File: f.label(files), List: f.list, Columns: f.header, cause: err}
 }
 
-// isEmptyPart reports whether a text file is an empty partition from a tool such as Spark: it has
-// no content, or only the header of the other parts. inspected is the error from f.inspect.
+// isEmptyPart reports whether a text file is an empty part file from a tool such as Spark. Such a
+// file contains nothing, or only the same header as the other parts. The inspected argument is the
+// error that f.inspect returned.
 func (f *file) isEmptyPart(inspected error, group []*file) bool {
 	switch {
 	case f.sheet != nil:
@@ -258,7 +260,8 @@ func (f *file) hasRecords() bool {
 	return found || err != nil
 }
 
-// classify looks for contacts in a file. inspected is the error from f.inspect.
+// classify determines whether a file is a contact list. Its argument is the error that f.inspect
+// returned.
 func (f *file) classify(inspected error) fileContent {
 	var err error
 	hasContact := false
@@ -283,14 +286,14 @@ func (f *file) classify(inspected error) fileContent {
 
 	switch {
 	case err != nil:
-		// A file that can't be read may be a list.
+		// Assume that an unreadable file is a list, so that it isn't skipped.
 		return contactList
 	case hasContact && f.isActivityReport():
 		return activityReport
 	case hasContact:
 		return contactList
 	case inspected == nil && f.isAmongOptOuts() && f.hasRows():
-		// The ids in a list of opt-outs needn't be addresses.
+		// Keep an opt-out file even without addresses, because it may list other kinds of ids.
 		return contactList
 	}
 	return noContacts
@@ -407,7 +410,7 @@ func looksLikePrefixedPhone(cell string) bool {
 		return false
 	}
 
-	// Amounts, dates and decimal fractions may begin with the same characters.
+	// Rule out amounts, dates and decimals, which can also start with +, 0 or a parenthesis.
 	if strings.ContainsAny(cell, ",'E\u00a0") || datePattern.MatchString(cell) {
 		return false
 	}

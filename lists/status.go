@@ -8,7 +8,7 @@ import (
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
-// status is the status of a subscription. If a row has several, the greatest one applies.
+// status is the status of a subscription. If a row has several, the highest value wins.
 type status uint8
 
 const (
@@ -124,8 +124,9 @@ func (p *phrase) remark(channel string) remark {
 	named := p.all & channelWords
 	switch {
 	case p.unknown > 0, !possible, p.has(limitWord | pastWord),
-		p.has(yesWord) && p.has(noWord) && named&(named-1) != 0, // "calls: no, mail: yes"
-		p.has(otherWord) && !p.isOnly(objectedWord):             // exempt "Robinson" (opt-out list)
+		p.has(yesWord) && p.has(noWord) && named&(named-1) != 0, // e.g. "calls: no, mail: yes"
+		// Except "Robinson", which names an opt-out list.
+		p.has(otherWord) && !p.isOnly(objectedWord):
 	case p.has(denialWords) && !p.has(notWord):
 		return remark{denial: p.denial()}
 	case p.has(endedWord) && !p.has(notWord), p.has(notWord|noWord) && p.has(about) &&
@@ -165,7 +166,7 @@ func statusOfTitle(title string) status {
 		return max(p.denial(), p.widest())
 	case p.unknown > 0, p.has(otherWord), p.has(offWord) && len(p.words) > 1,
 		p.has(notWord) && p.has(denialWords|endedWord), !p.has(endedWord) && !isAnswer:
-		return statusUnknown // "Removed duplicates", "Newsletter raus 5.5.", "Not any more"
+		return statusUnknown // e.g. "Removed duplicates" or "Not any more"
 	}
 	return p.widest()
 }

@@ -110,7 +110,7 @@ func (s *subjectReader) readWithoutAddress(cells []string) ([]string, error) {
 			return found, err
 		}
 
-		// A column that the caller named may have ids such as C-1001 among its phone numbers.
+		// If the caller chose the column, also accept ids such as C-1001 among the phone numbers.
 		isID := len(strings.Fields(cell)) == 1 && strings.ContainsFunc(cell, unicode.IsDigit) &&
 			!hasPhoneDigits(text)
 		if !s.columnGiven || !isID {
@@ -272,7 +272,8 @@ func (s *inferredSchema) findSubject(o *Options, header []string) (column, error
 		return found, err
 	}
 
-	// An email list needs addresses. If the email column has none, each row reports an error.
+	// No column contains addresses. For an email list, fall back to the column with an email name,
+	// so that each row reports its own error.
 	if channel == "email" && s.profile.rows > 0 {
 		if named := s.columnsWithRole(roleAddress); len(named) == 1 {
 			return column(named[0]), nil
@@ -294,8 +295,8 @@ func (s *inferredSchema) findSubject(o *Options, header []string) (column, error
 func (s *inferredSchema) toolAddressColumn(header []string) column {
 	own := indexesOf(header, s.tool.Address, foldName)
 	if s.tool.Name == "Mailchimp" {
-		// Mailchimp users can rename the address column, so take the first one. Custom address
-		// fields come after it.
+		// Mailchimp users can rename the address column, so use the first column with that role.
+		// Custom address fields come after it.
 		named := s.columnsWithRole(roleAddress)
 		own = named[:min(1, len(named))]
 	}
@@ -367,7 +368,7 @@ func (s *inferredSchema) mayHoldSubjects(i int, name string, role columnRole) bo
 	case role == rolePhone:
 		return s.roles[i] == rolePhone && c.phones > 0
 	case c.repeated >= c.addresses:
-		// The column has no addresses, or only repeats another column's.
+		// The column contains no addresses, or only duplicates from an earlier column.
 		return false
 	case s.roles[i] == roleAddress:
 		return true
@@ -392,7 +393,7 @@ type SubjectGroups struct {
 
 // subjectGroup holds one person's events from all rows.
 type subjectGroup struct {
-	first  uint64 // the person's first row number; 0 once that row's events are added
+	first  uint64 // number of the person's first row; reset to 0 once that row is merged
 	events []*consentv1.Event
 	err    error
 }
@@ -414,9 +415,9 @@ func GroupBySubject(paths []string, o Options) (*SubjectGroups, error) {
 // GroupBySubject merges the rows of each person, and rewinds the reader. Standard input can't be
 // read twice.
 //
-// It makes one pass, and keeps only the events from each person's second and later rows in memory.
-// Events adds the first row's events later, so it must be called for every row, in the order of
-// Next.
+// It makes one pass, and retains only the events from each person's second and later rows.
+// SubjectGroups.Events adds the first row's events, so call it for every row, in the order in which
+// Next returns them.
 func (r *Reader) GroupBySubject() (*SubjectGroups, error) {
 	g := &SubjectGroups{subjects: map[string]*subjectGroup{}}
 	first := map[uint64]uint64{} // first row number by id hash

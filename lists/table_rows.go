@@ -27,7 +27,8 @@ type tableRows struct {
 	hasEnded bool // the row count footer was read
 }
 
-// width returns the number of columns, excluding side notes and partitions.
+// width returns the number of columns, excluding those added for partitions and for notes next to
+// the table.
 func (f *file) width() int { return f.ownColumns() - f.beside }
 
 func (t *tableRows) next(row *Row) error {
@@ -110,7 +111,7 @@ func findOptOutColumns(header []string) []column {
 		isNo := p.has(noWords) && p.isOnly(noWords|reachWords|wishWord)
 		namesOptOut := p.has(denialWords) && p.isOnly(denialWords|otherWord|channelWords)
 
-		// "Unsubscribed by" identifies the actor, not the unsubscribed person.
+		// Skip columns such as "Unsubscribed by", which name whoever made the change.
 		nameWords := strings.Fields(strings.ToLower(name))
 		if (isNo || namesOptOut) && !slices.ContainsFunc(nameWords, isBy) {
 			found = append(found, column(i))
@@ -201,7 +202,8 @@ func (t *tableRows) hasRemark(r *Row) bool {
 	if at < 0 || strings.TrimSpace(r.Fields[at]) == subject {
 		return false
 	}
-	if _, err := parsePhone(r.Fields[at], country); err == nil { // an extension isn't a remark
+	// If the whole cell parses as a phone number, extra text such as an extension isn't a remark.
+	if _, err := parsePhone(r.Fields[at], country); err == nil {
 		return false
 	}
 	remark := remarkBeside(r.Fields[at])

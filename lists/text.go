@@ -143,14 +143,14 @@ func isSymbol(c rune) bool {
 // latinLetters are the letters of U+00C0 to U+00FF without their accents.
 const latinLetters = "aaaaaaaceeeeiiiidnooooo\x00ouuuuytsaaaaaaaceeeeiiiidnooooo\x00ouuuuyty"
 
-// otherLatin are letters that Unicode doesn't decompose.
+// otherLatin maps Latin letters without a Unicode decomposition to ASCII.
 var otherLatin = map[rune]byte{'ł': 'l', 'đ': 'd', 'ı': 'i', 'œ': 'o', 'ħ': 'h', 'ŧ': 't'}
 
 // phrase is a string parsed into vocabulary words.
 type phrase struct {
 	words   []meaning // the known words
-	all     meaning   // the union of words
-	unknown int       // the number of other words and symbols
+	all     meaning   // union of the known words' meanings
+	unknown int       // number of unrecognized words and symbols
 }
 
 func (p phrase) has(means meaning) bool { return p.all&means != 0 }
@@ -255,8 +255,8 @@ func (t *wordTrie) parse(text string) phrase {
 	return p
 }
 
-// match adds the vocabulary words from position at to a word boundary, splitting compounds. It
-// returns the end position, or 0 if any part is unknown.
+// match looks up the word that starts at the given offset, splitting compounds, and adds its
+// meanings to p. It returns the word's end offset, or 0 if any part is unknown.
 func (t *wordTrie) match(l *letters, at int, p *phrase) int {
 	type candidate struct{ end, node int }
 	var found [12]candidate
@@ -316,7 +316,7 @@ var wordEndings = []string{"s", "e", "n", "en", "er", "es", "em"}
 // denialAt returns the meaning of the opt-out keyword that starts at offset at, or 0 if there is
 // none.
 func (t *wordTrie) denialAt(l *letters, at int) meaning {
-	const shortest = 5 // shorter keywords occur in unrelated words
+	const shortest = 5 // shorter keywords would match inside unrelated words
 	node := 0
 	for i := at; i < len(l.text) && l.text[i] >= 'a'; i++ {
 		node = int(t.nodes[node].next[l.text[i]-'a'])

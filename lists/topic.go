@@ -9,18 +9,19 @@ import (
 	"github.com/consentd/consentd/consent"
 )
 
-// topic is the subject matter of a permission. It decides whether the vocabulary of mailing lists
-// applies to a table.
+// topic classifies a permission by whether it involves messages. That determines whether mailing
+// list terms such as "unsubscribed" apply to a table.
 type topic uint8
 
 const (
-	// topicChannel is a permission with a channel for messages or calls: newsletter/email.
+	// topicChannel is a permission with a channel for messages or calls, such as newsletter/email.
 	topicChannel topic = iota
 	// topicMessages is a purpose without channels whose name implies messages, such as newsletter.
 	topicMessages
-	// topicUnknown is a permission that may or may not send messages: offers.
+	// topicUnknown is a permission that may or may not involve messages, such as "offers".
 	topicUnknown
-	// topicData is a permission that sends no messages according to the policy: recommendations.
+	// topicData is a permission that involves no messages according to the policy, such as
+	// "recommendations".
 	topicData
 )
 
@@ -108,8 +109,8 @@ func (s *inferredSchema) assignRelevance(o *Options, header []string) {
 	for i, role := range s.roles {
 		c := &s.profile.columns[i]
 
-		// Every row has a last-modified time, so ignoring the only consent column would turn every
-		// row into a consent.
+		// If a last-modified column is mapped, every row has a timestamp that could pass for a
+		// consent. Ask about the only consent column rather than ignoring it.
 		mayBeOnlyAnswer := c.role.in(meaningfulRoles) && mapsLastChange && !hasAnswers
 		if c.relevance == irrelevant && mayBeOnlyAnswer {
 			c.relevance = doubtful
@@ -137,8 +138,8 @@ func (s *inferredSchema) relevanceOf(o *Options, c *columnProfile, name string) 
 		return found
 	}
 
-	// The caller declared the column unrelated. A general column, such as status or notes, may
-	// still hold an explicit opt-out.
+	// The caller declared the column unrelated. Still read a general-purpose column, such as status
+	// or notes, because it may hold an explicit opt-out.
 	if found == relevant && (c.name.unknown == 0 || c.name.has(noteWord)) {
 		return relevant
 	}
@@ -180,8 +181,8 @@ func (s *inferredSchema) relevanceByName(o *Options, c *columnProfile, name stri
 	case slices.Contains(c.name.words, registerWord):
 		return doubtful
 	case c.name.has(marketingWord|contactWord) && !c.name.has(objectedWord):
-		// Objection columns are excluded from this case, because an objection to marketing also
-		// covers the related profiling (Art. 21(2) GDPR).
+		// A marketing column may not apply to this permission. Objection columns stay relevant,
+		// because an objection to marketing also covers the related profiling (Art. 21(2) GDPR).
 		return doubtful
 	}
 	return relevant
@@ -242,8 +243,8 @@ func isMailingOptOut(text string) bool {
 	return p.has(mailing) || inactive.MatchString(text)
 }
 
-// doubtsOptOut reports whether a cell that is an opt-out in a mailing list may mean something else
-// for the permission.
+// doubtsOptOut reports whether a cell that would be an opt-out in a mailing list is ambiguous for
+// the permission being imported.
 func (c *consentColumns) doubtsOptOut(column *consentColumn, cell string) bool {
 	isDeclared := (column.isDeclared && column.role != roleOther) ||
 		c.callerStatuses[statusKey(cell)] != statusMissing

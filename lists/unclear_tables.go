@@ -16,10 +16,9 @@ import (
 // unexported.
 type unclearSource = unclear.Source
 
-// findUnclear returns the first table that blocks the import, or nil. Unclassified values don't
-// block a mailing list, whose clear opt-outs are recorded anyway. They do block any other table,
-// because the user's classification may show that an apparent opt-out is unrelated to the
-// permission.
+// findUnclear returns the first table that blocks the import, or nil. Open questions don't block a
+// mailing list, so that its clear opt-outs are still recorded. They block any other table, because
+// the answers may show that an apparent opt-out is unrelated to the permission.
 func (r *Reader) findUnclear() *unclear.Table {
 	if r.mixed != nil {
 		return r.mixed
@@ -180,8 +179,8 @@ func (s *inferredSchema) describePurposes(o *Options, t *unclear.Table, name str
 	isTag := s.topic.isMailing() && foldName(name) != "purpose"
 	isChance := own == 0 && (isTag || (roleOfName(name) == roleOther && 2*others <= c.filled))
 
-	// Detect purposes that the policy lacks or spells differently. Skip this for mailing lists,
-	// where such values are tags.
+	// In a purpose column, treat unrecognized values as other purposes, which the policy may lack
+	// or spell differently. In mailing lists, such values are just tags.
 	holdsPurposes := own > 0 || (foldName(name) == "purpose" && len(c.words) > 1)
 	hasUnknownPurposes := holdsPurposes && own < c.filled && !s.topic.isMailing()
 
@@ -192,7 +191,7 @@ func (s *inferredSchema) describePurposes(o *Options, t *unclear.Table, name str
 }
 
 // permissionNamed resolves text to a permission. isPurpose is set if text matches any permission or
-// purpose. permission is empty for a purpose with channels, unless that purpose is being imported.
+// purpose. A purpose with channels resolves to "", unless it is the purpose being imported.
 func (o *Options) permissionNamed(text string) (permission string, isPurpose bool) {
 	if o.Policy.Permission(text) != nil {
 		return text, true
@@ -213,7 +212,7 @@ func (o *Options) permissionNamed(text string) (permission string, isPurpose boo
 	return "", isPurpose
 }
 
-// describeAnswers adds a column to the description if it has consents or opt-outs.
+// describeAnswers adds a column to c.table if it contains consents or opt-outs.
 func (s *inferredSchema) describeAnswers(c *consentColumns, used *consentColumn) {
 	t, o := c.table, c.options
 	profile := &s.profile.columns[used.column]
@@ -353,7 +352,7 @@ func (s *inferredSchema) describeTimes(f *file, c *consentColumns) {
 		for word := range profile.words {
 			t.IsPortable = t.IsPortable && (portableTime.MatchString(word) || isMissingMark(word))
 
-			// The profile's LacksZone ignores dates without a time of day.
+			// Plain dates have no time zone either, but profile.dates.LacksZone doesn't cover them.
 			isDay := strings.Contains(word, "-") && !strings.Contains(word, ":")
 			t.LacksZone = t.LacksZone || isDay
 		}

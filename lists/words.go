@@ -12,7 +12,7 @@ const (
 	complainedWord
 	bouncedWord
 	endedWord // something ended, possibly the subscription
-	offWord   // an endedWord that is clear only in isolation
+	offWord   // an endedWord that is ambiguous next to other words
 	notWord
 	limitWord // restricts contact, as in "only invoices"
 	pastWord
@@ -80,8 +80,8 @@ const (
 	channelWords = newsletterWord | emailWord | mailWord | letterWord | postWord | phoneWord |
 		autocallWord | messengerWord | whatsappWord | smsWord | pushWord | faxWord
 	phoneWords = phoneWord | autocallWord | messengerWord | whatsappWord | smsWord | faxWord
-	// registerWord marks the name of a single-channel opt-out registry, such as DNC or Robinson.
-	// The latter is also a surname.
+	// registerWord marks the name of a single-channel opt-out registry, such as the DNC or Robinson
+	// list. Robinson may also be a surname.
 	registerWord = objectedWord | otherWord
 	// partOfDenial is the set of opt-out keywords. Every opt-out phrase contains at least one.
 	partOfDenial = denialWords | endedWord | notWord | noWord | limitWord | pastWord
@@ -110,8 +110,8 @@ var meaningNames = map[string]meaning{
 
 // vocabulary lists the known words in column names, cells, and file and sheet names. Each line has
 // a meaning, a language and its words. A hyphen marks an optional word break, and * matches any
-// suffix. Accents are ignored. Don't extend it: an unknown opt-out phrase already raises a
-// question, because it doesn't look like a name.
+// suffix. Accents are ignored. Don't extend it: unknown opt-out phrases are already flagged for
+// review, like any other text that doesn't look like a name.
 //
 //go:embed words.txt
 var vocabulary string

@@ -29,7 +29,7 @@ type Writer struct {
 	columns   int   // number of the list's own columns
 	extra     []int // indexes of the additional columns, which the list may already have
 
-	// escape is applied to the list's own cells. It is nil if they stay unchanged.
+	// escape, if non-nil, is applied to the cells of the original columns.
 	escape func(cell string) string
 	// ids holds each list's id columns, which are exempt from escape.
 	ids      map[string]idColumns
@@ -192,7 +192,7 @@ func (w *Writer) write(cells []string) error {
 	delimiter := w.delimiter
 	if delimiter == textfile.Whitespace {
 		delimiter = " "
-		for len(cells) > 1 && cells[len(cells)-1] == "" { // the row was shorter than others
+		for len(cells) > 1 && cells[len(cells)-1] == "" { // drop the padding of a short row
 			cells = cells[:len(cells)-1]
 		}
 	}
@@ -219,7 +219,7 @@ func (w *Writer) needsQuotes(cell string) bool {
 		return true
 	case w.delimiter == textfile.Whitespace:
 		return cell == "" || strings.ContainsAny(cell, textfile.Whitespace)
-	case len(w.delimiter) > 1: // the end of "a:" and the delimiter "::" would overlap
+	case len(w.delimiter) > 1: // also catches "a:" followed by the delimiter "::"
 		return strings.Index(cell+w.delimiter, w.delimiter) < len(cell)
 	}
 	return strings.Contains(cell, w.delimiter)

@@ -158,7 +158,7 @@ func (c *comparison) ask(ctx context.Context) error {
 	c.incomplete = c.incomplete || reply.GetComparison() == nil
 
 	for i, subject := range reply.GetComparison().GetSubjects() {
-		// The server can't return linked ids in plain text.
+		// The server can't return linked ids in plain text, so count them under a placeholder.
 		person := cmp.Or(c.personOf[subject.GetSubject()], fmt.Sprint("linked ", i))
 		for _, answer := range subject.GetAnswers() {
 			c.count(person, subject.GetSubject(), answer)
@@ -174,8 +174,8 @@ func (c *comparison) ask(ctx context.Context) error {
 func (c *comparison) count(person, id string, answer *consentv1.ComparedAnswer) {
 	before, after := answer.GetBefore().GetAllowed(), answer.GetAfter().GetAllowed()
 	if before == after {
-		// The plain check is unchanged, so compare the most permissive check, which covers
-		// marketing for similar goods.
+		// The default decision is unchanged. Compare the most permissive check too, since the
+		// import may only affect marketing for similar goods.
 		before, after = answer.GetWidestBefore().GetAllowed(), answer.GetWidestAfter().GetAllowed()
 	}
 	if before == after {

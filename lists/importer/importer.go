@@ -36,7 +36,7 @@ type Options struct {
 	// Tenant is the tenant whose stored blocking events are protected: see
 	// lists.Reader.KeepDenials. Empty means the server's default tenant.
 	Tenant string
-	// ValidateOnly returns the effects of each row as if it were the only one, and writes nothing.
+	// ValidateOnly performs a dry run, in which each row is evaluated independently.
 	ValidateOnly bool
 	// RefusalsOnly records only the events that IsRefusal accepts, so the refuse role is
 	// sufficient.
@@ -69,8 +69,8 @@ type Contents struct {
 	Events map[string]int `json:"events"`
 	// Undated counts the consents without an explicit timestamp. Any blocking event overrides them.
 	Undated int `json:"undated_consents"`
-	// FromSale counts the addresses that came from a sale. Only the seller may use them without a
-	// consent.
+	// FromSale counts the addresses that customers gave during a purchase. Only the seller may use
+	// them without consent.
 	FromSale int `json:"addresses_from_sale"`
 	// OtherChannels counts the opt-outs from channels other than the permission's, by channel.
 	OtherChannels map[string]int `json:"other_channels,omitempty"`
@@ -101,7 +101,7 @@ type UncoveredName struct {
 	File string `json:"file"` // first occurrence
 	Line int    `json:"line"`
 
-	IsDenied bool `json:"-"` // used by a blocking event
+	IsDenied bool `json:"-"` // a blocking event refers to the name
 }
 
 // Row is a list row and its import result.
@@ -128,7 +128,7 @@ func (r *Row) Reason() string {
 	return "UNUSABLE_ROW"
 }
 
-// IsWritten reports whether the row has changed the records.
+// IsWritten reports whether importing the row changed any record.
 func (r *Row) IsWritten() bool {
 	return slices.Contains(r.Effects, consentv1.Effect_EFFECT_APPLIED) ||
 		slices.Contains(r.Effects, consentv1.Effect_EFFECT_UNCOVERED)
@@ -408,7 +408,8 @@ func LaterRows(list *lists.Reader, sent []uint64) ([]LaterRow, error) {
 		if row.Number < named[i].Row {
 			continue
 		}
-		// The row number includes a running checksum of the ids, which detects a different list.
+		// Each sent row number embeds a running checksum of the ids, so a mismatch means that this
+		// isn't the imported list.
 		if number != sent[i] {
 			return rows, ErrOtherList
 		}

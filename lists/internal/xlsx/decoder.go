@@ -22,7 +22,7 @@ type sheetDecoder struct {
 	text      []byte // character data between the last two tags
 	last      tag
 	isEmpty   bool // the last tag is self-closing, so its end tag is returned next
-	struckOut bool // the last content contains strikethrough
+	struckOut bool // the text that was last read contains strikethrough
 }
 
 // tag is a start or end tag. It is valid until the next tag is read.
@@ -35,7 +35,8 @@ func newSheetDecoder(in io.Reader) *sheetDecoder {
 	return &sheetDecoder{in: bufio.NewReaderSize(in, 64<<10)}
 }
 
-// cut reads through the delimiter end, and appends the bytes before it to the buffer.
+// cut consumes the input through the given delimiter, and appends the bytes before the delimiter to
+// the buffer.
 func (d *sheetDecoder) cut(to []byte, end string) ([]byte, error) {
 	for start := len(to); ; {
 		part, err := d.in.ReadSlice(end[len(end)-1])
@@ -124,7 +125,8 @@ func (d *sheetDecoder) readMarkup() ([]byte, error) {
 	return markup, err
 }
 
-// readCDATA appends a CDATA section to d.text. The markup is the section up to its first ">".
+// readCDATA appends a CDATA section to d.text. The argument is the part that was already read, up
+// to the first ">".
 func (d *sheetDecoder) readCDATA(markup []byte) (err error) {
 	markup = append(markup, '>')
 	if !bytes.HasSuffix(markup, []byte("]]>")) {
@@ -149,8 +151,8 @@ func (d *sheetDecoder) parseTag(markup []byte) {
 	d.last.name = markup[bytes.IndexByte(markup, ':')+1:]
 }
 
-// element advances to the next start tag with the given name. found is false if the enclosing
-// element, named by around, ends first.
+// element advances to the next start tag with the given name. It reports false if it reaches the
+// end tag of the enclosing element first.
 func (d *sheetDecoder) element(name, around string) (start tag, found bool, err error) {
 	for {
 		t, err := d.next()

@@ -36,7 +36,8 @@ func builtInFormat(id int) numberFormat {
 // captures elapsed-time codes such as [h], so that they can be kept.
 var literals = regexp.MustCompile(`(?s)[\\_*].?|"[^"]*"?|\[(h+|m+|s+)\]|\[[^\]]*\]?`)
 
-// parseNumberFormat parses a format code such as dd.mm.yyyy hh:mm. Only the displayed parts matter.
+// parseNumberFormat parses a format code such as dd.mm.yyyy hh:mm. It extracts only the zero
+// padding, and which date and time components are shown.
 func parseNumberFormat(code string) numberFormat {
 	code, _, _ = strings.Cut(literals.ReplaceAllString(strings.ToLower(code), "$1"), ";")
 	if code != "" && strings.Trim(code, "0") == "" {

@@ -44,7 +44,7 @@ var mergedPattern = regexp.MustCompile(
 // reading the rows, because merged cells are declared after them.
 func (s *Sheet) Scan(in io.Reader) error {
 	s.merged = map[int][]mergedCell{}
-	const longest = 200 // overlap between reads, for elements that span two
+	const longest = 200 // bytes carried over, in case an element straddles two reads
 	buffer, kept := make([]byte, 64<<10), 0
 	for {
 		n, err := in.Read(buffer[kept:])
@@ -185,7 +185,7 @@ type Rows struct {
 	from    int // the first row to return
 	line    int // the number of the last row
 
-	header int                // merged cells that begin below this row are filled
+	header int                // header row; merged cells are expanded only below it
 	merged map[int]mergedCell // the most recent merged cell in each column
 }
 
@@ -212,7 +212,7 @@ func (r *Rows) Next() (Row, error) {
 			return Row{}, damagedError(err)
 		}
 
-		// The tag is no longer valid once the cells are read.
+		// Read the attribute first, because readCells invalidates the tag.
 		hiddenValue := start.attribute("hidden")
 		row, err := r.readCells()
 		if err != nil {
@@ -316,7 +316,7 @@ func (r *Rows) styleOf(index string) numberFormat {
 	return numberFormat{}
 }
 
-// addMarks adds the marks of the cell that was just read to its row.
+// addMarks records the current cell's strikethrough and color in row.
 func (r *Rows) addMarks(row *Row, style numberFormat) {
 	if r.decoder.struckOut || style.struckOut {
 		row.Marks[struckOut] = "yes"

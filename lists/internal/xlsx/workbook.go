@@ -64,7 +64,7 @@ func Open(archive *zip.Reader) (*Workbook, error) {
 	if main == "" {
 		return nil, errNoSheets
 	}
-	// An .xlsb file stores its cells in a binary format.
+	// Reject .xlsb files, which store their cells in a binary format.
 	if !strings.HasSuffix(strings.ToLower(main), ".xml") {
 		return nil, textfile.OtherSpreadsheet.Wrap(
 			errors.New("the workbook is in a binary format: save it as .xlsx or CSV"))
@@ -326,7 +326,7 @@ func (f fillStyle) applyTo(format *numberFormat) {
 	}
 	format.color = cmp.Or(colorName(f.Pattern.Color.RGB), format.color)
 
-	// Theme colors 0 and 1 are white and black.
+	// Ignore theme colors 0 and 1, which are white and black.
 	if f.Pattern.Color.Theme > "1" {
 		format.color = "coloured"
 	}

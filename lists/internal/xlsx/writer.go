@@ -121,7 +121,8 @@ var plainNumber = regexp.MustCompile(
 // numberIn converts a number or date, as rendered by numberFormat.format, back to a cell value and
 // style. It returns "" for any other text.
 func numberIn(text string) (value string, style int) {
-	const general, day = 2, 24 * 60 * 60 // the date styles follow the general style
+	// Style 2 is the general format, and the date styles have the next indexes.
+	const general, day = 2, 24 * 60 * 60
 	if plainNumber.MatchString(text) {
 		return text, general
 	}
@@ -131,11 +132,11 @@ func numberIn(text string) (value string, style int) {
 		}
 		at, err := time.Parse(layout, text)
 
-		// A time at midnight stays a string, because its serial number would be read as a whole
-		// day.
+		// Keep a timestamp at midnight as a string. As a serial number, it would be read back as a
+		// date without a time.
 		isUnambiguous := i == 0 || at.Unix()%day != 0
 		if err == nil && at.Year() > 1900 && isUnambiguous {
-			const unixEpoch = 25569 // as a spreadsheet serial date
+			const unixEpoch = 25569 // 1970-01-01 as a spreadsheet serial date
 			return strconv.FormatFloat(unixEpoch+float64(at.Unix())/day, 'f', -1, 64), general + 1 + i
 		}
 	}
