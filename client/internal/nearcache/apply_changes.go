@@ -25,11 +25,11 @@ type publisher interface {
 
 // reader applies the messages of one change stream to the cache.
 //
-// The published state is always one that the cluster was in. A message is applied completely or not
-// at all, a reset only after its last part, and each message only after all previous ones. The
-// first unexpected message ends the stream. The published state then stays complete but ages, until
-// another stream continues from it. So lost, duplicated or reordered messages can delay the state,
-// but never corrupt it.
+// The cache only ever exposes a state that the cluster actually had. Messages are applied
+// atomically and in order, and a multipart reset is applied only once it is complete. An unexpected
+// message closes the stream. The cache then keeps its last consistent state until a new stream
+// resumes from it. Lost, duplicated or reordered messages can therefore delay the cache, but never
+// corrupt it.
 //
 // A pong proves that the published state is fresh: it arrives after all changes that the proof
 // covers, and must match a ping on the same stream. After a reconnect, the new replica may lag. Its
@@ -39,7 +39,7 @@ type publisher interface {
 // A reader has no clock and no goroutine, and isn't safe for concurrent use.
 type reader struct {
 	cache       publisher
-	tenants     []string // tenants to follow; none for all
+	tenants     []string // tenants to follow; empty means all
 	bounds      *bounds
 	pings       *pings
 	fills       *fillQueue
@@ -47,7 +47,7 @@ type reader struct {
 	publishedAt *time.Time // when any stream last published a change
 	resets      *atomic.Uint64
 
-	sequence uint64      // number of messages so far
+	sequence uint64      // number of messages received
 	parts    *resetParts // the received parts of an incomplete reset
 	// pendingReset is a fully received reset to a different epoch. It is held back until a
 	// freshness proof shows that it is newer than the published state.
@@ -57,7 +57,7 @@ type reader struct {
 	provenAt     time.Time     // time of the latest freshness proof; zero before the first
 }
 
-// resetParts is a reset that may be incomplete.
+// resetParts accumulates a cache reset that may span several messages.
 type resetParts struct {
 	at      consent.Revision
 	tenants map[string]*consent.Tenant
@@ -72,7 +72,7 @@ var errSequence = errors.New("invalid change stream")
 // errNotProven means that the replica answered a ping without a usable freshness proof.
 var errNotProven = errors.New("the replica can't confirm that its data is fresh")
 
-// apply publishes the content of a message. After an error the stream must end.
+// apply applies one stream message to the cache. On error, the caller must close the stream.
 func (r *reader) apply(m *consentv1.WatchResponse) error {
 	r.sequence++
 	if !r.isInSequence(m) {
@@ -106,8 +106,8 @@ func (r *reader) apply(m *consentv1.WatchResponse) error {
 	}
 }
 
-// isInSequence reports whether a message has the expected number. Otherwise a message was lost,
-// duplicated or reordered.
+// isInSequence reports whether m has the expected sequence number. A mismatch means that a message
+// was lost, duplicated or reordered.
 func (r *reader) isInSequence(m *consentv1.WatchResponse) bool {
 	return m.GetSequence() == r.sequence
 }
@@ -143,7 +143,7 @@ func (r *reader) hasCaughtUp() bool {
 	}
 }
 
-// reset applies a reset or a part of one.
+// reset handles a WatchReset message, which may be one part of a multipart reset.
 func (r *reader) reset(m *consentv1.WatchReset) error {
 	at := consent.Revision{Epoch: m.GetEpoch(), Index: m.GetPosition()}
 	if r.parts == nil {
@@ -184,7 +184,7 @@ func (r *reader) reset(m *consentv1.WatchReset) error {
 	return nil
 }
 
-// publishReset publishes the pending reset.
+// publishReset applies the pending reset to the cache, invalidating all cached records.
 func (r *reader) publishReset() {
 	r.cache.Reset(r.pendingReset.at, r.pendingReset.tenants)
 	r.pendingReset = nil
@@ -192,7 +192,7 @@ func (r *reader) publishReset() {
 	r.resets.Add(1)
 }
 
-// change applies the changes up to a position.
+// change applies a batch of changes to the cache, or merges it into the pending reset.
 func (r *reader) change(m *consentv1.WatchChanges) error {
 	at := r.position()
 	if m.GetPosition() <= at.Index {
@@ -225,8 +225,8 @@ func (r *reader) change(m *consentv1.WatchChanges) error {
 	return nil
 }
 
-// tenant decodes a tenant. A tenant that wasn't requested is an error, because the stream wouldn't
-// include changes of its subjects.
+// tenant decodes a tenant. It rejects a tenant that wasn't requested, because the stream wouldn't
+// report changes to that tenant's subjects.
 func (r *reader) tenant(m *consentv1.WatchTenant, epoch uint64) (*consent.Tenant, error) {
 	asked := func(name string) bool { return cmp.Or(name, DefaultTenant) == m.GetName() }
 	if len(r.tenants) > 0 && !slices.ContainsFunc(r.tenants, asked) {
@@ -258,12 +258,12 @@ func (r *reader) pong(m *consentv1.WatchPong) error {
 	r.noteLoss(m.GetLostWrites())
 	r.noteMigration(m.GetMigration())
 
-	// A pong without a usable proof fails only its round. The stream continues.
+	// A pong without a usable freshness proof fails the waiting callers, but not the stream.
 	ping.finish(r.prove(m, ping))
 	return nil
 }
 
-// checkPong returns an error for a pong that no correct replica sends.
+// checkPong returns an error if a pong violates the protocol.
 func (r *reader) checkPong(m *consentv1.WatchPong) error {
 	if at := r.position(); m.GetPosition() > at.Index {
 		return fmt.Errorf("%w: pong position %d is ahead of the cache's position %d", errSequence,
@@ -274,7 +274,8 @@ func (r *reader) checkPong(m *consentv1.WatchPong) error {
 	age := proofAge(m)
 	hasProof := age != nil
 	hasInvalidAge := hasProof && (age.CheckValid() != nil || age.AsDuration() < 0)
-	lacksBound := hasProof && bound == 0 // a proof's validity period is the bound
+	// A freshness proof is valid for one staleness bound, so it requires a nonzero bound.
+	lacksBound := hasProof && bound == 0
 	if bound < 0 || hasInvalidAge || lacksBound {
 		return fmt.Errorf("%w: pong has an invalid age %s or staleness bound %s", errSequence,
 			age.AsDuration(), bound)
@@ -302,8 +303,8 @@ func (r *reader) prove(m *consentv1.WatchPong, ping *ping) error {
 	}
 	asOf := ping.provenAt(age.AsDuration())
 
-	// A lagging replica may still be in an earlier epoch. Only a proof from after the last
-	// published change shows that its epoch is the later one.
+	// The pending reset may come from a lagging replica that is still in an earlier epoch. Apply it
+	// only if the replica's freshness proof is newer than the last change to the cache.
 	if r.pendingReset != nil {
 		if !asOf.After(*r.publishedAt) {
 			return errNotProven
@@ -314,7 +315,9 @@ func (r *reader) prove(m *consentv1.WatchPong, ping *ping) error {
 	r.provenAt = asOf
 	validFor := r.bounds.effective()
 	if m.GetLostWrites() != nil || m.GetMigration() != nil {
-		validFor = 0 // the state can still be used to prepare opt-outs, but not for checks
+		// Expire the proof immediately, so that checks fail. The state remains available for
+		// preparing opt-outs.
+		validFor = 0
 	}
 	r.cache.Prove(asOf, validFor)
 	return nil

@@ -12,23 +12,25 @@ import (
 	"github.com/consentd/consentd/internal/subjectid"
 )
 
-// A batch waits at most bound/batchWaitPart for its records, which leaves its caller the time to
-// try another replica. The requests continue, and late records are cached.
+// batchWaitPart limits a batch's wait to a quarter of the staleness bound, so that its caller has
+// time to try another replica. The fills keep running, and late records are still cached.
 const batchWaitPart = 4
 
-// A cache fill costs a replica several times as much as a check, and fills are served in order. A
-// flood of lists with uncached ids would therefore starve single checks of CPU and delay their
-// misses. When a list sees maxBacklog pending fills, multi-message batches are rejected for
-// listBackoff.
+// Load shedding for list checks. A fill costs a replica several times as much as a check, and fills
+// are served in order, so a flood of uncached lists would starve single checks of CPU and delay
+// their fills. Once a batch finds maxBacklog fills pending, batches too large for one message are
+// rejected for listBackoff.
 const (
 	maxBacklog  = checkcore.MaxListIDs
 	listBackoff = 500 * time.Millisecond
 )
 
-// NewBatch returns an empty set of missing records. It is for consentd's sidecar and SDK.
+// NewBatch returns an empty batch for fetching several cache misses at once. It is intended only
+// for the sidecar and the SDK.
 func (n *Cache) NewBatch() checkcore.Batch { return &batch{Cache: n} }
 
-// batch implements checkcore.Batch. It keeps its records itself, because the cache may reject them.
+// batch implements checkcore.Batch. It retains the fetched records, because the cache may not admit
+// them.
 type batch struct {
 	*Cache
 	misses    []miss
@@ -42,7 +44,7 @@ type miss struct {
 	subject string
 
 	fill   *fill            // nil if the record wasn't requested
-	result cache.FillResult // its revision is zero unless a valid record has arrived
+	result cache.FillResult // Revision is zero until a valid record arrives
 }
 
 // Add implements checkcore.Batch.
@@ -67,7 +69,7 @@ func (b *batch) Add(t *consent.Tenant, subjects []string) bool {
 	return true
 }
 
-// isBackingOff reports whether a list ran into a backlog within the last listBackoff.
+// isBackingOff reports whether a batch found the fill queue backlogged less than listBackoff ago.
 func (b *batch) isBackingOff() bool {
 	last := b.backlogAt.Load()
 	return last != nil && b.watcher.now().Sub(*last) < listBackoff
@@ -77,7 +79,8 @@ func (b *batch) isBackingOff() bool {
 func (b *batch) Fetch(ctx context.Context) {
 	b.isFetched = true
 
-	// Fetching doesn't help a stale cache. Look reports the error immediately.
+	// Skip the fetch if the cache is stale or fills are being rejected. batch.Look then returns the
+	// error immediately.
 	view := b.cache.View()
 	if _, isFresh := view.Age(b.watcher.now()); !isFresh || b.admitFill() != nil {
 		return
@@ -105,7 +108,8 @@ func (b *batch) request(atLeast consent.Revision) {
 	for i := range b.misses {
 		m := &b.misses[i]
 		wanted := cache.FillRequest{Tenant: m.tenant.Name, Subject: m.subject, AtLeast: atLeast}
-		m.fill, _ = b.fills.joinLocked(wanted) // if the queue is full, Look reports it later
+		// Ignore a full queue here. batch.Look reports it later.
+		m.fill, _ = b.fills.joinLocked(wanted)
 	}
 }
 
@@ -146,7 +150,8 @@ func (b *batch) Held(t *consent.Tenant, subject string) (consent.View, consent.R
 	return b.cache.Peek(t, subject)
 }
 
-// find returns the fetched miss of a subject, or nil.
+// find returns the batch's entry for a cache miss. It returns nil if the subject has no entry or
+// the batch hasn't been fetched yet.
 func (b *batch) find(t *consent.Tenant, subject string) *miss {
 	if !b.isFetched {
 		return nil
@@ -167,8 +172,9 @@ func (b *batch) Reset() {
 	*b = batch{Cache: b.Cache, misses: b.misses[:0]}
 }
 
-// exactView returns the current view, and whether a record is exact in it. The condition is
-// invariant 4 of cache.Cache.
+// exactView returns the current view, and reports whether m's record is valid in it. The record
+// must be from the view's epoch, no newer than the view, and no older than its bucket's last change
+// (invariant 4 of cache.Cache).
 func (b *batch) exactView(m *miss) (view consent.View, isExact bool) {
 	view = b.cache.View()
 	at := m.result.Revision

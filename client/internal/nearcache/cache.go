@@ -1,8 +1,8 @@
 // Package nearcache implements an in-process record cache, which a replica's change stream keeps
 // current.
 //
-// The package doesn't import the SDK, which uses it. The SDK passes its routing, probes and errors
-// in as [Calls].
+// To avoid an import cycle, the SDK injects its routing, health probes and error conversion through
+// [Calls].
 package nearcache
 
 import (
@@ -27,10 +27,10 @@ import (
 	"google.golang.org/grpc"
 )
 
-// Cache serves records from memory, and never from a state older than the staleness bound. Each
-// record is exact at its revision. Missing records are fetched from a replica, and a change stream
-// invalidates outdated ones. If no replica is reachable, it keeps serving until the bound has
-// passed.
+// Cache serves records from memory, within the staleness bound. Each record matches the cluster's
+// state at the revision returned with it. Missing records are fetched from a replica, and a change
+// stream invalidates outdated ones. If no replica is reachable, the cache keeps serving until its
+// data exceeds the bound.
 //
 // It is safe for concurrent use.
 type Cache struct {
@@ -38,48 +38,49 @@ type Cache struct {
 	watcher    watcher
 	fills      *fillQueue
 	unaryFills sync.WaitGroup
-	batched    atomic.Uint64      // records that batches have received
+	batched    atomic.Uint64      // number of records fetched by batches
 	retries    retrybudget.Budget // limits the retries of unary fills
 	ctx        context.Context    //nolint:containedctx // ends with Close
 	cancel     context.CancelFunc
-	done       chan struct{} // closed when the goroutine has ended
+	done       chan struct{} // closed when the watcher goroutine exits
 
-	backlogAt atomic.Pointer[time.Time] // when a list last found too many pending fills
+	backlogAt atomic.Pointer[time.Time] // when a large batch last found the fill queue backlogged
 }
 
 // Options configure a Cache. Conn is required.
 type Options struct {
-	// Conn is a connection to one or several replicas of a cluster. The caller closes it, after the
-	// Cache.
+	// Conn is a connection to one or more replicas of a cluster. The caller must close it after
+	// closing the Cache.
 	Conn grpc.ClientConnInterface
 	// MaxBytes limits the cache's memory, including overhead. The default is cache.DefaultBytes,
 	// and the minimum is cache.MinBytes.
 	MaxBytes int64
-	// MaxStaleness lowers the cluster's staleness bound for this cache. 0 and larger values have no
-	// effect.
+	// MaxStaleness tightens the staleness bound for this cache. It is ignored if it is 0 or exceeds
+	// the cluster's bound.
 	MaxStaleness time.Duration
-	// Tenants are the tenants to hold, whether or not they exist yet; none for all. An empty name
-	// is the tenant "default", except that replicas with --require-tenant refuse it.
+	// Tenants lists the tenants to cache, which need not exist yet. An empty list means all
+	// tenants. An empty name means the default tenant, and is rejected by replicas with
+	// --require-tenant.
 	Tenants []string
-	// Logger logs interruptions of the change stream; nil for none.
+	// Logger, if non-nil, logs change stream interruptions.
 	Logger *slog.Logger
 	// Now is the clock, which must return monotonic readings. The default is time.Now.
 	Now func() time.Time
 }
 
-// Calls provides the SDK's routing and failure detection. A context argument comes from Route, and
-// identifies the replica of its last call.
+// Calls provides the SDK's routing and failure detection. Each context argument must come from
+// Route, and identifies the replica that served the last call made with it.
 type Calls interface {
 	// Route returns a context whose consecutive calls go to different replicas.
 	Route(ctx context.Context) context.Context
-	// Detour returns a new route. Its first call goes to another replica if there is one.
+	// Detour is like Route, but the first call avoids ctx's replica if possible.
 	Detour(ctx context.Context) context.Context
 	// Expect starts failure detection for a pending response. If the replica stays silent while
 	// another one responds, its calls fail.
 	Expect(ctx context.Context)
-	// Avoid makes calls prefer other replicas for a while, and reports whether there are any.
+	// Avoid temporarily deprioritizes the replica, and reports whether another one is available.
 	Avoid(ctx context.Context) (hasAlternative bool)
-	// Placement compares the replica with the other replicas.
+	// Placement reports whether the stream would be better served by another replica.
 	Placement(ctx context.Context) Placement
 	// Describe returns the replica's address and round-trip time, or zeros if they are unknown.
 	Describe(ctx context.Context) (address string, rtt time.Duration)
@@ -87,7 +88,7 @@ type Calls interface {
 	SetBound(ctx context.Context, bound time.Duration)
 	// Convert converts an RPC error to one that wraps the matching sentinel of package consent.
 	Convert(err error) error
-	// IsUnreachable reports whether no replica can be reached, so that waiting is useless.
+	// IsUnreachable reports whether all replicas are unreachable, so callers should fail fast.
 	IsUnreachable() bool
 }
 
@@ -133,8 +134,8 @@ func New(o Options, calls Calls) (*Cache, error) {
 // Resize changes Options.MaxBytes. A cache that exceeds the new limit is emptied.
 func (n *Cache) Resize(maxBytes int64) { cachesize.Set(n.cache, maxBytes) }
 
-// Close stops the cache and waits for its goroutines. Waiting calls return an error, and so do
-// later calls that would request a record.
+// Close stops the cache and waits for its goroutines to exit. Blocked calls and later cache misses
+// return an error.
 func (n *Cache) Close() {
 	n.cancel()
 	<-n.done
@@ -142,9 +143,9 @@ func (n *Cache) Close() {
 	n.cache.Close()
 }
 
-// Look returns a subject's record, nil for an unknown subject, and the View at which it is exact.
-// That View is at least as new as any View loaded before the call. If its tenant isn't t anymore,
-// the tenant's policy has changed. The caller must not modify the record.
+// Look returns a subject's record (nil if the subject is unknown) and a View consistent with it.
+// The View is at least as new as any View loaded before the call. If the View's tenant is no longer
+// t, the tenant's policy has changed. The caller must not modify the record.
 //
 // On a cache miss, Look fetches the record from a replica, waiting until ctx's deadline or at most
 // the staleness bound. A late record is still cached for the next call. A miss can fail with:
@@ -198,17 +199,18 @@ func (n *Cache) HeldAll(
 // Foresee prefetches the memory that Held will read for the subjects. It affects only performance.
 func (n *Cache) Foresee(t *consent.Tenant, subjects []string) { n.cache.Prefetch(t, subjects) }
 
-// LastChange returns the log position up to which the bucket's records may have changed: that of
-// their latest change, or of the last reset. CheckSegment reports which bucket each subject belongs
-// to.
+// LastChange returns the latest log position at which a record in the bucket may have changed. A
+// cache reset counts as a change. CheckSegment reports which bucket each subject belongs to.
 func (n *Cache) LastChange(bucket uint32) uint64 { return n.cache.LastChange(bucket) }
 
-// Ready returns nil while the cache is fresh, and otherwise the reason. The cache stays ready
-// during LostWrites and Migrating, so that opt-outs still reach a sidecar.
+// Ready returns nil if the cache is fresh, or an error that explains why it isn't. The cache stays
+// ready while checks are paused for lost writes or a migration, so that a sidecar still receives
+// opt-outs.
 func (n *Cache) Ready() error {
 	v := n.cache.View()
 	failure := n.watcher.failure.Load()
-	v.Bound = cmp.Or(v.Bound, n.watcher.bounds.effective()) // it is 0 while checks pause
+	// v.Bound is 0 while checks are paused, so fall back to the watcher's staleness bound.
+	v.Bound = cmp.Or(v.Bound, n.watcher.bounds.effective())
 	age, fresh := v.Age(n.watcher.now())
 
 	switch {
@@ -244,7 +246,7 @@ func (n *Cache) Migrating() error {
 	return nil
 }
 
-// Reached returns the newest revision received, and whether there was any.
+// Reached returns the newest revision received, or false if none has been received yet.
 func (n *Cache) Reached() (r consent.Revision, heard bool) {
 	r = n.cache.Reached()
 	return r, r != consent.Revision{}
@@ -260,17 +262,18 @@ func (n *Cache) EverywhereWithin() time.Duration {
 	return time.Duration(n.watcher.bounds.everywhere.Load())
 }
 
-// Stats are counters since the Cache was created, and its current size.
+// Stats holds the cache's current size and cumulative counters.
 type Stats struct {
 	cache.Stats
-	// Streams is the number of change streams that were tried at the start, or after a failure.
+	// Streams counts attempts to open a change stream, at startup or after a failure.
 	Streams uint64
-	// Resets is how often a stream started from a new state: at first, after a gap, and after a
-	// restore.
+	// Resets counts full cache resets, which happen at startup, after a gap in the change stream,
+	// and after a restore.
 	Resets uint64
-	// Moves is how often a working stream was replaced, to reach a nearer replica or to rebalance.
+	// Moves counts the healthy streams that were replaced to reach a closer replica or to
+	// rebalance.
 	Moves uint64
-	// RoundTrip is the round-trip time to the replica of the last stream, 0 if it is unknown.
+	// RoundTrip is the round-trip time to the most recently watched replica, or 0 if unknown.
 	RoundTrip time.Duration
 }
 
@@ -292,14 +295,14 @@ func (n *Cache) Stats() Stats {
 	return stats
 }
 
-// View returns the newest state that meets the consistency, with its freshness proof. Without a
-// required consistency it takes no lock, allocates nothing and reads no clock. The caller must
-// check with View.Age that the state is still fresh.
+// View returns the newest state that satisfies c, with its freshness proof. If c is zero, View
+// doesn't lock, allocate or read the clock. The caller must verify with View.Age that the state is
+// still fresh.
 //
-// If the state isn't new enough, View waits until the context's deadline, or for the staleness
-// bound if there is none. Then it returns consent.ErrStale (for a revision a consent.StaleError),
-// or consent.ErrNotReady before the first proof. It returns consent.ErrEpoch for a revision of
-// another epoch than the current one.
+// If the cached state is too old, View waits until the context's deadline, or for the staleness
+// bound if there is no deadline. On timeout it returns consent.ErrStale (a consent.StaleError if c
+// requires a revision), or consent.ErrNotReady if no freshness proof has arrived yet. It returns
+// consent.ErrEpoch if the required revision belongs to a different epoch.
 func (n *Cache) View(ctx context.Context, c consent.Consistency) (consent.View, error) {
 	if c != (consent.Consistency{}) {
 		if err := n.waitFor(ctx, c); err != nil {
@@ -317,7 +320,7 @@ func (n *Cache) View(ctx context.Context, c consent.Consistency) (consent.View, 
 	return v, nil
 }
 
-// waitFor waits until the state meets a consistency.
+// waitFor blocks until the cached state satisfies c.
 func (n *Cache) waitFor(ctx context.Context, c consent.Consistency) error {
 	ctx, cancel := freshness.WithReplyMargin(ctx, n.watcher.bounds.effective())
 	defer cancel()
@@ -337,7 +340,8 @@ func (n *Cache) waitFor(ctx context.Context, c consent.Consistency) error {
 
 // needsProof reports whether a check has to wait for a new freshness proof.
 func (n *Cache) needsProof(c consent.Consistency) bool {
-	unproven := n.cache.View().Head == nil // before the first proof, and after a restore
+	// Head is nil before the first freshness proof and after a restore.
+	unproven := n.cache.View().Head == nil
 	return unproven || c.Full
 }
 
@@ -352,12 +356,12 @@ func (n *Cache) replicated() replicated {
 	return replicated{n.cache, n.watcher.rounds, n.watcher.flush}
 }
 
-// A caller that waits for a revision requests a flush at doubling intervals within these limits.
+// Bounds for the exponential backoff between flush requests while waiting for a revision.
 const minFlushInterval, maxFlushInterval = time.Millisecond, 64 * time.Millisecond
 
-// Wait returns nil once the cache includes a revision. A replica with many followers coalesces
-// changes, but sends them at once after a ping. The ping is repeated, because the replica itself
-// may not have the revision yet.
+// Wait blocks until the cache has reached r. A replica with many watchers coalesces changes, so
+// Wait pings it to force a flush. It pings repeatedly, because the replica itself may not have
+// reached r yet.
 func (s replicated) Wait(ctx context.Context, r consent.Revision) error {
 	if reached := s.Reached(); reached.Epoch == r.Epoch && reached.Index >= r.Index {
 		return nil
@@ -377,7 +381,7 @@ func (s replicated) Wait(ctx context.Context, r consent.Revision) error {
 // MayMissRestore is always true, because the change stream may not have reported a restore yet.
 func (replicated) MayMissRestore(consent.Revision) bool { return true }
 
-// WaitProof waits for a freshness proof by a ping that was sent after the call.
+// WaitProof waits for a freshness proof that was requested after this call began.
 func (s replicated) WaitProof(ctx context.Context) error {
 	return s.rounds.Wait(ctx, func() bool { return s.View().Head != nil })
 }

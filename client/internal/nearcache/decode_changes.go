@@ -55,7 +55,7 @@ func tenantOf(m *consentv1.WatchTenant, epoch uint64) (*consent.Tenant, error) {
 	return t, nil
 }
 
-// bindingsOf decodes the numbers by which a tenant's records refer to each permission.
+// bindingsOf decodes the mapping from permission names to the numeric ids used in records.
 func bindingsOf(m *consentv1.WatchTenant) (map[string]consent.Binding, error) {
 	bindings := make(map[string]consent.Binding, len(m.GetPermissions()))
 	for _, p := range m.GetPermissions() {

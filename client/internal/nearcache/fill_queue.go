@@ -16,7 +16,7 @@ import (
 )
 
 const (
-	// maxStreamFills is the number of records that a replica accepts in one message.
+	// maxStreamFills is the maximum number of fill requests per stream message.
 	maxStreamFills = 64
 	// maxPendingFills limits the memory of fills that have outlived their callers. At a round-trip
 	// time of 150 ms, it still allows 200,000 misses/s.
@@ -36,29 +36,28 @@ var (
 
 // fillQueue holds pending record fetches (fills), deduplicated by subject.
 //
-// A fill belongs to the queue and not to its caller. It continues after the caller's deadline,
-// later callers join it, and a record that arrives late is cached. So a slow replica gets one
-// request for a subject, however many checks ask for the subject and however short their deadlines
-// are.
+// Fills are owned by the queue, so they outlive the caller's deadline: later callers join a pending
+// fill, and a record that arrives late is still cached. A slow replica therefore receives only one
+// request per subject, even if many checks for that subject time out.
 //
 // Fills are batched on the change stream, which takes far less CPU time than unary calls. They stay
 // queued while there is no stream, and are resent if the stream breaks. A unary call is the
 // fallback for records that the stream can't deliver.
 type fillQueue struct {
 	filler  filler
-	queued  chan struct{} // holds a signal while unsent may not be empty
+	queued  chan struct{} // signaled when unsent may be non-empty
 	waiting atomic.Int64  // number of callers in wait
 
 	mu      sync.Mutex
 	pending map[fillKey]*fill
 	unsent  []*fill
-	isUnary bool // the replica of the current stream is too old for fills on the stream
+	isUnary bool // the current replica is too old to serve fills over the stream
 }
 
 // filler is the part of a Cache that a fillQueue needs.
 type filler interface {
-	// startUnary fetches a record by unary calls, and passes the outcome to fillQueue.finish. With
-	// isDetour, it avoids the stream's replica.
+	// startUnary fetches a record with unary RPCs, and passes the result to fillQueue.finish. If
+	// isDetour is set, it avoids the replica that serves the change stream.
 	startUnary(f *fill, isDetour bool)
 	// keep caches a record that arrived after all its waiters left.
 	keep(wanted cache.FillRequest, reply *consentv1.FillResponse)
@@ -105,7 +104,7 @@ func (q *fillQueue) join(wanted cache.FillRequest) (*fill, error) {
 	return q.joinLocked(wanted)
 }
 
-// joinLocked is join for a caller that holds the lock.
+// joinLocked is like join, but requires q.mu to be held.
 func (q *fillQueue) joinLocked(wanted cache.FillRequest) (*fill, error) {
 	f := q.pending[fillKey{wanted.AtLeast.Epoch, wanted.Tenant, wanted.Subject}]
 	if f != nil {
@@ -116,7 +115,7 @@ func (q *fillQueue) joinLocked(wanted cache.FillRequest) (*fill, error) {
 		return nil, errTooManyFills
 	}
 
-	// The subject may share the memory of a message that its caller reuses.
+	// Clone the subject, because it may alias a message buffer that the caller reuses.
 	wanted.Subject = strings.Clone(wanted.Subject)
 	f = &fill{wanted: wanted, waiters: 1, done: make(chan struct{})}
 	q.pending[f.key()] = f
@@ -169,14 +168,14 @@ func (q *fillQueue) leave(f *fill) bool {
 	return true
 }
 
-// isAwaited reports whether a caller waits for a fill.
+// isAwaited reports whether any caller is still waiting for f.
 func (q *fillQueue) isAwaited(f *fill) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	return f.waiters > 0
 }
 
-// take removes the unsent fills for one message.
+// take dequeues as many unsent fills as fit in one message.
 func (q *fillQueue) take() []*fill {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -193,8 +192,8 @@ func (q *fillQueue) take() []*fill {
 	return taken
 }
 
-// deliver passes on the stream's response to a fill. An empty response means that the stream can't
-// provide the record: it is too large, or the replica hasn't reached the position.
+// deliver completes a fill with the stream's response. It falls back to a unary call if the
+// response is empty, which means that the record is too large or the replica is lagging.
 func (q *fillQueue) deliver(f *fill, reply *consentv1.FillResponse) {
 	if reply.GetEpoch() == 0 {
 		q.filler.startUnary(f, true)
@@ -203,7 +202,7 @@ func (q *fillQueue) deliver(f *fill, reply *consentv1.FillResponse) {
 	q.finish(f, reply, nil)
 }
 
-// finish ends a fill with a response or an error.
+// finish completes a fill. If no caller is still waiting, it caches the fetched record itself.
 func (q *fillQueue) finish(f *fill, reply *consentv1.FillResponse, err error) {
 	q.mu.Lock()
 	isLate := f.waiters == 0
@@ -222,7 +221,7 @@ func (q *fillQueue) remove(f *fill, reply *consentv1.FillResponse, err error) {
 	close(f.done)
 }
 
-// useUnaryCalls sends all fills by unary calls until the stream ends.
+// useUnaryCalls switches all fills to unary RPCs until the current stream ends.
 func (q *fillQueue) useUnaryCalls() {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -234,9 +233,9 @@ func (q *fillQueue) useUnaryCalls() {
 	q.unsent = nil
 }
 
-// streamEnded queues the unanswered fills of a stream for the next stream. If failure isn't nil,
-// no stream is expected soon, and the fills end with that error. Fills without a caller are
-// dropped, so that the next replica doesn't inherit the backlog of an overloaded one.
+// streamEnded requeues a closed stream's unanswered fills. A non-nil failure means that no new
+// stream is expected soon, so the fills fail with that error instead. Fills without waiters are
+// dropped, so that the next replica doesn't inherit an overloaded replica's backlog.
 func (q *fillQueue) streamEnded(unanswered []*fill, failure error) {
 	q.mu.Lock()
 	defer q.mu.Unlock()

@@ -13,25 +13,25 @@ import (
 // pings holds the unanswered pings of one stream. Ping ids are unique across streams, so a
 // duplicate pong, or a pong on the wrong stream, matches no ping.
 type pings struct {
-	last *atomic.Uint64 // last id of any stream
+	last *atomic.Uint64 // last ping id issued; shared by all streams
 
 	mu      sync.Mutex
 	pending map[uint64]*ping
 }
 
-// ping asks a replica for a freshness proof, or for records.
+// ping is an in-flight stream request, for either a freshness proof or records.
 type ping struct {
 	id     uint64
 	sentAt time.Time        // read just before the ping was sent
 	round  *freshness.Round // nil for a periodic ping
 	timer  *time.Timer      // runs onTimeout; nil for a ping without a time limit
-	fills  []*fill          // the requests for records; nil for a freshness proof
+	fills  []*fill          // requested records; nil if the ping requests a freshness proof
 }
 
 func newPings(last *atomic.Uint64) *pings { return &pings{last: last, pending: map[uint64]*ping{}} }
 
-// add registers a ping that is sent next. If no pong arrives within the timeout, onTimeout is
-// called; 0 means no timeout.
+// add registers a ping that is about to be sent. If no pong arrives within the timeout, onTimeout
+// is called. A zero timeout means no limit.
 func (p *pings) add(sent *ping, timeout time.Duration, onTimeout func()) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -42,8 +42,8 @@ func (p *pings) add(sent *ping, timeout time.Duration, onTimeout func()) {
 	p.pending[sent.id] = sent
 }
 
-// take removes and returns the ping with the given id and number of requested records, which is
-// zero for a pong. It returns nil if there is no such ping.
+// take removes and returns the pending ping that a response belongs to. It returns nil unless both
+// the id and the number of requested records match. For a pong, records is 0.
 func (p *pings) take(id uint64, records int) *ping {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -68,7 +68,8 @@ func (p *pings) isRenewing() bool {
 	return false
 }
 
-// end removes all pings and ends their rounds. It returns their fills, oldest first.
+// end fails all pending pings with the given error, and returns their unanswered fills, oldest
+// first.
 func (p *pings) end(why error) (unanswered []*fill) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -88,12 +89,12 @@ func (p *pings) remove(sent *ping) {
 	}
 }
 
-// provenAt returns when the state was known to be fresh, given the proof age in the pong. The
-// replica measured the age at an unknown time after the ping was sent, so the send time is the safe
-// estimate.
+// provenAt converts the proof age in a pong to the time at which the state was known to be fresh.
+// The replica measured the age at some point after the ping was sent, so subtracting it from the
+// send time is conservative.
 func (p *ping) provenAt(age time.Duration) time.Time { return p.sentAt.Add(-age) }
 
-// finish ends the ping's round, if it has one.
+// finish completes the ping's freshness round, if any, with err.
 func (p *ping) finish(err error) {
 	if p.round != nil {
 		p.round.End(err)

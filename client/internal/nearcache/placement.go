@@ -10,18 +10,18 @@ import (
 type Placement uint8
 
 const (
-	// Best means that no other replica is as good.
+	// Best means that the current replica is better than all others.
 	Best Placement = iota
-	// Tied means that another replica is as good.
+	// Tied means that another replica is as good as the current one.
 	Tied
 	// Misplaced means that another replica is nearer, or that the stream's connection is draining.
 	Misplaced
 )
 
-// Each duration gets up to 100% jitter, so that the clients of a fleet don't move at the same time.
+// Rebalancing delays. Each has up to 100% jitter, so that clients don't all switch at once.
 const (
-	// streamLifetime is the age at which a Tied stream moves to a random replica among the best.
-	// This rebalances streams onto a restarted replica.
+	// streamLifetime is how long a stream lasts before it moves to a random one of several equally
+	// good replicas. This rebalances streams onto a restarted replica.
 	streamLifetime = time.Minute
 	// moveDelay is how long a stream must stay Misplaced before it moves. It exceeds the brief
 	// unavailability caused by a connection renewal.
@@ -32,12 +32,12 @@ const (
 	moveRetryDelay = 4 * time.Second
 )
 
-// rebalancer decides when a working change stream is replaced. The next stream resumes at the
-// cache's position, so a move loses no record. A rebalancer has no clock, and isn't safe for
-// concurrent use.
+// rebalancer decides when to move a healthy change stream to another replica. The new stream
+// resumes at the cache's position, so cached records stay valid. Callers supply the current time.
+// It isn't safe for concurrent use.
 type rebalancer struct {
-	isMoved   bool      // whether the current stream began with a move
-	failedAt  time.Time // when such a stream last failed
+	isMoved   bool      // the current stream was opened by a rebalance
+	failedAt  time.Time // when a rebalanced stream last failed
 	expiresAt time.Time
 	moveAt    time.Time // zero unless the stream is Misplaced
 }
@@ -53,7 +53,7 @@ func (r *rebalancer) begin(now time.Time, afterMove bool) {
 	r.moveAt = time.Time{}
 }
 
-// isDue reports whether the stream should move now.
+// isDue reports whether it is time to move the stream to another replica.
 func (r *rebalancer) isDue(now time.Time, p Placement) bool {
 	if p != Misplaced {
 		r.moveAt = time.Time{}

@@ -19,13 +19,14 @@ import (
 var (
 	// errNoPong ends a stream whose replica doesn't respond.
 	errNoPong = errors.New("the replica isn't responding")
-	// errUnproven ends a stream without a recent freshness proof. Its replica may still respond.
+	// errUnproven cancels a stream whose freshness proof is overdue, even if it still answers
+	// pings.
 	errUnproven = errors.New("timed out waiting for the replica to confirm freshness")
 	// errMoved closes a healthy stream in order to switch to a better replica.
 	errMoved = errors.New("the change stream has moved to another replica")
 )
 
-// retryDelay is the pause after a failed round or fill.
+// retryDelay is the delay before retrying a failed freshness request or record fetch.
 const retryDelay = 25 * time.Millisecond
 
 // maxWatchBytes limits the size of a message. It is large, because messages include policy
@@ -36,7 +37,7 @@ const (
 	// heartbeatInterval is the idle time after which the replica is pinged. It ensures failover
 	// from a hung replica within a second, regardless of the staleness bound.
 	heartbeatInterval = 300 * time.Millisecond
-	// drainTimeout is how long a stream that moves waits for its outstanding responses.
+	// drainTimeout is how long to wait for outstanding responses when switching replicas.
 	drainTimeout = 250 * time.Millisecond
 	// stuckBounds is how many staleness bounds a freshness proof may be overdue before the stream
 	// is reopened, if no other replica is healthy. Reopening sooner would only add load to a slow
@@ -44,7 +45,7 @@ const (
 	stuckBounds = 2
 )
 
-// changeStream is one change stream. One goroutine reads it and another one writes to it.
+// changeStream is a single Watch stream, with one reader goroutine and one writer goroutine.
 type changeStream struct {
 	*watcher
 	ctx    context.Context //nolint:containedctx // has the stream's route, and ends with the stream
@@ -52,15 +53,15 @@ type changeStream struct {
 	stream grpc.BidiStreamingClient[consentv1.WatchRequest, consentv1.WatchResponse]
 	reader reader
 
-	acceptsFills chan struct{} // closed once the replica is known to take requests for records
-	isMoving     bool          // the writer has ended the stream in favor of a better replica
+	acceptsFills chan struct{} // closed once the replica is known to support fill requests
+	isMoving     bool          // the writer closed the stream to switch to a better replica
 
-	// probationStart is the start time of a moved stream, until its replica provides a newer proof.
-	// Otherwise it is zero. A partitioned replica looks healthy for a whole staleness bound, so it
-	// must be detected sooner than usual.
+	// probationStart is when the stream switched to this replica. It is zero if there was no
+	// switch, or once the replica delivers a newer freshness proof. Probation detects a partitioned
+	// replica early, which would otherwise look healthy for a whole staleness bound.
 	probationStart time.Time
 
-	// proofTimer calls checkProof, at proofDue or earlier.
+	// proofTimer checks for an overdue freshness proof. It fires no later than proofDue.
 	proofTimer *time.Timer
 	proofDue   atomic.Pointer[time.Time]
 	hasReplied atomic.Bool
@@ -78,7 +79,7 @@ func (s *changeStream) run() (unanswered []*fill, err error) {
 		err = s.read()
 	}
 
-	err = cmp.Or(context.Cause(s.ctx), err) // a timer may have ended the stream
+	err = cmp.Or(context.Cause(s.ctx), err) // prefer the cancellation cause, such as a timeout
 	s.cancel(err)
 	s.proofTimer.Stop()
 	writing.Wait()
@@ -124,7 +125,8 @@ func (s *changeStream) read() error {
 			s.onCaughtUp(caughtUp)
 		}
 
-		// A reset to another epoch is published only after a proof.
+		// Request a freshness proof now, because a reset to another epoch can't be applied without
+		// one.
 		if s.reader.pendingReset != nil && s.reader.pendingReset != formerReset {
 			s.rounds.Request()
 		}
@@ -167,7 +169,7 @@ func (s *changeStream) onProof(age time.Duration) {
 	}
 }
 
-// expectProof sets the time within which the replica has to provide its next freshness proof.
+// expectProof sets the deadline for the replica's next freshness proof.
 func (s *changeStream) expectProof(timeout time.Duration) {
 	s.proofDue.Store(new(time.Now().Add(timeout)))
 	s.proofTimer.Reset(timeout)
@@ -193,8 +195,8 @@ func (s *changeStream) checkProof() {
 	}
 }
 
-// abandon ends the stream if another replica is healthy. Otherwise Cache.Ready reports the cause
-// until the next message.
+// abandon cancels the stream if another replica is healthy. Otherwise it keeps the stream open, and
+// Cache.Ready returns cause until the next message arrives.
 func (s *changeStream) abandon(cause error) {
 	if s.calls.Avoid(s.ctx) {
 		s.cancel(cause)
@@ -203,21 +205,23 @@ func (s *changeStream) abandon(cause error) {
 	s.failure.Store(new(s.failureOf(cause)))
 }
 
-// write sends pings and fills until the stream ends or moves. Only one goroutine may send.
+// write sends pings and fill requests until the stream ends or switches replicas. Only one
+// goroutine may send on a stream.
 //
-// A periodic ping renews the proof, shows that the replica responds, and flushes its changes. A
-// round has its own ping. At most one ping of each kind is unanswered at a time.
+// There are two kinds of pings, and at most one of each is in flight. Periodic pings renew the
+// freshness proof, check liveness, and make the replica flush its changes. On-demand pings each
+// serve one freshness.Round.
 func (s *changeStream) write() {
 	renew := time.NewTimer(0)
 	defer renew.Stop()
 	heartbeat := time.NewTimer(heartbeatInterval)
 	defer heartbeat.Stop()
-	retry := time.NewTimer(0) // runs after a failed round
+	retry := time.NewTimer(0) // delays the next freshness round after a failure
 	defer retry.Stop()
 	retry.Stop()
 
-	// A nil channel disables its select case. requested is nil during catch-up, while a round is in
-	// flight, and during the retry delay. Done is nil for the zero Round.
+	// Nil channels disable their select cases. No freshness round starts during catch-up, while
+	// another is in flight, or during the retry delay. The zero Round's Done channel is nil.
 	var requested, queued <-chan struct{}
 	caughtUp := s.reader.caughtUp
 	acceptsFills := s.acceptsFills
@@ -258,7 +262,7 @@ func (s *changeStream) write() {
 			return
 		}
 		if err != nil {
-			return // read returns the reason
+			return // the read loop reports the error
 		}
 	}
 }
@@ -278,10 +282,11 @@ func (s *changeStream) onHeartbeat(timer *time.Timer) error {
 	return s.sendPeriodicPing()
 }
 
-// move ends the stream after the replica has answered the outstanding fills. It returns errMoved.
+// move closes the stream in order to switch replicas, after waiting up to drainTimeout for
+// outstanding responses. It always returns errMoved.
 func (s *changeStream) move() error {
 	s.isMoving = true
-	_ = s.stream.CloseSend() // read returns the error of a broken stream
+	_ = s.stream.CloseSend() // the read loop reports stream errors
 	_ = ctxsleep.For(s.ctx, drainTimeout)
 	s.cancel(errMoved)
 	return errMoved
@@ -296,10 +301,11 @@ func (s *changeStream) sendPeriodicPing() error {
 	return s.sendPing(nil)
 }
 
-// sendPing asks the replica for a freshness proof, for a round if r isn't nil.
+// sendPing asks the replica for a freshness proof. If r is non-nil, the replica must obtain a new
+// proof, and its pong completes r.
 func (s *changeStream) sendPing(r *freshness.Round) error {
-	// There is no timeout until the stream has caught up, because the pong queues behind all other
-	// messages. For a round, the replica may need a whole staleness bound to get a new proof.
+	// Set no timeout during catch-up, because the pong queues behind all other messages. If a new
+	// freshness proof is required, allow the replica an extra staleness bound to obtain it.
 	var timeout time.Duration
 	if s.reader.hasCaughtUp() {
 		timeout = s.bounds.pongTimeout()
@@ -333,7 +339,7 @@ func (s *changeStream) sendFills() error {
 	return s.send(&consentv1.WatchRequest{Message: &consentv1.WatchRequest_Fills{Fills: message}})
 }
 
-// send sends a message that the replica has to answer.
+// send sends a request, and starts failure detection for its response.
 func (s *changeStream) send(m *consentv1.WatchRequest) error {
 	s.calls.Expect(s.ctx)
 	return s.stream.Send(m)

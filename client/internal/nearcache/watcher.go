@@ -30,7 +30,7 @@ type watcher struct {
 	calls   Calls
 	cache   publisher
 	fills   *fillQueue
-	flush   chan struct{} // holds one request for a ping that flushes the replica's changes
+	flush   chan struct{} // requests a ping, which makes the replica flush its pending changes
 	tenants []string
 	bounds  bounds
 	rounds  *freshness.Rounds
@@ -46,7 +46,7 @@ type watcher struct {
 	route                  atomic.Pointer[context.Context] // the current stream's route
 	rebalancer             rebalancer
 	streams, moves, resets atomic.Uint64
-	// failure is the error of the last stream. It is nil once a replica has answered.
+	// failure is the error that ended the last stream. It is cleared once a replica responds.
 	failure atomic.Pointer[error]
 }
 
@@ -86,7 +86,7 @@ func (w *watcher) run(ctx context.Context) {
 		if hasMoved = stream.isMoving; hasMoved {
 			w.moves.Add(1)
 			w.fills.streamEnded(unanswered, nil)
-			route = w.calls.Route(ctx) // the next stream may be at the same replica
+			route = w.calls.Route(ctx) // reset the route, so the same replica stays eligible
 			continue
 		}
 
@@ -102,7 +102,7 @@ func (w *watcher) run(ctx context.Context) {
 		if !stream.reader.provenAt.IsZero() {
 			delay = minReopenDelay
 		}
-		// The jitter keeps the readers of a failed replica from reconnecting at the same time.
+		// Add jitter, so that a failed replica's clients don't all reconnect at once.
 		if ctxsleep.For(ctx, delay/2+rand.N(delay/2)) != nil {
 			return
 		}
@@ -124,8 +124,8 @@ func (w *watcher) newStream(route context.Context) *changeStream {
 	return s
 }
 
-// fillFailure returns the error for the fills of a failed stream, or nil if they should wait for
-// the next stream.
+// fillFailure returns the error to fail pending fills with after a stream breaks, or nil if they
+// should be retried on the next stream.
 func (w *watcher) fillFailure(err error) error {
 	if isRefusal(err) || w.calls.IsUnreachable() {
 		return fillError(w.failureOf(err))
@@ -138,7 +138,8 @@ func (w *watcher) failureOf(err error) error {
 	err = w.calls.Convert(err)
 	switch {
 	case apierrors.Of(err) == nil:
-		// The error has no API reason. Examples are an invalid message and a missing pong.
+		// Report errors without an API reason, such as an invalid message or a missed pong, as
+		// ErrNotReady.
 		return apierrors.WithText(consent.ErrNotReady, err.Error())
 	case errors.Is(err, consent.ErrNotReady):
 		return err
@@ -147,9 +148,9 @@ func (w *watcher) failureOf(err error) error {
 	}
 }
 
-// Divisors of the staleness bound. A freshness proof is renewed every bound/renewals. The cache
-// fails over before it goes stale: if a replica doesn't answer a ping within bound/pongPart, or
-// provides no proof within bound/proofPart.
+// Timing parameters, as divisors of the staleness bound. The freshness proof is renewed 8 times per
+// bound. To fail over before going stale, the cache abandons a replica that takes over 1/4 of the
+// bound to answer a ping, or over 1/2 to deliver a proof.
 const (
 	renewals  = 8
 	pongPart  = 4
@@ -165,22 +166,23 @@ const (
 	minPongTimeout = 50 * time.Millisecond
 )
 
-// bounds holds the maximum age of a freshness proof.
+// bounds holds the staleness bounds, from which the stream's timeouts are derived.
 type bounds struct {
-	own     time.Duration // the cache's own bound; 0 for the cluster's
+	own     time.Duration // configured staleness bound; 0 to use the cluster's
 	cluster atomic.Int64  // the cluster's bound in nanoseconds; 0 while unknown
-	// everywhere is the time in nanoseconds within which writes take effect everywhere.
+	// everywhere is the maximum time for a write to become visible in all processes, in
+	// nanoseconds.
 	everywhere atomic.Int64
-	// loss is the error for checks while the cluster has lost writes, and otherwise nil.
+	// loss is the error that checks return while the cluster reports lost writes, or nil.
 	loss atomic.Pointer[error]
-	// migration is the error for checks while replicas may differ after an upgrade.
+	// migration is the error that checks return while replicas may diverge after an upgrade.
 	migration atomic.Pointer[error]
 }
 
 // clusterBound returns the cluster's bound, 0 while it is unknown.
 func (b *bounds) clusterBound() time.Duration { return time.Duration(b.cluster.Load()) }
 
-// effective returns the lower of the cache's own and the cluster's bound.
+// effective returns the cache's staleness bound or the cluster's, whichever is lower.
 func (b *bounds) effective() time.Duration {
 	clusterBound := cmp.Or(b.clusterBound(), DefaultBound)
 	return min(cmp.Or(b.own, clusterBound), clusterBound)
@@ -197,9 +199,9 @@ func (b *bounds) proofTimeout() time.Duration {
 	return max(cmp.Or(b.clusterBound(), DefaultBound)/proofPart, minPongTimeout)
 }
 
-// nextProofTimeout returns how long to wait for the next proof, given the age of the last one. A
-// partitioned replica's proofs keep getting older, so it is abandoned with a quarter of the bound
-// left.
+// nextProofTimeout returns how long to wait for the next freshness proof, given the age of the last
+// one. A partitioned replica sends ever older proofs, so the timeout shrinks in order to fail over
+// while a quarter of the staleness bound remains.
 func (b *bounds) nextProofTimeout(age time.Duration) time.Duration {
 	timeout := b.proofTimeout()
 	return max(min(timeout, timeout+timeout/2-age), 0)
@@ -211,7 +213,7 @@ func (b *bounds) fillTimeout() time.Duration {
 	return bound - bound/fillMarginPart/2
 }
 
-// probationTimeout returns how long a replica may take for its first new proof after a move.
+// probationTimeout returns how long to wait for a new freshness proof after switching replicas.
 func (b *bounds) probationTimeout() time.Duration {
 	return min(b.pongTimeout(), time.Second)
 }

@@ -7,8 +7,8 @@ import (
 	"time"
 )
 
-// Each failed retry adds to a debt. It is repaid by ten successful requests, or after one
-// refillInterval. Retries stop once maxFailures failed retries are outstanding.
+// Each failed retry consumes one token from a bucket of maxFailures. One token is refilled per ten
+// successful requests, and one per refillInterval. Retries stop when the bucket is empty.
 const (
 	successes      = 10
 	refillInterval = 100 * time.Millisecond
@@ -18,26 +18,25 @@ const (
 )
 
 // Budget is a token bucket for retries. Only failed retries consume tokens, so any number of
-// requests can fail over at once, while retries add only about 10% to the requests that overloaded
-// servers complete.
+// requests can fail over at once. Under overload, failed retries are limited to about 10% of
+// successful requests.
 //
 // The zero value is a full budget. It is safe for concurrent use.
 type Budget struct {
-	debt atomic.Int64 // measured in successful requests
+	debt atomic.Int64 // number of successful requests needed to refill the bucket
 
 	mu         sync.Mutex
 	refilledAt time.Time
 }
 
-// Succeeded records a successful request. With a full budget it writes nothing.
+// Succeeded records a successful request. It is a no-op if the budget is full.
 func (b *Budget) Succeeded() {
 	if debt := b.debt.Load(); debt > 0 {
 		b.debt.CompareAndSwap(debt, debt-1) // a lost update only delays the refill
 	}
 }
 
-// Failed records a failed attempt, counted from 1, and reports whether a retry is within the
-// budget.
+// Failed records a failed attempt (1-based), and reports whether the budget allows a retry.
 func (b *Budget) Failed(attempt int) (mayRetry bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -49,7 +48,7 @@ func (b *Budget) Failed(attempt int) (mayRetry bool) {
 		b.refilledAt = now
 	}
 
-	// Retries that were admitted together may overdraw the budget, up to its size.
+	// Concurrent retries can overdraw the budget. Cap the overdraft at one full budget.
 	if attempt > 1 {
 		debt = min(debt+successes, 2*maxDebt)
 	}

@@ -8,15 +8,16 @@ import (
 // A server or its proxy may answer probes while every check hangs. The circuit breaker opens after
 // breakerCount consecutive timeouts that span at least breakerSilence.
 //
-// Concurrent checks count once. A pause of the application times out all checks in flight, which
-// says nothing about the server.
+// Concurrent timeouts count as one, because an application pause times out all checks in flight
+// even if the server is healthy.
 const (
 	breakerCount   = 3
-	breakerSilence = 500 * time.Millisecond // a shorter server pause doesn't open the breaker
+	breakerSilence = 500 * time.Millisecond // server pauses shorter than this are tolerated
 	// trialInterval is the interval between trial checks while the breaker is open.
 	trialInterval = time.Second
-	// breakerExpiry is the time without a timeout after which a breaker is half-open. A Stalled
-	// server gets no trial while other servers answer, and would otherwise stay Stalled.
+	// breakerExpiry is how long after the last timeout an open breaker becomes half-open. Without
+	// it, a Stalled server would stay Stalled, because it receives no trial checks while other
+	// servers respond.
 	breakerExpiry = 10 * time.Second
 	// answerResolution is the granularity of breaker.answeredAt. It lets most answers skip the
 	// atomic store.
@@ -58,7 +59,7 @@ func (b *breaker) noteAnswer(now time.Time) bool {
 // noteTimeout counts a check that timed out, and opens the breaker after too many.
 func (b *breaker) noteTimeout(now, began time.Time, limit time.Duration) {
 	if b.answeredAt.Load() > began.UnixNano() {
-		return // the server has answered another check meanwhile
+		return // the server answered another check while this one was in flight
 	}
 
 	if b.timeouts.Load() == 0 {
@@ -84,7 +85,7 @@ func (b *breaker) noteTimeout(now, began time.Time, limit time.Duration) {
 	}
 }
 
-// admitTrial reports whether an open breaker admits a check with a time limit.
+// admitTrial reports whether an open breaker lets a trial check with the given timeout through.
 func (b *breaker) admitTrial(now time.Time, limit time.Duration) bool {
 	// Admit a check with a much longer timeout than the failed ones, because it may still succeed.
 	if limit > 2*b.lastLimit {

@@ -9,7 +9,7 @@
 //	               ▲   ▲                          │
 //	    Stalled ◀──┘   └────────── any byte ──────┘
 //
-// A lost connection leads from any state to Connecting.
+// Losing the connection moves a server from any state to Connecting.
 package serverstate
 
 import (
@@ -22,13 +22,13 @@ import (
 type State uint8
 
 const (
-	// Healthy means that the server is ready and responds.
+	// Healthy means that the server is ready and responsive.
 	Healthy State = iota
 	// Slow means that a recent call took too long. Other servers are preferred for a while.
 	Slow
 	// Suspect means that a probe is overdue.
 	Suspect
-	// Stalled means that the server answers probes, but no checks: its circuit breaker is open.
+	// Stalled means that probes succeed but checks time out, so the circuit breaker is open.
 	Stalled
 	// Silent means that the connection is open, but nothing arrives. The server may be frozen,
 	// partitioned or overloaded.
@@ -60,7 +60,7 @@ const (
 	// SlowPenalty is how long a server stays Slow.
 	SlowPenalty = 2 * time.Second
 
-	// minSilence is the shortest time without a byte after which a server is Silent.
+	// minSilence is the minimum time without incoming data before a server is marked Silent.
 	minSilence = 5 * Tick
 	// maxRTT caps the round-trip time used for timeouts, because a sample may include a pause.
 	maxRTT = time.Second
@@ -75,7 +75,7 @@ const (
 
 	// unreadyGrace is how long calls keep retrying an Unready server, which may be starting up.
 	unreadyGrace = time.Second
-	// silentGrace is how long a Silent server is worth waiting for.
+	// silentGrace is how long a Silent server is still expected to recover.
 	silentGrace = 2 * time.Second
 )
 
@@ -86,8 +86,8 @@ type Machine struct {
 	breaker breaker
 
 	mu        sync.Mutex
-	link      State // what gRPC reports: Healthy, Unready, Connecting or Down
-	silence   State // what probes show: Healthy, Suspect or Silent
+	link      State // gRPC's state: Healthy, Unready, Connecting or Down
+	silence   State // probe result: Healthy, Suspect or Silent
 	slowUntil time.Time
 	enteredAt time.Time // when the current state began
 
@@ -96,11 +96,11 @@ type Machine struct {
 	// fresh.
 	unusableSince, staleAt, provenAt time.Time
 
-	isRTTMeasured bool // otherwise rtt is the duration of the dial
+	isRTTMeasured bool // if false, rtt is estimated from the dial time
 	falseAlarms   int
 	falseAlarmAt  time.Time
 
-	redialedAt time.Time // start of the running redial, or zero
+	redialedAt time.Time // when the current redial started; zero if none
 	nextRedial time.Time
 }
 
@@ -118,11 +118,11 @@ func (m *Machine) State() State {
 	if s := State(m.state.Load()); s != Slow && s != Stalled {
 		return s
 	}
-	m.apply(func(time.Time) {}) // both states expire
+	m.apply(func(time.Time) {}) // recompute, because Slow and Stalled expire over time
 	return State(m.state.Load())
 }
 
-// apply runs an event under the lock, and makes the resulting transition.
+// apply runs the event callback with m.mu held, and then recomputes the server's state.
 func (m *Machine) apply(event func(now time.Time)) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -146,7 +146,7 @@ func (m *Machine) apply(event func(now time.Time)) {
 	}
 }
 
-// next returns the state that follows from the events so far.
+// next derives the state from the connection status, probes, circuit breaker and slowness penalty.
 func (m *Machine) next(now time.Time) State {
 	switch {
 	case m.silence == Silent:
@@ -173,7 +173,7 @@ func (m *Machine) Connected(took time.Duration) {
 	})
 }
 
-// Disconnected records that the connection has ended, or takes no new calls.
+// Disconnected records that the connection has closed or is draining.
 func (m *Machine) Disconnected() {
 	m.apply(func(time.Time) {
 		m.link = Connecting
@@ -181,7 +181,7 @@ func (m *Machine) Disconnected() {
 	})
 }
 
-// DialFailed records a failed dial. The server stays Down during the following dials.
+// DialFailed marks the server Down after a failed dial. It stays Down while the dial is retried.
 func (m *Machine) DialFailed() {
 	m.apply(func(time.Time) {
 		m.link = Down
@@ -201,13 +201,13 @@ func (m *Machine) Reported(health State) {
 	})
 }
 
-// Penalize makes the server Slow for SlowPenalty.
+// Penalize marks the server as Slow for the duration of SlowPenalty.
 func (m *Machine) Penalize() {
 	m.apply(func(now time.Time) { m.slowUntil = now.Add(SlowPenalty) })
 }
 
-// AnsweredStale records that the server's data is older than the staleness bound. The server's
-// outage is backdated by the bound, whether its Unready report arrives before or after this call.
+// AnsweredStale records a STALE response. The server's outage is considered to have begun one
+// staleness bound earlier, whether its health check reports Unready before or after this call.
 func (m *Machine) AnsweredStale(bound time.Duration) {
 	m.apply(func(now time.Time) {
 		m.staleAt = now
@@ -243,8 +243,8 @@ func (m *Machine) IsCertainlyNear() bool {
 // ProbeDelay returns how long to wait for a response before probing the server.
 func (m *Machine) ProbeDelay() time.Duration { return max(Tick, 2*min(m.RTT(), maxRTT)) }
 
-// Unresponsive records that nothing has arrived since a probe was sent, for the given time. isBusy
-// reports whether the connection carries an import, a backup or a restore.
+// Unresponsive records how long the server has been silent since it was probed. isBusy extends the
+// tolerated silence, for connections that carry an import, backup or restore.
 func (m *Machine) Unresponsive(since time.Duration, isBusy bool) {
 	m.apply(func(now time.Time) {
 		if now.Sub(m.falseAlarmAt) > falseAlarmMemory {

@@ -8,13 +8,13 @@ import (
 )
 
 const (
-	// A request waits only if it has at least 1/outagePart of the outage's duration left. An outage
-	// tends to continue for as long as it has already lasted. Without this rule, requests with
-	// short deadlines would all wait until they time out.
+	// During an outage, a request fails fast if its remaining time is less than 1/outagePart of the
+	// outage so far. An outage tends to continue for as long as it has already lasted, so requests
+	// with short deadlines would only wait and time out.
 	outagePart = 10
 
-	// RedialTimeout is how long requests wait for a redial. A running machine without a listener
-	// refuses a connection at once, but a dead machine doesn't respond.
+	// RedialTimeout is how long requests wait for a redial. A limit is needed because a dead host
+	// never responds, whereas a live host without a listener refuses the connection immediately.
 	RedialTimeout = time.Second
 	// redialInterval is the minimum time between two redials, before jitter.
 	redialInterval = time.Second
@@ -24,10 +24,10 @@ const (
 	nearSlack = 5 * time.Millisecond
 )
 
-// IsAsNear reports whether a round-trip time is about as short as the shortest one.
+// IsAsNear reports whether rtt is close enough to the lowest round-trip time to count as a tie.
 func IsAsNear(rtt, shortest time.Duration) bool { return rtt <= shortest+shortest/2+nearSlack }
 
-// Set holds the machines of all servers of a client.
+// Set holds one state machine for each of a client's servers.
 type Set []*Machine
 
 // Any reports whether any server's state satisfies condition.
@@ -35,7 +35,7 @@ func (s Set) Any(condition func(State) bool) bool {
 	return slices.ContainsFunc(s, func(m *Machine) bool { return condition(m.State()) })
 }
 
-// Outage returns how long no server has been routable. It is 0 for an empty set.
+// Outage returns how long all servers have been unroutable. It returns 0 for an empty set.
 func (s Set) Outage() time.Duration {
 	if len(s) == 0 {
 		return 0
@@ -57,7 +57,7 @@ func (s Set) Outage() time.Duration {
 // MayOutlast reports whether a request with the given time left is likely to outlast an outage.
 func MayOutlast(left, outage time.Duration) bool { return left >= outage/outagePart }
 
-// IsHopeless reports whether no server is routable or likely to become so in a moment.
+// IsHopeless reports whether all servers are unroutable and none is likely to recover soon.
 func (s Set) IsHopeless() bool {
 	return !slices.ContainsFunc(s, (*Machine).isPromising)
 }
@@ -78,8 +78,8 @@ func (m *Machine) isPromising() bool {
 	}
 }
 
-// AdmitsCheck reports whether to send a check with a time limit. It is false if each routable
-// server is Stalled, and none is due for a trial.
+// AdmitsCheck reports whether a check with the given timeout may be sent. It returns false if all
+// routable servers are Stalled and no circuit breaker is due for a trial check.
 func (s Set) AdmitsCheck(limit time.Duration) bool {
 	isStalled := func(state State) bool { return state == Stalled }
 	if s.Any(func(state State) bool { return state < Stalled }) || !s.Any(isStalled) {
@@ -90,7 +90,7 @@ func (s Set) AdmitsCheck(limit time.Duration) bool {
 	admitted := false
 	for _, m := range s {
 		m.apply(func(now time.Time) {
-			hasRecovered := m.next(now) < Stalled // an answer may have arrived meanwhile
+			hasRecovered := m.next(now) < Stalled // a response may have arrived concurrently
 			if hasRecovered || (m.breaker.isOpen(now) && m.breaker.admitTrial(now, limit)) {
 				admitted = true
 			}
@@ -99,9 +99,9 @@ func (s Set) AdmitsCheck(limit time.Duration) bool {
 	return admitted
 }
 
-// BeginRedial reports whether the caller should dial the servers that are Down at once, regardless
-// of their backoff. Otherwise a server that has recovered would stay unused for up to a second. It
-// is false if no server is Down, or the last redial is recent. Calls must not overlap.
+// BeginRedial reports whether the caller should redial the Down servers immediately, bypassing a
+// backoff that could leave a recovered server unused for up to a second. It returns false if no
+// server is Down, or a redial happened recently. It must not be called concurrently.
 func (s Set) BeginRedial() bool {
 	down := slices.DeleteFunc(slices.Clone(s), func(m *Machine) bool { return m.State() != Down })
 	if len(down) == 0 || slices.ContainsFunc(down, (*Machine).wasJustRedialed) {
@@ -119,7 +119,8 @@ func (s Set) BeginRedial() bool {
 	return true
 }
 
-// EndOutage records that a server is routable. The next outage may begin with a redial at once.
+// EndOutage resets the redial backoff once a server is routable, so that the next outage can
+// trigger an immediate redial.
 func (s Set) EndOutage() {
 	for _, m := range s {
 		m.apply(func(time.Time) { m.redialedAt, m.nextRedial = time.Time{}, time.Time{} })
