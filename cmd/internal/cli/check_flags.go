@@ -190,8 +190,8 @@ func (f *SignalFlags) Signals(c *Context, cmd *cobra.Command) (*consentv1.Signal
 	}, nil
 }
 
-// readConsentString replaces the value of a given flag with the bare consent string. It reads
-// standard input for "-", and removes quotes and spaces.
+// readConsentString normalizes a consent string flag in place, if it is set. It reads standard
+// input if the value is "-", and trims quotes and whitespace.
 func readConsentString(c *Context, cmd *cobra.Command, flag string, value *string) error {
 	if !cmd.Flags().Changed(flag) {
 		return nil

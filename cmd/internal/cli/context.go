@@ -66,8 +66,10 @@ type Context struct {
 	Credentials  ClientCredentials
 	WriteTimeout time.Duration // the SDK's write timeout; 0 for its default
 
-	hostsChecked bool         // Servers has looked up the hosts of --addr
-	mixed        *atomic.Bool // --addr spans two clusters or includes a clone; shared by copies
+	hostsChecked bool // the hosts in --addr have been resolved
+	// mixed is set if --addr spans two clusters or includes a clone. It is a pointer so that copies
+	// of the Context share it.
+	mixed *atomic.Bool
 
 	argsValid bool // argument validation has passed
 }
@@ -142,8 +144,8 @@ func Main(newRoot func(*Context) *cobra.Command, v Version) int {
 	cancelWhenTerminalCloses(cancel)
 	go func() {
 		<-signals
-		// Stop before cancel, so that a second signal kills the process as soon as shutdown is
-		// visible.
+		// Unregister the handler before canceling, so that a second signal kills the process as
+		// soon as shutdown has begun.
 		signal.Stop(signals)
 		cancel()
 	}()
@@ -241,7 +243,7 @@ type Version struct {
 	Go      string `json:"go"`
 }
 
-// Line returns the version in one line.
+// Line formats the version as a single line.
 func (v Version) Line() string {
 	return fmt.Sprintf("consentd %s (commit %s, %s)\n", v.Version, v.Commit, v.Go)
 }
@@ -310,7 +312,7 @@ func SetMinHeap(minGrowth uint64) (undo func()) {
 			debug.SetGCPercent(want)
 			percent = want
 		}
-		// Run adapt again after the next GC cycle, by attaching it to an unreachable object.
+		// Register adapt as the cleanup of an unreachable object, so it reruns after the next GC.
 		runtime.AddCleanup(new([16]byte), adapt, struct{}{})
 	}
 	adapt(struct{}{})

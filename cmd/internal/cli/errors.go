@@ -50,7 +50,7 @@ func UsageErrorf(text string, args ...any) error {
 	return &ExitError{Code: ExitUsage, Err: fmt.Errorf(text, args...)}
 }
 
-// SilentExit ends the command with an exit code and no message.
+// SilentExit returns an error that makes the command exit with code without printing a message.
 func SilentExit(code int) error { return &ExitError{Code: code} }
 
 // Report prints an error and returns the exit code.
@@ -81,7 +81,7 @@ func (c *Context) Report(cmd *cobra.Command, err error) int {
 // ErrorText returns an error's message with a remedy, and reports whether the request was invalid.
 func (c *Context) ErrorText(err error) (text string, invalid bool) {
 	var answer interface{ GRPCStatus() *status.Status }
-	s := status.FromContextError(err) // for local errors
+	s := status.FromContextError(err) // fallback for non-gRPC errors
 	isAnswer := errors.As(err, &answer)
 	if isAnswer {
 		s = answer.GRPCStatus()
@@ -141,7 +141,8 @@ func StatusDetails(s *status.Status) (reason, lines string) {
 		case *errdetails.BadRequest:
 			for _, violation := range detail.GetFieldViolations() {
 				field, description := violation.GetField(), violation.GetDescription()
-				// Skip the violation that the message already states. The SDK omits the colon.
+				// Skip a violation that duplicates the status message, with or without the colon
+				// (the SDK omits it).
 				if m := s.Message(); m != field+": "+description && m != field+" "+description {
 					text.WriteString("\n  " + shortField(field+": "+description))
 				}

@@ -107,7 +107,7 @@ func (c *Context) Messagef(text string, args ...any) {
 // ToJSON returns indented JSON.
 func ToJSON(data any) ([]byte, error) { return encodeJSON(data, "  ") }
 
-// ToLine is ToJSON on one line.
+// ToLine is like ToJSON, but produces a single line.
 func ToLine(data any) ([]byte, error) { return encodeJSON(data, "") }
 
 func encodeJSON(data any, indent string) ([]byte, error) {
@@ -266,7 +266,7 @@ func CountOf[N int | int64 | uint64](n N, thing string) string {
 	return fmt.Sprintf("%d %ss", n, thing)
 }
 
-// OrDash replaces an empty table cell by a dash.
+// OrDash returns text, or "-" if text is empty or UNSPECIFIED.
 func OrDash(text string) string {
 	if text == "" || text == "UNSPECIFIED" {
 		return "-"
@@ -285,7 +285,7 @@ func ValueOrDash[T any](value *T) string {
 // Object is a JSON object with ordered members.
 type Object []Member
 
-// Member is a member of an Object.
+// Member is a name/value pair in an Object.
 type Member = struct {
 	Name  string
 	Value any
@@ -336,7 +336,7 @@ func MessageOutput(m proto.Message) Object {
 	return out
 }
 
-// MessageOutputs is MessageOutput for a list.
+// MessageOutputs applies MessageOutput to each message.
 func MessageOutputs[M proto.Message](list []M) []Object {
 	out := make([]Object, len(list))
 	for i, m := range list {

@@ -72,8 +72,8 @@ func (c *Context) CountTenant(
 	}
 }
 
-// countPage returns the counts of one page. An older server ignores the token, and counts all
-// pages.
+// countPage counts one page of a tenant's data. Older servers ignore the page token, and count
+// everything.
 func (c *Context) countPage(
 	ctx context.Context, server *Connection, tenant, token string,
 ) (*consentv1.RemoveTenantResponse, error) {

@@ -12,13 +12,14 @@ import (
 // progressInterval is the minimum interval between updates of the progress line.
 const progressInterval = 200 * time.Millisecond
 
-// Progress is a line that shows the progress of a long command. Without a terminal it does nothing.
+// Progress displays a progress line for a long-running command. It is a no-op without a terminal.
 type Progress struct {
 	cli   *Context
 	shown bool
 	last  time.Time
 
-	beganAt time.Time // time of the first update; began is the work done by then
+	// The time of the first update, and the amount of work already done at that time.
+	beganAt time.Time
 	began   int64
 }
 
@@ -56,8 +57,8 @@ func (p *Progress) Renew(done, total int64, what func() string) {
 		RemainingText(done, total, done-p.began, p.last.Sub(p.beganAt)))
 }
 
-// RemainingText formats the percentage done. After a second, it adds the remaining time, estimated
-// from the rate part/took.
+// RemainingText formats the percentage done and, after the first second, an ETA. The last two
+// arguments give the rate: an amount of work, and the time it took.
 func RemainingText(done, total, part int64, took time.Duration) string {
 	if total == 0 {
 		return ""

@@ -44,7 +44,7 @@ func (s *IDSample) Add(id string) {
 	}
 }
 
-// IsFull reports whether further ids would replace earlier ones.
+// IsFull reports whether the sample holds SampleSize ids.
 func (s *IDSample) IsFull() bool { return len(s.ids) == SampleSize }
 
 // ReportUnknownIDs warns if at most 1 % of a list's ids have a record, although the tenant has

@@ -47,8 +47,8 @@ const (
 	No
 )
 
-// BooleanOf returns the answer for a lowercase boolean. pandas writes floats if a column of
-// integers has a null, and MySQL writes a BIT(1) as a byte.
+// BooleanOf parses a lowercase boolean. It also accepts floats, which pandas writes for an integer
+// column with nulls, and raw bytes, which MySQL writes for BIT(1).
 func BooleanOf(word string) (answer Answer, isKnown bool) {
 	switch word {
 	case "true", "t", "yes", "y", "1", "1.0", "\x01":

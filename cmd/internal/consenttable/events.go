@@ -18,7 +18,7 @@ type Evidence struct {
 	NoticeVersion uint32
 }
 
-// missingFlags returns the remedy for a consent without a complete proof.
+// missingFlags returns a hint that names the flags needed to complete a consent's proof.
 func (e *Evidence) missingFlags() string {
 	var flags []string
 	if e.Method == 0 {

@@ -22,8 +22,9 @@ type column struct {
 
 // cellReader reads the rows of one file.
 type cellReader interface {
-	// next sets a cell for each column of the layout, and returns the row's line. It returns a
-	// *problem for a malformed row, after which reading can continue, and io.EOF at the end.
+	// next reads a row into cells, one per layout column, and returns its line number. It returns
+	// io.EOF at the end of the file. For a malformed row it returns a *problem, and reading can
+	// continue.
 	next(cells []string) (line int, err error)
 }
 
@@ -161,8 +162,8 @@ func (r *csvReader) next(cells []string) (int, error) {
 
 const exportAsCSV = "export only the columns that you need, or use standard CSV or JSON Lines"
 
-// checkTSV rejects a row that the two dialects of TSV read differently. pandas quotes as in CSV.
-// PostgreSQL and MySQL escape with backslashes instead, so that a quote is ordinary text.
+// checkTSV rejects a row whose meaning depends on the TSV dialect. pandas uses CSV-style quoting,
+// whereas PostgreSQL and MySQL use backslash escapes and treat quotes as ordinary text.
 func (r *csvReader) checkTSV(record []string, id string) error {
 	// Two stray quotes would merge all rows between them into one cell.
 	hidesRows := func(cell string) bool {

@@ -107,7 +107,7 @@ func decode(file io.Reader) (*textfile.Lines, error) {
 			"as CSV, TSV or JSON Lines")
 	}
 
-	// Without this, a file with CR line endings would be read as a header without rows.
+	// Detect CR-only line endings. Otherwise the whole file would be read as one header line.
 	crEndsLine := !bytes.Contains(start, []byte("\n")) && bytes.Contains(start, []byte("\r"))
 	return textfile.NewLines(text, encoding, crEndsLine)
 }

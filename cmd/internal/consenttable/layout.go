@@ -44,8 +44,8 @@ type Layout struct {
 // AnswerColumn is a column of yes/no values.
 type AnswerColumn struct {
 	Name string
-	// Permission is empty if Layout.Purpose or Layout.Permission applies. Without these, it
-	// defaults to the name of the column.
+	// Permission is the permission that the column answers. It is empty if Layout.Purpose or
+	// Layout.Permission applies, and otherwise defaults to the column name.
 	Permission string
 }
 

@@ -34,8 +34,8 @@ const (
 	maxInvalidRows = 10_000
 )
 
-// problems are the invalid rows of a table. Only the first row with each remedy is listed, so that
-// one mistake in many rows doesn't hide the others.
+// problems collects a table's invalid rows. It lists only the first row per suggested fix, so that
+// one mistake repeated in many rows doesn't hide the others.
 type problems struct {
 	listed []listedProblem
 	rows   int
@@ -101,7 +101,8 @@ func quoteAll(cells []string) string {
 	return strings.Join(quoted, ", ")
 }
 
-// flagValue formats cell+suffix as a shell argument, or returns a placeholder.
+// flagValue quotes cell+suffix for a suggested command line. It substitutes VALUE for a cell that
+// is unsafe to show or can't be typed.
 func flagValue(cell, suffix string) string {
 	isTypable := utf8.ValidString(cell) && !strings.ContainsFunc(cell, unicode.IsControl)
 	if !isShowable(cell) || !isTypable {

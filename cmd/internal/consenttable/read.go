@@ -52,7 +52,7 @@ type reader struct {
 	numbers rownumber.Sequence
 	invalid problems
 
-	// Both slices are indexed by permission.
+	// counts and sampled are indexed by permission.
 	counts  []Counts
 	sampled []sampleKinds
 }

@@ -15,7 +15,8 @@ type row struct {
 	id        string
 	isSkipped bool // excluded by --skip; the other cells aren't parsed
 
-	granted, withdrawn choice // permissions is empty if the row has no such choice
+	// The row's consent and withdrawal. An absent choice has no permissions.
+	granted, withdrawn choice
 	unanswered         []int
 }
 

@@ -9,7 +9,7 @@ import (
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
-// Table is a valid table that is ready to be imported.
+// Table holds validated rows that are ready for import.
 type Table struct {
 	Contents
 	// Samples holds one row per permission and event kind, for a server-side dry run.

@@ -41,7 +41,8 @@ func (p *timeParser) parse(cell string) (Interval, *problem) {
 			remedy: "export ISO 8601, such as 2026-03-01 09:00:00+01, or Unix time",
 		}
 	case written.Clock.Year() <= 1970:
-		// 1970-01-01 in revoked_at may mean "never", or "at an unknown time".
+		// Reject the Unix epoch as ambiguous: in revoked_at, it could mean either "never" or "at an
+		// unknown time".
 		return Interval{}, &problem{
 			what:   "placeholder time " + quote(cell),
 			remedy: "export NULL or the real time instead",
@@ -74,8 +75,8 @@ func meansNever(cell string) bool {
 		strings.HasPrefix(cell, "9999-12-31")
 }
 
-// parseISO reads a date, optionally with a time of day and a zone. Package dates reads these too,
-// but guesses at other formats, and would take a third of the command's CPU time.
+// parseISO parses an ISO date with an optional time and zone. It avoids package dates, which also
+// guesses at other formats, and would account for a third of the command's CPU time.
 func parseISO(text string) (written dates.Time, isValid bool) {
 	s := digitScanner{rest: text}
 	year, month, day := s.number("", 4, 9999), s.number("-", 2, 12), s.number("-", 2, 31)
@@ -102,7 +103,7 @@ func parseISO(text string) (written dates.Time, isValid bool) {
 	return written, !s.failed && s.rest == ""
 }
 
-// digitScanner reads the parts of a time. A part that is missing or out of range sets failed.
+// digitScanner scans a timestamp's fields, and records whether any is missing or out of range.
 type digitScanner struct {
 	rest   string
 	failed bool
@@ -161,8 +162,8 @@ func (s *digitScanner) offset() time.Duration {
 
 func isDigit(c byte) bool { return c >= '0' && c <= '9' }
 
-// isUnixTime reports whether a cell is a number with at least 10 digits, like Unix seconds since
-// 2001. The number of digits determines the unit.
+// isUnixTime reports whether a cell looks like a Unix timestamp in seconds or a finer unit. It
+// requires at least 10 digits, which covers all times since September 2001.
 func isUnixTime(cell string) bool {
 	const secondsDigits = 10
 	whole, _, _ := strings.Cut(cell, ".")

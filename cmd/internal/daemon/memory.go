@@ -28,7 +28,7 @@ func LimitHeap(root fs.FS, limit int64, log *slog.Logger) (undo func()) {
 		return func() {}
 	}
 
-	before := debug.SetMemoryLimit(-1) // only reads the limit
+	before := debug.SetMemoryLimit(-1) // a negative value reads the limit without changing it
 	limit = cmp.Or(limit, before)
 	current := before
 	isLogged := false

@@ -11,7 +11,7 @@ const (
 	// minCacheSize is the smallest useful cache, and defaultCacheSize the default without a memory
 	// limit.
 	minCacheSize, defaultCacheSize cli.ByteSize = 16 << 20, 256 << 20
-	// maxCacheSize catches typos.
+	// maxCacheSize is a sanity limit that catches typos in --cache-size.
 	maxCacheSize cli.ByteSize = 1 << 40
 
 	// heapOverhead is the heap needed for in-flight calls and connections, in addition to the
@@ -29,7 +29,7 @@ type cacheSizer struct {
 	log      *slog.Logger
 
 	limit int64        // the last memory limit; 0 for none
-	size  cli.ByteSize // the size for that limit; 0 before the first update
+	size  cli.ByteSize // current cache size; 0 before the first update
 }
 
 // heapLimit returns the largest heap that the sidecar needs under any memory limit.
@@ -71,6 +71,7 @@ func defaultSizeWithin(limit int64) cli.ByteSize {
 	}
 
 	const mib = 1 << 20
-	fitting := cli.ByteSize((limit - processOverhead) / 5 * 4 / mib * mib) // see withGarbage
+	// Use 4/5 of the available memory, to leave headroom for garbage (see withGarbage).
+	fitting := cli.ByteSize((limit - processOverhead) / 5 * 4 / mib * mib)
 	return min(max(fitting, minCacheSize), defaultCacheSize)
 }

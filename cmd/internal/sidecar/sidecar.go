@@ -86,7 +86,7 @@ const (
 	resizeInterval = time.Second
 )
 
-// sidecar is a running sidecar.
+// sidecar holds the runtime state of the sidecar process.
 type sidecar struct {
 	daemon.Endpoints
 	config *sidecarConfig
@@ -425,8 +425,8 @@ func (s *sidecarConfig) connect(v cli.Version, more ...grpc.DialOption) (*grpc.C
 	return conn, nil
 }
 
-// nearMetrics returns the metrics of a near cache that has applied all changes up to position.
-// Names match the replica's where both have the metric. v is zero until freshness is first
+// nearMetrics returns the metrics for a near cache that has applied all changes up to position.
+// Metrics that replicas also export use the same names. v is zero until freshness is first
 // confirmed.
 func nearMetrics(s client.NearStats, position uint64, v consent.View) []daemon.Metric {
 	age, isFresh := -time.Second, false

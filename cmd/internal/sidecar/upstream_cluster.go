@@ -30,8 +30,8 @@ func (u upstreamCluster) isReplaced() bool {
 		return false
 	}
 
-	// In this state, a call fails immediately with the cause. The timeout covers a concurrent state
-	// change.
+	// In TransientFailure, an RPC fails immediately with the connection error. The timeout is
+	// needed only if the state changes concurrently.
 	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 	defer cancel()
 	_, err := healthpb.NewHealthClient(u.conn).Check(ctx, new(healthpb.HealthCheckRequest))

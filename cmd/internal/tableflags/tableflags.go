@@ -60,7 +60,7 @@ func InputFiles(list *lists.Reader, paths []string) []string {
 
 	files := slices.Clone(paths)
 	for _, dir := range paths {
-		// The error only means that the path isn't a directory.
+		// Ignore the error, which is expected for paths that aren't directories.
 		_ = fs.WalkDir(os.DirFS(dir), ".", func(name string, _ fs.DirEntry, err error) error {
 			if isRead[path.Base(name)] {
 				files = append(files, filepath.Join(dir, name))

@@ -324,8 +324,9 @@ func (f *callerFlags) remove(name string) error {
 	return f.Print(removed, func(w io.Writer) { fmt.Fprintf(w, "removed %s\n", name) })
 }
 
-// edit applies change to the callers file, and returns the caller's new entry. change receives the
-// old entry. A missing file is an error, except for the add command, which gets nil text.
+// edit rewrites the callers file with the change callback, which receives the file's content and
+// the caller's old entry. It returns the new entry. A missing file is an error, except for the add
+// command, where the content is nil.
 func (f *callerFlags) edit(
 	name string, change func(text []byte, now time.Time, old callerOutput) ([]byte, error),
 ) (out callerOutput, err error) {

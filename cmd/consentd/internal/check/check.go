@@ -77,7 +77,7 @@ type decisionOutput struct {
 	// other ids that change the answer in hindsight.
 	RecordedLater []cli.Object `json:"recorded_later,omitempty"`
 
-	later    []*consentv1.RecordedEvent // this id's subset of RecordedLater
+	later    []*consentv1.RecordedEvent // the events in RecordedLater that belong to this id
 	details  *consentv1.Explanation     // used for table output
 	byOthers []*consentv1.PersonEvent   // deciding events of other ids
 }
@@ -235,7 +235,8 @@ func allPermissions(ctx context.Context, c *cli.Context, subject string) ([]stri
 		return nil, err
 	}
 
-	// If a script passes an unset variable as the id, the permission becomes the first argument.
+	// Reject an id that is a permission name. This happens when a script passes an unset variable
+	// as the id, which shifts the arguments.
 	if slices.Contains(permissions, subject) {
 		return nil, cli.UsageErrorf("missing person id (%s is a permission): use "+
 			"'consentd check ID %[1]s'", subject)

@@ -29,8 +29,8 @@ type hindsightOutput struct {
 func explainByAnyPolicy(
 	ctx context.Context, server *cli.Connection, request *consentv1.ExplainRequest,
 ) (*consentv1.ExplainResponse, error) {
-	// Older servers don't report the fallback, so try without or_newest_policy first. A rejection
-	// shows that the fallback is needed.
+	// Older servers don't report whether they fell back to the newest policy. To find out, send the
+	// request without or_newest_policy first, and retry with it if that is rejected.
 	reply, err := server.Explain(ctx, request)
 	if request.GetAt() == nil || !errors.Is(err, client.ErrInvalid) {
 		return reply, err
@@ -50,8 +50,8 @@ func explainByAnyPolicy(
 		return reply, nil
 	}
 
-	// Older servers return the answer in in_hindsight. Their steps explain the answer for an empty
-	// record, and are dropped.
+	// Older servers return the answer in in_hindsight. Drop their explanation steps, which were
+	// computed for an empty record.
 	reply.ByNewestPolicy = true
 	for i, explanation := range reply.GetExplanations() {
 		if answer := explanation.GetInHindsight(); answer != nil {
@@ -79,8 +79,9 @@ func (out *Output) pastHeading() string {
 	}
 }
 
-// addLater adds to each answer the events that apply at the given time, but were recorded or
-// retracted after it. Links and the results of people.LearnedLater apply regardless of their time.
+// addLater annotates each answer with the events that occurred by the given time, but were recorded
+// or retracted afterward. Links and retroactive attributes (see people.LearnedLater) qualify even
+// if they occurred later.
 func (out *Output) addLater(history []*consentv1.RecordedEvent, at time.Time) {
 	learned := people.LearnedLater(history, at)
 	for _, recorded := range history {
@@ -108,8 +109,8 @@ func (out *Output) addLater(history []*consentv1.RecordedEvent, at time.Time) {
 	}
 }
 
-// changesHindsight reports whether an event that was recorded or retracted after at retroactively
-// changes the state as of at. learned is the result of people.LearnedLater.
+// changesHindsight reports whether an event changes the state at the given time retroactively,
+// because it was recorded or retracted later. learned is the result of people.LearnedLater.
 func changesHindsight(
 	recorded *consentv1.RecordedEvent, at time.Time, learned []*consentv1.RecordedEvent,
 ) bool {
@@ -122,8 +123,8 @@ func changesHindsight(
 		// later.
 		return retracted != nil && isAfter(retracted)
 	case retracted != nil:
-		// Recorded and retracted after at: the event affects neither the original decision nor the
-		// decision in hindsight.
+		// The event was both recorded and retracted after the queried time, so it affects neither
+		// the original decision nor the decision in hindsight.
 		return false
 	}
 

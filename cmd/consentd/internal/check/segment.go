@@ -274,7 +274,8 @@ type outcome struct {
 	rows   int
 }
 
-// segmentRow is a row with a pending check. With aliases, all rows of the list may be pending.
+// segmentRow is a row that awaits its check result. If the list has aliases, all of its rows may be
+// pending at once.
 type segmentRow struct {
 	subject, file string
 	line          int
@@ -383,8 +384,8 @@ func (s *segment) nextRow() (waiting *segmentRow, furtherIDs []string, ok bool) 
 	return &s.unanswered[len(s.unanswered)-1], row.AlsoKnownAs, true
 }
 
-// people yields each subject with its aliases. An unusable row gets an empty alias, which makes its
-// check fail: otherwise an opt-out could be missed.
+// people yields each subject with its aliases. For an unusable row it yields an invalid (empty)
+// alias, so that the check fails closed instead of missing an opt-out.
 func (s *segment) people(yield func(string, []string) bool) {
 	for {
 		row, furtherIDs, ok := s.nextRow()

@@ -13,9 +13,9 @@ import (
 
 // watcher keeps the answers for a list of subjects up to date.
 //
-// The SDK's near cache follows a replica's change stream, which identifies changed buckets of
-// subjects. It caches no records: replicas answer all checks, and return each subject's bucket. The
-// watcher stores 5 bytes per subject, plus the id.
+// The watcher uses the SDK's near cache only to learn which buckets of subjects have changed. It
+// caches no records: replicas answer all checks, and return each subject's bucket. Memory use is 5
+// bytes per subject, plus the id.
 //
 // Older replicas return no buckets. Any change then triggers a recheck of the whole list, throttled
 // to a 20 % duty cycle.
@@ -31,7 +31,7 @@ type watcher struct {
 	position   uint64           // log index that the answers reflect
 	reasons    []consent.Reason // per subject; 0 before the first answer
 	buckets    []uint32         // per subject
-	hasBuckets bool             // all buckets are known
+	hasBuckets bool             // every subject's bucket is known
 	// restoredBuckets holds, per subject, the bucket of the original form of a mangled id (16 for
 	// 16.0). Opt-outs under either form apply. It is nil if the list has no mangled ids.
 	restoredBuckets []uint32
@@ -49,8 +49,8 @@ const (
 	watchGroupSize = 5000
 	// watchInterval is the interval for polling the near cache for changes.
 	watchInterval = 100 * time.Millisecond
-	// watchRereadPause is the pause between full rechecks when buckets are unavailable, as a
-	// multiple of a recheck's duration.
+	// watchRereadPause throttles full rechecks, which run when the changed buckets are unknown.
+	// After a recheck, the watch pauses for this multiple of the recheck's duration.
 	watchRereadPause = 4
 )
 
@@ -88,7 +88,7 @@ func (w *watcher) begin(ctx context.Context) error {
 	return w.out.current(w.reasons)
 }
 
-// follow prints all answers, and then changes until it returns an error.
+// follow prints the current answers, and then prints each change until an error occurs.
 func (w *watcher) follow(ctx context.Context) error {
 	// streams returns a counter that increases when the change stream restarts or a backup is
 	// restored.

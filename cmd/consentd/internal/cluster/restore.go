@@ -90,7 +90,7 @@ func restore(
 	defer in.Close() //nolint:errcheck // read-only
 	progress := c.NewProgress()
 
-	// Servers before 0.5.0 may read only uncompressed backups.
+	// Decompress the backup for servers before 0.5.0, which may not support compression.
 	file := &backupInput{from: in, size: size, progress: progress}
 	var upload io.Reader = file
 	if now.GetRules() < uint32(consent.SeventhRules) {
@@ -238,7 +238,8 @@ func lostConnection(err error, addr string, isUploaded bool) error {
 }
 
 const (
-	// restoreStallTimeout limits the time without progress: a server retries each step for 30 s.
+	// restoreStallTimeout is the maximum time without progress. It exceeds the 30 s for which the
+	// server retries each step.
 	restoreStallTimeout = 45 * time.Second
 	// unseenBytesPerSecond is the assumed minimum rate at which a 0.5.0 server verifies and
 	// migrates a compressed backup. That version reports no progress during this phase.
@@ -250,8 +251,9 @@ const (
 
 // restoreWatch tracks a restore's progress by polling the replica that received the upload.
 type restoreWatch struct {
-	limit time.Duration // the longest time without progress
-	// unseenVerify extends the limit until the replica first reports progress.
+	limit time.Duration // maximum time without progress
+	// unseenVerify is extra time for backup verification. It is added to the timeout until the
+	// replica first reports progress.
 	unseenVerify time.Duration
 
 	work, applied uint64
@@ -348,7 +350,7 @@ func sendChunks(
 	in io.Reader, request *consentv1.RestoreRequest, send func(*consentv1.RestoreRequest) error,
 ) error {
 	for {
-		// A new buffer each time: gRPC may still be reading the previous one.
+		// Allocate a buffer per chunk, because gRPC may still be reading the previous one.
 		chunk := make([]byte, restoreChunkSize)
 		n, err := io.ReadFull(in, chunk)
 		if n > 0 {

@@ -280,7 +280,7 @@ func (out *clusterOutput) printSummary(w io.Writer) {
 		fmt.Fprintf(w, "restore:\t%d %% (%s are accepted)\n", *out.RestorePercent, accepted)
 	}
 
-	// The responding replica may have a lower bound than the cluster.
+	// Name the responding replica, because its staleness bound may be lower than the cluster's.
 	if out.MaxStaleness != nil {
 		fmt.Fprintf(w, "staleness bound:\t%s on %s\n", *out.MaxStaleness, out.NodeID)
 	}
@@ -495,7 +495,7 @@ func askForViews(ctx context.Context, c *cli.Context, servers []serveraddr.Addre
 			}
 			if err != nil {
 				text, _ := single.ErrorText(err)
-				views[i].Error, _, _ = strings.Cut(text, "\n") // the other lines are advice
+				views[i].Error, _, _ = strings.Cut(text, "\n") // drop the hint lines
 			}
 		})
 	}

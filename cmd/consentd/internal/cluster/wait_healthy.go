@@ -131,7 +131,7 @@ type replicaProgress struct {
 	members  map[string]*catchUp
 }
 
-// startSlot identifies a match of startProgress by its position and the total number of matches.
+// startSlot identifies a startProgress match within an error message, such as match 2 of 3.
 type startSlot struct{ position, of int }
 
 // catchUp is the progress of a member that hasn't applied the whole log.

@@ -193,7 +193,7 @@ func (j *job) nameRows(numbers []uint64) ([]importer.LaterRow, error) {
 		err = errors.New("the files or flags differ from the original import")
 	}
 	if err != nil {
-		rows, _ := unnamedRows(numbers) // can't fail without a list to read
+		rows, _ := unnamedRows(numbers) // reads no input, so it can't fail
 		return rows, fmt.Errorf("failed to look up the ids of the listed rows: %w", err)
 	}
 

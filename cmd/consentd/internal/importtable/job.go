@@ -27,7 +27,7 @@ type job struct {
 }
 
 func (j *job) close() {
-	_ = j.table.Close() // its temporary files are no longer needed
+	_ = j.table.Close() // best-effort removal of temporary files
 	j.server.Close()
 }
 

@@ -31,14 +31,15 @@ import (
 
 // follower records a stream of events.
 //
-// It writes the available lines while the next ones arrive, so a lone event is recorded immediately
-// and a fast stream is batched. It uses live imports, which tolerate resent lines and clock skew.
+// Each write sends the lines that have accumulated so far, so a lone event is recorded immediately
+// and a fast stream is batched. Writes use live imports, which tolerate resent lines and clock
+// skew.
 //
 // Printing a position acknowledges its line and all earlier lines. If the server can't accept a
-// line yet, no position is printed from that line on, but later lines are still recorded: a consent
-// that waits for a restore never delays a withdrawal. The whole backlog is then resent in order.
-// That is necessary because the server dates a future opt-out at its arrival, which may be before
-// the consent that it must override.
+// line yet, acknowledgments stop there, but later lines are still recorded, so a consent blocked by
+// a restore never delays a withdrawal. The whole backlog is later resent in order. This is
+// necessary because the server stamps a future-dated opt-out with its arrival time, which may
+// precede the consent that it must override.
 //
 // While the server rejects consents, the follower sends only blocking events, and retries the first
 // line of the backlog as a probe. If the backlog fills up, it drops lines rather than delay a
@@ -64,7 +65,7 @@ type follower struct {
 	failsStrict       bool            // an undefined name was seen with --strict
 
 	lostOptOuts int    // opt-outs recorded under a mangled id
-	firstLost   string // the first such line
+	firstLost   string // line of the first opt-out with a mangled id
 }
 
 const (
@@ -144,8 +145,8 @@ func (f *follower) run(ctx context.Context, lines <-chan streamLine) error {
 		from := len(f.open)
 		lines = f.receive(ctx, lines)
 
-		// Normally only new lines are sent. The backlog is resent when a retry is due, and in the
-		// last round.
+		// Normally only new lines are sent. Resend the whole backlog when a retry is due, and once
+		// more before exiting.
 		isLast := ctx.Err() != nil || slices.ContainsFunc(f.open, streamLine.isUnreadable)
 		if isLast || !time.Now().Before(f.retryAt) {
 			from = 0
@@ -191,7 +192,8 @@ func (f *follower) unreadableError(at int) error {
 			"restart %s", line.name(), line.err, f.resumeText())
 	}
 
-	// Resuming after this line would also skip earlier unrecorded lines, which may be opt-outs.
+	// Don't suggest resuming after this line. That would also skip the earlier unrecorded lines,
+	// which may be opt-outs.
 	if at > 0 {
 		return fmt.Errorf("%s may be an opt-out, and can't be recorded: %w.\nDon't skip it yet, "+
 			"because earlier lines aren't recorded either: restart %s", line.name(), line.err,
@@ -202,8 +204,8 @@ func (f *follower) unreadableError(at int) error {
 		line.err, f.resumeText())
 }
 
-// receive waits for a line or a retry, and adds the available lines to the backlog. It returns
-// lines, or nil once the channel is closed.
+// receive waits until a line arrives or a retry is due, and adds any available lines to the
+// backlog. It returns the channel to keep reading from, or nil once it is closed.
 func (f *follower) receive(ctx context.Context, lines <-chan streamLine) <-chan streamLine {
 	// The backlog stays full only if the server also rejects blocking events, so reading more would
 	// be pointless.
@@ -352,7 +354,8 @@ func (f *follower) isPermanent(err error) bool {
 	case codes.Unavailable, codes.DeadlineExceeded:
 		return apierrors.IsOtherCluster(err)
 	default:
-		// Before the first connection, assume a configuration error, such as a wrong --ca.
+		// If no connection has succeeded yet, treat the error as permanent. It is probably a
+		// misconfiguration, such as a wrong --ca.
 		return f.server == nil
 	}
 }
@@ -362,8 +365,8 @@ func (f *follower) reportWaiting(err error) {
 	text, _ := f.cli.ErrorText(err)
 	reason, _ := cli.StatusDetails(status.Convert(err))
 	if f.epoch != 0 && reason == "" && status.Code(err) == codes.Unavailable {
-		// A stopping server closes new connections, which would be misreported as a protocol
-		// mismatch.
+		// Replace the error text. A server that is shutting down closes new connections, which
+		// ErrorText would misreport as a protocol mismatch.
 		text = fmt.Sprintf("lost the connection to %s", f.cli.Addr)
 	}
 	if text == f.waitReason {
@@ -426,7 +429,7 @@ func (f *follower) write(
 	return nil
 }
 
-// selectLines returns the selected lines that have a valid event.
+// selectLines returns the lines that have a valid event and match the predicate.
 func selectLines(lines []streamLine, selected func(streamLine) bool) []*streamLine {
 	var found []*streamLine
 	for i := range lines {

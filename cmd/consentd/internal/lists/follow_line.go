@@ -58,8 +58,8 @@ func (l *streamLine) name() string {
 
 const (
 	maxStreamLine = 256 << 10 // bytes
-	// maxClockLead is how far the source's clock may be ahead. A consent dated up to that far in
-	// the future is held until its time.
+	// maxClockLead is how far ahead the source's clock may run. A consent dated up to this far in
+	// the future is delayed until its timestamp has passed.
 	maxClockLead = 10 * time.Second
 )
 
@@ -176,8 +176,8 @@ func splitStreamLine(text []byte) (position string, event []byte, err error) {
 	return position, event, nil
 }
 
-// sourceError returns the error that the producer reports in a line. With a position, the error
-// concerns only that message, so a plain restart would hit it again.
+// sourceError converts an error that the producer reported in the stream. An error with a position
+// is specific to that message and would recur after a restart, so it doesn't wrap errSourceFailed.
 func sourceError(position string, value json.RawMessage) error {
 	text := string(bytes.Trim(value, `"`))
 	if position != "" {

@@ -39,11 +39,11 @@ func (f *listFlags) loadAnswers(paths []string) (err error) {
 	return err
 }
 
-// withList opens a list and a connection, and passes them to use, along with the paths that were
-// read. If rereads is set, standard input is first copied to a temporary file.
+// withList opens a list and a server connection, and passes both to the callback, along with the
+// paths that were read. If rereads is set, standard input is first copied to a temporary file.
 //
-// On a terminal, it prompts for missing answers and saves them. Otherwise it writes the open
-// questions to the answers file, and their rows are skipped.
+// On a terminal, it prompts for missing answers and saves them. Otherwise it writes the unanswered
+// prompts to the answers file, and skips the affected rows.
 func withList(
 	ctx context.Context, c *cli.Context, f *listFlags, paths []string, rereads bool,
 	use func(server *client.Client, list *lists.Reader) error,
@@ -134,7 +134,8 @@ func (f *listFlags) loadPolicy(ctx context.Context, c *cli.Context) (hasPolicy b
 	return hasPolicy, nil
 }
 
-// mixesPurposes reports whether a list has rows for other purposes. Prompting can't fix that.
+// mixesPurposes reports whether a list contains rows for purposes other than the one being
+// imported. Interactive prompts can't resolve that.
 func mixesPurposes(list *lists.Reader) bool {
 	table := unclear.Of(list)
 	return table != nil && table.MixesPurposes
@@ -167,8 +168,8 @@ func (f *listFlags) openList(
 	return screens.ask(ctx, list, err)
 }
 
-// needsPrompts reports whether a mailing list has rows that need an answer or a date. The prompts
-// suit only mailing lists, so any other ambiguous table gets an error instead.
+// needsPrompts reports whether the user must clarify values or supply a date. Prompts support only
+// mailing lists, so it returns false for other ambiguous tables, which are rejected instead.
 func needsPrompts(list *lists.Reader) (needed bool, err error) {
 	if len(list.Questions()) > 0 || mixesPurposes(list) {
 		return unclear.Of(list) == nil, nil
@@ -221,8 +222,9 @@ func warnIgnoredAllRows(c *cli.Context, list *lists.Reader) {
 	}
 }
 
-// preview visits at most the given number of rows until visit returns false, and then rewinds the
-// list. ended is false if it hit the limit. A list that can't be rewound isn't read.
+// preview calls visit for the first rows of a list, up to the given limit or until visit returns
+// false, and then rewinds the list. It reports whether it stopped for a reason other than the
+// limit. It reads nothing if the list can't be rewound.
 func preview(list *lists.Reader, most int, visit func(lists.Row) bool) (ended bool, err error) {
 	if again, err := list.Rewind(); !again {
 		return false, err
@@ -238,7 +240,7 @@ func preview(list *lists.Reader, most int, visit func(lists.Row) bool) (ended bo
 	return ended, err
 }
 
-// saveAnswers writes the answers and the open questions of a list to a file.
+// saveAnswers writes the user's answers and the unanswered prompts to the answers file.
 func saveAnswers(c *cli.Context, f *listFlags, list *lists.Reader) {
 	if err := f.options.Answers.Save(f.answers, list); err != nil {
 		c.Messagef("consentd: failed to save the answers: %v: set --answers to another file", err)
@@ -265,7 +267,7 @@ type questionOutput struct {
 	option lists.Option // the missing option, if any
 }
 
-// questions are the open questions of a list, in order of appearance.
+// questions holds the issues in a list that the user must resolve, in order of appearance.
 type questions []questionOutput
 
 var missingFlags = map[lists.Option]string{
@@ -339,7 +341,7 @@ func (q *questions) addNotes(list *lists.Reader, answersPath string) {
 	}
 }
 
-// err returns an error with the steps that make all rows usable, or nil if there are none.
+// err returns an error that tells the user how to fix the unusable rows, or nil if there are none.
 func (q questions) err() error {
 	if len(q) == 0 {
 		return nil

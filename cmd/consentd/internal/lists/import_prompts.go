@@ -52,7 +52,7 @@ func (s *listPrompter) ask(
 		return nil, err
 	}
 
-	// Answers can lead to further questions.
+	// Loop, because the user's answers can raise new questions.
 	for len(list.Choices()) > 0 {
 		if err := s.askAboutFiles(ctx, list); err != nil {
 			return nil, errors.Join(err, list.Close())
@@ -62,7 +62,7 @@ func (s *listPrompter) ask(
 		}
 	}
 
-	// The proof matters only if the consents of the list are used.
+	// Ask for proof only if the list's consents will be imported.
 	options := &s.flags.options
 	if options.DenialsOnly || options.IsBought() || s.flags.proofAsked {
 		return list, nil
@@ -441,8 +441,8 @@ func (l *meaningLine) offers(word string) bool {
 	return isKnown
 }
 
-// proposeForTexts preselects a meaning for each unset value that accepts it. The values stay unset,
-// so that a later keyword can change them.
+// proposeForTexts makes word the default meaning of each column value that the user hasn't set,
+// where it is valid. A later keyword can still override the default.
 func (l *meaningLine) proposeForTexts(word string) {
 	for i := range l.texts {
 		text := &l.texts[i]
@@ -732,8 +732,8 @@ type proofQuestion struct {
 func proofQuestions(f *listFlags, undated int, gaps *proofGaps) []proofQuestion {
 	options := &f.options
 
-	// index is a position in proofFlags. Undated consents are checked separately, because their
-	// rows were rejected and aren't counted in gaps.
+	// isNeeded reports whether to prompt for proofFlags[index]. Undated consents always need the
+	// prompt, because their rows were rejected before their missing evidence was counted.
 	isNeeded := func(index int) bool { return undated > 0 || gaps.missing[index] > 0 }
 
 	setTime := func(text string) error {

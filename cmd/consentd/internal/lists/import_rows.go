@@ -29,7 +29,7 @@ type ImportOutput struct {
 	Rejects   []rejectOutput           `json:"rejects"`
 	Uncovered []importer.UncoveredName `json:"uncovered,omitempty"`
 	Lists     []fileOutput             `json:"lists,omitempty"`
-	LeftOut   []string                 `json:"left_out,omitempty"` // files without a list
+	LeftOut   []string                 `json:"left_out,omitempty"` // files that contain no list
 
 	importer.Contents
 
@@ -39,7 +39,7 @@ type ImportOutput struct {
 
 	// MissedPhones is the number of rows whose opt-out lacks a readable phone number.
 	MissedPhones int   `json:"missed_phones,omitempty"`
-	missedPhone  error // the first such row's error
+	missedPhone  error // error for the first unreadable phone number
 	// WithoutSaleDay is the number of rows with an undated sale.
 	WithoutSaleDay int `json:"without_sale_day,omitempty"`
 
@@ -180,8 +180,8 @@ func (i *importRun) exitError() error {
 	return nil
 }
 
-// printBlockedSubscribers prints the currently allowed people whom a bought list is about to block.
-// A failed lookup doesn't stop the import.
+// printBlockedSubscribers prints the existing subscribers who will be opted out by importing a
+// purchased list. A failed lookup doesn't stop the import.
 func (i *importRun) printBlockedSubscribers(ctx context.Context, server *client.Client) error {
 	if o := &i.flags.options; !o.IsBought() || o.IgnoreBought {
 		return nil
@@ -190,7 +190,7 @@ func (i *importRun) printBlockedSubscribers(ctx context.Context, server *client.
 		return err
 	}
 
-	// A dry run returns the decisions before and after each row.
+	// Dry-run each row to compare the decisions before and after it.
 	var unknown error
 	for row, err := i.list.Next(); err == nil; row, err = i.list.Next() {
 		if len(row.Events) == 0 {
@@ -331,7 +331,7 @@ func (i *importRun) printUndoAdvice(w io.Writer) {
 	out := &i.out
 	switch {
 	case i.flags.dryRun || out.Revision == "":
-		// Nothing was written.
+		// Nothing was written, so there is nothing to undo.
 	case out.Number == 0:
 		fmt.Fprintln(w, "import:\tcan't be undone, because a replica runs an older version, "+
 			"a disk is nearly full, or a backup is being restored")
@@ -344,7 +344,7 @@ func (i *importRun) printUndoAdvice(w io.Writer) {
 func (i *importRun) printRecorded(w io.Writer, would string) {
 	out := &i.out
 
-	// The counts cover all valid rows, so they are accurate only if every such row was written.
+	// The event counts cover all valid rows, so print them only if all those rows were written.
 	allWritten := out.Written > 0 && !out.isRestored && out.Unchanged+out.Superseded == 0
 	if counts := eventCounts(out.Events).text(); counts != "" && allWritten {
 		fmt.Fprintf(w, "%srecorded:\t%s\n", would, counts)
@@ -439,8 +439,8 @@ func (i *importRun) printProofAdvice(w io.Writer) {
 	}
 }
 
-// boughtText describes the effect of a bought list. ignored is the number of rows with ignored
-// events.
+// boughtText explains the effect of importing a purchased list, given the number of rows whose
+// events were ignored.
 func boughtText(o *lists.Options, ignored int) string {
 	if !o.IgnoreBought {
 		return "a bought list grants no consents. Its opt-outs and bounces apply, including to " +
@@ -506,8 +506,8 @@ func (i *importRun) addRejected(summary *importer.Summary, row *importer.Row) {
 	}
 }
 
-// addUsable counts an accepted row's missing details, and reports the row if it was only partly
-// used.
+// addUsable counts the details that an accepted row is missing, such as proof. It also reports the
+// row if part of it was skipped.
 func (i *importRun) addUsable(summary *importer.Summary, row *importer.Row) {
 	i.proofGaps.add(row.Events)
 	if len(row.Events) == 0 {
@@ -561,5 +561,5 @@ func partialText(row lists.Row) string {
 		row.LeftOut, rowReason(row.LeftOut))
 }
 
-// uncoveredTenant is the Kind of a tenant without a policy.
+// uncoveredTenant is the kind of undefined name that is reported if the tenant has no policy.
 const uncoveredTenant = "tenant"

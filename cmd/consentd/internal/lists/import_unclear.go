@@ -82,8 +82,8 @@ type explicitCommand struct {
 // unclearTableError returns the error for an ambiguous table. The message includes a command that
 // imports the table explicitly.
 //
-// Users will paste that command without reading the notes. So wherever a guess could lose an
-// opt-out or invent a consent, the command has a placeholder that makes it fail.
+// Users will paste the suggested command without reading the notes. Wherever a guess could lose an
+// opt-out or invent a consent, it therefore contains a placeholder that fails until replaced.
 func unclearTableError(table *unclear.Table, list *lists.Reader, f *importFlags) error {
 	repeatsIDs, err := hasRepeatedIDs(list)
 	if err != nil {
@@ -169,7 +169,8 @@ func (c *explicitCommand) suspectPurposes() {
 func (c *explicitCommand) unreadable() (parts []string) {
 	t := c.table
 	for _, name := range t.Header {
-		// t.Open is empty for a table that mixes purposes, because its rows aren't parsed.
+		// If the table mixes purposes, its rows aren't parsed and t.Open is empty, so treat every
+		// column as unresolved.
 		isOpen := t.MixesPurposes || slices.ContainsFunc(t.Open,
 			func(cell unclear.Cell) bool { return cell.Column == name })
 		isRead := slices.Contains([]string{t.Purpose, t.GrantedAt, t.RevokedAt}, name) ||

@@ -10,7 +10,7 @@ import (
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
-// maxSampledRows limits the extra pass that samples opt-outs.
+// maxSampledRows is the maximum number of rows to read when sampling opt-outs.
 const maxSampledRows = 20_000
 
 // warnUnknownIDs warns if almost none of the first opted-out ids has a record, which suggests a

@@ -53,15 +53,17 @@ labeled as estimates. A sample can miss a change that affects only a few people.
 }
 
 type applyOutput struct {
-	Tenant   string           `json:"tenant"`
-	Version  int64            `json:"version"`
-	ETag     string           `json:"etag"`
-	Revision string           `json:"revision"`
-	Changed  bool             `json:"changed"`
-	DryRun   bool             `json:"dry_run"`
-	Subjects int64            `json:"subjects"` // number of ids examined
-	Flips    []flipOutput     `json:"flips"`
-	Opened   *impact.People   `json:"opened"` // null if unchanged or not counted
+	Tenant   string       `json:"tenant"`
+	Version  int64        `json:"version"`
+	ETag     string       `json:"etag"`
+	Revision string       `json:"revision"`
+	Changed  bool         `json:"changed"`
+	DryRun   bool         `json:"dry_run"`
+	Subjects int64        `json:"subjects"` // number of ids examined
+	Flips    []flipOutput `json:"flips"`
+	// Opened counts the people whom the policy newly allows. It is null if the policy is unchanged
+	// or they weren't counted.
+	Opened   *impact.People   `json:"opened"`
 	Retitled []retitledOutput `json:"retitled"`
 	Added    []string         `json:"added"`   // permissions that the policy would add
 	Removed  []string         `json:"removed"` // permissions that the policy would remove
@@ -88,17 +90,19 @@ type retentionOutput struct {
 type estimateOutput struct {
 	SampledSubjects int64   `json:"sampled_subjects"`
 	SampledFraction float64 `json:"sampled_fraction"`
-	MayMiss         int64   `json:"may_miss"` // largest change, in ids, that the sample may miss
+	// MayMiss is how many ids a change may affect without showing up in the sample.
+	MayMiss int64 `json:"may_miss"`
 }
 
 // retitledOutput is a permission whose title changed without a new notice version.
 type retitledOutput struct {
 	Permission string `json:"permission"`
-	People     int64  `json:"people"` // consented under the old title, and still allowed
+	// People is the number of people who consented under the old title and are still allowed.
+	People int64 `json:"people"`
 }
 
-// flipOutput counts the subjects with the same change of decision. A decision is null if
-// the permission doesn't exist.
+// flipOutput counts the subjects whose decision changes in the same way. From or To is null if that
+// policy doesn't define the permission.
 type flipOutput struct {
 	Permission string  `json:"permission"`
 	From       *string `json:"from_decision"`

@@ -8,9 +8,9 @@ import (
 	"github.com/consentd/consentd/internal/yamldoc"
 )
 
-// deadBasisWarnings returns a warning for each permission whose legitimate interest is
-// undocumented, and so can never allow anything. The parser rejects other dead bases, but must
-// accept this one, because released versions did.
+// deadBasisWarnings warns about each permission whose legitimate interest is undocumented, because
+// such a basis never allows a use. The parser rejects other unusable bases, but accepts this one
+// for backward compatibility.
 func deadBasisWarnings(policy *consent.Policy, document []byte) (warnings []consent.Fault) {
 	root, invalid := yamldoc.Read(document)
 	if invalid != nil {

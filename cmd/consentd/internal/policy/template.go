@@ -83,8 +83,8 @@ type countryLaw struct {
 	Lines      string // marketing rules, indented for a policy
 }
 
-// countryLaws returns the countries' laws by country code. A country that only cites a law gets the
-// default rules from the first paragraph, which require consent.
+// countryLaws parses marketing_law.yaml into a map keyed by country code. An entry that only cites
+// a law inherits the default rules at the top of the file, which require consent.
 func countryLaws() map[string]countryLaw {
 	laws := map[string]countryLaw{}
 	paragraphs := strings.Split(strings.TrimSpace(marketingLaw), "\n\n")[1:]
@@ -113,7 +113,7 @@ type templateData struct {
 // templateChannel is a channel and the legal bases that any selected country allows for it.
 type templateChannel struct {
 	Kind  string
-	bases uint16 // a set of 1 << consent.Basis
+	bases uint16 // bitmask indexed by consent.Basis
 }
 
 // Has reports whether any selected country allows the basis.

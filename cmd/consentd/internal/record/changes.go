@@ -47,8 +47,8 @@ type answerOutput struct {
 // flags, --business and --similar-goods (widest).
 type answer struct{ usual, widest *consentv1.Answer }
 
-// text formats a.usual. It appends a.widest and the flag that produces it if only a.widest is
-// ALLOW, or if a.widest reveals an opt-out.
+// text formats the default check's result. If the most permissive check turns DENY into ALLOW or
+// reveals an opt-out, it appends that result and the flag that produces it.
 func (a answer) text() string {
 	text := answerText(a.usual)
 	needsFlag := !isAllowed(a.usual) && isAllowed(a.widest)
@@ -78,9 +78,10 @@ func isAllowed(a *consentv1.Answer) bool {
 // fewAnswers is the maximum number of decisions for which unchanged ones are listed too.
 const fewAnswers = 5
 
-// compare returns the answers that the event affects, and the changes, ordered by subject and then
-// as in the policy. If the event has an unknown name, the answers also include the likely intended
-// permissions, and all that are still allowed. It returns nil if the tenant has no policy.
+// compare returns the affected answers and their changes, sorted by subject and then in policy
+// order. If the event uses an undefined name, the answers also include the closest matching
+// permissions, and every permission that is still allowed. It returns nil if the tenant has no
+// policy.
 func (w *recordWrite) compare(
 	uncovered []uncoveredName,
 ) (held []answerOutput, changes []changeOutput) {
@@ -127,8 +128,8 @@ func (w *recordWrite) compare(
 			hasChanged := out.before.text() != out.after.text()
 			isConcerned := out.isNamed || hasChanged
 
-			// An opt-out with a misspelled name may have been meant for any permission that is
-			// still allowed.
+			// If the opt-out has a misspelled name, list every permission that is still allowed,
+			// since the user may have meant any of them.
 			mayBeMissed := len(misspelled) > 0 && out.after.mayAllow()
 			if listsAll || isConcerned || mayBeMissed {
 				held = append(held, out)
@@ -172,7 +173,7 @@ func newAnswerOutput(subject string, compared *consentv1.ComparedAnswer) answerO
 	}
 }
 
-// change returns the answers with the most permissive parameters, before and after the event.
+// change returns the result of the most permissive check, before and after the event.
 func (o *answerOutput) change() changeOutput {
 	from, to := o.before.widest, o.after.widest
 	return changeOutput{

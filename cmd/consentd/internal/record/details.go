@@ -20,7 +20,7 @@ import (
 
 // detail is a key=value argument that sets a rarely used event field. The key is the field's name.
 type detail struct {
-	key, value string // the value is an example
+	key, value string // value is an example for the help text
 	help       string
 	in         string // the event's submessage that contains the field; empty for the event itself
 }

@@ -20,7 +20,7 @@ const (
 	permissionsOnly scopeRule = iota
 	anyScope                  // permissions, purposes, channels, or everything with --all
 	wholeSubject              // the subject as a whole, without a scope
-	otherIDs                  // the subject as a whole, together with other ids
+	otherIDs                  // takes other ids as arguments instead of a scope
 )
 
 // verb is a subcommand of record, which writes one kind of event.

@@ -233,8 +233,8 @@ func linksBetween(
 	return between, nil
 }
 
-// idsByLink maps each link's identifier to the given ids whose history contains that link. It fails
-// if an id has none of the links.
+// idsByLink groups ids by the links in their histories, considering only the given links. It fails
+// if an id belongs to none of them.
 func idsByLink(
 	ctx context.Context, c *cli.Context, links []*consentv1.RecordedEvent, ids []string,
 ) (map[string]map[string]bool, error) {
@@ -265,8 +265,8 @@ func idsByLink(
 	return byLink, nil
 }
 
-// effectiveLinks returns the unretracted links in a subject's history. That includes ended links,
-// which still share earlier opt-outs.
+// effectiveLinks returns the unretracted links in a subject's history. It includes links that were
+// later unlinked, because their ids still share the earlier opt-outs.
 func effectiveLinks(
 	ctx context.Context, c *cli.Context, subject string,
 ) (links []*consentv1.RecordedEvent, err error) {

@@ -216,7 +216,7 @@ func settablePermissions(
 	return settable
 }
 
-// addAnswers checks a subject's permissions, and adds each answer to held.
+// addAnswers checks a subject's permissions, and stores the answers in the given map.
 func addAnswers(
 	ctx context.Context, server *cli.Connection, subject string, permissions []string,
 	held map[string]*consentv1.Answer,
@@ -242,8 +242,8 @@ func addAnswers(
 	return nil
 }
 
-// reportStillDenied prints the permissions that the consent string doesn't refuse, but that a
-// recorded opt-out still denies. It returns those for which the string grants consent.
+// reportStillDenied warns about permissions that stay denied by a recorded opt-out, even though the
+// consent string doesn't refuse them. It returns the subset that the string explicitly grants.
 func reportStillDenied(
 	c *cli.Context, request *consentv1.RecordSignalRequest, reply *consentv1.RecordSignalResponse,
 	held map[string]*consentv1.Answer, settable []string,

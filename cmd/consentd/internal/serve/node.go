@@ -238,8 +238,8 @@ func (r *replica) shutDown(node *cluster.Node, services *server.Server) error {
 	return r.Drain(services)
 }
 
-// closeWithin calls closing with a timeout, because a failed disk can block it. Exiting after the
-// timeout is safe, since all acknowledged writes are on disk.
+// closeWithin runs a close function with a timeout, because a failed disk can block it. Exiting
+// after the timeout is safe, since all acknowledged writes are on disk.
 func closeWithin(limit time.Duration, closing func() error) error {
 	closed := make(chan error, 1)
 	go func() { closed <- closing() }()

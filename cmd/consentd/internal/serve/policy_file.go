@@ -17,9 +17,9 @@ import (
 // The file is applied at startup only if it changed since this replica's last start, or if the
 // tenant has no policy. Otherwise a restart would undo a later `policy apply`.
 //
-// The file's checksum (the note) is saved after the policy is applied. After a crash in between,
-// the file looks changed again, so decide also searches the versions since the note for the file's
-// content. That search also detects a file that another replica has already applied.
+// The file's checksum is saved in a note after the policy is applied. A crash between the two steps
+// makes the file look changed again, so policyFile.decide also compares it with every policy
+// version created since the note. This also detects that another replica has applied the file.
 type policyFile struct {
 	node     policyNode
 	log      *slog.Logger

@@ -82,7 +82,7 @@ lost. Behind a load balancer, set --shutdown-delay.`,
 	return cmd
 }
 
-// replica is a running replica.
+// replica holds the runtime state of the serve command.
 type replica struct {
 	daemon.Endpoints
 	cli     *cli.Context
@@ -125,7 +125,7 @@ func serve(ctx context.Context, c *cli.Context, s *serveConfig) error {
 	go func() { r.served <- services.Serve(r.Listeners...) }()
 	err = r.run(ctx, node, services)
 	if errors.Is(err, errNodeFailed) {
-		return err // closing a failed node may hang
+		return err // skip Close, which may hang on a failed node
 	}
 
 	// Order matters. Keep serving peers for as long as the node runs. Remove the ready file before
@@ -283,7 +283,7 @@ type serveConfig struct {
 	maxConnectionAge time.Duration
 }
 
-// minConnectionAge prevents constant reconnects.
+// minConnectionAge is the lowest nonzero --max-connection-age. It prevents constant reconnects.
 const minConnectionAge = time.Second
 
 func (s *serveConfig) add(cmd *cobra.Command) {
@@ -291,8 +291,8 @@ func (s *serveConfig) add(cmd *cobra.Command) {
 	flags.BoolVar(&s.dev, "dev", false,
 		"run an in-memory server for development and tests; picks free ports and prints its "+
 			"addresses")
-	// --dev can't be set by a config file or the environment, because a replica would lose its
-	// data.
+	// Accept --dev only on the command line. A stray config or environment setting would make a
+	// real replica run in memory and lose its data.
 	cobra.CheckErr(flags.SetAnnotation("dev", cli.FlagOnly, []string{}))
 
 	flags.StringVar(&s.dataDir, "data-dir", "", "`DIR` to store data in; created if missing")
@@ -434,7 +434,8 @@ func (r *replica) printDev() error {
 	shown := &policy.Permissions[max(0, slices.IndexFunc(policy.Permissions,
 		func(p consent.Permission) bool { return slices.Contains(p.Bases, consent.BasisConsent) }))]
 
-	// A container listens on all interfaces, but its user connects to a port published on loopback.
+	// Print the loopback address instead of the wildcard. In a container, the server listens on all
+	// interfaces, but the user connects to a port published on loopback.
 	loopback := strings.NewReplacer("[::]:", "127.0.0.1:")
 	return r.cli.Print(nil, func(w io.Writer) {
 		fmt.Fprintf(w, `consentd is ready. Data is in memory and lost on exit. In another terminal:
