@@ -25,7 +25,7 @@ func (p *ServerProcess) FillMemory(t *testing.T) uint64 {
 		t.Fatal(err)
 	}
 
-	// The limit leaves a little less than the reserve, even if the usage falls a bit.
+	// Leave 8 MiB less than the reserve free, so that memory stays full if usage drops slightly.
 	used := kibibytes << 10
 	limit := 2 * used
 	for limit-used > memlimit.Reserve(limit)-8<<20 {

@@ -28,7 +28,7 @@ const runAsConsentd = "RUN_AS_CONSENTD"
 // Program returns the path to a consentd binary, building it on first use.
 type Program func() (path string, err error)
 
-// The programs that tests run. Releases have no race detector.
+// The binaries under test. Past releases are built without the race detector.
 var (
 	// Checked is the test binary itself, so it is race-enabled under go test -race.
 	Checked Program = os.Executable
@@ -145,7 +145,7 @@ func (p Program) Replica(t *testing.T, dataDir string, more ...string) *ServerPr
 	return p.ReplicaAt(t, "unix://"+filepath.Join(ShortDir(t), "s.sock"), dataDir, more...)
 }
 
-// ReplicaAt is Replica with a listen address.
+// ReplicaAt is like Replica, but listens on addr.
 func (p Program) ReplicaAt(t *testing.T, addr, dataDir string, more ...string) *ServerProcess {
 	t.Helper()
 	s := p.StartReplica(t, addr, dataDir, more...)
@@ -276,15 +276,15 @@ type Member struct {
 	Flags          []string
 }
 
-// Cluster consists of processes on this machine. They connect to each other over TCP, and serve
-// clients on unix sockets.
+// Cluster is a set of local replica processes. They connect to each other over TCP, and serve
+// clients on Unix sockets.
 type Cluster struct {
 	program  Program // binary for new members
 	Dir, Key string
 	Members  []*Member
 }
 
-// Cluster starts replicas with the same flags, which form a cluster.
+// Cluster starts a cluster of the given size, passing flags to every replica.
 func (p Program) Cluster(t *testing.T, size int, flags ...string) *Cluster {
 	t.Helper()
 	c := p.NewCluster(t)
@@ -360,7 +360,7 @@ type ClusterState struct {
 	Members           []MemberState
 }
 
-// MemberState is a member in a ClusterState.
+// MemberState is the status of one cluster member.
 type MemberState struct {
 	ID, Role      string
 	Healthy       bool
@@ -371,7 +371,7 @@ type MemberState struct {
 	MemoryLimitBytes *int64 `json:"memory_limit_bytes"`
 }
 
-// WaitStatus waits until a member says that the cluster has the expected status.
+// WaitStatus polls the cluster status on m until it satisfies the predicate, and returns it.
 func (c *Cluster) WaitStatus(
 	t *testing.T, m *Member, what string, as func(ClusterState) bool,
 ) (out ClusterState) {

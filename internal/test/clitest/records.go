@@ -105,7 +105,7 @@ func EventLines(name string, n int) string {
 	return text.String()
 }
 
-// WithdrawalLine returns a withdrawal with a scope as a line of NDJSON.
+// WithdrawalLine returns an NDJSON line for a withdrawal with the given scope.
 func WithdrawalLine(scope string) string {
 	return `{"subject": "anna@example.com", "kind": "EVENT_KIND_WITHDRAWN", ` +
 		`"occurred_at": "2026-01-10T09:00:00Z", "scope": {` + scope + "}}\n"

@@ -8,9 +8,9 @@ import (
 	"time"
 )
 
-// Net carries the messages between replicas. Each direction between two replicas is a link that can
-// be cut, delayed or held. A message that was sent arrives even if the sender has given up, as on a
-// real network. Its response is ignored then.
+// Net is a simulated network between replicas. Each one-way link can be cut, delayed or held. As on
+// a real network, a message is delivered even if the sender has stopped waiting, in which case the
+// response is discarded.
 type Net struct {
 	Affected    atomic.Int64 // messages that were subject to a fault
 	DropCommits atomic.Bool  // drop messages that only carry a commit index
@@ -64,7 +64,7 @@ func (n *Net) link(from, to string) *Link {
 	return l
 }
 
-// Change changes a link. f is called with the link locked.
+// Change calls f to modify a link, with the link's lock held.
 func (n *Net) Change(from, to string, f func(*Link)) {
 	l := n.link(from, to)
 	l.mu.Lock()
@@ -73,7 +73,7 @@ func (n *Net) Change(from, to string, f func(*Link)) {
 }
 
 // carry applies the link's faults to a message, and then calls deliver. The message is dropped if
-// the link is cut at send time or, unless the message was held, at delivery time.
+// the link is cut at send time or at delivery time. A held message survives a later cut.
 func (n *Net) carry(from, to string, deliver func()) {
 	l := n.link(from, to)
 	n.messages.Go(func() {
@@ -106,8 +106,8 @@ func (n *Net) carry(from, to string, deliver func()) {
 	})
 }
 
-// Exchange calls handle on the other replica, and returns the result if request and response arrive
-// before the context ends.
+// Exchange simulates an RPC that is served by handle. It returns the context's error if the round
+// trip doesn't complete in time.
 func Exchange[T any](
 	ctx context.Context, n *Net, from, to string, handle func() (T, error),
 ) (value T, err error) {

@@ -25,7 +25,7 @@ type Transport struct {
 	net                  *Net
 	id                   string
 	consumer             chan raft.RPC
-	open                 context.Context // ends with Close
+	open                 context.Context // canceled by Close
 	close                context.CancelFunc
 	mu                   sync.Mutex
 	heartbeat            func(raft.RPC)
@@ -128,7 +128,7 @@ func (t *Transport) Close() error {
 // Consumer implements raft.Transport.
 func (t *Transport) Consumer() <-chan raft.RPC { return t.consumer }
 
-// Inject returns the other end of Consumer.
+// Inject returns the send side of the Consumer channel, so that tests can inject RPCs.
 func (t *Transport) Inject() chan<- raft.RPC { return t.consumer }
 
 // AppendEntriesPipeline implements raft.Transport.
@@ -179,7 +179,8 @@ func (t *Transport) InstallSnapshot(
 	id raft.ServerID, _ raft.ServerAddress, args *raft.InstallSnapshotRequest,
 	resp *raft.InstallSnapshotResponse, data io.Reader,
 ) error {
-	text, err := io.ReadAll(data) // the sender may close data while the receiver still reads
+	// Buffer the snapshot, because the sender may close it while the receiver is still reading.
+	text, err := io.ReadAll(data)
 	if err != nil {
 		return err
 	}

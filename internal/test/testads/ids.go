@@ -11,13 +11,13 @@ import (
 	"strings"
 )
 
-// IDFormat is a format of ordinary ids.
+// IDFormat generates valid ids in one format, such as UUIDs.
 type IDFormat struct {
 	Name string
 	draw func(r *rand.Rand) string
 }
 
-// IDs returns n ids of the format.
+// IDs generates n ids in this format.
 func (f IDFormat) IDs(n int) []string {
 	r := rand.New(rand.NewPCG(1, uint64(len(f.Name))))
 	ids := make([]string, n)
@@ -27,8 +27,9 @@ func (f IDFormat) IDs(n int) []string {
 	return ids
 }
 
-// IDFormats lists common formats. Where possible, each generates its worst case: ids that resemble
-// a placeholder, because they begin and end with a zero, or end like "null".
+// IDFormats lists generators for common id formats. Where possible, they produce the worst case for
+// placeholder detection: ids that begin and end with a zero, or end in a null-like word such as
+// "nan".
 var IDFormats = []IDFormat{
 	{"uuid", UUID},
 	{"uuid-zeros", func(r *rand.Rand) string { return "0" + UUID(r)[1:35] + "0" }},
@@ -74,7 +75,7 @@ func randomBytes(r *rand.Rand, n int) []byte {
 	return bytes
 }
 
-// PlainIDs returns ids of the same lengths as others, with lowercase letters and digits only.
+// PlainIDs returns lowercase alphanumeric ids whose lengths match those of the given ids.
 func PlainIDs(like []string) []string {
 	plain := make([]string, len(like))
 	for i, id := range like {

@@ -10,7 +10,7 @@ import (
 	"github.com/consentd/consentd/internal/test/testtcf"
 )
 
-// Policy is an ad server's policy, with the two Permissions. Its own vendor is OwnVendor.
+// Policy is the policy for an ad server with the vendor id OwnVendor. It defines both Permissions.
 const Policy = `
 tcf: {vendor: 755, consent: [1, 3, 4], interest: [2, 7, 9, 10], flexible: [2, 7, 9, 10]}
 purposes:
@@ -30,7 +30,7 @@ purposes:
     gpc: objection
 `
 
-// lastVendor is the largest id in the Global Vendor List of the requests.
+// lastVendor is the highest vendor id in the generated Global Vendor List.
 const lastVendor = 1500
 
 // PolicyWithVendors returns Policy with 1,500 vendor registrations, distributed like those of real
@@ -80,7 +80,7 @@ type Request struct {
 	Vendors        []uint32 // 50 bidders, ascending
 }
 
-// Shape is a kind of consent dialog.
+// Shape describes a consent dialog by its number of vendors and publisher restrictions.
 type Shape struct {
 	Name         string
 	vendors      int // number of vendors that the dialog lists
@@ -105,7 +105,7 @@ func (s Shape) Requests(n int) []Request {
 func (s Shape) request(r *rand.Rand) Request {
 	const (
 		bidders  = 50
-		unlisted = 3 // bidders that the dialog doesn't list
+		unlisted = 3 // bidders missing from the consent dialog
 	)
 	others := slices.DeleteFunc(r.Perm(lastVendor), func(id int) bool {
 		return id == 0 || id == OwnVendor

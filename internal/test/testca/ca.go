@@ -16,11 +16,11 @@ import (
 	"time"
 )
 
-// Files name the PEM files of a certificate.
+// Files holds the paths of a certificate's PEM files.
 type Files struct {
 	Cert string
 	Key  string // the private key of Cert
-	CA   string // the certificate of the authority
+	CA   string // the CA certificate
 }
 
 // CA is a certificate authority.
@@ -29,7 +29,7 @@ type CA struct {
 	key         *ecdsa.PrivateKey
 }
 
-// New creates a CA. Edits change its certificate before it is signed.
+// New creates a CA. The optional edit functions modify its certificate before it is signed.
 func New(tb testing.TB, edits ...func(*x509.Certificate)) *CA {
 	tb.Helper()
 	template := &x509.Certificate{
@@ -43,7 +43,8 @@ func New(tb testing.TB, edits ...func(*x509.Certificate)) *CA {
 	return c
 }
 
-// Issue writes the files of a node's certificate. Edits change the certificate before it is signed.
+// Issue creates a node certificate and writes its PEM files. The optional edit functions modify the
+// certificate before it is signed.
 func (c *CA) Issue(tb testing.TB, nodeID string, edits ...func(*x509.Certificate)) *Files {
 	tb.Helper()
 	dir := tb.TempDir()

@@ -29,7 +29,7 @@ func Seed(t *testing.T) uint64 {
 	return seed
 }
 
-// Config returns how much unsynced data survives a power loss: often nothing, sometimes all.
+// Config returns a random crash configuration, in which 0% to 100% of unsynced data survives.
 func Config(rng *rand.Rand) vfs.CrashCloneCfg {
 	percent := []int{0, 0, 25, 50, 75, 100}[rng.IntN(6)]
 	return vfs.CrashCloneCfg{

@@ -11,8 +11,8 @@ import (
 	"github.com/consentd/consentd/consent"
 )
 
-// History is a sequence of states, of which the last is the newest. Its subjects are numbers. It
-// isn't safe for concurrent use.
+// History is a sequence of states, oldest first. Subjects are identified by number. It isn't safe
+// for concurrent use.
 type History struct{ States []State }
 
 // State is the replicated state at a revision.
@@ -20,11 +20,11 @@ type State struct {
 	At         consent.Revision
 	Changed    []int // the subjects that changed at this revision
 	AckedAt    time.Time
-	Policy     int64    // version of the policy of the only tenant
-	lastChange []uint64 // by subject: the index of its last change, or 0
+	Policy     int64    // the tenant's policy version
+	lastChange []uint64 // log index of each subject's last change, or 0
 }
 
-// New returns a history that begins at a revision, without records.
+// New returns an empty history that starts at the given revision.
 func New(at consent.Revision, subjects int) *History {
 	return &History{States: []State{{
 		At: at, AckedAt: time.Now(), Policy: 1, lastChange: make([]uint64, subjects),
@@ -34,7 +34,8 @@ func New(at consent.Revision, subjects int) *History {
 // Newest returns the newest state.
 func (h *History) Newest() *State { return &h.States[len(h.States)-1] }
 
-// Add appends a state in which the given subjects changed, advancing the log index by indexes.
+// Add advances the log index by the given amount, and appends a state in which the given subjects
+// changed.
 func (h *History) Add(indexes uint64, changed ...int) *State {
 	next := *h.Newest()
 	next.At.Index += indexes
@@ -48,7 +49,7 @@ func (h *History) Add(indexes uint64, changed ...int) *State {
 	return h.Newest()
 }
 
-// AddRandom adds a random write or, less often, a version of the policy or a restored backup.
+// AddRandom appends a random write or, less often, a policy update or a restore.
 func (h *History) AddRandom(random *rand.Rand) *State {
 	indexes := 1 + random.Uint64N(3)
 	switch r := random.Float64(); {
@@ -89,15 +90,15 @@ func (s *State) Record(subject int) consent.Record {
 	return record
 }
 
-// Tenant returns the tenant of the state.
+// Tenant returns the test tenant, with this state's epoch and policy version.
 func (s *State) Tenant() *consent.Tenant {
 	return &consent.Tenant{
 		Name: "shop", Number: 1, Epoch: s.At.Epoch, Policy: &consent.Policy{Version: s.Policy},
 	}
 }
 
-// JudgeView returns an error unless the view is a state of the history, and includes all states
-// that were acknowledged before its FreshAsOf.
+// JudgeView verifies that v matches a state in the history, and that no later state was
+// acknowledged before v.FreshAsOf.
 func (h *History) JudgeView(v consent.View) error {
 	i, found := h.Find(v.Revision)
 	if !found {

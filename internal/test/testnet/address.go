@@ -20,7 +20,7 @@ var host = sync.OnceValue(func() string {
 	if err != nil {
 		return "127.0.0.1"
 	}
-	_ = listener.Close() // nobody has connected
+	_ = listener.Close() // the listener was only a probe
 	return own
 })
 
@@ -49,8 +49,8 @@ func isFree(address string) bool {
 	}
 	defer listener.Close()
 
-	// A process that is forked meanwhile keeps a copy of the socket until its exec. So Close may
-	// not free the port at once, but on Linux a shutdown does.
+	// A concurrently forked process holds a copy of the socket until it calls exec, so Close may
+	// not release the port immediately. On Linux, shutting the socket down does.
 	if file, err := listener.(*net.TCPListener).File(); err == nil {
 		defer file.Close()
 		if socket, err := net.FileConn(file); err == nil {

@@ -137,7 +137,7 @@ func (p *Proxy) write(ctx context.Context, to net.Conn, chunks <-chan chunk) {
 	}
 }
 
-// waitUntilThawed returns false if the context ends first.
+// waitUntilThawed blocks while the proxy is frozen. It returns false if ctx is done first.
 func (p *Proxy) waitUntilThawed(ctx context.Context) bool {
 	p.mu.Lock()
 	thawed := p.thawed

@@ -19,7 +19,7 @@ const (
 
 const (
 	chunk  = 20 * time.Microsecond // minimum time between clock reads
-	window = 25                    // chunks of each goroutine that are measured together
+	window = 25                    // chunks per goroutine in one measurement
 	phase  = 20 * window           // chunks per goroutine before switching between one and all CPUs
 )
 
@@ -70,8 +70,8 @@ func chunkSize(operation func(int)) int {
 // shortest runs the operations concurrently for one phase, each pinned to a CPU. It returns the
 // nanoseconds per operation in the fastest window.
 //
-// Each turn varies the CPU assignment, because one CPU may be slower, and the stack offsets: see
-// package stripes.
+// Each turn rotates the CPU assignment, because one CPU may be slower. It also varies the
+// goroutines' stack depths (see package stripes).
 func shortest(operations []func(int), size, turn int) float64 {
 	ended := make([][]time.Duration, len(operations))
 	var begun atomic.Int64
@@ -97,7 +97,7 @@ func shortest(operations []func(int), size, turn int) float64 {
 	return shortestWindow(ended, size)
 }
 
-// deeper calls a function after it has used some 2 KiB of stack for each level.
+// deeper calls f with about 2 KiB of extra stack in use per level.
 //
 //go:noinline
 func deeper(levels int, f func()) {

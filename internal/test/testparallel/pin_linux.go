@@ -6,9 +6,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// pin binds the goroutine to the n-th CPU that the process may use. Otherwise the kernel may
-// leave all goroutines on one CPU for seconds while other processes use the rest. The thread
-// ends with the goroutine, because it stays locked.
+// pin binds the goroutine to the n-th CPU in the affinity mask. Otherwise the kernel may leave all
+// goroutines on one CPU for seconds while other processes use the rest. The OS thread is never
+// unlocked, so it exits with the goroutine.
 func pin(n int) {
 	runtime.LockOSThread()
 	var allowed unix.CPUSet

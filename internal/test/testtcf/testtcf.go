@@ -10,11 +10,11 @@ import (
 	"time"
 )
 
-// GPP strings of visitors from the US. They have no date.
+// Sample GPP strings for US visitors. They carry no timestamp.
 const (
-	DoNotSell     = "DBABBg~BVUAAABY.QA" // section 8, California
-	MaySell       = "DBABBg~BVoAAABY.QA" // the same section without an opt-out
-	TexasNoOptOut = "DBABEw~BVoAAAWA.QA" // section 16
+	DoNotSell     = "DBABBg~BVUAAABY.QA" // GPP section 8 (California), opted out
+	MaySell       = "DBABBg~BVoAAABY.QA" // GPP section 8 (California), not opted out
+	TexasNoOptOut = "DBABEw~BVoAAAWA.QA" // GPP section 16
 )
 
 // Choice is a person's choice in a consent dialog.
@@ -68,11 +68,11 @@ func RejectAll(at time.Time) Choice { return Choice{At: Day(at), Disclosed: []in
 func (c Choice) String() string {
 	const (
 		header          = "000010"                                   // version 2
-		dialog          = "000100101100" + "000000000010" + "000001" // id 300, version, screen
-		scopeNoFeatures = "10" + "000000000000"                      // for this site alone
+		dialog          = "000100101100" + "000000000010" + "000001" // CMP id 300, version, screen
+		scopeNoFeatures = "10" + "000000000000"                      // service-specific scope
 		germany         = "000011000100"
 	)
-	// The language is EN, and the policy's version is 4.
+	// Encode the language (EN), the vendor list version, and the TCF policy version (4).
 	textsAndPolicy := "000100001101" + fmt.Sprintf("%012b", cmp.Or(c.ListVersion, 7)) + "000100"
 	tenths := fmt.Sprintf("%036b", c.At.UnixMilli()/100)
 	notAsked := "0"

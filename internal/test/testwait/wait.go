@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// For polls until holds returns true, and fails the test after a minute. what describes the
-// condition in the failure message.
+// For polls a condition until it is true. After a minute, it fails the test with the given
+// description.
 func For(tb testing.TB, what string, holds func() bool) {
 	tb.Helper()
 	for began := time.Now(); !holds(); time.Sleep(time.Millisecond) {

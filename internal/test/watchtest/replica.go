@@ -20,7 +20,7 @@ import (
 // Replica is a WatchService whose streams are controlled by the test.
 type Replica struct {
 	consentv1.UnimplementedWatchServiceServer
-	Opened chan *Stream // each stream that the client opens
+	Opened chan *Stream // receives each stream that the client opens
 	// OnFill handles Fill requests.
 	OnFill func(context.Context, *consentv1.FillRequest) (*consentv1.FillResponse, error)
 }
@@ -34,8 +34,8 @@ type Stream struct {
 	Pings    chan *consentv1.WatchPing
 	Fills    chan *consentv1.WatchFills
 	Out      chan *consentv1.WatchResponse
-	Over     chan error    // ends the stream
-	Gone     chan struct{} // closed when the client has left
+	Over     chan error    // send on it to end the stream
+	Gone     chan struct{} // closed when the client disconnects
 }
 
 // NewReplica serves a Replica over an in-memory connection until the test ends.
@@ -128,7 +128,7 @@ func (f *Replica) Next(t *testing.T) *Stream {
 	return s
 }
 
-// receive returns the next value of a channel, and fails after a minute.
+// receive receives from a channel, and fails the test if that takes more than a minute.
 func receive[T any](t *testing.T, what string, from <-chan T) T {
 	t.Helper()
 	select {
@@ -140,7 +140,7 @@ func receive[T any](t *testing.T, what string, from <-chan T) T {
 	}
 }
 
-// Send sends messages with their sequence numbers.
+// Send assigns sequence numbers to messages and sends them.
 func (s *Stream) Send(messages ...*consentv1.WatchResponse) {
 	s.sendMu.Lock()
 	defer s.sendMu.Unlock()
@@ -181,7 +181,7 @@ func Reset(epoch, position uint64, tenants ...*consentv1.WatchTenant) *consentv1
 	return &consentv1.WatchResponse{Message: &consentv1.WatchResponse_Reset_{Reset_: reset}}
 }
 
-// Changes returns a message of the changes up to a position. Buckets are ascending.
+// Changes returns a WatchChanges message that advances to position. buckets must be sorted.
 func Changes(
 	position uint64, buckets []uint32, tenants ...*consentv1.WatchTenant,
 ) *consentv1.WatchResponse {
@@ -191,7 +191,7 @@ func Changes(
 	return &consentv1.WatchResponse{Message: &consentv1.WatchResponse_Changes{Changes: changes}}
 }
 
-// CaughtUp returns the message after which a stream is up to date.
+// CaughtUp returns the message that marks the end of a stream's catch-up phase.
 func CaughtUp() *consentv1.WatchResponse {
 	return &consentv1.WatchResponse{
 		Message: &consentv1.WatchResponse_CaughtUp{CaughtUp: &consentv1.WatchCaughtUp{}},
@@ -210,7 +210,7 @@ func Pong(ping *consentv1.WatchPing, position uint64, age time.Duration) *consen
 	return &consentv1.WatchResponse{Message: &consentv1.WatchResponse_Pong{Pong: pong}}
 }
 
-// EncodeBuckets encodes ascending buckets.
+// EncodeBuckets delta-encodes sorted bucket numbers as varints.
 func EncodeBuckets(buckets []uint32) []byte {
 	var text []byte
 	last := uint32(0)
@@ -221,10 +221,10 @@ func EncodeBuckets(buckets []uint32) []byte {
 	return text
 }
 
-// Policy is the policy of each Tenant.
+// Policy is the policy document that all fake tenants share.
 const Policy = "purposes:\n  newsletter: {bases: [consent]}\n"
 
-// Tenant returns a tenant with a version of Policy, or without a policy for version 0.
+// Tenant returns a tenant that uses Policy at the given version. Version 0 means no policy.
 func Tenant(name string, number uint32, version int64) *consentv1.WatchTenant {
 	t := &consentv1.WatchTenant{Name: name, Number: number, PolicyVersion: version}
 	if version > 0 {
