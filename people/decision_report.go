@@ -36,8 +36,8 @@ type DecisionReport struct {
 	// Elsewhere is the decision for a linked id, if it is more permissive than this id's.
 	Elsewhere *Answer
 
-	// Then is the decision that a check returned at the time, if it differs because events were
-	// recorded or retracted later.
+	// Then is the decision that a check returned at the time. It is set only if events recorded or
+	// retracted since have changed the outcome.
 	Then *consentv1.Answer
 	// Policy is the policy version that was applied, without its document, or nil if there is none.
 	// ByLaterRules is set if At precedes the first version, in which case the newest is applied.
@@ -47,10 +47,12 @@ type DecisionReport struct {
 	// Events lists the events for the permission, oldest first, excluding uses.
 	Events []*consentv1.RecordedEvent
 
-	policy    *consent.Policy            // parsed form of Policy
-	newest    *consent.Policy            // supplies the letter's sender and the notice texts
-	lastSale  *consent.Date              // as of At; may be derived from another attribute's date
-	elsewhere []*consentv1.RecordedEvent // see replayer
+	policy *consent.Policy // parsed form of Policy
+	newest *consent.Policy // supplies the letter's sender and the notice texts
+	// lastSale is the date of the last sale as of the report's time. It may be derived from another
+	// attribute's date.
+	lastSale  *consent.Date
+	elsewhere []*consentv1.RecordedEvent // attribute events of linked ids
 	mayDiffer bool                       // the server is too old to report decisions for linked ids
 
 	guardianRefused bool // see hasGuardianRefusal

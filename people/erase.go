@@ -95,7 +95,8 @@ func (t *Tenant) receipts(
 		return nil, err
 	}
 
-	// The server erases a long history in steps, and may respond before it has finished.
+	// The server erases a long history in batches, and may respond before it has finished. In that
+	// case, predict what remains instead of reading it back.
 	isErasedInSteps := func(h holding) bool { return len(h.events) >= 10_000 }
 	var after []holding
 	if r.GetValidateOnly() || slices.ContainsFunc(before, isErasedInSteps) {

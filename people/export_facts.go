@@ -10,7 +10,7 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 )
 
-// asImported returns events as another tenant stores them.
+// asImported converts events to the form in which an importing tenant would store them.
 func asImported(events []*consentv1.Event) []consent.Event {
 	history := make([]consent.Event, len(events))
 	for i, e := range events {
@@ -24,8 +24,8 @@ func hasUndatedFacts(e *consentv1.Event) bool {
 	return e.GetAttributes() != nil && (e.GetStamped() || e.GetUndated())
 }
 
-// withoutRepeatedFacts removes attribute values that this tenant ignores, but the target would
-// apply. They are replays of a retracted or undone event, which isn't exported.
+// withoutRepeatedFacts removes attribute values that this tenant ignores as replays of a retracted
+// or undone event. That event isn't exported, so the importing tenant would apply them.
 func withoutRepeatedFacts(s *Subject, events []*consentv1.Event) []*consentv1.Event {
 	if !slices.ContainsFunc(events, hasUndatedFacts) {
 		return events

@@ -110,7 +110,7 @@ func (w *Renderer) dataTexts() (list []pageTexts) {
 			return question.of(p).In(w.tag)
 		})
 		if len(lines) == 0 {
-			// Without a policy, print one blank line.
+			// There is no policy to supply the text, so leave a blank to fill in.
 			lines = []textLine{{}}
 		}
 		list = append(list, pageTexts{w.say(question.name), lines})
@@ -197,7 +197,7 @@ func (w *Renderer) afterDenial(v *PastDecision) string {
 	return w.dated(sentence, when)
 }
 
-// denialWords holds the sentences for a use after an opt-out, by reason.
+// denialWords maps a denial reason to the sentence that explains why a past use wasn't allowed.
 var denialWords = map[consent.Reason]words{
 	consent.ReasonWithdrawn:         optedOut,
 	consent.ReasonRefused:           optedOut,

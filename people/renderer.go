@@ -27,11 +27,11 @@ type Renderer struct {
 
 // AnswerText is a rendered answer.
 type AnswerText struct {
-	Permission string // as in the policy
+	Permission string // the name in the policy
 	Title      string
 	Allowed    bool
 	Partly     bool   // allowed only for a business, or for goods similar to those bought
-	Only       string // what Partly is limited to, such as "Only for similar goods"
+	Only       string // the limitation if Partly is set, such as "Only for similar goods"
 	Unclear    bool   // see PastDecision
 	Why        string
 	Hindsight  *AnswerText // the reevaluated decision, if it differs
@@ -98,7 +98,7 @@ func permissionNames(p *consent.Policy) (names []string) {
 // Policy returns the renderer's policy, or nil if it couldn't be read.
 func (w *Renderer) Policy() *consent.Policy { return w.policy }
 
-// Often summarizes repeated uses. what is the text for a single use.
+// Often summarizes repeated uses by appending a count and a date range to the text for one use.
 func (w *Renderer) Often(what string, times int, first, last time.Time) string {
 	from, to := w.day(first.In(w.zone)), w.day(last.In(w.zone))
 	if from == to {
@@ -118,7 +118,7 @@ func (w *Renderer) Month(t time.Time) string {
 	return fmt.Sprint(w.say(months[t.Month()-1]), " ", t.Year())
 }
 
-// use returns the sentence for a use: a message, a call or any other kind.
+// use returns the format string for a recorded use, worded for its channel (such as a call).
 func (w *Renderer) use(scope *consentv1.Scope) words {
 	for _, name := range scope.GetPermissions() {
 		_, channel := consent.SplitPermission(name)

@@ -41,7 +41,7 @@ type PastDecision struct {
 	record      consent.Record
 }
 
-// widest is the most permissive check.
+// widest holds the most permissive check parameters: a business recipient and similar goods.
 var widest = consent.Question{SubjectType: consent.Business, SimilarGoods: true}
 
 // replayer evaluates past decisions for one id by replaying its history locally. Querying the
@@ -85,7 +85,7 @@ func (t *Tenant) newReplayer(
 
 		switch event.Kind {
 		case consent.Linked, consent.Unlinked:
-			// Opt-outs from linked ids are passed in denials.
+			// Skip link events. The caller passes the linked ids' opt-outs separately.
 		case consent.Used:
 			replay.uses = append(replay.uses, event)
 		case consent.Erased:
@@ -185,8 +185,8 @@ func (r *replayer) decideWithAge(
 		decision.Since = time.Time{}
 	}
 
-	// A birth date derived from a stated age can be up to a year too late. The decision is unclear
-	// if the earliest possible birth date would be allowed.
+	// A birth date derived from a stated age can be up to a year too late. Mark the decision as
+	// unclear if the use would be allowed with the earliest possible birth date.
 	decision.Unclear = isAgeReason(decision.Reason) &&
 		r.older(1, true).decide(permission, at, q).Allowed
 
@@ -209,7 +209,7 @@ func (r *replayer) older(years int, onlyStated bool) *replayer {
 	return &older
 }
 
-// isLinkedRefusal reports whether an event is the copy of a guardian's refusal under a linked id.
+// isLinkedRefusal reports whether event duplicates a guardian's refusal recorded under a linked id.
 func (r *replayer) isLinkedRefusal(event consent.Event) bool {
 	return isRefusal(event) && slices.ContainsFunc(r.linked, func(other consent.Event) bool {
 		return isRefusal(other) && other.OccurredAt == event.OccurredAt
@@ -255,9 +255,9 @@ func (f *File) markGuardianRefusals(i int) {
 	}
 }
 
-// bornEarlier returns a copy of events with each birth date moved back by years, minus one day.
-// With one year, that is the earliest date that matches a stated age. With onlyStated, real birth
-// dates are unchanged.
+// bornEarlier returns a copy of events with each birth date moved back by the given number of
+// years, less one day. For years == 1, this gives the earliest birth date consistent with a stated
+// age. If onlyStated is set, only dates derived from a stated age are moved.
 func bornEarlier(events []consent.Event, years int, onlyStated bool) []consent.Event {
 	events = slices.Clone(events)
 	for i, event := range events {
@@ -276,8 +276,8 @@ func bornEarlier(events []consent.Event, years int, onlyStated bool) []consent.E
 	return events
 }
 
-// historyAt returns the events up to at, plus later attributes that apply retroactively, such as a
-// birth date.
+// historyAt returns the events up to the given time, plus later attributes that apply
+// retroactively, such as a birth date.
 func historyAt(events []consent.Event, at consent.Time) []consent.Event {
 	history := slices.Clone(events[:before(events, at)])
 	for _, learned := range consent.LearnedLater(events, at) {
@@ -286,8 +286,8 @@ func historyAt(events []consent.Event, at consent.Time) []consent.Event {
 	return history
 }
 
-// decide evaluates a permission as of at, excluding any use recorded at that exact time. It returns
-// nil if the decision can't be reconstructed.
+// decide evaluates a permission as of the given time, excluding any use recorded at that exact
+// time. It returns nil if the decision can't be reconstructed.
 func (r *replayer) decide(permission string, at consent.Time, q consent.Question) *PastDecision {
 	version, isLater := r.versionAt(at)
 	rules := r.bound[version.GetVersion()].Permission(permission)
@@ -355,7 +355,7 @@ func (r *replayer) otherOptOut(decision *PastDecision, q consent.Question) *cons
 	return nil
 }
 
-// recordAt rebuilds the record as of at, including the earlier uses that affect permission.
+// recordAt rebuilds the record as of the given time, including earlier uses that affect permission.
 func (r *replayer) recordAt(
 	permission string, rules *consent.Permission, at consent.Time,
 ) consent.Record {
@@ -382,7 +382,7 @@ func (r *replayer) recordAt(
 	return record
 }
 
-// before returns the number of events that occurred at or before at. The events must be sorted.
+// before counts the events up to and including the given time. The events must be sorted.
 func before(events []consent.Event, at consent.Time) int {
 	n, _ := slices.BinarySearchFunc(events, at+1, func(e consent.Event, at consent.Time) int {
 		return cmp.Compare(e.OccurredAt, at)
@@ -526,8 +526,8 @@ func (t *Tenant) decideUse(
 	if decision == nil || replay.subject.Record.GetLinkedAt() == nil {
 		return decision, nil
 	}
-	// A linked id's attributes can deny an allowed use or clarify the age, but can't lift other
-	// denials.
+	// Query the server only if a linked id's attributes could change the result. They can turn
+	// ALLOW into DENY or establish the person's age, but can't lift any other denial.
 	if !decision.Allowed && !isAgeReason(decision.Reason) {
 		return decision, nil
 	}
@@ -619,9 +619,10 @@ func (t *Tenant) answersAt(
 	return answers, nil
 }
 
-// timeToAsk returns the time to query the server for. For the time of a use, it steps back one
-// millisecond, because the use itself would renew a dormant consent or consume a single-use
-// consent. It doesn't step back if that would also exclude another event or a policy change.
+// timeToAsk returns the timestamp for a point-in-time query. If a use was recorded at exactly that
+// time, it steps back one millisecond, because the use itself would renew a dormant consent or
+// consume a single-use consent. It doesn't step back if that would also exclude another event or a
+// policy change.
 func (r *replayer) timeToAsk(at consent.Time) consent.Time {
 	hasEventAt := func(events []consent.Event) bool {
 		return before(events, at-1) != before(events, at)
@@ -633,8 +634,8 @@ func (r *replayer) timeToAsk(at consent.Time) consent.Time {
 	return at
 }
 
-// markAge records whether the age caused a past denial, and whether that is uncertain. It uses the
-// local replay only if that agrees with the server's reason.
+// markAge records whether a past denial was due to the person's age, and whether that is uncertain.
+// It does nothing if the local replay disagrees with the server's reason.
 func (r *replayer) markAge(answer *Answer, at consent.Time) {
 	reason := consent.Reason(answer.today().Widest.GetReason())
 	decision := r.decideWithAge(answer.Permission, at, widest)
@@ -677,7 +678,7 @@ func (r *replayer) addLinkedFacts(events []*consentv1.PersonEvent) {
 	}
 
 	for _, personEvent := range events {
-		// Only the events of linked ids have a pseudonym.
+		// Skip the subject's own events, which carry no pseudonym.
 		pseudonym := personEvent.GetPseudonym()
 		if pseudonym == "" {
 			continue
@@ -701,8 +702,8 @@ func (r *replayer) addLinkedFacts(events []*consentv1.PersonEvent) {
 
 func byTime(a, b consent.Event) int { return cmp.Compare(a.OccurredAt, b.OccurredAt) }
 
-// LearnedLater returns the events after at whose attributes apply retroactively. See
-// consent.LearnedLater.
+// LearnedLater returns the events that occurred after the given time, but whose attributes apply
+// retroactively. See consent.LearnedLater.
 func LearnedLater(
 	events []*consentv1.RecordedEvent, at time.Time,
 ) (learned []*consentv1.RecordedEvent) {

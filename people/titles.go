@@ -16,7 +16,7 @@ type titles struct {
 	purposes map[string]string
 	// permissions maps each policy permission to its unique title.
 	permissions map[string]string
-	// taken is the set of titles in use, normalized by visible.
+	// taken is the set of titles in use, with whitespace collapsed.
 	taken map[string]bool
 }
 

@@ -11,9 +11,9 @@ import (
 
 // Similar returns the known addresses that are one typo away from the given unknown address.
 //
-// consentd stores only pseudonyms, so Similar runs a check for each candidate. Reading their
-// records instead would add thousands of entries to the audit log. It misses a person whose answers
-// all equal those of an unknown person.
+// consentd stores only pseudonyms, so Similar runs a check for each candidate address. Reading
+// their records instead would add thousands of audit log entries. As a result, Similar misses
+// people whose check results are indistinguishable from an unknown person's.
 func (t *Tenant) Similar(ctx context.Context, address string) (similar []string, err error) {
 	p, err := t.policyOf(ctx, 0)
 	if err != nil {
