@@ -17,14 +17,14 @@ import (
 type Answer struct {
 	consent.Decision
 	Revision      consent.Revision // the data includes at least this revision
-	PolicyVersion int64            // the version of the policy that decided
+	PolicyVersion int64            // the policy version used for the decision
 	// Age is an upper bound on the data's staleness: the time since its last freshness proof.
 	Age time.Duration
 	// CacheFor is how long the answer may be cached. Zero forbids caching, regardless of
 	// NextChange.
 	CacheFor time.Duration
-	// AllowedVendors are the allowed vendors among Signals.Vendors, ascending; nil for none.
-	// Allowed is true only if all vendors are allowed. AllowsVendor looks for one vendor.
+	// AllowedVendors lists the allowed vendors among Signals.Vendors in ascending order, or is nil.
+	// Allowed is true only if all vendors are allowed. Use AllowsVendor to test a single vendor.
 	AllowedVendors *Vendors
 	// MayAskFrom is the time from which you may ask a denied person for consent, but only when they
 	// visit on their own. Zero means never. It requires ask_again_after in the policy.
@@ -62,7 +62,7 @@ type Result struct {
 	Err error
 }
 
-// LogValue returns the fields of the answer, or allowed and error.
+// LogValue implements slog.LogValuer. A failed check is logged as allowed=false with its error.
 func (r Result) LogValue() slog.Value {
 	if r.Err != nil {
 		return slog.GroupValue(slog.Bool("allowed", false), slog.String("error", r.Err.Error()))
@@ -80,11 +80,11 @@ func failedResults(n int, err error) []Result {
 type dataState struct {
 	revision      consent.Revision
 	policyVersion int64
-	age           time.Duration // the age when the replica answered, until setAge updates it
+	age           time.Duration // as reported by the replica, until setAge adds elapsed
 	bound         time.Duration // the server's staleness bound; 0 if the response doesn't show it
 
 	// setAge sets these fields.
-	elapsed time.Duration // part of the age: the time since the attempt began
+	elapsed time.Duration // time since the attempt began; included in age
 	maxAge  time.Duration // the answer is stale at this age
 }
 
@@ -121,15 +121,15 @@ func (c *Client) setAge(s *dataState, required consent.Consistency, began time.T
 	}
 }
 
-// inferBound derives the staleness bound of an older server, whose responses omit it. It relies on
-// CacheFor, which extends to the bound if the answer has no NextChange.
+// inferBound derives the staleness bound for older servers, whose responses omit it. For an answer
+// without a NextChange, the bound is Age + CacheFor.
 func (s *dataState) inferBound(cacheFor time.Duration, hasNextChange bool) {
 	if s.bound == 0 && cacheFor > 0 && !hasNextChange {
 		s.bound = s.age + cacheFor
 	}
 }
 
-// inferBoundFrom is inferBound for the results of a check.
+// inferBoundFrom calls inferBound for each result.
 func (s *dataState) inferBoundFrom(results []wire.Result) {
 	for i := range results {
 		s.inferBound(results[i].CacheFor, !results[i].NextChange.IsZero())
@@ -175,8 +175,8 @@ func (s *dataState) result(r *wire.Result) Result {
 
 const knownObligations = wire.Obligations(consent.LogUse | consent.ShowOptOut)
 
-// uint8Of converts an enum value of the API to the smaller type of package consent. It returns 0
-// for values of a later version that don't fit.
+// uint8Of narrows a protobuf enum to the uint8 that package consent uses. It returns 0 for
+// out-of-range values, which a newer server may send.
 func uint8Of[E ~int32](number E) uint8 {
 	if number < 0 || number > math.MaxUint8 {
 		return 0

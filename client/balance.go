@@ -66,16 +66,17 @@ type lbPolicy struct {
 	ctx       context.Context //nolint:containedctx // ends with Close
 	cancel    context.CancelFunc
 
-	callMu    sync.Mutex // held while a group is called, because gRPC requires serial calls
+	callMu    sync.Mutex // serializes calls into the child balancers, as gRPC requires
 	lastState balancer.ClientConnState
 
 	// subConnsMu is held shared while gRPC adds or removes a connection: see resetBackoff.
 	subConnsMu sync.RWMutex
 
-	// mu guards the fields below and the groups' fields. No group is called under it.
+	// mu guards the fields below and those of each group. Don't call a group's balancer while
+	// holding it.
 	mu        sync.Mutex
 	groups    []*group
-	isHedging bool // whether hedge runs
+	isHedging bool // the hedge goroutine is running
 	isHeld    bool // publishing is deferred: see batch
 }
 
@@ -202,7 +203,7 @@ func (p *lbPolicy) Close() {
 	_ = p.forEach(func(b balancer.Balancer) error { b.Close(); return nil })
 }
 
-// UpdateState stores the state of a group's round robin.
+// UpdateState records the state reported by the group's round-robin balancer.
 func (g *group) UpdateState(s balancer.State) {
 	p := g.policy
 	p.mu.Lock()
@@ -211,8 +212,9 @@ func (g *group) UpdateState(s balancer.State) {
 	p.publish()
 }
 
-// batch publishes the changes that f makes all at once. Otherwise a waiting stream would take the
-// first server that becomes routable, however distant. Calls of batch must not overlap.
+// batch runs f, and publishes its state changes as a single update. Otherwise a waiting stream
+// would pick the first server to become routable, however distant. It must not be called
+// concurrently.
 func (p *lbPolicy) batch(f func()) {
 	p.mu.Lock()
 	p.isHeld = true
@@ -295,8 +297,9 @@ func (p *lbPolicy) silentReplicas() (silent []*replica) {
 	return silent
 }
 
-// waitingState returns the state for gRPC while no server is routable. Calls wait while a group
-// connects, and otherwise fail with the error of a group. The caller holds the lock.
+// waitingState returns the state to report to gRPC while no server is routable. Calls queue while
+// any group is still connecting, and otherwise fail with one group's error. The caller holds the
+// lock.
 func (p *lbPolicy) waitingState() balancer.State {
 	shown := connecting()
 	for _, g := range p.groups {
@@ -310,7 +313,8 @@ func (p *lbPolicy) waitingState() balancer.State {
 		}
 	}
 
-	// Always report a cluster mismatch. The round robin would alternate it with dial errors.
+	// Give a cluster mismatch precedence, or the round-robin picker would alternate between it and
+	// dial errors.
 	mismatch := p.cluster.mismatch.Load()
 	if mismatch != nil && shown.ConnectivityState == connectivity.TransientFailure {
 		shown.Picker = base.NewErrPicker(*mismatch)
@@ -327,7 +331,7 @@ func (p *lbPolicy) probeAll() {
 	}
 }
 
-// beginRedial reports whether the caller should end the backoff of all connections.
+// beginRedial reports whether the caller should reset the reconnect backoff on all connections.
 func (p *lbPolicy) beginRedial() bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -401,7 +405,7 @@ func (p *lbPolicy) onConnectivity(r *replica, s connectivity.State) {
 	}
 	p.publish()
 
-	// The replica may have been the last one of the client's cluster.
+	// Reevaluate the cluster pin, in case this was the pinned cluster's last connected replica.
 	if s != connectivity.Ready && s != connectivity.Connecting {
 		go p.cluster.recheck()
 	}

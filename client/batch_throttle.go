@@ -21,8 +21,8 @@ const (
 
 // throttle limits concurrent large batches. Replicas process batches in parallel, so sending too
 // many at once makes all of them late. The limit adapts like TCP's congestion window: it doubles
-// every round trip until a response is late. Each round with a late response halves it, and after
-// the first it grows only by one batch per round trip.
+// every round trip until the first late response, and from then on grows by one batch per round
+// trip. Each round trip with a late response halves it.
 type throttle struct {
 	mu         sync.Mutex
 	window     int // maximum number of checks in flight
@@ -73,7 +73,7 @@ func (t *throttle) wait(ctx context.Context, w *waiter) error {
 	if at := slices.Index(t.queue, w); at >= 0 {
 		t.queue = slices.Delete(t.queue, at, at+1)
 	} else {
-		t.running -= w.questions // the batch was admitted meanwhile
+		t.running -= w.questions // admission raced with cancellation, so undo it
 	}
 	t.admit()
 	return ctx.Err()

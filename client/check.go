@@ -22,8 +22,8 @@ import (
 // Allowed drops the obligations of an ALLOW, so it isn't enough for some permissions. Use Check and
 // Answer.Obligations for these:
 //
-//   - calls (a channel of the kind phone), and purposes whose policy sets dormant_after: record
-//     each use (consent.LogUse), or the consent falls dormant;
+//   - phone calls (channel kind "phone"), and purposes whose policy sets dormant_after: record each
+//     use (consent.LogUse), or the consent becomes dormant;
 //   - purposes with the basis existing_customer: each message must explain how to object
 //     (consent.ShowOptOut).
 func (c *Client) Allowed(ctx context.Context, subject, permission string) bool {
@@ -210,7 +210,8 @@ func (c *Client) checkRemote(
 		return reply{}, errBreakerOpen
 	}
 
-	// The first attempt leaves half of the time to the fallbacks, in case its server hangs.
+	// Limit the first attempt to half the timeout, to leave time for a fallback if the server
+	// hangs.
 	attemptEnd := deadline
 	if hasFallbacks {
 		attemptEnd = began.Add(limit / 2)
@@ -226,8 +227,9 @@ func (c *Client) checkRemote(
 		return err
 	})
 
-	// A stream records its own successes. A check with a consistency requirement may wait for the
-	// leader, so the circuit breaker ignores its error.
+	// Report the result to the circuit breaker (the shared stream reports its successes itself).
+	// Ignore errors from checks with a consistency requirement, which may have been waiting for the
+	// leader.
 	switch {
 	case err == nil:
 		routeOf(ctx).replica().noteAnswer()
@@ -239,7 +241,7 @@ func (c *Client) checkRemote(
 
 var errMismatch = asError(fmt.Errorf("the response doesn't match the request: %w", ErrInternal))
 
-// checkOnce makes one attempt, on the shared stream or by a unary call.
+// checkOnce makes one attempt, using the shared stream or a unary call.
 func (c *Client) checkOnce(
 	ctx context.Context, deadline time.Time, q *Question, permissions []string,
 	required consent.Consistency,
@@ -264,27 +266,27 @@ func (c *Client) checkOnce(
 	return r, err
 }
 
-// needsUnaryCall reports whether to retry a check by a unary call, given the revision or the
-// error that the shared stream returned.
+// needsUnaryCall reports whether to retry a check as a unary call, given the revision or error that
+// the shared stream returned.
 func (c *Client) needsUnaryCall(
 	reached consent.Revision, err error, required consent.Consistency,
 ) bool {
 	switch {
 	case err == nil:
-		// The stream doesn't send the required revision if earlier answers had reached it. But a
-		// sidecar may have forwarded those answers from a replica while its own cache lags, so
-		// verify the revision here.
+		// Verify the revision. The stream omits the requirement once earlier answers have met it,
+		// but a sidecar may have proxied those from a replica while its own cache still lags.
 		return !includes(reached, required.AtLeast)
 	case isAny(err, errNoStream, consent.ErrUpgrade):
 		// No stream accepted the check, or its replica is too old. Another replica may be newer.
 		return true
 	default:
-		// Each target has its own token, so a fallback may admit the caller.
+		// Retry after an auth failure, because a fallback uses its own token and may accept the
+		// call.
 		return len(c.o.conn.fallbacks) > 0 && isRefusal(err)
 	}
 }
 
-// checkUnary makes one attempt by a unary call.
+// checkUnary makes one attempt using a unary call.
 func (c *Client) checkUnary(
 	ctx context.Context, deadline time.Time, q *Question, permissions []string,
 	required consent.Consistency,

@@ -66,7 +66,7 @@ func strictestConsistency(questions []Question) consent.Consistency {
 	for i := range questions {
 		asked := questions[i].Consistency
 		if asked.Full {
-			return consent.Consistency{Full: true} // it includes every revision
+			return consent.Consistency{Full: true} // satisfies any minimum revision
 		}
 		if !includes(strictest.AtLeast, asked.AtLeast) {
 			strictest.AtLeast = asked.AtLeast

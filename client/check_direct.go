@@ -13,12 +13,11 @@ import (
 // gRPC is cheaper, because calls are batched into shared messages.
 const maxDirectCalls = 4
 
-// directConns are the direct connections of a checkStream: see package direct. A call that gets one
+// directConns holds a checkStream's direct connections: see package direct. A call that uses one
 // writes its check and reads the answer itself, so no other goroutine has to be woken.
 //
-// Such a call is otherwise managed by the stream: it has a slot, the stream's timers cancel it, and
-// its answer is delivered in the usual way. So it is never sent twice, and a late answer is
-// dropped.
+// The stream still manages a direct call like any other, with the same slots, timers and delivery
+// path. This ensures that the call is never sent twice, and that a late answer is dropped.
 type directConns struct {
 	dial   func() (*direct.Conn, error) // nil unless the server offers direct connections
 	dialed int                          // includes failed attempts, which aren't retried
@@ -41,8 +40,8 @@ func (s *checkStream) enableDirect(ctx context.Context) {
 		return
 	}
 
-	// Direct connections need a Unix socket. A key may also arrive over TCP, if a proxy forwards
-	// the headers of a server that listens on a socket.
+	// Ignore the key unless the server is on a Unix socket, which direct connections require. A key
+	// can still arrive over TCP if a proxy forwards the server's headers.
 	path := strings.TrimPrefix(s.replica.address, "unix://")
 	if !strings.HasPrefix(path, "/") {
 		return
@@ -53,8 +52,9 @@ func (s *checkStream) enableDirect(ctx context.Context) {
 	s.direct.dial = func() (*direct.Conn, error) { return direct.Dial(ctx, path, key) }
 }
 
-// takeDirect returns an idle connection for a call that has a slot, or nil if the call has to use
-// gRPC. No call waits for a new connection. The caller holds the lock.
+// takeDirect returns an idle direct connection, or nil if the call must use gRPC. New connections
+// are dialed in the background, so it never waits. The call must already have a slot, and the
+// caller holds the lock.
 func (s *checkStream) takeDirect(c *call) *directConn {
 	conns := &s.direct
 	callers := len(s.slots) - len(s.freeSlots) + int(s.waking.Load())
@@ -114,7 +114,7 @@ func (s *checkStream) exchange(ctx context.Context, c *call) {
 	})
 }
 
-// deliverDirect passes on the result of a read, and frees the connection for the next call.
+// deliverDirect delivers the response read from conn, and releases conn for the next call.
 func (s *checkStream) deliverDirect(conn *directConn, err error) {
 	// The server closes a direct connection only when the stream ends. Treat the stream as broken,
 	// so that its calls are retried on a new one.

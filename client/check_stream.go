@@ -34,20 +34,19 @@ var (
 
 // checkStream is one StreamCheck call that many callers share.
 //
-// A unary call costs both ends the setup of a stream: headers, a goroutine, and half a dozen
-// wake-ups. A message on an open stream still costs several times as much as a check. So the design
-// minimizes messages and wake-ups:
+// Each unary call sets up a stream on both ends, which costs headers, a goroutine, and half a dozen
+// wake-ups. Even a message on an open stream costs several times as much as the check itself. The
+// design therefore minimizes messages and wake-ups:
 //
-//   - One goroutine receives, and wakes each caller by its own channel. The callers woken by one
-//     message send their next checks together: until all of them have run, new checks stay in
-//     the queue, unless they fill a message. The last one to run triggers the send. The delay is
-//     only the time until the others get a CPU.
-//   - While no caller is waking up and none is sending, the next caller sends: its own check and
-//     those of others in the queue, in one message. It yields once before it takes the queue, which
-//     costs a lone caller next to nothing. No lock is held during the send. Once the caller's own
-//     answer has arrived, a goroutine takes over.
-//   - Calls are pooled and stored in slots. The lower half of an id is the slot and the upper half
-//     a counter, so a duplicate or late answer matches no call.
+//   - A single goroutine receives, and wakes each caller through its own channel. Callers woken by
+//     the same message batch their next checks: the queue isn't flushed until the last of them has
+//     run, or it fills a message. This adds only scheduling delay.
+//   - If no caller is waking up or sending, the next caller becomes the sender, and flushes the
+//     queue as one message. It yields once first, which costs a lone caller almost nothing. No lock
+//     is held during the send. Once the sender's own answer arrives, a background goroutine takes
+//     over.
+//   - Calls are pooled and stored in slots. A call id combines the slot (low 32 bits) with a
+//     counter (high 32 bits), so a duplicate or late answer matches no call.
 //   - With few callers on a Unix socket, a call bypasses gRPC's goroutines: see directConns.
 //
 // An abandoned call keeps its slot until its answer arrives and is dropped. When a stream breaks,
@@ -62,9 +61,9 @@ type checkStream struct {
 	mu              sync.Mutex
 	slots           []*call          // calls by slot; nil for a free slot
 	freeSlots       []uint32         // indexes of free slots
-	counter         uint32           // the upper half of the last id
-	queue           []*call          // calls whose check isn't sent yet
-	sending         bool             // a goroutine runs send
+	counter         uint32           // high 32 bits of the last call id
+	queue           []*call          // calls waiting to be sent
+	sending         bool             // a goroutine is flushing the queue
 	unansweredBytes int              // bytes of unanswered checks
 	received        uint64           // number of messages
 	draining        bool             // the stream accepts no more calls
@@ -73,7 +72,7 @@ type checkStream struct {
 	lastRevision    consent.Revision
 	silence         silence
 	direct          directConns
-	// deadlineTimer ends calls whose context has no deadline. It is nil before the first such call.
+	// deadlineTimer times out calls whose context has no deadline. It is created lazily.
 	deadlineTimer *time.Timer
 	nextDeadline  time.Time // when deadlineTimer fires; zero if it isn't running
 
@@ -101,8 +100,8 @@ func (s *checkStream) submit(ctx context.Context, c *call, required consent.Cons
 		s.exchange(ctx, c)
 	}
 	if send {
-		// Yield to let other callers join the batch. While waking > 0, only full batches are sent,
-		// so don't yield.
+		// Yield to let other callers join the batch. Skip this while s.waking > 0, because only
+		// full batches are sent in that state.
 		if s.waking.Load() == 0 {
 			runtime.Gosched()
 		}
@@ -124,7 +123,8 @@ func (s *checkStream) enqueue(c *call, required consent.Consistency) (send bool,
 		return false, errStreamFull
 	}
 
-	// A replica's revision never decreases, so there is no need to send one that it has reached.
+	// Omit the minimum revision if the replica has already reached it, since its revision never
+	// decreases.
 	if !includes(s.reached, required.AtLeast) {
 		c.question.Consistency = consistencyOf(required)
 	}
@@ -168,8 +168,8 @@ func (s *checkStream) startSending() bool {
 	return true
 }
 
-// isSendDue reports whether the queue fills a message, or no caller is waking up that might add to
-// it.
+// isSendDue reports whether to flush the queue: either it holds a full message, or no woken caller
+// is about to add to it.
 func (s *checkStream) isSendDue() bool {
 	return len(s.queue) >= maxMessageQuestions || (len(s.queue) > 0 && s.waking.Load() == 0)
 }
@@ -189,8 +189,8 @@ func (s *checkStream) resumed() {
 	}
 }
 
-// includes reports whether a state at reached includes the revision r. Every state includes the
-// zero revision.
+// includes reports whether the first revision is at or after r in the same epoch. It is always true
+// if r is zero.
 func includes(reached, r consent.Revision) bool {
 	return r == consent.Revision{} || (reached.Epoch == r.Epoch && reached.Index >= r.Index)
 }
@@ -300,8 +300,8 @@ func (s *checkStream) complete(answer *wire.Answer) *call {
 	return c
 }
 
-// revisionOf decodes the revision of a response and updates reached. If the epoch has changed, the
-// stream is drained, because reached doesn't apply to the new epoch.
+// revisionOf decodes a response's revision and advances s.reached. If the epoch has changed, it
+// drains the stream, because s.reached belongs to the old epoch.
 func (s *checkStream) revisionOf(token string) consent.Revision {
 	if token == s.lastToken {
 		return s.lastRevision
@@ -311,7 +311,7 @@ func (s *checkStream) revisionOf(token string) consent.Revision {
 	if err != nil {
 		return consent.Revision{}
 	}
-	s.lastToken = strings.Clone(token) // the token shares the memory of its whole message
+	s.lastToken = strings.Clone(token) // don't keep the whole message alive
 	s.lastRevision = r
 
 	switch {
@@ -394,7 +394,8 @@ func wake(callers []*call) {
 	}
 }
 
-// armTimer makes deadlineTimer fire at the deadline or earlier, unless that is zero.
+// armTimer ensures that deadlineTimer fires no later than the given deadline. A zero deadline is
+// ignored.
 func (s *checkStream) armTimer(deadline time.Time) {
 	if deadline.IsZero() {
 		return
@@ -421,7 +422,8 @@ func (s *checkStream) expire() {
 	for _, c := range s.slots {
 		switch {
 		case c == nil || c.finished || c.deadline.IsZero():
-			// No caller waits in this slot, or the caller's context has the deadline.
+			// Skip slots without a waiting caller, and calls that time out through their own
+			// context.
 		case !now.Before(c.deadline):
 			s.finish(c, errTimeout)
 			late = append(late, c)
@@ -494,12 +496,12 @@ func (s *checkStream) onSilenceTick() {
 
 	switch {
 	case silent > 2*bound:
-		// A healthy check waits at most one staleness bound for newer state, and one for its
-		// record.
+		// The stream is stuck: a healthy server waits at most one staleness bound for newer state,
+		// and another for the record.
 		s.cancel()
 	case silent >= limit && s.replica.avoid():
-		// A write reaches all replicas within milliseconds. A replica that waits this long for a
-		// revision is partitioned or lagging, so another replica probably has it.
+		// Fail over. Writes replicate within milliseconds, so a replica that waits this long for a
+		// revision is partitioned or lagging, and another can probably answer.
 		s.pool.silentStreams.Store(ended + 1)
 		s.cancel()
 	default:

@@ -28,7 +28,7 @@ const (
 	streamRetryDelay = 10 * time.Second
 	// minDrainInterval rate-limits stream drains triggered by replica errors.
 	minDrainInterval = time.Second / 4
-	// answerTimeout is how long a stream may be silent if there is another replica.
+	// answerTimeout is how long to wait on an unresponsive stream if another replica is available.
 	answerTimeout = time.Second / 2
 )
 
@@ -117,8 +117,8 @@ func (p *streamPool) check(
 	}
 }
 
-// get returns the current stream, and opens one if there is none. No caller's context can cancel
-// the opening, because others may wait for it.
+// get returns the current stream, opening one if necessary. Canceling ctx doesn't abort the open,
+// because other callers may be waiting for the same stream.
 func (p *streamPool) get(ctx context.Context, deadline time.Time) (*checkStream, error) {
 	if s := p.current.Load(); s != nil {
 		return s, nil
@@ -165,7 +165,8 @@ func (p *streamPool) run(o *streamOpening) {
 		return
 	}
 
-	// Calling Context disables gRPC's transparent retries, during which a send would block.
+	// Call stream.Context for its side effect: it disables gRPC's transparent retries, during which
+	// a send would block.
 	_ = stream.Context()
 	s := &checkStream{stream: stream, cancel: cancel, pool: p, replica: routeOf(ctx).last.Load()}
 
@@ -187,8 +188,8 @@ func (p *streamPool) run(o *streamOpening) {
 	s.end(err)
 }
 
-// expire drains a stream at the end of its lifetime, or once it is misplaced: at a fallback or a
-// distant replica while a better server is Healthy. It returns early if the context ends.
+// expire drains a stream when its lifetime ends, or when it is connected to a fallback or a distant
+// replica although a better server is Healthy. It returns early if ctx is done.
 func (p *streamPool) expire(ctx context.Context, s *checkStream) {
 	// Add jitter, so that clients that started together don't all replace their streams at once.
 	end := time.Now().Add(streamLifetime + rand.N(streamLifetime/4))
@@ -207,13 +208,13 @@ func (p *streamPool) expire(ctx context.Context, s *checkStream) {
 	}
 
 	if p.current.Load() == s {
-		route.last.Store(nil) // the next stream may be at the same replica
+		route.last.Store(nil) // let the next stream pick the same replica
 	}
 	p.current.CompareAndSwap(s, nil)
 	s.drain()
 }
 
-// leave drains a stream, and avoids its replica. It does nothing for nil.
+// leave drains s, and steers new calls away from its replica. It is a no-op if s is nil.
 func (p *streamPool) leave(s *checkStream) {
 	if s != nil {
 		s.replica.avoid()
@@ -223,8 +224,8 @@ func (p *streamPool) leave(s *checkStream) {
 }
 
 // mayDrain reports whether a stream may be drained because its replica couldn't answer a check.
-// The rate is limited, because no replica may be able to answer, for example behind a sidecar
-// without upstream. Then new streams would only add load.
+// Drains are rate-limited, because new streams only add load when every replica is failing, or a
+// sidecar has lost its upstream.
 func (p *streamPool) mayDrain() bool {
 	now := time.Now().UnixNano()
 	last := p.drainedAt.Load()
@@ -243,9 +244,9 @@ func (p *streamPool) publish(o *streamOpening, s *checkStream, err error) {
 	close(o.done)
 }
 
-// endError converts the end of a stream into the error for its calls. They are retried on another
-// stream. If the server refused or didn't understand the stream, they use unary calls, and streams
-// are disabled for a while.
+// endError maps the error that ended a stream to the error for its pending calls, which normally
+// retry on another stream. If the server rejected or doesn't support the stream, they fall back to
+// unary calls, and streams are disabled for a while.
 func (p *streamPool) endError(err error) error {
 	cause := errorOf(err)
 	switch {

@@ -26,7 +26,8 @@ import (
 type Client struct {
 	*shared
 	tenant string
-	// requestTenant is the tenant in requests: empty if none was given, which servers may refuse.
+	// requestTenant is the tenant name sent in requests. It is empty if the caller chose no tenant,
+	// and servers may reject such requests.
 	requestTenant string
 }
 
@@ -80,7 +81,8 @@ func Dial(ctx context.Context, target string, opts ...Option) (*Client, error) {
 	c.permissions = consentv1.NewPermissionServiceClient(c.conn)
 	c.records = consentv1.NewRecordServiceClient(c.conn)
 	c.streams.client = c.permissions
-	// The program's own interceptors, stats handlers and dialers have to see every message.
+	// Disable direct connections if there are custom dial options, because they would bypass the
+	// application's interceptors, stats handlers and dialers.
 	c.streams.mayUseDirect = !o.onlyGRPC && len(o.conn.More) == 0
 	c.streams.ctx, c.streams.cancel = context.WithCancel(withRoute(context.Background()))
 
@@ -159,7 +161,7 @@ func (c *Client) Close() {
 	})
 }
 
-// withTimeout returns a context that ends after d, unless it has a deadline already.
+// withTimeout applies the timeout d to ctx, unless ctx already has a deadline.
 func withTimeout(ctx context.Context, d time.Duration) (context.Context, context.CancelFunc) {
 	if _, hasDeadline := ctx.Deadline(); hasDeadline {
 		return ctx, func() {}

@@ -24,11 +24,12 @@ import (
 )
 
 // A client is pinned to the first cluster that it uses, until its process restarts. Another cluster
-// lacks the existing opt-outs, and new opt-outs sent to it would be lost. That can happen if an
-// address was copied from a test environment, or a replica restarted without its volume. So a
-// server is used only after it has reported its cluster id, unless it is too old to do so.
+// wouldn't have the existing opt-outs, and new opt-outs sent to it would be lost. A client can
+// reach one if an address was copied from a test environment, or a replica restarted without its
+// volume. A server is therefore used only after it has reported its cluster id, unless its version
+// doesn't support that.
 //
-// The only exception is a development server, which has a new cluster after each restart.
+// The only exception is a development server, whose cluster id changes on every restart.
 const (
 	// firstClusterWait is how long the initial choice waits for all addresses to respond. The
 	// cluster of the first listed address wins.
@@ -40,7 +41,8 @@ const (
 // clusterPinner restricts gRPC to the ready replicas of a single cluster.
 type clusterPinner struct {
 	policy *lbPolicy
-	// mismatch is the error of calls while only servers of other clusters are connected, or nil.
+	// mismatch, if non-nil, is the error that calls fail with because all connected servers belong
+	// to other clusters.
 	mismatch atomic.Pointer[error]
 
 	mu        sync.Mutex // also held while gRPC's listeners run
@@ -49,12 +51,12 @@ type clusterPinner struct {
 	timer     *time.Timer // calls recheck when firstClusterWait ends
 
 	chosen   string // the id of the client's cluster; empty before the first choice
-	chosenAt string // the address that served the cluster last
+	chosenAt string // the address that most recently served the chosen cluster
 }
 
 func newClusterPinner(policy *lbPolicy) *clusterPinner {
 	p := &clusterPinner{policy: policy, connected: map[*replica]*identity{}}
-	p.timer = time.AfterFunc(time.Hour, p.recheck) // chooseFirst sets the real time
+	p.timer = time.AfterFunc(time.Hour, p.recheck) // placeholder delay; chooseFirst resets it
 	return p
 }
 
@@ -69,9 +71,10 @@ func (p *clusterPinner) inherit(former *clusterPinner) {
 
 // identity tracks a connected replica's cluster identity. It is replaced on each health change.
 type identity struct {
-	// updateState is gRPC's health listener. It is nil if gRPC has the replica's health already.
+	// updateState is gRPC's health listener. It is nil if the replica's health was already
+	// forwarded to gRPC.
 	updateState func(balancer.SubConnState)
-	reported    connectivity.State // the last state that updateState got
+	reported    connectivity.State // the last state passed to updateState
 
 	answered bool
 	clusterAnswer
@@ -119,7 +122,7 @@ func (p *clusterPinner) ask(r *replica, id *identity, isReady bool) {
 		}
 
 		p.mu.Lock()
-		isCurrent := p.connected[r] == id // a change of health starts another ask
+		isCurrent := p.connected[r] == id // false if a health change superseded this lookup
 		// With gRPC's health checks disabled, a starting replica appears ready. It has no cluster
 		// id yet, and must not be mistaken for an old version that never sends one.
 		isStarting := p.chosen != "" && answer.cluster == "" && !answer.isServing
@@ -209,13 +212,13 @@ func (p *clusterPinner) choose() {
 	addresses := *p.policy.addresses.Load()
 	connected, failed := p.policy.connected()
 
-	// gRPC reports no health for a replica whose connection has ended.
+	// Remove disconnected replicas here, because gRPC sends no health update for them.
 	maps.DeleteFunc(p.connected, func(r *replica, _ *identity) bool { return !connected[r] })
 
 	var mismatch *error
 	switch first, answered := p.firstWithCluster(addresses); {
 	case first == nil, p.observeChosen():
-		// There is no other cluster to consider.
+		// Nothing to do: no replica has reported a cluster, or the pinned one is connected.
 	case p.chosen == "":
 		p.chooseFirst(first, answered+failed < len(addresses))
 	case isDevCluster(p.chosen) && isDevCluster(p.connected[first].cluster):
@@ -317,7 +320,8 @@ func (p *clusterPinner) refuse(r *replica, id *identity) error {
 		return p.otherClusterError(r)
 	}
 
-	// Two addresses may lead to one process. Two processes with one node id are clones.
+	// Two addresses may report the same node id if they reach the same process. If the instance ids
+	// differ, the replica has been cloned.
 	first := p.firstOfNode(r)
 	if p.connected[first].instance == id.instance {
 		return nil

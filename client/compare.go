@@ -15,12 +15,12 @@ import (
 // must not be used as a decision.
 type Difference struct {
 	Question Question
-	Own      bool           // how the application decided; consentd decides the opposite
-	Reason   consent.Reason // the reason of consentd's decision
+	Own      bool           // the application's decision, which is the opposite of consentd's
+	Reason   consent.Reason // the reason for consentd's decision
 }
 
-// WithDifferences calls a function for each difference that Client.Compare finds, one at a time and
-// in the background. Client.Close waits a second for it at most.
+// WithDifferences sets a callback for each difference that Client.Compare finds. It is called
+// serially, from a background goroutine. Client.Close waits up to one second for it.
 func WithDifferences(f func(Difference)) Option { return func(o *options) { o.onDifference = f } }
 
 const (
@@ -33,16 +33,16 @@ const (
 type comparisons struct {
 	mu         sync.Mutex
 	waiting    []comparison
-	sent       chan struct{} // closed when sendComparisons ends; nil while it doesn't run
-	unanswered uint32        // comparisons without an answer, which the next request reports
+	sent       chan struct{} // closed when sendComparisons exits; nil if it isn't running
+	unanswered uint32        // failed comparisons to report in the next request
 	compared   map[Comparison]uint64
 }
 
 // Comparison is the key by which Client.Compared groups its counts.
 type Comparison struct {
 	Permission string
-	Own        bool           // how the application decided
-	Reason     consent.Reason // why consentd decides otherwise, or zero if both agree
+	Own        bool           // the application's decision
+	Reason     consent.Reason // consentd's reason if it disagrees, otherwise zero
 }
 
 // Compared returns the count of each Compare result since Dial. The server's metrics have the same
@@ -80,7 +80,7 @@ func (c *Client) Compare(q Question, own bool) {
 		return
 	}
 
-	// The check is sent later, and the caller may change its lists meanwhile.
+	// Copy the aliases and signals, because the caller may modify them before the check is sent.
 	copied := questionOf("", &q, nil)
 	if q.AlsoKnownAs != nil {
 		q.AlsoKnownAs = (*IDs)(&copied.AlsoKnownAs)
@@ -113,8 +113,8 @@ func (c *Client) sendComparisons() {
 	}
 }
 
-// nextBatch takes the oldest comparisons, all of one tenant, and the count of unanswered
-// comparisons. If no comparison is waiting, it records that sending has ended.
+// nextBatch dequeues the oldest comparisons that share a tenant. It also returns and resets the
+// q.unanswered counter. If the queue is empty, it signals that sending has finished.
 func (q *comparisons) nextBatch() (batch []comparison, unanswered uint32) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -136,7 +136,7 @@ func (q *comparisons) nextBatch() (batch []comparison, unanswered uint32) {
 	return batch, unanswered
 }
 
-// flush waits until all comparisons are sent, for comparisonsEnd at most.
+// flush waits until all comparisons are sent, or the comparisonsEnd timeout expires.
 func (q *comparisons) flush() {
 	q.mu.Lock()
 	sent := q.sent
@@ -223,7 +223,7 @@ func (c *Client) report(d Difference) {
 
 func (c *Client) logUncompared(err error) {
 	if isAny(err, ErrUnknownPermission) {
-		err = ErrUnknownPermission // without the name, which may be a subject's id
+		err = ErrUnknownPermission // don't log the name, which may be a subject's id
 	}
 	if !isAny(err, ErrClosed) && c.warnLimiter.Allow("Compare: "+err.Error()) {
 		c.warnLog().Warn("comparisons failed", "error", err)

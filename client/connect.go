@@ -26,19 +26,20 @@ var ErrPlaintext = errors.New("the target is on another machine, and the connect
 	"encrypted: use TLS, or allow plaintext explicitly")
 
 const (
-	// maxReply limits the size of a response in bytes. The largest are big batches and explanations
-	// of a whole policy.
+	// maxReply is the maximum response size in bytes. It must accommodate large batches, and
+	// explanations of a whole policy.
 	maxReply = 32 << 20
 	// flowWindow is the HTTP/2 flow-control window in bytes. It is fixed, because gRPC's BDP
 	// estimator sends a ping with nearly every message on a quiet connection. At 50 ms latency, a
 	// near cache still receives 20 MB of changes per second.
 	flowWindow = 1 << 20
-	// Servers close connections with more than one ping every ten seconds.
+	// pingInterval must exceed ten seconds, because servers disconnect clients that ping more
+	// often.
 	pingInterval = 15 * time.Second
 	pingTimeout  = 5 * time.Second
-	// Backoff limits for dialing an address again. They are short, because no call succeeds while
-	// the only replica is disconnected, and attempts on the local machine cost next to nothing. A
-	// new address of a replica is found by dnsBuilder.
+	// The reconnect backoff is short, because no call succeeds while the only replica is
+	// disconnected, and local dials cost almost nothing. Address changes are handled separately, by
+	// dnsBuilder.
 	minDialBackoff      = 50 * time.Millisecond
 	maxDialBackoff      = time.Second
 	maxLocalDialBackoff = 250 * time.Millisecond
@@ -55,8 +56,8 @@ const serviceConfig = `{"loadBalancingConfig": [{"` + lbPolicyName + `": {}}],
 
 // ConnOptions configure a connection. The zero value is for targets on this machine.
 type ConnOptions struct {
-	TLS       *tls.Config       // nil for none
-	Plaintext bool              // allows other machines without TLS
+	TLS       *tls.Config       // nil disables TLS
+	Plaintext bool              // allows remote connections without TLS
 	TokenFile string            // see WithTokenFile
 	Token     string            // see WithToken; TokenFile takes precedence
 	UserAgent string            // default: gRPC's own
@@ -65,16 +66,16 @@ type ConnOptions struct {
 	fallbacks []*fallback // see WithFallback
 }
 
-// Connect returns a connection to one or several replicas. The target is "host:port" or
-// "dns:///host:port" for all addresses of a name, "unix:///path" for a socket, or a comma-separated
-// list of these. Calls are balanced over the nearest replicas that report themselves as ready, and
-// calls that no replica has processed yet are sent to another one. Connect returns at once, with
-// ErrTarget, ErrPlaintext or ErrTokenPlaintext for an invalid target. The first call opens the
-// connections, and broken ones are opened again.
+// Connect returns a connection to one or more replicas. The target is "host:port",
+// "dns:///host:port" for every address that the name resolves to, "unix:///path" for a socket, or a
+// comma-separated list of these. Calls are balanced over the nearest ready replicas, and fail over
+// if no replica has processed them yet. Connect doesn't block: it dials on the first call, and
+// reconnects automatically. It returns ErrTarget, ErrPlaintext or ErrTokenPlaintext for an invalid
+// target.
 //
-// A name is resolved again a second after a connection has failed, and every 30 seconds while all
-// connections are up. A replica that stops responding is avoided. Its calls fail with
-// codes.Unavailable as soon as another replica responds, or new connections have failed too.
+// DNS names are re-resolved one second after a connection fails, and otherwise every 30 seconds.
+// Unresponsive replicas are avoided. Their pending calls fail with codes.Unavailable as soon as
+// another replica responds, or new connections have failed too.
 func Connect(to string, o ConnOptions) (*grpc.ClientConn, error) {
 	return connect(to, o, &shared{warnLimiter: logs.NewLimiter(warnInterval, time.Now)})
 }
@@ -103,7 +104,7 @@ func connect(to string, o ConnOptions, c *shared) (*grpc.ClientConn, error) {
 	return conn, nil
 }
 
-// dialOptions returns gRPC's options for the connection of a client to a target.
+// dialOptions returns the gRPC dial options for a target.
 func (o ConnOptions) dialOptions(t target, c *shared) []grpc.DialOption {
 	transport := o.transport(t)
 	transport.client = c
@@ -118,7 +119,7 @@ func (o ConnOptions) dialOptions(t target, c *shared) []grpc.DialOption {
 		grpc.WithChainUnaryInterceptor(trackUnary),
 		grpc.WithChainStreamInterceptor(trackStream),
 		grpc.WithDefaultServiceConfig(serviceConfig),
-		grpc.WithDisableServiceConfig(), // DNS could provide another policy
+		grpc.WithDisableServiceConfig(), // don't let DNS override the load-balancing policy
 		grpc.WithResolvers(listBuilder{t, o.fallbacks}, dnsBuilder{net.DefaultResolver.LookupHost}),
 		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(maxReply),
 			grpc.ForceCodecV2(wire.NewCodec())),
@@ -199,7 +200,7 @@ func (o ConnOptions) transport(t target) trackedCredentials {
 // ErrTarget is returned for an invalid target.
 var ErrTarget = serveraddr.ErrInvalid
 
-// listScheme is internal, for lists of endpoints.
+// listScheme is the internal resolver scheme for targets with several endpoints.
 const listScheme, listName = "consentd", "consentd:///list"
 
 // target is one endpoint or a list of them.
@@ -225,8 +226,8 @@ func (t target) remote() (p serveraddr.Address, found bool) {
 	return t.endpoints[at], true
 }
 
-// name returns the target for gRPC. dnsBuilder periodically resolves a single hostname, and treats
-// each of its addresses as a replica. A list is static.
+// name returns the gRPC target string. A single hostname goes to dnsBuilder, which re-resolves it
+// periodically and treats each address as a replica. An endpoint list is static.
 func (t target) name() string {
 	switch first := t.endpoints[0]; {
 	case len(t.endpoints) > 1:

@@ -76,9 +76,9 @@ func readAuthorities(path string) (*x509.CertPool, error) {
 	return authorities, nil
 }
 
-// caFile is a reloadable CA file. tls.Config can't reload RootCAs, and its verification hooks don't
-// know the server's address. So Config stores the caFile as an always empty session cache, where
-// trackedCredentials finds it.
+// caFile is a reloadable CA file. tls.Config can't reload RootCAs, and its verification hooks
+// aren't given the server's address. As a workaround, caFile implements a no-op session cache, so
+// that it can be passed to trackedCredentials inside the tls.Config.
 type caFile struct {
 	path  string
 	first *x509.CertPool // the CAs that Config loaded
@@ -91,20 +91,19 @@ func (*caFile) Get(string) (*tls.ClientSessionState, bool) { return nil, false }
 // Put implements tls.ClientSessionCache.
 func (*caFile) Put(string, *tls.ClientSessionState) {}
 
-// trackedCredentials are the transport credentials of a target. They create connections that track
-// reads.
+// trackedCredentials wraps a target's transport credentials, so that its connections track reads.
 type trackedCredentials struct {
 	credentials.TransportCredentials
 	client     *shared // the client that uses these credentials
-	serverName string  // the name in the certificates; empty for the endpoint's name
+	serverName string  // name to verify in certificates; defaults to the endpoint's
 
-	// ca is config's CA file, which is reloaded for each connection. Both are nil if the program
-	// has set RootCAs itself.
+	// The TLS config and its CA file, which is reloaded for each connection. Both are nil if the
+	// application set RootCAs itself.
 	config *tls.Config
 	ca     *caFile
 
-	// hasSockets is set for a list that contains Unix sockets too, which need no TLS. For other
-	// targets, a dialer may reach a server with TLS through a socket.
+	// hasSockets is set if the address list includes Unix sockets, which skip TLS. Otherwise TLS
+	// applies even over a Unix socket, which a custom dialer may use to reach a TLS server.
 	hasSockets bool
 }
 
@@ -162,8 +161,8 @@ func (c trackedCredentials) Clone() credentials.TransportCredentials {
 	return c
 }
 
-// ErrTokenPlaintext is returned for a token and a target on another machine without TLS, because
-// others on the network could read the token and use it.
+// ErrTokenPlaintext is returned if a token would be sent to a remote target without TLS, where it
+// could be intercepted.
 var ErrTokenPlaintext = errors.New("the target is on another machine, and tokens are sent only " +
 	"over TLS: use TLS, or omit the token")
 
@@ -173,7 +172,7 @@ const (
 	// so the sidecar's token must not be added.
 	forwardedHeader = "consentd-forwarded"
 
-	maxTokenBytes = 1 << 10 // catches a wrong file; tokens have 46 bytes
+	maxTokenBytes = 1 << 10 // guards against reading the wrong file; tokens are 46 bytes
 	// tokenInterval is how often the token file is checked for changes.
 	tokenInterval = 100 * time.Millisecond
 	// fileTick covers the timestamp granularity of file systems. A file that was modified less than
@@ -196,8 +195,8 @@ type tokenCredentials struct {
 	path string // empty for a static token
 
 	mu     sync.Mutex
-	looked time.Time         // when the file was last examined
-	read   os.FileInfo       // the file when it was last read; nil if it may have changed since
+	looked time.Time         // when the file was last checked for changes
+	read   os.FileInfo       // file metadata at the last read; nil forces a reread
 	header map[string]string // the header with the token; nil before the first token
 }
 
@@ -231,7 +230,7 @@ func (c *tokenCredentials) GetRequestMetadata(
 	return c.header, nil
 }
 
-// readChanged sets the header from the file, if that has changed. Errors don't quote the file.
+// readChanged reloads the token if its file has changed. Errors never include the file's contents.
 func (c *tokenCredentials) readChanged() error {
 	file, err := os.Stat(c.path)
 	if err != nil {
@@ -251,7 +250,7 @@ func (c *tokenCredentials) readChanged() error {
 		return err
 	}
 
-	// Some editors begin a file with a byte order mark.
+	// Strip the byte order mark that some editors add.
 	token := strings.TrimSpace(strings.TrimPrefix(string(text), "\ufeff"))
 	if token == "" {
 		return fmt.Errorf("%s is empty", c.path)

@@ -30,9 +30,9 @@
 // call for several permissions or people returns one denial each, because an "all allowed" test
 // would pass on an empty list.
 //
-// Only an ALLOW for the exact request allows anything. A response that doesn't match the request,
-// or that ignores one of its aliases or signals, is an error. Every error of a check is an [*Error]
-// with a reason.
+// The client accepts an ALLOW only for the exact request that it sent. A response that doesn't
+// match the request, or ignores one of its aliases or signals, is an error. A failed check always
+// returns an [*Error] with a reason.
 //
 // # Where a check is answered
 //
@@ -42,39 +42,41 @@
 //	          └─▶ unary call, if no stream accepts the check
 //
 // With [WithNearCache], the client follows a replica's change feed, and decides from cached
-// records. The cache holds records and not answers, so it needs no expiry: a change invalidates its
-// record. [WithFallback] adds servers for the time in which a sidecar restarts or hangs. No caller
-// waits for another caller's context, deadline or slow answer.
+// records. The cache holds records rather than answers, so it needs no expiry: each change
+// invalidates the affected record. [WithFallback] adds servers to use while a sidecar restarts or
+// hangs. No caller waits for another caller's context, deadline or slow answer.
 //
 // # Consistency
 //
 // An answer may lag behind the newest events by at most the cluster's staleness bound. If a server
-// or the cache can't prove that, the check fails with STALE. [Answer.Age] includes the time of the
-// call, and [Answer.CacheFor] is the rest of the bound.
+// or the cache can't prove that, the check fails with STALE. [Answer.Age] includes the call's
+// latency, and [Answer.CacheFor] is the time left until the bound is reached.
 //
-// A client reads its own writes, and its answers never go back in time: it sends the revision of
-// its last write and of its cache as a session token. With fallbacks, it sends the revision of
-// every answer, because a sidecar ensures monotonic reads only for the callers that stay with it.
-// To read another process's write, pass its revision in [Question.Consistency].
+// A client reads its own writes, and its answers never go back in time, because it sends the
+// revision of its last write or of its cache as a session token. With fallbacks, the token also
+// covers every answer received, because a sidecar guarantees monotonic reads only to callers that
+// don't switch servers. To read another process's write, pass its revision in
+// [Question.Consistency].
 //
-// A client uses the replicas of one cluster at a time. Another cluster would lack opt-outs.
+// A client never mixes replicas from different clusters, because one cluster doesn't have the
+// other's opt-outs.
 //
 // # Retries
 //
 // Checks are retried after STALE, NOT_READY, NO_LEADER, OVERLOADED and broken connections: eight
-// attempts in about a second, or three under overload, within a retry budget. They fail at once
-// while no replica is reachable, if their deadline is too near to outlast an outage, or while the
-// circuit breaker is open. A chunk of a segment is retried until its deadline, so that the restart
-// of a server doesn't end a job.
+// attempts in about a second, or three under overload, within a retry budget. They fail fast if no
+// replica is reachable, if an outage is likely to outlast their deadline, or if the circuit breaker
+// is open. Segment chunks are retried until their deadline, so that a server restart doesn't abort
+// a job.
 //
 // A write is assigned its request id before the first attempt, so retries are idempotent. After an
 // ambiguous failure, the outcome is unknown until a retry succeeds. An untimestamped event that can
 // grant a permission is stamped with the request id's time, so that it can't override a later
 // opt-out by arriving late.
 //
-// An opt-out returns at its caller's deadline, and the write continues in the background. Its
-// outcome is unknown then, even if nothing was sent yet. So store each form in an outbox before you
-// confirm it to the person, and retry until it is acknowledged.
+// A call that records an opt-out returns at the caller's deadline, but the write continues in the
+// background. The outcome is therefore unknown, even if nothing has been sent yet. Store each form
+// in an outbox before you confirm it to the person, and retry until it is acknowledged.
 //
 // # Testing
 //

@@ -23,13 +23,13 @@ var (
 	// ErrUnreachable is returned when no ready replica can be reached, and when a connection broke
 	// before the answer arrived. It is a consent.ErrNotReady.
 	ErrUnreachable = apierrors.ErrUnreachable
-	// ErrInvalid is returned for a request with invalid fields. The message names the first field,
-	// and the details of the status name all.
+	// ErrInvalid is returned for a request with invalid fields. The message names the first invalid
+	// field, and the status details list them all.
 	ErrInvalid = apierrors.ErrInvalid
 	// ErrUnknownPermission is returned for a permission that the tenant's policy doesn't declare.
 	ErrUnknownPermission = apierrors.ErrUnknownPermission
-	// ErrDeadlineTooShort is returned for a write that can't take effect everywhere before its
-	// deadline, if it asks to wait for that. Nothing was written, but an opt-out may be retried in
+	// ErrDeadlineTooShort is returned if a write asks to wait until it has taken effect everywhere,
+	// but its deadline is too short for that. Nothing was written, but an opt-out may be retried in
 	// the background: see Write.
 	ErrDeadlineTooShort = apierrors.ErrDeadlineTooShort
 	// ErrUnauthenticated is returned for a call without a known token or certificate, and for an
@@ -37,7 +37,7 @@ var (
 	ErrUnauthenticated = apierrors.ErrUnauthenticated
 	// ErrPermissionDenied is returned for a call that the caller's roles or tenants don't cover.
 	ErrPermissionDenied = apierrors.ErrPermissionDenied
-	// ErrTooLarge is returned for a message above the size limit of its method.
+	// ErrTooLarge is returned if a message exceeds the RPC's size limit.
 	ErrTooLarge = apierrors.ErrTooLarge
 	// ErrUnimplemented is returned for a method that the server doesn't implement.
 	ErrUnimplemented = apierrors.ErrUnimplemented
@@ -59,7 +59,8 @@ var errHTTPPort = apierrors.WithText(ErrUnimplemented, "this address has the HTT
 const (
 	// httpStatus is part of gRPC's error for a plain HTTP response, which older servers send.
 	httpStatus = "unexpected HTTP status code"
-	// httpPort is part of the status that newer servers return for a health check on the HTTP port.
+	// httpPort identifies the error that newer servers return if a gRPC health check reaches their
+	// HTTP port.
 	httpPort = "this address has the HTTP API"
 )
 
@@ -67,26 +68,26 @@ const (
 var errorsByCode = map[codes.Code]error{
 	codes.Canceled:          context.Canceled,
 	codes.DeadlineExceeded:  context.DeadlineExceeded,
-	codes.Internal:          ErrUnreachable,        // mostly a broken stream
-	codes.PermissionDenied:  ErrPermissionDenied,   // a proxy's refusal
+	codes.Internal:          ErrUnreachable,        // usually a broken stream
+	codes.PermissionDenied:  ErrPermissionDenied,   // rejected by a proxy
 	codes.ResourceExhausted: consent.ErrOverloaded, // a proxy's limit, or ENHANCE_YOUR_CALM
 	codes.Unauthenticated:   ErrUnauthenticated,
 	codes.Unavailable:       ErrUnreachable,
 	codes.Unimplemented:     ErrUnimplemented,
 }
 
-// Error explains why there is no answer. It comes from a replica, from gRPC, or from the client
-// itself, with the same reason and status as a replica gives. It wraps the corresponding error of
-// this package, of package consent or of package context, for errors.Is.
+// Error describes a failed call. It may originate in a replica, in gRPC or in the client itself,
+// and uses the same reasons and statuses in each case. It wraps the matching sentinel from this
+// package, package consent or package context, for use with errors.Is.
 type Error struct {
 	// Reason is a reason from docs/errors.md, or UNCOVERED (see Withdraw). It is empty if no
 	// replica was reached, the response was lost, or the client is closed.
 	Reason     string
-	RetryAfter time.Duration // delay before the next attempt, if it isn't 0
+	RetryAfter time.Duration // if non-zero, how long to wait before retrying
 
 	status     *status.Status
 	cause      error
-	isComplete bool // the status message is complete, because consentd or the client wrote it
+	isComplete bool // consentd or this client wrote the status message, so use it as is
 }
 
 // Error returns the cause of the error and a remedy.
@@ -104,8 +105,8 @@ func (e *Error) Unwrap() error { return e.cause }
 // GRPCStatus returns the original status with its details.
 func (e *Error) GRPCStatus() *status.Status { return e.status }
 
-// errorOf converts the error of a call to an *Error. It returns nil for nil, and an *Error or an
-// error without a status unchanged.
+// errorOf converts a gRPC status error to an *Error. Anything else, including nil and an existing
+// *Error, is returned unchanged.
 func errorOf(err error) error {
 	var withStatus interface{ GRPCStatus() *status.Status }
 	//nolint:errorlint // a wrapped *Error may belong to an earlier attempt
@@ -127,12 +128,12 @@ func itemError(s *statuspb.Status) error {
 // errSilentConn is the ErrUnreachable of a call that was aborted because the replica was silent.
 var errSilentConn = fmt.Errorf("%w", ErrUnreachable)
 
-// largerThanMax is part of gRPC's message for an oversized message. Its status code is also used
-// for rate limits.
+// largerThanMax identifies gRPC's error for an oversized message by its text. The status code isn't
+// enough, because rate limits use the same one.
 const largerThanMax = "larger than max"
 
-// statusError converts a status to an *Error. Without details from consentd, the status comes from
-// gRPC or a proxy, and only its code and text show the cause.
+// statusError converts a gRPC status to an *Error. A status without consentd's error details comes
+// from gRPC or a proxy, so its cause is inferred from the code and message.
 func statusError(s *status.Status) error {
 	e := &Error{status: s, cause: errorsByCode[s.Code()]}
 	if isAny(e.cause, context.DeadlineExceeded, context.Canceled) {
@@ -203,15 +204,15 @@ func classify(err error) (consentv1.ErrorReason, codes.Code) {
 	case known == nil:
 		return 0, codes.Unknown
 	case known.Reason == consentv1.ErrorReason_NOT_READY && errors.Is(err, ErrUnreachable):
-		// ErrUnreachable is an ErrNotReady, but no replica has given that reason.
+		// ErrUnreachable wraps ErrNotReady, but originates in the client, so report no reason.
 		return 0, codes.Unavailable
 	default:
 		return known.Reason, codes.Code(known.Code)
 	}
 }
 
-// newError returns an *Error that wraps err and has its text. The first argument determines its
-// Reason and its gRPC code.
+// newError returns an *Error that wraps err and uses its message. The Reason and gRPC code are
+// derived from the first argument.
 func newError(reason, err error, details ...protoadapt.MessageV1) *Error {
 	number, code := classify(reason)
 	e := &Error{status: status.New(code, err.Error()), cause: err, isComplete: true}

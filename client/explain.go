@@ -45,7 +45,7 @@ func (c *Client) Explain(
 	return reply, nil
 }
 
-// explainOnce makes one attempt of Explain.
+// explainOnce calls the Explain RPC without retries.
 func (c *Client) explainOnce(
 	ctx context.Context, request *consentv1.ExplainRequest, required consent.Consistency,
 ) (reply *consentv1.ExplainResponse, err error) {

@@ -65,7 +65,8 @@ func (c *Client) checkConnecting(ctx context.Context, deadline time.Time) error 
 	return nil
 }
 
-// isUnreachable reports whether calls fail at once, and no server is likely to change that soon.
+// isUnreachable reports whether all connections have failed, and no server is likely to recover
+// soon.
 func (c *Client) isUnreachable() bool {
 	s := c.servers()
 	return s.connectivity == connectivity.TransientFailure && s.states.IsHopeless()
@@ -113,8 +114,8 @@ func (c *Client) awaitRedial(ctx context.Context, deadline time.Time) bool {
 	}
 }
 
-// isRetryUseless reports whether a check that failed has too little time left for a retry after
-// the pause.
+// isRetryUseless reports whether a failed check's deadline is too close to wait out the backoff or
+// the outage.
 func (c *Client) isRetryUseless(
 	ctx context.Context, deadline time.Time, err error, pause time.Duration,
 ) bool {
@@ -140,8 +141,8 @@ func (c *Client) isRetryUseless(
 	return left <= pause || !serverstate.MayOutlast(left, outage)
 }
 
-// isOldData reports whether a replica had no fresh data. The other causes of an ErrStale are a
-// revision that the replica hasn't reached yet, and a slow answer.
+// isOldData reports whether err is an ErrStale caused by stale data on the replica, as opposed to
+// an unreached revision or a slow answer.
 func isOldData(err error) bool {
 	_, isUnreached := errors.AsType[*consent.StaleError](err)
 	return errors.Is(err, consent.ErrStale) && !isUnreached && !errors.Is(err, errAged)
@@ -182,8 +183,8 @@ func isTimeout(err error) bool {
 	case !errors.Is(err, context.DeadlineExceeded):
 		return false
 	default:
-		// A replica may have responded to an earlier attempt: see withPrevious. ErrUnreachable
-		// wraps ErrNotReady, but isn't a response.
+		// It isn't a timeout if err also wraps a replica's response to an earlier attempt: see
+		// withPrevious. ErrUnreachable wraps ErrNotReady, but isn't a response.
 		return !isReplicaError(err) || errors.Is(err, ErrUnreachable)
 	}
 }

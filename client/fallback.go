@@ -109,7 +109,7 @@ func (c *Client) asRefusal(ctx context.Context, err error) error {
 		return err
 	}
 
-	// A target that doesn't know the token would refuse all other calls too.
+	// Avoid a target that doesn't recognize the token, because it would reject other calls too.
 	last := r.last.Load()
 	if errors.Is(err, ErrUnauthenticated) {
 		last.avoid()

@@ -11,16 +11,16 @@ import (
 	"github.com/consentd/consentd/internal/checkcore"
 )
 
-// Filter returns the ids for which a permission is allowed, in their order and with duplicates. It
-// is for lists that a user waits for, such as the candidates of a ranking service. Empty and
-// unusable ids are left out. Like Allowed, it drops the obligations of an ALLOW.
+// Filter returns the ids for which a permission is allowed, preserving order and duplicates. It is
+// meant for latency-sensitive lists, such as a ranking service's candidates. Empty and invalid ids
+// are omitted. Like Allowed, it drops the obligations of an ALLOW.
 //
 // Filter has the same deadline, failover, consistency and errors as Check. On an error, it returns
 // nil, and Unanswered counts the call.
 //
-// A list of up to 2,000 ids is answered from the cache of a sidecar or of WithNearCache, which
-// fetches the missing records in one round trip. A longer list bypasses these caches. All of it has
-// to be answered within the staleness bound, so use CheckSegment for whole audiences.
+// Lists of up to 2,000 ids are served by the sidecar's cache or the near cache, which fetches
+// missing records in one round trip. Longer lists bypass these caches. The entire list must be
+// answered within the staleness bound, so use CheckSegment for whole audiences.
 func (c *Client) Filter(ctx context.Context, permission string, ids []string) ([]string, error) {
 	if len(ids) == 0 {
 		return nil, nil
@@ -48,7 +48,8 @@ func (c *Client) filter(ctx context.Context, permission string, ids []string) ([
 		}
 	}
 
-	// The first attempt leaves half of the time to the fallbacks, in case its server hangs.
+	// Limit the first attempt to half the timeout, to leave time for a fallback if the server
+	// hangs.
 	var halfTime time.Time
 	if len(c.o.conn.fallbacks) > 0 {
 		deadline, _ := ctx.Deadline()
@@ -110,7 +111,7 @@ func (c *Client) filterOnce(
 		return nil, err
 	}
 
-	// The end of the stream is read too, or else the server would count the call as canceled.
+	// Read to EOF, or the server would count the call as canceled.
 	_, _ = run.stream.Recv()
 
 	// Recheck the age of the first chunk, which may have gone stale while later chunks arrived.

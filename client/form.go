@@ -38,7 +38,7 @@ type Form struct {
 	NoticeVersion uint32
 
 	// SubmittedAt is when the person submitted the form. Use the same time in every retry, so that
-	// a retried yes can't undo a later no.
+	// a retried consent can't override a later opt-out.
 	SubmittedAt time.Time
 }
 
@@ -51,8 +51,8 @@ type FormError struct {
 	// OptOutsRecorded reports that all opt-outs in the form are known to be recorded. It is also
 	// true if the form has none.
 	OptOutsRecorded bool
-	// MustRetry tells you to keep the form, and to send it again unchanged. It is false only if the
-	// opt-outs are recorded, and no retry can change the outcome of the consents.
+	// MustRetry means that the caller must keep the form and resend it unchanged. It is false only
+	// if the opt-outs are recorded, and no retry can change the outcome of the consents.
 	MustRetry bool
 	// Err is the cause. It is or wraps an *Error.
 	Err error
@@ -76,11 +76,12 @@ func (e *FormError) Unwrap() error { return e.Err }
 // RecordForm records a submitted form in one write: a consent for each yes, and a refusal for each
 // no. Later checks by this client include it. Timeouts, retries and cancellation are as in Write.
 //
-// Every error is a *FormError. A yes that leaves its permission denied is an ErrNoEffect that names
-// the reason, unless the permission only awaits a double opt-in. If the form is rejected, for
-// example for a misspelled yes or a full disk, RecordForm records its opt-outs in separate writes.
+// Every error is a *FormError. If a permission is still denied despite a consent, and isn't just
+// awaiting a double opt-in, the error is an ErrNoEffect with the reason. If the form is rejected,
+// for example because of a consent to a misspelled permission or a full disk, RecordForm records
+// its opt-outs in separate writes.
 //
-// An outage can outlast the retries. So store each form in your own database first, and deliver a
+// An outage can outlast the retries, so store each form in your own database first, and deliver a
 // person's forms in order: see the outbox in docs/events.md.
 func (c *Client) RecordForm(ctx context.Context, f Form) error {
 	if len(f.Choices) == 0 {
@@ -127,8 +128,8 @@ var formMethods = []string{
 // events returns an event for each choice, sorted by permission. It returns an error if the proof
 // is incomplete, or a consent is dated in the future.
 func (f *Form) events(now time.Time) ([]*consentv1.Event, error) {
-	// The leader replaces a future timestamp with the arrival time, so a retried consent could
-	// override a later opt-out.
+	// Reject future-dated consents. The leader would replace the timestamp with the arrival time,
+	// so a retry could override a later opt-out.
 	ahead := f.SubmittedAt.Sub(now)
 	isFutureYes := ahead.Milliseconds() > int64(consent.MaxClockSkew) && f.has(true)
 
@@ -158,7 +159,8 @@ func (f *Form) events(now time.Time) ([]*consentv1.Event, error) {
 	return events, nil
 }
 
-// eventsWithoutProof returns an event for each choice. Separate events get separate effects.
+// eventsWithoutProof returns one event per choice, so that the server reports each choice's effect
+// separately.
 func (f *Form) eventsWithoutProof() (events []*consentv1.Event) {
 	for _, permission := range slices.Sorted(maps.Keys(f.Choices)) {
 		kind := consentv1.EventKind_EVENT_KIND_REFUSED
@@ -183,7 +185,8 @@ func isGrant(e *consentv1.Event) bool {
 	return e.GetKind() == consentv1.EventKind_EVENT_KIND_GRANTED
 }
 
-// writeForm writes the events of a form. It requests the resulting answers for any consent.
+// writeForm writes a form's events. If they include a consent, it also asks the server for the
+// resulting answers.
 func (c *Client) writeForm(
 	ctx context.Context, events []*consentv1.Event,
 ) (*consentv1.WriteEventsResponse, error) {
@@ -205,8 +208,8 @@ func (c *Client) writeForm(
 	return c.runWrite(ctx, slices.ContainsFunc(events, canBlock), write)
 }
 
-// writeUnlessRestoring makes one attempt, and ends the retries during a restore. Waiting for the
-// restore would delay the form's opt-outs, and those in the outbox behind it.
+// writeUnlessRestoring makes one write attempt, and marks ErrRestoring as non-retryable. Waiting
+// for the restore would delay this form's opt-outs, and any queued behind it in the outbox.
 func (c *Client) writeUnlessRestoring(
 	ctx context.Context, r *consentv1.WriteEventsRequest, options ...grpc.CallOption,
 ) (*consentv1.WriteEventsResponse, error) {
@@ -256,7 +259,7 @@ func (c *Client) writeRefusals(ctx context.Context, f *Form) (first error) {
 // isRejection reports whether a write failed for a reason other than an outage or a timeout.
 func isRejection(err error) bool {
 	if failed, ok := errors.AsType[*WriteError](err); ok {
-		err = failed.Err // an earlier attempt may have had an unknown outcome
+		err = failed.Err // look only at the cause, even if an earlier outcome is unknown
 	}
 	return !isWriteRetryable(err) && !isAny(err, context.DeadlineExceeded, context.Canceled)
 }
@@ -299,7 +302,7 @@ func noEffectError(events []*consentv1.Event, reply *consentv1.WriteEventsRespon
 		reason := consent.Reason(answer.GetAfter().GetReason())
 		isSuperseded := hasEffect(reply, i, consentv1.Effect_EFFECT_SUPERSEDED)
 
-		// Servers before 0.7.0 don't set NeedsConfirmation.
+		// Check the reason too, because servers before 0.7.0 don't set NeedsConfirmation.
 		awaitsConfirmation := answer.GetNeedsConfirmation() || reason == consent.ReasonUnconfirmed
 
 		switch {

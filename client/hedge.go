@@ -10,24 +10,26 @@ import (
 )
 
 // hedging is a schedule for opening extra connections while no server is routable. Each attempt
-// adds a group, and the first group with a routable server replaces all others. So a Silent
-// connection stays open until another one works, and is kept if its server responds first.
+// adds a connection group, and the first group to reach a routable server replaces all others. A
+// Silent connection therefore stays open until a new one works, and is kept if it recovers first.
 //
-// A handshake is expensive for an overloaded replica. So each schedule is short, its delays double,
-// and they have jitter. They also grow with the server's number of clients, see hedgePerClient.
+// Handshakes are expensive for an overloaded replica, so each schedule is short and uses
+// exponential backoff with jitter. The delays also grow with the server's client count: see
+// hedgePerClient.
 type hedging struct {
 	groups int
-	delay  time.Duration // delay before the first extra group
+	delay  time.Duration // delay before the first extra connection attempt
 }
 
 var (
 	// One address, such as a Kubernetes Service, may front several replicas. Any dial may hit a
 	// frozen replica and block until connectTimeout.
 	hedgeSlowDial = hedging{groups: 2, delay: 250 * time.Millisecond}
-	// The only address has just become Silent. A new connection may reach another replica behind
-	// it.
+	// Redial quickly when the only address becomes Silent, because a new connection may reach
+	// another replica behind that address.
 	hedgeSilentAddress = hedging{groups: 4, delay: 18 * time.Millisecond}
-	// If several addresses are Silent together, a firewall may have forgotten their connections.
+	// Redial once if several addresses are Silent at the same time, because a firewall may have
+	// dropped its connection state.
 	hedgeSilentList = hedging{groups: 1, delay: time.Second}
 )
 
@@ -37,7 +39,7 @@ var (
 // to fail over from a frozen replica.
 const (
 	hedgePerClient = 2 * time.Millisecond
-	maxFleetDelay  = 10 * time.Second // gRPC's keepalive closes the connection not much later
+	maxFleetDelay  = 10 * time.Second // gRPC's keepalive times out soon after this anyway
 )
 
 // startHedging starts opening extra connections in the background, if one of the hedging schedules
@@ -80,14 +82,15 @@ func (p *lbPolicy) hedge(schedule hedging) {
 		p.addGroup()
 	}
 
-	// The next outage may have begun while this schedule was ending.
+	// Publish the state again, which restarts hedging if another outage has already begun.
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.isHedging = false
 	p.publish()
 }
 
-// staysConnecting returns true after d, or false as soon as calls no longer wait for a connection.
+// staysConnecting waits up to d, and reports whether the balancer stayed in the Connecting state
+// throughout.
 func (p *lbPolicy) staysConnecting(d time.Duration) bool {
 	elapsed := time.NewTimer(d)
 	defer elapsed.Stop()
@@ -124,7 +127,7 @@ func (p *lbPolicy) dropHedges() {
 		hasFailed = hasFailed || isFailed
 
 		if hasLost || isRedundant {
-			go p.closeGroup(g) // no group may be called under the lock
+			go p.closeGroup(g) // asynchronous, because calling a group under the lock is unsafe
 		} else {
 			kept = append(kept, g)
 		}

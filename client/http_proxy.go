@@ -34,7 +34,7 @@ func restoreListed(s resolver.State) ([]resolver.Endpoint, error) {
 	for i, given := range s.Endpoints {
 		var restored resolver.Endpoint
 		for _, address := range given.Addresses {
-			// Each listed address has a server name, and the address of a proxy has none.
+			// An address without a server name is a proxy's, because our resolver always sets one.
 			if isList && address.ServerName == "" {
 				address = throughProxy((*listed)[i], address)
 			}

@@ -18,7 +18,7 @@ import (
 )
 
 const (
-	// Limits of a message.
+	// Maximum rows and events per message.
 	importRows   = 500
 	importEvents = 2_000
 	// importsAhead is the number of messages that are pipelined behind the oldest unanswered one,
@@ -28,23 +28,25 @@ const (
 
 // ImportOptions configure an import.
 type ImportOptions struct {
-	// ValidateOnly returns the effects of each row as if it were the only one, and writes nothing.
+	// ValidateOnly requests a dry run. Each row's effects are computed independently of the other
+	// rows.
 	ValidateOnly bool
-	// Interrupted is called before a broken import continues, with the cause. It may be nil.
+	// Interrupted, if non-nil, is called with the cause before an interrupted import resumes.
 	Interrupted func(error)
 	// Number continues the import from an earlier response, so that both are undone together. 0
 	// starts a new import.
 	Number uint64
-	// Live marks rows that a running system sends in order: see consentv1.Import.Live.
+	// Live indicates that the rows are an ordered feed from a running system. See
+	// consentv1.Import.Live.
 	Live bool
 }
 
-// ImportError is returned for an import that ended early. Importing its rows again is safe, because
-// rows that are written already change nothing.
+// ImportError is returned for an import that ended early. It is safe to import the same rows again,
+// because rewriting a row has no effect.
 type ImportError struct {
 	Number       uint64 // the import's number for UndoImport; 0 if it has none
 	Acknowledged uint64 // every row up to this one is written or rejected
-	Unknown      bool   // whether later rows may be written
+	Unknown      bool   // rows after Acknowledged may also have been written
 	Err          error
 }
 
@@ -52,7 +54,8 @@ func (e *ImportError) Error() string {
 	return fmt.Sprintf("the import ended after row %d: %v", e.Acknowledged, e.Err)
 }
 
-// Unwrap returns the cause, preceded by consent.ErrOutcomeUnknown if later rows may be written.
+// Unwrap returns the cause, preceded by consent.ErrOutcomeUnknown if unacknowledged rows may have
+// been written.
 func (e *ImportError) Unwrap() []error {
 	return (&WriteError{Unknown: e.Unknown, Err: e.Err}).Unwrap()
 }
@@ -102,10 +105,10 @@ type importRun struct {
 
 	// The receiving goroutine owns these fields.
 	yield        func(*consentv1.ImportEventsResponse, error) bool
-	number       uint64 // 0 before the first attempt, and if the import has none
+	number       uint64 // server-assigned import number, or 0 if none is assigned
 	epoch        uint64 // the session token's epoch when the import began
 	acknowledged uint64 // number of the last row with a result
-	maybeWritten uint64 // number of the last row that may be written
+	maybeWritten uint64 // number of the last row that may have been written
 	progressAt   time.Time
 	backoff      retryBackoff
 }
@@ -196,8 +199,8 @@ func (r *importRun) attempt(ctx context.Context) error {
 	}
 }
 
-// ensureNumber gets the import's number before the first row is sent, so that every written row
-// can be undone. Servers of older versions have no numbers.
+// ensureNumber obtains an import number before the first row is sent, so that every written row can
+// be undone. Older servers don't assign import numbers.
 func (r *importRun) ensureNumber(ctx context.Context) error {
 	if r.options.ValidateOnly || r.number != 0 {
 		return nil
@@ -236,7 +239,7 @@ func (s importReplies) next(ctx context.Context) (*consentv1.ImportEventsRespons
 	return reply, errorOf(err)
 }
 
-// receive reads the response to a message, and passes it on.
+// receive reads the response to a batch of rows, and yields it to the caller.
 func (r *importRun) receive(
 	ctx context.Context, replies importReplies, rows *consentv1.ImportRows,
 ) error {
@@ -250,8 +253,8 @@ func (r *importRun) receive(
 	return r.accept(rows, reply)
 }
 
-// requeue puts a failed message, and all that were sent after it, back in front of the unsent
-// messages. It first waits for the sender to close the channel, because the sender owns unsent.
+// requeue moves a failed message, and all messages sent after it, back to the front of r.unsent. It
+// first waits for the sending goroutine, which owns r.unsent, to close the channel.
 func (r *importRun) requeue(
 	failed *consentv1.ImportRows, sent <-chan *consentv1.ImportRows, cause error,
 ) {
@@ -266,8 +269,8 @@ func (r *importRun) requeue(
 	r.unsent = append(unanswered, r.unsent...)
 }
 
-// send passes each message to the receiver before sending it. After a failed Send, Recv returns the
-// reason.
+// send streams the rows, and hands each message to the receiving goroutine before sending it. It
+// drops Send errors, because Recv reports their cause.
 func (r *importRun) send(
 	ctx context.Context, stream consentv1.RecordService_ImportEventsClient, number uint64,
 	sent chan<- *consentv1.ImportRows,
@@ -300,7 +303,7 @@ func (r *importRun) send(
 	}
 }
 
-// readMessage adds the next rows to unsent. It returns false if there are none.
+// readMessage reads the next batch of rows into r.unsent. It returns false if there are none.
 func (r *importRun) readMessage() bool {
 	message := &consentv1.ImportRows{}
 	events := 0
@@ -350,7 +353,7 @@ func (r *importRun) accept(
 			return err
 		}
 	}
-	r.number = cmp.Or(reply.GetNumber(), r.number) // a restored backup changes it
+	r.number = cmp.Or(reply.GetNumber(), r.number) // the number can change after a restore
 	r.acknowledged = lastOf(rows)
 	r.backoff = retryBackoff{}
 

@@ -17,7 +17,7 @@ type UndoneImport struct {
 	LaterRows []uint64
 }
 
-// undoPageTimeout is the time for one page of an undo, with all its retries.
+// undoPageTimeout is the timeout for undoing one page of an import, including retries.
 const undoPageTimeout = time.Minute
 
 // UndoImport reverts an import, given the number in ImportEventsResponse. Events that were also

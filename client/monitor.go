@@ -24,23 +24,24 @@ import (
 // their own. A probe tells the two apart: a health check on the same connection, which a busy
 // server answers between its other work.
 //
-// The monitor runs from a request until any byte arrives, whether or not the caller still waits. So
-// failure detection doesn't depend on deadlines, and a connection with traffic gets no probes.
+// Monitoring starts with a request and stops when any data arrives, even if the caller has given
+// up. Failure detection is therefore independent of deadlines, and busy connections are never
+// probed.
 type monitor struct {
 	replica *replica
 	conn    *trackedConn
 	ctx     context.Context //nolint:containedctx // used by probes; ends with the connection
 	stop    context.CancelFunc
 
-	// owed is the value that conn.reads must reach before no response is outstanding.
+	// owed tracks outstanding responses: a response is expected while conn.reads < owed.
 	owed      atomic.Uint64
 	isRunning atomic.Bool
 
 	mu    sync.Mutex
 	timer *time.Timer
 	reads uint64 // conn.reads at the start of the quiet period
-	// quiet is the time without received bytes, and probed is the part of it since a probe was
-	// sent. Both are counted in ticks, so that a pause of this process adds only one tick.
+	// The time without received data, in total and since a probe was sent. Both advance by ticks
+	// rather than by the clock, so that a pause of this process adds only one tick.
 	quiet, probed time.Duration
 	isProbing     bool
 	isProbeSent   bool
@@ -87,7 +88,7 @@ func (m *monitor) tick() {
 		// Calls may have to fail over, so find out which other servers respond.
 		r.group.policy.probeAll()
 	case state == serverstate.Silent:
-		// A call may have been routed here just as the others were aborted.
+		// Abort on every tick, to catch calls that were routed here during the previous abort.
 		r.abortCalls(r.group.policy.servers.Load())
 	}
 }
@@ -192,7 +193,8 @@ func (m *monitor) probe() {
 	ctx, cancel := context.WithCancel(m.ctx)
 	defer cancel()
 
-	// NewStream blocks while the connection has no free stream. That doesn't prove silence.
+	// Count the probe as sent only after NewStream returns. It blocks at the concurrent stream
+	// limit, which doesn't mean that the server is unresponsive.
 	check, err := calls.NewStream(ctx, &grpc.StreamDesc{}, healthpb.Health_Check_FullMethodName)
 	if err != nil || sendCheck(check) != nil {
 		return
@@ -214,7 +216,7 @@ const (
 	remeasureBackoff = 100 * time.Millisecond
 )
 
-// remeasure corrects the round-trip time of a connection that seems distant.
+// remeasure samples the round-trip time again, in case a high first measurement was an outlier.
 func (m *monitor) remeasure() {
 	health := m.replica.health
 	for i := range remeasurements {
@@ -235,7 +237,7 @@ func (m *monitor) remeasure() {
 	}
 }
 
-// sendCheck sends the request of a health check.
+// sendCheck sends a health check request and half-closes the stream.
 func sendCheck(check grpc.ClientStream) error {
 	return errors.Join(check.SendMsg(&healthpb.HealthCheckRequest{}), check.CloseSend())
 }

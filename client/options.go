@@ -35,9 +35,9 @@ func WithTenant(name string) Option {
 	return func(o *options) { o.tenant = name }
 }
 
-// WithTimeout limits a check whose context has no deadline, including all retries. The default is 5
-// s; use 50 ms in a request path. It doesn't limit Dial, and jobs are retried for at least a
-// minute: see CheckSegment.
+// WithTimeout sets the timeout, including retries, for checks whose context has no deadline. The
+// default is 5 s; use 50 ms in a request path. It doesn't apply to Dial, and jobs are retried for
+// at least a minute: see CheckSegment.
 func WithTimeout(d time.Duration) Option { return func(o *options) { o.timeout = d } }
 
 // WithWriteTimeout sets the timeout, including retries, for writes whose context has no deadline.
@@ -45,15 +45,14 @@ func WithTimeout(d time.Duration) Option { return func(o *options) { o.timeout =
 // because a lost opt-out is worse than a slow page.
 func WithWriteTimeout(d time.Duration) Option { return func(o *options) { o.writeTimeout = d } }
 
-// WithMaxStaleness rejects answers from data that may be d old or older. It can only lower the
-// cluster's bound.
+// WithMaxStaleness rejects answers whose data may be stale by d or more. It can only tighten the
+// cluster's staleness bound.
 func WithMaxStaleness(d time.Duration) Option { return func(o *options) { o.maxStaleness = d } }
 
-// WithNearCache answers checks from the process's own memory. Bytes limits its size and must be at
-// least 16 MiB. Missing records are requested once. A change stream from the replicas keeps the
-// cache current: it never answers from data older than the staleness bound, and checks that it
-// can't answer go to a replica. It holds subjects of the given tenants; the default is the tenant
-// of WithTenant.
+// WithNearCache answers checks from an in-process cache. The size limit in bytes must be at least
+// 16 MiB. Missing records are fetched once, and kept current by a change stream from the replicas.
+// The cache never serves data older than the staleness bound, and checks that it can't answer go to
+// a replica. It covers the given tenants, by default the one set with WithTenant.
 func WithNearCache(bytes int64, tenants ...string) Option {
 	return func(o *options) { o.nearBytes, o.nearTenants = bytes, tenants }
 }
@@ -61,8 +60,8 @@ func WithNearCache(bytes int64, tenants ...string) Option {
 // WithTLS enables TLS. Use TLSFiles to build the configuration from PEM files.
 func WithTLS(c *tls.Config) Option { return func(o *options) { o.conn.TLS = c } }
 
-// WithTokenFile sends the token in a file with every call. The file is read again when it changes.
-// Dial returns ErrTokenPlaintext for a target on another machine without TLS.
+// WithTokenFile authenticates every call with a token read from a file, and reloads the file when
+// it changes. Dial returns ErrTokenPlaintext for a remote target without TLS.
 func WithTokenFile(path string) Option { return func(o *options) { o.conn.TokenFile = path } }
 
 // WithToken sends a token with every call, like WithTokenFile. Use it for a token that must not be
@@ -92,8 +91,8 @@ func WithDialOptions(more ...grpc.DialOption) Option {
 func WithUnaryCalls() Option { return func(o *options) { o.unary = true } }
 
 // WithoutDirectConnections sends all checks over gRPC. By default, a client with few concurrent
-// checks opens up to four more connections to a Unix socket. On these, the goroutine of a check
-// writes and reads the socket itself, which halves its latency. The behavior is the same.
+// checks opens up to four extra connections to a Unix socket. The calling goroutine does its own
+// I/O on these, which halves latency without changing behavior.
 func WithoutDirectConnections() Option { return func(o *options) { o.onlyGRPC = true } }
 
 // WithoutWaiting makes Dial return at once. Calls fail until a replica can be reached.

@@ -18,16 +18,16 @@ import (
 type Question struct {
 	Subject     string              // your id for the person, 1 to 256 bytes
 	Permission  string              // for example "newsletter/email" or "crm_storage"
-	SubjectType consent.SubjectType // default: consumer, who has more protection
+	SubjectType consent.SubjectType // defaults to consumer, the more protected type
 	// SimilarGoods says that the advertised goods are similar to earlier purchases of the existing
 	// customer: Sec. 7(3) no. 2 UWG.
 	SimilarGoods bool
-	// Consistency is the required freshness of the data. The zero value accepts data within the
-	// staleness bound that includes this client's writes.
+	// Consistency is the required freshness of the data. The zero value means bounded staleness,
+	// plus read-your-writes for this client.
 	Consistency consent.Consistency
-	// AlsoKnownAs lists up to 7 aliases: other ids of the same person, such as a cookie and a
-	// customer number; nil for none. Their opt-outs apply as if they were recorded for Subject.
-	// Their consents are ignored. An advertising id of zeros is skipped.
+	// AlsoKnownAs optionally lists up to 7 aliases: other ids of the same person, such as a cookie
+	// or a customer number. Their opt-outs apply as if they were recorded for Subject, but their
+	// consents are ignored. An all-zero advertising id is skipped.
 	AlsoKnownAs *IDs
 	// Signals are the consent strings and objections that came with the person's request, or nil.
 	// They apply only to this check, and aren't recorded.
@@ -44,7 +44,7 @@ func NewIDs(ids ...string) *IDs { return (*IDs)(&ids) }
 // and the Vendors to check. Answer.AllowsVendor returns the result for each vendor.
 type Signals = wire.Signals
 
-// SignalSet is a set of the kinds of signals, such as Answer.IgnoredSignals.
+// SignalSet is a set of signal kinds, as used in Answer.IgnoredSignals.
 type SignalSet = wire.SignalSet
 
 // The kinds of signals.
@@ -104,7 +104,6 @@ func checkSignals(s *Signals) error {
 	return nil
 }
 
-// alsoKnownAs returns the question's aliases.
 func (q *Question) alsoKnownAs() []string {
 	if q.AlsoKnownAs == nil {
 		return nil
@@ -136,8 +135,8 @@ func (q *Question) checkText(tenant string, permissions []string) error {
 	return nil
 }
 
-// checkMessage returns an error if a message of the API can't be encoded. It names the first field
-// that isn't UTF-8.
+// checkMessage returns an error if m can't be marshaled. The error names the first field with
+// invalid UTF-8.
 func checkMessage(m proto.Message) error {
 	_, err := proto.Marshal(m)
 	if err == nil {
@@ -147,13 +146,13 @@ func checkMessage(m proto.Message) error {
 	err = newError(ErrInvalid,
 		apierrors.WithText(ErrInvalid, "failed to encode the request: "+err.Error()))
 
-	// The encoder doesn't name the field, so the message is searched for it.
+	// The encoder's error doesn't name the invalid field, so walk the message to find it.
 	_ = protorange.Range(m.ProtoReflect(), func(v protopath.Values) error {
 		text, ok := v.Index(-1).Value.Interface().(string)
 		if !ok || utf8.ValidString(text) {
 			return nil
 		}
-		err = invalidUTF8(v.Path[1:].String()[1:]) // without the message name and a dot
+		err = invalidUTF8(v.Path[1:].String()[1:]) // strip the message name and the leading dot
 		return protorange.Terminate
 	})
 	return err

@@ -23,7 +23,7 @@ type replica struct {
 
 	dialedAt  time.Time                   // start of the last dial; guarded by the policy
 	conn      atomic.Pointer[trackedConn] // the result of the last handshake
-	monitor   atomic.Pointer[monitor]     // nil without a connection that takes new calls
+	monitor   atomic.Pointer[monitor]     // nil unless a connection is accepting new calls
 	published atomic.Uint32               // the state that the policy last acted on
 	isSidecar atomic.Bool
 	clients   atomic.Int64 // the server's client count when this client connected
@@ -38,8 +38,8 @@ type replica struct {
 // replicaKey is the address attribute by which ClientHandshake finds the replica.
 type replicaKey struct{}
 
-// onConnectivity passes on the state of the replica's connection. The caller holds the policy's
-// lock.
+// onConnectivity feeds a connection state change to the replica's state machine. The caller holds
+// the policy's lock.
 func (r *replica) onConnectivity(s connectivity.State) {
 	if former := r.monitor.Swap(nil); former != nil {
 		former.stop()
@@ -80,7 +80,7 @@ func (r *replica) RegisterHealthListener(listener func(balancer.SubConnState)) {
 	})
 }
 
-// healthOf converts the result of gRPC's health check.
+// healthOf maps the result of gRPC's health check to a server state.
 func healthOf(s connectivity.State) serverstate.State {
 	switch s {
 	case connectivity.Ready:
@@ -92,8 +92,8 @@ func healthOf(s connectivity.State) serverstate.State {
 	}
 }
 
-// logIfHTTPPort logs a health check error that shows that the address serves the HTTP API. Callers
-// see that error only if there is no other address.
+// logIfHTTPPort logs a warning if a health check reached the HTTP port instead of the gRPC port.
+// With several addresses, the mistake would otherwise go unnoticed.
 func (r *replica) logIfHTTPPort(err error) {
 	p := r.group.policy
 	isHTTPPort := err != nil && strings.Contains(err.Error(), httpPort)
@@ -161,15 +161,15 @@ func (r *replica) noteRead() {
 	}
 }
 
-// noteAnswer records that the server has answered a check, in time or not.
+// noteAnswer records that the server answered a check, even if the answer was late.
 func (r *replica) noteAnswer() {
 	if r != nil {
 		r.health.Answered()
 	}
 }
 
-// noteOutdated records that the replica's version is too old for checks with aliases or signals.
-// They prefer other replicas for a while.
+// noteOutdated records that the replica's version doesn't support aliases or signals. Checks that
+// use them are routed to other replicas for a while, if possible.
 func (r *replica) noteOutdated() {
 	if r != nil {
 		r.outdatedUntil.Store(time.Now().Add(serverstate.SlowPenalty).UnixNano())
@@ -182,7 +182,7 @@ type connProducer struct{}
 // Build returns the connection itself.
 func (connProducer) Build(conn any) (balancer.Producer, func()) { return conn, func() {} }
 
-// calls returns the replica's connection for calls that must not go to another replica.
+// calls returns a connection to this specific replica, bypassing load balancing.
 func (r *replica) calls() (conn grpc.ClientConnInterface, release func()) {
 	producer, release := r.GetOrBuildProducer(connProducer{})
 	return producer.(grpc.ClientConnInterface), release //nolint:errcheck // as gRPC guarantees

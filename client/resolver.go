@@ -15,17 +15,17 @@ import (
 	"google.golang.org/grpc/resolver"
 )
 
-// A name is resolved again minLookupInterval after a connection has failed, and then at growing
-// intervals up to maxLookupInterval. gRPC's own resolver waits 30 s between two lookups, in which a
-// rolling update can replace every replica, and never resolves again while all connections are up.
+// After a connection failure, DNS lookups back off from minLookupInterval to maxLookupInterval.
+// gRPC's own resolver isn't suitable: it waits 30 s between lookups, long enough for a rolling
+// update to replace every replica, and never re-resolves while all connections are up.
 const (
 	minLookupInterval = time.Second
 	maxLookupInterval = 30 * time.Second
 	lookupTimeout     = 10 * time.Second
 )
 
-// dnsBuilder replaces gRPC's resolver for targets of the form "dns:///host:port". Each address of
-// the name is a replica.
+// dnsBuilder replaces gRPC's resolver for targets of the form "dns:///host:port". Each resolved
+// address is treated as a replica.
 type dnsBuilder struct {
 	lookup func(ctx context.Context, host string) ([]string, error)
 }
@@ -67,8 +67,8 @@ func (b dnsBuilder) follow(
 		addresses, err := b.lookup(limited, host)
 		cancel()
 
-		// Known addresses are kept until there are new addresses, so a short DNS failure closes no
-		// connection.
+		// Keep the previous addresses if the lookup fails, so that a brief DNS outage doesn't close
+		// connections.
 		if len(addresses) > 0 {
 			hasAddresses = true
 			slices.Sort(addresses)
@@ -103,7 +103,7 @@ func endpointsAt(addresses []string, port int) (s resolver.State) {
 
 // dnsResolver resolves one name until it is closed.
 type dnsResolver struct {
-	requests chan struct{} // holds one request for a lookup
+	requests chan struct{} // buffers one pending lookup request
 	cancel   context.CancelFunc
 }
 
@@ -125,7 +125,7 @@ type listBuilder struct {
 	fallbacks []*fallback
 }
 
-// Scheme returns the URL scheme of such targets.
+// Scheme implements resolver.Builder.
 func (l listBuilder) Scheme() string { return listScheme }
 
 // OverrideAuthority returns the server name of the connection.

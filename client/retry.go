@@ -50,8 +50,8 @@ func (c *Client) retryFor(
 	}
 }
 
-// query runs attempt until it succeeds, fails permanently, or the deadline passes, if there is one.
-// Each attempt gets the consistency to require. Errors are *Error.
+// query retries a read until it succeeds, fails permanently, or reaches the deadline, if any. It
+// passes the required consistency to each attempt. Errors are *Error.
 func (c *Client) query(
 	ctx context.Context, deadline time.Time, asked consent.Consistency,
 	attempt func(consent.Consistency) error,
@@ -59,8 +59,7 @@ func (c *Client) query(
 	defer func() { err = asError(err) }()
 	required, own := c.required(asked)
 
-	// A non-zero deadline comes from c.deadline, so the start time follows without reading the
-	// clock.
+	// A non-zero deadline is the start time plus the timeout, so subtracting saves a clock read.
 	began := deadline.Add(-c.o.timeout)
 	if deadline.IsZero() {
 		began = time.Now()
@@ -123,15 +122,14 @@ func (c *Client) forgetEpoch(
 
 	required, own = c.required(asked)
 	if required.AtLeast.Epoch == ended.Epoch {
-		// The near cache hasn't noticed yet that its epoch is over.
+		// The near cache is still on the old epoch, so ignore its revision.
 		return c.session.require(asked)
 	}
 	return required, own
 }
 
 var (
-	// errAged is the cause of an ErrStale for an answer that was fresh when it was given, but not
-	// on arrival.
+	// errAged is the cause of an ErrStale for an answer that went stale in transit.
 	errAged = errors.New("the response took too long")
 	// errLate describes an errAged that a slow replica caused, rather than the caller or a clock
 	// jump.
@@ -139,8 +137,8 @@ var (
 		"and use CheckSegment for segments. If the caller has a max_checks_per_second, raise it")
 )
 
-// lateError is a consent.ErrOverloaded: an immediate retry would add to the load that delayed the
-// answer.
+// lateError reports an answer that arrived too late. It matches consent.ErrOverloaded, because an
+// immediate retry would add to the load that delayed the answer.
 type lateError struct {
 	took time.Duration
 	err  error
@@ -199,8 +197,8 @@ func (c *Client) attempt(
 	case usesCallerDeadline, ctx.Err() != nil, !errors.Is(err, context.DeadlineExceeded):
 		return err
 	case time.Until(end) > maxAge/8:
-		// The timeout came too early to be this attempt's, even if the replica gave up slightly
-		// ahead of the deadline.
+		// Some other timeout fired: this attempt's deadline is still far off, even allowing for a
+		// replica that gives up slightly early.
 		return err
 	case strings.Contains(err.Error(), noConnection):
 		return fmt.Errorf("%w (%s)", ErrUnreachable, err.Error())
@@ -221,8 +219,8 @@ func (e *endedError) Error() string {
 
 func (e *endedError) Unwrap() []error { return []error{e.end, e.before} }
 
-// withPrevious returns the error of the last attempt. If that only timed out, the error of the
-// attempt before is added, because it is the real cause.
+// withPrevious adds the previous attempt's error to a timeout or cancellation, because it is the
+// real cause. Other errors are returned unchanged.
 func withPrevious(previous, err error) error {
 	_, isEnded := errors.AsType[*endedError](err)
 	if previous == nil || isEnded || !isAny(err, context.DeadlineExceeded, context.Canceled) {
@@ -249,8 +247,7 @@ func (c *Client) required(asked consent.Consistency) (required consent.Consisten
 	return required, own
 }
 
-// deadline returns when a call must end if its context has no deadline, or the zero time if it has
-// one.
+// deadline returns the default deadline for a call, or the zero time if ctx already has one.
 func (c *Client) deadline(ctx context.Context) time.Time {
 	if _, hasDeadline := ctx.Deadline(); hasDeadline {
 		return time.Time{}
@@ -258,7 +255,7 @@ func (c *Client) deadline(ctx context.Context) time.Time {
 	return time.Now().Add(c.o.timeout)
 }
 
-// withDeadline returns a context that ends at the deadline, if that isn't zero.
+// withDeadline is like context.WithDeadline, but ignores a zero deadline.
 func withDeadline(ctx context.Context, deadline time.Time) (context.Context, context.CancelFunc) {
 	if deadline.IsZero() {
 		return ctx, func() {}
@@ -294,7 +291,8 @@ func isReplicaError(err error) bool {
 	return isAny(err, consent.ErrStale, consent.ErrNotReady, consent.ErrUpgrade)
 }
 
-// isLocalError reports whether a replica may answer a check that the near cache couldn't.
+// isLocalError reports whether a check that failed in the near cache is worth retrying on a
+// replica.
 func isLocalError(err error) bool {
 	if errors.Is(err, consent.ErrLostWrites) {
 		return false
@@ -307,9 +305,8 @@ func isAny(err error, of ...error) bool {
 }
 
 // retryBackoff computes the delays between attempts. The first retry is immediate, because another
-// replica may be ready. Then the delays grow, with jitter, so that many callers don't retry at the
-// same time. If replicas are overloaded, the first delay is the one that consentd requests, or as
-// long as the late answer took.
+// replica may be ready. Later retries back off with jitter. Under overload, the first delay is
+// instead the server's RetryAfter, or the latency of the late answer.
 type retryBackoff struct {
 	attempts int
 	last     error // the last attempt's error
@@ -331,7 +328,7 @@ func (b *retryBackoff) next(err error) time.Duration {
 	case errors.Is(err, consent.ErrOverloaded):
 		return ctxsleep.Jittered(overloadDelay << min(b.attempts-1, 4))
 	case errors.Is(err, errSilentConn) && b.attempts > 1:
-		// A replica that is silent again may be overloaded.
+		// Back off longer if a replica is repeatedly unresponsive, because it may be overloaded.
 		return ctxsleep.Jittered(maxRetryDelay / 2 << min(b.attempts-2, 4))
 	case b.attempts == 1:
 		return 0

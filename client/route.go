@@ -18,11 +18,11 @@ type route struct {
 	last atomic.Pointer[replica]
 	// connection identifies the connection that the last attempt used.
 	connection atomic.Pointer[monitor]
-	// isTracked is set once a call was made on a connection from Connect.
+	// isTracked is set once the route has been used on a connection created by Connect.
 	isTracked atomic.Bool
-	// avoidsOutdated is set once a replica was too old for the call.
+	// avoidsOutdated is set once an attempt has reached a replica whose version is too old.
 	avoidsOutdated atomic.Bool
-	// refusedBy has a bit for the replica.order of each target that has refused the call.
+	// refusedBy is a bitmask of the targets that have rejected the call, indexed by replica.order.
 	refusedBy atomic.Uint64
 }
 
@@ -48,7 +48,7 @@ func ensureRoute(ctx context.Context) (context.Context, *route) {
 	return ctx, routeOf(ctx)
 }
 
-// replica returns the replica of the last attempt. It is nil without an attempt or a route.
+// replica returns the replica that the last attempt used, or nil if there is none. r may be nil.
 func (r *route) replica() *replica {
 	if r == nil {
 		return nil
@@ -120,7 +120,7 @@ func (p *picker) appendBest(best []*replica, call *route) []*replica {
 // costFor returns the replica's routing cost for call, which may be nil. Health outweighs target
 // priority, so a Healthy fallback beats a Slow primary.
 func (r *replica) costFor(call *route) int {
-	const maxTargets = 64 // the bits of route.refusedBy
+	const maxTargets = 64 // width of the route.refusedBy bitmask
 	state := r.health.State()
 
 	switch {
@@ -128,7 +128,7 @@ func (r *replica) costFor(call *route) int {
 	case call.refusedBy.Load()>>r.order&1 != 0:
 		state = serverstate.Down
 	case call.last.Load() == r:
-		// The call's previous attempt went to this replica.
+		// Penalize the replica that the previous attempt used.
 		state = max(state, serverstate.Suspect)
 	case call.avoidsOutdated.Load() && time.Now().UnixNano() < r.outdatedUntil.Load():
 		state = max(state, serverstate.Suspect)
@@ -136,14 +136,15 @@ func (r *replica) costFor(call *route) int {
 	return int(state)*maxTargets + r.order
 }
 
-// placement compares the server of a long-lived stream with the Healthy servers.
+// placement reports whether a long-lived stream should move to another Healthy server.
 func (r *route) placement() nearcache.Placement {
 	own := r.replica()
 	if own == nil {
 		return nearcache.Best
 	}
 
-	// A connection past the server's --max-connection-age stays open until its last stream closes.
+	// Move off a draining connection. After the server's --max-connection-age, it stays open until
+	// its last stream closes.
 	isDraining := r.connection.Load() != own.monitor.Load() || !own.health.State().IsRoutable()
 
 	placement := nearcache.Best
@@ -159,8 +160,8 @@ func (r *route) placement() nearcache.Placement {
 	return placement
 }
 
-// outranks reports whether the replica belongs to an earlier target than another replica, or is
-// clearly nearer.
+// outranks reports whether r is preferred over other, first by target priority, and then by a
+// clearly lower round-trip time.
 func (r *replica) outranks(other *replica) bool {
 	if r.order != other.order {
 		return r.order < other.order

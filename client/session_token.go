@@ -12,15 +12,17 @@ import (
 // sessionToken is the revision of a client's newest write. Checks require data at least as new,
 // so the client reads its own writes from any replica.
 type sessionToken struct {
-	newest atomic.Pointer[consent.Revision] // nil if nothing was written, or its epoch is over
+	// newest is nil before the first write, and once its epoch has ended.
+	newest atomic.Pointer[consent.Revision]
 
 	mu          sync.Mutex
-	endedEpochs []uint64 // epochs that are over
-	// candidate is a revision of another epoch that may be later than newest; zero for none.
+	endedEpochs []uint64
+	// candidate is a revision from a different epoch that may turn out to supersede t.newest, or
+	// zero.
 	candidate consent.Revision
 }
 
-// revision returns the newest revision, zero for none.
+// revision returns the newest revision, or zero if there is none.
 func (t *sessionToken) revision() consent.Revision {
 	if newest := t.newest.Load(); newest != nil {
 		return *newest
@@ -42,7 +44,7 @@ func (t *sessionToken) update(r consent.Revision, epoch uint64) {
 	newest := t.revision()
 	switch {
 	case slices.Contains(t.endedEpochs, r.Epoch):
-		// The acknowledgment was delayed beyond the end of its epoch.
+		// Ignore a late acknowledgment from an epoch that has already ended.
 	case newest.Epoch == r.Epoch && newest.Index >= r.Index:
 		// A later write was acknowledged first.
 	case newest.Epoch == r.Epoch, newest == consent.Revision{}:
@@ -84,7 +86,8 @@ func (t *sessionToken) forget(r consent.Revision) {
 	}
 }
 
-// replace sets the newest revision, zero for none. A candidate of the same epoch is merged into it.
+// replace sets the newest revision to r, which may be zero. If t.candidate is from the same epoch,
+// the later of the two is used.
 func (t *sessionToken) replace(r consent.Revision) {
 	if t.candidate.Epoch == r.Epoch {
 		r = later(r, t.candidate)
@@ -98,7 +101,7 @@ func (t *sessionToken) replace(r consent.Revision) {
 	}
 }
 
-// later returns the later revision if both are of one epoch, and otherwise r.
+// later returns the newer of two revisions, or r if their epochs differ.
 func later(r, than consent.Revision) consent.Revision {
 	if than.Epoch == r.Epoch && than.Index > r.Index {
 		return than
@@ -117,8 +120,9 @@ func (t *sessionToken) require(c consent.Consistency) (required consent.Consiste
 	return atLeast(c, t.revision())
 }
 
-// atLeast raises c to the revision known, if that is newer. own is true if c required no revision
-// before. In that case an ErrEpoch for the revision must be hidden from the application.
+// atLeast raises c's minimum revision to the known revision, if that is newer. The result own is
+// true if c had no minimum. In that case the application didn't ask for the revision, so an
+// ErrEpoch for it must not be surfaced.
 func atLeast(
 	c consent.Consistency, known consent.Revision,
 ) (required consent.Consistency, own bool) {
@@ -133,7 +137,8 @@ func atLeast(
 	case at.Epoch == known.Epoch && at.Index < known.Index:
 		return consent.Consistency{AtLeast: known}, false
 	default:
-		// The caller's revision is at least as new, or of another epoch, which can't be compared.
+		// Keep the caller's revision: it is either at least as new as the token, or from another
+		// epoch and not comparable.
 		return c, false
 	}
 }

@@ -38,8 +38,8 @@ const (
 	bulk
 	// An idle stream may be quiet for a long time. Its owner signals when it expects a response.
 	idle
-	// A changes stream is an idle stream that is only aborted in favor of another server. It
-	// continues by itself when its server recovers.
+	// A change feed is like an idle stream, but is aborted only if another server is available.
+	// Otherwise it resumes when its server recovers.
 	changes
 )
 
@@ -116,7 +116,8 @@ type trackedStream struct {
 	call *trackedCall
 }
 
-// SendMsg returns io.EOF for an aborted stream, as for a broken one. RecvMsg has the reason.
+// SendMsg returns io.EOF if the stream was aborted, as gRPC does for a broken stream. RecvMsg
+// reports the cause.
 func (s *trackedStream) SendMsg(m any) error {
 	err := s.ClientStream.SendMsg(m)
 	if err != nil && errors.Is(context.Cause(s.ctx), errSilent) {
@@ -182,11 +183,13 @@ func (r *replica) abortCalls(s *servers) {
 	}
 }
 
-// recoveryGrace is how long a Silent connection gets to recover after an alternative has responded.
+// recoveryGrace is how long to wait for a Silent connection to recover once another connection has
+// responded.
 const recoveryGrace = 50 * time.Millisecond
 
-// abortUnlessRecovering aborts a call that is expensive to restart. After a pause of the server,
-// the responsive alternative may be a hedged connection to the same process.
+// abortUnlessRecovering aborts an expensive call if its server is still silent after recoveryGrace.
+// The server may only have paused: the connection that responded may be a hedged connection to the
+// same process.
 func (r *replica) abortUnlessRecovering(call *trackedCall) {
 	m := r.monitor.Load()
 	time.AfterFunc(recoveryGrace, func() {

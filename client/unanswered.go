@@ -25,10 +25,11 @@ type unanswered struct {
 	failedAt atomic.Int64 // time of the last failure, in Unix nanoseconds
 }
 
-// Unanswered returns how many calls of Allowed, Check, CheckAll, Filter, BatchCheck, CheckSegment
-// and CheckPeople have failed. A call counts once, whatever its number of ids. Canceled calls and
-// checks without a subject don't count. While the number rises, people who consented are denied.
-// The client logs the first failure, then at most one a minute, and the recovery: see WithLogger.
+// Unanswered returns the number of failed calls to Allowed, Check, CheckAll, Filter, BatchCheck,
+// CheckSegment and CheckPeople. Each call counts once, however many ids it has. Canceled calls and
+// checks without a subject aren't counted. A rising count means that people are being denied even
+// if they consented. The client logs the first failure, then at most one a minute, and the
+// recovery: see WithLogger.
 func (c *Client) Unanswered() uint64 { return c.unanswered.count.Load() }
 
 // errNoSubject is returned for a check without a subject, such as for an anonymous visitor.

@@ -48,36 +48,37 @@ func (e *WriteError) Unwrap() []error {
 	return []error{e.Err}
 }
 
-// Write writes 1 to 1,000 events of one tenant, all or none. It returns once they are durable. If
-// the request waits for EVERYWHERE, it returns once no replica, sidecar or near cache answers from
-// an older state. If the request has no tenant, the client's is used. Later answers to this client
-// include the write.
+// Write atomically writes 1 to 1,000 events for one tenant, and returns once they are durable. If
+// WaitFor is EVERYWHERE, it also waits until no replica, sidecar or near cache can answer from an
+// older state. The tenant defaults to the client's. Later checks by this client reflect the write.
 //
-// There is one exception to "all or none". With consent.ErrStorageFull, the server still records
-// the blocking events if it can, and the error says so. Retry the whole request later.
+// There is one exception to atomicity. With consent.ErrStorageFull, the server still records the
+// blocking events if it can, and the error says so. Retry the whole request later.
 //
 // An opt-out is never rejected, so a mistake in it doesn't cause an error. Inspect the response:
 //
-//   - An effect is EFFECT_UNCOVERED if the event applies to no permission, as after a spelling
-//     mistake. Uncovered has the names.
-//   - LaterConsents are newer than the opt-out, and stay valid. If the person opted out after
-//     them, write the opt-out again without OccurredAt.
-//   - UnknownSubjects are opt-outs of ids that had no record. The ids may be misspelled.
+//   - EFFECT_UNCOVERED means that the event applies to no permission, for example because of a
+//     typo. The Uncovered field lists the names.
+//   - LaterConsents lists consents that are newer than the opt-out, and so remain valid. If the
+//     person actually opted out after them, write the opt-out again without OccurredAt.
+//   - UnknownSubjects identifies opt-outs for ids that had no record, and may be misspelled.
 //
-// Write also logs these cases, except for a new id's refusal. It never logs an id: see WithLogger.
+// Write also logs these cases, except when a refusal is recorded for an unknown id. Ids are never
+// logged: see WithLogger.
 //
-// Write adds a request id if there is none. Until the deadline, or that of WithWriteTimeout, it
-// retries a write that isn't known to have succeeded, with the same id. Errors are *WriteError.
+// Write adds a request id if there is none. It retries with the same id until the write is known to
+// have succeeded, or the deadline (by default WithWriteTimeout) expires. Errors are *WriteError.
 //
-// An opt-out continues if its context is canceled, for example because the user closed the page. If
-// the deadline is well before WithWriteTimeout, Write returns consent.ErrOutcomeUnknown at the
-// deadline, and retries the whole write in the background. A background failure is logged.
+// A write with an opt-out continues even if its context is canceled, for example because the user
+// closed the page. If the deadline is much shorter than WithWriteTimeout, Write returns
+// consent.ErrOutcomeUnknown at the deadline, and retries the whole write in the background. A
+// background failure is logged.
 //
-// OccurredAt defaults to the current time. For an event that can allow something, Write takes that
-// time from the request id, so that a delayed request can't override an opt-out. If you set the
-// request id, create it when the event happens, and use it only for one write and its retries.
-// Attributes that both allow and block become two events, because the server timestamps a blocking
-// event on arrival.
+// OccurredAt defaults to the current time. For an event that can grant a permission, Write takes
+// that time from the request id, so that a delayed request can't override an opt-out. If you set
+// the request id, create it when the event happens, and use it only for one write and its retries.
+// An event with both granting and blocking attributes is split in two, because the server
+// timestamps blocking events on arrival.
 func (c *Client) Write(
 	ctx context.Context, r *consentv1.WriteEventsRequest,
 ) (*consentv1.WriteEventsResponse, error) {
@@ -182,7 +183,7 @@ func (c *Client) record(
 	permissions []string,
 ) error {
 	switch {
-	case len(permissions) == 0: // the event could apply to everything
+	case len(permissions) == 0: // an empty scope could match every permission
 		return invalid("permissions", "is empty: name at least one")
 	case subject == "":
 		return invalid("subject", "is empty: pass the person's id")
@@ -198,7 +199,7 @@ func (c *Client) record(
 	return uncoveredError(reply)
 }
 
-// uncoveredError returns the error for a write that has used names outside the policy.
+// uncoveredError returns the error for a write that used names that the policy doesn't declare.
 func uncoveredError(reply *consentv1.WriteEventsResponse) error {
 	var names []string
 	for _, n := range reply.GetUncovered() {
@@ -209,11 +210,11 @@ func uncoveredError(reply *consentv1.WriteEventsResponse) error {
 			strings.Join(names, ", ")+": correct the name, and try again")}
 }
 
-// RecordSignal records the privacy signals from a person's browser or app. A TC string is a consent
-// or a refusal for each permission with tcf in the policy, and only its hash is stored. Global
-// Privacy Control and "do not sell" are an objection to each permission with gpc: objection. The
-// tenant, request id, retries and errors are as in Write. It returns consent.ErrUpgrade if a 0.4.0
-// replica recorded the TC string, but dropped the objection.
+// RecordSignal records the privacy signals from a person's browser or app. A TC string is recorded
+// as a consent or a refusal for each permission that sets "tcf" in the policy, and only its hash is
+// stored. Global Privacy Control and "do not sell" are recorded as an objection to each permission
+// that sets "gpc: objection". The tenant, request id, retries and errors are as in Write. It
+// returns consent.ErrUpgrade if a 0.4.0 replica recorded the TC string, but dropped the objection.
 func (c *Client) RecordSignal(
 	ctx context.Context, r *consentv1.RecordSignalRequest,
 ) (*consentv1.RecordSignalResponse, error) {
@@ -236,8 +237,8 @@ var errObjectionDropped = asError(fmt.Errorf("failed to record Global Privacy Co
 	"\"do not sell\" (the consent string was recorded): upgrade the replicas, and retry: %w",
 	consent.ErrUpgrade))
 
-// dropsObjection reports whether a response neither lists the objection in a request, nor says that
-// it was ignored.
+// dropsObjection reports whether the server silently dropped the request's objection: the response
+// lists it as neither recorded nor ignored.
 func dropsObjection(r *consentv1.RecordSignalRequest, reply *consentv1.RecordSignalResponse) bool {
 	sent := checkcore.Signals(wire.SignalsOf(r.GetSignals()))
 	if sent == nil || sent.ObjectionSource() == "" || len(reply.GetIgnoredSignals()) > 0 {
@@ -249,7 +250,7 @@ func dropsObjection(r *consentv1.RecordSignalRequest, reply *consentv1.RecordSig
 	})
 }
 
-// fillDefaults sets the client's tenant and a new request id, where a request has none.
+// fillDefaults fills in an empty tenant with the client's, and an empty request id with a new one.
 func (c *Client) fillDefaults(tenant, requestID *string) error {
 	*tenant = cmp.Or(*tenant, c.requestTenant)
 	if *requestID != "" {
@@ -262,8 +263,8 @@ func (c *Client) fillDefaults(tenant, requestID *string) error {
 		return fmt.Errorf("creating a request id: %w", err)
 	}
 
-	// The first six bytes of a UUIDv7 are its time in milliseconds, big-endian. The request's
-	// consents get that timestamp, so replace it with the time that leaderClock has corrected.
+	// Overwrite the UUIDv7's timestamp (six bytes of big-endian milliseconds) with the estimated
+	// leader time, because the request's consents are dated from it.
 	millis := at.UnixMilli()
 	for i := 5; i >= 0; i-- {
 		id[i] = byte(millis)
@@ -273,7 +274,7 @@ func (c *Client) fillDefaults(tenant, requestID *string) error {
 	return nil
 }
 
-// writeRequest is a write that is idempotent by its request id.
+// writeRequest is a write whose request id serves as an idempotency key.
 type writeRequest interface {
 	proto.Message
 	GetRequestId() string
@@ -287,8 +288,7 @@ type writeReply interface {
 	GetStamp() *timestamppb.Timestamp
 }
 
-// sendWrite sends a write until it is known to have succeeded, until it is refused, or until the
-// deadline.
+// sendWrite retries a write until it succeeds, is rejected, or times out.
 func sendWrite[Q writeRequest, R writeReply](
 	ctx context.Context, c *Client, request Q,
 	call func(context.Context, Q, ...grpc.CallOption) (R, error),
@@ -301,7 +301,7 @@ func sendWrite[Q writeRequest, R writeReply](
 	}
 
 	// After the timeout, the write is also sent to another replica. The request id makes that safe.
-	timeout := 700 * time.Millisecond // electing another leader usually takes less
+	timeout := 700 * time.Millisecond // a leader election usually finishes sooner
 	if waitsEverywhere(request) {
 		timeout += 2 * cmp.Or(time.Duration(c.streams.bound.Load()), defaultBound)
 	}
@@ -361,7 +361,7 @@ func writeDetached[R any](
 	return reply, err
 }
 
-// finishWrite retries a write in the background until end. After Close, it gets one more second.
+// finishWrite retries a write in the background until the end time, or one second after Close.
 func finishWrite[R any](
 	caller context.Context, c *Client, end time.Time, write func(context.Context) (R, error),
 ) {
@@ -386,9 +386,9 @@ func waitsEverywhere(r writeRequest) bool {
 // committed. The request counts as sent if gRPC reports a peer, which it does once the call has a
 // connection.
 //
-// The replica gets the caller's deadline, because it refuses a write that can't be in effect
-// everywhere by then. A retry of a write that may have happened is sent without the deadline,
-// because most of the wait may be over.
+// The caller's deadline is propagated, so that the replica can reject a write that can't take
+// effect everywhere in time. The deadline is omitted when retrying a write that may have committed,
+// because most of that wait may already have elapsed.
 func writeOnce[Q writeRequest, R any](
 	caller context.Context, r Q, call func(context.Context, Q, ...grpc.CallOption) (R, error),
 	timeout time.Duration, mayBeWritten bool,
@@ -428,8 +428,8 @@ func mayHaveHappened(err error) bool {
 		return apierrors.Doubt.After(err)
 	}
 
-	// An error without a reason comes from gRPC or a proxy, so the outcome is usually unknown.
-	// ErrTooLarge is an exception: responses are small, so the request was rejected. Auth errors
-	// are too, because proxies reject callers before forwarding.
+	// An error without a reason comes from gRPC or a proxy, so the outcome is unknown, with two
+	// exceptions. ErrTooLarge must refer to the request, because responses are small. Auth errors
+	// occur before a proxy forwards the request.
 	return err != nil && !isAny(err, ErrTooLarge, ErrUnauthenticated, ErrPermissionDenied)
 }

@@ -15,9 +15,9 @@ import (
 )
 
 // A delayed request can arrive after its caller has given up. If the leader timestamped a consent
-// on arrival, it would override an opt-out that was recorded elsewhere in the meantime. So the
-// client timestamps every event that can allow something. An opt-out is timestamped on arrival,
-// because a slow client clock would order it before the consent that it ends.
+// on arrival, it would override an opt-out recorded elsewhere in the meantime. The client therefore
+// timestamps every event that can grant a permission. Opt-outs are timestamped on arrival, because
+// a slow client clock could order one before the consent that it cancels.
 //
 // One event's attributes may both allow and block, as when a consumer's contract begins. Write
 // moves the blocking attributes into a separate event without a timestamp. It appends that event to
@@ -29,15 +29,15 @@ import (
 // after a WriteError. Servers reject an id that is reused with different events.
 
 // leaderClock estimates the leader's time for clients whose own clock is behind. Otherwise a
-// consent could get an earlier time than an opt-out that the same client has written before.
+// consent could be dated before an opt-out that the same client wrote earlier.
 type leaderClock struct {
 	mu        sync.Mutex
-	stamp     time.Time // the latest stamp of all responses; zero before the first
-	repliedAt time.Time // when the client received it
+	stamp     time.Time // latest leader timestamp in any response, or zero
+	repliedAt time.Time // local time at which that timestamp was received
 }
 
-// maxBehind limits the correction of a client's clock. Stamps that are further ahead may come from
-// a leader whose clock was wrong, and servers refuse request ids from the future.
+// maxBehind caps the correction applied to a slow client clock. A larger offset may mean that the
+// leader's clock was wrong, and servers reject request ids dated in the future.
 const maxBehind = 5 * time.Minute
 
 // update records the leader timestamp from a response. A retry's response may carry the older
@@ -50,8 +50,8 @@ func (c *leaderClock) update(stamp *timestamppb.Timestamp, now time.Time) {
 	}
 }
 
-// time returns now, advanced if necessary to be later than all leader timestamps seen so far. If
-// that needs a correction above maxBehind, it returns now unchanged, and certain is false.
+// time advances the local time, if necessary, past all leader timestamps seen so far. If the
+// correction would exceed maxBehind, it returns the local time unchanged and false.
 func (c *leaderClock) time(now time.Time) (at time.Time, certain bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -74,20 +74,21 @@ func (c *leaderClock) time(now time.Time) (at time.Time, certain bool) {
 // maxEvents is the per-request event limit that all server releases accept.
 const maxEvents = 1000
 
-// blockingParts holds the blocking attributes that were split off from events that both allow and
-// block. Each part is an event without a timestamp.
+// blockingParts holds the blocking attributes split off from mixed events, which both grant and
+// remove permissions. Each part becomes a separate event without a timestamp.
 type blockingParts struct {
 	events    []*consentv1.Event
 	origins   []int // for each part, the index of the caller's event
-	inRequest bool  // the parts fit into the request, and are at its end
+	inRequest bool  // the parts fit in the request, and were appended to it
 }
 
-// dateConsents sets the request id's time on each event that has no time and can allow something.
-// It does nothing unless the id is a UUIDv7, which servers require for such events. It splits off
-// blocking attributes, and appends them to the request if they fit.
+// dateConsents copies the request id's timestamp to each untimestamped event that can grant a
+// permission. It does nothing unless the id is a UUIDv7, which servers require for such events.
+// Blocking attributes are split off into separate events, which are appended to the request if they
+// fit.
 //
-// The events get the Stamped flag. It tells the server that their timestamp is only the send time,
-// so they may be replays of older events.
+// The events are marked Stamped, which tells the server that the timestamp is only the send time,
+// and that they may be replays of older events.
 func dateConsents(r *consentv1.WriteEventsRequest) (split blockingParts) {
 	id, err := uuid.Parse(r.GetRequestId())
 	if err != nil || id.Version() != 7 {
@@ -147,8 +148,8 @@ func canBlock(e *consentv1.Event) bool {
 	return blocking != nil || ruleOf(e).IsDenial()
 }
 
-// blockingAttributes returns the blocking attributes, or nil if there are none. othersAllow is
-// false if there are only blocking attributes: then the event can allow nothing.
+// blockingAttributes returns the blocking subset of a, or nil if it is empty. othersAllow is false
+// if every attribute is blocking, in which case the event can't grant a permission.
 func blockingAttributes(
 	a *consentv1.Attributes,
 ) (blocking *consentv1.Attributes, othersAllow bool) {
@@ -171,8 +172,8 @@ func blockingAttributes(
 	return blocking, othersAllow
 }
 
-// isBlockingAttribute reports whether an attribute can only take permissions away: a flag that is
-// set to false, or any relationship but that of a customer.
+// isBlockingAttribute reports whether an attribute can only take permissions away: a flag set to
+// false, or a relationship other than customer.
 func isBlockingAttribute(field protoreflect.FieldDescriptor, value protoreflect.Value) bool {
 	switch field.Kind() {
 	case protoreflect.BoolKind:
@@ -184,8 +185,8 @@ func isBlockingAttribute(field protoreflect.FieldDescriptor, value protoreflect.
 	}
 }
 
-// writeSplit sends a request from which blocking parts were split. Its response and its errors are
-// about the events of the caller's original request.
+// writeSplit sends a request whose blocking attributes were split off into separate events. The
+// response and errors refer to the caller's original events.
 func (c *Client) writeSplit(
 	ctx context.Context, original, request *consentv1.WriteEventsRequest, split blockingParts,
 ) (*consentv1.WriteEventsResponse, error) {
@@ -193,22 +194,23 @@ func (c *Client) writeSplit(
 	case split.inRequest:
 		return c.writeWithParts(ctx, original, request, split)
 	case request.GetValidateOnly():
-		// The request still contains the blocking attributes, so the second request needs no
-		// validation.
+		// Skip the split-off events: the main request still contains the same attributes, so
+		// validating it is enough.
 		return sendWrite(ctx, c, request, c.records.WriteEvents)
 	default:
 		return c.writeThenParts(ctx, request, split)
 	}
 }
 
-// writeWithParts sends a request that has the blocking parts at its end.
+// writeWithParts sends a request with the split-off blocking events appended, and maps the results
+// back to the caller's original events.
 func (c *Client) writeWithParts(
 	ctx context.Context, original, request *consentv1.WriteEventsRequest, split blockingParts,
 ) (*consentv1.WriteEventsResponse, error) {
 	reply, err := sendWrite(ctx, c, request, c.records.WriteEvents)
 
-	// The error may report a violation for both parts of an event. Validating the original request
-	// yields an error that refers only to the caller's events.
+	// The error may also refer to the split-off events, which the caller never sent. Validate the
+	// original request to get an error that refers only to the caller's events.
 	if errors.Is(err, ErrInvalid) {
 		original = proto.CloneOf(original)
 		original.Tenant, original.RequestId = request.GetTenant(), request.GetRequestId()
@@ -230,7 +232,8 @@ func (c *Client) writeWithParts(
 	return reply, nil
 }
 
-// writeThenParts sends a request, and then a second request with the blocking parts.
+// writeThenParts sends the main request, followed by a second request with the split-off blocking
+// events.
 func (c *Client) writeThenParts(
 	ctx context.Context, request *consentv1.WriteEventsRequest, split blockingParts,
 ) (*consentv1.WriteEventsResponse, error) {
@@ -263,8 +266,8 @@ func (c *Client) writeThenParts(
 	return reply, err
 }
 
-// addEffects merges the effects of the parts into the effects of the caller's events. As in a
-// record, APPLIED takes precedence over SUPERSEDED, and SUPERSEDED over UNCHANGED.
+// addEffects merges the effect of each split-off event into the effect of its original event. The
+// precedence is the same as in a record: APPLIED, then SUPERSEDED, then UNCHANGED.
 func (s *blockingParts) addEffects(effects, partEffects []consentv1.Effect) {
 	for i, effect := range partEffects {
 		if i >= len(s.origins) || s.origins[i] >= len(effects) {

@@ -49,8 +49,8 @@ func (c *Client) logLaterConsents(
 	}
 }
 
-// uncoveredWarning returns the log level and message for a name that the response lists as
-// uncovered by the policy. Both depend on the events that use the name.
+// uncoveredWarning returns the log level and message for a name that the server reported as not
+// covered by the policy. The severity depends on which events use the name.
 func uncoveredWarning(
 	r *consentv1.WriteEventsRequest, reply *consentv1.WriteEventsResponse, kind, name string,
 ) (level slog.Level, text string) {
@@ -77,7 +77,7 @@ func uncoveredWarning(
 func eventWarning(event *consentv1.Event, i int, reply *consentv1.WriteEventsResponse) string {
 	isConsent := isGrant(event) || event.GetKind() == consentv1.EventKind_EVENT_KIND_CONFIRMED
 
-	// A refusal is often a new user's first event.
+	// Don't warn about a refusal for an unknown id, because it is often a new user's first event.
 	expectsRecord := event.GetKind() != consentv1.EventKind_EVENT_KIND_REFUSED
 	switch {
 	case expectsRecord && slices.Contains(reply.GetUnknownSubjects(), uint32(i)):

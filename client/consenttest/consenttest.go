@@ -76,7 +76,7 @@ func New(policy string) (_ *Server, err error) {
 	if s.node, err = cluster.Open(ctx, cluster.Options{InMemory: true}); err != nil {
 		return nil, err
 	}
-	// A fully consistent view waits until the replica has become the leader.
+	// Wait for leader election by requesting a fully consistent view.
 	if _, err := s.node.View(ctx, consent.Consistency{Full: true}); err != nil {
 		return nil, err
 	}
