@@ -49,7 +49,7 @@ const ProbeHeader = "consentd-probe"
 // separate reason, because released clients already handle STALE.
 const LostWritesKey = "lost_writes"
 
-// Error is an error of the API.
+// Error describes an API error: its reason, status codes, sentinel and retry behavior.
 type Error struct {
 	Reason consentv1.ErrorReason
 	Status
@@ -110,7 +110,7 @@ var Table = []Error{
 	{consentv1.ErrorReason_RESTORING, unavailable, consent.ErrRestoring, Write},
 	{consentv1.ErrorReason_NOT_WRITTEN, unavailable, consent.ErrNotWritten, Write},
 	{consentv1.ErrorReason_NO_LEADER, unavailable, consent.ErrNoLeader, Question | Write},
-	{consentv1.ErrorReason_NO_LEADER, unavailable, consent.ErrUnreached, 0}, // forwarded calls
+	{consentv1.ErrorReason_NO_LEADER, unavailable, consent.ErrUnreached, 0}, // when forwarding
 	{consentv1.ErrorReason_STALE, unavailable, consent.ErrStale, Question | Write},
 	{consentv1.ErrorReason_SLOW_READER, exhausted, ErrSlowReader, Question | Write},
 	{consentv1.ErrorReason_NOT_READY, unavailable, consent.ErrNotReady, Question | Write},
@@ -182,8 +182,8 @@ var (
 		"disconnected: resume from the last position")
 )
 
-// UnknownPermission returns an ErrUnknownPermission. It includes the name only if a policy could
-// declare it, because any other text may be a subject's id.
+// UnknownPermission returns an ErrUnknownPermission. The message includes the name only if it is
+// syntactically valid, because any other text may be a subject's id.
 func UnknownPermission(name string) error {
 	if consent.ValidPermission(name) != nil {
 		return WithText(ErrUnknownPermission, "the policy doesn't declare this permission, and "+
@@ -193,7 +193,7 @@ func UnknownPermission(name string) error {
 		"name, or add it to the policy", name))
 }
 
-// Of returns the first Table entry whose sentinel err wraps, or nil.
+// Of returns the first Table entry that matches err according to errors.Is, or nil.
 func Of(err error) *Error {
 	for i := range Table {
 		if e := &Table[i]; e.Err != nil && errors.Is(err, e.Err) {

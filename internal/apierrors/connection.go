@@ -26,13 +26,13 @@ func ConnectionCause(message string) string {
 		return "no replica is ready"
 	}
 	if _, cause, found := strings.Cut(message, "health check failure: "); found {
-		// The server's message follows the last separator.
+		// Strip gRPC's status prefixes, leaving only the server's message.
 		parts := strings.Split(cause, " desc = ")
 		return parts[len(parts)-1]
 	}
 
-	// A preface error that isn't from HTTP/2 means that the server rejected the certificate, or is
-	// silent.
+	// Only an HTTP/2 protocol error in the preface indicates the wrong port. Other preface errors
+	// mean that the server rejected the certificate or didn't respond.
 	_, cause, found := strings.Cut(message, "error reading server preface: ")
 	if found && strings.Contains(cause, "http2: ") {
 		return WrongPort
@@ -50,7 +50,7 @@ func ConnectionCause(message string) string {
 		return "connection refused by " + address
 	}
 
-	// gRPC closes a connection on which the server stays silent.
+	// A locally closed connection means that gRPC gave up waiting for the server.
 	if ends, isClosed := strings.CutSuffix(cause, ": use of closed network connection"); isClosed {
 		return "no answer from " + ends[strings.LastIndex(ends, ">")+1:]
 	}

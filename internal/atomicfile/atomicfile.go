@@ -29,8 +29,8 @@ type Target struct {
 	Path string
 	// Info is nil if the target doesn't exist.
 	Info fs.FileInfo
-	// IsStream is true for a device, a pipe, a socket, and a file that a process writes to, such as
-	// /dev/stdout. A stream is written to, and never replaced or removed.
+	// IsStream is true for devices, pipes, sockets, and output file descriptors such as
+	// /dev/stdout. A stream is written in place, and never replaced or removed.
 	IsStream bool
 }
 
@@ -56,10 +56,10 @@ func followLinks(path string) (end string, isDescriptor bool) {
 		dir, name := filepath.Split(path)
 		dir, err := filepath.EvalSymlinks(dir + ".")
 		if err != nil {
-			break // creating the file reports the missing directory
+			break // the error will surface when the file is created
 		}
 		if followed > 0 {
-			path = filepath.Join(dir, name) // so that callers can use filepath.Dir
+			path = filepath.Join(dir, name) // resolve the directory, as callers use filepath.Dir
 		}
 		if descriptors.MatchString(dir) && !isInputFile(path) {
 			return path, true
@@ -146,7 +146,7 @@ type File struct {
 	target Target
 }
 
-// Create creates the output.
+// Create opens a temporary file next to the target, or the target itself if it is a stream.
 func (t Target) Create() (*File, error) {
 	if t.IsStream {
 		file, err := t.OpenStream()

@@ -1,9 +1,9 @@
-// Package blocking selects what a cluster still records while its memory or disk is nearly full:
-// blocking events, and blocking attributes.
+// Package blocking extracts blocking events and attributes, which a cluster still records when its
+// memory or disk is nearly full.
 //
-// An attribute blocks if it is a flag that is set to false, such as the end of a contract, or a
-// relationship other than customer. The Go SDK uses the same definition to timestamp attributes.
-// The state machine doesn't, so all attributes are rejected during a restore.
+// A blocking attribute is a flag set to false, such as the end of a contract, or a relationship
+// other than customer. The Go SDK uses the same definition to timestamp attributes. The state
+// machine doesn't use it, and rejects all attributes during a restore.
 package blocking
 
 import (

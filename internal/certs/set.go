@@ -14,7 +14,7 @@ import (
 
 // Files holds the paths of the PEM files.
 type Files struct {
-	Cert string // a certificate, followed by the intermediate ones
+	Cert string // the leaf certificate, followed by any intermediates
 	Key  string // the private key of Cert
 	CA   string // the CA certificates for verifying peers
 }
@@ -22,7 +22,7 @@ type Files struct {
 // Set is an immutable snapshot of the certificate files.
 type Set struct {
 	Certificate tls.Certificate
-	Chain       []*x509.Certificate // the certificate and the intermediate ones
+	Chain       []*x509.Certificate // the leaf certificate and its intermediates
 	Authorities *x509.CertPool      // nil without a CA
 
 	mutual bool

@@ -13,13 +13,13 @@ import (
 const RefreshInterval = 5 * time.Second
 
 // Expiry warnings start expiryNotice before a certificate expires, or in the last quarter of its
-// lifetime if that is shorter. cert-manager renews with a third left, and the new files take a
-// while to arrive.
+// lifetime if that is shorter. This gives cert-manager, which renews with a third of the lifetime
+// left, time to deliver the new files.
 const (
 	expiryNotice       = 14 * 24 * time.Hour
 	expiryShare        = 4
-	expiryWarnInterval = 24 * time.Hour // before the expiry
-	expiredLogInterval = time.Hour      // after the expiry
+	expiryWarnInterval = 24 * time.Hour // while the certificate is about to expire
+	expiredLogInterval = time.Hour      // once the certificate has expired
 	reloadWarnInterval = time.Minute
 )
 
@@ -106,7 +106,8 @@ func (s *Store) Require(check func(*Set) error) error {
 	return check(s.current)
 }
 
-// Refresh reads changed files, and logs that the certificate expires soon or has expired.
+// Refresh reloads changed files, and logs a message if the certificate is about to expire or has
+// expired.
 func (s *Store) Refresh() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -124,7 +125,8 @@ func (s *Store) Refresh() {
 	}
 }
 
-// reload keeps the old set until the new files are consistent: they can't be replaced all at once.
+// reload rereads the certificate files. They can't be replaced atomically, so it keeps the old set
+// until the new files are consistent.
 func (s *Store) reload() {
 	var (
 		known  = s.contents

@@ -35,7 +35,7 @@ func ReadCPUQuota(root fs.FS, machineCores int) CPUQuota {
 // cpuQuota returns the group's own quota.
 func (g Group) cpuQuota(root fs.FS) CPUQuota {
 	read := func(name string) string {
-		text, _ := fs.ReadFile(root, g.Dir+"/"+name) // missing without the controller
+		text, _ := fs.ReadFile(root, g.Dir+"/"+name) // absent if the cpu controller is disabled
 		return strings.TrimSpace(string(text))
 	}
 
@@ -46,7 +46,7 @@ func (g Group) cpuQuota(root fs.FS) CPUQuota {
 	return parseCPUQuota(read("cpu.cfs_quota_us"), read("cpu.cfs_period_us"))
 }
 
-// The kernel's bounds, in microseconds.
+// The kernel's limits on the CPU quota and period, in microseconds.
 const (
 	minQuota  = 1000
 	minPeriod = 1000

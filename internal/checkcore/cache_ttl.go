@@ -7,8 +7,8 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 )
 
-// Remaining returns the remaining TTL of an answer from another process. cacheFor is its original
-// TTL, elapsed is the time since then, and left is the time until the data is stale locally.
+// Remaining returns the remaining TTL of an answer from another process: the original TTL minus the
+// elapsed time, capped at the time left until the data is stale locally.
 func Remaining(cacheFor, elapsed, left time.Duration) time.Duration {
 	return max(min(cacheFor-elapsed, left), 0)
 }

@@ -28,7 +28,7 @@ func At(v consent.View, now time.Time) (m Moment, fresh bool) {
 func (m *Moment) CacheFor(change consent.Time) time.Duration {
 	left := m.left
 	if change != 0 {
-		// Times are truncated to milliseconds, so the clock may be almost 1 ms further ahead.
+		// Subtract 1 ms, because the clock reading was truncated to milliseconds.
 		unchanged := change - m.Times.Latest - 1
 		if unchanged < consent.Time(left/time.Millisecond) {
 			left = time.Duration(unchanged) * time.Millisecond

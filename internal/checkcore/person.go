@@ -48,7 +48,7 @@ func CheckIDs(
 
 	n := 1
 	for i, id := range aliases {
-		if id == subjectid.HiddenDevice { // common on iPhones, so skip it without building an error
+		if id == subjectid.HiddenDevice { // fast path: the all-zero id is common on iPhones
 			continue
 		}
 

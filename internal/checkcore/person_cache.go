@@ -13,8 +13,9 @@ import (
 var ErrNotCached = fmt.Errorf("ids with surrounding whitespace or in float notation aren't "+
 	"cached: send the check to a replica (%w)", consent.ErrNotReady)
 
-// Cache returns each record with a View at which that record is current. The View is at least as
-// new as any loaded earlier. If the View's tenant differs from t, the policy has changed.
+// Cache is a record cache. Each lookup also returns a View at which the record is current, and
+// which is at least as new as any earlier View. If that View's tenant differs from the one passed
+// in, the policy has changed.
 type Cache interface {
 	// Held returns a record if it is cached.
 	Held(t *consent.Tenant, subject string) (v consent.View, r consent.Record, here bool)
@@ -43,7 +44,7 @@ type Batch interface {
 	Reset()
 }
 
-// HeldAll is like LookAll, but never fetches. here is false if any record isn't cached.
+// HeldAll is like LookAll, but never fetches. It returns false if any record isn't cached.
 func HeldAll(
 	c Cache, t *consent.Tenant, subjects []string, records []consent.Record,
 ) (first consent.View, here bool) {

@@ -36,7 +36,7 @@ func (e Error) Error() string { return string(e) }
 // Parse errors.
 const (
 	// ErrNoDate is returned for a placeholder that tools write for a missing date: 0000-00-00, the
-	// first day of Unix time, of spreadsheets or of Go, or the year 9999.
+	// Unix or spreadsheet epoch, Go's zero time, or the year 9999.
 	ErrNoDate Error = " is a placeholder, not a date"
 	// ErrUnknownOrder is returned for an ambiguous date, such as 05/06/2023. Column.Stated resolves
 	// it.
@@ -60,7 +60,8 @@ type orderSet uint8
 const (
 	dayMonthYear = orderSet(DayFirst)
 	monthDayYear = orderSet(MonthFirst)
-	// yearMonthDay is possible only with two-digit years: a four-digit year in front is unambiguous.
+	// yearMonthDay is a candidate only for two-digit years, because a leading four-digit year is
+	// unambiguous.
 	yearMonthDay orderSet = 4
 
 	allOrders = dayMonthYear | monthDayYear | yearMonthDay
@@ -72,8 +73,8 @@ const (
 // out month-first. If both orders fit, Stated is used. If Stated is unset, ambiguous values fail to
 // parse, but the others still succeed.
 //
-// Spreadsheets store days as serial numbers of five digits, and many ids and postal codes have five
-// digits too. Such numbers are read as days only if the column holds nothing else.
+// Spreadsheets store dates as five-digit serial numbers, which look like many ids and postal codes.
+// Such numbers are parsed as dates only if the column contains nothing else.
 type Column struct {
 	// Stated is the user-specified order of day and month, used if the values are ambiguous.
 	Stated Order
@@ -84,14 +85,14 @@ type Column struct {
 
 	now                time.Time // distinguishes 31-05-23 from a day in 2031
 	possible           orderSet  // the orders that fit all values so far
-	hasDots            bool      // there are numeric dates with dots
-	hasOtherSeparators bool      // there are numeric dates with other separators
-	hasMonthFirstDots  bool      // the month comes first in a date with dots
+	hasDots            bool      // saw a date like 25.06.2023
+	hasOtherSeparators bool      // saw a date like 25/06/2023 or 25-06-2023
+	hasMonthFirstDots  bool      // saw a date like 06.25.2023
 	values             int       // number of values that are neither empty nor 0
-	serials            int       // number of values that may be serial numbers of days
+	serials            int       // number of values that may be spreadsheet serial dates
 }
 
-// NewColumn returns a reader for a column.
+// NewColumn returns a Column that uses the stated day/month order for ambiguous dates.
 func NewColumn(stated Order) *Column {
 	return &Column{Stated: stated, now: time.Now(), possible: allOrders}
 }
@@ -123,9 +124,9 @@ func (c *Column) Observe(text string) {
 	}
 }
 
-// observeOrder rules out the date orders under which written would be invalid.
+// observeOrder rules out the day/month orders under which the given date would be invalid.
 func (c *Column) observeOrder(written parsedDate) {
-	// The order is clear if the year comes first, or if the month is a name.
+	// Skip dates that start with the year or spell out the month, because they are unambiguous.
 	isName := func(part datePart) bool { return part.digits == 0 }
 	if written.parts[0].digits >= 4 || slices.ContainsFunc(written.parts[:written.count], isName) {
 		return
@@ -144,9 +145,9 @@ func (c *Column) observeOrder(written parsedDate) {
 	c.hasOtherSeparators = true
 }
 
-// Order returns the order of numeric dates, and whether it is the only one that fits all values.
-// The order is unknown if both fit and none is stated, if neither fits, and if there are no such
-// dates.
+// Order returns the day/month order of numeric dates, and whether it is the only one that fits all
+// values. If both fit, it returns c.Stated, which defaults to DayFirst if all dates use dots. It
+// returns UnknownOrder if neither fits, or if there are no numeric dates.
 func (c *Column) Order() (o Order, sure bool) {
 	switch {
 	case c.possible == dayMonthYear, c.possible == monthDayYear:
@@ -203,7 +204,7 @@ func (c *Column) resolveDay(written *parsedDate) (time.Time, error) {
 	if day, one := days.unique(possible); one {
 		return day, nil
 	}
-	// Countries that write dates with dots put the day first.
+	// Prefer day-first for dotted dates, which is the convention in countries that use dots.
 	byDots := written.separator == '.' && !c.hasMonthFirstDots
 	fitting := possible & c.possible
 	if day, one := days.unique(fitting); one && (!byDots || fitting == dayMonthYear) {
@@ -225,8 +226,8 @@ func (c *Column) resolveDay(written *parsedDate) (time.Time, error) {
 // number is a numeric timestamp, such as a Unix time or a spreadsheet serial date.
 type number struct {
 	whole        string // the digits before the decimal separator
-	fraction     string // the digits after it
-	isScientific bool   // it is in scientific notation, such as 1.68501E+12
+	fraction     string // the digits after the decimal separator
+	isScientific bool   // in scientific notation, such as 1.68501E+12
 }
 
 func (n number) isZero() bool { return strings.Trim(n.whole+n.fraction, "0") == "" }
@@ -279,7 +280,8 @@ func (c *Column) readNumber(n number) (Time, error) {
 		return readSerial(n), nil
 	}
 
-	// A phone number can have as many digits as a Unix time, but would be far in the future.
+	// Try a Unix time. Reject times over a year ahead, to rule out phone numbers of the same
+	// length.
 	unit := unixUnits[len(n.whole)]
 	count, err := strconv.ParseInt(n.whole, 10, 64)
 	if unit > 0 && err == nil && n.whole[0] != '0' {
@@ -290,7 +292,7 @@ func (c *Column) readNumber(n number) (Time, error) {
 		}
 	}
 
-	// The digits may be a date without separators, and a time after it.
+	// Try a compact date with an optional time, such as 20230525101112.
 	const day = len("20060102")
 	if len(n.whole) < day || n.fraction != "" {
 		return Time{}, ErrNoTime
@@ -319,7 +321,8 @@ func readSerial(n number) Time {
 	const day = 24 * time.Hour
 	at := n.part(day)
 	precision := time.Duration(float64(day) * math.Pow10(-len(n.fraction)))
-	// Trailing zeros are omitted: .25 is exactly 6:00, but .4244 is precise only to nine seconds.
+	// Spreadsheets drop trailing zeros, so a short fraction may still be exact. Treat .25 as
+	// exactly 6:00, but .4244 as precise only to nine seconds.
 	for _, unit := range []time.Duration{time.Second, time.Minute} {
 		rounded := at.Round(unit)
 		if (rounded-at).Abs() <= min(precision, time.Second/10)+time.Millisecond &&

@@ -28,12 +28,12 @@ type parsedDate struct {
 // datePart is a number in a date, or the name of its month.
 type datePart struct {
 	number       int
-	digits       int // 0 for a name
+	digits       int // digit count, or 0 for a month name
 	maybeTuesday bool
 }
 
-// isZero reports whether the date is a placeholder for a missing one, such as 0000-00-00,
-// 00.01.1900 and Go's 0001-01-01. The year may be 00.
+// isZero reports whether the date is a placeholder, such as 0000-00-00, 00.01.1900 or Go's
+// 0001-01-01. A two-digit year of 00 alone doesn't make it one.
 func (p *parsedDate) isZero() bool {
 	zeros, long := 0, false
 	for _, part := range p.parts[:p.count] {
@@ -62,7 +62,8 @@ func (d *candidateDays) orders() orderSet {
 	return orders
 }
 
-// unique returns the day under the given orders, and false if there are several or none.
+// unique returns the date on which the given day/month orders agree. It returns false if they yield
+// different dates, or none.
 func (d *candidateDays) unique(orders orderSet) (day time.Time, one bool) {
 	for i, other := range d {
 		if orders&(1<<i) == 0 || other.IsZero() {
@@ -76,8 +77,8 @@ func (d *candidateDays) unique(orders orderSet) (day time.Time, one bool) {
 	return day, !day.IsZero()
 }
 
-// candidates returns the possible days of the date. An unambiguous date has the same day under all
-// orders.
+// candidates interprets the date under each day/month order. An unambiguous date yields the same
+// day for all of them.
 func (p *parsedDate) candidates(now time.Time) *candidateDays {
 	var days candidateDays
 	set := func(orders orderSet, year, month, day datePart) {
@@ -125,8 +126,8 @@ func (d *candidateDays) preferPast(now time.Time) {
 	}
 }
 
-// day returns the date of a year, month and day. It returns false if the day doesn't exist, or
-// doesn't match the weekday in the text.
+// day builds a date from its components. It returns false if the date doesn't exist, or doesn't
+// match the parsed weekday.
 func (p *parsedDate) day(year, month, day datePart) (time.Time, bool) {
 	isYear := year.digits == 2 || year.digits == 4
 	if !isYear || day.digits > 2 || month.digits > 2 {
@@ -149,7 +150,7 @@ func (p *parsedDate) day(year, month, day datePart) (time.Time, bool) {
 // parse splits a string into the parts of a date, a time of day and a zone, in any order. It
 // returns false if the text contains anything else.
 func parse(text string) (p parsedDate, ok bool) {
-	const longest = 100 // JavaScript's format has 60 bytes
+	const longest = 100 // enough for JavaScript's Date.toString, at about 60 bytes
 	if len(text) > longest {
 		return p, false
 	}
@@ -170,8 +171,8 @@ func parse(text string) (p parsedDate, ok bool) {
 	return p, p.count == 3 && hasNumbers && p.applyMeridiem()
 }
 
-// nextDateField cuts the first field off a string. A field ends at a space, at a comma that isn't a
-// decimal separator, and at a T between digits. Text in brackets is one field.
+// nextDateField splits off the first field of text. Fields are separated by a space, a comma that
+// isn't a decimal separator, or a T between digits. Bracketed text is a single field.
 func nextDateField(text string) (field, rest string) {
 	text = strings.TrimLeft(text, " ,")
 	if text == "" {
@@ -350,7 +351,8 @@ func (c clockTime) isValid() bool {
 	return c.hour < 24 && c.minute < 60 && c.second < 60
 }
 
-// cutClock cuts a time of day off a field. It raises the precision if the time has seconds.
+// cutClock parses a leading time of day, and returns the rest of the field. It refines p.precision
+// if the time includes seconds.
 func (p *parsedDate) cutClock(field string) (clock clockTime, rest string, ok bool) {
 	number, digits, rest := cutDigits(field)
 	switch {
@@ -380,7 +382,7 @@ func (p *parsedDate) cutClock(field string) (clock clockTime, rest string, ok bo
 	return clock, rest, true
 }
 
-// addFraction adds the fraction of a second at the start of a string, if any, and returns the rest.
+// addFraction parses leading fractional seconds, if any, and returns the rest of the text.
 func (p *parsedDate) addFraction(text string) (rest string) {
 	if len(text) < 2 || strings.IndexByte(".,", text[0]) < 0 || !isDigit(text[1]) {
 		return text
@@ -394,8 +396,8 @@ func (p *parsedDate) addFraction(text string) (rest string) {
 	return rest
 }
 
-// addMeridiem adds AM or PM, in any spelling, after a time of day. Before a time of day, "am" is a
-// German word.
+// addMeridiem parses AM or PM, in any spelling, after a time of day. Before the time, it skips
+// "am", which is German for "on".
 func (p *parsedDate) addMeridiem(word string) bool {
 	if p.precision == 0 {
 		return word == "am" || word == "a"
@@ -459,7 +461,7 @@ var months = [12]string{
 	"december dezember decembre diciembre dicembre", //nolint:misspell // French
 }
 
-// weekdays are the names of the days from Monday on, in the same form.
+// weekdays lists the weekday names, starting with Monday, in the same format as the months table.
 var weekdays = [7]string{
 	"monday montag lundi lunes lunedi maandag mo ma",
 	"tuesday dienstag mardi martes martedi dinsdag di",

@@ -55,7 +55,7 @@ type Conn struct {
 	maxBytes uint32 // size limit for received messages
 
 	reader   *bufio.Reader
-	received []byte // the part of the next message that has arrived, with its length
+	received []byte // partially read message, including its length prefix
 	sent     []byte // reused buffer
 }
 

@@ -13,7 +13,8 @@ import (
 const (
 	// header is the gRPC header used to request and return a connection key.
 	header = "consentd-direct"
-	// preface begins a connection. Its first byte differs from those of HTTP/2 and TLS.
+	// preface is sent at the start of a direct connection. Its first byte distinguishes it from
+	// HTTP/2 and TLS.
 	preface = "consentd direct 1\n"
 	// keyBytes is the length of a key, which is 128 random bits in hexadecimal.
 	keyBytes = 32

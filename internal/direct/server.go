@@ -33,8 +33,8 @@ type Server struct {
 	streams sync.Map // the context of each open gRPC stream, by its key
 }
 
-// Intercept returns an interceptor that offers a key to the streams that ask for one, and then
-// calls next.
+// Intercept returns an interceptor that issues a direct-connection key to check streams that
+// request one, and then calls next.
 func (s *Server) Intercept(next grpc.StreamServerInterceptor) grpc.StreamServerInterceptor {
 	return func(
 		service any, stream grpc.ServerStream, info *grpc.StreamServerInfo,
@@ -46,7 +46,7 @@ func (s *Server) Intercept(next grpc.StreamServerInterceptor) grpc.StreamServerI
 			key := newKey()
 			s.streams.Store(key, ctx)
 			defer s.streams.Delete(key)
-			_ = stream.SetHeader(metadata.Pairs(header, key)) // nothing is sent yet
+			_ = stream.SetHeader(metadata.Pairs(header, key)) // the headers haven't been sent yet
 		}
 		return next(service, stream, info, handler)
 	}

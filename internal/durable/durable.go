@@ -120,10 +120,11 @@ func (fs ManifestFS) Create(name string, category vfs.DiskWriteCategory) (vfs.Fi
 
 func (fs ManifestFS) Unwrap() vfs.FS { return fs.FS }
 
-// manifestFile is a manifest. Pebble syncs it from one goroutine at a time.
+// manifestFile wraps a Pebble manifest. It needs no lock, because Pebble never syncs it
+// concurrently.
 type manifestFile struct {
 	vfs.File
-	syncName func() error // nil once the name is durable
+	syncName func() error // nil once the directory entry has been synced
 }
 
 func (f *manifestFile) Sync() error {
@@ -156,7 +157,7 @@ func KeepOwner(disk vfs.FS, dir string) vfs.FS {
 		existing, err = os.Stat(dir)
 	}
 	if err != nil {
-		return disk // the first use of the directory returns the error
+		return disk // the error will surface when the directory is first used
 	}
 	user, group := fileowner.Of(existing)
 	if user <= 0 {

@@ -30,7 +30,7 @@ func Inherit(f *os.File) {
 	}
 	user, group := Of(dir)
 	if os.Geteuid() != 0 {
-		user = -1 // unchanged
+		user = -1 // leave the owner unchanged
 	}
 	_ = f.Chown(user, group)
 }

@@ -3,5 +3,5 @@
 // refold any record.
 package foldrules
 
-// Newest is the number of consent.EighthRules. It is untyped, because package consent imports it.
+// Newest equals consent.EighthRules. It is untyped to avoid an import cycle with package consent.
 const Newest = 7

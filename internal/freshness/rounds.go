@@ -13,7 +13,7 @@ import (
 // Rounds batches callers that wait for a freshness proof. Callers share the next round. They can't
 // join a running round, because its proof may predate their call.
 type Rounds struct {
-	Requested chan struct{} // holds one request for a round
+	Requested chan struct{} // buffers one pending request
 
 	mu    sync.Mutex
 	next  *Round // the round that new callers join
@@ -50,11 +50,11 @@ func (r *Rounds) Begin() *Round {
 	return round
 }
 
-// Request asks for a round soon.
+// Request schedules a round without waiting for it.
 func (r *Rounds) Request() {
 	select {
 	case r.Requested <- struct{}{}:
-	default: // a round is requested already, and hasn't begun
+	default: // a request is already pending
 	}
 }
 

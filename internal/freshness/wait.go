@@ -11,7 +11,7 @@ import (
 
 // Replicated is a local copy of the replicated state.
 type Replicated interface {
-	// Reached returns the newest revision of the copy.
+	// Reached returns the newest revision applied locally.
 	Reached() consent.Revision
 	// MayMissRestore reports whether r, a revision from another epoch, may come from a restore that
 	// this copy hasn't applied yet. A freshness proof covers every acknowledged restore.

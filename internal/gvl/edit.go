@@ -123,7 +123,8 @@ func (e *editor) unfoldDocument(root *yaml.Node) (err error) {
 
 // unfold converts a flow mapping to block style.
 func (e *editor) unfold(p pair) error {
-	// The comments above and below the pair aren't in its lines, and stay where they are.
+	// Don't re-encode the comments above and below the pair. They are outside the replaced lines,
+	// and would be duplicated.
 	p.key.HeadComment, p.key.FootComment, p.value.FootComment = "", "", ""
 	p.key.LineComment = cmp.Or(p.key.LineComment, p.value.LineComment)
 	p.value.LineComment = ""
@@ -165,7 +166,7 @@ func (e *editor) changedEntries(vendors pair, step int, changes []Change) (lines
 
 	next := vendors.first + 1
 	for _, entry := range entries {
-		id, _ := strconv.Atoi(entry.key.Value) // the policy is valid
+		id, _ := strconv.Atoi(entry.key.Value) // can't fail in a validated policy
 		addBelow(id)
 		lines = append(lines, e.Lines[next:entry.first]...)
 		next = entry.end
@@ -199,7 +200,7 @@ var versionNote = regexp.MustCompile(`(?m)^ +"?vendors"?: *#.*(GVL version (\d{1
 // notedVersion returns the GVL version recorded in document, or 0.
 func notedVersion(document []byte) (version int) {
 	if found := versionNote.FindSubmatch(document); found != nil {
-		version, _ = strconv.Atoi(string(found[2])) // these are digits
+		version, _ = strconv.Atoi(string(found[2])) // the regexp matches only digits
 	}
 	return version
 }

@@ -25,7 +25,8 @@ const (
 	maxListBytes = 64 << 20 // the 2023 list is about 0.5 MB
 	maxNameRunes = 60
 
-	// oldestSpecification is the format of TCF 2.2. Lists of older formats are no longer updated.
+	// oldestSpecification is the minimum supported GVL format version, used by TCF 2.2. Lists in
+	// older formats are no longer updated.
 	oldestSpecification = 3
 )
 

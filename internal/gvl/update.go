@@ -32,7 +32,7 @@ type Result struct {
 	Policy   *consent.Policy
 	Changes  []Change // ascending by id
 	Vendors  int      // number of vendors in the updated policy
-	Outdated int      // vendors of the policy that weren't selected, and differ from the list
+	Outdated int      // number of unselected vendors that differ from the list
 }
 
 // ErrNoTCF is returned for a policy that doesn't use consent strings.
@@ -50,7 +50,7 @@ func (l *List) Update(document []byte, selected Selection) (*Result, error) {
 		return nil, ErrNoTCF
 	}
 
-	// A stale download would bring back purposes and vendors that are gone.
+	// Reject an outdated list, which would restore removed vendors and purposes.
 	if noted := notedVersion(document); l.Version > 0 && l.Version < noted {
 		return nil, fmt.Errorf("outdated vendor list: the file has version %d, but the policy "+
 			"uses version %d. Download the current list, or remove the policy's "+
@@ -86,7 +86,7 @@ func (l *List) Update(document []byte, selected Selection) (*Result, error) {
 	return result, nil
 }
 
-// entriesOf returns the vendors of a policy by their ids.
+// entriesOf returns a policy's vendor registrations, keyed by vendor id.
 func entriesOf(policy *consent.Policy) map[int]tcf.Registration {
 	entries := map[int]tcf.Registration{}
 	if policy.Vendors == nil {

@@ -25,10 +25,10 @@ type Flip struct {
 	From, To   consent.Reason
 }
 
-// People is a number of people. Each id with a record counts as one.
+// People is a head count. Each id with a record counts as one person.
 type People struct {
 	Number  int64 `json:"people"`
-	Refused int64 `json:"refused"` // how many of them have an opt-out
+	Refused int64 `json:"refused"` // the subset with an opt-out
 }
 
 func (c People) with(saidNo bool) People {
@@ -39,7 +39,7 @@ func (c People) with(saidNo bool) People {
 	return c
 }
 
-// String returns the number with its noun.
+// String returns "1 person" or "N people".
 func (c People) String() string {
 	if c.Number == 1 {
 		return "1 person"
@@ -47,7 +47,7 @@ func (c People) String() string {
 	return fmt.Sprintf("%d people", c.Number)
 }
 
-// Opening describes the people as newly allowed, for command output.
+// Opening returns a summary for command output, such as "3 people become allowed".
 func (c People) Opening() string {
 	switch {
 	case c.Number == 1 && c.Refused == 1:
@@ -60,7 +60,7 @@ func (c People) Opening() string {
 	return fmt.Sprintf("%s become allowed; %d of them after an earlier opt-out", c, c.Refused)
 }
 
-// MostPermissive returns the check parameters that allow the most.
+// MostPermissive returns the check parameters that are most likely to result in an ALLOW.
 func MostPermissive() consent.Question {
 	return consent.Question{SubjectType: consent.Business, SimilarGoods: true}
 }
@@ -105,9 +105,9 @@ func (c *Comparison) addPair(name string, from, to *consent.Policy) {
 	c.pairs = append(c.pairs, p)
 }
 
-// Add compares a person's answers before and after the change. The two records may be equal. If an
-// answer doesn't change for q, it is also compared for MostPermissive. Add returns the first newly
-// allowed permission, or "".
+// Add compares a person's answers before and after the change. The two records may be equal. If q
+// shows no difference, the comparison is repeated with the MostPermissive check. Add returns the
+// first newly allowed permission, or "".
 func (c *Comparison) Add(
 	before, after consent.Record, q consent.Question, now consent.Time,
 ) (opened string) {

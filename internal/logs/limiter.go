@@ -69,8 +69,8 @@ func NewStale(log *slog.Logger, message string, now func() time.Time) *Stale {
 	return &Stale{message: message, log: log, now: now, limiter: NewLimiter(ErrorInterval, now)}
 }
 
-// Update reports the current state. why is nil while checks succeed. Otherwise it is the cause, and
-// since is the start of the interruption.
+// Update logs the start or the end of an outage. Pass a nil error while checks succeed, and
+// otherwise the outage's cause and start time.
 func (s *Stale) Update(why error, since time.Time) {
 	switch {
 	case why != nil && s.since.IsZero() && s.limiter.Allow(""):

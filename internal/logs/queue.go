@@ -43,7 +43,7 @@ type Queue struct {
 // Format creates the slog handler for a log format.
 type Format func(output io.Writer, level slog.Leveler) slog.Handler
 
-// queueEntry is a line, or the number of lines that were dropped in its place.
+// queueEntry holds either a log line or a count of dropped lines.
 type queueEntry struct {
 	line    []byte
 	dropped int

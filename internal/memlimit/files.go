@@ -41,7 +41,8 @@ func readV2(root fs.FS, dir string) memoryGroup {
 		return memoryGroup{}
 	}
 
-	// Count file pages as reclaimable. They exclude tmpfs and shared memory, which aren't.
+	// Subtract file pages, which are reclaimable. These counters exclude tmpfs and shared memory,
+	// which can't be reclaimed.
 	stat := readStats(root, dir+"/memory.stat")
 	if len(stat) == 0 {
 		return memoryGroup{limit: limit}
@@ -114,7 +115,8 @@ func parseBytes(text string, unit int64) int64 {
 	return number * unit
 }
 
-// readFile returns a file's contents, or "" on error. None of these files exists on every system.
+// readFile returns a file's contents, or "" on error, because the available /proc and /sys files
+// vary between systems.
 func readFile(root fs.FS, name string) string {
 	text, _ := fs.ReadFile(root, name)
 	return string(text)

@@ -5,11 +5,11 @@ import (
 	"runtime/metrics"
 )
 
-// heapUsage is the memory of the Go runtime in bytes.
+// heapUsage is the Go runtime's memory usage in bytes.
 type heapUsage struct {
 	mapped   int64 // all memory that the runtime has mapped; it never unmaps the heap
-	retained int64 // the part of mapped that isn't released to the kernel
-	needed   int64 // the part of retained that is neither garbage nor free
+	retained int64 // mapped memory that hasn't been released to the kernel
+	needed   int64 // retained memory that is neither garbage nor free
 }
 
 func readHeap() heapUsage {
@@ -36,7 +36,8 @@ func readHeap() heapUsage {
 
 // residentLimit returns a limit on resident memory, of which usage bytes are in use.
 func (h heapUsage) residentLimit(source Source, usage, limit int64) Limit {
-	// The runtime also counts pages that it has never touched, and that aren't resident.
+	// Cap the estimate by actual usage, because the runtime's figure includes untouched pages that
+	// aren't resident.
 	reclaimable := min(h.retained-h.needed, max(0, usage-h.needed))
 	return Limit{
 		Source:      source,

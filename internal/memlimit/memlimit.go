@@ -78,7 +78,7 @@ func readLimits(root fs.FS, heap heapUsage) []Limit {
 
 	var limits []Limit
 	for _, group := range readCgroups(root) {
-		// The counters of a cgroup may be missing, or lag behind those of the process.
+		// Use the process's RSS as a floor, because cgroup counters may be missing or lag behind.
 		usage := max(group.usage, resident)
 		if group.isParent {
 			limits = append(limits, heap.sharedLimit(Cgroup, resident, group.limit-usage))

@@ -7,9 +7,9 @@ import (
 	"time"
 )
 
-// zones lists each country's UTC offset. A * marks EU daylight saving time, and the offset is then
-// exact for the mainland. Other countries have their lowest standard offset since 2000, so that no
-// day begins too early.
+// zones lists each country's UTC offset. Entries marked * follow EU daylight saving time, and are
+// exact for the mainland. The others use the country's lowest standard offset since 2000, so that
+// the computed midnight is never too early.
 const zones = "" +
 	"AD+0100*AE+0400 AF+0430 AG-0400 AI-0400 AL+0100*AM+0400 AO+0100 AQ-0400 AR-0400 AS-1100 " +
 	"AT+0100*AU+0800 AW-0400 AX+0200*AZ+0400 BA+0100*BB-0400 BD+0600 BE+0100*BG+0200*BH+0300 " +
@@ -33,8 +33,8 @@ const zones = "" +
 	"TZ+0300 UA+0200*UG+0300 UM-1100 US-1000 UY-0300 UZ+0500 VA+0100*VC-0400 VE-0430 VG-0400 " +
 	"VI-0400 VN+0700 VU+1100 WF+1200 WS-1100 XK+0100*YE+0300 YT+0300 ZA+0200 ZM+0200 ZW+0200 "
 
-// In returns the instant at which a day begins in a country, given its midnight in UTC. For an
-// unknown country, it returns that midnight.
+// In returns local midnight in a country for the given day, which is passed as midnight UTC. For an
+// unknown country, it returns day unchanged.
 func In(country [2]byte, day time.Time) time.Time {
 	const size = len("DE+0100*")
 	at := size * sort.Search(len(zones)/size, func(i int) bool {

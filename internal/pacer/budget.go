@@ -19,8 +19,9 @@ const (
 
 	// chargeInterval is how much work a loop does between charges. Each charge costs a system call.
 	chargeInterval = 500 * time.Microsecond
-	// budgetMemory is how long the budget stays active after a check. It is much longer than
-	// window, because an exhausted quota would stall even an occasional check for most of a period.
+	// budgetMemory is how long the budget stays active after a check. It is much longer than the
+	// pacer's counting window, because an exhausted quota would stall even an occasional check for
+	// most of a period.
 	budgetMemory = 10 * time.Second
 )
 
@@ -55,7 +56,7 @@ func (b *cpuBudget) setQuota(quota cgroup.CPUQuota) {
 	}
 }
 
-// noteChecks applies the budget for the next budgetMemory, if there is a quota.
+// noteChecks activates the budget until now+budgetMemory, if there is a CPU quota.
 func (b *cpuBudget) noteChecks(now time.Duration, s scheduler) {
 	b.mu.Lock()
 	defer b.mu.Unlock()

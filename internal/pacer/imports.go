@@ -11,7 +11,8 @@ import (
 )
 
 const (
-	// throttledWrite is the number of events per write of a throttled import. Any row fits in it.
+	// throttledWrite is a throttled import's batch size, in events. It is large enough for any
+	// single row.
 	throttledWrite = 64
 	// fullWrite is the typical number of events per write for an unthrottled import.
 	fullWrite = 1000
@@ -33,8 +34,9 @@ const (
 	eventWork = 30 * time.Microsecond
 
 	// manyChecks is the number of checks per window (100 checks/s) at which imports are throttled.
-	// Throttling costs an import most of its throughput, however few checks benefit. Scheduling
-	// latency alone can't be the trigger, because an import on two CPUs raises it by itself.
+	// Below that rate, too few checks benefit to justify losing most of the import's throughput.
+	// Scheduling latency alone can't be the trigger, because on two CPUs the import itself raises
+	// it.
 	manyChecks = 10
 	// importProcessors is the number of CPUs that an import keeps busy by itself.
 	importProcessors = 2
@@ -53,12 +55,12 @@ type importThrottle struct {
 
 	writing   *semaphore.Weighted // held during a throttled write and the pause before it
 	restUntil time.Duration       // guarded by writing
-	mayPace   atomic.Bool         // no entry was paced yet during the current throttled write
+	mayPace   atomic.Bool         // the current throttled write hasn't paced a log entry yet
 
 	roundTrip windowedMin // round-trip time to the leader and its quorum
 }
 
-// noteWaits records the number of scheduling waits in a window that had checks.
+// noteWaits marks the CPUs as contended if too many of a window's scheduling waits were long.
 func (p *Pacer) noteWaits(all, long uint64) {
 	mayBeChance := long <= 1
 	if !mayBeChance && long*scarceShare > all {
@@ -99,7 +101,8 @@ func (p *Pacer) WriteSize(most int) int {
 		return min(most, throttledWrite)
 	}
 
-	// Writes for one message are sequential, so scale the batch size with the round-trip time.
+	// An import's batches are written one round trip at a time, so use larger batches on slower
+	// links.
 	return min(most, int(roundTrip/distantEventInterval))
 }
 

@@ -17,7 +17,7 @@ import (
 
 // listSlots limits the number of small lists evaluated concurrently.
 type listSlots struct {
-	free    *semaphore.Weighted // the pacer holds all capacity beyond usable
+	free    *semaphore.Weighted // oversized; the pacer acquires the excess to set the limit
 	waiting atomic.Int64
 
 	resizing sync.Mutex

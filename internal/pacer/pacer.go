@@ -4,14 +4,14 @@
 // The kernel and Go schedulers aren't enough. A check passes through several goroutines and
 // threads, and a loop that never blocks can delay each of them by milliseconds:
 //
-//   - Linux often queues a thread that wakes up behind the running one, for the rest of its time
-//     slice. So a loop yields its thread after each short step.
-//   - Go polls the network only when a processor has nothing to run, or after 10 ms. So a loop has
-//     the network polled after each turn.
-//   - Go runs goroutines in the order in which they became ready. So bulk calls
-//     wait for a slot, and while there are checks, one CPU's slot stays empty.
-//   - Under a CPU quota, the kernel stops all threads once a period's quota is used up, and an
-//     empty slot doesn't help. So a loop sleeps while the process is above its cpuBudget.
+//   - Linux often makes a newly woken thread wait for the rest of the running thread's time slice,
+//     so loops yield their thread after each short step.
+//   - Go polls the network only when a processor is idle, or after 10 ms, so loops force a poll
+//     after each turn.
+//   - Go runs goroutines in the order in which they became ready, so bulk calls must acquire a
+//     slot. One CPU's slot is kept free while checks are arriving.
+//   - Under a CPU quota, the kernel stops all threads once a period's quota is used up. A free slot
+//     doesn't prevent that, so loops sleep while the process exceeds its cpuBudget.
 //
 // When there are no checks and no waiting jobs, Pace costs only three atomic loads.
 //
@@ -58,7 +58,7 @@ const (
 type Pacer struct {
 	root      fs.FS // file system for reading cgroups
 	scheduler scheduler
-	created   time.Time // the origin of the times below
+	created   time.Time // all other times are stored as offsets from this one
 
 	processors   atomic.Int64 // GOMAXPROCS
 	limitsReadAt atomic.Int64
@@ -68,7 +68,7 @@ type Pacer struct {
 	hasChecks    atomic.Bool  // set by a check, cleared after a window without checks
 
 	slots   *semaphore.Weighted // one for each CPU
-	waiting atomic.Int64        // jobs that wait for a slot
+	waiting atomic.Int64        // number of jobs waiting for a slot
 
 	resizing    sync.Mutex
 	usableSlots int64 // guarded by resizing
@@ -134,8 +134,8 @@ func (p *Pacer) readLimits() {
 	p.resizeSlots(func() { p.processors.Store(int64(processors)) })
 }
 
-// resizeSlots calls change under the lock, and then sets the number of job slots to one per CPU,
-// minus one if a CPU is reserved for checks. It blocks until surplus slots are released.
+// resizeSlots runs the callback under the lock, and then sets the number of job slots to one per
+// CPU, minus one if a CPU is reserved for checks. It blocks until surplus slots are released.
 func (p *Pacer) resizeSlots(change func()) {
 	p.resizing.Lock()
 	change()
@@ -222,7 +222,7 @@ func (p *Pacer) acquire(ctx context.Context) error {
 // Loop paces the work of one goroutine. The zero Loop paces nothing.
 type Loop struct {
 	pacer     *Pacer
-	listOf    *Pacer // set while the loop holds a slot for lists
+	listOf    *Pacer // non-nil while the loop holds one of the listSlots
 	hasSlot   bool
 	isUrgent  bool // skips the CPU budget, to avoid delaying withdrawals
 	stepBegan time.Duration

@@ -49,7 +49,8 @@ func (s *systemScheduler) waitForPoller() (err error) {
 		return err
 	}
 
-	// Read waits for the poller whenever its function returns false.
+	// The callback returns false after writing the byte, which makes RawConn.Read wait for the
+	// poller.
 	var message [1]byte
 	isWritten := false
 	return reader.Read(func(fd uintptr) (isDone bool) {

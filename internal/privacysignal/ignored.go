@@ -48,13 +48,13 @@ func (a *Answers) ignoresTCString(p *consent.Policy, permission *consent.Permiss
 	return !device.denies() && !sibling.denies()
 }
 
-// ignoresOptOuts reports whether the permission ignores sections for Canada or the US, or a GPP
-// string that can't be read.
+// ignoresOptOuts reports whether the request may carry opt-outs that the permission ignores: a
+// Canadian or US section, or a malformed GPP string.
 func (a *Answers) ignoresOptOuts(permission *consent.Permission) bool {
 	switch {
 	case readsOptOuts(permission):
 		return false
-	case a.gppErr != nil: // it may have a TC string that refuses access to the device
+	case a.gppErr != nil: // it may contain a TC string that refuses device access
 		return !permission.NeedsDeviceConsent()
 	default:
 		return a.hasUS || a.hasCanada || a.optOut != 0

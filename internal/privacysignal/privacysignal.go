@@ -56,10 +56,10 @@ type Answers struct {
 	tcField wire.SignalSet // the field that tc comes from
 
 	gppErr    error
-	optOut    tcf.Section // the first section in force with an opt-out, or that can't be read
+	optOut    tcf.Section // first applicable section that is malformed or has an opt-out
 	optOutErr error
-	hasUS     bool        // a US section is in force
-	doNotSell tcf.Section // the first section in force in which the person opted out of ads
+	hasUS     bool        // a US section applies
+	doNotSell tcf.Section // first applicable section with an advertising opt-out
 	hasCanada bool
 	canada    tcf.Canada
 
@@ -204,8 +204,8 @@ type tcString struct {
 	dates dates
 }
 
-// dates caches a TC string's times and its validity at now. Every vendor and permission of a
-// request needs them, and calendar arithmetic is slow.
+// dates caches a TC string's timestamps, and its validity at a given time. They are needed for
+// every vendor and permission in a request, and calendar arithmetic is slow.
 type dates struct {
 	areKnown        bool
 	now             time.Time
@@ -276,9 +276,10 @@ func (a *Answers) findOwnVendor(
 	return a.withoutLaterGains(answer, &entry, permission)
 }
 
-// findRefusedSibling returns the person's refusal of another channel of the same purpose, if a
-// recorded refusal would also deny this non-TCF permission. For example, Anna rejects all in
-// Europe, and the site then mistakes her for a US visitor, for whom ads need no consent.
+// findRefusedSibling looks in the TC string for a refusal of the same purpose on another channel.
+// It applies to non-TCF permissions that such a refusal would deny if it were recorded. For
+// example, Anna clicks "reject all" in Europe, and must stay denied if the site later mistakes her
+// for a US visitor, whose ads need no consent.
 func (a *Answers) findRefusedSibling(p *consent.Policy, permission *consent.Permission) verdict {
 	advertisesWithoutConsent := len(permission.SameAddress) > 0
 	if !a.tc.given || permission.TCF != 0 || !advertisesWithoutConsent {
@@ -301,7 +302,8 @@ func (a *Answers) findRefusedSibling(p *consent.Policy, permission *consent.Perm
 // anyTime is a placeholder time for looking up refusals, which apply at any age.
 var anyTime time.Time
 
-// find returns the deciding verdict for a registration. Denials take precedence.
+// find evaluates all of the request's signals for a permission and a TCF registration. Denials take
+// precedence.
 func (a *Answers) find(r *consent.TCF, permission *consent.Permission, now time.Time) verdict {
 	readsOptOuts := readsOptOuts(permission)
 	if !readsOptOuts && !permission.NeedsDeviceConsent() {
@@ -367,8 +369,8 @@ func (a *Answers) isAllowedInCanada(r *consent.TCF, permission *consent.Permissi
 	return true
 }
 
-// adsByProfile are the profiling purposes that the Canadian section must allow for a permission
-// without tcf.
+// adsByProfile is the bitmask of the ad profiling purposes. The Canadian section must allow them if
+// a permission declares no TCF purposes of its own.
 const adsByProfile = 1<<3 | 1<<4
 
 // notInCanada is the bit for purpose 1, which TCF Canada doesn't define.

@@ -24,7 +24,7 @@ const (
 // Evidence identifies the TC string of a request.
 type Evidence struct {
 	TCString  string
-	At        time.Time // the beginning of the day on which the person answered
+	At        time.Time // start of the day on which the person made their choices
 	Expiry    time.Time // when the string's consents expire
 	Source    string    // the CMP, such as tcf/300
 	Reference string    // the hash of the string, as sha256:HEX

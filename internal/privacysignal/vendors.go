@@ -49,10 +49,10 @@ func (a *Answers) NamesVendors() bool { return a.vendors.ids != nil }
 // obligations.
 type VendorDecision struct {
 	consent.Decision
-	Allowed []uint32 // ascending
+	Allowed []uint32 // allowed vendor ids in ascending order
 
 	decided verdict
-	about   consent.TCF // the registration of the vendor that decided
+	about   consent.TCF // registration of the vendor that determined the decision
 }
 
 // Signal returns the deciding vendor's signal, with its explanation.
@@ -134,7 +134,8 @@ func (a *Answers) DecideVendors(
 			continue
 		}
 
-		// The policy's vendor and the other allowed vendors usually have the same signal.
+		// Reuse the previous group's decision if the signal is the same, as it usually is for the
+		// policy's own vendor and the other allowed vendors.
 		if !isDecided || q.Signal != g.verdict.signal {
 			q.Signal = g.verdict.signal
 			d = consent.DecideWithin(permission, r, q, times)
@@ -178,7 +179,8 @@ func firstChange(a, b consent.Time) consent.Time {
 	return min(a, b)
 }
 
-// nextDeletion returns the next time at which a deleted vendor may lose a permission, or zero.
+// nextDeletion returns the next time at which a vendor's deletion from the Global Vendor List may
+// affect the permission, or zero.
 func nextDeletion(p *consent.Policy, permission *consent.Permission, now time.Time) consent.Time {
 	if p.Vendors == nil || permission.TCF == 0 {
 		return 0
@@ -206,8 +208,8 @@ func (l *vendorList) at(positions *tcf.Positions) []uint32 {
 	return found
 }
 
-// Ranks of the vendor groups' decisions. The highest rank wins. A denial by the record ranks
-// highest, because it applies to all vendors.
+// Precedence for merging the decisions of vendor groups, from lowest to highest. A denial based on
+// the stored record ranks highest, because it applies to all vendors.
 const (
 	rankNoDecision = iota
 	rankAllowed
@@ -238,15 +240,15 @@ func (a *Answers) groupVendors(
 		*own = vendorGroup{vendors: tcf.FirstPositions(len(ids)), about: p.TCF, isOwn: true}
 		own.verdict = a.find(&p.TCF, permission, now)
 
-		// "Do not sell" applies to bidders regardless of the policy's keys.
+		// Apply a "do not sell" opt-out to bidders even if the policy doesn't enable the signal.
 		if !own.verdict.denies() {
 			own.verdict = a.findCommonObjection(permission)
 		}
 		return
 	}
 
-	// Many CMPs ask only about vendors, and omit the publisher's own purposes. So the publisher's
-	// result blocks the vendors only if it is a refusal.
+	// Many CMPs ask only about vendors and omit the publisher's own purposes, so the publisher's
+	// verdict blocks the vendors only if it is a refusal.
 	own.verdict = a.findOwn(p, permission, now)
 	own.about = p.TCF
 	own.isOwn = p.TCF.Vendor != 0 || own.verdict.signal.Kind == consent.SignalRefused
@@ -288,8 +290,8 @@ func (a *Answers) hasOneAnswerForAll(permission *consent.Permission) bool {
 		// US sections have no per-vendor choices.
 		return true
 	default:
-		// No GPP section covers the visitor's region. Recorded consents don't extend to other
-		// vendors, so the answer is shared only if the permission doesn't require consent.
+		// If no GPP section covers the visitor's region, all vendors share the answer, unless the
+		// permission requires consent: recorded consents don't extend to other vendors.
 		return a.noSectionApplies && !needsConsent(permission)
 	}
 }
@@ -301,9 +303,9 @@ func needsConsent(permission *consent.Permission) bool {
 	return !slices.ContainsFunc(permission.Bases, isOtherBasis)
 }
 
-// findOthers returns the vendors for which findOther finds no opt-out, and their common verdict.
-// The registry is nil for a policy without tcf.vendors. own is the verdict for the policy's own
-// registration.
+// findOthers is the bulk form of findOther. It returns the third-party vendors that the signals
+// don't deny, and their shared verdict, given the verdict for the policy's own registration. The
+// registry is nil if the policy doesn't set tcf.vendors.
 func (a *Answers) findOthers(
 	registry *tcf.Registry, permission *consent.Permission, own *verdict, now time.Time,
 ) (f verdict, allowed tcf.Positions) {
@@ -317,8 +319,9 @@ func (a *Answers) findOthers(
 
 	switch {
 	case a.tc.given:
-		// Vendors may rely on legitimate interest alone. If the person consented to nothing, the
-		// string isn't a consent to sharing data with them, so the record decides.
+		// Treat the string as a consent only if the person consented to at least one purpose.
+		// Otherwise the vendors rely on legitimate interest alone, and the stored record decides
+		// whether data may be shared with them.
 		f = verdict{cause: byInterest}
 		if own.cause == agreed || a.tc.consentsToAny(purposes) {
 			f = agrees
@@ -445,7 +448,7 @@ func (a *Answers) findRegistered(
 	vendor, unregistered := findRegistration(registry, id, tcf.Purposes(permission.TCF), now)
 	answer := a.findVendor(vendor, permission, now)
 
-	// The person's own opt-out explains a denial better than the vendor's registration.
+	// If both deny, report the person's opt-out rather than the registration problem.
 	isOptOut := answer.signal.Kind == consent.SignalObjected || answer.rank() == rankRefusedByPerson
 	if unregistered.denies() && !isOptOut {
 		return unregistered
@@ -503,7 +506,7 @@ func (a *Answers) findStrictest(
 		if i == 0 || isStricter {
 			answer = f
 		}
-		if answer.rank() == rankRefusedByPerson { // nothing is stricter
+		if answer.rank() == rankRefusedByPerson { // the highest rank, so stop early
 			break
 		}
 	}

@@ -12,14 +12,14 @@ import (
 	"github.com/consentd/consentd/tcf"
 )
 
-// verdict is a signal with its cause.
+// verdict is the result of evaluating privacy signals: a consent.Signal, and the reason for it.
 type verdict struct {
 	signal  consent.Signal
 	cause   cause
-	basis   tcf.Basis   // for notAllowed
-	purpose int         // for notAllowed and gainedLater
-	section tcf.Section // for optedOut
-	err     error       // for unreadable, invalid and optedOut
+	basis   tcf.Basis   // set if cause is notAllowed
+	purpose int         // set if cause is notAllowed or gainedLater
+	section tcf.Section // set if cause is optedOut
+	err     error       // used if cause is unreadable, invalid or optedOut
 }
 
 type cause uint8
@@ -27,20 +27,20 @@ type cause uint8
 const (
 	noCause        cause = iota
 	agreed               // consent was given for at least one purpose
-	byInterest           // there is neither a consent nor an objection
+	byInterest           // legitimate interest applies: no consent, but no objection
 	notAllowed           // a purpose isn't allowed
 	notAsked             // the CMP didn't ask for purpose 1
-	noPublisher          // the string has no answers for the publisher itself
-	emptyPublisher       // the publisher's segment was never filled
+	noPublisher          // the string contains no choices for the publisher
+	emptyPublisher       // the publisher segment was left blank
 	unreadable           // the string can't be read
 	invalid              // the string parses, but its consent isn't valid
 	privacyControl       // Global Privacy Control
-	optedOut             // a section of the GPP string for Canada or the US
+	optedOut             // opt-out in a Canadian or US section of the GPP string
 	notAnswered          // the request has no choice for the vendor
 	onlyByConsent        // consent is required, but the vendor may rely on legitimate interest
-	unlisted             // tcf.vendors doesn't have the vendor
+	unlisted             // the vendor isn't listed in tcf.vendors
 	deleted              // the vendor is deleted from the Global Vendor List
-	gainedLater          // the vendor's registration for a purpose is newer than the string
+	gainedLater          // the vendor registered the purpose after the string was created
 )
 
 // isPersonal reports whether the verdict is the person's choice, rather than a publisher
@@ -89,7 +89,9 @@ func (s *tcString) find(r *consent.TCF, permission *consent.Permission, now time
 	case permission.TCF == 0:
 		return s.readDeviceRefusal(r)
 	case r.Publisher && !slices.Contains(permission.Bases, consent.BasisLegitimateInterest):
-		strict := *r // a publisher has no registration, so the permission's bases count
+		// A publisher has no vendor registration, so follow the permission's legal bases, and
+		// require consent for every purpose.
+		strict := *r
 		strict.Consent = permission.TCF
 		return s.read(&strict, permission.TCF, now)
 	default:
@@ -109,7 +111,7 @@ func (s *tcString) readDeviceRefusal(r *consent.TCF) verdict {
 	vendor := tcf.Vendor{ID: r.Vendor, Consent: tcf.PurposesOf(deviceAccess)}
 
 	switch {
-	case s.OneTreatment(): // the dialog didn't ask
+	case s.OneTreatment(): // the CMP didn't ask about device access
 		return verdict{}
 	case r.Publisher && s.HasPublisher() && !s.isPublisherDefault(r, deviceAccess):
 		if s.PublisherConsent(deviceAccess) {
@@ -215,7 +217,7 @@ func (s *tcString) isPublisherEmpty() bool {
 func (s *tcString) basisFor(r *consent.TCF, purpose int) tcf.Basis {
 	isByConsent := tcf.Purposes(r.Consent).Has(purpose)
 	if r.Publisher {
-		// A legitimate interest doesn't replace the consent that the policy demands.
+		// Don't accept legitimate interest if the policy requires consent.
 		basis := s.PublisherBasis(purpose)
 		if basis == tcf.ByInterest && isByConsent {
 			return tcf.Refused
@@ -229,7 +231,7 @@ func (s *tcString) basisFor(r *consent.TCF, purpose int) tcf.Basis {
 	}
 	basis := s.VendorBasis(&vendor, purpose)
 
-	// A refusal of the purpose applies whether or not the vendor was shown.
+	// A refused purpose applies even if the vendor wasn't disclosed to the person.
 	if basis == tcf.Undisclosed && isByConsent && !s.PurposeConsent(purpose) {
 		return tcf.Refused
 	}

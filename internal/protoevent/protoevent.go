@@ -13,7 +13,8 @@ import (
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
-// Event converts a message to an event, without subject, retraction and links.
+// Event converts a protobuf event to a consent.Event. It ignores the subject, retraction and link
+// fields.
 func Event(e *consentv1.Event) consent.Event {
 	scope := e.GetScope()
 	evidence := e.GetEvidence()
@@ -69,7 +70,7 @@ func Event(e *consentv1.Event) consent.Event {
 // Cleared is the value that removes a date or a country from the record.
 const Cleared = "none"
 
-// Date parses a date attribute. Cleared maps to the zero date.
+// Date parses a date attribute. [Cleared] and other non-dates map to the zero date.
 func Date(text *string) *consent.Date {
 	if text == nil {
 		return nil

@@ -76,7 +76,7 @@ type direction struct {
 	number uintptr // system call number
 	// poll calls try until it returns true, and waits for the socket in between.
 	poll func(try func(fd uintptr) bool) error
-	try  func(fd uintptr) bool // tryOnce, bound once because that allocates
+	try  func(fd uintptr) bool // tryOnce, cached because method values allocate
 
 	mu     sync.Mutex // guards the arguments and results of try
 	buffer []byte

@@ -1,12 +1,12 @@
 // Package rawconn reads and writes sockets without telling Go's scheduler about the system calls.
 //
-// In an idle process, the scheduler's monitor thread sleeps. An ordinary system call wakes it, in
-// case the call blocks, and the monitor then polls every 20 µs. For a server or client with one
-// request at a time, that is a quarter of the CPU time. A call on a non-blocking socket never
-// blocks, so it needs no monitor. Waiting, deadlines and Close still use Go's poller.
+// In an idle process, the runtime's monitor thread (sysmon) sleeps. An ordinary system call wakes
+// it in case the call blocks, and it then polls every 20 µs. That takes a quarter of the CPU time
+// of a server or client that handles one request at a time. Calls on non-blocking sockets don't
+// need this monitoring. Waiting, deadlines and Close still use Go's poller.
 //
-// The monitor also preempts goroutines. So after an idle period, preemption resumes only with the
-// process's next timer or ordinary system call.
+// Trade-off: sysmon also preempts goroutines, so after an idle period, preemption doesn't resume
+// until the next timer or ordinary system call.
 package rawconn
 
 import "net"

@@ -14,12 +14,12 @@ const (
 // can't verify its clock. Clock therefore ignores a forward jump of the cluster time until the new
 // time has been stable for 30 days.
 //
-// Trade-off: a long downtime or the restore of an old backup looks like a jump, so records stay
-// longer for that month.
+// Trade-off: a long downtime or restoring an old backup looks like a jump, which delays deletions
+// during those 30 days.
 type Clock struct {
 	Trusted     consent.Time // a lower bound on the true time
-	LastReading consent.Time // the cluster's clock at the last call of Advance
-	SteadySince consent.Time // the cluster's clock after its last jump
+	LastReading consent.Time // cluster time at the last call to Advance
+	SteadySince consent.Time // cluster time just after the most recent jump
 }
 
 // StartClock returns a clock that trusts the cluster's current time.
@@ -27,7 +27,7 @@ func StartClock(now consent.Time) Clock {
 	return Clock{Trusted: now, LastReading: now, SteadySince: now}
 }
 
-// Advance returns c updated with the cluster time now.
+// Advance returns a copy of c, updated with the current cluster time.
 func (c Clock) Advance(now consent.Time) Clock {
 	step := now - c.LastReading
 	c.LastReading = now

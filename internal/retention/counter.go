@@ -2,8 +2,8 @@ package retention
 
 import "github.com/consentd/consentd/consent"
 
-// Counter counts the records that a policy would delete. It may overcount, because it doesn't read
-// histories, in which some events prevent a deletion.
+// Counter counts the records that a policy would delete. It may overcount, because it doesn't scan
+// event histories for events that prevent deletion.
 type Counter struct {
 	Deleted int64 // the records that have expired
 	Kept    int64 // records older than the longest forget_after that must be kept

@@ -1,6 +1,6 @@
-// Package retention decides which records a cluster may delete, for the policy key forget_after and
-// for the purge of a tenant. It does no I/O and reads no clock, so all replicas decide alike.
-// Package store deletes the records, and the leader schedules the passes.
+// Package retention decides which records a cluster may delete, either under the forget_after
+// setting or when a tenant is purged. It does no I/O and reads no clock, so all replicas reach the
+// same decision. Package store deletes the records, and the leader schedules the passes.
 //
 // # The invariant
 //
@@ -20,20 +20,20 @@
 //	the clock jumps ahead                      [Clock] doesn't follow it
 //	an opt-out races with the deletion         the log entry skips a record that has changed
 //
-// Nothing is stored per deleted id. A tenant has one [Trace] for each permission or purpose, also
-// after its policy has dropped forget_after.
+// Nothing is stored per deleted id. A tenant keeps one [Trace] per permission or purpose, even
+// after forget_after is removed from its policy.
 //
 // # Limits
 //
 // Both limits concern consents without an explicit timestamp: see docs/retention.md.
 //
-//   - An id's replays are recognized only as long as the id is kept.
-//   - A deleted alias no longer cancels another id's consent.
+//   - A replayed consent is no longer detected once its id has been deleted.
+//   - Once an alias has been deleted, it no longer cancels a consent under another id.
 //
-// Refusing such consents would avoid both. But callers then send the current time, which hides even
-// a replay that arrives a second after a withdrawal.
+// Rejecting consents without a timestamp would remove both limits. However, callers would then send
+// the current time, which makes even a replay one second after a withdrawal undetectable.
 //
-// # Why not a due time for each id
+// # Why there is no expiry index
 //
 // An expiry index would avoid the daily in-memory scan. However, it would cost a key per id and a
 // write per event, and every policy change would still require a full scan.

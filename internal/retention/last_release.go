@@ -6,8 +6,9 @@ import (
 	"github.com/consentd/consentd/consent"
 )
 
-// With forget_after, the last release drops consents that have no explicit timestamp, and doesn't
-// let a policy remove that key. Replicas of both versions must agree on this.
+// This file reproduces the previous release's forget_after behavior, so that replicas in a
+// mixed-version cluster agree. That release drops consents without an explicit timestamp, and
+// doesn't allow forget_after to be removed from a policy.
 
 // CheckKeyStays returns consent.ErrUpgrade if the new policy omits forget_after for a permission
 // whose records retention has already started deleting.
@@ -40,8 +41,8 @@ func (t Tenant) Rejects(e *consent.Event, policy *consent.Policy, now consent.Ti
 			return true
 		}
 
-		// A consent as old as the deleted records should have expired. If it hasn't, the clock was
-		// ahead during the deletion, so reject it.
+		// Reject a consent that is as old as the deleted records but hasn't expired. That can
+		// happen if the clock was ahead during the deletion.
 		isThatOld := deletedUpTo != 0 && e.OccurredAt <= deletedUpTo+consent.MaxClockSkew
 		if isThatOld && (p == nil || e.OccurredAt+consent.Time(p.ExpiresAfter) > now) {
 			return true
@@ -79,7 +80,7 @@ func NeedsOwnTime(e *consent.Event, policy *consent.Policy) (permission string) 
 	return ""
 }
 
-// GivesConsent reports whether an event gives a consent, or completes one.
+// GivesConsent reports whether an event grants a consent, confirms it, or adds its proof.
 func GivesConsent(e *consent.Event) bool {
 	isPart := e.Kind == consent.Granted || e.Kind == consent.Confirmed ||
 		e.Kind == consent.EvidenceAdded
@@ -89,11 +90,12 @@ func GivesConsent(e *consent.Event) bool {
 // isUntimed reports whether e lacks a reliable timestamp, so that a replay would look like a new
 // consent. p is nil if the policy doesn't declare the permission.
 func isUntimed(e *consent.Event, p *consent.Permission) bool {
-	// A TC string's consent expires based on the string's date, and tcf retains all opt-outs.
+	// An undated consent from a TC string is exempt: it expires based on the string's date, and
+	// opt-outs for TCF permissions are never deleted.
 	usesStrings := p != nil && p.TCF != 0
 	endsByItself := usesStrings && isFromString(e) && e.Terms.ExpiresAt != 0
 
-	// The fold treats a TC string's consent at midnight as undated.
+	// Treat a TC string's consent that is timestamped at midnight as undated, as the fold does.
 	isUndated := e.Undated || (isFromString(e) && e.OccurredAt%day == 0)
 
 	getsTimeOfArrival := e.OccurredAt < consent.MinTime || e.Stamped

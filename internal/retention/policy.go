@@ -22,7 +22,8 @@ func (t Tenant) CheckPolicy(next *consent.Tenant, document []byte, current *cons
 		return affectedBy(policy, trace.subject(names))
 	}
 
-	// The newest trace determines how long a permission must wait, so errors report only that date.
+	// Use each permission's newest trace in all of its errors, because that trace determines when
+	// the policy change becomes safe.
 	newest := map[*consent.Permission]consent.Time{}
 	for _, trace := range t.Traces {
 		for _, p := range affected(trace) {
@@ -58,8 +59,8 @@ func (t Tenant) CheckPolicy(next *consent.Tenant, document []byte, current *cons
 	return &consent.PolicyError{Faults: faults}
 }
 
-// withNamesOfTraces returns the tenant's names and policy, extended by the names in the traces. A
-// restore may have removed a name whose opt-outs would still apply to a current permission.
+// withNamesOfTraces returns the tenant's name table and policy, with the names from t.Traces added.
+// A restore may have removed a name whose opt-outs would still apply to a current permission.
 func (t Tenant) withNamesOfTraces(tenant *consent.Tenant) (*consent.Names, *consent.Policy) {
 	names := tenant.Names
 	for _, trace := range t.Traces {
@@ -68,14 +69,14 @@ func (t Tenant) withNamesOfTraces(tenant *consent.Tenant) (*consent.Names, *cons
 	return names, tenant.Policy.WithNames(tenant.Names, names)
 }
 
-// conflict returns why a permission's settings are unsafe without the trace's deleted records, or
-// "".
+// conflict explains why a permission's settings are unsafe now that the records summarized by trace
+// have been deleted. It returns "" if they are safe.
 func (t Tenant) conflict(trace Trace, p *consent.Permission, current *consent.Policy) string {
 	because := fmt.Sprintf("forget_after has deleted the records of %s", trace.Name)
 	ofOptOuts := fmt.Sprintf("forget_after has deleted opt-outs of %s", trace.Name)
 
-	// If expires_after doesn't grow while forget_after applies, no consent is revived, regardless
-	// of the clock.
+	// The clock matters only if expires_after may have grown since the deletions. Otherwise no
+	// consent can be revived.
 	before := current.Permission(p.Name)
 	isLonger := before == nil || before.ForgetAfter == 0 || p.ExpiresAfter > before.ExpiresAfter
 	expiredFrom := trace.Newest + lifetime(p)

@@ -60,13 +60,14 @@ func NewRules(tenant *consent.Tenant, now consent.Time) *Rules {
 // Expired returns the record's footprint if no decision depends on the record anymore, and
 // otherwise nil. The footprint is valid until the next call.
 func (r *Rules) Expired(record consent.Record) *consent.Footprint {
-	// Fast path: the header shows that most records are too recent.
+	// Fast path: most records can be ruled out by the timestamp in their header.
 	age := r.now - record.Newest()
 	if r.shortest == 0 || age < r.shortest {
 		return nil
 	}
 
-	// A TC string may be replayed with a new time, so the string itself must have expired.
+	// Keep the record until its TC strings have expired, because a string may be replayed with a
+	// new timestamp.
 	f := &r.footprint
 	if !record.Footprint(r.tenant, f) || f.StringsEnd > r.now {
 		return nil
@@ -92,7 +93,8 @@ func (r *Rules) period(of ruleKey) consent.Time {
 		return period
 	}
 
-	// A name that the policy doesn't declare has no forget_after, and a later policy may need it.
+	// Keep the record indefinitely if the policy doesn't declare the name: no forget_after applies,
+	// and a later policy may need the record.
 	period := never
 	if affected := affectedBy(r.tenant.Policy, of); len(affected) > 0 {
 		period = 0
@@ -110,7 +112,8 @@ func affectedBy(policy *consent.Policy, of ruleKey) (affected []*consent.Permiss
 	for i := range policy.Permissions {
 		p := &policy.Permissions[i]
 
-		// An opt-out also applies to a renamed permission, and to other advertising at the address.
+		// An opt-out also matches the permission's former names, and other advertising permissions
+		// that use the same address.
 		reaches := p.PurposeID == of.name || slices.ContainsFunc(p.Former, isName) ||
 			slices.ContainsFunc(p.SameAddress, isName)
 		if p.ID == of.name || (of.isOptOut && reaches) {
@@ -130,10 +133,10 @@ func periodOf(p *consent.Permission, hasOptOut bool) consent.Time {
 		proofPeriod(p))
 }
 
-// keyThatNeedsOldForms returns the policy key that requires keeping a permission's expired
-// consents, or "". Under such a key, later events refer to a consent by its reference, and would
-// apply to a newer consent if the old one were deleted. For example, a click in an old double
-// opt-in email must not confirm a new signup.
+// keyThatNeedsOldForms returns the policy setting that prevents deleting a permission's expired
+// consents, or "". With these settings, later events refer to a specific consent, and would be
+// applied to a newer one if it were deleted. For example, a click in an old double opt-in email
+// must not confirm a new signup.
 func keyThatNeedsOldForms(p *consent.Permission) string {
 	switch {
 	case p.DoubleOptIn:
@@ -172,17 +175,20 @@ func proofPeriod(p *consent.Permission) consent.Time {
 	}
 }
 
-// IsPlain reports whether a record's footprint captures all effects of an event. Any other event
-// prevents the id's deletion, even if the record doesn't reflect it. For example, a retracted
-// objection can apply again, and a stored proof or confirmation determines the time of its replays.
+// IsPlain reports whether an event's effects are fully captured by the record's Footprint. An id
+// with any non-plain event is never deleted, even if its record doesn't reflect the event. For
+// example, a retracted objection can apply again, and a stored proof or confirmation is needed to
+// date its replays.
 func IsPlain(e *consent.Event) bool {
 	switch e.Kind {
 	case consent.Granted:
-		// Validity dates that the person chose also limit later replays of the same form.
+		// Keep consents with validity dates that the person chose, because those dates also limit
+		// later replays of the same form.
 		hasDates := e.Terms.ValidFrom != 0 || e.Terms.ExpiresAt != 0
 		return !e.IsDenial() && (!hasDates || isFromString(e))
 	case consent.Refused, consent.Withdrawn:
-		// After a deletion, a reimported undated opt-out would look new, and end later consents.
+		// Keep undated opt-outs. If one were deleted and then reimported, it would look new, and
+		// cancel later consents.
 		return !e.Undated
 	case consent.Requested, consent.Used:
 		return true

@@ -55,14 +55,14 @@ type Step uint8
 // The steps of a retention pass and of a purge.
 const (
 	Tick          Step = iota // advances the clocks of all tenants
-	DeleteExpired             // deletes those subjects that Rules still finds expired
+	DeleteExpired             // deletes the listed subjects if they are still expired
 	BeginPurge                // removes the tenant and its policies
 	PurgeSubjects             // deletes the subjects of a removed tenant
 	EndPurge                  // frees the tenant's name, once no subject is left
 	Steps                     // the number of steps
 )
 
-// Command is one step of retention or of a purge in the log. Every step is idempotent, and has no
+// Command is a log command for one retention or purge step. Every step is idempotent, and has no
 // effect in another epoch, so it needs no request id.
 type Command struct {
 	Step   Step
@@ -71,11 +71,11 @@ type Command struct {
 
 	// Policy is the policy version used to select the subjects for DeleteExpired.
 	Policy int64
-	// Floor is a lower bound for Trace.Newest of these subjects. Only leaders of the last release
-	// set it.
+	// Floor is a lower bound on the Trace.Newest recorded for the deleted subjects. It is set only
+	// by leaders running the previous release.
 	Floor consent.Time
-	// Scanned is the log index at which the pass began, or zero for no limit. A record that has
-	// changed since stays until the next pass.
+	// Scanned is the log index at which the pass began, or zero for no limit. Records modified
+	// after that index are skipped until the next pass.
 	Scanned uint64
 
 	Subjects []consent.Pseudonym // in ascending order

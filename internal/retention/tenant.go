@@ -11,7 +11,8 @@ import (
 // a published value can be read without a lock.
 type Tenant struct {
 	Clock Clock
-	// FirstDeletion and LastDeletion are the times of log entries, or zero before any deletion.
+	// FirstDeletion and LastDeletion are the log timestamps of the first and latest deletions, or
+	// zero if there were none.
 	FirstDeletion, LastDeletion consent.Time
 	// Traces is sorted by compareTraces.
 	Traces []Trace
@@ -22,7 +23,7 @@ type Tenant struct {
 type Trace struct {
 	Kind     consent.NameKind
 	Name     string
-	IsOptOut bool         // the records had an opt-out under the name, and not a consent
+	IsOptOut bool         // summarizes opt-outs rather than consents
 	Newest   consent.Time // consents up to this time must stay expired
 }
 
@@ -49,7 +50,8 @@ func (t Tenant) Equal(other Tenant) bool {
 	return t.Clock == other.Clock && hasSameTimes && slices.Equal(t.Traces, other.Traces)
 }
 
-// WithDeleted returns the state after a record was deleted at log time now. floor is Command.Floor.
+// WithDeleted returns a copy of t that accounts for a record deleted at the given log time. See
+// Command.Floor for the floor argument.
 func (t Tenant) WithDeleted(
 	f *consent.Footprint, names *consent.Names, floor, now consent.Time,
 ) Tenant {

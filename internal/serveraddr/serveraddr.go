@@ -73,7 +73,7 @@ func (a Address) IsLocal() bool {
 	return err == nil && ip.IsLoopback()
 }
 
-// String returns the address as Parse reads it.
+// String formats the address in the syntax that Parse accepts.
 func (a Address) String() string {
 	if a.Socket != "" {
 		return unixScheme + "//" + a.Socket

@@ -78,7 +78,7 @@ func (s *search) at(offset int) string {
 	before := s.text[:min(offset, len(s.text))]
 	line := bytes.Count(before, []byte("\n")) + 1
 	column := utf8.RuneCount(before[bytes.LastIndexByte(before, '\n')+1:]) + 1
-	if !bytes.Contains(s.text, []byte("\n")) { // it may be a line of a file
+	if !bytes.Contains(s.text, []byte("\n")) { // omit the line: the input may be one of many
 		return fmt.Sprintf("column %d", column)
 	}
 	return fmt.Sprintf("line %d, column %d", line, column)
@@ -96,7 +96,7 @@ func (s *search) message(m protoreflect.Message, object part, path string, depth
 		return &Fault{where, "must be an object"}
 	}
 
-	// values yields keys and values alternately.
+	// Even elements are keys, and odd elements are their values.
 	seen := map[string]bool{}
 	var quotedKey part
 	for i, member := range object.values() {

@@ -45,8 +45,8 @@ func RestoredForm(id string) string {
 	return restored
 }
 
-// earlierForms returns the previous forms of a mangled id. One tool may have written 16 as 16.0,
-// and the next added a newline.
+// earlierForms returns the original and intermediate forms of a mangled id. For example, "16.0\n"
+// yields "16" and "16.0", because two tools may have mangled it in turn.
 func earlierForms(id, restored string) []string {
 	trimmed := trimInvisible(id)
 	if trimmed == id || trimmed == restored {
@@ -90,7 +90,8 @@ func mayBeMangled(id string) bool {
 		return false
 	}
 
-	// A float has its point or its exponent near the start, or ends with a point and zeros.
+	// Look for float notation: a decimal point or exponent near the start (1.2E7), or a zero
+	// fraction at the end (1234.0).
 	for _, c := range [...]byte{id[1], id[min(2, n-1)]} {
 		if c == '.' || c == ',' || c == '+' {
 			return true
@@ -143,8 +144,8 @@ func readDecimal(number string) string {
 
 // readScientific returns the digits of a whole number in scientific notation, or else "".
 //
-// Java and Spark omit only trailing zeros, and write no plus sign: 1.2E7. Spreadsheets and printf
-// write a plus sign, and round: 1.2E+07 may have been 12000003.
+// A plus sign indicates possible rounding. Java and Spark write 1.2E7, and drop only trailing
+// zeros. Spreadsheets and printf write 1.2E+07, which may have been 12000003.
 func readScientific(mantissa, exponent string) (whole string, isExact bool) {
 	exponent, mayBeRounded := strings.CutPrefix(exponent, "+")
 	first, fraction, hasPoint := strings.Cut(strings.Replace(mantissa, ",", ".", 1), ".")

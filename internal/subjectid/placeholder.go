@@ -72,11 +72,12 @@ func mayBeUnset(id string) bool {
 	if n < len("nil") {
 		return id == "-1" || id == `\N` || id == `\n`
 	}
-	if id[n-2] == '\\' { // \N, as database dumps write null
+	if id[n-2] == '\\' { // \N is NULL in database dumps
 		return true
 	}
 
-	// These are the last three letters of undefined, null, none and so on, in lowercase.
+	// Compare the last three bytes, lowercased, with the endings of "undefined", "null", "none" and
+	// other placeholders.
 	switch string([]byte{id[n-3] | ' ', id[n-2] | ' ', id[n-1] | ' '}) {
 	case "ned", "ull", "one", "nil", "nan", "rue", "lse", "ous", "ser", "n/a", "ity":
 		return true

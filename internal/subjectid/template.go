@@ -20,8 +20,8 @@ var template = regexp.MustCompile(`\{\{.*\}\}|[$#]\{.*\}|<%.*%>|\{%.*%\}|%%.+%%|
 
 // templateIn returns the first match of template in an id, or "".
 //
-// The regexp costs as much as a hundred checks, and ordinary ids such as USER#12 and {6F9619FF-…}
-// contain its punctuation. So it runs only if mayBeTemplate accepts a punctuation mark.
+// The regexp costs as much as a hundred checks, so mayBeTemplate acts as a prefilter. Scanning for
+// punctuation alone isn't enough, because of ordinary ids such as USER#12 and {6F9619FF-…}.
 func templateIn(id string) string {
 	for i := range len(id) {
 		if templateMark.has(id[i]) && mayBeTemplate(id[:i], id[i], id[i+1:]) {
@@ -67,8 +67,8 @@ func mayBeTemplate(before string, mark byte, after string) bool {
 	}
 }
 
-// isBracketedName reports whether the text after an opening bracket may be a variable's name and a
-// closing bracket, as in <customer_id> and [AAID].
+// isBracketedName reports whether an opening bracket and the text after it look like a template
+// variable, such as <customer_id> or [AAID].
 func isBracketedName(after string) bool {
 	name, rest := variableName.cutPrefix(after)
 	if !hasAnyPrefix(rest, ">", "]", "}") {
@@ -86,8 +86,8 @@ func namesID(name string) bool {
 		strings.HasSuffix(name, "user")
 }
 
-// isPercentName reports whether the text after a % may complete a printf verb, a second %, or a
-// variable's name and a closing %. Escapes such as %C3%BC%20 don't.
+// isPercentName reports whether a % and the text after it look like a template: a printf verb, %%,
+// or a variable such as %EMAIL%. URL escapes such as %C3%BC%20 don't match.
 func isPercentName(after string) bool {
 	name, rest := variableName.cutPrefix(after)
 	if !strings.HasPrefix(rest, "%") {
@@ -96,7 +96,8 @@ func isPercentName(after string) bool {
 	return len(name) != len("BC") || strings.EqualFold(name, "id")
 }
 
-// isUnderscoredName reports whether the text after an underscore may complete __DEVICE_ID__.
+// isUnderscoredName reports whether an underscore and the text after it form a template variable
+// such as __DEVICE_ID__.
 func isUnderscoredName(after string) bool {
 	if !strings.HasPrefix(after, "_") {
 		return false

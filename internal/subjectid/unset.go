@@ -115,7 +115,8 @@ func endsWithN(text string) bool {
 	return strings.HasSuffix(text, "n/") || strings.HasSuffix(text, "N/")
 }
 
-// excludesName reports whether the word after this prefix can't be part of a person's name.
+// excludesName reports whether the text before a word rules out that the word is part of a person's
+// name.
 func excludesName(before string) bool {
 	isAlone := space.trimLeft(before) == "" || opener.ends(before)
 	return isAlone || valueSeparator.ends(nameSeparator.trimRight(before)) ||
@@ -153,7 +154,7 @@ func isAnyOf(word string, words ...string) bool {
 
 // cutLastWord splits off the trailing run of letters.
 func cutLastWord(text string) (before, word string) {
-	const iotaSubscript = '\u0345' // a mark whose uppercase form is a letter
+	const iotaSubscript = '\u0345' // a combining mark, but a letter when uppercased
 	before = text
 	for before != "" {
 		last, size := utf8.DecodeLastRuneInString(before)

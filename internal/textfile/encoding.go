@@ -97,9 +97,9 @@ func DetectEncoding(in io.Reader, stated string) (encoding string, hasBOM bool, 
 	return encoding, false, err
 }
 
-// guessEncoding reads a file without a byte order mark to its end, in constant memory. If valid
-// UTF-8 characters outnumber the invalid bytes, the file is UTF-8 with some broken rows, and
-// otherwise Windows-1252: umlauts in Windows-1252 are hardly ever valid UTF-8.
+// guessEncoding scans an entire file that has no byte order mark, in constant memory. It assumes
+// UTF-8 with some corrupt rows if valid UTF-8 characters outnumber invalid bytes, and Windows-1252
+// otherwise. This works because Windows-1252 umlauts are hardly ever valid UTF-8.
 func guessEncoding(in *bufio.Reader) (string, error) {
 	var counts encodingCounts
 	for {
@@ -109,7 +109,7 @@ func guessEncoding(in *bufio.Reader) (string, error) {
 			return "", err
 		}
 
-		_, _ = in.Discard(counts.add(text, isLast)) // buffered bytes are always discarded
+		_, _ = in.Discard(counts.add(text, isLast)) // can't fail for buffered bytes
 		if isLast {
 			return counts.encoding()
 		}
@@ -143,7 +143,9 @@ func (c *encodingCounts) add(text []byte, isLast bool) (used int) {
 			c.words.add(rest[0])
 		} else {
 			c.valid++
-			c.words.add(utf8.RuneSelf) // legacy encodings can be valid UTF-8 by chance
+			// Count this as a non-ASCII character too, because text in a legacy encoding can be
+			// valid UTF-8 by chance.
+			c.words.add(utf8.RuneSelf)
 		}
 		used += size
 	}
@@ -183,7 +185,8 @@ func asciiPrefix(text []byte) int {
 // Western European languages are single or in pairs, while Cyrillic, Greek or Asian encodings
 // produce whole words of such bytes.
 type nonASCIIRuns struct {
-	long, short  int // bytes in runs with at least 4 value changes, and in all other runs
+	// Total bytes in long and short runs. A run is long if its byte value changes at least 4 times.
+	long, short  int
 	run, changes int
 	last         byte
 }
@@ -215,7 +218,7 @@ func IsValid(cells []string, encoding string) bool {
 
 	for _, cell := range cells {
 		if !isValid(cell) {
-			// A delimiter may split a multibyte character.
+			// Retry with the cells joined, in case a delimiter split a multibyte character.
 			return isValid(strings.Join(cells, ""))
 		}
 	}

@@ -32,7 +32,7 @@ type Lines struct {
 	in      *bufio.Reader
 	number  int
 	pending []Line // lines that were pushed back, which Next returns first
-	buffer  []byte // for a line that exceeds the buffer of in
+	buffer  []byte // assembles lines too long for the bufio.Reader
 }
 
 // NewLines returns a line reader that decodes the given encoding and skips any byte order mark. If
@@ -64,14 +64,14 @@ func NewLines(in io.Reader, encoding string, crEndsLine bool) (*Lines, error) {
 	return &Lines{in: bufio.NewReaderSize(text, SampleBytes)}, nil
 }
 
-// crReplacer replaces single carriage returns by line feeds.
+// crReplacer replaces each lone CR with LF.
 type crReplacer struct{ transform.NopResetter }
 
 // Transform implements transform.Transformer.
 func (crReplacer) Transform(dst, src []byte, atEOF bool) (written, read int, err error) {
 	n := copy(dst, src)
 	if n > 0 && n == len(src) && src[n-1] == '\r' && !atEOF {
-		n-- // a line feed may follow
+		n-- // hold back a trailing CR, which may be half of a CRLF
 	}
 	for i := range n {
 		if src[i] == '\r' && (i+1 == len(src) || src[i+1] != '\n') {

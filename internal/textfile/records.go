@@ -25,10 +25,10 @@ const Whitespace = " \t"
 
 // Record is a row of a file, split into cells.
 type Record struct {
-	Line  int // the number of its first line
+	Line  int // line number where the record starts
 	Cells []string
-	End   string // the line end of its last line
-	Err   error  // why it couldn't be split; Cells is then nil
+	End   string // the record's line terminator
+	Err   error  // parse error; if set, Cells is nil
 }
 
 // Records splits lines into cells according to RFC 4180: quoted cells may contain delimiters,
@@ -39,7 +39,7 @@ type Records struct {
 	delimiter string
 
 	width int      // cell count of the previous record, used as a capacity hint
-	spare []string // unused memory for cells
+	spare []string // preallocated space for later records' cells
 }
 
 // NewRecords returns a reader that splits lines at delimiter.
@@ -63,9 +63,9 @@ func Split(lines []Line, delimiter string) []Record {
 }
 
 // Next returns the next record, or io.EOF after the last. A stray quote invalidates only its own
-// row: reading continues at the next line. No line is split more than twice: a row with a stray
-// quote extends at most to the next line with an odd number of quotes, and only there can another
-// such row start.
+// row, and reading resumes at the next line. Backtracking parses each line at most twice, because
+// the lookahead stops at the next line with an odd number of quotes, which is the earliest place
+// for another stray quote.
 func (r *Records) Next() (Record, error) {
 	first, err := r.lines.Next()
 	if err != nil {
@@ -100,7 +100,7 @@ func (r *Records) Next() (Record, error) {
 	}
 
 	if split.state == quotedCell || split.state == malformed {
-		r.lines.pending = slices.Concat(further, r.lines.pending) // to be read again
+		r.lines.pending = slices.Concat(further, r.lines.pending) // push back the lookahead lines
 		if split.state == malformed {
 			return Record{Line: first.Number, Err: ErrMalformedQuotes}, nil
 		}
@@ -184,8 +184,8 @@ func (s *cellSplitter) startCell(text string) (rest string) {
 	return text
 }
 
-// addQuoted adds the text up to the next quote, and returns the rest. A doubled quote stands for
-// one quote, and a single quote ends the cell's text.
+// addQuoted consumes quoted text up to the next quote, and returns the rest. A doubled quote is an
+// escaped quote, and a lone one closes the cell.
 func (s *cellSplitter) addQuoted(text string) (rest string) {
 	before, rest, found := strings.Cut(text, `"`)
 	s.addPiece(before)

@@ -10,7 +10,8 @@ import (
 var ErrUncalculated = errors.New("a cell contains an uncalculated formula: open the workbook " +
 	"in a spreadsheet application, and save it again")
 
-// sheetSeparator must not change, because answers files refer to lists by their labels.
+// sheetSeparator joins the file and sheet names in a label. It must not change, because labels are
+// saved in users' answers files.
 const sheetSeparator = ", sheet "
 
 // SheetLabel returns the name of a workbook's sheet, such as `list.xlsx, sheet "May"`.
@@ -28,6 +29,6 @@ func CutSheetLabel(name string) (file, sheet, rest string, found bool) {
 	if err != nil {
 		return name, "", "", false
 	}
-	sheet, _ = strconv.Unquote(quoted) // QuotedPrefix has validated it
+	sheet, _ = strconv.Unquote(quoted) // can't fail after QuotedPrefix
 	return file, sheet, rest[len(quoted):], true
 }

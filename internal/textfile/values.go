@@ -82,7 +82,7 @@ func (v *Values) wrapError(err error) error {
 	}
 
 	// The decoder is positioned after the last valid value, just before the invalid one.
-	unread, _ := io.ReadAll(v.json.Buffered()) // it is in memory
+	unread, _ := io.ReadAll(v.json.Buffered()) // reading from memory can't fail
 	space := len(unread) - len(bytes.TrimLeft(unread, ", \t\r\n"))
 	return fmt.Errorf("line %d: invalid JSON (%w): export the file again",
 		v.in.lineAt(v.json.InputOffset()+int64(space)), err)
@@ -93,8 +93,8 @@ func (v *Values) wrapError(err error) error {
 type tokenReader struct {
 	in            io.Reader
 	read, allowed int64
-	lineEnds      []int64 // offsets of the line ends after the last offset that was converted
-	linesBefore   int     // number of lines that end before it
+	lineEnds      []int64 // offsets of the newlines that lineAt hasn't passed yet
+	linesBefore   int     // number of newlines before lineEnds
 }
 
 // allow raises the read limit for the token at offset. The limit includes read-ahead, because
@@ -126,19 +126,20 @@ func (r *tokenReader) lineAt(offset int64) int {
 // object may exceed RowBytes.
 type Documents struct {
 	*Values
-	name, array string // the keys of an object's name and of its array
+	name, array string // JSON keys of the name field and the array field
 
 	inObject, inArray bool
 	current           string // name of the current object
 }
 
-// NewDocuments returns a reader for objects with the keys name and array. name must come first.
+// NewDocuments returns a reader for JSON objects with a name field followed by an array field. The
+// arguments are the keys of those fields.
 func NewDocuments(text *Lines, name, array string) *Documents {
 	return &Documents{Values: NewValues(text, false), name: name, array: array}
 }
 
-// AreDocuments reports whether the input starts with an object whose first key is name, and whose
-// first non-scalar value is the given array.
+// AreDocuments reports whether the input starts with an object in the format that NewDocuments
+// reads: the name field comes first, and the array field is its first non-scalar value.
 func AreDocuments(start []byte, name, array string) bool {
 	in := json.NewDecoder(bytes.NewReader(start))
 	if token, err := in.Token(); err != nil || token != json.Delim('{') {
@@ -198,7 +199,7 @@ func (d *Documents) openObject() error {
 	return nil
 }
 
-// closeInnermost reads the end of the array, or else the end of the object.
+// closeInnermost consumes the closing bracket of the current array or object.
 func (d *Documents) closeInnermost() error {
 	if _, err := d.json.Token(); err != nil {
 		return err
@@ -212,7 +213,7 @@ func (d *Documents) closeInnermost() error {
 	return nil
 }
 
-// member reads a member of an object, or the beginning of its array.
+// member consumes one key and its value. For the array field, it stops after the opening bracket.
 func (d *Documents) member() error {
 	key, err := d.json.Token()
 	if err != nil {

@@ -31,8 +31,8 @@ type Table struct {
 	Answers []Answer
 	// OtherPermissions are the boolean columns that are named after another permission.
 	OtherPermissions []Answer
-	// UpdatedAt names the modification time column, and ChosenAt the column for the time of the
-	// choice.
+	// UpdatedAt and ChosenAt name the columns that say when the row was modified, and when the
+	// person made the choice.
 	UpdatedAt, ChosenAt  string
 	GrantedAt, RevokedAt string
 
@@ -41,8 +41,9 @@ type Table struct {
 	IsCreationTime bool
 
 	LacksZone bool // a timestamp has no time zone
-	LacksTime bool // a row may have an answer and no time
-	// IsPortable is set for a text file with a header, whose times are in ISO 8601 or Unix format.
+	LacksTime bool // some choices may have no timestamp
+	// IsPortable is set if the table is a text file with a header, and its timestamps are in ISO
+	// 8601 or Unix format.
 	IsPortable bool
 }
 
@@ -63,11 +64,11 @@ const (
 	// OwnOptOut marks a column whose name suggests an opt-out from the imported purpose, such as
 	// ads_opt_out.
 	OwnOptOut
-	// Limit is a recognized column that can end or invalidate a consent: expires_at.
+	// Limit marks a recognized column that can end or invalidate a consent, such as expires_at.
 	Limit
 )
 
-// Cell is a value of a column. The value is quoted for an error message.
+// Cell is a column name and one of its values, quoted for use in error messages.
 type Cell struct{ Column, Value string }
 
 // Answer describes a column that holds consents or opt-outs for a permission.
@@ -79,7 +80,7 @@ type Answer struct {
 // Meaning is the interpretation of a value in an Answer column.
 type Meaning string
 
-// Meaning values.
+// The possible meanings of a cell's value.
 const (
 	Yes     Meaning = "yes"
 	No      Meaning = "no"
@@ -112,5 +113,5 @@ func NewSource(find func() *Table) Source { return Source{find} }
 
 func (s Source) table() *Table { return s.find() }
 
-// Of returns the first unclear table of a reader, or nil if the reader's rows may be recorded.
+// Of returns the first ambiguous table that the reader found, or nil if its rows may be recorded.
 func Of(reader interface{ table() *Table }) *Table { return reader.table() }

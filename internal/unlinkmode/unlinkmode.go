@@ -7,16 +7,17 @@ package unlinkmode
 
 import "slices"
 
-// Mode is the meaning of an unlink. Its value is the number of ids in the stored event.
+// Mode is the kind of an unlink event. It is encoded as the number of ids in the stored event.
 type Mode int
 
 const (
-	// Dissolve also ends the links between the other ids. Rules up to FourthRules wrote it.
+	// Dissolve also removes the links between the other ids. It was written by rule versions up to
+	// FourthRules.
 	Dissolve Mode = iota
-	// Leave removes the id from its group, and ends all sharing. FifthRules wrote it.
+	// Leave removes the id from its group, and ends all sharing. It was written under FifthRules.
 	Leave
-	// LeaveAndShare takes the id out of its group. Both sides keep the blocking events that they
-	// have shared so far. All later rules write it.
+	// LeaveAndShare removes the id from its group, but both sides keep the blocking events shared
+	// so far. It is written by all rule versions after FifthRules.
 	LeaveAndShare
 )
 

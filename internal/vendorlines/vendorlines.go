@@ -20,7 +20,7 @@ import (
 	"github.com/consentd/consentd/tcf"
 )
 
-// The largest ids in a policy.
+// The maximum values that a policy may use.
 const (
 	LastVendor  = 1<<16 - 1
 	LastPurpose = 11
@@ -84,13 +84,14 @@ func appendVersions(fields []string, key string, versions Versions) []string {
 	return append(fields, key+": {"+strings.Join(pairs, ", ")+"}")
 }
 
-// HasVersions reports whether a registration has since or flexible_since.
+// HasVersions reports whether a registration sets the "since" or "flexible_since" field.
 func HasVersions(r tcf.Registration) bool {
 	return r.Since != Versions{} || r.FlexibleSince != Versions{}
 }
 
-// WithoutVersions removes since and flexible_since from each vendor line, along with the purposes
-// and flexibility that they qualify. The result allows no more than the original.
+// WithoutVersions removes the "since" and "flexible_since" fields from each vendor line, along with
+// the purposes and flexible purposes that they apply to. The result is never more permissive than
+// the original.
 func WithoutVersions(document []byte) (edited []byte) {
 	for line := range bytes.Lines(document) {
 		text := bytes.TrimLeft(line, " ")
@@ -207,7 +208,7 @@ func (s *scanner) field(start string) bool {
 	return true
 }
 
-// number reads a number from 1 to most, without leading zeros.
+// number reads an integer in the range [1, most], without leading zeros.
 func (s *scanner) number(most int) (n int) {
 	for len(s.rest) > 0 && s.rest[0] >= '0' && s.rest[0] <= '9' {
 		n = 10*n + int(s.rest[0]-'0')
@@ -221,7 +222,7 @@ func (s *scanner) number(most int) (n int) {
 	return n
 }
 
-// purposes reads an optional field with a list of different purposes.
+// purposes parses an optional list of purpose ids, and rejects duplicates.
 func (s *scanner) purposes(start string) (set tcf.Purposes) {
 	if !s.field(start) {
 		return 0
@@ -236,7 +237,8 @@ func (s *scanner) purposes(start string) (set tcf.Purposes) {
 	return set
 }
 
-// versions reads an optional field that maps distinct purposes to list versions.
+// versions parses an optional map from purpose to Global Vendor List version. It rejects duplicate
+// purposes.
 func (s *scanner) versions(start string) (versions Versions) {
 	if !s.field(start) {
 		return versions

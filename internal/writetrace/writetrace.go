@@ -13,8 +13,8 @@ const (
 	Queue     = "queue"     // waiting for the previous log entry or forwarded call
 	Forward   = "forward"   // the RPC to the leader, including the leader's steps
 	SyncLog   = "sync log"  // the leader's disk stores the log entry
-	Replicate = "replicate" // a majority of the voters stores it
-	Apply     = "apply"     // the leader applies it
+	Replicate = "replicate" // a quorum stores the log entry
+	Apply     = "apply"     // the leader applies the log entry
 )
 
 // Step is a named time span.

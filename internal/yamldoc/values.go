@@ -21,7 +21,7 @@ type Node struct {
 	Path string
 }
 
-// IsNull reports whether a key has no value.
+// IsNull reports whether n is a YAML null, such as an omitted value.
 func (n Node) IsNull() bool { return n.Kind == yaml.ScalarNode && n.ShortTag() == "!!null" }
 
 // Items returns the values in a list.
@@ -84,7 +84,7 @@ func (f Faults) Sorted(lastLine int) []Fault {
 	return f
 }
 
-// omittedSuffix follows the count in the message for omitted errors.
+// omittedSuffix is the text after N in the "N more errors" message.
 const omittedSuffix = " more errors not shown: fix these first"
 
 // Omitted returns the message that replaces the last n errors of a list.
@@ -140,7 +140,7 @@ func (f *Faults) rejectReferences(n *yaml.Node) {
 // Keys maps each allowed key to a function that parses its value and reports success.
 type Keys map[string]func(key, value Node) bool
 
-// Noting wraps the readers so that each key is added to set when it is read.
+// Noting wraps each of k's callbacks to record the keys that occur in the given map.
 func (k Keys) Noting(set map[string]Node) Keys {
 	for name, read := range k {
 		k[name] = func(key, value Node) bool {
