@@ -638,10 +638,13 @@ class TestHTTP(unittest.IsolatedAsyncioTestCase):
             while not pool._free:
                 await asyncio.sleep(0.01)
             self.assertIsInstance((await pool.exchange(b"", 0.01)).failure, TimeoutError)
-            [asked] = (connection for connection in opened if connection._reader)
-            asked.data_received(b"HTTP/1.1 200 OK\r\nContent-Length: 4\r\n\r\nlate")
-            while asked not in pool._free:
-                await asyncio.sleep(0.01)
+            # The hedged request uses a second connection if one is open by then.
+            busy = [connection for connection in opened if connection._reader]
+            self.assertTrue(busy)
+            for asked in busy:
+                asked.data_received(b"HTTP/1.1 200 OK\r\nContent-Length: 4\r\n\r\nlate")
+                while asked not in pool._free:
+                    await asyncio.sleep(0.01)
             self.assertLessEqual(len(opened), 5)
 
 
