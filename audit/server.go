@@ -146,15 +146,15 @@ func (a *Auditor) explainRequest(row *Row) *consentv1.ExplainRequest {
 
 	return &consentv1.ExplainRequest{
 		Subject: row.Subject, Permissions: []string{a.o.Permission},
-		SimilarGoods: a.o.SimilarGoods, Suppose: row.supposed(), OmitSteps: !isDated,
+		SimilarGoods: a.o.SimilarGoods, Suppose: row.listEvents(), OmitSteps: !isDated,
 		AlsoKnownAs: row.aliases,
 	}
 }
 
-// supposed returns the person's events from the list, with the id spelled as in this row. Other
+// listEvents returns the person's events from the list, with the id spelled as in this row. Other
 // rows may spell it differently (16.0 for 16), but Explain accepts only events whose subject
 // matches the request.
-func (r *Row) supposed() []*consentv1.Event {
+func (r *Row) listEvents() []*consentv1.Event {
 	own := consent.RestoreSubject(r.Subject)
 	events := slices.Clone(r.events)
 	for i, event := range events {

@@ -218,7 +218,7 @@ func (s *search) find(ctx context.Context, start float64) (float64, error) {
 		if err != nil || ctx.Err() != nil {
 			return s.met, err
 		}
-		empty.add(s.room(ofEmpty))
+		empty.add(s.trialHeadroom(ofEmpty))
 		if len(server.reached) > 0 && len(empty.reached) > 0 {
 			ratios = append(ratios, server.next/empty.next)
 		}
@@ -255,7 +255,7 @@ func (s *search) tryServer(ctx context.Context, rate float64) (room float64, err
 
 	s.last = r
 	s.trials++
-	room = s.room(r)
+	room = s.trialHeadroom(r)
 	if ctx.Err() != nil {
 		return 0, nil //nolint:nilerr // an interrupted search reports what it has measured
 	}
@@ -282,10 +282,10 @@ func (s *search) trialAt(rate float64) Options {
 	return o
 }
 
-// room returns a trial's headroom: the factor by which its latency percentiles could grow and still
-// meet the thresholds. A trial that passes has a headroom above 1. If the percentiles don't explain
-// the verdict, the headroom is 0 for a failure and +Inf for a pass.
-func (s *search) room(r *Report) float64 {
+// trialHeadroom returns a trial's headroom: the factor by which its latency percentiles could grow
+// and still meet the thresholds. A trial that passes has a headroom above 1. If the percentiles
+// don't explain the verdict, the headroom is 0 for a failure and +Inf for a pass.
+func (s *search) trialHeadroom(r *Report) float64 {
 	met := s.judge(r)
 
 	room := math.Inf(1)
@@ -350,22 +350,22 @@ const (
 // according to the last trial's headroom. The maximum step shrinks whenever the search changes
 // direction. The result is the median of the final rates, which tolerates noisy trials.
 type rateEstimate struct {
-	next    float64   // rate of the next trial
-	step    float64   // maximum factor by which the rate changes between trials
-	room    float64   // headroom of the last trial: see search.room
-	reached []float64 // rates chosen since e.step shrank to lastStep
+	next         float64   // rate of the next trial
+	step         float64   // maximum factor by which the rate changes between trials
+	lastHeadroom float64   // headroom of the last trial: see search.trialHeadroom
+	reached      []float64 // rates chosen since e.step shrank to lastStep
 }
 
 func newRateEstimate(start float64) *rateEstimate {
-	return &rateEstimate{next: start, step: firstStep, room: math.Inf(1)}
+	return &rateEstimate{next: start, step: firstStep, lastHeadroom: math.Inf(1)}
 }
 
 // add records the headroom of the trial at e.next, and computes the next rate.
 func (e *rateEstimate) add(room float64) {
-	if (room > 1) != (e.room > 1) {
+	if (room > 1) != (e.lastHeadroom > 1) {
 		e.step = max(math.Sqrt(e.step), lastStep)
 	}
-	e.room = room
+	e.lastHeadroom = room
 	// Scale the rate by the square root of the headroom to damp oscillation. This converges as long
 	// as latency grows more slowly than the fourth power of the rate.
 	e.next *= min(max(math.Sqrt(room), 1/e.step), e.step)

@@ -148,7 +148,7 @@ func TestUsualLatency(t *testing.T) {
 			t.Fatal(err)
 		}
 		i := newIntervals(samples, 2e9)
-		return i.usual(Latency{Max: 7}), i.missing(slo)
+		return i.medianLatency(Latency{Max: 7}), i.violatingFraction(slo)
 	}
 	usual, missing := run(func(ms int) bool { return ms%100 < 12 })
 	if usual.P99 != 500 || usual.Max != 7 || missing != 0.2 {

@@ -101,7 +101,7 @@ func (l *load) startFleet(ctx context.Context) error {
 
 // newFleetCaller checks each subject in a random cache.
 func newFleetCaller(l *load, _ *grpc.ClientConn) callerFunc {
-	caches := uint64(l.fleet.Len()) //nolint:gosec // a length
+	caches := uint64(l.fleet.Len()) //nolint:gosec // bounded length
 	return func(ctx context.Context, i uint64) outcome {
 		// Use a different request sequence in each run, or later runs would get only cache hits.
 		i += l.fleetRuns << 40

@@ -131,8 +131,8 @@ func (r *run) result(figures []Figure) (*Result, error) {
 func (r *run) addUsualLatency(result *Result) {
 	if len(r.o.slo) > 0 {
 		intervals := newIntervals(r.total.samples, r.o.Duration)
-		result.Usual = intervals.usual(result.Latency)
-		leftOut := newFigure(figureLeftOut, 100*intervals.missing(r.o.slo), "%")
+		result.Usual = intervals.medianLatency(result.Latency)
+		leftOut := newFigure(figureLeftOut, 100*intervals.violatingFraction(r.o.slo), "%")
 		result.Extra = append(result.Extra, leftOut)
 	}
 
@@ -141,7 +141,7 @@ func (r *run) addUsualLatency(result *Result) {
 		checks := slices.DeleteFunc(r.total.samples, func(s sample) bool {
 			return s.kind != "" && s.kind != "check"
 		})
-		result.Usual = newIntervals(checks, r.o.Duration).usual(result.Latency)
+		result.Usual = newIntervals(checks, r.o.Duration).medianLatency(result.Latency)
 
 		for _, check := range checks {
 			if check.latency > 0 {

@@ -8,11 +8,11 @@ import (
 
 // Overload test parameters. The duration is split equally among the phases.
 const (
-	peakCallers     = 64
-	overCallers     = 1024 // the capacity of four connections
-	overloadParts   = 5
-	calmShare       = 0.1 // fraction of the peak rate that is low enough to avoid queueing
-	recoveredFactor = 2.0 // tolerated multiple of the pre-overload p99
+	peakCallers       = 64
+	overCallers       = 1024 // the capacity of four connections
+	overloadParts     = 5
+	lightLoadFraction = 0.1 // fraction of the peak rate that is low enough to avoid queueing
+	recoveredFactor   = 2.0 // tolerated multiple of the pre-overload p99
 )
 
 // overloadError is the kind of error with which a server sheds load.
@@ -30,7 +30,7 @@ func measureOverload(ctx context.Context, l *load) (*Result, error) {
 
 	// Measure two baselines: a light load for the overload phases, and half the peak rate for the
 	// recovery phase.
-	calm, err := l.runPhase(ctx, calmShare*peak.Rate, part, 0)
+	calm, err := l.runPhase(ctx, lightLoadFraction*peak.Rate, part, 0)
 	if err != nil {
 		return nil, err
 	}

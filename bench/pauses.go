@@ -199,9 +199,9 @@ func (i intervals) percentiles(percentile float64) []float64 {
 	return all
 }
 
-// usual computes each percentile per interval, and returns the median across intervals. The mean
-// and maximum are taken from the whole run.
-func (i intervals) usual(whole Latency) *Latency {
+// medianLatency computes each percentile per interval, and returns the median across intervals. The
+// mean and maximum are taken from the whole run.
+func (i intervals) medianLatency(whole Latency) *Latency {
 	if len(i.latencies) == 0 {
 		return &whole
 	}
@@ -215,9 +215,9 @@ func (i intervals) usual(whole Latency) *Latency {
 	}
 }
 
-// missing returns the fraction of intervals that violate a latency threshold. If there are several
-// thresholds, it returns the largest fraction.
-func (i intervals) missing(slo []Threshold) (share float64) {
+// violatingFraction returns the fraction of intervals that violate a latency threshold. If there
+// are several thresholds, it returns the largest fraction.
+func (i intervals) violatingFraction(slo []Threshold) (share float64) {
 	for _, t := range slo {
 		percentile, found := t.Percentile()
 		if !found || len(i.latencies) == 0 {

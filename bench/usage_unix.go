@@ -25,7 +25,7 @@ func peakMemory() int64 {
 		return 0
 	}
 
-	peak := int64(used.Maxrss) //nolint:unconvert // it has 32 bits elsewhere
+	peak := int64(used.Maxrss) //nolint:unconvert // platform-specific type
 	if runtime.GOOS == "darwin" {
 		return peak
 	}
@@ -38,5 +38,5 @@ func openFileLimit() uint64 {
 	if unix.Getrlimit(unix.RLIMIT_NOFILE, &limit) != nil {
 		return 0
 	}
-	return uint64(limit.Cur) //nolint:unconvert // it is signed elsewhere
+	return uint64(limit.Cur) //nolint:unconvert // platform-specific type
 }

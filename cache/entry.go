@@ -76,7 +76,7 @@ func (e entry) second() uint64 { return unsafe.Slice(e.first, entryHeader)[1] }
 func (e entry) position() uint64 { return e.second() >> bucketBits }
 
 func (e entry) bucket() uint32 {
-	return uint32(e.second() & (1<<bucketBits - 1)) //nolint:gosec // it fits
+	return uint32(e.second() & (1<<bucketBits - 1)) //nolint:gosec // in range
 }
 
 // record returns the entry's record, nil if it is empty. The record shares the entry's memory.
@@ -119,8 +119,8 @@ func (h hasher) key(tenant uint32, subject string) key {
 // hash returns the 64-bit hash that ristretto and the L1 table use for a key. Its low byte selects
 // one of ristretto's 256 maps, and is deliberately skewed, so that the maps don't all double at the
 // same time.
-func (k key) hash() uint64 { return k.first&^0xff | spread(k.second>>48) }
+func (k key) hash() uint64 { return k.first&^0xff | skewedByte(k.second>>48) }
 
-// spread maps a uniform 16-bit value to a byte with a skewed distribution, in which 255 is about
-// twice as likely as 0.
-func spread(u uint64) uint64 { return (u + u*(1<<16-u)*11>>21) >> 8 }
+// skewedByte maps a uniform 16-bit value to a byte with a skewed distribution, in which 255 is
+// about twice as likely as 0.
+func skewedByte(u uint64) uint64 { return (u + u*(1<<16-u)*11>>21) >> 8 }

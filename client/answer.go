@@ -115,7 +115,7 @@ func (c *Client) setAge(s *dataState, required consent.Consistency, began time.T
 	case isBehind:
 		return &consent.StaleError{Reached: s.revision}
 	case s.age >= s.maxAge:
-		return fmt.Errorf("%w (%w)", &consent.StaleError{Reached: s.revision}, errAged)
+		return fmt.Errorf("%w (%w)", &consent.StaleError{Reached: s.revision}, errStaleInTransit)
 	default:
 		return nil
 	}

@@ -221,7 +221,7 @@ func (c *Client) checkRemote(
 		hadHalfTime := attemptEnd != deadline
 		if hadHalfTime && errors.Is(err, context.DeadlineExceeded) && ctx.Err() == nil {
 			c.streams.leave(cmp.Or(stream, c.streams.current.Load()))
-			err = errHalfTime
+			err = errFirstAttemptTimeout
 		}
 		attemptEnd = deadline
 		return err
@@ -282,7 +282,7 @@ func (c *Client) needsUnaryCall(
 	default:
 		// Retry after an auth failure, because a fallback uses its own token and may accept the
 		// call.
-		return len(c.o.conn.fallbacks) > 0 && isRefusal(err)
+		return len(c.o.conn.fallbacks) > 0 && isAuthError(err)
 	}
 }
 

@@ -157,7 +157,7 @@ func (c *Client) Close() {
 		if c.near != nil {
 			c.near.Close()
 		}
-		c.conn.Close() //nolint:errcheck // it fails only if it was closed before
+		c.conn.Close() //nolint:errcheck // fails only if already closed
 	})
 }
 

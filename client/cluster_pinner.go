@@ -50,8 +50,8 @@ type clusterPinner struct {
 	startedAt time.Time   // when the first replica answered
 	timer     *time.Timer // calls recheck when firstClusterWait ends
 
-	chosen   string // the id of the client's cluster; empty before the first choice
-	chosenAt string // the address that most recently served the chosen cluster
+	chosen        string // the id of the client's cluster; empty before the first choice
+	chosenAddress string // the address that most recently served the chosen cluster
 }
 
 func newClusterPinner(policy *lbPolicy) *clusterPinner {
@@ -66,7 +66,7 @@ func (p *clusterPinner) inherit(former *clusterPinner) {
 	former.mu.Lock()
 	defer former.mu.Unlock()
 	p.chosen = former.chosen
-	p.chosenAt = former.chosenAt
+	p.chosenAddress = former.chosenAddress
 }
 
 // identity tracks a connected replica's cluster identity. It is replaced on each health change.
@@ -154,7 +154,7 @@ func (p *clusterPinner) accept(id *identity, answer clusterAnswer) {
 // askCluster reads the replica's cluster id from the headers of a health check. It also records the
 // replica's client count, and the round-trip time that the picker needs before the first call.
 func (r *replica) askCluster() (clusterAnswer, error) {
-	calls, release := r.calls()
+	calls, release := r.pinnedConn()
 	defer release()
 	ctx, cancel := context.WithTimeout(context.Background(), connectTimeout)
 	defer cancel()
@@ -239,7 +239,7 @@ func isDevCluster(id string) bool { return strings.HasPrefix(id, apierrors.DevCl
 func (p *clusterPinner) observeChosen() bool {
 	for r, id := range p.connected {
 		if id.cluster != "" && id.cluster == p.chosen {
-			p.chosenAt = r.address
+			p.chosenAddress = r.address
 			return true
 		}
 	}
@@ -277,13 +277,13 @@ func (p *clusterPinner) chooseFirst(r *replica, hasPending bool) {
 // pin pins the client to r's cluster.
 func (p *clusterPinner) pin(r *replica) {
 	p.chosen = p.connected[r].cluster
-	p.chosenAt = r.address
+	p.chosenAddress = r.address
 }
 
 // otherClusterError returns the error for a replica of another cluster.
 func (p *clusterPinner) otherClusterError(r *replica) error {
 	return fmt.Errorf("%s belongs to cluster %s, but this client uses cluster %s at %s: %s",
-		r.address, p.connected[r].cluster, p.chosen, p.chosenAt, apierrors.OtherClusterRemedy)
+		r.address, p.connected[r].cluster, p.chosen, p.chosenAddress, apierrors.OtherClusterRemedy)
 }
 
 // reportStates tells gRPC which of the ready replicas it may use.

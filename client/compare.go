@@ -24,9 +24,9 @@ type Difference struct {
 func WithDifferences(f func(Difference)) Option { return func(o *options) { o.onDifference = f } }
 
 const (
-	maxWaitingComparisons = 10_000
-	maxSentComparisons    = 256         // per request, to stay below the message size limit
-	comparisonsEnd        = time.Second // how long Close waits for unsent comparisons
+	maxWaitingComparisons  = 10_000
+	maxSentComparisons     = 256         // per request, to stay below the message size limit
+	comparisonFlushTimeout = time.Second // how long Close waits for unsent comparisons
 )
 
 // comparisons queues the application's decisions until they are sent.
@@ -136,7 +136,7 @@ func (q *comparisons) nextBatch() (batch []comparison, unanswered uint32) {
 	return batch, unanswered
 }
 
-// flush waits until all comparisons are sent, or the comparisonsEnd timeout expires.
+// flush waits until all comparisons are sent, or the comparisonFlushTimeout timeout expires.
 func (q *comparisons) flush() {
 	q.mu.Lock()
 	sent := q.sent
@@ -147,7 +147,7 @@ func (q *comparisons) flush() {
 
 	select {
 	case <-sent:
-	case <-time.After(comparisonsEnd):
+	case <-time.After(comparisonFlushTimeout):
 	}
 }
 

@@ -169,13 +169,14 @@ func TestCompareNeverWaits(t *testing.T) {
 
 // TestCloseSendsComparisons checks that Close waits for comparisons, but not for long.
 func TestCloseSendsComparisons(t *testing.T) {
-	for takes, want := range map[time.Duration]uint64{comparisonsEnd / 2: 1, time.Hour: 0} {
+	for takes, want := range map[time.Duration]uint64{comparisonFlushTimeout / 2: 1, time.Hour: 0} {
 		compareSlowly(t, takes, func(t *testing.T, c *Client) {
 			t.Helper()
 			began := time.Now()
 			c.Close()
 			got := c.Compared()[Comparison{newsletter, true, 0}]
-			if took := time.Since(began); got != want || took != min(takes, comparisonsEnd) {
+			took := time.Since(began)
+			if got != want || took != min(takes, comparisonFlushTimeout) {
 				t.Errorf("%d of 1 is compared, and Close took %s", got, took)
 			}
 		})

@@ -194,10 +194,10 @@ func TokenCredentials(path string) credentials.PerRPCCredentials {
 type tokenCredentials struct {
 	path string // empty for a static token
 
-	mu     sync.Mutex
-	looked time.Time         // when the file was last checked for changes
-	read   os.FileInfo       // file metadata at the last read; nil forces a reread
-	header map[string]string // the header with the token; nil before the first token
+	mu        sync.Mutex
+	checkedAt time.Time         // when the file was last checked for changes
+	read      os.FileInfo       // file metadata at the last read; nil forces a reread
+	header    map[string]string // the header with the token; nil before the first token
 }
 
 // RequireTransportSecurity returns false to allow tokens on local plaintext connections.
@@ -217,8 +217,8 @@ func (c *tokenCredentials) GetRequestMetadata(
 
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.path != "" && (c.header == nil || time.Since(c.looked) >= tokenInterval) {
-		c.looked = time.Now()
+	if c.path != "" && (c.header == nil || time.Since(c.checkedAt) >= tokenInterval) {
+		c.checkedAt = time.Now()
 		// Keep the last token if the read fails, because the file may be in the middle of a
 		// rotation.
 		err := c.readChanged()

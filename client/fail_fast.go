@@ -145,7 +145,7 @@ func (c *Client) isRetryUseless(
 // an unreached revision or a slow answer.
 func isOldData(err error) bool {
 	_, isUnreached := errors.AsType[*consent.StaleError](err)
-	return errors.Is(err, consent.ErrStale) && !isUnreached && !errors.Is(err, errAged)
+	return errors.Is(err, consent.ErrStale) && !isUnreached && !errors.Is(err, errStaleInTransit)
 }
 
 // noteCheck passes the result of a check to the circuit breaker of its server.
@@ -178,7 +178,7 @@ func isTimeout(err error) bool {
 	switch {
 	case err == nil:
 		return false
-	case errors.Is(err, errAged):
+	case errors.Is(err, errStaleInTransit):
 		return true
 	case !errors.Is(err, context.DeadlineExceeded):
 		return false

@@ -88,8 +88,10 @@ func (t serverTokens) GetRequestMetadata(
 	return token.GetRequestMetadata(ctx, uri...)
 }
 
-// errHalfTime ends a check's first attempt after half of its timeout, to leave time for a fallback.
-var errHalfTime = fmt.Errorf("no response within half of the timeout: %w", ErrUnreachable)
+// errFirstAttemptTimeout ends a check's first attempt after half of its timeout, to leave time for
+// a fallback.
+var errFirstAttemptTimeout = fmt.Errorf("no response within half of the timeout: %w",
+	ErrUnreachable)
 
 // refusedError is an authentication or authorization failure at some of the targets. It wraps
 // ErrUnreachable, so that the call is retried at another target.
@@ -97,11 +99,11 @@ type refusedError struct{ error }
 
 func (e refusedError) Unwrap() []error { return []error{e.error, ErrUnreachable} }
 
-// asRefusal makes an authentication or authorization error retryable until all targets have
-// rejected the call. Each target has its own token.
-func (c *Client) asRefusal(ctx context.Context, err error) error {
+// asRetryableAuthError makes an authentication or authorization error retryable until all targets
+// have rejected the call. Each target has its own token.
+func (c *Client) asRetryableAuthError(ctx context.Context, err error) error {
 	targets := 1 + len(c.o.conn.fallbacks)
-	if targets == 1 || !isRefusal(err) {
+	if targets == 1 || !isAuthError(err) {
 		return err
 	}
 	r := routeOf(ctx)
@@ -122,5 +124,5 @@ func (c *Client) asRefusal(ctx context.Context, err error) error {
 	return newError(err, refusedError{err})
 }
 
-// isRefusal reports whether err is an authentication or authorization failure.
-func isRefusal(err error) bool { return isAny(err, ErrUnauthenticated, ErrPermissionDenied) }
+// isAuthError reports whether err is an authentication or authorization failure.
+func isAuthError(err error) bool { return isAny(err, ErrUnauthenticated, ErrPermissionDenied) }

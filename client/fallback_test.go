@@ -170,7 +170,7 @@ func TestFallbackAdmitsRefusedCaller(t *testing.T) {
 			}
 			for call, do := range calls(refused) {
 				err := do(t.Context())
-				if !isRefusal(err) || errors.Is(err, ErrUnreachable) {
+				if !isAuthError(err) || errors.Is(err, ErrUnreachable) {
 					t.Errorf("%s, %s, %s, all refuse: %v", name, way, call, err)
 				}
 			}

@@ -63,7 +63,7 @@ func (c *Client) filter(ctx context.Context, permission string, ids []string) ([
 			return err
 		})
 		if !halfTime.IsZero() && errors.Is(err, context.DeadlineExceeded) && ctx.Err() == nil {
-			err = errHalfTime
+			err = errFirstAttemptTimeout
 		}
 		halfTime = time.Time{}
 		return err
@@ -116,7 +116,7 @@ func (c *Client) filterOnce(
 
 	// Recheck the age of the first chunk, which may have gone stale while later chunks arrived.
 	if oldest.Age+checkcore.Elapsed(oldest.repliedAt, c.o.now()) >= c.maxAge() {
-		return nil, fmt.Errorf("%w (%w)", consent.ErrStale, errAged)
+		return nil, fmt.Errorf("%w (%w)", consent.ErrStale, errStaleInTransit)
 	}
 	return allowed, nil
 }

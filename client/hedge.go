@@ -39,7 +39,7 @@ var (
 // to fail over from a frozen replica.
 const (
 	hedgePerClient = 2 * time.Millisecond
-	maxFleetDelay  = 10 * time.Second // gRPC's keepalive times out soon after this anyway
+	maxHedgeDelay  = 10 * time.Second // gRPC's keepalive times out soon after this anyway
 )
 
 // startHedging starts opening extra connections in the background, if one of the hedging schedules
@@ -66,7 +66,7 @@ func (p *lbPolicy) startHedging(silent []*replica) {
 	for _, r := range silent {
 		others = max(others, r.clients.Load()-1)
 	}
-	schedule.delay += min(time.Duration(others)*hedgePerClient, maxFleetDelay)
+	schedule.delay += min(time.Duration(others)*hedgePerClient, maxHedgeDelay)
 
 	p.isHedging = true
 	go p.hedge(schedule)

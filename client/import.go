@@ -117,7 +117,7 @@ type importRun struct {
 func (r *importRun) run(ctx context.Context) error {
 	r.progressAt = time.Now()
 	for {
-		err := r.client.asRefusal(ctx, r.attempt(ctx))
+		err := r.client.asRetryableAuthError(ctx, r.attempt(ctx))
 		switch {
 		case err == nil && errors.Is(r.readErr, io.EOF):
 			return nil
@@ -263,7 +263,7 @@ func (r *importRun) requeue(
 		unanswered = append(unanswered, rows)
 	}
 
-	if !r.options.ValidateOnly && mayHaveHappened(cause) {
+	if !r.options.ValidateOnly && mayHaveCommitted(cause) {
 		r.maybeWritten = max(r.maybeWritten, lastOf(unanswered[len(unanswered)-1]))
 	}
 	r.unsent = append(unanswered, r.unsent...)
@@ -349,7 +349,7 @@ func (r *importRun) accept(
 	}
 
 	if !r.options.ValidateOnly {
-		if err := r.client.session.updateBy(reply, r.epoch); err != nil {
+		if err := r.client.session.updateFromReply(reply, r.epoch); err != nil {
 			return err
 		}
 	}

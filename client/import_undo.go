@@ -43,7 +43,7 @@ func (c *Client) UndoImport(
 		if err != nil {
 			return undone, err
 		}
-		if err := c.session.updateBy(reply, epoch); err != nil {
+		if err := c.session.updateFromReply(reply, epoch); err != nil {
 			return undone, asError(err)
 		}
 

@@ -188,7 +188,7 @@ func (m *monitor) startProbe() {
 
 // probe sends a health check, and returns when it is answered or the connection ends.
 func (m *monitor) probe() {
-	calls, release := m.replica.calls()
+	calls, release := m.replica.pinnedConn()
 	defer release()
 	ctx, cancel := context.WithCancel(m.ctx)
 	defer cancel()
@@ -227,7 +227,7 @@ func (m *monitor) remeasure() {
 			return
 		}
 
-		calls, release := m.replica.calls()
+		calls, release := m.replica.pinnedConn()
 		began := time.Now()
 		_, err := checkHealth(m.ctx, calls, new(healthpb.HealthCheckResponse))
 		release()

@@ -182,8 +182,8 @@ type connProducer struct{}
 // Build returns the connection itself.
 func (connProducer) Build(conn any) (balancer.Producer, func()) { return conn, func() {} }
 
-// calls returns a connection to this specific replica, bypassing load balancing.
-func (r *replica) calls() (conn grpc.ClientConnInterface, release func()) {
+// pinnedConn returns a connection to this specific replica, bypassing load balancing.
+func (r *replica) pinnedConn() (conn grpc.ClientConnInterface, release func()) {
 	producer, release := r.GetOrBuildProducer(connProducer{})
 	return producer.(grpc.ClientConnInterface), release //nolint:errcheck // as gRPC guarantees
 }

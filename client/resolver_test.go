@@ -143,7 +143,8 @@ func TestFailedLookups(t *testing.T) {
 		names.set(nil)
 		time.Sleep(maxLookupInterval)
 		synctest.Wait()
-		if _, _, err := conn.state(); err == nil || err.Error() != "no addresses found for replicas.example" {
+		if _, _, err := conn.state(); err == nil ||
+			err.Error() != "no addresses found for replicas.example" {
 			t.Errorf("of a name that leads nowhere, told %v", err)
 		}
 		names.set(nil, "10.0.0.1")

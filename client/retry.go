@@ -33,7 +33,7 @@ func (c *Client) retryFor(
 
 	var backoff retryBackoff
 	for {
-		err := c.asRefusal(ctx, errorOf(call(ctx)))
+		err := c.asRetryableAuthError(ctx, errorOf(call(ctx)))
 		err = withPrevious(backoff.last, err)
 		switch {
 		case err == nil:
@@ -70,7 +70,7 @@ func (c *Client) query(
 		err := c.checkConnecting(ctx, deadline)
 		if err == nil {
 			err = c.asLate(attempt(required), began)
-			err = c.asRefusal(ctx, err)
+			err = c.asRetryableAuthError(ctx, err)
 			err = withPrevious(backoff.last, err)
 		}
 
@@ -129,10 +129,10 @@ func (c *Client) forgetEpoch(
 }
 
 var (
-	// errAged is the cause of an ErrStale for an answer that went stale in transit.
-	errAged = errors.New("the response took too long")
-	// errLate describes an errAged that a slow replica caused, rather than the caller or a clock
-	// jump.
+	// errStaleInTransit is the cause of an ErrStale for an answer that went stale in transit.
+	errStaleInTransit = errors.New("the response took too long")
+	// errLate describes an errStaleInTransit that a slow replica caused, rather than the caller or
+	// a clock jump.
 	errLate = errors.New("responses take longer than the staleness bound: send smaller batches, " +
 		"and use CheckSegment for segments. If the caller has a max_checks_per_second, raise it")
 )
@@ -152,7 +152,7 @@ func (e *lateError) Unwrap() []error { return []error{consent.ErrOverloaded, e.e
 
 // asLate converts the error of an attempt to a *lateError if the answer took too long.
 func (c *Client) asLate(err error, began time.Time) error {
-	if err == nil || !errors.Is(err, errAged) {
+	if err == nil || !errors.Is(err, errStaleInTransit) {
 		return err
 	}
 
@@ -203,7 +203,7 @@ func (c *Client) attempt(
 	case strings.Contains(err.Error(), noConnection):
 		return fmt.Errorf("%w (%s)", ErrUnreachable, err.Error())
 	default:
-		return fmt.Errorf("%w (%w)", consent.ErrStale, errAged)
+		return fmt.Errorf("%w (%w)", consent.ErrStale, errStaleInTransit)
 	}
 }
 

@@ -59,8 +59,10 @@ func (t *sessionToken) update(r consent.Revision, epoch uint64) {
 	}
 }
 
-// updateBy calls update with the revision from a write response.
-func (t *sessionToken) updateBy(reply interface{ GetRevision() string }, epoch uint64) error {
+// updateFromReply calls update with the revision from a write response.
+func (t *sessionToken) updateFromReply(
+	reply interface{ GetRevision() string }, epoch uint64,
+) error {
 	r, err := consent.ParseRevision(reply.GetRevision())
 	if err != nil {
 		return fmt.Errorf("the event was written, but the response has no revision: %w", err)

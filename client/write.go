@@ -92,7 +92,7 @@ func (c *Client) Write(
 	// opt-out that this client wrote earlier.
 	var split blockingParts
 	if _, certain := c.leader.time(c.o.now()); certain {
-		split = dateConsents(request)
+		split = timestampGrants(request)
 	}
 	if len(split.events) > 0 {
 		r = proto.CloneOf(r) // the write may outlive the call
@@ -324,7 +324,7 @@ func sendWrite[Q writeRequest, R writeReply](
 	}
 
 	c.leader.update(reply.GetStamp(), c.o.now())
-	return reply, c.session.updateBy(reply, epoch)
+	return reply, c.session.updateFromReply(reply, epoch)
 }
 
 // writeDetached runs a write that may carry an opt-out. Users often close the page right after
@@ -418,12 +418,12 @@ func writeOnce[Q writeRequest, R any](
 	}
 
 	sent := server.Addr != nil || server.AuthInfo != nil
-	return reply, sent && mayHaveHappened(err) && !r.GetValidateOnly(), err
+	return reply, sent && mayHaveCommitted(err) && !r.GetValidateOnly(), err
 }
 
-// mayHaveHappened reports whether a write that was sent may have committed despite err. For most
+// mayHaveCommitted reports whether a write that was sent may have committed despite err. For most
 // reasons, consentd guarantees that nothing was written.
-func mayHaveHappened(err error) bool {
+func mayHaveCommitted(err error) bool {
 	if remote, ok := errors.AsType[*Error](err); ok && remote.Reason != "" {
 		return apierrors.Doubt.After(err)
 	}

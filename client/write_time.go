@@ -36,9 +36,9 @@ type leaderClock struct {
 	repliedAt time.Time // local time at which that timestamp was received
 }
 
-// maxBehind caps the correction applied to a slow client clock. A larger offset may mean that the
-// leader's clock was wrong, and servers reject request ids dated in the future.
-const maxBehind = 5 * time.Minute
+// maxClockCorrection caps the correction applied to a slow client clock. A larger offset may mean
+// that the leader's clock was wrong, and servers reject request ids dated in the future.
+const maxClockCorrection = 5 * time.Minute
 
 // update records the leader timestamp from a response. A retry's response may carry the older
 // timestamp of the original write.
@@ -51,7 +51,7 @@ func (c *leaderClock) update(stamp *timestamppb.Timestamp, now time.Time) {
 }
 
 // time advances the local time, if necessary, past all leader timestamps seen so far. If the
-// correction would exceed maxBehind, it returns the local time unchanged and false.
+// correction would exceed maxClockCorrection, it returns the local time unchanged and false.
 func (c *leaderClock) time(now time.Time) (at time.Time, certain bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -64,7 +64,7 @@ func (c *leaderClock) time(now time.Time) (at time.Time, certain bool) {
 	switch {
 	case !after.After(now):
 		return now, true
-	case after.Sub(now) > maxBehind:
+	case after.Sub(now) > maxClockCorrection:
 		return now, false
 	default:
 		return after, true
@@ -82,14 +82,14 @@ type blockingParts struct {
 	inRequest bool  // the parts fit in the request, and were appended to it
 }
 
-// dateConsents copies the request id's timestamp to each untimestamped event that can grant a
+// timestampGrants copies the request id's timestamp to each untimestamped event that can grant a
 // permission. It does nothing unless the id is a UUIDv7, which servers require for such events.
 // Blocking attributes are split off into separate events, which are appended to the request if they
 // fit.
 //
 // The events are marked Stamped, which tells the server that the timestamp is only the send time,
 // and that they may be replays of older events.
-func dateConsents(r *consentv1.WriteEventsRequest) (split blockingParts) {
+func timestampGrants(r *consentv1.WriteEventsRequest) (split blockingParts) {
 	id, err := uuid.Parse(r.GetRequestId())
 	if err != nil || id.Version() != 7 {
 		return split

@@ -358,7 +358,7 @@ func TestDatesOfWrites(t *testing.T) {
 		}, false, nil},
 	} {
 		before := tt.event.GetOccurredAt()
-		split := dateConsents(&consentv1.WriteEventsRequest{
+		split := timestampGrants(&consentv1.WriteEventsRequest{
 			RequestId: tt.id, Events: []*consentv1.Event{tt.event},
 		})
 		at := tt.event.GetOccurredAt()

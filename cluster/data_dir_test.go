@@ -13,9 +13,9 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
-	"github.com/consentd/consentd/cluster/internal/codec"
 	"github.com/consentd/consentd/cluster/internal/datadir"
 	"github.com/consentd/consentd/cluster/internal/raftlog"
+	"github.com/consentd/consentd/internal/codec"
 	"github.com/consentd/consentd/internal/durable"
 	"github.com/consentd/consentd/internal/test/testcrash"
 	"github.com/hashicorp/raft"

@@ -20,9 +20,9 @@ type forceNewAdvice struct {
 	// text is the advice. It is printed after the survivor's id, as the rest of the sentence.
 	text string
 
-	// onlyWay is true if so many voters have stopped permanently that only force-new can restore a
-	// quorum.
-	onlyWay bool
+	// isRequired is true if so many voters have stopped permanently that only force-new can restore
+	// a quorum.
+	isRequired bool
 }
 
 // adviseForceNew recommends a replica to run force-new on if the quorum is lost: the reachable
@@ -66,7 +66,7 @@ func (n *Node) adviseForceNew(h *health.Cluster) forceNewAdvice {
 	case len(answering)+len(silent) < majority:
 		// There would be no quorum even if all unreachable voters returned.
 		return forceNewAdvice{
-			survivor: survivor.ID, onlyWay: true,
+			survivor: survivor.ID, isRequired: true,
 			text: fmt.Sprintf("%s %s. First %s", newest, health.JoinIDs(stoppedForGood, " and "),
 				steps),
 		}

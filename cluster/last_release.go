@@ -19,7 +19,7 @@ import (
 // commitWrite commits a write. It returns consent.ErrUpgrade if the cluster's rules drop one of its
 // consents. The blocking events of such a write are recorded anyway.
 func (n *Node) commitWrite(ctx context.Context, write *store.WriteCommand) (store.Result, error) {
-	permission := n.needsOwnTime(write)
+	permission := n.consentMissingTime(write)
 	if permission == "" {
 		result, err := n.commit(ctx, store.Command{Write: write})
 		if err != nil {
@@ -41,9 +41,9 @@ func (n *Node) commitWrite(ctx context.Context, write *store.WriteCommand) (stor
 		"this write were recorded", refused, permission)
 }
 
-// needsOwnTime looks for a consent in write that the previous release would drop because it has no
-// explicit time. It returns that consent's permission, or "".
-func (n *Node) needsOwnTime(write *store.WriteCommand) (permission string) {
+// consentMissingTime looks for a consent in write that the previous release would drop because it
+// has no explicit time. It returns that consent's permission, or "".
+func (n *Node) consentMissingTime(write *store.WriteCommand) (permission string) {
 	tenant := n.store.Head().Tenants[write.Tenant]
 	if tenant == nil {
 		return ""
@@ -85,9 +85,9 @@ func (n *Node) commitBlockingEvents(ctx context.Context, write store.WriteComman
 }
 
 // checkNoneDropped returns consent.ErrUpgrade if the previous release's rules dropped a consent
-// from a committed write. needsOwnTime can miss this, for example after a concurrent policy change.
-// A consent was dropped if it is reported as superseded, but would be applied under the newest
-// rules.
+// from a committed write. consentMissingTime can miss this, for example after a concurrent policy
+// change. A consent was dropped if it is reported as superseded, but would be applied under the
+// newest rules.
 func (n *Node) checkNoneDropped(
 	ctx context.Context, write *store.WriteCommand, result *store.Result,
 ) error {

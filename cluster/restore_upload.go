@@ -37,7 +37,7 @@ func (n *Node) prepareBackup(ctx context.Context, upload io.Reader) (*storedBack
 	defer n.restoreActivity.setStage("")
 
 	announced := announcedSize(upload)
-	buffered := bufio.NewReader(n.whileSpace(ctx, upload))
+	buffered := bufio.NewReader(n.diskGuardedReader(ctx, upload))
 	isCompressed, err := backups.IsCompressed(buffered)
 	if err != nil {
 		return nil, err
@@ -92,8 +92,8 @@ func announcedSize(upload io.Reader) int64 {
 	return 0
 }
 
-// whileSpace wraps r so that reads fail once ctx is done or the disk is nearly full.
-func (n *Node) whileSpace(ctx context.Context, r io.Reader) io.Reader {
+// diskGuardedReader wraps r so that reads fail once ctx is done or the disk is nearly full.
+func (n *Node) diskGuardedReader(ctx context.Context, r io.Reader) io.Reader {
 	return backups.GuardReader(ctx, backups.GuardReader(n.space, r))
 }
 
@@ -163,7 +163,7 @@ func (n *Node) migrateBackup(ctx context.Context, old *storedBackup) (*storedBac
 	var migrating sync.WaitGroup
 	migrating.Go(func() {
 		// Copy the header to the output unchanged.
-		in := UncompressBackup(n.whileSpace(ctx, old.file))
+		in := UncompressBackup(n.diskGuardedReader(ctx, old.file))
 		if err := backups.SkipHeader(io.TeeReader(in, pipe)); err != nil {
 			_ = pipe.CloseWithError(err) // always returns nil
 			return
@@ -173,5 +173,5 @@ func (n *Node) migrateBackup(ctx context.Context, old *storedBackup) (*storedBac
 	defer migrating.Wait()
 	defer migrated.Close() //nolint:errcheck // always returns nil; unblocks the writer
 
-	return n.storeBackup(n.whileSpace(ctx, migrated), false)
+	return n.storeBackup(n.diskGuardedReader(ctx, migrated), false)
 }

@@ -95,7 +95,7 @@ func (n *Node) PurgeTenant(
 
 	if r.GetValidateOnly() {
 		count, err := n.store.CountRecords(ctx, tenant)
-		reply.Subjects = uint64(count) //nolint:gosec // a count
+		reply.Subjects = uint64(count) //nolint:gosec // non-negative count
 		return reply, err
 	}
 

@@ -30,8 +30,9 @@ const (
 	// settleDelay is how long a follower waits before sending its state, and the retry delay. The
 	// leader gets a head start, because it most likely applied the whole log before the upgrade.
 	settleDelay = 3 * time.Second
-	// minSenderPatience is the initial timeout for a stalled transfer while checks are unavailable.
-	minSenderPatience = 5 * restoreKeepAlive
+	// initialStallTimeout is the initial timeout for a stalled transfer while checks are
+	// unavailable.
+	initialStallTimeout = 5 * restoreKeepAlive
 	// settleTopic is the warning topic for a state transfer that lacks memory or disk space.
 	settleTopic = "settle"
 )
@@ -118,9 +119,9 @@ func (s *stateSettler) check(ctx context.Context) {
 // blocking events written during the transfer are also in the current state.
 type senderWatch struct {
 	node *Node
-	// patience is the stall timeout. It doubles after each abort, so that a slow sender eventually
-	// succeeds.
-	patience time.Duration
+	// stallTimeout is the stall timeout. It doubles after each abort, so that a slow sender
+	// eventually succeeds.
+	stallTimeout time.Duration
 
 	step   store.RestoreActivity // latest transfer progress seen by this leader
 	seenAt time.Time
@@ -132,7 +133,7 @@ func (w *senderWatch) check(ctx context.Context) {
 		w.step = store.RestoreActivity{} // restarts the timeout after an election
 		return
 	}
-	if w.hasNewStep() || time.Since(w.seenAt) < w.patience {
+	if w.hasNewStep() || time.Since(w.seenAt) < w.stallTimeout {
 		return
 	}
 
@@ -149,7 +150,7 @@ func (w *senderWatch) check(ctx context.Context) {
 	defer sender.close()
 
 	sender.abort(ctx)
-	w.patience = min(2*w.patience, restoreStepTimeout)
+	w.stallTimeout = min(2*w.stallTimeout, restoreStepTimeout)
 }
 
 // hasNewStep reports whether the transfer has progressed since the last call. It also returns true
@@ -183,7 +184,7 @@ func (n *Node) settleState(ctx context.Context) error {
 	// Check capacity first. A replica without memory for both states would crash, and crash again
 	// on every log replay.
 	stats := n.store.Stats()
-	ledgerBytes := int64(stats.DiskBytes) //nolint:gosec // a size
+	ledgerBytes := int64(stats.DiskBytes) //nolint:gosec // non-negative size
 	size := restore.Size{
 		Stream: ledgerBytes, Records: int64(stats.RecordBytes), Ledger: ledgerBytes,
 	}
@@ -194,7 +195,7 @@ func (n *Node) settleState(ctx context.Context) error {
 	// Progress reporting needs a total size. The exact size isn't known yet, so overestimate it.
 	began := time.Now()
 	command := store.RestoreCommand{Epoch: randomEpoch(), Replace: true}
-	command.Size = uint64(2*size.Ledger + size.Records) //nolint:gosec // a size
+	command.Size = uint64(2*size.Ledger + size.Records) //nolint:gosec // non-negative size
 	sender := newRestoreSender(ctx, n, n.rules.NewestKnown(), command)
 	defer sender.close()
 

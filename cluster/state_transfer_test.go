@@ -114,7 +114,7 @@ func TestWaitingSenderOfAStateGoesOn(t *testing.T) {
 		var editor reportEditor
 		began := time.Now()
 		editor.edit.Store(new(func(_ string, report *peerv1.ReportResponse) {
-			if time.Since(began) < 2*minSenderPatience {
+			if time.Since(began) < 2*initialStallTimeout {
 				report.Restore.BuiltEpoch = 0
 			}
 		}))
@@ -126,7 +126,7 @@ func TestWaitingSenderOfAStateGoesOn(t *testing.T) {
 		sender := c.node(c.waitSender())
 		first, _ := sender.store.RestoreActivity()
 		c.waitSettled()
-		if took := time.Since(began); took < 2*minSenderPatience {
+		if took := time.Since(began); took < 2*initialStallTimeout {
 			t.Errorf("the sender has waited only %s", took)
 		}
 		if sender.store.Head().Revision.Epoch != first.Epoch {

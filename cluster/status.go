@@ -21,7 +21,7 @@ func (n *Node) Status(ctx context.Context) (*consentv1.GetClusterStatusResponse,
 	status := &consentv1.GetClusterStatusResponse{
 		Leader:            cluster.Leader,
 		Term:              cluster.Term,
-		FailuresTolerated: uint32(cluster.FailuresTolerated()), //nolint:gosec // voters are few
+		FailuresTolerated: uint32(cluster.FailuresTolerated()), //nolint:gosec // small count
 		NodeId:            n.dir.NodeID(),
 		ClusterId:         n.dir.Binding().ClusterID,
 		MaxStaleness:      durationpb.New(n.stalenessBound()),
@@ -109,7 +109,7 @@ func (n *Node) shownStop(
 
 	// Omit the remove command if force-new is required: it can't run without a leader, and
 	// force-new removes the member anyway.
-	if advice.onlyWay {
+	if advice.isRequired {
 		stop.Commands = withoutRemoval(stop.GetCommands())
 	}
 	return stop

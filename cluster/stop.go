@@ -39,9 +39,9 @@ func (n *Node) confirmStart(ctx context.Context, members []raft.Server) error {
 	}
 }
 
-// keepConfirming periodically verifies that the data directory isn't a clone, until the replica
+// runCloneChecks periodically verifies that the data directory isn't a clone, until the replica
 // stops.
-func (n *Node) keepConfirming(ctx context.Context) {
+func (n *Node) runCloneChecks(ctx context.Context) {
 	wait := election.MinBackoff
 	for ctxsleep.For(ctx, wait) == nil {
 		if err := n.confirmStart(ctx, n.servers()); err != nil {

@@ -79,9 +79,9 @@ func (n *Node) SampleUndo(
 	visit func(consent.RecordChange),
 ) (sampled int, fraction float64, err error) {
 	preview := undoPreview{
-		importUndo: importUndo{node: n, tenant: tenant, number: number},
-		visit:      visit,
-		outsiders:  map[store.Key]bool{},
+		importUndo:       importUndo{node: n, tenant: tenant, number: number},
+		visit:            visit,
+		visitedLinkedIDs: map[store.Key]bool{},
 	}
 
 	var after *store.Key
@@ -109,9 +109,9 @@ func (n *Node) SampleUndo(
 type undoPreview struct {
 	importUndo
 	visit func(consent.RecordChange)
-	// outsiders is the set of ids already visited that aren't in the import but are linked to an
-	// imported id.
-	outsiders map[store.Key]bool
+	// visitedLinkedIDs is the set of ids already visited that aren't in the import but are linked
+	// to an imported id.
+	visitedLinkedIDs map[store.Key]bool
 }
 
 // visitPage visits the changed records of the given subjects, and of linked ids outside the import.
@@ -141,8 +141,8 @@ func (p *undoPreview) visitPage(subjects []store.Key) error {
 		if err != nil {
 			return err
 		}
-		if !isImported && !p.outsiders[key] {
-			p.outsiders[key] = true
+		if !isImported && !p.visitedLinkedIDs[key] {
+			p.visitedLinkedIDs[key] = true
 			p.visit(change)
 		}
 	}

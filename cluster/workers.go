@@ -79,7 +79,7 @@ func (n *Node) startWorkers() {
 
 // startClusterWorkers starts the workers that track leadership and membership.
 func (n *Node) startClusterWorkers(workers workerGroup) {
-	workers.run(n.keepConfirming)
+	workers.run(n.runCloneChecks)
 	workers.run(n.readIndex.ExchangeNotes)
 	workers.run(n.leader.Run)
 	workers.run(n.freshness.Run)
@@ -139,7 +139,8 @@ func (n *Node) startStateWorkers(workers workerGroup) {
 	workers.tryEvery(cacheInterval, "failed to resize the ledger's cache", n.resizeLedgerCache)
 	workers.every(refoldInterval, n.expireAbandonedRestore)
 	workers.every(agreementInterval, (&stateSettler{node: n}).check)
-	workers.every(agreementInterval, (&senderWatch{node: n, patience: minSenderPatience}).check)
+	workers.every(agreementInterval,
+		(&senderWatch{node: n, stallTimeout: initialStallTimeout}).check)
 	workers.every(settleInterval, (&boundSettler{node: n}).check)
 	workers.every(24*time.Hour, n.proposals.ClearWarnings)
 

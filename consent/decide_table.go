@@ -215,16 +215,16 @@ func (p *Permission) prepare() {
 // candidateRules returns the prepared rules. It falls back to all rules if the caller constructed
 // or modified the permission through its exported fields.
 func (p *Permission) candidateRules() *rulesByBasis {
-	if from := p.Prepared.from; from != nil && p.memory() == from.memory() {
+	if from := p.Prepared.from; from != nil && p.rawBytes() == from.rawBytes() {
 		return &p.Prepared.rules
 	}
 	return &decisions.byBasis
 }
 
-// memory returns the raw bytes of the struct fields that precede Prepared, for detecting
+// rawBytes returns the raw bytes of the struct fields that precede Prepared, for detecting
 // modifications. Changes inside a slice or map go undetected, so rule.policy callbacks must not
 // read their contents.
-func (p *Permission) memory() string {
+func (p *Permission) rawBytes() string {
 	return unsafe.String((*byte)(unsafe.Pointer(p)), unsafe.Offsetof(p.Prepared))
 }
 

@@ -64,7 +64,7 @@ func (eval *evaluation) hasUnused() bool {
 		}
 
 		// Skip undated consents, because their validity period is unknown.
-		meetsDemands := consent.meetsAllDemands(record, p, &eval.facts)
+		meetsDemands := consent.meetsAllRequirements(record, p, &eval.facts)
 		if meetsDemands && !note.ended && !note.undated {
 			unused[position] = eval.validityIfUnused(consent, position)
 		}
@@ -129,7 +129,7 @@ func (eval *evaluation) termsRule(basis Basis) ruleID {
 
 	// Ignore start and end dates if the permission is exempt from erasure. An erasure removes those
 	// dates, and would otherwise turn DENY into ALLOW.
-	if anyDate == 0 || !isOpenToDenials(basis) || eval.permission.isExemptFromErasure() {
+	if anyDate == 0 || !isSubjectToOptOut(basis) || eval.permission.isExemptFromErasure() {
 		return ruleNone
 	}
 

@@ -139,7 +139,7 @@ func setEffects(
 		switch {
 		case atItsTime.omitsAttributes:
 			outcomes[i].Effect = Superseded
-		case isLate && (isUnchanged || !after.shows(event, names)):
+		case isLate && (isUnchanged || !after.reflectsEvent(event, names)):
 			outcomes[i].Effect = atItsTime.effect.onUnchangedRecord()
 		default:
 			outcomes[i].Effect = atItsTime.effect
@@ -147,9 +147,9 @@ func setEffects(
 	}
 }
 
-// shows reports whether the event still appears to be in effect: the record has a matching grant or
-// fact, and no later consent overrides the event.
-func (r Record) shows(event *Event, names *Names) bool {
+// reflectsEvent reports whether the event still appears to be in effect: the record has a matching
+// grant or fact, and no later consent overrides the event.
+func (r Record) reflectsEvent(event *Event, names *Names) bool {
 	if event.isOverriddenIn(r, names) {
 		return false
 	}

@@ -288,7 +288,7 @@ func (c *FoldContext) IndexOfOriginal(history []Event, event Event) int {
 
 	mayBeReplay := c.mayBeReplay(&event)
 	anyTime := event.matchesAtAnyTime()
-	encoded := AppendEvent(nil, event.withoutNotes())
+	encoded := AppendEvent(nil, event.withoutArrivalMetadata())
 	var encodedOld []byte
 	for i := range history {
 		if history[i].Kind != event.Kind ||
@@ -298,7 +298,7 @@ func (c *FoldContext) IndexOfOriginal(history []Event, event Event) int {
 
 		// If the timestamps needn't match, copy the new event's timestamp before comparing the
 		// encodings.
-		old := history[i].withoutNotes()
+		old := history[i].withoutArrivalMetadata()
 		switch {
 		case mayBeReplay && old.OccurredAt <= event.OccurredAt:
 			// Ignore the timestamps only if the stored event isn't newer. Otherwise the new event

@@ -70,7 +70,7 @@ func (s *sources) findRevocationReplay(index int) *revocationReplay {
 	// history already determines the original.
 	removed := s.removed(key, s.c.traceTime(key))
 	isEarlier := removed.at != 0 && removed.at <= found.original.at
-	if isEarlier && !s.isSettledSince(revocation, related, removed.at) {
+	if isEarlier && !s.canIgnoreRemoved(revocation, related, removed.at) {
 		found.original = removed
 		isReplay = true
 	}
@@ -120,12 +120,12 @@ func (s *sources) originalOfRevocation(index int) original {
 	return first
 }
 
-// isSettledSince reports whether replay detection can ignore a matching revocation with timestamp
+// canIgnoreRemoved reports whether replay detection can ignore a matching revocation with timestamp
 // at that was removed from the history. It can if the oldest related event covers the entire scope,
 // and is one of the following:
 //   - a revocation, which then serves as the original;
 //   - a blocking event no older than the removed revocation, after which a resend isn't a replay.
-func (s *sources) isSettledSince(revocation *Event, related []int, at Time) bool {
+func (s *sources) canIgnoreRemoved(revocation *Event, related []int, at Time) bool {
 	if len(related) == 0 {
 		return false
 	}

@@ -134,7 +134,7 @@ func drawPermission(t *rapid.T) *Permission {
 	}
 	p.Bases = drawBases(t)
 	p.DirectMarketing = rapid.Bool().Draw(t, "direct marketing")
-	p.MayBeMarketing = !p.DirectMarketing && p.Kind.reachesPeople() &&
+	p.MayBeMarketing = !p.DirectMarketing && p.Kind.isOutbound() &&
 		rapid.Bool().Draw(t, "not said")
 	if p.DirectMarketing && rapid.Bool().Draw(t, "other marketing") {
 		p.SameAddress = genSameAddress(p)
@@ -166,7 +166,7 @@ func drawPermission(t *rapid.T) *Permission {
 	p.OverridingGround = oneInText(t, 2, "overriding")
 	p.Once, p.EndsWithContract = oneIn(t, 8, "once"), oneIn(t, 8, "ends with the contract")
 	p.PushIsNoMail = rapid.Bool().Draw(t, "push is no mail")
-	if p.DirectMarketing && p.Kind.reachesPeople() && oneIn(t, 3, "own lines") {
+	if p.DirectMarketing && p.Kind.isOutbound() && oneIn(t, 3, "own lines") {
 		p.MarketingLaw = drawMarketingLaw(t)
 	}
 	return p

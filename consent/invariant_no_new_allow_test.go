@@ -112,7 +112,7 @@ func checkElsewhere(t *rapid.T) {
 		now := here.now + Time(rapid.Int64Range(1, 15).Draw(t, "days later"))*genDay
 		was, is := Decide(s.p, here.record(), s.q, now), Decide(s.p, there.record(), s.q, now)
 		// A country that allows less may rule out the basis whose denial ended the evaluation.
-		isDuty := e.Attributes.Country != nil && !isOpenToDenials(is.Basis)
+		isDuty := e.Attributes.Country != nil && !isSubjectToOptOut(is.Basis)
 		if !was.Allowed && is.Allowed && !isDuty {
 			t.Fatalf("%+v gives %+v, and under another id %+v, by\n%v\n%v", e, was, is, here.record(),
 				there.record())

@@ -416,7 +416,7 @@ func (m *submissionMatcher) isUsed(r, other Record, index int) bool {
 		if !m.isKnown(c) {
 			return false
 		}
-		return m.hasUseNaming(c, g, other) || m.hasUsedOriginal(c, g, other) ||
+		return m.hasUnmatchedUse(c, g, other) || m.hasUsedOriginal(c, g, other) ||
 			m.hasUsedReplay(c, r, other, index)
 	})
 }
@@ -429,9 +429,9 @@ func (m *submissionMatcher) isLastUseNamed(g grant, other Record) bool {
 	})
 }
 
-// hasUseNaming reports whether the other id recorded a use with the same reference as c, without
+// hasUnmatchedUse reports whether the other id recorded a use with the same reference as c, without
 // having a grant that the use could consume.
-func (m *submissionMatcher) hasUseNaming(c consentEvent, g grant, other Record) bool {
+func (m *submissionMatcher) hasUnmatchedUse(c consentEvent, g grant, other Record) bool {
 	events := m.eventsOf(c)
 	isSubmitted := func(permission string) bool {
 		return slices.ContainsFunc(events, func(e *Event) bool {

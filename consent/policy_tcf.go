@@ -150,7 +150,7 @@ func (p *policyParser) checkSignals(d *draft) {
 func (d *draft) unobjectableBases() string {
 	var names []string
 	for _, basis := range d.Bases {
-		if !isOpenToDenials(basis) {
+		if !isSubjectToOptOut(basis) {
 			names = append(names, basis.String())
 		}
 	}
@@ -210,7 +210,7 @@ func (d *draft) tcfSettingConflicts() (reasons []string) {
 		reasons = append(reasons,
 			"terminal_equipment requires consent to purpose 1 (device access): add 1 to tcf")
 	}
-	if d.Kind.reachesPeople() {
+	if d.Kind.isOutbound() {
 		reasons = append(reasons, "they only cover websites and "+
 			"apps, and "+d.Kind.String()+" needs "+
 			"separate consent: remove tcf from this channel")

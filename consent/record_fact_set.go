@@ -179,7 +179,7 @@ func (s *factSet) needsGuardian(r Record, p *Permission, givenAt Time) bool {
 	case authorisedUntil == 0 && attrs.isTrue(answerGuardian):
 		// An authorization written by the first release has no time, and covers all consents.
 		return false
-	case born != (Date{}) && givenAt < r.consentsFrom(p, born, givenAt):
+	case born != (Date{}) && givenAt < r.reachesConsentAgeAt(p, born, givenAt):
 		// The person was under age when they consented. The consent doesn't become valid as they
 		// get older.
 		return true
@@ -189,7 +189,7 @@ func (s *factSet) needsGuardian(r Record, p *Permission, givenAt Time) bool {
 	default:
 		// A refusal for a child lapses at the age of consent. A refusal for an adult is permanent,
 		// even if another id's birth date implies that the person was a child at the time.
-		return attrs.isAdult(refusedAt) || r.fact(factSubject, bornElsewhere)&endlessRefusal != 0
+		return attrs.isAdult(refusedAt) || r.fact(factSubject, bornElsewhere)&permanentRefusal != 0
 	}
 }
 

@@ -31,9 +31,9 @@ func (r Record) Merge(other Record, names *Names) Record {
 			permissions[from.grant(i).permission] = true
 		}
 
-		// The merged attributes get the earlier of the two firstDescribed times.
+		// The merged attributes get the earlier of the two attributesSince times.
 		if from.attributes() != 0 {
-			describedAt = min(describedAt, from.subjectTime(firstDescribed))
+			describedAt = min(describedAt, from.subjectTime(attributesSince))
 		}
 	}
 
@@ -46,7 +46,7 @@ func (r Record) Merge(other Record, names *Names) Record {
 	if describedAt == MaxTime {
 		describedAt = 0
 	}
-	f.setOrDrop(factSubject, firstDescribed, describedAt)
+	f.setOrDrop(factSubject, attributesSince, describedAt)
 	f.record.setFormat(min(r.headerFormat(), other.headerFormat()))
 	f.record.setHeader(max(r.Newest(), other.Newest()), max(r.Index(), other.Index()), r.Tenant())
 	return f.record

@@ -233,15 +233,16 @@ func (r Record) eachAgeCountry(at Time, visit func(country [2]byte)) {
 	// The default age applies if no id has a country. It also applies if any id has a birth date
 	// but no country, because a link must not lower the age of consent. For a birth date inherited
 	// from another id, bornWithoutCountry indicates that case.
-	defaultApplies := !hasAnyCountry || !r.isBornElsewhere() ||
+	defaultApplies := !hasAnyCountry || !r.inheritsBirthDate() ||
 		r.fact(factSubject, bornElsewhere)&bornWithoutCountry != 0
 	if defaultApplies {
 		visit([2]byte{})
 	}
 }
 
-// consentsFrom returns when the person reaches the highest age of consent that applied at givenAt.
-func (r Record) consentsFrom(p *Permission, born Date, givenAt Time) (from Time) {
+// reachesConsentAgeAt returns when the person reaches the highest age of consent that applied at
+// givenAt.
+func (r Record) reachesConsentAgeAt(p *Permission, born Date, givenAt Time) (from Time) {
 	// A cleared birth date applies only to consents given before it was cleared.
 	if clearedAt := r.subjectTime(birthCleared); clearedAt != 0 && givenAt > clearedAt {
 		return 0

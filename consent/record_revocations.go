@@ -195,7 +195,7 @@ func (r Record) isBlockedBetween(from, until Time, t *Tenant) bool {
 	return slices.ContainsFunc(r.facts(), func(word uint64) bool {
 		kind, id, value := factOf(word)
 		switch at := Time(value); {
-		case !kind.isOfPerson() || at < from || at >= until:
+		case !kind.isSharedAcrossIDs() || at < from || at >= until:
 			return false
 		case factEvents[kind] == Objected:
 			return !r.isLiftedWholly(MarkKind(kind), id, at, t)

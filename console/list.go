@@ -125,10 +125,10 @@ func showList(r *request, c listCheck, _ *listCheck) error {
 	}
 
 	// Don't offer to import events that have already been imported.
-	if c.holds(recordOptOuts) {
+	if c.hasImported(recordOptOuts) {
 		data.OptOuts, data.Bounces = 0, 0
 	}
-	if c.holds(recordAll) {
+	if c.hasImported(recordAll) {
 		data.Consents = 0
 	}
 

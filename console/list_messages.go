@@ -155,8 +155,8 @@ func fileProblem(err error) phrase {
 	case errors.As(err, new(*wrongColumnError)):
 		return phrase{
 			"No column has addresses or numbers by which people are known. Add one with them.",
-			"Keine Spalte hat Adressen oder Nummern, unter denen jemand bekannt ist. Bitte eine damit " +
-				"ergänzen.",
+			"Keine Spalte hat Adressen oder Nummern, unter denen jemand bekannt ist. Bitte " +
+				"eine damit ergänzen.",
 		}
 	default:
 		return fileProblems[textfile.ProblemOf(err)]

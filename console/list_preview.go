@@ -51,7 +51,7 @@ func previewList(r *request, now listCheck, check *listCheck) error {
 		return r.redirect(now.path + "/running")
 	case now.result == nil, now.result.IsUnclear:
 		return r.redirect(now.path)
-	case now.holds(part):
+	case now.hasImported(part):
 		// The user navigated back to the preview after the import.
 		return r.render(http.StatusOK, "list-record-done", r.describeCheck(&now))
 	case changes == nil && now.files != nil:

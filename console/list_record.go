@@ -192,9 +192,9 @@ func showRecordedList(r *request, c listCheck, _ *listCheck) error {
 	return r.render(http.StatusOK, "list-recorded", data)
 }
 
-// holds reports whether the given part of the list has been imported since the last check, and
-// hasn't been undone.
-func (c *listCheck) holds(part string) bool {
+// hasImported reports whether the given part of the list has been imported since the last check,
+// and hasn't been undone.
+func (c *listCheck) hasImported(part string) bool {
 	return slices.ContainsFunc(c.recorded, func(one *recordedList) bool {
 		includesPart := one.part == part || one.part == recordAll
 		isRecorded := includesPart && !one.isUndone.Load() && one.err == nil

@@ -25,7 +25,7 @@ const (
 	maxUploads = 4         // uploads held in memory
 	maxChecks  = 10        // results kept per session
 	maxNames   = 3         // file names shown in an upload's name
-	keepResult = 30 * time.Minute
+	resultTTL  = 30 * time.Minute
 )
 
 // listChecks holds the list checks of all sessions, oldest first. Its mutex also guards each
@@ -162,7 +162,7 @@ func (l *listChecks) makeRoom(c *listCheck) error {
 func (l *listChecks) register(c *listCheck) {
 	l.all = append(l.all, c)
 	c.unwatch = l.watch(c)
-	c.expiry = time.AfterFunc(keepResult, func() {
+	c.expiry = time.AfterFunc(resultTTL, func() {
 		l.update(func() {
 			// The check may have been reserved again while the timer waited for the mutex.
 			if c.stop == nil {
@@ -173,7 +173,7 @@ func (l *listChecks) register(c *listCheck) {
 }
 
 // release marks a check as no longer running, and stores its result or error. The check is evicted
-// when the keepResult timeout expires, or immediately if it has nothing to show.
+// when the resultTTL timeout expires, or immediately if it has nothing to show.
 func (l *listChecks) release(c *listCheck, result *listResult, err error) {
 	l.mutex.Lock()
 	defer l.mutex.Unlock()
@@ -183,22 +183,22 @@ func (l *listChecks) release(c *listCheck, result *listResult, err error) {
 		c.result, c.err = result, err
 	}
 	if c.owner.ended.Err() != nil {
-		l.leave(c)
+		l.detachSession(c)
 		return
 	}
 	if c.result == nil && c.err == nil && len(c.recorded) == 0 {
 		l.remove(c)
 		return
 	}
-	c.expiry.Reset(keepResult)
+	c.expiry.Reset(resultTTL)
 	if own := l.of(c.owner); len(own) > maxChecks {
 		l.remove(own[0])
 	}
 }
 
-// leave cleans up a check whose session has ended. An import continues, and its outcome is kept for
-// the caller's next session. The caller holds the mutex.
-func (l *listChecks) leave(c *listCheck) {
+// detachSession cleans up a check whose session has ended. An import continues, and its outcome is
+// kept for the caller's next session. The caller holds the mutex.
+func (l *listChecks) detachSession(c *listCheck) {
 	switch {
 	case c.stop != nil && c.task == "":
 		c.stop() // l.release removes the check once it has stopped
@@ -213,7 +213,7 @@ func (l *listChecks) leave(c *listCheck) {
 
 // watch arranges for leave to be called when the check's session ends.
 func (l *listChecks) watch(c *listCheck) (stop func() bool) {
-	return context.AfterFunc(c.owner.ended, func() { l.update(func() { l.leave(c) }) })
+	return context.AfterFunc(c.owner.ended, func() { l.update(func() { l.detachSession(c) }) })
 }
 
 // remove removes a check. The caller holds the mutex.

@@ -273,7 +273,8 @@ func showForm(r *request) error {
 	if err == nil {
 		err = r.preview(http.StatusOK, events, "")
 	}
-	if _, kind := failureOf(err); kind == silent && !now.IsZero() && r.firstSent().IsZero() {
+	if _, kind := failureOf(err); kind == kindUnavailable && !now.IsZero() &&
+		r.firstSent().IsZero() {
 		// The server is unavailable. Save the submission time, so that a retried opt-out keeps its
 		// original timestamp.
 		r.PostForm.Set("sent", now.Format(time.RFC3339Nano))

@@ -252,8 +252,8 @@ var failures = []struct {
 	{"no callers", http.StatusForbidden, []error{ErrNoCallers}},
 }
 
-// silent is the error kind for an unavailable server.
-const silent = "silent"
+// kindUnavailable is the error kind for an unavailable server.
+const kindUnavailable = "silent"
 
 // failureOf returns the HTTP status and the kind of an error. The kind is empty for nil.
 func failureOf(err error) (status int, kind string) {
@@ -268,7 +268,7 @@ func failureOf(err error) (status int, kind string) {
 			return f.status, f.kind
 		}
 	}
-	return http.StatusServiceUnavailable, silent
+	return http.StatusServiceUnavailable, kindUnavailable
 }
 
 // fail renders an error page, and logs unexpected errors. This can't leak a person's id, because
@@ -286,7 +286,7 @@ func (r *request) fail(err error) {
 	if page.Person != "" {
 		page.Again = r.PostForm
 	}
-	if kind == silent {
+	if kind == kindUnavailable {
 		r.console.o.Logger.Warn("request failed", "route", r.Pattern, "error", err)
 	}
 	if err := r.render(status, "failure", page); err != nil {

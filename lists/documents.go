@@ -177,8 +177,8 @@ type heldSubject struct {
 	denials []*consentv1.RecordedEvent // set when the first row is returned
 }
 
-// keepHeld rejects the parts of a row that could override a stored blocking event.
-func (r *heldRow) keepHeld() (err error) {
+// rejectOverrides rejects the parts of a row that could override a stored blocking event.
+func (r *heldRow) rejectOverrides() (err error) {
 	s := r.subject
 	if s == nil {
 		return nil
@@ -202,7 +202,7 @@ func (r *heldRow) keepHeld() (err error) {
 	}
 
 	mayUndo := func(held *consentv1.RecordedEvent) bool {
-		return mayEnd(event, held.GetEvent().GetScope())
+		return mayOverride(event, held.GetEvent().GetScope())
 	}
 	if !rulesOf(event).MayAllow() || !slices.ContainsFunc(s.denials, mayUndo) {
 		return nil
@@ -225,9 +225,9 @@ func isSameDenial(a, b *consentv1.Event) bool {
 	return isSameKind && isSameTime && proto.Equal(a.GetScope(), b.GetScope())
 }
 
-// mayEnd reports whether event could override a blocking event with the given scope. It is always
-// true if event lists no permissions.
-func mayEnd(event *consentv1.Event, denied *consentv1.Scope) bool {
+// mayOverride reports whether event could override a blocking event with the given scope. It is
+// always true if event lists no permissions.
+func mayOverride(event *consentv1.Event, denied *consentv1.Scope) bool {
 	// Ignore the scope of a revoked objection. An opt-out also disables legitimate interest for
 	// permissions outside its scope, and revoking an objection would enable it again.
 	if event.GetKind() == consentv1.EventKind_EVENT_KIND_OBJECTION_LIFTED {

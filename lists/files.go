@@ -262,7 +262,7 @@ func (s *fileSet) addPath(name string) error {
 		s.above = foldersOfFile(name, s.options)
 		err = s.addFile(name, info.Size())
 	}
-	placeBelow(s.above, s.files[before:])
+	prependFolder(s.above, s.files[before:])
 	s.above = ""
 	return err
 }
@@ -340,7 +340,7 @@ func (s *fileSet) addFolder(folder string) error {
 		if err := s.addFile(filepath.Join(folder, name), info.Size()); err != nil {
 			return err
 		}
-		placeBelow(name, s.files[first:])
+		prependFolder(name, s.files[first:])
 		return nil
 	})
 	if err == nil && len(s.files) == before {
@@ -483,9 +483,9 @@ func (s *fileSet) addZIP(name string, in io.ReaderAt, size int64) error {
 		if err := s.addZIPEntry(name, entry); err != nil {
 			return err
 		}
-		placeBelow(entry.Name, s.files[first:])
+		prependFolder(entry.Name, s.files[first:])
 	}
-	placeBelow(folder, s.files[before:])
+	prependFolder(folder, s.files[before:])
 
 	if len(s.files) == before {
 		problem := textfile.ZIPWithoutLists

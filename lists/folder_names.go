@@ -126,9 +126,9 @@ func (f *file) isBelowOptOuts() bool {
 		func(t title) bool { return statusOfTitle(t.text).isDenial() })
 }
 
-// placeBelow prepends the directory part of entry to each file's folder. The entry is a path within
-// a directory or ZIP.
-func placeBelow(entry string, files []*file) {
+// prependFolder prepends the directory part of entry to each file's folder. The entry is a path
+// within a directory or ZIP.
+func prependFolder(entry string, files []*file) {
 	folder, _ := path.Split(entry)
 	for _, f := range files {
 		f.folder = strings.TrimPrefix(folder, "./") + f.folder

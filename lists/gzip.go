@@ -33,7 +33,7 @@ func (s *fileSet) isGzippedList(name string) bool {
 }
 
 func openGzip(name string) (io.ReadCloser, error) {
-	in, err := os.Open(name) //nolint:gosec // the user names the file
+	in, err := os.Open(name) //nolint:gosec // user-supplied path
 	if err != nil {
 		return nil, err
 	}

@@ -18,12 +18,12 @@ type idGuess struct {
 	column column
 	// isBare is set for a generic name such as "id", which may not refer to people.
 	isBare bool
-	rivals []rival
+	rivals []idCandidate
 }
 
-// rival is an alternative to the guessed id column: another column, or a field within the guessed
-// column's cells.
-type rival struct {
+// idCandidate is an alternative to the guessed id column: another column, or a field within the
+// guessed column's cells.
+type idCandidate struct {
 	column column
 	// isFields is set if the ids may be fields of the guessed cell, as in 412::F::25.
 	isFields bool
@@ -80,7 +80,7 @@ func (f *file) findGuess(use ColumnUse) (idGuess, error) {
 		isMailingList := sendsMessages(kind) && hasAddresses
 		guess.rivals = f.otherColumns(subjects, sample, isMailingList, use.IsLasting)
 	} else if other := f.otherReading(guess.column); other.column != noColumn {
-		guess.rivals = []rival{other}
+		guess.rivals = []idCandidate{other}
 	}
 	if fields, found := f.fieldsRival(subjects, sample); found {
 		guess.rivals = append(guess.rivals, fields)
@@ -90,7 +90,7 @@ func (f *file) findGuess(use ColumnUse) (idGuess, error) {
 
 // otherColumns returns the other candidate id columns, if the id column was detected automatically.
 func (f *file) otherColumns(subjects *subjectReader, sample []textfile.Record,
-	isMailingList, isLasting bool) []rival {
+	isMailingList, isLasting bool) []idCandidate {
 	isBare := isBareID(subjects.name)
 	isContact := subjects.isContact || hasCell(sample, subjects.column, hasAddress)
 
@@ -98,7 +98,7 @@ func (f *file) otherColumns(subjects *subjectReader, sample []textfile.Record,
 	// "email", the server may key its records by another column.
 	isVague := isBare || isContact || f.noHeader
 
-	var rivals []rival
+	var rivals []idCandidate
 	for i, name := range f.header[:f.width()] {
 		c := column(i)
 		isUsed := func(s subjectReader) bool { return s.column == c }
@@ -109,7 +109,7 @@ func (f *file) otherColumns(subjects *subjectReader, sample []textfile.Record,
 			continue
 		}
 
-		r := rival{column: c, isPeer: isVague}
+		r := idCandidate{column: c, isPeer: isVague}
 		lacksName := f.noHeader || (isContact && isNumber(name)) // the header may be a data row
 		holdsIDs := func(cell string) bool { return len(r.ids(cell, "")) > 0 }
 
@@ -143,7 +143,7 @@ func (f *file) otherColumns(subjects *subjectReader, sample []textfile.Record,
 
 // mayIdentifyPeople reports whether a candidate column's name and values suggest that it holds
 // person ids.
-func (f *file) mayIdentifyPeople(r rival, sample []textfile.Record) bool {
+func (f *file) mayIdentifyPeople(r idCandidate, sample []textfile.Record) bool {
 	name := f.header[r.column]
 	if isPersonalID(name) || ownedID.MatchString(normalizeName(name)) {
 		return true
@@ -187,8 +187,8 @@ var (
 
 // otherReading returns the other interpretation of a numeric Options.Column, which can be a
 // position or a name in the first row. The result's column is noColumn if there is no ambiguity.
-func (f *file) otherReading(chosen column) rival {
-	other := rival{column: noColumn}
+func (f *file) otherReading(chosen column) idCandidate {
+	other := idCandidate{column: noColumn}
 	named := column(slices.IndexFunc(f.head, equalName(f.options.Column)))
 	position := parsePosition(f.options.Column)
 
@@ -207,8 +207,8 @@ func (f *file) otherReading(chosen column) rival {
 
 // fieldsRival returns a candidate that splits the id cell into fields. It reports false unless the
 // cell may contain a delimiter that was neither specified nor detected.
-func (f *file) fieldsRival(subjects *subjectReader, sample []textfile.Record) (rival, bool) {
-	r := rival{column: subjects.column, isFields: true}
+func (f *file) fieldsRival(subjects *subjectReader, sample []textfile.Record) (idCandidate, bool) {
+	r := idCandidate{column: subjects.column, isFields: true}
 	mayBeUnsplit := subjects.isAlone || (f.noHeader && f.options.Column != "")
 	hasFields := hasCell(sample, r.column, func(cell string) bool { return len(r.ids(cell, "")) > 0 })
 
@@ -225,7 +225,7 @@ func hasCell(rows []textfile.Record, c column, matches func(string) bool) bool {
 }
 
 // ids extracts the possible ids from a trimmed cell, in the form that the server stores.
-func (r rival) ids(cell, country string) []string {
+func (r idCandidate) ids(cell, country string) []string {
 	found := []string{cell}
 	switch {
 	case r.isFields && (isPlainID(cell) || strings.HasPrefix(cell, "+")):

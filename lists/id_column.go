@@ -160,7 +160,7 @@ type columnSurvey struct {
 
 // rivalEvidence holds the lookup results for an alternative id column.
 type rivalEvidence struct {
-	rival
+	idCandidate
 	ids      []string // queued for lookup
 	subjects []string // subjects[i] is the guessed id in the row of ids[i]
 
@@ -170,10 +170,10 @@ type rivalEvidence struct {
 }
 
 // addFile surveys a file's rows, and stops early once the verdict is certain.
-func (s *columnSurvey) addFile(ctx context.Context, f *file, rivals []rival) error {
+func (s *columnSurvey) addFile(ctx context.Context, f *file, rivals []idCandidate) error {
 	for _, r := range rivals {
 		if f == s.file || !s.hasRival(r) {
-			s.rivals = append(s.rivals, &rivalEvidence{rival: r})
+			s.rivals = append(s.rivals, &rivalEvidence{idCandidate: r})
 		}
 	}
 	s.addHeader(f)
@@ -195,8 +195,8 @@ func (s *columnSurvey) addFile(ctx context.Context, f *file, rivals []rival) err
 	return s.lookUp(ctx, 1)
 }
 
-func (s *columnSurvey) hasRival(r rival) bool {
-	return slices.ContainsFunc(s.rivals, func(e *rivalEvidence) bool { return e.rival == r })
+func (s *columnSurvey) hasRival(r idCandidate) bool {
+	return slices.ContainsFunc(s.rivals, func(e *rivalEvidence) bool { return e.idCandidate == r })
 }
 
 // addHeader queues the header cells that contain digits, because the header may be a data row.
@@ -233,7 +233,7 @@ func (s *columnSurvey) addCell(r *rivalEvidence, cell, subject, country string) 
 	if _, isUnknown := s.lookup.unknownIDs[cell]; isUnknown {
 		return
 	}
-	for _, id := range r.rival.ids(cell, country) {
+	for _, id := range r.idCandidate.ids(cell, country) {
 		if _, isUnknown := s.lookup.unknownIDs[id]; !isUnknown && id != subject {
 			r.ids = append(r.ids, id)
 			r.subjects = append(r.subjects, subject)
@@ -325,8 +325,8 @@ func (s *columnSurvey) isSettled() bool {
 	return isRefuted || !slices.ContainsFunc(s.rivals, s.matters)
 }
 
-// doubts reports whether candidate r makes the guessed id column too uncertain to use.
-func (s *columnSurvey) doubts(r *rivalEvidence, canWarn bool) bool {
+// rejectsGuess reports whether candidate r makes the guessed id column too uncertain to use.
+func (s *columnSurvey) rejectsGuess(r *rivalEvidence, canWarn bool) bool {
 	switch {
 	case !s.matters(r):
 		return false
@@ -374,7 +374,7 @@ func (s *columnSurvey) verdict(canWarn bool) error {
 
 	for _, r := range s.rivals {
 		switch {
-		case !s.doubts(r, canWarn):
+		case !s.rejectsGuess(r, canWarn):
 			continue
 		case r.isFields:
 			return optionError(OptionSeparator, reasonSeveralSubjects,

@@ -43,7 +43,7 @@ func (e *eventRows) next(row *Row) (err error) {
 
 	next := queue.rows[0]
 	queue.rows = queue.rows[1:]
-	err = next.keepHeld()
+	err = next.rejectOverrides()
 	*row = next.Row
 	return err
 }
@@ -82,7 +82,7 @@ func (e *eventRows) startLookup(id string) *heldSubject {
 	subject := &heldSubject{read: sync.OnceValues(
 		func() ([]*consentv1.RecordedEvent, error) { return held(id) })}
 	e.held.subjects[id] = subject
-	go subject.read() //nolint:errcheck // keepHeld gets the same results
+	go subject.read() //nolint:errcheck // rejectOverrides gets the same results
 	return subject
 }
 

@@ -136,9 +136,9 @@ func (p *phrase) remark(channel string) remark {
 	return remark{isOpen: true}
 }
 
-// widest returns the scope of an opt-out phrase. It is statusComplained (all marketing) for a
+// optOutScope returns the scope of an opt-out phrase. It is statusComplained (all marketing) for a
 // general phrase such as "no advertising" or "deceased", and statusUnsubscribed otherwise.
-func (p *phrase) widest() status {
+func (p *phrase) optOutScope() status {
 	refusesMarketing := p.has(notWord|noWord) && p.has(marketingWord|contactWord)
 	isNarrow := p.has(channelWords | subscribedWord)
 	if !isNarrow && (p.has(objectedWord) || refusesMarketing) {
@@ -163,12 +163,12 @@ func statusOfTitle(title string) status {
 		p.unknown > 0 && p.has(offWord) && !p.has(denialWords):
 		return statusMissing // e.g. "subscribed and unsubscribed"
 	case p.has(denialWords) && !p.has(notWord):
-		return max(p.denial(), p.widest())
+		return max(p.denial(), p.optOutScope())
 	case p.unknown > 0, p.has(otherWord), p.has(offWord) && len(p.words) > 1,
 		p.has(notWord) && p.has(denialWords|endedWord), !p.has(endedWord) && !isAnswer:
 		return statusUnknown // e.g. "Removed duplicates" or "Not any more"
 	}
-	return p.widest()
+	return p.optOutScope()
 }
 
 // statusOfGroup is like statusOfTitle, for a section title or the name of one of several sheets. It

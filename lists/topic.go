@@ -158,7 +158,7 @@ func (s *inferredSchema) relevanceByName(o *Options, c *columnProfile, name stri
 
 	// In "opted out by phone", the channel is only the way in which the opt-out arrived.
 	namesMeans := c.name.has(denialWords|endedWord) &&
-		means.MatchString(strings.ReplaceAll(name, "_", " "))
+		viaPreposition.MatchString(strings.ReplaceAll(name, "_", " "))
 	namesPurpose := strings.Contains(foldName(name), foldName(purpose))
 	isOnlyMessages := namesMessages(c.name) && !c.name.has(noteWord) && !namesMeans && !namesPurpose
 

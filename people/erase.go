@@ -79,8 +79,8 @@ func (t *Tenant) Erase(
 	return reply, receipts, nil
 }
 
-// holding is the data stored under an id, before or after an erasure.
-type holding struct {
+// storedData is the data stored under an id, before or after an erasure.
+type storedData struct {
 	events []*consentv1.RecordedEvent // includes retained proofs
 	facts  *consentv1.Attributes      // the record's attributes
 }
@@ -88,7 +88,7 @@ type holding struct {
 // receipts returns a receipt for each erasure in a write, given the data stored before the write.
 func (t *Tenant) receipts(
 	ctx context.Context, r *consentv1.WriteEventsRequest, reply *consentv1.WriteEventsResponse,
-	before []holding,
+	before []storedData,
 ) ([]Receipt, error) {
 	p, err := t.policyOf(ctx, 0)
 	if err != nil && !isWithoutPolicy(err) {
@@ -97,8 +97,8 @@ func (t *Tenant) receipts(
 
 	// The server erases a long history in batches, and may respond before it has finished. In that
 	// case, predict what remains instead of reading it back.
-	isErasedInSteps := func(h holding) bool { return len(h.events) >= 10_000 }
-	var after []holding
+	isErasedInSteps := func(h storedData) bool { return len(h.events) >= 10_000 }
+	var after []storedData
 	if r.GetValidateOnly() || slices.ContainsFunc(before, isErasedInSteps) {
 		for i, erasure := range r.GetEvents() {
 			after = append(after, before[i].expectedAfter(erasure, reply.GetStamp(), p.Policy))
@@ -159,7 +159,7 @@ func isChild(facts *consentv1.Attributes, now time.Time) bool {
 // holdings returns the data stored for each subject in a request.
 func (t *Tenant) holdings(
 	ctx context.Context, r *consentv1.WriteEventsRequest, required *consentv1.Consistency,
-) (all []holding, err error) {
+) (all []storedData, err error) {
 	hasBirthDate := func(e *consentv1.RecordedEvent) bool {
 		return e.GetEvent().GetAttributes().GetBirthDate() != ""
 	}
@@ -177,15 +177,15 @@ func (t *Tenant) holdings(
 				return nil, err
 			}
 		}
-		all = append(all, holding{events: events, facts: record.GetAttributes()})
+		all = append(all, storedData{events: events, facts: record.GetAttributes()})
 	}
 	return all, nil
 }
 
 // expectedAfter predicts the data that remains after an erasure written at stamp.
-func (h holding) expectedAfter(
+func (h storedData) expectedAfter(
 	erasure *consentv1.Event, stamp *timestamppb.Timestamp, p *consent.Policy,
-) (left holding) {
+) (left storedData) {
 	erasure = proto.CloneOf(erasure)
 	erasure.OccurredAt = cmp.Or(erasure.GetOccurredAt(), stamp)
 

@@ -38,7 +38,7 @@ func (l Letter) write(
 	if err := pages[w.language].ExecuteTemplate(&text, name, data); err != nil {
 		return err
 	}
-	_, err = directions.WriteString(to, text.String())
+	_, err = bidiReplacer.WriteString(to, text.String())
 	return err
 }
 

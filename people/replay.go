@@ -588,7 +588,7 @@ func (t *Tenant) answersAt(
 ) ([]Answer, error) {
 	_, isLater := replay.versionAt(at)
 	question.Subject = replay.subject.ID
-	question.At = timestamppb.New(replay.timeToAsk(at).Std())
+	question.At = timestamppb.New(replay.queryTime(at).Std())
 	question.Consistency = t.Consistency
 	question.OrNewestPolicy = isLater
 
@@ -619,11 +619,11 @@ func (t *Tenant) answersAt(
 	return answers, nil
 }
 
-// timeToAsk returns the timestamp for a point-in-time query. If a use was recorded at exactly that
+// queryTime returns the timestamp for a point-in-time query. If a use was recorded at exactly that
 // time, it steps back one millisecond, because the use itself would renew a dormant consent or
 // consume a single-use consent. It doesn't step back if that would also exclude another event or a
 // policy change.
-func (r *replayer) timeToAsk(at consent.Time) consent.Time {
+func (r *replayer) queryTime(at consent.Time) consent.Time {
 	hasEventAt := func(events []consent.Event) bool {
 		return before(events, at-1) != before(events, at)
 	}

@@ -52,24 +52,24 @@ func newTitles(w *Renderer) *titles {
 
 		title := t.plain(p.Name, p.Kind)
 		t.permissions[p.Name] = title
-		t.taken[visible(title)] = true
-		twins[visible(title)] = append(twins[visible(title)], p)
+		t.taken[collapseWhitespace(title)] = true
+		twins[collapseWhitespace(title)] = append(twins[collapseWhitespace(title)], p)
 	}
 
 	for i := range w.policy.Permissions {
 		p := &w.policy.Permissions[i]
 		plain := t.permissions[p.Name]
-		group := twins[visible(plain)]
+		group := twins[collapseWhitespace(plain)]
 		if len(group) == 1 {
 			continue
 		}
 
 		title := plain + " (" + distinction(p, group) + ")"
-		if t.taken[visible(title)] {
+		if t.taken[collapseWhitespace(title)] {
 			title = t.withName(plain, p.Name)
 		}
 		t.permissions[p.Name] = title
-		t.taken[visible(title)] = true
+		t.taken[collapseWhitespace(title)] = true
 	}
 	return t
 }
@@ -90,7 +90,7 @@ func (t *titles) of(name string) string {
 // mayBeShared reports whether the plain title of a name outside the policy could collide with
 // another title. It is conservative, because a history can contain arbitrary names.
 func (t *titles) mayBeShared(name, plain string) bool {
-	if t.taken[visible(plain)] {
+	if t.taken[collapseWhitespace(plain)] {
 		return true
 	}
 
@@ -101,9 +101,9 @@ func (t *titles) mayBeShared(name, plain string) bool {
 	}
 
 	// Check for a collision with another purpose's title, with or without a channel suffix.
-	shown := visible(plain)
+	shown := collapseWhitespace(plain)
 	for other, title := range t.purposes {
-		rest, hasPrefix := strings.CutPrefix(shown, visible(title))
+		rest, hasPrefix := strings.CutPrefix(shown, collapseWhitespace(title))
 		isWholeTitle := rest == "" || strings.HasPrefix(rest, " (")
 		if other != purpose && hasPrefix && isWholeTitle {
 			return true
@@ -143,7 +143,7 @@ func (t *titles) withName(title, name string) string {
 	title += addition
 
 	// Repeat until the title is unique, because the policy could define this exact title too.
-	for t.taken[visible(title)] {
+	for t.taken[collapseWhitespace(title)] {
 		title += addition
 	}
 	return title
@@ -167,5 +167,5 @@ func distinction(p *consent.Permission, group []*consent.Permission) string {
 
 func asWords(name string) string { return strings.ReplaceAll(name, "_", " ") }
 
-// visible collapses whitespace as a browser does.
-func visible(text string) string { return strings.Join(strings.Fields(text), " ") }
+// collapseWhitespace collapses whitespace as a browser does.
+func collapseWhitespace(text string) string { return strings.Join(strings.Fields(text), " ") }

@@ -125,7 +125,7 @@ func simpleTitle(w *Renderer, p *consent.Permission) string {
 	case w.forStaff:
 		title = strings.ToUpper(title[:1]) + title[1:]
 	}
-	return visible(w.quote(title) + " " + w.say(channelWords[p.Kind]))
+	return collapseWhitespace(w.quote(title) + " " + w.say(channelWords[p.Kind]))
 }
 
 // TestTitlesAreDistinct compares the titles of all names, whether a random policy has them or not.
@@ -146,7 +146,7 @@ func TestTitlesAreDistinct(t *testing.T) {
 
 		owners := map[string]string{}
 		for _, name := range names {
-			title := visible(w.Permission(name))
+			title := collapseWhitespace(w.Permission(name))
 			if other, isTaken := owners[title]; isTaken {
 				t.Fatalf("%s and %s are both %s in\n%s", other, name, title, policy)
 			}

@@ -55,7 +55,7 @@ func (s *permissionService) checkHandler() grpc.MethodHandler {
 func (s *permissionService) batchCheckHandler() grpc.MethodHandler {
 	pool := sync.Pool{New: func() any { return new(wire.BatchQuestions) }}
 	newQuestions := func() *wire.BatchQuestions {
-		return pool.Get().(*wire.BatchQuestions) //nolint:errcheck // from New
+		return pool.Get().(*wire.BatchQuestions) //nolint:errcheck // set by Pool.New
 	}
 	release := func(q *wire.BatchQuestions) {
 		q.Reset()
@@ -74,7 +74,7 @@ func newUnaryHandler[Q any](
 ) grpc.MethodHandler {
 	info := &grpc.UnaryServerInfo{Server: s, FullMethod: fullMethod}
 	handler := func(ctx context.Context, question any) (any, error) {
-		return handle(ctx, question.(*Q)) //nolint:errcheck // Q is its type
+		return handle(ctx, question.(*Q)) //nolint:errcheck // always a Q
 	}
 
 	return func(

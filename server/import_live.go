@@ -34,17 +34,18 @@ func (s *importSession) writeMessage(ctx context.Context, m *importMessage) erro
 	if err := s.writeSteps(ctx, m, links); err != nil {
 		return err
 	}
-	steps, err := s.stepsOf(ctx, m.target, rest)
+	steps, err := s.splitWriteGroups(ctx, m.target, rest)
 	if err != nil {
 		return err
 	}
 	return s.writeSteps(ctx, m, append(steps, erasures)...)
 }
 
-// stepsOf splits rows into groups to be written in sequence, alternating between blocking events
-// and other rows. Blocking events go first, so that consents are checked against them for clock
-// skew. A blocking event that may override an earlier row is deferred until that row is written.
-func (s *importSession) stepsOf(
+// splitWriteGroups splits rows into groups to be written in sequence, alternating between blocking
+// events and other rows. Blocking events go first, so that consents are checked against them for
+// clock skew. A blocking event that may override an earlier row is deferred until that row is
+// written.
+func (s *importSession) splitWriteGroups(
 	ctx context.Context, t *writeTenant, rows []importRow,
 ) (steps [][]importRow, err error) {
 	if err := t.loadNewest(ctx); err != nil {

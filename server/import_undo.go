@@ -209,13 +209,13 @@ func listImports(
 
 // protoListedImport converts an import to protobuf, capping its subject count at the given limit.
 func protoListedImport(listed consent.ListedImport, most int) *consentv1.ListedImport {
-	beganAt := consent.Time(listed.Number) //nolint:gosec // the number is a time
+	beganAt := consent.Time(listed.Number) //nolint:gosec // timestamps fit
 	return &consentv1.ListedImport{
 		Number:       listed.Number,
 		BeganAt:      protoevent.Timestamp(beganAt),
 		UndoneAt:     protoevent.Timestamp(listed.UndoneAt),
 		Caller:       listed.Caller,
-		Subjects:     uint64(min(listed.Subjects, most)), //nolint:gosec // a count
+		Subjects:     uint64(min(listed.Subjects, most)), //nolint:gosec // non-negative count
 		MoreSubjects: listed.Subjects > most,
 	}
 }
@@ -268,7 +268,8 @@ func (s *recordService) previewUndo(
 
 	for _, listed := range response.GetImports() {
 		if listed.GetMoreSubjects() {
-			listed.Subjects = uint64(fraction.Scale(int64(sampled))) //nolint:gosec // a count
+			//nolint:gosec // non-negative count
+			listed.Subjects = uint64(fraction.Scale(int64(sampled)))
 			listed.MoreSubjects = false
 		}
 	}

@@ -42,15 +42,15 @@ var (
 	chunkLimit = listlimit.Limit{
 		Each: convert.MaxChunkIDs, Slack: callSlack, Remedy: "split the ids into several messages",
 	}
-	// unusualLimit applies to lists that are short in practice and have no limit in their handler.
-	unusualLimit = listlimit.Limit{Each: 1000, Slack: itemSlack, Remedy: "send fewer"}
+	// sanityLimit applies to lists that are short in practice and have no limit in their handler.
+	sanityLimit = listlimit.Limit{Each: 1000, Slack: itemSlack, Remedy: "send fewer"}
 )
 
 // listLimits holds the length limit for each repeated field in consent.v1 requests.
 var listLimits = map[protoreflect.FullName]listlimit.Limit{
 	"consent.v1.CheckRequest.permissions":   permissionsLimit,
 	"consent.v1.CheckRequest.also_known_as": aliasesLimit,
-	"consent.v1.Signals.gpp_sid":            unusualLimit,
+	"consent.v1.Signals.gpp_sid":            sanityLimit,
 	"consent.v1.Signals.vendors": {
 		Each: maxVendors, Total: maxBatchVendors, Slack: itemSlack,
 		Remedy: "send several checks",
@@ -89,9 +89,9 @@ var listLimits = map[protoreflect.FullName]listlimit.Limit{
 	"consent.v1.WriteEventsRequest.events": {
 		Each: maxEvents, Slack: callSlack, Remedy: "send several calls, or import the events",
 	},
-	"consent.v1.WriteEventsRequest.compared": unusualLimit,
+	"consent.v1.WriteEventsRequest.compared": sanityLimit,
 	"consent.v1.Event.linked":                aliasesLimit,
-	"consent.v1.Event.dormant":               unusualLimit,
+	"consent.v1.Event.dormant":               sanityLimit,
 	"consent.v1.Scope.permissions":           scopeLimit,
 	"consent.v1.Scope.purposes":              scopeLimit,
 	"consent.v1.Scope.channels":              scopeLimit,
@@ -110,7 +110,7 @@ var listLimits = map[protoreflect.FullName]listlimit.Limit{
 	"consent.v1.JoinClusterRequest.peers": {
 		Each: maxPeers, Slack: callSlack, Remedy: "list fewer replicas",
 	},
-	"consent.v1.WatchStart.tenants": unusualLimit,
+	"consent.v1.WatchStart.tenants": sanityLimit,
 	"consent.v1.WatchFills.requests": {
 		Each: changefeed.MaxFills, Slack: callSlack, Remedy: "send several messages",
 	},

@@ -39,7 +39,7 @@ func (m *missList) readBlock(t *consent.Tenant, b *block) error {
 	kept := 0
 	for i, subject := range b.subjects[:b.used] {
 		id := b.subjects[i : i+1]
-		if _, err := heldRecords(m.records, t, id, b.Records[kept:kept+1]); err == nil {
+		if _, err := readCachedRecords(m.records, t, id, b.Records[kept:kept+1]); err == nil {
 			b.subjects[kept] = subject
 			b.indexes[kept] = b.indexes[i]
 			kept++

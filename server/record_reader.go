@@ -82,9 +82,9 @@ func (r *recordReader) readPerson(
 		case mode == readview.Blocking:
 			exact, err = checkcore.LookAll(ctx, r.cache, tenant, ids, records)
 		case p.misses == nil:
-			exact, err = heldRecords(r.cache, tenant, ids, records)
+			exact, err = readCachedRecords(r.cache, tenant, ids, records)
 		default:
-			exact, err = heldRecords(p.misses, tenant, ids, records)
+			exact, err = readCachedRecords(p.misses, tenant, ids, records)
 			if err != nil && p.misses.Add(tenant, ids) {
 				err = errBatched
 			}
@@ -145,9 +145,9 @@ func (r *recordReader) readReplica(
 	}
 }
 
-// heldRecords reads records from a sidecar's cache and returns the view that they correspond to. It
-// returns readview.ErrWouldBlock on a cache miss or if the tenant has changed.
-func heldRecords(
+// readCachedRecords reads records from a sidecar's cache and returns the view that they correspond
+// to. It returns readview.ErrWouldBlock on a cache miss or if the tenant has changed.
+func readCachedRecords(
 	cache checkcore.Cache, t *consent.Tenant, ids []string, records []consent.Record,
 ) (consent.View, error) {
 	exact, cached := checkcore.HeldAll(cache, t, ids, records)
@@ -215,7 +215,7 @@ func (r *recordReader) readBlock(ctx context.Context, t *consent.Tenant, b *bloc
 
 	for i, subject := range b.subjects[:b.used] {
 		if r.cache != nil {
-			_, err = heldRecords(r.cache, t, b.subjects[i:i+1], b.Records[i:i+1])
+			_, err = readCachedRecords(r.cache, t, b.subjects[i:i+1], b.Records[i:i+1])
 		} else {
 			b.Records[i], err = r.state.Record(ctx, t, subject, &b.Buffers[i])
 		}

@@ -130,10 +130,10 @@ func comparedAnswers(
 			NeedsConfirmation: p.DoubleOptIn,
 		}
 
-		gains := allowsOnlySecond(answer.Before, answer.After) ||
-			allowsOnlySecond(answer.WidestBefore, answer.WidestAfter)
-		loses := allowsOnlySecond(answer.After, answer.Before) ||
-			allowsOnlySecond(answer.WidestAfter, answer.WidestBefore)
+		gains := becomesAllowed(answer.Before, answer.After) ||
+			becomesAllowed(answer.WidestBefore, answer.WidestAfter)
+		loses := becomesAllowed(answer.After, answer.Before) ||
+			becomesAllowed(answer.WidestAfter, answer.WidestBefore)
 		if gains {
 			answer.HadOptedOut = new(change.Before.HasOptedOutOf(p, now))
 		}
@@ -144,7 +144,7 @@ func comparedAnswers(
 	return list
 }
 
-// allowsOnlySecond reports whether the first answer denies, and the second allows.
-func allowsOnlySecond(first, second *consentv1.Answer) bool {
+// becomesAllowed reports whether the first answer denies, and the second allows.
+func becomesAllowed(first, second *consentv1.Answer) bool {
 	return !first.GetAllowed() && second.GetAllowed()
 }

@@ -317,15 +317,15 @@ func WithCaller(text []byte, caller string, rules consent.Rules, writer string) 
 	wrapped := make([]byte, 0, maxHeaders+len(writer)+len(caller)+len(text))
 
 	// Strip any existing version header, which appendHeaders writes again.
-	reader := fieldReader{rest: text}
+	reader := readFields(text)
 	if text[0] == kindVersioned {
-		reader.byte()    // skip the kind
-		reader.uvarint() // skip the rules version
-		reader.bytes()   // skip the writer's version
+		reader.Byte()    // skip the kind
+		reader.Uvarint() // skip the rules version
+		reader.Bytes()   // skip the writer's version
 	}
 
 	wrapped = appendHeaders(wrapped, rules, writer, caller)
-	return append(wrapped, reader.rest...)
+	return append(wrapped, reader.Rest...)
 }
 
 // appendHeaders appends a command's version header and, if caller isn't empty, its caller header.
@@ -423,15 +423,15 @@ type commandHeaders struct {
 // decodeCommand decodes a command, and fails if it needs newer rules than known. A kind is accepted
 // only if the command's rules support it, so all releases accept the same commands.
 func decodeCommand(text []byte, known consent.Rules) (decodedCommand, error) {
-	reader := fieldReader{rest: text}
+	reader := readFields(text)
 	var headers commandHeaders
 	headers.read(&reader, known)
 	kind, rules := headers.kind, headers.rules
 
 	command := decodedCommand{Command: Command{Rules: rules, Writer: headers.writer}, text: text}
 	switch {
-	case reader.err != nil:
-		return command, reader.err
+	case reader.Err != nil:
+		return command, reader.Err
 	case kind == kindWrite, kind == kindImport && rules >= consent.SecondRules:
 		command.Write, command.payload = decodeWrite(&reader, &headers)
 	case kind == kindPolicy:
@@ -453,8 +453,8 @@ func decodeCommand(text []byte, known consent.Rules) (decodedCommand, error) {
 		command.Refold = &RefoldCommand{Subjects: reader.remainingKeys()}
 	case kind == kindUndo && rules >= consent.FourthRules:
 		command.Import = &ImportCommand{
-			Number:   reader.uvarint(),
-			Tenant:   string(reader.bytes()),
+			Number:   reader.Uvarint(),
+			Tenant:   string(reader.Bytes()),
 			Subjects: reader.remainingKeys(),
 		}
 	case kind == kindBound && rules >= consent.FifthRules:
@@ -465,21 +465,21 @@ func decodeCommand(text []byte, known consent.Rules) (decodedCommand, error) {
 		return command, fmt.Errorf("unknown command kind %d: upgrade consentd", kind)
 	}
 
-	if reader.err == nil && len(reader.rest) > 0 {
-		return command, fmt.Errorf("%d trailing bytes", len(reader.rest))
+	if reader.Err == nil && len(reader.Rest) > 0 {
+		return command, fmt.Errorf("%d trailing bytes", len(reader.Rest))
 	}
-	return command, reader.err
+	return command, reader.Err
 }
 
 // read reads a command's headers and kind. A header that the command's rules don't support is
 // treated as the kind, which decodeCommand then rejects as unknown.
 func (h *commandHeaders) read(reader *fieldReader, known consent.Rules) {
 	// The first release doesn't support the version wrapper.
-	isWrapped := len(reader.rest) > 0 && reader.rest[0] == kindVersioned
+	isWrapped := len(reader.Rest) > 0 && reader.Rest[0] == kindVersioned
 	if isWrapped && known > consent.FirstRules {
 		h.readWrapper(reader, known)
 	}
-	h.kind = reader.byte()
+	h.kind = reader.Byte()
 
 	// The optional headers appear in a fixed order. Reading one also reads the next kind byte.
 	if h.kind == kindNamed && h.rules >= consent.SecondRules {
@@ -495,32 +495,32 @@ func (h *commandHeaders) read(reader *fieldReader, known consent.Rules) {
 
 // readCaller reads a caller header, and checks that the command kind after it permits one.
 func (h *commandHeaders) readCaller(reader *fieldReader) {
-	h.caller = string(reader.bytes())
-	h.kind = reader.byte()
-	if reader.err == nil && !mayNameCaller(h.kind, h.rules) {
-		reader.fail(fmt.Errorf("unexpected caller header for command kind %d", h.kind))
+	h.caller = string(reader.Bytes())
+	h.kind = reader.Byte()
+	if reader.Err == nil && !mayNameCaller(h.kind, h.rules) {
+		reader.Fail(fmt.Errorf("unexpected caller header for command kind %d", h.kind))
 	}
 }
 
 // readNote reads a note header and the command kind after it, which must be kindPolicy.
 func (h *commandHeaders) readNote(reader *fieldReader) {
-	h.note = reader.bytes()
-	h.kind = reader.byte()
-	if reader.err == nil && h.kind != kindPolicy {
-		reader.fail(fmt.Errorf("unexpected note header for command kind %d", h.kind))
+	h.note = reader.Bytes()
+	h.kind = reader.Byte()
+	if reader.Err == nil && h.kind != kindPolicy {
+		reader.Fail(fmt.Errorf("unexpected note header for command kind %d", h.kind))
 	}
 }
 
 // readImport reads an import header, which holds a nonzero import number and the rows, and the
 // command kind after it, which must be kindImport.
 func (h *commandHeaders) readImport(reader *fieldReader) {
-	h.importNumber = reader.uvarint()
-	h.rows = reader.bytes()
-	h.kind = reader.byte()
+	h.importNumber = reader.Uvarint()
+	h.rows = reader.Bytes()
+	h.kind = reader.Byte()
 
 	isValid := h.kind == kindImport && h.importNumber != 0
-	if reader.err == nil && !isValid {
-		reader.fail(fmt.Errorf("invalid import header: import number %d, command kind %d",
+	if reader.Err == nil && !isValid {
+		reader.Fail(fmt.Errorf("invalid import header: import number %d, command kind %d",
 			h.importNumber, h.kind))
 	}
 }
@@ -528,21 +528,21 @@ func (h *commandHeaders) readImport(reader *fieldReader) {
 // readWrapper reads a command's rules version and writer version. It sets the reader's error if the
 // rules are newer than known.
 func (h *commandHeaders) readWrapper(reader *fieldReader, known consent.Rules) {
-	reader.byte() // kindVersioned
-	number := reader.uvarint()
+	reader.Byte() // kindVersioned
+	number := reader.Uvarint()
 	h.rules = consent.Rules(number) //nolint:gosec // checked below
-	h.writer = string(reader.bytes())
-	if reader.err != nil {
+	h.writer = string(reader.Bytes())
+	if reader.Err != nil {
 		return
 	}
 
 	switch {
 	case number > uint64(known):
 		item := fmt.Sprintf("a command with rules version %d", number)
-		reader.fail(&newerVersionError{item, h.writer})
+		reader.Fail(&newerVersionError{item, h.writer})
 	case h.rules == consent.FirstRules:
 		// Commands under FirstRules are never wrapped.
-		reader.fail(errors.New("missing rules version in command header"))
+		reader.Fail(errors.New("missing rules version in command header"))
 	}
 }
 
@@ -566,14 +566,14 @@ func decodeWrite(reader *fieldReader, headers *commandHeaders) (*WriteCommand, p
 		ImportNumber: headers.importNumber,
 		Caller:       headers.caller,
 	}
-	payload := hashPayload(reader.rest)
+	payload := hashPayload(reader.Rest)
 
-	write.Tenant = string(reader.bytes())
-	for len(reader.rest) > 0 && reader.err == nil {
+	write.Tenant = string(reader.Bytes())
+	for len(reader.Rest) > 0 && reader.Err == nil {
 		keyed := KeyedEvent{Key: reader.key()}
-		text := reader.bytes()
-		if reader.err == nil {
-			keyed.Event, reader.err = consent.DecodeEvent(text)
+		text := reader.Bytes()
+		if reader.Err == nil {
+			keyed.Event, reader.Err = consent.DecodeEvent(text)
 		}
 		write.Events = append(write.Events, keyed)
 	}
@@ -582,8 +582,8 @@ func decodeWrite(reader *fieldReader, headers *commandHeaders) (*WriteCommand, p
 	if write.ImportNumber != 0 {
 		var match bool
 		write.Rows, match = decodeRows(headers.rows, len(write.Events))
-		if reader.err == nil && !match {
-			reader.fail(errors.New("row count doesn't match event count"))
+		if reader.Err == nil && !match {
+			reader.Fail(errors.New("row count doesn't match event count"))
 		}
 	}
 	return write, payload
@@ -591,14 +591,14 @@ func decodeWrite(reader *fieldReader, headers *commandHeaders) (*WriteCommand, p
 
 // decodeRows decodes the rows of an import's events, and reports whether there are exactly count.
 func decodeRows(text []byte, count int) (rows []uint64, match bool) {
-	reader := fieldReader{rest: text}
+	reader := readFields(text)
 	rows = make([]uint64, count)
 	row := uint64(0)
 	for i := range rows {
-		row += uint64(reader.varint()) //nolint:gosec // wraps around
+		row += uint64(reader.Varint()) //nolint:gosec // wraps around
 		rows[i] = row
 	}
-	return rows, reader.err == nil && len(reader.rest) == 0
+	return rows, reader.Err == nil && len(reader.Rest) == 0
 }
 
 // decodePolicyCommand decodes the fields of a policy command. The hashed payload is everything
@@ -611,22 +611,22 @@ func decodePolicyCommand(
 		Caller:    headers.caller,
 		Note:      headers.note,
 	}
-	payload := hashPayload(reader.rest)
+	payload := hashPayload(reader.Rest)
 
-	command.Tenant = string(reader.bytes())
-	command.ETag = string(reader.bytes())
+	command.Tenant = string(reader.Bytes())
+	command.ETag = string(reader.Bytes())
 	command.Document = reader.takeRest()
 	return command, payload
 }
 
 // decodeRestore decodes the fields of a restore step.
 func decodeRestore(reader *fieldReader, rules consent.Rules) *RestoreCommand {
-	step := RestoreStep(reader.byte())
-	options := reader.byte()
+	step := RestoreStep(reader.Byte())
+	options := reader.Byte()
 
 	// A replica that ignored an unknown option would diverge from the others.
 	if step >= restoreSteps || options&^knownRestoreOptions(rules) != 0 {
-		reader.fail(fmt.Errorf("unknown restore step %d or options %d: upgrade consentd",
+		reader.Fail(fmt.Errorf("unknown restore step %d or options %d: upgrade consentd",
 			step, options))
 	}
 
@@ -637,7 +637,7 @@ func decodeRestore(reader *fieldReader, rules consent.Rules) *RestoreCommand {
 		Epoch:       reader.uint64(),
 		Offset:      reader.uint64(),
 	}
-	copy(command.Sum[:], reader.take(uint64(len(command.Sum))))
+	copy(command.Sum[:], reader.Take(uint64(len(command.Sum))))
 	if options&restoreHasSize != 0 {
 		command.Size = reader.uint64()
 	}

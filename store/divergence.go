@@ -86,13 +86,14 @@ func (s *Store) SetAgreement(agreement Agreement) error {
 	})
 }
 
-// deviate records that the transaction's commands may have a different result on other replicas.
-func deviate(txn *entryTxn) {
+// markDeviating records that the transaction's commands may have a different result on other
+// replicas.
+func markDeviating(txn *entryTxn) {
 	txn.agreement = max(txn.agreement, Deviating)
 
 	// A pending restore also applies these writes, so it no longer guarantees identical states.
 	if restore := txn.state.pendingRestore; restore != nil {
-		restore.settles = false
+		restore.resolvesDivergence = false
 	}
 }
 

@@ -27,7 +27,7 @@ func (a *eventArena) reset() {
 // After an error, the caller must call reset.
 func (a *eventArena) add(key, value []byte) (*storedEvent, error) {
 	reader, stored, header := readEventHeader(value)
-	if reader.err != nil || len(key) != eventKeyBytes {
+	if reader.Err != nil || len(key) != eventKeyBytes {
 		_, err := decodeEventValue(key, value)
 		return nil, err
 	}
@@ -43,9 +43,9 @@ func (a *eventArena) add(key, value []byte) (*storedEvent, error) {
 	a.stored = append(a.stored, stored)
 	added := &a.stored[len(a.stored)-1]
 
-	reader.err = a.decoder.Decode(added.event, reader.rest)
-	if reader.err == nil && header.recordings != nil {
-		reader.err = a.decodeRecordings(added, header)
+	reader.Err = a.decoder.Decode(added.event, reader.Rest)
+	if reader.Err == nil && header.recordings != nil {
+		reader.Err = a.decodeRecordings(added, header)
 	}
 	return added, reader.valueError("the event", key)
 }
@@ -53,14 +53,14 @@ func (a *eventArena) add(key, value []byte) (*storedEvent, error) {
 // decodeRecordings is like storedEvent.decodeRecordings, but doesn't allocate for a single
 // recording.
 func (a *eventArena) decodeRecordings(e *storedEvent, header eventHeader) error {
-	in := fieldReader{rest: header.recordings}
+	in := readFields(header.recordings)
 	first := recording{
-		importNumber: in.uvarint(), row: in.uvarint(),
+		importNumber: in.Uvarint(), row: in.Uvarint(),
 		at: e.event.OccurredAt, recordedAt: e.recordedAt,
 		undated: e.event.Undated, stamped: e.event.Stamped, caller: e.caller,
 	}
 
-	isSingle := in.err == nil && first.importNumber != 0 && len(in.rest)+len(header.replayed) == 0
+	isSingle := in.Err == nil && first.importNumber != 0 && len(in.Rest)+len(header.replayed) == 0
 	if !isSingle {
 		return e.decodeRecordings(header)
 	}

@@ -142,7 +142,7 @@ func (d *eventDater) dateReplay() (isEarlier bool) {
 	// under her customer number, without a timestamp. The replay is backdated to the original, so
 	// the opt-out still wins.
 	for _, submission := range event.SplitByPermission() {
-		first := d.firstOfPerson(&submission)
+		first := d.earliestInGroup(&submission)
 		noted := txn.erasedAt(key, s)(&submission)
 
 		// The earlier time is stored under a hash, like erased evidence, so later folds find it.
@@ -179,9 +179,9 @@ func (d *eventDater) dateReplayOfFutureEvent() {
 	}
 }
 
-// firstOfPerson returns the earliest time of a submission across the other ids of the subject's
+// earliestInGroup returns the earliest time of a submission across the other ids of the subject's
 // group, or the submission's own time if that is earlier.
-func (d *eventDater) firstOfPerson(event *consent.Event) consent.Time {
+func (d *eventDater) earliestInGroup(event *consent.Event) consent.Time {
 	txn, s := d.txn, d.subject
 
 	// Don't search histories for the originals of consents and confirmations. Their replays are

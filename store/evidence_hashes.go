@@ -8,6 +8,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/codec"
 )
 
 // An erasure removes the evidence of consents, and a restore loses the consents since the backup.
@@ -291,14 +292,14 @@ func readEvidence(from pebble.Reader, key []byte) ([]evidenceTime, error) {
 
 func decodeEvidence(key, value []byte) (times []evidenceTime, err error) {
 	in := readValue(value)
-	if len(key) != len(evidenceKey(Key{}, Key{})) || len(in.rest) == 0 {
-		in.fail(errTruncated)
+	if len(key) != len(evidenceKey(Key{}, Key{})) || len(in.Rest) == 0 {
+		in.Fail(codec.ErrTruncated)
 	}
 
-	for len(in.rest) > 0 && in.err == nil {
-		t := evidenceTime{consent.Time(in.uvarint()), consent.Time(in.uvarint())}
+	for len(in.Rest) > 0 && in.Err == nil {
+		t := evidenceTime{consent.Time(in.Uvarint()), consent.Time(in.Uvarint())}
 		if t.first < consent.MinTime || t.first > consent.MaxTime {
-			in.fail(errTruncated)
+			in.Fail(codec.ErrTruncated)
 		}
 		times = append(times, t)
 	}

@@ -17,11 +17,13 @@ import (
 // same on all replicas.
 
 const (
-	// minTogether is the number of out-of-order events at which folding switches to a batch.
-	// In-order events don't count, because they need no refold if the history can be summarized.
-	minTogether = 3
-	// maxSeparate is the number of backdated events above which even in-order events are batched.
-	maxSeparate = 8
+	// minLateEventsToBatch is the number of out-of-order events at which folding switches to a
+	// batch. In-order events don't count, because they need no refold if the history can be
+	// summarized.
+	minLateEventsToBatch = 3
+	// maxUnbatchedEvents is the number of backdated events above which even in-order events are
+	// batched.
+	maxUnbatchedEvents = 8
 	// maxShortHistory is the maximum length of a history that is cheap enough to refold per event.
 	maxShortHistory = 64
 )
@@ -36,7 +38,7 @@ func isOldEvent(event *consent.Event, now consent.Time) bool {
 
 // oldEvents returns the indexes of the events that satisfy isOldEvent, grouped by subject.
 func (w *WriteCommand) oldEvents(now consent.Time) map[Key][]int {
-	if len(w.Events) < minTogether {
+	if len(w.Events) < minLateEventsToBatch {
 		return nil
 	}
 
@@ -81,8 +83,8 @@ func (w *eventWriter) foldOldEvents(folds []eventFold, effects []consent.Effect)
 func (w *eventWriter) isBackfill(positions []int) bool {
 	txn, key := w.txn, w.write.Events[positions[0]].Key
 	s := txn.subject(key)
-	isFew := len(positions) <= maxSeparate
-	if isFew && w.write.countLate(positions, s.record.Newest()) < minTogether {
+	isFew := len(positions) <= maxUnbatchedEvents
+	if isFew && w.write.countLate(positions, s.record.Newest()) < minLateEventsToBatch {
 		return false
 	}
 
@@ -105,7 +107,7 @@ func (w *eventWriter) isBackfill(positions []int) bool {
 		newest = max(newest, stored.at)
 		return true
 	})
-	return w.write.countLate(positions, newest) >= minTogether
+	return w.write.countLate(positions, newest) >= minLateEventsToBatch
 }
 
 // countLate counts the out-of-order events at the given positions: those dated at or before newest,
@@ -192,7 +194,7 @@ func (b *backfill) record(s *pendingSubject, outcomes []consent.LateOutcome) {
 		}
 		if first := outcomes[i].ReplayOf; first >= 0 && inHistory[first] >= 0 {
 			recordings := folds[i].write.recordings(folds[i].position, txn.now)
-			s.recordAgain(&s.history[inHistory[first]], recordings...)
+			s.addRecordings(&s.history[inHistory[first]], recordings...)
 		}
 	}
 

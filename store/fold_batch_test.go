@@ -157,7 +157,7 @@ func TestLateEventsTakeOneFold(t *testing.T) {
 	}
 
 	one := costOf(1)
-	for _, count := range []int{minTogether, 30, 500} {
+	for _, count := range []int{minLateEventsToBatch, 30, 500} {
 		if got := costOf(count); got > 2*one {
 			t.Errorf("%d events cost %d, and one costs %d", count, got, one)
 		}

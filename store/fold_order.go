@@ -62,8 +62,8 @@ func isSelfLink(event *consent.Event) bool {
 	return event.Kind == consent.Linked && len(event.Linked) < 2
 }
 
-// maxSwitches is the number of events that putConsentsFirst sorts at once.
-const maxSwitches = 256
+// maxReorderedEvents is the number of events that putConsentsFirst sorts at once.
+const maxReorderedEvents = 256
 
 // putConsentsFirst moves consents ahead of opt-outs with the same id and timestamp, such as those
 // from one preference page. Opt-outs sort last on ties, so a consent folded after them would count
@@ -71,23 +71,23 @@ const maxSwitches = 256
 // permission.
 func putConsentsFirst(folds []eventFold) {
 	for start := 0; start < len(folds); {
-		end, limit := start+1, min(len(folds), start+maxSwitches)
-		for end < limit && joinsSwitches(folds[start:end], &folds[end]) {
+		end, limit := start+1, min(len(folds), start+maxReorderedEvents)
+		for end < limit && canReorderWith(folds[start:end], &folds[end]) {
 			end++
 		}
 
 		slices.SortStableFunc(folds[start:end], func(a, b eventFold) int {
-			return switchRank(a.event()) - switchRank(b.event())
+			return reorderRank(a.event()) - reorderRank(b.event())
 		})
 		start = end
 	}
 }
 
-// joinsSwitches reports whether putConsentsFirst may reorder next with the earlier events.
-func joinsSwitches(earlier []eventFold, next *eventFold) bool {
+// canReorderWith reports whether putConsentsFirst may reorder next with the earlier events.
+func canReorderWith(earlier []eventFold, next *eventFold) bool {
 	first, event := &earlier[0], next.event()
 	isSamePage := first.key == next.key && first.sentAt == next.sentAt
-	if !isSamePage || switchRank(first.event()) == 0 || switchRank(event) == 0 {
+	if !isSamePage || reorderRank(first.event()) == 0 || reorderRank(event) == 0 {
 		return false
 	}
 
@@ -97,8 +97,8 @@ func joinsSwitches(earlier []eventFold, next *eventFold) bool {
 	})
 }
 
-// switchRank is 1 for a valid consent, 2 for a refusal or a withdrawal, and 0 for any other event.
-func switchRank(event *consent.Event) int {
+// reorderRank is 1 for a valid consent, 2 for a refusal or a withdrawal, and 0 for any other event.
+func reorderRank(event *consent.Event) int {
 	switch {
 	case event.Kind == consent.Granted && !event.IsDenial():
 		return 1

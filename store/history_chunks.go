@@ -13,12 +13,12 @@ type chunkReader struct {
 	from pebble.Reader
 	long int // histories with more events are split into chunks
 	// handle receives each event once, in history[first:end]. The events outside that range are
-	// context: see decidingEvents.
+	// context: see contextEvents.
 	handle func(subject Key, history []storedEvent, first, end int) error
 
 	subject  Key
 	events   []storedEvent // the current chunk
-	deciding []storedEvent // context from decidingEvents; nil in the first chunk
+	deciding []storedEvent // context from contextEvents; nil in the first chunk
 }
 
 // add appends the ledger's next event, unless it is only retained as evidence.
@@ -48,10 +48,10 @@ func (r *chunkReader) endsChunkBefore(next consent.Time) bool {
 }
 
 // flushPart emits a non-final chunk of a history. On first use, it loads the context from
-// decidingEvents, which single-chunk histories don't need.
+// contextEvents, which single-chunk histories don't need.
 func (r *chunkReader) flushPart() (err error) {
 	if r.deciding == nil {
-		if r.deciding, err = decidingEvents(r.from, r.subject); err != nil {
+		if r.deciding, err = contextEvents(r.from, r.subject); err != nil {
 			return err
 		}
 	}
@@ -81,7 +81,7 @@ func (r *chunkReader) flush() error {
 	return r.handle(r.subject, history, before, before+n)
 }
 
-// decidingEvents returns the context that a restore or an erasure needs to decide which of a
+// contextEvents returns the context that a restore or an erasure needs to decide which of a
 // subject's events to keep (see consent.Survivors and consent.ErasureEffects):
 //
 //   - Attributes: a guardian's authorizations are kept along with a refusal, and a true value
@@ -89,7 +89,7 @@ func (r *chunkReader) flush() error {
 //   - Links and unlinks: a restore keeps an unlink only after a link that the backup lacks.
 //   - Retractions and their targets: whether a restore keeps one depends on the other.
 //   - The last use of each permission: a proof's retention period starts at that use.
-func decidingEvents(from pebble.Reader, subject Key) ([]storedEvent, error) {
+func contextEvents(from pebble.Reader, subject Key) ([]storedEvent, error) {
 	events := eventReader{reader: from}
 	first := subjectPrefix(nil, subject)
 	decides := func(kind consent.EventKind) bool {

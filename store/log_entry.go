@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/codec"
 )
 
 // The first release reads and writes entries of format 2:
@@ -86,7 +87,7 @@ func sealEntry(header []byte, commands [][]byte) []byte {
 	for _, command := range commands {
 		entry = appendBytes(entry, command)
 	}
-	return binary.LittleEndian.AppendUint32(entry, crc32.Checksum(entry, castagnoli))
+	return binary.LittleEndian.AppendUint32(entry, crc32.Checksum(entry, codec.Castagnoli))
 }
 
 // decodedEntry is a decoded log entry. In format 2, Now and DueBy equal Stamp.
@@ -105,24 +106,24 @@ func decodeEntry(entry []byte, known consent.Rules) (decodedEntry, error) {
 
 	body := entry[:len(entry)-checksumBytes]
 	checksum := binary.LittleEndian.Uint32(entry[len(body):])
-	if crc32.Checksum(body, castagnoli) != checksum {
+	if crc32.Checksum(body, codec.Castagnoli) != checksum {
 		return decodedEntry{}, fmt.Errorf("%w: checksum mismatch (%d bytes)", ErrEntry, len(entry))
 	}
 
-	reader := fieldReader{rest: body}
+	reader := readFields(body)
 	decoded := readEntryHeader(&reader, known)
 	decoded.commands = slices.Grow(decoded.commands, countCommands(reader))
-	for len(reader.rest) > 0 && reader.err == nil {
+	for len(reader.Rest) > 0 && reader.Err == nil {
 		// A truncated command is read as empty, so decodeCommand fails.
-		command, err := decodeCommand(reader.bytes(), known)
+		command, err := decodeCommand(reader.Bytes(), known)
 		if err != nil {
 			return decodedEntry{}, fmt.Errorf("%w: command %d: %w",
 				ErrEntry, len(decoded.commands), err)
 		}
 		decoded.commands = append(decoded.commands, command)
 	}
-	if reader.err != nil {
-		return decodedEntry{}, fmt.Errorf("%w: %w", ErrEntry, reader.err)
+	if reader.Err != nil {
+		return decodedEntry{}, fmt.Errorf("%w: %w", ErrEntry, reader.Err)
 	}
 	return decoded, nil
 }
@@ -130,7 +131,7 @@ func decodeEntry(entry []byte, known consent.Rules) (decodedEntry, error) {
 // countCommands counts the commands up to the first truncated one, on a copy of the reader.
 func countCommands(reader fieldReader) int {
 	count := 0
-	for len(reader.rest) > 0 && len(reader.bytes()) > 0 {
+	for len(reader.Rest) > 0 && len(reader.Bytes()) > 0 {
 		count++
 	}
 	return count
@@ -140,23 +141,23 @@ func countCommands(reader fieldReader) int {
 // the entry's format requires newer rules than known.
 func readEntryHeader(reader *fieldReader, known consent.Rules) (decoded decodedEntry) {
 	// Without support for SecondRules, format 3 is treated as an unknown future format.
-	switch format := reader.byte(); {
+	switch format := reader.Byte(); {
 	case format == plainFormat:
 		stamp := reader.time()
 		decoded.EntryTimes = EntryTimes{Stamp: stamp, Now: stamp, DueBy: stamp}
 	case format == clockedFormat && known >= consent.SecondRules:
 		decoded.clocked = true
-		reader.bytes() // the writer's version
+		reader.Bytes() // the writer's version
 		decoded.Stamp = readValidTime(reader)
 		decoded.Now = readValidTime(reader)
 		decoded.DueBy = readValidTime(reader)
 	case format > plainFormat:
 		// All future formats begin with the writer's version, so the error can name it.
-		reader.fail(&newerVersionError{
-			writer: string(reader.bytes()), item: fmt.Sprintf("an entry of format %d", format),
+		reader.Fail(&newerVersionError{
+			writer: string(reader.Bytes()), item: fmt.Sprintf("an entry of format %d", format),
 		})
 	default:
-		reader.fail(fmt.Errorf("unknown entry format %d", format))
+		reader.Fail(fmt.Errorf("unknown entry format %d", format))
 	}
 	return decoded
 }
@@ -164,8 +165,8 @@ func readEntryHeader(reader *fieldReader, known consent.Rules) (decoded decodedE
 // readValidTime reads a timestamp, and fails if it is outside the valid range for events.
 func readValidTime(reader *fieldReader) consent.Time {
 	t := reader.time()
-	if reader.err == nil && (t < consent.MinTime || t > consent.MaxTime) {
-		reader.fail(fmt.Errorf(
+	if reader.Err == nil && (t < consent.MinTime || t > consent.MaxTime) {
+		reader.Fail(fmt.Errorf(
 			"timestamp %d is outside the years 1970 to 2248: correct the leader's clock", t))
 	}
 	return t

@@ -52,7 +52,7 @@ func decodeMeta(value []byte) (meta, error) {
 	var m meta
 	var reader fieldReader
 	if len(value) > 0 && value[0] == loweredFormat {
-		reader = fieldReader{rest: value[1:]}
+		reader = readFields(value[1:])
 		m.formerBound.bound = reader.milliseconds()
 		m.formerBound.loweredAt = reader.uint64()
 	} else {
@@ -73,18 +73,18 @@ func decodeMeta(value []byte) (meta, error) {
 // indicates whether a check value is present: the check value and the epochs are multiples of eight
 // bytes, whereas a missing check value is encoded as one zero byte.
 func (m *meta) readKeyCheckAndEpochs(reader *fieldReader) {
-	if len(reader.rest) == 0 {
+	if len(reader.Rest) == 0 {
 		return
 	}
 
-	m.hasKeyCheck = len(reader.rest)%8 == 0
+	m.hasKeyCheck = len(reader.Rest)%8 == 0
 	if m.hasKeyCheck {
 		m.keyCheck = reader.array()
-	} else if separator := reader.byte(); separator != 0 {
-		reader.fail(errors.New("invalid key check field"))
+	} else if separator := reader.Byte(); separator != 0 {
+		reader.Fail(errors.New("invalid key check field"))
 	}
 
-	for reader.err == nil && len(reader.rest) > 0 {
+	for reader.Err == nil && len(reader.Rest) > 0 {
 		m.endedEpochs = append(m.endedEpochs, reader.uint64())
 	}
 }

@@ -32,8 +32,8 @@ type pacedCompactions struct {
 	awaiting atomic.Int64              // number of callers that have suspended throttling
 }
 
-// hurry lets compactions run at full speed until end is called.
-func (fs *pacedCompactions) hurry() (end func()) {
+// suspendThrottling lets compactions run at full speed until end is called.
+func (fs *pacedCompactions) suspendThrottling() (end func()) {
 	fs.awaiting.Add(1)
 	return func() { fs.awaiting.Add(-1) }
 }

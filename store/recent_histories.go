@@ -163,7 +163,7 @@ func (c recentHistories) publish(index uint64, subjects map[Key]*pendingSubject)
 			continue
 		}
 
-		if next := h.after(index, key, s); next != nil {
+		if next := h.withEntryChanges(index, key, s); next != nil {
 			c.put(key, next)
 		} else {
 			c.cache.Delete(key)
@@ -171,8 +171,9 @@ func (c recentHistories) publish(index uint64, subjects map[Key]*pendingSubject)
 	}
 }
 
-// after returns the cached history updated with an entry's changes, or nil if it must be evicted.
-func (h *recentHistory) after(index uint64, key Key, s *pendingSubject) *recentHistory {
+// withEntryChanges returns the cached history updated with an entry's changes, or nil if it must be
+// evicted.
+func (h *recentHistory) withEntryChanges(index uint64, key Key, s *pendingSubject) *recentHistory {
 	next := *h
 	next.asOf = index
 	if h.state == indexed {

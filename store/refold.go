@@ -73,7 +73,7 @@ func refoldLong(
 	}
 
 	// This loads the history only if it is short enough.
-	txn.loadTogether(maxLateHistory, key)
+	txn.loadHistories(maxLateHistory, key)
 	if subject.loaded {
 		return false
 	}

@@ -143,7 +143,7 @@ func (b *refoldBatch) add(key Key, hasLinks bool) (hasRoom bool, err error) {
 		return err == nil && b.take(key, work, 0), err
 	}
 
-	id, err := b.describe(key, b.inOrder)
+	id, err := b.linkedWorkOf(key, b.inOrder)
 	if err != nil {
 		return false, err
 	}
@@ -172,7 +172,7 @@ func (b *refoldBatch) addLinked(key Key, id *linkedWork) (hasRoom bool, err erro
 
 	affected := []*linkedWork{id}
 	for _, l := range id.others {
-		other, err := b.describe(l.Key, b.byLink)
+		other, err := b.linkedWorkOf(l.Key, b.byLink)
 		if err != nil {
 			return false, err
 		}
@@ -211,8 +211,8 @@ func (b *refoldBatch) take(key Key, folds, merges int) bool {
 	return true
 }
 
-// describe returns an id's linkedWork, loading it on first use.
-func (b *refoldBatch) describe(key Key, from *subjectReader) (id *linkedWork, err error) {
+// linkedWorkOf returns an id's linkedWork, loading it on first use.
+func (b *refoldBatch) linkedWorkOf(key Key, from *subjectReader) (id *linkedWork, err error) {
 	if known := b.linked[key]; known != nil {
 		return known, nil
 	}

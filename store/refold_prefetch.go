@@ -41,7 +41,8 @@ func sortedKeys(keys []Key) []Key {
 	return slices.Compact(keys)
 }
 
-// prefetchAdjacent is like loadAhead, for sorted subjects that are mostly adjacent in the ledger.
+// prefetchAdjacent is like prefetchHistories, for sorted subjects that are mostly adjacent in the
+// ledger.
 func prefetchAdjacent(txn *entryTxn, subjects []Key) (err error) {
 	reader, err := newSubjectReader(txn.reader, adjacent)
 	if err != nil {

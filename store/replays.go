@@ -133,7 +133,7 @@ func (p *replayPruner) replaceReplay(foldCtx consent.FoldContext) {
 
 		// Move the replay's recordings to the original, so that undoing the original's import
 		// doesn't remove the event.
-		s.recordAgain(first, previous.recordings...)
+		s.addRecordings(first, previous.recordings...)
 		s.removeReplay(previous)
 		return
 	}

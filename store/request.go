@@ -145,14 +145,14 @@ func decodeOutcome(key, value []byte) (outcome, error) {
 	reader := readValue(value)
 	var decoded outcome
 	decoded.payload = payloadHash(reader.array())
-	decoded.index = reader.uvarint()
-	decoded.stamp = consent.Time(reader.uvarint())
-	decoded.version = int64(reader.uvarint())
+	decoded.index = reader.Uvarint()
+	decoded.stamp = consent.Time(reader.Uvarint())
+	decoded.version = int64(reader.Uvarint())
 
 	if isOfPolicy := decoded.version != 0; isOfPolicy {
 		decoded.changed = reader.bool()
 	}
-	for _, effect := range reader.rest {
+	for _, effect := range reader.Rest {
 		decoded.effects = append(decoded.effects, consent.Effect(effect))
 	}
 	return decoded, reader.valueError("the outcome of request", key)

@@ -12,17 +12,17 @@ func LargePieceRules(entry []byte) (rules consent.Rules, found bool) {
 		return 0, false
 	}
 
-	reader := fieldReader{rest: entry[:len(entry)-checksumBytes]}
+	reader := readFields(entry[:len(entry)-checksumBytes])
 	readEntryHeader(&reader, consent.NewestRules)
-	for len(reader.rest) > 0 && reader.err == nil {
-		command := fieldReader{rest: reader.bytes()}
-		if len(command.rest) < largePieceBytes {
+	for len(reader.Rest) > 0 && reader.Err == nil {
+		command := readFields(reader.Bytes())
+		if len(command.Rest) < largePieceBytes {
 			continue
 		}
 
 		var headers commandHeaders
 		headers.read(&command, consent.NewestRules)
-		if command.err == nil && headers.kind == kindRestore {
+		if command.Err == nil && headers.kind == kindRestore {
 			return headers.rules, true
 		}
 	}

@@ -58,7 +58,7 @@ func (p *restoreProgress) addWritten(pairBytes int) {
 	}
 
 	const lengthBytes = 2                        // typical size of the two length prefixes
-	p.written += uint64(pairBytes + lengthBytes) //nolint:gosec // a length
+	p.written += uint64(pairBytes + lengthBytes) //nolint:gosec // bounded length
 	p.reach(writingLedger, float64(p.written)/float64(p.size))
 }
 

@@ -407,7 +407,7 @@ func (k *survivorKeeper) writeSurvivor(
 	}}
 
 	if existing, found := inBackup[original.event.ID()]; found {
-		txn.subject(k.subject).recordAgain(&existing, w.recordings(0, txn.now)...)
+		txn.subject(k.subject).addRecordings(&existing, w.recordings(0, txn.now)...)
 		return
 	}
 

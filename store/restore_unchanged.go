@@ -29,8 +29,8 @@ func (h *historyCopy) add(key, value []byte) {
 
 // each calls f for the pairs in order, until f returns an error.
 func (h *historyCopy) each(f func(key, value []byte) error) error {
-	for in := (fieldReader{rest: h.data}); len(in.rest) > 0; {
-		if err := f(in.bytes(), in.bytes()); err != nil {
+	for in := readFields(h.data); len(in.Rest) > 0; {
+		if err := f(in.Bytes(), in.Bytes()); err != nil {
 			return err
 		}
 	}
@@ -44,12 +44,12 @@ func (h *historyCopy) hasSameEvents(other *historyCopy) bool {
 		return false
 	}
 
-	a, b := fieldReader{rest: h.data}, fieldReader{rest: other.data}
-	for len(a.rest) > 0 {
-		keyA, keyB := a.bytes(), b.bytes()
+	a, b := readFields(h.data), readFields(other.data)
+	for len(a.Rest) > 0 {
+		keyA, keyB := a.Bytes(), b.Bytes()
 		hasSameTime := len(keyA) == eventKeyBytes && len(keyB) == eventKeyBytes &&
 			eventTime(keyA) == eventTime(keyB)
-		if !hasSameTime || !bytes.Equal(a.bytes(), b.bytes()) {
+		if !hasSameTime || !bytes.Equal(a.Bytes(), b.Bytes()) {
 			return false
 		}
 	}

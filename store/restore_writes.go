@@ -83,11 +83,11 @@ func (q *writeQueue) applyTo(
 			}
 		}
 
-		entries := fieldReader{rest: q.unread}
-		entry := entries.bytes()
-		q.unread = entries.rest
+		entries := readFields(q.unread)
+		entry := entries.Bytes()
+		q.unread = entries.Rest
 
-		events, err := s.writeEntryAgain(restored, entry)
+		events, err := s.applyQueuedEntry(restored, entry)
 		if err != nil {
 			return err
 		}
@@ -96,10 +96,10 @@ func (q *writeQueue) applyTo(
 	return nil
 }
 
-// writeEntryAgain applies a writeQueue entry to the restored state, and returns its event count.
-func (s *Store) writeEntryAgain(restored *state, entry []byte) (events int, err error) {
-	in := fieldReader{rest: entry}
-	index := in.uvarint()
+// applyQueuedEntry applies a writeQueue entry to the restored state, and returns its event count.
+func (s *Store) applyQueuedEntry(restored *state, entry []byte) (events int, err error) {
+	in := readFields(entry)
+	index := in.Uvarint()
 	times := EntryTimes{Stamp: in.time(), Now: in.time(), DueBy: in.time()}
 	clocked := in.bool()
 
@@ -115,9 +115,9 @@ func (s *Store) writeEntryAgain(restored *state, entry []byte) (events int, err 
 		txn.ordinal = 1 << 31
 	}
 
-	for len(in.rest) > 0 {
-		command, commandErr := decodeCommand(in.bytes(), s.options.Rules.Newest)
-		first, outcomeErr := decodeOutcome(nil, in.bytes())
+	for len(in.Rest) > 0 {
+		command, commandErr := decodeCommand(in.Bytes(), s.options.Rules.Newest)
+		first, outcomeErr := decodeOutcome(nil, in.Bytes())
 		if err := errors.Join(commandErr, outcomeErr); err != nil {
 			return 0, err
 		}
@@ -133,7 +133,7 @@ func (s *Store) writeEntryAgain(restored *state, entry []byte) (events int, err 
 		// Copy the outcome, so that a retry after the restore still returns the original result.
 		txn.outcomes = append(txn.outcomes, executedRequest{command.Write.RequestID, first})
 	}
-	txn.fail(in.err)
+	txn.fail(in.Err)
 
 	if err := mergeAndCommit(txn); err != nil {
 		return 0, err

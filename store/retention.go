@@ -321,10 +321,10 @@ func (s *Store) CheckPastKnown(t *consent.Tenant, keys []Key, at consent.Time) e
 		err := scanSubjects(st.ledger.db, keys, func(_ int, _, value []byte) error {
 			header, stored, _ := readEventHeader(value)
 			firstRecorded = min(firstRecorded, stored.recordedAt)
-			if header.err == nil && at >= state.KnownFrom(firstRecorded) {
+			if header.Err == nil && at >= state.KnownFrom(firstRecorded) {
 				return errStop
 			}
-			return header.err
+			return header.Err
 		})
 		if knownFrom := state.KnownFrom(firstRecorded); err == nil && at < knownFrom {
 			return fmt.Errorf("%w: no events found for this id at that time, but "+

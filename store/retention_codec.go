@@ -44,9 +44,9 @@ func decodeRetention(key, value []byte) (retention.Tenant, error) {
 		FirstDeletion: in.time(), LastDeletion: in.time(),
 	}
 
-	for in.err == nil && len(in.rest) > 0 {
+	for in.Err == nil && len(in.Rest) > 0 {
 		t.Traces = append(t.Traces, retention.Trace{
-			Kind: consent.NameKind(in.byte()), Name: string(in.bytes()),
+			Kind: consent.NameKind(in.Byte()), Name: string(in.Bytes()),
 			IsOptOut: in.bool(), Newest: in.time(),
 		})
 	}
@@ -96,16 +96,16 @@ func appendRetentionCommand(dst []byte, c *retention.Command) []byte {
 
 // decodeRetentionCommand decodes the fields of a retention command.
 func decodeRetentionCommand(in *fieldReader) *retention.Command {
-	step := retention.Step(in.byte())
+	step := retention.Step(in.Byte())
 	epoch := in.uint64()
-	tenant := in.uvarint()
+	tenant := in.Uvarint()
 	if step >= retention.Steps || tenant > consent.MaxTenant {
-		in.fail(fmt.Errorf("unknown retention step %d or tenant %d: upgrade consentd",
+		in.Fail(fmt.Errorf("unknown retention step %d or tenant %d: upgrade consentd",
 			step, tenant))
 	}
 
 	return &retention.Command{
 		Step: step, Epoch: epoch, Tenant: uint32(tenant), //nolint:gosec // checked above
-		Policy: in.varint(), Floor: in.time(), Scanned: in.uvarint(), Subjects: in.remainingKeys(),
+		Policy: in.Varint(), Floor: in.time(), Scanned: in.Uvarint(), Subjects: in.remainingKeys(),
 	}
 }

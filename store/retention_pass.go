@@ -278,7 +278,7 @@ func (p *deletionPass) flush(batch *deletionBatch) error {
 	}
 	p.proposed += len(command.Subjects)
 
-	if !p.shouldRest(command) {
+	if !p.shouldPause(command) {
 		return nil
 	}
 	return ctxsleep.For(p.ctx, min(deletionRestFactor*time.Since(began), maxDeletionRest))
@@ -298,8 +298,8 @@ func (p *deletionPass) isObsolete(command retention.Command) bool {
 	return true
 }
 
-// shouldRest reports whether the pass should pause after a command.
-func (p *deletionPass) shouldRest(command retention.Command) bool {
+// shouldPause reports whether the pass should pause after a command.
+func (p *deletionPass) shouldPause(command retention.Command) bool {
 	switch pacer := p.store.options.Pacer; {
 	case pacer == nil:
 		return false

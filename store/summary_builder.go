@@ -63,7 +63,7 @@ func (z summarizer) loadOrSummarize(event *consent.Event, foldCtx consent.FoldCo
 	}()
 
 	// Load the history if it is short. A history with evidence hashes can't be summarized.
-	txn.loadTogether(4*txn.minSummarized, key)
+	txn.loadHistories(4*txn.minSummarized, key)
 	if s.loaded || len(s.newHashes) > 0 || txn.hasHashes(key, s) {
 		return
 	}

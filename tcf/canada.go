@@ -20,7 +20,7 @@ const (
 	expressAt       = 151
 	impliedAt       = expressAt + purposeCount
 	canadaVendorsAt = impliedAt + purposeCount
-	canadaFirst     = 1 // the only supported section version
+	canadaVersion   = 1 // the only supported section version
 )
 
 // Counts reports whether the section's consents are valid at the given time. Like those in a TC
@@ -52,7 +52,7 @@ func ParseCanada(text string) (c Canada, err error) {
 	}
 
 	in := cursor{segment: core}
-	if in.take(charBits) != canadaFirst {
+	if in.take(charBits) != canadaVersion {
 		return c, ErrSection
 	}
 

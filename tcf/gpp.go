@@ -148,15 +148,15 @@ func (r *idRanges) next() bool {
 	return !r.in.short
 }
 
-// maxPlaces limits the length of a Fibonacci-coded number, well beyond any real id.
-const maxPlaces = 24
+// maxFibonacciBits limits the length of a Fibonacci-coded number, well beyond any real id.
+const maxFibonacciBits = 24
 
 // takeFibonacci reads a Fibonacci-coded number. Successive bits have the weights 1, 2, 3, 5, 8 and
 // so on, and a second consecutive 1 terminates the number. For example, 1011 encodes 4.
 func (c *cursor) takeFibonacci() (number int) {
 	value, next := 1, 2
 	previousBit := 0
-	for range maxPlaces {
+	for range maxFibonacciBits {
 		bit := c.take(1)
 		if c.short {
 			return 0
@@ -170,7 +170,7 @@ func (c *cursor) takeFibonacci() (number int) {
 		previousBit = bit
 	}
 
-	// Treat a number longer than maxPlaces as truncated input.
+	// Treat a number longer than maxFibonacciBits as truncated input.
 	c.short = true
 	return 0
 }

@@ -88,7 +88,8 @@ func (r *rangeReader) decodeFibonacci() {
 	}
 
 	for r.n = 0; ranges.next(); r.n++ {
-		// The conversions can't overflow: 4,095 deltas of up to maxPlaces digits fit in 30 bits.
+		// The conversions can't overflow: 4,095 deltas of up to maxFibonacciBits digits fit in 30
+		// bits.
 		r.batch[r.n] = idRange{uint32(ranges.first), uint32(ranges.last)} //nolint:gosec // as above
 	}
 	r.cursor = ranges.in

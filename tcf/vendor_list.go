@@ -124,7 +124,7 @@ func (s *vendorSet) amongBits(ids []uint32) (found uint64) {
 		if uint(id) > last {
 			break
 		}
-		found |= in.digit(before+uint(id)) << (uint(i) % wordBits) //nolint:gosec // an index
+		found |= in.digit(before+uint(id)) << (uint(i) % wordBits) //nolint:gosec // valid index
 	}
 	return found
 }
@@ -185,7 +185,7 @@ func (r *restricted) of(at int) (rules Restriction) {
 
 // among returns a purpose's restrictions for an ascending list of vendors.
 func (r *restrictions) among(purpose int, ids []uint32) (found restricted) {
-	r.about(purpose, func(kind Restriction, vendors vendorSet) {
+	r.forPurpose(purpose, func(kind Restriction, vendors vendorSet) {
 		switch kind {
 		case NotAllowed:
 			vendors.addAmong(&found.notAllowed, ids)

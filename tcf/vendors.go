@@ -172,8 +172,8 @@ func (r *restrictions) kindsOf(purpose int) Restriction {
 	return r.byPurpose[slotOf(purpose)].kinds
 }
 
-// about calls yield for each restriction on a purpose.
-func (r *restrictions) about(purpose int, yield func(kind Restriction, vendors vendorSet)) {
+// forPurpose calls yield for each restriction on a purpose.
+func (r *restrictions) forPurpose(purpose int, yield func(kind Restriction, vendors vendorSet)) {
 	slot := slotOf(purpose)
 	c := cursor{segment: r.in, at: int(r.byPurpose[slot].at)}
 	for left := r.byPurpose[slot].n; left > 0; {
@@ -210,7 +210,7 @@ const (
 )
 
 func (r *restrictions) of(purpose, vendor int) (found Restriction) {
-	r.about(purpose, func(kind Restriction, vendors vendorSet) {
+	r.forPurpose(purpose, func(kind Restriction, vendors vendorSet) {
 		if vendors.has(vendor) {
 			found |= kind
 		}

@@ -30,12 +30,12 @@ const (
 // row compares a benchmark's results in the working tree and in an earlier commit. Ratios are
 // relative to the benchmark's baseline. Missing values are NaN.
 type row struct {
-	name                      string
-	allocs, allocsBefore      float64
-	bytes, bytesBefore        float64
-	ratio, ratioBefore, times float64 // medians; times is the slowdown, ratio/ratioBefore
-	limit                     float64
-	verdict                   string
+	name                               string
+	allocs, allocsBefore               float64
+	bytes, bytesBefore                 float64
+	ratio, ratioBefore, slowdownFactor float64 // medians; times is the slowdown, ratio/ratioBefore
+	limit                              float64
+	verdict                            string
 }
 
 // judge compares the working tree's results with their limits, and with an earlier commit's results
@@ -46,7 +46,7 @@ func judge(here, before []outcome, comparisons []comparison) ([]row, error) {
 	isCompared := map[string]bool{}
 	for _, c := range comparisons {
 		for _, name := range []string{c.name, c.baseline} {
-			if len(having(here, name)) == 0 {
+			if len(outcomesWith(here, name)) == 0 {
 				return nil, missingError(name)
 			}
 			isCompared[name] = true
@@ -69,15 +69,15 @@ func missingError(name string) error {
 
 // judgeOne compares one benchmark with its limit and, if available, its earlier result.
 func judgeOne(here, before []outcome, c comparison) row {
-	here = having(having(here, c.name), c.baseline)
-	before = having(having(before, c.name), c.baseline)
+	here = outcomesWith(outcomesWith(here, c.name), c.baseline)
+	before = outcomesWith(outcomesWith(before, c.name), c.baseline)
 
 	allocs, bytes, isFractional := aboveBaseline(here, c)
 	ratios := ratiosOf(here, c)
 	missing := math.NaN()
 	r := row{
 		name: c.name, allocs: allocs, bytes: bytes, ratio: median(ratios), limit: c.limit,
-		allocsBefore: missing, bytesBefore: missing, ratioBefore: missing, times: missing,
+		allocsBefore: missing, bytesBefore: missing, ratioBefore: missing, slowdownFactor: missing,
 		verdict: verdictFine,
 	}
 	if r.ratio > c.limit && fastestRatio(here, c) > c.limit {
@@ -91,7 +91,7 @@ func judgeOne(here, before []outcome, c comparison) row {
 	r.allocsBefore, r.bytesBefore, wasFractional = aboveBaseline(before, c)
 	ratiosBefore := ratiosOf(before, c)
 	r.ratioBefore = median(ratiosBefore)
-	r.times = medianQuotient(ratios, ratiosBefore)
+	r.slowdownFactor = medianQuotient(ratios, ratiosBefore)
 
 	// A rounded number of allocations can't be compared with a fractional one.
 	areComparable := isFractional == wasFractional
@@ -104,9 +104,9 @@ func judgeOne(here, before []outcome, c comparison) row {
 	case r.verdict == verdictLimit:
 	case areComparable && r.allocs > r.allocsBefore+allocsRoom:
 		r.verdict = verdictMore
-	case r.bytes > r.bytesBefore+bytesTolerance+bytesRoom(before, c.name):
+	case r.bytes > r.bytesBefore+bytesTolerance+allowedBytesIncrease(before, c.name):
 		r.verdict = verdictBytes
-	case r.times > ratioFactor && isSlowerAtBest(here, before, c):
+	case r.slowdownFactor > ratioFactor && isSlowerAtBest(here, before, c):
 		r.verdict = verdictSlow
 	}
 	return r
@@ -121,9 +121,9 @@ func medianQuotient(ratios, ratiosBefore []float64) float64 {
 	return median(quotients)
 }
 
-// bytesRoom returns the tolerated increase in bytes per operation, which is proportional to the
-// earlier result.
-func bytesRoom(before []outcome, name string) float64 {
+// allowedBytesIncrease returns the tolerated increase in bytes per operation, which is proportional
+// to the earlier result.
+func allowedBytesIncrease(before []outcome, name string) float64 {
 	allocs, bytes, _ := allocations(before, name)
 	if allocs == 1 {
 		// One more byte can push a single allocation into the next size class.
@@ -189,8 +189,8 @@ func median(of []float64) float64 {
 	return (sorted[(len(sorted)-1)/2] + sorted[len(sorted)/2]) / 2
 }
 
-// having returns the outcomes that include the named benchmark.
-func having(of []outcome, name string) []outcome {
+// outcomesWith returns the outcomes that include the named benchmark.
+func outcomesWith(of []outcome, name string) []outcome {
 	return slices.DeleteFunc(slices.Clone(of), func(o outcome) bool { return o[name] == nil })
 }
 
@@ -203,7 +203,8 @@ func show(w io.Writer, rows []row) {
 	for _, r := range rows {
 		fmt.Fprintf(t, "%s\t%s\t%s\t%s\t%s\t%sx\t%s\n", r.name,
 			change(r.allocsBefore, r.allocs, ""), change(r.bytesBefore, r.bytes, ""),
-			change(r.ratioBefore, r.ratio, "x"), figure(r.times), figure(r.limit), r.verdict)
+			change(r.ratioBefore, r.ratio, "x"), figure(r.slowdownFactor), figure(r.limit),
+			r.verdict)
 	}
 	_ = t.Flush()
 }

@@ -178,7 +178,7 @@ func TestJudgeMeasuredAgain(t *testing.T) {
 	before := append(turns(0, 0, 200, 200, 200), outcome{}, outcome{})
 	before = append(before, turns(0, 0, 200, 200, 200, 200)...)
 	rows, err := judge(here, before, []comparison{toMap})
-	if err != nil || rows[0].verdict != verdictFine || rows[0].times != 1 {
+	if err != nil || rows[0].verdict != verdictFine || rows[0].slowdownFactor != 1 {
 		t.Errorf("%+v, %v, want as fast as before", rows, err)
 	}
 }

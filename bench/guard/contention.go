@@ -84,7 +84,7 @@ func judgeContention(of []outcome, processors int) ([]contention, error) {
 	limit := max(1.6, 0.75*float64(processors))
 	var rows []contention
 	for _, name := range parallelBenchmarks {
-		measured := having(of, name)
+		measured := outcomesWith(of, name)
 		if len(measured) == 0 {
 			return nil, missingError(name)
 		}

@@ -105,11 +105,11 @@ func repeat(interval time.Duration, done <-chan struct{}, f func()) {
 // randomGroup returns the number of the first id in a random group.
 func (l *load) randomGroup() int {
 	groups := l.people.Size / population.GroupSize
-	return rand.IntN(groups) * population.GroupSize //nolint:gosec // a load
+	return rand.IntN(groups) * population.GroupSize //nolint:gosec // test data
 }
 
 func (l *load) check(ctx context.Context, member *replica) {
-	i := l.randomGroup() + 1 + rand.IntN(population.GroupSize-1) //nolint:gosec // a load
+	i := l.randomGroup() + 1 + rand.IntN(population.GroupSize-1) //nolint:gosec // test data
 	permission, want := l.people.Check(i)
 
 	began := time.Now()

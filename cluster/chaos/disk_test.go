@@ -113,7 +113,7 @@ func (r *run) writeSome(calls int) {
 	r.t.Helper()
 	ctx, cancel := context.WithTimeout(r.t.Context(), waitTimeout)
 	defer cancel()
-	r.load.calm = ctx
+	r.load.retryCtx = ctx
 	for i := range calls {
 		c := r.load.caller(i, 'd')
 		c.name += time.Now().Format("150405.000000000")

@@ -70,7 +70,7 @@ type Load struct {
 
 	mu sync.Mutex // guards the maps during Run
 	// Once the calm context is done, workers stop retrying writes with an unknown outcome.
-	calm context.Context
+	retryCtx context.Context
 }
 
 // A write with an unknown outcome is abandoned with probability 1/abandonOneIn after each attempt,
@@ -80,7 +80,7 @@ const abandonOneIn = 5
 // Run generates load until ctx is done. Writes with an unknown outcome are retried until the calm
 // context is done. Run returns when all workers have exited.
 func (l *Load) Run(ctx, calm context.Context) {
-	l.calm = calm
+	l.retryCtx = calm
 	var callers sync.WaitGroup
 	for i := range l.Writers {
 		c := l.caller(i, 'w')
@@ -186,10 +186,10 @@ func (c *caller) write(context.Context) {
 
 		// An unknown outcome stays unknown until a retry succeeds, because a rejected retry says
 		// nothing about earlier attempts.
-		if o.Outcome != Unknown || c.rng.IntN(abandonOneIn) == 0 || c.calm.Err() != nil {
+		if o.Outcome != Unknown || c.rng.IntN(abandonOneIn) == 0 || c.retryCtx.Err() != nil {
 			break
 		}
-		_ = ctxsleep.For(c.calm, 20*time.Millisecond) // avoids a busy loop of rejected calls
+		_ = ctxsleep.For(c.retryCtx, 20*time.Millisecond) // avoids a busy loop of rejected calls
 	}
 
 	c.Recorder.Add(o)

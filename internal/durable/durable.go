@@ -174,7 +174,7 @@ func (o ownedFS) chown(path string) {
 	if err != nil {
 		return
 	}
-	defer root.Close() //nolint:errcheck // it was only read
+	defer root.Close() //nolint:errcheck // read-only
 	if within, err := filepath.Rel(o.base, path); err == nil {
 		_ = root.Lchown(within, o.user, o.group)
 	}

@@ -220,8 +220,8 @@ func withVersion(line string, version int) string {
 	}
 }
 
-// hasSameRest reports whether two valid policies are equal apart from tcf.vendors.
-func hasSameRest(a, b []byte) bool {
+// equalExceptVendors reports whether two valid policies are equal apart from tcf.vendors.
+func equalExceptVendors(a, b []byte) bool {
 	var rests [2]map[string]any
 	for i, document := range [][]byte{a, b} {
 		if yaml.Unmarshal(document, &rests[i]) != nil {

@@ -140,17 +140,17 @@ func (l *List) changes(ids []int, inPolicy map[int]tcf.Registration) (changes []
 			change.After = &after.Registration
 		}
 		if isInPolicy && isInList {
-			noteGains(&before, change.After, l.Version)
+			recordSinceVersions(&before, change.After, l.Version)
 		}
 		changes = append(changes, change)
 	}
 	return changes
 }
 
-// noteGains records the list version in which a vendor registered each purpose, or made it
-// flexible. Existing registrations keep their version. New ones get listVersion, because older TC
-// strings don't cover them.
-func noteGains(before, after *tcf.Registration, listVersion int) {
+// recordSinceVersions records the list version in which a vendor registered each purpose, or made
+// it flexible. Existing registrations keep their version. New ones get listVersion, because older
+// TC strings don't cover them.
+func recordSinceVersions(before, after *tcf.Registration, listVersion int) {
 	version := uint16(listVersion) //nolint:gosec // Read has checked it
 	sameBasis := before.Consent&after.Consent | before.Interest&after.Interest
 
@@ -186,7 +186,8 @@ func verify(original, edited []byte, vendors map[int]tcf.Registration) (*consent
 	if err != nil {
 		return nil, fmt.Errorf("the policy would become invalid: %s", err.Error())
 	}
-	if !maps.EqualFunc(entriesOf(policy), vendors, isIdentical) || !hasSameRest(original, edited) {
+	if !maps.EqualFunc(entriesOf(policy), vendors, isIdentical) || !equalExceptVendors(original,
+		edited) {
 		return nil, errLayout
 	}
 	return policy, nil

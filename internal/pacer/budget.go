@@ -19,10 +19,10 @@ const (
 
 	// chargeInterval is how much work a loop does between charges. Each charge costs a system call.
 	chargeInterval = 500 * time.Microsecond
-	// budgetMemory is how long the budget stays active after a check. It is much longer than the
+	// budgetActiveFor is how long the budget stays active after a check. It is much longer than the
 	// pacer's counting window, because an exhausted quota would stall even an occasional check for
 	// most of a period.
-	budgetMemory = 10 * time.Second
+	budgetActiveFor = 10 * time.Second
 )
 
 // cpuBudget keeps the process below its CPU quota by delaying bulk work. It is a token bucket of
@@ -56,7 +56,7 @@ func (b *cpuBudget) setQuota(quota cgroup.CPUQuota) {
 	}
 }
 
-// noteChecks activates the budget until now+budgetMemory, if there is a CPU quota.
+// noteChecks activates the budget until now+budgetActiveFor, if there is a CPU quota.
 func (b *cpuBudget) noteChecks(now time.Duration, s scheduler) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -64,7 +64,7 @@ func (b *cpuBudget) noteChecks(now time.Duration, s scheduler) {
 	if b.quota.Cores == 0 {
 		return
 	}
-	b.activeUntil = now + budgetMemory
+	b.activeUntil = now + budgetActiveFor
 	if !b.isActive.Swap(true) {
 		b.cpuTime = s.cpuTime()
 		b.debt = 0

@@ -225,7 +225,7 @@ func TestBudgetFollowsChanges(t *testing.T) {
 		}
 
 		l.checkInterval = 0
-		time.Sleep(budgetMemory)
+		time.Sleep(budgetActiveFor)
 		want("the last check", 1)
 	})
 }
@@ -253,7 +253,7 @@ func TestEntriesIgnoreBudget(t *testing.T) {
 		defer end()
 
 		const total = 100 * step
-		began, loop := time.Now(), c.pacer.ImportLoop(throttledWrite)
+		began, loop := time.Now(), c.pacer.ImportLoop(throttledBatchSize)
 		work(&loop, total)
 		if took := time.Since(began); took != total {
 			t.Errorf("%s of work took %s", total, took)

@@ -11,9 +11,9 @@ import (
 )
 
 const (
-	// throttledWrite is a throttled import's batch size, in events. It is large enough for any
+	// throttledBatchSize is a throttled import's batch size, in events. It is large enough for any
 	// single row.
-	throttledWrite = 64
+	throttledBatchSize = 64
 	// fullWrite is the typical number of events per write for an unthrottled import.
 	fullWrite = 1000
 	// restFactor is the pause after a throttled write, as a multiple of the write's duration.
@@ -28,7 +28,7 @@ const (
 	distantRoundTrip = 2 * maxRest
 	// distantEventInterval is a throttled import's minimum time per event when the round-trip time
 	// exceeds distantRoundTrip.
-	distantEventInterval = maxRest / throttledWrite
+	distantEventInterval = maxRest / throttledBatchSize
 
 	// eventWork is the estimated CPU time per event, charged to the budget before a write.
 	eventWork = 30 * time.Microsecond
@@ -98,7 +98,7 @@ func (p *Pacer) WriteSize(most int) int {
 
 	roundTrip := p.imports.roundTrip.min()
 	if roundTrip < distantRoundTrip {
-		return min(most, throttledWrite)
+		return min(most, throttledBatchSize)
 	}
 
 	// An import's batches are written one round trip at a time, so use larger batches on slower
@@ -133,7 +133,7 @@ func (p *Pacer) BeginWrite(ctx context.Context) (end func(), err error) {
 	if !p.throttlesImports() {
 		return func() {}, p.waitForBudget(ctx, fullWrite*eventWork)
 	}
-	if err := p.waitToWrite(ctx, throttledWrite); err != nil {
+	if err := p.waitToWrite(ctx, throttledBatchSize); err != nil {
 		return nil, err
 	}
 
@@ -175,7 +175,7 @@ func (p *Pacer) waitToWrite(ctx context.Context, events int) error {
 // therefore paces at most one small entry per local throttled write, and otherwise returns a no-op
 // Loop. A withdrawal thus waits for at most one paced entry.
 func (p *Pacer) ImportLoop(events int) Loop {
-	if p == nil || events > throttledWrite || !p.imports.mayPace.Swap(false) {
+	if p == nil || events > throttledBatchSize || !p.imports.mayPace.Swap(false) {
 		return Loop{}
 	}
 

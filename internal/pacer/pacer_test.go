@@ -281,10 +281,10 @@ func TestImports(t *testing.T) {
 		size       int
 		share      float64
 	}{
-		{"two processors", 2, false, time.Millisecond, throttledWrite, 0.2},
-		{"a slow disk", 2, false, maxRest, throttledWrite, 0.5},
+		{"two processors", 2, false, time.Millisecond, throttledBatchSize, 0.2},
+		{"a slow disk", 2, false, maxRest, throttledBatchSize, 0.5},
 		{"many idle processors", 16, false, time.Millisecond, 1000, 3},
-		{"many busy processors", 16, true, time.Millisecond, throttledWrite, 0.2},
+		{"many busy processors", 16, true, time.Millisecond, throttledBatchSize, 0.2},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			p := unlimitedPacer(test.processors, &fakeScheduler{hasLong: test.hasLong})
@@ -314,7 +314,7 @@ func TestOnlyManyChecksThrottleImports(t *testing.T) {
 			p := unlimitedPacer(processors, &fakeScheduler{hasLong: true})
 
 			for _, phase := range []struct{ perSecond, size int }{
-				{20, 1000}, {2000, throttledWrite}, {125, throttledWrite}, {80, 1000},
+				{20, 1000}, {2000, throttledBatchSize}, {125, throttledBatchSize}, {80, 1000},
 			} {
 				for i := range phase.perSecond {
 					p.NoteCheck()
@@ -346,7 +346,7 @@ func TestDistantImports(t *testing.T) {
 		{"large messages", far, 1, 5000, limit},
 		{"several messages", far, 5, 500, limit},
 		{"single rows", far, 32, 1, 32},
-		{"a near leader", near, 5, 500, int(throttledWrite * near / (near + maxRest))},
+		{"a near leader", near, 5, 500, int(throttledBatchSize * near / (near + maxRest))},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			p := unlimitedPacer(2, new(fakeScheduler))
@@ -405,7 +405,7 @@ func TestOnlyLastingDistanceEnlargesWrites(t *testing.T) {
 				time.Sleep(time.Second)
 			}
 			withChecks(p, func() {
-				if size := p.WriteSize(1000); (size > throttledWrite) != phase.isEnlarged {
+				if size := p.WriteSize(1000); (size > throttledBatchSize) != phase.isEnlarged {
 					t.Errorf("after %s, a write has %d events", phase.name, size)
 				}
 			})
@@ -431,15 +431,15 @@ func TestOneEntryIsPacedForAWrite(t *testing.T) {
 		}
 
 		end := beginWrite()
-		want("an entry without checks", throttledWrite, false)
+		want("an entry without checks", throttledBatchSize, false)
 		end()
 
 		withChecks(p, func() {
-			want("an entry of another replica", throttledWrite, false)
+			want("an entry of another replica", throttledBatchSize, false)
 
 			end := beginWrite()
-			want("a large entry during a write", throttledWrite+1, false)
-			want("the entry of the write", throttledWrite, true)
+			want("a large entry during a write", throttledBatchSize+1, false)
+			want("the entry of the write", throttledBatchSize, true)
 			want("a second entry during the write", 1, false)
 			end()
 

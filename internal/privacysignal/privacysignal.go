@@ -25,14 +25,14 @@ func sectionsOf(id tcf.Section) sections { return 1 << min(max(id, 0), 63) }
 const notApplicable = -1
 
 // inForce returns the GPP sections that apply, and the sections that gpp_sid lists. All sections
-// apply if gpp_sid is empty or undetermined, or lists a section in withoutAnswers.
+// apply if gpp_sid is empty or undetermined, or lists a section in unevaluatedSections.
 func inForce(gppSID []int32) (applicable, named sections) {
 	isUnknown := len(gppSID) == 0
 	for _, id := range gppSID {
 		if id > 0 {
 			named |= sectionsOf(tcf.Section(id))
 		}
-		if id != notApplicable && (id <= 0 || withoutAnswers.has(tcf.Section(id))) {
+		if id != notApplicable && (id <= 0 || unevaluatedSections.has(tcf.Section(id))) {
 			isUnknown = true
 		}
 	}
@@ -165,7 +165,7 @@ func (a *Answers) addMissing(missing sections) {
 		a.tc = tcString{given: true, err: errMissingEU}
 	}
 
-	missing &^= withoutAnswers | sectionsOf(tcf.SectionEU)
+	missing &^= unevaluatedSections | sectionsOf(tcf.SectionEU)
 	if missing != 0 {
 		first := tcf.Section(bits.TrailingZeros64(uint64(missing)))
 		a.addOptOut(first, errMissing)
@@ -193,8 +193,9 @@ var (
 		"string")
 )
 
-// withoutAnswers are the sections that aren't evaluated: TCF v1, the header, and signal integrity.
-const withoutAnswers sections = 1<<1 | 1<<3 | 1<<4
+// unevaluatedSections are the sections that aren't evaluated: TCF v1, the header, and signal
+// integrity.
+const unevaluatedSections sections = 1<<1 | 1<<3 | 1<<4
 
 // tcString is a decoded TC string. The zero value means that the string is absent.
 type tcString struct {

@@ -89,7 +89,7 @@ func (f *verdict) vendorRemedy(vendor int) (consent.Remedy, string) {
 	case f.cause == deleted, f.basis == tcf.Unregistered:
 		return consent.RemedyDontContact, "Send personal data only to the allowed vendors. If " +
 			"the registration has changed, update it with 'consentd policy vendors'."
-	case f.cause == gainedLater:
+	case f.cause == registeredLater:
 		return consent.RemedyUseAnotherChannel, "Send personal data only to the allowed vendors, " +
 			"until your CMP has asked the person again with the current list."
 	case f.cause == notAnswered:
@@ -484,7 +484,7 @@ func (a *Answers) withoutLaterGains(
 				!s.VendorBasis(&then, purpose).Allows()
 			if isGained {
 				invalid := consent.Signal{Kind: consent.SignalInvalid}
-				return verdict{signal: invalid, cause: gainedLater, purpose: purpose}
+				return verdict{signal: invalid, cause: registeredLater, purpose: purpose}
 			}
 		}
 	}

@@ -17,7 +17,7 @@ type verdict struct {
 	signal  consent.Signal
 	cause   cause
 	basis   tcf.Basis   // set if cause is notAllowed
-	purpose int         // set if cause is notAllowed or gainedLater
+	purpose int         // set if cause is notAllowed or registeredLater
 	section tcf.Section // set if cause is optedOut
 	err     error       // used if cause is unreadable, invalid or optedOut
 }
@@ -25,22 +25,22 @@ type verdict struct {
 type cause uint8
 
 const (
-	noCause        cause = iota
-	agreed               // consent was given for at least one purpose
-	byInterest           // legitimate interest applies: no consent, but no objection
-	notAllowed           // a purpose isn't allowed
-	notAsked             // the CMP didn't ask for purpose 1
-	noPublisher          // the string contains no choices for the publisher
-	emptyPublisher       // the publisher segment was left blank
-	unreadable           // the string can't be read
-	invalid              // the string parses, but its consent isn't valid
-	privacyControl       // Global Privacy Control
-	optedOut             // opt-out in a Canadian or US section of the GPP string
-	notAnswered          // the request has no choice for the vendor
-	onlyByConsent        // consent is required, but the vendor may rely on legitimate interest
-	unlisted             // the vendor isn't listed in tcf.vendors
-	deleted              // the vendor is deleted from the Global Vendor List
-	gainedLater          // the vendor registered the purpose after the string was created
+	noCause         cause = iota
+	agreed                // consent was given for at least one purpose
+	byInterest            // legitimate interest applies: no consent, but no objection
+	notAllowed            // a purpose isn't allowed
+	notAsked              // the CMP didn't ask for purpose 1
+	noPublisher           // the string contains no choices for the publisher
+	emptyPublisher        // the publisher segment was left blank
+	unreadable            // the string can't be read
+	invalid               // the string parses, but its consent isn't valid
+	privacyControl        // Global Privacy Control
+	optedOut              // opt-out in a Canadian or US section of the GPP string
+	notAnswered           // the request has no choice for the vendor
+	onlyByConsent         // consent is required, but the vendor may rely on legitimate interest
+	unlisted              // the vendor isn't listed in tcf.vendors
+	deleted               // the vendor is deleted from the Global Vendor List
+	registeredLater       // the vendor registered the purpose after the string was created
 )
 
 // isPersonal reports whether the verdict is the person's choice, rather than a publisher
@@ -297,7 +297,7 @@ func (f *verdict) describe(r *consent.TCF) string {
 			"registered for it with legitimate interest", r.Vendor, f.purpose)
 	case unlisted:
 		return fmt.Sprintf("vendor %d isn't listed under tcf.vendors in the policy", r.Vendor)
-	case gainedLater:
+	case registeredLater:
 		return fmt.Sprintf("the consent string predates vendor %d's current registration for "+
 			"purpose %d", r.Vendor, f.purpose)
 	case deleted:

@@ -15,7 +15,7 @@ import (
 func (t Tenant) CheckKeyStays(next *consent.Tenant) error {
 	names, policy := t.withNamesOfTraces(next)
 	for _, trace := range t.Traces {
-		for _, p := range affectedBy(policy, trace.subject(names)) {
+		for _, p := range affectedBy(policy, trace.toRuleKey(names)) {
 			if p.ForgetAfter == 0 {
 				return fmt.Errorf("%w: can't remove forget_after from %s until the cluster "+
 					"upgrade is complete. To stop deleting now, set it to 100y",

@@ -19,7 +19,7 @@ func (t Tenant) CheckPolicy(next *consent.Tenant, document []byte, current *cons
 
 	names, policy := t.withNamesOfTraces(next)
 	affected := func(trace Trace) []*consent.Permission {
-		return affectedBy(policy, trace.subject(names))
+		return affectedBy(policy, trace.toRuleKey(names))
 	}
 
 	// Use each permission's newest trace in all of its errors, because that trace determines when
@@ -88,10 +88,10 @@ func (t Tenant) conflict(trace Trace, p *consent.Permission, current *consent.Po
 	case p.ExpiresAfter == 0:
 		return fmt.Sprintf("%s needs expires_after, because %s, and a replay or a restore would "+
 			"revive their consents: add it, or use a new purpose", p.Name, because)
-	case keyThatNeedsOldForms(p) != "":
+	case keyRetainingConsents(p) != "":
 		return fmt.Sprintf("%s can't have %s, because %s, and a confirmation or use of a deleted "+
 			"consent would apply to a new one: set it in a new purpose",
-			p.Name, keyThatNeedsOldForms(p), because)
+			p.Name, keyRetainingConsents(p), because)
 	case trace.IsOptOut && p.TCF != 0:
 		return fmt.Sprintf("%s can't have tcf, because %s, and a TC string would override "+
 			"them: use tcf in a new purpose", p.Name, ofOptOuts)

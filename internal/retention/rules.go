@@ -125,7 +125,7 @@ func affectedBy(policy *consent.Policy, of ruleKey) (affected []*consent.Permiss
 
 // periodOf returns p's retention period, measured from a record's last event.
 func periodOf(p *consent.Permission, hasOptOut bool) consent.Time {
-	isStillNeeded := keyThatNeedsOldForms(p) != "" || (hasOptOut && needsOldOptOuts(p))
+	isStillNeeded := keyRetainingConsents(p) != "" || (hasOptOut && needsOldOptOuts(p))
 	if p.ForgetAfter == 0 || isStillNeeded {
 		return never
 	}
@@ -133,11 +133,11 @@ func periodOf(p *consent.Permission, hasOptOut bool) consent.Time {
 		proofPeriod(p))
 }
 
-// keyThatNeedsOldForms returns the policy setting that prevents deleting a permission's expired
+// keyRetainingConsents returns the policy setting that prevents deleting a permission's expired
 // consents, or "". With these settings, later events refer to a specific consent, and would be
 // applied to a newer one if it were deleted. For example, a click in an old double opt-in email
 // must not confirm a new signup.
-func keyThatNeedsOldForms(p *consent.Permission) string {
+func keyRetainingConsents(p *consent.Permission) string {
 	switch {
 	case p.DoubleOptIn:
 		return "double_opt_in"

@@ -27,8 +27,8 @@ type Trace struct {
 	Newest   consent.Time // consents up to this time must stay expired
 }
 
-// subject returns the trace's ruleKey, looking up its name in the tenant's name table.
-func (t Trace) subject(names *consent.Names) ruleKey {
+// toRuleKey returns the trace's ruleKey, looking up its name in the tenant's name table.
+func (t Trace) toRuleKey(names *consent.Names) ruleKey {
 	return ruleKey{names.ID(t.Kind, t.Name), t.IsOptOut}
 }
 

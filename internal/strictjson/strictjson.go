@@ -141,7 +141,7 @@ func (s *search) fieldValue(
 		return s.list(m, field, value, path, depth)
 	case isNested(field):
 		return s.message(m.NewField(field).Message(), value, path, depth+1)
-	case !fits(m, field, value.text) && !s.lengthen(field, value):
+	case !fits(m, field, value.text) && !s.expandEnumName(field, value):
 		return &Fault{path, expected(field)}
 	default:
 		return nil
@@ -192,16 +192,16 @@ func (s *search) list(
 				return fault
 			}
 		case !fits(m, field, slices.Concat([]byte("["), value, []byte("]"))) &&
-			!s.lengthen(field, member):
+			!s.expandEnumName(field, member):
 			return &Fault{element, expected(field)}
 		}
 	}
 	return nil
 }
 
-// lengthen expands a short enum value name by adding its prefix, and reports whether that value
-// exists. Calls are made in input order.
-func (s *search) lengthen(field protoreflect.FieldDescriptor, value part) bool {
+// expandEnumName expands a short enum value name by adding its prefix, and reports whether that
+// value exists. Calls are made in input order.
+func (s *search) expandEnumName(field protoreflect.FieldDescriptor, value part) bool {
 	var name string
 	if field.Kind() != protoreflect.EnumKind || json.Unmarshal(value.text, &name) != nil {
 		return false

@@ -136,13 +136,13 @@ func TestPlainIDs(t *testing.T) {
 
 // TestPunycodeIsNotPlain puts a Punycode label at each position in ids of several lengths.
 func TestPunycodeIsNotPlain(t *testing.T) {
-	for length := len(domainPrefix); length < 40; length++ {
+	for length := len(punycodePrefix); length < 40; length++ {
 		plain := strings.Repeat("a-", length)[:length]
 		if !isPlain(plain, 0) {
 			t.Fatalf("%q isn't plain", plain)
 		}
-		for at := range length - len(domainPrefix) + 1 {
-			id := plain[:at] + domainPrefix + plain[at+len(domainPrefix):]
+		for at := range length - len(punycodePrefix) + 1 {
+			id := plain[:at] + punycodePrefix + plain[at+len(punycodePrefix):]
 			if isPlain(id, 0) {
 				t.Fatalf("%q is plain", id)
 			}

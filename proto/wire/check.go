@@ -228,7 +228,7 @@ func (r *fieldReader) stalenessBound() time.Duration {
 
 // ToMillis converts a staleness bound to milliseconds for a response, rounding down.
 func ToMillis(bound time.Duration) uint32 {
-	return uint32(min(max(bound.Milliseconds(), 0), math.MaxUint32)) //nolint:gosec // it fits
+	return uint32(min(max(bound.Milliseconds(), 0), math.MaxUint32)) //nolint:gosec // in range
 }
 
 // FromMillis converts a response's staleness bound to a duration.
@@ -246,8 +246,8 @@ func (r *Result) append(b []byte) ([]byte, error) {
 
 	b, at := beginMessage(b, 2)
 	b = appendVarint(b, 1, uint64(r.Decision)) //nolint:gosec // as in protobuf
-	b = appendVarint(b, 2, uint64(r.Reason))   //nolint:gosec // likewise
-	b = appendVarint(b, 3, uint64(r.Basis))    //nolint:gosec // likewise
+	b = appendVarint(b, 2, uint64(r.Reason))   //nolint:gosec // as above
+	b = appendVarint(b, 3, uint64(r.Basis))    //nolint:gosec // as above
 
 	if r.Obligations != 0 {
 		var list int
@@ -366,13 +366,13 @@ func (r *Result) readAnswer(from *fieldReader) {
 		case 1<<3 | varintType:
 			r.Decision = consentv1.Decision(fields.varint()) //nolint:gosec // as in protobuf
 		case 2<<3 | varintType:
-			r.Reason = consentv1.Reason(fields.varint()) //nolint:gosec // likewise
+			r.Reason = consentv1.Reason(fields.varint()) //nolint:gosec // as above
 		case 3<<3 | varintType:
-			r.Basis = consentv1.Basis(fields.varint()) //nolint:gosec // likewise
+			r.Basis = consentv1.Basis(fields.varint()) //nolint:gosec // as above
 		case 4<<3 | bytesType:
 			list := fieldReader{left: fields.lengthDelimited()}
 			for list.more() {
-				o := consentv1.Obligation(list.varint()) //nolint:gosec // likewise
+				o := consentv1.Obligation(list.varint()) //nolint:gosec // as above
 				r.Obligations = r.Obligations.with(o)
 			}
 			fields.require(!list.slow)

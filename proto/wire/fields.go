@@ -70,7 +70,7 @@ func appendDuration(b []byte, field byte, d time.Duration) []byte {
 func appendTimestamp(b []byte, field byte, seconds int64, nanos int32) []byte {
 	b, at := beginMessage(b, field)
 	b = appendVarint(b, 1, uint64(seconds))      //nolint:gosec // as in protobuf
-	b = appendVarint(b, 2, uint64(int64(nanos))) //nolint:gosec // likewise
+	b = appendVarint(b, 2, uint64(int64(nanos))) //nolint:gosec // as above
 	return endMessage(b, at)
 }
 
@@ -226,7 +226,7 @@ func (r *fieldReader) secondsAndNanos() (seconds int64, nanos int32) {
 		case 1<<3 | varintType:
 			seconds = int64(m.varint()) //nolint:gosec // as in protobuf
 		case 2<<3 | varintType:
-			nanos = int32(m.varint()) //nolint:gosec // likewise
+			nanos = int32(m.varint()) //nolint:gosec // as above
 		default:
 			m.slow = true
 		}

@@ -127,12 +127,12 @@ type Considered struct {
 // ConsideredAll returns the value for a response that considered all aliases and signals of its
 // request.
 func ConsideredAll(alsoKnownAs int, s *Signals) Considered {
-	c := Considered{AlsoKnownAs: uint32(alsoKnownAs)} //nolint:gosec // a length
+	c := Considered{AlsoKnownAs: uint32(alsoKnownAs)} //nolint:gosec // bounded length
 	if s != nil {
 		c.TCString = s.TCString != ""
 		c.GPP = s.GPP != ""
 		c.GPC = s.GPC
-		c.Vendors = uint32(len(s.Vendors)) //nolint:gosec // a length
+		c.Vendors = uint32(len(s.Vendors)) //nolint:gosec // bounded length
 	}
 	return c
 }

@@ -52,7 +52,7 @@ func (p Population) Inflate(storeDir string, pseudonyms store.Pseudonymizer) (er
 	}
 
 	stream, pipe := io.Pipe()
-	defer stream.Close() //nolint:errcheck // it only ends the writer
+	defer stream.Close() //nolint:errcheck // unblocks the writer
 	go func() {
 		inflater := &inflater{Population: p, pseudonyms: pseudonyms, out: newStreamWriter(pipe)}
 		pipe.CloseWithError(inflater.write(sample))

@@ -90,7 +90,7 @@ func (r *reader) apply(m *consentv1.WatchResponse) error {
 
 	switch m := m.GetMessage().(type) {
 	case *consentv1.WatchResponse_Changes:
-		return r.change(m.Changes)
+		return r.applyChanges(m.Changes)
 	case *consentv1.WatchResponse_Pong:
 		return r.pong(m.Pong)
 	case *consentv1.WatchResponse_CaughtUp:
@@ -100,7 +100,7 @@ func (r *reader) apply(m *consentv1.WatchResponse) error {
 		close(r.caughtUp)
 		return nil
 	case *consentv1.WatchResponse_Filled:
-		return r.filled(m.Filled.GetId(), m.Filled.GetResponses())
+		return r.deliverFills(m.Filled.GetId(), m.Filled.GetResponses())
 	default:
 		return fmt.Errorf("%w: message %d has an unknown type", errSequence, r.sequence)
 	}
@@ -112,8 +112,8 @@ func (r *reader) isInSequence(m *consentv1.WatchResponse) bool {
 	return m.GetSequence() == r.sequence
 }
 
-// filled delivers fetched records to the fills that were sent under the given request id.
-func (r *reader) filled(id uint64, responses []*consentv1.FillResponse) error {
+// deliverFills delivers fetched records to the fills that were sent under the given request id.
+func (r *reader) deliverFills(id uint64, responses []*consentv1.FillResponse) error {
 	ping := r.pings.take(id, len(responses))
 	if ping == nil || len(responses) == 0 {
 		return fmt.Errorf("%w: received records that match no pending request", errSequence)
@@ -192,8 +192,8 @@ func (r *reader) publishReset() {
 	r.resets.Add(1)
 }
 
-// change applies a batch of changes to the cache, or merges it into the pending reset.
-func (r *reader) change(m *consentv1.WatchChanges) error {
+// applyChanges applies a batch of changes to the cache, or merges it into the pending reset.
+func (r *reader) applyChanges(m *consentv1.WatchChanges) error {
 	at := r.position()
 	if m.GetPosition() <= at.Index {
 		return fmt.Errorf("%w: changes up to %d received after changes up to %d", errSequence,

@@ -260,7 +260,8 @@ func TestReaderRejectsInvalidMessages(t *testing.T) {
 		{name: "a pong of nothing", bad: pongOf(1, 0, 0, time.Second), want: errSequence},
 		{name: "caught up with nothing", bad: watchtest.CaughtUp(), want: errSequence},
 		{
-			name: "duplicate CaughtUp", good: messages(watchtest.Reset(7, 10), watchtest.CaughtUp()),
+			name: "duplicate CaughtUp", good: messages(watchtest.Reset(7, 10),
+				watchtest.CaughtUp()),
 			bad: watchtest.CaughtUp(), want: errSequence,
 		},
 		{

@@ -127,7 +127,7 @@ func (w *watcher) newStream(route context.Context) *changeStream {
 // fillFailure returns the error to fail pending fills with after a stream breaks, or nil if they
 // should be retried on the next stream.
 func (w *watcher) fillFailure(err error) error {
-	if isRefusal(err) || w.calls.IsUnreachable() {
+	if isAuthError(err) || w.calls.IsUnreachable() {
 		return fillError(w.failureOf(err))
 	}
 	return nil

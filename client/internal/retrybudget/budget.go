@@ -10,11 +10,11 @@ import (
 // Each failed retry consumes one token from a bucket of maxFailures. One token is refilled per ten
 // successful requests, and one per refillInterval. Retries stop when the bucket is empty.
 const (
-	successes      = 10
-	refillInterval = 100 * time.Millisecond
-	maxFailures    = 100
+	successesPerToken = 10
+	refillInterval    = 100 * time.Millisecond
+	maxFailures       = 100
 
-	maxDebt = maxFailures * successes
+	maxDebt = maxFailures * successesPerToken
 )
 
 // Budget is a token bucket for retries. Only failed retries consume tokens, so any number of
@@ -44,13 +44,13 @@ func (b *Budget) Failed(attempt int) (mayRetry bool) {
 	now := time.Now()
 	debt := b.debt.Load()
 	if refills := now.Sub(b.refilledAt) / refillInterval; refills > 0 {
-		debt = max(debt-int64(refills)*successes, 0)
+		debt = max(debt-int64(refills)*successesPerToken, 0)
 		b.refilledAt = now
 	}
 
 	// Concurrent retries can overdraw the budget. Cap the overdraft at one full budget.
 	if attempt > 1 {
-		debt = min(debt+successes, 2*maxDebt)
+		debt = min(debt+successesPerToken, 2*maxDebt)
 	}
 	b.debt.Store(debt)
 	return debt < maxDebt

@@ -129,7 +129,7 @@ func (m *Machine) apply(event func(now time.Time)) {
 	now := time.Now()
 	event(now)
 
-	next := m.next(now)
+	next := m.deriveState(now)
 	if next != State(m.state.Load()) {
 		m.enteredAt = now
 		m.state.Store(uint32(next))
@@ -146,8 +146,9 @@ func (m *Machine) apply(event func(now time.Time)) {
 	}
 }
 
-// next derives the state from the connection status, probes, circuit breaker and slowness penalty.
-func (m *Machine) next(now time.Time) State {
+// deriveState derives the state from the connection status, probes, circuit breaker and slowness
+// penalty.
+func (m *Machine) deriveState(now time.Time) State {
 	switch {
 	case m.silence == Silent:
 		return Silent

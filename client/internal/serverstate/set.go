@@ -90,7 +90,7 @@ func (s Set) AdmitsCheck(limit time.Duration) bool {
 	admitted := false
 	for _, m := range s {
 		m.apply(func(now time.Time) {
-			hasRecovered := m.next(now) < Stalled // a response may have arrived concurrently
+			hasRecovered := m.deriveState(now) < Stalled // a response may have arrived concurrently
 			if hasRecovered || (m.breaker.isOpen(now) && m.breaker.admitTrial(now, limit)) {
 				admitted = true
 			}

@@ -13,8 +13,8 @@ import (
 	"sync"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
-	"github.com/consentd/consentd/cluster/internal/codec"
 	"github.com/consentd/consentd/internal/atomicfile"
+	"github.com/consentd/consentd/internal/codec"
 	"github.com/consentd/consentd/internal/durable"
 	"github.com/consentd/consentd/internal/fileowner"
 	"github.com/consentd/consentd/internal/pacer"
@@ -116,7 +116,7 @@ func createPart(path string) (*os.File, error) {
 			"choose another name", path)
 	}
 
-	//nolint:gosec // the operator names the directory
+	//nolint:gosec // configured path
 	file, err := os.OpenFile(path, os.O_RDWR|os.O_CREATE|os.O_TRUNC, 0o600)
 	if err != nil {
 		return nil, fmt.Errorf("failed to write the backup: %w", err)

@@ -15,9 +15,9 @@ import (
 	"slices"
 	"time"
 
-	"github.com/consentd/consentd/cluster/internal/codec"
 	"github.com/consentd/consentd/cluster/internal/nodeerr"
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/codec"
 	"github.com/consentd/consentd/store"
 )
 

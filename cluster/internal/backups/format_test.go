@@ -11,8 +11,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/consentd/consentd/cluster/internal/codec"
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/codec"
 	"github.com/google/go-cmp/cmp"
 )
 

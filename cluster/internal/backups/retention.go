@@ -158,7 +158,7 @@ func (s *Scheduler) read(
 	if err != nil {
 		return 0, err
 	}
-	defer opened.Close() //nolint:errcheck // it was only read
+	defer opened.Close() //nolint:errcheck // read-only
 
 	file, err := opened.Stat()
 	if err != nil {
@@ -236,9 +236,9 @@ func (r shortReader) Read(p []byte) (int, error) {
 
 func isVolumeFull(err error) bool { return nodeerr.IsAny(err, syscall.ENOSPC, syscall.EDQUOT) }
 
-// writeWithRoom creates a backup using the write callback. While the volume is full, it deletes the
-// oldest backups and retries, because a new backup contains opt-outs that older ones lack.
-func (s *Scheduler) writeWithRoom(
+// writeFreeingSpace creates a backup using the write callback. While the volume is full, it deletes
+// the oldest backups and retries, because a new backup contains opt-outs that older ones lack.
+func (s *Scheduler) writeFreeingSpace(
 	ctx context.Context, now time.Time, write func() error,
 ) error {
 	// If the volume was full last time, free space first, to avoid writing most of a backup only to

@@ -207,7 +207,7 @@ func TestFullVolume(t *testing.T) {
 				d.write(d.names[i], d.file[:len(d.file)-1])
 			}
 
-			err := d.scheduler(5).writeWithRoom(t.Context(), time.Now(), func() error {
+			err := d.scheduler(5).writeFreeingSpace(t.Context(), time.Now(), func() error {
 				if len(fileNames(t, d.path)) >= tt.room {
 					return &os.PathError{Op: "write", Err: syscall.ENOSPC}
 				}

@@ -245,7 +245,7 @@ func (s *Scheduler) backUp(
 	name := s.prefix() + now.Format(backupTimeFormat) + backupSuffix
 	path := filepath.Join(s.dir, name)
 	var info *Info
-	err = s.writeWithRoom(ctx, now, func() (err error) {
+	err = s.writeFreeingSpace(ctx, now, func() (err error) {
 		info, err = WriteFile(ctx, s.pacer, path, part, func(w io.Writer) error {
 			return s.replica.WriteBackup(ctx, now, w)
 		})

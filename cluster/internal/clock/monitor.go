@@ -50,7 +50,7 @@ type Monitor struct {
 	log           *slog.Logger
 
 	newest   atomic.Pointer[comparison] // empty until a majority of the voters' clocks is known
-	compared chan struct{}              // closed once enough voters have answered: see heardEnough
+	compared chan struct{}              // closed once enough voters have answered
 
 	waitOnce  sync.Once
 	waitStart time.Time // when Wait was first called
@@ -123,7 +123,7 @@ func (m *Monitor) compare(ctx context.Context) (allAnswered bool) {
 		m.newest.Store(newest)
 	}
 
-	if !m.hasCompared() && heardEnough(newest, answeredVoters, len(voters)) {
+	if !m.hasCompared() && hasEnoughReadings(newest, answeredVoters, len(voters)) {
 		close(m.compared)
 	}
 
@@ -134,9 +134,9 @@ func (m *Monitor) compare(ctx context.Context) (allAnswered bool) {
 	return !slices.Contains(answered, false)
 }
 
-// heardEnough reports whether a starting replica may stop waiting for other clocks. newest is nil
-// if too few clocks are known for a comparison.
-func heardEnough(newest *comparison, answeredVoters, voters int) bool {
+// hasEnoughReadings reports whether a starting replica may stop waiting for other clocks. newest is
+// nil if too few clocks are known for a comparison.
+func hasEnoughReadings(newest *comparison, answeredVoters, voters int) bool {
 	disagree := newest != nil && newest.plausible != nil && !newest.plausible.Agreed
 	switch {
 	case answeredVoters == 0:

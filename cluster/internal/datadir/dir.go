@@ -25,9 +25,9 @@ import (
 	"syscall"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
-	"github.com/consentd/consentd/cluster/internal/codec"
 	"github.com/consentd/consentd/cluster/internal/nodeerr"
 	"github.com/consentd/consentd/cluster/internal/peernet"
+	"github.com/consentd/consentd/internal/codec"
 	"github.com/consentd/consentd/internal/durable"
 )
 

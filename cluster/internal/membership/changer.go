@@ -101,7 +101,7 @@ var ErrTransferred = errors.New("leadership was transferred")
 // Change validates and applies a membership change. The leader transfers leadership before it
 // removes or demotes itself.
 func (c *Changer) Change(ctx context.Context, request *peerv1.ChangeMembershipRequest) error {
-	return c.exclusively(ctx, func(all *health.Cluster) error {
+	return c.withChangeLock(ctx, func(all *health.Cluster) error {
 		kind := request.GetChange()
 		id := request.GetNodeId()
 		target := all.Find(id)
@@ -177,7 +177,7 @@ func (c *Changer) autoPromote(ctx context.Context, id string) error {
 	ctx, cancel := context.WithTimeout(ctx, ChangeTimeout)
 	defer cancel()
 
-	return c.exclusively(ctx, func(all *health.Cluster) error {
+	return c.withChangeLock(ctx, func(all *health.Cluster) error {
 		target := all.Find(id)
 		if target == nil || !c.isPromotable(target) {
 			return nil
@@ -191,9 +191,9 @@ func (c *Changer) isPromotable(target *health.Member) bool {
 	return !target.Voter && target.Unhealthy == "" && !c.replica.StaysLearner(target.ID)
 }
 
-// exclusively runs the change callback under the membership change lock, passing it the members'
+// withChangeLock runs the change callback under the membership change lock, passing it the members'
 // current health.
-func (c *Changer) exclusively(ctx context.Context, change func(*health.Cluster) error) error {
+func (c *Changer) withChangeLock(ctx context.Context, change func(*health.Cluster) error) error {
 	select {
 	case c.changing <- struct{}{}:
 		defer func() { <-c.changing }()

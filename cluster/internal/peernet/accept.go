@@ -193,6 +193,6 @@ func sendRefusal(conn, raw net.Conn, reason error) {
 	// peer has read the response.
 	half, canCloseWrite := conn.(interface{ CloseWrite() error })
 	if canCloseWrite && half.CloseWrite() == nil {
-		io.CopyN(io.Discard, conn, maxDrainBytes) //nolint:errcheck // it is closed in any case
+		io.CopyN(io.Discard, conn, maxDrainBytes) //nolint:errcheck // closed regardless
 	}
 }

@@ -90,7 +90,7 @@ func (m *Mux) handshake(ctx context.Context, raw net.Conn, p preface) (net.Conn,
 
 	// Interrupt blocked I/O when ctx is done, by setting a deadline in the past.
 	stopWatching := context.AfterFunc(ctx, func() {
-		raw.SetDeadline(time.Unix(1, 0)) //nolint:errcheck // a closed connection needs none
+		raw.SetDeadline(time.Unix(1, 0)) //nolint:errcheck // fails only if closed
 	})
 	conn, err := m.exchangePreface(ctx, raw, p)
 	if inTime := stopWatching(); !inTime {

@@ -23,8 +23,8 @@ type admission struct {
 }
 
 const (
-	// admittedEvents is the capacity of each admission semaphore, in events.
-	admittedEvents = store.MaxUntestedEvents
+	// admissionCapacity is the capacity of each admission semaphore, in events.
+	admissionCapacity = store.MaxUntestedEvents
 
 	// admissionWait is how long a command waits for admission before it is retried.
 	admissionWait = time.Second
@@ -41,8 +41,8 @@ var errBusy = errors.New("busy: too many concurrent requests for ids with long h
 
 func newAdmission() admission {
 	return admission{
-		ordinary: semaphore.NewWeighted(admittedEvents),
-		long:     semaphore.NewWeighted(admittedEvents),
+		ordinary: semaphore.NewWeighted(admissionCapacity),
+		long:     semaphore.NewWeighted(admissionCapacity),
 	}
 }
 
@@ -77,7 +77,7 @@ func (p *Pipeline) Admit(
 		return command, func() {}, nil
 	}
 
-	if asApplied.IsDivisible() && cost.Events > admittedEvents {
+	if asApplied.IsDivisible() && cost.Events > admissionCapacity {
 		// This error tells the sender to split the command and retry each half.
 		return command, nil, consent.ErrLongHistory
 	}
@@ -136,7 +136,7 @@ func (p *Pipeline) admitLong(
 func longWeight(cost store.Cost) int {
 	switch {
 	case cost.ReadsLong:
-		return admittedEvents
+		return admissionCapacity
 	case len(cost.Long) > 0:
 		// The command only appends to a long history, so it needs only shared access.
 		return 1
@@ -166,7 +166,7 @@ func maySkipQueue(write *store.WriteCommand, cost store.Cost, now consent.Time) 
 // acquire takes one unit per event, up to the semaphore's size. It returns the acquired weight, or
 // errBusy if the context ends first.
 func acquire(ctx context.Context, units *semaphore.Weighted, events int) (int64, error) {
-	weight := int64(min(events, admittedEvents))
+	weight := int64(min(events, admissionCapacity))
 
 	// Call TryAcquire first, because Acquire fails after the deadline even if capacity is
 	// available.

@@ -137,9 +137,9 @@ func (b *batcher) enqueue(
 	return nil, consent.ErrOverloaded
 }
 
-// lastResults is the grace period for results after this replica loses leadership. Raft normally
-// resolves all pending commands immediately, unless it is blocked on the disk.
-const lastResults = 100 * time.Millisecond
+// resultGracePeriod is the grace period for results after this replica loses leadership. Raft
+// normally resolves all pending commands immediately, unless it is blocked on the disk.
+const resultGracePeriod = 100 * time.Millisecond
 
 // Wait returns the command's result. It gives up when the context is done, or after a short grace
 // period once leadershipEnded is closed. leadershipEnded may be nil.
@@ -155,7 +155,7 @@ func (c *Pending) Wait(leadershipEnded <-chan struct{}) (store.Result, error) {
 	select {
 	case result := <-c.done:
 		return result, result.Err
-	case <-time.After(lastResults):
+	case <-time.After(resultGracePeriod):
 		return c.giveUp(election.ErrNotLeading)
 	}
 }

@@ -7,10 +7,10 @@ import (
 	"slices"
 
 	"github.com/consentd/consentd/cluster/internal/clock"
-	"github.com/consentd/consentd/cluster/internal/codec"
 	"github.com/consentd/consentd/cluster/internal/election"
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/apierrors"
+	"github.com/consentd/consentd/internal/codec"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/store"
 	"github.com/hashicorp/raft"
@@ -195,7 +195,7 @@ func DecodeOutcome(encoded []byte, command *store.Command) (store.Result, error)
 
 	isPolicy := command.Policy != nil
 	switch {
-	case reader.Short:
+	case reader.Err != nil:
 		return store.Result{}, OutcomeUnknown(errWrongOutcome)
 	case remoteErr != nil:
 		return store.Result{}, remoteErr
@@ -248,7 +248,7 @@ func (r *outcomeReader) policyResult() (result store.Result) {
 func (r *outcomeReader) error() error {
 	var known []error
 	isDecisive := false
-	for count := r.Uvarint(); count > 0 && !r.Short; count-- {
+	for count := r.Uvarint(); count > 0 && r.Err == nil; count-- {
 		code := r.Uvarint()
 		err := errorByCode(code)
 		if err == nil {
@@ -279,7 +279,7 @@ func (r *outcomeReader) error() error {
 
 func (r *outcomeReader) faults() []consent.Fault {
 	var faults []consent.Fault
-	for count := r.Uvarint(); count > 0 && !r.Short; count-- {
+	for count := r.Uvarint(); count > 0 && r.Err == nil; count-- {
 		var fault consent.Fault
 		fault.Line = int(r.Uvarint())
 		fault.Column = int(r.Uvarint())

@@ -129,7 +129,7 @@ func (f *requestFilter) installSnapshot(receiver *snapshotReceiver) {
 	}
 
 	// Decide whether a reset is needed before installing the snapshot, which empties the log.
-	needsReset := f.remembersLaterEntry(snapshot.LastLogIndex)
+	needsReset := f.needsLastEntryReset(snapshot.LastLogIndex)
 
 	answer, answered := f.offerToRaft(receiver)
 	if answered {
@@ -155,9 +155,9 @@ func (f *requestFilter) installSnapshot(receiver *snapshotReceiver) {
 	}
 }
 
-// remembersLaterEntry reports whether Raft's cached last entry may be at or after index. If so,
+// needsLastEntryReset reports whether Raft's cached last entry may be at or after index. If so,
 // installing a snapshot at that index requires resetLastEntry.
-func (f *requestFilter) remembersLaterEntry(index uint64) bool {
+func (f *requestFilter) needsLastEntryReset(index uint64) bool {
 	// A read error can be ignored, because Raft will hit it too.
 	last, err := f.logs.LastIndex()
 	resetIsPending := f.installed != nil

@@ -37,7 +37,7 @@ func (f *requestFilter) filterVote(
 
 	filtered := *request
 	filtered.ID = f.knownVoter(request.ID)
-	filtered.Addr = voteOf(request)
+	filtered.Addr = candidateName(request)
 	return &filtered, nil
 }
 
@@ -53,7 +53,7 @@ func (f *requestFilter) checkTimeoutNow(request *raft.TimeoutNowRequest) error {
 	return nil
 }
 
-// voteOf returns the candidate name for Raft to persist with a vote: "id#term@address".
+// candidateName returns the candidate name for Raft to persist with a vote: "id#term@address".
 //
 // Raft persists only the candidate's address. If a later request has the same term and address,
 // Raft grants the vote again without comparing logs. This is unsafe in two ways:
@@ -66,11 +66,12 @@ func (f *requestFilter) checkTimeoutNow(request *raft.TimeoutNowRequest) error {
 //
 // With the id and term in the name, a partially written vote matches no candidate, and neither does
 // a vote stored by an earlier version. At worst, that term elects no leader.
-func voteOf(request *raft.RequestVoteRequest) []byte {
+func candidateName(request *raft.RequestVoteRequest) []byte {
 	return fmt.Appendf(nil, "%s#%d@%s", request.ID, request.Term, request.Addr)
 }
 
-// DecodePeer implements raft.Transport. For a name from voteOf, it returns the address alone.
+// DecodePeer implements raft.Transport. For a name from candidateName, it returns the address
+// alone.
 func (f *requestFilter) DecodePeer(name []byte) raft.ServerAddress {
 	if _, address, found := bytes.Cut(name, []byte("@")); found {
 		name = address

@@ -7,7 +7,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/consentd/consentd/cluster/internal/codec"
+	"github.com/consentd/consentd/internal/codec"
 	"github.com/consentd/consentd/store"
 	"github.com/hashicorp/raft"
 	"github.com/klauspost/compress/zstd"
@@ -111,7 +111,7 @@ func decodeEntry(index uint64, encoded []byte, entry *raft.Log) error {
 	term := r.Uvarint()
 	appendedAt := r.Varint()
 	extensions := r.Take(r.Uvarint())
-	if r.Short {
+	if r.Err != nil {
 		return fmt.Errorf("entry %d is truncated: %w", index, ErrDamaged)
 	}
 

@@ -6,8 +6,8 @@ import (
 	"testing"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
-	"github.com/consentd/consentd/cluster/internal/codec"
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/codec"
 	"github.com/consentd/consentd/store"
 	"github.com/google/go-cmp/cmp"
 	"github.com/hashicorp/raft"

@@ -44,7 +44,7 @@ func (s *Store) truncateAt(lowest, highest uint64) uint64 {
 		return highest
 	}
 
-	highest = s.spareHeld(lowest, highest)
+	highest = s.excludeRetained(lowest, highest)
 	keptBytes := retention.MaxBytes
 	if keptBytes > 0 && retention.DiskLimit != nil {
 		keptBytes = retention.DiskLimit(keptBytes)
@@ -63,10 +63,10 @@ func (s *Store) truncateAt(lowest, highest uint64) uint64 {
 	return highest
 }
 
-// spareHeld shrinks the deletion range [lowest, highest] to exclude the entries that followers
-// still need, and returns its new end. Those entries are limited only by disk space, not by age or
-// MaxBytes.
-func (s *Store) spareHeld(lowest, highest uint64) uint64 {
+// excludeRetained shrinks the deletion range [lowest, highest] to exclude the entries that
+// followers still need, and returns its new end. Those entries are limited only by disk space, not
+// by age or MaxBytes.
+func (s *Store) excludeRetained(lowest, highest uint64) uint64 {
 	unneeded := s.truncateLimit(highest)
 	diskLimit := s.options.Retention.DiskLimit
 	if unneeded == highest || diskLimit == nil || highest < lowest {

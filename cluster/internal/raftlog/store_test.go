@@ -13,7 +13,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
-	"github.com/consentd/consentd/cluster/internal/codec"
+	"github.com/consentd/consentd/internal/codec"
 	"github.com/consentd/consentd/internal/test/testcrash"
 	"github.com/consentd/consentd/store"
 	"github.com/google/go-cmp/cmp"

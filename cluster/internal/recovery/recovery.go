@@ -37,7 +37,7 @@ func Run(d Databases) (members []raft.Server, err error) {
 		return nil, err
 	}
 
-	if err := d.bringLedgerTo(newest); err != nil {
+	if err := d.installIfLedgerBehind(newest); err != nil {
 		return nil, err
 	}
 	if err := d.dropReplaced(newest); err != nil {
@@ -50,10 +50,10 @@ func Run(d Databases) (members []raft.Server, err error) {
 	return d.scanLog(newest)
 }
 
-// bringLedgerTo installs the newest snapshot if the ledger is behind it, which happens after a
-// crash between receiving and installing a snapshot. If there is no snapshot file to install, the
-// ledger has lost data, and bringLedgerTo returns an error.
-func (d *Databases) bringLedgerTo(newest *snapshot.Info) error {
+// installIfLedgerBehind installs the newest snapshot if the ledger is behind it, which happens
+// after a crash between receiving and installing a snapshot. If there is no snapshot file to
+// install, the ledger has lost data, and installIfLedgerBehind returns an error.
+func (d *Databases) installIfLedgerBehind(newest *snapshot.Info) error {
 	applied := d.Ledger.Applied()
 	if applied >= newest.Covers {
 		return nil

@@ -26,10 +26,11 @@ const (
 	// is longer than reportTimeout, so that one lost request doesn't leave a member behind.
 	silenceLimit = 3 * time.Second
 
-	// applyPatience is how long a member may take to apply its next entry.
-	applyPatience = 10 * time.Second
-	// minBuildPatience is the minimum time allowed for building each percent of the restored state.
-	minBuildPatience = time.Minute
+	// applyStallTimeout is how long a member may take to apply its next entry.
+	applyStallTimeout = 10 * time.Second
+	// minBuildStallTimeout is the minimum time allowed for building each percent of the restored
+	// state.
+	minBuildStallTimeout = time.Minute
 
 	// The polling interval is a tenth of the time waited so far, clamped to this range.
 	minPause = 2 * time.Millisecond
@@ -259,20 +260,20 @@ func (b *Barrier) record(a answer, g goal) {
 
 	// Don't count idle time from before this wait, when the member may have had no work.
 	idle := min(time.Since(m.progressAt), time.Since(g.since))
-	if idle > b.patience(m, g) {
+	if idle > b.stallTimeout(m, g) {
 		m.isStalled = true
 	}
 }
 
-// patience returns how long to wait for a member that is making no progress toward g.
-func (b *Barrier) patience(m *member, g goal) time.Duration {
+// stallTimeout returns how long to wait for a member that is making no progress toward g.
+func (b *Barrier) stallTimeout(m *member, g goal) time.Duration {
 	if m.report.GetApplied() < g.index {
-		return applyPatience
+		return applyStallTimeout
 	}
 
 	// Scale the timeout with the duration of the restore, because larger backups progress more
 	// slowly.
-	return max(minBuildPatience, 2*m.progressAt.Sub(b.began))
+	return max(minBuildStallTimeout, 2*m.progressAt.Sub(b.began))
 }
 
 // awaited returns the sorted ids of the members that are still progressing toward a goal.

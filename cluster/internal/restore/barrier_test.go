@@ -102,23 +102,23 @@ func TestWaitBuilt(t *testing.T) {
 			}, done),
 			takes: 10 * time.Minute,
 		},
-		"hangs": {hanging, minBuildPatience, stalled},
+		"hangs": {hanging, minBuildStallTimeout, stalled},
 		"hangs as the leader": {
 			func(at time.Duration) *report {
 				answer := hanging(at)
 				answer.LeadsSinceS = 1
 				return answer
 			},
-			minBuildPatience, []Straggler{{ID: "other", Leads: true}},
+			minBuildStallTimeout, []Straggler{{ID: "other", Leads: true}},
 		},
 		"built another restore": {
 			func(time.Duration) *report {
 				return &report{Applied: index, Restore: &peerv1.RestoreState{BuiltEpoch: epoch + 1}}
 			},
-			minBuildPatience, stalled,
+			minBuildStallTimeout, stalled,
 		},
 		"applies nothing": {
-			func(time.Duration) *report { return &report{} }, applyPatience, stalled,
+			func(time.Duration) *report { return &report{} }, applyStallTimeout, stalled,
 		},
 		"down": {silent, reportTimeout, down},
 		"dies": {until(time.Second, hanging, silent), time.Second + 2*reportTimeout, down},
@@ -173,7 +173,7 @@ func TestWaitApplied(t *testing.T) {
 	}{
 		"slow":    {slow, index * time.Second},
 		"down":    {func(time.Duration) *report { return nil }, reportTimeout},
-		"stalled": {func(time.Duration) *report { return &report{} }, applyPatience},
+		"stalled": {func(time.Duration) *report { return &report{} }, applyStallTimeout},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

@@ -17,8 +17,8 @@ import (
 	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
-	"github.com/consentd/consentd/cluster/internal/codec"
 	"github.com/consentd/consentd/cluster/internal/raftfix"
+	"github.com/consentd/consentd/internal/codec"
 	"github.com/consentd/consentd/internal/durable"
 	"github.com/consentd/consentd/store"
 	"github.com/hashicorp/raft"
@@ -376,7 +376,7 @@ func decodeSnapshot(contents []byte) (*Info, error) {
 	size := r.Uvarint()
 	configurationIndex := r.Uvarint()
 	configuration, ok := raftfix.DecodeConfiguration(r.Rest)
-	if !intact || r.Short || !ok {
+	if !intact || r.Err != nil || !ok {
 		return nil, errors.New("the file is damaged")
 	}
 

@@ -7,7 +7,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
-	"github.com/consentd/consentd/cluster/internal/codec"
+	"github.com/consentd/consentd/internal/codec"
 	"github.com/consentd/consentd/internal/durable"
 	"github.com/consentd/consentd/store"
 	"github.com/google/go-cmp/cmp"

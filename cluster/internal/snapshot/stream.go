@@ -9,7 +9,7 @@ import (
 	"io"
 	"strings"
 
-	"github.com/consentd/consentd/cluster/internal/codec"
+	"github.com/consentd/consentd/internal/codec"
 	"github.com/consentd/consentd/store"
 	"github.com/hashicorp/raft"
 )

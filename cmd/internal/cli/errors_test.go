@@ -10,8 +10,10 @@ import (
 )
 
 func TestTimeoutMentionsQuorum(t *testing.T) {
-	for _, err := range []error{context.DeadlineExceeded, status.Error(codes.DeadlineExceeded, "")} {
-		if text, invalid := new(Context).ErrorText(err); invalid || !strings.Contains(text, "quorum") {
+	remote := status.Error(codes.DeadlineExceeded, "")
+	for _, err := range []error{context.DeadlineExceeded, remote} {
+		text, invalid := new(Context).ErrorText(err)
+		if invalid || !strings.Contains(text, "quorum") {
 			t.Errorf("ErrorText(%v) = %q, %t, want a quorum hint", err, text, invalid)
 		}
 	}

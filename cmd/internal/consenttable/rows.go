@@ -108,8 +108,8 @@ func cellAt(cells []string, index int) string {
 	return strings.TrimSpace(cells[index])
 }
 
-// in annotates a problem with its column's name.
-func (p *rowParser) in(index int, found *problem) *problem {
+// withColumn annotates a problem with its column's name.
+func (p *rowParser) withColumn(index int, found *problem) *problem {
 	if index != noColumn {
 		found.column = p.columns[index].name
 	}
@@ -133,7 +133,7 @@ func (p *rowParser) parse(r *row, cells []string) *problem {
 	}
 
 	if r.id, found = parseID(cellAt(cells, idColumn)); found != nil {
-		return p.in(idColumn, found)
+		return p.withColumn(idColumn, found)
 	}
 
 	if len(p.answers) > 0 {
@@ -159,7 +159,7 @@ func (p *rowParser) permissionsOf(cells []string) ([]int, *problem) {
 	}
 	permissions, isKnown := p.purposes[value]
 	if !isKnown {
-		return nil, p.in(p.purpose, &problem{
+		return nil, p.withColumn(p.purpose, &problem{
 			what: "unknown purpose " + quote(value),
 			remedy: fmt.Sprintf("add --map %s or --skip %s",
 				flagValue(value, "="+suggestPermission(p.policy, value)), flagValue(value, "")),
@@ -173,7 +173,7 @@ func (p *rowParser) parseAnswers(r *row, cells []string, ofRow []int) *problem {
 	for _, cell := range p.answers {
 		answer, found := p.layout.parseAnswer(cellAt(cells, cell.index))
 		if found != nil {
-			return p.in(cell.index, found)
+			return p.withColumn(cell.index, found)
 		}
 
 		permissions := cell.permissions
@@ -195,7 +195,7 @@ func (p *rowParser) parseAnswers(r *row, cells []string, ofRow []int) *problem {
 
 	at, found := p.times.parse(cellAt(cells, p.time))
 	if found != nil {
-		return p.in(p.time, found)
+		return p.withColumn(p.time, found)
 	}
 	r.granted.isUndated = p.layout.ChosenAt == "" || at.isZero()
 
@@ -203,7 +203,7 @@ func (p *rowParser) parseAnswers(r *row, cells []string, ofRow []int) *problem {
 		at = p.layout.At
 	}
 	if at.isZero() {
-		return p.in(p.time, &problem{
+		return p.withColumn(p.time, &problem{
 			what: "missing time", remedy: "set --at to the export time",
 		})
 	}
@@ -215,11 +215,11 @@ func (p *rowParser) parseAnswers(r *row, cells []string, ofRow []int) *problem {
 func (p *rowParser) parseTimestamps(r *row, cells []string, ofRow []int) *problem {
 	granted, found := p.times.parse(cellAt(cells, p.grantedAt))
 	if found != nil {
-		return p.in(p.grantedAt, found)
+		return p.withColumn(p.grantedAt, found)
 	}
 	revoked, found := p.times.parse(cellAt(cells, p.revokedAt))
 	if found != nil {
-		return p.in(p.revokedAt, found)
+		return p.withColumn(p.revokedAt, found)
 	}
 
 	if !granted.isZero() {
@@ -249,7 +249,7 @@ func (p *rowParser) parseProof(r *row, cells []string) *problem {
 		r.granted.proof = cell
 	}
 	if len(r.granted.proof) > maxProofBytes || !utf8.ValidString(r.granted.proof) {
-		return p.in(p.proof, &problem{
+		return p.withColumn(p.proof, &problem{
 			what:   "invalid proof",
 			remedy: fmt.Sprintf("export a reference of at most %d bytes in UTF-8", maxProofBytes),
 		})

@@ -20,8 +20,8 @@ const (
 	processOverhead = heapOverhead + 16<<20
 )
 
-// withGarbage returns the heap that a cache needs, including room for garbage.
-func withGarbage(size cli.ByteSize) int64 { return int64(size + size/4) }
+// withGCHeadroom returns the heap that a cache needs, including room for garbage.
+func withGCHeadroom(size cli.ByteSize) int64 { return int64(size + size/4) }
 
 // cacheSizer derives the cache size from the process's memory limit.
 type cacheSizer struct {
@@ -34,7 +34,7 @@ type cacheSizer struct {
 
 // heapLimit returns the largest heap that the sidecar needs under any memory limit.
 func (s *cacheSizer) heapLimit() int64 {
-	return withGarbage(cmp.Or(s.explicit, defaultCacheSize)) + heapOverhead
+	return withGCHeadroom(cmp.Or(s.explicit, defaultCacheSize)) + heapOverhead
 }
 
 // update returns the cache size for the given memory limit (0 for unlimited). It logs when the
@@ -48,7 +48,7 @@ func (s *cacheSizer) update(limit int64) (size int64) {
 	s.limit = limit
 	s.size = cmp.Or(s.explicit, defaultSizeWithin(limit))
 
-	needed := withGarbage(s.size) + processOverhead
+	needed := withGCHeadroom(s.size) + processOverhead
 	isTooLarge := limit > 0 && needed > limit
 	facts := []any{"cache_bytes", int64(s.size), "limit_bytes", limit, "needed_bytes", needed}
 	switch {
@@ -71,7 +71,7 @@ func defaultSizeWithin(limit int64) cli.ByteSize {
 	}
 
 	const mib = 1 << 20
-	// Use 4/5 of the available memory, to leave headroom for garbage (see withGarbage).
+	// Use 4/5 of the available memory, to leave headroom for garbage (see withGCHeadroom).
 	fitting := cli.ByteSize((limit - processOverhead) / 5 * 4 / mib * mib)
 	return min(max(fitting, minCacheSize), defaultCacheSize)
 }

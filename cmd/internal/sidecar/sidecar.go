@@ -162,7 +162,7 @@ func runSidecar(ctx context.Context, c *cli.Context, config *sidecarConfig) (err
 		}
 		return s.near.Ready()
 	})
-	defer ops.Close() //nolint:errcheck // the process ends
+	defer ops.Close() //nolint:errcheck // the process exits
 
 	return s.run(ctx, services)
 }

@@ -47,7 +47,7 @@ func policyWithVendors(ctx context.Context, o options, dir string) (string, erro
 		}
 	}
 
-	//nolint:gosec // the user names the program
+	//nolint:gosec // user-supplied path
 	out, err := exec.CommandContext(ctx, o.consentd, "policy", "vendors", policy,
 		list).CombinedOutput()
 	if err != nil {

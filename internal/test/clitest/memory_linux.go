@@ -32,7 +32,7 @@ func (p *ServerProcess) FillMemory(t *testing.T) uint64 {
 		limit -= 1 << 20
 	}
 
-	bytes := uint64(limit) //nolint:gosec // a size
+	bytes := uint64(limit) //nolint:gosec // non-negative size
 	p.LimitDataSize(t, bytes)
 	return bytes
 }

@@ -81,7 +81,7 @@ func shortest(operations []func(int), size, turn int) float64 {
 		running.Go(func() {
 			pin((i + turn) % runtime.GOMAXPROCS(0))
 			own := make([]time.Duration, 0, phase)
-			deeper(i*turn%16, func() {
+			withStackDepth(i*turn%16, func() {
 				for n := i * 1000; begun.Add(1) <= int64(phase*len(operations)); {
 					for range size {
 						operation(n)
@@ -97,13 +97,13 @@ func shortest(operations []func(int), size, turn int) float64 {
 	return shortestWindow(ended, size)
 }
 
-// deeper calls f with about 2 KiB of extra stack in use per level.
+// withStackDepth calls f with about 2 KiB of extra stack in use per level.
 //
 //go:noinline
-func deeper(levels int, f func()) {
+func withStackDepth(levels int, f func()) {
 	var frame [2 << 10]byte
 	if levels > 0 {
-		deeper(levels-1, f)
+		withStackDepth(levels-1, f)
 	} else {
 		f()
 	}

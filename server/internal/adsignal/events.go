@@ -56,11 +56,11 @@ func replayOf(recorded *consent.Event, p *consent.Permission) consent.Event {
 	return e
 }
 
-// renewing returns the event to write for opt-out e, given the matching recorded opt-out, if any.
-// If e is newer and the recorded opt-out may have been overridden since, e is marked as its
+// renewOrReplay returns the event to write for opt-out e, given the matching recorded opt-out, if
+// any. If e is newer and the recorded opt-out may have been overridden since, e is marked as its
 // renewal. Otherwise the recorded opt-out is replayed. The store keeps only the original and the
 // latest renewal.
-func (h *History) renewing(
+func (h *History) renewOrReplay(
 	e consent.Event, recorded *consent.Event, p *consent.Permission,
 ) consent.Event {
 	renewBefore := h.renewRefusalsBefore
@@ -107,9 +107,9 @@ func (s *Statement) refusal(p *consent.Permission, h *History) consent.Event {
 	// If the event's date differs from the TC string's, preserve the string's date in
 	// Evidence.Source, where dayAfter looks for it.
 	if startOfDay(consent.TimeOf(s.tcString.At)) != startOfDay(e.OccurredAt) {
-		e.Evidence.Source += otherDay + s.tcString.At.Format(time.DateOnly)
+		e.Evidence.Source += sourceDateSeparator + s.tcString.At.Format(time.DateOnly)
 	}
-	return h.renewing(e, recorded, p)
+	return h.renewOrReplay(e, recorded, p)
 }
 
 // objection returns the event for a Global Privacy Control or "do not sell" objection to a
@@ -137,7 +137,7 @@ func (s *Statement) objection(
 	isSame := func(known *consent.Event) bool {
 		return isSignalObjection(known) && known.Objection == kind
 	}
-	return h.renewing(e.WithPlausibleTime(), h.currentOptOut(p, isSame), p)
+	return h.renewOrReplay(e.WithPlausibleTime(), h.currentOptOut(p, isSame), p)
 }
 
 // hasTimeOfClick reports whether the caller sent the time of the person's click. A midnight
@@ -283,7 +283,7 @@ func (s *Statement) timeWithoutClick(
 	if isOfLaterDay := at != 0 && s.stringTime >= at; !isOfLaterDay {
 		return 0, false
 	}
-	if !p.HasBasis(consent.BasisConsent) || h.hasOptOutFromElsewhere(p, erasedAt) {
+	if !p.HasBasis(consent.BasisConsent) || h.hasNonStringOptOut(p, erasedAt) {
 		return 0, false
 	}
 
@@ -305,7 +305,7 @@ func (s *Statement) timeWithoutClick(
 // that doesn't require consent, under this policy or a later one.
 func (s *Statement) revocation(p *consent.Permission, h *History) (consent.Event, bool) {
 	refusal := h.stringRefusal(p)
-	if refusal == nil || h.hasOptOutFromElsewhere(p, 0) {
+	if refusal == nil || h.hasNonStringOptOut(p, 0) {
 		return consent.Event{}, false
 	}
 

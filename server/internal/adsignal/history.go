@@ -25,9 +25,9 @@ type History struct {
 	renewRefusalsBefore, renewObjectionsBefore consent.Time
 
 	tenant *consent.Tenant
-	// elsewhere caches each id's record as folded from only its non-TC-string blocking events. It
-	// is keyed by a cutoff time, up to which erasures are ignored.
-	elsewhere map[consent.Time][]consent.Record
+	// nonStringRecords caches each id's record as folded from only its non-TC-string blocking
+	// events. It is keyed by a cutoff time, up to which erasures are ignored.
+	nonStringRecords map[consent.Time][]consent.Record
 }
 
 // NewHistory builds the History for a statement. It accepts either all of the person's events or
@@ -304,18 +304,18 @@ func (h *History) lastErasure() (at consent.Time) {
 	return at
 }
 
-// hasOptOutFromElsewhere reports whether any of the person's ids has an opt-out of p that didn't
+// hasNonStringOptOut reports whether any of the person's ids has an opt-out of p that didn't
 // come from a TC string, and that TC strings can't override. It ignores erasures up to erasedAt.
-func (h *History) hasOptOutFromElsewhere(p *consent.Permission, erasedAt consent.Time) bool {
+func (h *History) hasNonStringOptOut(p *consent.Permission, erasedAt consent.Time) bool {
 	bars := func(r consent.Record) bool { return r.BarsConsentStrings(p) }
 
 	// Fail closed if the events of linked ids couldn't be read.
 	return h.lacksLinked || slices.ContainsFunc(h.foldElsewhere(erasedAt), bars)
 }
 
-// foldElsewhere returns h.elsewhere[erasedAt], computing it on first use.
+// foldElsewhere returns h.nonStringRecords[erasedAt], computing it on first use.
 func (h *History) foldElsewhere(erasedAt consent.Time) []consent.Record {
-	if records, found := h.elsewhere[erasedAt]; found {
+	if records, found := h.nonStringRecords[erasedAt]; found {
 		return records
 	}
 
@@ -330,21 +330,21 @@ func (h *History) foldElsewhere(erasedAt consent.Time) []consent.Record {
 		records = append(records, consent.FoldHistory(kept, fold))
 	}
 
-	if h.elsewhere == nil {
-		h.elsewhere = map[consent.Time][]consent.Record{}
+	if h.nonStringRecords == nil {
+		h.nonStringRecords = map[consent.Time][]consent.Record{}
 	}
-	h.elsewhere[erasedAt] = records
+	h.nonStringRecords[erasedAt] = records
 	return records
 }
 
-// otherDay is the separator in a refusal's source, as in "<source> of 2026-07-10". The TC string's
-// date is appended like this if it differs from the event's, for example because the CMP wrote a
-// local date that is ahead of UTC.
-const otherDay = " of "
+// sourceDateSeparator is the separator in a refusal's source, as in "<source> of 2026-07-10". The
+// TC string's date is appended like this if it differs from the event's, for example because the
+// CMP wrote a local date that is ahead of UTC.
+const sourceDateSeparator = " of "
 
 // dayAfter returns the midnight that follows the date of a refusal's TC string.
 func dayAfter(refusal *consent.Event) consent.Time {
-	_, text, _ := strings.Cut(refusal.Evidence.Source, otherDay)
+	_, text, _ := strings.Cut(refusal.Evidence.Source, sourceDateSeparator)
 	if date, err := time.Parse(time.DateOnly, text); err == nil {
 		return consent.TimeOf(date) + dayLength
 	}

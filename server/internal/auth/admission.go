@@ -116,9 +116,9 @@ type callerLoad struct {
 	running   atomic.Int64 // the total weight of the caller's running calls
 	maxChecks atomic.Int64 // checks per second; 0 for no limit
 
-	// checkedFor is the rate limiter's virtual clock: the time, in Unix nanoseconds, through which
-	// the caller's allowance is spent. Each check advances it.
-	checkedFor atomic.Int64
+	// rateSpentUntil is the rate limiter's virtual clock: the time, in Unix nanoseconds, through
+	// which the caller's allowance is spent. Each check advances it.
+	rateSpentUntil atomic.Int64
 }
 
 // callerLoads tracks each caller's load by name, across reloads of the callers file. Lookups are
@@ -162,7 +162,7 @@ func (l *callerLoads) of(caller *callers.Caller) *callerLoad {
 	// Reset the rate limiter if the callers file has changed the rate.
 	if load.maxChecks.Load() != caller.MaxChecksPerSecond {
 		load.maxChecks.Store(caller.MaxChecksPerSecond)
-		load.checkedFor.Store(0)
+		load.rateSpentUntil.Store(0)
 	}
 	return load
 }
@@ -181,13 +181,13 @@ func (l *callerLoad) delay(now time.Time, checks int) time.Duration {
 
 	cost := int64(float64(checks) / float64(rate) * float64(time.Second))
 	for {
-		usedUntil := l.checkedFor.Load()
+		usedUntil := l.rateSpentUntil.Load()
 		if ahead := time.Duration(usedUntil - now.UnixNano()); ahead > checksBurst {
 			return ahead - checksBurst
 		}
 
 		// Charge from no earlier than now, so that an idle caller accumulates no credit.
-		if l.checkedFor.CompareAndSwap(usedUntil, max(usedUntil, now.UnixNano())+cost) {
+		if l.rateSpentUntil.CompareAndSwap(usedUntil, max(usedUntil, now.UnixNano())+cost) {
 			return 0
 		}
 	}

@@ -35,9 +35,9 @@ type AuditLog struct {
 
 // callerReads tracks one caller's reads during a readPeriod.
 type callerReads struct {
-	logged  map[consent.Pseudonym]struct{}
-	further int         // reads not logged individually
-	end     *time.Timer // fires at the end of the period
+	logged        map[consent.Pseudonym]struct{}
+	unloggedReads int         // reads not logged individually
+	end           *time.Timer // fires at the end of the period
 	// ended is set if the period is over, but its summary line couldn't be logged yet.
 	ended bool
 }
@@ -84,7 +84,7 @@ func (l *AuditLog) Read(caller, tenant string, subject consent.Pseudonym) error 
 		return nil
 	}
 	if len(reads.logged) == maxLoggedPeople {
-		reads.further++
+		reads.unloggedReads++
 		return nil
 	}
 
@@ -128,9 +128,9 @@ func (l *AuditLog) finish(caller string) error {
 		return nil
 	}
 
-	if reads.further > 0 {
+	if reads.unloggedReads > 0 {
 		err := logs.Always(l.log, "read the records of further people",
-			"caller", caller, "reads", reads.further)
+			"caller", caller, "reads", reads.unloggedReads)
 		if err != nil {
 			reads.ended = true
 			reads.end.Reset(readPeriod)

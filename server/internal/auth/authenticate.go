@@ -14,9 +14,9 @@ import (
 	"google.golang.org/grpc/peer"
 )
 
-// extraHeader marks a call as optional, so that rejecting it for a missing role triggers no alert.
-// The CLI makes such calls to add detail to its output.
-const extraHeader = "consentd-extra"
+// optionalCallHeader marks a call as optional, so that rejecting it for a missing role triggers no
+// alert. The CLI makes such calls to add detail to its output.
+const optionalCallHeader = "consentd-extra"
 
 // forwardedHeader marks a call that a sidecar is proxying for a client. The sidecar doesn't attach
 // its own token to such a call, and replicas ignore its certificate.
@@ -166,7 +166,7 @@ func (g *Gate) ForwardedCredentials(ctx context.Context, isPlaintext bool) (meta
 	}
 
 	headers := metadata.MD{forwardedHeader: {"1"}}
-	for _, name := range []string{tokenHeader, extraHeader} {
+	for _, name := range []string{tokenHeader, optionalCallHeader} {
 		headers.Set(name, metadata.ValueFromIncomingContext(ctx, name)...)
 	}
 	return headers, nil

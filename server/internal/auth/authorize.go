@@ -28,13 +28,13 @@ var (
 // caller is nil if the call needs no authentication.
 func (g *Gate) authorize(ctx context.Context, method string) (*callers.Caller, error) {
 	if g.callers == nil {
-		return nil, nil //nolint:nilnil // everybody is admitted
+		return nil, nil //nolint:nilnil // no authentication
 	}
 
 	// An unknown method requires no role, and fails later with UNIMPLEMENTED.
 	needs := methodAccess[method]
 	if needs.open {
-		return nil, nil //nolint:nilnil // everybody is admitted
+		return nil, nil //nolint:nilnil // no authentication
 	}
 	if needs.replicas {
 		err := authenticateReplica(ctx)
@@ -111,7 +111,7 @@ func (g *Gate) refuse(
 
 	// If the client marked the call as optional, count the rejection under a separate label and
 	// don't log it, so that it triggers no alert.
-	if caller != nil && len(metadata.ValueFromIncomingContext(ctx, extraHeader)) > 0 {
+	if caller != nil && len(metadata.ValueFromIncomingContext(ctx, optionalCallHeader)) > 0 {
 		g.refused.WithLabelValues(name, "extra").Inc()
 		return
 	}

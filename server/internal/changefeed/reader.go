@@ -331,7 +331,7 @@ func (r *reader) sendRecords(fills *consentv1.WatchFills) error {
 
 	response := &consentv1.WatchFilled{Id: fills.GetId()}
 	for _, request := range fills.GetRequests() {
-		response.Responses = append(response.Responses, r.fillAtOnce(request, view.Revision))
+		response.Responses = append(response.Responses, r.tryFill(request, view.Revision))
 	}
 
 	r.mu.Lock()
@@ -353,10 +353,10 @@ func (r *reader) sendRecords(fills *consentv1.WatchFills) error {
 	})
 }
 
-// fillAtOnce looks up a record to send on the change stream. If the record is large or this replica
+// tryFill looks up a record to send on the change stream. If the record is large or this replica
 // is behind the requested position, serving it would delay pongs. In that case the response is
 // empty, which tells the near cache to call Fill.
-func (r *reader) fillAtOnce(
+func (r *reader) tryFill(
 	request *consentv1.FillRequest, reached consent.Revision,
 ) *consentv1.FillResponse {
 	hasPosition := reached.Epoch == request.GetEpoch() && reached.Index >= request.GetPosition()

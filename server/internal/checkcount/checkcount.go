@@ -208,8 +208,10 @@ func (s *series) collect(metrics chan<- prometheus.Metric, withZero bool) {
 		send(n, "answered", "")
 	}
 	for key, count := range s.unanswered.Range {
-		reason := key.(string)                                       //nolint:errcheck // as stored
-		send(count.(*stripedCount).sum(), outcomeOf(reason), reason) //nolint:errcheck // as stored
+		//nolint:errcheck // only this type is stored
+		reason := key.(string)
+		//nolint:errcheck // only this type is stored
+		send(count.(*stripedCount).sum(), outcomeOf(reason), reason)
 	}
 }
 

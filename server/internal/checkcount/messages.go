@@ -49,13 +49,13 @@ func checksSettledBy(response any) int {
 func (s *series) addFailuresIn(response any) (failures int) {
 	switch r := response.(type) {
 	case *wire.Reply:
-		return s.addFailure(ownFailure(nil, r.Results))
+		return s.addFailure(firstWireFailure(nil, r.Results))
 	case *consentv1.CheckResponse:
 		return s.addFailure(firstFailure(nil, r.GetResults()))
 
 	case *wire.Answers:
 		for i := range r.List {
-			failures += s.addFailure(ownFailure(r.List[i].Status, r.List[i].Check.Results))
+			failures += s.addFailure(firstWireFailure(r.List[i].Status, r.List[i].Check.Results))
 		}
 	case *consentv1.StreamCheckResponse:
 		failures = s.addFailure(firstFailure(r.GetStatus(), r.GetCheck().GetResults()))
@@ -65,7 +65,7 @@ func (s *series) addFailuresIn(response any) (failures int) {
 
 	case *wire.BatchReply:
 		for i := range r.Items {
-			failures += s.addFailure(ownFailure(r.Items[i].Status, r.Items[i].Results))
+			failures += s.addFailure(firstWireFailure(r.Items[i].Status, r.Items[i].Results))
 		}
 	case *consentv1.BatchCheckResponse:
 		for _, item := range r.GetItems() {
@@ -99,8 +99,8 @@ func (s *series) addFailure(failure *statuspb.Status) int {
 	return 1
 }
 
-// ownFailure returns the check-level error, or else the first per-permission error, or nil.
-func ownFailure(whole *statuspb.Status, results []wire.Result) *statuspb.Status {
+// firstWireFailure returns the check-level error, or else the first per-permission error, or nil.
+func firstWireFailure(whole *statuspb.Status, results []wire.Result) *statuspb.Status {
 	if whole != nil {
 		return whole
 	}

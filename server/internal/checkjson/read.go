@@ -342,7 +342,7 @@ func (r *reader) number() int32 {
 	r.skipSpace()
 	n := r.digits()
 	r.require(n <= math.MaxInt32)
-	return int32(n) //nolint:gosec // a larger number has set slow
+	return int32(n) //nolint:gosec // overflow takes the slow path
 }
 
 // uint64 reads an integer with or without quotes.

@@ -20,12 +20,14 @@ import (
 // CLI. Zero values are emitted, so that an answer without a decision shows DECISION_UNSPECIFIED.
 var Options = protojson.MarshalOptions{UseProtoNames: true, EmitDefaultValues: true}
 
-// usualReply is the initial buffer size in bytes, which fits most responses.
-const usualReply = 512
+// initialBufferBytes is the initial buffer size in bytes, which fits most responses.
+const initialBufferBytes = 512
 
 // Marshal returns a *wire.Reply, *wire.Answers, *wire.BatchReply or generated message as JSON.
 // Options would write the same text, apart from the spaces that protojson adds at random.
-func Marshal(reply any) ([]byte, error) { return Append(make([]byte, 0, usualReply), reply) }
+func Marshal(reply any) ([]byte, error) {
+	return Append(make([]byte, 0, initialBufferBytes), reply)
+}
 
 // Append is like Marshal, but appends to a buffer.
 func Append(text []byte, reply any) ([]byte, error) {

@@ -114,7 +114,7 @@ func (l *Limiter) schemaOf(method string) (*listlimit.Schema, error) {
 	if err != nil {
 		return nil, fmt.Errorf("describing %s: %w", method, err)
 	}
-	request := found.(protoreflect.MethodDescriptor).Input() //nolint:errcheck // it is a method
+	request := found.(protoreflect.MethodDescriptor).Input() //nolint:errcheck // always a method
 	schema, err := listlimit.New(request, func(list protoreflect.FieldDescriptor) listlimit.Limit {
 		return l.options.LimitOf(method, list)
 	})

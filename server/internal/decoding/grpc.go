@@ -77,7 +77,7 @@ func (c limitingCodec) Unmarshal(data mem.BufferSlice, v any) error {
 	if !ok {
 		return c.Codec.Unmarshal(data, v)
 	}
-	if mayBeJob(r.method, data.Len()) {
+	if mayNeedPacing(r.method, data.Len()) {
 		return c.unmarshalPaced(data, r)
 	}
 	if data.Len() <= maxUncountedBytes {
@@ -142,7 +142,7 @@ func (l *Limiter) limitUnary(method string, handler grpc.MethodHandler) grpc.Met
 		service any, ctx context.Context, decode func(any) error,
 		intercept grpc.UnaryServerInterceptor,
 	) (any, error) {
-		p := pool.Get().(*pooled) //nolint:errcheck // from New
+		p := pool.Get().(*pooled) //nolint:errcheck // set by Pool.New
 		p.ctx, p.decode = ctx, decode
 
 		response, err := handler(service, ctx, p.bound, intercept)

@@ -12,8 +12,8 @@ import (
 // maxUnpacedBytes is the size up to which requests are decoded without pacing.
 const maxUnpacedBytes = 8 << 10
 
-// mayBeJob reports whether a gRPC request is decoded with lower priority than checks.
-func mayBeJob(method string, size int) bool {
+// mayNeedPacing reports whether a gRPC request is decoded with lower priority than checks.
+func mayNeedPacing(method string, size int) bool {
 	if size <= maxUnpacedBytes {
 		return false
 	}

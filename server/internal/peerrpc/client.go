@@ -149,7 +149,7 @@ func (c *Client) Keep(peers []Peer) {
 	for replica, conn := range c.conns {
 		if !slices.Contains(peers, replica) {
 			delete(c.conns, replica)
-			conn.Close() //nolint:errcheck // it fails only if the connection is closed already
+			conn.Close() //nolint:errcheck // fails only if already closed
 		}
 	}
 }

@@ -39,9 +39,9 @@ import (
 // replica. The leader sheds load independently of this limit.
 const maxPeerCalls = 8192
 
-// peerMetrics is the name prefix for peer RPC metrics, which keeps their errors separate from API
-// errors.
-const peerMetrics = "consentd_peers_"
+// peerMetricsPrefix is the name prefix for peer RPC metrics, which keeps their errors separate from
+// API errors.
+const peerMetricsPrefix = "consentd_peers_"
 
 // Backend answers the calls of other replicas. server.PeerBackend describes the methods.
 type Backend interface {
@@ -91,7 +91,7 @@ func NewServer(o ServerOptions) (*Server, error) {
 		return s, nil
 	}
 
-	named := prometheus.WrapRegistererWithPrefix(peerMetrics, o.Registerer)
+	named := prometheus.WrapRegistererWithPrefix(peerMetricsPrefix, o.Registerer)
 	for _, collector := range metrics.Collectors() {
 		if err := named.Register(collector); err != nil {
 			return nil, fmt.Errorf("server: registering peer metrics: %w", err)

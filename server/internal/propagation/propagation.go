@@ -178,8 +178,8 @@ type revisionTimes struct {
 	list []revisionTime
 }
 
-// revisionTimeParts is the maximum number of samples that revisionTimes takes per period.
-const revisionTimeParts = 32
+// samplesPerPeriod is the maximum number of samples that revisionTimes takes per period.
+const samplesPerPeriod = 32
 
 // add appends a sample, unless one was added recently. Samples older than period are pruned, except
 // for the newest of them.
@@ -187,7 +187,7 @@ func (s *revisionTimes) add(seen revisionTime, period time.Duration) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
-	if n := len(s.list); n > 0 && seen.at.Sub(s.list[n-1].at) < period/revisionTimeParts {
+	if n := len(s.list); n > 0 && seen.at.Sub(s.list[n-1].at) < period/samplesPerPeriod {
 		return
 	}
 

@@ -86,7 +86,7 @@ func TestRevisionTimesAreBounded(t *testing.T) {
 			time.Sleep(10 * time.Millisecond)
 		}
 
-		if n := len(w.reached.list); n > revisionTimeParts+2 {
+		if n := len(w.reached.list); n > samplesPerPeriod+2 {
 			t.Errorf("%d revisions are remembered", n)
 		}
 		if age := w.reached.since(consent.Revision{Epoch: 1, Index: 1}, time.Now()); age < takes {

@@ -65,7 +65,8 @@ func (p *Proxy) proxiedService(like *grpc.ServiceDesc) (*grpc.ServiceDesc, error
 	if err != nil {
 		return nil, err
 	}
-	methods := found.(protoreflect.ServiceDescriptor).Methods() //nolint:errcheck // it is a service
+	//nolint:errcheck // always a service
+	methods := found.(protoreflect.ServiceDescriptor).Methods()
 
 	service := &grpc.ServiceDesc{ServiceName: like.ServiceName, Metadata: like.Metadata}
 	for i := range methods.Len() {

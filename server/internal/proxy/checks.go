@@ -24,7 +24,7 @@ func (p *Proxy) Check(
 	if err := p.readAt(ctx, view, method, q.Message(), response); err != nil {
 		return nil, err
 	}
-	return response, hasConsidered(response.GetConsidered(), q.AlsoKnownAs, q.Signals)
+	return response, verifyConsidered(response.GetConsidered(), q.AlsoKnownAs, q.Signals)
 }
 
 // Batch forwards a whole batch to a replica. view must satisfy the batch's consistency requirement.
@@ -51,7 +51,7 @@ func correctItem(
 	item *consentv1.BatchCheckItem, q *wire.BatchQuestions, asked *wire.Question,
 ) {
 	if item.GetStatus() == nil {
-		err := hasConsidered(item.GetConsidered(), asked.AlsoKnownAs, asked.Signals)
+		err := verifyConsidered(item.GetConsidered(), asked.AlsoKnownAs, asked.Signals)
 		if err == nil {
 			return
 		}
@@ -98,8 +98,10 @@ func (p *Proxy) Explain(
 var errNotConsidered = fmt.Errorf("the replica doesn't support also_known_as, signals or at, and "+
 	"would ignore opt-outs: upgrade the replicas: %w", consent.ErrUpgrade)
 
-// hasConsidered returns an error if a replica ignored any of a check's aliases or signals.
-func hasConsidered(response *consentv1.Considered, alsoKnownAs []string, sent *wire.Signals) error {
+// verifyConsidered returns an error if a replica ignored any of a check's aliases or signals.
+func verifyConsidered(
+	response *consentv1.Considered, alsoKnownAs []string, sent *wire.Signals,
+) error {
 	if wire.ConsideredOf(response).Ignored(alsoKnownAs, sent) != nil {
 		return errNotConsidered
 	}

@@ -19,9 +19,9 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// ownChecks are the methods that a sidecar calls with its own credentials, after authorizing the
-// caller itself.
-var ownChecks = map[string]bool{
+// usesSidecarCredentials are the methods that a sidecar calls with its own credentials, after
+// authorizing the caller itself.
+var usesSidecarCredentials = map[string]bool{
 	consentv1.PermissionService_Check_FullMethodName:        true,
 	consentv1.PermissionService_BatchCheck_FullMethodName:   true,
 	consentv1.PermissionService_CheckSegment_FullMethodName: true,
@@ -29,7 +29,7 @@ var ownChecks = map[string]bool{
 
 // withCredentials returns the context for a call to a replica.
 func (p *Proxy) withCredentials(ctx context.Context, method string) (context.Context, error) {
-	if ownChecks[method] {
+	if usesSidecarCredentials[method] {
 		return ctx, nil
 	}
 
@@ -52,7 +52,7 @@ func convertError(ctx context.Context, method string, err error, upstream *peer.
 	code := status.Code(err)
 	isRefused := code == codes.Unauthenticated || code == codes.PermissionDenied
 	switch {
-	case isRefused && ownChecks[method]:
+	case isRefused && usesSidecarCredentials[method]:
 		// The replica rejected the sidecar's credentials, not the caller's.
 		return rpcerror.WithText(consent.ErrNotReady, "the replicas rejected this sidecar's "+
 			"credentials ("+

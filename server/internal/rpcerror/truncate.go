@@ -50,7 +50,7 @@ func FitHeaders(s *status.Status) *status.Status {
 // fitDetail returns detail, truncated to fit in s, or nil if it can't fit. Only violation lists can
 // be truncated.
 func fitDetail(s *statuspb.Status, detail *anypb.Any) *anypb.Any {
-	if hasRoom(s, detail) {
+	if detailFits(s, detail) {
 		return detail
 	}
 	list := new(errdetails.BadRequest)
@@ -68,15 +68,15 @@ func fitDetail(s *statuspb.Status, detail *anypb.Any) *anypb.Any {
 		packed, _ := anypb.New(&errdetails.BadRequest{FieldViolations: omitLast(all, omitted)})
 		return packed // nil after an error
 	}
-	omitted := sort.Search(len(all), func(n int) bool { return hasRoom(s, without(n)) })
+	omitted := sort.Search(len(all), func(n int) bool { return detailFits(s, without(n)) })
 	if omitted == len(all) {
 		return nil
 	}
 	return without(omitted)
 }
 
-// hasRoom reports whether detail can be added to s without exceeding MaxHeaderBytes.
-func hasRoom(s *statuspb.Status, detail *anypb.Any) bool {
+// detailFits reports whether detail can be added to s without exceeding MaxHeaderBytes.
+func detailFits(s *statuspb.Status, detail *anypb.Any) bool {
 	longer := &statuspb.Status{
 		Code:    s.GetCode(),
 		Message: s.GetMessage(),

@@ -150,7 +150,7 @@ func (m *Calls) ServerReporter(
 	ctx context.Context, call interceptors.CallMeta,
 ) (interceptors.Reporter, context.Context) {
 	method := cmp.Or(m.methods[methodName{call.Service, call.Method}], m.unknown)
-	method.started.in(m.started, method.labels).Inc()
+	method.started.getOrCreate(m.started, method.labels).Inc()
 
 	if method.isStreamCheck {
 		return &streamedChecks{methodMetrics: method, times: m.checks}, ctx
@@ -218,9 +218,11 @@ type methodMetrics struct {
 // lazySeries is a series that is created on first use.
 type lazySeries[S any] struct{ atomic.Pointer[S] }
 
-// in returns the vector's series for the given labels and caches it. Every call must pass the same
-// arguments.
-func (l *lazySeries[S]) in(vector interface{ WithLabelValues(...string) S }, labels []string) S {
+// getOrCreate returns the vector's series for the given labels and caches it. Every call must pass
+// the same arguments.
+func (l *lazySeries[S]) getOrCreate(
+	vector interface{ WithLabelValues(...string) S }, labels []string,
+) S {
 	if series := l.Load(); series != nil {
 		return *series
 	}
@@ -247,7 +249,7 @@ func (m *methodMetrics) PostCall(err error, took time.Duration) {
 	}
 	(*handled).Inc()
 
-	m.seconds.in(m.all.seconds, m.labels).Observe(took.Seconds())
+	m.seconds.getOrCreate(m.all.seconds, m.labels).Observe(took.Seconds())
 	if m.isCheck {
 		m.all.checks.observe(1, took)
 	}
@@ -265,12 +267,12 @@ func (m *methodMetrics) PostCall(err error, took time.Duration) {
 
 func (m *methodMetrics) PostMsgSend(_ any, err error, _ time.Duration) {
 	if err == nil {
-		m.sent.in(m.all.sent, m.labels).Inc()
+		m.sent.getOrCreate(m.all.sent, m.labels).Inc()
 	}
 }
 
 func (m *methodMetrics) PostMsgReceive(_ any, err error, _ time.Duration) {
 	if err == nil {
-		m.received.in(m.all.received, m.labels).Inc()
+		m.received.getOrCreate(m.all.received, m.labels).Inc()
 	}
 }

@@ -12,13 +12,12 @@ import (
 	"sync"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
+	"github.com/consentd/consentd/internal/codec"
 	"github.com/klauspost/compress/s2"
 )
 
 // ErrStopped is returned to the reader after Stop.
 var ErrStopped = errors.New("the spool was stopped")
-
-var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
 // Options configure a spool.
 type Options struct {
@@ -111,7 +110,8 @@ func (s *Spool) completeChunk() {
 	s.tail = s.tail[:0]
 	s.files++
 	s.chunks = append(s.chunks, chunk{
-		file: s.files, size: len(s.compressed), checksum: crc32.Checksum(s.compressed, castagnoli),
+		file: s.files, size: len(s.compressed), checksum: crc32.Checksum(s.compressed,
+			codec.Castagnoli),
 	})
 	s.err = s.writeFile(s.files, s.compressed)
 }
@@ -199,7 +199,7 @@ func (s *Spool) readFile(c chunk) ([]byte, error) {
 		// The cause isn't wrapped, because a caller could take its io.EOF for the end of the queue.
 		return nil, fmt.Errorf("reading %s: %s", path, err.Error())
 	}
-	if crc32.Checksum(stored, castagnoli) != c.checksum {
+	if crc32.Checksum(stored, codec.Castagnoli) != c.checksum {
 		return nil, fmt.Errorf("%s doesn't match its checksum: check the disk", path)
 	}
 

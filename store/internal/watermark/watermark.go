@@ -68,7 +68,7 @@ func (w *Watermarks) Observe(tenant string, e *consent.Event) {
 
 func classOfConsent(e *consent.Event) class {
 	switch {
-	case e.Undated && !mayLimitString(e):
+	case e.Undated && !mayLimitTCStringConsent(e):
 		return undatedConsent
 	case e.IsStringConsent():
 		return stringConsent
@@ -77,10 +77,10 @@ func classOfConsent(e *consent.Event) class {
 	}
 }
 
-// mayLimitString reports whether an undated consent has validity dates that a TC string consent
-// wouldn't have. Those dates also apply to an earlier TC string consent, so Decide would treat that
-// one as an ordinary consent.
-func mayLimitString(e *consent.Event) bool {
+// mayLimitTCStringConsent reports whether an undated consent has validity dates that a TC string
+// consent wouldn't have. Those dates also apply to an earlier TC string consent, so Decide would
+// treat that one as an ordinary consent.
+func mayLimitTCStringConsent(e *consent.Event) bool {
 	dated := consent.Event{Kind: e.Kind, OccurredAt: e.OccurredAt, Terms: e.Terms}
 	hasDates := e.Terms.ValidFrom != 0 || e.Terms.ExpiresAt != 0
 	return hasDates && !dated.IsStringConsent()

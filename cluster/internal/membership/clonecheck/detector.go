@@ -178,7 +178,7 @@ func (d *Detector) checkCopy(ctx context.Context, others *health.Cluster) error 
 	for _, m := range others.Members {
 		remembersStart := bytes.Equal(m.Report.GetOthersStarted()[d.dir.NodeID()], d.dir.Start())
 		switch {
-		case d.lacksMemoryOf(m.Report):
+		case d.isBehindPeerRecord(m.Report):
 			witness = m.ID
 		case m.Voter && remembersStart:
 			accepting++
@@ -206,9 +206,9 @@ func (d *Detector) checkCopy(ctx context.Context, others *health.Cluster) error 
 	return fmt.Errorf("%w: %s", raftfix.ErrCommittedLost, why)
 }
 
-// lacksMemoryOf reports whether a peer has recorded a start id or applied index for this replica
-// that is missing from the local data.
-func (d *Detector) lacksMemoryOf(report *peerv1.ReportResponse) bool {
+// isBehindPeerRecord reports whether a peer has recorded a start id or applied index for this
+// replica that is missing from the local data.
+func (d *Detector) isBehindPeerRecord(report *peerv1.ReportResponse) bool {
 	start := report.GetOthersStarted()[d.dir.NodeID()]
 	if d.dir.Lacks(start) {
 		return true

@@ -25,7 +25,7 @@ func TestReplacedVoterReportsNoLoss(t *testing.T) {
 	}
 
 	for start, want := range map[string]bool{"another": false, string(d.dir.Start()): true} {
-		lacks := d.lacksMemoryOf(&peerv1.ReportResponse{
+		lacks := d.isBehindPeerRecord(&peerv1.ReportResponse{
 			OthersStarted: map[string][]byte{"n1": []byte(start)},
 			OthersApplied: map[string]uint64{"n1": 1 << 20},
 		})

@@ -257,7 +257,7 @@ func (o *localCluster) replica(name string) *localserver.Process {
 	return nil
 }
 
-// newBenchEmptyCommand returns the command that besideEmptyHandler runs as a subprocess.
+// newBenchEmptyCommand returns the command that withBaselineServer runs as a subprocess.
 func newBenchEmptyCommand(c *cli.Context) *cobra.Command {
 	return &cobra.Command{
 		Use: "empty-handler SOCKET", Hidden: true, Args: cobra.ExactArgs(1),
@@ -273,9 +273,9 @@ func newBenchEmptyCommand(c *cli.Context) *cobra.Command {
 	}
 }
 
-// besideEmptyHandler runs a measurement while a separate process serves the baseline, an empty gRPC
+// withBaselineServer runs a measurement while a separate process serves the baseline, an empty gRPC
 // handler, at o.Empty.
-func besideEmptyHandler(
+func withBaselineServer(
 	ctx context.Context, o bench.Options,
 	measure func(context.Context, bench.Options) (*bench.Report, error),
 ) (*bench.Report, error) {
@@ -287,7 +287,7 @@ func besideEmptyHandler(
 	if err != nil {
 		return nil, err
 	}
-	defer os.RemoveAll(dir) //nolint:errcheck // it is temporary
+	defer os.RemoveAll(dir) //nolint:errcheck // temporary file
 	path := filepath.Join(dir, "empty.sock")
 	p := localserver.New(dir, "empty-handler", self, "bench", "empty-handler", path)
 	if err := p.Start(); err != nil {

@@ -88,8 +88,8 @@ Roles:
   follow   follow the change stream (for sidecars and in-process caches)
 
 Two shorthands expand to the roles that console users need:
-  officer    ` + strings.Join(jobs["officer"], ", ") + `
-  marketing  ` + strings.Join(jobs["marketing"], ", "),
+  officer    ` + strings.Join(roleShorthands["officer"], ", ") + `
+  marketing  ` + strings.Join(roleShorthands["marketing"], ", "),
 		Example: `  consentd caller add shop-web --role check --callers callers.yaml > shop-web.token
   consentd caller add mara --role officer
   consentd caller add sidecar-7 --role check,follow --expires 2027-06-30
@@ -113,8 +113,8 @@ Two shorthands expand to the roles that console users need:
 	return cmd
 }
 
-// jobs maps the --role shorthands for console users to their roles.
-var jobs = map[string][]string{
+// roleShorthands maps the --role shorthands for console users to their roles.
+var roleShorthands = map[string][]string{
 	"officer":   {"check", "record", "read", "erase", "observe"},
 	"marketing": {"check", "refuse", "read"},
 }
@@ -225,7 +225,7 @@ func (f *callerFlags) add(name string) error {
 			f.entry.Expires)
 	}
 
-	roles := expandJobs(f.entry.Roles, f.entry.Tenants != nil)
+	roles := expandRoleShorthands(f.entry.Roles, f.entry.Tenants != nil)
 	f.entry.Name = name
 	f.entry.Roles = roles
 	if f.entry.Certificate == "" {
@@ -263,11 +263,11 @@ func (f *callerFlags) add(name string) error {
 	return f.printToken(out, f.entry.Token)
 }
 
-// expandJobs expands the shorthands in --role, and removes duplicates.
-func expandJobs(given []string, hasSomeTenants bool) []string {
+// expandRoleShorthands expands the shorthands in --role, and removes duplicates.
+func expandRoleShorthands(given []string, hasSomeTenants bool) []string {
 	var roles []string
 	for _, name := range given {
-		expanded, isJob := jobs[name]
+		expanded, isJob := roleShorthands[name]
 		if !isJob {
 			expanded = []string{name}
 		}

@@ -149,7 +149,7 @@ func TestRestoreWatch(t *testing.T) {
 		"no answer":         {func(uint64) *reply { return nil }, 111},
 	} {
 		now := time.Unix(0, 0)
-		watch := restoreWatch{limit: 10 * time.Second, unseenVerify: 100 * time.Second}
+		watch := restoreWatch{limit: 10 * time.Second, verifyAllowance: 100 * time.Second}
 		watch.movedAt = now
 		second := uint64(0)
 		for second < never && watch.observe(tt.at(second), now) == nil {

@@ -158,8 +158,8 @@ func printRestored(w io.Writer, reply *consentv1.RestoreResponse) {
 		return
 	}
 	allowed := impact.People{
-		Number:  int64(reply.GetPeopleAllowed()), //nolint:gosec // a count
-		Refused: int64(reply.GetPeopleRefused()), //nolint:gosec // a count
+		Number:  int64(reply.GetPeopleAllowed()), //nolint:gosec // non-negative count
+		Refused: int64(reply.GetPeopleRefused()), //nolint:gosec // non-negative count
 	}
 	fmt.Fprintln(w, allowed.Opening()+". 'consentd subject show ID' prints a person's pseudonym:")
 	for _, p := range reply.GetAllowed() {
@@ -205,8 +205,8 @@ func sendBackup(
 	var watching sync.WaitGroup
 	watching.Go(func() {
 		watch := restoreWatch{
-			limit:        c.Timeout + restoreStallTimeout,
-			unseenVerify: time.Duration(sent/unseenBytesPerSecond) * time.Second,
+			limit:           c.Timeout + restoreStallTimeout,
+			verifyAllowance: time.Duration(sent/unseenBytesPerSecond) * time.Second,
 		}
 		if err := watch.run(watched, c, server, progress); err != nil {
 			cancel(err)
@@ -252,9 +252,9 @@ const (
 // restoreWatch tracks a restore's progress by polling the replica that received the upload.
 type restoreWatch struct {
 	limit time.Duration // maximum time without progress
-	// unseenVerify is extra time for backup verification. It is added to the timeout until the
+	// verifyAllowance is extra time for backup verification. It is added to the timeout until the
 	// replica first reports progress.
-	unseenVerify time.Duration
+	verifyAllowance time.Duration
 
 	work, applied uint64
 	movedAt       time.Time
@@ -304,7 +304,7 @@ func (w *restoreWatch) observe(status *consentv1.GetClusterStatusResponse, now t
 	if work := status.GetRestoreWork(); work > 0 && work != w.work {
 		w.work = work
 		w.movedAt = now
-		w.unseenVerify = 0
+		w.verifyAllowance = 0
 	}
 
 	// If no restore is pending, a rising index comes from unrelated writes, and isn't progress.
@@ -313,11 +313,11 @@ func (w *restoreWatch) observe(status *consentv1.GetClusterStatusResponse, now t
 		if isReceiver && isRestorePending(status) && member.GetApplied() > w.applied {
 			w.applied = member.GetApplied()
 			w.movedAt = now
-			w.unseenVerify = 0
+			w.verifyAllowance = 0
 		}
 	}
 
-	if limit := w.limit + w.unseenVerify; now.Sub(w.movedAt) > limit {
+	if limit := w.limit + w.verifyAllowance; now.Sub(w.movedAt) > limit {
 		return fmt.Errorf("the restore has made no progress for %s, so its outcome is "+
 			"unknown: check 'consentd cluster status' and the replicas' logs, and "+
 			"restore again with --replace", limit)

@@ -459,7 +459,8 @@ func (i *importRun) add(summary *importer.Summary, row *importer.Row) {
 			"belong to import %d", i.out.Number)
 	}
 	i.out.Counts = summary.Counts
-	i.progress.Show(uint64(summary.Rows), summary.Done, summary.Total) //nolint:gosec // a count
+	//nolint:gosec // non-negative count
+	i.progress.Show(uint64(summary.Rows), summary.Done, summary.Total)
 
 	if len(row.Ignored) > 0 {
 		i.ignored++

@@ -164,9 +164,9 @@ func (c *explicitCommand) suspectPurposes() {
 		"of its values.", suspects[0])
 }
 
-// unreadable returns the parts of the table that may restrict its consents, and that import-table
-// doesn't read.
-func (c *explicitCommand) unreadable() (parts []string) {
+// ignoredRestrictions returns the parts of the table that may restrict its consents, and that
+// import-table doesn't read.
+func (c *explicitCommand) ignoredRestrictions() (parts []string) {
 	t := c.table
 	for _, name := range t.Header {
 		// If the table mixes purposes, its rows aren't parsed and t.Open is empty, so treat every
@@ -239,7 +239,7 @@ func hasMeaning(answer unclear.Answer, meaning unclear.Meaning) bool {
 // fitsImportTable reports whether import-table can read all answers in the table.
 func (c *explicitCommand) fitsImportTable() bool {
 	hasAnswers := c.hasOneAnswer() || c.hasTimestamps()
-	losesNothing := len(c.unreadable()) == 0 && c.earlyTime() == ""
+	losesNothing := len(c.ignoredRestrictions()) == 0 && c.earlyTime() == ""
 	return c.isPortable() && hasAnswers && losesNothing
 }
 
@@ -305,7 +305,7 @@ func (c *explicitCommand) declareColumns() bool {
 func (c *explicitCommand) importTable() {
 	t := c.table
 	c.add("consentd", "import-table")
-	switch unreadable := c.unreadable(); {
+	switch unreadable := c.ignoredRestrictions(); {
 	case len(unreadable) > 0:
 		c.add("FILE")
 		c.notef("import-table would ignore %s, which may restrict the consents. Replace FILE with "+

@@ -24,8 +24,8 @@ type changeOutput struct {
 	ToReason   string `json:"to_reason"`
 }
 
-// ends reports whether the permission was allowed and no longer is.
-func (o changeOutput) ends() bool {
+// revokesPermission reports whether the permission was allowed and no longer is.
+func (o changeOutput) revokesPermission() bool {
 	allow := cli.NameOf(consentv1.Decision_DECISION_ALLOW)
 	return o.From == allow && o.To != allow
 }
@@ -120,7 +120,7 @@ func (w *recordWrite) compare(
 
 		for _, compared := range person.GetAnswers() {
 			out := newAnswerOutput(subject, compared)
-			out.isNamed = slices.Contains(meant, out.Permission) || w.names(out.Permission)
+			out.isNamed = slices.Contains(meant, out.Permission) || w.refersTo(out.Permission)
 			if answerText(out.before.widest) != answerText(out.after.widest) {
 				changes = append(changes, out.change())
 			}
@@ -152,8 +152,8 @@ func likelyPermissions(misspelled []uncoveredName, permissions []string) (likely
 	return likely
 }
 
-// names reports whether any event in w refers to the permission, its purpose or its channel.
-func (w *recordWrite) names(permission string) bool {
+// refersTo reports whether any event in w refers to the permission, its purpose or its channel.
+func (w *recordWrite) refersTo(permission string) bool {
 	purpose, channel, _ := strings.Cut(permission, "/")
 	return slices.ContainsFunc(w.events, func(event *consentv1.Event) bool {
 		scope := event.GetScope()
@@ -225,7 +225,7 @@ func reportOpened(c *cli.Context, w *recordWrite) {
 
 // warnBroadWithdrawal lists the permissions that --all revoked but --consents-only would have kept.
 func warnBroadWithdrawal(ctx context.Context, c *cli.Context, changes []changeOutput, dryRun bool) {
-	if !slices.ContainsFunc(changes, changeOutput.ends) {
+	if !slices.ContainsFunc(changes, changeOutput.revokesPermission) {
 		return
 	}
 	policy, err := c.Policy(cli.ExtraCall(ctx), 0)
@@ -236,7 +236,7 @@ func warnBroadWithdrawal(ctx context.Context, c *cli.Context, changes []changeOu
 	consents := consentBased(policy)
 	var ended []string
 	for _, change := range changes {
-		if change.ends() && !slices.Contains(consents, change.Permission) {
+		if change.revokesPermission() && !slices.Contains(consents, change.Permission) {
 			ended = append(ended, fmt.Sprintf("%s (%s)", change.Permission, change.FromReason))
 		}
 	}

@@ -109,7 +109,7 @@ func serve(ctx context.Context, c *cli.Context, s *serveConfig) error {
 	defer daemon.LimitHeap(os.DirFS("/"), 0, r.Log)()
 	defer cli.SetMinHeap(cli.MinHeapGrowth)()
 	ops := r.ServeOps(r.ready)
-	defer ops.Close() //nolint:errcheck // the process ends
+	defer ops.Close() //nolint:errcheck // the process exits
 
 	node, err := cluster.New(r.nodeOptions())
 	if err != nil {

@@ -13,11 +13,12 @@ func TestReader(t *testing.T) {
 	text = binary.AppendVarint(text, -3)
 	text = append(append(text, 2), "ab"...)
 	r := Reader{Rest: text}
-	if r.Byte() != 7 || r.Uvarint() != 1<<40 || r.Varint() != -3 || r.Text() != "ab" || r.Short {
+	if r.Byte() != 7 || r.Uvarint() != 1<<40 || r.Varint() != -3 || r.Text() != "ab" ||
+		r.Err != nil {
 		t.Errorf("read something else than was written, and %d bytes are left", len(r.Rest))
 	}
-	if r.Byte() != 0 || r.Text() != "" || !r.Short {
-		t.Error("missing fields aren't zero, or Short isn't true")
+	if r.Byte() != 0 || r.Text() != "" || r.Err == nil {
+		t.Error("missing fields aren't zero, or Err is nil")
 	}
 }
 
@@ -31,7 +32,7 @@ func TestChecksum(t *testing.T) {
 			t.Fatalf("intact data: %q, %t", body, ok)
 		}
 		if _, ok := Verify(number^1, sealed); ok {
-			t.Error("the data of another number passes")
+			t.Errorf("Verify(%d) accepted a checksum computed for %d", number^1, number)
 		}
 		sealed[rapid.IntRange(
 			0, len(sealed)-1,
