@@ -136,7 +136,7 @@ func (q *comparisons) nextBatch() (batch []comparison, unanswered uint32) {
 	return batch, unanswered
 }
 
-// flush waits until all comparisons are sent, or the comparisonFlushTimeout timeout expires.
+// flush waits up to comparisonFlushTimeout for all comparisons to be sent.
 func (q *comparisons) flush() {
 	q.mu.Lock()
 	sent := q.sent

@@ -73,9 +73,9 @@ type ConnOptions struct {
 // reconnects automatically. It returns ErrTarget, ErrPlaintext or ErrTokenPlaintext for an invalid
 // target.
 //
-// DNS names are re-resolved one second after a connection fails, and otherwise every 30 seconds.
-// Unresponsive replicas are avoided. Their pending calls fail with codes.Unavailable as soon as
-// another replica responds, or new connections have failed too.
+// DNS names are re-resolved when a connection fails (at most once per second), and periodically,
+// backing off from 1 to 30 seconds. Unresponsive replicas are avoided. Their pending calls fail
+// with codes.Unavailable as soon as another replica responds, or new connections have failed too.
 func Connect(to string, o ConnOptions) (*grpc.ClientConn, error) {
 	return connect(to, o, &shared{warnLimiter: logs.NewLimiter(warnInterval, time.Now)})
 }

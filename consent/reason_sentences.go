@@ -42,8 +42,8 @@ func (r Reason) explainingRule() ruleID {
 	return ruleNone
 }
 
-// ruleSentences defines the explanations of each reason, indexed by one of the rules with that
-// reason.
+// ruleSentences holds the user-facing explanations, indexed by rule. Rules with the same reason
+// share the first non-empty entry.
 var ruleSentences = [ruleCount]struct {
 	about []EventKind
 	says  Sentences

@@ -278,8 +278,8 @@ func (f *foldState) dropBorrowedRevocations() {
 // but existing-customer email is allowed again. own is this id's record before the merge.
 func (m *denialMerger) borrowRevocations(own, other Record) {
 	// Revocations need copying only if the other id has withdrawals or refusals (the first two fact
-	// kinds), because lifted objections aren't merged at all. Copy nothing after an erasure: it is
-	// merged as a withdrawal, which a copied revocation must not lift.
+	// kinds), because sharedDenials omits fully lifted objections. Copy nothing after an erasure:
+	// it is merged as a withdrawal, which a copied revocation must not lift.
 	withdrawals := other.factsFrom(0, factKey(factKind(MarkInvalidated), 0))
 	isErased := other.ErasedAt() != 0 || other.subjectTime(otherErased) != 0
 	if len(withdrawals) == 0 || isErased {

@@ -222,7 +222,8 @@ func (s *settings) equal(other *settings) bool {
 func (s *Store) Bound() time.Duration { return s.Head().MaxStaleness }
 
 // withBounds adds the staleness bounds to a head. After the bound is lowered, EverywhereWithin
-// reports the former bound for as long as it is in force.
+// reports the former bound while it is in force, because a write may still take that long to reach
+// every process.
 func (m *meta) withBounds(head consent.Head) *consent.Head {
 	head.MaxStaleness = m.bound
 	head.EverywhereWithin = max(m.bound, m.formerBound.bound)

@@ -128,7 +128,7 @@ func (s *Store) newDeletionPass(ctx context.Context, st *state, commit Committer
 	}
 }
 
-// send commits a command, unless the pass must be aborted.
+// send commits a command, unless the pass was canceled or may have missed records.
 func (p *deletionPass) send(command retention.Command) error {
 	if err := p.check(); err != nil {
 		return err

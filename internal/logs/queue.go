@@ -49,7 +49,7 @@ type queueEntry struct {
 	dropped int
 }
 
-// NewQueue returns a Queue for an output.
+// NewQueue returns a Queue that writes to output.
 func NewQueue(output io.Writer, format Format) *Queue {
 	return &Queue{output: output, format: format}
 }
