@@ -192,7 +192,8 @@ func fetch(
 	case reply.StatusCode == http.StatusNotFound && strings.Contains(url, "/debug/pprof/"):
 		return nil, fmt.Errorf("%s: profiling is disabled: start the server with --pprof", url)
 	case reply.StatusCode == http.StatusBadRequest && request.URL.Scheme == "http":
-		return nil, fmt.Errorf("%s: %s: with authentication, use https://", url, reply.Status)
+		return nil, fmt.Errorf("%s: %s: use https:// if authentication is "+
+			"enabled", url, reply.Status)
 	case reply.StatusCode != http.StatusOK:
 		return nil, fmt.Errorf("%s: %s", url, reply.Status)
 	}

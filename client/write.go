@@ -184,7 +184,7 @@ func (c *Client) record(
 ) error {
 	switch {
 	case len(permissions) == 0: // an empty scope could match every permission
-		return invalid("permissions", "is empty: name at least one")
+		return invalid("permissions", "is empty: specify at least one")
 	case subject == "":
 		return invalid("subject", "is empty: pass the person's id")
 	}

@@ -230,7 +230,7 @@ func (n *Node) waitNextLeader(ctx context.Context, former string) (string, error
 			return leader, nil
 		}
 		if !n.waitRetry(ctx, epoch, election.MaxBackoff) {
-			return "", fmt.Errorf("%w (%s gave up leadership, and no other replica became leader)",
+			return "", fmt.Errorf("%w (%s stepped down, and no new leader was elected)",
 				consent.ErrNoLeader, former)
 		}
 	}

@@ -129,8 +129,8 @@ func (n *Node) verifyUpload(upload io.Reader, backup *storedBackup) error {
 		return err
 	}
 	if reader.Origin().KeyCheck != n.pseudonyms.CheckValue() {
-		return fmt.Errorf("%w: the backup is from a cluster with another pseudonym key: restore "+
-			"it into a new cluster that uses the key file of the old one", consent.ErrBackup)
+		return fmt.Errorf("%w: pseudonym key mismatch: restore the backup into a new cluster "+
+			"that uses the original key file", consent.ErrBackup)
 	}
 
 	sum := sha256.New()

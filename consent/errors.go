@@ -29,13 +29,14 @@ var (
 	ErrOutcomeUnknown = errors.New("the outcome of the write is unknown: retry with the same " +
 		"request id")
 	// ErrOverloaded is returned when too many writes are pending.
-	ErrOverloaded = errors.New("overloaded: wait, then try again")
+	ErrOverloaded = errors.New("overloaded: retry with backoff")
 	// ErrRequestReused is returned for a request id that was used before with another payload.
-	ErrRequestReused = errors.New("the request id belongs to another write: create a new one")
+	ErrRequestReused = errors.New("the request id was already used for a different write: " +
+		"generate a new one")
 	// ErrRequestExpired is returned for a request id older than the deduplication window. The
 	// request may already have been executed.
-	ErrRequestExpired = errors.New("the request id is too old to tell whether the write was " +
-		"executed: check the record, then use a new id")
+	ErrRequestExpired = errors.New("the request id has expired, and the write's outcome is " +
+		"unknown: check the record, then use a new id")
 	// ErrRequestFuture is returned for a request id with a time too far ahead of the leader's
 	// clock.
 	ErrRequestFuture = errors.New("the request id has a timestamp in the future: correct the " +
@@ -69,7 +70,7 @@ var (
 	// ErrStorageFull is returned for writes while a replica is low on disk space or memory.
 	// Blocking events have lower thresholds, so the blocking events in the write may have been
 	// recorded. The wrapping error reports that, and names the resource.
-	ErrStorageFull = errors.New("the disk is nearly full: free some space; writes then resume")
+	ErrStorageFull = errors.New("the disk is nearly full: free up space to resume writes")
 	// ErrRestoring is returned for writes other than blocking events while a restore is in
 	// progress.
 	ErrRestoring = errors.New("a backup is being restored: retry when the restore finishes " +

@@ -492,7 +492,8 @@ func (s *fileSet) addZIP(name string, in io.ReaderAt, size int64) error {
 		if _, hint := s.unreadable(); hint == workbookHint || hint == spreadsheetHint {
 			problem = textfile.OtherSpreadsheet
 		}
-		return problem.Wrap(fmt.Errorf("%s is a ZIP without lists: %s", name, s.missingExtension()))
+		return problem.Wrap(fmt.Errorf("no lists found in ZIP archive %s: "+
+			"%s", name, s.missingExtension()))
 	}
 	return nil
 }

@@ -89,7 +89,7 @@ func TestUnreadablePaths(t *testing.T) {
 		{"can be read only once", subjectsOnly, []string{os.DevNull}},
 		{"contains no lists", subjectsOnly, []string{t.TempDir()}},
 		{"b.csv", subjectsOnly, []string{filepath.Dir(noZIP)}},
-		{"a ZIP without lists", mailchimpOptions, []string{writeZIP(t, "xl/workbook.xml", "<x/>")}},
+		{"no lists found in ZIP", mailchimpOptions, []string{writeZIP(t, "xl/workbook.xml", "<x/>")}},
 		{"campaigns.csv: no id or email column", mailchimpOptions,
 			[]string{writeZIP(t, "campaigns.csv", "Title,Sent\n")}},
 		{"list.csv: zip: checksum error", mailchimpOptions, []string{damaged}},

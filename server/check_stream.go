@@ -199,8 +199,8 @@ func (s *checkStream) admit(question *wire.StreamQuestion) (held auth.Reservatio
 		return held, rpcerror.Invalid("check", "missing: send subject and permissions")
 	}
 	if question.Beyond && s.service.isSidecar() {
-		return held, rpcerror.Invalid("check", "the message has fields that this sidecar doesn't "+
-			"know: upgrade the sidecar, or call a replica directly")
+		return held, rpcerror.Invalid("check", "the message has unknown fields: upgrade the "+
+			"sidecar, or call a replica directly")
 	}
 	return s.call.AdmitQuestion(s.stream.Context(), &question.Check)
 }

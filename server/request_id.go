@@ -30,7 +30,7 @@ func (c *sharedState) requestID(
 	switch {
 	case err != nil || id == uuid.Nil:
 		return consent.RequestID{}, rpcerror.Invalid("request_id",
-			"invalid UUID: create one at the first attempt and keep it for retries, or omit it")
+			"invalid UUID: generate one per request and reuse it for retries, or omit it")
 	case !anyUUID && !consent.RequestID(id).HasTime():
 		return consent.RequestID{}, rpcerror.Invalid("request_id",
 			"this call requires a UUID of version 7: create one with uuid.NewV7() in Go, "+

@@ -83,7 +83,7 @@ func findRetracted(
 	switch {
 	case len(found) == 0:
 		return nil, rpcerror.Invalid("retraction",
-			"this id has no such event: copy revision and position from its history")
+			"event not found for this id: copy revision and position from its history")
 	case len(found) > 1 && named.Position == nil:
 		return nil, rpcerror.Invalid("retraction.position", "the revision matches %d events: "+
 			"copy the event's position from the person's history", len(found))

@@ -507,7 +507,7 @@ func (h *commandHeaders) readNote(reader *fieldReader) {
 	h.note = reader.Bytes()
 	h.kind = reader.Byte()
 	if reader.Err == nil && h.kind != kindPolicy {
-		reader.Fail(fmt.Errorf("unexpected note header for command kind %d", h.kind))
+		reader.Fail(fmt.Errorf("unexpected policy note header for command kind %d", h.kind))
 	}
 }
 

@@ -49,8 +49,7 @@ var (
 		consent.ErrBackup)
 
 	// ErrPseudonymKey is the result of a TermStart from a leader with a different pseudonym key.
-	ErrPseudonymKey = errors.New("this isn't the cluster's pseudonym key: copy the key file from " +
-		"another replica")
+	ErrPseudonymKey = errors.New("pseudonym key mismatch: copy the key file from another replica")
 
 	// ErrTooManyTenants is the result of adding a tenant when all tenant numbers are in use.
 	ErrTooManyTenants = errors.New("the cluster has reached the limit of 4,194,303 tenants: use " +

@@ -100,8 +100,8 @@ func parseRegress(text string) (Regress, error) {
 // are listed as warnings, along with both reports' notes.
 func Compare(before, after *Report, limits []Regress) (*Comparison, error) {
 	if all := loadDifferences(before.Settings, after.Settings); len(all) > 0 {
-		return nil, fmt.Errorf("%w: they differ in %s: measure again with the same settings and "+
-			"version of consentd bench", ErrIncomparable, strings.Join(all, ", "))
+		return nil, fmt.Errorf("%w: they differ in %s: rerun with the same settings and version "+
+			"of consentd bench", ErrIncomparable, strings.Join(all, ", "))
 	}
 	if len(before.Runs) == 0 || len(after.Runs) == 0 {
 		return nil, fmt.Errorf("%w: a report has no runs: measure again", ErrIncomparable)

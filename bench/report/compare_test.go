@@ -157,7 +157,7 @@ func TestCompareRefuses(t *testing.T) {
 		{"more subjects", func(r *Report) { r.Settings.Subjects = 7 }, "subjects"},
 		{"another client", func(r *Report) {
 			r.Settings.Client = ClientLean
-		}, "client (grpc, then lean): measure again with the same settings and version"},
+		}, "client (grpc, then lean): rerun with the same settings and version"},
 		{"skewed", func(r *Report) { r.Settings.Skew = 0.99 }, "skew"},
 		{"all allowed", func(r *Report) { r.Settings.Allowed = 1 }, "share of allowed ids"},
 		{"new visitors", func(r *Report) { r.Settings.NewVisitors = 0.8 }, "new visitors"},

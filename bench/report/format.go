@@ -295,11 +295,11 @@ func checkSchema(text []byte) error {
 		return fmt.Errorf("%w: got %q, want %s: create a report with consentd bench -o json",
 			ErrSchema, head.Schema, Schema)
 	case got > want:
-		return fmt.Errorf("%w: %q is from a newer consentd, and this version reads %s: upgrade",
+		return fmt.Errorf("%w: %q is from a newer consentd (expected %s): upgrade consentd",
 			ErrSchema, head.Schema, Schema)
 	case got < want:
-		return fmt.Errorf("%w: %q is from an older consentd, and this version reads %s: measure "+
-			"again, or use the older version", ErrSchema, head.Schema, Schema)
+		return fmt.Errorf("%w: %q is from an older consentd (expected %s): rerun the benchmark, "+
+			"or use the older version", ErrSchema, head.Schema, Schema)
 	default:
 		return nil
 	}

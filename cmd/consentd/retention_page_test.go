@@ -55,7 +55,7 @@ func TestRetentionPage(t *testing.T) {
 	apply := pageBlocks(t, page, "--dry-run")[0]
 	want := regexp.MustCompile("# (.*)").FindStringSubmatch(apply)[1]
 	out := run(apply)
-	for _, want := range []string{want, "forget_after keeps 1 old id", "no longer detected"} {
+	for _, want := range []string{want, "forget_after keeps 1 old id", "no longer covers"} {
 		if !strings.Contains(out, want) {
 			t.Errorf("%q is missing in:\n%s", want, out)
 		}

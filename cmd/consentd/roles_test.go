@@ -71,7 +71,7 @@ func TestCommandsWithOneRole(t *testing.T) {
 	addr, tokens := startWithCallers(t)
 	list := clitest.WriteFile(t, "list.csv", "email,status\nben@example.com,unsubscribed\n")
 	backup := filepath.Join(t.TempDir(), "hourly.backup")
-	const unseen = "event recorded, but the answers can't be shown: the caller's roles"
+	const unseen = "event recorded, but the answers can't be shown: permission denied"
 	tests := []struct {
 		role, args string
 		code       int

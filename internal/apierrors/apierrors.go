@@ -160,7 +160,7 @@ var (
 	ErrUnknownPermission = errors.New("the policy doesn't declare this permission: correct its " +
 		"name, or add it to the policy")
 	ErrDeadlineTooShort = errors.New("the deadline is too short for the write to take effect " +
-		"everywhere: allow more time")
+		"everywhere: increase the timeout")
 	ErrUnauthenticated = errors.New("unknown caller: use a token or a certificate that is in the " +
 		"server's callers file")
 	ErrPermissionDenied = errors.New("the caller isn't authorized for this call: check its roles " +
@@ -175,8 +175,8 @@ var (
 	ErrFutureTime = WithText(ErrInvalid, "only blocking events may be dated in the future: "+
 		"import the row again once its time has passed, or import its opt-outs separately")
 	// ErrUnknownService is returned by the health service for an unknown service.
-	ErrUnknownService = WithText(ErrUnimplemented, "unknown service: use one that server "+
-		"reflection lists, or the empty name")
+	ErrUnknownService = WithText(ErrUnimplemented, "unknown service: use a name from server "+
+		"reflection, or an empty name for overall health")
 	// ErrSlowReader disconnects a near cache that doesn't keep up with the changes.
 	ErrSlowReader = WithText(ErrUnreachable, "the watcher was too slow, and was "+
 		"disconnected: resume from the last position")

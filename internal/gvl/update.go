@@ -106,8 +106,8 @@ func (l *List) selectedIDs(s Selection, inPolicy map[int]tcf.Registration) ([]in
 	for _, id := range s.IDs {
 		_, isInList := l.vendors[id]
 		if _, isInPolicy := inPolicy[id]; !isInList && !isInPolicy {
-			return nil, fmt.Errorf("the list has no vendor %d: check the id, or download the "+
-				"current list", id)
+			return nil, fmt.Errorf("vendor %d not found in the list: check the id, or download "+
+				"the current list", id)
 		}
 	}
 

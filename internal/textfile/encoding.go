@@ -55,7 +55,7 @@ func bomEncoding(start []byte) string {
 }
 
 // ErrNoText is returned for a file with binary data.
-var ErrNoText = errors.New("the file isn't text: save it as CSV")
+var ErrNoText = errors.New("not a text file: save it as CSV")
 
 // DetectEncoding returns the stated encoding, or else detects it, and reports whether there is a
 // byte order mark. It rejects files that aren't plain text.
@@ -90,7 +90,7 @@ func DetectEncoding(in io.Reader, stated string) (encoding string, hasBOM bool, 
 	}
 	if max(zeros[0], zeros[1]) > len(start)/4 && min(zeros[0], zeros[1]) == 0 {
 		return "", false,
-			fmt.Errorf("%w: the text is in UTF-16 and lacks a byte order mark", ErrNoText)
+			fmt.Errorf("%w: found UTF-16 without a byte order mark", ErrNoText)
 	}
 
 	encoding, err = guessEncoding(text)
@@ -249,7 +249,7 @@ var signatures = []struct {
 	{"<meta", errMarkup},
 }
 
-var errPicture = Image.Wrap(errors.New("images aren't supported: choose the file with the list"))
+var errPicture = Image.Wrap(errors.New("images aren't supported: use a CSV or .xlsx file"))
 
 // errMarkup is returned for web pages and XML, which some tools export with the extension .xls.
 var errMarkup = OtherSpreadsheet.Wrap(errors.New(

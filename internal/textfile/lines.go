@@ -49,7 +49,7 @@ func NewLines(in io.Reader, encoding string, crEndsLine bool) (*Lines, error) {
 		text = transform.NewReader(text, charmap.Windows1252.NewDecoder())
 	case encoding == UTF16 && mark != UTF16:
 		return nil, errors.New(
-			"UTF-16 needs a byte order mark at the start: save the file as UTF-8")
+			"missing UTF-16 byte order mark: save the file as UTF-8")
 	case encoding == UTF16:
 		decoder := unicode.UTF16(unicode.LittleEndian, unicode.ExpectBOM).NewDecoder()
 		text = transform.NewReader(text, decoder)

@@ -249,7 +249,7 @@ func (f *Faults) Text(n Node) (string, bool) {
 		return "", false
 	}
 	if n.ShortTag() != "!!str" {
-		f.Add(n, "YAML doesn't read %s as a string: put it in quotes", Quote(n.Value))
+		f.Add(n, "%s isn't a YAML string: put it in quotes", Quote(n.Value))
 		return "", false
 	}
 	return n.Value, true

@@ -82,8 +82,8 @@ func Add(text []byte, e Entry, now time.Time) ([]byte, error) {
 			"new token, or change its roles in the callers file", e.Name, e.Name)
 	}
 	if other := f.list.ByCertificate([]string{e.Certificate}); other != nil {
-		return nil, fmt.Errorf("certificate %s belongs to the caller %s: use another name for "+
-			"each caller", e.Certificate, other.Name)
+		return nil, fmt.Errorf("certificate %s is already used by caller %s: certificate names "+
+			"must be unique", e.Certificate, other.Name)
 	}
 
 	switch {

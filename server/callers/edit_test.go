@@ -232,13 +232,13 @@ func TestRefusedEdits(t *testing.T) {
 			add(sample, Entry{Name: "app", Roles: []string{"chekc"}, Token: newToken}),
 			`app: unknown role "chekc" (did you mean check?)`,
 		},
-		"no name": {add("", Entry{Roles: check, Token: newToken}), "not a valid caller name"},
+		"no name": {add("", Entry{Roles: check, Token: newToken}), "invalid caller name"},
 		"a taken name": {
 			add(sample, Entry{Name: "crm", Roles: check, Token: newToken}), "caller rotate crm",
 		},
 		"a taken certificate": {
 			add(sample, Entry{Name: "app", Roles: check, Certificate: "spiffe://shop.example/crm"}),
-			"belongs to the caller crm",
+			"is already used by caller crm",
 		},
 		"a broken file": {
 			add("callers:\n  crm: {role: check}\n",

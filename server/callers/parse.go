@@ -91,7 +91,7 @@ func (p *parser) eachPair(node *yaml.Node, title string, visit func(key, value *
 	node = resolve(node)
 	pairs, ok := yamldoc.Pairs(node)
 	if !ok {
-		p.fail(node, "%s isn't a mapping: write it as \"name: {…}\"", title)
+		p.fail(node, "%s must be a mapping, such as \"name: {…}\"", title)
 	}
 
 	for _, pair := range pairs {
@@ -119,8 +119,8 @@ var validName = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._@-]*$`)
 // CheckName returns an error if name isn't a valid caller name.
 func CheckName(name string) error {
 	if len(name) > maxNameBytes || !validName.MatchString(name) {
-		return fmt.Errorf("%q is not a valid caller name: use up to %d letters, digits, dots, "+
-			"hyphens, underscores and @, beginning with a letter or digit", name, maxNameBytes)
+		return fmt.Errorf("invalid caller name %q: use up to %d letters, digits, dots, hyphens, "+
+			"underscores and @, beginning with a letter or digit", name, maxNameBytes)
 	}
 	return nil
 }
@@ -254,7 +254,7 @@ func (p *parser) eachText(caller, key string, value *yaml.Node, visit func(*yaml
 // if the credential is already taken. title identifies the credential in that error.
 func (p *parser) claim(node *yaml.Node, caller, credential, title string) {
 	if other, taken := p.owners[credential]; taken {
-		p.fail(node, "%s: %s already belongs to %s: each caller needs its own",
+		p.fail(node, "%s: %s already belongs to %s: credentials must be unique",
 			caller, title, other)
 		return
 	}

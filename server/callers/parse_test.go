@@ -86,7 +86,7 @@ func TestRefusedFiles(t *testing.T) {
 		{"a comment", "# soon\n", "the file is empty"},
 		{"no key", "{}\n", `line 1: missing key callers`},
 		{"another key", "caller: {}\n", `line 1: unknown key "caller"`},
-		{"a list", "callers:\n  - a\n", "line 2: callers isn't a mapping"},
+		{"a list", "callers:\n  - a\n", "line 2: callers must be a mapping"},
 		{"tabs", "callers:\n\ta: {roles: [check]}\n",
 			"line 2: invalid YAML near this line: tab used"},
 		{"another encoding", "callers: {} # M\xfcller\n", "line 1: the document isn't UTF-8"},
@@ -144,7 +144,7 @@ func TestRefusedFiles(t *testing.T) {
 			"line 2: a: role back-up is cluster-wide",
 		},
 		{"a name with a space", "callers:\n  a b: {}\n",
-			`line 2: "a b" is not a valid caller name`},
+			`line 2: invalid caller name "a b"`},
 		{"two documents", "callers: {}\n---\ncallers: {}\n", "line 2: a second document"},
 	}
 	for _, tt := range tests {

@@ -86,8 +86,8 @@ func (r *Reader) inspectStream(tap io.Writer, p *pacer.Pacer) (store.Contents, e
 	// that they come from the same backup.
 	if contents.Index != r.head.index || contents.Epoch != r.head.epoch ||
 		contents.KeyCheck != r.head.keyCheck {
-		return contents, backupError(errors.New("the header belongs to another backup: use " +
-			"another copy"))
+		return contents, backupError(errors.New("the header doesn't match the backup's contents: " +
+			"use another copy"))
 	}
 	return contents, nil
 }

@@ -300,8 +300,8 @@ func (c *Changer) freeAddress(
 	// Reassign the address only to an existing member that responds there. A new replica can't be
 	// contacted to verify its claim, so it is rejected.
 	if all.Find(claimant.ID) == nil || !c.replica.AnswersAt(ctx, claimant) {
-		return nodeerr.Refuse("%s is the address of %s: give each replica its own --advertise, "+
-			"or remove %s if this replica replaces it", address, holder.ID, holder.ID)
+		return nodeerr.Refuse("address %s is already used by %s: set a unique --advertise, or "+
+			"remove %s if this replica replaces it", address, holder.ID, holder.ID)
 	}
 
 	moved := raftconf.Peer{ID: holder.ID, Address: c.replica.MovedAddress(holder)}

@@ -395,7 +395,7 @@ func TestDuplicateAddressIsRefused(t *testing.T) {
 			Change: peerv1.MembershipChange_MEMBERSHIP_CHANGE_ADD, NodeId: "n2", Address: "n1:7444",
 		})
 		if !errors.Is(err, consent.ErrMembership) ||
-			!strings.Contains(err.Error(), "n1:7444 is the address of n1") {
+			!strings.Contains(err.Error(), "n1:7444 is already used by n1") {
 			t.Errorf("got %v, want a refusal that names whose address it is", err)
 		}
 	})

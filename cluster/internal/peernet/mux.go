@@ -22,7 +22,7 @@ import (
 // allowed explicitly.
 var ErrPlaintext = errors.New("without TLS, replicas connect only to loopback addresses: set " +
 	"--peer-tls-cert, --peer-tls-key and --peer-tls-ca, or allow plaintext explicitly, which " +
-	"lets everybody who can connect read and replace all data")
+	"lets anyone with network access read and replace all data")
 
 // Options configure a Mux.
 type Options struct {

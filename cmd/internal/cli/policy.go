@@ -74,7 +74,7 @@ func Without(names, others []string) []string {
 func (c *Context) ReadPolicy(path string) ([]byte, error) {
 	in, _, err := c.OpenInput(path)
 	if errors.Is(err, fs.ErrNotExist) {
-		return nil, fmt.Errorf("%w: 'consentd policy template' prints a policy to start with", err)
+		return nil, fmt.Errorf("%w: generate a policy with 'consentd policy template'", err)
 	}
 	if err != nil {
 		return nil, err

@@ -39,7 +39,7 @@ func sizeOf(paths []string) (size int64, err error) {
 			return 0, err
 		}
 		if info.IsDir() {
-			return 0, fmt.Errorf("%s is a directory: name the files in it, such as %s/*.csv", path,
+			return 0, fmt.Errorf("%s is a directory: specify files, such as %s/*.csv", path,
 				cli.ShellQuote(path))
 		}
 		size += info.Size()

@@ -377,8 +377,8 @@ func (s *sidecarConfig) validate() error {
 	for _, addr := range s.upstream {
 		addr = strings.TrimPrefix(strings.TrimSpace(addr), "dns:///")
 		if slices.Contains(s.endpoints.Listen, addr) {
-			return cli.UsageErrorf("--upstream %s is a --listen address of this sidecar: set the "+
-				"addresses of replicas", addr)
+			return cli.UsageErrorf("--upstream %s is a --listen address of this sidecar: use a "+
+				"replica address", addr)
 		}
 	}
 	return nil

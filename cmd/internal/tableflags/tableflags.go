@@ -104,7 +104,7 @@ func Advise(err error) error {
 	if len(why.Columns()) > 0 {
 		flags = "--column NAME"
 	}
-	return fmt.Errorf("%w: repeat the command with %s", err, flags)
+	return fmt.Errorf("%w: rerun the command with %s", err, flags)
 }
 
 // ConfirmColumn verifies an auto-detected id column against the stored records. It returns an error

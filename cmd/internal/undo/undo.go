@@ -75,8 +75,8 @@ func Run(
 func (out *Output) table(w io.Writer) {
 	switch {
 	case out.Subjects == 0:
-		fmt.Fprintf(w, "import %d was undone, but nothing changed: events that earlier imports "+
-			"also recorded are kept\n", out.Number)
+		fmt.Fprintf(w, "import %d was undone, but nothing changed: events shared with earlier "+
+			"imports are kept\n", out.Number)
 		return
 	case out.Complete:
 		fmt.Fprintf(w, "import %d was undone for %s\n", out.Number, cli.CountOf(out.Subjects, "id"))

@@ -240,7 +240,7 @@ func (r *Rows) advanceLine(number string) error {
 
 	n, err := strconv.Atoi(number)
 	if err != nil || n < r.line {
-		return fmt.Errorf("row %q follows row %d", number, r.line-1)
+		return fmt.Errorf("invalid row number %q after row %d", number, r.line-1)
 	}
 	r.line = n
 	return nil

@@ -104,8 +104,8 @@ func (a *admission) reserve(caller *callerLoad, weight, capacity int64) (Reserva
 }
 
 // errCallerOverloaded is returned for a caller above its concurrency limit or rate limit.
-var errCallerOverloaded = rpcerror.WithText(consent.ErrOverloaded, "this caller has too many "+
-	"calls in progress, or exceeds its max_checks_per_second: wait, then try again")
+var errCallerOverloaded = rpcerror.WithText(consent.ErrOverloaded, "this caller exceeded its "+
+	"concurrency limit or max_checks_per_second: retry with backoff")
 
 // callerLoad is one caller's load on this server. Limits are per caller, not per connection or
 // tenant: an application may open any number of connections, and many share a tenant. Without

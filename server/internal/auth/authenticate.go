@@ -160,8 +160,8 @@ func (g *Gate) ForwardedCredentials(ctx context.Context, isPlaintext bool) (meta
 		return nil, rpcerror.Public(fmt.Errorf("%w: a sidecar can't forward the caller's "+
 			"certificate: send a token, or call a replica directly", errPermission))
 	case len(tokens) > 0 && isPlaintext:
-		return nil, rpcerror.Public(fmt.Errorf("%w: this sidecar forwards no tokens, because it "+
-			"reaches the replicas without TLS: start it with --upstream-tls-ca, or call a replica "+
+		return nil, rpcerror.Public(fmt.Errorf("%w: this sidecar can't forward tokens without "+
+			"upstream TLS: start it with --upstream-tls-ca, or call a replica "+
 			"directly", errPermission))
 	}
 

@@ -76,7 +76,7 @@ func readForwardAuth(query string) (*forwardAuth, error) {
 	query, _, _ = strings.Cut(query, "&path=")
 	values, err := url.ParseQuery(query)
 	if err != nil {
-		return nil, rpcerror.Invalid("URL", "invalid parameters: write them as "+
+		return nil, rpcerror.Invalid("URL", "invalid parameters: expected a query such as "+
 			"?permission=newsletter/email&cookie=visitor")
 	}
 

@@ -144,7 +144,7 @@ func readQuery(r *http.Request, input protoreflect.MessageType) ([]byte, error) 
 	parameters, err := url.ParseQuery(r.URL.RawQuery)
 	if err != nil {
 		return nil, rpcerror.Invalid("URL",
-			"invalid parameters: write them as ?tenant=shop&version=3")
+			"invalid parameters: expected a query such as ?tenant=shop&version=3")
 	}
 
 	request := input.New()

@@ -107,8 +107,8 @@ func onlyFromThisMachine(changeSettings http.Handler) http.HandlerFunc {
 		// A client on a unix socket has no IP address, and is on this machine.
 		from, err := netip.ParseAddrPort(r.RemoteAddr)
 		if err == nil && !from.Addr().IsLoopback() {
-			http.Error(w, "only clients on this machine may change settings, because callers "+
-				"aren't authenticated", http.StatusForbidden)
+			http.Error(w, "settings can only be changed from localhost when authentication is "+
+				"disabled", http.StatusForbidden)
 			return
 		}
 		changeSettings.ServeHTTP(w, r)

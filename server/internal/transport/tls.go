@@ -23,8 +23,8 @@ import (
 var (
 	errCallerPlaintext = errors.New("the caller doesn't use TLS, which this server requires from " +
 		"other machines: set the server's CA in the caller, such as with --ca")
-	errNoCertificate = errors.New("this server has no certificate for TLS: start it with " +
-		"--tls-cert and --tls-key, or connect without TLS")
+	errNoCertificate = errors.New("TLS isn't enabled on this server: start it with --tls-cert " +
+		"and --tls-key, or connect without TLS")
 )
 
 // cipherSuites contains the suites that RFC 9325 recommends for TLS 1.2, and ChaCha20. TLS 1.3 has

@@ -200,7 +200,7 @@ func (s *Spool) readFile(c chunk) ([]byte, error) {
 		return nil, fmt.Errorf("reading %s: %s", path, err.Error())
 	}
 	if crc32.Checksum(stored, codec.Castagnoli) != c.checksum {
-		return nil, fmt.Errorf("%s doesn't match its checksum: check the disk", path)
+		return nil, fmt.Errorf("checksum mismatch in %s: check the disk", path)
 	}
 
 	if s.decoded, err = s2.Decode(s.decoded, stored); err != nil {

@@ -26,8 +26,8 @@ func (d *discovery) next() (action, error) {
 	case isFounder && len(members) > 0:
 		// A replica that has started bootstrapping is bound to its own cluster, and can't join
 		// another.
-		return action{}, formingError("%s started to create cluster %s, but %s belong to a "+
-			"cluster already: start %s with an empty data directory", self, d.self.GetClusterId(),
+		return action{}, formingError("%s began bootstrapping cluster %s, but found an existing "+
+			"cluster on %s: start %s with an empty data directory", self, d.self.GetClusterId(),
 			joinNames(members), self)
 	case len(members) > 0:
 		// Prefer joining an existing cluster to creating one, regardless of --bootstrap-expect.
@@ -35,7 +35,7 @@ func (d *discovery) next() (action, error) {
 	case isFounder && !expectsOthers:
 		// Fail, because the founder was restarted without --bootstrap-expect, so the cluster size
 		// is unknown.
-		return action{}, formingError("%s started to create cluster %s with other replicas: "+
+		return action{}, formingError("%s began bootstrapping cluster %s with other replicas: "+
 			"start it with its original flags, or with an empty data directory", self,
 			d.self.GetClusterId())
 	case !expectsOthers:

@@ -248,8 +248,9 @@ func CheckVoters(voters []Member) error {
 	healthy := CountHealthy(voters)
 	needed := raftconf.QuorumSize(len(voters))
 	if healthy < needed {
-		return fmt.Errorf("%w: of the remaining %d voters, %d would be healthy, but writes need "+
-			"%d%s: repair or remove the unhealthy ones first", consent.ErrMembership, len(voters),
+		return fmt.Errorf("%w: of the remaining %d voters, %d would be healthy, but quorum "+
+			"requires %d%s: repair or remove the unhealthy ones "+
+			"first", consent.ErrMembership, len(voters),
 			healthy, needed, DescribeUnhealthy(voters))
 	}
 	return nil

@@ -243,8 +243,8 @@ func TestCheckVoters(t *testing.T) {
 func TestCheckVotersMessage(t *testing.T) {
 	t.Parallel()
 	r := collect(t, reports{"n1": healthyReport(1), "n2": healthyReport(1)}, "n1", "n2", "n3")
-	want := "membership change rejected: of the remaining 2 voters, 1 would be " +
-		"healthy, but writes need 2 (n3 can't be reached): repair or remove the unhealthy ones first"
+	want := "membership change rejected: of the remaining 2 voters, 1 would be healthy, but " +
+		"quorum requires 2 (n3 can't be reached): repair or remove the unhealthy ones first"
 	if diff := cmp.Diff(want, CheckVoters(r.Voters("n2")).Error()); diff != "" {
 		t.Errorf("the refusal (-want +got):\n%s", diff)
 	}

@@ -17,7 +17,7 @@ func (b *benchConfig) setFleetOptions(cmd *cobra.Command) error {
 	if b.Scenario != bench.ScenarioFleet {
 		for _, name := range []string{"caches", "write-rate"} {
 			if flags.Changed(name) {
-				return cli.UsageErrorf("--%s needs --scenario fleet", name)
+				return cli.UsageErrorf("--%s requires --scenario fleet", name)
 			}
 		}
 		return nil

@@ -333,7 +333,8 @@ func (f *callerFlags) edit(
 	now := time.Now()
 	err = callers.EditFile(f.file, func(text []byte) ([]byte, error) {
 		if text == nil && f.entry.Name == "" {
-			return nil, fmt.Errorf("%s: %w: 'consentd caller add' creates one", f.file, fs.ErrNotExist)
+			return nil, fmt.Errorf("%s: %w: create it with 'consentd caller "+
+				"add'", f.file, fs.ErrNotExist)
 		}
 		var old callerOutput
 		if list, err := callers.Parse(text, now); err == nil { // change reports parse errors

@@ -132,7 +132,7 @@ func TestRefusedCallerCommands(t *testing.T) {
 	}{
 		{"list", "", cli.ExitUsage, "--callers FILE or CONSENTD_CALLERS"},
 		{"list", missing, cli.ExitFailed, "no such file"},
-		{"remove a", missing, cli.ExitFailed, "'consentd caller add' creates one"},
+		{"remove a", missing, cli.ExitFailed, "create it with 'consentd caller add'"},
 		{"list", broken, cli.ExitFailed,
 			"line 2: a: unknown role \"chek\" (did you mean check?)"},
 		{"add b --role check", broken, cli.ExitFailed, "nothing was changed:\nline 2"},
@@ -145,8 +145,8 @@ func TestRefusedCallerCommands(t *testing.T) {
 		{"add b --role check --tenant shop", one, cli.ExitUsage, "use --tenants"},
 		{"add b --role check --cert b", one, cli.ExitUsage, "use --certificate"},
 		{"add a --role check", one, cli.ExitFailed, "caller a already exists"},
-		{"add b --role check --certificate a", one, cli.ExitFailed, "belongs to the caller a"},
-		{"add b/c --role check", one, cli.ExitUsage, "not a valid caller name"},
+		{"add b --role check --certificate a", one, cli.ExitFailed, "is already used by caller a"},
+		{"add b/c --role check", one, cli.ExitUsage, "invalid caller name"},
 		{"rotate", one, cli.ExitUsage, "expected one caller"},
 		{"rotate b", one, cli.ExitFailed, "unknown caller \"b\""},
 	}

@@ -360,7 +360,7 @@ func (out *Output) exitStatus(c *cli.Context) error {
 	isMissing := false
 	for _, decision := range out.Decisions {
 		if decision.Error != nil {
-			c.Messagef("consentd: no answer for %s: %s", decision.Permission,
+			c.Messagef("consentd: check failed for %s: %s", decision.Permission,
 				decision.Error.Message)
 			isMissing = true
 		}

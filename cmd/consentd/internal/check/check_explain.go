@@ -219,7 +219,7 @@ func (d *decisionOutput) printAllowedLinked(w io.Writer, isPast bool) {
 	}
 
 	for _, id := range d.AllowedLinked {
-		fmt.Fprintf(w, "  %s under a linked id, pseudonym %s: %s. Linked ids don't share "+
+		fmt.Fprintf(w, "  %s under a linked id (pseudonym %s, reason %s). Linked ids don't share "+
 			"permissions.\n",
 			label, id.Pseudonym, id.Reason)
 	}

@@ -113,7 +113,7 @@ func (o *watchOutput) heartbeat(subjects int) error {
 func (o *watchOutput) interrupted(why error) error {
 	text, _ := o.cli.ErrorText(why)
 	if o.cli.Format == cli.FormatTable {
-		o.cli.Messagef("interrupted, answers may be outdated: %s", text)
+		o.cli.Messagef("watch interrupted, results may be stale: %s", text)
 		return nil
 	}
 	return cmp.Or(o.write(watchLine{Type: "interrupted", Message: text}), o.flush())

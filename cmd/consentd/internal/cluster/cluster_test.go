@@ -199,7 +199,7 @@ leader:              n1 (term 4, since 2027-01-15T08:00:00Z)
 failures tolerated:  1
 restore:             41 % (only blocking events are accepted)
 staleness bound:     2s on n2
-previous bound:      1m0s (maximum propagation delay until the new staleness bound takes effect)
+previous bound:      1m0s (checks may be this stale until the new bound takes effect)
 last backup:         2027-01-15T08:01:00Z
 check p99 (1m):      0.25ms on n2
 

@@ -285,8 +285,8 @@ func (out *clusterOutput) printSummary(w io.Writer) {
 		fmt.Fprintf(w, "staleness bound:\t%s on %s\n", *out.MaxStaleness, out.NodeID)
 	}
 	if out.EverywhereWithin != nil && *out.EverywhereWithin != *out.MaxStaleness {
-		fmt.Fprintf(w, "previous bound:\t%s (maximum propagation delay until the new staleness "+
-			"bound takes effect)\n", *out.EverywhereWithin)
+		fmt.Fprintf(w, "previous bound:\t%s (checks may be this stale until the new bound takes "+
+			"effect)\n", *out.EverywhereWithin)
 	}
 
 	if out.LastBackup != nil {

@@ -156,8 +156,7 @@ func readPolicy(
 	tenant := people.Tenant{Client: server.Client, Name: c.NamedTenant()}
 	policy, err := tenant.ReadPolicy(ctx, 0)
 	if cli.IsDenied(err) {
-		c.Messagef("consentd: import-table validates the table against the tenant's policy, so it " +
-			"needs the roles read and record in that tenant")
+		c.Messagef("consentd: import-table requires the roles read and record in this tenant")
 	}
 	return policy, err
 }

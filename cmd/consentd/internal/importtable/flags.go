@@ -121,7 +121,7 @@ func (f *flags) setValue(text string) error {
 		f.layout.Values = map[string]consenttable.Answer{}
 	}
 	if before, isDefined := f.layout.Values[value]; isDefined && before != answer {
-		return fmt.Errorf("%q has two meanings: remove one of the two flags", value)
+		return fmt.Errorf("conflicting mappings for %q: remove one of the two flags", value)
 	}
 	f.layout.Values[value] = answer
 	return nil

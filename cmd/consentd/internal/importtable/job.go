@@ -74,7 +74,7 @@ func (j *job) write(ctx context.Context) error {
 	}
 
 	j.cli.Messagef("consentd: the import is incomplete: wrote %s with opt-outs and %d with "+
-		"consents. It is safe to run the command again",
+		"consents. It is safe to retry",
 		cli.CountOf(j.out.OptOuts.Written, "row"), j.out.Consents.Written)
 	if j.out.Number != 0 {
 		j.cli.Messagef("consentd: to undo the partial import, add --undo %d", j.out.Number)

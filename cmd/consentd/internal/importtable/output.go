@@ -59,7 +59,7 @@ func (out *output) table(w io.Writer) {
 
 	fmt.Fprintf(w, "\nrows:\t%d (%d skipped)\n", out.Rows, out.Skipped)
 	if out.DryRun {
-		fmt.Fprintln(w, "dry run:\tthe table is valid, and nothing was written")
+		fmt.Fprintln(w, "dry run:\tvalidation passed, nothing was written")
 		return
 	}
 
@@ -95,7 +95,7 @@ func (j *job) warn() {
 			"an opt-out. %s",
 			remedy)
 	case j.out.Consents.Superseded > 0:
-		j.cli.Messagef("consentd: warning: the consent in %s has no effect: with --updated-at, "+
+		j.cli.Messagef("consentd: warning: consents in %s have no effect: with --updated-at, "+
 			"consents never override opt-outs, even earlier ones. %s",
 			cli.CountOf(j.out.Consents.Superseded, "row"), remedy)
 	}

@@ -551,7 +551,7 @@ func (f *follower) noteUncovered(names []*consentv1.UncoveredName, sent []*strea
 			case !f.uncovered[key]:
 				f.uncovered[key] = true
 				f.failsStrict = f.failsStrict || f.strict
-				f.cli.Messagef("consentd: %s: %s: correct the name, and send the event again",
+				f.cli.Messagef("consentd: %s: %s: correct the name and resend the event",
 					line.name(), cli.UncoveredText(kind, name.GetName(), isDenial))
 			}
 		}

@@ -65,7 +65,7 @@ func (f *listFlags) add(flags *pflag.FlagSet) {
 		func(code string) error {
 			o.Country = strings.ToUpper(strings.TrimSpace(code))
 			if lists.CallingCode(o.Country) == "" {
-				return fmt.Errorf("%q is not a country code: use two letters, such as DE",
+				return fmt.Errorf("invalid country code %q: use two letters, such as DE",
 					o.Country)
 			}
 			return nil

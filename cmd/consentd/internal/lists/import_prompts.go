@@ -205,7 +205,7 @@ func (s *listPrompter) askForContacts(ctx context.Context, names []string) error
 		chosen, err := parseNumbers(cmp.Or(typed, "1"), len(names))
 		isTooMany := len(chosen) > 1 && !s.flags.readsSeveral
 		if err != nil || len(chosen) == 0 || isTooMany {
-			s.cli.Messagef("type a number from 1 to %d", len(names))
+			s.cli.Messagef("enter a number from 1 to %d", len(names))
 			continue
 		}
 
@@ -416,8 +416,8 @@ func (l *meaningLine) checkWord(word string) error {
 		return fmt.Errorf("invalid meaning %q for %s", word, l.name)
 	}
 	if l.readAs != "" && !slices.Contains([]string{"nothing", "out", "texts", "read"}, word) {
-		return fmt.Errorf("invalid choice for %s (detected as %s): enter 'nothing' to ignore it, "+
-			"'out' to exclude its rows, or 'texts' to map each value", l.name, l.readAs)
+		return fmt.Errorf("invalid choice for %s (detected as %s): must be 'nothing' (ignore "+
+			"it), 'out' (exclude its rows) or 'texts' (map each value)", l.name, l.readAs)
 	}
 	if l.isRest && word != "no" && word != "out" {
 		return errors.New("the remaining unlisted values can only be set to 'no' or 'out'")
@@ -586,8 +586,8 @@ func (s *listPrompter) askForMeanings(
 
 		switch {
 		case typed == "" && slices.ContainsFunc(lines, isUnanswered):
-			s.cli.Messagef("lines marked ? are unanswered: enter a line number and its meaning, " +
-				"such as 2 no")
+			s.cli.Messagef("lines marked ? are unanswered: enter a line number and a choice, " +
+				"such as '2 no'")
 		case typed == "":
 			return true, nil
 		case typed == "back" && !isColumns:
@@ -642,7 +642,8 @@ func setMeanings(lines []meaningLine, typed string) error {
 	for typed != "" {
 		match := typedMeaning.FindStringSubmatch(typed)
 		if len(match) == 0 {
-			return fmt.Errorf("invalid input %q: type numbers and a meaning, such as 2 no",
+			return fmt.Errorf("invalid input %q: expected line numbers and a choice, such as '2 "+
+				"no'",
 				typed)
 		}
 
@@ -753,7 +754,7 @@ func proofQuestions(f *listFlags, undated int, gaps *proofGaps) []proofQuestion 
 		version, err := strconv.ParseUint(text, 10, 32)
 		options.NoticeVersion = uint32(version)
 		if err != nil {
-			return fmt.Errorf("%q is not a version: type a number, such as 3", text)
+			return fmt.Errorf("invalid version %q: enter a number, such as 3", text)
 		}
 		return nil
 	}

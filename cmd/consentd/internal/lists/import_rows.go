@@ -80,8 +80,8 @@ type importRun struct {
 }
 
 // errRestored is returned if a backup was restored during the import.
-var errRestored = errors.New("a backup was restored during the import, so some consents " +
-	"are missing: import the list again. Nothing is recorded twice")
+var errRestored = errors.New("a backup was restored during the import, so some consents are " +
+	"missing: import the list again (duplicates are skipped)")
 
 // run prints how the files are interpreted, imports the rows and prints the summary.
 func (i *importRun) run(ctx context.Context, server *client.Client) error {
@@ -139,7 +139,7 @@ func (i *importRun) reportUncovered() {
 			i.cli.Messagef("consentd: %s", cli.NoPolicyText(name.Name))
 			continue
 		}
-		i.cli.Messagef("consentd: %s: correct the name, and import the list again (%s, first at "+
+		i.cli.Messagef("consentd: %s: correct the name and rerun the import (%s, first at "+
 			"%s:%d)", cli.UncoveredText(name.Kind, name.Name, name.IsDenied),
 			cli.CountOf(name.Rows, "row"), name.File, name.Line)
 	}
@@ -149,8 +149,8 @@ func (i *importRun) reportUncovered() {
 func (i *importRun) reportFailure() {
 	out := &i.out
 	if out.Rows > 0 && !i.flags.dryRun {
-		i.cli.Messagef("consentd: %d rows were processed (%d written) before the import "+
-			"failed: it is safe to run the command again", out.Rows, out.Written)
+		i.cli.Messagef("consentd: import failed (rows processed: %d, written: %d): it is safe to "+
+			"retry", out.Rows, out.Written)
 	}
 	if out.Number != 0 {
 		i.cli.Messagef("consentd: to undo the partial import, run the command again with "+
@@ -211,7 +211,7 @@ func (i *importRun) printBlockedSubscribers(ctx context.Context, server *client.
 		for _, person := range reply.GetComparison().GetSubjects() {
 			if losesPermission(person) {
 				id := cmp.Or(person.GetSubject(), "under an id linked to "+row.Subject)
-				i.cli.Messagef("%s:%d: this row opts out your existing subscriber %s",
+				i.cli.Messagef("%s:%d: row opts out existing subscriber %s",
 					row.File, row.Line,
 					cli.OneLine(id))
 			}
@@ -277,9 +277,9 @@ func (i *importRun) warnNewProof(ctx context.Context, server *client.Client) {
 		case e.GetImportNumber() != i.out.Number:
 			earlier[event.ID()] = proof
 		case before != "":
-			i.cli.Messagef("warning: the same consents were imported before, with the proof %s. "+
-				"A different --proof records a new consent for every person: "+
-				"use the same --proof each time", before)
+			i.cli.Messagef("warning: these consents were already imported with proof %s. A "+
+				"different --proof records a new consent for every person: use the same --proof "+
+				"each time", before)
 			return
 		}
 	}
@@ -300,8 +300,8 @@ func (i *importRun) table(w io.Writer) {
 	i.printProofAdvice(w)
 
 	if !i.flags.dryRun && i.out.Number != 0 && len(i.out.Lists) > 0 {
-		fmt.Fprintln(w, "hint: to see who may be contacted, run the command again with "+
-			"'audit --format auto' instead of 'import'")
+		fmt.Fprintln(w, "hint: to see who may be contacted, rerun with 'audit --format auto' "+
+			"instead of 'import'")
 	}
 }
 
@@ -362,8 +362,8 @@ func (i *importRun) printRecorded(w io.Writer, would string) {
 		cli.PrintCounts(w, out.ByReason)
 	}
 	if len(out.UnknownChannels) > 0 {
-		fmt.Fprintf(w, "warning: the policy has no permission for %s. Those opt-outs take "+
-			"effect if you add one\n", strings.Join(out.UnknownChannels, ", "))
+		fmt.Fprintf(w, "warning: the policy has no permission for %s. Add one for these opt-outs "+
+			"to take effect\n", strings.Join(out.UnknownChannels, ", "))
 	}
 }
 
@@ -433,8 +433,9 @@ func (i *importRun) printProofAdvice(w io.Writer) {
 	}
 
 	if i.unversioned > 0 {
-		fmt.Fprintf(w, "warning: %s without a notice version, which a policy with min_material "+
-			"requires. If you know the version, import the list again with --notice-version N\n",
+		fmt.Fprintf(w, "warning: %s without a notice version (required if the policy sets "+
+			"min_material). If you know the version, import the list again with --notice-version "+
+			"N\n",
 			cli.CountOf(i.unversioned, "consent"))
 	}
 }

@@ -160,7 +160,7 @@ func TestImportBesideRestore(t *testing.T) {
 // A busy machine gets a longer timeout for the first chunk's answer.
 func TestImportGivesUp(t *testing.T) {
 	t.Parallel()
-	want := fmt.Sprintf("%d rows were processed", chunkRows)
+	want := fmt.Sprintf("rows processed: %d,", chunkRows)
 	for _, timeout := range []string{"5s", "1m"} {
 		f := &flakyServer{written: map[uint64]bool{}, broken: func(chunk int) error {
 			if chunk > 1 {
@@ -244,7 +244,7 @@ func TestImportOnFullDisk(t *testing.T) {
 		Stdin: clitest.EventLines("s", 2*chunkRows),
 	}.Run(t)
 	if got.Code != cli.ExitFailed || strings.Count(got.Stderr, "rejected") != maxShownRows ||
-		!strings.Contains(got.Stderr, "1000 rows were processed (0 written)") ||
+		!strings.Contains(got.Stderr, "rows processed: 1000, written: 0") ||
 		!strings.HasSuffix(got.Stderr, "consentd: free space (STORAGE_FULL)\n") {
 		t.Errorf("exit code %d:\n%s", got.Code, got.Stderr)
 	}
@@ -351,7 +351,7 @@ func TestImportWarnsOfNewProof(t *testing.T) {
 				got := clitest.Ask(t, addr, append([]string{"import", list,
 					"--permission=newsletter/email", "--method=web_form", "--source=shop",
 					"--notice-version=3"}, flags...)...)
-				warned := strings.Contains(got.Stderr, "the same consents were imported before")
+				warned := strings.Contains(got.Stderr, "these consents were already imported")
 				if got.Code != 0 || warned != tt.want[night] {
 					t.Errorf("night %d: exit code %d, %s", night+1, got.Code, got.Stderr)
 				}

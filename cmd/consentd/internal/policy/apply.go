@@ -197,8 +197,8 @@ func (out *applyOutput) warnOfEffects(c *cli.Context, reply *consentv1.PutPolicy
 		}
 		c.Messagef("warning: %s", text)
 	case out.Changed && out.Estimate != nil:
-		c.Messagef("warning: nobody in the sample changes from DENY to ALLOW, but the sample may "+
-			"have missed up to %s",
+		c.Messagef("warning: no changes from DENY to ALLOW found, but sampling may have missed "+
+			"up to %s",
 			impact.People{Number: out.Estimate.MayMiss})
 	}
 
@@ -208,9 +208,9 @@ func (out *applyOutput) warnOfEffects(c *cli.Context, reply *consentv1.PutPolicy
 	}
 
 	if out.Retention != nil && out.DryRun {
-		c.Messagef("warning: after forget_after deletes an id, replays of its events are no " +
-			"longer detected, and you can't add a legal basis to the affected permissions. See " +
-			"docs/retention.md")
+		c.Messagef("warning: once forget_after deletes a record, replay detection no longer " +
+			"covers its events. You also can't add a legal basis to the affected permissions. " +
+			"See docs/retention.md")
 	}
 
 	for _, r := range out.Retitled {

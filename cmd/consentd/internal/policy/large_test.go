@@ -40,8 +40,8 @@ func TestEstimatesAreLabeled(t *testing.T) {
 			"random sample of 250 ids (25 %)", "for about 1000 ids", "~400",
 		}},
 		{"a rare change", 0, []string{
-			"warning: nobody in the sample changes from DENY to ALLOW, but the sample may have " +
-				"missed up to 11 people",
+			"warning: no changes from DENY to ALLOW found, but sampling may have missed up to 11 " +
+				"people",
 			"consents from people outside the sample", "no decision changes in the sample",
 		}},
 	} {
@@ -108,7 +108,7 @@ func TestRemoveLargeTenant(t *testing.T) {
 	}{
 		{"confirmation", nil, true, 3, "has 30 ids with 60 events"},
 		{"yes", []string{"--yes", "-o", "json"}, true, 1, `"denials": 12`},
-		{"an older replica erases", []string{"--yes"}, false, 1, "these counts are incomplete"},
+		{"an older replica erases", []string{"--yes"}, false, 1, "counts are incomplete"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			t.Parallel()

@@ -224,7 +224,7 @@ func removeTenant(ctx context.Context, c *cli.Context, tenant string, yes bool) 
 			tenant, keptText(contents))
 	}
 	if contents.IsPartial {
-		c.Messagef("warning: these counts are incomplete, because a replica runs an older version")
+		c.Messagef("warning: counts are incomplete: a replica runs an older version")
 	}
 
 	out := removalOutput{

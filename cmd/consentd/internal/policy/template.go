@@ -52,7 +52,7 @@ use.`,
 				document, err = newPolicyTemplate(countries, fallback)
 			case hasCountries || fallback != "":
 				err = cli.UsageErrorf("--for %s can't be combined with --country or --default: "+
-					"presets use consent, which every country accepts", preset)
+					"presets are consent-based and country-independent", preset)
 			case !slices.Contains(presetNames, preset):
 				err = cli.UsageErrorf("invalid --for %q: choose from %s",
 					preset, strings.Join(presetNames, ", "))

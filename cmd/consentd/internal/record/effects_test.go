@@ -218,7 +218,7 @@ func TestNoConsents(t *testing.T) {
 	clitest.Must(t, addr, "policy", "apply", policy)
 	got := clitest.Ask(t, addr, "record", "withdraw", "anna@example.com", "--consents-only")
 	if got.Code != cli.ExitFailed || !strings.Contains(got.Stderr,
-		"nothing was written, because there is no consent to withdraw") {
+		"no consent to withdraw, nothing was written") {
 		t.Errorf("%+v", got)
 	}
 }

@@ -43,8 +43,7 @@ func reportMissingProof(c *cli.Context, w *recordWrite) {
 	if tenant := c.NamedTenant(); tenant != "" {
 		flags = append(flags, "--tenant "+cli.ShellQuote(tenant))
 	}
-	c.Messagef("consentd: %s. To add the proof to the recorded consent, fill in any uppercase "+
-		"placeholders, and run:", cause)
+	c.Messagef("consentd: %s. To add the proof, run (replace any uppercase placeholders):", cause)
 	c.Messagef("  consentd record evidence %s %s %s", cli.ShellQuote(event.GetSubject()),
 		strings.Join(denied, " "), strings.Join(flags, " "))
 }

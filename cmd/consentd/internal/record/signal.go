@@ -140,8 +140,7 @@ func recordSignal(
 	}
 
 	if ignored := wire.SignalSetOf(out.IgnoredSignals...); ignored != 0 {
-		c.Messagef("consentd: nothing was written for %s: run the command with only that signal "+
-			"to see why",
+		c.Messagef("consentd: nothing was written for %s: rerun with only that signal for details",
 			cli.SignalFlagNames(ignored))
 	}
 	if len(out.Recorded) == 0 {

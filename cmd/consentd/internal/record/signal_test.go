@@ -95,7 +95,7 @@ func TestRecordSignalFailures(t *testing.T) {
 			cli.ExitFailed, "unknown method"},
 		{"a lost reply", "--tc-string C --timeout 1s", status.Error(codes.Internal, "broken"),
 			cli.ExitFailed,
-			"outcome of the write is unknown: repeat the command with --request-id "},
+			"outcome of the write is unknown: retry the command with --request-id "},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			addr := startFakeSignals(t, &fakeSignals{err: tt.err})

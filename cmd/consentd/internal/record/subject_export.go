@@ -150,8 +150,8 @@ func exportPerson(ctx context.Context, c *cli.Context, f *exportFlags, ids []str
 		c.Messagef("consentd: no record found for %s: check the id", id)
 	}
 	if f.format != exportJSON && file.LacksTexts() {
-		c.Messagef("consentd: the export is incomplete, because the policy is missing " +
-			"recipients, storage_period or origin: fill in the blanks manually")
+		c.Messagef("consentd: the export is incomplete: the policy is missing recipients, " +
+			"storage_period or origin. Complete the export manually")
 	}
 	if n := file.UsesAfterDenials(); n > 0 && f.format != exportJSON {
 		c.Messagef("consentd: the export shows that the data was used after an opt-out (%s)",
@@ -232,7 +232,7 @@ func exportPeople(ctx context.Context, c *cli.Context, f *exportFlags) error {
 			"--tenant", unknown)
 	}
 	if failed > 0 {
-		return fmt.Errorf("%s couldn't be exported", cli.CountOf(failed, "row"))
+		return fmt.Errorf("failed to export %s", cli.CountOf(failed, "row"))
 	}
 	return nil
 }

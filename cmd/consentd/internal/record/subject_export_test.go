@@ -73,7 +73,7 @@ func TestExportPeople(t *testing.T) {
 	got := clitest.Ask(t, addr, "subject", "export", "--ids", list)
 	if lines := strings.Count(got.Stdout, "\n"); got.Code != cli.ExitFailed || lines != 3 ||
 		!strings.Contains(got.Stderr, "ids.txt:2: ") ||
-		!strings.Contains(got.Stderr, "1 row couldn't be exported") {
+		!strings.Contains(got.Stderr, "failed to export 1 row") {
 		t.Errorf("%d lines, %+v", lines, got)
 	}
 	rest := clitest.Decode[people.Document](t,

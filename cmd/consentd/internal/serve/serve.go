@@ -402,8 +402,7 @@ func (s *serveConfig) setDev(cmd *cobra.Command) error {
 		"bootstrap-expect", "learner",
 	} {
 		if cmd.Flags().Changed(name) {
-			return cli.UsageErrorf("--dev is for a single replica with its data in memory: omit "+
-				"--%s", name)
+			return cli.UsageErrorf("--dev can't be combined with --%s", name)
 		}
 	}
 	const freePort = "127.0.0.1:0"

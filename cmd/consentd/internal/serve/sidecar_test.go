@@ -351,7 +351,7 @@ func TestSidecarUsage(t *testing.T) {
 		{"an address without a port", []string{"--upstream", "localhost"}, "host:port"},
 		{"a URL", []string{"--upstream", "http://localhost:7433"}, "host:port"},
 		{"another machine", []string{"--upstream", "192.0.2.1:7433"}, "--allow-plaintext-upstream"},
-		{"itself", []string{"--upstream", "dns:///127.0.0.1:7433"}, "set the addresses of replicas"},
+		{"itself", []string{"--upstream", "dns:///127.0.0.1:7433"}, "use a replica address"},
 		{
 			"a size without a unit", []string{"--upstream", "localhost:1", "--cache-size", "256"},
 			"as 512MiB",
