@@ -234,8 +234,8 @@ type Reason struct {
 	Allowed bool
 	Remedy  consentv1.Remedy
 	Advice  string
-	// Months counts the denied people by the month of their blocking event. It excludes people with
-	// events in the list.
+	// Months counts the denied people by the month of their blocking event. It excludes people for
+	// whom the audited list itself supplies events.
 	Months map[time.Time]int
 }
 

@@ -136,8 +136,8 @@ func (a *Auditor) explainOnce(ctx context.Context, rows []*Row) ([]*consentv1.Ex
 }
 
 func (a *Auditor) explainRequest(row *Row) *consentv1.ExplainRequest {
-	// Explain returns the deciding events only along with the evaluation steps, which makes the
-	// call several times as expensive. Request the steps only if a blocking event may have caused
+	// Explain returns the events behind a decision only if the evaluation steps are requested too,
+	// which costs several times as much. So request them only if a blocking event may have caused
 	// the denial.
 	reason := row.checked.Reason
 	mayBeBlocked := reason != consent.ReasonNoConsent &&
@@ -189,8 +189,9 @@ type knownExplanations struct {
 
 // find returns a cached explanation that is also valid for row, or nil.
 //
-// An allowed result without failed conditions uses the policy's first legal basis. Additional
-// consents can't change it, so it is also reused for rows that add only consents.
+// If a check was allowed and no condition failed, the policy's first legal basis applied. More
+// consents can't change that, so the explanation also holds if the list adds only consents for the
+// person.
 func (k *knownExplanations) find(row *Row) *consentv1.Explanation {
 	if row.checked.Err != nil {
 		return nil
@@ -215,7 +216,8 @@ func (k *knownExplanations) find(row *Row) *consentv1.Explanation {
 	return nil
 }
 
-// add caches a row's explanation, unless the list's events or a later write changed the answer.
+// add caches a row's explanation if it agrees with the row's check result. The two can differ
+// because Explain also considers the list's events, or because of a write between the calls.
 func (k *knownExplanations) add(row *Row) {
 	checked, answer := row.checked, row.Answer.GetAnswer()
 	isAllowed := answer.GetDecision() == consentv1.Decision_DECISION_ALLOW
@@ -224,7 +226,7 @@ func (k *knownExplanations) add(row *Row) {
 	if !isAsChecked {
 		return
 	}
-	// Don't cache failed conditions that this row's own events may have caused.
+	// The failed conditions may be due to this row's events, and so may not hold for other rows.
 	if len(row.events) > 0 && len(row.Answer.GetFailed()) > 0 {
 		return
 	}

@@ -40,8 +40,8 @@ func CreatedTenant(newest *consentv1.Policy) bool {
 // dataset generates the subjects, and the expected answer for each, from a seed. The n-th subject
 // has either confirmed or withdrawn consent.
 //
-// An erased id keeps its withdrawals and can't be reused. After an erasure, the data set therefore
-// switches to the next generation of ids.
+// An erased id keeps its withdrawals and can't be reused. After an erasure, the generation field is
+// therefore incremented, which yields fresh ids.
 type dataset struct {
 	subjects uint64
 	allowed  uint64 // share of allowed subjects, in units of 2^-32
@@ -162,7 +162,7 @@ func newKeyPicker(o *Options) keyPicker {
 	return d
 }
 
-// pick returns the subject's number, or newVisitor.
+// pick returns the number of the subject that request i checks, or newVisitor.
 func (k keyPicker) pick(i uint64) uint64 {
 	random := mix64(i*0x9E3779B97F4A7C15 + k.seed)
 	if mix64(random)>>32 < k.newVisitors {

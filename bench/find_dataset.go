@@ -9,7 +9,7 @@ import (
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
-// datasetState is the state of one generation of a data set in a tenant.
+// datasetState describes what a tenant already stores under the benchmark's ids.
 type datasetState int
 
 const (

@@ -19,7 +19,7 @@ const (
 const (
 	figureMaxRate = "max-rate"
 	figurePeak    = "peak-rate"    // closed-loop throughput, regardless of latency
-	figureLeftOut = "left-out"     // share of the intervals that miss the thresholds
+	figureLeftOut = "left-out"     // percentage of time intervals that miss a latency threshold
 	figureBeside  = "beside-empty" // highest rate relative to that of an empty handler
 )
 
@@ -350,10 +350,11 @@ const (
 // according to the last trial's headroom. The maximum step shrinks whenever the search changes
 // direction. The result is the median of the final rates, which tolerates noisy trials.
 type rateEstimate struct {
-	next         float64   // rate of the next trial
-	step         float64   // maximum factor by which the rate changes between trials
-	lastHeadroom float64   // headroom of the last trial: see search.trialHeadroom
-	reached      []float64 // rates chosen since e.step shrank to lastStep
+	next         float64 // rate of the next trial
+	step         float64 // maximum factor by which the rate changes between trials
+	lastHeadroom float64 // headroom of the last trial: see search.trialHeadroom
+	// reached lists the trial rates chosen since step shrank to its minimum, lastStep.
+	reached []float64
 }
 
 func newRateEstimate(start float64) *rateEstimate {

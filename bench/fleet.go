@@ -99,7 +99,7 @@ func (l *load) startFleet(ctx context.Context) error {
 	return nil
 }
 
-// newFleetCaller checks each subject in a random cache.
+// newFleetCaller returns a function that sends each check to a randomly chosen cache.
 func newFleetCaller(l *load, _ *grpc.ClientConn) callerFunc {
 	caches := uint64(l.fleet.Len()) //nolint:gosec // bounded length
 	return func(ctx context.Context, i uint64) outcome {
@@ -215,7 +215,8 @@ func addWrites(result, writes *Result) {
 	}
 }
 
-// addFleetUsage adds the resources that the replicas and the generator used during the window.
+// addFleetUsage adds to result the resource usage of the replicas and the load generator during the
+// measurement.
 func (r *run) addFleetUsage(result *Result) {
 	seconds := r.after.at.Sub(r.before.at).Seconds()
 	if seconds <= 0 {

@@ -136,7 +136,7 @@ func (r *run) addUsualLatency(result *Result) {
 		result.Extra = append(result.Extra, leftOut)
 	}
 
-	// The empty handler answers only checks, so other requests are left out of the comparison.
+	// Count only checks, because the no-op server that serves as the baseline answers nothing else.
 	if r.o.usual || r.o.BesideEmpty {
 		checks := slices.DeleteFunc(r.total.samples, func(s sample) bool {
 			return s.kind != "" && s.kind != "check"

@@ -9,7 +9,7 @@ import (
 // Overload test parameters. The duration is split equally among the phases.
 const (
 	peakCallers       = 64
-	overCallers       = 1024 // the capacity of four connections
+	overCallers       = 1024 // as many concurrent calls as four connections can carry
 	overloadParts     = 5
 	lightLoadFraction = 0.1 // fraction of the peak rate that is low enough to avoid queueing
 	recoveredFactor   = 2.0 // tolerated multiple of the pre-overload p99

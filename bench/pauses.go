@@ -119,9 +119,10 @@ func (s *search) explainMiss(ctx context.Context) error {
 	return nil
 }
 
-// explainPauses adds a note if the full run meets the thresholds only when pauses are excluded. It
-// runs an empty handler at the same rate for comparison, and sets s.withPauses if the pauses come
-// from the server rather than the machine.
+// explainPauses handles a full-length run that meets the latency thresholds only if brief latency
+// spikes (pauses) are excluded, and says so in the report. If an empty gRPC handler is configured,
+// it measures that at the same rate. If the handler pauses less than half as often, the server is
+// to blame rather than the machine, and s.withPauses is set.
 func (s *search) explainPauses(ctx context.Context, rate float64) error {
 	if (&Report{Runs: s.last.Runs}).Judge(percentiles(s.slo)) {
 		return nil

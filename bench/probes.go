@@ -16,7 +16,7 @@ import (
 
 const (
 	pollInterval       = 500 * time.Microsecond // interval between checks of each address
-	finalDenials       = 5                      // consecutive denials that complete a withdrawal
+	finalDenials       = 5                      // polling stops after this many DENYs in a row
 	propagationTimeout = 10 * time.Second
 )
 

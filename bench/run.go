@@ -101,7 +101,8 @@ func (l *load) measure(ctx context.Context) (*Result, error) {
 	}
 }
 
-// compareWithEmpty measures the empty handler, and adds both latencies to the server's result.
+// compareWithEmpty benchmarks a no-op handler as a baseline. It adds the server's latency, the
+// baseline and their difference to result.
 func compareWithEmpty(ctx context.Context, o Options, result *Result) error {
 	o.Observe = nil
 	o.usual = true
@@ -290,7 +291,7 @@ func (r *run) execute(caller callerFunc, i uint64, at timestamps, to *recorder) 
 	return at.answered
 }
 
-// schedule determines when each request is due. It is computed before the first request.
+// schedule holds the planned send times of a benchmark's requests. It is computed in advance.
 type schedule struct {
 	interval float64 // mean interval in nanoseconds
 	offsets  []float64

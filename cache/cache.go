@@ -51,7 +51,7 @@ type FillRequest struct {
 type FillResult struct {
 	Revision consent.Revision // the record is current as of this revision
 	Bucket   uint32           // the subject's bucket, below consent.Buckets
-	Record   consent.Record   // a valid record, or nil for an unknown subject; the cache copies it
+	Record   consent.Record   // must be well-formed, or nil if there is none; the cache copies it
 }
 
 // Cache holds records of subjects. It is safe for concurrent use.
@@ -93,10 +93,11 @@ type FillResult struct {
 // was published, and by invariant 3 the reader saw it. Since q > R, the entry fails invariant 4, a
 // contradiction. The record is therefore the same at p as at R.
 //
-// A fill may come from a replica that is ahead (R > p). The reader then waits for the stream to
-// reach R, and validates again. If the replica is behind, or the record changes during the fill,
-// the entry fails invariant 4 and the fill is retried. A fill from another epoch is discarded.
-// These cases only add latency, up to the staleness bound.
+// A fill (the fetch after a cache miss) may come from a replica that is ahead of the snapshot (R >
+// p). The reader then waits for the stream to reach R, and validates again. If the replica is
+// behind, or the record changes during the fill, the entry fails invariant 4 and the fill is
+// retried. A fill from another epoch is discarded. These cases only add latency, up to the
+// staleness bound.
 //
 // The caller must check freshness, by loading the View first and reading the clock last.
 type Cache struct {
@@ -106,7 +107,8 @@ type Cache struct {
 	hasher   hasher
 
 	snapshot atomic.Pointer[snapshot]
-	// clocks holds the clock offsets for the next Prove to publish. Only the publisher uses it.
+	// clocks holds the clock offsets that the next call of Prove will publish. Only the publisher,
+	// which feeds changes to the cache, accesses it.
 	clocks *consent.Clocks
 
 	l1    l1Table
@@ -251,8 +253,8 @@ func (c *Cache) Stats() Stats {
 	stats.Bytes = fixedBytes + c.store.bytes.Load() + entryOverhead*stats.Entries
 
 	for i := range c.refs.stripes {
-		// Load missed before lookups. They are incremented in the opposite order, so the
-		// subtraction can't underflow.
+		// Read the miss counter before the lookup counter. They are incremented in the opposite
+		// order, so the subtraction can't underflow.
 		missed := c.refs.stripes[i].missed.Load()
 		stats.Hits += c.refs.stripes[i].lookups.Load() - missed
 	}

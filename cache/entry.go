@@ -37,7 +37,8 @@ const (
 	_ = uint(1<<bucketBits - consent.Buckets) // compile-time check that bucket numbers fit
 )
 
-// newEntry returns an entry for a fill result. The record has at most maxRecord words.
+// newEntry returns an entry for a record fetched from a replica. The record must have at most
+// maxRecord words.
 func newEntry(k key, filled FillResult) entry {
 	// slices.Grow rounds the capacity up to the allocator's size class. Store the unused capacity,
 	// so that memory accounting includes it.
@@ -51,8 +52,8 @@ func newEntry(k key, filled FillResult) entry {
 	return entry{unsafe.SliceData(words)}
 }
 
-// tag returns the entry tag for k in epoch. The tag is the low 40 bits of k.second, which the hash
-// doesn't use, XORed with epoch.
+// tag returns the value that an entry stores to identify its subject and epoch: the low 40 bits of
+// k.second XORed with epoch. k.hash doesn't use those bits.
 func (k key) tag(epoch uint64) uint64 { return (k.second ^ epoch) << tagShift }
 
 // words returns all words of the entry. The first one contains the count.

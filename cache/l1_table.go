@@ -22,7 +22,7 @@ type l1Table struct {
 // While the entry is being replaced, the hash is slotBusy. In an empty slot it is 0.
 type slot struct {
 	hash  atomic.Uint64
-	first atomic.Pointer[uint64] // the entry's first word
+	first atomic.Pointer[uint64] // points to the start of the entry's data
 }
 
 const (

@@ -9,9 +9,9 @@ import (
 	"github.com/consentd/consentd/consent"
 )
 
-// Get returns a subject's record (nil for an unknown subject), and the View as of which the record
-// is current. That View is at least as new as any View loaded before the call. If the View no
-// longer contains t, the tenant's policy has changed. The caller must not modify the record.
+// Get returns a subject's record (nil for an unknown subject), and a View in which that record is
+// current. The View is at least as new as any loaded before the call. If it holds a different
+// *Tenant than t, the tenant's policy has changed. The caller must not modify the record.
 //
 // On a miss, Get calls Options.Fill. It returns consent.ErrStale if the last freshness proof is
 // older than the staleness bound, or if the bound elapses while waiting. It returns
@@ -58,8 +58,8 @@ func (c *Cache) lookup(tenant *consent.Tenant, k key) (*snapshot, entry) {
 	snap := c.snapshot.Load()
 	c.syncPoints.at("snapshot loaded")
 
-	// Treat a tenant from another epoch as a miss, because the numbers that encode tenants and
-	// names are valid only within an epoch.
+	// Report a miss if the caller loaded the tenant in another epoch, such as before a restore.
+	// Tenant numbers and name ids are valid only within one epoch.
 	if snap.revision().Epoch == tenant.Epoch {
 		if !c.l1.bypasses(n) {
 			hot := c.l1.get(k)
@@ -218,7 +218,7 @@ type singleflight struct {
 	calls map[key]*call
 }
 
-// call is one fill. Its result is valid once done is closed.
+// call is an in-flight fetch of one record. Its result is valid once done is closed.
 type call struct {
 	epoch    uint64
 	done     chan struct{}

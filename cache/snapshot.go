@@ -102,10 +102,10 @@ func (c *Cache) Prove(asOf time.Time, bound time.Duration) {
 	c.publish(&snapshot{view: view, invalidations: previous.invalidations})
 }
 
-// SyncClock sets the offset between the cluster's clocks and the local one. The caller requested
-// the cluster's time at the local time asked, which must carry a monotonic reading, and passes the
-// response as then. The offset takes effect with the next Prove. Only the publisher may call
-// SyncClock.
+// SyncClock sets the offset between the cluster's clocks and the local one. Its arguments are the
+// local time at which the caller requested the cluster's time, which must carry a monotonic
+// reading, and the cluster's response. The offset takes effect with the next Prove. Only the
+// publisher may call SyncClock.
 func (c *Cache) SyncClock(asked time.Time, then consent.Interval) {
 	now := c.now()
 	wall := consent.TimeOf(now)

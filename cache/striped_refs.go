@@ -7,9 +7,9 @@ import (
 	"github.com/consentd/consentd/internal/stripes"
 )
 
-// stripedRefs counts lookups, and references to a resource, so that close can wait for their
-// release. The counters are striped, so that readers on different CPUs don't write to the
-// same cache line.
+// stripedRefs is a reference count that lets close wait for a resource's readers. It also counts
+// lookups. The counters are sharded into stripes, so that readers on different CPUs don't write to
+// the same cache line.
 type stripedRefs struct {
 	// closed is read by every acquire, so it is padded to avoid false sharing with the counters.
 	closed  atomic.Bool

@@ -80,10 +80,10 @@ func failedResults(n int, err error) []Result {
 type dataState struct {
 	revision      consent.Revision
 	policyVersion int64
-	age           time.Duration // as reported by the replica, until setAge adds elapsed
+	age           time.Duration // staleness reported by the replica; setAge adds s.elapsed
 	bound         time.Duration // the server's staleness bound; 0 if the response doesn't show it
 
-	// setAge sets these fields.
+	// The following fields are zero until Client.setAge is called.
 	elapsed time.Duration // time since the attempt began; included in age
 	maxAge  time.Duration // the answer is stale at this age
 }
@@ -99,7 +99,8 @@ func (c *Client) setAge(s *dataState, required consent.Consistency, began time.T
 
 	s.maxAge = c.maxAge()
 	if s.bound > 0 {
-		// Skip the store if the bound is unchanged, to avoid contention between callers.
+		// Write the shared atomic only if the bound has changed, to avoid contention between
+		// callers.
 		if c.streams.bound.Load() != int64(s.bound) {
 			c.streams.bound.Store(int64(s.bound))
 		}

@@ -26,7 +26,7 @@ var _ = func() bool {
 
 type lbBuilder struct{}
 
-// Name returns the name that selects the policy in a service config.
+// Name returns the name that selects this balancer in a gRPC service config.
 func (lbBuilder) Name() string { return lbPolicyName }
 
 // Build returns a load-balancing policy with a single connection group.
@@ -80,7 +80,7 @@ type lbPolicy struct {
 	isHeld    bool // publishing is deferred: see batch
 }
 
-// servers is an immutable list of a policy's servers.
+// servers is an immutable snapshot of the servers that the load balancer knows.
 type servers struct {
 	replicas     []*replica
 	states       serverstate.Set    // one state machine per replica
@@ -91,7 +91,7 @@ type servers struct {
 
 // group is an instance of gRPC's round-robin balancer with its own connections.
 type group struct {
-	balancer.ClientConn // shared with the policy
+	balancer.ClientConn // the same ClientConn as the lbPolicy's
 	balancer            balancer.Balancer
 	policy              *lbPolicy
 	state               balancer.State // last state that the round robin reported
@@ -107,7 +107,8 @@ func (g *group) has(condition func(serverstate.State) bool) bool {
 
 func isSilent(s serverstate.State) bool { return s == serverstate.Silent }
 
-// addGroup adds a group, which connects as soon as the policy has addresses.
+// addGroup adds a round-robin balancer with its own connections. It connects as soon as the
+// resolver has supplied addresses.
 func (p *lbPolicy) addGroup() {
 	p.callMu.Lock()
 	defer p.callMu.Unlock()
@@ -122,7 +123,8 @@ func (p *lbPolicy) addGroup() {
 	p.mu.Unlock()
 
 	if len(p.lastState.ResolverState.Endpoints) > 0 {
-		_ = g.balancer.UpdateClientConnState(p.lastState) // the first group accepted the same state
+		// Ignore the error: the first connection group has accepted the same addresses.
+		_ = g.balancer.UpdateClientConnState(p.lastState)
 	}
 }
 
@@ -147,7 +149,7 @@ func (p *lbPolicy) forEach(f func(balancer.Balancer) error) (first error) {
 	return first
 }
 
-// UpdateClientConnState passes the addresses to all groups.
+// UpdateClientConnState passes the resolved addresses to the balancer of every connection group.
 func (p *lbPolicy) UpdateClientConnState(s balancer.ClientConnState) error {
 	endpoints, err := restoreListed(s.ResolverState)
 	if err != nil {
@@ -305,7 +307,8 @@ func (p *lbPolicy) waitingState() balancer.State {
 	for _, g := range p.groups {
 		switch {
 		case g.has(isSilent):
-			// Ignore this group's state, because gRPC still considers the silent server ready.
+			// One of this group's servers has stopped responding. gRPC still considers it ready, so
+			// ignore the state that the group reports.
 		case g.state.ConnectivityState == connectivity.TransientFailure:
 			shown = g.state
 		default:
@@ -405,7 +408,8 @@ func (p *lbPolicy) onConnectivity(r *replica, s connectivity.State) {
 	}
 	p.publish()
 
-	// Reevaluate the cluster pin, in case this was the pinned cluster's last connected replica.
+	// The client sticks to one cluster. Choose it again, in case this was that cluster's last
+	// connected replica.
 	if s != connectivity.Ready && s != connectivity.Connecting {
 		go p.cluster.recheck()
 	}

@@ -35,7 +35,7 @@ type throttle struct {
 type waiter struct {
 	questions  int
 	admitted   chan struct{} // closed on admission
-	reductions int           // throttle.reductions at admission
+	reductions int           // how often the window had been halved when the batch was admitted
 }
 
 // run waits for admission, and calls attempt. It returns a *lateError if the attempt took too long.
@@ -88,10 +88,10 @@ func (t *throttle) finish(w *waiter, err error) {
 	_, isLate := errors.AsType[*lateError](err)
 	switch {
 	case err == nil && t.reductions == 0:
-		// The window doubles with each round.
+		// As in TCP slow start, this doubles the window every round trip.
 		t.window = min(t.window+w.questions, maxWindow)
 	case err == nil:
-		// The window grows by one batch with each round.
+		// As in TCP congestion avoidance, this adds one batch to the window every round trip.
 		t.window = min(t.window+max(w.questions*w.questions/t.window, 1), maxWindow)
 	case w.reductions != t.reductions:
 		// A batch that was admitted before the last reduction doesn't reduce the window again.

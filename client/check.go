@@ -39,7 +39,8 @@ func (c *Client) Allowed(ctx context.Context, subject, permission string) bool {
 	if errors.Is(err, ErrUnknownPermission) && lookSwapped(subject, permission) {
 		text = "check failed, denying: unknown permission; pass the subject first, then the " +
 			"permission"
-		// The error quotes the permission. That may be a person's id, which must not be logged.
+		// Log only the sentinel error. The full error quotes the permission argument, which here
+		// may be a person's id.
 		err = ErrUnknownPermission
 	}
 	if c.warnLimiter.Allow(text + err.Error() + c.tenant) {
@@ -192,9 +193,9 @@ func (c *Client) checkRemote(
 		return reply{}, asError(err)
 	}
 
-	// A route lets unary retries avoid a replica that has failed, rejected the caller, or is too
-	// old for the request. Other checks skip the allocation, because the shared stream has its own
-	// route.
+	// withRoute makes each unary retry avoid the previous replica, which may have failed, rejected
+	// the caller, or be too old for the request. Other checks skip that allocation, because the
+	// shared stream tracks its replica itself.
 	deadline := c.deadline(ctx)
 	hasFallbacks := len(c.o.conn.fallbacks) > 0
 	needsRecentVersion := q.AlsoKnownAs != nil || q.Signals != nil
@@ -273,8 +274,9 @@ func (c *Client) needsUnaryCall(
 ) bool {
 	switch {
 	case err == nil:
-		// Verify the revision. The stream omits the requirement once earlier answers have met it,
-		// but a sidecar may have proxied those from a replica while its own cache still lags.
+		// Retry if the answer is older than required. The stream stops sending the required
+		// revision once an answer has reached it. But a sidecar may have proxied that answer from a
+		// replica, while its own cache still lags.
 		return !includes(reached, required.AtLeast)
 	case isAny(err, errNoStream, consent.ErrUpgrade):
 		// No stream accepted the check, or its replica is too old. Another replica may be newer.

@@ -82,7 +82,7 @@ type checkStream struct {
 	outgoing    wire.Questions
 	permissions []string // backing array for the permissions in outgoing
 
-	inbox // belongs to the receiver
+	inbox // buffers owned by the receiving goroutine
 }
 
 // inbox holds a receiving goroutine's reusable buffers.
@@ -168,8 +168,8 @@ func (s *checkStream) startSending() bool {
 	return true
 }
 
-// isSendDue reports whether to flush the queue: either it holds a full message, or no woken caller
-// is about to add to it.
+// isSendDue reports whether to flush the queue. A partial batch waits until all callers that just
+// got an answer have resumed, because they may add their next checks.
 func (s *checkStream) isSendDue() bool {
 	return len(s.queue) >= maxMessageQuestions || (len(s.queue) > 0 && s.waking.Load() == 0)
 }
@@ -448,7 +448,7 @@ const silenceTick = 100 * time.Millisecond
 type silence struct {
 	timer    *time.Timer // nil before the first check
 	running  bool        // whether the timer is running
-	received uint64      // checkStream.received at the last tick
+	received uint64      // the stream's message count at the last tick
 	ticks    int         // ticks since the last answer, or since the first unanswered check
 }
 
@@ -496,8 +496,8 @@ func (s *checkStream) onSilenceTick() {
 
 	switch {
 	case silent > 2*bound:
-		// The stream is stuck: a healthy server waits at most one staleness bound for newer state,
-		// and another for the record.
+		// The stream is stuck. A healthy server answers within two staleness bounds: it waits at
+		// most one to catch up, and one to get the subject's record.
 		s.cancel()
 	case silent >= limit && s.replica.avoid():
 		// Fail over. Writes replicate within milliseconds, so a replica that waits this long for a

@@ -195,8 +195,8 @@ func (p *streamPool) expire(ctx context.Context, s *checkStream) {
 	end := time.Now().Add(streamLifetime + rand.N(streamLifetime/4))
 	route := routeOf(ctx)
 
-	// Require two Misplaced results in a row, because a server is briefly unavailable while its
-	// connection is renewed.
+	// Switch early only if two consecutive polls find that the stream should move, because a server
+	// is briefly unavailable while its connection is renewed.
 	for misplaced := 0; misplaced < 2 && time.Now().Before(end); {
 		if ctxsleep.For(ctx, placementInterval) != nil {
 			return

@@ -91,7 +91,8 @@ func (*caFile) Get(string) (*tls.ClientSessionState, bool) { return nil, false }
 // Put implements tls.ClientSessionCache.
 func (*caFile) Put(string, *tls.ClientSessionState) {}
 
-// trackedCredentials wraps a target's transport credentials, so that its connections track reads.
+// trackedCredentials wraps a target's transport credentials, so that each connection counts its
+// reads (see trackedConn).
 type trackedCredentials struct {
 	credentials.TransportCredentials
 	client     *shared // the client that uses these credentials
@@ -111,7 +112,7 @@ type trackedCredentials struct {
 func (c trackedCredentials) ClientHandshake(
 	ctx context.Context, authority string, raw net.Conn,
 ) (net.Conn, credentials.AuthInfo, error) {
-	// A fallback has separate credentials.
+	// A connection to a fallback target uses that target's credentials.
 	attributes := credentials.ClientHandshakeInfoFromContext(ctx).Attributes
 	fallback := fallbackOf(attributes)
 	if fallback != nil {
@@ -259,7 +260,8 @@ func (c *tokenCredentials) readChanged() error {
 		return fmt.Errorf("%s must contain only the token, in one line of UTF-8", c.path)
 	}
 
-	// A file that has just changed is read again next time, see fileTick.
+	// Cache the file's metadata only once its mtime is old enough to reveal further changes (see
+	// fileTick). Until then, reread the file every time.
 	if time.Since(file.ModTime()) > fileTick {
 		c.read = file
 	}

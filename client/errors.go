@@ -57,10 +57,11 @@ var errHTTPPort = apierrors.WithText(ErrUnimplemented, "this address has the HTT
 	"use the --listen address, not --http-listen")
 
 const (
-	// httpStatus is part of gRPC's error for a plain HTTP response, which older servers send.
+	// httpStatus is a substring of the error that gRPC reports on reaching an older server's HTTP
+	// port.
 	httpStatus = "unexpected HTTP status code"
-	// httpPort identifies the error that newer servers return if a gRPC health check reaches their
-	// HTTP port.
+	// httpPort is a substring of the error that newer servers return if a gRPC health check reaches
+	// their HTTP port.
 	httpPort = "this address has the HTTP API"
 )
 
@@ -211,8 +212,8 @@ func classify(err error) (consentv1.ErrorReason, codes.Code) {
 	}
 }
 
-// newError returns an *Error that wraps err and uses its message. The Reason and gRPC code are
-// derived from the first argument.
+// newError returns an *Error that wraps err and uses its message. Its Reason and gRPC code come
+// from classify(reason).
 func newError(reason, err error, details ...protoadapt.MessageV1) *Error {
 	number, code := classify(reason)
 	e := &Error{status: status.New(code, err.Error()), cause: err, isComplete: true}

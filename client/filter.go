@@ -121,7 +121,7 @@ func (c *Client) filterOnce(
 	return allowed, nil
 }
 
-// appendAllowed appends the chunk's allowed subjects to a list, without rechecking them.
+// appendAllowed appends to list the subjects that the chunk reports as allowed.
 func (c *Chunk) appendAllowed(list []string) []string {
 	list = slices.Grow(list, len(c.Subjects))
 	for i, subject := range c.Subjects {
@@ -132,8 +132,9 @@ func (c *Chunk) appendAllowed(list []string) []string {
 	return list
 }
 
-// filter filters a small list from the cache, and fetches missing records. If isAnswered is false,
-// the caller must ask a replica. It uses a single view, like batch.
+// filter answers Filter for a small list from the in-process cache, fetching missing records. Like
+// n.batch, it uses one consent.View for the whole list. If isAnswered is false, the caller must ask
+// a replica.
 func (n *nearChecker) filter(
 	ctx context.Context, c *Client, name string, ids []string,
 ) (allowed []string, isAnswered bool) {
@@ -153,7 +154,7 @@ func (n *nearChecker) filter(
 		}
 	}
 	records, isComplete := n.readList(ctx, tenant, subjects)
-	moment, isFresh := checkcore.At(view, c.o.now()) // the clock is read after the records
+	moment, isFresh := checkcore.At(view, c.o.now()) // check freshness after reading the records
 	if !isComplete || !isFresh {
 		return nil, false
 	}

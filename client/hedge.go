@@ -25,18 +25,18 @@ var (
 	// One address, such as a Kubernetes Service, may front several replicas. Any dial may hit a
 	// frozen replica and block until connectTimeout.
 	hedgeSlowDial = hedging{groups: 2, delay: 250 * time.Millisecond}
-	// Redial quickly when the only address becomes Silent, because a new connection may reach
+	// Redial quickly when the only address stops responding, because a new connection may reach
 	// another replica behind that address.
 	hedgeSilentAddress = hedging{groups: 4, delay: 18 * time.Millisecond}
-	// Redial once if several addresses are Silent at the same time, because a firewall may have
-	// dropped its connection state.
+	// Redial once if several addresses stop responding at the same time, because a firewall may
+	// have dropped its connection state.
 	hedgeSilentList = hedging{groups: 1, delay: time.Second}
 )
 
-// hedgePerClient is the extra hedging delay per other client of a Silent server, roughly the CPU
-// cost of a handshake. An overloaded server appears Silent to all clients at once, and a reconnect
-// storm would prolong the overload. Trade-off: behind a single address, 1,000 clients take seconds
-// to fail over from a frozen replica.
+// hedgePerClient delays extra connections to an unresponsive (Silent) server by this much for each
+// of its other clients. It is roughly the CPU cost of a handshake. An overloaded server looks
+// unresponsive to all clients at once, and a reconnect storm would prolong the overload. Trade-off:
+// behind a single address, 1,000 clients take seconds to fail over from a frozen replica.
 const (
 	hedgePerClient = 2 * time.Millisecond
 	maxHedgeDelay  = 10 * time.Second // gRPC's keepalive times out soon after this anyway
@@ -72,7 +72,8 @@ func (p *lbPolicy) startHedging(silent []*replica) {
 	go p.hedge(schedule)
 }
 
-// hedge adds groups until a server is routable, dialing fails, or the schedule ends.
+// hedge opens extra sets of connections, with exponential backoff, until a server is routable,
+// dialing fails, or the schedule ends.
 func (p *lbPolicy) hedge(schedule hedging) {
 	for i := range schedule.groups {
 		delay := schedule.delay << i
@@ -111,13 +112,15 @@ func (p *lbPolicy) staysConnecting(d time.Duration) bool {
 	}
 }
 
-// dropHedges closes the groups that are no longer needed. The caller holds the lock.
+// dropHedges closes redundant connection groups: once one group has a routable server, it closes
+// all others. The caller holds the lock.
 func (p *lbPolicy) dropHedges() {
 	winner := slices.IndexFunc(p.groups, func(g *group) bool {
 		return g.has(serverstate.State.IsRoutable)
 	})
 
-	// If no group has a routable server, keep only one of the failed groups, to continue dialing.
+	// Until there is a winner, keep one of the groups that failed to connect, so that it continues
+	// dialing.
 	var kept []*group
 	hasFailed := false
 	for i, g := range p.groups {

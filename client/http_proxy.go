@@ -8,9 +8,10 @@ import (
 )
 
 // Under HTTPS_PROXY, gRPC replaces each address that needs the proxy with the proxy's addresses.
-// That discards the server's name and the credentials of a fallback, and turns all servers of a
-// list into one endpoint. So the resolver also passes the list in an attribute, which gRPC leaves
-// alone. The load-balancing policy restores the list, and uses the proxy's address only to dial.
+// That discards the server's name and a fallback server's credentials, and makes different servers
+// look like one endpoint. So our resolver also passes the server addresses in an attribute, which
+// gRPC leaves alone. The load balancer restores them from there, and uses the proxy's address only
+// to dial.
 //
 // A custom dialer would have to reimplement gRPC's CONNECT handshake, and couldn't tell whether the
 // program has set grpc.WithNoProxy.
@@ -20,9 +21,10 @@ type (
 	proxyKey  struct{} // resolver.Address attribute: the proxy's host and port
 )
 
-// restoreListed recovers the resolver's original endpoints, and annotates each with its proxy.
-// Servers whose proxy has no address are omitted. A single-name target needs no restoring, because
-// it is one endpoint and uses the connection's server name.
+// restoreListed recovers the server addresses that gRPC replaced with proxy addresses, and
+// annotates each with its proxy. Servers whose proxy has no address are omitted. A target that is
+// one host name rather than a list needs no restoring, because it is one endpoint and uses the
+// connection's server name.
 func restoreListed(s resolver.State) ([]resolver.Endpoint, error) {
 	listed, isList := s.Attributes.Value(listedKey{}).(*[]resolver.Address)
 	if isList && len(*listed) != len(s.Endpoints) {

@@ -33,7 +33,7 @@ type monitor struct {
 	ctx     context.Context //nolint:containedctx // used by probes; ends with the connection
 	stop    context.CancelFunc
 
-	// owed tracks outstanding responses: a response is expected while conn.reads < owed.
+	// owed is the value that conn.reads must reach. Until it does, a response is outstanding.
 	owed      atomic.Uint64
 	isRunning atomic.Bool
 
@@ -50,7 +50,9 @@ type monitor struct {
 func newMonitor(r *replica) *monitor {
 	m := &monitor{replica: r, conn: r.conn.Load()}
 	if m.conn == nil {
-		m.conn = new(trackedConn) // custom credentials bypass tracking, so only probes are counted
+		// With custom credentials, the connection's reads aren't counted. Use a placeholder, which
+		// counts only probe responses.
+		m.conn = new(trackedConn)
 	}
 	ctx := metadata.AppendToOutgoingContext(r.group.policy.ctx, apierrors.ProbeHeader, "1")
 	m.ctx, m.stop = context.WithCancel(ctx)
@@ -93,7 +95,8 @@ func (m *monitor) tick() {
 	}
 }
 
-// advance ends or extends the quiet period, and schedules the next tick if a response is owed.
+// advance updates how long the connection has been silent, and probes it if necessary. It schedules
+// the next tick if a response is outstanding.
 func (m *monitor) advance() {
 	health := m.replica.health
 	hasWaiting, hasBulk := m.replica.describeCalls()
@@ -127,8 +130,8 @@ func (m *monitor) advance() {
 	m.timer.Reset(serverstate.Tick)
 }
 
-// noteReads ends the quiet period if bytes have arrived, and reports whether it did. The caller
-// holds the lock.
+// noteReads reports whether bytes have arrived since the last call, and if so resets the silence
+// counters. The caller holds the lock.
 func (m *monitor) noteReads() bool {
 	reads := m.conn.reads.Load()
 	if reads == m.reads {
@@ -148,8 +151,8 @@ func (m *monitor) poll() {
 	m.noteReads()
 }
 
-// isQuiet reports whether nothing has arrived since a probe became overdue. It also works after the
-// monitor has stopped.
+// isQuiet reports whether a health probe has been unanswered for at least one tick, and no other
+// data has arrived either. It also works after the monitor has stopped.
 func (m *monitor) isQuiet() bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()

@@ -54,7 +54,7 @@ const (
 	SignalGPC      = wire.SignalGPC
 )
 
-// consentQuestion returns the fields that the decision table reads.
+// consentQuestion converts q to the options that package consent needs for a decision.
 func (q *Question) consentQuestion() consent.Question {
 	return consent.Question{SubjectType: q.SubjectType, SimilarGoods: q.SimilarGoods}
 }

@@ -59,7 +59,7 @@ func (c *Client) query(
 	defer func() { err = asError(err) }()
 	required, own := c.required(asked)
 
-	// A non-zero deadline is the start time plus the timeout, so subtracting saves a clock read.
+	// Derive the start time from the deadline, if there is one, to save a clock read.
 	began := deadline.Add(-c.o.timeout)
 	if deadline.IsZero() {
 		began = time.Now()
@@ -82,8 +82,8 @@ func (c *Client) query(
 		case c.streams.ctx.Err() != nil:
 			return ErrClosed
 		case own && errors.Is(err, consent.ErrEpoch):
-			// The client added this revision itself, so drop it and retry instead of failing the
-			// call.
+			// The required revision is from another epoch. The caller didn't ask for it, so retry
+			// without it instead of failing the call.
 			required, own = c.forgetEpoch(required.AtLeast, asked)
 			continue
 		case errors.Is(err, ErrUnreachable) && !c.awaitRedial(ctx, deadline):
@@ -230,8 +230,9 @@ func withPrevious(previous, err error) error {
 }
 
 // required returns the consistency to request from a replica. To keep reads monotonic, it raises
-// asked to cover this client's writes, its near cache and, with fallbacks, all earlier responses.
-// own is true if the revision requirement comes from the client alone, not the caller.
+// the caller's minimum revision to cover this client's writes, its near cache and, with fallbacks,
+// all earlier responses. The second result is true if only the client requires that revision, not
+// the caller.
 func (c *Client) required(asked consent.Consistency) (required consent.Consistency, own bool) {
 	required, own = c.session.require(asked)
 	known := [...]consent.Revision{c.seen.revision(), {}}

@@ -136,7 +136,8 @@ func (r *replica) costFor(call *route) int {
 	return int(state)*maxTargets + r.order
 }
 
-// placement reports whether a long-lived stream should move to another Healthy server.
+// placement compares the server of a long-lived stream with the other Healthy servers. It returns
+// Misplaced if the stream should move, Tied if another server is equally good, and Best otherwise.
 func (r *route) placement() nearcache.Placement {
 	own := r.replica()
 	if own == nil {

@@ -50,8 +50,8 @@ func (t *sessionToken) update(r consent.Revision, epoch uint64) {
 	case newest.Epoch == r.Epoch, newest == consent.Revision{}:
 		t.newest.Store(&r)
 	case newest.Epoch == epoch:
-		// The write began in the token's epoch and committed in another, so the token's epoch has
-		// ended.
+		// The write began in t.newest's epoch but committed in another, which proves that
+		// t.newest's epoch has ended.
 		t.endEpoch(newest)
 		t.replace(r)
 	default:
@@ -117,14 +117,14 @@ func (t *sessionToken) endEpoch(r consent.Revision) {
 	}
 }
 
-// require raises a consistency requirement to the client's newest write: see atLeast.
+// require tightens c so that a read sees the client's newest write. See atLeast for the results.
 func (t *sessionToken) require(c consent.Consistency) (required consent.Consistency, own bool) {
 	return atLeast(c, t.revision())
 }
 
-// atLeast raises c's minimum revision to the known revision, if that is newer. The result own is
-// true if c had no minimum. In that case the application didn't ask for the revision, so an
-// ErrEpoch for it must not be surfaced.
+// atLeast raises c.AtLeast to the given revision, if that is newer. The boolean result reports
+// whether it set a minimum where c had none. The application then didn't ask for that revision, so
+// it must not see an ErrEpoch that the revision causes.
 func atLeast(
 	c consent.Consistency, known consent.Revision,
 ) (required consent.Consistency, own bool) {

@@ -34,12 +34,13 @@ type callKind uint8
 const (
 	// An ordinary call expects a response whenever it is blocked in a receive.
 	ordinary callKind = iota
-	// A bulk stream is an ordinary call that can't be retried without losing its work.
+	// A bulk stream is monitored like an ordinary call, but loses its progress if it is aborted and
+	// retried.
 	bulk
 	// An idle stream may be quiet for a long time. Its owner signals when it expects a response.
 	idle
-	// A change feed is like an idle stream, but is aborted only if another server is available.
-	// Otherwise it resumes when its server recovers.
+	// A change feed may also be quiet for a long time. If its server stops responding, it is
+	// aborted only if another server is available. Otherwise it resumes when its server recovers.
 	changes
 )
 
@@ -150,7 +151,8 @@ func (r *replica) removeCall(call *trackedCall) {
 	delete(r.inFlight, call)
 }
 
-// describeCalls reports whether a call waits for a response, and whether a bulk stream is open.
+// describeCalls reports whether any of the replica's in-flight calls is waiting for a response, and
+// whether any is a bulk stream.
 func (r *replica) describeCalls() (hasWaiting, hasBulk bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -187,9 +189,9 @@ func (r *replica) abortCalls(s *servers) {
 // responded.
 const recoveryGrace = 50 * time.Millisecond
 
-// abortUnlessRecovering aborts an expensive call if its server is still silent after recoveryGrace.
-// The server may only have paused: the connection that responded may be a hedged connection to the
-// same process.
+// abortUnlessRecovering aborts an expensive call if its connection is still silent after
+// recoveryGrace. It waits even though another connection has responded, because both may lead to
+// the same process, which may only have paused.
 func (r *replica) abortUnlessRecovering(call *trackedCall) {
 	m := r.monitor.Load()
 	time.AfterFunc(recoveryGrace, func() {

@@ -110,7 +110,8 @@ func (c *Client) Write(
 	return c.runWrite(ctx, blocks, write)
 }
 
-// runWrite runs a write within its timeout. A write with a blocking event outlives its caller.
+// runWrite runs a write within the write timeout. If blocks is set, the write contains a blocking
+// event, and continues even after ctx is canceled.
 func (c *Client) runWrite(
 	ctx context.Context, blocks bool,
 	write func(context.Context) (*consentv1.WriteEventsResponse, error),
@@ -300,8 +301,9 @@ func sendWrite[Q writeRequest, R writeReply](
 		return none, &failed
 	}
 
-	// After the timeout, the write is also sent to another replica. The request id makes that safe.
-	timeout := 700 * time.Millisecond // a leader election usually finishes sooner
+	// An attempt that exceeds this timeout is retried on another replica. The request id makes the
+	// retry idempotent.
+	timeout := 700 * time.Millisecond // longer than a typical leader election
 	if waitsEverywhere(request) {
 		timeout += 2 * cmp.Or(time.Duration(c.streams.bound.Load()), defaultBound)
 	}
@@ -386,9 +388,9 @@ func waitsEverywhere(r writeRequest) bool {
 // committed. The request counts as sent if gRPC reports a peer, which it does once the call has a
 // connection.
 //
-// The caller's deadline is propagated, so that the replica can reject a write that can't take
-// effect everywhere in time. The deadline is omitted when retrying a write that may have committed,
-// because most of that wait may already have elapsed.
+// The caller's deadline is propagated, so that the replica can reject a WAIT_FOR_EVERYWHERE write
+// if there is too little time to wait for all replicas and caches. The deadline is omitted when
+// retrying such a write that may have committed, because most of that wait may already be over.
 func writeOnce[Q writeRequest, R any](
 	caller context.Context, r Q, call func(context.Context, Q, ...grpc.CallOption) (R, error),
 	timeout time.Duration, mayBeWritten bool,

@@ -134,7 +134,8 @@ func clearAttributes(whole, part *consentv1.Attributes) {
 	})
 }
 
-// ruleOf converts only the fields of an event that determine whether it allows or blocks.
+// ruleOf returns a consent.Event with only e's kind and evidence method, the fields that determine
+// whether it grants or removes permissions.
 func ruleOf(e *consentv1.Event) consent.Event {
 	return consent.Event{
 		Kind:     consent.EventKind(e.GetKind()),
@@ -232,8 +233,8 @@ func (c *Client) writeWithParts(
 	return reply, nil
 }
 
-// writeThenParts sends the main request, followed by a second request with the split-off blocking
-// events.
+// writeThenParts sends request, and then a second request with split.events: the attributes that
+// take permissions away, as separate events. It merges the two responses.
 func (c *Client) writeThenParts(
 	ctx context.Context, request *consentv1.WriteEventsRequest, split blockingParts,
 ) (*consentv1.WriteEventsResponse, error) {

@@ -17,7 +17,7 @@ import (
 // cluster has a quorum.
 type forceNewAdvice struct {
 	survivor string // the id of the voter to run force-new on
-	// text is the advice. It is printed after the survivor's id, as the rest of the sentence.
+	// text is the advice. It continues a sentence that begins with that voter's id.
 	text string
 
 	// isRequired is true if so many voters have stopped permanently that only force-new can restore
@@ -26,8 +26,8 @@ type forceNewAdvice struct {
 }
 
 // adviseForceNew recommends a replica to run force-new on if the quorum is lost: the reachable
-// voter with the newest log. Permanently stopped voters don't count as able to rejoin, because
-// their logs and the survivor's may each contain opt-outs that the other lacks.
+// voter with the newest log. It assumes that permanently stopped voters can't rejoin, because they
+// and the recommended replica may each hold opt-outs that the other lacks.
 func (n *Node) adviseForceNew(h *health.Cluster) forceNewAdvice {
 	var answering, silent, stoppedForGood []health.Member
 	for _, m := range h.Voters() {

@@ -17,8 +17,8 @@ import (
 // peers. Any lost write could be a withdrawal, so no ALLOW can be trusted. The cluster rejects all
 // checks until an operator restores or abandons the writes.
 //
-// The loss is recorded in that replica's stop notice, which survives force-new: see package
-// peerstate.
+// The peers persist the loss as the reason why that replica stopped (see package peerstate). This
+// record survives disaster recovery with the force-new command.
 //
 // A replica that knows of lost writes returns views with a staleness bound of zero, so every check
 // fails as stale. Freshness proofs and readiness are unaffected, because opt-outs, backups and
@@ -32,9 +32,9 @@ func (n *Node) LostWrites() error { return n.notes.Loss() }
 // abandoned.
 const repairNoticeTimeout = 3 * time.Second
 
-// waitRepairKnown waits until no reachable member still reports the given member's writes as lost.
-// Otherwise the operator might be advised to restore a second time, which would drop the consents
-// given since the first restore.
+// waitRepairKnown waits until all reachable members know that the given member's lost writes were
+// restored or abandoned. Otherwise one of them might advise the operator to restore again, which
+// would drop the consents given since the first restore.
 func (n *Node) waitRepairKnown(ctx context.Context, id string) {
 	// Stop shortly before the caller's deadline, or after repairNoticeTimeout if that is sooner.
 	ctx, cancelMargin := freshness.WithReplyMargin(ctx, repairNoticeTimeout)

@@ -46,8 +46,9 @@ func (n *Node) remove(
 		return nil, err
 	}
 
-	// Refresh the stop notices, and check whether the member may hold the last copy of any writes.
-	// The leader checks too, but its response doesn't say which writes are being abandoned.
+	// Fetch the latest reasons why members have stopped, and check whether this member may hold the
+	// only copy of any writes. The leader checks too, but its response doesn't say which writes the
+	// removal gives up.
 	n.clusterHealth(ctx)
 	if err := n.notes.CheckLastCopy(id); err != nil {
 		if !goneForGood {
@@ -61,7 +62,8 @@ func (n *Node) remove(
 		GoneForGood: goneForGood,
 	})
 
-	// Members reject checks while writes are lost, so wait until they learn of the removal.
+	// The other members reject checks while acknowledged writes are missing. The removal accepts
+	// that loss, so wait until they have learned of it.
 	if err == nil && peerstate.IsLoss(lost) {
 		n.waitRepairKnown(ctx, id)
 	}

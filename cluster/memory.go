@@ -43,7 +43,7 @@ type memoryWatch struct {
 	// The following fields are for metrics.
 	isRejecting atomic.Bool  // this is the leader, and it rejects writes that add data
 	noRestore   atomic.Bool  // a second copy of the records wouldn't fit into memory
-	reserve     atomic.Int64 // this replica's reserve in bytes; 0 without a known limit
+	reserve     atomic.Int64 // bytes kept free of new data; 0 without a known limit
 
 	forecast memgate.Forecast // accessed only by the check method
 }
@@ -101,9 +101,9 @@ func (w *memoryWatch) measureUsage() memgate.Usage {
 	return own
 }
 
-// check measures this replica's memory, and updates the gate and the warnings.
+// check measures this replica's memory usage, and updates write admission and the status warnings.
 func (w *memoryWatch) check(members []raft.Server, leads bool) {
-	// The gate ignores reports with an applied index of 0, so use at least 1 for the local report.
+	// Gate.Observe ignores a measurement whose applied index is 0, so report at least 1.
 	own := w.measureUsage()
 	own.Applied = max(own.Applied, 1)
 	w.gate.Observe(w.self, own)
@@ -116,7 +116,8 @@ func (w *memoryWatch) check(members []raft.Server, leads bool) {
 	records := w.records()
 	full, exhausted := w.gate.Update(voters, records)
 
-	// During a restore, the usage already includes the second copy, so skip the forecast.
+	// The forecast predicts whether a restore's second copy of the records would fit. Skip it
+	// during a restore, when the usage already includes that copy.
 	if _, isRestoring := w.store.RestoreProgress(); !isRestoring {
 		w.forecast.Update(own, records.Bytes)
 	}

@@ -47,7 +47,7 @@ func (n *Node) refold(ctx context.Context) {
 	}
 }
 
-// refoldRun is one leader's pass over the records.
+// refoldRun tracks a leader's progress in rebuilding the records under the newest rules.
 type refoldRun struct {
 	node        *Node
 	done, total int
@@ -117,7 +117,7 @@ func (r *refoldRun) report() {
 	r.loggedAt = time.Now()
 }
 
-// followerLogs implements followerSet with the reports of the other members.
+// followerLogs implements followerSet, based on the status that the other members report.
 type followerLogs struct{ node *Node }
 
 func (f followerLogs) Followers() (others []Peer) {

@@ -136,8 +136,8 @@ func (r *logReclaimer) check(ctx context.Context) error {
 	return r.reclaim(ctx, endedBy)
 }
 
-// reclaim takes a snapshot and truncates the log up to the given index. Entries that a member may
-// still need are left to normal log retention.
+// reclaim takes a snapshot and truncates the Raft log up to the given index, but never beyond the
+// entries that all members have stored. Regular truncation removes the rest later.
 func (r *logReclaimer) reclaim(ctx context.Context, before uint64) error {
 	n := r.node
 	if _, err := n.TakeSnapshot(ctx); err != nil {

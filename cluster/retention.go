@@ -14,7 +14,7 @@ import (
 )
 
 const (
-	reapInterval  = time.Second            // how often to check whether a pass is due
+	reapInterval  = time.Second            // how often to check if a retention scan is due
 	purgeInterval = 250 * time.Millisecond // how often to check for pending purges
 
 	// reclaimDiskInterval is the quiet period after deletions before the ledger is compacted.

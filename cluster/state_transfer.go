@@ -58,9 +58,9 @@ func (n *Node) isMigrating() bool {
 	return n.store.Agreement() == store.Migrated && len(n.servers()) > 1
 }
 
-// noteMigration marks the state as migrated if the cluster last ran an outdated release. It runs
-// before this start is recorded in the data directory, so that a crash can't cause it to be
-// skipped.
+// noteMigration records in the store that its state was written under outdated rules, if the
+// cluster last ran such a release. It runs before the data directory records the current startup,
+// so that a crash in between can't hide the upgrade.
 func (n *Node) noteMigration() error {
 	if n.isFromOutdatedRelease() {
 		return n.store.SetAgreement(store.Migrated)
@@ -119,8 +119,8 @@ func (s *stateSettler) check(ctx context.Context) {
 // blocking events written during the transfer are also in the current state.
 type senderWatch struct {
 	node *Node
-	// stallTimeout is the stall timeout. It doubles after each abort, so that a slow sender
-	// eventually succeeds.
+	// stallTimeout is how long a transfer may go without progress. It doubles after each abort, so
+	// that a slow sender eventually succeeds.
 	stallTimeout time.Duration
 
 	step   store.RestoreActivity // latest transfer progress seen by this leader
@@ -177,7 +177,8 @@ func (n *Node) settleState(ctx context.Context) error {
 		return nil
 	}
 	if len(n.servers()) == 1 {
-		// No transfer is needed. Members that join later get a snapshot: see withholdOutdatedLog.
+		// A single replica has no one to diverge from. Members that join later get a snapshot: see
+		// withholdOutdatedLog.
 		return n.store.SetAgreement(store.Settled)
 	}
 

@@ -110,7 +110,8 @@ func (n *Node) Stats() Stats {
 	stats.setMemory(n.memory)
 
 	for topic := range n.warnings.All() {
-		isAlert := topic != refoldWarning // an upgrade shouldn't trigger an alert
+		// refoldWarning only reports the progress of an upgrade, so it shouldn't trigger an alert.
+		isAlert := topic != refoldWarning
 		if isAlert && len(stats.Warnings) < maxWarningTopics {
 			stats.Warnings = append(stats.Warnings, topic)
 		}
@@ -208,7 +209,8 @@ func (n *Node) fillMemberStats(stats *Stats) {
 		}
 	}
 
-	// Include former members: after force-new, a non-member may still hold lost writes.
+	// Include former members: one that force-new removed from the cluster may hold the only copy of
+	// acknowledged writes.
 	for _, id := range n.notes.LastCopies() {
 		stats.LastCopy[id] = true
 	}

@@ -25,8 +25,8 @@ func (n *Node) stopWithLastCopy(stop *stopnotice.Error) {
 	n.failStop.Report(n.stops.MarkLastCopy(stop, n.logs, n.store.Applied()))
 }
 
-// confirmStart runs the clone check against the other members. If the data directory is a clone or
-// was rolled back, it returns a fatal error, which also prevents later starts.
+// confirmStart checks with the other members whether this replica's data directory is a clone or
+// was rolled back. If so, it returns a fatal error, which also prevents later starts.
 func (n *Node) confirmStart(ctx context.Context, members []raft.Server) error {
 	switch err := n.copies.Confirm(ctx, members); {
 	case err == nil:

@@ -51,9 +51,8 @@ func (n *Node) BeginImport(ctx context.Context, tenant string, number uint64) (u
 	return uint64(result.Stamp), err //nolint:gosec // a stamp is never negative
 }
 
-// Imports lists up to limit of a tenant's imports in descending order, using a fully consistent
-// read. The newest argument is the import number to start at, and the most argument caps each
-// import's subject count.
+// Imports lists up to limit of a tenant's imports, from the import number newest downward, using a
+// fully consistent read. Counting an import's subjects stops at the value of the last argument.
 func (n *Node) Imports(
 	ctx context.Context, tenant string, newest uint64, limit, most int,
 ) ([]consent.ListedImport, error) {
@@ -265,8 +264,8 @@ func (u importUndo) nextPage(subjects []store.ImportedSubject, limit int) (strin
 			return "", err
 		}
 
-		// Return the error with a separate, empty page, so that the caller first gets the counts of
-		// the last page.
+		// Fail only on an empty page. Otherwise return one more page token, so that the caller gets
+		// this page's counts now, and the error from its next call.
 		if len(subjects) == 0 {
 			return "", errUndoIncomplete
 		}

@@ -149,8 +149,9 @@ func (n components) WaitApplied(ctx context.Context, index uint64) error {
 	return n.store.WaitApplied(ctx, index)
 }
 
-// ProofIndex returns the read index for a freshness proof. It also waits for the first clock
-// comparison, so that checks don't rely on an unverified clock.
+// ProofIndex returns the log index that this replica must apply to prove that it is up to date. It
+// also waits until the local clock has been compared with the other members', so that checks don't
+// rely on an unverified clock.
 func (n components) ProofIndex(ctx context.Context) (uint64, error) {
 	index, err := n.readIndex.Query(ctx)
 	if err != nil {
@@ -172,9 +173,9 @@ func (n components) WarnHigherBound() {
 
 // The following methods are for package proposal.
 
-// NewestKnownRules returns the newest rules version that all members support. The leader finalizes
-// that version before using it, so that a later --hold-upgrade doesn't suggest that a rollback is
-// still possible.
+// NewestKnownRules returns the newest rules version that all members support. Before the leader
+// uses a new version, it records that the upgrade is final. Otherwise a later --hold-upgrade would
+// suggest that a rollback is still possible.
 func (n components) NewestKnownRules() consent.Rules {
 	rules := n.rules.NewestKnown()
 	if rules > n.hold.Final() && n.leads() && n.hold.Advance(rules) != nil {
@@ -191,7 +192,7 @@ func (n components) AllowAfterReport(ctx context.Context, rules consent.Rules) e
 		return nil
 	}
 
-	n.clusterHealth(ctx) // records the reports in n.notes
+	n.clusterHealth(ctx) // called for its side effect of refreshing n.notes
 	return n.rules.Allow(rules)
 }
 
@@ -215,7 +216,7 @@ func (n components) HasEntries() bool {
 }
 
 func (n components) WriteFirstEntry(members []raft.Server) error {
-	// Finalize the newest rules, because a new cluster has no earlier version to roll back to.
+	// Record the newest rules version as final: a new cluster has no earlier one to roll back to.
 	if err := n.hold.Advance(n.options.tuning.rules.Newest); err != nil {
 		return err
 	}

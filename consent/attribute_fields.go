@@ -129,7 +129,7 @@ func (a *Attributes) limits(field attributeField, recorded *Attributes) bool {
 		// A later birth date is more restrictive. An unknown birth date is treated as an adult's.
 		return a.value(field) > recorded.value(field)
 	case fieldBusiness, fieldCountry, fieldLastSale:
-		// Changing these fields may allow more.
+		// A new value in one of these fields may add permissions.
 		return false
 	default:
 		return !a.onlyAllows(field)
@@ -175,7 +175,8 @@ func (f *foldState) omitOldAttributes(event *Event, replay *attributeReplay) (is
 	return isSuperseded
 }
 
-// isOldAttribute reports whether to ignore a field of an event that has no explicit time.
+// isOldAttribute reports whether an attribute must be ignored because it may be stale data that is
+// being resent. It applies to events without an explicit time.
 func (f *foldState) isOldAttribute(
 	event *Event, field attributeField, replay *attributeReplay, recorded *Attributes,
 ) bool {
@@ -187,8 +188,9 @@ func (f *foldState) isOldAttribute(
 		// An attribute that takes permissions away always applies.
 		return false
 	case replay.replayed.has(field):
-		// The source is resending its last value. Exception: a contract that was ignored because it
-		// might predate an erasure is accepted when it arrives with a new sale.
+		// The source system is resending its last value, so ignore it. The exception is a contract
+		// attribute that was ignored earlier as a possible replay of erased data. It is accepted if
+		// it now comes with a sale made since the erasure.
 		wasDropped := field == fieldContract && recorded.value(field) == 0 && f.mayBeErased(field)
 		isNewSale := !replay.replayed.has(fieldLastSale) && f.hasSaleSinceErasure(event)
 		return !wasDropped || !isNewSale
@@ -197,16 +199,16 @@ func (f *foldState) isOldAttribute(
 		// only conflicts.
 		return false
 	case replay.weak.has(field):
-		// This value replays an attribute that was later retracted, so it may fill an empty field
-		// but not overwrite a value.
+		// The same value was sent before and then retracted. It may fill an empty field, but here
+		// it would overwrite another value, so ignore it.
 		return true
 	case !event.Verbatim:
 		// Apply the value. The event was written by an earlier release, which stripped replayed
 		// attributes on arrival (see mayOmit).
 		return false
 	case replay.unnamed.has(field) && f.mayBeErased(field):
-		// The source seems never to have sent the field, but an erasure may have removed that
-		// event.
+		// The history doesn't show this source sending the field before, but that event may have
+		// been erased. Assume a replay, unless the event reports a sale made since the erasure.
 		return !f.hasSaleSinceErasure(event)
 	default:
 		// The source hasn't sent this value before, so it overwrites the recorded one. The
@@ -235,8 +237,8 @@ func (f *foldState) mayBeErased(field attributeField) bool {
 }
 
 // hasLaterSale reports whether the recorded sale date is later than the one sent, and must be kept.
-// An assumed date is always overwritten. The zero Date sorts first, but is a request to clear the
-// date.
+// It returns false if the recorded date merely defaulted to the time of the write (see
+// Event.SaleDayAssumed), or if the date sent is zero, which asks to clear it.
 func (f *foldState) hasLaterSale(sent, recorded *Attributes) bool {
 	isAssumed := Time(f.record.fact(factLastSale, 0))&saleDayBits == saleDayAssumed
 	isRemoval := *sent.LastSale == Date{}

@@ -20,8 +20,9 @@ type DowngradedPolicy struct {
 	denied map[string]bool
 }
 
-// Denies reports whether a permission has settings that the reader doesn't support. The caller must
-// bind such a permission to a NameID that never has a consent, so that it is always denied.
+// Denies reports whether a permission must always be denied, because the older sidecar or cache
+// doesn't support its settings. The caller must enforce that by binding the permission to a NameID
+// under which no consent is ever recorded.
 func (d *DowngradedPolicy) Denies(permission string) bool {
 	purpose, _ := SplitPermission(permission)
 	return d.denied[purpose]
@@ -106,8 +107,8 @@ func (p *Policy) inexpressiblePurposes(faults []Fault, reader Rules) map[string]
 			return f.Path == path || strings.HasPrefix(f.Path, path+".")
 		}
 
-		// Deny a permission with non-consent bases if the reader doesn't support
-		// marketing_without_consent. Ignoring that key's restrictions could allow too much.
+		// A reader too old for marketing_without_consent would ignore that key's restrictions, and
+		// could allow too much. So deny an affected permission, unless consent is its only basis.
 		needsOwnLaw := permission.MarketingLaw != nil &&
 			!slices.Equal(permission.Bases, []Basis{BasisConsent})
 		lacksOwnLaw := needsOwnLaw && reader < topKeys[marketingKey]

@@ -85,8 +85,9 @@ func (d *BatchDecider) classOf(r Record) (class int, consentEnd Time, hasClass b
 		// facts matter only if the record has a consent.
 		return 0, 0, false
 	case p.MarketingLaw != nil && r.subjectTime(erasureRetracted) != 0:
-		// The erasure may have removed the country, in which case the per-country rules require
-		// consent (see mayLackAttributes). decidingFacts omits this fact too.
+		// A retracted erasure may have left the record without its country, in which case the
+		// per-country rules require consent (see mayLackAttributes). decidingFacts omits
+		// erasureRetracted, so decide individually.
 		return 0, 0, false
 	case d.question.Signal.Kind != SignalNone:
 		// The result depends on the signal's timestamp relative to this record's, so it can't be
@@ -99,13 +100,15 @@ func (d *BatchDecider) classOf(r Record) (class int, consentEnd Time, hasClass b
 	case len(facts) == 1 && first == end:
 		kind, id, _ := factOf(facts[0])
 		if kind == factSubject {
-			// The id of a factSubject entry isn't a NameID, so the scope check below doesn't apply.
-			// Some of these entries deny (see otherErased), so decide the record individually.
+			// This fact is about the whole person, and its id doesn't name a permission, so the
+			// scope check below doesn't apply. Some such facts deny (see otherErased), so decide
+			// individually.
 			return 0, 0, false
 		}
 		if !kind.covers(id, p) {
-			// A fact for another name is irrelevant, unless it may be an opt-out of the same
-			// address or of a former name (see refusesAddress and readFormer).
+			// A fact about another permission, purpose or channel is irrelevant, unless it may be
+			// an opt-out that extends to p: one for the same address, or under a former name of p
+			// (see refusesAddress and readFormer).
 			_, isSameAddress := findScope(p.SameAddress, id)
 			_, isFormerName := findScope(p.Former, id)
 			return 0, 0, !kind.isMark() || (!isSameAddress && !isFormerName)
@@ -120,14 +123,14 @@ func (d *BatchDecider) classOf(r Record) (class int, consentEnd Time, hasClass b
 		return 0, 0, false
 	}
 
-	// The record has one consent, and no facts.
+	// Only one case remains: a single consent, and nothing else that affects the decision.
 	consent := r.grant(first)
 	if d.lifetime != 0 {
 		consentEnd = consent.at + d.lifetime
 	}
 
-	// The class can ignore grantOverridesRestriction. Restrictions are stored as facts, and this
-	// record has none.
+	// The grantOverridesRestriction flag doesn't affect the class, because a record without facts
+	// has no restriction to override.
 	class = grantClass
 	if consent.flags&grantExplicit != 0 {
 		class += grantIsExplicit

@@ -358,8 +358,9 @@ var generalRules = [ruleCount]rule{
 		number: "8",
 		bases:  anyBasis,
 		policy: func(p *Permission, b Basis) bool {
-			// An Art. 9 ground in the policy disables this rule for a non-consent basis. Whether a
-			// consent is explicit depends on the record.
+			// A basis other than consent is exempt if the policy gives an Art. 9(2) GDPR exception
+			// for it. Consent is never exempt, because only the person's record shows whether it
+			// was explicit.
 			return p.SpecialCategory && (b == BasisConsent || p.Article9Ground[b] == "")
 		},
 		holds: func(e *evaluation, b Basis) bool { return b != BasisConsent || !e.isExplicit() },

@@ -132,8 +132,8 @@ var basisRules = [ruleCount]rule{
 		facts:     func(e *evaluation, _ Basis) []string { return e.stateFacts() },
 	},
 
-	// The next two rules never decide, because ruleRefused and ruleWithdrawn match first. They
-	// exist so that every consent state has a rule.
+	// The next two rules never determine a decision, because ruleRefused and ruleWithdrawn match
+	// the same cases earlier. They exist so that every consent state has a rule.
 	ruleStateRefused: {
 		reason: ReasonRefused,
 		number: "17",
@@ -241,7 +241,8 @@ var basisRules = [ruleCount]rule{
 			if b == BasisConsent {
 				return e.isGiven() && !e.hasBegun(e.consent.ValidFrom)
 			}
-			// If another rule also denies this basis, report that rule instead.
+			// Match only if the consent's dates are the sole obstacle to this basis, so that any
+			// other reason for denial is reported instead.
 			return e.termsRule(b) == ruleNotYetValid && e.allowsApartFromTerms(b)
 		},
 
@@ -260,8 +261,8 @@ var basisRules = [ruleCount]rule{
 		},
 	},
 
-	// Don't restrict this rule to records with the withTerms trait, because the policy can expire a
-	// consent that has no end date.
+	// Unlike ruleNotYetValid, this rule doesn't set "needs: withTerms", because the policy can
+	// expire a consent that has no end date of its own.
 	ruleExpired: {
 		reason: ReasonExpired,
 		number: "23",
@@ -269,8 +270,8 @@ var basisRules = [ruleCount]rule{
 		ends:   true,
 		holds: func(e *evaluation, b Basis) bool {
 			if b != BasisConsent {
-				// Other bases are denied only by an end date that the person chose, not by policy
-				// limits. If another rule also denies this basis, report that rule instead.
+				// An end date that the person chose also ends bases other than consent, but the
+				// policy's limits don't. Match only if no other rule denies the basis.
 				return e.termsRule(b) == ruleExpired && e.allowsApartFromTerms(b)
 			}
 			if !e.isGiven() {

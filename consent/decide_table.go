@@ -12,15 +12,15 @@ import (
 // them.
 type rule struct {
 	reason Reason
-	number string // the value of the API's row field
+	number string // the row number that the API reports
 	// bases is the set of bases for which the rule is evaluated. It is empty for signal rules.
 	bases basisSet
 	// ends is set if a denial by this rule excludes all remaining bases except existing_customer.
 	ends bool
 
-	// The rule matches if states, needs, policy and holds all match. A zero field always matches.
-	// Only the holds callback runs on each decision; the other three are precomputed into rule
-	// sets.
+	// The next four fields are the rule's conditions, all of which must be met. An unset field is
+	// always met. Only the last one is evaluated for each decision; the results of the other three
+	// are precomputed.
 	states uint8  // bitmask of the matching consent states
 	needs  traits // the traits that the record must have
 	policy func(p *Permission, b Basis) bool
@@ -72,7 +72,7 @@ const (
 type traits uint8
 
 const (
-	withDenial traits = 1 << iota // a mark, a suppression, a restriction or an erasure
+	withDenial traits = 1 << iota // may have a blocking event, such as an opt-out
 	withStop                      // a blocking event that may deny every basis
 	withAge                       // a birth date, or a guardian's refusal
 	withTerms                     // a consent may have a start or an end date
@@ -80,7 +80,8 @@ const (
 	allTraits  = 1<<iota - 1
 )
 
-// traits returns the traits of a record, given the results of decidingFacts.
+// traits returns the properties of a record that determine which rules can match it. The arguments
+// are the results of decidingFacts.
 func (s *factSet) traits(facts []uint64, last uint64) (has traits) {
 	// Blocking events sort at either end of the facts (see firstLateDenial), so check both ends.
 	if len(facts) > 0 && (facts[0] < factKey(factRequested, 0) || last >= firstLateDenial) {
@@ -91,13 +92,14 @@ func (s *factSet) traits(facts []uint64, last uint64) (has traits) {
 		has |= withStop
 	}
 
-	// Start and end dates sort before factAttributes, so the record can have them only if its first
-	// fact does too.
+	// Facts are sorted by kind, and a consent's start and end dates come before factAttributes. So
+	// the first fact is enough to tell whether the record may have such dates.
 	if len(facts) > 0 && facts[0] < factKey(factAttributes, 0) {
 		has |= withTerms
 	}
 
-	// The factSubject slot holds the time of a guardian's refusal (see readSubject).
+	// Check for a birth date or a guardian's refusal, whose time readSubject stores in
+	// s[factSubject].
 	if s[factAttributes]>>dateShift|s[factSubject] != 0 {
 		has |= withAge
 	}
@@ -110,8 +112,8 @@ type ruleSet uint64
 // Compile-time check that all rules fit in a ruleSet.
 const _ ruleSet = 1 << (ruleCount - 1)
 
-// ownRules is the set of basis-specific rules, which follow rulePhone. The earlier rules cover
-// opt-outs and laws that exclude several bases.
+// ownRules is the set of rules that are specific to a legal basis: all rules after rulePhone in the
+// table. The others cover opt-outs and laws that exclude several bases.
 const ownRules = ^ruleSet(1<<(rulePhone+1) - 1)
 
 func (s ruleSet) has(id ruleID) bool { return s>>id&1 != 0 }
@@ -139,7 +141,8 @@ type table struct {
 	// These sets contain the ALLOW rules, the rules with rule.ends set, and the rules with
 	// rule.isOptOut set, respectively.
 	allowing, ending, optOuts ruleSet
-	// asking holds the denials whose remedy is to ask for consent, or to use another channel.
+	// asking is the set of DENY rules whose remedy is to ask for consent, or to use another
+	// channel.
 	asking ruleSet
 }
 
@@ -196,7 +199,7 @@ func (t *table) index(id ruleID) {
 // is valid until the permission is modified.
 type Prepared struct {
 	rules rulesByBasis
-	// from is a snapshot of the permission, taken by prepare.
+	// from is a copy of the permission when rules was computed, for detecting later changes.
 	from *Permission
 }
 
@@ -251,7 +254,7 @@ func (t *table) policyFaults(p *Permission, basis Basis) []string {
 			continue
 		}
 
-		// A basis is blocked by a denying rule that can match, or by an allowing rule that can't.
+		// Report only DENY rules that can match under this policy, and ALLOW rules that never can.
 		if canMatch.has(id) == rule.reason.Allows() {
 			continue
 		}

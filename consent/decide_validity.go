@@ -28,8 +28,8 @@ func (p *Permission) dormancy() Time { return Time(p.DormantAfter) + 1 }
 func (eval *evaluation) isUsedUp() bool {
 	p, consent := eval.permission, &eval.consent
 	if p.Once {
-		// Also check the consents' ended flags. A use under another id sets them instead of
-		// LastUsedAt.
+		// A use recorded under a linked id doesn't update LastUsedAt. It flags the consents as
+		// ended instead, so check both.
 		wasUsed := consent.LastUsedAt >= consent.Since || eval.record.allEnded(p.ID)
 		if wasUsed && !eval.hasUnused() {
 			return true
@@ -48,14 +48,14 @@ func (eval *evaluation) hasUnused() bool {
 	p, record := eval.permission, eval.record
 	first, end := record.grantsOf(p.ID)
 
-	// The caller has found a use, so a sole consent must have been consumed.
+	// hasUnused is called only after a use. If there is just one consent, that use consumed it.
 	if end-first < 2 {
 		return false
 	}
 
 	notes := grantNotes(record.fact(factUndated, p.ID))
 	var unused unusedConsents
-	applying := 0 // position of the effective consent, eval.consent
+	applying := 0 // position of eval.consent, on which the decision rests
 	for position := range end - first {
 		consent := record.grantFor(p, first+position, first)
 		note := notes.of(position)
@@ -69,7 +69,8 @@ func (eval *evaluation) hasUnused() bool {
 			unused[position] = eval.validityIfUnused(consent, position)
 		}
 
-		// This consent's use count covers the period from this consent to the next.
+		// note.uses counts the uses between this consent and the next, so none is later than
+		// usedBy.
 		usedBy := eval.consent.LastUsedAt
 		if next := first + position + 1; next < end {
 			usedBy = min(usedBy, record.grant(next).at)
@@ -98,13 +99,13 @@ func (eval *evaluation) validityIfUnused(consent grant, position int) validity {
 	return validity{from, cmp.Or(until, MaxTime+1)}
 }
 
-// unusedConsents holds the validity periods of a permission's consents, indexed by position.
-// Entries are zeroed when consumed.
+// unusedConsents holds the validity periods of a permission's single-use consents, oldest first. An
+// element is zeroed when a use consumes that consent.
 type unusedConsents [maxGrants]validity
 
-// useOldest applies a use that occurred between earliest and latest to the first count consents. It
-// consumes the oldest consent that was valid for that whole interval. If there is none, the use is
-// ambiguous, and consumes all of them.
+// useOldest consumes a consent for one use, whose time is only known to lie in [earliest, latest].
+// It picks the oldest consent in u[:count] that was valid for that whole interval. If there is
+// none, the use can't be attributed, and consumes all consents.
 func (u *unusedConsents) useOldest(count int, earliest, latest Time) {
 	for i := range count {
 		if u[i].from <= earliest && u[i].until > latest {
@@ -127,8 +128,8 @@ func (eval *evaluation) termsRule(basis Basis) ruleID {
 		anyDate |= date
 	}
 
-	// Ignore start and end dates if the permission is exempt from erasure. An erasure removes those
-	// dates, and would otherwise turn DENY into ALLOW.
+	// Ignore start and end dates if the permission can still be allowed after an erasure. An
+	// erasure deletes the dates, so if they counted, erasing a person could turn DENY into ALLOW.
 	if anyDate == 0 || !isSubjectToOptOut(basis) || eval.permission.isExemptFromErasure() {
 		return ruleNone
 	}
@@ -142,7 +143,8 @@ func (eval *evaluation) termsRule(basis Basis) ruleID {
 		return ruleNone
 	}
 
-	// endOfPause is a sentinel, so it isn't compared with the clock.
+	// A consent that was canceled before its start date has a sentinel end date (see endOfPause),
+	// which counts as expired regardless of the clock.
 	endedBeforeStart := end == endOfPause(eval.lastLifted(MarkWithdrawn))
 	if endedBeforeStart || eval.hasEnded(end) {
 		return ruleExpired
@@ -157,13 +159,13 @@ func (eval *evaluation) allowsApartFromTerms(basis Basis) bool {
 	return eval.allows(eval.firstMatchAmong(eval.byPolicy[basis]&eval.byRecord&otherRules, basis))
 }
 
-// terms returns the start and end dates of the consent at position, narrowed by the dates of later
-// consents.
+// terms returns the start and end dates of a permission's consent, narrowed by the dates of later
+// consents. Position 0 is the oldest consent.
 //
-// If doubleOptIn is set, the stored dates are returned unchanged. Only confirmed consents may limit
-// a confirmed consent, or anybody could shorten it by reentering the address, and the fold has
-// already applied those limits. Pass false for an unconfirmed consent, which all later consents
-// limit.
+// Set doubleOptIn for a confirmed consent under a double opt-in policy. Its stored dates are then
+// returned unchanged, because they were already narrowed by later confirmed consents. Unconfirmed
+// consents must not narrow it, or anybody could shorten it by entering the address in a form. Pass
+// false for an unconfirmed consent, which all later consents narrow.
 func (s *factSet) terms(position int, doubleOptIn bool) (validFrom, expiresAt Time) {
 	for i := factKind(position); i < maxGrants; i++ {
 		validFrom = max(validFrom, s.at(factValidFrom+i))
@@ -198,8 +200,8 @@ func (eval *evaluation) ownTerms() (validFrom, expiresAt Time) {
 	liftedAt := eval.lastLifted(MarkWithdrawn)
 	invalidEnd := eval.endOfInvalidConsent(liftedAt)
 
-	// Keep the start and end dates if they may come from a later consent that was invalidated,
-	// because that consent may be newer than the revocation.
+	// The dates may have been inherited from a later consent that has since been invalidated. That
+	// consent may be newer than the revocation, so don't treat them as lifted.
 	mayBeItsEnd := invalidEnd != 0 && invalidEnd == expiresAt
 	mayBeItsStart := invalidEnd == endOfPause(liftedAt) && validFrom != 0
 	if mayBeItsEnd || mayBeItsStart {
@@ -223,12 +225,12 @@ func (eval *evaluation) ownTerms() (validFrom, expiresAt Time) {
 	return 0, 0
 }
 
-// endOfInvalidConsent returns the end date retained from an invalidated consent, or endOfPause if
-// that consent hadn't started. It returns zero if no such date applies.
+// endOfInvalidConsent returns the end date of an invalidated consent, which the record keeps after
+// removing the consent, or zero if none applies. If the consent hadn't started yet, the date is the
+// endOfPause sentinel. liftedAt is when a withdrawal was last revoked.
 func (eval *evaluation) endOfInvalidConsent(liftedAt Time) Time {
-	// Ignore the end date if it is unset or was revoked; in both cases it is below endOfPause. Also
-	// ignore it if there was no invalidation, because no other event removes a consent while
-	// keeping older ones (see markName).
+	// A date before endOfPause(liftedAt) is either unset or lifted by the revocation. Also require
+	// an invalidation: no other event removes a consent while keeping older ones (see markName).
 	endedAt := eval.facts.at(factEnded)
 	if endedAt < endOfPause(liftedAt) || eval.facts.mark(MarkInvalidated) == 0 {
 		return 0
@@ -236,8 +238,8 @@ func (eval *evaluation) endOfInvalidConsent(liftedAt Time) Time {
 	return endedAt
 }
 
-// latestProvenConsent returns the index of the latest proven consent that meets the policy's
-// confirmation requirement, or -1. It may differ from the effective consent.
+// latestProvenConsent returns the index of the latest consent that has a proof and meets the
+// policy's double opt-in requirement, or -1. It isn't necessarily eval.consent.
 func (eval *evaluation) latestProvenConsent() int {
 	if !eval.isGiven() {
 		return -1
@@ -255,17 +257,19 @@ func (eval *evaluation) latestProvenConsent() int {
 }
 
 // endOfPause returns the sentinel end date stored for a consent that was canceled before its start
-// date. A future start date acts as an opt-out, and once the consent is canceled, only a new
-// revocation lifts it. The sentinel is therefore the earliest time that the last revocation, at
-// liftedAt, doesn't cover.
+// date. liftedAt is when a withdrawal was last revoked.
+//
+// A future start date ("nothing before March") acts as an opt-out. Once the consent is canceled,
+// that opt-out must last until the next revocation. A revocation lifts only end dates before its
+// own time, so an end date of liftedAt survives the last revocation, but not the next.
 func endOfPause(liftedAt Time) Time { return max(liftedAt, MinTime) }
 
 // endOfConsent returns the end date that the person chose for the consent, or zero.
 func (eval *evaluation) endOfConsent() Time {
-	// factEnded is the end date of a consent that a blocking event removed. The date no longer
-	// applies after a revocation, or if the record has a proven consent, which must be newer than
-	// the blocking event. An invalidation may leave older proven consents in place, but ownTerms
-	// returns their dates.
+	// When a blocking event removes a consent, the consent's end date is kept as factEnded. Ignore
+	// that date if a revocation has lifted it, or if the record has a proven consent, which must be
+	// newer than the blocking event. The exception is an invalidation, which may leave older proven
+	// consents in place. Those inherit the date, so ownTerms returns it.
 	formerEnd := eval.facts.at(factEnded)
 	if formerEnd != 0 {
 		isLifted := eval.lastLifted(MarkWithdrawn) > formerEnd

@@ -36,9 +36,9 @@ func (e Event) WithoutRepeated(before []Event, r Record, names *Names) Event {
 		isCountry := value == any(sent.Country)
 		isBirthDate := value == any(sent.BirthDate)
 
-		// Find the source's latest value for this field. A value that differs from the new one is
-		// skipped if it was retracted, or if it is a birth date or country without a source, which
-		// may be another system's correction.
+		// Find the source's latest value for this field. Ignore differing values that don't prove a
+		// change at the source: retracted ones, and birth dates or countries without a source,
+		// which may be another system's correction.
 		hasAmbiguousSource := e.Evidence.Source == "" && (isBirthDate || isCountry)
 		last := slices.IndexFunc(before, func(previous Event) bool {
 			needsSameValue := hasAmbiguousSource || previous.Retraction != (Retraction{})
@@ -47,8 +47,8 @@ func (e Event) WithoutRepeated(before []Event, r Record, names *Names) Event {
 		})
 		isReplay := last >= 0 && isSame(&before[last].Attributes)
 
-		// An erasure may have removed the source's latest value. A country applies anyway, because
-		// its law may be stricter.
+		// If there is no earlier value, an erasure may have removed it, so treat an overwrite as a
+		// possible replay. A new country is accepted anyway, because its law may be stricter.
 		overwrites := !fieldOf(&sent).IsZero() && !fieldOf(&recorded).IsZero()
 		mayBeErased := last < 0 && r.ErasedAt() != 0 && !isCountry && overwrites
 
@@ -60,12 +60,13 @@ func (e Event) WithoutRepeated(before []Event, r Record, names *Names) Event {
 	return e
 }
 
-// valueLimits is like Attributes.limits, but takes the value of a field in sent.
+// valueLimits reports whether an attribute value can only take permissions away, given the recorded
+// attributes. value must be one of the fields of *sent. See also Attributes.limits.
 func valueLimits(value any, sent, recorded *Attributes) bool {
 	switch value := value.(type) {
 	case *bool:
-		// False is restrictive, except for Business, where either value may select a more
-		// permissive law.
+		// Setting a flag to false can only take permissions away. The exception is Business, where
+		// either value may select a more permissive law.
 		return !*value && value != sent.Business
 	case *Date:
 		if value != sent.BirthDate {

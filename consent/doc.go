@@ -53,9 +53,9 @@
 // Evidence and past events are stored in the history, not in the record.
 //
 // A blocking event can only take permissions away: an opt-out, a bounce, a restriction, or a
-// consent that was found invalid. The record keeps the latest time of each kind of blocking event
-// for each name. Such a fact is a mark. A maximum doesn't depend on the order of arrival, so a late
-// withdrawal has the same result as a prompt one.
+// consent that was found invalid. For each permission, purpose or channel, the record keeps the
+// latest time of each kind of blocking event, in a fact called a mark. The latest time doesn't
+// depend on the order of arrival, so a late withdrawal has the same result as a prompt one.
 //
 // All other events are folded in time order. If timestamps are equal, blocking events are folded
 // last, and so win. The four fold functions must produce the same results:

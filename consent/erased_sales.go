@@ -1,14 +1,16 @@
 package consent
 
-// This file distinguishes new sales from replays of erased ones. Comparing dates isn't enough,
-// because Anna may be erased in the morning and order again at noon. So an erasure without an
-// explicit time stores a keyed hash of each erased sale date. An order with any other date can't be
-// a replay.
+// This file tells a sale made after a person's erasure from an erased sale that is sent again. Sale
+// dates have no time of day, and Anna may be erased in the morning and order again at noon. So an
+// erasure without an explicit time stores a keyed hash of each sale date that it removes. An order
+// that matches none of them can't be a replay.
 
-// ErasedSales returns lookup keys for the sale dates removed by an erasure that has no explicit
-// time. The caller stores them for FoldContext.Erased. attributes holds the id's earlier attribute
-// events, and previous is the time of the previous erasure, or zero. If that erasure stored no
-// keys, the set of erased sales is incomplete, and the result is nil.
+// ErasedSales returns a key for each sale date that an erasure removes, plus one that marks the
+// list as complete. It is used for erasures without an explicit time. The caller stores the keys,
+// so that FoldContext.Erased can recognize a resent sale.
+//
+// attributes holds the id's earlier attribute events. previous is the time of the previous erasure,
+// or zero. If that erasure stored no keys, the list can't be complete, and the result is nil.
 func (c *FoldContext) ErasedSales(attributes []Event, previous, erasedAt Time) (keys []Event) {
 	if previous != 0 && !c.knowsSalesBefore(previous) {
 		return nil
@@ -26,8 +28,8 @@ func (c *FoldContext) knowsSalesBefore(erasedAt Time) bool {
 	return c.traceTime(allSalesKey(erasedAt)) != 0
 }
 
-// hasSaleSinceErasure reports whether the event contains a sale that can't be a replay of an erased
-// sale.
+// hasSaleSinceErasure reports whether the event's LastSale is certainly a new sale, rather than
+// data from before the person's erasure that was sent again.
 func (f *foldState) hasSaleSinceErasure(event *Event) bool {
 	day := event.Attributes.LastSale
 	if day == nil || *day == (Date{}) {
@@ -38,8 +40,9 @@ func (f *foldState) hasSaleSinceErasure(event *Event) bool {
 		return true
 	}
 
-	// A sale date that isn't after the erasure counts as new only in an order, which is identified
-	// by its reference. A sync or import may contain old sales that were never recorded.
+	// The date alone doesn't show that the sale is new. Accept it only if it matches no erased
+	// sale, and the event is an order (it has a reference). A sync or import may contain old sales
+	// that were never recorded, and so match nothing either.
 	isOrder := event.Evidence.Reference != "" && !event.Undated
 	return isOrder && f.c.knowsSalesBefore(erasedAt) && f.c.traceTime(saleKey(*day)) == 0
 }

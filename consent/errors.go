@@ -122,8 +122,9 @@ func (e *RequestTimeError) Error() string {
 	times := fmt.Sprintf("the request id was created at %s, but the time is %s according to %s",
 		e.Made, e.Now, clock)
 
-	// If the id's timestamp is close to the replicas' time, the caller's clock isn't the cause. The
-	// id was compared with another time, such as a log timestamp from a fast clock.
+	// If the request id's timestamp is close to the replicas' time, don't blame the caller's clock.
+	// The id must have been rejected against some other time, such as a log entry's timestamp from
+	// a clock that was ahead.
 	isNear := (e.Made - e.Now).Abs() <= requestWindow
 	wasAhead := e.Stamp > e.Now+requestWindow/2
 	switch {

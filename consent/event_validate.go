@@ -191,7 +191,8 @@ func checkObjection(e *Event) error {
 func checkGrantAt(e *Event) error {
 	switch {
 	case e.GrantAt == 0:
-		// For EvidenceAdded, zero selects the latest consent. All other kinds require zero.
+		// Leaving it unset is valid for every kind. For EvidenceAdded, that selects the latest
+		// consent.
 		return nil
 	case e.Kind != EvidenceAdded:
 		return fault("grant_at", "%s events don't support this field: omit it, or use the kind "+

@@ -33,7 +33,7 @@ func (r Remedy) String() string { return nameOf(remedyNames[:], int(r)) }
 
 // remedy returns the remedy for a failed condition, and its human-readable advice.
 func (eval *evaluation) remedy(id ruleID, basis Basis) (Remedy, string) {
-	// rule.advise can override the default remedy. It returns RemedyNone to keep the default.
+	// Use the rule's default remedy, unless its advise function returns a more specific one.
 	rule := &eval.table.rules[id]
 	remedy, advice := rule.remedy, rule.advice
 	if rule.advise != nil {
@@ -83,15 +83,15 @@ func (eval *evaluation) isOptedOut() bool {
 	return false
 }
 
-// HasOptedOutOf reports whether the person opted out of a permission, and gave no proven and
-// confirmed consent to it since. It includes an erasure, and an opt-out of other advertising that
-// rules out a basis of the permission.
+// HasOptedOutOf reports whether the person opted out of p, and hasn't given a proven and confirmed
+// consent since. An erasure counts as an opt-out. So does an opt-out of other advertising, if it
+// rules out one of p's legal bases.
 //
-// A decision's reason isn't sufficient for this. If Anna unsubscribes and someone enters her
-// address again, the reason is UNCONFIRMED.
+// A decision's reason can hide an opt-out: if Anna unsubscribes and someone signs her address up
+// again, the reason is UNCONFIRMED.
 func (r Record) HasOptedOutOf(p *Permission, now Time) bool {
-	// Add the opt-outs that latestDenial omits: erasures, and withdrawals if the permission lists
-	// consent.
+	// latestDenial ignores erasures, and also withdrawals if consent is one of p's legal bases, so
+	// add both.
 	eval := newEvaluation(p, r, Question{}, Instant(now))
 	latest := max(eval.facts.latestDenial(p), eval.facts.mark(MarkWithdrawn),
 		eval.facts.at(factErased))

@@ -68,8 +68,9 @@ func FoldTogether(
 // findExactReplays returns an outcome for each event in all[from:], with only Keep and ReplayOf
 // set.
 func (c *FoldContext) findExactReplays(all []Event, from int) []LateOutcome {
-	// Index events by content hash, so that each is compared only with likely originals. Most
-	// replays must also match on time.
+	// Index the events, so that each is compared only with those that it may duplicate. There are
+	// two indexes, because most replays must match in both content and timestamp, and some in
+	// content alone.
 	type timedContent struct {
 		content EventID
 		at      Time
@@ -168,8 +169,8 @@ func (r Record) reflectsEvent(event *Event, names *Names) bool {
 		}
 	}
 
-	// Ignore submission and revocation times, which remain in the record after their events stop
-	// applying.
+	// Look for a fact with the event's timestamp. Skip those that track when forms were submitted
+	// and opt-outs revoked, because they remain after their events stop applying.
 	return slices.ContainsFunc(r.facts(), func(word uint64) bool {
 		kind, id, at := factOf(word)
 		return Time(at) == event.OccurredAt && (kind != factSubject || id < lastSubmissionFacts)

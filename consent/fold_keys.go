@@ -5,12 +5,13 @@ import (
 	"strings"
 )
 
-// This file defines the keys for looking up originals, both in the history and through the
-// callbacks in FoldContext. The store persists hashes of these keys, so their encodings must never
-// change.
+// This file defines the keys for finding the first occurrence of a replayed event, both in the
+// history and through the callbacks in FoldContext. The store persists hashes of these keys, so
+// their encodings must never change.
 
-// lookupKey is a key for replay detection. It identifies a statement (see fold_replay_dating.go), a
-// statement's undated or retracted flag, or a SharedTime.
+// lookupKey is a key for replay detection. Most keys identify a statement: a part of an event that
+// can be replayed on its own, such as the consent to one permission (see fold_replay_dating.go).
+// The others flag a statement as undated or retracted, or identify a SharedTime.
 type lookupKey struct {
 	kind       EventKind
 	permission string
@@ -52,7 +53,8 @@ func (e *Event) evidenceKey() lookupKey {
 	return key
 }
 
-// hasEncodedKey reports whether the event's statementKey differs from its evidenceKey.
+// hasEncodedKey reports whether replays of the event are detected by a synthetic key (see
+// encodeKey) instead of by evidenceKey.
 func (e *Event) hasEncodedKey() bool { return e.Kind == EvidenceAdded || e.isBareRevocation() }
 
 // statementKey returns the key that the event shares with its replays. The event must be a result
@@ -62,7 +64,8 @@ func (e *Event) statementKey() lookupKey {
 	case !e.hasEncodedKey():
 		return e.evidenceKey()
 	case e.Kind != EvidenceAdded:
-		// The method is excluded, so that changing it doesn't make a replayed revocation look new.
+		// The event revokes a blocking event, and has no reference. Leave Evidence.Method out of
+		// the key, so that a replay with a different method doesn't look new.
 		return encodeKey(e.Kind, [2]int64{int64(e.Objection)}, e.Scope.text(), evidence.Source)
 	case evidence.Reference != "":
 		// One document may prove several consents, so the time of the proven consent is part of the
@@ -81,11 +84,13 @@ func (e *Event) attributeKey(field attributeField, reference string) lookupKey {
 	return encodeKey(e.Kind, numbers, e.Scope.text(), e.Evidence.Source, reference)
 }
 
-// undatedKey returns the key that marks a removed consent as undated.
+// undatedKey returns the key of a flag that outlives the removal of consent k from the history. The
+// flag means that the consent's actual time was unknown.
 func (k lookupKey) undatedKey() lookupKey { return k.flagKey("undated") }
 
-// retractedKey returns the key that marks a removed statement as the target of a retraction. It
-// includes the retracted event's id, so that the retraction can itself be retracted.
+// retractedKey returns the key of a flag that outlives the removal of k's event from the history.
+// The flag means that the event was retracted. The key includes the event's id, so that the
+// retraction can itself be retracted.
 func (k lookupKey) retractedKey(retracted EventID) lookupKey {
 	return k.flagKey(string(retracted[:]))
 }
@@ -95,8 +100,9 @@ func (k lookupKey) flagKey(flag string) lookupKey {
 	return encodeKey(Retracted, numbers, flag, k.permission, k.id, k.source)
 }
 
-// sharedKey returns the lookup key for the event's SharedTime of the given part. The event must be
-// a result of SplitByPermission.
+// sharedKey returns the key of the time to which the histories of linked ids backdate the event
+// (see SharedTime). An event can have two such times, and part selects one. The event must be a
+// result of SplitByPermission.
 func (e *Event) sharedKey(part sharedPart) lookupKey {
 	numbers := [2]int64{int64(e.OccurredAt), int64(part)}
 	return encodeKey(Linked, numbers, e.Kind.rule().name, e.statementKey().id)
@@ -107,25 +113,26 @@ func unlinkKey(unlinkedAt Time) lookupKey {
 	return encodeKey(Unlinked, [2]int64{int64(unlinkedAt)})
 }
 
-// saleKey returns the key of an erased sale date.
+// saleKey returns the key under which the store remembers that a sale on the given day was erased.
 func saleKey(day Date) lookupKey {
 	return encodeKey(AttributesSet, [2]int64{int64(day.reaches(0, [2]byte{}))}, "erased sale")
 }
 
-// allSalesKey returns a marker key, which indicates that every sale before the erasure has a
-// saleKey.
+// allSalesKey returns the key of a flag for the erasure at erasedAt. The flag means that the store
+// remembers every earlier sale under its saleKey.
 func allSalesKey(erasedAt Time) lookupKey {
 	return encodeKey(Erased, [2]int64{int64(erasedAt)}, "erased sales")
 }
 
-// exported converts a synthetic key to an Event, the key type of the released API. Only the kind,
-// reference and time are set. The result is never folded or stored.
+// exported wraps a key from encodeKey in an Event, because the public API, such as
+// FoldContext.Erased, takes events as keys. Only the kind, reference and time are set. The result
+// is never folded or stored.
 func (k lookupKey) exported(at Time) Event {
 	return Event{Kind: k.kind, OccurredAt: at, Evidence: Evidence{Reference: k.id}}
 }
 
-// traceTime returns the time stored for a removed event under a synthetic key, or zero (see
-// Event.Traces).
+// traceTime returns the time that the store saved under key when it removed an event from the
+// history, or zero (see Event.Traces). key must come from encodeKey.
 func (c *FoldContext) traceTime(key lookupKey) Time {
 	if c.Erased == nil {
 		return 0
@@ -133,8 +140,8 @@ func (c *FoldContext) traceTime(key lookupKey) Time {
 	return c.Erased(new(key.exported(0)))
 }
 
-// missingOriginalTime returns the time of the event that part replays, if that event isn't in the
-// history, or zero. part must be a result of SplitByPermission.
+// missingOriginalTime returns when a replayed event first occurred, if that occurrence is missing
+// from the history, or zero. The argument is the replay, and must be a result of SplitByPermission.
 func (c *FoldContext) missingOriginalTime(part *Event) Time {
 	switch {
 	case c.Erased == nil:
@@ -148,8 +155,8 @@ func (c *FoldContext) missingOriginalTime(part *Event) Time {
 	}
 }
 
-// sharedTimeOr returns the SharedTime stored under key, if there is one and it precedes the event's
-// own time. Otherwise it returns the event's own time.
+// sharedTimeOr returns the earlier of an event's own time and the time derived from linked ids (see
+// SharedTime), if one is stored under key.
 func (c *FoldContext) sharedTimeOr(own Time, key lookupKey) Time {
 	lookup := c.SharedTime
 	if lookup == nil {

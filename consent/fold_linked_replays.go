@@ -7,35 +7,39 @@ import "slices"
 // under her customer number. That is a replay, although the customer number's history alone doesn't
 // show it.
 //
-// The replay rule in fold_replay_dating.go is therefore also applied to the combined histories of
-// all linked ids. If that backdates an event, the store saves the earlier time, and the id's fold
-// looks it up through FoldContext.SharedTime. The time is recomputed when a link is retracted or an
-// opt-out arrives late.
+// Replay detection (fold_replay_dating.go) therefore also runs on the combined histories of all
+// linked ids. If it backdates an event to an earlier copy, the store saves that "shared time", and
+// the id's fold looks it up through FoldContext.SharedTime. The time is recomputed when a link is
+// retracted or an opt-out arrives late.
 
-// SharedTime is an event's effective time, computed from the histories of all linked ids.
+// SharedTime is the time from which an event applies, given that it may be a replay of an event
+// under a linked id.
 type SharedTime struct {
-	// Key is the lookup key under which the caller stores At for FoldContext.SharedTime. It isn't a
-	// real event, and must not be folded. Key.OccurredAt is the event's time before backdating.
+	// Key identifies the event. The caller stores At under Key, and returns it from
+	// FoldContext.SharedTime. Despite its type, Key isn't a real event, and must not be folded.
+	// Key.OccurredAt is the event's time before backdating.
 	Key Event
 	At  Time
 }
 
-// sharedPart distinguishes the two SharedTime values that an event can have.
+// sharedPart selects which of an event's two times a SharedTime holds.
 type sharedPart int64
 
 const (
-	// sharedOriginal is the time to which the event as a whole is backdated.
+	// sharedOriginal selects the time of the earlier copy that the event is backdated to.
 	sharedOriginal sharedPart = iota
-	// sharedRenewal is when any part of a resent revocation last took effect (see renewal).
+	// sharedRenewal selects the last time that resending a revocation lifted a newer blocking
+	// event, even in part (see the renewal type).
 	sharedRenewal
 )
 
-// HasSharedTime reports whether linked ids may backdate the event. This applies to revocations
-// without a reference and proofs without GrantAt, if they have no explicit time.
+// HasSharedTime reports whether the event may be backdated as a replay of an event under a linked
+// id. It must have no explicit time, and be either a revocation without a reference, or an
+// EvidenceAdded without GrantAt.
 //
-// Revocations and consents with a reference are matched across ids by that reference instead (see
-// record_revocations.go and record_replays.go). A proof with GrantAt can't attach to a newer
-// consent, so it needs no backdating.
+// Replays of revocations and consents that have a reference are detected by that reference instead
+// (see record_revocations.go and record_replays.go). An EvidenceAdded with GrantAt names its
+// consent, so it can't attach to a newer one, and needs no backdating.
 func (e *Event) HasSharedTime() bool {
 	// Bounces and deliveries aren't shared between ids.
 	isRevocation := e.isBareRevocation() && e.Kind != Deliverable
@@ -43,11 +47,12 @@ func (e *Event) HasSharedTime() bool {
 	return e.lacksTime() && (isRevocation || isProof)
 }
 
-// DecidesSharedTimes reports whether events of this kind are inputs to SharedTimes.
+// DecidesSharedTimes reports whether SharedTimes needs events of this kind to detect replays across
+// linked ids.
 func (k EventKind) DecidesSharedTimes() bool {
 	switch {
 	case k.lifts(), k == EvidenceAdded:
-		// These events are the potential replays and originals.
+		// Revocations and proofs are the events that may be replayed.
 		return true
 	case k.IsDenial():
 		// An intervening blocking event determines whether a revocation or proof is a replay.
@@ -57,7 +62,7 @@ func (k EventKind) DecidesSharedTimes() bool {
 		// reference.
 		return true
 	default:
-		// A retraction may cancel any of the above.
+		// A retraction may cancel a revocation, proof, blocking event or consent.
 		return k == Retracted
 	}
 }
@@ -66,7 +71,8 @@ func (e *Event) newSharedTime(part sharedPart, at Time) SharedTime {
 	return SharedTime{Key: e.sharedKey(part).exported(e.OccurredAt), At: at}
 }
 
-// sharedTime returns the time to which linked ids backdate the event, or OccurredAt if they don't.
+// sharedTime returns the event's backdated time if it replays an event under a linked id, and
+// OccurredAt otherwise.
 func (c *FoldContext) sharedTime(event *Event, part sharedPart) Time {
 	if !event.HasSharedTime() {
 		return event.OccurredAt
@@ -74,11 +80,11 @@ func (c *FoldContext) sharedTime(event *Event, part sharedPart) Time {
 	return c.sharedTimeOr(event.OccurredAt, event.sharedKey(part))
 }
 
-// SharedTimes computes the effective times of an id's own events, given the events of its linked
-// ids (see Event.HasSharedTime). The erased callback is like FoldContext.Erased, but covers all of
-// these ids.
+// SharedTimes returns the times from which an id's events apply, after backdating replays (see
+// Event.HasSharedTime). own holds the id's events, and others those of its linked ids. The erased
+// callback is like FoldContext.Erased, but covers all of these ids.
 func SharedTimes(own, others []Event, erased func(*Event) Time) (times []SharedTime) {
-	// Ignore previously stored shared times, which are being recomputed.
+	// Stub out the SharedTime lookup, so that earlier results don't affect the new ones.
 	c := FoldContext{Erased: erased, SharedTime: func(*Event) Time { return 0 }}
 	s := c.statementsOf(slices.Concat(own, others))
 	replays := s.findSourceReplays().revocations
@@ -92,8 +98,8 @@ func SharedTimes(own, others []Event, erased func(*Event) Time) (times []SharedT
 				times = append(times, proof.newSharedTime(sharedOriginal, s.timeOfProof(&proof)))
 			}
 		default:
-			// Store two times for a revocation: when it was first sent, and when a resend last
-			// lifted a newer blocking event (see renewal).
+			// A revocation has two times: when it was first sent, and when resending it last lifted
+			// a newer blocking event (see the renewal type).
 			first := replays[i].original.at
 			latest := first
 			for _, part := range replays[i].renewals {
@@ -107,10 +113,11 @@ func SharedTimes(own, others []Event, erased func(*Event) Time) (times []SharedT
 	return times
 }
 
-// timeOfProof returns a proof's effective time across linked ids. A duplicate isn't necessarily a
-// replay, because one form may be recorded for several ids in turn. So the proof is backdated to
-// its first occurrence only if a matching opt-out came in between. Other blocking events are
-// ignored: invalidations and bounces affect only one id, and restrictions don't cancel consents.
+// timeOfProof returns the time from which an EvidenceAdded event applies. That is the time of its
+// first copy under any linked id if the person opted out of the permission in between, and
+// otherwise its own time, because one form may legitimately be recorded for several ids in turn.
+// Other blocking events are ignored: invalidations and bounces affect only one id, and restrictions
+// don't cancel consents.
 func (s *statements) timeOfProof(proof *Event) Time {
 	first := s.originalOf(proof).at
 	for i := range s.events {

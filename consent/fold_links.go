@@ -9,10 +9,10 @@ import "slices"
 // For example, Anna's ids are linked in January, March and June. The June link is retracted, and a
 // February unlink arrives late. The ids are still linked, as of March.
 
-// replacedLink reconstructs the older duplicate that the link at index replaced, and reports
-// whether retracting that link reinstates it. The duplicate is no longer in the history, so it
-// can't be retracted directly. It applies only while the history has an earlier, identical link
-// that isn't retracted.
+// replacedLink reconstructs the older duplicate that was dropped in favor of history[index], and
+// reports whether it applies again because history[index] was retracted. A dropped event can't
+// itself be retracted, so it applies only while the history has an earlier, identical link that
+// isn't retracted.
 func replacedLink(history []Event, retractedBy []int, index int) (replaced Event, applies bool) {
 	link := &history[index]
 	if link.Replaces == 0 || !isRetractedAt(retractedBy, index) {
@@ -32,7 +32,8 @@ func replacedLink(history []Event, retractedBy []int, index int) (replaced Event
 	return replaced, false
 }
 
-// withReplacedLinks appends to the history any replaced links that apply again after a retraction.
+// withReplacedLinks returns the history plus any Linked events that were dropped in favor of a
+// newer duplicate, and apply again because that duplicate was retracted.
 func withReplacedLinks(history []Event) []Event {
 	var retractedBy []int
 	all := slices.Clip(history)

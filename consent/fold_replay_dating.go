@@ -6,10 +6,10 @@ import "slices"
 // timestamps. Anna consents on Monday, and opts out on Tuesday. When the CRM resends her consent on
 // Wednesday, it must not undo the opt-out.
 //
-// One rule covers all events that may allow something. Each event consists of one or more
-// statements, identified by the keys below. A statement without an explicit time is a replay of the
-// first statement with the same key. It inherits that original's time, and its undated and
-// retracted status.
+// One rule covers all events that may allow something. An event is split into statements, such as
+// one per permission or attribute, with the keys listed below. The first statement with a given key
+// is called the original. A later one without an explicit time is a replay: it takes the original's
+// time, and counts as undated or retracted if the original does.
 //
 //	consent, confirmation, proof   kind, permission and reference
 //	revocation with a reference    kind and reference
@@ -20,8 +20,9 @@ import "slices"
 // they have additional rules (see fold_sources.go). For replays across linked ids, see
 // fold_linked_replays.go.
 //
-// If an erasure, undo or restore removes the original, the store keeps its time under keyed hashes
-// of its key and flags (see Traces and FoldContext.Erased).
+// If an erasure, import undo or restore removes the first occurrence, the store keeps its time,
+// indexed by keyed hashes that also encode whether it was undated or retracted (see Traces and
+// FoldContext.Erased).
 //
 // Comparing each event with the record on arrival would be simpler. But records don't store
 // evidence, and a later write may retract the original or add an earlier one.
@@ -29,10 +30,10 @@ import "slices"
 // original describes the first occurrence of a replayed event. Replays inherit its time and flags.
 type original struct {
 	at Time
-	// isUndated is set if the original is an undated consent, in which case at is only the time of
-	// the imported list.
+	// isUndated is set for a consent that was imported without a date. The time above is then only
+	// that of the imported list.
 	isUndated bool
-	// retractedAt is the time of the statement's retraction, or zero.
+	// retractedAt is when the first occurrence was retracted, or zero.
 	retractedAt Time
 }
 
@@ -40,7 +41,8 @@ type original struct {
 // it was sent or imported.
 func (e *Event) lacksTime() bool { return e.Stamped || e.Undated }
 
-// mayBeReplay is like Event.MayBeReplay, but also includes proofs without an explicit time.
+// mayBeReplay is like Event.MayBeReplay, but is also true for an EvidenceAdded event without an
+// explicit time.
 func (c *FoldContext) mayBeReplay(e *Event) bool {
 	if e.MayBeReplay() {
 		return true
@@ -50,7 +52,8 @@ func (c *FoldContext) mayBeReplay(e *Event) bool {
 
 // Removal describes why an event is removed from a history.
 type Removal struct {
-	// IsErasure is false for an undo or a restore.
+	// IsErasure is true if an erasure removes the event, and false if an import undo or a restore
+	// does.
 	IsErasure bool
 	// HasRetraction is set if a retraction targets the event, even if that retraction isn't in
 	// effect.
@@ -58,12 +61,13 @@ type Removal struct {
 }
 
 // Traces returns the extra keys that the caller must store when it removes the event, so that
-// FoldContext.Erased still detects its replays. They identify the statements that ReplayableParts
-// omits, and record which statements were undated or retracted. The returned Event values are only
-// lookup keys that carry the event's time, and must not be folded.
+// FoldContext.Erased still detects its replays. The keys cover the parts of the event that
+// ReplayableParts omits, and record whether it was undated or retracted. Each key is returned as an
+// Event with e's time, which must not be folded.
 //
-// Erased attributes get no keys unless they were retracted, because anyone with the cluster's key
-// could brute-force a birth date from its hash. Sale dates are the exception (see ErasedSales).
+// For an erasure, Traces returns no keys for attributes unless they were retracted. The keys are
+// stored as hashes, from which anyone with the cluster's secret key could brute-force a birth date.
+// Sale dates are the exception (see ErasedSales).
 func (e *Event) Traces(why Removal) (traces []Event) {
 	for _, key := range e.traceKeys(why) {
 		traces = append(traces, key.exported(e.OccurredAt))
@@ -74,8 +78,8 @@ func (e *Event) Traces(why Removal) (traces []Event) {
 func (e *Event) traceKeys(why Removal) (keys []lookupKey) {
 	switch {
 	case e.hasEncodedKey():
-		// ReplayableParts doesn't return the keys of proofs or of revocations without a reference,
-		// so add them here.
+		// Add the keys that ReplayableParts omits: those of proofs, and of revocations that have no
+		// evidence reference.
 		for _, part := range e.SplitByPermission() {
 			keys = append(keys, part.statementKey())
 		}
@@ -88,7 +92,8 @@ func (e *Event) traceKeys(why Removal) (keys []lookupKey) {
 		statements = append(statements, part.evidenceKey())
 	}
 	for _, statement := range statements {
-		// Only replays of consents inherit the undated flag (see statements.own).
+		// Store the undated flag only for consents, because other replays don't inherit it (see
+		// statements.own).
 		if e.Kind == Granted && e.isUndated() {
 			keys = append(keys, statement.undatedKey())
 		}
@@ -105,10 +110,10 @@ type statements struct {
 	c      *FoldContext
 	events []Event
 
-	// retractedBy is the result of Retractions.
+	// retractedBy holds the index of each event's retraction: see Retractions.
 	retractedBy []int
-	// first holds the index of the first event with each statementKey. It is nil if no event may
-	// replay another.
+	// first maps each replay-detection key to the index of the first event with that key. It is nil
+	// if no event may be a replay.
 	first map[lookupKey]int
 	// ofRemoved lists the effective retractions whose targets were removed from the history.
 	ofRemoved []*Event
@@ -129,7 +134,8 @@ func (c *FoldContext) statementsOf(events []Event) statements {
 	return s
 }
 
-// findRetractionsOfRemoved populates ofRemoved.
+// findRetractionsOfRemoved collects in s.ofRemoved the retractions whose target is no longer in the
+// history.
 func (s *statements) findRetractionsOfRemoved() {
 	if s.retractedBy == nil {
 		return
@@ -146,7 +152,7 @@ func (s *statements) findRetractionsOfRemoved() {
 	}
 }
 
-// findFirsts populates s.first with the original of each statement.
+// findFirsts builds s.first, which maps each replay-detection key to its first occurrence.
 func (s *statements) findFirsts() {
 	s.first = make(map[lookupKey]int, len(s.events))
 	add := func(i int, key lookupKey) {
@@ -164,8 +170,8 @@ func (s *statements) findFirsts() {
 		}
 	}
 
-	// A proof is indexed under both its own key and its consent's key. Proofs are added last, so
-	// that the result doesn't depend on event order.
+	// Index each proof under its own key, and under the key of the consent that it proves. Proofs
+	// are added last, so that the result doesn't depend on event order.
 	for i := range s.events {
 		proof := &s.events[i]
 		if proof.Kind != EvidenceAdded {
@@ -180,32 +186,34 @@ func (s *statements) findFirsts() {
 	}
 }
 
-// isBetterOriginal reports whether event should replace current as a statement's original. The
-// earlier event usually wins.
+// isBetterOriginal reports whether event, rather than current, should count as the first occurrence
+// of their shared key. The earlier one usually wins.
 func isBetterOriginal(event, current *Event) bool {
-	// Only valid consents are preferred as originals, because an invalid consent adds no grant.
+	// An invalid consent gets no preference, because it adds no grant to the record.
 	isDatedConsent := func(e *Event) bool {
 		return e.Kind == Granted && !e.IsDenial() && !e.MayBeReplay()
 	}
 	if isDatedConsent(event) != isDatedConsent(current) {
-		// A proof may predate its consent. A consent with an explicit time is still the original,
-		// so that its replays merge into it.
+		// A proof never displaces a consent with an explicit time, even if the proof is older.
+		// Replays must merge into that consent.
 		if event.Kind == EvidenceAdded {
 			return false
 		}
 		if event.OccurredAt == current.OccurredAt {
 			// Break ties in favor of the consent with an explicit time. Otherwise the order of the
-			// history would determine whether its replays are undated.
+			// history would determine whether replays inherit the other event's Undated flag.
 			return isDatedConsent(event)
 		}
 	}
 	return event.OccurredAt < current.OccurredAt
 }
 
-// own returns the time and flags of the event at index, without backdating it.
+// own returns the time and flags of s.events[index] itself, even if it is a replay of an earlier
+// event.
 //
-// Only an undated consent makes its replays undated (see applyAt). An undated proof may be a
-// consent's original, but doesn't have that effect.
+// The result is flagged as undated only for a consent, whose replays inherit the flag (see
+// applyAt). An undated proof may also be the first event with a consent's key, but doesn't pass the
+// flag on.
 func (s *statements) own(index int) original {
 	e := &s.events[index]
 	own := original{at: e.OccurredAt, isUndated: e.Kind == Granted && e.isUndated()}
@@ -215,18 +223,19 @@ func (s *statements) own(index int) original {
 	return own
 }
 
-// originalOf returns the original of a possible replay. part must be a result of SplitByPermission.
+// originalOf returns the first occurrence of an event that may be a replay. The event must come
+// from SplitByPermission.
 func (s *statements) originalOf(part *Event) original {
-	// One lookup is enough, except for a proof without GrantAt, which could wrongly attach to a
-	// newer consent.
+	// Usually this is the first event with the same key. A proof that doesn't specify its consent's
+	// time (GrantAt) needs more work, because it could wrongly attach to a newer consent.
 	first := s.firstWithKeyOf(part)
 	if part.Kind != EvidenceAdded || part.GrantAt != 0 {
 		return first
 	}
 
-	// Backdate a proof without GrantAt to the first consent with the same reference, so that a
-	// January form can't prove a March consent. If that consent was retracted, treat the proof as
-	// retracted too.
+	// Backdate the proof to the first consent with the same evidence reference, so that a form
+	// submitted in January can't prove a consent given in March. If that first consent was
+	// retracted, treat the proof as retracted too.
 	for _, proven := range part.ReplayableParts() {
 		if submitted := s.firstWithKeyOf(&proven); submitted.at < first.at {
 			first.at = submitted.at
@@ -239,17 +248,17 @@ func (s *statements) originalOf(part *Event) original {
 	return first
 }
 
-// firstWithKeyOf returns the first statement with the same key as part, searching both the history
-// and removed events.
+// firstWithKeyOf returns the first occurrence of the given event's replay-detection key, searching
+// both the history and the events removed from it.
 func (s *statements) firstWithKeyOf(part *Event) original {
 	key := part.statementKey()
 	index := s.first[key]
 	first := &s.events[index]
 	inHistory := s.own(index)
 
-	// An original with an explicit time is authoritative, even if another id had the statement
-	// earlier. That doesn't hold for an invalid consent, or for a proof that merely references the
-	// submission.
+	// If the first event in the history has an explicit time, trust it, even if another id has an
+	// earlier occurrence. The exceptions are an invalid consent, and a proof that merely refers to
+	// the consent.
 	if first.Kind == part.Kind && !first.IsDenial() && !first.lacksTime() {
 		return inHistory
 	}
@@ -257,27 +266,26 @@ func (s *statements) firstWithKeyOf(part *Event) original {
 	removed := s.removed(key, s.c.missingOriginalTime(part))
 	switch {
 	case removed.at == 0 || removed.at > inHistory.at:
-		// No earlier event with this key was removed.
+		// No removed event precedes the one in the history.
 		return inHistory
 	default:
-		// The removed event is the original. Treat it as retracted if either it or the first
-		// occurrence in the history was retracted.
+		// The removed event came first. Treat it as retracted if either it or the first occurrence
+		// in the history was retracted.
 		removed.retractedAt = max(removed.retractedAt, inHistory.retractedAt)
 		return removed
 	}
 }
 
-// removed reconstructs an original that is missing from the history, from its key and stored time.
-// It returns the zero value if at is zero.
+// removed reconstructs a first occurrence that is missing from the history, given its key and the
+// time stored for it. It returns the zero value if that time is zero.
 func (s *statements) removed(key lookupKey, at Time) original {
 	first := original{at: at}
 	if at == 0 {
 		return first
 	}
 
-	// Look up the original's undated flag, which only consents have. It is stored under a separate
-	// key (see Traces). A later undated replay stores the same key, so the stored time must match
-	// the original's.
+	// If the removed event was an undated consent, Traces stored an extra key for it. Removing a
+	// later undated replay stores that key too, so it counts only if its time matches.
 	if key.kind == Granted {
 		first.isUndated = s.c.traceTime(key.undatedKey()) == at
 	}

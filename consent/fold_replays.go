@@ -12,8 +12,8 @@ import (
 // isSubmission reports whether the event is a consent with a reference. It may be invalid.
 func (e *Event) isSubmission() bool { return e.Kind == Granted && e.Evidence.Reference != "" }
 
-// FormPermission returns the single permission of an event produced by SplitByPermission. It
-// returns "" for event kinds that don't take permissions.
+// FormPermission returns the event's first permission, which is its only one after
+// SplitByPermission. It returns "" for event kinds that don't take permissions.
 func (e *Event) FormPermission() string {
 	if e.Kind.scope() != scopePermissions || len(e.Scope.Permissions) == 0 {
 		return ""
@@ -21,8 +21,8 @@ func (e *Event) FormPermission() string {
 	return e.Scope.Permissions[0]
 }
 
-// SplitByPermission returns one copy of the event per permission, because each permission may have
-// a different original. Event kinds that don't require permissions aren't split.
+// SplitByPermission returns one copy of the event per permission, because each copy may be a replay
+// of a different earlier event. Event kinds that don't require permissions aren't split.
 func (e *Event) SplitByPermission() []Event {
 	if e.Kind.scope() != scopePermissions || len(e.Scope.Permissions) < 2 {
 		return []Event{*e}
@@ -36,8 +36,9 @@ func (e *Event) SplitByPermission() []Event {
 	return parts
 }
 
-// ReplayableParts returns the parts of the event that later events may replay, one per permission.
-// A proof with a reference is returned as the consent that it proves.
+// ReplayableParts returns the events to compare a later event with, to detect a replay of e: one
+// copy of e per permission, or nil if this doesn't apply to e. An EvidenceAdded event with a
+// reference is converted to the consent that it proves.
 func (e *Event) ReplayableParts() []Event {
 	// Include invalid consents, so that a replay that claims a valid method is still treated as
 	// invalid.
@@ -64,19 +65,20 @@ func (e *Event) IsReplayable() bool {
 	return isIdentified && !e.IsDenial()
 }
 
-// MayBeReplay reports whether the event is replayable and has no explicit time.
+// MayBeReplay reports whether the event could be a resent copy of an earlier one: it has no
+// explicit time, and IsReplayable is true.
 func (e *Event) MayBeReplay() bool { return e.lacksTime() && e.IsReplayable() }
 
-// IsReplayOf reports whether the event has the same evidence as original, which makes it a replay
-// unless it has an explicit time. The event must be a result of SplitByPermission.
+// IsReplayOf reports whether e has the same evidence as the given earlier event. If so, e is a
+// replay of it, unless e has an explicit time. e must come from SplitByPermission.
 func (e *Event) IsReplayOf(original *Event) bool {
 	hasSameKey := func(known Event) bool { return known.evidenceKey() == e.evidenceKey() }
 	return e.IsReplayable() && slices.ContainsFunc(original.ReplayableParts(), hasSameKey)
 }
 
-// RestatedKinds returns the kinds of earlier events from the same source that determine whether
-// this event is a replay. It returns nil if replays of the event don't matter, or are detected by
-// reference.
+// RestatedKinds returns the event kinds to look for among earlier events from e's source, to decide
+// whether e is a replay. It returns nil if replays of e don't matter, or are detected by
+// Evidence.Reference instead.
 func (e *Event) RestatedKinds() []EventKind {
 	if e.IsReplayable() {
 		return nil
@@ -85,10 +87,10 @@ func (e *Event) RestatedKinds() []EventKind {
 }
 
 // Restates reports whether previous, an earlier event from the same source, repeats or contradicts
-// e. If so, it determines whether e is a replay.
+// e. Only such events matter in deciding whether e is a replay.
 //
-// The fold doesn't call Restates. It uses sources.lastValue for attributes and Event.overlaps for
-// revocations, both of which ignore Evidence.Method.
+// The fold has its own comparisons, which unlike Restates ignore Evidence.Method: sources.lastValue
+// for attributes, and Event.overlaps for revocations.
 func (e *Event) Restates(previous *Event) bool {
 	sharesName := e.sharesName(previous)
 
@@ -110,14 +112,16 @@ func (e *Event) Restates(previous *Event) bool {
 	}
 }
 
-// sharesName reports whether either event covers a name in the other's scope.
+// sharesName reports whether the events' scopes overlap: one covers a permission, purpose or
+// channel that the other lists.
 func (e *Event) sharesName(other *Event) bool {
 	return slices.ContainsFunc(e.Scope.probeNames(), other.Covers) ||
 		slices.ContainsFunc(other.Scope.probeNames(), e.Covers)
 }
 
-// probeNames returns the scope's names in the form that Event.Covers takes. The list begins with
-// the empty name, which an empty scope covers, so that two empty scopes overlap.
+// probeNames returns the scope's permissions, purposes and channels as arguments for Event.Covers.
+// It always includes "", which an empty scope covers, so that two empty scopes count as
+// overlapping.
 func (s *Scope) probeNames() []string {
 	names := slices.Concat([]string{""}, s.Permissions, s.Purposes)
 	for _, channel := range s.Channels {
@@ -129,16 +133,18 @@ func (s *Scope) probeNames() []string {
 // objectionsMatch reports whether a revocation and a blocking event have matching objection kinds.
 // ObjectionUnclear matches marketing and processing, but not ObjectionProfiling.
 //
-// A profiling-only revocation doesn't lift a general objection (ObjectionUnclear), which sets no
-// profiling mark. A general revocation does lift a profiling objection. But if it is resent after
-// such an objection, it is still treated as a replay, which fails closed.
+// The exception holds in both directions. Revoking only a profiling objection doesn't lift a
+// general one (ObjectionUnclear), which isn't stored as an objection to profiling. A general
+// revocation does lift a profiling objection, but if it is resent after one, it still counts as a
+// replay. That fails closed.
 func objectionsMatch(a, b ObjectionKind) bool {
 	isUnclear := a == ObjectionUnclear || b == ObjectionUnclear
 	isProfiling := a == ObjectionProfiling || b == ObjectionProfiling
 	return a == b || (isUnclear && !isProfiling)
 }
 
-// DependsOnHistory reports whether the event must be folded with FoldLate instead of Fold.
+// DependsOnHistory reports whether applying the event to r requires the id's earlier events. If so,
+// the caller must use FoldLate instead of Fold.
 func (e *Event) DependsOnHistory(r Record) bool {
 	switch {
 	case e.OccurredAt <= r.Newest(), e.Kind == Retracted, e.isUndated():
@@ -160,13 +166,14 @@ func (e *Event) DependsOnHistory(r Record) bool {
 		// canceled by a blocking event.
 		return r.grantCount() > 0 || !hasNoDenials(r.facts())
 	default:
-		// Only confirmations and uses look up a grant by reference. Proofs use GrantAt, and other
-		// kinds don't target a specific grant.
+		// Of the other kinds, only confirmations and uses identify their consent by its evidence
+		// reference. EvidenceAdded identifies it by time (GrantAt), and the rest don't refer to a
+		// specific consent.
 		return (e.Kind == Confirmed || e.Kind == Used) && r.grantCount() > 0
 	}
 }
 
-// submissionKey identifies a submission within the history being folded.
+// submissionKey identifies a submission: the consent to one permission on one submitted form.
 type submissionKey struct {
 	permission NameID
 	reference  string
@@ -187,11 +194,11 @@ type referencedGrant struct {
 	reference string
 }
 
-// submissionState is the per-submission state of a fold.
+// submissionState is what a fold remembers about the consent events that share a submissionKey.
 type submissionState struct {
-	// at is the time from which the submission applies, or zero if it hasn't applied yet.
+	// at is when the consent took effect, or zero if it hasn't yet.
 	at Time
-	// validFrom and expiresAt are the narrowest dates that the submission was sent with.
+	// validFrom and expiresAt are the latest start date and the earliest end date among the events.
 	validFrom, expiresAt Time
 }
 
@@ -213,9 +220,9 @@ func (f *foldState) absorbReplay(list []limitedGrant, added *limitedGrant, event
 	}
 	added.limit(original.validFrom, original.expiresAt)
 
-	// Merge a replay into its original only if no blocking event followed the original. Otherwise
-	// the submission applies from this grant's time. Include restrictions and profiling objections,
-	// which f.deniedAt omits, because a later consent may override them too.
+	// Treat a resent consent as a duplicate only if no blocking event followed the earlier copy.
+	// Otherwise the consent applies from added.at. f.deniedAt omits restrictions and profiling
+	// objections, so add them here, because a later consent may override them too.
 	blockedAt := max(f.deniedAt(added.permission), f.record.RestrictedAt(),
 		f.unliftedObjection(MarkObjectedProfiling, MarkLiftedProfiling, added.permission))
 	hasNoNewTime := event.MayBeReplay() || added.at == original.at
@@ -252,7 +259,8 @@ func (f *foldState) namedSubmission(id NameID, event *Event) (at Time, named boo
 	}
 	known, named := f.submissions[submissionKey{id, event.Evidence.Reference}]
 
-	// Match erased submissions too. Otherwise their confirmations would confirm all newer consents.
+	// A consent that was erased also counts as found. Otherwise its confirmation would seem to
+	// refer to no specific consent, and would confirm all newer ones.
 	if !named && f.c.Erased != nil {
 		_, permission := f.c.Names.Name(id)
 		scope := Scope{Permissions: []string{permission}}
@@ -261,8 +269,9 @@ func (f *foldState) namedSubmission(id NameID, event *Event) (at Time, named boo
 	return known.at, named
 }
 
-// isNamedBy reports whether a use refers to g. submittedAt comes from namedSubmission. If two
-// systems sent the same submission with different times, the use refers to both grants.
+// isNamedBy reports whether a use event refers to the consent g. submittedAt is the time that
+// namedSubmission returned for the use. If two systems sent the same form with different times,
+// there are two grants, and the use refers to both.
 func (f *foldState) isNamedBy(g grant, use *Event, submittedAt Time) bool {
 	hasReference := f.grantReferences[referencedGrant{g.key(), use.Evidence.Reference}]
 	return g.at == submittedAt || hasReference
@@ -276,8 +285,9 @@ func (e *Event) matchesAtAnyTime() bool { return e.Undated && e.Kind != Attribut
 // Exact replays needn't be stored. If event has no explicit time, the comparison ignores
 // OccurredAt, Undated and Stamped.
 func (c *FoldContext) IndexOfOriginal(history []Event, event Event) int {
-	// A revocation with no time or reference is an exact replay if it equals its source's latest
-	// event. The generic loop below would miss an intervening blocking event from that source.
+	// A revocation with no time or reference is an exact replay if it equals the latest event from
+	// the same source. Handle it separately, because the loop below wouldn't notice that the source
+	// sent a blocking event between the two copies.
 	if event.isBareRevocation() && event.lacksTime() {
 		s := c.statementsOf(append(slices.Clip(history), event))
 		last := s.findSourceReplays().revocations[len(history)].last
@@ -296,13 +306,13 @@ func (c *FoldContext) IndexOfOriginal(history []Event, event Event) int {
 			continue
 		}
 
-		// If the timestamps needn't match, copy the new event's timestamp before comparing the
-		// encodings.
+		// Events are compared by their encodings. To ignore a difference in time, give the copy of
+		// the stored event the new event's timestamp.
 		old := history[i].withoutArrivalMetadata()
 		switch {
 		case mayBeReplay && old.OccurredAt <= event.OccurredAt:
-			// Ignore the timestamps only if the stored event isn't newer. Otherwise the new event
-			// may be the original.
+			// Ignore the timestamps only if the stored event isn't newer. If it is, it may itself
+			// be a replay of the incoming event.
 			old.OccurredAt, old.Undated = event.OccurredAt, event.Undated
 		case anyTime && old.Undated:
 			// Both events are undated, so their times are irrelevant (see matchesAtAnyTime).

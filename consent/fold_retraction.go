@@ -69,9 +69,9 @@ func isEffective(events []Event, retractedBy []int, index int) bool {
 	return events[index].Kind != Retracted && !isRetractedAt(retractedBy, index)
 }
 
-// noOpRetractionEffect returns the effect of a retraction that changes no decision. It is
-// Superseded if the target is newly retracted, but was ineffective or redundant. It is Unchanged if
-// the target is unknown or was already retracted.
+// noOpRetractionEffect returns the Effect to report for a retraction that changes no decision:
+// Superseded if it cancels an event that made no difference, or Unchanged if the target event is
+// unknown or already retracted.
 func noOpRetractionEffect(history []Event, target EventID) Effect {
 	retractedBy := Retractions(history)
 	for i := range history {

@@ -14,16 +14,17 @@ type revocationReplay struct {
 	original original
 	// last is the index of the source's latest overlapping event, or -1 if that isn't a revocation.
 	last int
-	// isContradicted is set if the source's latest overlapping event blocks the revocation's entire
-	// scope.
+	// isContradicted is set if the source's latest event in this scope is a blocking event that
+	// covers everything the revocation lifts.
 	isContradicted bool
-	// renewals are the parts of the scope that the same source blocked after first sending the
-	// revocation. These parts aren't backdated to the original.
+	// renewals are the parts of the revocation that count as new and aren't backdated, because the
+	// same source sent a blocking event for them after it first sent the revocation.
 	renewals []renewal
 }
 
-// renewal is the part of a resent revocation that isn't a replay, because its source sent a
-// blocking event in between. It takes effect later than the original revocation.
+// renewal is the part of a resent revocation that counts as new. For example, a source sends "no
+// objection to anything", then a newsletter opt-out, then "no objection" again. The resend is new
+// for the newsletter, and is a backdated replay for everything else.
 type renewal struct {
 	at        Time
 	scope     Scope
@@ -47,8 +48,9 @@ func (s *sources) findRevocationReplay(index int) *revocationReplay {
 		found.isContradicted = last.Kind != revocation.Kind && last.includes(revocation)
 	}
 
-	// Backdate the revocation to the earliest original of the related revocations. It inherits the
-	// retracted status of the oldest related revocation, which is visited last.
+	// If the source has sent overlapping revocations before, this one is a replay: backdate it to
+	// when the earliest was first sent. It also counts as retracted if the oldest one, visited
+	// last, is.
 	isReplay := false
 	for _, i := range related {
 		if s.events[i].Kind != revocation.Kind {
@@ -56,8 +58,8 @@ func (s *sources) findRevocationReplay(index int) *revocationReplay {
 		}
 		first := s.originalOfRevocation(i)
 
-		// Don't inherit the retracted status if the scopes differ, because this revocation may be a
-		// correction of the retracted one.
+		// If the earlier revocation has a different scope, its retraction doesn't carry over: this
+		// one may have been sent to correct it.
 		if s.events[i].statementKey() != key {
 			first.retractedAt = 0
 		}
@@ -66,8 +68,8 @@ func (s *sources) findRevocationReplay(index int) *revocationReplay {
 		isReplay = true
 	}
 
-	// The original may also have been removed from the history. Use its stored time, unless the
-	// history already determines the original.
+	// The first occurrence may have been removed from the history, leaving only its time. Backdate
+	// to that time, unless the remaining events make it irrelevant.
 	removed := s.removed(key, s.c.traceTime(key))
 	isEarlier := removed.at != 0 && removed.at <= found.original.at
 	if isEarlier && !s.canIgnoreRemoved(revocation, related, removed.at) {
@@ -75,13 +77,15 @@ func (s *sources) findRevocationReplay(index int) *revocationReplay {
 		isReplay = true
 	}
 
-	// The original may be under a linked id (see fold_linked_replays.go).
+	// The revocation may have been sent even earlier under a linked id (see
+	// fold_linked_replays.go).
 	if shared := s.c.sharedTime(revocation, sharedOriginal); shared < found.original.at {
 		found.original.at = shared
 		isReplay = true
 	}
 
-	// Only replays need renewals. Any other revocation applies in full at its own time.
+	// For a replay, find the parts that are exempt from backdating. Any other revocation applies in
+	// full at its own time.
 	if isReplay {
 		found.renewals = s.renewals(revocation, related, found.original.at)
 	}
@@ -95,7 +99,7 @@ func (s *sources) relatedTo(revocation *Event) (related []int) {
 		previous := &s.events[i]
 
 		// Skip a blocking event that was recorded after the revocation, because the source can't
-		// have meant to lift it. An earlier revocation is an original regardless of arrival order.
+		// have meant to lift it. Earlier-dated revocations count even if they arrived later.
 		cameLate := previous.Kind != revocation.Kind &&
 			previous.Recorded.isLaterThan(revocation.Recorded)
 		if cameLate || !revocation.overlaps(previous) {
@@ -110,7 +114,8 @@ func (s *sources) relatedTo(revocation *Event) (related []int) {
 	return related
 }
 
-// originalOfRevocation returns the original of a revocation that has already been processed.
+// originalOfRevocation returns when the revocation s.events[index] was first sent, and when it was
+// retracted, if ever. Replay detection must already have processed it.
 func (s *sources) originalOfRevocation(index int) original {
 	first := s.own(index)
 	if chain := s.found.revocations[index]; chain != nil {
@@ -120,11 +125,11 @@ func (s *sources) originalOfRevocation(index int) original {
 	return first
 }
 
-// canIgnoreRemoved reports whether replay detection can ignore a matching revocation with timestamp
-// at that was removed from the history. It can if the oldest related event covers the entire scope,
-// and is one of the following:
-//   - a revocation, which then serves as the original;
-//   - a blocking event no older than the removed revocation, after which a resend isn't a replay.
+// canIgnoreRemoved reports whether replay detection can ignore an earlier copy of revocation that
+// was sent at the given time and later removed from the history. It can if the oldest event in
+// related covers the revocation's entire scope, and is either:
+//   - a revocation, which then counts as the first occurrence; or
+//   - a blocking event no older than the removed copy, after which a resend isn't a replay.
 func (s *sources) canIgnoreRemoved(revocation *Event, related []int, at Time) bool {
 	if len(related) == 0 {
 		return false
@@ -135,9 +140,10 @@ func (s *sources) canIgnoreRemoved(revocation *Event, related []int, at Time) bo
 		(oldest.Kind == revocation.Kind || oldest.OccurredAt >= at)
 }
 
-// renewals returns the parts of a resent revocation that take effect again, because the same source
-// has sent a blocking event for them since the given time. Each part applies from the first
-// revocation after that blocking event. related must be the result of relatedTo.
+// renewals returns the parts of a resent revocation that count as new, because the same source has
+// sent a blocking event for them in between. Each part is dated at the first resend after its
+// blocking event. since is when the revocation was first sent, and related is the result of
+// relatedTo.
 func (s *sources) renewals(revocation *Event, related []int, since Time) (renewals []renewal) {
 	var laterRevocations []*Event
 	for _, i := range related {
@@ -163,8 +169,8 @@ func (s *sources) renewals(revocation *Event, related []int, since Time) (renewa
 		}
 		part.at = min(part.at, s.c.sharedTime(revocation, sharedRenewal))
 
-		// Limit the renewal to the objection kind that the source recorded. Withdrawals, refusals
-		// and unclear objections cover all kinds, so they don't narrow it.
+		// If the source sent one kind of objection, such as to profiling, the revocation is new
+		// only for that kind. Withdrawals, refusals and ObjectionUnclear cover all kinds.
 		if revocation.Kind == ObjectionLifted && event.Objection != ObjectionUnclear {
 			part.objection = event.Objection
 		}
@@ -194,7 +200,8 @@ func (e *Event) overlaps(other *Event) bool {
 
 // includes reports whether e, which must overlap revocation, covers it completely.
 func (e *Event) includes(revocation *Event) bool {
-	// An event for one objection kind covers only part of a revocation of all kinds.
+	// The objection kinds must be covered too: an objection to profiling alone doesn't cover a
+	// revocation of all objections.
 	isOtherKind := revocation.Kind == ObjectionLifted && e.Objection != ObjectionUnclear &&
 		e.Objection != revocation.Objection
 

@@ -2,9 +2,10 @@ package consent
 
 import "slices"
 
-// A record stores only short hashes of its newest references (see record_submissions.go). Aliases
-// must rely on those, because checks don't read from disk. Linked ids are merged by a replica that
-// has their histories, so this file uses the full references to determine:
+// A reference identifies a form submission, such as "forms/8812". A record stores only short hashes
+// of its newest references (see record_submissions.go). A check with aliases must rely on those,
+// because checks don't read from disk. Linked ids, however, are merged by a replica that has their
+// histories, so this file uses the full references to determine:
 //
 //   - Which of an id's consents are replays of a submission that another id had earlier?
 //   - Which of them were used under another id?
@@ -27,8 +28,8 @@ type LinkedHistory interface {
 	EventsAt(at Time) []*Event
 	// EventsOfKind returns the events of one kind.
 	EventsOfKind(kind EventKind) []*Event
-	// EventsWith returns the events with any of the given references, which must be sorted. Only
-	// consents, proofs and uses are required.
+	// EventsWith returns the events with any of the given evidence references, which must be
+	// sorted. It may omit events other than consents, proofs and uses.
 	EventsWith(references []string) []*Event
 	// Erased has the same semantics as FoldContext.Erased.
 	Erased(event *Event) Time
@@ -49,26 +50,28 @@ func (id LinkedID) Served(others []LinkedID, t *Tenant) Record {
 	// Add the other ids' submission hashes last, because they may evict the id's own.
 	r = r.withSubmissionsOf(records...)
 	if len(r.submissionTimes()) < maxSubmissions {
-		return r // below the limit, so no submission hash was evicted
+		return r // the record had room for all hashes, so none was evicted
 	}
 	return r.withLastSubmissionsOf(append(records, id.Record), t)
 }
 
-// IsAffectedBy reports whether a change to a linked id may change this id's decisions. served is
-// this id's current merged record. before is the other id's record before the change, or nil for a
-// new link. Apart from that link, the change must only have added consents newer than this id's
-// events, or events that are visible in the record.
+// IsAffectedBy reports whether a change to the linked id other may change this id's decisions. The
+// served argument is the last result of id.Served. The before argument is other's record before the
+// change, or nil if the link is new.
 //
-// Anna accepts a banner under her customer number. That affects none of her other ids, so their
-// served records needn't be merged again: see Record.WithNewSubmissionsOf.
+// Apart from creating the link, the change may have added only two kinds of events: consents that
+// are newer than all of this id's events, and events whose effect shows in other's record.
+//
+// For example, if Anna accepts a cookie banner under her customer number, her other ids are
+// unaffected. Record.WithNewSubmissionsOf can then update them without a full merge.
 func (id LinkedID) IsAffectedBy(served, before Record, other LinkedID, t *Tenant) bool {
 	after := other.Record
 	if !after.blocksLike(before, t) {
 		return true
 	}
 
-	// A newer consent under the other id matters only if this id already has replayed consents, or
-	// if the other id has recorded uses.
+	// The other id's new consents can matter only if it has recorded uses, or if merging has
+	// already changed this id's consents, as it does for replays.
 	hasUses := len(before.factsOf(factLastUsed)) > 0 || len(after.factsOf(factLastUsed)) > 0
 	if len(before) > 0 && !hasUses && served.hasSameGrants(id.Record) {
 		return false
@@ -85,22 +88,23 @@ func (id LinkedID) IsAffectedBy(served, before Record, other LinkedID, t *Tenant
 	return false
 }
 
-// WithNewSubmissionsOf returns a served record with the submission hashes that a linked id gained
-// between before and after. It returns r itself if there are none.
+// WithNewSubmissionsOf updates the merged record r when a linked id's record changes from before to
+// after. It returns r plus the hashes of the newly submitted forms, or r itself if there are none.
 func (r Record) WithNewSubmissionsOf(before, after Record) Record {
 	return r.withSubmissionsOf(after.submissionsSince(before))
 }
 
-// hasSameGrants reports whether two records have the same grants, with the same dates and notes.
+// hasSameGrants reports whether two records have the same grants, including their start and end
+// dates and their flags (see grantNotes).
 func (r Record) hasSameGrants(other Record) bool {
 	return slices.Equal(r.grantWords(), other.grantWords()) &&
 		slices.Equal(r.termFacts(), other.termFacts()) &&
 		slices.Equal(r.factsOf(factUndated), other.factsOf(factUndated))
 }
 
-// blocksLike reports whether two records contribute the same blocking events, revocations and
-// restrictive attributes to a merge. Invalidations aren't shared, but are compared because they
-// invalidate replays.
+// blocksLike reports whether r and other would restrict a linked id in the same way: they have the
+// same blocking events, revoked opt-outs and restrictive attributes. Invalidations must match too.
+// They aren't copied to linked ids, but do invalidate replays of the consent under those ids.
 func (r Record) blocksLike(other Record, t *Tenant) bool {
 	const invalidations = factKind(MarkInvalidated)
 	return slices.Equal(r.sharedDenials(nil, t), other.sharedDenials(nil, t)) &&
@@ -110,7 +114,8 @@ func (r Record) blocksLike(other Record, t *Tenant) bool {
 		r.subjectTime(firstReplacedOptOut) == other.subjectTime(firstReplacedOptOut)
 }
 
-// submissionsSince returns a record that contains only the submission times added since before.
+// submissionsSince returns a record with only the hashes and times of the form submissions that r
+// has and its earlier version, before, lacks.
 func (r Record) submissionsSince(before Record) Record {
 	added := newFoldState(nil, maxGrants, r.ownContext())
 	for i := range r.grantCount() {
@@ -145,7 +150,8 @@ func (r Record) hasGrant(g grant) bool {
 // consentEvent is a consent event that produced a grant, narrowed to the grant's permission.
 type consentEvent = *Event
 
-// ownSubmissions maps the grants of the merge's target id to the events that produced them.
+// ownSubmissions finds and caches the consent events behind each grant of the id whose merged
+// record is being built.
 type ownSubmissions struct {
 	LinkedID
 	names *Names
@@ -204,7 +210,7 @@ func (o *ownSubmissions) at(key grantKey) []consentEvent {
 	return consents
 }
 
-// move updates the cache when the merge backdates g.
+// move also caches g's events under the earlier time to which the merge backdates g.
 func (o *ownSubmissions) move(g grant, to Time) {
 	if to != g.at {
 		key := grantKey{g.permission, to}
@@ -231,8 +237,8 @@ func (o *ownSubmissions) allReferences() []string {
 	return o.references
 }
 
-// submits reports whether the event is a consent to permission, or a proof with a reference for it
-// (see ReplayableParts).
+// submits reports whether the event stands for a submitted consent form that covers permission:
+// either the consent itself, or a proof with a reference (see ReplayableParts).
 func (e *Event) submits(permission string) bool {
 	isProof := e.Kind == EvidenceAdded && e.Evidence.Reference != ""
 	return (e.Kind == Granted || isProof) && slices.Contains(e.Scope.Permissions, permission)
@@ -243,8 +249,8 @@ func (e *Event) asConsent(permission string) consentEvent {
 	part := *e
 	part.Scope = Scope{Permissions: []string{permission}}
 
-	// A consent is backdated to its proof only if it has no explicit time, so mark the
-	// reconstructed consent as Stamped.
+	// Convert a proof to the consent that was backdated to the proof's time. Only consents sent
+	// without an explicit time are backdated, which is what Stamped indicates.
 	if e.Kind == EvidenceAdded {
 		part.Kind = Granted
 		part.Stamped = true
@@ -266,8 +272,8 @@ type submissionMatcher struct {
 }
 
 func newSubmissionMatcher(own *ownSubmissions, other LinkedID) *submissionMatcher {
-	// A submission hash is evicted only to make room for another. So a record without grants or
-	// hashes has never had a submission.
+	// Hashes of submitted forms are only ever replaced by other hashes. So if the record has
+	// neither grants nor hashes, no form was ever submitted under the id.
 	hasSubmissions := other.Record.grantCount() > 0 || len(other.Record.submissionTimes()) > 0
 	return &submissionMatcher{own: own, other: other.History, hasSubmissions: hasSubmissions}
 }
@@ -307,7 +313,8 @@ func (m *submissionMatcher) isKnown(c consentEvent) bool {
 	return c.Evidence.Reference != "" && (len(m.eventsOf(c)) > 0 || m.other.Erased(c) != 0)
 }
 
-// originalOf is the history-based version of Record.originalIn.
+// originalOf finds the earliest consent under the other id of which g is a replay. It is like
+// Record.originalIn, but searches the history.
 func (m *submissionMatcher) originalOf(g grant, other Record) (found otherOriginal) {
 	for _, c := range m.of(g) {
 		if !c.MayBeReplay() || !m.isKnown(c) {
@@ -317,9 +324,9 @@ func (m *submissionMatcher) originalOf(g grant, other Record) (found otherOrigin
 		at, index := m.findOriginal(c, g, other)
 		isUndated := wasUndated(c, at, m.eventsOf(c), m.other)
 
-		// If both ids have the submission with the same timestamp, there is nothing to backdate.
-		// Still return the original if only the other id marks it as undated: the store may have
-		// backdated the replay to a removed original without copying that flag.
+		// Both ids have the consent at the same time, so g needs no backdating. Skip it, unless
+		// only the other id knows that it was imported without a date. That can happen if the store
+		// backdated g to a since-removed event without copying the undated flag.
 		if at == g.at && (!isUndated || m.isUndatedHere(c, at)) {
 			continue
 		}
@@ -344,13 +351,15 @@ func wasUndated(c consentEvent, at Time, events []*Event, history LinkedHistory)
 		return true
 	}
 
-	// Consents from TC strings needn't inherit the undated flag, because their replays already have
-	// it.
+	// The undated import may have been removed from the history. Ignore that for a consent from a
+	// TC string, whose replays are flagged as undated anyway.
 	listedAt := history.Erased(new(c.evidenceKey().undatedKey().exported(0)))
 	return listedAt != 0 && listedAt <= at && !c.isFromString()
 }
 
-// findOriginal is the history-based version of Record.findOriginal.
+// findOriginal returns when the other id received the same form as c, or zero if it hadn't by g's
+// time. index is the matching grant in other, or -1. It is like Record.findOriginal, but searches
+// the history.
 func (m *submissionMatcher) findOriginal(
 	c consentEvent, g grant, other Record,
 ) (at Time, index int) {
@@ -405,7 +414,8 @@ func (o *ownSubmissions) isUnidentified(g grant) bool {
 	return len(consents) > 0 && !slices.ContainsFunc(consents, isIdentified)
 }
 
-// isUsed is the history-based version of Record.isUsedUnder.
+// isUsed reports whether r's consent at index was used under the other id. It is like
+// Record.isUsedUnder, but searches the history.
 func (m *submissionMatcher) isUsed(r, other Record, index int) bool {
 	g := r.grant(index)
 	if other.mayBeUsedWithoutConsent(g) && !m.isLastUseNamed(g, other) {
@@ -421,7 +431,8 @@ func (m *submissionMatcher) isUsed(r, other Record, index int) bool {
 	})
 }
 
-// isLastUseNamed reports whether the other id's last use of a grant's permission has a reference.
+// isLastUseNamed reports whether the other id's last Used event for g's permission says which
+// consent it relied on, by giving an evidence reference.
 func (m *submissionMatcher) isLastUseNamed(g grant, other Record) bool {
 	usedAt := Time(other.fact(factLastUsed, g.permission))
 	return slices.ContainsFunc(m.other.EventsAt(usedAt), func(e *Event) bool {
@@ -459,14 +470,16 @@ func (m *submissionMatcher) isRetracted(event *Event) bool {
 	return isRetractedAt(Retractions(history), 0)
 }
 
-// hasUsedOriginal is the history-based version of Record.hasUsedOriginal.
+// hasUsedOriginal reports whether c duplicates a consent that the other id has used. It is like
+// Record.hasUsedOriginal, but searches the history.
 func (m *submissionMatcher) hasUsedOriginal(c consentEvent, g grant, other Record) bool {
 	at, index := m.findOriginal(c, g, other)
 	isOriginal := at == g.at || (at != 0 && c.MayBeReplay())
 	return isOriginal && other.isOriginalUsed(g.permission, at, index)
 }
 
-// hasUsedReplay is the history-based version of Record.isReplayUsedUnder.
+// hasUsedReplay reports whether c was later replayed under the other id, and used there. It is like
+// Record.isReplayUsedUnder, but searches the history.
 func (m *submissionMatcher) hasUsedReplay(c consentEvent, r, other Record, index int) bool {
 	g := r.grant(index)
 	_, ownEnd := r.grantsOf(g.permission)
@@ -483,7 +496,8 @@ func (m *submissionMatcher) hasUsedReplay(c consentEvent, r, other Record, index
 			continue
 		}
 
-		// This id may have several consents with that reference. The latest is the original.
+		// If this id has several consents with that reference, attribute the replay to the latest
+		// one that isn't newer than it.
 		isOriginal := m.producedGrant(c, theirs)
 		for j := index + 1; j < ownEnd && r.grant(j).at <= theirs.at; j++ {
 			isOriginal = isOriginal && !slices.ContainsFunc(m.own.of(r.grant(j)), hasSameReference)

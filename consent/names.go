@@ -45,8 +45,8 @@ type Names struct {
 	// chunks holds the names in NameID order. All chunks but the last are full, so adding a name
 	// copies only the last one.
 	chunks [][]name
-	// runs holds the NameIDs sorted by kind and text. It is split into runs, so that adding a name
-	// copies only one.
+	// runs is an index of the NameIDs, sorted by kind and text. It is split into short slices, so
+	// that adding a name copies only one of them.
 	runs [][]NameID
 }
 
@@ -110,14 +110,15 @@ func (n *Names) ID(kind NameKind, text string) NameID {
 	return 0
 }
 
-// search returns the position of a name in runs, or its insertion point. runs must not be empty.
+// search finds a name in the sorted index, which must not be empty. The name is at n.runs[run][at],
+// or would be inserted there.
 func (n *Names) search(kind NameKind, text string) (run, at int, found bool) {
 	compare := func(id NameID, text string) int {
 		have := n.at(id)
 		return cmp.Or(cmp.Compare(have.kind, kind), cmp.Compare(have.text, text))
 	}
 
-	// Find the first run whose last name is >= the target, falling back to the last run.
+	// Find the first slice of n.runs whose last name is >= the target, or else the last slice.
 	run, _ = slices.BinarySearchFunc(n.runs, text,
 		func(run []NameID, text string) int { return compare(run[len(run)-1], text) })
 	run = min(run, len(n.runs)-1)
@@ -251,8 +252,8 @@ func (n *Names) append(fresh name) {
 		return
 	}
 
-	// The run may still be shared with older Names, so it is copied. A run that is too long is
-	// split in two.
+	// Insert the id into the sorted index. Copy the affected slice, which older Names may share,
+	// and split it in two if it gets too long.
 	i, at, _ := n.search(fresh.kind, fresh.text)
 	run := slices.Insert(slices.Clone(n.runs[i]), at, id)
 	n.runs[i] = run
@@ -262,7 +263,8 @@ func (n *Names) append(fresh name) {
 	}
 }
 
-// clone returns a copy that is safe to append to. It shares all runs, and all chunks but the last.
+// clone returns a copy that is safe to append to. It shares the inner slices of n.runs and
+// n.chunks, except for the last chunk, which append modifies in place.
 func (n *Names) clone() *Names {
 	if n == nil {
 		return &Names{}

@@ -7,8 +7,9 @@ import (
 )
 
 // Opt-outs must survive the renaming of a newsletter or channel, so each permission keeps two lists
-// of related names whose opt-outs also apply to it. The lists are built from all of the tenant's
-// names, because an opt-out may be recorded under a name that the policy doesn't declare.
+// of other permissions, purposes and channels whose opt-outs also apply to it. The lists are built
+// from every name that the tenant has used, because an opt-out may be recorded under a name that
+// the policy doesn't declare.
 //
 //   - SameAddress lists the direct marketing permissions with the same channel kind, their
 //     purposes, and all channels of that kind. An undeclared permission is treated as marketing.
@@ -24,9 +25,9 @@ import (
 // permission without a channel. It covers its whole purpose, so opt-outs of all former names cancel
 // its consent.
 
-// WithNames returns the policy with its SameAddress and Former lists updated for the names in n.
-// known is the set of names that the lists already reflect. If the new names make no difference, it
-// returns p itself.
+// WithNames returns the policy with each permission's SameAddress and Former lists updated for the
+// names in n. The known argument holds the names from which the current lists were built. If the
+// new names make no difference, it returns p itself.
 func (p *Policy) WithNames(known, n *Names) *Policy {
 	lists := newNameLists(p, n)
 
@@ -55,9 +56,10 @@ type nameLists struct {
 
 	// sameAddress holds the Permission.SameAddress lists, keyed by channel kind.
 	sameAddress map[Kind][]ScopeID
-	// former holds the Former list of each permission.
+	// former holds the Permission.Former lists, keyed by permission.
 	former map[NameID][]ScopeID
-	// successors holds the new names of each renamed permission, and its former channel.
+	// successors maps each renamed permission to the permissions that replaced it, plus its old
+	// channel.
 	successors map[NameID][]ScopeID
 }
 
@@ -89,8 +91,8 @@ func (l *nameLists) mayBeOfKind(channel NameID, kind Kind) bool {
 	return !isDeclared || kinds>>kind&1 != 0
 }
 
-// addToFormer adds id to the Former list of each permission that may have replaced it, and reports
-// whether there were any.
+// addToFormer adds id, if it is an undeclared permission, to the Former list of each permission
+// that may have replaced it. It reports whether any list grew.
 func (l *nameLists) addToFormer(id NameID) (added bool) {
 	// A former name is a permission that has a channel and is no longer declared. Permissions
 	// without a channel are skipped, because their opt-outs already cover the whole purpose.
@@ -110,9 +112,9 @@ func (l *nameLists) addToFormer(id NameID) (added bool) {
 		l.former[current.ID] = append(l.former[current.ID], ScopeID{id, name.purpose}, channel)
 		added = true
 
-		// Treat the former permission as renamed if some policy version declared it, but never
-		// together with the current one. The pair {name, name} records that a permission was
-		// declared at all (see pairsOfPermissions).
+		// Treat the former permission as renamed if some policy version declared it, but none
+		// declared both it and the current one. declaredTogether pairs every permission that was
+		// ever declared with itself (see pairsOfPermissions).
 		together := l.policy.declaredTogether
 		wasDeclared := together[[2]string{name.text, name.text}]
 		if wasDeclared && !together[[2]string{name.text, current.Name}] {
@@ -122,8 +124,9 @@ func (l *nameLists) addToFormer(id NameID) (added bool) {
 	return added
 }
 
-// addToSameAddress adds a channel, or a direct marketing permission and its purpose, to the
-// SameAddress list of each matching channel kind. It reports whether there were any.
+// addToSameAddress adds id to the SameAddress list of each matching channel kind, if id is a
+// channel or a direct marketing permission. A permission's purpose is added with it. It reports
+// whether any list grew.
 func (l *nameLists) addToSameAddress(id NameID) (added bool) {
 	var channel NameID
 	var scopes []ScopeID
@@ -190,8 +193,8 @@ func (p *Policy) Replacing(older *Policy) *Policy {
 	return &successor
 }
 
-// pairsOfPermissions returns the pairs of permissions with the same purpose that coexist in this or
-// an earlier version. Each permission is also paired with itself.
+// pairsOfPermissions returns the pairs of permissions that share a purpose and were declared
+// together, in this policy version or an earlier one. Each permission is also paired with itself.
 func (p *Policy) pairsOfPermissions() map[[2]string]bool {
 	byPurpose := map[string][]string{}
 	for i := range p.Permissions {
@@ -226,9 +229,10 @@ func (p *Policy) channelKinds() map[string]uint16 {
 	return kinds
 }
 
-// SameAddress exports the related-name lists of all permissions, for use by another process.
-// SameAddress lists are keyed by channel, and Former lists by permission. A renamed permission maps
-// to its successors and its former channel.
+// SameAddress exports the lists of names whose opt-outs also apply to each permission, so that
+// another process can pass them to WithSameAddress. A channel maps to the Permission.SameAddress
+// list for that channel, and a declared permission to its Former list. A renamed permission maps to
+// the permissions that replaced it, plus its old channel.
 func (p *Policy) SameAddress() map[NameID][]ScopeID {
 	lists := map[NameID][]ScopeID{}
 	maps.Copy(lists, p.successors)
@@ -244,7 +248,8 @@ func (p *Policy) SameAddress() map[NameID][]ScopeID {
 	return lists
 }
 
-// WithSameAddress returns a copy of a bound policy that uses the lists returned by SameAddress.
+// WithSameAddress returns a copy of p that uses the given lists, as exported by Policy.SameAddress.
+// The names in p must already be bound to NameIDs.
 func (p *Policy) WithSameAddress(lists map[NameID][]ScopeID) *Policy {
 	updated := *p
 	updated.Permissions = slices.Clone(p.Permissions)
@@ -262,14 +267,15 @@ func (p *Policy) WithSameAddress(lists map[NameID][]ScopeID) *Policy {
 	return &updated
 }
 
-// findRenamed sets permission.Renamed to the subset of Former that the permission replaced, as when
-// the channel "mail" is renamed to "email". The other former names were simply removed. lists is
-// the result of SameAddress.
+// findRenamed sets permission.Renamed to the names in permission.Former that it replaced, as when
+// newsletter/mail becomes newsletter/email. The other names were removed rather than renamed. The
+// lists argument is the result of Policy.SameAddress.
 func (p *Policy) findRenamed(permission *Permission, lists map[NameID][]ScopeID) {
 	isChannel := func(s ScopeID) bool { return s.ID == s.PurposeID }
 
-	// Collect the former permissions that list this one as a successor. Their entries also include
-	// their former channel. Skip channels, whose entries in the map are SameAddress lists.
+	// Collect the former permissions that this one replaced, and their old channels. For a former
+	// permission, lists[former.ID] holds its replacements and its channel. For a channel, it holds
+	// an unrelated SameAddress list, so skip channels.
 	var renamed []ScopeID
 	for _, former := range permission.Former {
 		successors := lists[former.ID]

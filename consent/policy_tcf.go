@@ -166,7 +166,8 @@ func (t *TCF) basisConflicts(d *draft) (reasons []string) {
 			"or publisher")
 	}
 
-	// Only vendors register purposes.
+	// A vendor must be registered for each TCF purpose that it uses. Publishers don't register
+	// purposes.
 	if missing := d.TCF &^ (t.Consent | t.Interest); isVendor && missing != 0 {
 		reasons = append(reasons, "vendor "+strconv.Itoa(t.Vendor)+" isn't registered for "+
 			purposesText(missing)+": remove it, or add it to the top-level tcf key")
@@ -216,9 +217,9 @@ func (d *draft) tcfSettingConflicts() (reasons []string) {
 			"separate consent: remove tcf from this channel")
 	}
 
-	// Consent from a CMP is neither confirmed nor explicit. That matters only if the permission
-	// lists consent. Otherwise the string is used for legitimate interest, which checkBases has
-	// already validated.
+	// A consent banner provides neither double opt-in nor explicit consent. Requiring either is a
+	// conflict only if consent is one of the permission's bases. Otherwise the TC string is used
+	// for legitimate interest, which checkBases has already validated.
 	var key, demand string
 	switch {
 	case d.DoubleOptIn:

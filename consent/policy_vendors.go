@@ -34,8 +34,8 @@ func parseAbridged(document []byte, rules Rules) (p *policyParser, ok bool) {
 	p.omittedVendors = omitted
 	p.parse(abridged)
 
-	// Any remaining omitted lines looked like vendor entries but weren't under tcf.vendors, so a
-	// full parse is required.
+	// The parser consumes the lines that Abridge cut from tcf.vendors. Any left over only looked
+	// like vendor entries and belong elsewhere in the document, so a full parse is required.
 	return p, len(p.Faults) == 0 && len(p.omittedVendors) == 0
 }
 

@@ -42,8 +42,8 @@ func (r Reason) explainingRule() ruleID {
 	return ruleNone
 }
 
-// ruleSentences holds the user-facing explanations, indexed by rule. Rules with the same reason
-// share the first non-empty entry.
+// ruleSentences holds the user-facing explanation of each decision reason, indexed by rule. If
+// several rules produce the same reason, only one needs an entry: the first is used for all.
 var ruleSentences = [ruleCount]struct {
 	about []EventKind
 	says  Sentences

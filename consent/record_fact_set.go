@@ -8,7 +8,8 @@ const maxScannedFacts = 32
 // applies to the permission, or zero.
 type factSet [1 << kindBits]uint64
 
-// read fills the set, and returns the traits of the record. all is the result of r.facts.
+// read fills the set with r's facts about p, and returns a bitmask of r's uncommon properties. The
+// all argument must be r.facts().
 func (s *factSet) read(r Record, all []uint64, p *Permission) traits {
 	facts, last := decidingFacts(all)
 	if len(facts) > 0 && len(p.Former) > 0 {
@@ -32,7 +33,8 @@ func (s *factSet) read(r Record, all []uint64, p *Permission) traits {
 		}
 	}
 
-	// Most records can skip readSubject. guardianRefused is the lowest id that it reads.
+	// Facts are sorted by key, and readSubject reads none below guardianRefused, so most records
+	// can skip it.
 	if last >= factKey(factSubject, guardianRefused) {
 		s.readSubject(r, p)
 	}
@@ -46,7 +48,8 @@ func (s *factSet) search(r Record, p *Permission) {
 		case kind == factUndated, kind == factSubject:
 			// Skip these kinds, which readSubject fills in below.
 		case kind.isMark():
-			// Keep a later mark that readFormer found under one of the permission's former names.
+			// Take the maximum, because readFormer may have found a later opt-out under one of the
+			// permission's former names.
 			s[kind] = max(s[kind], uint64(r.Mark(MarkKind(kind), p)))
 		case kind == factAuthorised:
 			s[kind] = uint64(r.authorised(p.ID))
@@ -98,9 +101,10 @@ func (s *factSet) readFormer(r Record, p *Permission) {
 
 // formerNames returns the former names whose opt-outs apply to a permission.
 func (r Record) formerNames(p *Permission) []ScopeID {
-	// An opt-out of a former channel cancels a proven consent only if the two channels never
-	// coexisted. Otherwise removing one of two apps would cancel the consents to the other. All
-	// former names apply in three cases:
+	// If a channel is removed from the policy, its opt-outs cancel a proven consent to another
+	// channel only if the two never coexisted, which suggests a rename. Otherwise, removing one of
+	// two app channels would cancel consents to the other. In three cases, the opt-outs of all
+	// former names apply regardless:
 	//
 	//   - There is no proven consent, so nothing shows that the person wants this channel.
 	//   - The permission has no channel, and so covers its whole purpose. For example, withdrawing
@@ -125,8 +129,8 @@ func (r Record) outlastsRevocation(p *Permission, kind MarkKind, name NameID, at
 		return true
 	}
 
-	// The former name wasn't simply renamed, and may have been a different channel. Apply its
-	// opt-out only if this permission has a consent that isn't newer than the opt-out.
+	// The former name may have been a different channel, rather than this permission's old name.
+	// Apply its opt-out only if this permission has a consent given at or before the opt-out.
 	first, end := r.grantsOf(p.ID)
 	return first < end && r.grant(first).at <= at
 }
@@ -142,7 +146,8 @@ func (r Record) firstProven(permission NameID) Time {
 }
 
 // covers reports whether a fact with this kind and id applies to p. NameID 0 matches every
-// permission. Only marks can be scoped to a purpose or channel.
+// permission. Only a MarkKind fact, such as the time of the latest withdrawal, can apply to a whole
+// purpose or channel.
 func (k factKind) covers(id NameID, p *Permission) bool {
 	return id == 0 || id == p.ID || (k.isMark() && (id == p.PurposeID || id == p.ChannelID))
 }

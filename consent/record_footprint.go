@@ -9,10 +9,10 @@ type Footprint struct {
 	// StringsEnd is the latest expiry of a consent from a TC string, or zero.
 	StringsEnd Time
 
-	// Consents holds the permissions with a consent or a request.
+	// Consents holds the permissions for which consent was given or requested.
 	Consents []NameID
-	// OptOuts lists the permissions and purposes with a refusal or withdrawal. It also includes
-	// used permissions, because a use consumes a single-use consent.
+	// OptOuts lists the permissions and purposes with a refusal or withdrawal. It also lists
+	// permissions with a Used event, which ends a single-use consent.
 	OptOuts []NameID
 	// Forms holds the hashes of the consents' references, as Event.FormHash returns them.
 	Forms []uint16
@@ -36,8 +36,9 @@ func (r Record) Footprint(t *Tenant, f *Footprint) (isComplete bool) {
 		case r.isStringGrant(i, t.Policy):
 			f.StringsEnd = max(f.StringsEnd, expiresAt)
 		case validFrom != 0 || expiresAt != 0:
-			// A Footprint can't represent dates that the person chose, which also restrict TC
-			// strings and later consents with the same reference.
+			// A Footprint can't represent a start or end date that the person chose. Such dates
+			// reach beyond this consent: they also restrict TC strings, and later consents with the
+			// same evidence reference.
 			return false
 		}
 	}
@@ -48,8 +49,8 @@ func (r Record) Footprint(t *Tenant, f *Footprint) (isComplete bool) {
 		}
 	}
 
-	// A footprint without any permission is incomplete. An undo or restore may leave a record with
-	// only submission hashes, which don't identify their permissions.
+	// Report a footprint without any permission as incomplete. After an undo or restore, a record
+	// may hold only hashes of submitted forms, which don't say which permissions they affect.
 	return len(f.Consents)+len(f.OptOuts) > 0
 }
 
@@ -66,8 +67,8 @@ func (f *Footprint) addFact(word uint64, names *Names) bool {
 		}
 		f.OptOuts = append(f.OptOuts, id)
 	case kind == factLastUsed:
-		// Skip channels: their factLastUsed records a confirmation click, which never causes a
-		// denial.
+		// For a channel, factLastUsed is the time of a confirmation click rather than a use. That
+		// never causes a denial, so skip it.
 		if names.at(id).kind != ChannelName {
 			f.OptOuts = append(f.OptOuts, id)
 		}
@@ -90,19 +91,20 @@ func (f *Footprint) addForm(hash referenceHash) {
 	}
 }
 
-// UntimedConsent is a recorded consent that came without an explicit time. It may be a replay, so
-// the record of an alias can invalidate it, or give it an earlier time.
+// UntimedConsent is a recorded consent that came without an explicit time. It may repeat a consent
+// given under an alias, so that alias's record can invalidate or backdate it.
 type UntimedConsent struct {
 	Permission *Permission // nil if the policy doesn't declare it
-	At         Time        // when it arrived, or the time of the imported list
-	Form       uint16      // the hash of its reference, or zero
-	// YieldsToOptOuts is set if an alias's opt-out invalidates the consent even when the opt-out is
-	// older.
+	At         Time        // arrival time or, for an import, the date of the list
+	Form       uint16      // hash of the consent's evidence reference, or zero
+	// YieldsToOptOuts is set if an opt-out under one of the person's aliases overrides the consent,
+	// even if the opt-out has an earlier timestamp.
 	YieldsToOptOuts bool
 }
 
-// UntimedConsents yields the record's consents that have no explicit time. p must be bound. TC
-// string consents are excluded, because their expiry is fixed by the string's date.
+// UntimedConsents yields the record's consents that have no explicit time. p must have its NameIDs
+// set (see Policy.Bind). Consents from TC strings are excluded, because their expiry is fixed by
+// the string's date.
 func (r Record) UntimedConsents(p *Policy) iter.Seq[UntimedConsent] {
 	return func(yield func(UntimedConsent) bool) {
 		for i := range r.grantCount() {

@@ -54,7 +54,8 @@ func (r Record) Merge(other Record, names *Names) Record {
 
 // mergeFact merges one fact from either input of Merge.
 func (f *foldState) mergeFact(kind factKind, id NameID, value uint64) {
-	// These facts are specific to one record's grants. mergeGrants rebuilds the dates and notes.
+	// Skip facts that describe one input's grants. mergeGrants rebuilds the start dates, end dates
+	// and grantNotes for the merged grants.
 	if kind.isTerm() || kind == factEvicted || kind == factUndated {
 		return
 	}
@@ -71,8 +72,8 @@ func (f *foldState) mergeFact(kind factKind, id NameID, value uint64) {
 		// so it always wins.
 		value = min(known, value)
 	case kind == factSubject && id >= revocationFacts && id < residenceFacts:
-		// These facts store when a submission or revocation was first seen, so keep the earlier
-		// time. The later one could make a replay look newer than an opt-out.
+		// These facts store when a consent form or the revocation of an opt-out was first seen, so
+		// keep the earlier time. The later one could make a replay look newer than an opt-out.
 		value = min(known, value)
 	default:
 		// Most other facts store the latest time of an event, so keep the later value.
@@ -109,7 +110,7 @@ func (f *foldState) mergeGrants(id NameID, records ...Record) {
 		list = f.evictWeakest(list, id)
 	}
 
-	// A proven consent resolves a pending request (see hasAnswered).
+	// A consent with proof answers any pending request for consent (see hasAnswered).
 	if slices.ContainsFunc(list, limitedGrant.proven) {
 		f.drop(factRequested, id)
 	}
@@ -129,9 +130,9 @@ func compareGrantTimes(a, b limitedGrant) int {
 	}
 }
 
-// limitByFirst narrows g to the dates of preceding grants with the same timestamp. A replay has its
-// original's timestamp, so a nightly "valid for a year from today" can't extend the consent
-// indefinitely.
+// limitByFirst narrows g's start and end dates to those of the grants in list that have the same
+// timestamp. A replay is backdated to the consent that it repeats, so resending "valid for a year
+// from today" every night can't extend that consent.
 func (g *limitedGrant) limitByFirst(list []limitedGrant) {
 	for _, first := range list {
 		if first.at == g.at {

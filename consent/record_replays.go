@@ -5,10 +5,13 @@ import (
 	"slices"
 )
 
-// This file backdates consents that are replayed across ids. Such a consent has no explicit time,
-// and has a reference that another of the person's ids had earlier. For linked ids, a
-// submissionMatcher finds the original in the histories. Otherwise the merge uses the hashes in the
-// records (see record_submissions.go).
+// This file handles a consent that is recorded under one of a person's ids (the original), and
+// resent without a timestamp under another (the replay). Both have the same evidence reference, so
+// they count as one form submission. When the ids' records are merged, the replay is backdated to
+// the time of the original.
+//
+// For linked ids, a submissionMatcher finds the original in the histories. Otherwise the merge
+// compares the reference hashes stored in the records (see record_submissions.go).
 
 // otherOriginal describes a replayed grant's original under another id.
 type otherOriginal struct {
@@ -16,15 +19,15 @@ type otherOriginal struct {
 	at Time
 	// index is the original's index in the other id's grants, or -1 if it has no grant there.
 	index int
-	// isUndated is set if the submission was imported without a date.
+	// isUndated is set if the original consent was imported without a date.
 	isUndated bool
 }
 
-// findOriginal searches r for the original of a consent that arrived under another id. It returns
-// the original's time, or zero if there is none.
+// findOriginal searches r for the consent that another id's consent replays, given the replay's
+// reference hash and arrival time. It returns that consent's time, or zero if there is none.
 //
-// The original is the submission's latest grant that isn't newer than the replay's arrival. If
-// there is no such grant, findOriginal returns the submission's earliest known time, and index -1.
+// It picks the latest grant with the same reference that isn't newer than the replay. If r has no
+// such grant, it returns the earliest time that r has stored for the reference, and index -1.
 func (r Record) findOriginal(
 	permission NameID, hash referenceHash, arrived Time,
 ) (at Time, index int) {
@@ -53,8 +56,9 @@ func (r Record) findOriginal(
 	return at, -1
 }
 
-// isOfSubmission reports whether g matches a reference hash. A confirmed grant doesn't store its
-// hash, so it matches any submission fact with the same timestamp (see referenceHashOf).
+// isOfSubmission reports whether g has the evidence reference with the given hash. A confirmed
+// grant doesn't store its hash, so it is looked up by the grant's time in r.submissionTimes (see
+// referenceHashOf).
 func (r Record) isOfSubmission(g grant, hash referenceHash) bool {
 	if g.confirmedAt == 0 {
 		return g.hash.isSameSubmission(hash)
@@ -88,16 +92,16 @@ func (r Record) originalIn(other Record, i int, matcher *submissionMatcher) othe
 	}
 	isUndated := other.wasUndated(hash, at)
 
-	// If both ids have the submission with the same timestamp, there is nothing to backdate. Still
-	// return the original if only the other id marks it as undated: the store may have backdated
-	// the replay to a removed original without copying that flag.
+	// If both consents already have the same time, there is nothing to backdate. The exception is
+	// when only the other id's consent is flagged as undated, so the replay still needs that flag.
+	// The store may omit it when it backdates a replay to an event that was removed.
 	if at == g.at && (!isUndated || r.wasUndated(hash, at)) {
 		return otherOriginal{}
 	}
 	return otherOriginal{at: at, index: index, isUndated: isUndated}
 }
 
-// hasReplayOf reports whether the record has a replay of one of the other id's submissions.
+// hasReplayOf reports whether any grant in r replays a consent in another id's record.
 func (r Record) hasReplayOf(other Record, matcher *submissionMatcher) bool {
 	if len(other) <= headerWords {
 		return false
@@ -111,8 +115,8 @@ func (r Record) hasReplayOf(other Record, matcher *submissionMatcher) bool {
 	return false
 }
 
-// hasSameOriginals reports whether both records have the same grants, submission times, validity
-// periods and uses. If so, they have the same effect on replays under another id.
+// hasSameOriginals reports whether the two records are interchangeable for backdating another id's
+// replays: they have the same grants, submission times, validity periods and uses.
 func (r Record) hasSameOriginals(other Record) bool {
 	return slices.Equal(r.grantWords(), other.grantWords()) &&
 		slices.Equal(r.submissionTimes(), other.submissionTimes()) &&
@@ -120,13 +124,13 @@ func (r Record) hasSameOriginals(other Record) bool {
 		r.hasSameUses(other)
 }
 
-// termFacts returns the facts with the start and end dates of all grants.
+// termFacts returns the part of the record that encodes the grants' start and end dates.
 func (r Record) termFacts() []uint64 {
 	return r.factsFrom(factKey(factValidFrom, 0), factKey(factAttributes, 0))
 }
 
-// backdateReplays updates replays of the other id's submissions with their originals' timestamps,
-// confirmation times and validity periods.
+// backdateReplays finds the grants in m.record that replay a consent in another id's record. It
+// updates each with that consent's timestamp, confirmation time and validity period.
 func (m *denialMerger) backdateReplays(other Record) {
 	// Iterate backwards, so that removals don't shift unvisited grants.
 	for end := m.record.grantCount(); end > 0; {
@@ -143,9 +147,10 @@ func (m *denialMerger) backdateReplays(other Record) {
 	}
 }
 
-// backdatePlainReplay is the fast path for when grant i is its permission's only grant, neither
-// record has facts, and there is no matcher. There are then no start or end dates, and any original
-// is a grant.
+// backdatePlainReplay is a fast path for backdateReplaysOf. It requires that grant i is its
+// permission's only grant, Record.facts is empty for both records, and m.matcher is nil. So there
+// are no start or end dates to adjust, and the original, if any, is among the other record's
+// grants.
 func (m *denialMerger) backdatePlainReplay(i int, other Record) {
 	first := m.record.originalIn(other, i, nil)
 	if first.at == 0 {
@@ -182,8 +187,9 @@ func (m *denialMerger) backdateReplaysOf(id NameID, other Record) {
 		}
 		backdated := m.backdate(g, found, other, fromOriginal)
 
-		// The oldest grant's start and end dates can rule out other bases. If backdating makes the
-		// replay the oldest grant, preserve that by narrowing it to the dates of all the grants.
+		// The start and end dates of the oldest grant also limit the use of legal bases other than
+		// consent. If the replay becomes the oldest grant, restrict it to the dates of all the
+		// grants, so that this limit isn't lost.
 		passesReplays := limitOvertaken(replays, g, backdated.at)
 		passesRest := limitOvertaken(rest, g, backdated.at)
 		if i > 0 && passesReplays && passesRest {
@@ -197,8 +203,8 @@ func (m *denialMerger) backdateReplaysOf(id NameID, other Record) {
 		return
 	}
 
-	// Sort replays before other grants with the same timestamp, so that those grants' dates also
-	// restrict the replays.
+	// A grant's start and end dates also restrict the grants before it. Put replays first among
+	// grants with the same timestamp, so that the others restrict them.
 	list := slices.Concat(replays, rest)
 	slices.SortStableFunc(list, func(a, b limitedGrant) int { return cmp.Compare(a.at, b.at) })
 	limitEarlier(list, false)
@@ -206,9 +212,10 @@ func (m *denialMerger) backdateReplaysOf(id NameID, other Record) {
 	m.setGrants(id, joinEqualGrants(list))
 }
 
-// limitOvertaken applies a replay's start and end dates to the grants that will follow it once it
-// is backdated. As the later consent, the replay restricted those grants, and reordering must
-// preserve that. It reports whether all grants in list will follow the replay.
+// limitOvertaken applies a replay's start and end dates to the grants in list that it moves ahead
+// of when it is backdated to the given time. A consent's dates restrict only earlier consents, so
+// the move would otherwise free those grants from them. It reports whether the replay moves ahead
+// of the whole list.
 func limitOvertaken(list []limitedGrant, replay limitedGrant, at Time) (overtakesAll bool) {
 	overtakesAll = true
 	for i := range list {
@@ -240,9 +247,9 @@ func joinEqualGrants(list []limitedGrant) []limitedGrant {
 	return list
 }
 
-// backdate returns replay moved to the time of its original. fromOriginal holds the other id's
-// grants for the permission, starting with the original. It is empty if the original's grant was
-// removed.
+// backdate returns the replayed grant, moved to the time of the original consent in the other id's
+// record. fromOriginal holds that consent's grant, followed by that id's later grants for the
+// permission. It is empty if the record no longer has the original grant.
 func (m *denialMerger) backdate(
 	replay limitedGrant, found otherOriginal, other Record, fromOriginal []limitedGrant,
 ) limitedGrant {
@@ -251,30 +258,32 @@ func (m *denialMerger) backdate(
 	arrived := replay.at
 	at := found.at
 
-	// The replay of an invalid consent is invalid too, even though ids don't share invalidations.
-	// If other consents survived the invalidation, the record doesn't say which one was invalid
-	// (see invalidate). So treat any original that has lost its grant as invalid.
+	// Invalidations normally apply to one id only, but the replay of an invalid consent is invalid
+	// too. If an invalidation hit only some consents, the record doesn't say which (see
+	// invalidate). So assume that it hit the original if the record no longer has that grant.
 	invalidatedAt := other.mark(MarkInvalidated, id, purpose, channel)
 	isInvalid := at <= invalidatedAt || (invalidatedAt != 0 && len(fromOriginal) == 0)
 
-	// Backdating the replay to before a revocation would let the revocation lift its start and end
-	// dates. So place it just after the revocation, but no later than its arrival. Skip this if an
-	// opt-out cancels the original, because the replay could end up after that opt-out.
+	// Revoking a withdrawal also lifts the start and end dates of earlier consents. To keep the
+	// replay's dates in force, backdate it only to just after the revocation, and never move it
+	// past its arrival. Skip this if an opt-out cancels the original consent, because the replay
+	// could end up after that opt-out.
 	liftedAt := m.record.lastLifted(MarkWithdrawn, ScopeID{id, purpose})
 	hasDates := replay.validFrom != 0 || replay.expiresAt != 0
 	if hasDates && liftedAt > at && m.endedAt(id) < at {
 		at = min(arrived, liftedAt+1)
 	}
 
-	// A global guardian authorization doesn't cover a replay that arrived after it, because the
-	// guardian may not have known about the consent. If backdating would bring the replay under the
-	// authorization, move the cutoff to just before it, as authoriseAll does.
+	// A guardian's authorization for all permissions covers the consents up to a cutoff time. It
+	// must not cover a replay that arrived later, which the guardian may not have known about. So
+	// if backdating crosses the cutoff, move the cutoff to just before the replay, as authoriseAll
+	// does.
 	if until := Time(m.record.fact(factAuthorised, 0)); at <= until && until < arrived {
 		m.set(factAuthorised, 0, uint64(max(at-1, MinTime)))
 	}
 
-	// Backdate the stored submission time too. A confirmed grant doesn't store its reference hash,
-	// which is looked up by that time instead.
+	// A confirmed grant's reference hash is stored separately, and looked up by the grant's time.
+	// Store it under the new time, so that the lookup still works.
 	if replay.confirmedAt != 0 {
 		m.rememberSubmission(m.record.referenceHashOf(replay.grant), at)
 	}
@@ -286,16 +295,16 @@ func (m *denialMerger) backdate(
 		replay.limitToOriginal(fromOriginal)
 	}
 
-	// A replay may override a restriction only if its original does. An undated original never does
-	// (see addGrant).
+	// The replay may override a restriction of processing only if the original consent does. A
+	// consent imported without a date never does (see addGrant).
 	mayOverride := len(fromOriginal) > 0 && fromOriginal[0].flags&grantOverridesRestriction != 0
 	if !mayOverride {
 		replay.flags &^= grantOverridesRestriction
 	}
 
-	// An undated original may be older than blocking events with earlier timestamps. Flag the
-	// replay as undated, so that dropUndated applies the other ids' blocking events to it. If the
-	// record has no room for the flag, invalidate the replay.
+	// The original was imported without a date, so it may really predate blocking events that have
+	// earlier timestamps. Flag the replay as undated too, so that dropUndated applies the other
+	// ids' blocking events to it. If the record has no room for the flag, invalidate the replay.
 	if found.isUndated {
 		replay.undated = m.fits(1)
 		isInvalid = isInvalid || !replay.undated || m.followsDenial(replay.grant)
@@ -327,8 +336,8 @@ func (g *limitedGrant) limitToOriginal(fromOriginal []limitedGrant) {
 		g.confirmedAt = max(g.at, original.confirmedAt)
 	}
 
-	// Later consents also restrict the original, except that an unconfirmed consent doesn't
-	// restrict a confirmed one (see limitEarlier).
+	// Apply the start and end dates of the original and of the consents after it, which restrict it
+	// too. If the original is confirmed, skip unconfirmed consents, as limitEarlier does.
 	for _, later := range fromOriginal {
 		if later.confirmedAt != 0 || original.confirmedAt == 0 {
 			g.limit(later.validFrom, later.expiresAt)
@@ -336,7 +345,7 @@ func (g *limitedGrant) limitToOriginal(fromOriginal []limitedGrant) {
 	}
 }
 
-// dropInvalidReplays removes the replays of submissions that are invalid under the other id.
+// dropInvalidReplays removes the replayed grants that backdate found to be invalid.
 func (m *denialMerger) dropInvalidReplays() {
 	if len(m.invalid) == 0 {
 		return
@@ -346,8 +355,9 @@ func (m *denialMerger) dropInvalidReplays() {
 	})
 }
 
-// moveUses redistributes the use counts after grants were backdated. Uses keep their original time,
-// so each count moves to the newest grant that is no later than the count's former grant was.
+// moveUses reassigns the use counts from the grants as they were before backdating to the grants in
+// list. Uses aren't backdated: the count of a grant that had time T goes to the newest grant that
+// now has time T or earlier.
 func moveUses(list, before []limitedGrant) {
 	for i := range list {
 		list[i].uses = 0

@@ -47,8 +47,8 @@ func residenceOf(word uint64) (until Time, country [2]byte) {
 // residenceEnd returns the time until which a residence applied.
 func residenceEnd(word uint64) Time { return Time(word) & MaxTime }
 
-// residenceWords returns the residence facts of this id if origin is 0, or of other ids if it is
-// fromOther.
+// residenceWords returns the record's encoded residences. Pass 0 for the id's own, or fromOther for
+// those merged from the person's other ids.
 func (r Record) residenceWords(origin NameID) []uint64 {
 	first := residenceFacts | origin
 	return r.factsFrom(factKey(factSubject, first), factKey(factSubject, first+(fromOther-1)))
@@ -126,7 +126,8 @@ func sortResidences(list []uint64) []uint64 {
 	return slices.Compact(list)
 }
 
-// setResidences replaces the residences in the record. origin is 0 for this id, or fromOther.
+// setResidences replaces the id's own residences if origin is 0, or those merged from the person's
+// other ids if it is fromOther.
 func (f *foldState) setResidences(origin NameID, list []uint64) {
 	list = fitResidences(sortResidences(list))
 
@@ -168,7 +169,8 @@ func fitResidences(list []uint64) []uint64 {
 		list = sortResidences(list)
 	}
 
-	// Too many countries apply at once, so replace them with the unassigned code ZZ.
+	// If the list still doesn't fit, too many countries apply at once. Replace them all with ZZ, a
+	// code that no country has.
 	if len(list) > maxResidences {
 		return []uint64{newResidence(residenceEnd(list[0]), [2]byte{'Z', 'Z'})}
 	}
@@ -176,7 +178,7 @@ func fitResidences(list []uint64) []uint64 {
 }
 
 // countPeriods returns the number of distinct end times in a sorted, non-empty list of residences.
-// secondStart is the index at which the second period starts, or zero.
+// secondStart is the first index at which the end time changes, or zero if it never does.
 func countPeriods(list []uint64) (periods, secondStart int) {
 	periods = 1
 	for i := 1; i < len(list); i++ {
@@ -188,8 +190,9 @@ func countPeriods(list []uint64) (periods, secondStart int) {
 	return periods, secondStart
 }
 
-// move saves the previous country as a residence, because it still governs earlier consents. A
-// cleared country keeps applying until another is recorded, so clearing it can't allow anything.
+// move handles a change of the country attribute. It saves the previous country as a residence,
+// because that country's law still governs earlier consents. A cleared country keeps applying until
+// another is recorded, so clearing it can't allow anything.
 func (f *foldState) move(from, to [2]byte, at Time) {
 	words := slices.Clone(f.record.residenceWords(0))
 
@@ -230,9 +233,9 @@ func (r Record) eachAgeCountry(at Time, visit func(country [2]byte)) {
 		return
 	}
 
-	// The default age applies if no id has a country. It also applies if any id has a birth date
-	// but no country, because a link must not lower the age of consent. For a birth date inherited
-	// from another id, bornWithoutCountry indicates that case.
+	// The policy's default age of consent applies if none of the person's ids has a country. It
+	// also applies if one id has a birth date but no country, because linking it must not lower its
+	// age of consent. If that is another id, the bornWithoutCountry flag is set.
 	defaultApplies := !hasAnyCountry || !r.inheritsBirthDate() ||
 		r.fact(factSubject, bornElsewhere)&bornWithoutCountry != 0
 	if defaultApplies {

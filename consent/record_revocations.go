@@ -5,23 +5,26 @@ import (
 	"slices"
 )
 
-// A revocation is an event that lifts a blocking event. It lifts its own id's opt-outs, including
-// the copies shared with other ids. It also lifts older opt-outs that its id inherits from other
-// ids. This file preserves both properties when records are merged.
+// A revocation is an event that cancels ("lifts") a blocking event. When the records of ids A and B
+// are merged, this file makes a revocation under A lift both:
+//   - A's own opt-outs, including the copies that B inherits;
+//   - older opt-outs that A inherits from B.
 
-// A record stores the earliest time of each revocation as a factSubject entry. The entry's id
-// contains a hash of the event kind and the reference, or the source if there is no reference.
+// To detect replays, a record stores the earliest time of each revocation in an entry of kind
+// factSubject. The entry's id contains a hash of the event kind and Evidence.Reference, or
+// Evidence.Source if there is no reference.
 const (
-	// revocationFacts is the start of the id range for revocations, which ends at submissionFacts.
+	// Revocation entries have ids in [revocationFacts, submissionFacts).
 	revocationFacts = submissionFacts >> 1
 	// revocationLacksTime flags a revocation without an explicit time. The lower bits hold the
 	// hash.
 	revocationLacksTime = revocationFacts >> 1
-	// groundsHashes is the start of the hash range for overriding grounds. They have a separate
-	// range so that an erasure can remove them, and keep other revocations.
+	// groundsHashes is the first hash value for GroundsRecorded events. They have their own range,
+	// so that an erasure can remove them and keep other revocations.
 	groundsHashes = revocationLacksTime / 4 * 3
-	// sourceHashes is the number of hash values for revocations without a reference. One range of
-	// this size ends at groundsHashes, and another starts there.
+	// sourceHashes is the size of a hash range for events without a reference, which are hashed by
+	// source. The range for GroundsRecorded starts at groundsHashes, and the range for other
+	// revocations ends there.
 	sourceHashes = 128
 	// maxRevocations is the maximum number of revocation times in a record. The oldest is evicted
 	// first.
@@ -47,14 +50,16 @@ func isRevocation(kind factKind, id NameID) bool {
 		return id == lastUnsuppressed || id == lastUnrestricted
 	}
 
-	// Overriding grounds act as a revocation, because they override earlier opt-outs (see
-	// evaluation.applies). Deliverable is excluded, because bounces aren't shared.
+	// GroundsRecorded counts too, because compelling grounds override earlier opt-outs (see
+	// evaluation.applies). Deliverable doesn't, because the bounce that it lifts never applies to
+	// other ids.
 	return factEvents[kind] == ObjectionLifted || factEvents[kind] == GroundsRecorded
 }
 
-// keepRevocation stores the earliest time of a revocation, even if it is retracted.
+// keepRevocation records when a revocation was first sent, so that its replays under other ids can
+// be detected. This includes retracted revocations.
 func (f *foldState) keepRevocation(event *Event) {
-	// Bounces and deliveries aren't shared between ids.
+	// Skip Deliverable: like the bounce that it lifts, it never applies to other ids.
 	isShared := event.Kind.lifts() && event.Kind != Deliverable
 	if !isShared {
 		return
@@ -65,8 +70,8 @@ func (f *foldState) keepRevocation(event *Event) {
 	text := cmp.Or(event.Evidence.Reference, event.Evidence.Source)
 	hash := NameID(hashOfText(text)) + NameID(event.Kind)
 
-	// Revocations with and without a reference use separate ranges of fact ids. The latter count as
-	// replays only if there is an intervening opt-out (see withBareRevocationDated).
+	// Put revocations without a reference in their own id range. Unlike the others, they count as
+	// replays only if the person opted out after the first was sent (see withBareRevocationDated).
 	id := revocationFacts
 	switch hasReference := event.Evidence.Reference != ""; {
 	case event.Kind == GroundsRecorded && hasReference:
@@ -107,9 +112,9 @@ func (f *foldState) rememberRevocation(id NameID, at Time) {
 	}
 }
 
-// withRevocationsDatedBy backdates revocations whose original is in other, so that a replay can't
-// lift an intervening opt-out. It is used for aliases. For linked ids, the store does the same from
-// the histories. WithFurtherIDs handles revocations without a reference.
+// withRevocationsDatedBy backdates each revocation that was first sent under an alias, whose record
+// is other. That way, a replay can't lift an opt-out made in between. Revocations without a
+// reference are left to WithFurtherIDs. For linked ids, the store does the same from the histories.
 func (r Record) withRevocationsDatedBy(other Record) Record {
 	for _, word := range r.revocations() {
 		_, id, arrived := factOf(word)
@@ -121,11 +126,13 @@ func (r Record) withRevocationsDatedBy(other Record) Record {
 	return r
 }
 
-// WithFurtherIDs applies WithDenialsOf for each alias of a check. The aliases needn't be linked. It
-// also backdates this id's revocations without a reference, as the store does for linked ids.
+// WithFurtherIDs returns r with the blocking events of a check's aliases merged in (see
+// WithDenialsOf). The aliases needn't be linked. It also backdates revocations that have no
+// reference and were first sent under an alias, as the store does for linked ids.
 //
-// Each night the CRM sends "no objection" under Anna's address. She objects, and the CRM begins to
-// send the same under her customer number. That must not lift the objection.
+// For example, a CRM sends "no objection" under Anna's address every night. She objects, and the
+// CRM then switches to her customer number. The event is new for that id, but must not lift the
+// objection.
 func (r Record) WithFurtherIDs(others []Record, t *Tenant) Record {
 	if len(others) == 0 {
 		return r
@@ -142,13 +149,14 @@ func (r Record) WithFurtherIDs(others []Record, t *Tenant) Record {
 	return r
 }
 
-// withBareRevocationDated backdates a revocation without a reference to when its source first sent
-// that kind of revocation under another id.
+// withBareRevocationDated handles a revocation that has no Evidence.Reference. If its source sent
+// the same kind of revocation earlier under another id, it may be a replay, and is backdated to
+// that earlier time.
 //
-// A revocation that follows an opt-out from the same source isn't a replay, but records don't store
-// the sources of opt-outs. As an approximation, the revocation is treated as a replay only if
-// another id has an intervening opt-out. Otherwise an opt-out under a cookie id could never be
-// revoked.
+// It wouldn't be a replay if the same source had sent an opt-out in between, but records don't
+// store the sources of opt-outs. As an approximation, it is backdated only if another id has an
+// opt-out between the two times. Always backdating would make an opt-out under a cookie id
+// impossible to revoke.
 func (r Record) withBareRevocationDated(
 	id NameID, arrived Time, others []Record, t *Tenant,
 ) Record {
@@ -167,8 +175,8 @@ func (r Record) withBareRevocationDated(
 // originalOfRevocation searches r for an earlier occurrence of a revocation that arrived under
 // another id. It returns the time of that occurrence, or zero.
 func (r Record) originalOfRevocation(id NameID, arrived Time) Time {
-	// Look up the fact both with and without the revocationLacksTime flag, because the original may
-	// have had an explicit time. Only a revocation without an explicit time can be a replay.
+	// A replay never has an explicit time, but the first occurrence may have had one. So look up id
+	// both with and without the revocationLacksTime flag.
 	first := earlier(r.subjectTime(id), r.subjectTime(id&^revocationLacksTime))
 	if id&revocationLacksTime == 0 || first >= arrived {
 		return 0
@@ -176,8 +184,8 @@ func (r Record) originalOfRevocation(id NameID, arrived Time) Time {
 	return first
 }
 
-// withRevocationMoved returns a copy of the record with a revocation's time changed. The
-// revocation's marks are identified by their timestamp.
+// withRevocationMoved returns a copy of the record with a revocation redated. It finds the
+// revocation by time: all entries that lift something at time from are changed.
 func (r Record) withRevocationMoved(from, to Time) Record {
 	r = slices.Clone(r)
 	facts := r.facts()
@@ -189,8 +197,8 @@ func (r Record) withRevocationMoved(from, to Time) Record {
 	return r
 }
 
-// isBlockedBetween reports whether the record has a shared, unlifted blocking event in [from,
-// until).
+// isBlockedBetween reports whether the record has a blocking event in [from, until) that is still
+// in force, and that also applies to the person's other ids.
 func (r Record) isBlockedBetween(from, until Time, t *Tenant) bool {
 	return slices.ContainsFunc(r.facts(), func(word uint64) bool {
 		kind, id, value := factOf(word)
@@ -202,14 +210,16 @@ func (r Record) isBlockedBetween(from, until Time, t *Tenant) bool {
 		case factEvents[kind] == Withdrawn, factEvents[kind] == Refused:
 			return r.isOpenWithdrawal(MarkKind(kind), id, at, t)
 		default:
-			// Lifting a suppression or restriction deletes its fact, so this one is in force.
+			// A suppression or restriction is deleted from the record when it is lifted, so any
+			// that is present is in force.
 			return true
 		}
 	})
 }
 
-// isOpenWithdrawal reports whether a withdrawal or refusal is still in force. Only a scoped
-// revocation can lift one (see lastLifted), so a global opt-out is always treated as in force.
+// isOpenWithdrawal reports whether a withdrawal or refusal is still in force. Lifting one takes a
+// revocation that names the permission or purpose (see lastLifted), so a global one (id 0) always
+// counts as in force.
 func (r Record) isOpenWithdrawal(kind MarkKind, id NameID, at Time, t *Tenant) bool {
 	if id == 0 {
 		return true
@@ -229,8 +239,8 @@ func (r Record) hasOpenOptOut(before Time, t *Tenant) bool {
 		kind, id, at := factOf(word)
 		switch event := factEvents[kind]; {
 		case kind.isTerm(), kind == factEnded:
-			// The record doesn't store when a start or end date was set, so assume that the
-			// revocation could lift it.
+			// This is a consent's start or end date. The record doesn't store when it was set, so
+			// assume that it was set before the revocation.
 			return true
 		case Time(at) >= before:
 			// A revocation lifts only earlier opt-outs.
@@ -238,9 +248,9 @@ func (r Record) hasOpenOptOut(before Time, t *Tenant) bool {
 		case event == Withdrawn, event == Refused:
 			return r.isOpenWithdrawal(MarkKind(kind), id, Time(at), t)
 		default:
-			// An erasure acts as a global withdrawal for other ids. The remaining blocking events
-			// are irrelevant, because merges copy only ObjectionLifted marks, which don't lift
-			// suppressions, restrictions, invalidations or bounces.
+			// Count an erasure, because other ids inherit it as a global withdrawal. Suppressions,
+			// restrictions, invalidations and bounces don't count: merges copy only ObjectionLifted
+			// revocations, which can't lift them.
 			return event == Erased || (kind == factSubject && id == otherErased)
 		}
 	})
@@ -265,29 +275,30 @@ func (f *foldState) dropBorrowedRevocations() {
 		return
 	}
 
-	// Drop only ObjectionLifted marks, because merges copy no other revocations (see
-	// borrowRevocations).
+	// ObjectionLifted is the only kind that borrowRevocations copies, so keep all other kinds.
 	f.dropFacts(func(kind factKind, id NameID, at Time) bool {
 		mayBeBorrowed := factEvents[kind] == ObjectionLifted && at >= first
 		return mayBeBorrowed || (kind == factSubject && id == firstBorrowed)
 	})
 }
 
-// borrowRevocations copies the revocations of the other id's withdrawals and refusals. Anna
-// unsubscribes under her address, and later revokes that. Her consents stay canceled under all ids,
-// but existing-customer email is allowed again. own is this id's record before the merge.
+// borrowRevocations copies revocations from the other id's record, so that the withdrawals and
+// refusals inherited from it are lifted here too. own is this id's record before the merge.
+//
+// For example, Anna unsubscribes under her address, and later revokes that. Her consents stay
+// canceled under all ids, but existing-customer email is allowed again.
 func (m *denialMerger) borrowRevocations(own, other Record) {
-	// Revocations need copying only if the other id has withdrawals or refusals (the first two fact
-	// kinds), because sharedDenials omits fully lifted objections. Copy nothing after an erasure:
-	// it is merged as a withdrawal, which a copied revocation must not lift.
+	// Stop if the other id has no withdrawals or refusals (the kinds before MarkInvalidated). Fully
+	// lifted objections need no revocation, because sharedDenials omits them. Also stop after an
+	// erasure: it is inherited as a withdrawal, which a copied revocation must not lift.
 	withdrawals := other.factsFrom(0, factKey(factKind(MarkInvalidated), 0))
 	isErased := other.ErasedAt() != 0 || other.subjectTime(otherErased) != 0
 	if len(withdrawals) == 0 || isErased {
 		return
 	}
 
-	// Only a scoped revocation can lift a withdrawal (see lastLifted). If the record is full,
-	// nothing is copied, which fails closed.
+	// Copy only revocations with a named scope, because a global one can't lift a withdrawal (see
+	// lastLifted). If the record is full, the withdrawal stays in force.
 	for _, word := range other.facts() {
 		kind, id, at := factOf(word)
 		isScopedRevocation := factEvents[kind] == ObjectionLifted && id != 0
@@ -295,8 +306,8 @@ func (m *denialMerger) borrowRevocations(own, other Record) {
 			continue
 		}
 
-		// Don't copy a revocation that could lift too much: one of this id's own opt-outs, or part
-		// of an objection that this id inherits in full.
+		// Skip the revocation if its copy could also lift an opt-out made under this id, or part of
+		// an objection of the other id. A partly lifted objection is inherited in full.
 		liftedAt := Time(at)
 		if own.hasOpenOptOut(liftedAt, m.t) || other.hasOpenObjection(liftedAt, m.t) {
 			continue

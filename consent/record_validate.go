@@ -91,8 +91,8 @@ func (r Record) hasValidGrants() bool {
 
 // mayFollow reports whether two grants of one permission can be adjacent in a valid record.
 //
-// A redundant earlier grant is accepted. The fold may have kept it because of a fact that has since
-// been removed, such as a guardian's authorization.
+// The earlier grant is accepted even if the later one makes it redundant. The fold may have kept it
+// because of a fact that has since been removed, such as a guardian's authorization.
 func (r Record) mayFollow(previous, next limitedGrant) bool {
 	// Reject grants that are out of order, or identical except for their reference hashes.
 	previous.hash = next.hash
@@ -100,8 +100,8 @@ func (r Record) mayFollow(previous, next limitedGrant) bool {
 		return false
 	}
 
-	// In records from before FifthRules, each validity period must lie within the next, because
-	// those rules applied a consent's dates to all earlier consents.
+	// Before FifthRules, a consent's start and end dates also limited all earlier consents. In such
+	// records, a grant's validity period must therefore lie within that of the next grant.
 	return r.FoldedBy() >= FifthRules || previous.within(next)
 }
 
@@ -120,7 +120,7 @@ func (r Record) validFact(kind factKind, id NameID, value uint64) bool {
 	isPast := value <= uint64(r.Newest())
 	switch kind {
 	case factSuppressed, factRestricted, factErased, factLastSale:
-		// These facts are always global.
+		// These facts apply to the whole person, so they never name a permission.
 		return id == 0 && isPast
 	case factAttributes:
 		return id == 0 && attributes(value).valid()
@@ -128,10 +128,12 @@ func (r Record) validFact(kind factKind, id NameID, value uint64) bool {
 		// The permission must have a grant, because eviction never removes the last one.
 		return first < end && isPast
 	case factEnded:
-		// The end date may be in the future, and has no corresponding grant.
+		// This is the end date of a consent that a blocking event removed, so it needs no grant,
+		// and may be in the future.
 		return true
 	case factUndated:
-		// Only existing grants may have notes.
+		// The value packs extra properties of each grant (see grantNote). Only the bits of existing
+		// grants may be set.
 		var possible grantNotes
 		for position := range end - first {
 			possible |= grantNote{true, true, true, 1<<usesBits - 1}.bits(position)
@@ -156,7 +158,8 @@ func validSubjectFact(id NameID, isPast bool) bool {
 		_, country := residenceOf(factKey(factSubject, id))
 		return isCountry(countryText(country))
 	case id >= lastSubmissionFacts:
-		// Revocation and submission times may come from removed events, so any time is valid.
+		// Revocation and submission times may come from events that have since been removed, so
+		// they may be later than the record's newest event.
 		return true
 	default:
 		return id != 0 && id < subjectTimes && isPast

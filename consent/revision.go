@@ -61,6 +61,6 @@ func ParseRevision(token string) (Revision, error) {
 // Consistency specifies how fresh the state used for a read must be. The zero value reads the local
 // state, within the staleness bound, and has the lowest latency.
 type Consistency struct {
-	AtLeast Revision // if not zero, the state includes this write
+	AtLeast Revision // minimum revision to read at; zero for any
 	Full    bool     // the state includes every write acknowledged before the request
 }

@@ -57,8 +57,8 @@ func (e *Event) emptyScopeAllowsAll() bool {
 		// ValidateEvent rejects these kinds without a permission.
 		return false
 	case e.Kind == AttributesSet:
-		// Only a guardian's authorization qualifies. Other attributes have no scope, and a
-		// guardian's refusal can't allow anything.
+		// A guardian's authorization is the only attribute that allows the permissions in its
+		// scope. Other attributes have no scope, and a guardian's refusal can't allow anything.
 		authorised := e.Attributes.GuardianAuthorised
 		return authorised != nil && *authorised
 	default:
@@ -97,7 +97,8 @@ func (r Record) eachCovered(denial *Event, n *Names, visit func(permission strin
 	}
 }
 
-// LaterConsent is a consent given after a blocking event for the same permission.
+// LaterConsent is a consent that overrides a blocking event for the same permission, because it was
+// given later.
 type LaterConsent struct {
 	Permission string
 	At         Time

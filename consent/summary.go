@@ -6,8 +6,9 @@ import (
 )
 
 // Records don't store evidence, so replay detection needs the history, which can be slow to read. A
-// summary replaces it by mapping each reference to a few flags and times. This file builds
-// summaries, and summary_fold.go folds events with them.
+// summary is a compact substitute for the history: it maps each evidence reference, such as
+// "forms/8812", to a few flags and times. This file builds summaries, and summary_fold.go folds
+// events with them.
 //
 // There are several kinds of entries, distinguished by their keys. Each kind has its own flags,
 // defined below. The flag sets overlap, because the released SummaryFlags type has only eight bits.
@@ -34,23 +35,24 @@ type SummaryFlags uint8
 // has reports whether any of the given flags is set.
 func (s SummaryEntry) has(flags SummaryFlags) bool { return s.Flags&flags != 0 }
 
-// Flags of the history-wide entry. Its At is the time of the newest event for which
-// dependsOnConsents is true.
+// Flags of the entry that describes the whole history. Its At field is the time of the newest event
+// for which dependsOnConsents is true.
 const (
 	historyHasConsent    SummaryFlags = 1 << 0
 	historyHasRetraction SummaryFlags = 1 << 2
-	// historyIsNotPlain is set if the history contains anything other than uses, blocking events,
-	// and consents without start or end dates.
+	// historyIsNotPlain is set if the history has a consent with a start or end date, or an event
+	// that isn't a consent, a use or a blocking event.
 	historyIsNotPlain         SummaryFlags = 1 << 6
 	historyHasSeveralConsents SummaryFlags = 1 << 7
 )
 
-// Flags of a submission entry. At is the submission's effective time. ValidFrom and ExpiresAt are
-// the narrowest validity dates that it was sent with.
+// Flags of a submission entry, which tracks the consents with one permission and evidence
+// reference. The entry's At field is their effective time. ValidFrom and ExpiresAt are the
+// narrowest validity dates that they were sent with.
 const (
 	submissionHasConsent SummaryFlags = 1 << 0
-	// submissionHasUnclearTime is set if At is insufficient for backdating a replay, because the
-	// consent was undated or was resent with an explicit time.
+	// submissionHasUnclearTime is set if a replay can't simply be backdated to the entry's time,
+	// because the consent was imported without a date, or was resent with an explicit time.
 	submissionHasUnclearTime SummaryFlags = 1 << 1
 	submissionHasRetraction  SummaryFlags = 1 << 2 // an event with this reference was retracted
 	submissionIsConfirmed    SummaryFlags = 1 << 3
@@ -65,12 +67,12 @@ const (
 	evidenceIsRetracted SummaryFlags = 1 << 2 // the original was retracted
 )
 
-// Flags of a content entry, which is keyed by an event's content hash. Its At is the time of the
-// original.
+// Flags of a content entry, which is keyed by an event's content hash. Its At field is the time of
+// the first event with that content.
 const (
 	contentIsSeen      SummaryFlags = 1 << 0
 	contentHasUndated  SummaryFlags = 1 << 1 // an undated event had this content
-	contentIsRetracted SummaryFlags = 1 << 2 // the original was retracted
+	contentIsRetracted SummaryFlags = 1 << 2 // the first event with this content was retracted
 )
 
 // historyKey returns the key of the entry for the whole history.
@@ -79,7 +81,7 @@ func historyKey() SummaryKey { return SummaryKey{} }
 // lastNonLinkKey returns the key of the entry that stores the time of the newest non-link event.
 func lastNonLinkKey() SummaryKey { return SummaryKey{Kind: ofSource | Linked} }
 
-// namesSubmission reports whether the key identifies a submission.
+// namesSubmission reports whether k is the key of a consent with an evidence reference.
 func (k *SummaryKey) namesSubmission() bool { return k.Kind == Granted && k.Reference != "" }
 
 // namesAuthorisation reports whether the key identifies a guardian's authorization.
@@ -114,10 +116,10 @@ func (e *Event) SummaryKeys() []SummaryKey {
 // entryKeys holds an event's evidence and content keys. They are computed once per event, because
 // the content key requires hashing.
 type entryKeys struct {
-	named []SummaryKey // see namedKeys
+	named []SummaryKey // keys derived from the event's evidence
 
-	// content is the key for the event's hash, excluding its timestamp. It is set only if the event
-	// can duplicate an event with a different timestamp (see FoldContext.IndexOfOriginal).
+	// content is derived from a hash of the event without its timestamp. It is set only if the
+	// event can be a duplicate of one with a different timestamp (see FoldContext.IndexOfOriginal).
 	content    SummaryKey
 	hasContent bool
 }
@@ -130,8 +132,9 @@ func (e *Event) entryKeys() entryKeys {
 	return keys
 }
 
-// namedKeys returns the keys of the submissions that the event references, in permission order. For
-// a revocation or a guardian's authorization, it returns the key for the event's reference.
+// namedKeys returns the summary keys derived from the event's evidence. A consent, or an event that
+// refers to one, has a key for each permission, in order. A revocation or a guardian's
+// authorization has a single key for its reference.
 func (e *Event) namedKeys() (keys []SummaryKey) {
 	reference := e.Evidence.Reference
 	switch {
@@ -161,22 +164,22 @@ func (e *Event) isAboutConsent() bool {
 func (e *Event) dependsOnConsents() bool {
 	switch e.Kind {
 	case Used:
-		// A use with a reference may be Superseded if its grant was removed, and then doesn't set
-		// factLastUsed. A use without a reference always sets it.
+		// A use that refers to a specific consent may be Superseded if that consent was removed,
+		// and then doesn't update the last-used time. A use without a reference always updates it.
 		return e.Evidence.Reference != ""
 	case AttributesSet:
-		// Among attributes, only a guardian's authorization depends on the existing grants (see
-		// lateConsents).
+		// A guardian's authorization is the only attribute whose effect depends on the existing
+		// consents (see lateConsents).
 		return e.Attributes.isGuardianAuthorisation()
 	default:
-		// A consent, a confirmation and a proof change the list of grants. A request has no effect
-		// after a proven consent: see hasAnswered.
+		// Consents, confirmations and proofs change the record's grants. A request for consent has
+		// no effect if a proven consent already exists (see hasAnswered).
 		return e.isAboutConsent() || e.Kind == Requested
 	}
 }
 
-// updateSummary adds an event to a summary. f must already have folded the event, so that its
-// submission state is current.
+// updateSummary adds an event to a summary. f must already have folded the event, because times and
+// validity dates are copied from f.submissions.
 func (f *foldState) updateSummary(
 	event *Event, keys entryKeys, summary map[SummaryKey]SummaryEntry, isRetracted bool,
 ) {
@@ -196,8 +199,8 @@ func (f *foldState) updateSummary(
 		case key.namesSubmission():
 			entry = f.nextSubmissionEntry(event, &key, entry, isRetracted)
 		case key.namesAuthorisation():
-			// Don't mark a retracted authorization as seen, because it is treated as never given.
-			// f.references omits such authorizations.
+			// A guardian's authorization that was retracted counts as never given. It is absent
+			// from f.references, and so isn't marked as seen.
 			if f.references[key.Reference] {
 				entry.Flags = evidenceIsSeen
 			}
@@ -216,9 +219,9 @@ func nextHistoryEntry(event *Event, entry SummaryEntry) SummaryEntry {
 		entry.Flags |= historyHasRetraction
 	}
 
-	// Flag the history unless it contains only uses, blocking events, and consents without start or
-	// end dates. Only then can an out-of-order use be folded after newer consents (see
-	// orderOfUseMatters).
+	// An out-of-order use can be folded after newer consents only if the history contains nothing
+	// but uses, blocking events, and consents without start or end dates. Flag any other history
+	// for orderOfUseMatters.
 	isPlainKind := event.Kind == Granted || event.Kind == Used || event.IsDenial()
 	if event.Terms.isLimited() || !isPlainKind {
 		entry.Flags |= historyIsNotPlain
@@ -237,9 +240,10 @@ func nextHistoryEntry(event *Event, entry SummaryEntry) SummaryEntry {
 	return entry
 }
 
-// nextContentEntry returns the content entry updated for event.
+// nextContentEntry adds event to the summary entry for its content hash, and returns the result.
 func nextContentEntry(event *Event, entry SummaryEntry, isRetracted bool) SummaryEntry {
-	// A replay inherits its original's retracted status, so only the first event sets the flag.
+	// Only the first event with this content sets the flag. Later ones are replays, which count as
+	// retracted if the first one is.
 	if isRetracted && !entry.has(contentIsSeen) {
 		entry.Flags |= contentIsRetracted
 	}
@@ -256,8 +260,8 @@ func nextContentEntry(event *Event, entry SummaryEntry, isRetracted bool) Summar
 func (f *foldState) nextSubmissionEntry(
 	event *Event, key *SummaryKey, entry SummaryEntry, isRetracted bool,
 ) SummaryEntry {
-	// A submission that is resent with an explicit time applies from that time, but its replays are
-	// backdated to the earliest time. One entry can't hold both.
+	// A consent that is resent with an explicit time applies from that time, while replays without
+	// one are backdated to its first occurrence. entry.At can't hold both times.
 	if entry.has(submissionHasConsent) && event.Kind == Granted && !event.MayBeReplay() {
 		entry.Flags |= submissionHasUnclearTime
 	}
@@ -285,12 +289,12 @@ func (e *Event) submissionFlags() SummaryFlags {
 	case e.Kind == Confirmed:
 		return submissionIsConfirmed | submissionIsNamed
 	case e.Kind != Granted:
-		// Record only that the submission was referenced, because a proof or a use may precede its
-		// consent.
+		// A proof or a use may precede the consent that it refers to, so it doesn't imply
+		// submissionHasConsent.
 		return submissionIsNamed
 	case e.isUndated():
-		// There is no need to also set submissionIsInvalid, because either flag forces replays to
-		// be folded from the full history (see hasUnclearOriginal).
+		// The consent may also be invalid, but submissionIsInvalid would add nothing: either flag
+		// forces replays to be folded from the full history (see hasUnclearOriginal).
 		return submissionHasConsent | submissionHasUnclearTime
 	case e.IsDenial():
 		return submissionHasConsent | submissionIsInvalid

@@ -49,8 +49,8 @@ func Instant(now Time) Interval { return Interval{now, now} }
 // Clamp limits a local clock reading to the interval.
 func (i Interval) Clamp(now Time) Time { return min(max(now, i.Earliest), i.Latest) }
 
-// AtLatest shifts a local clock reading to i.Latest, keeping its sub-millisecond precision. Cache
-// lifetimes are measured from the result.
+// AtLatest converts a local clock reading to the time on the fastest clock: i.Latest plus the
+// reading's sub-millisecond part. Cache lifetimes are measured from the result.
 func (i Interval) AtLatest(now time.Time) time.Time {
 	return now.Add(time.Duration(i.Latest-TimeOf(now)) * time.Millisecond)
 }
@@ -62,11 +62,11 @@ const maxStampLead = 24 * time.Hour
 // Clocks is a measurement of the offsets between the local clock and other clocks. It is immutable.
 type Clocks struct {
 	At time.Time // local time of the measurement, with a monotonic reading
-	// Earliest and Latest are the minimum and maximum offsets of the plausible clocks from the
-	// local clock.
+	// Earliest and Latest are the offsets from the local clock to the slowest and the fastest clock
+	// that may be correct.
 	Earliest, Latest time.Duration
-	// Agreed is set if a majority of the replicas' clocks agree. The latest log timestamp is then
-	// ignored.
+	// Agreed is set if a majority of the replicas' clocks agree. If not, View.Interval also treats
+	// the newest log entry's timestamp as a possible current time.
 	Agreed bool
 }
 
@@ -94,8 +94,9 @@ func (v View) Interval(now time.Time) Interval {
 		return interval
 	}
 
-	// Without a majority, a log timestamp in the future is plausible: either the clock that
-	// produced it was ahead, or the local clock is behind.
+	// No majority of clocks confirms the local time. If the newest log entry is dated in the
+	// future, either its writer's clock was fast or ours is slow, so widen the interval to include
+	// it.
 	lead := v.Stamp - interval.Latest
 	if lead > 0 && lead <= Time(maxStampLead/time.Millisecond) {
 		interval.Latest = v.Stamp

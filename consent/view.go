@@ -5,8 +5,8 @@ import "time"
 // Tenant is the state of a tenant at a revision. It is immutable.
 type Tenant struct {
 	Name   string
-	Number uint32  // the tenant's number in its subjects' records
-	Names  *Names  // the permissions, purposes and channels in those records
+	Number uint32  // identifies the tenant in stored records
+	Names  *Names  // maps permission, purpose and channel names to the NameIDs in records
 	Policy *Policy // the newest version, or nil if there is none
 	Epoch  uint64  // Number and the NameIDs are valid only within this epoch
 }
@@ -18,8 +18,8 @@ func (t *Tenant) KeepsCase() bool { return t != nil && t.Policy != nil && t.Poli
 // least as new as its revision. It is immutable.
 type Head struct {
 	Revision Revision
-	// Stamp is the time of the last log entry. It is later than all earlier stamps and event times,
-	// so it may be ahead of all clocks.
+	// Stamp is the timestamp of the last log entry. It is later than the timestamps of all earlier
+	// entries and events, so it may be ahead of every clock.
 	Stamp   Time
 	Now     Time // cluster time when the last entry was created
 	DueBy   Time // retained evidence that expired by this time has been deleted

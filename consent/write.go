@@ -48,7 +48,8 @@ type UndoneSubject struct {
 	HasLater      bool // the subject has events from after the import began, which are kept
 }
 
-// ListedImport describes a numbered import. Its number is its start time.
+// ListedImport describes an import. Number identifies the import, and is the time at which it
+// started.
 type ListedImport struct {
 	Number   uint64
 	UndoneAt Time   // 0 if no undo has begun

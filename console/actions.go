@@ -156,7 +156,8 @@ func (r *request) action() *action {
 	return &actions[i]
 }
 
-// Said returns the menu actions that the caller is authorized for.
+// Said returns the menu of things that a person may have asked for, limited to the actions that the
+// console user is authorized to record.
 func (f frame) Said() []action {
 	return slices.DeleteFunc(slices.Clone(actions), func(a action) bool {
 		return a.Says == (phrase{}) || !f.May(a.Name)
@@ -248,8 +249,8 @@ func (r *request) scope() (*consentv1.Scope, error) {
 	return &consentv1.Scope{Permissions: chosen}, nil
 }
 
-// aboutScope returns a function that builds an event of the given kind for the selected
-// permissions.
+// aboutScope returns a form handler that builds an event of the given kind for the permissions
+// selected in the form.
 func aboutScope(kind consentv1.EventKind) func(*request) ([]*consentv1.Event, error) {
 	return func(r *request) ([]*consentv1.Event, error) {
 		scope, err := r.scope()
@@ -415,7 +416,7 @@ func (r *request) restriction() ([]*consentv1.Event, error) {
 	return list(r.eventFromForm(consentv1.EventKind_EVENT_KIND_RESTRICTED))
 }
 
-// correction retracts an entry of the history.
+// correction returns an event that retracts the history entry selected in the form.
 func (r *request) correction() ([]*consentv1.Event, error) {
 	revision, position, found := strings.Cut(r.PostFormValue("event"), "/")
 	number, err := strconv.ParseUint(position, 10, 32)
@@ -432,7 +433,7 @@ func (r *request) correction() ([]*consentv1.Event, error) {
 	}}, nil
 }
 
-// facts records corrected attributes.
+// facts returns an event that sets the attributes entered in the form, such as the country.
 func (r *request) facts() ([]*consentv1.Event, error) {
 	e, err := r.described()
 	if err != nil {

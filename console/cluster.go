@@ -258,7 +258,8 @@ func (r *request) plot(
 		}
 	}
 	p.Top = 0.01
-	for i := 0; p.Top < p.Most; i++ { // 0.02, 0.05, 0.1 and so on
+	// Round the top of the y-axis up to the next of 0.02, 0.05, 0.1, 0.2 and so on.
+	for i := 0; p.Top < p.Most; i++ {
 		p.Top *= []float64{2, 2.5, 2}[i%3]
 	}
 	p.Middle = p.Top / 2

@@ -58,7 +58,8 @@ type Console struct {
 	policies sync.Map // maps an etag to its *consent.Policy
 	clock    serverClock
 	handler  http.Handler
-	// hasCallers is true once the server has refused an unknown token.
+	// hasCallers is true once the server has rejected a random token, which shows that it requires
+	// authentication.
 	hasCallers atomic.Bool
 	closed     context.Context // done after Close
 	close      context.CancelFunc

@@ -37,8 +37,8 @@ func aboutPerson(p page) page {
 	}
 }
 
-// inputSeparator separates the id from the original search input in a sealed URL segment. It can't
-// occur in an id.
+// inputSeparator separates the id from the search input in the encrypted part of a person's URL. It
+// can't occur in an id.
 const inputSeparator = "\x00"
 
 // pathOf returns the URL path of a person's page. It includes the search input if that differs from
@@ -53,11 +53,13 @@ func (r *request) pathOf(id, typed string) string {
 
 // findData is the template data for the search page and its follow-up prompts.
 type findData struct {
-	Subject string     // the search input
-	Mistake string     // validation error for the input
-	IDs     []string   // candidate ids, or email addresses entered with a phone number
-	Code    string     // suggested calling code, if the phone number has none
-	Done    []*outcome // writes in this session, newest first
+	Subject string // the search input
+	Mistake string // validation error for the input
+	// IDs are the ids to choose from. When the page asks for a phone number's country, they are the
+	// email addresses in the same input.
+	IDs  []string
+	Code string     // suggested calling code, if the phone number has none
+	Done []*outcome // writes in this session, newest first
 }
 
 // Meant returns the suggested correction if the only other candidate is the literal input, and ""
@@ -159,7 +161,7 @@ func parseID(typed, country string) ([]string, error) {
 		return ids, err
 	}
 	if inText := consent.AddressesIn(ids[0], true); len(inText) > 0 {
-		return inText, nil // for input such as ida@example.org?subject=stop
+		return inText, nil // extracts ida@example.org from ida@example.org?subject=stop
 	}
 	if _, fault := consent.CheckableSubject(ids[0], true); fault != "" {
 		return nil, &mistakeError{

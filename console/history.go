@@ -17,7 +17,7 @@ type eventData struct {
 	IsUse bool
 
 	Denied  string    // uses only: why the use wasn't allowed
-	Asks    []useLink // uses only: links to the decision reports
+	Asks    []useLink // for a use event, links to the reports on its decisions
 	Uses    []eventData
 	Hidden  int  // number of uses that aren't in Uses
 	Unclear bool // the use may have been allowed after all
@@ -31,7 +31,7 @@ type useLink struct{ Title, Path string }
 
 // historyData is the history of a person, newest first.
 type historyData struct {
-	Shown   []eventData // similar uses are grouped
+	Shown   []eventData // entries to display, with similar use events collapsed
 	Choices []historyChoice
 }
 
@@ -59,7 +59,8 @@ func describeEvent(words *people.Renderer, e *consentv1.RecordedEvent) eventData
 	return entry
 }
 
-// Evidence returns the description of a use event, without the prefix shown in its group's heading.
+// Evidence returns the part of a use event's description that gives the evidence. The rest is in
+// the heading shared by similar uses.
 func (e eventData) Evidence() string { return strings.Trim(strings.TrimPrefix(e.Text, e.what), ".") }
 
 // history returns a person's history, filtered as the URL specifies. denied contains the uses that
@@ -120,7 +121,7 @@ func (r *request) describeUse(entry *eventData, words *people.Renderer, use *con
 
 const (
 	fewUses     = 2   // up to this many uses are listed ungrouped
-	fewDenied   = 5   // like fewUses, for uses that weren't allowed
+	fewDenied   = 5   // up to this many disallowed uses are listed ungrouped
 	listedInUse = 200 // maximum uses listed in a group
 )
 

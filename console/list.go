@@ -38,7 +38,7 @@ type listData struct {
 	Problem    string // why there is no result
 	File       string // the file that caused Problem, if there are several
 	Detail     string // the error, in English
-	Unanswered bool   // the failure came from consentd, not from the list
+	Unanswered bool   // Problem is a server failure, not an error in the list
 }
 
 // describeCheck returns the template data common to all pages about a finished check.
@@ -194,7 +194,8 @@ func (r *request) describeReasons(result *listResult) []listReason {
 	return reasons
 }
 
-// classOfReason returns one of listClasses. A denial is amber if it has a remedy.
+// classOfReason returns the display class for a decision: "yes" if it allows, "amber" for a denial
+// that can be remedied, and "no" for other denials.
 func classOfReason(reason audit.Reason) string {
 	switch {
 	case reason.Allowed:

@@ -33,7 +33,7 @@ type listResult struct {
 	// Rejected rows, split into those that await an answer from the user, those that the user has
 	// excluded, and the rest.
 	Waiting, LeftOut, Unusable int
-	Ignored                    int      // rows of a bought list with an opt-out or a bounce
+	Ignored                    int      // number of opt-out and bounce rows in a purchased list
 	Skipped                    []string // files that contain no list
 	IsUnclear                  bool     // nothing can be recorded until all questions are answered
 
@@ -44,7 +44,7 @@ type listResult struct {
 	rows     *listRows // nil for a list that can't be written back
 
 	listPeople                      // the people that an import would record
-	others     map[string]peopleSet // people who opt out of other channels, by channel
+	others     map[string]peopleSet // people who opt out of another channel, keyed by channel
 	Missed     missedOptOuts
 }
 
@@ -111,7 +111,7 @@ func isID(text string) bool {
 
 	start, rest, isSplit := strings.Cut(text, " ")
 	if !strings.ContainsAny(text, "0123456789") {
-		return !isSplit && text == strings.ToLower(text) && len(text) > 1 // a user name
+		return !isSplit && text == strings.ToLower(text) && len(text) > 1 // looks like a user name
 	}
 
 	if _, err := lists.ParseSubject(text, ""); err != nil {
@@ -140,7 +140,7 @@ func (m *missedOptOuts) add(row *lists.Row) {
 	}
 
 	open := row.Err
-	if row.Undecided { // a partly invalid row otherwise keeps its opt-out
+	if row.Undecided { // the row's invalid part may hide an opt-out
 		open = row.LeftOut
 	}
 	if missingIn(open) == lists.OptionAnswers {
@@ -178,13 +178,13 @@ type listPeople struct{ refusals, bounces, consents peopleSet }
 
 func newListPeople() listPeople { return listPeople{peopleSet{}, peopleSet{}, peopleSet{}} }
 
-// add adds the person of a row, whose events may apply to several ids.
+// add files the row's person under consents, bounces or refusals, according to the row's events. It
+// uses only row.Subject, even if the events apply to several ids.
 func (p *listPeople) add(row *lists.Row) {
 	for _, e := range slices.Concat(row.Events, row.Ignored) {
 		switch {
 		case isConsent(e):
 			p.consents.add(row.Subject)
-		// Count bounces separately from opt-outs.
 		case e.GetKind() == consentv1.EventKind_EVENT_KIND_UNDELIVERABLE:
 			p.bounces.add(row.Subject)
 		case importer.IsRefusal(e):
@@ -316,7 +316,7 @@ func newListResult(list *lists.Reader) *listResult {
 			&checkedList{Schema: schema, missing: map[lists.Option]bool{}})
 	}
 
-	// A list that can't be written back is still checked, but has no download.
+	// If the list can't be exported again, check it anyway, but offer no download.
 	if output, err := list.Output(); err == nil {
 		rows := &listRows{output: output, areMixed: len(result.lists) > 1, isASCII: true}
 		// NewWriterLevel fails only for an invalid compression level.

@@ -65,8 +65,8 @@ func showImports(r *request) error {
 	return r.render(http.StatusOK, page, data)
 }
 
-// recorded looks up an import and its upload by number, across all sessions. Both are empty if this
-// console didn't run the import, or has evicted it.
+// recorded returns the import with the given number and its uploaded file, searching all sessions.
+// Both are empty if this console didn't run the import, or no longer has it in memory.
 func (l *listChecks) recorded(number uint64) (*recordedList, upload) {
 	l.mutex.Lock()
 	defer l.mutex.Unlock()

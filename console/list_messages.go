@@ -21,7 +21,7 @@ var addedColumns = [2][4]string{
 // fileNames are the suffixes of the downloads' file names.
 var fileNames = map[string]phrase{"allowed": {"allowed", "erlaubt"}, "all": {"all", "alle"}}
 
-// remedies contains the localized advice for each remedy.
+// remedies contains the localized advice on how to resolve a denial.
 var remedies = map[consentv1.Remedy]phrase{
 	consentv1.Remedy_REMEDY_ATTACH_PROOF: {
 		"Record the proof, if there is one.", "Nachweis erfassen, falls es ihn gibt.",
@@ -98,7 +98,7 @@ var rowProblems = map[string]phrase{
 	},
 }
 
-// leftOutRow is the reason for rows that the user has excluded.
+// leftOutRow is the reason code for rows that the user has excluded.
 const leftOutRow = "LEFT_OUT"
 
 // Causes that lists.RowError.Reason doesn't distinguish.

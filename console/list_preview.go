@@ -21,10 +21,12 @@ type recordData struct {
 	Sequence int // number of earlier imports; detects a duplicate submission
 	Ways     []deniedChannel
 
-	Changes          []listChange
-	Blocked          []string // the ids that a bought list blocks; "" for linked ids
-	OverridesOptOuts bool     // somebody who had opted out becomes allowed
-	IsUnclear        bool     // some decisions couldn't be read
+	Changes []listChange
+	// Blocked lists the ids that would lose a permission because of a purchased list. "" stands for
+	// linked ids that aren't in the list.
+	Blocked          []string
+	OverridesOptOuts bool // somebody who had opted out becomes allowed
+	IsUnclear        bool // some decisions couldn't be read
 }
 
 // listChange counts the people whose decision for a permission would change after an import.
@@ -34,7 +36,8 @@ type listChange struct {
 	KnowsOptedOut             bool   // false for older servers, which don't report OptedOut
 }
 
-// deniedChannel is a channel, other than the list's, that people in the list opt out of.
+// deniedChannel counts the people in a list who opt out of a channel that the list isn't about,
+// such as phone calls in an email list.
 type deniedChannel struct {
 	Way       string // display text, such as "by phone"
 	People    int
@@ -146,9 +149,9 @@ func (r *request) beginComparison(now, check *listCheck, part string) error {
 	return r.redirect(now.path + "/running")
 }
 
-// compareList returns the decisions that an import would change. part is recordAll or
-// recordOptOuts. Changes.Blocked is limited to ids from bought lists. On error, the result is
-// marked as incomplete.
+// compareList returns the decisions that an import would change. The part argument selects the
+// whole list (recordAll) or only its opt-outs (recordOptOuts). Changes.Blocked is limited to ids
+// from purchased lists. On error, the result is marked as incomplete.
 func (c *Console) compareList(
 	ctx context.Context, u upload, check *listCheck, part string,
 ) *importer.Changes {
@@ -164,7 +167,7 @@ func (c *Console) compareList(
 		if u.optionsOf(row.List).IsBought() {
 			for _, event := range row.Events {
 				bought.add(event.GetSubject())
-				bought.add("") // the empty id represents linked ids
+				bought.add("") // in Changes.Blocked, "" stands for linked ids outside the list
 			}
 		}
 

@@ -37,7 +37,7 @@ type listQuestions struct {
 	Texts       []columnTexts
 	IsEmail     bool
 	IsLike      bool   // the list can reuse the first list's answers
-	IsBought    bool   // the whole upload was bought
+	IsBought    bool   // all lists in the upload come from a third party
 	WrongColumn string // the chosen id column, if it contains no ids
 	IsOpen      bool   // at least one answer is missing
 }
@@ -46,7 +46,8 @@ type listQuestions struct {
 type listChoice struct {
 	lists.Choice
 	Field, Given string
-	IsOther      bool // the column's shared answer applies unless overridden
+	// IsOther is set if the value defaults to the bulk answer for columnTexts.Others.
+	IsOther bool
 }
 
 // IsDate reports whether the choice asks what the dates in a column mean.
@@ -65,10 +66,11 @@ func proposesOptOut(c lists.Choice) bool {
 	return c.Proposal == lists.WantsNoMail || c.Proposal == lists.DeniesOther
 }
 
-// columnTexts asks for the meaning of a column's values, split into possible opt-outs and the rest.
+// columnTexts is the form section that asks what a column's values mean. MayDeny holds the values
+// that may be opt-outs. Others holds the rest, which can be answered in bulk.
 type columnTexts struct {
 	lists.Choice
-	Field, Given    string // form field and value of the shared answer for Others
+	Field, Given    string // name and value of the field that answers all Others
 	MayDeny, Others []listChoice
 }
 
@@ -80,7 +82,9 @@ func (q *listQuestions) add(choice lists.Choice, answers map[string]string) {
 		given = string(choice.Proposal)
 	}
 	if choice.Column == lists.NotesColumn && given != string(lists.SaysNothing) {
-		given = "" // a note has no id, so the only valid answer is to ignore it
+		// Text in a skipped sheet or file isn't tied to an id, so the only valid answer is to
+		// ignore it.
+		given = ""
 	}
 	if choice.ReadAs == "" && given == "" {
 		q.IsOpen = true
@@ -110,8 +114,8 @@ func (t *columnTexts) AreJoined() bool { return len(t.Others) > 3 }
 // First returns t.Others, truncated to maxShownTexts entries.
 func (t *columnTexts) First() []listChoice { return t.Others[:min(len(t.Others), maxShownTexts)] }
 
-// join preselects the bulk answer for t.Others, based on the user's earlier answers. It does
-// nothing if the form lists the values individually.
+// join prefills the form control that answers all of t.Others at once, from the user's earlier
+// answers. It does nothing if the form has no such control.
 func (t *columnTexts) join() {
 	if !t.AreJoined() {
 		return
@@ -335,8 +339,8 @@ func answerList(r *request, _ listCheck, c *listCheck) error {
 	return r.redirect(c.path + "/running")
 }
 
-// answeredUpload returns c's upload with the submitted options and answers applied. The caller has
-// reserved c.
+// answeredUpload returns c's upload with the submitted options and answers applied. The caller must
+// have marked c as running, with listChecks.reserve.
 func (r *request) answeredUpload(c *listCheck) (upload, error) {
 	changed := c.upload
 	changed.options.Lists = map[string]lists.Options{}
@@ -347,7 +351,7 @@ func (r *request) answeredUpload(c *listCheck) (upload, error) {
 			return upload{}, err
 		}
 
-		// If the upload is marked as bought, a per-list answer can't override that.
+		// A method set for the whole upload (a purchased list) overrides the per-list answer.
 		own.Method = cmp.Or(c.options.Method, own.Method)
 		changed.options.Lists[name] = own
 	}
@@ -403,8 +407,9 @@ func (r *request) answerTo(c *listCheck, choice lists.Choice) string {
 	return given
 }
 
-// setListOptions sets a list's options from the form fields with the suffix end. Absent fields
-// leave their options unchanged, and unrecognized enum values are treated as unspecified.
+// setListOptions sets a list's options from the form. end is the suffix of that list's field names.
+// Absent fields leave their options unchanged, and unrecognized enum values are treated as
+// unspecified.
 func (r *request) setListOptions(o *lists.Options, form url.Values, end string) error {
 	for name, set := range map[string]func(string){
 		"column":     func(text string) { o.Column = text },
@@ -444,7 +449,7 @@ func answerField(c lists.Choice) string {
 	return "answer-" + hex.EncodeToString(sum[:12])
 }
 
-// fieldOfOthers returns the name of the form field for a column's shared answer.
+// fieldOfOthers returns the name of the form field that answers all of columnTexts.Others at once.
 func fieldOfOthers(c lists.Choice) string {
 	c.Questions = make([]lists.Question, 1)
 	return answerField(c)

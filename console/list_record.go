@@ -121,8 +121,8 @@ func (r *request) begin(c *listCheck, about *recordedList, run func()) error {
 	return r.redirect(c.path + "/running")
 }
 
-// open opens the list as the check did, but includes the opt-outs of a bought list. If part is
-// recordOptOuts, the reader returns only blocking events.
+// open opens the uploaded list for import. Unlike the earlier check of the list, it includes the
+// opt-outs in a purchased list. If part is recordOptOuts, the reader returns only blocking events.
 func (u *upload) open(ctx context.Context, part string) (*lists.Reader, error) {
 	o := u.options
 	if o.Unmarked, o.IgnoreBought = true, false; part == recordOptOuts {

@@ -42,8 +42,8 @@ type listCheck struct {
 	owner  *session
 	stop   context.CancelFunc // nil unless the list is being received or checked
 	next   string             // redirect target once the task has finished
-	task   string             // "" for a check, otherwise a recordedList.part
-	undoes uint64             // import number, if this entry only tracks an undo
+	task   string             // recordAll, recordOptOuts, undoList, or "" for a check
+	undoes uint64             // number of the import to undo, if this only tracks an undo
 	// The expiry timer evicts the check. Calling unwatch cancels the cleanup that runs when the
 	// session ends.
 	expiry  *time.Timer
@@ -57,8 +57,10 @@ type listCheck struct {
 	result  *listResult    // result of the last run that wasn't canceled
 	err     error          // error from the last run that wasn't canceled
 
-	recorded []*recordedList              // imports of this list, oldest first
-	changes  map[string]*importer.Changes // import previews by part; cleared by an import
+	recorded []*recordedList // imports of this list, oldest first
+	// changes holds import previews, keyed by what to import, such as recordOptOuts. An import
+	// clears it.
+	changes map[string]*importer.Changes
 }
 
 // upload is an uploaded list with its options.
@@ -164,7 +166,7 @@ func (l *listChecks) register(c *listCheck) {
 	c.unwatch = l.watch(c)
 	c.expiry = time.AfterFunc(resultTTL, func() {
 		l.update(func() {
-			// The check may have been reserved again while the timer waited for the mutex.
+			// Keep the check if it started running again while the timer waited for the mutex.
 			if c.stop == nil {
 				l.remove(c)
 			}
@@ -252,8 +254,8 @@ func (l *listChecks) of(owner *session) (own []*listCheck) {
 	return own
 }
 
-// aboutList wraps a page handler, and resolves the check in the URL. p receives both a snapshot of
-// the check and the check itself.
+// aboutList returns a handler that looks up the listCheck named in the URL and calls p. It passes a
+// copy taken under the mutex, and a pointer to the shared value.
 func aboutList(p func(r *request, now listCheck, c *listCheck) error) page {
 	return func(r *request) error {
 		id, _ := r.session.unseal(r.PathValue("check"))
@@ -354,7 +356,8 @@ func (r *request) receiveList() (upload, error) {
 		Policy: r.words(0).Policy(), IgnoreBought: true,
 	}
 
-	// Treat a list of unspecified origin as bought, so that its consents are ignored.
+	// If the form doesn't say where the list came from, treat it as a purchased list, whose
+	// consents are ignored.
 	origin := form.Get("format")
 	u.options.DenialsOnly = origin != "auto"
 	if origin != "auto" && origin != "records" {

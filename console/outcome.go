@@ -302,7 +302,7 @@ func showOutcome(r *request) error {
 		*outcome
 		Words   *people.Renderer
 		Missing []missing
-		// Unconfirmed is the query string that prefills the confirmation form.
+		// Unconfirmed is a URL query that prefills the form for confirming the recorded consents.
 		Unconfirmed template.URL
 		New         *person // the person's new address
 		Entries     []people.EventText

@@ -27,7 +27,7 @@ type formData struct {
 	Words        *people.Renderer
 	Events       []eventData     // events that can be corrected
 	Facts        []people.Fact   // recorded attributes
-	Wishes       []wish          // permissions that the person can resubscribe to
+	Wishes       []wish          // denied permissions that a new consent may allow
 	Notice       uint32          // current notice version
 	IsSuppressed bool            // the person is on the suppression list
 	Channels     []channel       // choices in the bounce form
@@ -44,7 +44,7 @@ type formData struct {
 // fieldData is the template data for a form section.
 type fieldData struct {
 	formData
-	Field string // as in action.Fields
+	Field string // the section's name, one of action.Fields
 	Frame frame
 }
 
@@ -227,7 +227,7 @@ func (r *request) goToPreview() error {
 // draftKey returns the key of an unconfirmed form in the session's drafts.
 func draftKey(id, action, person string) string { return id + " " + action + " " + person }
 
-// formLife is how long servers accept a form's request id.
+// formLife is how long a form can be submitted before servers reject its request id as too old.
 const formLife = 10 * time.Minute
 
 // openDraft restores a form's values from a draft.

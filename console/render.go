@@ -98,7 +98,7 @@ type request struct {
 	console  *Console
 	w        http.ResponseWriter
 	session  *session // nil before sign-in
-	who      person   // set on pages about a person
+	who      person   // the person whom the page is about, if any
 	typed    string   // the search input, if it differs from the id
 	wrong    string   // the invalid form field
 	language int      // index into languages
@@ -226,11 +226,12 @@ func (e *mistakeError) Error() string { return e[0] }
 type failure struct {
 	Kind   string // selects the message in the template
 	Detail string // the error message; server errors are in English
-	Person string // sealed id, if the page is about a person
+	Person string // the person's id, encrypted for URLs; empty if there is none
 	Path   string // URL of the page that failed
 	IsKept bool   // the failed page is the preview of a saved draft
 	IsFull bool   // the cluster records only blocking events
-	// Again contains the failed form's fields. Resubmitting them is idempotent.
+	// Again holds the fields of the form that failed, so that the page can offer a retry. The retry
+	// is idempotent.
 	Again url.Values
 }
 

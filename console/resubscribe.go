@@ -67,9 +67,9 @@ func (r *request) consentFromForm() (*consentv1.Event, error) {
 	return given, nil
 }
 
-// findRevocations adds a revocation to the form for each reason that would deny even a confirmed
-// consent. A decision reports only one reason, so the dry run is repeated until no new reason
-// appears.
+// findRevocations finds the blocking events that would still apply after the given consent is
+// confirmed, and adds a "lift" value to the form for each. A decision reports only one reason, so
+// it repeats a dry run of the write until no new reason appears.
 func (r *request) findRevocations(given *consentv1.Event) error {
 	confirmed := &consentv1.Event{
 		Subject: given.GetSubject(), Kind: consentv1.EventKind_EVENT_KIND_CONFIRMED,
@@ -143,7 +143,7 @@ func denied(reply *consentv1.WriteEventsResponse, e *consentv1.Event) []*consent
 // missing describes a permission that is still denied after a new consent.
 type missing struct {
 	Permission, Title string
-	Why               string // empty if only the confirmation is missing
+	Why               string // the cause; empty if only double opt-in is pending
 }
 
 // findMissing returns the permissions that remain denied despite the consents in events.

@@ -216,7 +216,8 @@ func (s *session) may(name string) bool {
 // start returns the landing page for the caller's roles.
 func (s *session) start() string {
 	switch {
-	case s.may("people") && !s.may(actionCorrect) && s.may(actionWithdraw): // marketing staff
+	// The roles of marketing staff.
+	case s.may("people") && !s.may(actionCorrect) && s.may(actionWithdraw):
 		return "/lists"
 	case s.may("people"):
 		return "/people"

@@ -62,7 +62,7 @@ func (l *autoLayout) readWithoutAddress(row *Row, b *eventBuilder, state *consen
 		err = errNoSubject
 	}
 
-	// The opt-out is lost if the cell refers to a real person who can't be identified.
+	// The row's opt-out is lost if the unparsable id probably belongs to a real person.
 	isLost := l.subjects.hidesPerson(cell) &&
 		(state.status.isDenial() || len(state.elsewhere) > 0 || l.listsOptOut(row.Line))
 	isNational := errors.Is(err, errNoCountry)
@@ -77,7 +77,7 @@ func (l *autoLayout) readWithoutAddress(row *Row, b *eventBuilder, state *consen
 	}
 	b.otherSubjects = nil
 	_ = l.addEvents(b, state, cells)   // only the opt-outs are used
-	row.Events = slices.Clip(b.events) // the row and the builder may both append
+	row.Events = slices.Clip(b.events) // so that appends to the two slices don't collide
 	l.addOtherIDs(row, b, state.elsewhere, cells)
 	if isLost && isNational {
 		row.MissedPhone = err
@@ -215,7 +215,8 @@ func (s *subjectReader) readAlias(cells []string) ([]string, error) {
 			"a separate column")
 	}
 
-	// Include the unmangled form, because older servers don't derive it for aliases.
+	// For a mangled alias such as "16.0", also return "16". Older servers don't do that for
+	// aliases.
 	restored, _ := subjectid.Restore(found[0])
 	return slices.Compact([]string{found[0], restored}), nil
 }
@@ -244,8 +245,9 @@ func (s *subjectReader) readAliasPhone(cell string) ([]string, error) {
 // HasFurtherColumns reports whether Options.FurtherColumns names a column.
 func (r *Reader) HasFurtherColumns() bool { return len(r.options.FurtherColumns) > 0 }
 
-// UnusedIDColumns returns the columns whose names suggest aliases, but that aren't selected by
-// Options.Column or Options.FurtherColumns. It is empty unless only ids are read.
+// UnusedIDColumns returns the columns whose names suggest that they hold ids, but that neither
+// Options.Column nor Options.FurtherColumns selects. It considers only files that are read for
+// their ids alone, not for events.
 func (r *Reader) UnusedIDColumns() (names []string) {
 	for _, f := range r.files {
 		l, isList := f.layout.(*subjectLayout)
@@ -266,7 +268,7 @@ func (r *Reader) UnusedIDColumns() (names []string) {
 	return names
 }
 
-// idName matches the folded names of customer and account id columns.
+// idName matches the names of customer and account id columns, as normalized by foldName.
 var idName = regexp.MustCompile(`^(?:customer|kunden?|user|` +
 	`(?:customer|client|kunden?|klant|member|mitglieds?|user|benutzer|nutzer|account|subscriber|` +
 	`contact|person|cookie|device|visitor|distinct|anonymous|userpseudo)` +

@@ -8,7 +8,8 @@ import (
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
-// allRows returns the event kind that the caller specified for all rows of the file, or 0.
+// allRows returns the event kind that Options.ListRows or Options.AllRows assigns to every row of
+// the file, or 0.
 func (f *file) allRows() consentv1.EventKind {
 	for name, kind := range f.options.ListRows {
 		if f.isCalled(name) {

@@ -26,8 +26,8 @@ func (c columnIndex) find(name string) int {
 	return -1
 }
 
-// answerIndex speeds up answer lookups by indexing each file's header. Every column can have
-// questions, so scanning the header once per question would take quadratic time.
+// answerIndex finds the user's answers to questions about a list's columns. It indexes each file's
+// header, because scanning the header for every column's questions would take quadratic time.
 type answerIndex struct {
 	answers *Answers
 	reader  *Reader
@@ -42,7 +42,7 @@ func newAnswerIndex(a *Answers, r *Reader) *answerIndex {
 	}
 }
 
-// listsOf returns the answers for each file that q may apply to.
+// listsOf returns the user's stored answers for each input file that the question q may be about.
 func (x *answerIndex) listsOf(q Question) []*answeredList {
 	var lists []*answeredList
 	for i, f := range x.reader.files {

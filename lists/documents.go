@@ -71,7 +71,8 @@ func (e *eventRows) readEvent(row *Row, text json.RawMessage) (counts bool) {
 		row.Err = e.file.options.applyDefaults(event)
 	}
 	if row.Err != nil {
-		// Count an event without a kind as a lost opt-out too, since it may have been one.
+		// Flag the rejected row if it held a blocking event. An event without a kind may have been
+		// one.
 		row.LostOptOut = event.GetKind() == 0 || isDenial(event)
 		return true
 	}
@@ -208,7 +209,7 @@ func (r *heldRow) rejectOverrides() (err error) {
 		return nil
 	}
 
-	// Restrictive attributes are still recorded.
+	// Reject the event, except for any attributes that restrict permissions.
 	event.Attributes = restrictingFacts(event.GetAttributes())
 	if event.Attributes != nil {
 		r.LeftOut = errHeld
@@ -228,8 +229,9 @@ func isSameDenial(a, b *consentv1.Event) bool {
 // mayOverride reports whether event could override a blocking event with the given scope. It is
 // always true if event lists no permissions.
 func mayOverride(event *consentv1.Event, denied *consentv1.Scope) bool {
-	// Ignore the scope of a revoked objection. An opt-out also disables legitimate interest for
-	// permissions outside its scope, and revoking an objection would enable it again.
+	// Revoking an objection counts as an override even if the scopes don't overlap. An opt-out also
+	// disables legitimate interest for permissions outside its scope, and the revocation would
+	// enable it again.
 	if event.GetKind() == consentv1.EventKind_EVENT_KIND_OBJECTION_LIFTED {
 		return true
 	}

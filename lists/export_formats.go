@@ -29,7 +29,7 @@ type tool struct {
 //go:embed tools.yaml
 var toolTable []byte
 
-// tools returns the known tools.
+// tools returns the export formats of the known mailing tools, such as Mailchimp.
 var tools = sync.OnceValue(func() (all []tool) {
 	if err := yaml.Unmarshal(toolTable, &all); err != nil {
 		panic(err)
@@ -56,10 +56,11 @@ func (s *status) UnmarshalText(name []byte) (err error) {
 	return err
 }
 
-// ownerColumns matches common free-text columns.
+// ownerColumns lists glob patterns for the names of common free-text columns.
 const ownerColumns = "*note *notes comment comments memo description customfield* extra* misc"
 
-// toolColumns matches common columns that are unrelated to consent.
+// toolColumns lists glob patterns for common columns in mailing tools' exports that are unrelated
+// to consent.
 const toolColumns = ownerColumns + " tag tags taglist label labels list lists emaillists segment " +
 	"segments group groups category categories metadata " +
 	"utm* *ip ip*address *host *rate *count *score *code *timezone *source* " +
@@ -72,7 +73,8 @@ const toolColumns = ownerColumns + " tag tags taglist label labels list lists em
 var auditColumns = []string{"decision", "reason", "basis", "obligations", "failedconditions",
 	"remedy", "advice"}
 
-// detectTool returns the tool that writes this header, or the zero tool.
+// detectTool identifies the mailing tool that exported a file from the file's header. It returns
+// the zero value if none matches.
 func detectTool(header []string) tool {
 	folded := make([]string, len(header))
 	for i, name := range header {
@@ -89,8 +91,8 @@ func detectTool(header []string) tool {
 	return tool{}
 }
 
-// roleOf returns the role of a column in the tool's exports. isOwn is set if the role is
-// definitive.
+// roleOf returns what a column means in this mailing tool's exports. isOwn is set if that meaning
+// is certain, rather than a guess from the column's name.
 func (t tool) roleOf(name string) (role columnRole, isOwn bool) {
 	folded := foldName(name)
 	if role, known := t.Columns[folded]; known {

@@ -20,7 +20,7 @@ type fieldGroup uint8
 
 const (
 	subjectField  fieldGroup = iota
-	eventField               // the time of an event about the permission
+	eventField               // an event's timestamp, such as granted_at
 	evidenceField            // evidence of a consent or request
 	factField                // a fact about the person, stored as an attribute
 )
@@ -66,7 +66,7 @@ func Fields() []string {
 	return names
 }
 
-// boolWords are the spellings of yes and no in the vocabulary.
+// boolWords maps the words for yes and no in the built-in word list to true and false.
 var boolWords = sync.OnceValue(func() map[string]bool {
 	values := map[string]bool{}
 	for line := range strings.Lines(vocabulary) {

@@ -34,7 +34,7 @@ type file struct {
 
 	book  *xlsx.Workbook // the containing workbook; nil for text files
 	sheet *xlsx.Sheet
-	marks []int // the formatting marks that are appended as extra columns
+	marks []int // formatting, such as strikethrough, exposed as extra columns
 
 	format     Format // detected format; remains Auto only for tables
 	json       jsonForm
@@ -57,7 +57,7 @@ type file struct {
 	layout     layout
 	consent    *consentColumns // the layout's consent columns, or nil
 	known      []Choice        // the columns with a known meaning
-	about      string          // scopes saved answers to this file or its id column
+	about      string          // file name or id column under which the user's answers are saved
 	mayAsk     bool            // some rows may require user input
 
 	schema *Schema
@@ -131,8 +131,8 @@ func (f *file) denialTitle() (text string, meaning status) {
 			continue
 		}
 
-		// The most restrictive title wins. A title that may cover only some rows is left for the
-		// user to classify.
+		// Use the title that implies the most restrictive status. If a title may apply to only some
+		// rows, its status is at most statusUnknown, so that the user decides.
 		found := statusOfTitle(candidate.text)
 		if candidate.isPartial {
 			found = min(found, statusUnknown)
@@ -541,8 +541,8 @@ func (s *fileSet) addZIPStream(name string, in io.Reader) error {
 	return s.addZIP(name, bytes.NewReader(packed), int64(len(packed)))
 }
 
-// addWorkbook adds all visible sheets, and hidden sheets with unusual names. Workbooks often have
-// one sheet per status, so skipping a sheet could lose opt-outs.
+// addWorkbook adds all visible sheets, and hidden sheets whose names may imply a subscription
+// status. Workbooks often have one sheet per status, so skipping a sheet could lose opt-outs.
 func (s *fileSet) addWorkbook(name string, archive *zip.Reader) error {
 	book, err := xlsx.Open(archive)
 	if err != nil {

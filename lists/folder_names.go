@@ -96,8 +96,9 @@ func (f *file) completeCells(cells []string) []string {
 	return append(cells, f.partitions...)
 }
 
-// folderTitles returns the file's parent directories as titles, except partitions. They are
-// interpreted like file names, but an ambiguous opt-out is left for the user to classify.
+// folderTitles returns the names of the file's parent directories, except key=value partitions.
+// Like a file name, each may imply a status for the rows, as "unsubscribed" does. A name that only
+// might mean an opt-out is left for the user to classify.
 func (f *file) folderTitles() []title {
 	var titles []title
 	for folder := range strings.SplitSeq(f.folder, "/") {
@@ -114,7 +115,8 @@ func (f *file) hasMeaningfulFolder() bool {
 		func(t title) bool { return statusOfTitle(t.text) != statusMissing })
 }
 
-// isBelowOptOuts reports whether a parent directory is a consent partition or has an opt-out name.
+// isBelowOptOuts reports whether the file is inside a directory named like an opt-out, such as
+// "unsubscribed", or a key=value directory about consent, such as "status=unsubscribed".
 func (f *file) isBelowOptOuts() bool {
 	for folder := range strings.SplitSeq(f.folder, "/") {
 		p, isPartition := parsePartition(folder)
@@ -126,8 +128,8 @@ func (f *file) isBelowOptOuts() bool {
 		func(t title) bool { return statusOfTitle(t.text).isDenial() })
 }
 
-// prependFolder prepends the directory part of entry to each file's folder. The entry is a path
-// within a directory or ZIP.
+// prependFolder takes entry, a path within a directory or ZIP archive, and prepends its directory
+// part to each file's folder.
 func prependFolder(entry string, files []*file) {
 	folder, _ := path.Split(entry)
 	for _, f := range files {
@@ -135,9 +137,9 @@ func prependFolder(entry string, files []*file) {
 	}
 }
 
-// foldersOfFolder returns the directory names that may imply a status for the files in folder:
-// parent directories that indicate an opt-out, followed by folder's own name if it is relevant.
-// Each name ends with a slash.
+// foldersOfFolder returns the parts of a directory's path that may imply a subscription status for
+// its files, such as "unsubscribed/". These are the parents that indicate an opt-out, then the
+// directory itself if its name is relevant. Each name ends with a slash.
 func foldersOfFolder(folder string, o *Options) (string, error) {
 	absolute, err := filepath.Abs(folder) // resolves "." and ".."
 	if err != nil {
@@ -183,9 +185,9 @@ var pipelineFolder = regexp.MustCompile(
 	`(?i)(?:^|[^a-z])(?:invalid|cleaned|junk|dead.?letters?|on.?hold|objects)(?:$|[^a-z])`)
 
 // optOutFolders returns the directories in a path that indicate an opt-out, each with a trailing
-// slash. It considers every key=value directory and, if leadsToPart is set, the innermost ordinary
-// directory. Other directories may be unrelated to the export, and are ignored. The result never
-// implies consent.
+// slash. It considers every key=value directory. If the path is the parent of a file or partition
+// (leadsToPart), it also considers the innermost ordinary directory. Other directories may be
+// unrelated to the export, and are ignored. The result never implies consent.
 func optOutFolders(folders string, leadsToPart bool, o *Options) (found string) {
 	if o.SubjectsOnly {
 		return ""
@@ -218,8 +220,8 @@ func isSureOptOut(name string) bool {
 		words().parse(name).has(denialWords|notWord)
 }
 
-// statesOptOut reports whether a partition indicates an opt-out. To reuse the column rules, it
-// reads a synthetic one-row list in that partition.
+// statesOptOut reports whether a key=value directory name, such as status=unsubscribed, means an
+// opt-out. To interpret it exactly like a column, it parses a fake one-row list in that directory.
 func statesOptOut(partition string, o *Options) bool {
 	const list = "email\nsomebody@example.org\n"
 	options := Options{

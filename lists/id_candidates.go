@@ -27,15 +27,17 @@ type idCandidate struct {
 	column column
 	// isFields is set if the ids may be fields of the guessed cell, as in 412::F::25.
 	isFields bool
-	// isPeer is set if this column must be checked even if the guessed column's ids have records.
+	// isPeer is set if this column's values must be looked up even if the server knows the ids in
+	// the guessed column.
 	isPeer bool
-	// needsEvidence is set if this candidate is so likely that stored records must confirm the
-	// guessed column.
+	// needsEvidence is set if this candidate is so likely that the guessed column is trusted only
+	// if its ids match stored records.
 	needsEvidence bool
-	// skipsNumbers is set if the column's numbers are amounts, which match records only by chance.
+	// skipsNumbers is set if the column's numbers are quantities, which would match stored ids only
+	// by chance.
 	skipsNumbers bool
-	// isPlausible is set if the user should be warned about this candidate column when the guessed
-	// ids have no records.
+	// isPlausible is set if a warning should suggest this column when the server knows none of the
+	// ids in the guessed column.
 	isPlausible bool
 }
 
@@ -181,12 +183,14 @@ func mayNameIDs(name string) bool {
 
 var (
 	namesOwner = regexp.MustCompile(`^(?:` + idOwners + `)`)
-	// ownedID matches names such as ga_client_id and fullVisitorId after normalization.
+	// ownedID matches normalized column names that say whose id they hold, such as ga_client_id and
+	// fullVisitorId.
 	ownedID = regexp.MustCompile(`(?:` + idOwners + `)u*id$`)
 )
 
-// otherReading returns the other interpretation of a numeric Options.Column, which can be a
-// position or a name in the first row. The result's column is noColumn if there is no ambiguity.
+// otherReading returns the other column that a numeric Options.Column could mean: "2" can be a
+// position, or the name of a column in the first row. The result's column is noColumn if there is
+// no ambiguity.
 func (f *file) otherReading(chosen column) idCandidate {
 	other := idCandidate{column: noColumn}
 	named := column(slices.IndexFunc(f.head, equalName(f.options.Column)))
@@ -195,8 +199,8 @@ func (f *file) otherReading(chosen column) idCandidate {
 	switch {
 	case f.options.NoHeader, named == noColumn, int(position) >= f.width():
 	case !f.noHeader && numbersColumns(f.head):
-		// A numeric header may really be a data row, so check it even if the name and the position
-		// select the same column.
+		// A header of numbers may really be a data row, so return a candidate even if the name and
+		// the position select the same column.
 		other.column = position
 	case named != chosen:
 		other.column = named
@@ -205,8 +209,9 @@ func (f *file) otherReading(chosen column) idCandidate {
 	return other
 }
 
-// fieldsRival returns a candidate that splits the id cell into fields. It reports false unless the
-// cell may contain a delimiter that was neither specified nor detected.
+// fieldsRival returns a candidate for the case that the id is only part of its cell, as in
+// 412::F::25. It reports true only if the cells may contain a delimiter that was neither specified
+// nor detected.
 func (f *file) fieldsRival(subjects *subjectReader, sample []textfile.Record) (idCandidate, bool) {
 	r := idCandidate{column: subjects.column, isFields: true}
 	mayBeUnsplit := subjects.isAlone || (f.noHeader && f.options.Column != "")

@@ -33,9 +33,9 @@ type ColumnUse struct {
 // ambiguous, it returns a *FileError that wraps a *RowError with the candidates. See DESIGN.md for
 // the rule.
 //
-// Call it before the first row is read. It reads a list only if there is another candidate, and
-// stops once the result is certain. Data read from standard input is buffered until Close, and
-// spills to a temporary file if it is large.
+// Call ConfirmColumn before reading the first row. It scans a list only if more than one column
+// could hold the ids, and stops once the result is certain. Data read from standard input is
+// buffered until Close, and spills to a temporary file if it is large.
 func (r *Reader) ConfirmColumn(ctx context.Context, records Records, use ColumnUse) error {
 	lookup := &recordLookup{records: records, unknownIDs: map[string]struct{}{}}
 	var surveys []*columnSurvey
@@ -162,7 +162,7 @@ type columnSurvey struct {
 type rivalEvidence struct {
 	idCandidate
 	ids      []string // queued for lookup
-	subjects []string // subjects[i] is the guessed id in the row of ids[i]
+	subjects []string // for each of ids, the guessed column's value in the same row
 
 	hasRecords bool
 	// contradicts is set if using this column would change the outcome for any row.
@@ -292,7 +292,7 @@ func (s *columnSurvey) lookUpRival(
 		return err
 	}
 	if answers == nil {
-		r.contradicts = true // without Check, assume a conflict
+		r.contradicts = true // the decisions can't be compared, so assume that they differ
 		return nil
 	}
 
@@ -300,8 +300,8 @@ func (s *columnSurvey) lookUpRival(
 		other, guessed := answers[i], answers[len(ids)+i]
 		s.decides = s.decides || guessed.isByRecord
 
-		// An allowed id in the candidate column is a conflict for lasting uses: an opt-out recorded
-		// under the guessed id wouldn't block it.
+		// If the ids will be written to or watched, an ALLOW for the other column's id is a
+		// conflict: that id would stay allowed after an opt-out under the guessed id.
 		keepsConsent := s.use.IsLasting && other.isAllowed
 		isHeader := subjects[i] == ""
 		switch {
@@ -325,7 +325,8 @@ func (s *columnSurvey) isSettled() bool {
 	return isRefuted || !slices.ContainsFunc(s.rivals, s.matters)
 }
 
-// rejectsGuess reports whether candidate r makes the guessed id column too uncertain to use.
+// rejectsGuess reports whether r, another column that may hold the ids, casts enough doubt on the
+// guessed id column that the guess must not be used.
 func (s *columnSurvey) rejectsGuess(r *rivalEvidence, canWarn bool) bool {
 	switch {
 	case !s.matters(r):
@@ -338,8 +339,8 @@ func (s *columnSurvey) rejectsGuess(r *rivalEvidence, canWarn bool) bool {
 	case r.hasRecords && s.known == 0:
 		return true
 	case canWarn && r.isPlausible && !r.hasRecords && !s.guess.isBare:
-		// No record contradicts the guessed column, so a warning is enough. This doesn't apply to a
-		// column with a generic name such as "id", which often holds row numbers.
+		// None of the other column's values has a record, so a warning is enough. The exception is
+		// a guessed column with a generic name such as "id", which often holds row numbers.
 		return false
 	}
 

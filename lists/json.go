@@ -192,14 +192,14 @@ const (
 	jsonLines     jsonForm = iota // one event per line
 	jsonValues                    // concatenated multi-line values
 	jsonArray                     // a single array of events
-	jsonDocuments                 // one subject document per person
+	jsonDocuments                 // one object per person, with the id and an array of events
 )
 
 // errNotEvents is returned for JSON that contains neither events nor contacts.
 var errNotEvents = errors.New("unsupported JSON (expected contacts or consentd events, in an " +
 	"array or one per line): export the list as CSV")
 
-// errWatched is returned for the output of consentd watch.
+// errWatched rejects an attempt to import the output of "consentd watch".
 var errWatched = errors.New("the file is the output of 'consentd watch', which contains " +
 	"decisions, not events: omit it")
 
@@ -214,10 +214,10 @@ func (f *file) inspectEvents(lines *textfile.Lines, start []byte) error {
 		return f.checkDocument()
 	}
 	isEmpty, isArray := len(start) == 0, bytes.HasPrefix(bytes.TrimSpace(start), []byte("["))
-	first, err := firstNonBlankLine(lines) // invalidates start
+	first, err := firstNonBlankLine(lines) // may overwrite the bytes in start
 	text := strings.TrimSpace(first.Text)
 	switch {
-	case errors.Is(err, io.EOF) && f.stream != nil && !isEmpty: // only the sample is blank
+	case errors.Is(err, io.EOF) && f.stream != nil && !isEmpty: // only the buffered prefix is blank
 	case errors.Is(err, io.EOF):
 		return errEmpty
 	case err != nil:
@@ -248,7 +248,7 @@ func (f *file) checkDocument() error {
 // maxObjectKeys limits the number of columns in a JSON table.
 const maxObjectKeys = 1000
 
-// isAudience reports whether a list is only checked, so that none of its consents are used.
+// isAudience reports whether the list is read only for its ids or opt-outs, ignoring its consents.
 func (o *Options) isAudience() bool { return o.SubjectsOnly || o.DenialsOnly }
 
 // inspectObjects reads JSON objects as a table: each object is a row, and its keys are columns.
@@ -312,7 +312,7 @@ type objectReader struct {
 	values  *textfile.Values
 	header  []string       // keys in the order of their first appearance
 	columns map[string]int // index in header
-	known   int            // the number of keys found by inspection; 0 during inspection
+	known   int            // number of keys found by the initial scan; 0 during that scan
 	started bool
 	options *Options
 	text    string // raw JSON of the last record

@@ -87,8 +87,9 @@ func (c *lastChange) undatedConsentTime(o *Options) (interval, error) {
 	return at, nil
 }
 
-// tracksAnswers reports whether a consent change updates the row's last-modified time. Mailing
-// tools may store subscriptions separately from the contact: see tool.LastChangeCoversStatus.
+// tracksAnswers reports whether subscribing or unsubscribing can be assumed to update the row's
+// last-modified time. It is false for exports of known mailing services, which may store
+// subscriptions separately from the contact: see the LastChangeCoversStatus field.
 func (c *consentColumns) tracksAnswers() bool { return c.tool.Name == "" }
 
 // limitConsentTime caps the stated consent time at the row's last-modified time. If the cap
@@ -105,8 +106,8 @@ func (c *consentColumns) limitConsentTime(r *consentState, stated interval) inte
 	return changed
 }
 
-// optOutTimeByChange returns the row's last-modified time, for an opt-out without a timestamp. It
-// returns the zero interval if the opt-out may be newer.
+// optOutTimeByChange dates an opt-out that has no timestamp, using the row's last-modified time. It
+// returns the zero interval if the opt-out may have happened after that time.
 //
 // The result isn't marked undated. Otherwise, if a person opts out, consents and opts out again,
 // the second opt-out would be ignored as a replay of the first.

@@ -8,7 +8,7 @@ import (
 // hidesOptOut reports whether a table row's error may have caused an opt-out to be lost.
 func (f *file) hidesOptOut(r *Row) bool {
 	err := r.Err
-	if r.Undecided { // a partly invalid row otherwise keeps its opt-out
+	if r.Undecided { // the invalid part of the row may contain an opt-out
 		err = r.LeftOut
 	}
 	why, isRejected := errors.AsType[*RowError](err)

@@ -19,7 +19,8 @@ type mailchimpExport struct {
 
 	optinTime, confirmIP column
 	lastChanged          consentColumn
-	// others are the columns in tool.Others. They are only searched for abuse complaints.
+	// others are the remaining known columns of a Mailchimp export (see tool.Others). They are only
+	// searched for abuse complaints.
 	others []column
 }
 

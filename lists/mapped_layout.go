@@ -62,7 +62,8 @@ func newMappedLayout(o *Options, f *file) (*mappedLayout, error) {
 	}
 	l.defaultsToGrant = !hasFacts && (o.Columns["granted_at"] != "" || !hasEvents)
 
-	// inferSchema may shift the indexes in mapped when it adds columns for side notes.
+	// inferSchema may insert synthetic columns for notes beside the table. It then adjusts the
+	// mapped slice in place, so read the indexes back afterward.
 	s, err := f.inferSchema(o, mapped)
 	if err != nil {
 		return nil, err
@@ -90,8 +91,8 @@ func newMappedLayout(o *Options, f *file) (*mappedLayout, error) {
 	return l, nil
 }
 
-// inspectGrantColumn determines whether a timestamp in the granted_at column implies consent, or
-// also requires a yes in another column.
+// inspectGrantColumn determines whether a timestamp in the granted_at column is enough to record a
+// consent, or whether another column must also say yes.
 func (l *mappedLayout) inspectGrantColumn(s *inferredSchema) {
 	namesConsent := false
 	for _, f := range l.fields {
@@ -167,9 +168,10 @@ func (l *mappedLayout) lacksYes(state *consentState) bool {
 // addMapped adds all mapped events that can be read, and returns the first error. A blocking event
 // is recorded even if its time can't be read.
 //
-// A row without events defaults to a consent at the default time. This doesn't apply if the mapping
-// includes attributes, or has event fields but not granted_at, as in a list of withdrawals. A row
-// that has an event never gets the default consent, which could override a blocking event.
+// A row without events is read as a consent, dated by defaultGrantTime. There is no such default if
+// attributes are mapped, or if event times are mapped but granted_at isn't, as in a list of
+// withdrawals. A row that has an event never gets the default consent, which could override a
+// blocking event.
 func (l *mappedLayout) addMapped(b *eventBuilder, state *consentState, cells []string) error {
 	row := l.readFields(b, cells)
 	if isDenialKind(l.allRows) && !b.hasKind(l.allRows) {

@@ -119,8 +119,9 @@ type Options struct {
 	// Undecided accepts a plain id list even without AllRows. Only its blocking events are read,
 	// and Schema.IsPlain is set.
 	Undecided bool
-	// NewConsents declares that the consents without a time were given at At. Otherwise such a consent
-	// never overrides a blocking event, whether the blocking event was recorded earlier or later.
+	// NewConsents declares that consents without a timestamp were really given at Options.At. If it
+	// is false, their age is unknown, so they never override a blocking event, whenever it was
+	// recorded.
 	NewConsents bool
 	// DenialsOnly drops all events except blocking events. Auto then also accepts a plain list of ids.
 	DenialsOnly bool
@@ -160,7 +161,7 @@ type Options struct {
 	// row is read.
 	Now time.Time
 
-	held HeldDenials // set by Reader.KeepDenials
+	held HeldDenials // looks up a person's stored blocking events; see Reader.KeepDenials
 }
 
 // Whitespace is the Options.Separator that stands for any run of spaces and tabs.

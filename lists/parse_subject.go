@@ -107,7 +107,7 @@ var dialledNumber = regexp.MustCompile(`(?:^|[\s:.,'"])\(?[+0][^\pL]*$`)
 // (mobile)".
 var numberInText = regexp.MustCompile(`(?:^|[\s:.,;/'"<‹])\(?[+0][\d\s()./-]{5,}\d`)
 
-// notDialled lists the characters that the patterns above allow before a number.
+// notDialled lists the whitespace and punctuation to trim from the start of a matched phone number.
 const notDialled = " \t:.,;/'\"<‹"
 
 // wordWithAt matches a word that contains an @.

@@ -19,12 +19,12 @@ type interval struct {
 	start   time.Time
 	length  time.Duration
 	undated bool // a fallback, because the event's real time is unknown
-	// neverNew keeps the event undated despite Options.NewConsents. It is set if the row's own data
-	// contradicts that option.
+	// neverNew exempts the event from Options.NewConsents, which would date it at Options.At. It is
+	// set if the row's own data contradicts that date.
 	neverNew bool
 }
 
-// first returns the earliest possible instant, which is the time of a consent.
+// first returns the earliest possible instant. Consents with an imprecise time are dated at it.
 func (i interval) first() *timestamppb.Timestamp {
 	return timestamppb.New(i.start)
 }
@@ -96,7 +96,7 @@ type timeColumn struct {
 	zone *time.Location // default time zone; nil means unknown
 }
 
-// errNoTimes is returned for a column that isn't expected to hold times.
+// errNoTimes is returned when a time is read from a non-timestamp column (a nil timeColumn).
 var errNoTimes = rowError(reasonUnreadableTime, "not a timestamp column")
 
 // read returns the time in a cell, which is a whole day if there is no time of day. An empty cell

@@ -48,9 +48,9 @@ type Row struct {
 	// Options.Permission. Each has one event, which may cover several channels of that kind: see
 	// OtherChannel.
 	OtherChannels []string
-	// Undecided is set if a partly invalid row yields events only for other channels, and its
-	// invalid part may contain an opt-out from Options.Permission. The person must not be treated
-	// as allowed.
+	// Undecided is set if the invalid part of a row may contain an opt-out from Options.Permission,
+	// and the valid part yields events only for other channels. The person must not be treated as
+	// allowed.
 	Undecided bool
 	// MissedPhone is set if an opt-out also applies to a phone number in the row that can't be
 	// parsed. It gives the reason, and wraps a *RowError.
@@ -146,9 +146,9 @@ func open(sources []source, o Options) (*Reader, error) {
 	return r, nil
 }
 
-// separateAnswers scopes the answers per file if several files have the same columns, so that an
-// answer about one file doesn't affect another. The answers also apply to later files with the same
-// name.
+// separateAnswers keeps the user's answers (Options.Answers) per file if several files have the
+// same columns, so that an answer about one file doesn't affect another. The answers also apply to
+// later files with the same name.
 func (r *Reader) separateAnswers() {
 	earlier := map[string]int{} // the number of files so far, by name
 	for i, f := range r.files {
@@ -176,8 +176,9 @@ func (r *Reader) separateAnswers() {
 	}
 }
 
-// nameInAnswers returns the key under which a file's answers are saved. It omits directories that
-// imply no status, so that answers carry over between exports in dated directories.
+// nameInAnswers returns the key under which the user's answers about a file are saved. It omits the
+// directory, so that answers carry over between exports in dated directories, unless the directory
+// may imply a subscription status, as "unsubscribed/" does.
 func (f *file) nameInAnswers() string {
 	if f.hasMeaningfulFolder() {
 		return f.fullName()
@@ -453,7 +454,7 @@ const (
 	reasonUnknownStatus   = "UNKNOWN_STATUS"   // a word without a known meaning
 	reasonLostDenial      = "LOST_DENIAL"      // an opt-out with an invalid id
 	reasonHeldDenial      = "HELD_DENIAL"      // the event could override a stored opt-out
-	reasonLeftOut         = "LEFT_OUT"         // excluded by the user's answer
+	reasonLeftOut         = "LEFT_OUT"         // the user chose to skip such rows
 	reasonNothing         = "NOTHING_TO_RECORD"
 )
 

@@ -181,8 +181,8 @@ func (f *file) isOptOutNameList() bool {
 	return meaning.isDenial()
 }
 
-// namesPeople matches the folded names of columns with personal names or customer numbers, as
-// opposed to report columns such as "Reason" and "Month".
+// namesPeople matches the headers, normalized by foldName, of columns that hold personal names or
+// customer numbers, as opposed to report columns such as "Reason" and "Month".
 var namesPeople = regexp.MustCompile(`nam|^p?r?e?nom$|nombre|nome$|imie|navn|^(kund|mitgl|customer|member)`)
 
 // label returns the file's display name, including its directory. If a workbook contains several
@@ -345,8 +345,8 @@ func (s *fileSet) skip(f *file) {
 	}
 }
 
-// findNotes searches the skipped files for possible opt-outs, and flags them for review under the
-// first list.
+// findNotes searches the skipped files for lines that may be opt-outs, and adds a question for the
+// user about each. The questions are attached to the first file that wasn't skipped.
 func (r *Reader) findNotes(found map[questionKey]*waitingRows) error {
 	list := r.files[0]
 	for _, f := range r.unread {
@@ -377,8 +377,9 @@ func (f *file) mayBeOptOutNote(text string) bool {
 	return p.has(denialWords) || isNegativeSentence || isContact
 }
 
-// Notes returns the possible opt-outs in skipped files, except those answered with SaysNothing.
-// These notes mention people without an id, so the user has to record the opt-outs manually.
+// Notes returns the lines of skipped files that may be opt-outs, except those that the user
+// dismissed with SaysNothing. Such lines mention people without an id, so the user has to record
+// the opt-outs manually.
 func (r *Reader) Notes() []Question {
 	return slices.DeleteFunc(slices.Clone(r.questions), func(q Question) bool {
 		return q.Column != NotesColumn || r.options.Answers != nil &&

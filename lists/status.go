@@ -113,11 +113,12 @@ func (p *phrase) status() status {
 // remark is the interpretation of a free-text note about a person.
 type remark struct {
 	denial status // statusMissing unless the note is an opt-out
-	isOpen bool   // the user has to interpret the note
+	isOpen bool   // the text is ambiguous, and needs the user's review
 }
 
-// remark interprets the phrase as a note. It is an opt-out only if all words are known and
-// consistent with an opt-out. Any other phrase is flagged for review.
+// remark interprets p as a free-text comment about a person. It returns an opt-out only if all
+// words are in the vocabulary and consistent with one. Anything else is flagged for the user's
+// review.
 func (p *phrase) remark(channel string) remark {
 	const about = reachWords | wishWord | allowWord | subscribedWord
 	possible, _ := p.concerns(channel)
@@ -125,7 +126,7 @@ func (p *phrase) remark(channel string) remark {
 	switch {
 	case p.unknown > 0, !possible, p.has(limitWord | pastWord),
 		p.has(yesWord) && p.has(noWord) && named&(named-1) != 0, // e.g. "calls: no, mail: yes"
-		// Except "Robinson", which names an opt-out list.
+		// Words unrelated to contact need review, except "Robinson", the name of an opt-out list.
 		p.has(otherWord) && !p.isOnly(objectedWord):
 	case p.has(denialWords) && !p.has(notWord):
 		return remark{denial: p.denial()}
@@ -171,8 +172,9 @@ func statusOfTitle(title string) status {
 	return p.optOutScope()
 }
 
-// statusOfGroup is like statusOfTitle, for a section title or the name of one of several sheets. It
-// also returns statusUnknown if the title contains an unknown word.
+// statusOfGroup returns the opt-out that a section title, or the name of one of several sheets,
+// implies for its rows. Unlike statusOfTitle, it also treats a title with an unknown word as
+// ambiguous.
 func statusOfGroup(title string) status {
 	found := statusOfTitle(title)
 	p := words().parse(title)
@@ -203,8 +205,8 @@ func isNull(cell string) bool {
 		"nan", "#n/a"}, strings.ToLower(strings.TrimSpace(cell)))
 }
 
-// isDash reports whether a cell is a dash or an equivalent such as "n/a". This can mean no if other
-// cells in the column are empty.
+// isDash reports whether a cell is a dash or an equivalent such as "n/a". If the column also has
+// empty cells, a dash may mean "no" rather than a missing value.
 func isDash(cell string) bool {
 	return slices.Contains([]string{"-", "--", "–", "—", "n/a", "k.a.", "entfällt"},
 		strings.ToLower(strings.TrimSpace(cell)))

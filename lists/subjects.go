@@ -215,7 +215,7 @@ func (f *file) addAliasColumns(o *Options, subjects *subjectReader) error {
 		}
 		further := f.newSubjectReader(o, c)
 		further.columnGiven = true
-		further.channel = "" // an alias can be any kind of id
+		further.channel = "" // aliases needn't match the list's channel
 		subjects.aliases = append(subjects.aliases, further)
 	}
 	return nil
@@ -246,8 +246,8 @@ func (l *subjectLayout) read(row *Row, cells []string) {
 	}
 }
 
-// findSubject returns the id column: Options.Column, the tool's address column, or the only
-// candidate.
+// findSubject returns the id column: Options.Column, the standard address column of the product
+// that exported the list, or the only candidate.
 func (s *inferredSchema) findSubject(o *Options, header []string) (column, error) {
 	if o.Column != "" {
 		return requireColumn(header, o.Column)
@@ -291,7 +291,8 @@ func (s *inferredSchema) findSubject(o *Options, header []string) (column, error
 	return found, err
 }
 
-// toolAddressColumn returns the column in which the tool itself writes the address, or noColumn.
+// toolAddressColumn returns the standard address column of the product that exported the list, such
+// as Mailchimp, or noColumn.
 func (s *inferredSchema) toolAddressColumn(header []string) column {
 	own := indexesOf(header, s.tool.Address, foldName)
 	if s.tool.Name == "Mailchimp" {
@@ -307,8 +308,8 @@ func (s *inferredSchema) toolAddressColumn(header []string) column {
 	return column(own[0])
 }
 
-// solePhoneColumn returns the only column with phone numbers, or noColumn. The column name must
-// contain a phone keyword, or consist only of known words.
+// solePhoneColumn returns the only column with phone numbers, or noColumn. It rejects a column
+// whose name has unrecognized words, unless the name also has a phone keyword.
 func (s *inferredSchema) solePhoneColumn(header []string) column {
 	phones := s.phoneColumns(header)
 	if len(phones) != 1 {
@@ -339,9 +340,10 @@ func (s *inferredSchema) columnsWithRole(role columnRole) (found []int) {
 	return found
 }
 
-// uniqueColumn returns the only address or phone column, depending on role, or an error if there
-// are several. A column without the role is also a candidate if most rows have an address in it,
-// unless its name refers to another person or it repeats an earlier column.
+// uniqueColumn returns the only column with email addresses or phone numbers, as selected by role,
+// or an error if there are several. A column that wasn't classified as role also counts if most
+// rows have an address in it, unless its name refers to another person or it duplicates an earlier
+// column.
 func (s *inferredSchema) uniqueColumn(header []string, role columnRole) (column, error) {
 	found := noColumn
 	var names []string
@@ -422,7 +424,7 @@ func (r *Reader) GroupBySubject() (*SubjectGroups, error) {
 	g := &SubjectGroups{subjects: map[string]*subjectGroup{}}
 	first := map[uint64]uint64{} // first row number by id hash
 	unmarked := r.options.Unmarked
-	r.options.Unmarked = true // duplicates are detected below
+	r.options.Unmarked = true // disable Row.Duplicate: the loop below finds duplicates itself
 	defer func() { r.options.Unmarked = unmarked }()
 	return g, r.eachRow(func(row Row) {
 		for _, subject := range row.subjects() {
@@ -473,7 +475,8 @@ func (g *SubjectGroups) addFirst(row Row) {
 	}
 }
 
-// undecided returns the error that prevents a decision for the row's person, or nil.
+// undecided returns the row's error if the row can't be trusted to decide whether its person may be
+// contacted, or nil.
 func (r *Row) undecided() error {
 	if r.Undecided {
 		return r.LeftOut

@@ -21,14 +21,14 @@ type tableRows struct {
 	file          *file
 	optOutColumns []column // opt-out columns that may list other people's addresses
 
-	subjects *subjectReader  // the layout's id reader; nil during profiling
-	escaped  []subjectReader // formula-escaped id columns
+	subjects *subjectReader  // parses a row's id; nil while the columns are being analyzed
+	escaped  []subjectReader // id columns whose spreadsheet escape (a leading ') is removed
 
 	hasEnded bool // the row count footer was read
 }
 
-// width returns the number of columns, excluding those added for partitions and for notes next to
-// the table.
+// width returns the number of columns in the table itself, excluding those derived from key=value
+// directories and those that hold text beside the table.
 func (f *file) width() int { return f.ownColumns() - f.beside }
 
 func (t *tableRows) next(row *Row) error {

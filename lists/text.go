@@ -16,12 +16,14 @@ func foldName(name string) string {
 	if slices.Contains(l.text, otherLetter) {
 		return normalizeName(name)
 	}
-	return umlauts.Replace(string(l.text)) // also fold "ae" etc. across word boundaries
+	// Also shorten "ae" to "a" etc. where the pair spans two words.
+	return umlauts.Replace(string(l.text))
 }
 
 var umlauts = strings.NewReplacer("ae", "a", "oe", "o", "ue", "u")
 
-// letters holds the folded letters and digits of a string, with its word boundaries.
+// letters holds a string's letters and digits, lowercased and without accents, and its word
+// boundaries.
 type letters struct {
 	text   []byte
 	starts []bool // whether a word starts at this position; has one more element than text
@@ -78,7 +80,8 @@ func (l letters) fold(text string) letters {
 	return l
 }
 
-// changesKind reports whether the next character is a digit after a letter, or the reverse.
+// changesKind reports whether appending next would switch from letters to digits, or from digits to
+// letters.
 func (l letters) changesKind(next byte) bool {
 	return len(l.text) > 0 && isDigit(l.text[len(l.text)-1]) != isDigit(next)
 }
@@ -91,7 +94,7 @@ func isCapital(c rune) bool {
 	return unicode.IsUpper(c)
 }
 
-// next returns the start of the next word.
+// next returns the offset of the first word boundary after the given offset.
 func (l *letters) next(at int) int {
 	for at++; !l.starts[at]; at++ {
 	}
@@ -149,13 +152,14 @@ var otherLatin = map[rune]byte{'ł': 'l', 'đ': 'd', 'ı': 'i', 'œ': 'o', 'ħ':
 // phrase is a string parsed into vocabulary words.
 type phrase struct {
 	words   []meaning // the known words
-	all     meaning   // union of the known words' meanings
+	all     meaning   // bitwise OR of the elements of words
 	unknown int       // number of unrecognized words and symbols
 }
 
 func (p phrase) has(means meaning) bool { return p.all&means != 0 }
 
-// isOnly reports whether every word is known, and is a filler or has an allowed meaning.
+// isOnly reports whether the phrase consists solely of filler words and words with one of the given
+// meanings.
 func (p *phrase) isOnly(allowed meaning) bool {
 	return p.unknown == 0 && !slices.ContainsFunc(p.words, func(word meaning) bool {
 		return word&(allowed|fillerWord) == 0
@@ -166,12 +170,12 @@ func (p *phrase) add(word meaning) {
 	p.words, p.all = append(p.words, word), p.all|word
 }
 
-// wordTrie finds the words of the vocabulary in folded letters.
+// wordTrie is a trie of the known keywords, lowercased and without accents.
 type wordTrie struct{ nodes []wordNode }
 
 type wordNode struct {
 	next          [26]uint16
-	means         meaning // 0 if no word ends here
+	means         meaning // meaning of the word that ends at this node, or 0
 	borders       uint32  // bit set of the positions at which the word may be split
 	hasEnding     bool    // the word matches with any suffix
 	leadsToOptOut bool    // this subtree contains an opt-out keyword

@@ -16,19 +16,21 @@ type topic uint8
 const (
 	// topicChannel is a permission with a channel for messages or calls, such as newsletter/email.
 	topicChannel topic = iota
-	// topicMessages is a purpose without channels whose name implies messages, such as newsletter.
+	// topicMessages is for a purpose that has no channels, but whose name implies sending messages,
+	// such as "newsletter".
 	topicMessages
-	// topicUnknown is a permission that may or may not involve messages, such as "offers".
+	// topicUnknown is for a permission that may or may not be used to send messages, such as
+	// "offers".
 	topicUnknown
-	// topicData is a permission that involves no messages according to the policy, such as
-	// "recommendations".
+	// topicData is for a permission that, according to the policy, uses data without sending
+	// messages, such as "recommendations".
 	topicData
 )
 
-// isMailing reports whether the permission certainly sends messages or makes calls.
+// isMailing reports whether the permission is known to be for sending messages or making calls.
 func (t topic) isMailing() bool { return t <= topicMessages }
 
-// topic returns the topic of the permission.
+// topic classifies o.Permission by whether it is used to send messages.
 func (o *Options) topic() topic {
 	kind := o.kindOf(o.Permission)
 	if o.Permission == "" || o.Format == Mailchimp || sendsMessages(kind) {
@@ -66,8 +68,8 @@ func usesDataOnly(p *consent.Permission) bool {
 
 	isOnline := p.TerminalEquipment || p.HonoursGPC || p.TCF != 0 || p.ProfiledAdsOnline
 	if p.DirectMarketing {
-		// Require both tracking and profiling, as in online ads. Either one alone could also
-		// describe marketing email.
+		// Direct marketing is assumed to send no messages only if it involves both online tracking
+		// and profiling, as online ads do. Either one alone could also describe marketing email.
 		return isOnline && p.ProfilingForMarketing
 	}
 	return isOnline || p.ProfilingForMarketing
@@ -82,8 +84,8 @@ const (
 	irrelevant           // the column is ignored
 )
 
-// The vocabulary treats "subscribed" as a consent and "inactive" as an opt-out, which is correct
-// only for mailing lists.
+// These patterns match words whose usual reading is correct only for mailing lists: "subscribed" as
+// a consent, and "inactive" as an opt-out.
 var (
 	subscription = regexp.MustCompile(`(?i)subscri|unsub`)
 	inactive     = regexp.MustCompile(`(?i)ina[ck]ti[fv]`)
@@ -109,8 +111,9 @@ func (s *inferredSchema) assignRelevance(o *Options, header []string) {
 	for i, role := range s.roles {
 		c := &s.profile.columns[i]
 
-		// If a last-modified column is mapped, every row has a timestamp that could pass for a
-		// consent. Ask about the only consent column rather than ignoring it.
+		// If the caller mapped a last-modified column, every row has a timestamp that could pass
+		// for a consent. So if no relevant column says who consented, ask the user about this one
+		// rather than ignoring it.
 		mayBeOnlyAnswer := c.role.in(meaningfulRoles) && mapsLastChange && !hasAnswers
 		if c.relevance == irrelevant && mayBeOnlyAnswer {
 			c.relevance = doubtful
@@ -126,7 +129,8 @@ func (s *inferredSchema) assignRelevance(o *Options, header []string) {
 	}
 }
 
-// relevanceOf returns the relevance of a column that isn't mapped.
+// relevanceOf decides whether a column that the caller hasn't mapped applies to the permission
+// being imported.
 func (s *inferredSchema) relevanceOf(o *Options, c *columnProfile, name string) relevance {
 	role, isDeclared := o.roleGiven(name)
 	if isDeclared && role != roleOther {
@@ -162,8 +166,8 @@ func (s *inferredSchema) relevanceByName(o *Options, c *columnProfile, name stri
 	namesPurpose := strings.Contains(foldName(name), foldName(purpose))
 	isOnlyMessages := namesMessages(c.name) && !c.name.has(noteWord) && !namesMeans && !namesPurpose
 
-	// If the permission may send messages, keep a subscription column relevant as long as it can
-	// only produce opt-outs.
+	// Words such as "subscribed" normally suggest a mailing list rather than this permission. Make
+	// an exception if the permission may be for messages, and the column can only produce opt-outs.
 	onlyDenies := c.role == roleUnsubscribed || isDenialKind(o.AllRows)
 	keepsOptOut := s.topic == topicUnknown && onlyDenies
 	isMailingTerm := c.name.has(bouncedWord|complainedWord) ||
@@ -188,8 +192,8 @@ func (s *inferredSchema) relevanceByName(o *Options, c *columnProfile, name stri
 	return relevant
 }
 
-// noConsentError returns the error for a table without consent columns. It mentions the first
-// column that would have qualified in a mailing list.
+// noConsentError returns the error for a table without consent columns. If a column was ignored
+// because it seems to be about a mailing list rather than this permission, the error names it.
 func (s *inferredSchema) noConsentError(o *Options, header []string) error {
 	for i, name := range header {
 		if c := &s.profile.columns[i]; c.relevance == irrelevant && c.role.in(meaningfulRoles) {
@@ -202,7 +206,8 @@ func (s *inferredSchema) noConsentError(o *Options, header []string) error {
 	return errNoConsentColumns
 }
 
-// sharesChannel reports whether two names may mean the same channel.
+// sharesChannel reports whether two phrases, such as a purpose's name and a column's name, may
+// refer to the same channel.
 func sharesChannel(a, b phrase) bool {
 	// Ignore the word "newsletter" if the name has an explicit channel, as in "SMS newsletter".
 	channels := func(p phrase) meaning {
@@ -236,7 +241,8 @@ func (o *Options) permissions() []consent.Permission {
 	return o.Policy.Permissions
 }
 
-// isMailingOptOut reports whether the opt-out in a cell or title applies only to a mailing list.
+// isMailingOptOut reports whether an opt-out's wording, such as "bounced" or "inactive", applies
+// only to a mailing list.
 func isMailingOptOut(text string) bool {
 	const mailing = channelWords | bouncedWord | complainedWord
 	p := words().parse(withoutAddresses(text))
@@ -266,8 +272,9 @@ func (c *consentColumns) doubtsOptOut(column *consentColumn, cell string) bool {
 	return !holdsAnswers && !p.has(unsubscribedWord|objectedWord|subscribedWord)
 }
 
-// isHarmless reports whether an unrecognized cell can be ignored because the permission isn't for a
-// mailing list. It is always false for a notes column.
+// isHarmless reports whether an unrecognized cell in an unrelated column can be ignored: the caller
+// declared the column unrelated, or the cell just says "inactive". It is always false for a notes
+// column, and for a permission that sends messages.
 func (c *consentColumns) isHarmless(column *consentColumn, cell string) bool {
 	if c.topic.isMailing() || column.role != roleOther || column.words.has(noteWord) {
 		return false
@@ -275,8 +282,9 @@ func (c *consentColumns) isHarmless(column *consentColumn, cell string) bool {
 	return column.isDeclared || (inactive.MatchString(cell) && !strings.Contains(cell, " "))
 }
 
-// deniesDoubtfulOptOut reports whether cell holds "no" in an opt-out column that may not apply to
-// the permission. Such a cell has no effect either way.
+// deniesDoubtfulOptOut reports whether cell says "no" in an opt-out column, such as "Unsubscribed",
+// that may not apply to the permission. Such a cell has no effect, whether the column applies or
+// not.
 func (c *consentColumn) deniesDoubtfulOptOut(cell string) bool {
 	if c.relevance != doubtful || !c.words.has(denialWords) || c.words.has(notWord|statusWord) {
 		return false
@@ -285,8 +293,9 @@ func (c *consentColumn) deniesDoubtfulOptOut(cell string) bool {
 	return isBool && !yes
 }
 
-// denialTitle is like file.denialTitle, but returns statusUnknown for a mailing-specific title,
-// such as "Bounced", if the permission isn't for a mailing list.
+// denialTitle returns the file's title and the opt-out that it implies, like file.denialTitle.
+// Unless the permission is known to send messages, a title that only concerns mailings, such as
+// "Bounced", yields statusUnknown.
 func (c *consentColumns) denialTitle(f *file) (string, status) {
 	title, meaning := f.denialTitle()
 	if meaning.isDenial() && !c.topic.isMailing() && isMailingOptOut(title) {

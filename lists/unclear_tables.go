@@ -12,13 +12,14 @@ import (
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
-// unclearSource lets unclear.Of call Reader.findUnclear. The alias keeps the embedded field
-// unexported.
+// unclearSource is embedded in Reader so that unclear.Of can call findUnclear. It is an alias to
+// keep the embedded field unexported.
 type unclearSource = unclear.Source
 
-// findUnclear returns the first table that blocks the import, or nil. Open questions don't block a
-// mailing list, so that its clear opt-outs are still recorded. They block any other table, because
-// the answers may show that an apparent opt-out is unrelated to the permission.
+// findUnclear returns the first table that is too ambiguous to import, or nil. A mailing list is
+// imported even if the user has yet to explain some values (see Questions), so that its clear
+// opt-outs are recorded. Other tables aren't, because an apparent opt-out may turn out to be
+// unrelated to the permission.
 func (r *Reader) findUnclear() *unclear.Table {
 	if r.mixed != nil {
 		return r.mixed
@@ -101,7 +102,8 @@ func (s *inferredSchema) hintOf(o *Options, at column, name string) unclear.Hint
 	c, role := &s.profile.columns[at], s.roles[at]
 	purpose, _ := consent.SplitPermission(o.Permission)
 
-	// A permission without a channel can send messages only if it is for direct marketing.
+	// Columns about channels or bounces matter only if the permission may be used to send messages,
+	// which a permission without a channel may only if it is for direct marketing.
 	permission := o.Policy.Permission(o.Permission)
 	maySend := s.topic != topicData && (permission == nil || permission.DirectMarketing)
 	isAboutOthers := o.namesOtherPurpose(name) || (c.name.has(channelWords|bouncedWord) && !maySend)
@@ -352,7 +354,8 @@ func (s *inferredSchema) describeTimes(f *file, c *consentColumns) {
 		for word := range profile.words {
 			t.IsPortable = t.IsPortable && (portableTime.MatchString(word) || isMissingMark(word))
 
-			// Plain dates have no time zone either, but profile.dates.LacksZone doesn't cover them.
+			// profile.dates.LacksZone considers only values with a time of day, so check for dates
+			// such as 2023-06-25 here.
 			isDay := strings.Contains(word, "-") && !strings.Contains(word, ":")
 			t.LacksZone = t.LacksZone || isDay
 		}

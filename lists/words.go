@@ -12,7 +12,7 @@ const (
 	complainedWord
 	bouncedWord
 	endedWord // something ended, possibly the subscription
-	offWord   // an endedWord that is ambiguous next to other words
+	offWord   // like endedWord, but ambiguous within a phrase: "off", "left"
 	notWord
 	limitWord // restricts contact, as in "only invoices"
 	pastWord

@@ -23,15 +23,17 @@ type DecisionReport struct {
 	IsNow               bool
 
 	Allowed bool
-	Partly  bool // allowed only to a business, or for goods similar to those bought
-	// Reason is the reason for the decision. If Partly is set, it refers to the allowed use.
+	// Partly is set if the use is allowed only on a condition: the person is a business, or the
+	// advertised goods are similar to those they bought.
+	Partly bool
+	// Reason is the reason for the decision. If Partly is set, it assumes that the condition holds.
 	Reason consent.Reason
 	Source string    // the rule's legal source (docs/decisions.md); "" if unknown
 	Since  time.Time // the time of the deciding consent or opt-out; zero if none
 	// Unknown is set if events from that time have been removed or can't be read, so that no
 	// permission can be proven.
 	Unknown bool
-	Unclear bool // see PastDecision
+	Unclear bool // denied by a stated age, but the exact birth date could change that
 
 	// Elsewhere is the decision for a linked id, if it is more permissive than this id's.
 	Elsewhere *Answer
@@ -40,7 +42,7 @@ type DecisionReport struct {
 	// retracted since have changed the outcome.
 	Then *consentv1.Answer
 	// Policy is the policy version that was applied, without its document, or nil if there is none.
-	// ByLaterRules is set if At precedes the first version, in which case the newest is applied.
+	// If no policy existed yet at time At, the newest one is applied and ByLaterRules is set.
 	Policy       *consentv1.Policy
 	ByLaterRules bool
 
@@ -49,17 +51,17 @@ type DecisionReport struct {
 
 	policy *consent.Policy // parsed form of Policy
 	newest *consent.Policy // supplies the letter's sender and the notice texts
-	// lastSale is the date of the last sale as of the report's time. It may be derived from another
-	// attribute's date.
+	// lastSale is the date of the last sale as of the report's time. If none was stated, it may be
+	// the date of the event that set address_from_sale.
 	lastSale  *consent.Date
 	elsewhere []*consentv1.RecordedEvent // attribute events of linked ids
 	mayDiffer bool                       // the server is too old to report decisions for linked ids
 
 	guardianRefused bool // see hasGuardianRefusal
 
-	// byOtherOptOut is set if the denial was caused by an opt-out from a different marketing
-	// permission for the same address. Events doesn't include that opt-out, so history holds all of
-	// the id's events.
+	// byOtherOptOut is set if the permission is denied because the person opted out of another
+	// marketing permission for the same address. That opt-out isn't in Events, so history is then
+	// set to all of the id's events.
 	byOtherOptOut bool
 	history       []*consentv1.RecordedEvent
 }
@@ -125,8 +127,8 @@ func (t *Tenant) DecisionReport(
 	return report, nil
 }
 
-// setAnswer fills in the decision as evaluated with today's data. It also sets Then if a check at
-// the time returned a different reason.
+// setAnswer fills in the decision for r.At in hindsight, using all events known today. If a check
+// at r.At returned a different reason, it stores that answer in r.Then.
 func (r *DecisionReport) setAnswer(answer Answer, isLinked bool) {
 	today := answer.today()
 	r.Allowed = isAllowed(today.Usual)
@@ -168,8 +170,9 @@ func (r *DecisionReport) setGrounds(replay *replayer, today Answer) {
 		r.history = replay.subject.Events
 	}
 
-	// Several bases may fail for the same reason under different laws, so prefer the deciding
-	// basis. It may have no matching step if decideWithAge replaced the reason.
+	// Cite the law from the evaluation step with this reason. Several legal bases may fail for the
+	// same reason under different laws, so prefer the deciding basis. Fall back to another if it
+	// has no such step, which can happen when decideWithAge replaced the reason.
 	for _, step := range decision.explanation.Steps {
 		if !step.Matched || step.Reason != r.Reason {
 			continue
@@ -181,8 +184,9 @@ func (r *DecisionReport) setGrounds(replay *replayer, today Answer) {
 	}
 }
 
-// aboutPermission returns the events that cover a permission, including retracted events and
-// retained proofs, but not uses or links. Other permissions are removed from their scopes.
+// aboutPermission filters events to those that apply to permission, even if retracted or kept only
+// as evidence. It omits uses, links, unlinks and retractions. An event that lists several
+// permissions is narrowed to this one.
 func aboutPermission(
 	events []*consentv1.RecordedEvent, permission string,
 ) (list []*consentv1.RecordedEvent) {

@@ -182,7 +182,8 @@ func (t *Tenant) holdings(
 	return all, nil
 }
 
-// expectedAfter predicts the data that remains after an erasure written at stamp.
+// expectedAfter predicts the data that remains after an erasure. stamp is the time at which the
+// erasure is written.
 func (h storedData) expectedAfter(
 	erasure *consentv1.Event, stamp *timestamppb.Timestamp, p *consent.Policy,
 ) (left storedData) {
@@ -245,7 +246,8 @@ func (r *Receipt) keep(e *consentv1.RecordedEvent, p *consent.Policy) {
 }
 
 // isKeptByLaw reports whether an event proves a consent to marketing calls for which the policy
-// sets no retention period. If the permission is no longer in the policy, its channel name is used.
+// sets no retention period. A permission that is no longer in the policy counts if its channel is
+// named "phone".
 func isKeptByLaw(e *consentv1.Event, p *consent.Policy) bool {
 	return slices.ContainsFunc(e.GetScope().GetPermissions(), func(name string) bool {
 		if permission := p.Permission(name); permission != nil {

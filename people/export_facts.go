@@ -24,8 +24,9 @@ func hasUndatedFacts(e *consentv1.Event) bool {
 	return e.GetAttributes() != nil && (e.GetStamped() || e.GetUndated())
 }
 
-// withoutRepeatedFacts removes attribute values that this tenant ignores as replays of a retracted
-// or undone event. That event isn't exported, so the importing tenant would apply them.
+// withoutRepeatedFacts removes attribute values from an export if this tenant ignores them because
+// they repeat a retracted or undone event. That event isn't exported, so the importing tenant would
+// mistake the values for new ones, and apply them.
 func withoutRepeatedFacts(s *Subject, events []*consentv1.Event) []*consentv1.Event {
 	if !slices.ContainsFunc(events, hasUndatedFacts) {
 		return events
@@ -60,8 +61,9 @@ func hasSameValue(a, b protoreflect.Message, field protoreflect.FieldDescriptor)
 	return a.Has(field) == b.Has(field) && a.Get(field).Equal(b.Get(field))
 }
 
-// withoutLastValues clears field from the trailing undated events, working backward until it
-// reaches a dated event or the wanted value.
+// withoutLastValues returns a copy of events with the most recent values of one attribute removed.
+// It works backward, and stops at the first event that sets the attribute with a timestamp, or to
+// the same value as in the wanted message.
 func withoutLastValues(
 	events []*consentv1.Event, field protoreflect.FieldDescriptor, wanted protoreflect.Message,
 ) []*consentv1.Event {

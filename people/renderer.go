@@ -32,7 +32,7 @@ type AnswerText struct {
 	Allowed    bool
 	Partly     bool   // allowed only for a business, or for goods similar to those bought
 	Only       string // the limitation if Partly is set, such as "Only for similar goods"
-	Unclear    bool   // see PastDecision
+	Unclear    bool   // denied by stated age; the exact birth date could change that
 	Why        string
 	Hindsight  *AnswerText // the reevaluated decision, if it differs
 	Elsewhere  *AnswerText // a linked id's decision, if more permissive
@@ -42,7 +42,7 @@ type AnswerText struct {
 type EventText struct {
 	At, Text string
 	Details  []string
-	After    string // in letters: why a use wasn't allowed
+	After    string // why a recorded use wasn't allowed; only in texts for the person
 	Recorded string // when and by whom; empty in texts for the person
 }
 

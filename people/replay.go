@@ -41,7 +41,8 @@ type PastDecision struct {
 	record      consent.Record
 }
 
-// widest holds the most permissive check parameters: a business recipient and similar goods.
+// widest holds the most permissive check parameters: the recipient is a business, and the
+// advertised goods are similar to those they bought.
 var widest = consent.Question{SubjectType: consent.Business, SimilarGoods: true}
 
 // replayer evaluates past decisions for one id by replaying its history locally. Querying the
@@ -58,11 +59,11 @@ type replayer struct {
 
 	names    *consent.Names
 	policies []*consentv1.Policy       // all versions, newest first
-	bound    map[int64]*consent.Policy // keyed by version
+	bound    map[int64]*consent.Policy // policies bound to names, keyed by version
 
-	// elsewhere holds the linked ids' attribute events from the server's last explanation. linked
-	// holds the same events for folding, plus a guardian's refusal under any id that has a birth
-	// date.
+	// Both fields hold the linked ids' attribute events from the last Explain response: r.elsewhere
+	// as received, and r.linked converted for folding. r.linked also has the guardian's refusal of
+	// any id that has a birth date.
 	elsewhere []*consentv1.RecordedEvent
 	linked    []consent.Event
 }
@@ -118,8 +119,8 @@ func (r *replayer) versionAt(at consent.Time) (version *consentv1.Policy, isLate
 	return r.policies[0], true
 }
 
-// bind loads the policies in force at the given times, and interns the names in them and in the
-// events.
+// bind loads the policies in force at the given times, and binds them to one name table that also
+// covers the names in r.events.
 func (r *replayer) bind(ctx context.Context, t *Tenant, times ...consent.Time) error {
 	for _, at := range times {
 		version, _ := r.versionAt(at)
@@ -138,7 +139,8 @@ func (r *replayer) bind(ctx context.Context, t *Tenant, times ...consent.Time) e
 		}
 	}
 
-	// Update the policies with the names that were interned after they were bound.
+	// Later policies and the events may add to the name table, so give every policy the final
+	// table.
 	r.names = foldContext(r.names, r.events).Names
 	for number, policy := range r.bound {
 		r.bound[number] = policy.WithNames(nil, r.names)
@@ -163,8 +165,8 @@ func (t *Tenant) cachedPolicy(
 	return policy, nil
 }
 
-// decideWithAge is like decide, but reports age as the denial reason if an adult would have been
-// allowed. A regular check instead reports why the first legal basis failed.
+// decideWithAge is like decide, but reports age as the denial reason if the permission would have
+// been allowed for an adult. A regular check instead reports why the first legal basis failed.
 func (r *replayer) decideWithAge(
 	permission string, at consent.Time, q consent.Question,
 ) *PastDecision {
@@ -190,21 +192,21 @@ func (r *replayer) decideWithAge(
 	decision.Unclear = isAgeReason(decision.Reason) &&
 		r.older(1, true).decide(permission, at, q).Allowed
 
-	// Prevent reuse of this decision for later times. NextChange doesn't account for the
-	// alternative birth dates evaluated above.
+	// Expire the decision immediately, so that it isn't reused for a later time. Its NextChange
+	// doesn't account for the hypothetical birth dates tried above.
 	decision.next = at
 	return decision
 }
 
-// older returns a replayer for the same person with an earlier birth date: see bornEarlier.
+// older returns a copy of r with the person's birth dates moved back. See bornEarlier for the
+// arguments.
 func (r *replayer) older(years int, onlyStated bool) *replayer {
 	older := *r
 	older.events = bornEarlier(r.events, years, onlyStated)
 	older.linked = bornEarlier(r.linked, years, onlyStated)
 
-	// A guardian's refusal under a linked id expires based on that id's birth date. Remove the
-	// duplicate of the refusal from older.events, where it has no birth date and would never
-	// expire.
+	// A guardian's refusal under a linked id appears in both slices, and expires based on that id's
+	// birth date. Remove it from older.events, which lacks that date, or it would never expire.
 	older.events = slices.DeleteFunc(older.events, r.isLinkedRefusal)
 	return &older
 }
@@ -224,9 +226,9 @@ func isRefusal(e consent.Event) bool {
 // hasGuardianRefusal reports whether a guardian's latest decision on the permission is a refusal.
 // events must be sorted by time.
 //
-// Checks report the same reason for a guardian's refusal as for a child's unauthorized consent.
-// Letters must distinguish the two, because a refusal also applies to a person who is old enough to
-// consent.
+// Checks report the same reason whether a guardian has refused or just hasn't authorized a child's
+// consent. Letters to the person must distinguish the two, because a refusal applies even to
+// someone who is old enough to consent.
 func hasGuardianRefusal(events []consent.Event, permission string) bool {
 	for _, event := range slices.Backward(events) {
 		if event.Attributes.GuardianAuthorised != nil && event.Covers(permission) {
@@ -333,7 +335,7 @@ func (r *replayer) otherOptOut(decision *PastDecision, q consent.Question) *cons
 		return nil
 	}
 
-	// An opt-out from a different marketing permission doesn't affect a consent-based decision.
+	// If the legal basis is consent, opt-outs from other marketing permissions don't matter.
 	if decision.explanation.Decision.Basis == consent.BasisConsent {
 		return nil
 	}
@@ -366,8 +368,8 @@ func (r *replayer) recordAt(
 		}
 		history = append(history, use)
 
-		// Only the latest use matters, unless the permission is single-use, or the consent was
-		// dormant at the time of that use.
+		// Earlier uses matter only if the permission is single-use, or if the consent was already
+		// dormant at the time of this use.
 		if !rules.Once && !slices.Contains(use.Dormant, permission) {
 			break
 		}
@@ -483,7 +485,8 @@ func usesOf(subject *Subject) (uses []*consentv1.RecordedEvent, times []consent.
 	return uses, times
 }
 
-// decidedUse is a cached decision, with the event count and policy version that it depends on.
+// decidedUse caches the decision on a past use. It can be reused only for the same number of
+// preceding events and the same policy version.
 type decidedUse struct {
 	decision *PastDecision
 	events   int
@@ -517,8 +520,8 @@ func (r *replayer) reuse(last decidedUse, permission string, at consent.Time) *P
 	return &again
 }
 
-// decideUse evaluates whether a past use was allowed. If the id has links, it also queries the
-// server, because the linked ids' attributes aren't available locally.
+// decideUse evaluates whether a past use of the person's data was allowed. If the id is linked to
+// others, it may also query the server, because their attributes aren't available locally.
 func (t *Tenant) decideUse(
 	ctx context.Context, replay *replayer, permission string, at consent.Time,
 ) (*PastDecision, error) {
@@ -609,8 +612,8 @@ func (t *Tenant) answersAt(
 
 	for i := range answers {
 		if isLater {
-			// No policy existed at that time, so only the reevaluated decision is meaningful. Older
-			// servers return only that decision anyway.
+			// No policy existed at the requested time, so keep only the decision reevaluated under
+			// the newest policy. Older servers return only that one anyway.
 			answers[i] = answers[i].today()
 			answers[i].ByLaterRules = true
 		}
@@ -634,8 +637,9 @@ func (r *replayer) queryTime(at consent.Time) consent.Time {
 	return at
 }
 
-// markAge records whether a past denial was due to the person's age, and whether that is uncertain.
-// It does nothing if the local replay disagrees with the server's reason.
+// markAge annotates the server's answer with whether the denial was due to the person's age, and
+// whether the exact birth date could change it. It does nothing if the local evaluation yields a
+// different reason than the server's.
 func (r *replayer) markAge(answer *Answer, at consent.Time) {
 	reason := consent.Reason(answer.today().Widest.GetReason())
 	decision := r.decideWithAge(answer.Permission, at, widest)
@@ -648,8 +652,9 @@ func (r *replayer) markAge(answer *Answer, at consent.Time) {
 	}
 }
 
-// readLinkedFacts loads the deciding birth dates, countries and guardian refusals of linked ids
-// into the replayer. Only Explain returns them, because linked ids are stored as pseudonyms.
+// readLinkedFacts loads the linked ids' birth dates, countries and guardian refusals that affect
+// the decision. It gets them from Explain: linked ids are stored as pseudonyms, so their histories
+// can't be requested directly.
 func (t *Tenant) readLinkedFacts(
 	ctx context.Context, replay *replayer, question *consentv1.ExplainRequest,
 ) error {

@@ -42,7 +42,7 @@ func newTitles(w *Renderer) *titles {
 		return t
 	}
 
-	twins := map[string][]*consent.Permission{} // keyed by normalized plain title
+	twins := map[string][]*consent.Permission{} // permissions grouped by title, to find collisions
 	for i := range w.policy.Permissions {
 		p := &w.policy.Permissions[i]
 		t.purposes[p.Purpose] = t.purpose(p.Purpose)
@@ -87,8 +87,9 @@ func (t *titles) of(name string) string {
 	return plain
 }
 
-// mayBeShared reports whether the plain title of a name outside the policy could collide with
-// another title. It is conservative, because a history can contain arbitrary names.
+// mayBeShared reports whether plain, the unqualified title of a permission or purpose that the
+// policy doesn't declare, could collide with another title. It errs toward true, because a history
+// can contain arbitrary names.
 func (t *titles) mayBeShared(name, plain string) bool {
 	if t.taken[collapseWhitespace(plain)] {
 		return true

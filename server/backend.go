@@ -51,8 +51,8 @@ type Records interface {
 
 // LinkedRecords is a Records whose subjects can be linked. cluster.Node implements it.
 type LinkedRecords interface {
-	// OwnRecord returns a subject's record without the blocking events of linked ids, and the
-	// record that State.Record returns. Both are read from the same state.
+	// OwnRecord returns two versions of a subject's record, read from the same state. The first
+	// excludes the blocking events of linked ids. The second includes them, as State.Record does.
 	OwnRecord(
 		ctx context.Context, t *consent.Tenant, subject string,
 	) (own, served consent.Record, err error)
@@ -113,13 +113,13 @@ type Watching interface {
 	// (most) is exceeded. Given a zero position, it returns the newest position and all tenants.
 	//
 	// If nothing changed, Changes returns the same position. It may return ErrEpoch,
-	// ErrPositionGone, or ErrOverrun if the reader fell behind. The space buffer is reused for the
-	// subjects if it is large enough.
+	// ErrPositionGone, or ErrOverrun if the reader fell behind. The last argument is a buffer,
+	// which is reused for the changed subjects if it is large enough.
 	Changes(
 		after consent.Revision, most int, space []consent.ChangedSubject,
 	) (consent.Changes, error)
-	// Beyond returns a channel that is closed once there may be changes after index. A caller that
-	// stops waiting must call leave.
+	// Beyond returns a channel that is closed once there may be changes after index, and a function
+	// that the caller must call if it stops waiting.
 	Beyond(index uint64) (reached <-chan struct{}, leave func())
 	// Fill returns a copy of a subject's record as of a single log position, no older than atLeast.
 	// The id must be normalized.
@@ -151,7 +151,7 @@ type Discovery interface {
 type CacheState interface {
 	State
 	// Look returns a subject's record and the matching View, fetching the record on a cache miss.
-	// If the view's tenant isn't t, the policy has changed.
+	// If the View holds a different *Tenant than t, the policy has changed since t was looked up.
 	Look(
 		ctx context.Context, t *consent.Tenant, subject string,
 	) (consent.View, consent.Record, error)

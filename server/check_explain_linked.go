@@ -30,8 +30,9 @@ type linkedID struct {
 	record    consent.Record // includes the blocking events of the request's aliases
 }
 
-// readLinkedIDs loads the subject's linked ids into x, if requested. It takes the time to read at
-// (consent.MaxTime for the present) and the aliases' records at that time.
+// readLinkedIDs loads the records of the subject's linked ids into x, if the request asks for them.
+// It reads them as of the given time (consent.MaxTime for the present). The aliases' records must
+// be from the same time.
 func (s *permissionService) readLinkedIDs(
 	ctx context.Context, r *consentv1.ExplainRequest, at consent.Time, aliases []consent.Record,
 	x *explainer,

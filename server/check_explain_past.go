@@ -26,7 +26,7 @@ type PastRecords interface {
 type pastQuestion struct {
 	records        PastRecords
 	at             consent.Time
-	byNewestPolicy bool // set if the tenant had no policy at that time
+	byNewestPolicy bool // use the newest policy, because none existed at the queried time
 }
 
 // explainPast implements Explain for a past time.
@@ -172,7 +172,8 @@ func (s *permissionService) readPast(
 		appliedThen = nil // no event was in effect before the first policy
 	}
 	x.hindsight.setEvents(x.aliases, today[:p.N], appliedThen)
-	x.hindsight.history = nil // report only the events of other ids in hindsight
+	// The hindsight explanation lists only the events of the person's other ids.
+	x.hindsight.history = nil
 	return nil
 }
 

@@ -51,8 +51,9 @@ func (s *permissionService) foldSupposed(
 	ctx context.Context, tenant *consent.Tenant, subject string, record consent.Record,
 	supposed []consent.Event, now consent.Time,
 ) (consent.Record, error) {
-	// New names are interned only for this record. If the name table is full, a blocking event
-	// applies to every permission, and a consent to none.
+	// Add the names in the events' scopes to a temporary copy of the tenant's name table. If it is
+	// full, the fold fails closed: a blocking event applies to every permission, and a consent to
+	// none.
 	fold := consent.FoldContext{Tenant: tenant.Number, Names: tenant.Names, Index: record.Index()}
 	for i := range supposed {
 		if names, err := fold.Names.AddScope(supposed[i].Scope); err == nil {

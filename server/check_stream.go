@@ -46,7 +46,7 @@ type checkStream struct {
 	questions wire.Questions
 	answers   wire.Answers
 	blocked   []deferredQuestion // checks that need a goroutine each
-	misses    *missGroup         // checks that wait only for cache misses
+	misses    *missGroup         // checks that only wait for uncached records
 	subjects  [convert.MaxStreamQuestions]string
 
 	sendMu  sync.Mutex // gRPC permits one concurrent sender
@@ -148,7 +148,8 @@ func (s *checkStream) answerOrDefer(question *wire.StreamQuestion) {
 	s.setError(answer, err)
 }
 
-// tryDefer queues a check along with its reservation. It returns false if no slot is free.
+// tryDefer queues a check to be answered asynchronously, along with the capacity reserved for it.
+// It returns false if the stream already has too many deferred checks.
 func (s *checkStream) tryDefer(
 	question *wire.StreamQuestion, held auth.Reservation, isBatched bool,
 ) bool {

@@ -22,7 +22,7 @@ type clusterIdentity struct {
 	nodeID    string
 	instance  string // random; distinguishes processes with the same nodeID
 
-	named atomic.Pointer[namedCluster] // the last known values
+	named atomic.Pointer[namedCluster] // the last known cluster id and staleness bound
 }
 
 func newClusterIdentity(o Options) *clusterIdentity {

@@ -77,8 +77,8 @@ func (s *importSession) splitWriteGroups(
 	return append(steps, blockingRows, otherRows), nil
 }
 
-// mayOverrideRow reports whether an earlier row may belong to the same person as a blocking event,
-// but has a later timestamp. That happens if a person consents, and then unsubscribes through a
+// mayOverrideRow reports whether one of earlierRows is dated after the blocking event in sent, and
+// may belong to the same person. That happens if a person consents, and then unsubscribes through a
 // system whose clock is slow.
 func (s *importSession) mayOverrideRow(
 	ctx context.Context, t *writeTenant, sent *consent.SubjectEvent, earlierRows []importRow,
@@ -170,7 +170,8 @@ func (s *importSession) correctClockSkew(
 }
 
 // personOf returns the record of an event's subject, and the records of all ids that the event
-// applies to. For a linked id, RecordChange.Subject is set only if the id is in the given list.
+// applies to. A linked id is identified only by its pseudonym (RecordChange.Subject is empty),
+// unless the caller passes it in the named slice.
 func (s *importSession) personOf(
 	ctx context.Context, t *writeTenant, sent *consent.SubjectEvent,
 	named []string, buf *consent.Buffer,

@@ -225,7 +225,8 @@ func protoListedImport(listed consent.ListedImport, most int) *consentv1.ListedI
 func (s *recordService) previewUndo(
 	ctx context.Context, lister ImportLister, tenant string, r *consentv1.ListImportsRequest,
 ) (*consentv1.ListImportsResponse, error) {
-	// A sampler counts the subjects while it samples, so they needn't all be read twice.
+	// If the preview can use a sample, cap the subject count here. Sampling counts the subjects
+	// too, so they needn't all be read twice.
 	sampler, canSample := lister.(UndoSampler)
 	most := math.MaxInt - 1
 	if canSample {

@@ -13,7 +13,8 @@ import (
 // Package decoding checks the list lengths of large requests against these limits before decoding
 // them. The handlers enforce the exact limits.
 
-// Slack values: see listlimit.Limit. Each amounts to about a megabyte once decoded.
+// A slack is the number of elements beyond a list's limit that are still decoded, and left for the
+// handler to reject (see listlimit.Limit). Each amounts to about a megabyte once decoded.
 const (
 	callSlack = 1000 // for lists where exceeding the limit fails the whole call
 	rowSlack  = 5000 // for events in import rows

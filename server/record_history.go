@@ -99,7 +99,8 @@ func (s *recordService) retractionsOf(
 		named:        map[consent.EventID]*consent.RecordedEvent{},
 	}
 
-	// Matching needs only the subject's retractions and this page's events, not the whole history.
+	// To find which of the page's events were retracted, combine them with the subject's
+	// retractions. The rest of the history isn't needed.
 	for i := range events {
 		if event := &events[i].Event; event.Kind == consent.Retracted {
 			found.named[event.Retraction.Of] = nil

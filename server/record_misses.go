@@ -12,8 +12,9 @@ import (
 // missList collects the cache misses of a small list on a sidecar.
 //
 // The sidecar evaluates the cached subjects first, then fetches the remaining records in one round
-// trip and evaluates those. As on a replica, each record is at least as new as the list's view. The
-// batch holds on to the fetched records, so it doesn't matter whether the cache admits them.
+// trip and evaluates those. As on a replica, each record is at least as new as the consent.View
+// used for the list. The records field retains the fetched records, so it doesn't matter whether
+// the cache admits them.
 //
 // The fetch isn't retried. If a record arrives late or has changed, the whole list is proxied to a
 // replica.
@@ -68,7 +69,8 @@ func (m *missList) fetch(ctx context.Context, job *pacer.Loop) {
 	m.records.Fetch(ctx)
 }
 
-// refill replaces a block's subjects with the next fetched ones, and reports whether there are any.
+// refill empties b, and moves up to consent.BlockSize subjects from m into it. It returns false if
+// none were left.
 func (m *missList) refill(b *block) bool {
 	b.empty()
 	for len(m.subjects) > 0 && b.used < consent.BlockSize {

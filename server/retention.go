@@ -33,8 +33,8 @@ func (s *clusterService) PurgeTenant(
 	return response, rpcerror.Public(err)
 }
 
-// policyChecker is an optional interface of Policies. It validates a policy against the deletions
-// that retention has already made. cluster.Node implements it.
+// policyChecker is optionally implemented by Policies, as cluster.Node does. It checks whether a
+// new policy is still safe, given the expired records that were already deleted.
 type policyChecker interface {
 	CheckPolicy(tenant string, policy *consent.Policy, document []byte) error
 }

@@ -75,8 +75,8 @@ func (m *statusMapper) lossStatus() *status.Status {
 	case loss == nil:
 		return nil
 	case m.ready() != nil:
-		// This server is partitioned and may have missed the recovery, so the client should try
-		// another.
+		// This server is partitioned, and wouldn't know if the cluster has since recovered from the
+		// loss. Return a plain STALE, so that the client tries another server.
 		return rpcerror.Status(rpcerror.WithText(consent.ErrStale, loss.Error()))
 	default:
 		return rpcerror.Status(loss)

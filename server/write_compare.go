@@ -44,8 +44,9 @@ func (s *recordService) compare(
 	return protoComparison(&preview, policy, spellings)
 }
 
-// comparedIDs returns the normalized ids in the request's compared field, and a map from every
-// normalized id to its spelling in the request. ok is false if any id can't be checked.
+// comparedIDs returns the normalized ids from r.Compared. It also maps every normalized id in the
+// request back to the string that the caller sent. ok is false if any id would be invalid in a
+// check.
 func comparedIDs(
 	r *consentv1.WriteEventsRequest, tenant *consent.Tenant,
 ) (further []string, spellings map[string]string, ok bool) {

@@ -97,8 +97,8 @@ func completeWrite(
 		effects[position] = second.Effects[i]
 	}
 
-	// An event with both blocking and other attributes is part of both writes. Report it as applied
-	// if the first write applied it.
+	// An event whose attributes are only partly blocking is in both writes: the first, with the
+	// blocking events, and the remainder. Report it as applied if the first write applied it.
 	partEffects := first.Effects
 	for i := range w.Events {
 		if _, found := blocking.Part(w.Events[i].Event); !found {

@@ -80,7 +80,8 @@ func (s *recordService) redatedEvents(
 			return nil
 		}
 
-		// An adjusted timestamp is recent, so records without a recent event can be skipped.
+		// The store only moves timestamps to within MaxClockSkew of the write, so skip records
+		// without such a recent event.
 		record, err := s.State.Record(ctx, tenant, events[i].Subject, buf)
 		if err != nil || record.Newest() < result.Stamp-consent.MaxClockSkew {
 			continue
@@ -126,8 +127,8 @@ type firstBlocking struct {
 	changed uint64
 }
 
-// firstBlockingEvents returns the blocking events whose subjects may be unknown, skipping subjects
-// that appear earlier in the write. It must be called before the write.
+// firstBlockingEvents returns the candidates for an "unknown subject" warning: blocking events that
+// are the write's first mention of their subject. It must be called before the write.
 func (t *writeTenant) firstBlockingEvents(
 	ctx context.Context, events []consent.SubjectEvent,
 ) (list []firstBlocking) {

@@ -42,8 +42,8 @@ type changeLog struct {
 
 	// Record changes have sequence numbers. Change n is stored at ring[n%len(ring)].
 	ring  []recordChange
-	first uint64 // the number of the oldest change in the ring
-	next  uint64 // the number of the next change
+	first uint64 // sequence number of the oldest change in the ring
+	next  uint64 // sequence number of the next change to be added
 
 	tenants []tenantChange // the newest tenant changes, in order
 
@@ -110,7 +110,8 @@ func (c *changeLog) addToRing(entry []recordChange) {
 
 	if end := c.next + uint64(len(entry)); end > c.first+size {
 		c.first = end - size
-		// Advance base past the overwritten changes, so that subscribers can't silently miss them.
+		// Advance c.base past the overwritten changes, so that a subscriber that still needs them
+		// gets an error.
 		lastDropped := c.at(c.first - 1)
 		c.base = max(c.base, lastDropped.index)
 	}
@@ -134,7 +135,8 @@ func (c *changeLog) addTenants(entry []tenantChange) {
 		return
 	}
 
-	// Advance base, and drop all tenant changes up to it, which subscribers can no longer request.
+	// The log is now complete only after the last surplus change. Record that in c.base, and drop
+	// all tenant changes up to that index, which subscribers can no longer request.
 	c.base = max(c.base, c.tenants[surplus-1].index)
 	kept := len(c.tenantsAfter(c.base))
 	c.tenants = slices.Delete(c.tenants, 0, len(c.tenants)-kept)
@@ -176,8 +178,9 @@ func (c *changeLog) since(
 	case after.Epoch != now.Epoch:
 		return consent.Changes{}, consent.ErrEpoch
 	case after.Index < c.start:
-		// The position predates a restart, a snapshot or forgetBefore. This must be checked before
-		// ErrOverrun, which makes the server disconnect the subscriber as too slow.
+		// The subscriber's position predates the last reset of the change log, by a restart, a
+		// snapshot or forgetBefore. Test this first, because ErrOverrun would make the server
+		// disconnect the subscriber as too slow.
 		return consent.Changes{}, consent.ErrPositionGone
 	case after.Index < c.base:
 		return consent.Changes{}, consent.ErrOverrun
@@ -210,8 +213,9 @@ func (c *changeLog) since(
 	return changes, nil
 }
 
-// endOfWholeEntries returns the exclusive end of a batch that starts at change first, and contains
-// as many whole entries as fit into limit. More than limit changes must follow first.
+// endOfWholeEntries returns the exclusive end of a batch that starts at the given sequence number,
+// and holds as many whole log entries as fit into limit changes. The ring must hold more than limit
+// changes from that start.
 func (c *changeLog) endOfWholeEntries(first uint64, limit int) uint64 {
 	crossing := c.at(first + uint64(limit)).index // the first entry that doesn't fit
 	if end := c.firstAfter(crossing - 1); end != first {
@@ -264,8 +268,9 @@ func (s *Store) Fill(key Key) consent.FillResult {
 		return consent.FillResult{}
 	}
 
-	// Advance the position if the record comes from an entry whose head isn't published yet. An
-	// entry replaces each record only once, so the copy is valid at that entry's index.
+	// Records are published before the applied index, so this one may be newer than position. If
+	// so, use the index of the log entry that wrote it. That is exact, because an entry replaces
+	// each record only once.
 	position.Index = max(position.Index, record.Index())
 	return consent.FillResult{
 		Revision: position, Bucket: key.Bucket(), Record: record.ForDecisions(nil),

@@ -97,19 +97,21 @@ func (s *Store) recountChecksum(pace func()) bool {
 	return false
 }
 
-// checksumRecount gives a scan a consistent view of the record hashes as of its start. An entry
-// saves a record's hash before it replaces or deletes the record, so a scan that sees the change
-// also finds the old hash.
+// checksumRecount lets RecountChecksum see the record hashes as of the start of its scan, while
+// writes continue. A write saves a record's hash here before it replaces or deletes the record, so
+// a scan that sees the change also finds the old hash.
 type checksumRecount struct {
-	running sync.Mutex // held during a recount
-	mu      sync.Mutex // guards the contents of original
+	running sync.Mutex // serializes calls of RecountChecksum
+	mu      sync.Mutex // guards the contents of the map below
 
-	// original holds, per shard, the initial hash of each record that changed during the recount.
-	// It is nil at other times. Only the running recount assigns it, under Store.applying.
+	// original holds the old hash of each record that has changed since the scan began, by shard.
+	// It is nil if no scan is running. Only the scan assigns the field, while holding
+	// Store.applying.
 	original map[int]map[Key]uint64
 }
 
-// keep saves the hash of a record that is about to change. The caller holds Store.applying.
+// keep saves the hash of a record that is about to change, if a scan is running and hasn't saved
+// one yet. The caller holds Store.applying.
 func (r *checksumRecount) keep(key Key, hash uint64) {
 	if r.original == nil {
 		return
@@ -127,8 +129,8 @@ func (r *checksumRecount) keep(key Key, hash uint64) {
 	}
 }
 
-// originalSum returns a shard's sum as of the start of the recount. current holds the record hashes
-// read by the scan, and is modified in place.
+// originalSum returns the sum of a shard's record hashes as of the start of the scan. It takes the
+// hashes that the scan read, and overwrites those of changed records with their old values.
 func (r *checksumRecount) originalSum(shard int, current map[Key]uint64) (sum uint64) {
 	r.mu.Lock()
 	maps.Copy(current, r.original[shard])

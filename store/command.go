@@ -21,7 +21,8 @@ type Command struct {
 	Refold    *RefoldCommand
 	Import    *ImportCommand
 	Bound     *BoundCommand
-	// Retention is set only by the methods that take a Committer.
+	// Retention commands are created only by the store itself, which proposes them through a
+	// Committer.
 	Retention *retention.Command
 
 	// Rules is the rules version under which the command is applied.
@@ -62,7 +63,7 @@ type WriteCommand struct {
 	Tenant    string
 	RequestID consent.RequestID
 	Events    []KeyedEvent
-	Import    bool // an import: the events' own times are authoritative
+	Import    bool // the events are imported, so their timestamps are authoritative
 
 	// ImportNumber identifies an undoable import, or is 0. If it is set, Rows holds each event's
 	// row number in the imported list.
@@ -125,7 +126,8 @@ type PolicyCommand struct {
 
 	// ETag is an optional precondition: the expected current version, or consent.ETagNone.
 	ETag string
-	// Caller is set only in a decoded command. WithCaller adds it to the encoding.
+	// Caller identifies who submitted the policy. It is set by decoding, and ignored by
+	// EncodeCommand: use WithCaller to encode it.
 	Caller string
 	// Note is stored as consent.PolicyVersion.Note.
 	Note []byte
@@ -165,8 +167,9 @@ type BoundCommand struct {
 //
 //	kindVersioned | rules | length and version of the program that wrote it | command
 //
-// The first release can therefore apply the log until a command needs newer rules. Inside the
-// wrapper, a caller name may precede a write or, since SixthRules, a policy:
+// Other commands aren't wrapped, so the first release can apply the log until a command needs newer
+// rules. Inside the wrapper, the caller's name may precede a write or, since SixthRules, a policy
+// command:
 //
 //	kindNamed | length and name | write
 //
@@ -174,7 +177,7 @@ type BoundCommand struct {
 //
 //	kindNumbered | number | length and differences | write
 //
-// Since SixthRules, a note may precede a policy:
+// Since SixthRules, PolicyCommand.Note may precede a policy command:
 //
 //	kindNoted | length and note | policy
 //
@@ -190,7 +193,7 @@ const (
 	kindRefold    = 8
 	kindNamed     = 9
 	kindNumbered  = 10
-	kindUndo      = 11 // an ImportCommand
+	kindUndo      = 11 // encodes an ImportCommand
 	kindBound     = 12
 	kindNoted     = 13
 	kindRetention = 14
@@ -207,7 +210,7 @@ func EncodeCommand(c Command) []byte {
 	}
 	dst := make([]byte, 0, size)
 
-	// The first release can't read these headers.
+	// Omit the headers under FirstRules, because consentd's first release can't read them.
 	if c.Rules != consent.FirstRules {
 		dst = appendHeaders(dst, c.Rules, c.Writer, caller)
 		if c.Write != nil && c.Write.ImportNumber != 0 {
@@ -420,8 +423,9 @@ type commandHeaders struct {
 	rows         []byte // the encoded rows of the import's events
 }
 
-// decodeCommand decodes a command, and fails if it needs newer rules than known. A kind is accepted
-// only if the command's rules support it, so all releases accept the same commands.
+// decodeCommand decodes a command, and fails if its rules version exceeds the given one. It accepts
+// only the kinds that existed in the command's rules version, so that all releases accept the same
+// commands.
 func decodeCommand(text []byte, known consent.Rules) (decodedCommand, error) {
 	reader := readFields(text)
 	var headers commandHeaders
@@ -471,10 +475,10 @@ func decodeCommand(text []byte, known consent.Rules) (decodedCommand, error) {
 	return command, reader.Err
 }
 
-// read reads a command's headers and kind. A header that the command's rules don't support is
-// treated as the kind, which decodeCommand then rejects as unknown.
+// read reads a command's headers and kind. If the command's rules version doesn't support a header,
+// that header's first byte stays in h.kind, and decodeCommand rejects it as an unknown kind.
 func (h *commandHeaders) read(reader *fieldReader, known consent.Rules) {
-	// The first release doesn't support the version wrapper.
+	// Under FirstRules, behave like the first release, which doesn't recognize kindVersioned.
 	isWrapped := len(reader.Rest) > 0 && reader.Rest[0] == kindVersioned
 	if isWrapped && known > consent.FirstRules {
 		h.readWrapper(reader, known)
@@ -511,8 +515,8 @@ func (h *commandHeaders) readNote(reader *fieldReader) {
 	}
 }
 
-// readImport reads an import header, which holds a nonzero import number and the rows, and the
-// command kind after it, which must be kindImport.
+// readImport reads an import header: a nonzero import number and the events' row numbers. It also
+// reads the next kind byte, which must be kindImport.
 func (h *commandHeaders) readImport(reader *fieldReader) {
 	h.importNumber = reader.Uvarint()
 	h.rows = reader.Bytes()
@@ -525,8 +529,8 @@ func (h *commandHeaders) readImport(reader *fieldReader) {
 	}
 }
 
-// readWrapper reads a command's rules version and writer version. It sets the reader's error if the
-// rules are newer than known.
+// readWrapper reads the kindVersioned header: the rules version, and the version of consentd that
+// wrote the command. It sets the reader's error if the rules version exceeds the given one.
 func (h *commandHeaders) readWrapper(reader *fieldReader, known consent.Rules) {
 	reader.Byte() // kindVersioned
 	number := reader.Uvarint()
@@ -541,7 +545,7 @@ func (h *commandHeaders) readWrapper(reader *fieldReader, known consent.Rules) {
 		item := fmt.Sprintf("a command with rules version %d", number)
 		reader.Fail(&newerVersionError{item, h.writer})
 	case h.rules == consent.FirstRules:
-		// Commands under FirstRules are never wrapped.
+		// A FirstRules command never has a version header, so this one is malformed.
 		reader.Fail(errors.New("missing rules version in command header"))
 	}
 }
@@ -589,7 +593,8 @@ func decodeWrite(reader *fieldReader, headers *commandHeaders) (*WriteCommand, p
 	return write, payload
 }
 
-// decodeRows decodes the rows of an import's events, and reports whether there are exactly count.
+// decodeRows decodes the delta-encoded row numbers of an import's events. It reports whether text
+// holds exactly count numbers.
 func decodeRows(text []byte, count int) (rows []uint64, match bool) {
 	reader := readFields(text)
 	rows = make([]uint64, count)

@@ -102,7 +102,7 @@ func CheckDatabaseFormat(fs vfs.FS, dir string) error {
 		return fmt.Errorf("%s: %w", dir, err)
 	}
 
-	// If the marker has no number, pebble.Open reports the problem.
+	// Ignore a format version that doesn't parse. pebble.Open reports that problem.
 	oldest, newest := uint64(pebble.FormatMinSupported), uint64(pebble.FormatNewest)
 	format, err := strconv.ParseUint(marker, 10, 32)
 	if err == nil && (format < oldest || format > newest) {

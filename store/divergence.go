@@ -91,18 +91,20 @@ func (s *Store) SetAgreement(agreement Agreement) error {
 func markDeviating(txn *entryTxn) {
 	txn.agreement = max(txn.agreement, Deviating)
 
-	// A pending restore also applies these writes, so it no longer guarantees identical states.
+	// A restore in progress applies these commands to the restored state too, so finishing it no
+	// longer guarantees that all replicas have the same state.
 	if restore := txn.state.pendingRestore; restore != nil {
 		restore.resolvesDivergence = false
 	}
 }
 
-// ReplacedSnapshot returns the state as it was at the first step of a pending restore. A restore
-// that sends this snapshot as its stream loses no write. ReplacedSnapshot must be called before the
-// stream is complete. It returns ErrRestoreEnded if no restore of the epoch is pending.
+// ReplacedSnapshot returns the state that a pending restore will replace, as of the restore's first
+// step. Using this snapshot as the data to restore loses no write. ReplacedSnapshot must be called
+// before the restore has received all its data. It returns ErrRestoreEnded if no restore of the
+// epoch is pending.
 //
-// Snapshot can't be used instead: if one restore directly follows another, its result lacks the
-// opt-outs that were written during the first restore.
+// Store.Snapshot can't be used instead: if one restore directly follows another, that snapshot
+// lacks the opt-outs that were written during the first restore.
 func (s *Store) ReplacedSnapshot(epoch uint64) (*Snapshot, error) {
 	s.applying.Lock()
 	defer s.applying.Unlock()

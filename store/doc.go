@@ -142,8 +142,9 @@
 //  3. An id's own record equals the fold of its entire history.
 //  4. A command applies completely or not at all. Its result depends only on the state and the
 //     command.
-//  5. Stamps increase with every entry. An event without a timestamp sorts after the newest event
-//     of its id, so a withdrawal wins over a consent from a clock that was ahead.
+//  5. Each entry's timestamp is later than the previous one's. An event without a timestamp sorts
+//     after the newest event of its id, so a withdrawal wins over a consent from a clock that was
+//     ahead.
 //  6. No request is executed twice. Request ids expire by their embedded time, and expired ids are
 //     rejected.
 //  7. Within an epoch, tenant numbers and name numbers are never reassigned. An epoch is never
@@ -158,8 +159,9 @@
 //     result of [consent.LinkedID.Served] must add a rules version.
 //  12. The ledger stores an id's links if and only if its served record is marked as linked, or as
 //     sharing blocking events with former links.
-//  13. An undo removes an event only if the event has recordings, and all of them are undone. If an
-//     event exceeds the recording limit, an undo keeps a blocking event, and may remove a consent.
+//  13. Undoing an import removes an event only if the ledger lists the writes that sent it, and all
+//     of them are undone. If there were too many writes to list, an undo keeps a blocking event,
+//     and may remove a consent.
 //  14. Summaries and cached histories never affect a result. Results depend only on the
 //     entry and the ledger.
 //  15. A blocking event is never rejected, unless its tenant is being purged. If its names don't

@@ -14,7 +14,7 @@ type eventArena struct {
 	events []consent.Event // backs the event pointers in stored
 
 	decoder    consent.EventDecoder
-	recordings []recording // backs the recordings in stored
+	recordings []recording // backing array for each stored[i].recordings
 	caller     string      // last caller name, reused to avoid an allocation
 }
 
@@ -50,8 +50,8 @@ func (a *eventArena) add(key, value []byte) (*storedEvent, error) {
 	return added, reader.valueError("the event", key)
 }
 
-// decodeRecordings is like storedEvent.decodeRecordings, but doesn't allocate for a single
-// recording.
+// decodeRecordings decodes the metadata of the writes that sent e. Unlike
+// storedEvent.decodeRecordings, it doesn't allocate for an event that was imported just once.
 func (a *eventArena) decodeRecordings(e *storedEvent, header eventHeader) error {
 	in := readFields(header.recordings)
 	first := recording{

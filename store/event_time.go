@@ -46,15 +46,15 @@ func (d *eventDater) date(names *consent.Names) {
 	}
 }
 
-// setTime ensures that the event has a valid timestamp. A missing timestamp is set later than all
-// events recorded for the subject's group before this entry.
+// setTime ensures that the event has a valid timestamp. An event without one is placed after all
+// events that earlier log entries recorded for the subject and its linked ids.
 func (d *eventDater) setTime() {
 	txn, s, event := d.txn, d.subject, d.event
 	now := txn.now
 
-	// Assign a time after the group's newest event, because a fast clock may have stamped events
-	// ahead of the cluster time. Entries without a cluster time skip this: they use their stamp,
-	// which is already later than all events.
+	// Pick a time after the newest event of the subject and its linked ids, which a fast clock may
+	// have dated ahead of the cluster time. This isn't needed if the log entry carries no cluster
+	// time: txn.now is then the entry's own timestamp, which is later than all events.
 	if txn.clocked && (event.OccurredAt < consent.MinTime || event.OccurredAt > now) {
 		event.OccurredAt = 0
 		now = max(now, s.before.Newest()+1)
@@ -90,21 +90,22 @@ func (d *eventDater) correctSlowClock(names *consent.Names) {
 // needsLaterTime reports whether a blocking event without a timestamp must be moved after another
 // blocking event of this entry with the same time.
 //
-// Identical events must be separated, because they would share an event id and one retraction would
-// cancel both. In a long history, distinct events are separated too, because an event that sorts
-// last can be folded without reading the history.
+// Identical events need different times, because they would otherwise share an event id, and one
+// retraction would cancel both. In a long history, distinct events get different times too, as an
+// optimization: an event that sorts last can be applied without rereading the history.
 func (d *eventDater) needsLaterTime() bool {
 	s, event := d.subject, d.event
 
-	// Estimate the cost of refolding. Each event of this entry counts tenfold, because it may
-	// trigger its own refold. Count the stored events only if they can affect the decision.
+	// Estimate the cost of rebuilding the record from its history. Each event in this log entry
+	// counts tenfold, because each may trigger a rebuild. Skip counting the stored events if the
+	// threshold is already reached, or the entry has no other events for the subject.
 	weight := 10 * len(s.changes)
 	if weight > 0 && weight < countedFrom {
 		weight += d.txn.countEvents(d.key, countedFrom)
 	}
 
-	// Folding an undated event reads the history regardless of its timestamp, so moving it would
-	// save nothing.
+	// An event with Undated set requires reading the history even if it sorts last, so a later time
+	// would save nothing.
 	followsAny := !event.Undated && weight >= countedFrom
 
 	return slices.ContainsFunc(s.changes, func(change eventChange) bool {
@@ -118,17 +119,19 @@ func (d *eventDater) needsLaterTime() bool {
 	})
 }
 
-// dateReplay sets Stamped on an event that was sent without a timestamp. It also backdates a replay
-// whose original can't be identified from the subject's own history.
+// dateReplay sets Event.Stamped if the event was sent without a timestamp. It also backdates
+// replays that the subject's own history doesn't reveal: those of a future-dated event, and those
+// of an event under a linked id.
 //
-// It reports whether events with the same evidence now apply from an earlier time.
+// It reports whether it found and stored an earlier time from a linked id. That time also applies
+// to the subject's other events with the same evidence.
 func (d *eventDater) dateReplay() (isEarlier bool) {
 	txn, key, s, event := d.txn, d.key, d.subject, d.event
 	event.Stamped = event.Stamped || d.sentAt == 0
 
-	// Check whether the event was first sent while its explicit timestamp was still in the future.
-	// This matters only for events that may grant a permission, and so override an opt-out. The
-	// earliest releases didn't check: see recordsReplays.
+	// The event may be a replay of one whose timestamp was in the future when it first arrived.
+	// This matters only if it can grant a permission, and so override an opt-out. The earliest
+	// releases didn't check for this: see recordsReplays.
 	if !event.Stamped && event.MayAllow() && !recordsReplays(txn.rules) {
 		d.dateReplayOfFutureEvent()
 	}
@@ -145,8 +148,9 @@ func (d *eventDater) dateReplay() (isEarlier bool) {
 		first := d.earliestInGroup(&submission)
 		noted := txn.erasedAt(key, s)(&submission)
 
-		// The earlier time is stored under a hash, like erased evidence, so later folds find it.
-		// Nothing changes if the same or an earlier time is already stored.
+		// Store the earlier time under a hash of the evidence, as is done for erased events, so
+		// that it is found whenever the record is rebuilt. Keep a stored time that is at least as
+		// early.
 		if first < submission.OccurredAt && (noted == 0 || first < noted) {
 			s.keepEvidence(txn.state.pseudonyms.hashForm(key, &submission), first, txn.recordedAt)
 			isEarlier = true
@@ -161,15 +165,16 @@ func (d *eventDater) dateReplay() (isEarlier bool) {
 func (d *eventDater) dateReplayOfFutureEvent() {
 	txn, key, s, event := d.txn, d.key, d.subject, d.event
 
-	// Build a synthetic reference from the event's id under its original timestamp. The prefix is
-	// invalid UTF-8, so it can't collide with a caller's reference.
+	// Stored times are looked up by evidence, so build a synthetic reference from the id of the
+	// event as the caller sent it. The prefix is invalid UTF-8, so it can't collide with a caller's
+	// reference.
 	asSent := *event
 	asSent.OccurredAt = d.sentAt
 	id := asSent.ID()
 	asSent.Evidence.Reference = "\xff" + string(id[:])
 
-	// Give a replay the time that was stored for its original. A time needs storing only if the
-	// original's timestamp was replaced, because otherwise a replay already matches it.
+	// If a time is stored for this event, it is a replay, and gets that time. Otherwise store its
+	// time for future replays, but only if it differs from the one that the caller sent.
 	if first := txn.erasedAt(key, s)(&asSent); first != 0 {
 		event.OccurredAt = first
 		event.Stamped = true
@@ -179,13 +184,13 @@ func (d *eventDater) dateReplayOfFutureEvent() {
 	}
 }
 
-// earliestInGroup returns the earliest time of a submission across the other ids of the subject's
-// group, or the submission's own time if that is earlier.
+// earliestInGroup returns the earliest time that the same event has under any of the subject's
+// linked ids, or the event's own time if that is earlier.
 func (d *eventDater) earliestInGroup(event *consent.Event) consent.Time {
 	txn, s := d.txn, d.subject
 
-	// Don't search histories for the originals of consents and confirmations. Their replays are
-	// backdated when the served record is merged: see consent.LinkedID.Served.
+	// Skip the history search for consents and confirmations. Their replays are backdated later,
+	// when the linked ids' records are merged: see consent.LinkedID.Served.
 	needsHistory := event.Kind != consent.Granted && event.Kind != consent.Confirmed
 
 	first := event.OccurredAt

@@ -16,9 +16,9 @@ import (
 // keeps a keyed hash of its evidence, with its time. The hash reveals nothing without the cluster's
 // secret key, and can only be used to recognize the same evidence.
 //
-// The same key space stores two other timestamps that a fold needs and the history lacks: the time
-// of an original under a linked id (linked_replays.go), and the time assigned to a future-dated
-// event (event_time.go).
+// The same key space stores two other times that are needed to build a record, but aren't in its
+// history: when a replayed event was first sent under a linked id (linked_replays.go), and the time
+// assigned to a future-dated event (event_time.go).
 
 func evidenceKey(subject, evidence Key) []byte {
 	return appendKey(appendKey([]byte{prefixEvidence}, subject), evidence)
@@ -28,10 +28,11 @@ func evidenceKey(subject, evidence Key) []byte {
 // a subject, which begins with the length of the tenant's name.
 const evidenceText = "consentd evidence, version 1"
 
-// formText is the domain separator of submission hashes, which cover permission and reference.
+// formText is the domain separator for hashForm.
 const formText = "consentd evidence, version 2"
 
-// hashForm returns the keyed hash of a submission: see consent.Event.SplitByPermission.
+// hashForm returns the keyed hash of an event's subject, kind, permission and reference. An event
+// with several permissions must be split first: see consent.Event.SplitByPermission.
 func (p Pseudonymizer) hashForm(subject Key, e *consent.Event) Key {
 	var buf [usualIDBytes]byte
 	text := append(appendKey(append(buf[:0], formText...), subject), byte(e.Kind))
@@ -68,23 +69,25 @@ func (txn *entryTxn) erasedAt(subject Key, s *pendingSubject) func(*consent.Even
 	}
 }
 
-// firstErased returns the earliest time of an erased event, using timeOf to look up hashes. It
-// tries two hashes, because early releases hashed the evidence instead of the submission. Those
-// hashes can't be migrated, because their events are gone.
+// firstErased returns the earliest time of an erased copy of event, using timeOf to look up hashes.
+// It tries both hashForm and hashEvidence, which early releases used. The old hashes can't be
+// migrated, because their events are gone.
 func (p Pseudonymizer) firstErased(
 	subject Key, event *consent.Event, timeOf func(hash Key) consent.Time,
 ) consent.Time {
 	return earliest(timeOf(p.hashForm(subject, event)), timeOf(p.hashEvidence(subject, event)))
 }
 
-// erasedForms returns the function for consent.FoldContext.ErasedForms.
+// erasedForms implements consent.FoldContext.ErasedForms: the returned function lists the 16-bit
+// hashes of the subject's erased consents, each with its earliest time.
 func (txn *entryTxn) erasedForms(subject Key, s *pendingSubject) func() []consent.ErasedForm {
 	return func() []consent.ErasedForm {
 		if len(s.newHashes) == 0 && !txn.hasHashes(subject, s) {
 			return nil
 		}
 
-		// Scan only the formEvidence keys, which sort before the subject's other hashes.
+		// Scan only the 16-bit hashes. Their keys start with a zero word (see formEvidence), so
+		// they sort before the subject's full hashes.
 		firsts := map[Key]consent.Time{}
 		prefix := appendKey([]byte{prefixEvidence}, subject)
 		end := evidenceKey(subject, Key{1})
@@ -206,8 +209,8 @@ func eraseEvidence(
 	keepHashes(txn, subject, s, event, why, txn.recordedAt)
 }
 
-// keepSubmissionHashes stores the hashes of a removed event's submissions, for replay detection. It
-// never overwrites an earlier timestamp.
+// keepSubmissionHashes stores hashes of a removed event, for each of its permissions, so that
+// replays of it can be detected. It never overwrites an earlier timestamp.
 func keepSubmissionHashes(
 	txn *entryTxn, subject Key, s *pendingSubject, event *consent.Event, recorded consent.Time,
 ) {
@@ -227,8 +230,8 @@ func keepSubmissionHashes(
 		if first := txn.erasedAt(subject, s)(&submission); first == 0 || first > at {
 			s.keepEvidence(txn.state.pseudonyms.hashForm(subject, &submission), at, recorded)
 		} else {
-			// The submission replays an earlier one, possibly under a linked id. Use the original's
-			// time for the form hash below.
+			// The same event was already sent earlier, possibly under a linked id. Store that
+			// earlier time with the 16-bit hash below.
 			at = first
 		}
 
@@ -254,7 +257,7 @@ func keepSubmissionHashes(
 // when the store recorded it.
 type evidenceTime struct{ first, recorded consent.Time }
 
-// firstTime returns the most recently recorded evidenceTime.first, or 0 if times is empty.
+// firstTime returns the event time from the newest element of times, or 0 if there is none.
 func firstTime(times []evidenceTime) consent.Time {
 	if len(times) == 0 {
 		return 0

@@ -7,19 +7,19 @@ import (
 	"github.com/consentd/consentd/consent"
 )
 
-// Each late event refolds its id's history, so a three-year backfill would refold it a thousand
-// times. Instead, a write adds all backdated events of such an id, and folds the history once. The
-// other events are then folded individually, because their times may depend on the record, as in
-// clock skew correction.
+// An out-of-order event forces a refold: the id's record is rebuilt from its whole history. A
+// three-year backfill would cause a thousand refolds. Instead, a write adds all backdated events of
+// such an id, and refolds once. The write's other events are then applied individually, because
+// their times may depend on the record, as in clock skew correction.
 //
 // Small batches and short histories are also folded event by event, because only that shows exactly
 // which event changed the record. The choice depends only on the write and the ledger, so it is the
 // same on all replicas.
 
 const (
-	// minLateEventsToBatch is the number of out-of-order events at which folding switches to a
-	// batch. In-order events don't count, because they need no refold if the history can be
-	// summarized.
+	// minLateEventsToBatch is the number of out-of-order events for one id at which a write applies
+	// them as a batch. In-order events don't count, because a summary of the history, if there is
+	// one, is enough to apply them.
 	minLateEventsToBatch = 3
 	// maxUnbatchedEvents is the number of backdated events above which even in-order events are
 	// batched.
@@ -28,8 +28,8 @@ const (
 	maxShortHistory = 64
 )
 
-// isOldEvent reports whether an event can be folded in a batch. It must be old enough that its
-// timestamp doesn't depend on the record.
+// isOldEvent reports whether an event can be applied as part of a batch. It must be too old for
+// clock skew correction, which would make its timestamp depend on the record.
 func isOldEvent(event *consent.Event, now consent.Time) bool {
 	hasOldTime := event.OccurredAt >= consent.MinTime &&
 		event.OccurredAt < now-2*consent.MaxClockSkew
@@ -51,8 +51,9 @@ func (w *WriteCommand) oldEvents(now consent.Time) map[Key][]int {
 	return positions
 }
 
-// foldOldEvents folds the old events (see isOldEvent) and retractions of each subject that has many
-// old events, and sets their effects. The effects of all other events stay zero.
+// foldOldEvents applies the backdated events (see isOldEvent) of each subject that has enough of
+// them for a batch, along with that subject's retractions. It stores event i's result in
+// effects[i], and leaves the other elements zero.
 func (w *eventWriter) foldOldEvents(folds []eventFold, effects []consent.Effect) {
 	txn, events := w.txn, w.write.Events
 	bySubject := w.write.oldEvents(txn.now)
@@ -63,7 +64,8 @@ func (w *eventWriter) foldOldEvents(folds []eventFold, effects []consent.Effect)
 			continue
 		}
 
-		// Fold retractions first, because they may cancel an erasure that covers the old events.
+		// Apply retractions first, because they may undo an erasure that would discard the
+		// backdated events.
 		for j := range folds {
 			if f := &folds[j]; f.key == events[i].Key && f.event().Kind == consent.Retracted {
 				effects[j] = w.fold(f)
@@ -88,7 +90,8 @@ func (w *eventWriter) isBackfill(positions []int) bool {
 		return false
 	}
 
-	// Don't batch for a very long history. Its summary and the leader's dry run limit the cost.
+	// Don't batch for a very long history. There, the cost is already limited by the history's
+	// cached summary, and by the leader's dry run of the command.
 	length := s.run.read
 	if !s.loaded && len(s.before) > 0 {
 		length = txn.countEvents(key, MaxUntestedEvents)
@@ -100,7 +103,8 @@ func (w *eventWriter) isBackfill(positions []int) bool {
 		return true
 	}
 
-	// Ignore links: a summary can handle an event that is late only relative to a link.
+	// Count again, ignoring the history's link events. An event that is out of order only relative
+	// to a link can be applied from the history's summary.
 	var newest consent.Time
 	isOther := func(kind consent.EventKind) bool { return kind != consent.Linked }
 	txn.eachEventAfterChanges(key, consent.MinTime, isOther, func(stored *storedEvent) bool {
@@ -110,8 +114,8 @@ func (w *eventWriter) isBackfill(positions []int) bool {
 	return w.write.countLate(positions, newest) >= minLateEventsToBatch
 }
 
-// countLate counts the out-of-order events at the given positions: those dated at or before newest,
-// or before a preceding event.
+// countLate counts the out-of-order events among the given indexes of w.Events. An event is out of
+// order if OccurredAt <= newest, or if it is older than one listed before it.
 func (w *WriteCommand) countLate(positions []int, newest consent.Time) (late int) {
 	inOrderFrom := newest + 1
 	for _, i := range positions {
@@ -124,7 +128,7 @@ func (w *WriteCommand) countLate(positions []int, newest consent.Time) (late int
 	return late
 }
 
-// backfill holds one subject's backdated events in a write.
+// backfill holds the backdated events that a write applies to one subject as a batch.
 type backfill struct {
 	writer *eventWriter
 	key    Key
@@ -159,18 +163,22 @@ func (b *backfill) fold(effects []consent.Effect) {
 		effects[folds[i].position] = outcomes[i].Effect
 	}
 
-	// Refold if the rules changed or hashes were added: even a dropped event may backdate others.
+	// Store the events. Then rebuild the record if it was built under older rules, or if evidence
+	// hashes were added: even the hash of a dropped event can reveal other events as replays, which
+	// backdates them.
 	b.record(s, outcomes)
 	if hadOlderRules || len(s.newHashes) > 0 {
 		s.refold(txn.plainEvents(s.history), foldCtx)
 	}
 }
 
-// record stores the events that the fold kept, and treats the dropped ones as dropEvent does.
+// record stores the events whose outcome has Keep set. The others are redundant replays or covered
+// by an erasure, and are handled as in dropEvent.
 func (b *backfill) record(s *pendingSubject, outcomes []consent.LateOutcome) {
 	txn, key, folds := b.writer.txn, b.key, b.folds
 
-	// inHistory maps FoldTogether's event indexes to indexes in s.history, or -1 if dropped.
+	// FoldTogether numbers the old history first, and then the new events. inHistory maps those
+	// numbers to indexes in s.history, or to -1 for an event that isn't stored.
 	inHistory := make([]int, len(s.history), len(s.history)+len(folds))
 	for i := range inHistory {
 		inHistory[i] = i
@@ -203,8 +211,9 @@ func (b *backfill) record(s *pendingSubject, outcomes []consent.LateOutcome) {
 	}
 }
 
-// markDormantUses records in each new use which consents were dormant at its time. That requires
-// the record as of that time, so the history and the new events are folded in order.
+// markDormantUses annotates each new Used event with the consents that had already lapsed from
+// disuse (DormantAfter) when it occurred. That requires the record as of that time, so the history
+// and the new events are applied in time order.
 func (b *backfill) markDormantUses(history []consent.Event, foldCtx consent.FoldContext) {
 	policy := b.writer.tenant.Policy
 	canBeDormant := func(name string) bool {
@@ -244,7 +253,8 @@ func (b *backfill) markDormantUses(history []consent.Event, foldCtx consent.Fold
 			*event = event.WithDormant(policy, record)
 		}
 		for _, part := range event.SplitByPermission() {
-			// A replay applies at its original's time, so it doesn't reactivate a consent.
+			// Skip a replayed consent. It counts from when it was first sent, so it doesn't
+			// reactivate a dormant consent.
 			if part.Kind == consent.Granted {
 				form := [2]string{part.FormPermission(), part.Evidence.Reference}
 				if isSent[form] && part.MayBeReplay() {

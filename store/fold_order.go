@@ -35,9 +35,9 @@ func (w *eventWriter) foldEvents(linkExists []bool) []consent.Effect {
 		txn.ordinal++
 	}
 
-	// Two kinds of writes aren't reordered. A restore must reproduce each event as recorded. An
-	// outdated command must get the timestamps that its release assigned, and foldOldReplay has to
-	// see each of its events.
+	// Two kinds of writes aren't reordered. A restore must reproduce each event as recorded. A
+	// command from a release older than consent.OldestRules must get the timestamps that this
+	// release assigned, and foldOldReplay has to see each of its events.
 	if !txn.isOutdated() && !w.write.isRestored() {
 		w.foldOldEvents(folds, effects)
 		putConsentsFirst(folds)
@@ -97,7 +97,8 @@ func canReorderWith(earlier []eventFold, next *eventFold) bool {
 	})
 }
 
-// reorderRank is 1 for a valid consent, 2 for a refusal or a withdrawal, and 0 for any other event.
+// reorderRank returns the sort key for putConsentsFirst: 1 for a valid consent, 2 for a refusal or
+// a withdrawal, and 0 for any other event.
 func reorderRank(event *consent.Event) int {
 	switch {
 	case event.Kind == consent.Granted && !event.IsDenial():

@@ -18,7 +18,7 @@ type chunkReader struct {
 
 	subject  Key
 	events   []storedEvent // the current chunk
-	deciding []storedEvent // context from contextEvents; nil in the first chunk
+	deciding []storedEvent // cached result of contextEvents; nil during the first chunk
 }
 
 // add appends the ledger's next event, unless it is only retained as evidence.
@@ -40,8 +40,9 @@ func (r *chunkReader) add(key, value []byte) error {
 	return err
 }
 
-// endsChunkBefore reports whether the chunk is full. Events with the same timestamp stay together.
-// The limit grows with len(r.deciding), because that context is repeated in each chunk.
+// endsChunkBefore reports whether an event at time next must start a new chunk. Events with the
+// same timestamp stay together. Every chunk is emitted with the events from contextEvents, so the
+// size limit grows with their number.
 func (r *chunkReader) endsChunkBefore(next consent.Time) bool {
 	n := len(r.events)
 	return n >= r.long+len(r.deciding) && r.events[n-1].at < next
@@ -58,7 +59,8 @@ func (r *chunkReader) flushPart() (err error) {
 	return r.flush()
 }
 
-// flush emits the current chunk, surrounded by the earlier and later deciding events.
+// flush passes the current chunk to r.handle, along with the events from contextEvents that precede
+// and follow it.
 func (r *chunkReader) flush() error {
 	n := len(r.events)
 	if n == 0 {
@@ -81,8 +83,9 @@ func (r *chunkReader) flush() error {
 	return r.handle(r.subject, history, before, before+n)
 }
 
-// contextEvents returns the context that a restore or an erasure needs to decide which of a
-// subject's events to keep (see consent.Survivors and consent.ErasureEffects):
+// contextEvents returns the events that must accompany every chunk of a history, because a restore
+// or an erasure consults them to decide which other events to keep (see consent.Survivors and
+// consent.ErasureEffects):
 //
 //   - Attributes: a guardian's authorizations are kept along with a refusal, and a true value
 //     along with the false value that follows it.

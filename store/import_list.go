@@ -131,7 +131,8 @@ func importedSubjects(
 		row, _ := binary.Uvarint(value)
 		subject := ImportedSubject{decodeKey(key[len(prefix):]), row}
 
-		// Another event of the same subject only updates the row, even if the page is full.
+		// A further event of the previous subject only updates its row number. It adds no result,
+		// so handle it before checking the limit.
 		if last := len(subjects) - 1; last >= 0 && subjects[last].Key == subject.Key {
 			subjects[last].Row = max(subjects[last].Row, row)
 			return nil

@@ -16,10 +16,10 @@ import (
 type Contents struct {
 	Index uint64
 	Epoch uint64
-	// KeyCheck is the check value of the pseudonym key. It is valid only if Keyed is set.
+	// KeyCheck is a fingerprint of the pseudonym key. It is valid only if Keyed is set.
 	KeyCheck [16]byte
 	Keyed    bool
-	Stamp    consent.Time // the stamp of the newest entry
+	Stamp    consent.Time // timestamp of the newest log entry
 
 	Tenants  []TenantContents // the tenants, sorted by name
 	Subjects int
@@ -88,8 +88,8 @@ type inspector struct {
 	// recordTenants is the set of tenants referenced by the records read so far.
 	recordTenants map[uint32]struct{}
 
-	// linked is the XOR of the pseudonyms of linked subjects, included once for the served record
-	// and once for the own record. It is zero if each subject has both records.
+	// linked verifies that every record with links has a prefixLinks pair, and vice versa. Each of
+	// the two XORs the subject's pseudonym into it, so it ends up zero if none is missing.
 	linked Key
 }
 
@@ -104,8 +104,9 @@ func newInspector(rules consent.RuleSet) (*inspector, error) {
 	return &inspector{ledger: inMemory, recordTenants: map[uint32]struct{}{}, rules: rules}, nil
 }
 
-// add verifies one pair, and adds it to the contents. A key type or field that newer rules
-// introduced raises Contents.Rules, because older releases can't read it.
+// add verifies one key-value pair, and accounts for it in i.contents. If the pair uses a key type
+// or field from a newer rules version, it raises Contents.Rules, because older releases can't read
+// it.
 func (i *inspector) add(key, value []byte) error {
 	switch key[0] {
 	case prefixEvent:
@@ -168,7 +169,8 @@ func (i *inspector) addEvent(key, value []byte) (err error) {
 	return nil
 }
 
-// addLinks verifies a links value, which holds a subject's links and its own record.
+// addLinks verifies a prefixLinks pair. It holds a subject's links, and its record without the
+// linked ids' events.
 func (i *inspector) addLinks(key, value []byte) (err error) {
 	if i.last.links, err = decodeLinksValue(key, value); err != nil {
 		return err
@@ -177,8 +179,8 @@ func (i *inspector) addLinks(key, value []byte) (err error) {
 	return nil
 }
 
-// addRecord verifies and counts a served record. It tracks the record's tenant and link status, so
-// that finish can verify that the stream contains the tenant and the links.
+// addRecord verifies and counts a subject's record. It remembers the record's tenant and whether it
+// has links, so that finish can verify that the stream contains those too.
 func (i *inspector) addRecord(key, value []byte) (err error) {
 	i.contents.Subjects++
 	if i.last.record, err = decodeRecordValue(i.last.record, key, value); err != nil {
@@ -252,8 +254,9 @@ func (i *inspector) finish() error {
 	return err
 }
 
-// acceptsWrites reports whether a state with this metadata could accept writes after a restore. The
-// next entry needs a later stamp, and the next request needs an id that hasn't expired.
+// acceptsWrites reports whether a state with this metadata could accept writes after a restore.
+// There must be room for a later entry timestamp, and new request ids must not already count as
+// expired.
 func acceptsWrites(metadata *meta) bool {
 	if metadata.stamp >= consent.MaxTime {
 		return false

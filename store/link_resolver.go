@@ -12,8 +12,8 @@ import (
 // linkResolver updates the groups of linked ids for one write. It works in two steps: check runs
 // before the events are folded and may reject the write, and resolve runs after them.
 //
-// The resolver only determines which ids are linked. mergeLinkedRecords then computes the served
-// records, once per entry.
+// The resolver only determines which ids are linked. Once per log entry, mergeLinkedRecords then
+// merges their blocking events into the records that checks read.
 type linkResolver struct {
 	txn        *entryTxn
 	events     []KeyedEvent
@@ -24,8 +24,8 @@ type linkResolver struct {
 	exists []bool
 }
 
-// maxLinked limits the size of a group, because each new blocking event recomputes the served
-// records of all members.
+// maxLinked limits how many ids may be linked together, because a new blocking event for one of
+// them must be merged into the records of all.
 const maxLinked = 100
 
 // check determines which of the write's links already exist, without modifying the transaction. It
@@ -68,11 +68,11 @@ func (r *linkResolver) check() error {
 }
 
 // oldUnlinks returns the time of each subject's latest unlink in the write, considering only
-// unlinks whose timestamps are final. Links that they end don't count toward the group size limit,
-// so that a backfill can link and unlink years' worth of tokens.
+// unlinks old enough that the store won't adjust their timestamps. A link that such an unlink ends
+// doesn't count toward maxLinked, so that a backfill can link and unlink years' worth of tokens.
 func (r *linkResolver) oldUnlinks() (unlinkedAt map[Key]consent.Time) {
-	// Outdated rules counted unlinked ids toward the group size. Keep doing so for their commands,
-	// so that a rejected write stays rejected.
+	// Outdated rules counted ids toward maxLinked even if the same write unlinked them. Keep doing
+	// so for commands written under those rules, so that a rejected write stays rejected.
 	if r.txn.isOutdated() {
 		return nil
 	}
@@ -84,8 +84,8 @@ func (r *linkResolver) oldUnlinks() (unlinkedAt map[Key]consent.Time) {
 			continue
 		}
 
-		// Skip subjects with retractions: the unlink may replay a retracted one, and so have no
-		// effect.
+		// Ignore the unlink if the subject has any retraction. It may be a replay of a retracted
+		// unlink, in which case it ends no link.
 		if len(r.txn.historyOf(key, r.txn.subject(key), consent.Retracted)) == 0 {
 			unlinkedAt[key] = max(unlinkedAt[key], event.OccurredAt)
 		}
@@ -116,9 +116,9 @@ func (r *linkResolver) linkEventsWithRetractions() map[Key][]consent.Event {
 func (r *linkResolver) existingLinks(graph *linkgraph.Graph) []bool {
 	exists := make([]bool, len(r.events))
 
-	// Treat all links as new if the write may also end links, so that a link wins over an unlink
-	// with the same timestamp. Do the same in a restore, because the next restore would otherwise
-	// lose an Unlinked event.
+	// Treat all links as new if the write also has an unlink or a retraction, so that a link wins
+	// over an unlink with the same timestamp. Restored links are always new too; otherwise a later
+	// restore would lose an Unlinked event.
 	mayEndLinks := slices.ContainsFunc(r.events, func(keyed KeyedEvent) bool {
 		return keyed.Event.Kind == consent.Retracted || keyed.Event.Kind == consent.Unlinked
 	})
@@ -144,7 +144,7 @@ func (r *linkResolver) checkGroupSizes(added map[Key][]Key) error {
 	for i := range r.events {
 		key := r.events[i].Key
 
-		// Check each group once, and only if the write may enlarge it.
+		// Count each set of linked ids once, and only if the write may enlarge it.
 		if counted[key] || len(added[key]) == 0 {
 			continue
 		}
@@ -152,11 +152,12 @@ func (r *linkResolver) checkGroupSizes(added map[Key][]Key) error {
 		// Collect the group with a breadth-first search over existing and new links.
 		group := []Key{key}
 		counted[key] = true
-		isListed := map[Key]bool{} // ids whose group's member list was already visited
+		isListed := map[Key]bool{} // ids already seen in another id's list of links
 		for next := 0; next < len(group); next++ {
 			id := group[next]
 
-			// All members of a group list each other, so one list is enough.
+			// Each id stores the full list of ids linked to it, so read that list for only one of
+			// them.
 			var members []Key
 			if !isListed[id] {
 				members = r.txn.subject(id).links.group()
@@ -181,7 +182,7 @@ func (r *linkResolver) checkGroupSizes(added map[Key][]Key) error {
 	return nil
 }
 
-// isGroup reports whether all given subjects are in key's group.
+// isGroup reports whether all given subjects are currently linked to key, directly or indirectly.
 func (r *linkResolver) isGroup(key Key, subjects []Key) bool {
 	var others []link
 	if links := r.txn.subject(key).links; links != nil {
@@ -192,7 +193,8 @@ func (r *linkResolver) isGroup(key Key, subjects []Key) bool {
 	})
 }
 
-// resolve computes the groups after the write, and sets the effects of its new links.
+// resolve recomputes which ids are linked after the write. For each new Linked event, it stores in
+// effects whether the link took effect.
 func (r *linkResolver) resolve(effects []consent.Effect) {
 	var changed []*KeyedEvent
 	for i := range r.events {
@@ -215,15 +217,14 @@ func (r *linkResolver) resolve(effects []consent.Effect) {
 	for i := range r.events {
 		key, event := r.events[i].Key, &r.events[i].Event
 
-		// Now that the groups are resolved, set the effect of each new link. Duplicate links keep
-		// the effect that they already have.
+		// Report whether each new link took effect. Duplicate links keep the result of their fold.
 		if event.Kind != consent.Linked || r.exists[i] {
 			continue
 		}
 		if r.isGroup(key, event.Linked) {
 			effects[i] = consent.Applied
 		} else {
-			effects[i] = consent.Superseded // a later Unlinked has ended the link
+			effects[i] = consent.Superseded // a later unlink has already ended the link
 		}
 	}
 }
@@ -248,7 +249,7 @@ func (r *linkResolver) subjectsOf(changed []*KeyedEvent) (subjects []Key, from c
 }
 
 // regroupFrom recomputes the links of the changed subjects, and of all ids currently or formerly
-// linked to them. The from time is a lower bound on the changed events' timestamps.
+// linked to them. The last argument is a lower bound on the changed events' timestamps.
 func regroupFrom(txn *entryTxn, changed []Key, from consent.Time) {
 	graph := linkGraph(txn, nil)
 	concerned := map[Key]bool{}
@@ -267,7 +268,8 @@ func regroupFrom(txn *entryTxn, changed []Key, from consent.Time) {
 	}
 
 	for key := range concerned {
-		// A subject that neither was nor is linked needs no separate served record.
+		// Skip a subject that has never been linked: checks read its own record, with nothing
+		// merged in.
 		s := txn.subject(key)
 		if s.links == nil && !s.record.HasLinks() {
 			continue

@@ -8,8 +8,9 @@ import (
 	"github.com/consentd/consentd/store/internal/linkgraph"
 )
 
-// Resolving a group reads the links of all its current and former members. This file has fast paths
-// for the two most common changes: an unlink at logout, and a new id's first link.
+// A group is a set of ids that are linked as one person. Recomputing it after a change reads the
+// links of all its current and former members. This file has fast paths for the two most common
+// changes: an unlink at logout, and a new id's first link.
 
 // relinkDirectly is the fast path for a write with a single link change. It updates the stored
 // links directly, and reports whether that was possible. changed holds the link-changing events.
@@ -25,7 +26,8 @@ func (r *linkResolver) relinkDirectly(changed []*KeyedEvent) bool {
 	}
 }
 
-// isLinkOf reports whether a and b record the same two-id link, one under each id.
+// isLinkOf reports whether a and b are the two halves of a link between exactly two ids. A link is
+// stored as one event under each id.
 func isLinkOf(a, b *KeyedEvent) bool {
 	ids := []Key{a.Key, b.Key}
 	slices.SortFunc(ids, compareKeys)
@@ -35,8 +37,8 @@ func isLinkOf(a, b *KeyedEvent) bool {
 	return a.Key != b.Key && linksBoth(a) && linksBoth(b)
 }
 
-// isOnlyChange reports whether the entry's only change to a subject is to append this event as the
-// newest of its history.
+// isOnlyChange reports whether the current log entry changes the subject only by appending event,
+// which must be newer than the rest of its history.
 func (s *pendingSubject) isOnlyChange(event *consent.Event) bool {
 	isPlain := s.record.ReassignedAt() == 0 && (s.links == nil || !s.links.relinked)
 	addsOnlyEvent := len(s.changes) == 1 && s.changes[0].event.event == event
@@ -46,7 +48,8 @@ func (s *pendingSubject) isOnlyChange(event *consent.Event) bool {
 // leaveGroup ends a subject's links at an unlink that is its newest event. The other ids stay
 // linked to each other.
 func (r *linkResolver) leaveGroup(key Key, unlink *consent.Event) bool {
-	// The fast path doesn't handle unlinks from older releases, which stop sharing all events.
+	// The fast path handles only LeaveAndShare. After the unlinks that older releases wrote, the
+	// ids no longer share even their past events.
 	s := r.txn.subject(key)
 	keepsSharing := unlinkmode.Decode(unlink.Linked) == unlinkmode.LeaveAndShare
 	if s.links == nil || !keepsSharing || !s.isOnlyChange(unlink) {
@@ -67,8 +70,9 @@ func (r *linkResolver) leaveGroup(key Key, unlink *consent.Event) bool {
 	return true
 }
 
-// joinGroup links a new id with a group member and all of that member's links. The member must
-// never have left a group, so that its stored links all belong to one group.
+// joinGroup links a new id with an existing id (member), and with every id that member is linked
+// to. It returns false if member may ever have been unlinked, because its stored links could then
+// belong to different sets of ids.
 func (r *linkResolver) joinGroup(added, member *KeyedEvent) bool {
 	s, known := r.txn.subject(added.Key), r.txn.subject(member.Key)
 	isNew := len(s.before) == 0 && s.isOnlyChange(&added.Event)

@@ -42,7 +42,8 @@ func (h *sharedHistory) Erased(event *consent.Event) consent.Time {
 	return h.txn.erasedAt(h.Key, h.subject)(event)
 }
 
-// shared returns the events that the link shares, filtered by isWanted unless that is nil.
+// shared returns the events in history that also apply to the id at the other end of the link.
+// isWanted, if not nil, filters them further.
 func (h *sharedHistory) shared(
 	history []storedEvent, isWanted func(*consent.Event) bool,
 ) (events []*consent.Event) {
@@ -75,7 +76,8 @@ type loadedHistory struct {
 	events []consent.RecordedEvent
 	erased func(*consent.Event) consent.Time // may be nil
 
-	// The link through which the events are shared, and the linked id's unmerged record.
+	// The events belong to a linked id. These fields hold the link to that id, and its record
+	// before merging with other ids.
 	link link
 	own  consent.Record
 }

@@ -8,10 +8,11 @@ import (
 	"github.com/consentd/consentd/store/internal/linkgraph"
 )
 
-// A revocation or a proof may be a replay of an event recorded under a linked id. The original's
-// timestamp is called the replay's shared time. This file computes and stores shared times, as
-// defined in consent/fold_linked_replays.go. It also handles unlinks, whose effect depends on
-// linked ids too: see dateUnlinks.
+// An event that revokes an opt-out or adds a proof may be a replay of one that was first recorded
+// under a linked id. The replay must then take effect at the time of that first occurrence, called
+// its shared time. This file computes and stores shared times, as defined in
+// consent/fold_linked_replays.go. It also handles unlinks, whose effect depends on linked ids too:
+// see dateUnlinks.
 
 // sharedRevocations are the kinds of events that revoke an opt-out under all ids of a person.
 var sharedRevocations = []consent.EventKind{
@@ -19,8 +20,9 @@ var sharedRevocations = []consent.EventKind{
 }
 
 // dateSharedEvents backdates revocations and proofs without a timestamp to their first occurrence
-// under any of the person's ids. Anna revokes an objection, and objects again. A CRM then replays
-// the old revocation under her customer number, which may be linked only later.
+// under any of the person's ids. For example, Anna revokes an objection, and objects again. A CRM
+// then replays the old revocation under her customer number, which may be linked only later.
+// Backdating keeps the replay from revoking her second objection.
 func dateSharedEvents(txn *entryTxn) {
 	// The keys are collected first, because the second loop adds subjects to the transaction.
 	var linked []Key
@@ -37,8 +39,8 @@ func dateSharedEvents(txn *entryTxn) {
 		// A rules upgrade may change the timestamps computed for existing events.
 		changesGroup := s.hasNewRules() || s.hasNewRevocation() || changesSharedTimes(txn, s)
 
-		// If only the id's links changed, recompute its shared times but not the rest of the
-		// group's.
+		// If only the id's links changed, redo the backdating for this id, but not for its linked
+		// ids.
 		if !changesGroup && !s.links.relinked {
 			continue
 		}
@@ -67,7 +69,8 @@ func dateSharedEvents(txn *entryTxn) {
 	}
 }
 
-// hasNewRevocation reports whether the entry changes a shared revocation that can be replayed.
+// hasNewRevocation reports whether the current log entry adds or changes a replayable event that
+// revokes an opt-out for all of the person's ids.
 func (s *pendingSubject) hasNewRevocation() bool {
 	return slices.ContainsFunc(s.changes, func(c eventChange) bool {
 		return slices.Contains(sharedRevocations, c.event.event.Kind) &&
@@ -75,8 +78,8 @@ func (s *pendingSubject) hasNewRevocation() bool {
 	})
 }
 
-// changesSharedTimes reports whether the entry's changes to a linked subject may change the time of
-// an event in its group.
+// changesSharedTimes reports whether this transaction's changes to s may affect how replays are
+// backdated, under s or any id linked to it.
 func changesSharedTimes(txn *entryTxn, s *pendingSubject) bool {
 	return slices.ContainsFunc(s.changes[s.erasedChanges:], func(c eventChange) bool {
 		event := c.event.event
@@ -85,19 +88,19 @@ func changesSharedTimes(txn *entryTxn, s *pendingSubject) bool {
 			return false
 		case event.Kind != consent.Granted && !event.IsDenial(), c.removed:
 			// A revocation or proof may itself be a replay that must be backdated. A retraction or
-			// removal may eliminate the original of another replay.
+			// removal may eliminate the event to whose time a replay was backdated.
 			return true
 		}
 
-		// A consent or blocking event only affects the timestamps of later events, so it can be
-		// ignored if it is the newest event in the group.
+		// A consent or blocking event affects only how later events are backdated, so ignore it if
+		// it is newer than all events of this id and its linked ids.
 		isLate := func(id *pendingSubject) bool { return event.OccurredAt <= id.before.Newest() }
 		return isLate(s) || slices.ContainsFunc(othersInGroup(txn, s), isLate)
 	})
 }
 
-// sharedDater backdates a subject's replayed events to their originals under linked ids. It stores
-// each timestamp under a hash, for the fold to look up.
+// sharedDater backdates a subject's replayed events to their first occurrence under any linked id.
+// It stores each time keyed by a hash of the event, to be looked up when the record is rebuilt.
 type sharedDater struct {
 	txn     *entryTxn
 	key     Key
@@ -114,7 +117,7 @@ func (d sharedDater) refold() {
 }
 
 // findEarlierRevocations looks for revocations that a linked id received before this subject did.
-// It stores the earlier times as evidence hashes, and reports whether it found any.
+// It stores each earlier time, keyed by a hash of the revocation, and reports whether it found any.
 func (d sharedDater) findEarlierRevocations() (isEarlier bool) {
 	txn, key, s := d.txn, d.key, d.subject
 
@@ -138,8 +141,9 @@ func (d sharedDater) findEarlierRevocations() (isEarlier bool) {
 		for _, h := range candidates {
 			hash := txn.state.pseudonyms.hashForm(key, h.event)
 
-			// The revocation may have been erased under either id, so check the evidence hashes
-			// too. Store the time only if it is earlier than all times known for the subject.
+			// An erased revocation leaves a hash with its time, so check those under both ids too.
+			// Store the linked id's time only if it is earlier than all times known for this
+			// subject.
 			first := earliest(firsts[hash], txn.erasedAt(l.Key, other)(h.event))
 			if first != 0 && first < earliest(h.at, txn.erasedAt(key, s)(h.event)) {
 				s.keepEvidence(hash, first, txn.recordedAt)
@@ -150,8 +154,8 @@ func (d sharedDater) findEarlierRevocations() (isEarlier bool) {
 	return isEarlier
 }
 
-// updateSharedTimes computes the shared times of a linked subject's events, and reports whether any
-// has changed.
+// updateSharedTimes recomputes the times to which a linked subject's replayed events are backdated,
+// and reports whether any has changed.
 func (d sharedDater) updateSharedTimes() (isChanged bool) {
 	txn, key, s := d.txn, d.key, d.subject
 	if !d.mayHaveSharedTimes() || lacksEventToDate(txn, key) {
@@ -187,8 +191,8 @@ func (d sharedDater) updateSharedTimes() (isChanged bool) {
 	return isChanged
 }
 
-// setSharedTime stores a shared time as an evidence hash, for the fold to look up. It reports
-// whether the time changed.
+// setSharedTime stores shared.At under a hash of the event shared.Key, to be looked up when the
+// record is rebuilt. It reports whether the time changed.
 func (d sharedDater) setSharedTime(shared consent.SharedTime) bool {
 	txn, key, s := d.txn, d.key, d.subject
 	known := earliest(shared.Key.OccurredAt, txn.erasedAt(key, s)(&shared.Key))
@@ -217,8 +221,8 @@ func dateUnlinks(txn *entryTxn) {
 		d := sharedDater{txn: txn, key: key, subject: txn.subjects[key]}
 		needsRefold := false
 		for _, shared := range d.lastSharedTimes() {
-			// Refold if the shared time precedes the unlink, even if it is unchanged: a restore
-			// copies shared times without folding them into the record.
+			// If the id's links ended before this unlink, rebuild the record even if the stored
+			// time is unchanged: a restore copies these times without applying them to the record.
 			isChanged := d.setSharedTime(shared)
 			needsRefold = needsRefold || isChanged || shared.At < shared.Key.OccurredAt
 		}
@@ -229,15 +233,16 @@ func dateUnlinks(txn *entryTxn) {
 	}
 }
 
-// reassignmentsStaleFrom returns the time from which the id's unlinks must be checked for
-// reassignments again, or zero if the entry affects none.
+// reassignmentsStaleFrom returns the earliest time at which the current log entry may change
+// whether an unlink passes the id to a new owner. Unlinks from then on must be reevaluated. It
+// returns zero if none is affected.
 func (s *pendingSubject) reassignmentsStaleFrom() consent.Time {
 	if s.links == nil || !s.record.MayBeGivenUp() {
 		return 0
 	}
 
-	// Recheck all unlinks after an out-of-order invalidation, which can turn an existing unlink
-	// into a reassignment.
+	// An invalidation followed by an unlink can pass the id to a new owner, so recheck all unlinks
+	// if an invalidation arrives out of order.
 	isLate := func(c eventChange) bool {
 		return c.event.event.Kind == consent.Invalidated && c.event.at <= s.before.Newest()
 	}
@@ -247,16 +252,18 @@ func (s *pendingSubject) reassignmentsStaleFrom() consent.Time {
 	return s.links.regroupedFrom
 }
 
-// lastSharedTimes computes consent.LastSharedTime for the unlinks that may reassign the id. It
-// skips unlinks that the entry can't have affected.
+// lastSharedTimes returns, for each unlink that may pass the id to a new owner, when the id was
+// last linked to another (see consent.LastSharedTime). It skips unlinks that this transaction can't
+// have affected.
 func (d sharedDater) lastSharedTimes() (times []consent.SharedTime) {
 	txn, key, s := d.txn, d.key, d.subject
 	ownEvents := sharedEvents(txn, currentLink(key))
 	from := s.reassignmentsStaleFrom()
 
 	for number, period := range s.record.LinkPeriods(linkEventsOf(txn, key)) {
-		// Skip the current period, which has no unlink, and periods ended by an older release,
-		// which have no end time. Also skip unlinks that predate the entry's link changes.
+		// A period is the time between two unlinks. Skip period 0, which is still open, and periods
+		// ended by an older release, which have no end time. Also skip those that ended before this
+		// transaction's link changes.
 		if number == 0 || period.Until < from || len(period.Sets) == 0 {
 			continue
 		}
@@ -273,21 +280,22 @@ func (d sharedDater) lastSharedTimes() (times []consent.SharedTime) {
 	return times
 }
 
-// mayHaveSharedTimes reports whether any of the subject's events may have a shared time, without
-// reading its history. It is false for most people, who have neither revocations nor opt-outs.
+// mayHaveSharedTimes reports whether any of the subject's events may need backdating as a replay,
+// without reading its history. It is false for most people, who have neither revocations nor
+// opt-outs.
 func (d sharedDater) mayHaveSharedTimes() bool {
 	txn, key, s := d.txn, d.key, d.subject
 	hasOptOut := func(l link) bool { return txn.subject(l.Key).record.HasOptOut() }
 
-	// Look for opt-outs under every linked id. Also check the record from before the entry, which
-	// may have removed an opt-out that determined a shared time, and the hashes left by erased
-	// events.
+	// Look for opt-outs under every linked id, and for hashes left by erased events. Check s.before
+	// too, because this transaction may have removed an opt-out that caused a replay to be
+	// backdated.
 	return s.record.HasLiftings() || s.record.HasOptOut() || s.before.HasOptOut() ||
 		slices.ContainsFunc(s.links.others, hasOptOut) || txn.hasHashes(key, s)
 }
 
-// lacksEventToDate reports whether a history is known to have no event with a shared time. It
-// returns false for a very long history, without reading it.
+// lacksEventToDate reports whether a history is known to have no revocation or proof that could be
+// backdated. It returns false for a very long history, without reading it.
 func lacksEventToDate(txn *entryTxn, key Key) bool {
 	if txn.isVeryLong(key) {
 		return false
@@ -301,15 +309,16 @@ func lacksEventToDate(txn *entryTxn, key Key) bool {
 	return lacks
 }
 
-// eventsToDate collects the input for consent.SharedTimes: the events of ids[0], and those that the
-// other ids share with it through the given links. It returns nil if there is nothing to compute.
+// eventsToDate collects the input for consent.SharedTimes: the events of ids[0], and the events of
+// its linked ids that also apply to it. It returns nil if there is nothing to compute.
 func eventsToDate(txn *entryTxn, ids []Key, links []link) (own, others []consent.Event) {
 	isOwnLong := txn.isVeryLong(ids[0])
 	if !isOwnLong {
 		own = eventsInLedger(txn, ids[0], consent.EventKind.DecidesSharedTimes)
 	}
 
-	// Avoid reading a very long history unless the entry can change a shared time.
+	// Avoid reading a very long history unless this transaction can change how a replay is
+	// backdated.
 	hasLong := isOwnLong || slices.ContainsFunc(ids[1:], txn.isVeryLong)
 	mayChange := func(id Key) bool { return txn.subject(id).mayChangeOrigins() }
 	if hasLong && !slices.ContainsFunc(ids, mayChange) {
@@ -324,9 +333,9 @@ func eventsToDate(txn *entryTxn, ids []Key, links []link) (own, others []consent
 		}
 	}
 
-	// Skip a very long history unless a linked id holds a possible original or its evidence hash.
-	// Such a history's blocking events aren't read, so a new revocation could be mistaken for a
-	// replay.
+	// If this id's history is very long, continue only if a linked id has an event that could have
+	// been replayed here, or the hash of an erased one. The blocking events of such a history
+	// aren't read, so a new revocation could be mistaken for a replay.
 	if isOwnLong {
 		isOriginal := func(e consent.Event) bool { return mayBeOriginal(e.Kind) }
 		hasHashes := func(id Key) bool { return txn.hasHashes(id, txn.subject(id)) }
@@ -342,20 +351,22 @@ func eventsToDate(txn *entryTxn, ids []Key, links []link) (own, others []consent
 	return own, others
 }
 
-// isRevocationOrProof reports whether events of a kind may have a shared time.
+// isRevocationOrProof reports whether events of this kind revoke an opt-out or add a proof. Only
+// those are backdated to their first occurrence under a linked id.
 func isRevocationOrProof(kind consent.EventKind) bool {
 	return kind == consent.EvidenceAdded || slices.Contains(sharedRevocations, kind)
 }
 
-// mayBeOriginal reports whether an event of this kind can be the original of a replayed revocation
-// or proof. A proof counts as a replay of a consent with the same reference.
+// mayBeOriginal reports whether a revocation or proof can be a replay of an event of this kind.
+// That includes consents, because a proof counts as a replay of a consent with the same reference.
 func mayBeOriginal(kind consent.EventKind) bool {
 	return kind == consent.Granted || isRevocationOrProof(kind)
 }
 
-// mayChangeOrigins reports whether the entry's changes to this id may change a shared time in a
-// group with a very long history. Opt-outs after the id's first can't: see mayHaveSharedTimes and
-// assumedOptOuts.
+// mayChangeOrigins reports whether the current log entry's changes to this id may affect how
+// replays are backdated, given that one of the person's ids has a very long history. Of the id's
+// opt-outs, only the first can: it enables backdating (see mayHaveSharedTimes), and assumedOptOuts
+// stands in for the rest.
 func (s *pendingSubject) mayChangeOrigins() bool {
 	hasOtherLinks := s.links != nil && s.links.relinked
 	hasFirstOptOut := s.record.HasOptOut() && !s.before.HasOptOut()
@@ -368,11 +379,12 @@ func (s *pendingSubject) mayChangeOrigins() bool {
 	})
 }
 
-// assumedOptOuts returns a synthetic opt-out at the time of each proof, in place of the unread
-// opt-outs of a very long history. A replayed proof therefore always gets its original time.
+// assumedOptOuts returns a synthetic opt-out at the time of each proof. They stand in for the real
+// opt-outs of a history that is too long to read, so that a replayed proof is always backdated to
+// its first occurrence.
 func assumedOptOuts(events []consent.Event) (optOuts []consent.Event) {
-	// Use a source that can't match any caller's (invalid UTF-8). An opt-out with the same source
-	// as a revocation could prevent that revocation from being recognized as a replay.
+	// Give the opt-outs an Evidence.Source that no caller can send (invalid UTF-8). If it matched a
+	// revocation's source, that revocation might not be recognized as a replay.
 	unknown := consent.Evidence{Source: "\xff"}
 	for i := range events {
 		if events[i].Kind == consent.EvidenceAdded {
@@ -394,8 +406,9 @@ func eventsOfOtherID(txn *entryTxn, key Key) []consent.Event {
 	return eventsInLedger(txn, key, consent.EventKind.DecidesSharedTimes)
 }
 
-// eventsInLedger returns a subject's events of the wanted kinds, including the entry's. It bypasses
-// the loaded history, which may omit replayed blocking events on some replicas.
+// eventsInLedger reads a subject's events of the wanted kinds from the ledger, and applies this
+// transaction's changes. It doesn't use the history already in memory, which may omit replayed
+// blocking events on some replicas.
 func eventsInLedger(
 	txn *entryTxn, key Key, isWanted func(consent.EventKind) bool,
 ) (events []consent.Event) {

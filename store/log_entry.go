@@ -31,7 +31,7 @@ const (
 
 // EntryTimes holds the timestamps of a format 3 log entry.
 type EntryTimes struct {
-	// Stamp orders the entries: it is later than all earlier stamps.
+	// Stamp is a timestamp that strictly increases from one entry to the next.
 	Stamp consent.Time
 	// Now is the cluster time, which may move backward between entries.
 	Now consent.Time
@@ -93,12 +93,12 @@ func sealEntry(header []byte, commands [][]byte) []byte {
 // decodedEntry is a decoded log entry. In format 2, Now and DueBy equal Stamp.
 type decodedEntry struct {
 	EntryTimes
-	clocked  bool // the entry has format 3
+	clocked  bool // Now and DueBy were encoded separately from Stamp (format 3)
 	commands []decodedCommand
 }
 
 // decodeEntry returns the content of an entry. It returns ErrEntry if the entry is damaged, or if a
-// command needs newer rules than known.
+// command needs a newer rules version than the given one.
 func decodeEntry(entry []byte, known consent.Rules) (decodedEntry, error) {
 	if len(entry) < minEntryBytes {
 		return decodedEntry{}, fmt.Errorf("%w: too short (%d bytes)", ErrEntry, len(entry))
@@ -138,7 +138,7 @@ func countCommands(reader fieldReader) int {
 }
 
 // readEntryHeader reads the fields that precede an entry's commands. It sets the reader's error if
-// the entry's format requires newer rules than known.
+// the entry's format requires a newer rules version than the given one.
 func readEntryHeader(reader *fieldReader, known consent.Rules) (decoded decodedEntry) {
 	// Without support for SecondRules, format 3 is treated as an unknown future format.
 	switch format := reader.Byte(); {

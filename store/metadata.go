@@ -12,12 +12,12 @@ import (
 	"github.com/consentd/consentd/consent"
 )
 
-// meta is the metadata of the whole state.
+// meta holds the store-wide metadata, which is persisted as one value in the ledger.
 type meta struct {
 	applied     uint64
 	epoch       uint64
 	term        uint64        // the newest term that was started
-	stamp       consent.Time  // the stamp of the newest entry
+	stamp       consent.Time  // the newest log entry's timestamp
 	horizon     uint64        // request ids up to and including this Unix second have expired
 	bound       time.Duration // the staleness bound; 0 if not set yet
 	formerBound formerBound
@@ -38,8 +38,9 @@ type formerBound struct {
 //	valueFormat | applied | epoch | term | stamp | horizon | bound | check value | ended epochs
 //	loweredFormat | former bound | lowered at | applied | and so on
 //
-// Integers are 8 bytes long. The optional check value is 16 bytes long. The earliest releases can't
-// read loweredFormat: see Command.Needs.
+// Integers are 8 bytes long. The check value, an optional fingerprint of the pseudonym key, is 16
+// bytes long. The second form is used while a lowered staleness bound propagates. The earliest
+// releases can't read it: see Command.Needs.
 const loweredFormat = valueFormat + 1
 
 // decodeMeta decodes the result of meta.encode, or returns ErrLedger. It returns the zero meta for
@@ -110,7 +111,7 @@ func (m *meta) encode() []byte {
 	if m.hasKeyCheck {
 		value = append(value, m.keyCheck[:]...)
 	} else if len(m.endedEpochs) > 0 {
-		value = append(value, 0) // padding, so two epochs aren't mistaken for a check value
+		value = append(value, 0) // padding, or two 8-byte epochs would be read as keyCheck
 	}
 	for _, epoch := range m.endedEpochs {
 		value = binary.LittleEndian.AppendUint64(value, epoch)
@@ -124,9 +125,10 @@ func (st *state) writeMeta(durability *pebble.WriteOptions) error {
 	return st.ledger.db.Set([]byte{prefixMeta}, st.meta.encode(), durability)
 }
 
-// maxEndedEpochs is the number of ended epochs that are remembered. A delayed restore step arrives
-// within its sender's 30-second timeout. Few restores can end in that time, because each needs a
-// file transfer, and a Raft round for each step.
+// maxEndedEpochs is the number of ended epochs that are remembered, so that a delayed restore
+// command can't reuse one. Such a command arrives within its sender's 30-second timeout. Few
+// restores can end in that time, because each needs a file transfer, and a Raft round for each
+// step.
 const maxEndedEpochs = 16
 
 // addEndedEpoch records a replaced or aborted epoch, which must not be reused.
@@ -146,8 +148,9 @@ func (m *meta) hasEnded(epoch uint64) bool { return slices.Contains(m.endedEpoch
 // BeginEpoch durably sets the state's epoch and index. Revisions of the previous epoch are rejected
 // from then on, as after a restore. A pending restore is aborted.
 //
-// Use it when a new log discards the old log's entries after this state, which would make an index
-// ambiguous. The store must be reopened before anything is applied.
+// Use it when starting a new Raft log from this state. The old log's later entries are discarded,
+// so without a new epoch one index could denote two different entries. The store must be reopened
+// before anything is applied.
 func (s *Store) BeginEpoch(epoch, index uint64) error {
 	s.applying.Lock()
 	defer s.applying.Unlock()
@@ -164,8 +167,9 @@ func (s *Store) BeginEpoch(epoch, index uint64) error {
 		st.pendingRestore = nil
 	}
 
-	// Record a gap, because a cluster recovered from one replica may lack the newest writes. If the
-	// ledger doesn't track restores yet, the ended epoch added below marks the loss instead.
+	// Record the time range in which writes may have been lost, because a cluster recovered from
+	// one replica may lack the newest ones. If the ledger doesn't track restores yet, the ended
+	// epoch added below indicates the loss instead.
 	if st.recordsRestores {
 		lost := restoreGap(&st.meta, st.recordsRestores, consent.TimeOf(time.Now()))
 		key := gapKey([]byte{prefixRestore}, lost)
@@ -181,7 +185,8 @@ func (s *Store) BeginEpoch(epoch, index uint64) error {
 		return err
 	}
 
-	// After the aborted restore, the next start has to open this ledger, and not the frozen copy.
+	// A pending restore makes restarts open a frozen copy of the ledger. It was aborted, so switch
+	// back to the live ledger.
 	if s.frozen != nil {
 		return s.thaw(st)
 	}
@@ -221,9 +226,9 @@ func (s *settings) equal(other *settings) bool {
 // Bound returns the cluster's staleness bound, or 0 before the first term start. It takes no lock.
 func (s *Store) Bound() time.Duration { return s.Head().MaxStaleness }
 
-// withBounds adds the staleness bounds to a head. After the bound is lowered, EverywhereWithin
-// reports the former bound while it is in force, because a write may still take that long to reach
-// every process.
+// withBounds returns a copy of head with its staleness bounds set. Just after the bound is lowered,
+// EverywhereWithin is still the previous bound, because a write may take that long to reach every
+// process.
 func (m *meta) withBounds(head consent.Head) *consent.Head {
 	head.MaxStaleness = m.bound
 	head.EverywhereWithin = max(m.bound, m.formerBound.bound)
@@ -248,8 +253,8 @@ func applyBound(txn *entryTxn, c *BoundCommand) Result {
 	case c.Bound == 0:
 		// The bound has since changed again, so the command is obsolete.
 	case c.Bound != m.bound:
-		// Remember the highest earlier bound, which processes may use until they receive the new
-		// one.
+		// Processes may use an earlier bound until they receive the new one, so remember the
+		// highest that may still be in use.
 		m.formerBound = formerBound{max(m.bound, m.formerBound.bound), txn.index}
 		m.bound = c.Bound
 
@@ -261,15 +266,16 @@ func applyBound(txn *entryTxn, c *BoundCommand) Result {
 	return Result{Revision: txn.revision(), Stamp: txn.now}
 }
 
-// KeyCheck returns the check value of the cluster's pseudonym key, and whether it is set. The first
-// term start sets it. KeyCheck takes no lock.
+// KeyCheck returns the fingerprint of the cluster's pseudonym key, and whether it is set. The first
+// TermStart command sets it. KeyCheck takes no lock.
 func (s *Store) KeyCheck() ([16]byte, bool) {
 	current := s.state.Load().settings.Load()
 	return current.keyCheck, current.hasKeyCheck
 }
 
-// NextDue returns when retained evidence or an incremental erasure is next due. Removal begins with
-// the first entry whose DueBy is at or after that time. NextDue takes no lock.
+// NextDue returns when data must next be deleted, because retained evidence expires or an
+// incremental erasure must continue. Deletion begins with the first log entry whose DueBy cutoff
+// reaches that time. NextDue takes no lock.
 func (s *Store) NextDue() consent.Time { return s.state.Load().settings.Load().nextDue }
 
 const (

@@ -18,12 +18,13 @@ type pendingSubject struct {
 	history []storedEvent
 	loaded  bool
 	run     replayRun
-	// consents caches the ledger's consents for isPlainUse.
+	// consents caches the subject's stored consents, which isPlainUse reads to see whether a Used
+	// event refers to one.
 	consents *[]storedEvent
 
 	pendingSummary
 
-	erasedChanges int           // number of leading changes made by an incremental erasure
+	erasedChanges int           // changes[:erasedChanges] come from an incremental erasure
 	eraseFrom     consent.Time  // if set, where an incremental erasure starts
 	removed       removedEvents // removed events that affect point-in-time checks
 
@@ -64,8 +65,8 @@ func (s *pendingSubject) refold(history []consent.Event, foldCtx consent.FoldCon
 	}
 }
 
-// addNeutralChange adds a change that affects neither the record nor the summary. A summary is
-// dropped unless it accounts for each change, so the change is counted as summarized.
+// addNeutralChange adds a change that affects neither the record nor its historySummary. It still
+// increments summarizedChanges, or the summary would be discarded as out of date.
 func (s *pendingSubject) addNeutralChange(change eventChange) {
 	s.changes = append(s.changes, change)
 	s.summarizedChanges++
@@ -80,7 +81,7 @@ func (s *pendingSubject) removeReplay(replay *storedEvent) {
 	})
 }
 
-// changesLinksValue reports whether linksAfter differs from the value before the entry.
+// changesLinksValue reports whether the log entry changes the subject's storedLinks.
 func (s *pendingSubject) changesLinksValue() bool {
 	if s.links == nil {
 		return false
@@ -89,8 +90,8 @@ func (s *pendingSubject) changesLinksValue() bool {
 	return !slices.Equal(after.own, before.own) || !slices.Equal(after.others, before.others)
 }
 
-// linksAfter returns the links value to store for the subject, or the zero value if no links
-// remain.
+// linksAfter returns the subject's storedLinks as of the end of the log entry, or the zero value if
+// no links remain.
 func (s *pendingSubject) linksAfter() storedLinks {
 	if !s.record.HasLinks() {
 		return storedLinks{}

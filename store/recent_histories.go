@@ -9,16 +9,17 @@ import (
 	"github.com/consentd/consentd/store/internal/lru"
 )
 
-// A write reads a history several times: for its links, its length, its revocations, and the forms
-// of linked ids. Each ledger scan decodes the events again, and steps over the tombstones of
-// replaced links and attributes. A replica therefore caches the decoded histories of recently
-// written ids. The cache never affects the results of an eventReader.
+// A write reads an id's history several times: to find its links, its length and its revocations,
+// and to find forms submitted under linked ids. Each ledger scan decodes the events again, and
+// steps over the tombstones of replaced links and attributes. A replica therefore caches the
+// decoded histories of recently written ids. The cache never affects the results of an eventReader.
 //
 // A history is cached only after several reads, so an import or a single withdrawal neither pays
 // for decoding whole histories, nor evicts hot ones.
 //
-// Only entries modify the cache, under Store.applying. A cached value is immutable and tagged with
-// a log index, so a preview can tell whether it matches the preview's snapshot.
+// The cache is modified only while a log entry is applied, with Store.applying held. A cached value
+// is immutable and tagged with a log index, so a concurrent dry run (a preview) can tell whether
+// the value matches its ledger snapshot.
 
 const (
 	// maxRecentEvents limits the total number of cached events, at about 600 bytes each.
@@ -79,7 +80,7 @@ func (c recentHistories) put(key Key, h *recentHistory) { c.cache.Put(key, h, h.
 type recentView struct {
 	recentHistories
 	index   uint64 // the transaction's index
-	mayFill bool   // false for previews
+	mayFill bool   // whether reads may add to the cache; false for previews
 }
 
 // cached returns the cached history if it predates the transaction, or nil.
@@ -122,8 +123,9 @@ func (r *eventReader) decodedHistory(key Key) *recentHistory {
 	return h
 }
 
-// decode reads a history for the cache. It charges nothing, because an entry's budget must not
-// depend on the cache. Ledger errors are left for the following uncached read to report.
+// decode reads a history for the cache. The read doesn't count against the log entry's work budget,
+// which must not depend on the cache. Ledger errors are left for the following uncached read to
+// report.
 func (r *eventReader) decode(key Key) *recentHistory {
 	failed := &recentHistory{state: uncached, asOf: r.recent.index - 1}
 	h := &recentHistory{state: decoded, asOf: r.recent.index - 1}
@@ -226,8 +228,9 @@ func (h *recentHistory) withEntryChanges(index uint64, key Key, s *pendingSubjec
 	return &next
 }
 
-// referenceIndex maps hashes of form references to event times in a very long history. Entries are
-// never removed, so readers must verify the events themselves.
+// referenceIndex finds events in a very long history by their evidence reference, such as
+// "forms/8812". It maps the reference's hash to the events' times. Nothing is ever removed from it,
+// so readers must verify the events themselves.
 type referenceIndex struct {
 	seed maphash.Seed
 

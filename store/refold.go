@@ -6,9 +6,10 @@ import (
 	"github.com/consentd/consentd/internal/foldrules"
 )
 
-// A release that changes the fold also supports the previous release's rules, because both run
-// during a rolling upgrade. Once all replicas support the new rules, the leader proposes commands
-// that refold all records. A record that is written to before its turn is refolded by that write.
+// A record is computed ("folded") from its events under versioned rules. A release that changes
+// them also supports the previous version, because both releases run during a rolling upgrade. Once
+// all replicas support the new rules, the leader proposes commands that recompute ("refold") all
+// records. A write to a record that is still waiting refolds it at once.
 
 // RefoldCommand refolds the histories of subjects whose records have older rules: see
 // consent.Record.NeedsRefold.
@@ -16,9 +17,9 @@ type RefoldCommand struct {
 	Subjects []Key
 }
 
-// rulesOf returns the rules version under which the current command folds a subject's events.
+// rulesOf returns the rules version to use for computing a subject's record in the current command.
 func (txn *entryTxn) rulesOf(subject *pendingSubject) consent.Rules {
-	// Clamp the command's rules to the range that the fold supports.
+	// Clamp the command's rules version to those under which this release can build records.
 	ofCommand := max(consent.OldestRules, min(txn.rules, foldrules.Newest))
 
 	// Never downgrade a record's rules version.
@@ -78,7 +79,8 @@ func refoldLong(
 		return false
 	}
 
-	// A summaryBuilder folds a record along with its summary.
+	// Stream the events through a summaryBuilder, which computes the record as well as the
+	// historySummary.
 	builder := newSummaryBuilder(&txn.eventReader, key)
 	if ok, _ := builder.read(txn, subject, foldCtx, unlimited); !ok {
 		return false

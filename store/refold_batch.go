@@ -24,8 +24,8 @@ const (
 // RecordsToRefold counts the records with older rules. It scans all records in memory without
 // blocking writes. If there are none, it clears MayNeedRefold.
 func (s *Store) RecordsToRefold(ctx context.Context) (count int, err error) {
-	// Clear the flag under the lock. Otherwise an entry could have set it for a record that isn't
-	// published yet, and the scan could miss that record.
+	// Clear mayNeedRefold under the apply lock. Otherwise a log entry being applied could have set
+	// it for a record that isn't visible yet, and the scan could miss that record.
 	s.applying.Lock()
 	st := s.state.Load()
 	st.mayNeedRefold.Store(false)
@@ -72,12 +72,12 @@ func (s *Store) NextRefold(after *Key) (command *RefoldCommand, next *Key, err e
 type refoldBatch struct {
 	subjects []Key
 	folds    int // cost of folding the subjects' histories
-	merges   int // cost of merging the affected served records
+	merges   int // cost of merging the records of linked ids again
 
 	// linked holds the linked subjects, and their current and former linked ids.
 	linked map[Key]*linkedWork
 
-	inOrder *subjectReader // reads the scanned subjects
+	inOrder *subjectReader // reads the subjects that the scan finds, in key order
 	byLink  *subjectReader // reads linked ids, in any order
 }
 
@@ -116,7 +116,8 @@ func (b *refoldBatch) fill(from pebble.Reader, after *Key, loop pacer.Loop) (nex
 			return err
 		}
 
-		// Checking the served record is enough: it has the same rules version as the own record.
+		// This record may include data merged from linked ids. Checking it is enough, because it
+		// has the same rules version as the id's unmerged record.
 		key, served := decodeKey(position[1:]), consent.Record(words)
 		hasRoom := scanned < maxRecordsScanned
 		if hasRoom && served.NeedsRefold(consent.NewestRules) {
@@ -151,7 +152,8 @@ func (b *refoldBatch) add(key Key, hasLinks bool) (hasRoom bool, err error) {
 		return false, err
 	}
 
-	// Each refold of an id merges its whole group again, so a group is best refolded together.
+	// Refolding an id merges the records of all its linked ids again, so try to refold those ids in
+	// the same batch.
 	for _, l := range id.others {
 		other := b.linked[l.Key]
 		if other == nil || !other.own.NeedsRefold(consent.NewestRules) {
@@ -179,7 +181,8 @@ func (b *refoldBatch) addLinked(key Key, id *linkedWork) (hasRoom bool, err erro
 		affected = append(affected, other)
 	}
 
-	// Estimate the merge work: one read of the history per link, once per served record.
+	// Estimate the cost of merging each affected id's record: one read of its history per link.
+	// Count each id only once per batch.
 	merges := 0
 	for _, other := range affected {
 		if !other.isMerged {

@@ -72,8 +72,8 @@ func prefetchAdjacent(txn *entryTxn, subjects []Key) (err error) {
 	return nil
 }
 
-// cacheGroups caches the short histories of the sorted subjects, and of their current and former
-// links. Merging a served record reads each of them many times.
+// cacheGroups caches the short histories of the sorted subjects, and of the ids that are or were
+// linked to them. Merging the records of linked ids reads each history many times.
 func cacheGroups(txn *entryTxn, subjects []Key) (err error) {
 	reader, err := newSubjectReader(txn.reader, scattered)
 	if err != nil {

@@ -10,7 +10,8 @@ import (
 // replay replaces the previous one, so a history contains only the original and the newest replay.
 // DESIGN.md explains why replays aren't dropped on arrival.
 
-// replayPruner removes the earlier replay that a new event of a subject makes unnecessary.
+// replayPruner keeps resent events from growing a subject's history, by removing the previous
+// resent copy when a new one is added.
 type replayPruner struct {
 	txn     *entryTxn
 	key     Key
@@ -28,9 +29,9 @@ func (p *replayPruner) prune(foldCtx consent.FoldContext) {
 	}
 }
 
-// replaceRenewedOptOut removes the previous renewal of the opt-out that the new event renews. A
-// browser sends Global Privacy Control with every page view, and each signal must override all
-// earlier consents. Only the first and last events of such a run are kept.
+// replaceRenewedOptOut removes the previous copy of a repeated opt-out, so that only the first and
+// the newest copy are kept. For example, a browser sends Global Privacy Control with every page
+// view. Each repeat ("renewal") is written, because it must override all earlier consents.
 func (p *replayPruner) replaceRenewedOptOut() {
 	txn, key, s, added := p.txn, p.key, p.subject, &p.added
 	renewal := added.event
@@ -47,15 +48,15 @@ func (p *replayPruner) replaceRenewedOptOut() {
 	}
 	previous := &candidates[i]
 
-	// Keep the previous renewal if an id was unlinked between the two, because the new renewal
-	// doesn't apply to that id.
+	// Keep the previous copy if an id has been unlinked since, because the new copy doesn't apply
+	// to that id.
 	endedSince := func(l link) bool { return previous.at <= l.Until && l.Until < added.at }
 	if s.links != nil && slices.ContainsFunc(s.links.others, endedSince) {
 		return
 	}
 
-	// Keep the previous renewal if another event may depend on it. Look for such events, for
-	// example retractions, starting at the opt-out that it renewed.
+	// Keep the previous copy if another event, such as a retraction, may depend on it. Search from
+	// the time of the still earlier opt-out that it repeated.
 	isInterrupted := false
 	interrupts := func(kind consent.EventKind) bool {
 		isRoutine := kind == consent.Linked || kind == consent.Used || kind == consent.AttributesSet
@@ -70,20 +71,22 @@ func (p *replayPruner) replaceRenewedOptOut() {
 	}
 }
 
-// mayReplaceReplay reports whether the added event may take the place of an earlier replay. It
-// reads nothing from the ledger.
+// mayReplaceReplay reports whether the added event could make an earlier resent copy redundant. It
+// is a precheck that reads nothing from the ledger.
 func (p *replayPruner) mayReplaceReplay() bool {
 	s, added := p.subject, &p.added
 
-	// A new subject has no original in the ledger, so its history isn't searched.
+	// A new subject has no earlier copy in the ledger, so its history isn't searched.
 	isNewSubject := len(s.before) == 0
 
-	// Outdated rules kept every replay, so a retraction in the same log may refer to any of them.
+	// Don't prune for commands from before consent.OldestRules. Those versions kept every replay,
+	// so a retraction later in the log may refer to any of them.
 	if p.txn.isOutdated() {
 		return false
 	}
 
-	// Out-of-order attributes never replace a replay, but out-of-order links may.
+	// An event that is older than the record's newest event replaces an earlier copy only if it is
+	// a link, not if it sets attributes.
 	hasLateAttributes := added.at < s.record.Newest() && added.event.Kind != consent.Linked
 
 	return added.event.CanBeReplaced() && !isNewSubject && !hasLateAttributes
@@ -94,9 +97,9 @@ func (p *replayPruner) mayReplaceReplay() bool {
 func (p *replayPruner) replaceReplay(foldCtx consent.FoldContext) {
 	txn, key, s, added := p.txn, p.key, p.subject, &p.added
 
-	// Skip very long histories, which are too slow to search. For a loaded history, use run.read
-	// instead of scanning the ledger. len(s.history) would be too low, because it omits repeated
-	// blocking events.
+	// Skip very long histories, which are too slow to search. If the history is loaded, s.run.read
+	// gives its length without a ledger scan. len(s.history) would be too low, because it omits
+	// repeated blocking events.
 	isShort := s.loaded && s.run.read < MaxUntestedEvents
 	if !isShort && txn.isVeryLong(key) {
 		return
@@ -131,16 +134,17 @@ func (p *replayPruner) replaceReplay(foldCtx consent.FoldContext) {
 			added.event.Replaces = previous.at
 		}
 
-		// Move the replay's recordings to the original, so that undoing the original's import
-		// doesn't remove the event.
+		// Credit the writes that sent the removed copy to the first copy. Otherwise, undoing the
+		// import that wrote the first copy would delete an event that other writes also sent.
 		s.addRecordings(first, previous.recordings...)
 		s.removeReplay(previous)
 		return
 	}
 }
 
-// sinceLastUnlink trims history to start at the last unlink before the added event, because a link
-// replaces earlier replays only back to an unlink. A history with a retraction isn't trimmed.
+// sinceLastUnlink drops the events before the last unlink that precedes the added event, because a
+// link made after an unlink doesn't replace one made before it. A history with a retraction is
+// returned unchanged.
 func sinceLastUnlink(history []storedEvent, added *storedEvent) []storedEvent {
 	var unlinkedAt consent.Time
 	for i := range history {
@@ -154,8 +158,8 @@ func sinceLastUnlink(history []storedEvent, added *storedEvent) []storedEvent {
 	return slices.DeleteFunc(history, func(h storedEvent) bool { return h.at < unlinkedAt })
 }
 
-// isNeededRefusal reports whether history[index] is a replay of a guardian's refusal that can't be
-// pruned, because its timestamp matters. history[before] is the previous identical event.
+// isNeededRefusal reports whether history[index] is a guardian's refusal that must be kept because
+// its timestamp matters, although it repeats history[before].
 func (p *replayPruner) isNeededRefusal(
 	history []storedEvent, before, index int, foldCtx consent.FoldContext,
 ) bool {

@@ -12,7 +12,7 @@ const (
 	// an id's timestamp may be in the future.
 	requestWindow = 10 * 60 * 1000
 	maxRequests   = 1_000_000 // maximum number of request ids in memory
-	second        = 1000      // in milliseconds; the granularity of request id expiry
+	second        = 1000      // milliseconds per second; request ids expire by the second
 	purgeInterval = 60        // seconds between deletions of expired outcomes
 )
 
@@ -37,8 +37,8 @@ func requestSecond(id consent.RequestID) uint64 { return uint64(requestTime(id))
 //
 // An id expires based on its embedded timestamp, not its arrival time, so a single cutoff (the
 // horizon) describes all expired ids. An id that is newer than the horizon and not in the set was
-// never executed. Entries that carry the cluster time don't raise the horizon, because their stamps
-// may be ahead of that time.
+// never executed. A log entry's timestamp may be ahead of the cluster time, so it raises the
+// horizon only if the entry doesn't carry the cluster time.
 type requestSet struct {
 	bySecond map[uint64]map[consent.RequestID]struct{}
 	count    int
@@ -62,7 +62,7 @@ func (r *requestSet) add(id consent.RequestID) {
 	r.count++
 }
 
-// forget drops the request ids whose timestamps are at or before the horizon.
+// forget drops the request ids created in or before the given Unix second.
 func (r *requestSet) forget(horizon uint64) {
 	for at, ids := range r.bySecond {
 		if at <= horizon {
@@ -85,7 +85,8 @@ func (r *requestSet) evictOldest(limit int, horizon uint64) uint64 {
 	return horizon
 }
 
-// horizonAt returns the latest Unix second whose request ids have all expired as of stamp.
+// horizonAt returns the expiry cutoff at the given time: request ids created in or before the
+// returned Unix second have expired.
 func horizonAt(stamp consent.Time) uint64 {
 	// Avoid underflow in the subtraction below.
 	if stamp < requestWindow+second {
@@ -94,12 +95,14 @@ func horizonAt(stamp consent.Time) uint64 {
 	return uint64(stamp-requestWindow)/second - 1
 }
 
-// horizonLag is the number of seconds that the horizon is kept behind the cluster's clock.
+// horizonLag is the minimum number of seconds by which the request id expiry cutoff trails the
+// cluster's clock.
 const horizonLag = 2
 
 // MayHaveForgotten reports whether an unknown request id may belong to a request that was executed
-// and has expired. It measures expiry against the newest stamp, because a fast clock may have
-// expired ids early. With a slow cluster clock, it may report true for a new request.
+// and has expired. It measures the id's age against the newest log entry's timestamp, because a
+// fast clock may have expired ids early. With a slow cluster clock, it may report true for a new
+// request.
 func (s *Store) MayHaveForgotten(id consent.RequestID) bool {
 	if requestSecond(id) > horizonAt(s.Head().Stamp) {
 		return false
@@ -251,8 +254,8 @@ func (txn *entryTxn) writeOutcomes() {
 	}
 }
 
-// purgedUntil rounds a horizon down to a multiple of purgeInterval. Outcomes before that second
-// have been deleted from the ledger.
+// purgedUntil returns the Unix second before which request outcomes have been deleted from the
+// ledger: the expiry cutoff, rounded down to a multiple of purgeInterval.
 func purgedUntil(horizon uint64) uint64 { return horizon / purgeInterval * purgeInterval }
 
 // firstRequestKey returns the lower bound for the keys of requests created at or after the given

@@ -18,7 +18,7 @@ const (
 	spoolMemoryBytes = 8 << 20
 )
 
-// restorePlan holds the parameters of a restore, as set by its first piece.
+// restorePlan holds the parameters of a restore, which arrive with the first chunk of the backup.
 type restorePlan struct {
 	epoch        uint64
 	index        uint64 // log index assigned to all restored data
@@ -54,7 +54,7 @@ type restoreBuilder struct {
 	// state is the restored state, or nil after an error or discard. The builder goroutine modifies
 	// it until it exits.
 	state  atomic.Pointer[state]
-	report RestoreReport // ReportRestore adds the newly allowed subjects
+	report RestoreReport // lacks the newly allowed subjects, which ReportRestore adds
 	err    error
 	// These fields hold the backup's metadata as it was before any queued write was applied.
 	backupMeta            meta
@@ -96,7 +96,7 @@ func (b *restoreBuilder) run() {
 	defer b.removeSpool(b.writes.entries)
 
 	b.err = b.buildState()
-	_ = b.replaced.snapshot.Close() // read-only
+	_ = b.replaced.snapshot.Close() // only read from, so an error loses nothing
 	b.removeSpool(b.pieces)
 	if b.err != nil {
 		if b.ctx.Err() == nil {
@@ -106,8 +106,8 @@ func (b *restoreBuilder) run() {
 		return
 	}
 
-	// Save the backup's timestamp before queued writes advance it. It marks the start of the
-	// history lost by the restore: see restoreGap.
+	// Save the backup's metadata before queued writes advance its timestamp. That timestamp is the
+	// start of the time span whose writes the restore loses: see restoreGap.
 	restored := b.state.Load()
 	b.backupMeta, b.backupRecordsRestores = restored.meta, restored.recordsRestores
 
@@ -124,8 +124,8 @@ func (b *restoreBuilder) removeSpool(queue *spool.Spool) {
 	}
 }
 
-// buildState builds the restored state from the backup pieces, and carries over the replaced
-// state's surviving events and policies. On error, it removes the new ledger.
+// buildState builds the new state from the backup, and then copies in the current state's events
+// and policies that must survive the restore. On error, it removes the new ledger.
 func (b *restoreBuilder) buildState() error {
 	s := b.store
 	if b.mustBeEmpty {
@@ -164,7 +164,8 @@ func (b *restoreBuilder) buildState() error {
 	return nil
 }
 
-// verifyEmpty returns ErrNotEmpty unless the replaced state has only blocking events.
+// verifyEmpty returns ErrNotEmpty if the state that the restore would replace isn't empty. A state
+// with only blocking events counts as empty.
 func (b *restoreBuilder) verifyEmpty() error {
 	loop := b.store.options.Pacer.Loop()
 	found, err := emptinessOf(b.replaced.tenants, b.replaced.snapshot.pinned, func() bool {

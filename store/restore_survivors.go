@@ -13,9 +13,10 @@ import (
 	"github.com/consentd/consentd/internal/pacer"
 )
 
-// A restore keeps every event that the backup lacks if losing it could turn a DENY into an ALLOW:
-// see consent.Survivors. It also keeps newer policies, because an older one may allow more. Both
-// are written to the restored state before the switch, so no check is answered without them.
+// A restore replaces the current ("replaced") state with the backup's ("restored") state. Events
+// that the backup lacks are carried over if losing them could turn a DENY into an ALLOW: see
+// consent.Survivors. So are newer policies, because an older one may allow more. Both are written
+// before the restored state goes live, so no check is answered without them.
 //
 // Each replica copies this data locally, from its ledger as of the start of the restore (see
 // replacedState), so all replicas fold the same events onto the same state. Sending the events
@@ -39,13 +40,13 @@ type survivorKeeper struct {
 
 	backupReader *backupReader
 
-	// Tests can override the constants of the same names. If maxCopiedBytes is 0, no history is
-	// skipped.
+	// These default to the constants of the same names, and tests override them. A maxCopiedBytes
+	// of 0 disables the fast path that skips unchanged histories.
 	keepBatch, maxCopiedBytes int
 
 	txn     *entryTxn         // the current batch of subjects
 	kept    uint64            // number of kept events, excluding links and retractions
-	tenants map[uint32]string // the names of the replaced state's tenants
+	tenants map[uint32]string // tenant names by number, as before the restore
 	hashed  []Key             // the subjects whose hashes keepEvidence has copied
 
 	// The subject most recently passed to add, its record in the backup, and its next event
@@ -65,7 +66,7 @@ const (
 	hashBatchBytes = 4 << 20
 )
 
-// newSurvivorKeeper returns a keeper that writes to a state that isn't in use yet.
+// newSurvivorKeeper returns a survivorKeeper. The destination state, to, must not be in use yet.
 func (s *Store) newSurvivorKeeper(
 	ctx context.Context, from *replacedState, to *state, plan *restorePlan,
 ) *survivorKeeper {
@@ -86,7 +87,8 @@ func (s *Store) newSurvivorKeeper(
 // denial. If keep is false, it only compares the policies.
 func (k *survivorKeeper) run(keep bool) (report RestoreReport, err error) {
 	defer func() {
-		// Fail if an evicted record was unreadable, because it was then treated as absent.
+		// Pre-restore records that were evicted from memory are read from disk. A failed read
+		// looked like a missing record, so report it now.
 		err = errors.Join(err, k.backupReader.rewind(), k.from.memory.Err())
 		if k.txn != nil {
 			_ = k.txn.batch.Close() // discard the uncommitted batch after an error
@@ -114,7 +116,7 @@ func (k *survivorKeeper) run(keep bool) (report RestoreReport, err error) {
 	return report, nil
 }
 
-// keepRetention carries over the metadata about records deleted by retention.
+// keepRetention copies the bookkeeping about expired and deleted records into the restored state.
 func (k *survivorKeeper) keepRetention() error {
 	if len(k.from.retention.Tenants)+len(k.to.retention.Load().Tenants) == 0 {
 		return nil
@@ -133,7 +135,8 @@ func (k *survivorKeeper) pace(stage restoreStage, current Key) error {
 	return k.ctx.Err()
 }
 
-// keepEvents compares all histories of the replaced state with the backup's, in one ordered pass.
+// keepEvents copies the events that must outlive the restore. It finds them by comparing each
+// subject's pre-restore history with the backup's, in one pass in key order.
 func (k *survivorKeeper) keepEvents() error {
 	histories := chunkReader{from: k.from.snapshot.pinned, long: k.chunkLength(), handle: k.add}
 
@@ -188,8 +191,9 @@ func (k *survivorKeeper) keepEvents() error {
 	return k.commit()
 }
 
-// applyCopiedHashes updates the records of the subjects whose hashes were copied. keepEvents misses
-// subjects without events, which an earlier restore or undo can leave behind.
+// applyCopiedHashes adds the hashes of erased evidence that keepEvidence copied to their subjects'
+// records. keepEvents isn't enough, because it visits only subjects with events, and an earlier
+// restore or undo can leave a subject with hashes alone.
 func (k *survivorKeeper) applyCopiedHashes() error {
 	for _, subject := range k.hashed {
 		if err := k.pace(finalStage, subject); err != nil {
@@ -208,7 +212,8 @@ func (k *survivorKeeper) applyCopiedHashes() error {
 		s.assumeHashes()
 		foldCtx := txn.foldContext(subject, s, tenant)
 
-		// Create an empty record, because writes look up hashes only for subjects with a record.
+		// Make sure that the subject has a record, or later writes won't look up its evidence
+		// hashes.
 		if len(s.record) == 0 {
 			s.record = consent.EmptyRecord(foldCtx)
 		}
@@ -217,8 +222,8 @@ func (k *survivorKeeper) applyCopiedHashes() error {
 			redateReplays(txn, subject, s)
 		}
 
-		// Regroup so that dateUnlinks runs again: the copied unlink times may be based on links
-		// that the restore dropped.
+		// Resolve the subject's links again, so that dateUnlinks recomputes when it was last
+		// linked. The copied times may be based on links that the restore dropped.
 		if s.links != nil && s.record.MayBeGivenUp() {
 			regroupFrom(txn, []Key{subject}, consent.MinTime)
 		}
@@ -262,7 +267,8 @@ func (k *survivorKeeper) add(subject Key, history []storedEvent, first, end int)
 		k.readNextOrdinal()
 	}
 
-	// keepEvidence may have copied hashes for the subject, even if it has no record.
+	// Force evidence hash lookups. They are normally skipped for a subject without a record, but
+	// keepEvidence may have copied hashes for one.
 	s := txn.subject(subject)
 	s.assumeHashes()
 
@@ -285,7 +291,7 @@ func (k *survivorKeeper) add(subject Key, history []storedEvent, first, end int)
 	}
 	k.next = txn.ordinal
 
-	// Skip redateReplays for a multi-chunk history, because it would load the whole history.
+	// redateReplays loads the whole history, so call it only if the history fits in one chunk.
 	if isWholeHistory := len(chunk) == len(history); isWholeHistory && isShort {
 		redateReplays(txn, subject, s)
 	}
@@ -297,21 +303,23 @@ func (k *survivorKeeper) add(subject Key, history []storedEvent, first, end int)
 	return txn.err
 }
 
-// recordsOf returns the records of a subject in both states. They are valid until the next call.
+// recordsOf returns a subject's pre-restore record and its restored record. They are valid until
+// the next call.
 func (k *survivorKeeper) recordsOf(subject Key) (replaced, restored consent.Record) {
 	replaced = k.from.recordOf(subject, k.from.memory.Get(subject, &k.replacedBuf))
 	return replaced, k.to.memory.Get(subject, &k.restoredBuf)
 }
 
-// hasSameFacts reports whether two records have the same facts and newest timestamp. If they
-// differ, the backup lacks events, and the restore must keep hashes of those events.
+// hasSameFacts reports whether a subject's pre-restore and restored records match, by EqualFacts
+// and by their latest event time. If not, the backup lacks events, and the restore must store their
+// hashes to detect replays.
 func hasSameFacts(replaced, restored consent.Record) bool {
 	return replaced.Newest() == restored.Newest() && replaced.EqualFacts(restored)
 }
 
-// blankUndone replaces the events of undone imports with empty ones, which keeps slice indexes
-// valid. This is needed because the undo may not have processed this subject yet. It returns the
-// events without their metadata.
+// blankUndone clears the events of undone imports in history, because the undo may not have reached
+// this subject yet. They become empty events, so that indexes stay valid. It returns all of
+// history's events, without storage metadata.
 func (k *survivorKeeper) blankUndone(history []storedEvent) []consent.Event {
 	named := retractionsIn(history)
 	plain := make([]consent.Event, len(history))
@@ -343,8 +351,8 @@ func (k *survivorKeeper) readNextOrdinal() {
 	}))
 }
 
-// survivorsIn returns the events in history[first:end] that must survive the restore. It takes the
-// subject's records from both the replaced state and the backup.
+// survivorsIn returns the events in history[first:end] that must be copied to the restored state.
+// replaced is the subject's record before the restore, and backup is its record in the backup.
 func survivorsIn(
 	history []consent.Event, replaced, backup consent.Record, first, end int,
 ) []consent.Survivor {
@@ -375,14 +383,15 @@ func (k *survivorKeeper) restoredEventsDuring(chunk []storedEvent) map[consent.E
 	return events
 }
 
-// addLostSubmissions adds the hashes of lost consents to a subject's record.
+// addLostSubmissions adds the hashes of the consents that the restore drops to the subject's
+// record, so that their replays aren't taken for new consents.
 func (k *survivorKeeper) addLostSubmissions(key Key, s *pendingSubject, tenantName string) {
 	foldCtx := consent.FoldContext{
 		Index: k.index, Rules: k.txn.rulesOf(s), ErasedForms: k.txn.erasedForms(key, s),
 	}
 
-	// Create an empty record if the subject isn't in the backup, because hasHashes skips subjects
-	// without a record.
+	// If the subject has hashes but isn't in the backup, give it an empty record. Otherwise
+	// hasHashes would never find them.
 	if tenant := k.to.tenants()[tenantName]; tenant != nil && len(s.record) == 0 {
 		if len(s.newHashes) > 0 || len(foldCtx.ErasedForms()) > 0 {
 			foldCtx.Tenant = tenant.Number
@@ -392,8 +401,9 @@ func (k *survivorKeeper) addLostSubmissions(key Key, s *pendingSubject, tenantNa
 	s.record = s.record.WithErasedForms(foldCtx)
 }
 
-// writeSurvivor writes an event of the current subject as it was recorded in the replaced state. If
-// the backup already has the event, only the newer recordings are added.
+// writeSurvivor copies an event of k.subject to the restored state, with its pre-restore metadata.
+// If the backup already has the event, it adds only the metadata of the later writes that resent
+// it.
 func (k *survivorKeeper) writeSurvivor(
 	tenant string, event consent.Event, original *storedEvent,
 	inBackup map[consent.EventID]storedEvent,
@@ -411,16 +421,16 @@ func (k *survivorKeeper) writeSurvivor(
 		return
 	}
 
-	// A rejected event doesn't stop the restore. For example, the backup's links may leave no room
-	// in a group for another link.
+	// A rejected event doesn't stop the restore. For example, a link may exceed the limit on linked
+	// ids once it is combined with the backup's links.
 	_, err := w.apply(txn)
 	if err == nil && !event.Kind.ChangesLinks() {
 		k.kept++
 	}
 }
 
-// takeTimesOf sets the transaction's times so that a kept event is written with its original
-// timestamp and recording time.
+// takeTimesOf sets the transaction's clock, so that a copied event keeps the times at which it
+// occurred and was recorded. original is the event as stored before the restore.
 func (k *survivorKeeper) takeTimesOf(event *consent.Event, original *storedEvent) {
 	// Keep txn.now at or after the event's timestamp, or the write would treat the event as
 	// future-dated and replace the timestamp.
@@ -431,8 +441,9 @@ func (k *survivorKeeper) takeTimesOf(event *consent.Event, original *storedEvent
 // lacksOwnTime reports whether an event was sent without a time.
 func lacksOwnTime(stored storedEvent) bool { return stored.event.Stamped || stored.event.Undated }
 
-// redateReplays refolds a restored history if it has events without a timestamp, which may be
-// replays of an event that the restore dropped.
+// redateReplays rebuilds a subject's record from its restored history if any event was sent without
+// a time. Such an event may be a replay of one that the restore dropped, and must then be
+// backdated.
 func redateReplays(txn *entryTxn, key Key, s *pendingSubject) {
 	t := txn.tenantsByNumber()[s.record.Tenant()]
 
@@ -448,8 +459,8 @@ func redateReplays(txn *entryTxn, key Key, s *pendingSubject) {
 	}
 }
 
-// withRetracted also keeps retractions that were themselves canceled by a kept retraction. If B
-// retracts retraction A, and B is later retracted too, A must apply again.
+// withRetracted extends kept with each retraction A that is canceled by a retraction B in kept. A
+// has no effect now, but must apply again if B is retracted later.
 func withRetracted(kept []consent.Survivor, plain []consent.Event) []consent.Survivor {
 	isKept := map[int]bool{}
 	for _, survivor := range kept {
@@ -477,8 +488,8 @@ type ReplacedPolicy struct {
 	After  int64 // the newest version after the restore
 }
 
-// comparePolicies returns the tenants whose policy differs in the backup. If keep is set, it adds
-// the versions that are newer than the backup's.
+// comparePolicies returns the tenants whose policy differs in the backup. If keep is set, it also
+// copies their newer policy versions to the restored state.
 func (k *survivorKeeper) comparePolicies(keep bool) (list []ReplacedPolicy, err error) {
 	for _, name := range slices.Sorted(maps.Keys(k.from.tenants)) {
 		tenant := k.from.tenants[name]
@@ -510,8 +521,8 @@ func (k *survivorKeeper) comparePolicies(keep bool) (list []ReplacedPolicy, err 
 	return list, k.commit()
 }
 
-// backupPolicy returns the backup's newest policy for a tenant of the replaced state, or the zero
-// version. diverges is true if that version is missing or different in the replaced state.
+// backupPolicy returns the tenant's newest policy in the backup, or the zero value. diverges is
+// true if the pre-restore state has no policy, or a different one, under that version number.
 func (k *survivorKeeper) backupPolicy(
 	name string, tenant *consent.Tenant,
 ) (backup consent.PolicyVersion, diverges bool, err error) {
@@ -533,8 +544,9 @@ func (k *survivorKeeper) backupPolicy(
 }
 
 // keepPolicies copies the tenant's policy versions that are newer than the backup's, and returns
-// the restored state's newest version number. If the version histories diverge, it copies only the
-// current policy, and only if that was stored later than the backup's and differs from it.
+// the restored state's newest version number. If diverges is set (see backupPolicy), version
+// numbers aren't comparable. Only the current policy is then copied, provided that it was stored
+// after the backup's and differs from it.
 func (k *survivorKeeper) keepPolicies(
 	name string, tenant *consent.Tenant, backup *consent.PolicyVersion, diverges bool,
 ) (newest int64, err error) {
@@ -554,7 +566,8 @@ func (k *survivorKeeper) keepPolicies(
 			continue
 		}
 
-		// Reaching the limit on names or tenants doesn't abort the restore.
+		// Skip a policy that would exceed the maximum number of names or tenants, rather than abort
+		// the restore.
 		txn := k.begin()
 		if next, err := withPolicy(txn, txn.tenant(name), &policy); err == nil {
 			newest = putPolicy(txn, next, &policy)
@@ -635,7 +648,8 @@ func (k *survivorKeeper) begin() *entryTxn {
 		return k.txn
 	}
 
-	// Use the backup's time as the expiry cutoff, so that no additional evidence is removed.
+	// Set DueBy to the backup's last timestamp, so that this transaction deletes no evidence that
+	// has expired since.
 	last := k.to.meta.stamp
 	k.txn = newEntryTxn(k.to, k.index, EntryTimes{Stamp: last, Now: last + 1, DueBy: last}, true, 0)
 	k.txn.store = k.store

@@ -111,9 +111,9 @@ func (k *survivorKeeper) maySkip(subject Key, copied *historyCopy) (bool, error)
 		return false, err
 	}
 
-	// Don't skip records with old rules, because k.add may upgrade their format. Only records
-	// without facts can still be that old. The threshold is fixed rather than consent.OldestRules,
-	// so that all releases skip the same records.
+	// Don't skip a record from before SeventhRules, because k.add may upgrade its format. Only
+	// records without facts can still be that old. The cutoff isn't consent.OldestRules, which
+	// changes between releases, because all releases must skip the same records.
 	replaced, restored := k.recordsOf(subject)
 	isRecent := len(restored) > 0 && restored.FoldedBy() >= consent.SeventhRules
 	if !isRecent || !hasSameFacts(replaced, restored) {

@@ -17,7 +17,8 @@ const maxBacklogAtLastStep = 1000
 
 // writeQueue forwards the writes that are accepted during a restore to the restored state. If Anna
 // opts out while the backup is being uploaded, the restored state still gets her opt-out. The
-// builder applies the writes entry by entry, so the result doesn't depend on its timing.
+// writes are applied one log entry at a time, so the result doesn't depend on how fast the queue is
+// drained.
 //
 // Each queued entry is length-prefixed and has this format:
 //
@@ -36,7 +37,7 @@ type writeQueue struct {
 	unread []byte // entries read from the spool, but not yet applied
 }
 
-// accept adds a write of the current entry.
+// accept buffers a write and its outcome until endEntry enqueues the current log entry.
 func (q *writeQueue) accept(command *decodedCommand, result *outcome) {
 	q.current = appendBytes(q.current, command.text)
 	q.current = appendBytes(q.current, appendOutcome(nil, result))
@@ -64,8 +65,9 @@ func (q *writeQueue) endEntry(index uint64, times EntryTimes, clocked bool) {
 
 func (q *writeQueue) hasSmallBacklog() bool { return q.backlog.Load() <= maxBacklogAtLastStep }
 
-// applyTo applies queued entries to the restored state, and blocks for more, until isEnough returns
-// true or the queue ends. It isn't throttled, because it must outpace the incoming entries.
+// applyTo applies queued log entries to the restored state until isEnough returns true or the queue
+// is closed. It blocks while the queue is empty. It isn't throttled, because it must catch up with
+// incoming writes.
 func (q *writeQueue) applyTo(
 	ctx context.Context, s *Store, restored *state, isEnough func() bool,
 ) (err error) {
@@ -103,14 +105,16 @@ func (s *Store) applyQueuedEntry(restored *state, entry []byte) (events int, err
 	times := EntryTimes{Stamp: in.time(), Now: in.time(), DueBy: in.time()}
 	clocked := in.bool()
 
-	// Stamps must increase even if the backup comes from a cluster with a fast clock.
+	// Log entry timestamps must keep increasing, even if the backup comes from a cluster whose
+	// clock was ahead.
 	times.Stamp = max(times.Stamp, restored.meta.stamp+1)
 
 	txn := s.beginTxn(restored, index, times, clocked, 1)
 	defer func() { err = errors.Join(err, txn.batch.Close()) }()
 
-	// Restored events use the index of the entry that began the restore, with ordinals starting at
-	// 0. Avoid key collisions with writes in that same entry.
+	// An event's key includes its log index and its ordinal within that entry. Restored events use
+	// the index of the entry that began the restore, and ordinals from 0. Start that entry's own
+	// writes at a high ordinal, so that the keys don't collide.
 	if index == restored.meta.applied {
 		txn.ordinal = 1 << 31
 	}

@@ -68,7 +68,7 @@ func (r *retentionChanges) tick(now consent.Time) {
 // deleteExpired deletes the subjects that are still expired. The leader selected them outside the
 // log, so an opt-out may have arrived since.
 func (r *retentionChanges) deleteExpired(txn *entryTxn, c *retention.Command) {
-	// The selection is valid only for the policy version that it was based on.
+	// Delete nothing if the policy has changed since the leader selected the subjects.
 	tenant := txn.tenantsByNumber()[c.Tenant]
 	state, hasState := r.Tenants[c.Tenant]
 	if !hasState || tenant == nil || tenant.Policy == nil || tenant.Policy.Version != c.Policy {

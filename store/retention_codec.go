@@ -18,7 +18,7 @@ func tenantKey(prefix byte, tenant uint32) []byte {
 //
 //	valueFormat | three times of the clock | first deletion | last deletion | traces
 //
-// A trace is encoded as name kind, name, opt-out flag and time.
+// Each retention.Trace is encoded as Kind, Name, IsOptOut and Newest.
 func encodeRetention(t *retention.Tenant) []byte {
 	value := []byte{valueFormat}
 	for _, at := range []consent.Time{

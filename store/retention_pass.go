@@ -157,8 +157,8 @@ type deletionBatch struct {
 	shard   int // shard of the last subject
 }
 
-// run deletes the records for which isChosen returns true. commands holds a template command for
-// each tenant.
+// run deletes the records for which isChosen returns true. The commands map holds the template for
+// each tenant's deletion commands. Tenants without one are skipped.
 func (p *deletionPass) run(
 	commands map[uint32]retention.Command, isChosen func(consent.Record) bool,
 ) error {
@@ -230,7 +230,8 @@ func (p *deletionPass) addShard(
 	return nil
 }
 
-// chosenSubject holds the deletedSubject fields that a deletion pass uses.
+// chosenSubject is a candidate for deletion. It has only those fields of deletedSubject that a
+// deletionPass needs.
 type chosenSubject struct {
 	key    Key
 	record consent.Record

@@ -20,13 +20,13 @@ const maxDeletedKeys = MaxUntestedEvents
 // deletedSubject collects the ledger keys of a candidate for deletion.
 type deletedSubject struct {
 	key    Key
-	record consent.Record // the served record
+	record consent.Record // the record that checks use
 
 	keys     [][]byte // ledger keys, including import and expiry index entries
 	prefixes [][]byte // prefixes with more than maxDeletedKeys keys
 
-	// isPlain means that the record's retention footprint captures every effect of the history, so
-	// the record alone determines whether the subject may be deleted.
+	// isPlain is set if the history has no effect beyond what consent.Footprint reads from the
+	// record. The record alone then determines whether the subject may be deleted.
 	isPlain bool
 	// hasUndatedConsent is set if the history contains a consent that was imported without a date.
 	hasUndatedConsent bool
@@ -105,10 +105,13 @@ func (r *deletionReader) read(key Key, record consent.Record) (*deletedSubject, 
 		return nil, err
 	}
 
-	// Evidence hashes prevent expiry, because they may stand for events of any permission that an
-	// undo or a restore removed. The exception is a future-dated event's hash, whose times match a
-	// stored event's. The server tolerates only minutes of clock skew, so a replay of that event
-	// would have expired too.
+	// An undo or a restore leaves hashes of the events that it removes, to detect replays. A
+	// subject with such hashes must not expire, because the events may have concerned any
+	// permission.
+	//
+	// A future-dated event also has a hash, recognizable because its times match a stored event's.
+	// That one is harmless: the server tolerates only minutes of clock skew, so a replay of the
+	// event would have expired too.
 	hashPrefix := appendKey([]byte{prefixEvidence}, key)
 	err = s.addKeys(r.hashes, hashPrefix, func(key, value []byte) error {
 		noted, err := decodeEvidence(key, value)

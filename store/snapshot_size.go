@@ -9,10 +9,10 @@ import (
 )
 
 // Size returns the length of the stream that WriteTo writes. It reads the whole state, at a lower
-// priority than checks. It calls progress with the running total after each pair, and stops if that
-// returns an error.
+// priority than checks. It calls progress with the running total after each key-value pair, and
+// stops if that returns an error.
 func (s *Snapshot) Size(progress func(bytes int64) error) (int64, error) {
-	const endBytes = 1 + 8 + sha256.Size // the empty key, the number of pairs, the checksum
+	const endBytes = 1 + 8 + sha256.Size // trailer: empty key, key count, checksum
 	size := int64(len(snapshotMagic) + endBytes)
 
 	loop := s.ledger.pacer.Loop()
@@ -37,7 +37,7 @@ const bytesPerIterator = 1 << 20
 // deletion of compacted tables, which could double the ledger's disk usage during a slow transfer.
 func scanInSteps(from pebble.Reader, lower, upper []byte, f func(key, value []byte) error) error {
 	for {
-		var next []byte // the first key of the next step
+		var next []byte // the key at which the next iterator resumes
 		read := 0
 		err := scan(from, lower, upper, func(key, value []byte) error {
 			if read >= bytesPerIterator {

@@ -53,7 +53,8 @@ func openStoreDir(fs vfs.FS, dir string) (_ *storeDir, err error) {
 	return d, nil
 }
 
-// findCurrent reads the marker, or creates it in a new directory. It removes all other ledgers.
+// findCurrent reads the marker file that names the current ledger, and removes all other ledgers.
+// In a new directory, it creates the marker.
 func (d *storeDir) findCurrent() error {
 	marker, value, err := atomicfs.LocateMarker(d.fs, d.dir, markerName)
 	if err != nil {

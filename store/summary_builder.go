@@ -53,7 +53,8 @@ func (z summarizer) loadOrSummarize(event *consent.Event, foldCtx consent.FoldCo
 		return
 	}
 
-	// A dry run that is too expensive now may fit once BuildSummaries has finished.
+	// If the history is too long for a dry run's budget but is queued for BuildSummaries, report
+	// ErrSummaryPending instead: a retry may succeed once the summary exists.
 	cache := &txn.state.histories
 	defer func() {
 		isTooLong := errors.Is(txn.err, consent.ErrLongHistory)
@@ -62,13 +63,15 @@ func (z summarizer) loadOrSummarize(event *consent.Event, foldCtx consent.FoldCo
 		}
 	}()
 
-	// Load the history if it is short. A history with evidence hashes can't be summarized.
+	// Load the history if it is short. Otherwise summarize it, which is impossible if the subject
+	// has evidence hashes (kept to detect replays of removed events).
 	txn.loadHistories(4*txn.minSummarized, key)
 	if s.loaded || len(s.newHashes) > 0 || txn.hasHashes(key, s) {
 		return
 	}
 
-	// Take over the background builder, except in a preview, which doesn't hold the apply lock.
+	// If BuildSummaries is partway through this subject, continue its work. A preview must start
+	// afresh, because it doesn't hold the apply lock.
 	var builder *summaryBuilder
 	if !txn.isPreview && cache.building != nil && cache.building.key == key {
 		builder = cache.building
@@ -84,14 +87,14 @@ func (z summarizer) loadOrSummarize(event *consent.Event, foldCtx consent.FoldCo
 	}
 }
 
-// read adds up to limit stored events to the summary, followed by the entry's events. It reports
-// whether the history can be summarized (it can't after an erasure, for example), and whether more
-// events remain.
+// read adds up to limit events from the ledger to the summary, and then the subject's uncommitted
+// events in txn. ok is false if the history can't be summarized, as after an erasure. more is true
+// if events remain.
 func (b *summaryBuilder) read(
 	txn *entryTxn, s *pendingSubject, foldCtx consent.FoldContext, limit int,
 ) (ok, more bool) {
 	ok = true
-	entryChanges := s.changes // saved before markStamped appends to s.changes
+	entryChanges := s.changes // saved now, because markStamped below may append to it
 	txn.eachEvent(b.next, nil, func(stored storedEvent) error {
 		limit--
 		if limit < 0 || !ok {
@@ -156,7 +159,7 @@ func (b *summaryBuilder) add(
 
 	eventsAt := func(at consent.Time) []consent.Event {
 		if at == event.OccurredAt {
-			return b.newest // a ledger read would include events that aren't folded yet
+			return b.newest // the ledger would also return events that b hasn't reached yet
 		}
 		return txn.plainEvents(txn.eventsAt(b.key, changes, at))
 	}
@@ -194,8 +197,8 @@ func (s *Store) BuildSummaries(ctx context.Context) error {
 	})
 }
 
-// scanHistories scans all event keys to find long histories, and to initialize the length bounds of
-// all histories.
+// scanHistories counts each subject's events in the ledger. This finds the histories that need a
+// summary, and initializes the cached bounds on history lengths.
 func (s *Store) scanHistories(ctx context.Context, st *state) error {
 	st.histories.beginScan()
 
@@ -271,14 +274,16 @@ func (s *Store) buildStep(st *state, builder *summaryBuilder, isFirst bool) (mor
 		return false, nil
 	}
 
-	// The step sees the subject as the next entry would. Its transaction is never committed.
+	// Read the subject through a throwaway transaction, to see the same state as the next log entry
+	// would.
 	key := builder.key
 	txn := newEntryTxn(st, s.applied.get()+1, EntryTimes{}, false, 0)
 	subject := txn.subject(key)
 	tenant := txn.tenantsByNumber()[subject.record.Tenant()]
 
-	// An entry may have built the summary in the meantime. A history with evidence hashes or
-	// outdated rules can't be summarized.
+	// Skip the subject if a write has built its summary in the meantime. It also can't be
+	// summarized if it has evidence hashes (kept to detect replays of removed events), or was
+	// folded under a rules version that is no longer supported.
 	ok := false
 	needsSummary := tenant != nil && subject.summary == nil
 	hasKnownRules := subject.record.FoldedBy() >= consent.OldestRules

@@ -21,27 +21,28 @@ type entryTxn struct {
 
 	store *Store
 	state *state
-	loop  pacer.Loop // see Store.loopFor
+	loop  pacer.Loop // throttles imports: see Store.loopFor
 	// isPreview means that the transaction is never committed. preview.go lists what differs.
 	isPreview bool
-	// minSummarized is the minimum length of a history that gets a summary, or unlimited.
+	// minSummarized is the number of events at which a history is summarized, so that writes
+	// needn't read all of it. The value unlimited disables summaries.
 	minSummarized int
 
 	// The entry's log index and timestamps.
 	index   uint64
 	stamp   consent.Time
 	now     consent.Time // the cluster's clock
-	dueBy   consent.Time // retained evidence that is due by this time may be removed
-	clocked bool         // the entry carries the cluster time; if not, now and dueBy equal stamp
-	// recordedAt is the recording time assigned to new events and hashes. It equals now, except for
-	// events carried over by a restore.
+	dueBy   consent.Time // evidence whose retention ends by this time may be deleted
+	clocked bool         // the entry stores now and dueBy; if false, both equal txn.stamp
+	// recordedAt is stored with new events and evidence hashes as the time when they were written.
+	// It equals txn.now, except for events carried over by a restore.
 	recordedAt consent.Time
 
 	rules    consent.Rules            // the rules of the current command
 	ordinal  uint32                   // the next event's sequence number within the entry
 	retracts map[consent.EventID]bool // targets of the entry's retractions
 
-	// The state with the entry's changes so far.
+	// These fields reflect the changes that the log entry has made so far.
 	meta          meta
 	agreement     Agreement
 	nextDue       consent.Time
@@ -51,7 +52,7 @@ type entryTxn struct {
 	nextTenant    uint32                     // the number for the next new tenant
 	policies      map[policyRef]consent.PolicyVersion
 	outcomes      []executedRequest
-	outcomeAt     map[consent.RequestID]int // indexes in outcomes
+	outcomeAt     map[consent.RequestID]int // each request's index in txn.outcomes
 	subjects      map[Key]*pendingSubject
 	imports       map[uint64]*importState // imports by number; nil if the number is unknown
 	retention     retentionChanges
@@ -77,8 +78,8 @@ func (s *Store) beginTxn(
 	return txn
 }
 
-// newEntryTxn returns a transaction that reads a state, without a store or a batch: see beginTxn
-// and beginPreview.
+// newEntryTxn returns a transaction that can only read st: its store and batch fields are unset.
+// See beginTxn and beginPreview.
 func newEntryTxn(st *state, index uint64, times EntryTimes, clocked bool, commands int) *entryTxn {
 	txn := &entryTxn{
 		eventReader: eventReader{reader: st.ledger.db},
@@ -111,13 +112,13 @@ func newEntryTxn(st *state, index uint64, times EntryTimes, clocked bool, comman
 	txn.meta.stamp = times.Stamp
 
 	if clocked {
-		// Cap the request expiry horizon based on the entry's cluster time. Otherwise, a horizon
-		// set by a fast clock would reject all requests until real time caught up. The max prevents
-		// underflow.
+		// Request ids dated at or before meta.horizon are rejected as expired. Keep it behind the
+		// cluster time, or a value set by a fast clock would reject all requests until real time
+		// caught up. The max prevents underflow.
 		now := uint64(max(times.Now, (horizonLag+1)*second)) / second
 		txn.meta.horizon = min(txn.meta.horizon, now-horizonLag)
 	} else {
-		// The entry carries no cluster time, so expire request ids based on its stamp.
+		// The entry carries no separate cluster time, so expire request ids based on its timestamp.
 		txn.meta.horizon = max(txn.meta.horizon, horizonAt(times.Stamp))
 	}
 	return txn
@@ -127,14 +128,14 @@ func (txn *entryTxn) revision() consent.Revision {
 	return consent.Revision{Epoch: txn.meta.epoch, Index: txn.index}
 }
 
-// subject returns a subject with the entry's changes so far.
+// subject returns the transaction's working copy of a subject, loading it on first use.
 func (txn *entryTxn) subject(key Key) *pendingSubject {
 	if s, found := txn.subjects[key]; found {
 		return s
 	}
 
 	var words []uint64
-	if txn.isPreview { // read the snapshot, because the in-memory record may be newer
+	if txn.isPreview { // read the ledger snapshot, because the in-memory record may be newer
 		txn.keyBuf = recordKey(txn.keyBuf[:0], key)
 		value, err := get(txn.reader, txn.keyBuf)
 		if err == nil && value != nil {
@@ -143,7 +144,7 @@ func (txn *entryTxn) subject(key Key) *pendingSubject {
 		txn.fail(err)
 	} else {
 		words = txn.state.memory.Get(key, &txn.recordBuf)
-		txn.fail(txn.state.memory.Err()) // an evicted record may be unreadable instead of absent
+		txn.fail(txn.state.memory.Err()) // Get may have failed to read an evicted record
 	}
 
 	// Treat a purged tenant's subject as absent, because its linked ids may already be deleted.
@@ -163,8 +164,8 @@ func (txn *entryTxn) subject(key Key) *pendingSubject {
 	s.summary, s.summaryLinks = txn.state.histories.summaryBefore(txn.index, key)
 	txn.subjects[key] = s
 
-	// Only the served record of a linked id is in memory. Load its own record, onto which events
-	// are folded.
+	// A linked id's in-memory record includes the other ids' blocking events. New events must be
+	// applied to the record of this id alone, so load that from the ledger.
 	if record.HasLinks() {
 		stored, err := txn.storedLinks(key)
 		txn.fail(err)
@@ -174,7 +175,7 @@ func (txn *entryTxn) subject(key Key) *pendingSubject {
 	return s
 }
 
-// historyOf returns a subject's events of the given kinds, including the entry's changes.
+// historyOf returns a subject's events of the given kinds, including this transaction's changes.
 func (txn *entryTxn) historyOf(
 	key Key, s *pendingSubject, kinds ...consent.EventKind,
 ) []storedEvent {

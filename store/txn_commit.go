@@ -10,7 +10,7 @@ import (
 )
 
 // commit writes the entry's changes to the ledger. It doesn't sync, because the entry can be
-// reapplied from the Raft log after a crash. The served records must already be merged: see
+// reapplied from the Raft log after a crash. The records of linked ids must already be merged: see
 // mergeAndCommit.
 func (txn *entryTxn) commit() error {
 	txn.writeSubjects()
@@ -69,16 +69,17 @@ func (txn *entryTxn) writeHistory(key Key, s *pendingSubject) {
 	}
 	txn.writeEvidence(key, s)
 
-	// Record a gap: past decisions can't be reconstructed for the period in which the removed
-	// events applied. Events that were recorded just now affected no past decision, and need no
-	// gap.
+	// Store the time range in which the removed events applied, because decisions in it can no
+	// longer be reconstructed. Events that were recorded just now affected no past decision, so
+	// their range is empty.
 	if g := (gap{s.removed.first, txn.now}); g.from != 0 && g.from < g.until {
 		txn.set(gapKey(subjectGapPrefix(key), g), gapValue(s.removed.importNumber))
 	}
 }
 
-// eraseLater schedules an incremental erasure starting at the given event key. A non-empty value
-// distinguishes its expiry index entry from the entries for retained evidence.
+// eraseLater schedules an incremental erasure, starting at the given event key, by adding an entry
+// to the expiry index. Its value is non-empty, unlike those of the entries that expire retained
+// evidence.
 func (txn *entryTxn) eraseLater(from []byte) {
 	due := max(txn.dueBy-60*second, consent.MinTime) // in the past, so it is due at once
 	txn.nextDue = min(txn.nextDue, due)
@@ -129,7 +130,8 @@ func (txn *entryTxn) writeImported(c *eventChange) {
 	txn.set(key, binary.AppendUvarint(nil, c.event.recordings[0].row))
 }
 
-// writeLinks writes a subject's links and own record, or deletes both if no link remains.
+// writeLinks writes a subject's links and its unmerged record, which excludes the events of linked
+// ids. It deletes both if no link remains.
 func (txn *entryTxn) writeLinks(key Key, s *pendingSubject) {
 	if !s.changesLinksValue() {
 		return
@@ -168,8 +170,9 @@ func (txn *entryTxn) publish() {
 	st.agreement = txn.agreement
 	st.nextDue = txn.nextDue
 
-	// Notify subscribers of new tenants and policies, but not of new names. If a name affects the
-	// policy, the tenant has a new Policy too: see consent.Policy.WithNames.
+	// Notify subscribers of new tenants and policies, but not of additions to a tenant's name
+	// table. An addition that affects the policy also replaces tenant.Policy: see
+	// consent.Policy.WithNames.
 	var changed []tenantChange
 	for name, tenant := range txn.tenants {
 		if old, found := txn.tenantsBefore[name]; !found || old.Policy != tenant.Policy {
@@ -193,8 +196,8 @@ func (txn *entryTxn) publishRecords() {
 		record := subject.served()
 		txn.state.replaceRecord(key, subject.before, record)
 
-		// Invalidate caches only if the record carries this entry's index. Otherwise, its facts are
-		// unchanged.
+		// Invalidate cached copies only if the record's facts changed, in which case its index is
+		// that of this log entry.
 		if record.Index() == txn.index {
 			txn.state.changes.record(txn.index, record.Tenant(), key)
 		}

@@ -41,13 +41,15 @@ func writeResult(txn *entryTxn, o outcome) Result {
 type pendingWrite struct {
 	*WriteCommand
 
-	// original is set if a restore rewrites an event of the replaced state. The write then contains
-	// only that event, which keeps its recordings and flags.
+	// original is the stored event to copy, if this write carries an event over from the state that
+	// a restore replaces. The write then contains only that event, which keeps its flags and its
+	// undo metadata (storedEvent.recordings).
 	original *storedEvent
 }
 
-// isRestored reports whether the write copies an event during a restore. For compatibility with the
-// last release, an event without a recording time is treated as a new write instead.
+// isRestored reports whether the write carries an existing event over into a restored state. For
+// compatibility with the last release, an event with a zero recordedAt counts as a new write
+// instead.
 func (w pendingWrite) isRestored() bool { return w.original != nil && w.original.recordedAt != 0 }
 
 // writeEvents atomically folds a write's events into their subjects, and sets their timestamps. It

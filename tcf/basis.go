@@ -179,7 +179,8 @@ const MaxLead = 24 * time.Hour
 // maxMonths is the lifetime of a consent, after which the TCF requires asking again.
 const maxMonths = 13
 
-// The effective dates of newer TCF rules.
+// TC strings created on or after these dates must use at least TCF policy version 4, and list the
+// disclosed vendors, respectively.
 var (
 	policy4Since    = time.Date(2023, time.October, 1, 0, 0, 0, 0, time.UTC)
 	disclosureSince = time.Date(2026, time.March, 1, 0, 0, 0, 0, time.UTC)

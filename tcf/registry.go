@@ -173,10 +173,10 @@ func (r *Registry) NextDeletion(now time.Time) (time.Time, bool) {
 	return time.UnixMilli(r.deletions[next]).UTC(), true
 }
 
-// AllowedByRegistry returns the vendors in l for which VendorBasis allows all the given purposes,
-// using their registrations as of the string's ListVersion. l must come from c.Vendors. Unlisted
-// and deleted vendors aren't allowed. Like VendorBasis, it doesn't check whether the string is
-// valid.
+// AllowedByRegistry is the bulk form of VendorBasis. It returns the vendors in l that are allowed
+// all the given purposes, according to their registrations as of the TC string's ListVersion. l
+// must come from c.Vendors. Unlisted and deleted vendors aren't allowed. Like VendorBasis, it
+// doesn't check whether the string is valid.
 func (c *Consent) AllowedByRegistry(
 	l *VendorList, r *Registry, purposes Purposes, now time.Time,
 ) Positions {
@@ -317,7 +317,7 @@ func (c *Consent) removeRestricted(
 	}
 }
 
-// purposesAt decodes the core's purpose bitfield at an offset.
+// purposesAt decodes the purpose bitfield at a bit offset in the TC string's core segment.
 func (c *Consent) purposesAt(at int) Purposes {
 	field := uint32(c.read(at, purposeCount)) //nolint:gosec // 24 bits
 	return Purposes(bits.Reverse32(field) >> (32 - purposeCount - 1))

@@ -155,7 +155,8 @@ func seek(ids []uint32, from int, least uint32) int {
 		from = 0
 	}
 
-	// Most lists are short. Long ones are searched in strides, to bound the worst case.
+	// A linear search suits most lists, which are short. Skip ahead in long ones, to bound the
+	// worst case.
 	const stride = 32
 	for from+stride < len(ids) && ids[from+stride] < least {
 		from += stride
@@ -201,7 +202,7 @@ func (r *restrictions) among(purpose int, ids []uint32) (found restricted) {
 // VendorList holds a TC string's choices for a list of vendors.
 type VendorList struct {
 	ids                 []uint32
-	consents, interests Positions // undisclosed vendors are excluded
+	consents, interests Positions // both omit vendors that weren't disclosed to the person
 }
 
 // Vendors returns the choices for up to MaxVendors vendors. The ids must be positive and ascending.
@@ -222,10 +223,10 @@ func (c *Consent) Vendors(ids []uint32) (l VendorList) {
 	return l
 }
 
-// AllowedVendors returns the vendors in l that may pursue all the given purposes, regardless of
-// their registered basis. A purpose that supports legitimate interest must therefore be allowed on
-// both bases, unless the publisher requires consent. l must come from c.Vendors. Like VendorBasis,
-// it doesn't check whether the string is valid.
+// AllowedVendors returns the vendors in l that may pursue all the given purposes, whichever legal
+// basis they declared. A purpose that supports legitimate interest must therefore be allowed under
+// both that and consent, unless the publisher requires consent. l must come from c.Vendors. Like
+// VendorBasis, it doesn't check whether the TC string is valid.
 func (c *Consent) AllowedVendors(l *VendorList, purposes Purposes) Positions {
 	allowed := l.consents
 	for purpose := range purposes.All {
@@ -251,9 +252,9 @@ func (c *Consent) AllowedVendors(l *VendorList, purposes Purposes) Positions {
 	return allowed
 }
 
-// StrictestVendor returns two registrations for a vendor: one with consent for all purposes, and
-// one with legitimate interest wherever possible. AllowedVendors includes a vendor if VendorBasis
-// allows all purposes under both.
+// StrictestVendor returns the two worst-case Global Vendor List entries for a vendor: one declares
+// consent for all purposes, and the other legitimate interest wherever possible. AllowedVendors
+// includes a vendor if VendorBasis allows all purposes under both.
 func StrictestVendor(id int) [2]Vendor {
 	const all = allPurposes
 	return [...]Vendor{

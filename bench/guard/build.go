@@ -19,9 +19,9 @@ import (
 	"github.com/consentd/consentd/cluster/chaos/released"
 )
 
-// side is a source tree with its test binaries and results.
+// side is one of the source trees being compared, with its test binaries and benchmark results.
 type side struct {
-	name           string // set only for earlier commits
+	name           string // set only if the tree is a copy of an earlier commit
 	tree, binaries string
 	outcomes       []outcome
 }

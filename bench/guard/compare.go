@@ -33,7 +33,7 @@ type row struct {
 	name                               string
 	allocs, allocsBefore               float64
 	bytes, bytesBefore                 float64
-	ratio, ratioBefore, slowdownFactor float64 // medians; times is the slowdown, ratio/ratioBefore
+	ratio, ratioBefore, slowdownFactor float64 // medians; slowdownFactor is new/old ratio
 	limit                              float64
 	verdict                            string
 }
@@ -132,8 +132,9 @@ func allowedBytesIncrease(before []outcome, name string) float64 {
 	return (bytesFactor - 1) * bytes
 }
 
-// isSlowerAtBest reports whether the best run has also regressed, compared with the earlier
-// commit's best run. A ratio within half of its limit never counts as a regression.
+// isSlowerAtBest reports whether the benchmark's fastest run has also regressed, compared with its
+// fastest run in the earlier commit. It returns false if the time relative to the baseline is at
+// most half of c.limit.
 func isSlowerAtBest(here, before []outcome, c comparison) bool {
 	fastest := fastestRatio(here, c)
 	return fastest/fastestRatio(before, c) > ratioFactor && fastest > c.limit/2
@@ -189,7 +190,7 @@ func median(of []float64) float64 {
 	return (sorted[(len(sorted)-1)/2] + sorted[len(sorted)/2]) / 2
 }
 
-// outcomesWith returns the outcomes that include the named benchmark.
+// outcomesWith returns the results of the runs that measured the named benchmark.
 func outcomesWith(of []outcome, name string) []outcome {
 	return slices.DeleteFunc(slices.Clone(of), func(o outcome) bool { return o[name] == nil })
 }

@@ -17,7 +17,8 @@ var parallelBenchmarks = []string{
 	"server.ParallelCheck",
 }
 
-// contentionTurns is the number of attempts before a benchmark fails.
+// contentionTurns is how many times a benchmark may be measured before it fails for exceeding its
+// limit.
 const contentionTurns = 10
 
 // contention is the slowdown of an operation when it runs on all CPUs instead of one.

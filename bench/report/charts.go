@@ -44,7 +44,7 @@ type plotTick struct {
 	Text string
 }
 
-// plotLine is a line of the chart. Lines of one run share a style.
+// plotLine is a line of the chart. Lines from the same benchmark run share a style.
 type plotLine struct{ Name, Style, Path string }
 
 // curve is a data series before scaling to chart coordinates.

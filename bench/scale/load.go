@@ -102,7 +102,8 @@ func repeat(interval time.Duration, done <-chan struct{}, f func()) {
 	}
 }
 
-// randomGroup returns the number of the first id in a random group.
+// randomGroup picks a random block of population.GroupSize consecutive ids, and returns the index
+// of its first id.
 func (l *load) randomGroup() int {
 	groups := l.people.Size / population.GroupSize
 	return rand.IntN(groups) * population.GroupSize //nolint:gosec // test data
@@ -156,7 +157,8 @@ func (l *load) takeCalls() calls {
 	return taken
 }
 
-// countLostWithdrawals checks all acknowledged withdrawals of the run at each replica under load.
+// countLostWithdrawals verifies that every withdrawal acknowledged so far is in effect on each
+// replica that receives load. It returns the number of checks that are still allowed.
 func (l *load) countLostWithdrawals(ctx context.Context) (lost int, err error) {
 	l.mu.Lock()
 	withdrawn := slices.Clone(l.withdrawn)

@@ -29,8 +29,9 @@ import (
 )
 
 const (
-	// sampleIDs is the number of ids that are imported rather than cloned. It far exceeds the ids
-	// per ledger block, so cloning doesn't improve the compression ratio.
+	// sampleIDs is the number of ids that are really imported. The rest of the data set is cloned
+	// from them. Far fewer ids fit in a ledger block, so the clones don't inflate the compression
+	// ratio.
 	sampleIDs = 30_000
 	// diskPerID is the free disk space in bytes that a run needs for each id and replica.
 	diskPerID = 900
@@ -39,13 +40,13 @@ const (
 // options describe a run.
 type options struct {
 	program  string // the binary to measure
-	earlier  string // the binary of the last release; empty to skip the refold
+	earlier  string // the last release's binary; empty to skip the upgrade benchmark
 	dir      string // an empty directory for all data
 	ids      int
 	sample   int
 	replicas int
-	only     *regexp.Regexp // selects the operations
-	baseline time.Duration  // how long to measure the background load alone
+	only     *regexp.Regexp // matches the names of the operations to run
+	baseline time.Duration  // how long to measure the load with no operation running
 }
 
 // hasRestore reports whether a selected operation restores a backup.
@@ -82,7 +83,8 @@ func run() (isClean bool, err error) {
 		return false, err
 	}
 
-	// There is a refold to measure only if the fold rules have changed since the last release.
+	// An upgrade rebuilds (refolds) the records only if the rules have changed since the last
+	// release. Otherwise there is nothing to measure.
 	if o.only.MatchString(refoldName) && foldrules.Newest > consent.OldestRules {
 		fmt.Fprintf(os.Stderr, "building the last release, %s\n", released.Last)
 		o.earlier, err = released.Build(ctx, released.Last, o.dir)
@@ -128,7 +130,7 @@ func checkDisk(o options) error {
 		return err
 	}
 
-	// diskPerID allows for a restore, which needs far more space than the other operations.
+	// diskPerID is sized for a restore. The other operations need far less space.
 	needed := float64(diskPerID) * float64(o.ids) * float64(o.replicas)
 	if !o.hasRestore() {
 		needed /= 2

@@ -11,7 +11,7 @@ import (
 	"time"
 )
 
-// result is the measurement of an operation.
+// result holds the duration and resource usage of one benchmarked operation.
 type result struct {
 	name     string
 	note     string

@@ -89,7 +89,8 @@ func (p *publisher) runDay(ctx context.Context) error {
 		p.now += interval * consent.Time(len(written))
 		for i := range written {
 			written[i].Event.OccurredAt = p.now - second - consent.Time(p.random.IntN(1000))
-			written[i].Event.Stamped = written[i].Event.Kind == consent.Granted // as the SDKs do
+			// Like the SDKs, flag a consent's time as filled in by the sender.
+			written[i].Event.Stamped = written[i].Event.Kind == consent.Granted
 		}
 
 		write := &store.WriteCommand{Tenant: tenant, RequestID: p.requestID(), Events: written}

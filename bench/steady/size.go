@@ -16,11 +16,12 @@ import (
 // quietTime is how long the ledger size must be stable before compactions are considered done.
 const quietTime = time.Second
 
-// size holds the store's memory and disk usage after a turnover.
+// size holds the store's memory and disk usage after a turnover, in which all ids are replaced by
+// new ones.
 type size struct {
 	store.Stats
 	resident uint64 // process RSS, or zero if unavailable
-	peakDisk uint64 // peak ledger size during the turnover, sampled daily
+	peakDisk uint64 // peak ledger size during the turnover, sampled each simulated day
 }
 
 // measureSize returns the store's size after pending compactions finish, as they would during a
@@ -60,7 +61,8 @@ func printHeader(out io.Writer, o options) {
 		"disk MB", "peak disk MB", "records B/id", "disk B/id")
 }
 
-// print writes s as a table row. Turnover 0 is the initial fill.
+// print writes s as a table row. turnover is the number of times that all ids have been replaced: 0
+// after the initial fill.
 func (s size) print(out io.Writer, turnover int) {
 	megabytes := func(bytes float64) string { return fmt.Sprintf("%.1f", bytes/1e6) }
 	perID := func(bytes float64) string { return fmt.Sprintf("%.0f", bytes/float64(s.Subjects)) }

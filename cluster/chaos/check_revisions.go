@@ -128,8 +128,8 @@ func checkMonotonicChecks(v *violations, checks []*Op) {
 
 func callTime(op *Op) time.Duration { return op.Call }
 
-// withNewestReply pairs each call with the highest-revision response returned before timeOf(call),
-// if any, and passes both to the compare callback.
+// withNewestReply invokes compare(call, newest) for each call, where newest has the highest
+// revision of all responses returned before timeOf(call). It skips calls that no response precedes.
 func withNewestReply(
 	calls, replies []*Op, timeOf func(*Op) time.Duration, compare func(o, newest *Op),
 ) {

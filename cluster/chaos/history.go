@@ -49,12 +49,13 @@ type Op struct {
 	// Return is meaningless for a write with an unknown outcome.
 	Call, Return time.Duration
 
-	// Reference, Outcome and Stamp are set for writes.
+	// The following three fields are set only for writes. Stamp is the time that the cluster
+	// assigned to the write.
 	Reference string // the unique reference in the event's evidence
 	Outcome   Outcome
 	Stamp     consent.Time
 
-	// Level, Asked, Allowed, Age and Upto are set for checks.
+	// The following five fields are set only for checks.
 	Level   Level
 	Asked   consent.Revision // the required revision, with AtLeast
 	Allowed bool
@@ -88,8 +89,9 @@ type History struct {
 	// and then by subject.
 	Recorded map[string]map[string][]Event
 	Restore  *Restore // the restore during the history, or nil
-	// MaySettle is true if a state transfer may have happened: see CheckSettling. If Restore is set
-	// too, the transfer must have ended before the backup began.
+	// MaySettle is true if the replicas may have converged after an upgrade by transferring one
+	// replica's state to all: see CheckSettling. If Restore is set too, the transfer must have
+	// ended before the backup began.
 	MaySettle bool
 }
 

@@ -37,7 +37,7 @@ type Question struct {
 // Reply is the response to a Write or a Question.
 type Reply struct {
 	Revision consent.Revision
-	Stamp    consent.Time  // the timestamp of a write
+	Stamp    consent.Time  // timestamp assigned to a write
 	Allowed  bool          // result of a check
 	Age      time.Duration // the age of a check's data
 	Upto     uint64        // the highest index that a check may have read; 0 if unknown
@@ -69,7 +69,7 @@ type Load struct {
 	Recorder  *Recorder
 
 	mu sync.Mutex // guards the maps during Run
-	// Once the calm context is done, workers stop retrying writes with an unknown outcome.
+	// retryCtx limits how long workers retry writes with an unknown outcome.
 	retryCtx context.Context
 }
 
@@ -77,8 +77,8 @@ type Load struct {
 // so that histories include unresolved writes.
 const abandonOneIn = 5
 
-// Run generates load until ctx is done. Writes with an unknown outcome are retried until the calm
-// context is done. Run returns when all workers have exited.
+// Run generates load until ctx is done, and returns when all workers have exited. The second
+// context limits how long writes with an unknown outcome are retried.
 func (l *Load) Run(ctx, calm context.Context) {
 	l.retryCtx = calm
 	var callers sync.WaitGroup

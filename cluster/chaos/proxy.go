@@ -15,8 +15,8 @@ import (
 )
 
 // Proxy sits in front of a replica's peer port. The replica advertises the proxy's address instead
-// of its own. The proxy selects a connection's links from its plaintext preface, which names both
-// replicas (cluster/internal/peernet/preface.go).
+// of its own. Each connection starts with a plaintext preface that names both replicas
+// (cluster/internal/peernet/preface.go), which tells the proxy which simulated network links apply.
 type Proxy struct {
 	links    *Links
 	target   atomic.Pointer[string]

@@ -64,8 +64,9 @@ func (h *History) eras() []*History {
 	}
 }
 
-// eraBeforeRestore returns the part of the history before the restore. A write acknowledged after
-// the restore may also have been applied before it, so it is included with an unknown outcome.
+// eraBeforeRestore returns the operations that may have run against the pre-restore state. A write
+// that was in flight during the restore may have been applied to both states, so it is included
+// with an unknown outcome.
 func (h *History) eraBeforeRestore() *History {
 	era := &History{Bound: h.Bound}
 	for _, op := range h.Ops {
@@ -130,8 +131,9 @@ func (h *History) eraAfterRestore() *History {
 // state, and only within the staleness bound. If there was no restore, all responses must have the
 // same epoch, unless History.MaySettle is set.
 //
-// The restored state becomes visible at an index above the one assigned to the backup's events. The
-// acknowledgement reports that later index, or a higher one if the final step was retried.
+// A restore involves two log indexes: the one assigned to the backup's events, and a later one at
+// which they become visible. The acknowledgement reports the latter, or a higher index if the
+// restore's final step was retried.
 func CheckRestore(h *History) error {
 	v := &violations{checker: "restore"}
 	restored := h.firstRecorded().Index

@@ -46,8 +46,9 @@ func CheckSettling(h *History) error {
 }
 
 // finalRevision returns the revision that an acknowledged write's event should have at the end of
-// the test. A state transfer moves earlier events to the lowest recorded revision, passed as first.
-// Withdrawals written during the last transfer change epoch but keep their index.
+// the test. The argument named first is the lowest revision of any stored event: a state transfer
+// (see CheckSettling) moves all earlier events there. Withdrawals written during the last transfer
+// change epoch but keep their index.
 func (h *History) finalRevision(write *Op, first consent.Revision) consent.Revision {
 	if !h.MaySettle || write.Revision.Epoch == first.Epoch {
 		return write.Revision

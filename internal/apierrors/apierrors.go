@@ -91,11 +91,12 @@ var (
 type Repeat uint8
 
 const (
-	// Question means that a read may succeed a moment later, or on another replica.
+	// Question marks errors after which a read may succeed a moment later, or on another replica.
 	Question Repeat = 1 << iota
-	// Write means that a write may succeed if retried with the same request id.
+	// Write marks errors after which a write may succeed if retried with the same request id.
 	Write
-	// Doubt means that a write may have happened: only the same request id makes a retry safe.
+	// Doubt marks errors that leave a write's outcome unknown. A retry is safe only with the same
+	// request id.
 	Doubt
 )
 

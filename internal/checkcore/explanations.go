@@ -27,8 +27,8 @@ func Explained(r *consentv1.ExplainResponse) iter.Seq[*consentv1.Answer] {
 	}
 }
 
-// ConsidersAll reports whether the server honored the time, aliases and signals of a request and of
-// its nested requests: see wire.Considered.Ignored.
+// ConsidersAll reports whether r shows that the server took into account the point in time, aliases
+// and privacy signals of q and its nested requests. See wire.Considered.Ignored.
 func ConsidersAll(q *consentv1.ExplainRequest, r *consentv1.ExplainResponse) bool {
 	if q.GetAt() != nil && !proto.Equal(q.GetAt(), r.GetAt()) {
 		return false

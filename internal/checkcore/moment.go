@@ -22,9 +22,9 @@ func At(v consent.View, now time.Time) (m Moment, fresh bool) {
 	return Moment{Times: v.Interval(now), Age: age, left: v.Bound - age}, fresh
 }
 
-// CacheFor returns how long an answer may be cached: while the view stays fresh, and at most until
-// change, the time of the answer's next change (zero for never). It assumes the latest possible
-// clock. A zero result forbids caching.
+// CacheFor returns how long an answer may be cached: until the view goes stale or the answer
+// changes, whichever is first. The argument is the time of that change, or zero for never. If
+// clocks disagree, the one furthest ahead counts. A zero result forbids caching.
 func (m *Moment) CacheFor(change consent.Time) time.Duration {
 	left := m.left
 	if change != 0 {

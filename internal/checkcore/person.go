@@ -48,7 +48,8 @@ func CheckIDs(
 
 	n := 1
 	for i, id := range aliases {
-		if id == subjectid.HiddenDevice { // fast path: the all-zero id is common on iPhones
+		// Skip the all-zero advertising id without normalizing it, because iPhones often send it.
+		if id == subjectid.HiddenDevice {
 			continue
 		}
 

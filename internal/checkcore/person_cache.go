@@ -8,8 +8,9 @@ import (
 	"github.com/consentd/consentd/consent"
 )
 
-// ErrNotCached is returned by a Cache for a mangled id, such as 16.0. Its answers depend on two
-// records, but a cache tracks only one per id, so a replica must answer.
+// ErrNotCached is returned by a Cache for an id that looks mangled, such as "16.0" for "16". A
+// check needs the records of both forms, but a cache tracks only one record per id, so a replica
+// must answer.
 var ErrNotCached = fmt.Errorf("ids with surrounding whitespace or in float notation aren't "+
 	"cached: send the check to a replica (%w)", consent.ErrNotReady)
 
@@ -63,7 +64,8 @@ func HeldAll(
 			records[i] = record
 		}
 
-		// If a record has changed since the first was read, all are read again.
+		// Retry if any record is newer than the first lookup's view, so that all records come from
+		// one state.
 		if len(subjects) == 0 || LastChange(records[:len(subjects)]) <= first.Revision.Index {
 			return first, true
 		}

@@ -60,8 +60,8 @@ type orderSet uint8
 const (
 	dayMonthYear = orderSet(DayFirst)
 	monthDayYear = orderSet(MonthFirst)
-	// yearMonthDay is a candidate only for two-digit years, because a leading four-digit year is
-	// unambiguous.
+	// yearMonthDay is for dates such as 23-05-31. Dates that start with a four-digit year are
+	// unambiguous, and need no order.
 	yearMonthDay orderSet = 4
 
 	allOrders = dayMonthYear | monthDayYear | yearMonthDay
@@ -83,7 +83,7 @@ type Column struct {
 	// LacksZone is set if a value other than a placeholder has a time of day, but no zone.
 	LacksZone bool
 
-	now                time.Time // distinguishes 31-05-23 from a day in 2031
+	now                time.Time // rules out future readings, such as 2031 for 31-05-23
 	possible           orderSet  // the orders that fit all values so far
 	hasDots            bool      // saw a date like 25.06.2023
 	hasOtherSeparators bool      // saw a date like 25/06/2023 or 25-06-2023

@@ -62,8 +62,9 @@ func (d *candidateDays) orders() orderSet {
 	return orders
 }
 
-// unique returns the date on which the given day/month orders agree. It returns false if they yield
-// different dates, or none.
+// unique returns the date if it is the same under all of the given field orders that yield one. For
+// example, 05/05/2023 is unique under day-first and month-first, but 05/06/2023 isn't. It also
+// returns false if no order yields a date.
 func (d *candidateDays) unique(orders orderSet) (day time.Time, one bool) {
 	for i, other := range d {
 		if orders&(1<<i) == 0 || other.IsZero() {
@@ -102,7 +103,8 @@ func (p *parsedDate) candidates(now time.Time) *candidateDays {
 		set(dayMonthYear, c, b, a)
 		set(monthDayYear, c, a, b)
 
-		// Some countries write 23-05-31, but only with hyphens.
+		// Also try a leading two-digit year, as in 23-05-31. That form is written only with
+		// hyphens.
 		if at, exists := p.day(a, b, c); exists && p.separator == '-' && c.digits == 2 {
 			days[2] = at
 			days.preferPast(now)

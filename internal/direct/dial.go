@@ -22,7 +22,8 @@ const (
 
 var errPreface = errors.New("direct connection handshake failed")
 
-// RequestKey returns the context for a stream that asks its server for a key.
+// RequestKey adds a gRPC header to ctx that asks the server for a connection key. Dial uses that
+// key to open a direct connection for the stream.
 func RequestKey(ctx context.Context) context.Context {
 	return metadata.AppendToOutgoingContext(ctx, header, "1")
 }

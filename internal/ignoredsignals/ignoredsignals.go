@@ -49,8 +49,8 @@ func (c *Counter) WarnOfVendors(log *slog.Logger, t *consent.Tenant) {
 	}
 }
 
-// Add counts the signals that an answer ignored. The names have to come from the policy, because a
-// request's own strings may be reused.
+// Add counts the privacy signals that a check ignored. It retains tenant and permission, so pass
+// the policy's strings, not the request's, whose memory may be reused.
 func (c *Counter) Add(log *slog.Logger, tenant, permission string, ignored wire.SignalSet) {
 	kinds := [...]wire.SignalSet{wire.SignalTCString, wire.SignalGPP, wire.SignalGPC}
 	for _, signal := range kinds {

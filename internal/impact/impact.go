@@ -28,7 +28,7 @@ type Flip struct {
 // People is a head count. Each id with a record counts as one person.
 type People struct {
 	Number  int64 `json:"people"`
-	Refused int64 `json:"refused"` // the subset with an opt-out
+	Refused int64 `json:"refused"` // how many of them have opted out
 }
 
 func (c People) with(saidNo bool) People {
@@ -73,8 +73,8 @@ type comparedPermission struct {
 	retitled bool // the title changed without a new notice, so old consents stay valid
 }
 
-// New returns a Comparison of two policies, which may be identical or nil. from is bound to the
-// names in the old records, and to is bound to the names in the new records.
+// New returns a Comparison of an old and a new policy, which may be identical or nil. Each policy
+// must use the same NameIDs as the records that it is evaluated against.
 func New(from, to *consent.Policy) *Comparison {
 	c := &Comparison{Flips: map[Flip]People{}, Retitled: map[string]int64{}}
 	if from != nil {

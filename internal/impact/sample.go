@@ -24,8 +24,9 @@ func (f Fraction) scalePeople(p People) People {
 	return People{Number: f.Scale(p.Number), Refused: f.Scale(p.Refused)}
 }
 
-// Scale extrapolates the sample counts to all ids. For a partial sample, Retitled includes every
-// retitled permission, because people outside the sample may have consented to it.
+// Scale extrapolates the sample counts to all ids. For a partial sample, it adds every permission
+// whose title changed to Retitled, even with a count of 0, because people outside the sample may
+// have consented to it.
 func (c *Comparison) Scale(f Fraction) {
 	if !f.IsPartial() {
 		return

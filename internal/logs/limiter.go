@@ -61,7 +61,7 @@ type Stale struct {
 	log     *slog.Logger
 	now     func() time.Time
 	limiter *Limiter
-	since   time.Time // start of the logged interruption; zero if there is none
+	since   time.Time // when the current outage began; zero if none was logged
 }
 
 // NewStale returns a Stale that warns with message.
@@ -118,9 +118,9 @@ type Reader struct {
 	running atomic.Bool
 }
 
-// Run calls read, and reports whether it finished. It logs a blocked read. It waits indefinitely
-// for the first read, and two seconds for later ones. While an abandoned read is still blocked, Run
-// returns false immediately.
+// Run calls the read function, and reports whether it returned in time. After two seconds, Run logs
+// an error and gives up, except on the first call, which keeps waiting. While an abandoned call is
+// still blocked, Run returns false immediately.
 func (r *Reader) Run(log *slog.Logger, file string, read func()) bool {
 	if r.running.Swap(true) {
 		return false

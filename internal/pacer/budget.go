@@ -19,9 +19,9 @@ const (
 
 	// chargeInterval is how much work a loop does between charges. Each charge costs a system call.
 	chargeInterval = 500 * time.Microsecond
-	// budgetActiveFor is how long the budget stays active after a check. It is much longer than the
-	// pacer's counting window, because an exhausted quota would stall even an occasional check for
-	// most of a period.
+	// budgetActiveFor is how long bulk work stays throttled after a check. It is much longer than
+	// the window in which the pacer counts checks, to protect infrequent checks too: once the CPU
+	// quota is used up, the kernel stalls the process until the next cgroup period.
 	budgetActiveFor = 10 * time.Second
 )
 

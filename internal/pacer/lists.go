@@ -17,11 +17,12 @@ import (
 
 // listSlots limits the number of small lists evaluated concurrently.
 type listSlots struct {
-	free    *semaphore.Weighted // oversized; the pacer acquires the excess to set the limit
+	// free has more capacity than needed. resize sets the limit by holding the excess.
+	free    *semaphore.Weighted
 	waiting atomic.Int64
 
 	resizing sync.Mutex
-	usable   int64 // guarded by resizing
+	usable   int64 // the current limit; guarded by the mutex above
 }
 
 // resize sets the number of slots. When shrinking, it blocks until the excess slots are released.

@@ -41,8 +41,8 @@ const (
 	// turn is how long a loop runs before it polls the network and hands over its slot. Both may
 	// migrate the job to another CPU: with a turn of 0.5 ms, segment throughput drops by a sixth.
 	turn = 2 * time.Millisecond
-	// window is the interval over which checks are counted. It also caps the yield time that loops
-	// can accumulate.
+	// window is the interval over which checks are counted. It also limits how much unused
+	// allowance for yielding loops can save up (see chargeYield).
 	window = 100 * time.Millisecond
 	// shortQueue is the number of waiting jobs per CPU above which the server is overloaded.
 	shortQueue = 4
@@ -75,7 +75,7 @@ type Pacer struct {
 	keepsSlot   bool  // one slot is reserved for checks; guarded by resizing
 
 	polledAt   atomic.Int64 // time of the last forced network poll
-	mayYieldAt atomic.Int64 // see chargeYield
+	mayYieldAt atomic.Int64 // earliest time of the next yield; see chargeYield
 
 	lists   listSlots
 	budget  cpuBudget
@@ -88,7 +88,8 @@ type scheduler interface {
 	yieldThread()
 	// yieldToNetwork polls the network and yields to runnable goroutines.
 	yieldToNetwork()
-	// waits returns the number of scheduling waits so far, and how many of them were long.
+	// waits returns how often runnable goroutines have waited to be scheduled, and how many of
+	// those waits were long.
 	waits() (all, long uint64)
 	// processors returns GOMAXPROCS, and the number of cores on which the process may run.
 	processors() (gomaxprocs, cores int)
@@ -151,7 +152,7 @@ func (p *Pacer) resizeSlots(change func()) {
 	p.resizing.Unlock()
 
 	for range -added {
-		_ = p.acquire(context.Background()) // a slot becomes free within a turn
+		_ = p.acquire(context.Background()) // brief, because loops regularly hand over their slots
 	}
 }
 
@@ -222,7 +223,7 @@ func (p *Pacer) acquire(ctx context.Context) error {
 // Loop paces the work of one goroutine. The zero Loop paces nothing.
 type Loop struct {
 	pacer     *Pacer
-	listOf    *Pacer // non-nil while the loop holds one of the listSlots
+	listOf    *Pacer // set while the loop holds a slot in that pacer's lists field
 	hasSlot   bool
 	isUrgent  bool // skips the CPU budget, to avoid delaying withdrawals
 	stepBegan time.Duration
@@ -246,8 +247,9 @@ func (p *Pacer) Begin(ctx context.Context) (Loop, error) {
 		return Loop{}, err
 	}
 
-	// Charge the budget up front, because a short job finishes before its first periodic charge.
-	// Sleeping before the caller reads any data also keeps that data fresh.
+	// Deduct from the CPU budget in advance, because a short job would finish before Pace deducts
+	// anything. Any sleep then also comes before the caller reads its data, which keeps that data
+	// fresh.
 	if err := p.waitForBudget(ctx, chargeInterval); err != nil {
 		p.slots.Release(1)
 		return Loop{}, err
@@ -271,9 +273,9 @@ func (p *Pacer) waitForBudget(ctx context.Context, work time.Duration) error {
 	return nil
 }
 
-// BeginUnlessBusy is like Begin, but for calls that haven't passed admission control. If the queue
-// is long or ctx is done, it returns a loop without a slot, so that an overloaded server rejects
-// calls instead of queuing them.
+// BeginUnlessBusy is like Begin, but returns a loop without a slot if many jobs are waiting or ctx
+// is done. Use it before admission control, so that on an overloaded server, calls go on to be
+// rejected instead of queuing here.
 func (p *Pacer) BeginUnlessBusy(ctx context.Context) Loop {
 	if p.waiting.Load() >= shortQueue*p.processors.Load() {
 		return p.Loop()
@@ -339,9 +341,10 @@ func (l *Loop) giveWay() {
 	l.stepBegan = p.now()
 }
 
-// chargeStep adds a step to the loop's work, and waits for the CPU budget if a charge is due.
+// chargeStep accumulates the time that the loop has just worked. Once the total reaches
+// chargeInterval, it is deducted from the CPU budget, which may sleep. Urgent loops are exempt.
 func (l *Loop) chargeStep(ended time.Duration) {
-	// Cap the charge, because a longer step probably spent its time blocked, not on the CPU.
+	// Cap the time counted, because a very long step was probably blocked, not using the CPU.
 	l.uncharged += min(ended-l.stepBegan, turn)
 	if l.uncharged < chargeInterval || l.isUrgent {
 		return
@@ -353,7 +356,8 @@ func (l *Loop) chargeStep(ended time.Duration) {
 
 func (p *Pacer) yield(now time.Duration) {
 	hasChecks := p.hasChecks.Load()
-	sharesOnlyProcessor := hasChecks && p.processors.Load() == 1 // no CPU can be reserved
+	// With a single CPU, none can be reserved for checks, so poll the network on every yield.
+	sharesOnlyProcessor := hasChecks && p.processors.Load() == 1
 	if sharesOnlyProcessor || now-time.Duration(p.polledAt.Load()) >= turn {
 		p.polledAt.Store(int64(now))
 		p.scheduler.yieldToNetwork()

@@ -2,7 +2,8 @@ package pacer
 
 import "io"
 
-// readBytes is roughly how much input a record decoder consumes in one step.
+// readBytes limits the size of a read to roughly what a record decoder processes in one pacing
+// step.
 const readBytes = 4 << 10
 
 // Reader wraps r to pace its consumer by splitting the input into small reads. If p is nil, it

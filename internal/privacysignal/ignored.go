@@ -54,7 +54,9 @@ func (a *Answers) ignoresOptOuts(permission *consent.Permission) bool {
 	switch {
 	case readsOptOuts(permission):
 		return false
-	case a.gppErr != nil: // it may contain a TC string that refuses device access
+	// A malformed GPP string may hide a refusal of device access, so permissions that need such
+	// access don't ignore it.
+	case a.gppErr != nil:
 		return !permission.NeedsDeviceConsent()
 	default:
 		return a.hasUS || a.hasCanada || a.optOut != 0

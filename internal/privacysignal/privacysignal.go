@@ -259,8 +259,9 @@ func (a *Answers) findOwn(
 	return a.findOwnVendor(p, permission, now)
 }
 
-// findOwnVendor returns the verdict for the policy's own vendor. If tcf.vendors lists that vendor,
-// it also denies purposes registered after the TC string's vendor list version.
+// findOwnVendor returns the verdict for the tenant's own TCF vendor id, tcf.vendor in the policy.
+// If tcf.vendors lists that vendor, it also denies purposes that the vendor registered only after
+// the Global Vendor List version in the TC string.
 func (a *Answers) findOwnVendor(
 	p *consent.Policy, permission *consent.Permission, now time.Time,
 ) verdict {
@@ -333,7 +334,8 @@ func (a *Answers) find(r *consent.TCF, permission *consent.Permission, now time.
 	return answer
 }
 
-// readsOptOuts reports whether the sections for Canada and the US apply to a permission.
+// readsOptOuts reports whether opt-outs in a GPP string's Canadian and US sections apply to a
+// permission.
 func readsOptOuts(permission *consent.Permission) bool {
 	return permission.TCF != 0 || permission.HonoursGPC
 }

@@ -75,8 +75,9 @@ func DecodeTC(s *wire.Signals) Answers {
 	return Decode(&strings)
 }
 
-// Answered returns the signal that reflects the person's own choice. It returns the zero Signal for
-// a publisher restriction, or a purpose that the CMP didn't ask for.
+// Answered returns what the person chose for a permission in the consent dialog. It returns the
+// zero Signal for a refusal that wasn't their choice: a publisher restriction, or a purpose that
+// the CMP didn't ask about.
 func (a *Answers) Answered(
 	p *consent.Policy, permission *consent.Permission, now time.Time,
 ) consent.Signal {

@@ -55,7 +55,8 @@ type VendorDecision struct {
 	about   consent.TCF // registration of the vendor that determined the decision
 }
 
-// Signal returns the deciding vendor's signal, with its explanation.
+// Signal returns the privacy signal, with its explanation, of the vendor that determined the
+// decision.
 func (d *VendorDecision) Signal() consent.Signal {
 	signal := d.decided.signal
 	signal.Why = d.decided.describe(&d.about)
@@ -268,8 +269,8 @@ func (a *Answers) groupVendors(
 		denied.about.Vendor = int(ids[at])
 		denied.verdict = a.findOther(p.Vendors, int(ids[at]), permission, now)
 
-		// The group and its verdict are computed by separate code. Fail closed if they disagree, or
-		// the whole group would be allowed.
+		// findOthers denied this vendor, so findOther should too. Fail closed if they disagree,
+		// because this verdict applies to all denied vendors.
 		if !denied.verdict.denies() {
 			denied.verdict = unanswered
 		}
@@ -283,8 +284,8 @@ var unanswered = verdict{signal: consent.Signal{Kind: consent.SignalInvalid}, ca
 func (a *Answers) hasOneAnswerForAll(permission *consent.Permission) bool {
 	switch {
 	case a.tc.given, a.hasCanada, permission.TCF != 0:
-		// TC strings and the Canadian section have per-vendor choices, and a permission with the
-		// tcf key requires one of the two.
+		// The answer may differ by vendor: TC strings and the Canadian GPP section have per-vendor
+		// choices, and a permission with the tcf key requires one of them.
 		return false
 	case a.hasUS:
 		// US sections have no per-vendor choices.

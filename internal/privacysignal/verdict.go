@@ -29,14 +29,14 @@ const (
 	agreed                // consent was given for at least one purpose
 	byInterest            // legitimate interest applies: no consent, but no objection
 	notAllowed            // a purpose isn't allowed
-	notAsked              // the CMP didn't ask for purpose 1
+	notAsked              // the CMP didn't ask about device access (TCF purpose 1)
 	noPublisher           // the string contains no choices for the publisher
 	emptyPublisher        // the publisher segment was left blank
 	unreadable            // the string can't be read
 	invalid               // the string parses, but its consent isn't valid
 	privacyControl        // Global Privacy Control
 	optedOut              // opt-out in a Canadian or US section of the GPP string
-	notAnswered           // the request has no choice for the vendor
+	notAnswered           // no consent string in the request covers the vendor
 	onlyByConsent         // consent is required, but the vendor may rely on legitimate interest
 	unlisted              // the vendor isn't listed in tcf.vendors
 	deleted               // the vendor is deleted from the Global Vendor List
@@ -192,8 +192,8 @@ func (s *tcString) isPublisherDefault(r *consent.TCF, purpose int) bool {
 		return false
 	}
 
-	// Many CMPs leave legitimate interests on after "reject all", so an interest is accepted only
-	// if the string also has a consent.
+	// Many CMPs leave the legitimate interest bits set after "reject all", so trust them only if
+	// the person consented to at least one purpose.
 	mayRestOnInterest := !tcf.Purposes(r.Consent).Has(purpose)
 	acceptsInterest := mayRestOnInterest && s.PurposeInterest(purpose) &&
 		s.consentsToAny(anyPurpose)
@@ -238,7 +238,8 @@ func (s *tcString) basisFor(r *consent.TCF, purpose int) tcf.Basis {
 	return basis
 }
 
-// limit adjusts a non-denying verdict for the TC string's age and validity.
+// limit applies the TC string's dates to answer, which must not be an opt-out. An expired or
+// invalid string makes the verdict invalid. Otherwise a consent gets its start and end time.
 func (s *tcString) limit(answer verdict, now time.Time) verdict {
 	dates := s.datesAt(now)
 	updated, err := dates.updated, dates.invalid

@@ -25,13 +25,14 @@
 //
 // # Limits
 //
-// Both limits concern consents without an explicit timestamp: see docs/retention.md.
+// The invariant has two exceptions, both for consents sent without a timestamp (see
+// docs/retention.md):
 //
-//   - A replayed consent is no longer detected once its id has been deleted.
-//   - Once an alias has been deleted, it no longer cancels a consent under another id.
+//   - Once an id's record is deleted, an old consent that is resent for it looks new.
+//   - Once an alias's record is deleted, it no longer cancels a consent under another id.
 //
-// Rejecting consents without a timestamp would remove both limits. However, callers would then send
-// the current time, which makes even a replay one second after a withdrawal undetectable.
+// Requiring a timestamp on consents would remove both exceptions. However, callers would then send
+// the current time, so every resent consent would look new, even one second after a withdrawal.
 //
 // # Why there is no expiry index
 //

@@ -41,8 +41,8 @@ func (t Tenant) Rejects(e *consent.Event, policy *consent.Policy, now consent.Ti
 			return true
 		}
 
-		// Reject a consent that is as old as the deleted records but hasn't expired. That can
-		// happen if the clock was ahead during the deletion.
+		// Retention has deleted records of this age, so the consent should have expired too. Reject
+		// it if it hasn't, which can happen if the clock was ahead during the deletion.
 		isThatOld := deletedUpTo != 0 && e.OccurredAt <= deletedUpTo+consent.MaxClockSkew
 		if isThatOld && (p == nil || e.OccurredAt+consent.Time(p.ExpiresAfter) > now) {
 			return true
@@ -51,8 +51,8 @@ func (t Tenant) Rejects(e *consent.Event, policy *consent.Policy, now consent.Ti
 	return false
 }
 
-// newestAbout returns the latest Trace.Newest for the permission or for opt-outs from its purpose,
-// or zero.
+// newestAbout returns the time up to which consents to the permission must stay expired, or zero.
+// It considers the deleted records that referred to the permission, or opted out of its purpose.
 func (t Tenant) newestAbout(permission string) (newest consent.Time) {
 	purpose, _ := consent.SplitPermission(permission)
 	for i := range t.Traces {
@@ -64,9 +64,10 @@ func (t Tenant) newestAbout(permission string) (newest consent.Time) {
 	return newest
 }
 
-// NeedsOwnTime returns a permission with forget_after for which the event lacks an explicit
-// timestamp, or "". Only the id's history can show that such an event is a replay, and that history
-// may have been deleted. The policy may be nil.
+// NeedsOwnTime returns the first of the event's permissions that requires an explicit timestamp
+// which the event lacks, or "". Permissions with forget_after require one: without it, a replayed
+// consent can be recognized only from the id's history, which may have been deleted. The policy may
+// be nil.
 func NeedsOwnTime(e *consent.Event, policy *consent.Policy) (permission string) {
 	if !GivesConsent(e) {
 		return ""

@@ -22,8 +22,8 @@ func (t Tenant) CheckPolicy(next *consent.Tenant, document []byte, current *cons
 		return affectedBy(policy, trace.toRuleKey(names))
 	}
 
-	// Use each permission's newest trace in all of its errors, because that trace determines when
-	// the policy change becomes safe.
+	// Find the newest time in each permission's deleted records. All errors for the permission use
+	// it, because it determines when the policy change becomes safe.
 	newest := map[*consent.Permission]consent.Time{}
 	for _, trace := range t.Traces {
 		for _, p := range affected(trace) {
@@ -32,7 +32,7 @@ func (t Tenant) CheckPolicy(next *consent.Tenant, document []byte, current *cons
 	}
 
 	var faults []consent.Fault
-	var purposes []string // parallel to faults
+	var purposes []string // purposes[i] is the purpose of faults[i]
 	for _, trace := range t.Traces {
 		for _, p := range affected(trace) {
 			trace.Newest = newest[p]
@@ -49,7 +49,7 @@ func (t Tenant) CheckPolicy(next *consent.Tenant, document []byte, current *cons
 		return nil
 	}
 
-	const maxFaults = 100 // same limit as for parse errors
+	const maxFaults = 100 // the policy parser reports at most this many errors too
 	faults = faults[:min(len(faults), maxFaults)]
 	lines := purposeLines(document)
 	for i := range faults {
@@ -59,24 +59,26 @@ func (t Tenant) CheckPolicy(next *consent.Tenant, document []byte, current *cons
 	return &consent.PolicyError{Faults: faults}
 }
 
-// withNamesOfTraces returns the tenant's name table and policy, with the names from t.Traces added.
-// A restore may have removed a name whose opt-outs would still apply to a current permission.
+// withNamesOfTraces returns the tenant's name table and policy, extended with the names that
+// deleted records referred to (t.Traces). A restore may have removed such a name from the table,
+// although its opt-outs would still apply to a current permission.
 func (t Tenant) withNamesOfTraces(tenant *consent.Tenant) (*consent.Names, *consent.Policy) {
 	names := tenant.Names
 	for _, trace := range t.Traces {
-		names, _ = names.Add(trace.Kind, trace.Name) // a name that gets no id matches no permission
+		// Ignore a failure: a name that can't be added matches no permission.
+		names, _ = names.Add(trace.Kind, trace.Name)
 	}
 	return names, tenant.Policy.WithNames(tenant.Names, names)
 }
 
-// conflict explains why a permission's settings are unsafe now that the records summarized by trace
-// have been deleted. It returns "" if they are safe.
+// conflict returns an error message if p's settings are unsafe because retention has deleted
+// records, or "" if they are safe. The trace argument summarizes the deleted records.
 func (t Tenant) conflict(trace Trace, p *consent.Permission, current *consent.Policy) string {
 	because := fmt.Sprintf("forget_after has deleted the records of %s", trace.Name)
 	ofOptOuts := fmt.Sprintf("forget_after has deleted opt-outs of %s", trace.Name)
 
-	// The clock matters only if expires_after may have grown since the deletions. Otherwise no
-	// consent can be revived.
+	// Only a longer expires_after can revive an expired consent. So the last case below compares
+	// the expiry with the current time only if that setting may have grown since the deletions.
 	before := current.Permission(p.Name)
 	isLonger := before == nil || before.ForgetAfter == 0 || p.ExpiresAfter > before.ExpiresAfter
 	expiredFrom := trace.Newest + lifetime(p)

@@ -150,9 +150,10 @@ func keyRetainingConsents(p *consent.Permission) string {
 	}
 }
 
-// needsOldOptOuts reports whether an opt-out still denies a permission after all earlier consents
-// have expired. A TC string in a request never overrides a recorded opt-out, and a consent without
-// proof doesn't override a refusal.
+// needsOldOptOuts reports whether an opt-out of p still matters after all earlier consents have
+// expired. It does if p accepts TC strings, because one sent with a request never overrides a
+// recorded opt-out. It also does if p accepts consents without proof, because they don't override a
+// refusal.
 func needsOldOptOuts(p *consent.Permission) bool { return p.TCF != 0 || !p.ProofRequired }
 
 // lifetime returns how long after a record's last event a replayed consent could still be valid. It
@@ -175,10 +176,10 @@ func proofPeriod(p *consent.Permission) consent.Time {
 	}
 }
 
-// IsPlain reports whether an event's effects are fully captured by the record's Footprint. An id
-// with any non-plain event is never deleted, even if its record doesn't reflect the event. For
-// example, a retracted objection can apply again, and a stored proof or confirmation is needed to
-// date its replays.
+// IsPlain reports whether an event's effects are fully captured by the record's Footprint, from
+// which retention decides what to delete. An id with any other event is never deleted, even if its
+// record doesn't reflect the event. For example, a retracted objection can apply again, and a
+// stored proof or confirmation determines the time that its replays get.
 func IsPlain(e *consent.Event) bool {
 	switch e.Kind {
 	case consent.Granted:

@@ -71,8 +71,8 @@ type Command struct {
 
 	// Policy is the policy version used to select the subjects for DeleteExpired.
 	Policy int64
-	// Floor is a lower bound on the Trace.Newest recorded for the deleted subjects. It is set only
-	// by leaders running the previous release.
+	// Floor is the minimum value to store in Trace.Newest, the time up to which the deleted
+	// subjects' consents must stay expired. Only leaders running the previous release set it.
 	Floor consent.Time
 	// Scanned is the log index at which the pass began, or zero for no limit. Records modified
 	// after that index are skipped until the next pass.

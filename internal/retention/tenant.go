@@ -18,16 +18,18 @@ type Tenant struct {
 	Traces []Trace
 }
 
-// Trace summarizes all deleted records that referred to one name. It stores the name as a string,
-// because a restore changes name ids.
+// Trace is what retention remembers about the records that it deleted, for one permission or
+// purpose. The name is stored as a string, because a restore changes name ids.
 type Trace struct {
 	Kind     consent.NameKind
 	Name     string
-	IsOptOut bool         // summarizes opt-outs rather than consents
-	Newest   consent.Time // consents up to this time must stay expired
+	IsOptOut bool // summarizes opt-outs rather than consents
+	// Newest is at least the time of the latest deleted event. Consents up to this time must stay
+	// expired.
+	Newest consent.Time
 }
 
-// toRuleKey returns the trace's ruleKey, looking up its name in the tenant's name table.
+// toRuleKey returns the key of the retention rule for t's permission or purpose.
 func (t Trace) toRuleKey(names *consent.Names) ruleKey {
 	return ruleKey{names.ID(t.Kind, t.Name), t.IsOptOut}
 }
@@ -50,8 +52,8 @@ func (t Tenant) Equal(other Tenant) bool {
 	return t.Clock == other.Clock && hasSameTimes && slices.Equal(t.Traces, other.Traces)
 }
 
-// WithDeleted returns a copy of t that accounts for a record deleted at the given log time. See
-// Command.Floor for the floor argument.
+// WithDeleted returns a copy of t, updated for the deletion of the record that f describes. now is
+// the log entry's time. floor is a lower bound for Trace.Newest: see Command.Floor.
 func (t Tenant) WithDeleted(
 	f *consent.Footprint, names *consent.Names, floor, now consent.Time,
 ) Tenant {
@@ -82,8 +84,9 @@ func withTrace(traces []Trace, added Trace) []Trace {
 	return traces
 }
 
-// Merge combines the current state t with a backup's state during a restore. It keeps t's clock and
-// the traces of both, because the backup may contain consents whose opt-outs were deleted since.
+// Merge combines the current state t with a backup's state during a restore. It keeps t's clock,
+// and remembers the deletions of both, because the backup may bring back consents whose opt-outs
+// retention has since deleted.
 func (t Tenant) Merge(backup Tenant) Tenant {
 	if backup.FirstDeletion != 0 {
 		t.FirstDeletion = min(cmp.Or(t.FirstDeletion, consent.MaxTime), backup.FirstDeletion)

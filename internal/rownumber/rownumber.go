@@ -8,7 +8,7 @@ package rownumber
 import "hash/crc32"
 
 const (
-	minNumber    = 1 << 48 // other clients use lower row numbers
+	minNumber    = 1 << 48 // sets these numbers apart from other clients' lower row numbers
 	checksumBits = 16
 )
 

@@ -22,7 +22,8 @@ import (
 const (
 	// Root is the Fault.Field for errors that concern the whole input.
 	Root = "body"
-	// maxDepth limits the search for an error. No API request is nested deeper.
+	// maxDepth is the deepest JSON nesting that is searched to locate an error. No API request is
+	// nested deeper.
 	maxDepth = 12
 )
 

@@ -19,20 +19,20 @@ const (
 	lowercase = "abcdefghijklmnopqrstuvwxyz"
 )
 
-// Character sets for unsetValue.
+// Character sets for detecting ids that end in a placeholder such as "null" (see unsetValue).
 var (
 	space          = newCharSet(spaces)
 	opener         = newCharSet(openers)
 	openerOrSpace  = newCharSet(openers + spaces)
 	closerOrSpace  = newCharSet(`>)]}"'` + spaces)
-	nameSeparator  = newCharSet("-_. ")  // can also occur inside a person's name
-	valueSeparator = newCharSet(":/=|@") // never occurs inside a person's name
+	nameSeparator  = newCharSet("-_. ")  // separators that can be part of a person's name
+	valueSeparator = newCharSet(":/=|@") // separators that are never part of a name
 	prefixEnd      = newCharSet("-_:/=|")
 	anySeparator   = newCharSet("-_:/=|. ")
 	partOfZero     = newCharSet("-.:0")
 )
 
-// Character sets for templateIn.
+// Character sets for detecting unexpanded template variables in ids (see templateIn).
 var (
 	templateMark = newCharSet(`{[<%$_#@*>("`)
 	wordChar     = newCharSet(uppercase + lowercase + "0123456789_")

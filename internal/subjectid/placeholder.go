@@ -52,8 +52,9 @@ func Placeholder(id string) string {
 	return ""
 }
 
-// mayBeUnset is a fast filter that rules out almost all ids by inspecting a few bytes. It returns
-// true for an empty id, and for one with a trailing dot: see AddressesIn.
+// mayBeUnset reports whether id could be a placeholder such as "undefined". It is a fast filter
+// that rules out almost all real ids from a few bytes. It also returns true for an empty id, and
+// for one with a trailing dot: see AddressesIn.
 func mayBeUnset(id string) bool {
 	n := len(id)
 	if n == 0 {

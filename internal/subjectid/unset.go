@@ -56,7 +56,8 @@ func unsetNumber(text, bare string) string {
 	isZero := strings.HasPrefix(unsigned, "0") && strings.HasSuffix(unsigned, "0") &&
 		partOfZero.trimLeft(unsigned) == ""
 
-	// A longer run of zeros is reported as a number, not as HiddenDevice.
+	// Match the all-zero UUID (HiddenDevice), unless it is only the tail of a longer string of
+	// zeros.
 	if prefix, found := strings.CutSuffix(text, HiddenDevice); found {
 		_, lastWord := cutLastWord(prefix)
 		if isLonger := isZero && len(prefix) > 1; lastWord == "" && !isLonger {
@@ -141,7 +142,8 @@ func isAnyOf(word string, words ...string) bool {
 		return false
 	}
 
-	// Two non-ASCII letters case-fold to s and k, so a non-ASCII first byte may match too.
+	// Compare first bytes as a cheap filter. Let non-ASCII bytes pass, because the long s and the
+	// Kelvin sign case-fold to s and k.
 	first := word[0] | ' '
 	for _, candidate := range words {
 		mayMatch := first == candidate[0] || first >= utf8.RuneSelf

@@ -185,7 +185,8 @@ func asciiPrefix(text []byte) int {
 // Western European languages are single or in pairs, while Cyrillic, Greek or Asian encodings
 // produce whole words of such bytes.
 type nonASCIIRuns struct {
-	// Total bytes in long and short runs. A run is long if its byte value changes at least 4 times.
+	// long and short count the bytes in long and short sequences of non-ASCII bytes. A sequence is
+	// long if at least 4 of its bytes differ from the preceding byte.
 	long, short  int
 	run, changes int
 	last         byte

@@ -94,7 +94,7 @@ type tokenReader struct {
 	in            io.Reader
 	read, allowed int64
 	lineEnds      []int64 // offsets of the newlines that lineAt hasn't passed yet
-	linesBefore   int     // number of newlines before lineEnds
+	linesBefore   int     // number of newlines that lineAt has passed
 }
 
 // allow raises the read limit for the token at offset. The limit includes read-ahead, because

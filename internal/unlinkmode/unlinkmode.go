@@ -11,8 +11,8 @@ import "slices"
 type Mode int
 
 const (
-	// Dissolve also removes the links between the other ids. It was written by rule versions up to
-	// FourthRules.
+	// Dissolve unlinks the id, and also unlinks the person's other ids from each other. It was
+	// written by rules versions up to FourthRules.
 	Dissolve Mode = iota
 	// Leave removes the id from its group, and ends all sharing. It was written under FifthRules.
 	Leave
@@ -24,7 +24,8 @@ const (
 // Decode returns the mode of an unlink, given the event's list of ids.
 func Decode[ID any](ids []ID) Mode { return min(Mode(len(ids)), LeaveAndShare) }
 
-// Encode returns the linked ids that represent mode in an unlink event for the id own.
+// Encode returns the list of linked ids to store in an unlink event: the event's own id, repeated
+// zero, one or two times depending on mode.
 func Encode[ID any](mode Mode, own ID) []ID {
 	if mode == Dissolve {
 		return nil

@@ -111,10 +111,11 @@ func WithoutVersions(document []byte) (edited []byte) {
 // Omitted holds the entries that Abridge removed, keyed by the line number of the preceding entry.
 type Omitted map[int][]tcf.Registration
 
-// Abridge blanks all but the first line in each run of vendor lines, so line numbers are preserved.
+// Abridge keeps only the first of each sequence of consecutive vendor lines, and returns the others
+// parsed. It leaves blank lines in their place, to preserve line numbers.
 //
 // Abridge doesn't parse YAML, so it may also match lines inside a multiline string. The caller must
-// check that each run's first line is a key in a block mapping.
+// check that the first line of each sequence is a key in a block mapping.
 func Abridge(document []byte) (abridged []byte, omitted Omitted) {
 	// YAML has line breaks other than \n, which would make its line numbers differ from ours.
 	newlines := bytes.Count(document, []byte("\n"))
@@ -125,7 +126,8 @@ func Abridge(document []byte) (abridged []byte, omitted Omitted) {
 
 	omitted = Omitted{}
 	entries := make([]tcf.Registration, 0, newlines+1)
-	var run struct{ line, indent, firstEntry int } // the indent is 0 outside of a run
+	// run is the current sequence of vendor lines. Its indent is 0 if there is none.
+	var run struct{ line, indent, firstEntry int }
 	number := 0
 	for line := range bytes.Lines(document) {
 		number++

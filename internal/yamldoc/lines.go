@@ -42,8 +42,8 @@ func (t *Text) Replace(first, end int, lines []string) {
 	t.Lines = slices.Replace(t.Lines, first, end, lines...)
 }
 
-// ContentEnd returns the end of Lines[first:end] without trailing comments, blank lines and the
-// end-of-document marker.
+// ContentEnd trims trailing comments, blank lines and the end-of-document marker from the range
+// Lines[first:end], and returns the new end index.
 func (t *Text) ContentEnd(first, end int) int {
 	for ; end > first+1; end-- {
 		line := strings.TrimSpace(t.Lines[end-1])

@@ -140,7 +140,8 @@ func (f *Faults) rejectReferences(n *yaml.Node) {
 // Keys maps each allowed key to a function that parses its value and reports success.
 type Keys map[string]func(key, value Node) bool
 
-// Noting wraps each of k's callbacks to record the keys that occur in the given map.
+// Noting wraps each of k's callbacks, so that every key found in the document is also stored in the
+// given map.
 func (k Keys) Noting(set map[string]Node) Keys {
 	for name, read := range k {
 		k[name] = func(key, value Node) bool {

@@ -64,7 +64,8 @@ type comparison struct {
 	options Options
 	seen    idSet // the people seen so far
 
-	// events is the pending batch. personOf maps each id in the batch to its row's primary id.
+	// events holds the events for the next dry run. personOf maps each id in them to the primary id
+	// of the row that it came from.
 	events   []*consentv1.Event
 	personOf map[string]string
 
@@ -174,8 +175,9 @@ func (c *comparison) ask(ctx context.Context) error {
 func (c *comparison) count(person, id string, answer *consentv1.ComparedAnswer) {
 	before, after := answer.GetBefore().GetAllowed(), answer.GetAfter().GetAllowed()
 	if before == after {
-		// The default decision is unchanged. Compare the most permissive check too, since the
-		// import may only affect marketing for similar goods.
+		// A check with default options is unaffected. Also compare one with the most permissive
+		// options, since the import may only affect marketing for goods similar to those that the
+		// person bought.
 		before, after = answer.GetWidestBefore().GetAllowed(), answer.GetWidestAfter().GetAllowed()
 	}
 	if before == after {

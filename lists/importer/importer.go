@@ -33,8 +33,9 @@ const (
 
 // Options configure an import.
 type Options struct {
-	// Tenant is the tenant whose stored blocking events are protected: see
-	// lists.Reader.KeepDenials. Empty means the server's default tenant.
+	// Tenant is the tenant in which to look up existing blocking events, so that data exported from
+	// another tenant can't override them: see lists.Reader.KeepDenials. Empty means the server's
+	// default tenant.
 	Tenant string
 	// ValidateOnly performs a dry run, in which each row is evaluated independently.
 	ValidateOnly bool
@@ -65,7 +66,8 @@ type Counts struct {
 
 // Contents summarizes the events in the accepted rows.
 type Contents struct {
-	// Events counts events by kind. It includes only those for which lists.Row.IsCounted is true.
+	// Events counts the events for the list's permission by kind, excluding copies made for other
+	// ids or scopes.
 	Events map[string]int `json:"events"`
 	// Undated counts the consents without an explicit timestamp. Any blocking event overrides them.
 	Undated int `json:"undated_consents"`
@@ -101,7 +103,7 @@ type UncoveredName struct {
 	File string `json:"file"` // first occurrence
 	Line int    `json:"line"`
 
-	IsDenied bool `json:"-"` // a blocking event refers to the name
+	IsDenied bool `json:"-"` // an imported blocking event uses this name
 }
 
 // Row is a list row and its import result.
@@ -150,8 +152,8 @@ type run struct {
 // client.Client.Import fails, Import returns its error and the summary so far. Importing the same
 // list again changes nothing.
 //
-// For a permission that doesn't involve messages or calls, Import fails without recording anything
-// if the list has open questions or rows for other purposes.
+// If the permission isn't for messages or calls, Import fails without recording anything when the
+// list's meaning is ambiguous, or it has rows for other purposes.
 func Import(
 	ctx context.Context, server *client.Client, list *lists.Reader, o Options,
 	visit func(*Summary, *Row),
@@ -371,8 +373,9 @@ func (s *Summary) countUncovered(name *consentv1.UncoveredName, rows []lists.Row
 
 func isBlocking(e *consentv1.Event) bool { return people.EventOf(e).IsDenial() }
 
-// LaterRow is an imported row whose person has events recorded after the import began. Those events
-// still apply after an undo. Only Row is set if the list isn't available.
+// LaterRow identifies an imported row whose person got further events after the import began.
+// Undoing the import leaves those events in effect. Without the imported file, only the Row field
+// is set.
 type LaterRow struct {
 	Row     uint64 `json:"row"`
 	Subject string `json:"subject,omitempty"`
@@ -419,7 +422,8 @@ func LaterRows(list *lists.Reader, sent []uint64) ([]LaterRow, error) {
 	return named, nil
 }
 
-// ErrOtherList is returned if a list doesn't match the import.
+// ErrOtherList is returned if the given list isn't the one that was imported, or was opened with
+// different options.
 var ErrOtherList = errors.New("can't show ids, because the list or the flags differ from the " +
 	"original import: look up the row numbers in the original list")
 

@@ -36,7 +36,7 @@ func (q *Question) Size() int { return q.size }
 // StreamCheckRequest.
 func (q *Question) MaxSize() int {
 	const framing = 11 + 2*6 // correlation id, plus two tag/length prefixes
-	const numbers = 2 + 11   // SimilarGoods and SubjectType
+	const numbers = 2 + 11   // maximum encoded sizes of SimilarGoods and SubjectType
 	most := framing + numbers + fieldSize(len(q.Tenant)) + fieldSize(len(q.Subject))
 	for _, texts := range [][]string{q.Permissions, q.AlsoKnownAs} {
 		for _, text := range texts {

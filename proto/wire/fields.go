@@ -151,7 +151,7 @@ func (r *fieldReader) varint() uint64 {
 			return n
 		}
 	}
-	if len(r.left) >= 10 && r.left[9] == 1 { // the last byte of a negative number
+	if len(r.left) >= 10 && r.left[9] == 1 { // a tenth byte holds bit 63, as in negative numbers
 		n |= 1 << 63
 		r.left = r.left[10:]
 		return n

@@ -129,7 +129,7 @@ func (f *File) read(atOnce bool) (*List, error) {
 		text, info, err = readWithInfo(f.path)
 	})
 	if !finished {
-		// The read is blocked.
+		// The disk hangs, so treat the file as unchanged.
 		return nil, f.Err()
 	}
 

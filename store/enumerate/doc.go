@@ -4,12 +4,14 @@
 //
 // # What to read
 //
-// Start with promises_test.go: each promise has a description, an example and a predicate. The
-// predicates are based on the manual alone, and are independent of records and folding.
+// Start with promises_test.go. A promise is a guarantee from the manual, with a description, an
+// example and a predicate. The predicates are based on the manual alone, not on how the store
+// computes its records.
 //
-// A history is written as "grant a; withdraw a; nightly#1": id a consents, withdraws, and then step
-// 1 is replayed without a date. Each kind of step is a letter. A topic defines an alphabet of
-// letters, a maximum length, and the policies under which each history is checked.
+// A history is written as "grant a; withdraw a; nightly#1": the id "a" consents, withdraws, and
+// then step 1 is replayed without a date. The code calls each kind of step, such as "grant a", a
+// letter. A topic is one search space: the letters to combine, the maximum history length, and the
+// policies under which each history is checked.
 //
 // The other files (the _test.go suffix is omitted):
 //
@@ -39,8 +41,8 @@
 // # Limits
 //
 // The search doesn't prune histories with equal results, because most bugs come from hidden state.
-// The last step of a maximum-length history is usually only previewed, so promises that query the
-// store afterward are tested to one step less. The server isn't tested: a consent string is
-// recorded as the events that the server would derive in simple cases. Only the newest rules are
-// tested.
+// The last step of a maximum-length history is usually a dry run, so properties that query the
+// store afterward are tested only on shorter histories. The server isn't tested: a consent string
+// is recorded as the events that the server would derive in simple cases. Only the newest rules
+// version is tested.
 package enumerate

@@ -39,7 +39,9 @@ type Fleet struct {
 	members []*member
 
 	changeMessages atomic.Uint64
-	awaited        atomic.Pointer[Withdrawal] // nil until the first withdrawal
+	// awaited is the withdrawal whose arrival in the caches is being tracked. It is nil until the
+	// first withdrawal.
+	awaited atomic.Pointer[Withdrawal]
 }
 
 // member is one cache with its connection.

@@ -69,8 +69,8 @@ func (s *changeStream) RecvMsg(message any) error {
 	return nil
 }
 
-// foldFill reduces a record's bucket modulo foldedBuckets. It leaves an invalid bucket unchanged,
-// so that the cache rejects it.
+// foldFill reduces a fetched record's invalidation bucket number modulo foldedBuckets. It leaves an
+// out-of-range number unchanged, so that the cache rejects it.
 func foldFill(fill *consentv1.FillResponse) {
 	if fill.GetBucket() < consent.Buckets {
 		fill.Bucket %= foldedBuckets

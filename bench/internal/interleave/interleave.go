@@ -20,8 +20,8 @@ import (
 // Length is the duration of one service's measurement turn.
 const Length = 100 * time.Millisecond
 
-// Side is a client for one of the services under test. Each call to Ask checks a batch of subjects,
-// and AtOnce is the batch size.
+// Side is a client for one of the services under test. Its Ask function checks a batch of AtOnce
+// subjects, and stores the decisions in allowed.
 type Side struct {
 	AtOnce int
 	Ask    func(caller int, subjects []int, allowed []bool) error
@@ -43,7 +43,8 @@ func (p *People) Rate(b *testing.B, callers int, s Side, took []*hdrhistogram.Hi
 			about := make([]int, s.AtOnce)
 			allowed := make([]bool, s.AtOnce)
 
-			// Each caller makes at least one call, even if the turn is over before it starts.
+			// Make at least one call, even if this goroutine starts after the measurement has
+			// ended.
 			for isFirst := true; isFirst || !over.Load(); isFirst = false {
 				for i := range about {
 					about[i] = p.Order[next%len(p.Order)]

@@ -25,7 +25,7 @@ var pseudonymOffsets = map[byte]int{
 	'e': 1,     // event key
 	'o': 1,     // link key
 	'r': 1,     // record key
-	'u': 1 + 8, // import key, in which the import number comes first
+	'u': 1 + 8, // import key: the pseudonym follows the 8-byte import number
 }
 
 // checksumOffsets maps each key type whose value ends in a record to the offset of the checksum.
@@ -73,7 +73,8 @@ type member struct {
 	number    int
 }
 
-// template is a key-value pair that belongs to an id in the sample.
+// template is a ledger key-value pair of a sample id, which is copied to generate the data of other
+// ids.
 type template struct {
 	pair
 	// bothAt is the offset of a link event's sorted pair of pseudonyms within the value. partnerAt
@@ -167,7 +168,8 @@ func (f *inflater) templates(sample []pair, at int) ([][]template, error) {
 	return templates, nil
 }
 
-// assign substitutes the member's pseudonyms into a copy of template t.
+// assign rewrites a copy of template t to belong to m, by inserting the pseudonyms of m and of its
+// linked id.
 func (f *inflater) assign(copied pair, t template, m member) {
 	kind := copied.key[0]
 	copy(copied.key[pseudonymOffsets[kind]:], encode(m.pseudonym))

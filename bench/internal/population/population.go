@@ -25,7 +25,7 @@ const Tenant = "default"
 // GroupSize is the length of the repeating pattern of id kinds. Sizes must be multiples of it.
 const GroupSize = 6
 
-// Positions of ids within a group. The first four ids are unlinked cookies.
+// Offsets within each block of GroupSize consecutive ids. The first four ids are unlinked cookies.
 const (
 	linkedCookie = GroupSize - 2
 	address      = GroupSize - 1
@@ -129,7 +129,7 @@ func (p Population) Check(i int) (permission string, allowed bool) {
 	return Ads, p.person(i).answer == accepted
 }
 
-// Rows yields the sample's import rows.
+// Rows yields an import row for each of the first p.Sample ids.
 func (p Population) Rows() iter.Seq2[*consentv1.ImportRow, error] {
 	return func(yield func(*consentv1.ImportRow, error) bool) {
 		for i := range p.Sample {

@@ -21,7 +21,7 @@ import (
 
 // way identifies a client configuration: the call type, the server and the concurrency.
 type way struct {
-	Way     string `json:"way"` // "check", "unary" or "redis"
+	Way     string `json:"way"` // call type: "check", "unary" or "redis"
 	URL     string `json:"url"`
 	Callers int    `json:"callers"`
 }
@@ -37,7 +37,7 @@ type result struct {
 	Elapsed     time.Duration   `json:"elapsed"`
 }
 
-// call reports whether an id is allowed.
+// A call performs one check against the server under test, and reports whether the id is allowed.
 type call func(ctx context.Context, id string) (bool, error)
 
 func main() {
@@ -46,7 +46,8 @@ func main() {
 	}
 }
 
-// serve reads and executes benchmark turns until EOF.
+// serve reads JSON benchmark requests from standard input until EOF. It runs each one, and writes
+// the result to standard output.
 func serve(ctx context.Context, idsFile, permission string) error {
 	text, err := os.ReadFile(idsFile) //nolint:gosec // the benchmark names its own file
 	if err != nil {

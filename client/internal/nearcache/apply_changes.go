@@ -31,10 +31,11 @@ type publisher interface {
 // resumes from it. Lost, duplicated or reordered messages can therefore delay the cache, but never
 // corrupt it.
 //
-// A pong proves that the published state is fresh: it arrives after all changes that the proof
-// covers, and must match a ping on the same stream. After a reconnect, the new replica may lag. Its
-// proof for an earlier position is still valid for the published state, which includes that
-// position. The published state never regresses to an earlier position or epoch.
+// The replica answers each ping with a pong on the same stream. A pong's freshness proof says how
+// recently the replica was up to date. It arrives after all changes that it covers, so it holds for
+// the cache too. That is true even after reconnecting to a replica that is behind the cache,
+// because the cache already has all of that replica's changes. The cache never goes back to an
+// earlier position or epoch.
 //
 // A reader has no clock and no goroutine, and isn't safe for concurrent use.
 type reader struct {
@@ -112,7 +113,7 @@ func (r *reader) isInSequence(m *consentv1.WatchResponse) bool {
 	return m.GetSequence() == r.sequence
 }
 
-// deliverFills delivers fetched records to the fills that were sent under the given request id.
+// deliverFills passes fetched records to the cache misses that are waiting on the given request id.
 func (r *reader) deliverFills(id uint64, responses []*consentv1.FillResponse) error {
 	ping := r.pings.take(id, len(responses))
 	if ping == nil || len(responses) == 0 {
@@ -283,8 +284,8 @@ func (r *reader) checkPong(m *consentv1.WatchPong) error {
 	return nil
 }
 
-// proofAge returns the age of the freshness proof in a pong, or nil if it has none. While lost
-// writes or a migration suspend checks, the age is in the corresponding submessage.
+// proofAge returns the age of the freshness proof in a pong, or nil if it has none. If the cluster
+// has suspended checks, the age is in the pong's LostWrites or Migration field.
 func proofAge(m *consentv1.WatchPong) *durationpb.Duration {
 	if lost := m.GetLostWrites(); lost != nil {
 		return lost.GetAge()
@@ -315,8 +316,8 @@ func (r *reader) prove(m *consentv1.WatchPong, ping *ping) error {
 	r.provenAt = asOf
 	validFor := r.bounds.effective()
 	if m.GetLostWrites() != nil || m.GetMigration() != nil {
-		// Expire the proof immediately, so that checks fail. The state remains available for
-		// preparing opt-outs.
+		// Checks must fail in these cases, so make the cache stale immediately. Its state can still
+		// be used to prepare opt-out writes.
 		validFor = 0
 	}
 	r.cache.Prove(asOf, validFor)

@@ -35,7 +35,7 @@ type batch struct {
 	*Cache
 	misses    []miss
 	isFetched bool
-	next      int // start index for find, because lookups come in the order of Add
+	next      int // index in misses at which find resumes; lookups come in insertion order
 }
 
 // miss is a record that a batch needs and the cache doesn't hold.

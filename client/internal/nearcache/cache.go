@@ -39,7 +39,7 @@ type Cache struct {
 	fills      *fillQueue
 	unaryFills sync.WaitGroup
 	batched    atomic.Uint64      // number of records fetched by batches
-	retries    retrybudget.Budget // limits the retries of unary fills
+	retries    retrybudget.Budget // limits retries of record fetches by unary RPC
 	ctx        context.Context    //nolint:containedctx // ends with Close
 	cancel     context.CancelFunc
 	done       chan struct{} // closed when the watcher goroutine exits

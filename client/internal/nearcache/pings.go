@@ -23,9 +23,9 @@ type pings struct {
 type ping struct {
 	id     uint64
 	sentAt time.Time        // read just before the ping was sent
-	round  *freshness.Round // nil for a periodic ping
+	round  *freshness.Round // freshness request that awaits the pong; nil for a periodic ping
 	timer  *time.Timer      // runs onTimeout; nil for a ping without a time limit
-	fills  []*fill          // requested records; nil if the ping requests a freshness proof
+	fills  []*fill          // records to fetch; nil if the ping only checks freshness
 }
 
 func newPings(last *atomic.Uint64) *pings { return &pings{last: last, pending: map[uint64]*ping{}} }
@@ -56,7 +56,7 @@ func (p *pings) take(id uint64, records int) *ping {
 	return sent
 }
 
-// isRenewing reports whether a periodic ping is unanswered.
+// isRenewing reports whether one of the periodic pings that keep the cache fresh is in flight.
 func (p *pings) isRenewing() bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -68,8 +68,8 @@ func (p *pings) isRenewing() bool {
 	return false
 }
 
-// end fails all pending pings with the given error, and returns their unanswered fills, oldest
-// first.
+// end fails all pending pings with the given error. It returns the record fetches that they
+// carried, oldest first.
 func (p *pings) end(why error) (unanswered []*fill) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -94,7 +94,8 @@ func (p *pings) remove(sent *ping) {
 // send time is conservative.
 func (p *ping) provenAt(age time.Duration) time.Time { return p.sentAt.Add(-age) }
 
-// finish completes the ping's freshness round, if any, with err.
+// finish passes err to any callers that are waiting for this ping to confirm that the cache is
+// fresh.
 func (p *ping) finish(err error) {
 	if p.round != nil {
 		p.round.End(err)

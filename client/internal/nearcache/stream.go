@@ -138,12 +138,15 @@ func (s *changeStream) read() error {
 			s.rounds.Request()
 			s.expectProof(s.bounds.probationTimeout())
 		case !hadCaughtUp:
-			s.expectProof(s.bounds.proofTimeout()) // a large reset takes time
+			// Extend the deadline with each message during catch-up, because a large cache reset
+			// takes time.
+			s.expectProof(s.bounds.proofTimeout())
 		}
 	}
 }
 
-// onCaughtUp starts sending the queued fills.
+// onCaughtUp handles the replica's notice that the stream has caught up. Queued record fetches can
+// now be sent, on the stream if the replica supports that, and otherwise as unary calls.
 func (s *changeStream) onCaughtUp(m *consentv1.WatchCaughtUp) {
 	address, rtt := s.calls.Describe(s.ctx)
 	s.log.Debug("following changes", "replica", address, "rtt", rtt)

@@ -193,8 +193,9 @@ func (b *bounds) renewInterval() time.Duration {
 	return max(b.effective()/renewals, time.Millisecond)
 }
 
-// proofTimeout returns how long a stream may go without a proof. It depends on the cluster's bound
-// alone, because that determines how often replicas renew their own proofs.
+// proofTimeout returns how long a change stream may go without a freshness proof, the replica's
+// confirmation that the cache is current. It depends only on the cluster's staleness bound, which
+// determines how often replicas renew their own proofs.
 func (b *bounds) proofTimeout() time.Duration {
 	return max(cmp.Or(b.clusterBound(), DefaultBound)/proofPart, minPongTimeout)
 }

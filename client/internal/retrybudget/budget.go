@@ -7,8 +7,9 @@ import (
 	"time"
 )
 
-// Each failed retry consumes one token from a bucket of maxFailures. One token is refilled per ten
-// successful requests, and one per refillInterval. Retries stop when the bucket is empty.
+// The bucket holds maxFailures tokens, and each failed retry takes one. It regains a token for
+// every ten successful requests, and another every refillInterval. Retries stop when the bucket is
+// empty.
 const (
 	successesPerToken = 10
 	refillInterval    = 100 * time.Millisecond

@@ -68,8 +68,9 @@ const (
 	// keep the server busy, and aborting them would lose their progress.
 	bulkFactor = 5
 
-	// A Silent server that responds again was overloaded or paused. Each such false alarm doubles
-	// the tolerated silence, up to maxDoublings times, until falseAlarmMemory passes without one.
+	// If a server responds after being marked Silent, it was only overloaded or paused. Each such
+	// false alarm doubles the silence timeout, up to maxDoublings times. The timeout is reset after
+	// falseAlarmMemory without a false alarm.
 	maxDoublings     = 4
 	falseAlarmMemory = 5 * time.Second
 
@@ -139,7 +140,8 @@ func (m *Machine) apply(event func(now time.Time)) {
 	case next.IsRoutable():
 		m.unusableSince = time.Time{}
 	case now.Sub(m.staleAt) < unreadyGrace && m.unusableSince.IsZero():
-		// The server recently returned STALE, so backdate the outage to its last freshness proof.
+		// The server recently returned STALE, so count the outage from when its data could last
+		// have been fresh.
 		m.unusableSince = m.provenAt
 	case m.unusableSince.IsZero():
 		m.unusableSince = now

@@ -19,8 +19,8 @@ const (
 	// redialInterval is the minimum time between two redials, before jitter.
 	redialInterval = time.Second
 
-	// nearSlack is the tolerance for comparing round-trip times, so that all availability zones in
-	// a region count as equally near.
+	// nearSlack is the difference up to which round-trip times count as equal, so that all
+	// availability zones in a region tie.
 	nearSlack = 5 * time.Millisecond
 )
 
@@ -54,7 +54,8 @@ func (s Set) Outage() time.Duration {
 	return outage
 }
 
-// MayOutlast reports whether a request with the given time left is likely to outlast an outage.
+// MayOutlast reports whether a request has enough time left to make waiting for a server
+// worthwhile, given how long the outage has lasted so far.
 func MayOutlast(left, outage time.Duration) bool { return left >= outage/outagePart }
 
 // IsHopeless reports whether all servers are unroutable and none is likely to recover soon.
@@ -86,7 +87,8 @@ func (s Set) AdmitsCheck(limit time.Duration) bool {
 		return true
 	}
 
-	// Start a trial on all breakers at once, because the check may be routed to any server.
+	// Ask every open circuit breaker to admit a trial check, because the check may be routed to any
+	// server.
 	admitted := false
 	for _, m := range s {
 		m.apply(func(now time.Time) {

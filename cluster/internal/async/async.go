@@ -36,19 +36,19 @@ type Period struct {
 	end   context.CancelFunc
 }
 
-// NewPeriod returns a period that begins now.
+// NewPeriod returns a cancellation scope that lasts until End is called.
 func NewPeriod() (p Period) {
 	p.ended, p.end = context.WithCancel(context.Background())
 	return p
 }
 
-// End ends the period. Further calls have no effect.
+// End cancels the contexts returned by Limit and Ended. It is idempotent.
 func (p *Period) End() { p.end() }
 
-// Ended returns a context that is done after End.
+// Ended returns a context that is canceled when End is called.
 func (p *Period) Ended() context.Context { return p.ended }
 
-// Limit returns a child of ctx that is canceled when the period ends.
+// Limit returns a child of ctx that is also canceled when End is called.
 func (p *Period) Limit(ctx context.Context) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithCancel(ctx)
 	stop := context.AfterFunc(p.ended, cancel)

@@ -72,7 +72,8 @@ func writeVerified(
 	_ = pipe.CloseWithError(err) // always returns nil
 	inspecting.Wait()
 
-	// inspectErr includes the write error, unless Inspect found corruption first.
+	// Prefer inspectErr. A write error reaches Inspect through the pipe, so inspectErr is either
+	// that error or corruption that was found before it.
 	if err := cmp.Or(inspectErr, err); err != nil {
 		return nil, err
 	}

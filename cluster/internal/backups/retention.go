@@ -28,7 +28,8 @@ import (
 // files are verified, newest first. The rest count as intact if their header is valid, unless a
 // damaged file was found in the directory.
 //
-// Trade-off: silent corruption of a marked file, such as a flipped bit, goes undetected.
+// Trade-off: a verified file isn't read again, so later silent corruption, such as a flipped bit,
+// goes undetected.
 
 const (
 	// readsPerBackup is the number of unverified backup files to verify after each new backup.
@@ -147,8 +148,8 @@ func (s *Scheduler) verify(ctx context.Context, name string) (backupState, error
 	})
 }
 
-// read decodes a backup file, and records and returns its state. If the file is valid and belongs
-// to this cluster, that state is the one supplied by the caller.
+// read decodes a backup file, and records and returns its state: backupDamaged, backupForeign or,
+// for a valid backup of this cluster, the state given as an argument.
 func (s *Scheduler) read(
 	ctx context.Context, name string, passed backupState,
 	decode func(io.Reader) (clusterID string, err error),

@@ -47,10 +47,11 @@ type Scheduler struct {
 	warnings *health.Warnings
 	log      *slog.Logger
 
-	// checked caches the state of files without a verification mark, by name.
+	// checked caches verification results by file name, for files whose mtime doesn't show them as
+	// verified (see markVerified).
 	checked map[string]checkedBackup
-	// isShortOfSpace is set when the volume fills up, and cleared once the volume holds the
-	// configured number of backups.
+	// isShortOfSpace is set when the backup volume fills up, and stays set until the configured
+	// number of backups fits again.
 	isShortOfSpace bool
 
 	// hangTimer calls warnHang if a backup or directory scan makes no progress for a minute.
@@ -233,8 +234,8 @@ func (s *Scheduler) timeUntilDue(names []string, now time.Time) time.Duration {
 	return 0
 }
 
-// backUp creates a backup via the temporary file part, and deletes old backups. It aborts when the
-// epoch ends. It returns the time until the next backup.
+// backUp creates a backup, using part as the temporary file's path, and deletes old backups. It
+// aborts if leadership is lost. It returns the time until the next backup.
 func (s *Scheduler) backUp(
 	ctx context.Context, epoch *election.Epoch, now time.Time, part string,
 ) (untilDue time.Duration, err error) {

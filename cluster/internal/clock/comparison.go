@@ -94,8 +94,9 @@ type comparison struct {
 	at       time.Time
 	majority reading       // the latest time that a majority of the voters' clocks had reached
 	slowest  time.Duration // a lower bound on the offset of the slowest voter's clock
-	// plausible is the range of clock offsets that consent checks allow for. It is nil if this
-	// replica is the only voter.
+	// plausible bounds how far the true time may be from the local clock, judging by the voters'
+	// clocks. Consent checks allow for this uncertainty. It is nil if this replica is the only
+	// voter.
 	plausible *consent.Clocks
 	// problems maps replica ids to descriptions of their clock errors, such as "has a clock that is
 	// 2s behind ...".
@@ -197,7 +198,8 @@ func rounded(apart time.Duration) time.Duration {
 	return apart.Round(time.Millisecond)
 }
 
-// within returns the readings that may be within maxOffset of the quorum's time.
+// within returns the clock readings that are within maxOffset of the quorum's time, allowing for
+// measurement error.
 func (c *comparison) within(maxOffset time.Duration, readings []reading) (near []reading) {
 	for _, r := range readings {
 		if c.distance(r).Abs() <= maxOffset {

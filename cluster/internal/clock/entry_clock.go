@@ -67,7 +67,7 @@ type EntryClock struct {
 // EntryTimes holds the timestamps of a log entry.
 type EntryTimes struct {
 	store.EntryTimes
-	// clocked selects the entry format that stores Stamp, Now and DueBy separately.
+	// clocked is set if the entry must store Now and DueBy in addition to Stamp.
 	clocked bool
 	version string // the consentd version writing the entry
 }
@@ -219,10 +219,10 @@ func firstValidTime(times ...consent.Time) (first consent.Time, found bool) {
 	return 0, false
 }
 
-// advancePast keeps entry times increasing despite slight clock skew between leaders, or two
-// entries in one millisecond. If the earlier entry's time is in [now, now+maxAhead), it returns
-// that time plus 1 ms. Otherwise it returns now, because a time further ahead came from a wrong
-// clock.
+// advancePast returns the time for a new entry, given the previous entry's. If the previous time is
+// in [now, now+maxAhead), it returns that time plus 1 ms, so that times increase despite slight
+// clock skew between leaders, or two entries in one millisecond. Otherwise it returns now: a
+// previous time that is even further ahead came from a wrong clock.
 func advancePast(now, earlier consent.Time) consent.Time {
 	if earlier >= now && earlier < now+maxAhead {
 		return earlier + 1

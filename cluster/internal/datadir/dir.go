@@ -86,7 +86,7 @@ type Dir struct {
 
 	mu      sync.Mutex // held while the binding is written
 	bound   Binding
-	saveErr error // the first error from saving a binding
+	saveErr error // the first error from writing a Binding to the FORMAT file
 }
 
 // Open opens or creates a data directory. If nodeID is empty, Open uses the stored node id, or
@@ -270,7 +270,8 @@ func (d *Dir) create(nodeID string) error {
 	return d.save(format, d.bound)
 }
 
-// save writes FORMAT with the given format number and binding.
+// save writes the FORMAT file: the format version, the node id, and the cluster that the replica
+// belongs to.
 func (d *Dir) save(format string, b Binding) error {
 	lines := fmt.Sprintf("%s%s\nnode: %s\n%s", formatTitle, format, d.nodeID, b.encode())
 	if err := d.WriteChecked(formatFile, lines); err != nil {

@@ -181,7 +181,8 @@ func (d *Dir) finishExchange() error {
 	return d.RemoveOffline()
 }
 
-// RemoveOffline removes OfflineDir, unless an unfinished exchange still needs it.
+// RemoveOffline removes OfflineDir, unless an unfinished Dir.Exchange still needs the database
+// copies in it.
 func (d *Dir) RemoveOffline() error {
 	if d.exchanging {
 		return nil

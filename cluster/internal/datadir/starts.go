@@ -23,7 +23,8 @@ func (d *Dir) AddStart(number []byte) error {
 	d.startsMu.Lock()
 	d.starts = append(d.starts, number...)
 	if len(d.starts) > maxStarts*startBytes {
-		// Drop the second-oldest id, because the first identifies the directory.
+		// The history is full. Drop the second-oldest id, because the oldest serves as the data
+		// directory's identity.
 		d.starts = slices.Delete(d.starts, startBytes, 2*startBytes)
 	}
 	d.startsMu.Unlock()

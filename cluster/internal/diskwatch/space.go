@@ -144,8 +144,8 @@ func (s *Space) Floor() uint64 { return s.floor }
 // BlockingFloor returns the minimum free space for blocking events, in bytes.
 func (s *Space) BlockingFloor() uint64 { return s.blockingFloor }
 
-// NoSuccessor returns why no other replica can take over leadership, or nil if unknown. Check
-// clears the reason when the disk becomes exhausted.
+// NoSuccessor returns why no other replica can take over from this leader, which is low on disk
+// space, or nil if no reason is known. Check clears the reason when IsExhausted becomes true.
 func (s *Space) NoSuccessor() *string { return s.noSuccessor.Load() }
 
 // SetNoSuccessor sets the reason returned by NoSuccessor, and returns the previous reason.

@@ -27,7 +27,7 @@ type Leadership struct {
 type Epoch struct {
 	local   *Leadership   // set while this replica leads
 	remote  raftconf.Peer // set while another replica leads
-	closing bool          // the node is being closed
+	closing bool          // set in the final epoch, at shutdown
 	period  async.Period
 
 	notesAsOf atomic.Pointer[time.Time]
@@ -37,7 +37,8 @@ func newEpoch(local *Leadership, remote raftconf.Peer) *Epoch {
 	return &Epoch{local: local, remote: remote, period: async.NewPeriod()}
 }
 
-// Local returns this replica's leadership, or nil if it doesn't lead.
+// Local describes the Raft term in which this replica is the leader. It returns nil if this replica
+// isn't the leader.
 func (e *Epoch) Local() *Leadership { return e.local }
 
 // Remote returns the leader if it is another replica, or the zero Peer otherwise.
@@ -60,8 +61,8 @@ func (e *Epoch) Limit(ctx context.Context) (context.Context, context.CancelFunc)
 	return e.period.Limit(ctx)
 }
 
-// NotesAsOf returns the time set by SetNotesAsOf, or nil. It is nil in a new epoch, so the records
-// of stopped members are fetched again after every leader change.
+// NotesAsOf returns when this replica last fetched the list of stopped members. It returns nil if
+// that hasn't happened in this epoch, so the list is fetched again after every leader change.
 func (e *Epoch) NotesAsOf() *time.Time { return e.notesAsOf.Load() }
 
 // SetNotesAsOf records when this replica last fetched stop notices. Followers fetch them from the

@@ -183,7 +183,7 @@ func (t *Tracker) Run(ctx context.Context) {
 	}
 }
 
-// setLeader starts an epoch, and ends the previous epoch.
+// setLeader publishes a leader change: it makes next the current Epoch, and ends the previous one.
 func (t *Tracker) setLeader(next *Epoch) {
 	previous := t.current.Swap(next)
 	previous.period.End()

@@ -56,8 +56,9 @@ func (m *Mapper) RecordChanges(
 	return list, nil
 }
 
-// changeOfAllSpellings returns the effect of a previewed write on a subject's record, merged across
-// all spellings of its id. changed holds the records affected by the write.
+// changeOfAllSpellings returns a subject's record before and after a previewed write, merged with
+// the records of the id's variants (see subjectid.OtherForms). The map holds the records that the
+// write changes.
 func (m *Mapper) changeOfAllSpellings(
 	tenant *consent.Tenant, subject string, changed map[store.Key]consent.RecordChange,
 ) (consent.RecordChange, error) {

@@ -1,20 +1,21 @@
 // Package idvariants maps an id to the records of all its spellings, for reads and for writes.
 //
-// One id may have records under several spellings, for three reasons.
+// A spelling is one way to write an id. Spellings can have separate records in three cases.
 //
-// The first release kept one record for each spelling of an international address. New events go to
-// the record of the normalized spelling. The records and histories of the other spellings are
-// merged on reading. Blocking events, and the events that revoke them, are also written to the
-// other records, so that an erasure applies to all of them and a suppression can be lifted.
+// An internationalized email address can be encoded in several ways, and the first release kept a
+// record for each. New events go to the normalized address's record, and reads merge in the other
+// records and histories. Blocking events and their revocations are also written to the other
+// records, so that an erasure applies to all of them and a suppression can be lifted.
 //
 // An id with text around an address, such as "Bo Li <bo@example.com>", also has its own record,
 // which is merged with the address's record on read. Only blocking events, links and restricting
 // attributes are written to both, since the text may refer to another person. Checks reject such
 // ids, so caches never need to track two records.
 //
-// An id mangled by a tool, such as 16.0 for 16, also has its own record, because released versions
-// wrote to it. Reads merge it with the record for 16. Events are written to both, because older
-// sidecars and replicas read only the requested spelling. Caches don't store such ids.
+// A mangled id, such as 16 exported as the float 16.0, also has its own record, because earlier
+// releases stored events under it. Reads of 16.0 merge in the record for 16. Its events are written
+// to both, because older sidecars and replicas read only the exact id requested. Caches don't store
+// such ids.
 package idvariants
 
 import (
@@ -34,7 +35,7 @@ func NewMapper(s *store.Store, pseudonyms store.Pseudonymizer) *Mapper {
 	return &Mapper{store: s, pseudonyms: pseudonyms}
 }
 
-// MergeOthers merges a subject's record with the records of its other spellings.
+// MergeOthers merges a subject's record with those stored under variants of its id (see All).
 func (m *Mapper) MergeOthers(
 	tenant *consent.Tenant, subject string, record consent.Record,
 ) (consent.Record, error) {
@@ -49,7 +50,7 @@ func (m *Mapper) MergeOthers(
 	return record, nil
 }
 
-// Merge merges a subject's record with the record of one other spelling.
+// Merge merges a subject's record with other, the record stored under one variant of its id.
 func Merge(
 	tenant *consent.Tenant, subject string, record, other consent.Record,
 ) consent.Record {
@@ -64,7 +65,8 @@ func Merge(
 	return record.Merge(other, tenant.Names)
 }
 
-// All returns a subject's id, followed by its other spellings.
+// All returns subject, followed by the variants of that id that may have their own records, such as
+// 16 for 16.0.
 func All(tenant *consent.Tenant, subject string) []string {
 	return append([]string{subject}, subjectid.OtherForms(subject, tenant.KeepsCase())...)
 }

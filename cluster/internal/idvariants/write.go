@@ -15,20 +15,20 @@ type copyMode int
 const (
 	// copyNewConsents leaves out consents that may be older than an opt-out: see copyToOriginalID.
 	copyNewConsents copyMode = iota
-	// copyAllConsents copies every consent. It is used to rebuild an already executed request, so
-	// that a retry is recognized as a duplicate.
+	// copyAllConsents copies every consent, even after an opt-out. RetryCommand uses it to rebuild
+	// an already executed request, so that the store recognizes the retry as a duplicate.
 	copyAllConsents
 )
 
 // Command converts a write to a store command. After the caller's events, it appends copies for the
-// other spellings of each subject's id.
+// variants of each id, such as bo@example.com for "Bo Li <bo@example.com>".
 func (m *Mapper) Command(w consent.Write) *store.WriteCommand {
 	return m.commandOf(w, copyNewConsents)
 }
 
-// RetryCommand is like Command, but rebuilds a request that may already have been executed. It
-// includes the consent copies that Command omits after an opt-out. Use it only with a request id
-// that the store has reported as used.
+// RetryCommand is like Command, but rebuilds a request that may already have been executed. Unlike
+// Command, it copies a mangled id's consents (16.0) to the intended id (16) even if that id has an
+// opt-out. Use it only with a request id that the store has reported as used.
 func (m *Mapper) RetryCommand(w consent.Write) *store.WriteCommand {
 	return m.commandOf(w, copyAllConsents)
 }
@@ -77,8 +77,8 @@ func (m *Mapper) pseudonymize(w consent.Write) *store.WriteCommand {
 	return write
 }
 
-// linkedPseudonyms returns the pseudonyms of all ids of a link and of their spellings, sorted and
-// without duplicates.
+// linkedPseudonyms returns the pseudonyms of a link event's ids and their variants (see
+// pseudonymsOf), sorted and without duplicates.
 func (m *Mapper) linkedPseudonyms(tenant string, link *consent.SubjectEvent) []store.Key {
 	keys := m.pseudonymsOf(tenant, link.Subject)
 	for _, other := range link.Linked {
@@ -90,9 +90,9 @@ func (m *Mapper) linkedPseudonyms(tenant string, link *consent.SubjectEvent) []s
 }
 
 // pseudonymsOf returns the pseudonyms under which a subject's events may be stored, starting with
-// the subject's own. An address embedded in the id, and the original form of a mangled id, are
-// always included. Other spellings are included only if they have a record, which may hold blocking
-// events written by the first release.
+// the subject's own. It always includes an email address embedded in the id, and the intended form
+// of a mangled id (16 for 16.0). Other variants of the id are included only if they have a record,
+// which may hold blocking events written by consentd's first release.
 func (m *Mapper) pseudonymsOf(tenantName, subject string) []store.Key {
 	keys := []store.Key{m.pseudonyms.Of(tenantName, subject)}
 
@@ -109,8 +109,8 @@ func (m *Mapper) pseudonymsOf(tenantName, subject string) []store.Key {
 
 func compareKeys(a, b store.Key) int { return slices.Compare(a[:], b[:]) }
 
-// copyToSpellings appends copies of an event for the other spellings of its subject. The package
-// comment describes the rules.
+// copyToSpellings appends copies of an event for the variants of its subject's id, such as 16 for
+// 16.0. The package comment describes the rules.
 func (m *Mapper) copyToSpellings(
 	write *store.WriteCommand, tenant *consent.Tenant, subject string, event *consent.Event,
 	copies copyMode,
@@ -135,14 +135,14 @@ func (m *Mapper) copyToSpellings(
 		return
 	}
 
-	// Copy blocking events, their revocations and link changes to the id's other spellings. Skip
-	// spellings without a record, because only the first release created such records.
+	// Copy blocking events, their revocations and link changes to the other ways of writing the
+	// address. Only consentd's first release created records for those, so skip any that have none.
 	if event.OutlivesErasure() {
 		m.copyToExisting(write, subjectid.OtherForms(subject, tenant.KeepsCase()), event)
 	}
 }
 
-// copyToOriginalID appends a copy of a mangled id's event for the original id.
+// copyToOriginalID copies an event from a mangled id, such as 16.0, to the intended id, 16.
 //
 // An undated consent isn't copied if the original id has an opt-out. For example, a shop resends a
 // consent under 16.0 every night, and the person has opted out under 16. The record for 16 wouldn't
@@ -169,7 +169,7 @@ func (m *Mapper) copyToOriginalID(
 	write.Events = append(write.Events, store.KeyedEvent{Key: key, Event: *event})
 }
 
-// copyToExisting appends a copy of an event for each spelling that has a record.
+// copyToExisting appends a copy of an event for each of the given ids that already has a record.
 func (m *Mapper) copyToExisting(
 	write *store.WriteCommand, spellings []string, event *consent.Event,
 ) {
@@ -237,7 +237,7 @@ func restrictingPart(event consent.Event, record consent.Record) (consent.Event,
 	return event, *attributes != (consent.Attributes{})
 }
 
-// onlyIfFalse returns fact if it points to false, and otherwise nil.
+// onlyIfFalse returns its argument if it points to false, and otherwise nil.
 func onlyIfFalse(fact *bool) *bool {
 	if fact != nil && *fact {
 		return nil
@@ -260,20 +260,20 @@ func mayMakeOlder(born, known consent.Date) bool {
 	return order < 0
 }
 
-// relationshipRestricts reports whether changing a person's relationship from known to stated can
-// only remove permissions.
+// relationshipRestricts reports whether replacing a person's stored relationship (known) with an
+// event's (stated) can only remove permissions.
 func relationshipRestricts(stated, known consent.Relationship) bool {
 	switch {
 	case stated == consent.RelationshipCustomer:
-		// The customer relationship is the most permissive.
+		// Becoming a customer may add permissions, because no relationship allows more.
 		return false
 	case known == consent.RelationshipCustomer:
 		// Changing from customer to any other relationship removes permissions.
 		return true
 	default:
-		// A policy may favor either non-customer relationship, so a change might add permissions.
-		// An unchanged value counts as restricting, so that a retry produces the same events as the
-		// attempt that stored the value.
+		// Neither value is "customer", and a policy may allow more for either, so a change might
+		// add permissions. Return true for an unchanged value: the first attempt of a write may
+		// have stored it, and a retry must produce the same events.
 		return stated == known
 	}
 }

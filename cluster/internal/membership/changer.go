@@ -141,8 +141,8 @@ func (c *Changer) Change(ctx context.Context, request *peerv1.ChangeMembershipRe
 	})
 }
 
-// remove removes a member and deletes its stop notice. After force-new or an interrupted removal,
-// only the notice may be left.
+// remove removes a member and deletes its stop notice, the saved reason why it stopped itself (see
+// package stopnotice). After force-new or an interrupted removal, only the notice may be left.
 func (c *Changer) remove(
 	ctx context.Context, all *health.Cluster, request *peerv1.ChangeMembershipRequest,
 ) error {

@@ -34,7 +34,9 @@ type SpaceHandover struct {
 
 	fullSince time.Time // when this replica began leading with a nearly full disk
 	cooldown  cooldown
-	passedOn  time.Time // last attempt to transfer leadership to a voter without space
+	// passedOn is when this replica last tried to transfer leadership to a voter that is also low
+	// on disk space.
+	passedOn time.Time
 }
 
 // NewSpaceHandover returns a SpaceHandover that monitors the given disk space.
@@ -71,7 +73,7 @@ func (h *SpaceHandover) handOver(ctx context.Context) {
 	}
 
 	all := c.replica.Health(ctx)
-	// Ignore the error, whose message is specific to membership changes.
+	// Successor's error is worded for membership changes, so a different one is built below.
 	next, _ := all.Successor()
 	if next == nil && h.mayPassOn() {
 		h.passedOn = time.Now()

@@ -19,7 +19,7 @@ type RulesGate struct {
 	self    string
 	hold    *UpgradeHold // provides this replica's supported and accepted rules versions
 	members Configuration
-	notes   *peerstate.Notes // each member's latest report
+	notes   *peerstate.Notes // provides the rules version that each member last reported
 }
 
 // Configuration provides the cluster membership.

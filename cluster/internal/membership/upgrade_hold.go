@@ -24,9 +24,9 @@ const finalRulesFile = "final.rules"
 // newest one that it supports. Every member's RulesGate then rejects newer rules, even after a
 // failover or while that replica is down.
 //
-// The finalized version is the newest rules version that the cluster has used or an operator has
-// finalized. It never decreases. Each replica persists it, and adopts a newer one from peer
-// reports. The RulesGate still requires every member to support it.
+// A rules version becomes final when the cluster uses it, or an operator finalizes it. The
+// finalized version never decreases. Each replica persists it, and adopts a newer one from peer
+// reports. Even then, the RulesGate allows a version only if every member supports it.
 type UpgradeHold struct {
 	dir   *datadir.Dir
 	known consent.Rules // the newest rules version that this replica supports
@@ -83,9 +83,10 @@ func (h *UpgradeHold) FillReport(report *peerv1.ReportResponse) {
 	}
 }
 
-// Observe adopts the finalized rules version from another member's report. If that member is still
-// holding back a version that is already finalized, Observe raises report.Rules, so that the member
-// doesn't cause the RulesGate to reject writes.
+// Observe adopts the finalized rules version from another member's report. A member that hasn't yet
+// learned of a finalization still reports the older version, which would make the RulesGate reject
+// writes. Observe therefore raises report.Rules to the finalized version, as far as the member
+// supports it.
 func (h *UpgradeHold) Observe(report *peerv1.ReportResponse) {
 	_ = h.Advance(consent.Rules(report.GetFinalRules())) // retried with the next report
 	report.Rules = max(report.GetRules(), min(report.GetHeldRules(), uint32(h.Final())))

@@ -276,8 +276,9 @@ func (g *Gate) allowBlocking(members []projection, recordBytes int64) allowance 
 		return allowance{room: room}
 	}
 
-	// The shortage may be due to a request burst or another process, which rejecting opt-outs
-	// wouldn't fix. Keep accepting them until the records need more memory.
+	// The memory shortage may be due to a request burst or another process, which rejecting
+	// opt-outs wouldn't fix. Keep accepting opt-outs until the records outgrow the size that they
+	// had when the shortage began.
 	if g.exhaustedAt == nil {
 		g.exhaustedAt = &recordBytes
 	}

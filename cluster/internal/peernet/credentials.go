@@ -76,7 +76,7 @@ func (m *Mux) CheckNodeID(nodeID string) error {
 		asServer := own.Verify(own.Chain, x509.ExtKeyUsageServerAuth)
 		asClient := own.Verify(own.Chain, x509.ExtKeyUsageClientAuth)
 		if asServer != nil && asClient != nil && asServer.Error() == asClient.Error() {
-			asClient = nil // avoid a duplicate message
+			asClient = nil // report the same error only once
 		}
 		return errors.Join(checkName(own.Chain[0], nodeID), asServer, asClient)
 	})

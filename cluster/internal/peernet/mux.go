@@ -104,7 +104,7 @@ type connInfo struct {
 // identity names this replica and its cluster in handshakes.
 type identity struct {
 	clusterID, nodeID string
-	onlyDials         bool // incoming connections are still rejected
+	onlyDials         bool // the mux may dial out, but doesn't accept connections yet
 }
 
 // Open listens for peer connections, which are rejected until SetIdentity is called. Without TLS,

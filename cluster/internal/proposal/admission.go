@@ -16,9 +16,10 @@ import (
 type admission struct {
 	// ordinary limits how many events the commands in flight may read from normal-length histories.
 	ordinary *semaphore.Weighted
-	// long acts as a read-write lock on long histories. A command that may read one holds it
-	// exclusively, so that the history can't change between its dry run and its execution. Commands
-	// that only append blocking events hold it shared.
+	// long acts as a read-write lock on long event histories. A command that may read such a
+	// history takes the lock exclusively, so that the history can't change between the dry run that
+	// estimates its cost and its execution. Commands that only append blocking events share the
+	// lock.
 	long *semaphore.Weighted
 }
 
@@ -152,10 +153,11 @@ func maySkipQueue(write *store.WriteCommand, cost store.Cost, now consent.Time) 
 	case !OnlyBlocks(write):
 		return false
 	case !cost.ReadsLong:
-		// The write reads no long history, so skipping the queue changes none of its timestamps.
+		// Skipping the queue is harmless here: timestamps are overwritten only to avoid reading a
+		// long history, and this write reads none.
 		return true
 	case write.Import:
-		// An import must keep its timestamps, so it is retried instead.
+		// Skipping the queue would overwrite the imported timestamps, so the import must retry.
 		return false
 	default:
 		// Bypassing the queue overwrites the events' timestamps, so do it only after blockingWait.

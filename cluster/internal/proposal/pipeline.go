@@ -61,7 +61,8 @@ type Pipeline struct {
 type Replica interface {
 	// NewestKnownRules returns the newest rules version that every member supports.
 	NewestKnownRules() consent.Rules
-	// AllowAfterReport returns nil if every member can apply a command that needs these rules.
+	// AllowAfterReport returns nil if every member supports the given rules version. Before
+	// failing, it refreshes the members' status, in case one was just upgraded.
 	AllowAfterReport(context.Context, consent.Rules) error
 	// CheckSpace returns nil if the disks have room for a command. The write may be nil.
 	CheckSpace(*store.WriteCommand) error
@@ -77,7 +78,7 @@ const DefaultTimeout = 10 * time.Second
 
 // Clock provides the time agreed on by the members.
 type Clock interface {
-	// Time returns the quorum's time.
+	// Time returns the current time according to a majority of the members' clocks.
 	Time() time.Time
 	// Agreed reports whether a majority of the clocks agrees.
 	Agreed() bool
@@ -85,8 +86,8 @@ type Clock interface {
 
 // Peers is a client for the other replicas.
 type Peers interface {
-	// Propose sends encoded commands to the leader, and returns their encoded outcomes.
-	// consent.ErrUnreached means that the call can't have arrived.
+	// Propose sends encoded commands to the leader, and returns their encoded outcomes. It returns
+	// consent.ErrUnreached only if the leader certainly didn't receive them.
 	Propose(ctx context.Context, leader raftconf.Peer, commands [][]byte) ([][]byte, error)
 }
 
@@ -224,8 +225,8 @@ func finalError(uncertain, last error) error {
 	return cmp.Or(uncertain, last)
 }
 
-// sendToLeader makes one attempt to execute a command on the epoch's leader. encoded is the
-// serialized command, which is needed only for a remote leader.
+// sendToLeader makes one attempt to execute a command on the leader that epoch identifies. encoded
+// is the serialized command, which is needed only for a remote leader.
 func (p *Pipeline) sendToLeader(
 	ctx context.Context, epoch *election.Epoch, command store.Command, encoded []byte,
 ) (store.Result, error) {
@@ -354,8 +355,8 @@ func (p *Pipeline) Propose(
 	}
 	encoded := p.encodeForMembers(ctx, command, sent)
 
-	// Check disk space, replays and memory last, because AllowAfterReport may block on other
-	// members.
+	// Check disk space, request id expiry and memory last, because the version check above may
+	// block on other members.
 	if err := p.replica.CheckSpace(command.Write); err != nil {
 		return nil, err
 	}
@@ -436,7 +437,7 @@ func (p *Pipeline) encodeForMembers(
 		command.Writer = p.version
 		return encodeWithCaller(command, caller)
 	case caller != "":
-		// WithCaller also sets the rules version, so WithRules isn't needed.
+		// This sets both the caller and the rules version.
 		return store.WithCaller(sent, caller, rules, p.version)
 	case rules > command.Rules:
 		return store.WithRules(sent, rules, p.version)
@@ -492,8 +493,8 @@ func (p *Pipeline) checkReplay(command *store.Command) error {
 		return nil
 	}
 
-	// Skip the check if the clocks agree or the id can't have been evicted. The state machine then
-	// rejects an expired id, or deduplicates the request.
+	// If the clocks agree, or the id can't have been evicted from the deduplication table, leave it
+	// to the state machine to reject an expired id or deduplicate the request.
 	if p.clockMonitor.Agreed() || !p.store.MayHaveForgotten(id) {
 		return nil
 	}

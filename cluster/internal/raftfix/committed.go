@@ -54,9 +54,9 @@ func (f *requestFilter) applied() uint64 {
 // images, they can elect a second leader for a past term, so equal terms don't imply equal entries.
 // The cost is low, because requests rarely contain applied entries.
 func (f *requestFilter) checkAppend(request *raft.AppendEntriesRequest) error {
-	// Skip the check while resetLastEntry is pending: a snapshot has just emptied the log, so there
-	// is nothing to overwrite. Raft will reject this request anyway, because it has just rejected
-	// resetLastEntry's request for the same term.
+	// Installing a snapshot has just emptied the log, so there is nothing to overwrite. Raft will
+	// reject this request anyway: f.installed is still set only because Raft has just rejected the
+	// request that resetLastEntry made with the same term.
 	if f.installed != nil {
 		return nil
 	}

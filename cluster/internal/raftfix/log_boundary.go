@@ -97,8 +97,8 @@ func (f *requestFilter) snapshot() (raft.SnapshotMeta, error) {
 // and term. SetPhantomEntry makes Raft see a conflict at that index and store the placeholder. The
 // placeholder is never replicated, because a follower that far behind needs a snapshot.
 //
-// Raft rejects the request if the term has since changed, so filterAppend retries it before each
-// AppendEntries until it succeeds.
+// Raft rejects the synthetic request if the term has changed in the meantime, so filterAppend calls
+// resetLastEntry before each AppendEntries until it succeeds.
 func (f *requestFilter) resetLastEntry(leader raft.RPCHeader, term uint64) {
 	if f.installed == nil {
 		return

@@ -24,7 +24,8 @@ const (
 // the bandwidth, because fixed-size requests could time out forever on a slow link.
 type sendWindow int
 
-// after returns the new window, given a request's outcome and duration.
+// after returns the target size of the next request, given whether the follower accepted this one
+// and how long it took.
 func (w sendWindow) after(
 	request *raft.AppendEntriesRequest, accepted bool, took time.Duration,
 ) sendWindow {

@@ -82,8 +82,8 @@ func (f *requestFilter) answerAfterStream(request raft.RPC, answer raft.RPCRespo
 	})
 }
 
-// receive reads a whole snapshot, and passes it to run. On failure or cancellation, it drains the
-// stream and responds with the error.
+// receive reads a whole snapshot, and hands it to the filter's main loop (f.run). On failure or
+// cancellation, it drains the stream and responds with the error.
 func (f *requestFilter) receive(receiver *snapshotReceiver) {
 	if err := receiver.copyStream(); err != nil {
 		receiver.cancel(err)

@@ -135,7 +135,7 @@ type truncationGuard struct {
 // logHold keeps entries for one follower.
 type logHold struct {
 	after   uint64    // entries after this index are kept
-	expires time.Time // zero while a stream is being sent
+	expires time.Time // zero (no expiry) while a snapshot is being sent
 }
 
 func (h *logHold) hasExpired() bool { return !h.expires.IsZero() && time.Now().After(h.expires) }

@@ -209,8 +209,8 @@ func (s *Store) GetLog(index uint64, entry *raft.Log) error {
 	return err
 }
 
-// SetPhantomEntry makes GetLog return a fake entry with term 0 if the given index is missing. An
-// index of 0 turns this off.
+// SetPhantomEntry makes GetLog return a fake entry with term 0 if the given index is missing, so
+// that Raft sees a conflict there (see package raftfix). An index of 0 turns this off.
 func (s *Store) SetPhantomEntry(index uint64) { s.phantomIndex.Store(index) }
 
 // StoreLog writes an entry.
@@ -237,8 +237,8 @@ func (s *Store) StoreLogs(entries []*raft.Log) error {
 	return nil
 }
 
-// addEntries adds entries to a batch. It includes the applied index, which saves a separate sync:
-// see Applied.
+// addEntries adds log entries to a batch. It also adds the applied index (see Applied), so that
+// persisting it needs no extra sync.
 func (s *Store) addEntries(batch *pebble.Batch, entries []*raft.Log) error {
 	var value []byte
 	for _, entry := range entries {
@@ -505,7 +505,8 @@ func stableKey(key []byte) []byte { return append([]byte{stablePrefix}, key...) 
 // Flush flushes the memtable to disk.
 func (s *Store) Flush() error { return s.use(func() error { return s.db.Flush() }) }
 
-// measuredCommits is the sample size of SyncTime. The median of five ignores two slow commits.
+// measuredCommits is the number of recent commits whose median duration SyncTime reports. With
+// five, up to two outliers are ignored.
 const measuredCommits = 5
 
 // syncTimes tracks the latency of recent commits. Commits are serialized.

@@ -25,7 +25,7 @@ type outages struct {
 }
 
 type outage struct {
-	id          raft.ServerID // empty until one of Raft's messages names it
+	id          raft.ServerID // the replica's id; empty until Raft logs it
 	first, last time.Time     // the times of the first and the latest failure
 }
 

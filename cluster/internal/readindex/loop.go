@@ -151,7 +151,8 @@ func (l *Loop) Run(ctx context.Context) {
 	}
 }
 
-// errNoRound is the cause reported when a proof expires although no round failed.
+// errNoRound is the cause reported when the freshness proof expires although no attempt to renew it
+// failed.
 var errNoRound = errors.New("the freshness check didn't run in time: this process was " +
 	"suspended, or the machine is overloaded")
 

@@ -28,13 +28,15 @@ func (q *Querier) ExchangeNotes(ctx context.Context) {
 		interval := q.member.StalenessBound() / exchangesPerBound
 		round, cancel := context.WithTimeout(ctx, interval)
 
-		// After a leader change, leave the first fetch to the next freshness proof. The new leader
-		// is only known to have a quorum's stop notices once it has served a read index request.
+		// After a leader change, don't fetch until requireRecentNotes has done so once. The new
+		// leader is only known to have a quorum's stop notices once it has served a read index
+		// request.
 		if epoch := q.leader.Current(); epoch.NotesAsOf() != nil {
-			_ = q.fetchNotes(round, epoch) // on error, the next proof retries
+			_ = q.fetchNotes(round, epoch) // on error, requireRecentNotes fetches again if needed
 		}
 
-		_ = ctxsleep.For(round, interval) // gives the slower members time to respond
+		// Lets slower members respond before their calls are canceled.
+		_ = ctxsleep.For(round, interval)
 		cancel()
 	}
 }
@@ -43,7 +45,8 @@ func (q *Querier) ExchangeNotes(ctx context.Context) {
 // under the same leader.
 func (q *Querier) requireRecentNotes(ctx context.Context, epoch *election.Epoch) error {
 	if asOf := epoch.NotesAsOf(); asOf != nil {
-		// Use a View, so that the age is computed the same way as for a freshness proof.
+		// Wrap the time of the last fetch in a View, to reuse the staleness calculation in
+		// View.Age.
 		maxAge := 2 * q.member.StalenessBound() / exchangesPerBound
 		notes := consent.View{Head: &consent.Head{}, FreshAsOf: *asOf, Bound: maxAge}
 		if _, recent := notes.Age(q.member.Now()); recent {

@@ -30,7 +30,7 @@ type Querier struct {
 type Member interface {
 	// Now reads this machine's clock.
 	Now() time.Time
-	// StalenessBound returns the maximum age of a proof.
+	// StalenessBound returns how far an answer may lag behind the newest writes.
 	StalenessBound() time.Duration
 	// CheckRunning returns nil once the replica has started.
 	CheckRunning() error
@@ -54,7 +54,7 @@ type Raft interface {
 type Peers interface {
 	// Term returns a replica's term, freshly read from its disk.
 	Term(ctx context.Context, of raftconf.Peer) (uint64, error)
-	// Cover returns the leader's read index.
+	// Cover asks the leader for a read index: a log index that covers all acknowledged writes.
 	Cover(ctx context.Context, leader raftconf.Peer) (uint64, error)
 }
 
@@ -93,15 +93,15 @@ func (q *Querier) Query(ctx context.Context) (uint64, error) {
 	}
 	q.pacer.NoteRoundTrip(time.Since(asked))
 
-	// Refresh the stop notices first, so that this replica doesn't answer checks while unaware of
-	// lost writes.
+	// Before returning, find out whether a member has stopped because acknowledged writes were
+	// lost. This replica must not answer checks while unaware of that.
 	if err := q.requireRecentNotes(ctx, epoch); err != nil {
 		return 0, err
 	}
 	return index, nil
 }
 
-// readIndexOf asks an epoch's leader for its read index.
+// readIndexOf gets a read index from the leader of the given epoch, which may be this replica.
 func (q *Querier) readIndexOf(ctx context.Context, epoch *election.Epoch) (uint64, error) {
 	if epoch.Local() != nil {
 		return q.Answer(ctx)
@@ -149,7 +149,8 @@ func (q *Querier) confirmLeadership(ctx context.Context, epoch *election.Epoch) 
 		return err
 	}
 
-	// Followers learn of lost writes from the leader, so the leader must be up to date first.
+	// Find out whether a member has stopped because acknowledged writes were lost. Followers learn
+	// of that from the leader, so the leader must know before it answers them.
 	if err := q.requireRecentNotes(ctx, epoch); err != nil {
 		return err
 	}
@@ -186,7 +187,7 @@ func confirmTerm(
 	defer cancel()
 
 	var voters, confirmed int
-	responses := make(chan error, len(servers)) // nil confirms the term
+	responses := make(chan error, len(servers)) // nil for each voter that confirms the term
 	for _, server := range servers {
 		// Skip learners, which don't vote and so can't confirm leadership.
 		if server.Suffrage != raft.Voter {

@@ -14,8 +14,8 @@ import (
 // hung, so that they fail fast instead of timing out. That includes writes that need the latest
 // policy before being forwarded. The zero value cancels nothing.
 type StallCanceller struct {
-	// current is the active cancellation scope. A disk stall ends it, and recovery starts a new
-	// one.
+	// current spans the time during which the disk is responsive. A stall ends it, which cancels
+	// the waiting calls, and recovery starts a new one.
 	current atomic.Pointer[async.Period]
 }
 

@@ -81,8 +81,8 @@ func (d *Databases) checkLogBounds(newest *snapshot.Info) error {
 		return fmt.Errorf("the Raft log in %s begins at %d, but the snapshot ends at %d",
 			d.Dir.Join(datadir.LogDir), first, newest.Meta.Index)
 	case applied > max(last, newest.Meta.Index, newest.Covers):
-		// Also compare against newest.Covers, because a received snapshot may contain state beyond
-		// its Raft index.
+		// A received snapshot may contain state beyond its Raft index, up to newest.Covers, so the
+		// ledger may legitimately be that far ahead.
 		return fmt.Errorf("the ledger is at index %d, but the Raft log in %s has lost the "+
 			"entries after %d", applied, d.Dir.Join(datadir.LogDir), last)
 	default:
@@ -115,9 +115,9 @@ func (d *Databases) scanLog(newest *snapshot.Info) ([]raft.Server, error) {
 	return servers, err
 }
 
-// checkLog checks that a member still has its log, term and vote. With a lost log Raft would
-// restart at term 0 after a snapshot: it could vote twice in one term, and would lack entries that
-// it acknowledged after the snapshot.
+// checkLog checks that a member still has its log, term and vote. If only a snapshot were left,
+// Raft would restart at term 0. The replica could then vote twice in one term, and would lack the
+// entries that it acknowledged after the snapshot.
 func (d *Databases) checkLog(newest *snapshot.Info) error {
 	// A replica that isn't a member yet has no votes or acknowledged entries to lose.
 	if d.Dir.Binding().State != datadir.StateMember {
@@ -144,7 +144,8 @@ func (d *Databases) checkLog(newest *snapshot.Info) error {
 		// Every member has a stored term, so a log without one must have been recreated.
 		lost = "is missing"
 	case term < seenTerm:
-		// Raft persists a term before any entry or snapshot from it, so the log must be outdated.
+		// Raft persists a term before storing any entry or snapshot of that term, so a lower stored
+		// term means that the log is outdated.
 		lost = fmt.Sprintf("is outdated: it has term %d, but this replica was in term %d",
 			term, seenTerm)
 	case !newest.Streamed && last < newest.Meta.Index:

@@ -65,7 +65,7 @@ type Barrier struct {
 // member holds the barrier's per-member state.
 type member struct {
 	report       *peerv1.ReportResponse // the newest report; nil before the first
-	reportWait   int                    // sequence number of the wait that requested the report
+	reportWait   int                    // which call of Barrier.wait requested the report
 	isAsked      bool                   // a request is in flight
 	failingSince time.Time              // the start of the current series of failures, or zero
 	isDown       bool
@@ -142,7 +142,7 @@ func (b *Barrier) WaitBuilt(ctx context.Context, build Build) ([]Straggler, erro
 // goal is the condition that Barrier.wait waits for each member to meet.
 type goal struct {
 	index uint64 // the log index that each member must have applied
-	build *Build // nil to wait only for the index
+	build *Build // the restore that each member must have built; nil for none
 	since time.Time
 }
 
@@ -258,7 +258,8 @@ func (b *Barrier) record(a answer, g goal) {
 		return
 	}
 
-	// Don't count idle time from before this wait, when the member may have had no work.
+	// Count idle time only since this call of Barrier.wait began, because the member may have had
+	// no work before.
 	idle := min(time.Since(m.progressAt), time.Since(g.since))
 	if idle > b.stallTimeout(m, g) {
 		m.isStalled = true

@@ -26,9 +26,9 @@ const (
 	// maxWorkingDisk caps the disk space budgeted for WALs and running compactions.
 	maxWorkingDisk = 96 << 20
 
-	// A restore must leave 1/reserveShare of the memory reserve free. It may borrow the rest,
-	// because only blocking events are written meanwhile. Otherwise, a nearly full cluster's backup
-	// wouldn't fit into replicas of the same size.
+	// A restore may use all but 1/reserveShare of the memory that a replica normally keeps free,
+	// because only blocking events are written meanwhile. Without that, a nearly full cluster's
+	// backup wouldn't fit into replicas of the same size.
 	reserveShare = 2
 
 	// compressedPercent is the size of the backup data in the Raft log, as a percentage of the

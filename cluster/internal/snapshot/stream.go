@@ -62,7 +62,7 @@ func (m *marker) Release() {}
 const (
 	streamMagicPrefix = "cnsntd\x00"
 	streamMagic       = streamMagicPrefix + "\x01"
-	HeaderBytes       = len(streamMagic) + 8 + 4 // size of the header
+	HeaderBytes       = len(streamMagic) + 8 + 4 // size of a snapshot stream's header
 )
 
 // ErrStream is returned for an invalid or corrupt snapshot stream.

@@ -255,8 +255,8 @@ func RefuseClientFlags(cmd *cobra.Command, remedies map[string]string) (err erro
 	return err
 }
 
-// ExtraCall marks calls made with the returned context as optional, so that the server doesn't
-// report them as authorization failures.
+// ExtraCall returns a context for calls that the command can do without. If the caller isn't
+// authorized for such a call, the server doesn't report it as an authorization failure.
 func ExtraCall(ctx context.Context) context.Context {
 	return metadata.AppendToOutgoingContext(ctx, "consentd-extra", "1")
 }

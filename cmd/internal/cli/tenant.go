@@ -24,7 +24,7 @@ type TenantData struct {
 	Subjects      uint64 // number of ids counted or erased
 	Events        uint64
 	Denials       uint64    // blocking events, which are kept
-	Evidence      uint64    // events that are kept for a limited time
+	Evidence      uint64    // events retained as evidence for a limited time
 	EvidenceUntil time.Time // when the last evidence is removed; zero for none
 
 	// IsPartial is set if the event counts are incomplete.

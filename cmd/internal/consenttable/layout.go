@@ -30,7 +30,8 @@ type Layout struct {
 	// UpdatedAt is the column for a row's modification time. ChosenAt is the column for the time
 	// the person consented or opted out.
 	UpdatedAt, ChosenAt string
-	// GrantedAt and RevokedAt are timestamp columns, used instead of an answer column and its time.
+	// GrantedAt and RevokedAt are the columns for when consent was given and withdrawn. They are an
+	// alternative to a yes/no column with a timestamp.
 	GrantedAt, RevokedAt string
 	// At is the default modification time for rows without a time.
 	At   Interval
@@ -44,8 +45,8 @@ type Layout struct {
 // AnswerColumn is a column of yes/no values.
 type AnswerColumn struct {
 	Name string
-	// Permission is the permission that the column answers. It is empty if Layout.Purpose or
-	// Layout.Permission applies, and otherwise defaults to the column name.
+	// Permission is the permission that the yes or no refers to. It defaults to the column name,
+	// but is empty if Layout.Purpose or Layout.Permission supplies it.
 	Permission string
 }
 

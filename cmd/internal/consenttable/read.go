@@ -128,7 +128,7 @@ func ignoreEOF(err error) error {
 	return err
 }
 
-// addRow counts a valid row, and queues its choices.
+// addRow counts a valid row, and queues its consents and opt-outs.
 func (r *reader) addRow(parsed *row, file, line int) error {
 	t := r.table
 	t.Rows++
@@ -156,7 +156,8 @@ func (r *reader) addRow(parsed *row, file, line int) error {
 	return errors.Join(r.addChoice(&parsed.withdrawn, No), r.addChoice(&parsed.granted, Yes))
 }
 
-// sampleKinds is a set of event kinds that the server may handle differently.
+// sampleKinds is a bit set of the kinds of rows that Table.Samples already has for a permission.
+// Each kind needs its own sample, because the server may handle them differently.
 type sampleKinds uint8
 
 const (

@@ -38,7 +38,8 @@ type rowParser struct {
 	fixed    []int            // index of Layout.Permission, if set
 }
 
-// answerCell is an answer column and its permissions, which are empty if there is a purpose column.
+// answerCell describes a yes/no column and the permissions that it applies to. The permissions are
+// empty if each row names its own in a purpose column.
 type answerCell struct {
 	index       int
 	permissions []int

@@ -352,7 +352,7 @@ func isOnNetwork(l net.Listener) bool {
 type Security struct {
 	Callers  *callers.File
 	TLS      *server.TLS
-	Upstream *certs.Store // a sidecar's client certificate
+	Upstream *certs.Store // the client certificate that a sidecar presents to replicas
 }
 
 // Secure loads the callers file and the TLS certificates. peers authenticates other replicas, and

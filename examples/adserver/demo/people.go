@@ -13,7 +13,7 @@ import (
 )
 
 const (
-	ownIDs  = "shop.example" // EID source for the shop's customer ids
+	ownIDs  = "shop.example" // OpenRTB extended id (EID) source for the shop's customer ids
 	website = "news.example"
 )
 
@@ -88,7 +88,7 @@ func withoutOwnVendor(ids []int) []int {
 }
 
 const (
-	tooOld = 400 * 24 * time.Hour // 13 months
+	tooOld = 400 * 24 * time.Hour // age of an expired TC string: over 13 months
 	cutAt  = 40                   // length of a string truncated inside its core segment
 )
 

@@ -94,8 +94,8 @@ func (s *story) show(ctx context.Context, visitor, reason string) error {
 	return p.verify(visitor, reason)
 }
 
-// answered reloads a page until its check succeeds, unless the check is expected to fail. Checks
-// may time out during startup or on a busy machine.
+// answered reloads a page until the shop gets an answer from consentd, because checks may time out
+// during startup or on a busy machine. It doesn't retry if the expected reason is noAnswer.
 func (b *browser) answered(ctx context.Context, visitor, reason string) (page, error) {
 	const pause = 10 * time.Millisecond
 	for began := time.Now(); ; time.Sleep(pause) {

@@ -11,7 +11,8 @@ import (
 	"github.com/consentd/consentd/internal/memlimit"
 )
 
-// FillMemory lowers a replica's RLIMIT_DATA until only its reserve is free, and returns the limit.
+// FillMemory makes a replica consider its memory full, by lowering RLIMIT_DATA until less than the
+// required headroom (memlimit.Reserve) is free. It returns the new limit.
 func (p *ServerProcess) FillMemory(t *testing.T) uint64 {
 	t.Helper()
 	status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", p.Cmd.Process.Pid))

@@ -30,7 +30,7 @@ type Program func() (path string, err error)
 
 // The binaries under test. Past releases are built without the race detector.
 var (
-	// Checked is the test binary itself, so it is race-enabled under go test -race.
+	// Checked runs the test binary itself as consentd, so go test -race also checks it for races.
 	Checked Program = os.Executable
 	// Plain is built without the race detector, for tests of output and data rather than
 	// concurrency.

@@ -10,7 +10,8 @@ import (
 	"github.com/consentd/consentd/internal/test/testtcf"
 )
 
-// Policy is the policy for an ad server with the vendor id OwnVendor. It defines both Permissions.
+// Policy is the policy for an ad server with the vendor id OwnVendor. It declares the two
+// permissions listed in Permissions.
 const Policy = `
 tcf: {vendor: 755, consent: [1, 3, 4], interest: [2, 7, 9, 10], flexible: [2, 7, 9, 10]}
 purposes:
@@ -34,7 +35,7 @@ purposes:
 const lastVendor = 1500
 
 // PolicyWithVendors returns Policy with 1,500 vendor registrations, distributed like those of real
-// bidders. A few registrations vary with week.
+// bidders. Each value of week alters one in a hundred registrations.
 func PolicyWithVendors(week int) string {
 	registrations := [...]string{
 		"consent: [1, 3, 4], interest: [2, 7, 9, 10], flexible: [2, 7, 9, 10]",
@@ -85,7 +86,7 @@ type Shape struct {
 	Name         string
 	vendors      int // number of vendors that the dialog lists
 	restrictions int
-	restricted   int // vendors in each restriction
+	restricted   int // number of vendors that each restriction applies to
 }
 
 // Shapes covers both vendor encodings of a TC string: ranges and a bit field.

@@ -34,7 +34,7 @@ type Stream struct {
 	Pings    chan *consentv1.WatchPing
 	Fills    chan *consentv1.WatchFills
 	Out      chan *consentv1.WatchResponse
-	Over     chan error    // send on it to end the stream
+	Over     chan error    // a value sent here ends the stream
 	Gone     chan struct{} // closed when the client disconnects
 }
 

@@ -110,8 +110,8 @@ func (s *Sheet) HasMarks() bool {
 	return s.hasRowMarks || s.book.hasStruckOut || len(s.Comments) > 0
 }
 
-// FindMarks determines which marks occur below the header. A color isn't a mark if every row, or
-// every other row, has it.
+// FindMarks reports whether any row below the header is commented, struck out, hidden or colored,
+// in the order of MarkNames. A color on all rows, or on alternating rows, is ignored as decoration.
 func (s *Sheet) FindMarks(in io.Reader, header int) (found [len(MarkNames)]bool, err error) {
 	total := 0
 	colors := map[string]colorUse{}
@@ -166,7 +166,7 @@ type Row struct {
 	colors []string // distinct cell colors
 }
 
-// Indexes into a row's marks, which are its comments and formatting.
+// Indexes into Row.Marks and MarkNames, one for each way in which a user can flag a row.
 const (
 	comments  = iota
 	struckOut // strikethrough in any cell
@@ -174,7 +174,7 @@ const (
 	colored   // background or font color
 )
 
-// MarkNames are the column names under which a row's comments and formatting are exposed.
+// MarkNames are the headers of the virtual columns that hold a row's comments and formatting.
 var MarkNames = [...]string{comments: "Comments", struckOut: "Struck out", hidden: "Hidden",
 	colored: "Colour"}
 

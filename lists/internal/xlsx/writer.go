@@ -121,7 +121,7 @@ var plainNumber = regexp.MustCompile(
 // numberIn converts a number or date, as rendered by numberFormat.format, back to a cell value and
 // style. It returns "" for any other text.
 func numberIn(text string) (value string, style int) {
-	// Style 2 is the general format, and the date styles have the next indexes.
+	// Style 2 is Excel's General format. Styles 3 to 5 match the date layouts below.
 	const general, day = 2, 24 * 60 * 60
 	if plainNumber.MatchString(text) {
 		return text, general

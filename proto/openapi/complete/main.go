@@ -4,7 +4,7 @@ package main
 
 import (
 	"bytes"
-	_ "embed" // for the additions
+	_ "embed" // for additions.yaml
 	"fmt"
 	"os"
 	"strings"
@@ -14,7 +14,7 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 )
 
-// additions are merged into the document.
+// additions is the hand-written YAML that is merged into the generated OpenAPI document.
 //
 //go:embed additions.yaml
 var additions []byte

@@ -123,9 +123,10 @@ func (s *Statement) objection(
 		Evidence: consent.Evidence{Source: s.objectionSource},
 	}
 
-	// Ignore the caller's timestamp if the request has a TC string, since the timestamp then dates
-	// that string, or if a recorded string would be newer and override the objection. Without a
-	// timestamp, the objection is dated on arrival, after all recorded events.
+	// Use the caller's timestamp, with two exceptions: if the request has a TC string, the
+	// timestamp belongs to that string; and if a recorded TC string is at least as new, it could
+	// override the objection. In those cases the objection is dated on arrival, after all recorded
+	// events.
 	isLaterString := func(known consent.Event) bool {
 		return isFromString(&known) && mayOverride(&known) && known.OccurredAt >= s.occurredAt
 	}
@@ -144,7 +145,7 @@ func (s *Statement) objection(
 // timestamp is treated as a date without a time.
 func (s *Statement) hasTimeOfClick() bool { return s.occurredAt%dayLength != 0 }
 
-// isConsentOfString reports whether e is a consent that came from this statement's TC string.
+// isConsentOfString reports whether e is a consent that came from the TC string in s.
 func (s *Statement) isConsentOfString(e *consent.Event) bool {
 	return e.Kind == consent.Granted && e.Evidence.Reference == s.tcString.Reference
 }
@@ -163,8 +164,8 @@ func (s *Statement) consent(p *consent.Permission, h *History) consent.Event {
 		return e
 	}
 
-	// Set the expiry only if consent is a legal basis of the permission. Under other bases, the
-	// event only serves to override opt-outs, and its expiry would act as an opt-out.
+	// Set the expiry only if the permission can be based on consent. Otherwise the event is written
+	// only to override earlier opt-outs, and letting it expire would act as a new opt-out.
 	if p.HasBasis(consent.BasisConsent) {
 		e.Terms.ExpiresAt = consent.TimeOf(s.tcString.Expiry)
 	}
@@ -188,8 +189,9 @@ func (s *Statement) datedConsent(p *consent.Permission, h *History) consent.Even
 		return e
 	}
 
-	// A TC string overrides a TC string refusal or an erasure from an earlier day, unless its own
-	// consent was retracted or erased.
+	// If the TC string is from a later day than a recorded banner refusal or erasure, date the
+	// consent so that it overrides them. Don't if this string's consent was itself retracted or
+	// erased.
 	recorded := s.recordedConsent(p, h)
 	at, isAllowed := s.timeWithoutClick(refusal, p, h)
 	if isAllowed && (recorded == nil || !h.isRetractedOrErased(recorded)) {
@@ -254,7 +256,7 @@ func (s *Statement) mayBeFromOldTab(refusal *consent.Event, h *History) bool {
 		switch {
 		case !s.isConsentOfString(&e):
 			return false
-		case e.Undated: // without a timestamp, compare the recording order
+		case e.Undated: // the real time is unknown, so compare log indexes
 			return e.Recorded.Index < refusal.Recorded.Index
 		default:
 			return e.OccurredAt <= refusal.OccurredAt
@@ -290,8 +292,8 @@ func (s *Statement) timeWithoutClick(
 	// Add a millisecond, because exactly midnight would be mistaken for a date without a time.
 	at++
 
-	// If a TC string's consent is already recorded at that time or later, only a newer TC string
-	// renews it.
+	// If a consent from a TC string is already recorded at or after the computed time, date this
+	// one just after it, and accept it only if its TC string is newer.
 	if last := latest(h.own, p, isStringConsent); last != nil && last.OccurredAt >= at {
 		isNewer := s.stringTime > max(last.OccurredAt, last.Terms.ValidFrom)
 		return last.OccurredAt + 1, isNewer
@@ -299,10 +301,10 @@ func (s *Statement) timeWithoutClick(
 	return at, true
 }
 
-// revocation returns the event, if any, that revokes an earlier TC string refusal. Under legal
-// bases other than consent, a refusal acts as an objection, which takes a separate event to revoke.
-// The event is generated whatever p's basis is, because the refusal also blocks other advertising
-// that doesn't require consent, under this policy or a later one.
+// revocation returns the ObjectionLifted event, if any, that revokes the refusal in an earlier TC
+// string. A new consent isn't enough, because under other legal bases the refusal acts as an
+// objection. The event is needed even if p is based on consent: the refusal also blocks other
+// advertising that doesn't require consent, under this policy or a later one.
 func (s *Statement) revocation(p *consent.Permission, h *History) (consent.Event, bool) {
 	refusal := h.stringRefusal(p)
 	if refusal == nil || h.hasNonStringOptOut(p, 0) {

@@ -21,17 +21,19 @@ type History struct {
 	linked [][]consent.Event
 	// lacksLinked is set if the linked ids have too many events to read.
 	lacksLinked bool
-	// Recorded refusals and objections older than these cutoffs are renewed.
+	// Refusals and objections older than these cutoffs may have been overridden, so they are
+	// recorded again ("renewed") if the request repeats them.
 	renewRefusalsBefore, renewObjectionsBefore consent.Time
 
 	tenant *consent.Tenant
-	// nonStringRecords caches each id's record as folded from only its non-TC-string blocking
-	// events. It is keyed by a cutoff time, up to which erasures are ignored.
+	// nonStringRecords caches one record per id, built only from the blocking events that didn't
+	// come from a TC string. The key is the time up to which erasures were ignored in building
+	// them.
 	nonStringRecords map[consent.Time][]consent.Record
 }
 
-// NewHistory builds the History for a statement. It accepts either all of the person's events or
-// the subset selected by the statement's filter.
+// NewHistory builds the History for one RecordSignal call. It accepts either all of the person's
+// events or the subset selected by sent.NewFilter.
 func NewHistory(sent *Statement, t *consent.Tenant, person consent.PersonEvents) *History {
 	own := person.IDs[0]
 	h := &History{tenant: t, own: applyingEvents(own), lacksLinked: person.LacksLinked}
@@ -50,9 +52,9 @@ func NewHistory(sent *Statement, t *consent.Tenant, person consent.PersonEvents)
 // erased.
 func (h *History) Contains(e *consent.Event) bool { return contains(h.all, e) }
 
-// setRenewalTimes sets the cutoffs before which recorded opt-outs must be renewed: the times of the
-// latest events that may override them. All permissions share the cutoffs, so that a concurrent
-// consent can't override only some of the statement's opt-outs.
+// setRenewalTimes finds the latest events that may override a refusal or an objection. Opt-outs
+// older than those must be recorded again. All permissions share the two cutoffs, so that a
+// concurrent consent can't override only some of the request's opt-outs.
 func (h *History) setRenewalTimes(sent *Statement, overrides consent.Overrides) {
 	refusals := h.lastReassignment()
 	objections := refusals
@@ -91,7 +93,7 @@ func (h *History) lastReassignment() consent.Time {
 // filter selects the events of one id that Statement.Events needs. A regular visitor has thousands
 // of recorded choices, and only the latest of each kind matters.
 type filter struct {
-	reference string // identifies the statement's TC string
+	reference string // identifies the request's TC string
 	isSeen    map[answerKind]bool
 }
 
@@ -103,8 +105,8 @@ type answerKind struct {
 	permission                         string
 }
 
-// NewFilter returns a filter for the events that the statement depends on. The filter must be
-// called with a single id's events, newest first.
+// NewFilter returns a filter that selects the recorded events that s.Events needs. The filter must
+// be called with a single id's events, newest first.
 func (s *Statement) NewFilter() func(*consent.Event) bool {
 	f := filter{reference: s.tcString.Reference, isSeen: map[answerKind]bool{}}
 	return f.wants
@@ -228,8 +230,8 @@ func mayOverride(e *consent.Event) bool {
 }
 
 // currentOptOut returns the id's latest matching opt-out of a permission. It returns nil if there
-// is none, or if any event since the opt-out was first made (ignoring renewals) may have overridden
-// it. That includes events for linked ids and other permissions, which an opt-out also covers.
+// is none, or if any event since the opt-out was first recorded may have overridden it. That
+// includes events for linked ids and other permissions, which an opt-out also covers.
 func (h *History) currentOptOut(
 	p *consent.Permission, matches func(*consent.Event) bool,
 ) *consent.Event {
@@ -238,9 +240,10 @@ func (h *History) currentOptOut(
 		return nil
 	}
 
-	// Look for overrides since the original opt-out, not just since its latest renewal. That
-	// renewal may have overridden a consent under an id that was linked later, in which case
-	// point-in-time queries need it. Renewing again would delete it from the store.
+	// An opt-out that is recorded again replaces its previous copy (see Event.Replaces). Look for
+	// overrides since the first copy, not just the latest. The latest may have overridden a consent
+	// under an id that was linked later. Point-in-time queries then need that copy, and replacing
+	// it would delete it from the store.
 	isFirst := func(e *consent.Event) bool { return matches(e) && e.Replaces == 0 }
 	first := cmp.Or(latest(h.own, p, isFirst), optOut)
 	overrides := func(e consent.Event) bool {
@@ -278,7 +281,8 @@ func (h *History) hasSignalObjection(p *consent.Permission) bool {
 	}
 	revokedHere := latest(h.own, p, revokesAll)
 
-	// A later revocation counts if it is under the objection's own id or the subject's id.
+	// An objection is revoked by a later revocation under either the id that objected or the id in
+	// the request.
 	return slices.ContainsFunc(h.ids(), func(events []consent.Event) bool {
 		objection := latest(events, p, isSignalObjection)
 		if objection == nil {
@@ -337,7 +341,7 @@ func (h *History) foldElsewhere(erasedAt consent.Time) []consent.Record {
 	return records
 }
 
-// sourceDateSeparator is the separator in a refusal's source, as in "<source> of 2026-07-10". The
+// sourceDateSeparator precedes the date in a refusal's source, as in "<source> of 2026-07-10". The
 // TC string's date is appended like this if it differs from the event's, for example because the
 // CMP wrote a local date that is ahead of UTC.
 const sourceDateSeparator = " of "

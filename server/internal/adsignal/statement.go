@@ -9,7 +9,7 @@
 //
 //   - The latest opt-out wins. A replayed opt-out gets a new timestamp if any id has a later event
 //     that may override it, because a check may pass that id as an alias.
-//   - Each string's consent is recorded once. A replay is never newer than the original.
+//   - Each TC string's consent is recorded once. Resending it never makes the consent newer.
 //   - A string from a later day may override a TC string refusal or an erasure. Its event gets the
 //     earliest timestamp that does so, which lets every later opt-out override it in turn, even one
 //     that is reported late.
@@ -17,9 +17,9 @@
 //
 // An event that equals a recorded event changes nothing, and isn't added to the history.
 //
-// A History can't include opt-outs that arrive later or that are recorded under aliases. Generated
-// events are therefore marked as derived from a consent string, so that consent.Decide can weigh
-// them against such opt-outs.
+// A History can't include opt-outs that arrive later, or that are stored under an alias that a
+// check will pass. Generated events are therefore flagged as coming from a consent string, so that
+// consent.Decide can resolve conflicts with such opt-outs at check time.
 package adsignal
 
 import (
@@ -54,7 +54,7 @@ type Statement struct {
 	stringTime consent.Time
 
 	objectionSource string // empty without an objection
-	hasWithheld     bool   // see withholdConsents
+	hasWithheld     bool   // a malformed GPP section caused a consent to be dropped
 }
 
 // permissionAnswer is the person's choice for one permission.
@@ -71,7 +71,7 @@ const (
 	answersNothing stringAnswer = iota
 	refuses
 	consents
-	acceptsInterest // legitimate interest disclosed, no objection
+	acceptsInterest // the person was told of a legitimate interest, and didn't object
 )
 
 // Read parses a request's signals into choices for the policy's permissions. The policy may be nil.

@@ -63,7 +63,8 @@ func (a *admission) acquireLarge(caller *callerLoad, questions int) (Reservation
 	return a.reserve(caller, weight, half)
 }
 
-// acquireList admits a small list. Large calls alone can't crowd it out.
+// acquireList admits a call with a small list of checks. It may fill three quarters of the
+// capacity, so large calls, which are limited to half, can't starve it.
 func (a *admission) acquireList(caller *callerLoad, questions int) (Reservation, error) {
 	quarter := a.capacity / 4
 	weight := min(1+int64(questions)/questionsPerUnit, max(quarter, 1))
@@ -77,9 +78,9 @@ func (a *admission) acquireBackup() (Reservation, error) {
 	return a.reserve(nil, min(backupWeight, half), a.capacity)
 }
 
-// reserve admits a call if its weight fits, unless the caller already holds more capacity than
-// remains free. As a result, a single caller can use half of the capacity, several callers get
-// equal shares, and there is always room for a new caller.
+// reserve takes weight units of capacity for a call. It fails if too few are free, or if the caller
+// already holds more than are free. The second rule limits a lone caller to about half of the
+// capacity, gives several callers equal shares, and leaves room for a new caller.
 func (a *admission) reserve(caller *callerLoad, weight, capacity int64) (Reservation, error) {
 	// Add the weight optimistically and release it on rejection, to avoid a lock.
 	held := Reservation{admission: a, caller: caller, weight: weight}

@@ -38,7 +38,7 @@ type callerReads struct {
 	logged        map[consent.Pseudonym]struct{}
 	unloggedReads int         // reads not logged individually
 	end           *time.Timer // fires at the end of the period
-	// ended is set if the period is over, but its summary line couldn't be logged yet.
+	// ended is set if the readPeriod is over, but logging unloggedReads has failed so far.
 	ended bool
 }
 
@@ -119,9 +119,9 @@ func (l *AuditLog) periodOf(caller string) (*callerReads, error) {
 	return reads, nil
 }
 
-// finish ends a caller's period, and logs the number of reads that weren't logged individually. If
-// that fails, it is retried later, and the caller's reads are rejected until then. l.mutex must be
-// held.
+// finish ends a caller's current readPeriod, and logs how many of its reads weren't logged
+// individually. If logging fails, it is retried later, and the caller's reads are rejected until
+// then. l.mutex must be held.
 func (l *AuditLog) finish(caller string) error {
 	reads := l.callers[caller]
 	if reads == nil {
@@ -143,7 +143,7 @@ func (l *AuditLog) finish(caller string) error {
 	return nil
 }
 
-// Close flushes the summaries of all open periods.
+// Close logs each caller's pending count of reads that weren't logged individually.
 func (l *AuditLog) Close() {
 	l.mutex.Lock()
 	defer l.mutex.Unlock()

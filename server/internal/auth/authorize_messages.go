@@ -58,8 +58,9 @@ func omitsTenant(message any) bool {
 func checkMessage(caller *callers.Caller, message any) (needs callers.Roles, err error) {
 	switch message := message.(type) {
 	case *consentv1.WriteEventsRequest:
-		// Compare reveals decisions, which not every writer may see. Clear the flag instead of
-		// rejecting the request, because an optional feature must never prevent a write.
+		// The Compare flag adds decisions to the response, so it requires the check or read role.
+		// Without one, clear the flag instead of rejecting the request, because an optional feature
+		// must never prevent a write.
 		message.Compare = message.GetCompare() && caller.Roles&(callers.Check|callers.Read) != 0
 		return checkEvents(caller, message.GetEvents())
 	case *consentv1.ImportEventsRequest:

@@ -111,7 +111,7 @@ func (s *Stream) reauthorize() error {
 		return fmt.Errorf("the callers file has changed: %w", consent.ErrNotReady)
 	}
 
-	// Call loads.of for its side effect: it applies the caller's current rate limit to this stream.
+	// Apply the caller's current rate limit to this stream, which the lookup does as a side effect.
 	s.call.gate.loads.of(current)
 	return nil
 }

@@ -6,10 +6,10 @@
 // a backup was restored, the stream sends a reset. The stream also serves records, at a third of
 // the CPU time of a Fill call.
 //
-// A near cache pings to confirm its freshness. The pong carries the age of the replica's state, and
-// is sent after all changes in that state. While checks are suspended (after lost writes, or during
-// a migration), the age is sent in a different field. A sidecar that understands that field stays
-// ready and forwards opt-outs, but answers no checks. Trade-off: older sidecars become unready.
+// A near cache sends pings to learn how stale it is. The reply carries the age of the replica's
+// state, and is sent after all changes up to that state. While checks are suspended (after lost
+// writes, or during a migration), the age is sent in a different field. A sidecar that knows that
+// field stays ready and forwards opt-outs, but answers no checks. Older sidecars become unready.
 //
 // Each stream reads the change log itself, so a slow stream delays no other stream. A near cache
 // that accepts no message for two staleness bounds, or falls behind the change log, is disconnected
@@ -51,7 +51,7 @@ type Policies interface {
 type Options struct {
 	Log      Log
 	Policies Policies
-	State    readview.State // source of freshness proofs for pongs
+	State    readview.State // tells how fresh the replica is, for replies to pings
 	Tasks    *tasks.Group
 	Pacer    *pacer.Pacer
 	Now      func() time.Time

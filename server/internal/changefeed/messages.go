@@ -17,7 +17,7 @@ const resetPartBytes = 256 << 10
 // errRestoredMeanwhile ends a change stream because the state it describes was replaced.
 var errRestoredMeanwhile = fmt.Errorf("interrupted by a restore: %w", consent.ErrNotReady)
 
-// newestState returns the newest position and all tenants.
+// newestState returns the replica's newest revision and all of its tenants.
 func (r *reader) newestState() (consent.Changes, error) {
 	newest, err := r.service.log.Changes(consent.Revision{}, 0, nil)
 	if err != nil {
@@ -97,7 +97,8 @@ func (r *reader) filterTenants(changes *consent.Changes) []*consent.Tenant {
 	return wanted
 }
 
-// sendChanges sends a batch of changes, even an empty one: the near cache needs the position.
+// sendChanges sends a batch of changes. Even an empty batch is sent, to tell the near cache which
+// log index it has reached.
 func (r *reader) sendChanges(changes *consent.Changes) error {
 	// The near cache may have failed over from a replica that was ahead of this one, and follow
 	// tenants that didn't exist here when the stream began. Look up their numbers now.
@@ -176,8 +177,8 @@ func (r *reader) tenantMessage(tenant *consent.Tenant) (*consentv1.WatchTenant, 
 	for i := range tenant.Policy.Permissions {
 		permission := &tenant.Policy.Permissions[i]
 
-		// To make an older near cache deny a permission, send the purpose's id in place of the
-		// permission's. No consent is recorded under that id, so the cache finds none.
+		// If the near cache is too old to evaluate this permission, make it deny by sending the
+		// purpose's id in place of the permission's. The cache finds no consent under that id.
 		id := permission.ID
 		if readable.Denies(permission.Name) {
 			id = permission.PurposeID

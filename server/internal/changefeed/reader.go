@@ -63,7 +63,8 @@ type reader struct {
 	sendTimedOut chan struct{} // signaled when a send times out
 }
 
-// ping is a received ping, with the view that the pong is based on.
+// ping is a near cache's request to confirm that it is up to date. The response (pong) is computed
+// from a view of this server's state.
 type ping struct {
 	id         uint64
 	receivedAt time.Time
@@ -71,7 +72,7 @@ type ping struct {
 	err        error         // error from loading the view
 }
 
-// follows reports whether the near cache follows a tenant.
+// follows reports whether the near cache subscribed to a tenant's changes.
 func (r *reader) follows(tenant string) bool { return r.tenants == nil || r.tenants[tenant] }
 
 // receiveLoop receives pings and requests for records until the near cache disconnects.
@@ -110,8 +111,8 @@ func (r *reader) queuePing(request *consentv1.WatchPing) error {
 		return nil
 	}
 
-	// A full ping requires a freshness proof started after the ping arrived. Obtain it in the
-	// background to avoid blocking other messages.
+	// The ping asks for full consistency, so this server must confirm that it is up to date as of
+	// the ping's arrival. Do that in the background to avoid blocking other messages.
 	r.service.tasks.Go(func() {
 		p.err = r.service.tasks.Try(r.ctx, func() error {
 			view, err := r.service.state.View(r.ctx, consent.Consistency{Full: true})
@@ -159,7 +160,8 @@ func (r *reader) catchUp() error {
 		return err
 	}
 
-	// A position from a different epoch needs no case here: sendUpTo resets the near cache.
+	// If the near cache's position is from another epoch, as after a restore, neither case matches,
+	// and sendUpTo resets the cache.
 	switch r.position.Epoch {
 	case 0:
 		// The near cache has no position yet.
@@ -248,7 +250,8 @@ func (r *reader) sendNext() error {
 
 // sendPong sends a pong after all changes that it covers.
 func (r *reader) sendPong(p ping) error {
-	// queuePing loads a view only for full pings. Load the view for a periodic ping here.
+	// A periodic ping has no view yet, because queuePing loads one only if the ping asks for full
+	// consistency.
 	if p.view == nil {
 		r.follower.NotePing(p.receivedAt)
 
@@ -287,7 +290,8 @@ func (r *reader) setProof(pong *consentv1.WatchPong, view *consent.View, pingedA
 		pong.EverywhereWithin = durationpb.New(view.EverywhereWithin)
 	}
 
-	// Clamp the age to zero. It is negative if the freshness proof began after the ping arrived.
+	// The age is measured at the ping's arrival, so it is negative if the view was confirmed fresh
+	// after that. Send zero in that case.
 	age, _ := view.Age(pingedAt)
 	r.setAge(pong, view, max(age, 0))
 
@@ -298,21 +302,22 @@ func (r *reader) setProof(pong *consentv1.WatchPong, view *consent.View, pingedA
 
 // setAge stores the view's age in the pong.
 func (r *reader) setAge(pong *consentv1.WatchPong, view *consent.View, age time.Duration) {
-	// After lost writes, send the age in a separate field. Older near caches ignore that field, so
-	// they don't treat the pong as proof of freshness.
+	// If the cluster has lost acknowledged writes, leave pong.Age unset, and send the age along
+	// with the error. Older near caches ignore that field, so they don't treat the pong as proof of
+	// freshness.
 	if loss := readview.LostWrites(r.service.state); loss != nil {
 		pong.LostWrites = &consentv1.WatchLostWrites{Error: loss.Error(), Age: durationpb.New(age)}
 		return
 	}
 
-	// During a migration, hide the age from older near caches in the same way.
+	// Likewise leave pong.Age unset while checks are suspended for a migration after an upgrade.
 	if cause := readview.Migrating(r.service.state); cause != nil {
 		pong.Migration = &consentv1.WatchMigration{Error: cause.Error(), Age: durationpb.New(age)}
 		return
 	}
 
-	// Omit the age if the bound is zero: the view was loaded while checks were suspended, and isn't
-	// proof of freshness.
+	// A staleness bound of zero means that the view was loaded while checks were suspended. Omit
+	// the age in that case, so that the near cache doesn't consider itself fresh.
 	if view.Bound > 0 {
 		pong.Age = durationpb.New(age)
 	}

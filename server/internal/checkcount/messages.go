@@ -159,7 +159,8 @@ func outcomeOf(reason string) string {
 	case reason == otherReason:
 		return "failed"
 	case known == nil:
-		// Reasons outside the API's error table come from forward auth, for an invalid visitor id.
+		// Only the forward-auth endpoint uses reasons that package apierrors doesn't define. They
+		// mean that the visitor id is invalid.
 		return "rejected"
 	case known.Repeat != 0:
 		// A retry may succeed after these errors, which include client timeouts and cancellations.

@@ -75,7 +75,8 @@ func (s *Stream) receiveFailed(err error) {
 	s.series.addUnanswered(reason, 1)
 }
 
-// Sent notes the result of SendMsg. The checks of a response that wasn't sent stay pending.
+// Sent records the result of SendMsg. If the send failed, the checks that the response answers stay
+// pending.
 func (s *Stream) Sent(response any, err error) {
 	if err != nil {
 		return

@@ -219,7 +219,8 @@ func Event(sent *consentv1.Event) (consent.Event, error) {
 		}
 	}
 
-	// SetScope distinguishes a missing scope from an empty one.
+	// Pass nil if the request has no scope, because SetScope treats that differently from an empty
+	// scope.
 	var scope *consent.Scope
 	if sent.GetScope() != nil {
 		scope = new(event.Scope)
@@ -228,7 +229,8 @@ func Event(sent *consentv1.Event) (consent.Event, error) {
 		return consent.Event{}, err
 	}
 
-	// Ignore Stamped on blocking events, which callers may not mark as possible replays.
+	// Stamped marks an event as a possible replay. Callers aren't allowed to set it on blocking
+	// events, so clear it.
 	event.Stamped = event.Stamped && !event.IsDenial()
 	event.Dormant = nil // set by the store
 	event = event.WithPlausibleTime()

@@ -36,7 +36,8 @@ func blankOwnCheck(request []byte) {
 		return
 	}
 
-	// A name this long is invalid, and might leave no room for the subject.
+	// Give up if the tenant name is huge. It is invalid anyway, and might leave no room for the
+	// dummy subject.
 	tenant, _ := lastContent(check, tenantField)
 	if len(tenant) > convert.MaxCheckBytes/2 {
 		return

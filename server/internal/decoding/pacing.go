@@ -83,7 +83,8 @@ func (j *decodingJob) begin(method string, request []byte) {
 		// Small lists have the same priority as single checks, so don't pace them.
 		j.loop = pacer.Loop{}
 	case method == consentv1.RecordService_ImportEvents_FullMethodName:
-		// An import takes no slot, because its opt-outs mustn't wait behind segments.
+		// An import doesn't wait for a pacer slot, because its opt-outs mustn't queue behind bulk
+		// CheckSegment calls.
 	case method == consentv1.PermissionService_BatchCheck_FullMethodName:
 		// A large request may be just a few checks with long consent strings, which shouldn't wait.
 		// Take a slot only once the decoder has found many items and calls Pace.

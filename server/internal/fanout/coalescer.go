@@ -23,7 +23,8 @@ type round struct {
 	next  chan struct{} // closed when the next round begins, or the coalescer stops
 }
 
-// coalescer starts a group's rounds. Its goroutine waits on the log on behalf of all followers.
+// coalescer batches the wake-ups of a Group's change streams (followers). One goroutine waits on
+// the change log for all of them, and wakes them together. Each wake-up is a round.
 type coalescer struct {
 	group   *Group
 	current atomic.Pointer[round]
@@ -53,7 +54,8 @@ func (c *coalescer) stop() {
 	close(c.current.Load().next)
 }
 
-// beyond returns a channel that is closed once a round may cover changes after an index.
+// beyond returns a channel that is closed when a follower that has read up to index should read
+// again: immediately if the last wake-up covered later changes, and otherwise at the next one.
 func (c *coalescer) beyond(index uint64) <-chan struct{} {
 	current := c.current.Load()
 	if index < current.index {

@@ -126,9 +126,9 @@ func (f *Follower) Beyond(index uint64) (due <-chan struct{}, cancel func()) {
 // NotePing records the arrival of a periodic ping. Each ping makes the follower catch up.
 //
 // A sidecar with a lower staleness bound than its cluster pings more often. After forwarding a
-// write, it waits only one ping period for the change, so the next ping may deliver it too late. If
-// the interval between rounds exceeds half of that period, Flush therefore fires halfway to the
-// next ping.
+// write, it waits only one ping interval to see the change, so catching up at the next ping may be
+// too late. If the group wakes its followers less than twice per ping interval, Flush therefore
+// fires halfway to the next ping.
 func (f *Follower) NotePing(at time.Time) {
 	isFirst := f.lastPing.IsZero()
 	halfPeriod := at.Sub(f.lastPing) / 2

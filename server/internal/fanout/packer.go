@@ -7,8 +7,8 @@ import (
 )
 
 const (
-	// packerSlots is the number of cached lists. The followers of one round need only a few lists,
-	// because most of them have the same position.
+	// packerSlots is the number of cached bucket lists. Few are needed at a time, because most
+	// subscribers are at the same log position, and so are sent the same list.
 	packerSlots = 61
 
 	// minCachedBuckets is the minimum length of a cached list. Shorter lists are cheaper to

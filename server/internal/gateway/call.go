@@ -56,8 +56,8 @@ type call struct {
 	fault    atomic.Pointer[error] // the first error in reading the request
 	owesPing bool                  // the client requested a ping that hasn't been sent yet
 
-	// isSingleList is set if the request is a segment with a single chunk. The result and the final
-	// status are then sent in one write.
+	// isSingleList is set for a segment request that sends all of its ids in one message. The
+	// result and the final status are then sent in one write.
 	isSingleList atomic.Bool
 
 	writing sync.Mutex // held while a response message is written

@@ -31,7 +31,7 @@ const (
 	maxHeaderBytes = 64 << 10
 
 	// transferTimeout is the timeout for reading a non-streaming request, and for writing a
-	// response or a line.
+	// response or one line of a streamed response.
 	transferTimeout = time.Minute
 
 	idleTimeout = 3 * time.Minute

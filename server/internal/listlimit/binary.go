@@ -51,7 +51,8 @@ func (c *counter) binaryNested(f *field, content []byte, lens *lengths) {
 		return
 	}
 
-	// A repeated message starts fresh list counts. A singular one shares its parent's.
+	// Each element of a repeated field counts the lengths of its own lists. A singular message adds
+	// to its parent's counters.
 	if f.isList {
 		var own lengths
 		c.binaryMessage(f.message, content, &own)

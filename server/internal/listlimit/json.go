@@ -114,7 +114,8 @@ func (c *jsonCounter) nested(f *field, lens *lengths) {
 		return
 	}
 
-	// A repeated message starts fresh list counts. A singular one shares its parent's.
+	// Each element of a repeated field counts the lengths of its own lists. A singular message adds
+	// to its parent's counts.
 	if f.isList {
 		var own lengths
 		c.object(f.message, &own)
@@ -199,8 +200,8 @@ func minTextSize(quoted []byte, kind protoreflect.Kind) int {
 		return plain + escapes
 	}
 
-	// For base64, exclude escapes, which may be ignored newlines, and two bytes of possible
-	// padding.
+	// Base64 decodes 4 characters to 3 bytes. Don't count escapes, which may be newlines that the
+	// decoder skips, or the last two characters, which may be padding.
 	return max(plain-2, 0) * 3 / 4
 }
 

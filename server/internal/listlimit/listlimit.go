@@ -24,8 +24,8 @@ const (
 type Limit struct {
 	Each  int // maximum elements per list
 	Total int // maximum elements of this field per request; 0 for no limit
-	// Slack is the number of elements tolerated beyond Each or Total, summed over all occurrences
-	// of the field. Rejecting them is left to the handler.
+	// Slack is how many elements beyond Each or Total this package lets through, summed over all
+	// occurrences of the field. The RPC handler must reject them after decoding.
 	Slack  int
 	Remedy string // advice for the error message
 }
@@ -118,7 +118,8 @@ func (b *builder) field(descriptor protoreflect.FieldDescriptor) (f *field, err 
 type Result struct {
 	// MinSize is a lower bound on the request's binary-encoded size, in bytes.
 	MinSize int
-	// Violation is a list that exceeds its limit by more than the slack, or nil.
+	// Violation describes a list that exceeds its limit by more than Limit.Slack. It is nil if
+	// there is none.
 	Violation *Violation
 }
 

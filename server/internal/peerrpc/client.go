@@ -107,8 +107,9 @@ func (c *Client) Propose(
 	return response.GetOutcomes(), err
 }
 
-// recordLeaderSteps adds the leader's steps to the trace of a call that just returned. The two
-// clocks may differ, so the steps are centered within the call's duration.
+// recordLeaderSteps adds the timings that the leader reported for a forwarded write to the local
+// trace. The two clocks may differ, so it places them by assuming equal network delay in both
+// directions.
 func recordLeaderSteps(
 	recorder *writetrace.Recorder, leaderSteps []*peerv1.WriteStep, began time.Time,
 ) {

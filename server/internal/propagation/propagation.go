@@ -76,7 +76,8 @@ func NewWaiter(o Options) *Waiter {
 // Waiting returns the number of committed writes that aren't acknowledged yet.
 func (w *Waiter) Waiting() int64 { return w.waiting.Load() }
 
-// Check rejects a write up front if the caller's deadline is too short to wait for propagation.
+// Check validates a write's wait_for field before the write runs. It rejects WAIT_FOR_EVERYWHERE if
+// the caller's deadline would expire during the wait.
 func (w *Waiter) Check(ctx context.Context, r Write) error {
 	if _, known := consentv1.WaitFor_name[int32(r.GetWaitFor())]; !known {
 		return rpcerror.Invalid("wait_for",
@@ -97,7 +98,7 @@ func (w *Waiter) Check(ctx context.Context, r Write) error {
 }
 
 // propagationTime returns the time from a write's commit until it is in effect everywhere. It uses
-// the cluster's bound, because the local bound may be lower than another process's.
+// the cluster-wide staleness bound, because other processes may tolerate staler data than this one.
 func (w *Waiter) propagationTime() (time.Duration, error) {
 	bound := w.views.EverywhereWithin()
 	if bound <= 0 {

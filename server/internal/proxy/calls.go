@@ -120,7 +120,8 @@ func (m *proxiedMethod) forwardUnary(ctx context.Context, request proto.Message)
 	// returns.
 	if write, isAwaited := propagation.Awaited(request); isAwaited {
 		if m.views.EverywhereWithin() <= 0 {
-			// The sidecar doesn't know the staleness bound yet, so let the replica wait.
+			// The sidecar doesn't know the staleness bound yet, so let the replica wait for
+			// propagation. Then reset wait_for, so that the interceptor doesn't wait too.
 			defer setWaitFor(write, consentv1.WaitFor_WAIT_FOR_COMMITTED)
 		} else {
 			// Ask the replica only to commit, and wait locally. Waiting on the replica would tie up
@@ -163,7 +164,7 @@ func (p *Proxy) waitForWrite(ctx context.Context, response proto.Message) {
 // handleStream is the grpc.StreamHandler for streaming methods. It forwards requests in a new
 // goroutine and responses in the calling one.
 func (m *proxiedMethod) handleStream(_ any, caller grpc.ServerStream) error {
-	// A change stream needs no capacity, because it is long-lived and mostly idle.
+	// Watch is exempt from the concurrency limit, because it is long-lived and mostly idle.
 	if m.Name != consentv1.WatchService_Watch_FullMethodName {
 		held, err := m.gate.Acquire(caller.Context())
 		if err != nil {

@@ -72,8 +72,8 @@ func (p *Proxy) callFresh(
 		return consent.ErrStale
 	}
 
-	// If the response reports an age, time out at the staleness bound, after which it would be
-	// stale.
+	// For response types that report the age of their data, use the staleness bound as the timeout.
+	// A slower response would be stale on arrival.
 	callCtx := ctx
 	if _, ok := response.(hasAge); ok {
 		var cancel context.CancelFunc
@@ -104,8 +104,9 @@ func readError(ctx context.Context, err error, namesRevision bool) error {
 	case isLate:
 		return err
 	case !namesRevision && rpcerror.ReasonOf(err) == consentv1.ErrorReason_EPOCH_CHANGED.String():
-		// The sidecar added the rejected revision, not the caller. Either the sidecar or the
-		// replica hasn't seen a restore yet.
+		// The replica rejected a minimum revision that the sidecar added, because only one of the
+		// two has seen a recent restore. The caller sent no revision, so report "not ready"
+		// instead.
 		return consent.ErrNotReady
 	default:
 		return err
@@ -114,8 +115,8 @@ func readError(ctx context.Context, err error, namesRevision bool) error {
 
 // waitForRevision waits for the local state to reach a response's revision, so that later answers
 // from the cache can't be older than the response. It returns ErrStale if the staleness bound
-// expires first. By then the local state is stale too, because freshness proofs never overtake the
-// changes they cover.
+// expires first. The local state is then stale too, because it is confirmed as fresh only after all
+// earlier changes have arrived.
 func (p *Proxy) waitForRevision(
 	ctx context.Context, response proto.Message, left time.Duration,
 ) error {

@@ -217,12 +217,14 @@ func (p *segmentProxy) answer(
 	return response, err
 }
 
-// answerForwarded answers a chunk that is in flight. Answering from any other source cancels the
-// pipeline, whose later responses could be older.
+// answerForwarded answers a chunk that was already sent to a replica. If it falls back to the cache
+// or a new stream, it cancels the other chunks in flight, because their responses could reflect an
+// older state than this one.
 func (p *segmentProxy) answerForwarded(
 	ctx context.Context, oldest *queuedChunk,
 ) (*consentv1.CheckSegmentResponse, error) {
-	// During an outage, the cache is usable only until the bound expires, so hedge early.
+	// Try the cache early if the replica is slow: during an outage, the cache is usable only until
+	// its age exceeds the staleness bound.
 	age, _ := oldest.view.Age(p.now())
 	hedgeDelay := min(maxHedgeDelay, (oldest.view.Bound-age)/4)
 	pipelineErr := p.awaitResponse(ctx, oldest, hedgeDelay)

@@ -60,8 +60,8 @@ func newCounter(name, help string, labels ...string) *prometheus.CounterVec {
 	return prometheus.NewCounterVec(prometheus.CounterOpts{Name: name, Help: help}, labels)
 }
 
-// NewCalls returns metrics that also log each slow unary call. Calls of the untimed services
-// aren't logged.
+// NewCalls returns the RPC metrics for a server. Slow unary calls are also logged, except for the
+// services listed in untimed.
 func NewCalls(log *slog.Logger, untimed ...string) *Calls {
 	refused := newCounter("consentd_writes_refused_total",
 		"Total number of failed writes, imports and policy changes, by error reason.", "reason")
@@ -227,7 +227,7 @@ func (l *lazySeries[S]) getOrCreate(
 		return *series
 	}
 
-	// Concurrent first uses get the same series from the vector.
+	// A race here is harmless, because WithLabelValues returns the same series to every caller.
 	series := vector.WithLabelValues(labels...)
 	l.Store(&series)
 	return series

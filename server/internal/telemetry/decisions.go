@@ -170,7 +170,7 @@ type IgnoredSignals struct {
 // NewIgnoredSignals returns a counter that logs its warnings to a logger.
 func NewIgnoredSignals(log *slog.Logger) *IgnoredSignals { return &IgnoredSignals{log: log} }
 
-// Add counts the signals that the given results ignored.
+// Add counts the privacy signals that were sent with a check but ignored in its results.
 func (c *IgnoredSignals) Add(t *consent.Tenant, results []wire.Result) {
 	for i := range results {
 		if r := &results[i]; r.IgnoredSignals != 0 {

@@ -77,8 +77,8 @@ func (i *ConnInfo) CertificateNames() []string {
 	return names
 }
 
-// CallerIn returns the caller that the connection's certificate belongs to, or nil. The result is
-// cached until the list changes.
+// CallerIn looks up the connection's client certificate in a list of callers, and returns its
+// owner, or nil. The result is cached until a different list is passed.
 func (i *ConnInfo) CallerIn(list *callers.List) *callers.Caller {
 	if !i.HasCertificate() {
 		return nil

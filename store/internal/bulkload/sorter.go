@@ -17,7 +17,8 @@ import (
 const (
 	// runBytes is the amount of data that a Sorter sorts in memory.
 	runBytes = 8 << 20
-	// chunksPerRun is the number of files per run. The merge holds one chunk per run in memory.
+	// chunksPerRun is the number of files into which each sorted batch (a run) is split. The merge
+	// holds one such chunk per run in memory.
 	chunksPerRun = 64
 )
 

@@ -25,8 +25,8 @@ const (
 	sizeCheckBytes = 64 << 10
 )
 
-// Tables writes pairs to tables. The keys that begin with the same byte form a section, and have to
-// be added together and in ascending order. Sections may come in any order.
+// Tables writes key-value pairs to sstables. Keys with the same first byte form a section, and must
+// be added consecutively, in ascending order. Sections may come in any order.
 type Tables struct {
 	db         *pebble.DB
 	fs         vfs.FS

@@ -1,10 +1,10 @@
 // Package linkgraph determines which ids belong to one person, and until when, from the links in
 // their histories.
 //
-// Each node represents one id during one period: see consent.LinkPeriod. A link connects the
-// periods that contain the same set of ids, and a group is a connected component. An app that
-// unlinks its id at each logout has thousands of periods in one group, so each group is resolved
-// only once.
+// An id's unlinks divide its history into periods (see consent.LinkPeriod), and each period is a
+// node. A link between some ids connects those of their periods that contain it. A group is a
+// connected component: the ids of one person. Groups are cached, because an app that unlinks its id
+// at each logout has thousands of periods in one group.
 package linkgraph
 
 import (
@@ -48,7 +48,8 @@ func CompareKeys(a, b Key) int {
 	return cmp.Compare(a[1], b[1])
 }
 
-// Graph resolves links. It caches each id's periods, so it doesn't see later changes to a history.
+// Graph finds the ids that are linked to an id, directly or indirectly. It reads each id's links
+// only once, so it doesn't see later changes to a history.
 type Graph struct {
 	source Source
 	ids    map[Key]*id
@@ -63,7 +64,8 @@ type Graph struct {
 
 // Source provides the links of ids.
 type Source interface {
-	// Periods returns the periods of an id, the current period first.
+	// Periods returns an id's links, split into periods at each unlink. The current period is
+	// first.
 	Periods(key Key) []consent.LinkPeriod
 }
 
@@ -76,10 +78,10 @@ func New(source Source) *Graph {
 type id struct {
 	key     Key
 	periods []consent.LinkPeriod
-	nodes   []node // one for each period
+	nodes   []node // nodes[i] represents periods[i]
 }
 
-// node represents one id during one link period.
+// node represents one id during one period, the time between two of its unlinks.
 type node struct {
 	id     *id
 	period *consent.LinkPeriod
@@ -90,7 +92,8 @@ type node struct {
 
 // group is a connected component.
 type group struct {
-	// lastEnds lists each id with the end of its last period in the group, in key order.
+	// lastEnds lists the group's ids in key order, each with the time at which it last left the
+	// group (consent.MaxTime if it is still a member).
 	lastEnds []Link
 	seenIn   int // visit marker: the last groupsOf call to return this group
 }
@@ -110,7 +113,8 @@ func (g *Graph) AppendLinks(dst []Link, key Key) []Link {
 		leftAt := found.lastEnds[own].Until
 
 		for _, other := range found.lastEnds {
-			// Unlinks written by older releases have a zero time and share no events.
+			// until is zero after an unlink written by an older release. Such ids no longer share
+			// any events, so omit the link.
 			if until := min(leftAt, other.Until); other.Key != key && until != 0 {
 				all = append(all, Link{other.Key, until})
 			}
@@ -159,11 +163,11 @@ func (g *Graph) Connected(key Key) (keys []Key) {
 	return keys
 }
 
-// IsLinked reports whether key's current period contains a link between exactly the given ids.
+// IsLinked reports whether key has had a link between exactly the given ids since its last unlink.
 func (g *Graph) IsLinked(key Key, ids []Key) bool { return g.idOf(key).periods[0].Has(ids) }
 
-// Ends returns the end time of each period in which two ids were in the same group. Such a period
-// ends as soon as either id leaves.
+// Ends returns each time at which key and other stopped being linked, directly or indirectly,
+// because one of them was unlinked. A current link yields consent.MaxTime.
 func (g *Graph) Ends(key, other Key) (ends []consent.Time) {
 	nodes := g.idOf(key).nodes
 	for i := range nodes {
@@ -176,9 +180,9 @@ func (g *Graph) Ends(key, other Key) (ends []consent.Time) {
 	return ends
 }
 
-// LastLeaving considers key's group during the given period, and returns the time at which its last
-// other member left. It returns zero if there were no other members, and consent.MaxTime if one
-// remains.
+// LastLeaving returns when the last other id was unlinked from a group of linked ids: the one that
+// key was in during period, an index into Source.Periods. It returns zero if the group had no other
+// ids, and consent.MaxTime if one remains.
 func (g *Graph) LastLeaving(key Key, period int) (at consent.Time) {
 	for _, other := range g.groupOf(&g.idOf(key).nodes[period]).lastEnds {
 		if other.Key != key {
@@ -188,7 +192,7 @@ func (g *Graph) LastLeaving(key Key, period int) (at consent.Time) {
 	return at
 }
 
-// groupsOf returns the groups of an id's periods, each once.
+// groupsOf returns the distinct connected components that an id belongs or once belonged to.
 func (g *Graph) groupsOf(key Key) (groups []*group) {
 	nodes := g.idOf(key).nodes
 	for i := range nodes {
@@ -215,7 +219,8 @@ func (g *Graph) groupOf(start *node) *group {
 	for _, member := range g.search(start) {
 		member.group = found
 
-		// Coalesce consecutive periods of the same id, which leaves far fewer entries to sort.
+		// Merge consecutive nodes of the same id into one entry, so that latestOfEach has far fewer
+		// to process.
 		end := Link{member.id.key, member.period.Until}
 		if last := len(found.lastEnds) - 1; last >= 0 && found.lastEnds[last].Key == end.Key {
 			found.lastEnds[last].Until = max(found.lastEnds[last].Until, end.Until)
@@ -255,7 +260,7 @@ func (g *Graph) search(start *node) []*node {
 	return members
 }
 
-// idOf returns the id for a key, and loads its periods on first use.
+// idOf returns the graph's entry for key. On first use, it builds the entry's nodes from g.source.
 func (g *Graph) idOf(key Key) *id {
 	if known := g.ids[key]; known != nil {
 		return known
@@ -278,7 +283,8 @@ func (g *Graph) idOf(key Key) *id {
 
 		first := len(sets)
 		for _, keys := range n.period.Sets {
-			// Ignore a link that doesn't include its own id, because it would be one-directional.
+			// Ignore a link in key's history that doesn't list key: the other ids would have no
+			// edge back to it.
 			position := slices.Index(keys, key)
 			if position < 0 {
 				continue
@@ -312,24 +318,27 @@ func (g *Graph) setOf(keys []Key) *set {
 	return s
 }
 
-// set represents a link between a specific set of ids. Its reunions (see reunionsOf) divide time
-// into stretches, and it connects only the nodes within a stretch. Most sets have one stretch.
+// set represents a link between specific ids. If they were all unlinked and then linked again (a
+// reunion, see reunionsOf), the old and the new link must stay separate. So reunions divide time
+// into intervals, called stretches, and only nodes in the same stretch are connected. Most sets
+// have one stretch.
 type set struct {
 	keys []Key
-	// nodes[i] lists the nodes of keys[i] that contain this link, once that id's periods are
-	// loaded. It may be empty after a retraction.
+	// nodes[i] lists the nodes of keys[i] that contain this link. idOf fills it when it loads that
+	// id. It may stay empty if the link was retracted.
 	nodes [][]*node
 
 	reunions  []consent.Time
-	stretches []stretch // the len(reunions)+1 intervals; computed lazily
+	stretches []stretch // the intervals into which reunions divides time; computed lazily
 }
 
 type stretch struct {
 	nodes  []*node
-	seenIn int // visit marker: the last search to reach this stretch
+	seenIn int // value of Graph.searches at the last visit
 }
 
-// stretchOf returns the stretch of s (an interval between reunions) in which n's period ends.
+// stretchOf returns the nodes that the link s connects n to: those that end in the same interval
+// between s.reunions as n.
 func (g *Graph) stretchOf(s *set, n *node) *stretch {
 	if s.stretches == nil {
 		for _, key := range s.keys {
@@ -350,20 +359,21 @@ func (g *Graph) stretchOf(s *set, n *node) *stretch {
 	return &s.stretches[reunionsBeforeEnd]
 }
 
-// reunionsOf returns the sorted times at which the ids of a set were linked again after each of
-// them had left. Anna's phone and laptop were once in a group with the family's tablet, and both
-// were unlinked. A new link of phone and laptop must not bring the tablet back.
+// reunionsOf returns the sorted times at which the ids of s were linked again after all of them had
+// been unlinked. For example, Anna's phone and laptop were once linked with the family's tablet,
+// and both were unlinked. Relinking phone and laptop must not bring the tablet back.
 //
-// A reunion requires the same link to be the first one after the unlink in every id's history.
-// Ambiguous cases aren't reunions, which errs toward sharing more blocking events.
+// A link counts only if, for every id, it is the first link after the unlink. Otherwise it stays
+// connected to the old link, which errs toward sharing more blocking events.
 func (g *Graph) reunionsOf(s *set) (times []consent.Time) {
-	// Fast path: the ids can't all have been relinked if one was never unlinked.
+	// Fast path: return early if any id was never unlinked, and so has a single period.
 	hasNeverLeft := func(key Key) bool { return len(g.idOf(key).periods) == 1 }
 	if slices.ContainsFunc(s.keys, hasNeverLeft) {
 		return nil
 	}
 
-	// Intersect the ids' relink times. A time's count grows only if all preceding ids had it too.
+	// Find the times at which every id was relinked, by counting the ids per time. An id is counted
+	// only once, and only if all ids before it were.
 	linkedAnew := map[consent.Time]int{}
 	for position, nodes := range s.nodes {
 		for _, n := range nodes {

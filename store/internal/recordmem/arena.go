@@ -18,8 +18,8 @@ const (
 	// minRunWords is the smallest leftover region that is added to the free list.
 	minRunWords = 64
 
-	// slack limits dead words to 1/slack of the chunks in use. A lower limit would copy more: at
-	// 1/8, sweeping moves about five words for each word that a put frees.
+	// slack limits garbage (dead words) to 1/slack of the chunks in use. A tighter limit would cost
+	// more copying: at 1/8, compaction already moves about five live words per word freed.
 	slack = 8
 )
 
@@ -30,7 +30,7 @@ func (l location) chunk() int { return int(l >> chunkBits) }
 
 type chunk [chunkWords]uint64
 
-// region is a range of words that is allocated from the front.
+// region is a range of free words, [at, end). Allocating from it advances at.
 type region struct{ at, end location }
 
 // take allocates n words from the region. It returns false if they don't fit.
@@ -59,13 +59,13 @@ type arena struct {
 	chunks atomic.Pointer[[]*chunk]
 	used   atomic.Uint64 // words in non-empty chunks
 	dead   atomic.Uint64 // dead words in non-empty chunks
-	// trimmed is the number of empty chunks whose pages were returned to the operating system.
+	// trimmed counts the empty chunks whose memory has been released to the operating system.
 	trimmed atomic.Int64
 
 	mu          sync.Mutex
 	chunkRest   region   // free space in the chunk being filled
-	runRest     region   // free space in the current run
-	runs        location // the first run in the list
+	runRest     region   // free space in the block last taken from the free list
+	runs        location // head of the free list
 	deadByChunk []uint32 // the number of dead words in each chunk
 	emptyChunks []int    // indexes of the empty chunks, trimmed ones first
 	sweeping    int      // the chunk being swept, or -1
@@ -138,7 +138,7 @@ func (a *arena) alloc(n uint64) location {
 	return at
 }
 
-// beginNextRun pops the head of the free list, and makes it the current run.
+// beginNextRun pops a block off the free list into a.runRest, for the next allocations.
 func (a *arena) beginNextRun() {
 	leftover := a.runRest
 	start := a.runs
@@ -160,14 +160,14 @@ func (a *arena) release(at location, n uint64) {
 	a.markDead(region{at, at + location(n)})
 }
 
-// releaseRun marks the n words of an index table as dead, and adds them to the free list.
+// releaseRun frees the n words of an index table, and adds them to the free list as one block.
 func (a *arena) releaseRun(at location, n uint64) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.pushRun(region{at, at + location(n)})
 }
 
-// free releases a leftover region: as a run if it is long enough, otherwise as a dead block.
+// free marks an unused region as dead, and adds it to the free list if it has at least minRunWords.
 func (a *arena) free(r region) {
 	if r.end-r.at >= minRunWords {
 		a.pushRun(r)
@@ -202,10 +202,10 @@ func (a *arena) listRun(at location) {
 	a.runs = at
 }
 
-// runLength returns the length of the first run in the list.
+// runLength returns the length in words of the first block in the free list.
 func (a *arena) runLength() uint64 { return atomic.LoadUint64(&a.words(a.runs, 1)[0]) }
 
-// nextRun returns the next run in the free list, or 0.
+// nextRun returns the block that follows the given one in the free list, or 0.
 func (a *arena) nextRun(at location) location {
 	return location(atomic.LoadUint64(&a.words(at, 2)[1]))
 }

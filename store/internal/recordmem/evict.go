@@ -13,16 +13,17 @@ import (
 // that state, because a missing record can allow what an opt-out forbids. The garbage collector
 // would also free the chunks only after the slowest reader, which may be a full scan.
 //
-// Evict sets the source before it empties a shard, and Reload clears the source after it has filled
-// all shards. On a miss, a reader checks the source before rechecking the version. If there is no
-// source and the version is unchanged, the shard was complete.
+// A concurrent reader must not mistake an evicted record for an absent one. Evict sets the Source
+// before it empties a shard, and Reload clears it only after refilling all shards. On a miss, a
+// reader checks whether a Source is set, and then rechecks the shard's version counter. If there is
+// no Source and the version is unchanged, the record is really absent.
 
 // Source is the backing store of a Memory. A record must be in the source before it is put.
 type Source interface {
 	// Get returns a copy of key's record, or nil if there is none.
 	Get(key Key) ([]uint64, error)
-	// Scan calls f for the records whose first key word is in [first, last]. The words are valid
-	// only during the call.
+	// Scan calls f for each record whose key starts with a uint64 in [first, last]. The slice
+	// passed to f is valid only during the call.
 	Scan(first, last uint64, f func(key Key, words []uint64)) error
 }
 

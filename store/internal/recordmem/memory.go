@@ -136,7 +136,7 @@ func (m *Memory) Put(key Key, words []uint64) {
 	m.publish(key, makeSlot(key, len(words), at))
 	m.putLock.RUnlock()
 
-	// Amortize the sweeping over all puts.
+	// Each put does a share of the compaction work, in proportion to its size.
 	m.compact(sweepWords * uint64(keyWords+len(words)))
 }
 

@@ -55,7 +55,8 @@ func (m *Memory) removeFromShard(keys []Key) (dead uint64) {
 	s.count.Store(left)
 	m.replaceTable(s, next)
 
-	// It is now safe to release the blocks, because replaceTable incremented the shard's version.
+	// It is now safe to free the removed records: replaceTable incremented the shard's version, so
+	// concurrent readers detect the change.
 	dead = uint64(len(old))
 	for entry := range removed {
 		at, words := entry.block()

@@ -74,8 +74,8 @@ func makeTableRef(at location, slots int) tableRef {
 
 func (t tableRef) slots() int { return int(t >> locationBits) }
 
-// block returns the table's block. In place of a record's key, the block begins with two header
-// words: its length, as in a dead block, and the shard number.
+// block returns the location and size of the table's memory. The size includes two header words,
+// stored where a record's block has its key: the length, as in a freed block, and the shard number.
 func (t tableRef) block() (at location, words uint64) {
 	return location(t % (1 << locationBits)), tableHeaderWords + uint64(t>>locationBits)
 }

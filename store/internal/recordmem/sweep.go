@@ -54,8 +54,8 @@ func (a *arena) chunkToSweep() int {
 	return best
 }
 
-// unlistRunsOf removes a chunk's runs from the free list. The list is short, because allocations
-// use runs first.
+// unlistRunsOf removes a chunk's runs (contiguous ranges of free words) from the free list. The
+// list is short, because allocations draw on it first.
 func (a *arena) unlistRunsOf(number int) {
 	run := a.runs
 	a.runs = 0
@@ -128,7 +128,7 @@ func (m *Memory) evacuate(at location) uint64 {
 		return 1 // the last word of the chunk can only be a dead block
 	}
 
-	// The first two words may be the key of a record.
+	// Try the block as a record first, by looking up its first two words as a key.
 	key := Key{head[0], head[1]}
 	if n := m.moveRecord(key, at); n > 0 {
 		return n

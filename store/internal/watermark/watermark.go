@@ -1,11 +1,12 @@
 // Package watermark tracks the time of the latest events that may override a privacy signal's
 // opt-out.
 //
-// A cookie sends Global Privacy Control on Monday, a customer consents on Tuesday, and the cookie
-// sends the signal again on Wednesday. A later check or link may show that both are one person, and
-// Wednesday's signal must then override the consent. The replay therefore has to be written, even
-// if the customer turns out to be unrelated. It can be skipped only if no id of the tenant has had
-// an overriding event since Monday.
+// The times tell whether a repeated signal needs to be written. Suppose that a browser sends Global
+// Privacy Control on Monday, a customer consents on Tuesday, and the browser sends the signal again
+// on Wednesday. A later check or link may show that both are one person, and Wednesday's signal
+// must then override the consent. So it has to be written, even if the customer turns out to be
+// unrelated. It can be skipped only if no id of the tenant has had an overriding event since
+// Monday.
 //
 // Watermarks are upper bounds, and aren't replicated. A watermark that is too late only causes a
 // redundant write, but a watermark that is too early loses an opt-out.
@@ -18,8 +19,8 @@ import (
 	"github.com/consentd/consentd/consent"
 )
 
-// Watermarks holds the times of each tenant's latest overriding events. It is safe for concurrent
-// use.
+// Watermarks records when each tenant last had an event that may override an opt-out, such as a
+// consent. It is safe for concurrent use.
 type Watermarks struct {
 	start consent.Time
 
@@ -33,7 +34,7 @@ type key struct {
 	permission string // empty for revocations, which are rare and may have any scope
 }
 
-// class is a group of events that override the same opt-outs.
+// class categorizes events by the opt-outs that they can override.
 type class uint8
 
 const (
@@ -77,9 +78,10 @@ func classOfConsent(e *consent.Event) class {
 	}
 }
 
-// mayLimitTCStringConsent reports whether an undated consent has validity dates that a TC string
-// consent wouldn't have. Those dates also apply to an earlier TC string consent, so Decide would
-// treat that one as an ordinary consent.
+// mayLimitTCStringConsent reports whether the undated consent e has a start or expiry date that
+// doesn't fit a TC string. Decide recognizes a consent from a TC string by those dates. Since e's
+// dates also apply to an earlier consent, they could make one from a TC string count as an ordinary
+// consent.
 func mayLimitTCStringConsent(e *consent.Event) bool {
 	dated := consent.Event{Kind: e.Kind, OccurredAt: e.OccurredAt, Terms: e.Terms}
 	hasDates := e.Terms.ValidFrom != 0 || e.Terms.ExpiresAt != 0
@@ -132,8 +134,9 @@ func (w *Watermarks) Last(
 	return last
 }
 
-// optOutApplies reports whether opting out of optedOut may deny p. It may if they are the same
-// permission, or if p is advertising that is sent to the same address without consent.
+// optOutApplies reports whether an opt-out from the first permission may deny p. It may if they are
+// the same permission, or if both are advertising to the same address and p can be sent without
+// consent.
 func optOutApplies(optedOut, p *consent.Permission) bool {
 	isOptedOut := func(s consent.ScopeID) bool {
 		return s.ID == optedOut.ID || s.ID == optedOut.PurposeID

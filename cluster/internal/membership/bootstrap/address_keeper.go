@@ -79,7 +79,8 @@ func (k *AddressKeeper) Check(ctx context.Context) {
 		return
 	}
 
-	// Run the clone check first, so that a clone can't replace the original member's address.
+	// First verify that the data directory isn't a copy of another replica's. A copy has the same
+	// node id, so registering would overwrite that replica's address.
 	if err := k.member.ConfirmStart(ctx); err != nil {
 		b.failStop.Report(err)
 		return
@@ -108,9 +109,9 @@ func (k *AddressKeeper) needsRegistration() bool {
 
 	switch {
 	case self.ID != "" && self.Address != b.options.Address:
-		// The configured address is stale. This case doesn't cover a replica that has no
-		// configuration yet or was removed: a removal shows only as a lack of leader contact,
-		// below.
+		// Raft's configuration lists this replica under an old address. A replica that isn't
+		// listed, because it is new or was removed, is handled below: the only sign of a removal is
+		// that the leader falls silent.
 		return true
 	case k.raft.State() == raft.Leader:
 		// A leader receives no heartbeats, so the time since the last contact is irrelevant.

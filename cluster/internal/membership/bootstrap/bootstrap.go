@@ -145,7 +145,7 @@ func (b *Bootstrapper) Run(ctx context.Context) error {
 
 		select {
 		case <-time.After(delay):
-		case <-b.wake: // bound by another replica or by an operator
+		case <-b.wake: // Promise or Join has bound this replica to a cluster
 		case <-ctx.Done():
 			return ctx.Err()
 		}
@@ -309,8 +309,9 @@ func (b *Bootstrapper) bootstrapRaft(others []raft.Server) error {
 		}
 	}
 
-	// Record a start id now instead of waiting for startRaft. Otherwise Dir.LacksStarts would
-	// conclude that an outdated release last used this directory.
+	// Add this process to the directory's start history before becoming a member, without waiting
+	// for startRaft. A member's directory without that history looks as if an outdated release last
+	// used it (see Dir.LacksStarts).
 	if b.dir.Start() == nil {
 		if err := b.dir.AddStart(b.options.Instance); err != nil {
 			return err

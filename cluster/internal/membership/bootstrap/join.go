@@ -18,9 +18,9 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// Join adds this new replica to the cluster found at the given addresses. It returns the cluster id
-// once the replica is bound. It returns consent.ErrMembership if the cluster rejects the request,
-// and consent.ErrNoLeader if no leader is reachable.
+// Join adds this new replica to the cluster found at the given addresses, saves the cluster id in
+// the data directory, and returns it. It returns consent.ErrMembership if the cluster rejects the
+// request, and consent.ErrNoLeader if no leader is reachable.
 func (b *Bootstrapper) Join(ctx context.Context, addresses []string) (clusterID string, err error) {
 	if b.options.Isolated {
 		return "", nodeerr.Refuse(
@@ -44,8 +44,8 @@ func (b *Bootstrapper) Join(ctx context.Context, addresses []string) (clusterID 
 	return b.joinVia(ctx, step.join)
 }
 
-// joinVia asks each member in turn to add this replica, and binds the replica to their cluster. It
-// does nothing if the replica is already bound to that cluster.
+// joinVia asks each member in turn to add this replica, and then saves their cluster id in the data
+// directory. It does nothing if that id is already saved.
 func (b *Bootstrapper) joinVia(
 	ctx context.Context, members []peerInfo,
 ) (clusterID string, err error) {
@@ -68,7 +68,8 @@ func (b *Bootstrapper) joinVia(
 		return "", nodeerr.Refuse("%w", err)
 	}
 
-	// Register before binding, so that a rejected replica remains free to join another cluster.
+	// Save the cluster id (bind) only after the cluster has accepted this replica, so that a
+	// rejected replica remains free to join another cluster.
 	if err := b.registerVia(ctx, members, ""); err != nil {
 		return "", err
 	}

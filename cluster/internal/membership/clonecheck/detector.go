@@ -61,7 +61,8 @@ type Detector struct {
 
 	// confirmed is true once a majority of the voters has recorded this process's start id.
 	confirmed atomic.Bool
-	// unaware lists the members that haven't recorded the start id. It is nil until Confirm runs.
+	// unaware lists the members that haven't yet recorded this process's start id (the random id
+	// announced at startup). It is nil until Confirm runs.
 	unaware atomic.Pointer[[]string]
 	// cloneAddress is the address in the current clone warning, or nil.
 	cloneAddress atomic.Pointer[string]
@@ -156,7 +157,8 @@ func (d *Detector) Confirm(ctx context.Context, members []raft.Server) error {
 		return nil
 	}
 
-	// Only the reports are needed, so the leader and maxSilence arguments are left empty.
+	// Fetch the other members' status reports. Nothing else in the result is needed, so pass zero
+	// values for Collect's leader and maxSilence.
 	reports := health.Collect(ctx, others, "", 0, d.replica.PeerReport)
 	if err := d.checkCopy(ctx, &reports); err != nil {
 		return err
@@ -170,8 +172,9 @@ func (d *Detector) Confirm(ctx context.Context, members []raft.Server) error {
 	return nil
 }
 
-// checkCopy returns an error if this replica's data is older than what it once reported to another
-// member, unless a majority has already accepted this process's start id.
+// checkCopy returns an error if the data directory is an old copy: another member remembers a newer
+// state of this replica than the directory holds. It returns nil if a majority has already recorded
+// this process's start id.
 func (d *Detector) checkCopy(ctx context.Context, others *health.Cluster) error {
 	witness := ""  // a member that has seen newer data on this replica
 	accepting := 1 // voters that recorded the start id, including this replica
@@ -227,9 +230,9 @@ func (d *Detector) isBehindPeerRecord(report *peerv1.ReportResponse) bool {
 // announceTimeout allows a peer enough time to call this replica at both its old and new address.
 const announceTimeout = 3 * health.ReportTimeout
 
-// announceStart sends a start id to the reachable members, and returns the members that recorded
-// it. With an empty start id, it only asks whether this replica is a clone. It returns
-// membership.ErrRemoved if a member knows the original replica at another address.
+// announceStart sends start, this process's start id, to the reachable members, and returns those
+// that recorded it. If start is empty, the members only check whether this replica is a clone. It
+// returns membership.ErrRemoved if a member knows this node id at another address.
 func (d *Detector) announceStart(
 	ctx context.Context, others *health.Cluster, start []byte,
 ) (remembering []string, refusal error) {

@@ -29,8 +29,9 @@ func (d *Detector) Witness(ctx context.Context, notice *peerv1.ChangeMembershipR
 	}
 	moved := knownAddress != notice.GetAddress()
 
-	// An empty start id means that the caller already knows its data is outdated. It is asking
-	// whether it is a clone (different address) or the original after a rollback (same address).
+	// A caller that already knows its data is outdated sends no start id, and only asks for the
+	// cause. At a different address, it is a clone. At the known address, it is the real member
+	// with rolled-back data.
 	if len(notice.GetStart()) == 0 {
 		if moved {
 			return d.refuseClone(notice, knownAddress)
@@ -63,8 +64,8 @@ func (d *Detector) Witness(ctx context.Context, notice *peerv1.ChangeMembershipR
 		return nil
 	}
 
-	// Record the report first, so that the applied index of a previous data directory isn't
-	// attributed to this start.
+	// Store the member's current status before its new start id. Otherwise that id could be paired
+	// with the applied index of a previous data directory.
 	d.options.Notes.Record(raftconf.PeerOf(listed), report)
 	return d.options.Notes.NoteStart(id, string(notice.GetStart()))
 }

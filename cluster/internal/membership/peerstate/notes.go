@@ -5,8 +5,9 @@
 // no leader. They are stored in a file in the data directory, and gossiped in status reports. The
 // newest stop notice for a member wins, so all replicas converge.
 //
-// A note that reports lost writes ([IsLoss]) is cleared only when the writes are restored
-// ([Notes.NoteRestore]) or an operator abandons them ([Notes.Forget]).
+// If a member stopped because the cluster lost acknowledged writes ([IsLoss]), that state is
+// cleared only when the writes are restored ([Notes.NoteRestore]) or an operator abandons them
+// ([Notes.Forget]).
 package peerstate
 
 import (
@@ -41,7 +42,7 @@ type Notes struct {
 	reported map[string]memberFacts
 	stopped  map[string]*peerv1.StoppedMember  // stop notices; values are immutable
 	reports  map[string]*peerv1.ReportResponse // each member's last report since startup
-	applied  map[string]uint64                 // the highest applied index each has reported
+	applied  map[string]uint64                 // highest applied index reported by each member
 
 	loss   atomic.Pointer[error] // cached result of lossError(stopped), or nil
 	saving sync.Mutex            // held while the notes are written
@@ -123,8 +124,9 @@ func (n *Notes) recordStops(id string, report *peerv1.ReportResponse) (changed b
 		return changed
 	}
 
-	// Replace the notice with a newer, empty one, which propagates to the other replicas. Keep
-	// Merged and Retired, which record past restores.
+	// The member has recovered. Clear its stop notice by storing a newer, empty one, which
+	// propagates to the other replicas. Carry over the Merged and Retired fields, which record past
+	// restores of its data.
 	return n.merge(&peerv1.StoppedMember{
 		NodeId:  id,
 		NotedUs: note.GetNotedUs() + 1,
@@ -154,8 +156,9 @@ func hasRecovered(note *peerv1.StoppedMember, report *peerv1.ReportResponse) boo
 	}
 }
 
-// NoteStart records a member's start ids for the clone check. It writes them to disk before
-// exposing them in reports, because the member assumes that reported ids are durable.
+// NoteStart records the random ids that a member generated at its first and latest startup, which
+// are used to detect a cloned data directory. It writes them to disk before including them in
+// status reports, because the member assumes that reported ids are durable.
 func (n *Notes) NoteStart(id, start string) error {
 	setStart := func(reported map[string]memberFacts) {
 		facts := reported[id]
@@ -264,9 +267,9 @@ func (n *Notes) NoteStop(notice *peerv1.StoppedMember, stop *consentv1.MemberSto
 	})
 }
 
-// NoteEmptiedVoter records a stop notice for a voter that restarted with an empty data directory,
-// so that the cluster status shows the remedy. The voter can't send the notice itself, because it
-// has lost its cluster id. An existing notice is kept.
+// NoteEmptiedVoter marks a voter as stopped because it restarted with an empty data directory, so
+// that the cluster status shows how to recover. The voter can't report this itself, because it has
+// lost its cluster id. If a reason for stopping is already recorded, it is kept.
 func (n *Notes) NoteEmptiedVoter(id string) {
 	if n.StopOf(id) != nil {
 		return
@@ -313,8 +316,8 @@ func (n *Notes) update(id string, change func(*peerv1.StoppedMember)) {
 func endLastCopyIfRestored(note *peerv1.StoppedMember) {
 	stop := note.GetStop()
 
-	// Require Merged > 0. Otherwise a notice with an unknown applied index (0) would count as
-	// restored before any restore has run.
+	// Merged is the log index up to which the member's data was restored. It must be positive, or a
+	// member with an unknown applied index (0) would count as restored before any restore has run.
 	isRestored := note.GetMerged() > 0 && note.GetApplied() <= note.GetMerged()
 	if !stop.GetHasLastCopy() || !isRestored {
 		return
@@ -356,8 +359,8 @@ func (n *Notes) NoteRestore(nodeID, clusterID string, index uint64) {
 }
 
 // Forget replaces a former member's stop notice with an empty one, which propagates to the other
-// replicas. It keeps the Retired start ids, so that notices from the old data directory are still
-// rejected if the node id is reused.
+// replicas. It keeps the Retired field, which identifies the member's old data directories, so that
+// their notices are still rejected if the node id is reused.
 func (n *Notes) Forget(id string) {
 	n.update(id, func(note *peerv1.StoppedMember) {
 		note.Stop = nil

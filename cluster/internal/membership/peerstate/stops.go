@@ -63,7 +63,8 @@ func lossError(stopped map[string]*peerv1.StoppedMember) error {
 	return nil
 }
 
-// describeLoss returns the text of lossError for a stopped member.
+// describeLoss returns the error message, with recovery steps, for a stopped member that holds
+// writes which the cluster has lost.
 func describeLoss(id string, stop *consentv1.MemberStop) string {
 	commands := stop.GetCommands()
 	removal := "consentd cluster remove " + id
@@ -83,17 +84,17 @@ func describeLoss(id string, stop *consentv1.MemberStop) string {
 		raftfix.ErrCommittedLost, id, strings.Join(commands, "', then '"), since, removal)
 }
 
-// CarryLosses copies the notices about lost writes from the surviving replica's data directory to
-// its offline copy, because a cluster created by force-new still lacks those writes. It omits the
-// survivor's own notice, because the new cluster has that replica's data.
+// CarryLosses copies the stop notices that report lost writes from a replica's data directory to
+// the copy from which force-new creates a cluster, because that cluster still lacks those writes.
+// It omits the copied replica's own notice, because the new cluster has that replica's data.
 func CarryLosses(from, to *datadir.Dir) error {
 	_, stopped := readFile(from)
 	maps.DeleteFunc(stopped, func(id string, note *peerv1.StoppedMember) bool {
 		return !IsLoss(note.GetStop()) || id == from.NodeID()
 	})
 
-	// Record the cluster in which the member stopped, unless an earlier force-new already did.
-	// NoteRestore uses that id to recognize the member's backup.
+	// Save the id of the cluster that the stopped member belonged to, so that NoteRestore can
+	// recognize the member's backup. Keep an id that was saved by an earlier force-new recovery.
 	for _, note := range stopped {
 		note.FormerClusterId = cmp.Or(note.GetFormerClusterId(), from.Binding().ClusterID)
 	}

@@ -91,9 +91,10 @@ func (n *Notifier) RefuseCopy(cause error) error {
 	return errors.Join(err, n.dir.Write(datadir.LastCopyFile, err.Error()))
 }
 
-// MarkLastCopy persists a fatal error so that later starts fail too, and returns it. It adds the
-// last applied log position to the stop notice, so that other members can tell whether a restored
-// backup is complete. applied is the store's applied index.
+// MarkLastCopy marks the data directory as possibly holding the only copy of some writes. It saves
+// the fatal error stop, so that later starts fail too, and returns it. It adds the last applied log
+// position to the notice for the other members, so that they can tell whether a restored backup is
+// complete. applied is the store's applied index.
 func (n *Notifier) MarkLastCopy(stop *Error, log *raftlog.Store, applied uint64) error {
 	note := stop.note
 	appliedByLog, _ := log.Applied() // on error, fall back to the store's applied index
@@ -122,7 +123,8 @@ func (n *Notifier) CheckLastCopy() error {
 	}
 	reason, _, _ := strings.Cut(text, ". ") // strip the recovery commands
 
-	// A cloned or rolled-back directory that was rejected at startup has no writes to recover.
+	// If the directory was rejected as a clone or an outdated copy, it holds no lost writes, so the
+	// error needs no commands to restore them.
 	if why, isClone := strings.CutPrefix(text, membership.ErrRemoved.Error()); isClone {
 		return fmt.Errorf("%w%s", membership.ErrRemoved, why)
 	}

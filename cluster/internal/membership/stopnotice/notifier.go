@@ -192,8 +192,8 @@ func (n *Notifier) Receive(
 	n.options.Logger.Error("another replica has stopped", "replica", id, "error",
 		peerstate.DescribeStop(stop))
 
-	// A restarted replica resends its notice. Keep the original, because a newer timestamp could
-	// override a record of a completed restore that hasn't reached this replica yet.
+	// A restarted replica resends its notice. Keep the stored one: a restore may have resolved it
+	// without this replica knowing yet, and a notice with a newer timestamp could override that.
 	if n.notes.StopOf(id).GetHasLastCopy() {
 		return nil
 	}
@@ -209,9 +209,9 @@ func (n *Notifier) Receive(
 	return nil
 }
 
-// lastCommonTime returns the timestamp of the newest entry shared by the local log and a stopped
-// replica's log, or nil if that entry is no longer in the local log. All later local entries have a
-// higher term, or were written after the stopped replica's last write.
+// lastCommonTime returns the timestamp of the last entry before the local log and a stopped
+// replica's log diverge, or nil if that entry is no longer in the local log. A local entry counts
+// as divergent if it has a higher term than the stopped replica, or is newer than its last write.
 func lastCommonTime(log *raftlog.Store, stopped *peerv1.StoppedMember) *timestamppb.Timestamp {
 	first, last := log.Bounds()
 	entries := int(last - first + 1) //nolint:gosec // it fits in memory

@@ -46,7 +46,7 @@ func estimateAdded(differences []float64) estimate {
 // addedLatency is the paired difference between the server and the baseline.
 type addedLatency struct{ p50, p99 estimate }
 
-// decision is the result of comparing the added latency with its limit.
+// decision is the verdict on whether the latency that the server adds is within the limit.
 type decision string
 
 const (

@@ -337,7 +337,8 @@ func (f *callerFlags) edit(
 				"add'", f.file, fs.ErrNotExist)
 		}
 		var old callerOutput
-		if list, err := callers.Parse(text, now); err == nil { // change reports parse errors
+		// Ignore a parse error here, because the change callback reports it.
+		if list, err := callers.Parse(text, now); err == nil {
 			old = newCallerOutput(list, name)
 		}
 		edited, err := change(text, now, old)

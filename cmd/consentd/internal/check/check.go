@@ -73,8 +73,8 @@ type decisionOutput struct {
 	Events []cli.Object `json:"events,omitempty"`
 	// InHindsight is the historical answer given all events known today, or nil if it is the same.
 	InHindsight *hindsightOutput `json:"in_hindsight,omitempty"`
-	// RecordedLater lists the backdated events that were recorded after --at, and the events of
-	// other ids that change the answer in hindsight.
+	// RecordedLater lists the events that had occurred by --at but were recorded after it. It also
+	// lists the events of other ids that make InHindsight differ.
 	RecordedLater []cli.Object `json:"recorded_later,omitempty"`
 
 	later    []*consentv1.RecordedEvent // the events in RecordedLater that belong to this id
@@ -281,7 +281,8 @@ func (out *Output) describeUnknownPermissions(ctx context.Context, c *cli.Contex
 	}
 }
 
-// lacksEvent reports whether a deciding event is expected for d, but the server returned none.
+// lacksEvent reports whether d's reason implies that an event, such as a withdrawal, caused the
+// decision, but the server returned no such event.
 func lacksEvent(d decisionOutput) bool {
 	reason := consent.Reason(d.details.GetAnswer().GetReason())
 	needsEvent := reason.Events() != nil && reason != consent.ReasonNoConsent

@@ -379,8 +379,8 @@ func (d *decisionOutput) decidingEvent() *consentv1.Event {
 	for _, kind := range kinds {
 		for _, decided := range slices.Backward(d.details.GetDecidedBy()) {
 			event := people.EventOf(decided.GetEvent())
-			// For NO_CONSENT, skip events that cover this permission. The only relevant event is a
-			// refusal of other advertising to the same address.
+			// The only event that can explain NO_CONSENT is a refusal of other advertising to the
+			// same address, so skip events about this permission itself.
 			isOther := reason == consent.ReasonNoConsent && event.Covers(d.Permission)
 			if event.Kind == kind && !isOther {
 				return decided.GetEvent()

@@ -326,9 +326,10 @@ func (s *segment) run(ctx context.Context, server *client.Client, furtherIDs boo
 	return nil
 }
 
-// checkUnescaped checks the rows whose ids look spreadsheet-escaped, and returns their reasons in
-// row order. They need a separate check, because an opt-out under either spelling applies, and the
-// segment RPC doesn't support aliases.
+// checkUnescaped checks the rows whose ids seem to start with a spreadsheet escape character, and
+// returns their reasons in row order. An opt-out applies whether its id has that character or not,
+// so the unescaped id is sent as an alias. That takes a separate call, because the segment RPC
+// doesn't support aliases.
 func (s *segment) checkUnescaped(
 	ctx context.Context, server *client.Client, rows []segmentRow,
 ) ([]consent.Reason, error) {

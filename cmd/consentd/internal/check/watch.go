@@ -187,8 +187,8 @@ type watchList struct {
 	checked  time.Time
 }
 
-// errEscapedID is returned for an id that looks spreadsheet-escaped. Opt-outs may be recorded under
-// either spelling, but watch can track only one.
+// errEscapedID is returned for an id whose leading apostrophe may have been added by a spreadsheet.
+// Opt-outs may be recorded with or without the apostrophe, but watch can track only one form.
 var errEscapedID = errors.New("ambiguous id: the leading apostrophe may be a spreadsheet escape " +
 	"character. Export the ids unescaped, so that no opt-out is missed")
 

@@ -30,10 +30,10 @@ type watcher struct {
 	tenant     *consent.Tenant
 	position   uint64           // log index that the answers reflect
 	reasons    []consent.Reason // per subject; 0 before the first answer
-	buckets    []uint32         // per subject
-	hasBuckets bool             // every subject's bucket is known
-	// restoredBuckets holds, per subject, the bucket of the original form of a mangled id (16 for
-	// 16.0). Opt-outs under either form apply. It is nil if the list has no mangled ids.
+	buckets    []uint32         // each subject's bucket in the change stream
+	hasBuckets bool             // buckets is filled in for every subject
+	// restoredBuckets holds a second bucket for each mangled id: that of the repaired id, such as
+	// "16" for "16.0". Opt-outs under either id apply. It is nil if the list has no mangled ids.
 	restoredBuckets []uint32
 	// next holds, per group of watchGroupSize subjects, the earliest time at which an answer may
 	// change without an event. Zero means never.
@@ -162,8 +162,8 @@ func (w *watcher) readChanged(ctx context.Context) error {
 	return w.read(ctx, view, w.takeDue(view.Interval(time.Now()).Latest), causeTime)
 }
 
-// takeDue returns the ids of all groups whose recheck time has passed. It clears those times, and
-// the recheck sets new ones.
+// takeDue returns the indexes of the subjects whose recheck time in w.next has passed. It clears
+// those times, and the recheck sets new ones.
 func (w *watcher) takeDue(now consent.Time) []int {
 	var due []int
 	for group, next := range w.next {
@@ -194,7 +194,8 @@ func isChanged(id string) bool {
 	return changed
 }
 
-// readRestoredBuckets populates w.restoredBuckets.
+// readRestoredBuckets checks the repaired form of each mangled id to learn its bucket, and stores
+// that in w.restoredBuckets.
 func (w *watcher) readRestoredBuckets(ctx context.Context) error {
 	var subjects []int
 	var ids []string
@@ -233,7 +234,8 @@ func (w *watcher) readAll(ctx context.Context, view consent.View, cause watchCau
 	return err
 }
 
-// read checks the subjects at the view's revision or later, and prints the changed answers.
+// read rechecks the subjects with the given indexes, using data at least as new as view, and prints
+// the answers that changed.
 func (w *watcher) read(
 	ctx context.Context, view consent.View, subjects []int, cause watchCause,
 ) error {

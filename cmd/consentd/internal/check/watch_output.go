@@ -30,7 +30,7 @@ type watchLine struct {
 type watchOutput struct {
 	cli      *cli.Context
 	lines    *bufio.Writer
-	json     *json.Encoder // writes to lines
+	json     *json.Encoder // wraps the buffered writer above
 	complete bool          // all answers were printed at least once
 	aliveAt  time.Time     // time of the last "current" line
 }
@@ -109,7 +109,8 @@ func (o *watchOutput) heartbeat(subjects int) error {
 	return cmp.Or(o.write(watchLine{Type: "current", Subjects: &subjects}), o.flush())
 }
 
-// interrupted warns that the answers may be stale until the next full set.
+// interrupted warns that the watch was interrupted, so the answers may be stale until they are all
+// printed again.
 func (o *watchOutput) interrupted(why error) error {
 	text, _ := o.cli.ErrorText(why)
 	if o.cli.Format == cli.FormatTable {

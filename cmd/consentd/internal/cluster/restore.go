@@ -72,7 +72,8 @@ func restore(
 	ctx context.Context, c *cli.Context, path string, first *consentv1.RestoreRequest,
 ) error {
 	isKept := first.Replace && !first.DropDenials
-	// This call also verifies the credentials, which lostConnection relies on.
+	// This call also fails early on bad credentials, so that lostConnection can treat a later
+	// UNAVAILABLE as a dropped connection.
 	now, err := cli.AskCluster(ctx, c, consentv1.ClusterServiceClient.GetClusterStatus,
 		&consentv1.GetClusterStatusRequest{})
 	if err != nil {
@@ -135,7 +136,8 @@ func restore(
 	})
 }
 
-// printRestored prints the policies in effect after a restore, and the newly allowed people.
+// printRestored prints the policies that a restore affected, and the people for whom it turned a
+// DENY into an ALLOW.
 func printRestored(w io.Writer, reply *consentv1.RestoreResponse) {
 	for _, p := range reply.GetPolicies() {
 		switch {

@@ -104,9 +104,10 @@ type memberOutput struct {
 	// Position of the member's last log entry. Null if the member or the server doesn't report it.
 	LastTerm  *uint64 `json:"last_term"`
 	LastIndex *uint64 `json:"last_index"`
-	// Null if the member or the leader didn't answer.
+	// Replication lag in log entries. Null if the member or the leader didn't answer.
 	TrailsLeaderBy *uint64 `json:"trails_leader_by"`
-	// Null if the member didn't answer or never had a leader.
+	// Time since the member last heard from a leader. Null if it didn't answer or never had a
+	// leader.
 	LastContactMS *int64   `json:"last_contact_ms"`
 	Version       string   `json:"version"`
 	Healthy       bool     `json:"healthy"`
@@ -130,7 +131,8 @@ type stopOutput struct {
 	Error       string   `json:"error"`
 	Commands    []string `json:"commands"` // recovery commands to run on the member's host
 	HasLastCopy bool     `json:"has_last_copy"`
-	// Null if unknown, or if HasLastCopy is false.
+	// Time from which the cluster may lack this member's writes. Null if unknown, or if HasLastCopy
+	// is false.
 	MissingSince *string `json:"writes_missing_since"`
 }
 

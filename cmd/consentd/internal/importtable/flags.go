@@ -92,7 +92,8 @@ func (f *flags) setMap(text string) error {
 
 func (f *flags) setSkip(value string) error { return f.addPurpose(strings.TrimSpace(value)) }
 
-// addPurpose adds permissions to a value's mapping. Without permissions, the value is skipped.
+// addPurpose maps a value of the table's purpose column to permissions. If none are given, rows
+// with that value are skipped.
 func (f *flags) addPurpose(value string, permissions ...string) error {
 	if f.layout.Purposes == nil {
 		f.layout.Purposes = map[string][]string{}

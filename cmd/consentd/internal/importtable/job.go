@@ -85,7 +85,8 @@ func (j *job) write(ctx context.Context) error {
 // errRestored is returned if a restore may have removed rows that were acknowledged.
 var errRestored = errors.New("a backup was restored during the import, so rows may be missing")
 
-// writeRows imports the opt-outs or the consents. Both get the same import number.
+// writeRows imports either the table's opt-outs or its consents, as selected by answer. The second
+// call reuses the import number of the first, so that they form one import.
 func (j *job) writeRows(
 	ctx context.Context, name string, answer consenttable.Answer, counts *results,
 ) error {

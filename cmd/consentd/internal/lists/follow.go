@@ -35,11 +35,12 @@ import (
 // and a fast stream is batched. Writes use live imports, which tolerate resent lines and clock
 // skew.
 //
-// Printing a position acknowledges its line and all earlier lines. If the server can't accept a
-// line yet, acknowledgments stop there, but later lines are still recorded, so a consent blocked by
-// a restore never delays a withdrawal. The whole backlog is later resent in order. This is
-// necessary because the server stamps a future-dated opt-out with its arrival time, which may
-// precede the consent that it must override.
+// An input line may carry its position in the source. Printing that position acknowledges the line
+// and all earlier lines. If the server can't accept a line yet, acknowledgments stop there, but
+// later lines are still recorded, so a consent blocked by a restore never delays a withdrawal. The
+// whole backlog is later resent in order. This is necessary because the server replaces an
+// opt-out's future timestamp with its arrival time, which may precede the consent that it must
+// override.
 //
 // While the server rejects consents, the follower sends only blocking events, and retries the first
 // line of the backlog as a probe. If the backlog fills up, it drops lines rather than delay a
@@ -52,20 +53,20 @@ type follower struct {
 	cluster string          // the pinned cluster id; empty until a server reports it
 	number  uint64          // the import number
 	epoch   uint64          // from the last response; a restore changes it
-	open    []streamLine    // the backlog, starting at the first unsettled line
+	open    []streamLine    // the backlog: input lines not yet acknowledged
 	last    string          // the last position printed
 
 	retryAt    time.Time // zero if no retry is pending
 	waitReason string    // the last reported reason for waiting
-	isHeld     bool      // the server rejects consents
+	isHeld     bool      // the server is temporarily rejecting consents
 	dropped    int       // the number of lines that were removed from a full backlog
 
 	recorded, leftOut int
 	uncovered         map[string]bool // undefined names that were already reported
-	failsStrict       bool            // an undefined name was seen with --strict
+	failsStrict       bool            // --strict is set, and a name isn't in the policy
 
 	lostOptOuts int    // opt-outs recorded under a mangled id
-	firstLost   string // line of the first opt-out with a mangled id
+	firstLost   string // input location of the first such opt-out
 }
 
 const (
@@ -207,8 +208,8 @@ func (f *follower) unreadableError(at int) error {
 // receive waits until a line arrives or a retry is due, and adds any available lines to the
 // backlog. It returns the channel to keep reading from, or nil once it is closed.
 func (f *follower) receive(ctx context.Context, lines <-chan streamLine) <-chan streamLine {
-	// The backlog stays full only if the server also rejects blocking events, so reading more would
-	// be pointless.
+	// Stop reading while the backlog is full. It stays full only if the server rejects even
+	// blocking events, so no new line could be recorded anyway.
 	incoming := lines
 	if len(f.open) >= maxOpenLines {
 		incoming = nil
@@ -309,8 +310,9 @@ func (f *follower) probe(ctx context.Context) error {
 	return nil
 }
 
-// shrinkBacklog acknowledges and removes the completed lines at the start of the backlog. Once the
-// backlog has overflowed with rejected consents, it drops lines without acknowledging them.
+// shrinkBacklog acknowledges and removes the completed lines at the start of the backlog. If the
+// backlog fills up while the server rejects consents, it switches to dropping lines without
+// acknowledging them.
 func (f *follower) shrinkBacklog() error {
 	if f.dropped == 0 {
 		if err := f.printPositions(); err != nil {
@@ -321,7 +323,8 @@ func (f *follower) shrinkBacklog() error {
 		}
 	}
 
-	// Keep the first line, which probe retries, and the opt-outs that must be resent after it.
+	// Keep the first line, which f.probe resends to test the server, and the opt-outs that must be
+	// resent after it.
 	probe := people.EventOf(f.open[0].event)
 	kept := slices.DeleteFunc(f.open[1:], func(line streamLine) bool {
 		event := people.EventOf(line.event)
@@ -497,8 +500,8 @@ func (f *follower) settle(line *streamLine, result *consentv1.ImportRowResult) {
 	pause := streamRetry
 	switch cli.ReasonOf(refused) {
 	case "FUTURE_TIME":
-		// Clock skew: the source is ahead, or the server is behind. Retry silently, unless the
-		// local clock is already well past the event's timestamp.
+		// The source's clock is ahead, or the server's is behind. Retry once the event's time is
+		// reached. Report the error only if the local clock is already well past that time.
 		lead := time.Until(line.event.GetOccurredAt().AsTime())
 		pause = max(lead, minStreamRetry)
 		if lead > -streamRetry {
@@ -506,11 +509,12 @@ func (f *follower) settle(line *streamLine, result *consentv1.ImportRowResult) {
 		}
 	case "STORAGE_FULL", "RESTORING", "UNKNOWN_TENANT", "UPGRADE_REPLICAS":
 		// Keep the line for a retry. An unknown tenant is retryable too, because applying a policy
-		// creates it. The server has already recorded any blocking attributes that it could.
+		// creates it. If the event has attributes that take permissions away, the server has
+		// already recorded those that it could.
 		f.isHeld = true
 		line.isUrgent = timeflag.IsDenial(line.event)
 		if !f.retryAt.IsZero() {
-			pause = 0 // further rejections don't postpone the probe
+			pause = 0 // don't postpone the retry that is already scheduled
 		}
 	case "IMPORT_UNDONE":
 		// Start a new import for the remaining lines.
@@ -533,8 +537,9 @@ func (f *follower) settle(line *streamLine, result *consentv1.ImportRowResult) {
 	}
 }
 
-// noteUncovered handles names that no policy defines. A blocking event with such a name has no
-// effect, so its line isn't acknowledged. For other events, each name is reported once.
+// noteUncovered handles permission, purpose and channel names that no policy defines. A blocking
+// event with such a name has no effect, so its input line isn't acknowledged. For other events,
+// each name is reported once.
 func (f *follower) noteUncovered(names []*consentv1.UncoveredName, sent []*streamLine) {
 	for _, name := range names {
 		kind := name.GetKind()
@@ -558,7 +563,8 @@ func (f *follower) noteUncovered(names []*consentv1.UncoveredName, sent []*strea
 	}
 }
 
-// printPositions prints the positions of the backlog's settled prefix.
+// printPositions removes the completed lines at the start of the backlog, and acknowledges them by
+// printing their source positions.
 func (f *follower) printPositions() error {
 	settled := 0
 	var out bytes.Buffer // a single write, so that a kill can't leave a partial position
@@ -575,8 +581,9 @@ func (f *follower) printPositions() error {
 	return err
 }
 
-// countRecorded counts the event of a settled line, and reports an opt-out with a mangled id. The
-// stream continues, because a retry wouldn't repair the id, and other opt-outs may follow.
+// countRecorded counts the event of a completed input line, and warns if it is an opt-out with a
+// mangled id. The stream continues, because a retry wouldn't repair the id, and other opt-outs may
+// follow.
 func (f *follower) countRecorded(line *streamLine) {
 	if line.event == nil {
 		return

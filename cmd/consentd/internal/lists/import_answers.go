@@ -261,7 +261,7 @@ const (
 type questionOutput struct {
 	Message string `json:"message"` // what to do, such as the flag to add
 	Rows    int    `json:"rows"`
-	File    string `json:"file"` // first occurrence
+	File    string `json:"file"` // location of the first affected row
 	Line    int    `json:"line"`
 
 	option lists.Option // the missing option, if any
@@ -290,8 +290,8 @@ func withMissingFlag(err error) error {
 	return err
 }
 
-// add counts a row under the action that would fix it, and returns that action's row count. It
-// returns 0 if there is no such action.
+// add works out what the user must do to fix a rejected row, such as adding a flag. It returns how
+// many rows need that fix so far, or 0 if no fix is known.
 func (q *questions) add(row lists.Row, err error, answersPath string) int {
 	var why *lists.RowError
 	var message string
@@ -330,8 +330,8 @@ func (q *questions) add(row lists.Row, err error, answersPath string) int {
 	return 1
 }
 
-// addNotes adds the possible opt-outs from skipped files. They have no ids, so the user must record
-// them manually.
+// addNotes adds an item for each text in a skipped file that may be an opt-out. Such text has no
+// id, so the user must record the opt-out manually.
 func (q *questions) addNotes(list *lists.Reader, answersPath string) {
 	for _, note := range list.Notes() {
 		*q = append(*q, questionOutput{Rows: 1, File: note.Examples[0], Line: note.Line,

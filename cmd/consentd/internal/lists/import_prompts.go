@@ -214,8 +214,8 @@ func (s *listPrompter) askForContacts(ctx context.Context, names []string) error
 	}
 }
 
-// chooseContacts selects the first chosen column for this pass, and queues the rest for later
-// passes.
+// chooseContacts makes the first column that the user chose the id column. The other chosen columns
+// are queued, to be imported one by one afterwards.
 func (s *listPrompter) chooseContacts(names []string, chosen []int) {
 	options := &s.flags.options
 	options.Column = names[chosen[0]]
@@ -346,7 +346,7 @@ func (l *meaningLine) addText(text meaningLine, total int) {
 
 	switch {
 	case l.isLong:
-		// The list is already truncated.
+		// l.values already ends in "N more", so leave it unchanged.
 	case l.values != "" && len(l.values)+len(text.name) > widest:
 		l.values = fmt.Sprintf("%s, %d more", l.values, remaining)
 		l.isLong = true
@@ -382,14 +382,16 @@ var meaningOfWord = map[string]lists.Answer{
 	"read":      lists.AsRead,
 }
 
-// set applies a typed keyword to the line. If a column has values that aren't shown, they appear on
-// the next screen with that meaning preselected.
+// set assigns the meaning that the user typed, such as "no", to this line of the prompt. If the
+// line is a column with too many values to show, the next screen lists them with that meaning
+// preselected.
 func (l *meaningLine) set(word string) error {
 	if err := l.checkWord(word); err != nil {
 		return err
 	}
 
-	// If the user answers "no" for a yes/no column, only the rows with "no" become opt-outs.
+	// Typing "no" normally makes all of a column's values opt-outs. In a yes/no column, it applies
+	// only to the cells that say no.
 	sparesYes := word == "no" && l.hasNo && !l.isDenial
 	hasTextScreen := l.readAs == "" && (l.isLong || l.meaning == eachText)
 
@@ -505,8 +507,8 @@ func (s *listPrompter) askAboutFile(
 	return nil
 }
 
-// splitFewRemarks returns the choices for the column prompt. A column with only a few free-text
-// values is replaced by one choice per value.
+// splitFewRemarks returns the items that the user is asked to interpret. It replaces a column that
+// has only a few free-text values with one item per value.
 func splitFewRemarks(choices []lists.Choice) []lists.Choice {
 	const fewTexts = 12
 
@@ -668,7 +670,8 @@ func setChosenLines(lines []meaningLine, numbers, word string) error {
 		line := &lines[i]
 		switch {
 		case numbers == "rest" && !line.isSet:
-			// Leave the line marked as unset, so that a later "rest" command can override it.
+			// An answer such as "rest no" only sets a default. Keep isSet false, so that a later
+			// "rest" answer can override it.
 			err = cmp.Or(err, line.set(word))
 			line.isSet = false
 		case slices.Contains(chosen, i):
@@ -733,8 +736,8 @@ type proofQuestion struct {
 func proofQuestions(f *listFlags, undated int, gaps *proofGaps) []proofQuestion {
 	options := &f.options
 
-	// isNeeded reports whether to prompt for proofFlags[index]. Undated consents always need the
-	// prompt, because their rows were rejected before their missing evidence was counted.
+	// isNeeded reports whether to prompt for proofFlags[index]. If any consent lacks a date, always
+	// prompt: such rows were rejected early, so gaps doesn't count the proof fields that they lack.
 	isNeeded := func(index int) bool { return undated > 0 || gaps.missing[index] > 0 }
 
 	setTime := func(text string) error {

@@ -20,7 +20,7 @@ import (
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
-const maxListed = 100 // limits the rejects and questions in ImportOutput
+const maxListed = 100 // maximum length of ImportOutput.Rejects and ImportOutput.Questions
 
 // ImportOutput is the output of import.
 type ImportOutput struct {
@@ -162,7 +162,8 @@ func (i *importRun) reportFailure() {
 func (i *importRun) exitError() error {
 	out := &i.out
 
-	// An undefined name fails the import if it is in a blocking event, or with --strict.
+	// A name that the policy doesn't define, such as a misspelled purpose, fails the import if a
+	// blocking event uses it, or with --strict.
 	failsImport := func(name importer.UncoveredName) bool { return name.IsDenied || i.flags.strict }
 
 	switch {
@@ -237,7 +238,7 @@ func losesPermission(person *consentv1.ComparedSubject) bool {
 // countUnversioned returns the number of a list's consents that lack a notice version which the
 // policy needs. If the policy can't be read, it counts all consents without a version.
 func (i *importRun) countUnversioned(ctx context.Context, server *client.Client) (count int) {
-	// --notice-version isn't suggested for event files.
+	// The count is used to suggest --notice-version, which is done for lists but not event files.
 	if len(i.out.Lists) == 0 || len(i.proofGaps.unversioned) == 0 {
 		return 0
 	}
@@ -408,8 +409,8 @@ func (i *importRun) printShortfalls(w io.Writer) {
 	}
 }
 
-// printProofAdvice warns about consents without a proof or notice version. For an event file, it
-// warns about address_from_sale instead.
+// printProofAdvice warns about a list's consents that lack a proof or notice version. For an event
+// file, it instead warns that only the seller may rely on address_from_sale=true.
 func (i *importRun) printProofAdvice(w io.Writer) {
 	out := &i.out
 	var missingProof []string
@@ -493,7 +494,7 @@ func (i *importRun) addRejected(summary *importer.Summary, row *importer.Row) {
 		_, details := cli.StatusDetails(status.FromProto(row.Refused))
 		reject.Message = row.Refused.GetMessage() + details
 
-		// These reasons affect all consents, so print only the first few rows.
+		// These errors reject every consent in the import, so print only the first few such rows.
 		rejectsAll := slices.Contains([]string{"STORAGE_FULL", "RESTORING", "IMPORT_UNDONE"},
 			reject.Reason)
 		shown = !rejectsAll || summary.ByReason[reject.Reason] <= maxShownRows
@@ -563,5 +564,5 @@ func partialText(row lists.Row) string {
 		row.LeftOut, rowReason(row.LeftOut))
 }
 
-// uncoveredTenant is the kind of undefined name that is reported if the tenant has no policy.
+// uncoveredTenant is the kind of importer.UncoveredName that means that the tenant has no policy.
 const uncoveredTenant = "tenant"

@@ -304,5 +304,5 @@ func (c eventCounts) text() string {
 	return strings.Join(counts, ", ")
 }
 
-// maxPreviewRows limits the rows counted before the first write.
+// maxPreviewRows limits the rows that are read to preview the event counts before an import.
 const maxPreviewRows = 100_000

@@ -410,7 +410,8 @@ func (c *explicitCommand) addAnswers() {
 }
 
 // hasOtherPermissions reports whether the table can be imported with one column per permission.
-// --value applies to all columns, so the answer column must have only built-in values.
+// That requires a consent column that import-table understands without --value, because that flag
+// would affect the other columns too.
 func (c *explicitCommand) hasOtherPermissions() bool {
 	t := c.table
 	isWide := t.Purpose == "" && len(t.OtherPermissions) > 0

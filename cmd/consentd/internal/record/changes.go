@@ -75,7 +75,7 @@ func isAllowed(a *consentv1.Answer) bool {
 	return a.GetDecision() == consentv1.Decision_DECISION_ALLOW
 }
 
-// fewAnswers is the maximum number of decisions for which unchanged ones are listed too.
+// If there are at most fewAnswers decisions, all are printed, including unchanged ones.
 const fewAnswers = 5
 
 // compare returns the affected answers and their changes, sorted by subject and then in policy
@@ -111,7 +111,8 @@ func (w *recordWrite) compare(
 	for _, person := range subjects {
 		subject := person.GetSubject()
 		if subject == "" {
-			// The remaining ids weren't on the command line. reportOpened counts them.
+			// The remaining entries are for ids that the command didn't name. They aren't listed
+			// here, only counted by reportOpened.
 			break
 		}
 		if len(named) == 1 {

@@ -22,7 +22,7 @@ import (
 type detail struct {
 	key, value string // value is an example for the help text
 	help       string
-	in         string // the event's submessage that contains the field; empty for the event itself
+	in         string // name of the submessage that has the field; empty for a top-level field
 }
 
 // clearValue is the value that removes a date or country from the record.

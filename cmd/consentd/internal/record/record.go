@@ -18,8 +18,8 @@ type scopeRule uint8
 const (
 	// The event must name permissions, because a blanket consent is invalid.
 	permissionsOnly scopeRule = iota
-	anyScope                  // permissions, purposes, channels, or everything with --all
-	wholeSubject              // the subject as a whole, without a scope
+	anyScope                  // takes permissions, purposes, channels, or --all
+	wholeSubject              // takes no scope, because it applies to the whole person
 	otherIDs                  // takes other ids as arguments instead of a scope
 )
 

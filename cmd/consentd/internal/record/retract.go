@@ -79,7 +79,8 @@ func requireSubjectAndEvent(cmd *cobra.Command, args []string) error {
 	return nil
 }
 
-// retraction builds a retraction for eventName, which is REVISION or REVISION/POSITION.
+// retraction builds a retraction of the event that the user identified on the command line.
+// eventName has the form REVISION or REVISION/POSITION.
 func (f *retractFlags) retraction(eventName string) (*consentv1.Retraction, error) {
 	if strings.TrimSpace(f.reason) == "" {
 		return nil, cli.UsageErrorf(`missing --reason: describe the mistake, such as ` +
@@ -252,7 +253,8 @@ func idsByLink(
 		isLinked := false
 		for _, link := range ownLinks {
 			if named, isShared := byLink[link.GetLink()]; isShared {
-				named[strings.ToLower(strings.TrimSpace(id))] = true // deduplicate spellings
+				// Ids that differ only in case or surrounding whitespace count once.
+				named[strings.ToLower(strings.TrimSpace(id))] = true
 				isLinked = true
 			}
 		}

@@ -77,7 +77,8 @@ of JSON per person.`,
 			switch name {
 			case exportHTML, exportJSON:
 				f.format = name
-			case string(cli.FormatTable): // the global default, which a config file may set
+			// Ignore "table": it is the CLI's default format, which a config file may set.
+			case string(cli.FormatTable):
 			default:
 				return fmt.Errorf("choose %s or %s", exportHTML, exportJSON)
 			}
@@ -244,7 +245,8 @@ type exportRow struct {
 	done, total int64
 }
 
-// exportRows skips the first rows, and yields the rest with their ids. An invalid row has no ids.
+// exportRows yields the list's rows with their ids, starting at row index skip. An invalid row has
+// no ids.
 func exportRows(list *lists.Reader, skip int) iter.Seq2[exportRow, []string] {
 	return func(yield func(exportRow, []string) bool) {
 		for n := 0; ; n++ {

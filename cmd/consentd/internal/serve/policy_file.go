@@ -17,9 +17,9 @@ import (
 // The file is applied at startup only if it changed since this replica's last start, or if the
 // tenant has no policy. Otherwise a restart would undo a later `policy apply`.
 //
-// The file's checksum is saved in a note after the policy is applied. A crash between the two steps
-// makes the file look changed again, so policyFile.decide also compares it with every policy
-// version created since the note. This also detects that another replica has applied the file.
+// The file's checksum is saved after the policy is applied. A crash between the two steps makes the
+// file look changed again, so policyFile.decide also compares it with every policy version created
+// since a checksum was last saved. This also detects that another replica has applied the file.
 type policyFile struct {
 	node     policyNode
 	log      *slog.Logger

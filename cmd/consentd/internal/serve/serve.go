@@ -346,7 +346,7 @@ func (s *serveConfig) validate() error {
 	case b.Keep < 1:
 		return cli.UsageErrorf("--backup-keep %d must be at least 1", b.Keep)
 	case s.maxStaleness != 0 && (s.maxStaleness < time.Second || s.maxStaleness > time.Hour):
-		// The lower limit of 1s leaves time for a leader election.
+		// The bound must be at least 1s so that a leader election fits within it.
 		return cli.UsageErrorf("--max-staleness %s must be between 1s and 1h", s.maxStaleness)
 	case s.maxConnectionAge != 0 && s.maxConnectionAge < minConnectionAge:
 		return cli.UsageErrorf("--max-connection-age %s must be at least %s, or 0 for no limit",

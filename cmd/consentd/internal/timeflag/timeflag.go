@@ -7,7 +7,7 @@ import (
 	"fmt"
 	"strings"
 	"time"
-	_ "time/tzdata" // --timezone works on machines without a time zone database
+	_ "time/tzdata" // embedded, so that --timezone works without a system time zone database
 
 	"github.com/spf13/pflag"
 
@@ -73,7 +73,8 @@ func (r *TimeParser) AddFlag(flags *pflag.FlagSet, unset string) {
 			"(default: "+unset+")", r.zone.Set)
 }
 
-// timeRounding selects an instant for an ambiguous time, such as a date or a repeated DST hour.
+// timeRounding selects which instant to use when the input could mean several, such as a date
+// without a time, or the hour that repeats when DST ends.
 type timeRounding uint8
 
 // Rounding modes.
@@ -111,8 +112,9 @@ func (r *TimeParser) note(typed string, at time.Time, isDate bool, rounding time
 	r.notes = append(r.notes, typed+" is read as "+shown)
 }
 
-// ReplacementNote explains that the server replaces a blocking event's out-of-range time with the
-// current time. It returns "" if the time is in range.
+// ReplacementNote returns a message suffix for a blocking event dated in the future or too far
+// back. It tells the user that the event applies from now instead. It is "" if the time is in
+// range.
 func ReplacementNote(at time.Time) string {
 	switch {
 	case at.After(time.Now()):
