@@ -35,7 +35,7 @@ func personKey(subject string) string {
 	return cmp.Or(form, subject)
 }
 
-// readPeople collects the aliases of a list, and rewinds it.
+// readPeople reads the whole list to collect each person's aliases, then rewinds it.
 func readPeople(list *lists.Reader) (people, error) {
 	if canRewind, err := list.Rewind(); !canRewind {
 		return nil, cmp.Or(err, errors.New(

@@ -55,7 +55,7 @@ func (eval *evaluation) hasUnused() bool {
 
 	notes := grantNotes(record.fact(factUndated, p.ID))
 	var unused unusedConsents
-	applying := 0 // position of eval.consent, on which the decision rests
+	applying := 0 // index of the effective consent
 	for position := range end - first {
 		consent := record.grantFor(p, first+position, first)
 		note := notes.of(position)

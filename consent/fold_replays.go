@@ -86,8 +86,9 @@ func (e *Event) RestatedKinds() []EventKind {
 	return comparedKinds[e.Kind]
 }
 
-// Restates reports whether previous, an earlier event from the same source, repeats or contradicts
-// e. Only such events matter in deciding whether e is a replay.
+// Restates reports whether previous, an earlier event from the same source, may repeat or
+// contradict e. Only such events matter in deciding whether e is a replay. For attributes, only the
+// reference and scope are compared.
 //
 // The fold has its own comparisons, which unlike Restates ignore Evidence.Method: sources.lastValue
 // for attributes, and Event.overlaps for revocations.

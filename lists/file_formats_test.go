@@ -153,7 +153,7 @@ func TestUnsupportedFiles(t *testing.T) {
 		{"UTF-16", "i\x00d\x00\n\x00a\x00@\x00b\x00\n\x00", "without a byte order mark"},
 		{"Cyrillic", "email,name\na@x.org,\xcd\xe0\xf1\xe0 \xc4\xee\xef\xf3\xf1\xea\xe0\n",
 			"save the file as UTF-8"},
-		{"a binary file", "\x00\x01\x02,\x03", "isn't text"},
+		{"a binary file", "\x00\x01\x02,\x03", "not a text file"},
 		{"an empty file", "\n\r\n", "empty"},
 		{"an empty file with a mark", "\xef\xbb\xbf", "empty"},
 		{"a header that never ends", "\"id,name\n1,x\n", "invalid header in line 1"},

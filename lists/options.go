@@ -347,7 +347,7 @@ func (o *Options) normalizeColumns() error {
 	switch {
 	case o.SubjectsOnly:
 	case o.Permission == "" && (hasEvents || !hasFacts):
-		return errors.New("missing permission for the list, such as newsletter/email")
+		return errors.New("no permission specified for the list, such as newsletter/email")
 	case o.Columns["undeliverable_at"] != "" && o.channel() == "":
 		return fmt.Errorf("invalid permission %q: undeliverable_at requires a channel, "+
 			"as in newsletter/email", o.Permission)

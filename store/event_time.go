@@ -174,7 +174,8 @@ func (d *eventDater) dateReplayOfFutureEvent() {
 	asSent.Evidence.Reference = "\xff" + string(id[:])
 
 	// If a time is stored for this event, it is a replay, and gets that time. Otherwise store its
-	// time for future replays, but only if it differs from the one that the caller sent.
+	// time for future replays, but only if it differs from the one that the caller sent. If it
+	// doesn't, a replay already has the right time.
 	if first := txn.erasedAt(key, s)(&asSent); first != 0 {
 		event.OccurredAt = first
 		event.Stamped = true

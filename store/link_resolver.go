@@ -217,7 +217,7 @@ func (r *linkResolver) resolve(effects []consent.Effect) {
 	for i := range r.events {
 		key, event := r.events[i].Key, &r.events[i].Event
 
-		// Report whether each new link took effect. Duplicate links keep the result of their fold.
+		// Set the effect of each new link. Duplicates keep the effect already computed.
 		if event.Kind != consent.Linked || r.exists[i] {
 			continue
 		}

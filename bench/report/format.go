@@ -347,7 +347,7 @@ const (
 func writeHgrm(w io.Writer, r *Report) error {
 	lacksOne := func(run Result) bool { return run.histogram == nil }
 	if len(r.Runs) == 0 || slices.ContainsFunc(r.Runs, lacksOne) {
-		return errors.New("the report has no latency histogram: measure again")
+		return errors.New("the report has no latency histogram: rerun the benchmark")
 	}
 
 	first := r.Runs[0].histogram

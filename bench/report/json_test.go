@@ -63,7 +63,7 @@ func TestReadReportRefuses(t *testing.T) {
 		{"another's", `{"schema":"k6/1"}`, `got "k6/1"`, true},
 		{"no number", `{"schema":"consentd.bench/x"}`, `create a report with`, true},
 		{"newer", `{"schema":"consentd.bench/2"}`, `from a newer consentd`, true},
-		{"older", `{"schema":"consentd.bench/0"}`, `measure again`, true},
+		{"older", `{"schema":"consentd.bench/0"}`, `rerun the benchmark`, true},
 		{
 			"another type", `{"schema":"consentd.bench/1","runs":7}`,
 			`invalid field in the report`, false,

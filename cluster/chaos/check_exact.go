@@ -138,7 +138,8 @@ func (h *History) timelines() map[subjectEpoch]*timeline {
 	return all
 }
 
-// addByReply adds write to a past epoch's timeline, based on its response.
+// addByReply adds write to a past epoch's timeline at its acknowledged revision, or marks it as
+// uncertain.
 func (t *timeline) addByReply(write *Op, epoch uint64) {
 	// A write that wasn't acknowledged in this epoch may still have been applied in it. Policy
 	// writes are always uncertain, because responses don't reveal their order within an entry.

@@ -280,7 +280,7 @@ func TestUsage(t *testing.T) {
 		},
 		{
 			"import of no permission", []string{"import", "a.csv", "--format", "csv"},
-			"missing permission",
+			"no permission specified",
 		},
 		{
 			"a column of ndjson", []string{"import", "a", "--format", "ndjson", "--column", "x"},

@@ -255,7 +255,8 @@ func (h *History) currentOptOut(
 	return optOut
 }
 
-// stringRefusal returns the latest refusal of a permission by a TC string under any id, or nil.
+// stringRefusal returns the latest refusal of p recorded from a TC string, across all of the
+// person's ids, or nil.
 func (h *History) stringRefusal(p *consent.Permission) (last *consent.Event) {
 	for _, events := range h.ids() {
 		refusal := latest(events, p, isStringRefusal)

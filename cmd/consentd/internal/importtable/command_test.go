@@ -219,7 +219,7 @@ func TestUsageErrors(t *testing.T) {
 		"--granted-at at --permission ads":                 "missing --revoked-at",
 		"--granted-at at --answer ads":                     "can't be combined",
 		"--value on=maybe":                                 "expected VALUE=yes",
-		"--value on=yes --value ON=no":                     "two meanings",
+		"--value on=yes --value ON=no":                     "conflicting mappings",
 		"--map a=ads --skip a":                             "both mapped and skipped",
 		"--method pre_ticked":                              "doesn't produce valid consents",
 		"--answer ads --at 2024-01-01 --skip a":            "require --purpose",

@@ -159,8 +159,8 @@ func exportPerson(ctx context.Context, c *cli.Context, f *exportFlags, ids []str
 			cli.CountOf(n, "time"))
 	}
 	if n := file.LinkedIDs(); n > 0 {
-		c.Messagef("consentd: the export includes only the opt-outs of %s. To include all "+
-			"events, pass each id with --also", cli.CountOf(n, "linked id"))
+		c.Messagef("consentd: for %s, only opt-outs were exported. To include all events, pass "+
+			"each id with --also", cli.CountOf(n, "linked id"))
 	}
 	return out.Flush()
 }
