@@ -352,7 +352,7 @@ func TestMembershipRefusals(t *testing.T) {
 			"l1 failed to report its status (connection refused)"},
 		{"a stranger", 1, "REMOVE", "n9", nil, consent.ErrUnknownMember,
 			`expected one of l1, n1, got "n9"`},
-		{"a strange learner", 1, "PROMOTE", "n9", nil, consent.ErrUnknownMember, `not "n9"`},
+		{"a strange learner", 1, "PROMOTE", "n9", nil, consent.ErrUnknownMember, `got "n9"`},
 		{"no id", 1, "ADD", "", nil, consent.ErrMembership, "invalid member"},
 		{"no change", 1, "NONE", "L", nil, consent.ErrMembership, "doesn't support the change"},
 	} {

@@ -282,7 +282,7 @@ func TestOpenRefusals(t *testing.T) {
 		{"no valid port", Options{Listen: "127.0.0.1:0", Advertise: "127.0.0.1:0"},
 			"use host:port"},
 		{"no CA", Options{Listen: "127.0.0.1:0", TLS: &TLSFiles{Cert: "a", Key: "b"}},
-			"no CA"},
+			"missing peer TLS CA"},
 		{"no file", Options{Listen: "127.0.0.1:0",
 			TLS: &TLSFiles{Cert: "a", Key: "b", CA: "c"}}, "no such file"},
 	}
