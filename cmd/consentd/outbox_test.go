@@ -106,6 +106,7 @@ func TestOutboxLastClickWins(t *testing.T) {
 		t.Helper()
 		random := rand.New(rand.NewPCG(seed, 1))
 		lastClick := map[[2]string]bool{}
+		var byLastForm []string
 		submit := func(count int) {
 			var customer string
 			for i := range count {
@@ -122,6 +123,9 @@ func TestOutboxLastClickWins(t *testing.T) {
 				}
 				o.submit(t, customer, choices...)
 				o.runWorker(t)
+
+				byLastForm = slices.DeleteFunc(byLastForm, func(c string) bool { return c == customer })
+				byLastForm = append(byLastForm, customer)
 			}
 		}
 
@@ -133,8 +137,9 @@ func TestOutboxLastClickWins(t *testing.T) {
 		sdk := o.serve(t, &randomFaults{example: o, random: rand.New(rand.NewPCG(seed, 2))})
 		submit(forms - forms/3)
 
-		for click := range lastClick {
-			o.waitUntilPending(t, click[0])
+		// Wait in delivery order, so that no single timeout has to cover the whole backlog.
+		for _, customer := range byLastForm {
+			o.waitUntilPending(t, customer)
 		}
 		for click, yes := range lastClick {
 			want := map[bool]string{true: "CONSENT", false: "REFUSED"}[yes]

@@ -258,8 +258,9 @@ func TestDrainingLosesNoCheck(t *testing.T) {
 func TestStaleSidecarAnswersNothing(t *testing.T) {
 	t.Parallel()
 	forEachPath(t, func(t *testing.T, p path) {
-		replica := startReplica(t, clitest.Checked)
-		sidecar := startSidecar(t, clitest.Checked, replica, "--max-staleness", "1s")
+		// With a lower bound than its cluster, the sidecar would be stale most of the time.
+		replica := startReplica(t, clitest.Checked, "--max-staleness", "4s")
+		sidecar := startSidecar(t, clitest.Checked, replica)
 		c := p.use(t, sidecar, clientConfig{Timeout: 500})
 
 		replica.whileFrozen(t, func() {
