@@ -54,7 +54,7 @@ func TestOpenErrors(t *testing.T) {
 		{"can't both be mapped", mapped(news, "customer", "relationship")},
 		{"choose one", Options{Format: CSV, Permission: news, Column: "email",
 			Columns: map[string]string{"subject": "when"}}},
-		{"requires format csv", Options{Format: Mailchimp, Permission: news,
+		{"require format csv", Options{Format: Mailchimp, Permission: news,
 			Columns: map[string]string{"granted_at": "when"}}},
 		{"no permission specified", mapped("", "granted_at")},
 		{"no permission specified", mapped("", "granted_at", "customer")},

@@ -207,7 +207,7 @@ func TestUpdateErrors(t *testing.T) {
 
 	policy := "tcf: {publisher: true}\n" + purposes
 	_, err = list.Update([]byte(policy), Selection{IDs: []int{8, 9}})
-	if err == nil || !strings.Contains(err.Error(), "no vendor 9") {
+	if err == nil || !strings.Contains(err.Error(), "vendor 9 not found") {
 		t.Errorf("an unknown id: %v", err)
 	}
 	_, err = list.Update([]byte(strings.ReplaceAll(policy, "\n", "\r")), Selection{})

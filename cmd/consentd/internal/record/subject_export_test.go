@@ -83,7 +83,7 @@ func TestExportPeople(t *testing.T) {
 	}
 	strangers := clitest.WriteFile(t, "ids.txt", "carla\nnobody-1\nnobody-2\n")
 	got = clitest.Ask(t, addr, "subject", "export", "--ids", strangers)
-	if !strings.Contains(got.Stderr, "no record found for 2 of them") ||
+	if !strings.Contains(got.Stderr, "no record found for 2 of the exported ids") ||
 		got.Code != cli.ExitDone {
 		t.Errorf("people without a record: %+v", got)
 	}

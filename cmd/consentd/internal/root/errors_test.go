@@ -146,7 +146,7 @@ func TestUnknownOutcome(t *testing.T) {
 			for _, timeout := range patience {
 				got := clitest.Run(t, "record", "withdraw", "anna", "--all", "--addr", addr,
 					"--timeout", timeout)
-				open := strings.Contains(got.Stderr, "repeat the command with --request-id 0")
+				open := strings.Contains(got.Stderr, "retry the command with --request-id 0")
 				if open == tt.open && got.Code != cli.ExitDone {
 					return
 				}

@@ -63,7 +63,7 @@ func TestServeDev(t *testing.T) {
 func TestServeDevKeepsNoData(t *testing.T) {
 	t.Parallel()
 	got := clitest.Run(t, "serve", "--dev", "--data-dir", "data")
-	if got.Code != cli.ExitUsage || !strings.Contains(got.Stderr, "omit --data-dir") {
+	if got.Code != cli.ExitUsage || !strings.Contains(got.Stderr, "combined with --data-dir") {
 		t.Errorf("%+v", got)
 	}
 }
