@@ -55,7 +55,7 @@ func ExampleListen() {
 	_, err := server.Listen(context.Background(), "0.0.0.0:0", server.ListenOptions{})
 	fmt.Println(err)
 	// Output:
-	// listening on 0.0.0.0:0: other machines can reach this address, which requires callers and TLS: listen on 127.0.0.1, [::1] or a unix socket, or allow it explicitly
+	// listening on 0.0.0.0:0: other machines can reach this address, so it requires authentication and TLS: listen on 127.0.0.1, [::1] or a unix socket, or allow it explicitly
 }
 
 // The readiness probe returns the reason why a process isn't ready.
