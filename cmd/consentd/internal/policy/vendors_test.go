@@ -110,7 +110,7 @@ func TestPolicyVendorsErrors(t *testing.T) {
 		"Pass the policy first":  {list, policy},
 		"download https://":      {policy, filepath.Join(t.TempDir(), "missing.json")},
 		"add it with your own":   {noTCF, list},
-		"vendor 13 not found":           {policy, list, "--vendor", "12,13"},
+		"vendor 13 not found":    {policy, list, "--vendor", "12,13"},
 		"lists no vendors yet":   {noVendors, list, "--listed"},
 		"only one of the two":    {"-", "-"},
 		"policy_faulty.yaml:6: ": {"../../testdata/policy_faulty.yaml", list},
