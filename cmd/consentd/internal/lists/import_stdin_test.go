@@ -27,7 +27,8 @@ func TestKilledImportLeavesNoIDs(t *testing.T) {
 	// The write returns once the command has read more than fits into the spool's memory.
 	_, err = io.WriteString(stdin, strings.Repeat("u1\n", textfile.SpoolMemoryBytes))
 	err = errors.Join(err, cmd.Process.Kill())
-	if exit := cmd.Wait(); err != nil {
+	exit := cmd.Wait()
+	if err != nil {
 		t.Fatal(err, exit)
 	}
 
