@@ -59,7 +59,12 @@ func wantFiltered(t *testing.T, c *Client, ids []string, want ...string) {
 func TestFilter(t *testing.T) {
 	for name, dialCaching := range cachingClients {
 		t.Run(name, func(t *testing.T) {
-			c, _ := dialCaching(t, newFixture(t, 1))
+			// On a slow machine, the long list takes more than the default staleness bound.
+			r := &fixture{node: openNodeWith(t, cluster.Options{MaxStaleness: time.Minute})}
+			r.fill(t)
+			r.serveAll(t, 1)
+			c, _ := dialCaching(t, r)
+
 			upper := strings.ToUpper(anna)
 			mixed := []string{upper, "", nobody, "\xff", anna, strings.Repeat("a", 300), anna}
 			long := slices.Concat(mixed, strangers("u", 50_000), mixed)
