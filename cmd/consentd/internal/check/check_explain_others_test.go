@@ -186,9 +186,9 @@ func TestExplainLinkedConsent(t *testing.T) {
 
 	wantLines(t, x.explain(permission), "DENY", "never asked")
 	wantLines(t, x.explain(permission), pattern,
-		"^  Allowed under a linked id, pseudonym "+pseudonym+": CONSENT")
+		`^  Allowed under a linked id \(pseudonym `+pseudonym+", reason CONSENT")
 	wantLines(t, x.explain(permission, "--at", "2026-04-01"), pattern,
-		"In hindsight, allowed under a linked id, pseudonym "+pseudonym)
+		`In hindsight, allowed under a linked id \(pseudonym `+pseudonym)
 	wantLines(t, x.explain(permission, "--at", "2026-01-01"), pattern)
 	if text := x.explain(permission, "-o", "json"); !strings.Contains(text, pseudonym) {
 		t.Errorf("the linked id is missing in\n%s", text)
