@@ -15,7 +15,6 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/internal/apierrors"
-	"github.com/consentd/consentd/internal/rawconn"
 	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/credentials/insecure"
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
@@ -122,7 +121,7 @@ func (c trackedCredentials) ClientHandshake(
 	// For an address list, gRPC passes the endpoint's name. Override it with the configured server
 	// name.
 	authority = cmp.Or(c.serverName, authority)
-	conn, info, err := c.transportFor(raw).ClientHandshake(ctx, authority, rawconn.Wrap(raw))
+	conn, info, err := c.transportFor(raw).ClientHandshake(ctx, authority, raw)
 	if err != nil {
 		return nil, nil, err
 	}

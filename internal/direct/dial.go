@@ -6,7 +6,6 @@ import (
 	"io"
 	"net"
 
-	"github.com/consentd/consentd/internal/rawconn"
 	"google.golang.org/grpc/metadata"
 )
 
@@ -44,7 +43,7 @@ func Dial(ctx context.Context, path, key string) (*Conn, error) {
 		return nil, err
 	}
 
-	c := newConn(ctx, rawconn.Wrap(socket), maxResponseBytes)
+	c := newConn(ctx, socket, maxResponseBytes)
 	if err := c.greet(key); err != nil {
 		return nil, errors.Join(err, socket.Close())
 	}

@@ -11,7 +11,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/consentd/consentd/internal/rawconn"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
@@ -87,9 +86,7 @@ type dispatcher struct {
 
 // ServerHandshake implements credentials.TransportCredentials. gRPC sets its deadline.
 func (d dispatcher) ServerHandshake(raw net.Conn) (net.Conn, credentials.AuthInfo, error) {
-	_, isUnix := raw.(*net.UnixConn)
-	raw = rawconn.Wrap(raw)
-	if !isUnix {
+	if _, isUnix := raw.(*net.UnixConn); !isUnix {
 		return d.TransportCredentials.ServerHandshake(raw)
 	}
 

@@ -13,7 +13,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/consentd/consentd/internal/rawconn"
 	"github.com/consentd/consentd/server/internal/transport"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials"
@@ -120,7 +119,7 @@ func New(o Options) (*Gateway, error) {
 	}
 
 	g := &Gateway{
-		listener: rawconn.Listener{Listener: o.Listener},
+		listener: o.Listener,
 		services: o.Services,
 		identity: o.Identity,
 		logger:   o.Logger,
