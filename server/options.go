@@ -69,7 +69,7 @@ type Options struct {
 
 	// MaxConnectionAge is the age, with 10% jitter, at which a connection stops accepting new
 	// calls. The client reconnects, which lets a load balancer pick another replica. In-flight
-	// calls and streams continue. 0 means no limit.
+	// calls and streams continue. It applies to gRPC and HTTP. 0 means no limit.
 	MaxConnectionAge time.Duration
 }
 

@@ -97,6 +97,7 @@ func (g *Gateway) serveCall(w http.ResponseWriter, r *http.Request, method trans
 	}
 
 	if !g.services.HasUnary(method.Name) {
+		g.maxAge.announce(method.Name, w.Header())
 		return g.callStream(ctx, cancel, c)
 	}
 	if err := g.answerUnary(ctx, c); err != nil {

@@ -85,6 +85,8 @@ type Options struct {
 	Authenticates bool
 	// Stats observes all calls. It may be nil.
 	Stats stats.Handler
+	// MaxConnectionAge is the age at which clients are asked to reconnect, or 0 for no limit.
+	MaxConnectionAge time.Duration
 }
 
 // Gateway serves HTTP requests by calling the methods of a gRPC server.
@@ -94,6 +96,7 @@ type Gateway struct {
 	identity Identity
 	logger   *slog.Logger
 	stats    stats.Handler
+	maxAge   maxAge
 
 	guard  *siteGuard
 	routes routeTable
@@ -124,6 +127,7 @@ func New(o Options) (*Gateway, error) {
 		identity: o.Identity,
 		logger:   o.Logger,
 		stats:    o.Stats,
+		maxAge:   maxAge(o.MaxConnectionAge),
 		guard:    guard,
 		routes:   routes,
 	}
@@ -131,11 +135,11 @@ func New(o Options) (*Gateway, error) {
 	routes.addPage("/healthz", g.serveHealth)
 	routes.addPage("/readyz", g.serveHealth)
 	routes.addPage("/livez", func(w http.ResponseWriter, _ *http.Request) { fmt.Fprintln(w, "ok") })
-	g.server = newHTTPServer(g, o.Logger)
+	g.server = newHTTPServer(g, g.maxAge, o.Logger)
 	return g, nil
 }
 
-func newHTTPServer(handler http.Handler, logger *slog.Logger) *http.Server {
+func newHTTPServer(handler http.Handler, age maxAge, logger *slog.Logger) *http.Server {
 	protocols := new(http.Protocols)
 	protocols.SetHTTP1(true)
 	protocols.SetHTTP2(true)
@@ -148,7 +152,9 @@ func newHTTPServer(handler http.Handler, logger *slog.Logger) *http.Server {
 		ReadTimeout:       transferTimeout,
 		IdleTimeout:       idleTimeout,
 		MaxHeaderBytes:    maxHeaderBytes,
-		ConnContext:       withPeer,
+		ConnContext: func(ctx context.Context, conn net.Conn) context.Context {
+			return age.withExpiry(withPeer(ctx, conn))
+		},
 
 		// Log at debug level, because these errors are caused by clients, such as aborted
 		// handshakes.

@@ -86,6 +86,7 @@ func (g *Gateway) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	header := w.Header()
 	header.Set("Cache-Control", "no-store")
 	header.Set("X-Content-Type-Options", "nosniff")
+	closeIfExpired(r.Context(), header)
 
 	// Forward-auth requests carry the visitor's method and headers, so they bypass the method and
 	// origin checks below.

@@ -306,7 +306,8 @@ func (s *serveConfig) add(cmd *cobra.Command) {
 		"staleness bound: maximum time for a withdrawal to take effect on every replica; can't "+
 			"exceed the cluster's bound (default: the cluster's bound, or 2s for a new cluster)")
 	flags.DurationVar(&s.maxConnectionAge, "max-connection-age", 10*time.Minute,
-		"ask clients to reconnect gracefully after this time, with ±10% jitter; 0 for no limit")
+		"ask gRPC and HTTP clients to reconnect gracefully after this time, with ±10% jitter; "+
+			"0 for no limit")
 	s.logRetention = 256 << 20
 	flags.Var(&s.logRetention, "raft-log-retention",
 		"disk space for old Raft log entries, which let replicas catch up after downtime")
