@@ -282,8 +282,7 @@ func (p *clusterPinner) pin(r *replica) {
 
 // otherClusterError returns the error for a replica of another cluster.
 func (p *clusterPinner) otherClusterError(r *replica) error {
-	return fmt.Errorf("%s belongs to cluster %s, but this client uses cluster %s at %s: %s",
-		r.address, p.connected[r].cluster, p.chosen, p.chosenAddress, apierrors.OtherClusterRemedy)
+	return apierrors.OtherCluster(r.address, p.connected[r].cluster, p.chosenAddress, p.chosen)
 }
 
 // reportStates tells gRPC which of the ready replicas it may use.

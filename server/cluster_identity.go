@@ -115,6 +115,15 @@ func (c *clusterIdentity) askUpstreamCluster(ctx context.Context) error {
 		bound := strings.Join(header.Get(apierrors.BoundHeader), "")
 		c.named.Store(&namedCluster{id: ids[0], bound: bound})
 	}
+
+	// A sidecar has to name its cluster even if it refuses all replicas. Otherwise a new client
+	// would pin itself to the cluster of its fallbacks.
+	if id := apierrors.PinnedCluster(err); id != "" {
+		if last := c.named.Load(); last == nil || last.id != id {
+			c.named.Store(&namedCluster{id: id})
+		}
+		return nil
+	}
 	return err
 }
 

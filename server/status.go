@@ -47,6 +47,9 @@ func (m *statusMapper) toStatus(ctx context.Context, method string, err error) *
 		result = cmp.Or(m.lossStatus(), m.migrationStatus(), m.otherClusterStatus(), result)
 	}
 
+	if result.Code() == codes.Unavailable && apierrors.IsOtherCluster(result.Err()) {
+		result = rpcerror.WithFlag(result, apierrors.OtherClusterKey)
+	}
 	if result.Code() == codes.Internal {
 		m.logInternalError(ctx, method, err)
 	}

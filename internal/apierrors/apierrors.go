@@ -49,6 +49,10 @@ const ProbeHeader = "consentd-probe"
 // separate reason, because released clients already handle STALE.
 const LostWritesKey = "lost_writes"
 
+// OtherClusterKey is the metadata key that marks the errors of a sidecar whose replicas have become
+// another cluster. Clients must not fail over to those replicas.
+const OtherClusterKey = "other_cluster"
+
 // Error describes an API error: its reason, status codes, sentinel and retry behavior.
 type Error struct {
 	Reason consentv1.ErrorReason

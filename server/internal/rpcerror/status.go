@@ -207,6 +207,16 @@ func NewStatus(
 	return newStatusWithMetadata(reason, message, nil, more...)
 }
 
+// WithFlag returns a status with the reason and message of s, and key set to "true" in its
+// metadata.
+func WithFlag(s *status.Status, key string) *status.Status {
+	known := apierrors.Named(Reason(s))
+	if known == nil {
+		return s
+	}
+	return newStatusWithMetadata(known.Reason, s.Message(), map[string]string{key: "true"})
+}
+
 func newStatusWithMetadata(
 	reason consentv1.ErrorReason, message string, metadata map[string]string,
 	more ...protoadapt.MessageV1,
