@@ -65,9 +65,15 @@ func strictestConsistency(questions []Question) consent.Consistency {
 	var strictest consent.Consistency
 	for i := range questions {
 		asked := questions[i].Consistency
-		if asked.Full {
+
+		// Revisions from both sides of a restore can't be ordered.
+		bothHaveRevisions := asked.AtLeast != consent.Revision{} &&
+			strictest.AtLeast != consent.Revision{}
+		spansEpochs := bothHaveRevisions && asked.AtLeast.Epoch != strictest.AtLeast.Epoch
+		if asked.Full || spansEpochs {
 			return consent.Consistency{Full: true} // satisfies any minimum revision
 		}
+
 		if !includes(strictest.AtLeast, asked.AtLeast) {
 			strictest.AtLeast = asked.AtLeast
 		}

@@ -75,3 +75,29 @@ func TestManyBatchesAtOnce(t *testing.T) {
 		}
 	})
 }
+
+// TestBatchHonorsStrictestRevision tries all orders of revisions from both sides of a restore.
+func TestBatchHonorsStrictestRevision(t *testing.T) {
+	revisions := []consent.Revision{
+		{}, {Epoch: 1, Index: 7}, {Epoch: 2, Index: 5}, {Epoch: 2, Index: 9},
+	}
+	for n := range 4 * 4 * 4 {
+		asked := []consent.Revision{revisions[n%4], revisions[n/4%4], revisions[n/16]}
+		var questions []Question
+		var want consent.Consistency
+		for _, r := range asked {
+			questions = append(questions, Question{Consistency: consent.Consistency{AtLeast: r}})
+			if r.Index > want.AtLeast.Index {
+				want.AtLeast = r
+			}
+		}
+
+		isRestored := func(r consent.Revision) bool { return r.Epoch == 2 }
+		if slices.Contains(asked, revisions[1]) && slices.ContainsFunc(asked, isRestored) {
+			want = consent.Consistency{Full: true}
+		}
+		if got := strictestConsistency(questions); got != want {
+			t.Errorf("strictestConsistency(%v) = %+v, want %+v", asked, got, want)
+		}
+	}
+}
