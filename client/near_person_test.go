@@ -10,7 +10,6 @@ import (
 	"github.com/consentd/consentd/internal/checkcore"
 	"github.com/consentd/consentd/internal/test/testtcf"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
-	"github.com/google/go-cmp/cmp"
 	"github.com/google/uuid"
 	"google.golang.org/protobuf/types/known/timestamppb"
 )
@@ -188,12 +187,9 @@ func TestNearAgreesWithReplicaAboutPeople(t *testing.T) {
 				"Check of the near cache": got, "CheckAll": all[0].Answer,
 				"BatchCheck": batch[i].Answer, "BatchCheck of the near cache": nearBatch[i].Answer,
 			} {
-				if a.Decision != want.Decision || a.MayAskFrom != want.MayAskFrom ||
-					a.IgnoredSignals != want.IgnoredSignals ||
-					!cmp.Equal(a.AllowedVendors, want.AllowedVendors) {
-					t.Fatalf("%s of %s, also known as %q, with %+v\n%s: %+v, vendors %v\n"+
-						"a replica: %+v, vendors %v", q.Permission, q.Subject, q.alsoKnownAs(), q.Signals,
-						way, a, a.AllowedVendors, want, want.AllowedVendors)
+				if diff := diffAnswers(want, a); diff != "" {
+					t.Fatalf("%s(%s, %s, aliases %q, %+v) differs from a replica (-want +got):\n%s",
+						way, q.Subject, q.Permission, q.alsoKnownAs(), q.Signals, diff)
 				}
 			}
 		}

@@ -18,10 +18,22 @@ import (
 
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/proto/wire"
+	"github.com/google/go-cmp/cmp"
 	"github.com/google/uuid"
 )
 
 const nearBytes = 16 << 20
+
+// diffAnswers compares all fields, including future ones. The durations and the revision's index
+// depend on the moment of the check, so they only have to be set in both answers.
+func diffAnswers(want, got Answer) string {
+	for _, a := range []*Answer{&want, &got} {
+		a.Age = min(a.Age, 1)
+		a.CacheFor = min(a.CacheFor, 1)
+		a.Revision.Index = min(a.Revision.Index, 1)
+	}
+	return cmp.Diff(want, got)
+}
 
 // TestNearAgreesWithReplica checks that the near cache answers like a replica.
 func TestNearAgreesWithReplica(t *testing.T) {
@@ -41,8 +53,7 @@ func TestNearAgreesWithReplica(t *testing.T) {
 		want, wantErr := far.Check(t.Context(), q)
 		for range 2 { // first requested, then cached
 			got, err := near.Check(t.Context(), q)
-			if got.Decision != want.Decision || got.PolicyVersion != want.PolicyVersion ||
-				(err == nil) != (wantErr == nil) {
+			if diffAnswers(want, got) != "" || (err == nil) != (wantErr == nil) {
 				t.Errorf("%+v: %+v, %v; a replica says %+v, %v", q, got, err, want, wantErr)
 			}
 			for _, kind := range []error{ErrInvalid, ErrUnknownPermission} {
