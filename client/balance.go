@@ -107,6 +107,8 @@ func (g *group) has(condition func(serverstate.State) bool) bool {
 
 func isSilent(s serverstate.State) bool { return s == serverstate.Silent }
 
+func isUnready(s serverstate.State) bool { return s == serverstate.Unready }
+
 // addGroup adds a round-robin balancer with its own connections. It connects as soon as the
 // resolver has supplied addresses.
 func (p *lbPolicy) addGroup() {
@@ -269,9 +271,7 @@ func (p *lbPolicy) publish() {
 	for _, r := range silent {
 		r.abortCalls(next)
 	}
-	if next.connectivity == connectivity.Connecting {
-		p.startHedging(silent)
-	}
+	p.startHedging(next, silent)
 }
 
 func (s *servers) add(r *replica) {
@@ -311,6 +311,8 @@ func (p *lbPolicy) waitingState() balancer.State {
 			// ignore the state that the group reports.
 		case g.state.ConnectivityState == connectivity.TransientFailure:
 			shown = g.state
+		case shown.ConnectivityState == connectivity.TransientFailure && p.groups[0].has(isUnready):
+			// This group redials an Unready server. Calls keep failing fast meanwhile.
 		default:
 			return connecting()
 		}

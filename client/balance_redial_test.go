@@ -1,8 +1,13 @@
 package client
 
 import (
+	"sync/atomic"
 	"testing"
 
+	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/test/testnet"
+	"github.com/consentd/consentd/internal/test/testwait"
+	"github.com/consentd/consentd/server"
 	"google.golang.org/grpc/balancer"
 )
 
@@ -35,4 +40,31 @@ func TestNoBackoffResetDuringShutdown(t *testing.T) {
 	if resets != 1 {
 		t.Errorf("%d resets after the shutdown, want 1", resets)
 	}
+}
+
+// TestLeavesDrainingReplicaBehindBalancer has a replica that fails its health check, but keeps its
+// connections open, as during --shutdown-delay.
+func TestLeavesDrainingReplicaBehindBalancer(t *testing.T) {
+	t.Parallel()
+	r := readOnlyFixture(t, 1)
+	var isDraining atomic.Bool
+	draining := r.serve(t, "127.0.0.1:0", func(o *server.Options) {
+		o.Ready = func() error {
+			if isDraining.Load() {
+				return consent.ErrNotReady
+			}
+			return nil
+		}
+	})
+	proxy := testnet.NewProxy(t, draining.address, 0)
+	c := dial(t, proxy.Address)
+
+	isDraining.Store(true)
+	testwait.For(t, "the failed health check", func() bool {
+		return c.servers().states.Any(isUnready)
+	})
+	proxy.SetTarget(r.servers[0].address)
+	testwait.For(t, "the other replica", func() bool {
+		return c.Allowed(t.Context(), anna, newsletter)
+	})
 }

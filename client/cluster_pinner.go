@@ -304,7 +304,7 @@ func (p *clusterPinner) reportStates() {
 		}
 
 		id.reported = state.ConnectivityState
-		if refusal != nil {
+		if refusal != nil && p.mayWarn(refusal) {
 			p.log().Warn("refused a clone, or a server of another cluster",
 				"error", apierrors.WithText(apierrors.ErrForeignServer, refusal.Error()))
 		}
@@ -345,6 +345,11 @@ func (p *clusterPinner) firstOfNode(r *replica) *replica {
 		}
 	}
 	return first
+}
+
+// mayWarn rate-limits the warning about a refused server, which every redial would repeat.
+func (p *clusterPinner) mayWarn(refusal error) bool {
+	return p.policy.client == nil || p.policy.client.warnLimiter.Allow(refusal.Error())
 }
 
 func (p *clusterPinner) log() *slog.Logger {

@@ -31,6 +31,9 @@ var (
 	// Redial once if several addresses stop responding at the same time, because a firewall may
 	// have dropped its connection state.
 	hedgeSilentList = hedging{groups: 1, delay: time.Second}
+	// Redial a server that is stale or draining, because a load balancer drops it only for new
+	// connections. This schedule repeats for as long as the outage lasts.
+	hedgeUnready = hedging{groups: 1, delay: 500 * time.Millisecond}
 )
 
 // hedgePerClient delays extra connections to an unresponsive (Silent) server by this much for each
@@ -42,14 +45,49 @@ const (
 	maxHedgeDelay  = 10 * time.Second // gRPC's keepalive times out soon after this anyway
 )
 
+// unreadyPerClient replaces hedgePerClient for hedgeUnready. It is higher because those redials
+// repeat: all clients together cause about 100 handshakes per second.
+const unreadyPerClient = 10 * time.Millisecond
+
 // startHedging starts opening extra connections in the background, if one of the hedging schedules
 // applies. The caller holds the lock.
-func (p *lbPolicy) startHedging(silent []*replica) {
+func (p *lbPolicy) startHedging(s *servers, silent []*replica) {
 	if p.isHedging || len(p.groups) > 1 {
 		return
 	}
 
 	var schedule hedging
+	switch s.connectivity {
+	case connectivity.Connecting:
+		schedule = p.connectingSchedule(silent)
+	case connectivity.TransientFailure:
+		schedule = unreadySchedule(s.replicas)
+	}
+
+	if schedule.groups > 0 {
+		p.isHedging = true
+		go p.hedge(schedule, s.connectivity)
+	}
+}
+
+// unreadySchedule returns the schedule for Unready servers that may be behind a load balancer, or
+// an empty one. In a list of replicas, a redial would only reach the same replica.
+func unreadySchedule(replicas []*replica) (schedule hedging) {
+	for _, r := range replicas {
+		isListed := slices.ContainsFunc(replicas, func(other *replica) bool {
+			return other.order == r.order && other.address != r.address
+		})
+		if isUnready(r.health.State()) && !isListed {
+			schedule.groups = hedgeUnready.groups
+			schedule.delay = max(schedule.delay, hedgeUnready.delay,
+				time.Duration(r.clients.Load())*unreadyPerClient)
+		}
+	}
+	return schedule
+}
+
+// connectingSchedule returns the schedule for slow dials and Silent servers, or an empty one.
+func (p *lbPolicy) connectingSchedule(silent []*replica) (schedule hedging) {
 	hasSilent := len(silent) > 0
 	switch isSingle := len(*p.addresses.Load()) == 1; {
 	case isSingle && hasSilent:
@@ -59,7 +97,7 @@ func (p *lbPolicy) startHedging(silent []*replica) {
 	case hasSilent:
 		schedule = hedgeSilentList
 	default:
-		return // the addresses are already being dialed in parallel
+		return hedging{} // the addresses are already being dialed in parallel
 	}
 
 	var others int64
@@ -67,17 +105,15 @@ func (p *lbPolicy) startHedging(silent []*replica) {
 		others = max(others, r.clients.Load()-1)
 	}
 	schedule.delay += min(time.Duration(others)*hedgePerClient, maxHedgeDelay)
-
-	p.isHedging = true
-	go p.hedge(schedule)
+	return schedule
 }
 
-// hedge opens extra sets of connections, with exponential backoff, until a server is routable,
-// dialing fails, or the schedule ends.
-func (p *lbPolicy) hedge(schedule hedging) {
+// hedge opens extra sets of connections, with exponential backoff, until the balancer leaves a
+// state or the schedule ends.
+func (p *lbPolicy) hedge(schedule hedging, state connectivity.State) {
 	for i := range schedule.groups {
 		delay := schedule.delay << i
-		if !p.staysConnecting(delay*3/4 + rand.N(delay/2)) {
+		if !p.staysIn(state, delay*3/4+rand.N(delay/2)) {
 			break
 		}
 		p.addGroup()
@@ -90,15 +126,14 @@ func (p *lbPolicy) hedge(schedule hedging) {
 	p.publish()
 }
 
-// staysConnecting waits up to d, and reports whether the balancer stayed in the Connecting state
-// throughout.
-func (p *lbPolicy) staysConnecting(d time.Duration) bool {
+// staysIn waits up to d, and reports whether the balancer stayed in a state throughout.
+func (p *lbPolicy) staysIn(state connectivity.State, d time.Duration) bool {
 	elapsed := time.NewTimer(d)
 	defer elapsed.Stop()
 
 	for {
 		s := p.servers.Load()
-		if s.connectivity != connectivity.Connecting {
+		if s.connectivity != state {
 			return false
 		}
 

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"net"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -21,7 +22,7 @@ type Proxy struct {
 	// Address is the proxy's loopback listen address.
 	Address string
 
-	target      string
+	target      atomic.Pointer[string]
 	roundTrip   atomic.Int64
 	connections atomic.Int64
 	goroutines  sync.WaitGroup
@@ -39,8 +40,9 @@ func NewProxy(tb testing.TB, target string, roundTrip time.Duration) *Proxy {
 		tb.Fatal(err)
 	}
 
-	p := &Proxy{Address: listener.Addr().String(), target: target, thawed: make(chan struct{})}
+	p := &Proxy{Address: listener.Addr().String(), thawed: make(chan struct{})}
 	close(p.thawed)
+	p.SetTarget(target)
 	p.SetRoundTrip(roundTrip)
 
 	ctx, cancel := context.WithCancel(context.Background())
@@ -52,6 +54,10 @@ func NewProxy(tb testing.TB, target string, roundTrip time.Duration) *Proxy {
 	})
 	return p
 }
+
+// SetTarget sends new connections to another address, as a load balancer does. Open connections
+// keep their target.
+func (p *Proxy) SetTarget(address string) { p.target.Store(&address) }
 
 // SetRoundTrip changes the delay of the bytes that arrive from now on.
 func (p *Proxy) SetRoundTrip(d time.Duration) { p.roundTrip.Store(int64(d)) }
@@ -83,7 +89,7 @@ func (p *Proxy) accept(ctx context.Context, listener net.Listener) {
 // serve forwards both directions of a connection until one of them ends.
 func (p *Proxy) serve(ctx context.Context, client net.Conn) {
 	defer client.Close()
-	server, err := new(net.Dialer).DialContext(ctx, "tcp", p.target)
+	server, err := Dial(ctx, *p.target.Load())
 	if err != nil {
 		return
 	}
@@ -100,6 +106,14 @@ func (p *Proxy) serve(ctx context.Context, client net.Conn) {
 		})
 	}
 	<-ctx.Done()
+}
+
+// Dial connects to host:port or unix://path.
+func Dial(ctx context.Context, address string) (net.Conn, error) {
+	if path, isSocket := strings.CutPrefix(address, "unix://"); isSocket {
+		return new(net.Dialer).DialContext(ctx, "unix", path)
+	}
+	return new(net.Dialer).DialContext(ctx, "tcp", address)
 }
 
 // chunk is the result of one read.
