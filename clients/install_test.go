@@ -10,6 +10,8 @@ import (
 	"path/filepath"
 	"slices"
 	"testing"
+
+	"github.com/consentd/consentd/client/consenttest"
 )
 
 // runners are the commands that run the cases, in the folder of a project.
@@ -80,6 +82,11 @@ func (r runner) run(t *testing.T, plain, secured *httptest.Server) map[string]st
 	return results
 }
 
+// timedPolicy makes answers have their optional fields.
+const timedPolicy = `purposes:
+  news: {bases: [consent], expires_after: 365d, ask_again_after: 90d}
+  ads: {bases: [consent]}`
+
 // TestJavaScript runs the tests that other languages don't have.
 func TestJavaScript(t *testing.T) {
 	t.Parallel()
@@ -95,6 +102,7 @@ func TestJavaScript(t *testing.T) {
 	}
 	command := exec.CommandContext(t.Context(), node, "--test",
 		"javascript/consentd.test.js", "javascript/stream.test.js")
+	command.Env = append(os.Environ(), "CONSENTD_URL="+consenttest.Start(t, timedPolicy).URL)
 	if out, err := command.CombinedOutput(); err != nil {
 		t.Errorf("%v\n%s", err, out)
 	}

@@ -11,6 +11,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+
+	"github.com/consentd/consentd/client/consenttest"
 )
 
 // TestPython runs the tests of the Python package in Python's development mode, which warns of
@@ -18,6 +20,23 @@ import (
 func TestPython(t *testing.T) {
 	t.Parallel()
 	runPython(t, "-m", "unittest", "consentd_test.py", "stream_test.py", "tables_test.py")
+}
+
+// TestPythonMemoizesRealResponses fails if a new field makes equal answers differ. Decoding each
+// response would slow down every check.
+func TestPythonMemoizesRealResponses(t *testing.T) {
+	t.Parallel()
+	runPython(t, "-c", `
+import sys
+from consentd import Consentd, _replies
+
+with Consentd(sys.argv[1], timeout=60) as client:
+    for subject in "anna", "ben", "cara":
+        client.record(subject, "refused", "news")
+        client.check(subject, "news")
+decoded = _replies._decode_check.cache_info().misses
+assert decoded == 1, f"decoded {decoded} responses, want 1"
+`, consenttest.Start(t, timedPolicy).URL)
 }
 
 func runPython(t *testing.T, args ...string) {

@@ -3,6 +3,8 @@
 
 const mayPass = Symbol('a retry may succeed');
 const isOutage = Symbol('the request was retried until its time or its attempts ran out');
+const isUnavailable = Symbol('the server sent the gRPC code UNAVAILABLE');
+const isOtherCluster = Symbol("the sidecar's replicas have become another cluster");
 
 /** There is no answer, or an event may not be recorded. */
 class ConsentdError extends Error {
@@ -80,8 +82,24 @@ function errorOf({ status, text }) {
 
 function statusError({ code, message, details }) {
   const error = new ConsentdError(message, details.find(({ reason }) => reason)?.reason);
-  // RESOURCE_EXHAUSTED and UNAVAILABLE
-  return Object.defineProperty(error, mayPass, { value: code === 8 || code === 14 });
+  return Object.defineProperties(error, {
+    [mayPass]: { value: code === 8 || code === 14 }, // RESOURCE_EXHAUSTED and UNAVAILABLE
+    [isUnavailable]: { value: code === 14 },
+    [isOtherCluster]: { value: details.some(({ metadata }) => metadata?.other_cluster) },
+  });
+}
+
+/**
+ * Throws if a response has outlived the staleness bound, such as during a pause of this process.
+ * Older servers send no bound.
+ * @param {{age?: string, staleness_bound_ms?: number}} response
+ * @param {number} sent the time of the request, by performance.now
+ */
+function requireFresh({ age, staleness_bound_ms: bound }, sent) {
+  if (!bound || 1000 * Number.parseFloat(age ?? '0s') + performance.now() - sent < bound) return;
+
+  const message = `the answer arrived after the staleness bound of ${bound} ms`;
+  throw Object.defineProperty(new ConsentdError(message, 'STALE'), mayPass, { value: true });
 }
 
 function resultOf({ answer, status }) {
@@ -131,6 +149,6 @@ function countResult(counts, { permission, own, reason }) {
 }
 
 module.exports = {
-  ConsentdError, countResult, errorOf, isOutage, mayPass, obligationsOf, parse, readComparisons,
-  readReply, resultOf, statusError,
+  ConsentdError, countResult, errorOf, isOtherCluster, isOutage, isUnavailable, mayPass,
+  obligationsOf, parse, readComparisons, readReply, requireFresh, resultOf, statusError,
 };

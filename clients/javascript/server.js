@@ -9,6 +9,7 @@ const { CheckMux } = require('./stream.js');
 
 const maxSockets = 256;
 const firstSockets = 8;
+const reconnectInterval = 500; // milliseconds, while a server is unavailable
 
 // Limits concurrent checks. Opening a connection takes more CPU time than a check, so a burst that
 // opened one per check would time out before reading any response. The limit grows quickly while
@@ -53,6 +54,9 @@ class Throttle {
 
 // The address of a server, with its token and connections.
 class Server {
+  isUnavailable = false; // a response on the current connections has said so
+
+  #reconnectAt = 0;
   #url;
   #tokenFile;
   #ca;
@@ -114,8 +118,19 @@ class Server {
     this.#agents = undefined;
   }
 
+  // Abandons the connections to an unavailable server, because a load balancer drops it only for
+  // new ones. The rate is limited, because all servers may be unavailable.
+  #reconnectIfDue() {
+    if (performance.now() < this.#reconnectAt) return;
+
+    this.#reconnectAt = performance.now() + reconnectInterval;
+    this.isUnavailable = false;
+    this.close();
+  }
+
   // Returns the response, or throws after the timeout.
   exchange(path, body, milliseconds, isWrite, signal) {
+    if (this.isUnavailable) this.#reconnectIfDue();
     if (path === '/v1/check') return this.#checks.check(body, milliseconds, signal);
     return this.#request(path, body, milliseconds, isWrite, signal);
   }
@@ -147,7 +162,7 @@ class Server {
   // Sends a single HTTP request, and returns the response or throws after the timeout.
   async #request(path, body, milliseconds, isWrite, signal) {
     this.#renewAgents();
-    const agent = this.#agents[isWrite ? 'writes' : 'questions'];
+    const kind = isWrite ? 'writes' : 'questions';
     const deadline = performance.now() + milliseconds;
     const requests = [];
     const timers = [];
@@ -163,10 +178,10 @@ class Server {
         start = () => {
           const left = deadline - performance.now();
           if (left <= 0) end(); // timed out while queued
-          else this.#send(agent, path, body, left, { requests, timers }).then(resolve, reject);
+          else this.#send(kind, path, body, left, { requests, timers }).then(resolve, reject);
         };
         if (isWrite) start();
-        else this.#throttle.enter(start, agent);
+        else this.#throttle.enter(start, this.#agents.questions);
       });
     } finally {
       timers.forEach(clearTimeout);
@@ -178,7 +193,9 @@ class Server {
 
   // Sends a hedged request, and returns the first response. The caller cleans up the requests and
   // timers.
-  async #send(agent, path, body, milliseconds, { requests, timers }) {
+  async #send(kind, path, body, milliseconds, { requests, timers }) {
+    if (!this.#agents) this.#renewAgents(); // they were closed while the request was queued
+    const agent = this.#agents[kind];
     const headers = {
       ...this.#headers(), 'Content-Length': Buffer.byteLength(body),
       'Grpc-Timeout': `${Math.ceil(milliseconds)}m`,
@@ -222,13 +239,14 @@ function abandon(request) {
 }
 
 async function readResponse(request) {
+  const sentAt = performance.now();
   request.on('error', () => {}); // the awaits below throw the error
   const [response] = await once(request, 'response');
   const parts = [];
   for await (const part of response) parts.push(part); // fails if the reply is cut off
   if (request.socket) request.socket.usedAt = performance.now();
   const { statusCode: status, headers: { 'retry-after': retryAfter } } = response;
-  return { status, retryAfter, text: Buffer.concat(parts).toString() };
+  return { status, retryAfter, sentAt, text: Buffer.concat(parts).toString() };
 }
 
 /**

@@ -9,6 +9,7 @@ const maxLineLength = 16 << 20;
  * @typedef {object} Response
  * @property {number} status the HTTP status
  * @property {string} [retryAfter] in seconds
+ * @property {number} [sentAt] the time of the request, by performance.now
  * @property {string} [text]
  * @property {object} [message] the parsed body, instead of text
  *
@@ -37,10 +38,27 @@ const usualResult = new RegExp(
   `{"permission":"(${plain})","answer":{"allowed":(true|false),"decision":"(\\w+)",` +
   `"reason":"(\\w+)","basis":"\\w+","obligations":(${list('"\\w+"')}),` +
   `(?:"next_change":"${plain}",)?(?:"cache_for":"${plain}",)?"allowed_vendors":${list(integer)},` +
-  `(?:"may_ask_from":"${plain}",)?"ignored_signals":(${list('"\\w+"')})}}(?:,(?={)|(?=]))`, 'y');
+  `(?:"may_ask_from":"${plain}",)?"ignored_signals":(${list('"\\w+"')})`, 'y');
 const usualEnd = new RegExp(
-  `],"revision":"(${plain})","policy_version":"\\d+","age":"${plain}",` +
-  `(?:"considered":({[^{}]*}),)?"staleness_bound_ms":${integer}},"also":\\[`, 'y');
+  `],"revision":"(${plain})","policy_version":"\\d+","age":"(${plain})",` +
+  `(?:"considered":({[^{}]*}),)?"staleness_bound_ms":(${integer})`, 'y');
+
+// A newer server may append fields to a message: scalars, messages of scalars, and lists of both.
+// This is a separate pattern, because its copies in the others would take 50 ms to compile.
+const anyString = String.raw`"(?:[^"\\\x00-\x1f]|\\["\\/bfnrt]|\\u[\da-fA-F]{4})*"`;
+const scalar = String.raw`(?:${anyString}|${flag}|-?(?:0|[1-9]\d*)(?:\.\d+)?(?:[eE][+-]?\d+)?)`;
+/** @param {string} element It appears once in the result, which keeps nested patterns short. */
+const elements = (element) => String.raw`(?:${element}(?:,(?![\]}])|(?=[\]}])))*`;
+/** @param {string} value */
+const oneOrList = (value) => String.raw`(?:${value}|\[${elements(value)}\])`;
+const flatMessage = `{${elements(`"[\\w/.-]*":${oneOrList(scalar)}`)}}`;
+const newField = new RegExp(`,"(\\w+)":${oneOrList(`(?:${scalar}|${flatMessage})`)}`, 'y');
+
+// The fields that the client reads in each message. They must never be skipped.
+const answerFields = ['allowed', 'decision', 'reason', 'obligations', 'ignored_signals'];
+const resultFields = ['permission', 'answer', 'status'];
+const checkFields = ['results', 'revision', 'age', 'considered', 'staleness_bound_ms'];
+const envelopeFields = ['correlation_id', 'check', 'status', 'also'];
 
 /**
  * Returns whether the server can decode a check. Any other check would end the stream.
@@ -96,12 +114,14 @@ class UsualLine {
 
     // The first answer has the others in its field "also".
     const answers = [first];
-    while (!this.#skip(']}}')) {
+    while (!this.#skip(']')) {
       const next = (answers.length === 1 || this.#skip(',')) && this.#answer();
-      if (!next || !this.#skip(']}')) return undefined;
+      if (!next || !this.#skip(']') || !this.#skipRest(envelopeFields)) return undefined;
       answers.push(next);
     }
-    return this.#at === this.#line.length ? answers : undefined;
+
+    const isComplete = this.#skipRest(envelopeFields) && this.#skip('}');
+    return isComplete && this.#at === this.#line.length ? answers : undefined;
   }
 
   /** @returns {StreamAnswer | undefined} */
@@ -110,22 +130,39 @@ class UsualLine {
     if (!start) return undefined;
 
     const results = [];
-    while (this.#line[this.#at] === '{') {
+    do {
       const found = this.#match(usualResult);
-      if (!found) return undefined;
+      const isComplete = found && this.#skipRest(answerFields) && this.#skipRest(resultFields);
+      if (!isComplete) return undefined;
 
       const answer = {
         allowed: found[2] === 'true', decision: found[3], reason: found[4],
         obligations: parseList(found[5]), ignored_signals: parseList(found[6]),
       };
       results.push({ permission: found[1], answer });
-    }
+    } while (this.#skip(','));
 
     const end = this.#match(usualEnd);
-    if (!end) return undefined;
+    if (!end || !this.#skipRest(checkFields) || !this.#skip(',"also":[')) return undefined;
 
-    const message = { results, revision: end[1], considered: end[2] && parse(end[2]) };
-    return { id: Number(start[1]), response: { status: 200, message } };
+    const message = {
+      results, revision: end[1], age: end[2], considered: end[3] && parse(end[3]),
+      staleness_bound_ms: Number(end[4]),
+    };
+    return { id: Number(start[1]), response: { status: 200, sentAt: 0, message } };
+  }
+
+  /**
+   * Skips the unknown fields at the end of a message, and its closing brace.
+   * @param {string[]} known
+   */
+  #skipRest(known) {
+    while (this.#line[this.#at] !== '}') {
+      const field = this.#match(newField);
+      if (!field || known.includes(field[1])) return false;
+    }
+    this.#at += 1;
+    return true;
   }
 
   /** @param {string} text */
@@ -166,4 +203,4 @@ function responseOf({ check, status }) {
   };
 }
 
-module.exports = { LineDecoder, isDecodable, parseAnswers };
+module.exports = { LineDecoder, UsualLine, isDecodable, parseAnswers };

@@ -14,6 +14,7 @@ const maxRequestLength = 16_000; // per check and per line, to stay under 64 KiB
 
 // These times are in milliseconds.
 const openTimeout = 5000;
+const echoSlack = 25; // what an echo may take, on top of two single requests
 const lifetime = 60_000; // a load balancer chooses a server only for a new stream
 const firstBackoff = 1000;
 const maxBackoff = 60_000;
@@ -72,6 +73,8 @@ class Stream {
   #owner;
   #request;
   #timer;
+  #echoBy = Infinity;
+  #lifetime = lifetime;
   #isProven = false;
   #isRetired = false;
   #isClosed = false;
@@ -85,11 +88,12 @@ class Stream {
 
   /**
    * Opens a stream with a ping, which is a blank line. Its echo proves that no proxy buffers the
-   * stream. An older server sends none.
+   * stream, or delays it as HAProxy does by default. An older server sends none.
    * @param {Endpoint} endpoint
    * @param {CheckMux} owner
+   * @param {number} echoLimit in milliseconds, from the end of the handshake
    */
-  constructor(endpoint, owner) {
+  constructor(endpoint, owner, echoLimit) {
     this.#owner = owner;
     this.credentials = endpoint.credentialsVersion();
     this.#request = endpoint.openStream();
@@ -100,7 +104,7 @@ class Stream {
       .on('response', (response) => this.#listen(response))
       .on('error', () => this.#close())
       .on('close', () => this.#close())
-      .write('\n');
+      .write('\n', () => { this.#echoBy = performance.now() + echoLimit; });
   }
 
   /** The number of further checks that may be sent. */
@@ -148,6 +152,9 @@ class Stream {
       return;
     }
 
+    const maxAge = 1000 * Number(response.headers['consentd-max-age']);
+    if (maxAge < lifetime) this.#lifetime = maxAge;
+
     const decoder = new LineDecoder();
     response.setEncoding('utf8').on('close', () => this.#close()).on('data', (part) => {
       this.heardAt = performance.now();
@@ -164,10 +171,14 @@ class Stream {
 
   #onEcho() {
     if (this.#isClosed || this.#isProven) return;
+    if (performance.now() > this.#echoBy) {
+      this.#close();
+      return;
+    }
 
     this.#isProven = true;
     clearTimeout(this.#timer);
-    this.#timer = setTimeout(() => this.#owner.replace(this), lifetime).unref();
+    this.#timer = setTimeout(() => this.#owner.replace(this), this.#lifetime).unref();
     this.#owner.onProven(this);
   }
 
@@ -182,6 +193,7 @@ class Stream {
     this.#slots[slot] = undefined;
     this.#freeSlots.push(slot);
     this.hasAnswered = true;
+    response.sentAt = check.sentAt;
     this.#owner.onResponse(check, response);
   }
 
@@ -209,6 +221,8 @@ class CheckMux {
   #checksSinceAttempt = 0;
   #backoff = 0;
   #retryAt = 0;
+  #fastestRequest = Infinity; // in milliseconds, since the last attempt
+  #echoLimit = echoSlack;
 
   /** @type {Check[]} The checks that aren't sent yet. */
   #queue = [];
@@ -314,7 +328,10 @@ class CheckMux {
    */
   async #checkAndOpen(body, milliseconds, signal) {
     const response = await this.#endpoint.checkOnce(body, milliseconds, signal);
-    if (response.status === 200 && !this.#current) this.#tryOpen();
+    if (response.status === 200 && !this.#current) {
+      this.#fastestRequest = Math.min(this.#fastestRequest, performance.now() - response.sentAt);
+      this.#tryOpen();
+    }
     return response;
   }
 
@@ -322,9 +339,13 @@ class CheckMux {
     const isBusy = this.#checksSinceAttempt >= checksPerAttempt;
     if (this.#opening || !isBusy || performance.now() < this.#retryAt) return;
 
+    // A stream's successor keeps the limit, because there were no single requests.
+    if (this.#fastestRequest < Infinity) this.#echoLimit = 2 * this.#fastestRequest + echoSlack;
+    this.#fastestRequest = Infinity;
     this.#checksSinceAttempt = 0;
+
     try {
-      this.#opening = new Stream(this.#endpoint, this);
+      this.#opening = new Stream(this.#endpoint, this, this.#echoLimit);
       this.#streams.add(this.#opening);
     } catch { // single requests report an unreadable token file
       this.#backOff();

@@ -13,7 +13,10 @@ const { test } = require('node:test');
 const { promisify } = require('node:util');
 const { Consentd } = require('./consentd.js');
 const { parse, resultOf } = require('./replies.js');
-const { LineDecoder, parseAnswers } = require('./stream-lines.js');
+const { LineDecoder, UsualLine, parseAnswers } = require('./stream-lines.js');
+
+// The clock stands still, so that a busy machine doesn't make a stream look slow.
+performance.now = () => 0;
 
 /**
  * Returns a generator of integers below a limit.
@@ -157,10 +160,52 @@ test('a line has a size limit', () => {
   assert.throws(() => { for (let i = 0; i < 17; i += 1) decoder.push(part); }, /too long/);
 });
 
+// Returns everything that the client reads in a CheckResponse.
+function summary(id, { results, revision, considered, age, staleness_bound_ms: bound }) {
+  const answers = results.map((result) => [result.permission, resultOf(result)]);
+  return { id: Number(id), revision, considered, age, bound, answers };
+}
+
+const newFields = {
+  text: 'a"}ü\n', ratio: -1.5e-9, flag: true, names: ['x', 'y'], empty: {},
+  messages: [{ ids: [1, 2], allowed: false }, { at: '2030-01-01T00:00:00Z' }],
+};
+
+const serverUrl = process.env.CONSENTD_URL; // from TestJavaScript
+test("a real server's line takes the fast path, also with new fields", {
+  skip: !serverUrl && 'CONSENTD_URL is not set',
+}, async () => {
+  const consentd = new Consentd(serverUrl, { writeTimeout: 60_000 });
+  const evidence = { method: 'web_form', source: 'shop', reference: 'forms/1' };
+  await consentd.record('anna', 'granted', 'news', { evidence });
+  await consentd.withdraw('ben', 'news');
+
+  const [first, ...also] = [
+    { subject: 'anna' }, { subject: 'ben' },
+    { subject: 'cara', also_known_as: ['cookie-1'], signals: { gpc: true } },
+  ].map((check, i) => ({ correlation_id: i, check: { ...check, permissions: ['news', 'ads'] } }));
+  const response = await fetch(`${serverUrl}/v1/checks:stream`, {
+    method: 'POST', headers: { 'Content-Type': 'application/json' },
+    body: JSON.stringify({ ...first, also }),
+  });
+  const [line] = (await response.text()).split('\n');
+  assert.match(line, /next_change.*may_ask_from.*considered/);
+
+  const { result } = JSON.parse(line);
+  const answers = [result, ...result.also];
+  const want = answers.map((answer) => summary(answer.correlation_id, answer.check));
+  for (const answer of answers) {
+    const results = answer.check.results.flatMap((one) => [one, one.answer]);
+    for (const message of [answer, answer.check, ...results]) Object.assign(message, newFields);
+  }
+
+  for (const text of [line, JSON.stringify({ result })]) {
+    const got = new UsualLine(text).answers();
+    assert.deepEqual(got?.map(({ id, response: { message } }) => summary(id, message)), want, text);
+  }
+});
+
 test('a mutated line has the answers that JSON has, or none', () => {
-  const summary = (id, { results, revision, considered }) => (
-    { id: Number(id), revision, considered, results: results.map((result) => (
-      [result.permission, resultOf(result)])) });
   const outcome = (read) => {
     try {
       return read();
@@ -171,7 +216,8 @@ test('a mutated line has the answers that JSON has, or none', () => {
 
   const line = lineOf(['yes', 'no', 'yes'].map((subject, i) => (
     { correlation_id: `${i}`, check: decide({ subject, permissions: ['a', 'b'].slice(i % 2) }) })))
-    .replace('"staleness', '"considered":{"gpc":true},$&');
+    .replace('"staleness', '"considered":{"gpc":true},$&')
+    .replace('2000}', `2000,${JSON.stringify(newFields).slice(1)}`);
   const random = seeded(2);
   for (let i = 0; i < 1500; i += 1) {
     const [at, from] = [random(line.length + 1), random(line.length)];
@@ -188,6 +234,8 @@ test('a mutated line has the answers that JSON has, or none', () => {
 
   for (const repeated of ['"allowed":false,', '"allowed" :false,', '"\\u0061llowed":false,']) {
     assert.throws(() => parseAnswers(line.replace('"allowed"', `${repeated}$&`)), /twice/);
+    const appended = line.replace('"ignored_signals":[]', `$&,${repeated}"new":1`);
+    assert.throws(() => parseAnswers(appended), /twice/);
   }
 });
 
@@ -331,7 +379,8 @@ test('close lets pending checks finish', async (t) => {
 
 test('only a pending check keeps the process alive', async (t) => {
   const mock = await MockServer.start(t);
-  const script = `const { Consentd } = require('./consentd.js');
+  const script = `performance.now = () => 0;
+    const { Consentd } = require('./consentd.js');
     const consentd = new Consentd('${mock.url}', { timeout: 600_000 });
     (async () => {
       for (let i = 0; i < 300; i += 1) await consentd.allowed('yes', 'news');

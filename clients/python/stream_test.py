@@ -9,6 +9,7 @@ import os
 import pickle
 import random
 import signal
+import socket
 import tempfile
 import threading
 import unittest
@@ -25,6 +26,8 @@ from consentd._client import Reply
 HEAD = b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n"
 END = {"status": {"code": 14, "message": "shutting down", "details": []}}
 OVERLOADED = {"code": 8, "message": "busy", "details": [{"reason": "OVERLOADED"}]}
+
+_stream.ECHO_SLACK = 60  # so that a busy machine doesn't make a stream look slow
 
 
 def compact(message: object) -> bytes:
@@ -149,8 +152,8 @@ class MockServer(ThreadingHTTPServer):
 
     request_queue_size = 128
 
-    def __init__(self) -> None:
-        super().__init__(("127.0.0.1", 0), Handler)
+    def __init__(self, address: tuple[str, int]) -> None:
+        super().__init__(address, Handler)
         self.url = f"http://127.0.0.1:{self.server_port}"
         self.is_buffering = False
         self.streams = 0
@@ -233,8 +236,8 @@ class ClientTests(unittest.IsolatedAsyncioTestCase):
         asyncio.get_running_loop().set_debug(False)  # it takes most of the time
         self.server = self.start_server()
 
-    def start_server(self) -> MockServer:
-        server = MockServer()
+    def start_server(self, address: tuple[str, int] = ("127.0.0.1", 0)) -> MockServer:
+        server = MockServer(address)
         threading.Thread(target=server.serve_forever, args=[0.01]).start()
         self.addCleanup(server.server_close)
         self.addCleanup(server.shutdown)
@@ -412,6 +415,27 @@ class TestAsyncio(ClientTests):
             await self.open_stream()
             while self.server.streams < 3:
                 self.assertEqual(await self.check(f"page-{len(self.server.checks)}"), ["stream"])
+
+    async def test_successor_follows_dns(self) -> None:
+        moved = self.start_server(("127.0.0.2", self.server.server_port))
+        self.connect()
+        with mock.patch("consentd._aio_stream._RENEWAL", 0):
+            await self.open_stream()
+            self.client._servers[0].host = "127.0.0.2"
+            while not moved.checks and self.server.streams < 5:
+                await self.check("anna")
+        self.assertEqual(moved.transports("anna"), ["stream"])
+
+    async def test_no_signal_before_the_loop_notices_a_closed_socket(self) -> None:
+        handler = mock.Mock()
+        self.addCleanup(signal.signal, signal.SIGPIPE, signal.signal(signal.SIGPIPE, handler))
+        self.connect()
+        await self.open_stream()
+
+        [pool] = self.client._pools.values()
+        pool.streams._current._transport.get_extra_info("socket").shutdown(socket.SHUT_WR)
+        self.assertEqual(await self.check("anna"), ["single"])
+        handler.assert_not_called()
 
 
 del ClientTests  # only its subclasses run

@@ -27,6 +27,7 @@ final class Consentd implements ExtendedClient
     private readonly array $servers;
     private int $working = 0; // the server that is asked until $firstAgain
     private float $firstAgain = 0;
+    private int $usable = PHP_INT_MAX; // the servers after these belong to another cluster
     private readonly ?\Closure $onError;
     private readonly float $writeTimeout;
     private string $revision = ''; // session token: the minimum revision for reads
@@ -215,7 +216,9 @@ final class Consentd implements ExtendedClient
         $messages = fn (array $common) => [
             ['segment' => $segment + $common], ['subjects' => ['ids' => $ids]],
         ];
-        $read = fn (string $text) => Reply::allowedOf($text, $ids);
+        $isJob = $rounds === PHP_INT_MAX;
+        $read = fn (string $text, float $sent) => Reply::allowedOf(
+            $text, $ids, $isJob ? null : $sent);
         return $this->ask('/v1/segments', $messages, $read, $timeout, $rounds, $fullyConsistent);
     }
 
@@ -500,7 +503,8 @@ final class Consentd implements ExtendedClient
             'tc_string' => ($signals['tc_string'] ?? '') !== '',
             'gpp' => ($signals['gpp'] ?? '') !== '', 'gpc' => $signals['gpc'] ?? false,
         ];
-        $read = fn (string $text) => Reply::answers($text, $permissions, $expected);
+        $read = fn (string $text, float $sent) => Reply::answers(
+            $text, $permissions, $expected, $sent);
         try {
             $question = ['subject' => Ids::subjectOf($subject), 'permissions' => $permissions];
             return $this->ask('/v1/check', fn (array $common) => [$question + $known + $common],
@@ -598,6 +602,10 @@ final class Consentd implements ExtendedClient
             $retryAfter = INF;
             for ($i = 0; $i < $count; $i++) {
                 $server = ($first + $i) % $count;
+                if ($server >= $this->usable) {
+                    continue;
+                }
+
                 $began = self::now();
                 // Reserve half of the time for another attempt, in case this one hangs.
                 $part = $count > 1 || $rounds === PHP_INT_MAX ? 2 : 1;
@@ -605,7 +613,8 @@ final class Consentd implements ExtendedClient
                     $path, $body, ($deadline - $began) / $part);
                 if ($status === 200) {
                     try {
-                        $result = Reply::read($text, $read);
+                        $result = Reply::read($text, fn () => $read($text, $began));
+                        $this->usable = PHP_INT_MAX;
                         $this->working = $server;
                         return $result;
                     } catch (ConsentdError $error) {
@@ -615,6 +624,13 @@ final class Consentd implements ExtendedClient
                     }
                 } else {
                     $error = $status ? Reply::error($status, $text) : new ConsentdError($text);
+                }
+
+                if ($error->isUnavailable) {
+                    $this->servers[$server]->noteUnavailable();
+                }
+                if ($error->isOtherCluster) {
+                    $this->usable = $server + 1;
                 }
 
                 // Authentication errors fail over too, because fallbacks have separate tokens.

@@ -10,6 +10,12 @@ class ConsentdError extends \RuntimeException
     /** @internal the request was retried until its time or its attempts ran out */
     public bool $isOutage = false;
 
+    /** @internal the server sent the gRPC code UNAVAILABLE */
+    public bool $isUnavailable = false;
+
+    /** @internal the sidecar's replicas have become another cluster */
+    public bool $isOtherCluster = false;
+
     /**
      * @param string $reason one of docs/errors.md, or empty if consentd gave none
      * @param int $code the gRPC code, or zero

@@ -11,6 +11,8 @@ namespace Consentd;
  */
 final class Reply
 {
+    private const UNAVAILABLE = 14; // a gRPC code
+
     /** Decodes a response with $read, and converts its failures to ConsentdError. */
     public static function read(string $text, \Closure $read): mixed
     {
@@ -58,8 +60,9 @@ final class Reply
     }
 
     /** @return array{list<array{bool, Answer}>, string} the results, and their revision */
-    public static function answers(string $text, array $permissions, array $expected): array
-    {
+    public static function answers(
+        string $text, array $permissions, array $expected, float $sent,
+    ): array {
         $reply = self::parse($text);
         foreach ($expected as $name => $value) {
             if (($reply['considered'][$name] ?? 0) != $value) {
@@ -73,7 +76,23 @@ final class Reply
         if (preg_match('/"ignored_signals"\s*:\s*\{/', $text)) {
             throw new \UnexpectedValueException("ignored_signals isn't a list of strings");
         }
+        self::requireFresh($reply, $sent);
         return [array_map(self::answer(...), $reply['results']), $reply['revision'] ?? ''];
+    }
+
+    /**
+     * Throws if a response has outlived the staleness bound. Older servers send no bound.
+     *
+     * @param float $sent the monotonic time of the request, in seconds
+     */
+    private static function requireFresh(array $reply, float $sent): void
+    {
+        $bound = $reply['staleness_bound_ms'] ?? 0;
+        $age = (float) ($reply['age'] ?? 0) + hrtime(true) / 1e9 - $sent;
+        if ($bound > 0 && 1000 * $age >= $bound) {
+            $message = "the answer arrived after the staleness bound of $bound ms";
+            throw new ConsentdError($message, 'STALE', self::UNAVAILABLE);
+        }
     }
 
     /** @return array{bool, Answer} */
@@ -131,9 +150,10 @@ final class Reply
      * Returns the allowed subjects by their index with the seconds until they expire, and the
      * revision.
      *
+     * @param ?float $sent as in requireFresh, or null if the caller rechecks expired answers
      * @return array{array{array<int, string>, float}, string}
      */
-    public static function allowedOf(string $text, array $subjects): array
+    public static function allowedOf(string $text, array $subjects, ?float $sent): array
     {
         $lines = array_map(self::parse(...), explode("\n", trim($text)));
         $status = array_pop($lines)['status'];
@@ -148,6 +168,9 @@ final class Reply
         $allowed = [];
         foreach ($result['allowed'] as $index) {
             $allowed[$index] = $subjects[$index];
+        }
+        if ($sent !== null) {
+            self::requireFresh($result, $sent);
         }
         return [[$allowed, (float) ($result['cache_for'] ?? 0)], $result['revision'] ?? ''];
     }
@@ -166,6 +189,11 @@ final class Reply
     private static function status(array $status): ConsentdError
     {
         $reason = array_column($status['details'], 'reason')[0] ?? '';
-        return new ConsentdError($status['message'], $reason, $status['code'] ?? 0);
+        $metadata = array_column($status['details'], 'metadata');
+
+        $error = new ConsentdError($status['message'], $reason, $status['code'] ?? 0);
+        $error->isUnavailable = $error->getCode() === self::UNAVAILABLE;
+        $error->isOtherCluster = array_column($metadata, 'other_cluster') !== [];
+        return $error;
     }
 }

@@ -12,6 +12,10 @@ namespace Consentd;
 final class Server
 {
     private const RETRY_AFTER = 0x600039; // CURLINFO_RETRY_AFTER, which PHP 8.1 doesn't name
+    private const RECONNECT_INTERVAL = 0.5; // seconds, while the server is unavailable
+
+    private bool $isUnavailable = false; // a response on the current connections has said so
+    private float $reconnectAt = 0;
 
     /**
      * @var array<int, array{string, \CurlMultiHandle}> the CA file's version and the connections,
@@ -60,11 +64,13 @@ final class Server
             CURLOPT_HTTPHEADER => $headers, CURLOPT_RETURNTRANSFER => true, CURLOPT_PROXY => '',
             CURLOPT_TIMEOUT_MS => $left, CURLOPT_NOSIGNAL => true,
             CURLOPT_DNS_SHUFFLE_ADDRESSES => true, // the first address may be down
+            CURLOPT_DNS_CACHE_TIMEOUT => 5, // seconds
         ] + ($this->ca === null ? [] : [CURLOPT_CAINFO => $this->ca])
             + ($this->socket === '' ? [] : [CURLOPT_UNIX_SOCKET_PATH => $this->socket]);
         if (defined('CURLOPT_QUICK_EXIT')) { // from PHP 8.3 on
             $options[CURLOPT_QUICK_EXIT] = true; // don't wait for DNS after the timeout
         }
+        $this->reconnectIfDue();
         [$curl, $fault] = self::first($this->connections(), $options, $left / 2000);
         if ($fault !== CURLE_OK) {
             $isLate = $fault === CURLE_OPERATION_TIMEDOUT;
@@ -81,6 +87,26 @@ final class Server
     public function close(): void
     {
         unset($this->connections[getmypid()]);
+    }
+
+    /** Makes a later request reconnect. */
+    public function noteUnavailable(): void
+    {
+        $this->isUnavailable = true;
+    }
+
+    /**
+     * Abandons the connections to an unavailable server, because a load balancer drops it only for
+     * new ones. The rate is limited, because all servers may be unavailable.
+     */
+    private function reconnectIfDue(): void
+    {
+        $now = hrtime(true) / 1e9;
+        if ($this->isUnavailable && $now >= $this->reconnectAt) {
+            $this->reconnectAt = $now + self::RECONNECT_INTERVAL;
+            $this->isUnavailable = false;
+            $this->close();
+        }
     }
 
     /** Returns the connection pool, and replaces it if the CA file has changed. */

@@ -12,12 +12,13 @@ from typing import Any
 
 from . import _stream
 from ._client import Reply, Server
+from ._sigpipe import write_quietly
 
 # Further checks use single requests, because the server lets only 1,024 checks of a stream wait.
 # The limit also bounds the unsent bytes: a check stays pending until it is answered.
 _MAX_PENDING = 512
 
-_RENEWAL = _stream.LIFETIME - 10  # the age in seconds at which a stream gets a successor
+_RENEWAL = 0.8  # the share of its lifetime after which a stream gets a successor
 
 # The response to a check, or None if the stream has ended. For a late check, it is a second future
 # that gets the response.
@@ -52,9 +53,13 @@ class Streams:
             return
 
         self._streams = [stream for stream in self._streams if not stream.closed.done()]
+        if reply.status == 200 and reply.sent:
+            self._backoff.note_request(time.monotonic() - reply.sent)
+
         is_opening = self._streams and self._streams[-1].is_opening
         if not is_opening and reply.status == 200 and self._backoff.is_due():
-            self._streams.append(_Stream(self._server, self._timeout, self._use))
+            self._streams.append(
+                _Stream(self._server, self._timeout, self._backoff.echo_limit, self._use))
 
     async def close(self) -> None:
         self._is_closed = True
@@ -62,11 +67,11 @@ class Streams:
             stream.abort()
         await asyncio.gather(*(asyncio.shield(stream.closed) for stream in self._streams))
 
-    def _use(self, stream: "_Stream") -> None:
+    def _use(self, stream: "_Stream", lifetime: float) -> None:
         if self._current:
             self._current.retire()
         self._current = stream
-        self._renew_at = time.monotonic() + _RENEWAL
+        self._renew_at = time.monotonic() + _RENEWAL * lifetime
         self._backoff.reset()
 
 
@@ -74,10 +79,13 @@ class _Stream(asyncio.Protocol):
     """A stream. It opens in the background, takes checks until it is retired, and then closes."""
 
     def __init__(
-        self, server: Server, timeout: float, on_open: Callable[["_Stream"], None],
+        self, server: Server, timeout: float, echo_limit: float,
+        on_open: Callable[["_Stream", float], None],
     ) -> None:
         self._server = server
         self._timeout = timeout  # the check timeout
+        self._echo_limit = echo_limit
+        self._generation = server.generation
         self._on_open = on_open
         self._loop = asyncio.get_running_loop()
         self._transport: asyncio.Transport | None = None
@@ -85,6 +93,7 @@ class _Stream(asyncio.Protocol):
         self._decoder = _stream.Decoder()
 
         self.is_opening = True
+        self._echo_by = 0.0
         self.is_retired = False
         self.closed: asyncio.Future[None] = self._loop.create_future()
         self._state_timer = self._loop.call_later(_stream.OPEN_TIMEOUT, self.abort)
@@ -100,16 +109,18 @@ class _Stream(asyncio.Protocol):
         self._connecting.add_done_callback(self._connect_ended)
 
     async def _connect(self) -> None:
-        """Connects to the address that single requests have reached last."""
+        """Connects to the address that single requests have reached last, if DNS still has it."""
         server = self._server
         self._token = server.token()
         if server.socket:
             await self._loop.create_unix_connection(lambda: self, server.socket)
             return
 
+        addresses = await asyncio.wrap_future(server.addresses())
+        address = server.good if server.good in addresses else addresses[0]
         tls = server.tls()
         await self._loop.create_connection(
-            lambda: self, server.good, server.port, ssl=tls,
+            lambda: self, address, server.port, ssl=tls,
             server_hostname=server.host if tls else None)
 
     def _connect_ended(self, task: "asyncio.Task[None]") -> None:
@@ -120,7 +131,8 @@ class _Stream(asyncio.Protocol):
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._transport = transport  # type: ignore[assignment]  # uvloop has another class
         assert self._transport
-        self._transport.write(_stream.encode_opening(self._server, self._token))
+        write_quietly(self._transport.write, _stream.encode_opening(self._server, self._token))
+        self._echo_by = time.monotonic() + self._echo_limit
 
     def check(self, body: bytes, late_at: float) -> Outcome | None:
         """Queues a check for this iteration's line, or returns None if the stream can't take it."""
@@ -128,7 +140,7 @@ class _Stream(asyncio.Protocol):
             return None
 
         if not self._unsent:
-            if self._server.token() != self._token:
+            if self._server.token() != self._token or self._server.generation != self._generation:
                 self.retire()
                 return None
             self._loop.call_soon(self._flush)
@@ -144,14 +156,12 @@ class _Stream(asyncio.Protocol):
     def _flush(self) -> None:
         checks, self._unsent = self._unsent, []
         if self._transport and not self._transport.is_closing():
-            self._transport.write(_stream.encode_checks(checks))
+            write_quietly(self._transport.write, _stream.encode_checks(checks))
 
     def data_received(self, data: bytes) -> None:
         for correlation_id, reply in self._decoder.feed(data):
             if self.is_opening and correlation_id == _stream.PING_ID:
-                self.is_opening = False
-                self._set_state_timer(_stream.LIFETIME, self.retire)
-                self._on_open(self)
+                self._on_echo()
             elif not (check := self._pending.pop(correlation_id, None)):
                 self.abort()  # the other answers can't be trusted either
                 return
@@ -160,6 +170,15 @@ class _Stream(asyncio.Protocol):
 
         if self._decoder.failure or (self.is_retired and not self._pending):
             self.abort()
+
+    def _on_echo(self) -> None:
+        if time.monotonic() > self._echo_by:
+            self.abort()
+            return
+
+        self.is_opening = False
+        self._set_state_timer(self._decoder.lifetime, self.retire)
+        self._on_open(self, self._decoder.lifetime)
 
     def _set_late_timer(self, at: float) -> None:
         if self._late_timer:

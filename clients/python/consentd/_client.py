@@ -33,6 +33,7 @@ log = logging.getLogger("consentd")
 Path = str | os.PathLike[str]
 MAX_REPLY = 4 << 20  # bytes
 _RECOVERY_DELAY = 5  # seconds without a failure, after which a success ends an outage
+_RECONNECT_INTERVAL = 0.5  # seconds, while a server is unavailable
 
 
 class Server:
@@ -57,6 +58,19 @@ class Server:
         self.good = ""  # the address that was reached last
         # The last DNS lookup and its expiry, by pid.
         self._lookups = dict[int, tuple[Future[list[str]], float]]()
+
+        self.generation = 0  # connections and streams of an earlier generation aren't reused
+        self.is_unavailable = False  # a response of this generation has said so
+        self._reconnect_at = 0.0
+
+    def reconnect_if_due(self) -> None:
+        """Abandons the connections to an unavailable server, because a load balancer drops it only
+        for new ones. The rate is limited, because all servers may be unavailable.
+        """
+        if (now := time.monotonic()) >= self._reconnect_at:
+            self._reconnect_at = now + _RECONNECT_INTERVAL
+            self.is_unavailable = False
+            self.generation += 1
 
     def __reduce__(self) -> tuple[type["Server"], tuple[str, Path | None, Path | None]]:
         """A pickle has the names of the files, and never the token."""
@@ -162,7 +176,7 @@ class Request:
     path: str
     body: bytes
     deadline: float  # by time.monotonic
-    is_repeated: bool  # a retry needs a new connection, in case a firewall dropped the idle ones
+    is_repeated: bool  # it got no response before, so a firewall may have dropped idle connections
     may_stream: bool = False  # it is a check that a stream can carry
 
     def time_left(self) -> float:
@@ -185,6 +199,7 @@ class Reply:
     retry_after: str = ""
     body: bytes = b""
     failure: Exception | None = None  # the transport error, if any
+    sent: float = 0  # the monotonic time of the request, if it may have waited for a connection
 
 
 class RareLog:
@@ -289,6 +304,7 @@ class Client:
 
         # The server that worked last, and when to try the first one again.
         self._start, self._return_at = 0, 0.0
+        self._usable = len(self._servers)  # the servers after these belong to another cluster
         self._behind = timedelta(0)  # how far the local clock lags behind the leader's
 
         self._lock = threading.Lock()  # for the counts and the revisions
@@ -335,21 +351,28 @@ class Client:
         deadline, pause = time.monotonic() + timeout, 0.0
         untried = self._order(deadline)
         waits: list[float] = []
+        silent: list[int] = []  # the servers that haven't responded to an attempt
         while True:
             number, sent = untried.pop(0), time.monotonic()
+            server = self._servers[number]
+            if server.is_unavailable:
+                server.reconnect_if_due()
+
             # Reserve half of the time for another attempt, in case this one hangs.
             is_shared = len(self._servers) > 1 or rounds == math.inf
             share = (deadline - sent) / (2 if is_shared else 1)
             request = Request(
-                self._servers[number], path, body, sent + share, pause > 0, may_stream)
+                server, path, body, sent + share, pause > 0 and number in silent, may_stream)
             try:
                 reply = await self._exchange(request)
             except self._no_reply as fault:
                 reply = Reply(failure=fault)
             if reply.status == 200:
                 try:
-                    result = read(reply.body, sent)
+                    result = read(reply.body, reply.sent or sent)
                     self._start = number
+                    if number < self._usable:
+                        self._usable = len(self._servers)
                     return result
                 except ConsentdError as unfinished:  # a segment can fail midway, as in a shutdown
                     error = unfinished
@@ -359,9 +382,16 @@ class Client:
                 reason = str(reply.failure) or type(reply.failure).__name__
                 if isinstance(reply.failure, ConnectionResetError):
                     reason += ": the server is restarting or needs https, or this is the gRPC port"
-                error = ConsentdError(f"no reply from {self._servers[number].url}: {reason}")
+                error = ConsentdError(f"no reply from {server.url}: {reason}")
+                silent.append(number)
             else:
                 error = read_error(reply.status, reply.body)
+
+            if error._is_unavailable:
+                server.is_unavailable = True
+            if error._is_other_cluster:
+                self._usable = min(self._usable, number + 1)
+
             is_refused = reply.status in (401, 403)  # fallbacks have separate tokens
             is_unfinished = reply.status == 200 and error._may_pass
             is_outage = reply.status in (429, 502, 503, 504) or is_unfinished
@@ -371,6 +401,7 @@ class Client:
                 self._return_at = time.monotonic() + max(1, 10 * (time.monotonic() - sent))
             wait = float(reply.retry_after) if reply.retry_after.isdecimal() else 0
             waits.append(math.inf if is_refused else wait)
+            untried = [other for other in untried if other < self._usable]
             if untried:
                 continue
             pause, rounds = max(pause, min(waits)), rounds - 1
@@ -392,7 +423,7 @@ class Client:
         start = self._start
         if start != 0 and time.monotonic() >= self._return_at:
             start, self._return_at = 0, deadline
-        return sorted(range(len(self._servers)), key=lambda number: number != start)
+        return sorted(range(self._usable), key=lambda number: number != start)
 
     async def _ask(
         self, fully_consistent: bool, send: Callable[[str], Coroutine[Any, Any, _T]],

@@ -9,11 +9,11 @@ import socket
 import ssl
 import time
 from collections.abc import Callable, Generator
-from contextlib import suppress
 from typing import TypeVar
 
 from . import _stream
 from ._client import Reply, Server
+from ._sigpipe import send_flags
 
 _T = TypeVar("_T")
 _WOULD_BLOCK = (BlockingIOError, ssl.SSLWantReadError, ssl.SSLWantWriteError)
@@ -25,20 +25,34 @@ class Stream:
     Its socket is non-blocking, because a socket timeout costs two more system calls per check.
     """
 
-    def __init__(self, sock: socket.socket, token: str) -> None:
+    def __init__(self, sock: socket.socket, token: str, generation: int) -> None:
         self.sock = sock
         self.token = token
-        self.expires_at = time.monotonic() + _stream.LIFETIME
+        self.generation = generation  # of the Server
+        self.expires_at = 0.0
+        self._flags = send_flags(sock)
         self._wait = _waiter(sock)
         self._decoder = _stream.Decoder()
         self._id = _stream.PING_ID  # the last check's correlation id
         self._reply: Reply | None = None  # the last check's response
 
+    def ping(self, server: Server, limit: float) -> Generator[bool, None, None]:
+        """Sends the request, and yields True until its echo arrives within limit seconds."""
+        sent = time.monotonic()
+        self.sock.sendall(_stream.encode_opening(server, self.token), self._flags)  # it has room
+
+        while time.monotonic() - sent < limit:
+            if self.has_reply():
+                self.expires_at = sent + self._decoder.lifetime
+                return
+            yield True
+        raise TimeoutError("the stream is slower than single requests")
+
     def check(self, body: bytes, timeout: float) -> Reply:
         """Returns the response to a check. After TimeoutError, has_reply may still find it."""
         self._id += 1
         self._reply = None
-        self.sock.sendall(_stream.encode_check(self._id, body))  # the buffer is empty
+        self.sock.sendall(_stream.encode_check(self._id, body), self._flags)  # the buffer is empty
 
         deadline = time.monotonic() + timeout
         while timeout > 0 and self._wait(1000 * min(timeout, _stream.LIFETIME)):
@@ -79,27 +93,40 @@ class Streams:
         self._server = server
         self._backoff = _stream.Backoff()
         self.idle = list[Stream]()
-        self._openings = list[Generator[None, None, None]]()
+        self._openings = list[Generator[bool, None, None]]()
 
     def take(self) -> Stream | None:
         """Returns an idle stream, which the caller has to close or return to idle."""
         token = self._server.token() if self.idle else ""
         while stream := _pop(self.idle):
-            if stream.token == token and time.monotonic() < stream.expires_at:
+            is_current = stream.token == token and stream.generation == self._server.generation
+            if is_current and time.monotonic() < stream.expires_at:
                 return stream
             stream.sock.close()
         return None
 
-    def note_check(self, reply: Reply) -> None:
-        """Counts a check that needed a single request, and continues to open a stream."""
-        opening = _pop(self._openings)
-        if not opening and reply.status == 200 and self._backoff.is_due():
-            opening = self._open()
+    def open_during(self, send_check: Callable[[], Reply]) -> Reply:
+        """Returns the response to a single request, and continues to open a stream.
 
-        if opening:
-            with suppress(StopIteration, OSError, EOFError, ValueError):
-                next(opening)
+        The ping is sent just before a request, and its echo is polled just after. Otherwise the
+        time until the next check would count as the stream's latency.
+        """
+        opening = _pop(self._openings)
+        awaits_echo = _advance(opening) if opening else None
+        began = time.monotonic()
+        try:
+            reply = send_check()
+        finally:
+            if opening and awaits_echo:
+                awaits_echo = _advance(opening)
+            if opening and awaits_echo is not None:
                 self._openings.append(opening)
+
+        if not opening and reply.status == 200:
+            self._backoff.note_request(time.monotonic() - began)
+            if self._backoff.is_due():
+                self._openings.append(self._open())
+        return reply
 
     def close(self) -> None:
         while opening := _pop(self._openings):
@@ -107,13 +134,15 @@ class Streams:
         while stream := _pop(self.idle):
             stream.sock.close()
 
-    def _open(self) -> Generator[None, None, None]:
+    def _open(self) -> Generator[bool, None, None]:
         """Adds a stream. It yields instead of blocking, so it needs no thread and delays no check.
 
-        It connects to the address that single requests have reached last.
+        It connects to the address that single requests have reached last. It yields whether it has
+        sent the ping.
         """
         server = self._server
         token = server.token()
+        generation = server.generation
         deadline = time.monotonic() + _stream.OPEN_TIMEOUT
 
         family = socket.AF_INET6 if ":" in server.good else socket.AF_INET
@@ -130,10 +159,8 @@ class Streams:
                     sock, server_hostname=server.host, do_handshake_on_connect=False)
                 yield from _until(lambda: _has_handshake(secure), deadline)
 
-            # The buffer of a new socket has room for this.
-            sock.sendall(_stream.encode_opening(server, token))
-            stream = Stream(sock, token)
-            yield from _until(stream.has_reply, deadline)
+            stream = Stream(sock, token, generation)
+            yield from stream.ping(server, self._backoff.echo_limit)
         except BaseException:
             sock.close()
             raise
@@ -152,11 +179,19 @@ def _waiter(sock: socket.socket) -> Callable[[float], object]:
     return poller.poll
 
 
-def _until(is_done: Callable[[], bool], deadline: float) -> Generator[None, None, None]:
+def _advance(opening: Generator[bool, None, None]) -> bool | None:
+    """Returns what Streams._open yields next, or None once it has succeeded or failed."""
+    try:
+        return next(opening, None)
+    except (OSError, EOFError, ValueError):
+        return None
+
+
+def _until(is_done: Callable[[], bool], deadline: float) -> Generator[bool, None, None]:
     while not is_done():
         if time.monotonic() >= deadline:
             raise TimeoutError("timed out")
-        yield
+        yield False
 
 
 def _is_connected(sock: socket.socket) -> bool:

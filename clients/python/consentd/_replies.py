@@ -2,6 +2,7 @@
 
 import json
 import re
+import time
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 from functools import lru_cache
@@ -84,6 +85,8 @@ class ConsentdError(Exception):
         self.reason = reason  # one of docs/errors.md, or empty if consentd gave none
         self._may_pass = False  # a retry may succeed
         self._is_outage = False  # the request was retried until its time or its attempts ran out
+        self._is_unavailable = False  # the server sent the gRPC code UNAVAILABLE
+        self._is_other_cluster = False  # the sidecar's replicas have become another cluster
 
 
 def _unique(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
@@ -111,7 +114,26 @@ def _status(status: Any) -> ConsentdError:
     reasons = [detail["reason"] for detail in status["details"] if "reason" in detail]
     error = ConsentdError(status["message"], *reasons[:1])
     error._may_pass = status.get("code") in (8, 14)  # RESOURCE_EXHAUSTED, UNAVAILABLE
+    error._is_unavailable = status.get("code") == 14
+    error._is_other_cluster = any(
+        "other_cluster" in (detail.get("metadata") or ()) for detail in status["details"])
     return error
+
+
+_AGE = re.compile(rb'"age"\s*:\s*"([^"]*)s"')
+
+
+def require_fresh(reply: bytes, bound_ms: int, sent: float) -> None:
+    """Raises if a response has outlived the staleness bound, such as during a pause of this
+    process. sent is the monotonic time of the request. Older servers send no bound.
+    """
+    found = _AGE.search(reply)
+    age = time.monotonic() - sent + (float(found[1]) if found else 0)
+    if 0 < bound_ms <= 1000 * age:
+        error = ConsentdError(
+            f"the answer arrived after the staleness bound of {bound_ms} ms", "STALE")
+        error._may_pass = True
+        raise error
 
 
 class Considered(NamedTuple):
@@ -124,37 +146,40 @@ class Considered(NamedTuple):
     gpc: bool = False
 
 
-# Fields that differ between equal answers, and that a check doesn't use. In valid JSON, the quotes
-# let these patterns match only whole fields.
+# Fields that differ between equal answers, and that _decode_check doesn't use. In valid JSON, the
+# quotes let these patterns match only whole fields.
 _TIMES = re.compile(rb',"(?:cache_for|age|next_change|may_ask_from)":"[\w.:-]*"')
 _TIMES_AND_REVISION = re.compile(
     rb',"(?:cache_for|age|next_change|may_ask_from|revision)":"[\w.:-]*"')
 
 
 def read_check(
-    reply: bytes, permissions: list[str], expected: Considered, needs_revision: bool,
+    reply: bytes, permissions: list[str], expected: Considered, needs_revision: bool, sent: float,
 ) -> tuple[tuple[Answer, ...], str]:
     """Returns the answer for each permission, and the revision if it is needed. The server must
-    have read the expected fields.
+    have read the expected fields, and the response must be fresh.
 
     Without their timestamps, most responses are identical, so decoding is memoized. This doesn't
     cache decisions: the key is the response that the server has just sent.
     """
     unused = _TIMES if needs_revision else _TIMES_AND_REVISION
-    return _decode_check(unused.sub(b"", reply), tuple(permissions), expected)
+    found, revision, bound_ms = _decode_check(unused.sub(b"", reply), tuple(permissions), expected)
+    require_fresh(reply, bound_ms, sent)
+    return found, revision
 
 
 @lru_cache(256)
 def _decode_check(
     reply: bytes, permissions: tuple[str, ...], expected: Considered,
-) -> tuple[tuple[Answer, ...], str]:
+) -> tuple[tuple[Answer, ...], str, int]:
     message = parse(reply)
     considered = message.get("considered") or {}
     if any(considered.get(name, 0) != value for name, value in zip(expected._fields, expected)):
         raise ConsentdError("the server is too old for this request: upgrade it")
     if tuple(result["permission"] for result in message["results"]) != permissions:
         raise ValueError("results don't match the requested permissions")
-    return tuple(map(_answer, message["results"])), message.get("revision", "")
+    found = tuple(map(_answer, message["results"]))
+    return found, message.get("revision", ""), message.get("staleness_bound_ms") or 0
 
 
 def _answer(result: Any) -> Answer:
@@ -208,6 +233,7 @@ class SegmentAnswers:
     unusable: list[int]  # likewise
     cache_for: float  # seconds for which they may be kept
     revision: str
+    bound_ms: int  # the staleness bound
 
 
 def read_result(reply: bytes, subjects: int) -> Any:
@@ -233,4 +259,6 @@ def read_segment(reply: bytes, subjects: int) -> SegmentAnswers:
     cache_for = re.fullmatch(r"(\d+(?:\.\d+)?)s", result.get("cache_for") or "0s")
     if not cache_for:
         raise ValueError(f"cache_for is {result['cache_for']!r}")
-    return SegmentAnswers(allowed, unusable, float(cache_for[1]), result.get("revision", ""))
+    return SegmentAnswers(
+        allowed, unusable, float(cache_for[1]), result.get("revision", ""),
+        result.get("staleness_bound_ms") or 0)

@@ -7,6 +7,8 @@ Both clients follow the same rules:
 
 - Single requests are used until a stream has echoed a ping, which is a blank line. An older server
   sends no echo, and a proxy that buffers requests or responses never passes it on.
+- A stream isn't used if its echo takes much longer than single requests. Some proxies, such as
+  HAProxy by default, delay each line while they wait for more data.
 - The server ends a stream at a line that it can't decode, so such a check must not be sent on one.
 - If a stream ends, its pending checks are sent as single requests. The cause, such as a change of
   the callers file, may not apply to a new request.
@@ -15,6 +17,7 @@ Both clients follow the same rules:
 """
 
 import json
+import math
 import re
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Any
@@ -25,6 +28,7 @@ from ._wire import parse_head
 
 LIFETIME = 60.0  # seconds, so that a load balancer can choose another server
 OPEN_TIMEOUT = 5.0  # seconds for connecting, and for the echo
+ECHO_SLACK = 0.025  # seconds that an echo may take, on top of two single requests
 PING_ID = 0  # the echo is decoded as an answer with this id
 
 _MAX_CHECK = 8 << 10  # bytes
@@ -46,7 +50,7 @@ _UNAVAILABLE = 14
 
 
 class Backoff:
-    """Decides when to open a stream.
+    """Decides when to open a stream, and how fast it has to be.
 
     It counts checks instead of seconds, so a program with few checks never opens one. It takes no
     lock, because a lost count is harmless.
@@ -54,6 +58,12 @@ class Backoff:
 
     def __init__(self) -> None:
         self.reset()
+        self._fastest = math.inf  # seconds for a single request, since the last attempt
+        self.echo_limit = ECHO_SLACK  # seconds
+
+    def note_request(self, seconds: float) -> None:
+        """Records how long a successful single request took."""
+        self._fastest = min(self._fastest, seconds)
 
     def reset(self) -> None:
         """Records that a stream has opened."""
@@ -66,6 +76,9 @@ class Backoff:
             return False
 
         self._interval = self._left = min(2 * self._interval, _MAX_BACKOFF)
+        if self._fastest < math.inf:  # a stream's successor keeps the limit
+            self.echo_limit = 2 * self._fastest + ECHO_SLACK
+            self._fastest = math.inf
         return True
 
 
@@ -139,6 +152,7 @@ class Decoder:
 
     def __init__(self) -> None:
         self.failure: Exception | None = None  # why the stream has ended
+        self.lifetime = LIFETIME  # the response's head may lower it
         self._has_head = False
         self._data = b""  # the start of a head or a chunk
         self._line = b""  # the start of a line
@@ -184,6 +198,7 @@ class Decoder:
         head = parse_head(text)
         if head.status != 200 or not head.is_chunked:
             raise ValueError(f"the response isn't a stream: HTTP status {head.status}")
+        self.lifetime = min(LIFETIME, head.max_age)
         self._has_head, self._data = True, rest
         return True
 

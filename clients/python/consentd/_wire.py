@@ -1,5 +1,6 @@
 """The part of HTTP/1.1 that both clients need."""
 
+import math
 import re
 from functools import lru_cache
 from typing import NamedTuple, Protocol
@@ -23,6 +24,7 @@ class _Head(NamedTuple):
     is_reusable: bool = False  # the connection is keep-alive
     is_chunked: bool = False
     length: int | None = None  # body length, if known
+    max_age: float = math.inf  # seconds after which the server wants a stream replaced
 
 
 async def read_reply(reader: Reader) -> tuple[Reply, bool]:
@@ -80,7 +82,8 @@ def parse_head(text: bytes) -> _Head:
     if encoding is not None:
         if encoding.lower() != "chunked" or length is not None:
             raise ValueError(f"unknown Transfer-Encoding {encoding!r}")
-        return head._replace(is_chunked=True)
+        max_age = float(fields.get("consentd-max-age", math.inf))
+        return head._replace(is_chunked=True, max_age=max_age)
     if length is not None:
         return head._replace(length=_size(length.encode(), 10, 0))
     return head._replace(length=0) if status in (204, 304) else head._replace(is_reusable=False)
