@@ -1,6 +1,7 @@
 package clients_test
 
 import (
+	"context"
 	"crypto/tls"
 	"crypto/x509"
 	"fmt"
@@ -16,6 +17,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/consentd/consentd/client/consenttest"
 	"github.com/consentd/consentd/internal/test/testca"
@@ -162,5 +164,42 @@ func TestJavaDeadlineIncludesDNS(t *testing.T) {
 	java := language{t, slices.Insert(javaProgram("Asker"), 1, "-Djdk.net.hosts.file="+hosts)}
 	if allowed, _ := java.start("http://consentd.test", "0.2", "").ask(2, "in-turn"); allowed != 0 {
 		t.Errorf("%d checks were allowed, want 0", allowed)
+	}
+}
+
+// TestJavaVirtualThreads has 400 virtual threads wait for each of three servers whose checks hang.
+// Other virtual threads must still run, and their withdrawals must get a connection.
+func TestJavaVirtualThreads(t *testing.T) {
+	t.Parallel()
+	lookFor(t, "java", "java21")
+
+	const servers = 3
+	args := append([]string{"-XX:ActiveProcessorCount=2"}, javaProgram("HungServers")[1:]...)
+	for range servers {
+		server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			_, _ = io.Copy(io.Discard, r.Body)
+			if r.URL.Path != "/v1/events" {
+				<-r.Context().Done()
+			}
+			_, _ = io.WriteString(w, `{"revision": "AQAA", "effects": ["EFFECT_APPLIED"]}`)
+		}))
+		t.Cleanup(server.Close)
+		args = append(args, server.URL)
+	}
+
+	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
+	defer cancel()
+	out, err := exec.CommandContext(ctx, "java21", args...).CombinedOutput()
+	if err != nil {
+		t.Fatalf("the withdrawals didn't finish: %v\n%s", err, out)
+	}
+
+	var descriptors, threads int
+	if _, err := fmt.Sscan(string(out), &descriptors, &threads); err != nil {
+		t.Fatalf("%v\n%s", err, out)
+	}
+	if descriptors > 256*servers || threads > 64 {
+		t.Errorf("got %d descriptors and %d threads, want at most %d and 64",
+			descriptors, threads, 256*servers)
 	}
 }

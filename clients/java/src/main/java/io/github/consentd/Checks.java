@@ -32,12 +32,12 @@ final class Checks {
       return client.session.read(mode.fullyConsistent(), consistency -> {
         request.put("consistency", consistency);
         return client.servers.call("/v1/check", Json.write(request), Retry.CHECK, deadline,
-            (body, sentAt) -> {
-              Json response = Json.parse(body);
+            exchange -> {
+              Json response = exchange.json();
               List<Answer> answers = answers(response, subject, permissions);
-              requireFresh(response, sentAt);
+              requireFresh(response, exchange.sentAt());
               client.session.sawRead(response.get("revision").string());
-              client.reporter.noteAnswered(sentAt);
+              client.reporter.noteAnswered(exchange.sentAt());
               return answers;
             });
       });

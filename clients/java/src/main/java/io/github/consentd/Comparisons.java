@@ -106,7 +106,7 @@ final class Comparisons {
     return session.read(false, consistency -> {
       request.put("consistency", consistency);
       return servers.call("/v1/comparisons", Json.write(request), Retry.CHECK, deadline,
-          (body, sentAt) -> differences(Json.parse(body), batch));
+          response -> differences(response.json(), batch));
     });
   }
 

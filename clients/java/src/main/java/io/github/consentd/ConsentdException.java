@@ -13,6 +13,12 @@ public sealed class ConsentdException extends RuntimeException permits FormExcep
   /** Whether the client retries this error until its timeout. */
   private boolean retryable;
 
+  /** Whether the server sent the code UNAVAILABLE. */
+  private boolean unavailable;
+
+  /** Whether the server is a sidecar whose replicas have become another cluster. */
+  private boolean otherCluster;
+
   ConsentdException(String reason, String message) {
     this(reason, message, null);
   }
@@ -30,16 +36,20 @@ public sealed class ConsentdException extends RuntimeException permits FormExcep
   /** Decodes a google.rpc.Status. */
   static ConsentdException of(Json status) {
     String reason = "";
+    boolean otherCluster = false;
     for (Json detail : status.get("details").required().list()) {
       if (reason.isEmpty()) {
         reason = detail.get("reason").string();
       }
+      otherCluster |= detail.get("metadata").get("other_cluster").is("true");
     }
 
     long code = status.get("code").integer();
     boolean isOverloaded = code == RESOURCE_EXHAUSTED && !reason.equals("MESSAGE_TOO_LARGE");
-    return new ConsentdException(reason, status.get("message").required().string())
-        .retryable(isOverloaded || code == UNAVAILABLE);
+    var error = new ConsentdException(reason, status.get("message").required().string());
+    error.unavailable = code == UNAVAILABLE;
+    error.otherCluster = otherCluster;
+    return error.retryable(isOverloaded || error.unavailable);
   }
 
   /**
@@ -50,6 +60,14 @@ public sealed class ConsentdException extends RuntimeException permits FormExcep
    */
   public final String reason() {
     return reason;
+  }
+
+  final boolean isUnavailable() {
+    return unavailable;
+  }
+
+  final boolean isOtherCluster() {
+    return otherCluster;
   }
 
   final boolean isRetryable() {

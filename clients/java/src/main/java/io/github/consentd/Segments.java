@@ -67,7 +67,7 @@ record Segments(Client client, Client.Mode mode, String permission) {
 
       long deadline = Client.deadlineAfter(client.options.segmentTimeout());
       answers.addAll(send("SEGMENT_FORM_REASONS", ids, Retry.JOB, deadline,
-          (body, sentAt) -> answers(result(body, ids.size()), ids.size())));
+          response -> answers(result(response.body(), ids.size()), ids.size())));
     }
 
     client.reporter.countWithoutId((int) answers.stream().filter(Answer.NO_ID::equals).count());
@@ -94,8 +94,9 @@ record Segments(Client client, Client.Mode mode, String permission) {
   }
 
   Chunk check(List<String> ids, Retry retry, long deadline) {
-    return send("SEGMENT_FORM_ALLOWED", ids, retry, deadline, (body, sentAt) -> {
-      Json result = result(body, ids.size());
+    return send("SEGMENT_FORM_ALLOWED", ids, retry, deadline, response -> {
+      long sentAt = response.sentAt();
+      Json result = result(response.body(), ids.size());
       if (retry == Retry.CHECK) { // a job rechecks by cache_for instead
         Checks.requireFresh(result, sentAt);
       }
@@ -114,9 +115,9 @@ record Segments(Client client, Client.Mode mode, String permission) {
       return client.session.read(mode.fullyConsistent(), consistency -> {
         segment.put("consistency", consistency);
         String message = Json.write(Json.object("segment", segment)) + "\n" + subjects;
-        return client.servers.call("/v1/segments", message, retry, deadline, (body, sentAt) -> {
-          R result = decoder.decode(body, sentAt);
-          client.reporter.noteAnswered(sentAt);
+        return client.servers.call("/v1/segments", message, retry, deadline, response -> {
+          R result = decoder.decode(response);
+          client.reporter.noteAnswered(response.sentAt());
           return result;
         });
       });

@@ -4,7 +4,6 @@ import static java.nio.charset.StandardCharsets.UTF_8;
 import static java.util.concurrent.TimeUnit.MILLISECONDS;
 import static java.util.concurrent.TimeUnit.SECONDS;
 
-import io.github.consentd.ResponseParser.Response;
 import java.io.IOException;
 import java.lang.ref.Cleaner;
 import java.time.DateTimeException;
@@ -29,7 +28,7 @@ final class Servers {
 
   /** Decodes a successful response. It throws IllegalArgumentException for a malformed one. */
   interface Decoder<T> {
-    T decode(String body, long sentAt);
+    T decode(Exchange response);
   }
 
   private static final int CHECK_ROUNDS = 3;
@@ -45,6 +44,7 @@ final class Servers {
   }
 
   private final List<Pool> pools = new ArrayList<>();
+  private final Fence fence = new Fence();
   private volatile int preferred; // the server that responded last
   private volatile long retryFirstAt = System.nanoTime();
 
@@ -80,13 +80,18 @@ final class Servers {
           }
 
           int server = serverAt(turn, first);
-          long sentAt = System.nanoTime();
-          Response response = null;
+          if (fence.excludes(server)) {
+            continue;
+          }
+
+          long began = System.nanoTime();
+          Exchange response = null;
           try {
             response = send(pools.get(server), path, body, waiter, Waiter.share(deadline, shares));
-            T result = decode(response, sentAt, decoder);
-            preferred = server;
-            return result;
+            if (fence.excludes(server)) { // another call has raised the fence meanwhile
+              continue;
+            }
+            return accept(server, response, decoder);
           } catch (ConsentdException e) {
             error = e;
           }
@@ -94,7 +99,7 @@ final class Servers {
           retryAfter = Math.min(retryAfter, retryDelay(error, response, retry));
           if (server == 0) { // the longer it took to fail, the later it is tried again
             long now = System.nanoTime();
-            retryFirstAt = now + Math.max(SECONDS.toNanos(1), 10 * (now - sentAt));
+            retryFirstAt = now + Math.max(SECONDS.toNanos(1), 10 * (now - began));
           }
         }
 
@@ -127,7 +132,7 @@ final class Servers {
     return turn <= first ? turn - 1 : turn;
   }
 
-  private static Response send(Pool pool, String path, byte[] body, Waiter waiter, long deadline) {
+  private static Exchange send(Pool pool, String path, byte[] body, Waiter waiter, long deadline) {
     try {
       return pool.send(path, body, waiter, deadline);
     } catch (IOException e) {
@@ -137,21 +142,39 @@ final class Servers {
     }
   }
 
-  private static <T> T decode(Response response, long sentAt, Decoder<T> decoder) {
+  /** Decodes a response, and records what it says about its server. */
+  private <T> T accept(int server, Exchange response, Decoder<T> decoder) {
+    try {
+      T result = decode(response, decoder);
+      fence.noteSuccess(server, response.sentAt());
+      preferred = server;
+      return result;
+    } catch (ConsentdException e) {
+      if (e.isOtherCluster()) {
+        fence.raiseAfter(server);
+      }
+      if (e.isUnavailable() || response.status() == 503) {
+        pools.get(server).markUnavailable();
+      }
+      throw e;
+    }
+  }
+
+  private static <T> T decode(Exchange response, Decoder<T> decoder) {
     if (response.status() != 200) {
       throw errorIn(response).retryable(TRANSIENT_STATUSES.contains(response.status()));
     }
 
     try {
-      return decoder.decode(response.body(), sentAt);
+      return decoder.decode(response);
     } catch (IllegalArgumentException | DateTimeException e) {
       throw new ConsentdException("", "unexpected response: " + e.getMessage(), e);
     }
   }
 
-  private static ConsentdException errorIn(Response response) {
+  private static ConsentdException errorIn(Exchange response) {
     try {
-      return ConsentdException.of(Json.parse(response.body()));
+      return ConsentdException.of(response.json());
     } catch (IllegalArgumentException e) {
       return new ConsentdException("",
           "HTTP status " + response.status() + " from a proxy or another server: check the URL");
@@ -159,7 +182,7 @@ final class Servers {
   }
 
   /** Returns when the same server may be retried. Throws the error if no other server can help. */
-  private static long retryDelay(ConsentdException error, Response response, Retry retry) {
+  private static long retryDelay(ConsentdException error, Exchange response, Retry retry) {
     if (response == null) {
       return 0;
     }

@@ -9,6 +9,8 @@ import java.util.UUID;
 
 /** Writes: POST /v1/events. */
 final class Writes {
+  static final String PATH = "/v1/events";
+
   private Writes() {}
 
   /** Records events in one write, and warns if they may not have the intended effect. */
@@ -50,9 +52,9 @@ final class Writes {
 
     long deadline = Client.deadlineAfter(client.options.writeTimeout());
     try {
-      return client.servers.call("/v1/events", Json.write(request), retry, deadline,
-          (body, sentAt) -> {
-            Json response = Json.parse(body);
+      return client.servers.call(PATH, Json.write(request), retry, deadline,
+          exchange -> {
+            Json response = exchange.json();
             String revision = response.get("revision").string();
             if (revision.isEmpty() || response.get("effects").list().size() != events.size()) {
               throw new IllegalArgumentException("it doesn't acknowledge the events");

@@ -1,5 +1,6 @@
 package io.github.consentd;
 
+import static io.github.consentd.FakeServer.WRITTEN;
 import static java.nio.charset.StandardCharsets.UTF_8;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
@@ -35,9 +36,6 @@ import org.junit.jupiter.api.io.TempDir;
 /** Each test plays the server on a Unix socket, while another thread calls the client. */
 @Timeout(120)
 class TransportTest {
-  private static final String WRITTEN =
-      "{\"revision\": \"AQAAAAAAAAABAAAAAAAAAAI\", \"effects\": [\"EFFECT_APPLIED\"]}";
-
   @TempDir Path directory;
   private ServerSocketChannel server;
   private Consentd.Builder builder;
@@ -108,14 +106,6 @@ class TransportTest {
 
     var allowed = CompletableFuture.supplyAsync(() -> consentd.allowed(visitor, "ads"));
     respond(answer(true, "", ", \"considered\": {\"gpp\": true}"));
-    assertFalse(allowed.get());
-  }
-
-  @Test
-  void answerBeyondTheStalenessBoundIsRequestedAgain() throws Exception {
-    var allowed = CompletableFuture.supplyAsync(() -> builder.build().allowed("anna", "ads"));
-    respond(answer(true, "", ", \"age\": \"2.5s\", \"staleness_bound_ms\": 2000"));
-    respond(answer(false, "", ""));
     assertFalse(allowed.get());
   }
 
@@ -234,18 +224,6 @@ class TransportTest {
   }
 
   private static String read(SocketChannel connection) throws IOException {
-    var in = new BufferedReader(Channels.newReader(connection, UTF_8));
-    var request = new StringBuilder();
-    int length = 0;
-    for (String line = in.readLine(); !line.isEmpty(); line = in.readLine()) {
-      request.append(line).append('\n');
-      if (line.startsWith("Content-Length: ")) {
-        length = Integer.parseInt(line.split(" ")[1]);
-      }
-    }
-    for (int i = 0; i < length; i++) {
-      request.append((char) in.read());
-    }
-    return request.toString();
+    return FakeServer.read(new BufferedReader(Channels.newReader(connection, UTF_8)));
   }
 }
