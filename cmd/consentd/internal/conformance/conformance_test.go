@@ -90,8 +90,7 @@ func TestChecksIncludeOwnWrites(t *testing.T) {
 			replica.grant(t, subject)
 			testwait.For(t, "the consent", func() bool { return c.check(subject) == allowed })
 
-			withdrawal := driverCall{Action: "withdraw", Subject: subject, Permission: permission}
-			expect(t, c(withdrawal), "done")
+			expect(t, c.withdraw(subject), "done")
 			expect(t, c.check(subject), denied)
 		}
 	})
@@ -202,8 +201,8 @@ func TestCancellation(t *testing.T) {
 	t.Parallel()
 	replica := startReplica(t, clitest.Checked)
 	forEachPath(t, func(t *testing.T, p path) {
-		if p.name == "Python" {
-			t.Skip("a thread can't be canceled")
+		if p.name == "Python" || p.name == "PHP" {
+			t.Skip("a blocking call can't be canceled")
 		}
 		sidecar := startSidecar(t, clitest.Checked, replica)
 		c := p.use(t, sidecar, clientConfig{Timeout: patient})

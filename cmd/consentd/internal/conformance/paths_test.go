@@ -2,9 +2,11 @@
 
 // Package conformance_test runs the same tests over each path on which clients send checks, against
 // real processes. A test begins once the server's metrics show that the path is in use.
+// Together with package clients, it tests the contract in clients/README.md.
 package conformance_test
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -13,6 +15,8 @@ import (
 	"os"
 	"os/exec"
 	"slices"
+	"strconv"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -27,7 +31,8 @@ func TestMain(m *testing.M) { clitest.Main(m, root.Main, root.Run) }
 // path is a client with a transport.
 type path struct {
 	name string
-	// streams is the number of streams that the server has once the path is in use.
+	// streams is the number of streams that the server has once the path is in use. It is 0 for a
+	// client that sends single requests.
 	streams int
 	options []client.Option // of the Go SDK
 	driver  []string        // the command of another language
@@ -39,6 +44,10 @@ var paths = []path{
 	{name: "Node", streams: 1, driver: []string{"node", "testdata/driver.js"}},
 	{name: "Python", streams: 1, driver: python("threads")},
 	{name: "asyncio", streams: 1, driver: python("asyncio")},
+	{name: "Java", driver: []string{
+		"java", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "io.github.consentd.Driver",
+	}},
+	{name: "PHP", driver: []string{"php", "testdata/driver.php"}},
 }
 
 func python(concurrency string) []string {
@@ -59,6 +68,23 @@ func forEachPath(t *testing.T, test func(*testing.T, path)) {
 	}
 }
 
+// forEachTCPPath runs a test over each path that can cross a network.
+func forEachTCPPath(t *testing.T, test func(*testing.T, path)) {
+	t.Helper()
+	forEachPath(t, func(t *testing.T, p path) { //nolint:thelper // a subtest
+		if p.name == "direct" {
+			t.Skip("direct connections need a Unix socket")
+		}
+		test(t, p)
+	})
+}
+
+// compileJava compiles the Java client and its driver into clitest.Dir.
+var compileJava = sync.OnceValues(func() ([]byte, error) {
+	return exec.Command("javac", "-J-XX:TieredStopAtLevel=1", "-d", clitest.Dir, "-sourcepath",
+		"../../../../clients/java/src/main/java", "testdata/Driver.java").CombinedOutput()
+})
+
 func requireProgram(t *testing.T, name string) {
 	t.Helper()
 	if testing.Short() {
@@ -66,6 +92,13 @@ func requireProgram(t *testing.T, name string) {
 	}
 	if _, err := exec.LookPath(name); err != nil && os.Getenv("CI") != "true" {
 		t.Skip(err)
+	}
+
+	if name == "java" {
+		requireProgram(t, "javac")
+		if out, err := compileJava(); err != nil {
+			t.Fatalf("javac: %v\n%s", err, out)
+		}
 	}
 }
 
@@ -75,19 +108,21 @@ type clientConfig struct {
 	Fallback  string `json:"fallback,omitempty"`
 	TokenFile string `json:"tokenFile,omitempty"`
 	Timeout   int    `json:"timeout"` // in milliseconds
+
+	WriteTimeout int `json:"writeTimeout"` // in milliseconds; default: patient
 }
 
 // driverCall is a call of a client.
 type driverCall struct {
 	ID          int    `json:"id"`
-	Action      string `json:"action"` // "check" or "withdraw"
+	Action      string `json:"action"` // "check", "filter", "withdraw" or "pid"
 	Subject     string `json:"subject"`
 	Permission  string `json:"permission"`
 	CancelAfter int    `json:"cancelAfter,omitempty"` // in milliseconds
 }
 
-// driverResult is the outcome of a call: the reason of an answer, "done" for a write, "canceled",
-// or "error " and the error's reason.
+// driverResult is the outcome of a call: the reason of an answer, the ids that a filter allows,
+// "done" for a write, "canceled", or "error " and the error's reason.
 type driverResult struct {
 	ID      int    `json:"id"`
 	Outcome string `json:"outcome"`
@@ -98,6 +133,22 @@ type caller func(driverCall) string
 
 func (c caller) check(subject string) string {
 	return c(driverCall{Action: "check", Subject: subject, Permission: permission})
+}
+
+func (c caller) filter(subject string) string {
+	return c(driverCall{Action: "filter", Subject: subject, Permission: permission})
+}
+
+func (c caller) withdraw(subject string) string {
+	return c(driverCall{Action: "withdraw", Subject: subject, Permission: permission})
+}
+
+// url returns the path's form of a TCP address.
+func (p path) url(address string) string {
+	if p.driver != nil {
+		return "http://" + address
+	}
+	return address
 }
 
 // address returns the address of a server for the path.
@@ -111,6 +162,7 @@ func (p path) address(s *server) string {
 // connect returns a client that ends with the test.
 func (p path) connect(t *testing.T, config clientConfig) caller {
 	t.Helper()
+	config.WriteTimeout = cmp.Or(config.WriteTimeout, patient)
 	if p.driver != nil {
 		return startDriver(t, p.driver, config)
 	}
@@ -119,7 +171,7 @@ func (p path) connect(t *testing.T, config clientConfig) caller {
 	options := append([]client.Option{
 		token, client.WithoutWaiting(), client.WithLogger(slog.New(slog.DiscardHandler)),
 		client.WithTimeout(time.Duration(config.Timeout) * time.Millisecond),
-		client.WithWriteTimeout(time.Minute),
+		client.WithWriteTimeout(time.Duration(config.WriteTimeout) * time.Millisecond),
 	}, p.options...)
 	if config.Fallback != "" {
 		options = append(options, client.WithFallback(config.Fallback, token))
@@ -141,9 +193,13 @@ func callSDK(ctx context.Context, c *client.Client, call driverCall) (outcome st
 	}
 
 	var err error
-	if call.Action == "withdraw" {
+	switch call.Action {
+	case "filter":
+		ids, _ := c.Filter(ctx, call.Permission, []string{call.Subject})
+		return strings.Join(ids, ",")
+	case "withdraw":
 		outcome, err = "done", c.Withdraw(ctx, call.Subject, call.Permission)
-	} else {
+	default:
 		var answer client.Answer
 		question := client.Question{Subject: call.Subject, Permission: call.Permission}
 		answer, err = c.Check(ctx, question)
@@ -178,7 +234,7 @@ func startDriver(t *testing.T, command []string, config clientConfig) caller {
 	}
 	args := slices.Concat(command[1:], []string{string(encoded)})
 	cmd := exec.CommandContext(t.Context(), command[0], args...)
-	cmd.Env = append(os.Environ(), "PYTHONPATH=../../../../clients/python")
+	cmd.Env = append(os.Environ(), "PYTHONPATH=../../../../clients/python", "CLASSPATH="+clitest.Dir)
 	cmd.Stderr = t.Output()
 
 	input, inputErr := cmd.StdinPipe()
@@ -190,7 +246,12 @@ func startDriver(t *testing.T, command []string, config clientConfig) caller {
 
 	d := &driver{calls: json.NewEncoder(input), ended: make(chan struct{})}
 	go d.readResults(output)
-	return d.call
+	return func(call driverCall) string {
+		if call.Action == "pid" {
+			return strconv.Itoa(cmd.Process.Pid)
+		}
+		return d.call(call)
+	}
 }
 
 func (d *driver) readResults(output io.Reader) {

@@ -3,6 +3,7 @@
 package conformance_test
 
 import (
+	"cmp"
 	"path/filepath"
 	"strconv"
 	"strings"
@@ -94,10 +95,10 @@ func (s *server) calls(t *testing.T, method string) int {
 		"PermissionService")
 }
 
-// use returns a client of a server, once its checks take the path.
+// use returns a client of a server, once its checks take the path. config.URL may name a proxy.
 func (p path) use(t *testing.T, s *server, config clientConfig) caller {
 	t.Helper()
-	config.URL = p.address(s)
+	config.URL = cmp.Or(config.URL, p.address(s))
 	c := p.connect(t, config)
 	p.awaitUse(t, s, c)
 	return c
@@ -119,7 +120,8 @@ func (p path) awaitUse(t *testing.T, s *server, c caller) {
 			}
 			allAnswered = allAnswered && outcome == allowed
 		}
-		return allAnswered && hasStreams && s.calls(t, "Check") == requests
+		isInUse := p.streams == 0 || hasStreams && s.calls(t, "Check") == requests
+		return allAnswered && isInUse
 	})
 }
 

@@ -6,13 +6,15 @@ const { createInterface } = require('node:readline');
 const { Consentd, ConsentdError, Denied } = require('../../../../../clients/javascript');
 
 const config = JSON.parse(process.argv[2]);
-const options = { tokenFile: config.tokenFile, timeout: config.timeout, writeTimeout: 60_000 };
+const { tokenFile, timeout, writeTimeout } = config;
+const options = { tokenFile, timeout, writeTimeout };
 const fallbacks = config.fallback ? [new Consentd(config.fallback, options)] : [];
 const client = new Consentd(config.url, { ...options, fallbacks });
 
 async function outcomeOf({ action, subject, permission, cancelAfter }) {
   const signal = cancelAfter ? AbortSignal.timeout(cancelAfter) : undefined;
   try {
+    if (action === 'filter') return (await client.filter(permission, [subject])).join();
     if (action === 'withdraw') return await client.withdraw(subject, permission) ?? 'done';
     return (await client.check(subject, permission, { signal })).reason;
   } catch (error) {

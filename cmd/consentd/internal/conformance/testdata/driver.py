@@ -5,6 +5,7 @@ and a clientConfig. Each line of the input is a driverCall, and gets a line with
 import asyncio
 import json
 import os
+import signal
 import sys
 from concurrent.futures import ThreadPoolExecutor
 
@@ -15,15 +16,21 @@ def connect(kind):
     config = json.loads(sys.argv[2])
     options = {
         "token_file": config.get("tokenFile"), "timeout": config["timeout"] / 1000,
-        "write_timeout": 60,
+        "write_timeout": config["writeTimeout"] / 1000,
     }
     fallbacks = [kind(config["fallback"], **options)] if config.get("fallback") else []
     return kind(config["url"], fallbacks=fallbacks, **options)
 
 
 def start(client, call):
+    if call["action"] == "filter":
+        return client.filter(call["permission"], [call["subject"]])
     method = client.withdraw if call["action"] == "withdraw" else client.check
     return method(call["subject"], call["permission"])
+
+
+def outcome_of(result):
+    return ",".join(result) if isinstance(result, list) else getattr(result, "reason", "done")
 
 
 def report(call, outcome):
@@ -32,7 +39,7 @@ def report(call, outcome):
 
 def run_in_thread(client, call):
     try:
-        report(call, getattr(start(client, call), "reason", "done"))
+        report(call, outcome_of(start(client, call)))
     except ConsentdError as error:
         report(call, f"error {error.reason}")
     except Exception as error:  # the pool would hide it
@@ -43,7 +50,7 @@ async def run_as_task(client, call):
     cancel_after = call.get("cancelAfter", 0) / 1000 or None
     try:
         answer = await asyncio.wait_for(start(client, call), cancel_after)
-        report(call, getattr(answer, "reason", "done"))
+        report(call, outcome_of(answer))
     except ConsentdError as error:
         report(call, f"error {error.reason}")
     except asyncio.TimeoutError:
@@ -62,11 +69,12 @@ async def serve_tasks():
 
 
 def serve_threads():
-    with connect(Consentd) as client, ThreadPoolExecutor(8) as threads:
+    with connect(Consentd) as client, ThreadPoolExecutor(1000) as threads:
         for line in sys.stdin:
             threads.submit(run_in_thread, client, json.loads(line))
 
 
+signal.signal(signal.SIGPIPE, signal.SIG_DFL)  # as scripts do that write to a pipe
 if sys.argv[1] == "asyncio":
     asyncio.run(serve_tasks())
 else:
