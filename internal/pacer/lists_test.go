@@ -68,3 +68,45 @@ func TestLongQueueOfListsIsPaced(t *testing.T) {
 		}
 	})
 }
+
+func TestListsYieldOnlyIfTheyDelayChecks(t *testing.T) {
+	for _, test := range []struct {
+		name              string
+		hasChecks         bool
+		pause, yieldTakes time.Duration
+		want              int64
+	}{
+		{name: "many lists alone"},
+		{name: "few lists and checks", hasChecks: true, pause: window / 10},
+		{name: "many lists and checks", hasChecks: true, want: 30},
+		{name: "busy machine", hasChecks: true, yieldTakes: 3 * time.Millisecond, want: 3},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			s := &fakeScheduler{yieldTakes: test.yieldTakes}
+			p := unlimitedPacer(2, s)
+			job, _ := p.Begin(t.Context()) // holds the only slot that checks leave to jobs
+			defer job.End()
+
+			for began := time.Now(); time.Since(began) < 3*window; time.Sleep(test.pause) {
+				if test.hasChecks {
+					p.NoteCheck()
+				}
+				s.threadYields.Store(0)
+
+				decoding := p.BeginListDecoding(t.Context())
+				work(&decoding, 10*step)
+				decoding.End()
+				list, _ := p.BeginList(t.Context())
+				work(&list, 10*step)
+				list.End()
+				encoding := list.NextPhase()
+				work(&encoding, 10*step)
+			}
+
+			if got := s.threadYields.Load(); got != test.want {
+				t.Errorf("%s: the last list yielded %d times, want %d", test.name, got, test.want)
+			}
+			time.Sleep(3 * window) // until the pacer has forgotten the lists
+		})
+	}
+}

@@ -159,6 +159,14 @@ func (p *Pacer) resizeSlots(change func()) {
 // NoteCheck records a check. To avoid cache line contention, only the first few calls in each
 // window write to shared memory.
 func (p *Pacer) NoteCheck() {
+	if !p.lists.hasSingleCheck.Load() {
+		p.lists.hasSingleCheck.Store(true)
+	}
+	p.noteTraffic()
+}
+
+// noteTraffic records a check or a small list. Bulk work yields to both.
+func (p *Pacer) noteTraffic() {
 	if p.checks.Load() >= manyChecks {
 		return
 	}
@@ -182,6 +190,7 @@ func (p *Pacer) beginChecks() {
 // nextWindow begins another window if the last one had a check. It uses a timer, so that no
 // goroutine outlives the server.
 func (p *Pacer) nextWindow() {
+	p.lists.nextWindow()
 	checks := p.checks.Swap(0)
 	p.checksBefore.Store(checks)
 	if checks == 0 {
@@ -206,7 +215,7 @@ func (p *Pacer) endChecks() {
 
 	p.hasChecks.Store(false)
 	if p.checks.Swap(0) > 0 { // a check raced with clearing hasChecks
-		p.NoteCheck()
+		p.noteTraffic()
 	}
 }
 
@@ -226,9 +235,11 @@ type Loop struct {
 	listOf    *Pacer // set while the loop holds a slot in that pacer's lists field
 	hasSlot   bool
 	isUrgent  bool // skips the CPU budget, to avoid delaying withdrawals
+	isList    bool // see giveWayBriefly
 	stepBegan time.Duration
 	turnBegan time.Duration
 	uncharged time.Duration // work since the last charge of the CPU budget
+	yielded   time.Duration // counted only for a list
 }
 
 // Loop returns a loop without a slot, for work that may block or hold a lock. A nil pacer returns
@@ -291,7 +302,7 @@ func (p *Pacer) BeginUnlessBusy(ctx context.Context) Loop {
 // End releases the loop's slot, if it has one.
 func (l *Loop) End() {
 	if l.listOf != nil {
-		l.listOf.endList()
+		l.listOf.endList(l.turnBegan)
 		l.listOf = nil
 	}
 	if !l.hasSlot {
@@ -327,9 +338,14 @@ func (l *Loop) giveWay() {
 	if now-l.stepBegan < step {
 		return
 	}
+	if l.isList {
+		l.giveWayBriefly(now)
+		return
+	}
 
 	if now >= time.Duration(p.mayYieldAt.Load()) {
 		p.yield(now)
+		p.chargeYield(now)
 	}
 	l.chargeStep(now)
 
@@ -365,7 +381,6 @@ func (p *Pacer) yield(now time.Duration) {
 	if hasChecks {
 		p.scheduler.yieldThread()
 	}
-	p.chargeYield(now)
 }
 
 // chargeYield caps the time spent yielding at 75%. On a busy machine, each yield gives up a whole

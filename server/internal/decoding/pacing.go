@@ -80,8 +80,7 @@ type decodingJob struct {
 func (j *decodingJob) begin(method string, request []byte) {
 	switch {
 	case isSmallList(method, request):
-		// Small lists have the same priority as single checks, so don't pace them.
-		j.loop = pacer.Loop{}
+		j.loop = j.pacer.BeginListDecoding(j.ctx)
 	case method == consentv1.RecordService_ImportEvents_FullMethodName:
 		// An import doesn't wait for a pacer slot, because its opt-outs mustn't queue behind bulk
 		// CheckSegment calls.
