@@ -15,6 +15,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -396,6 +397,35 @@ func TestRenewedAuthority(t *testing.T) {
 		server.CloseClientConnections()
 		if allowed, _ := client.ask(1, "alone"); allowed != 1 {
 			t.Error("no answer after the authority was renewed")
+		}
+	})
+}
+
+// TestHandshakesAreLimited has a server that accepts connections, but finishes no TLS handshake.
+func TestHandshakesAreLimited(t *testing.T) {
+	t.Parallel()
+	eachLanguage(t, func(t language) {
+		if strings.HasSuffix(t.Name(), "/php") {
+			t.Skip("PHP makes one check at a time")
+		}
+
+		var open, peak atomic.Int32
+		server := httptest.NewUnstartedServer(nil)
+		server.TLS = &tls.Config{GetConfigForClient: func(c *tls.ClientHelloInfo) (*tls.Config, error) {
+			peak.Store(max(peak.Load(), open.Add(1)))
+			defer open.Add(-1)
+			_, err := c.Conn.Read(make([]byte, 1)) // until the client gives up
+			return nil, err
+		}}
+		server.Config.ErrorLog = log.New(io.Discard, "", 0)
+		server.StartTLS()
+		t.Cleanup(server.Close)
+
+		// The margin is for connections whose end the server hasn't noticed yet.
+		const checks, limit = 100, 60
+		t.start(server.URL, "2", "").ask(checks, "together")
+		if got := peak.Load(); got > limit {
+			t.Errorf("%d checks started %d handshakes at once, want at most %d", checks, got, limit)
 		}
 	})
 }

@@ -9,22 +9,48 @@ const { CheckMux } = require('./stream.js');
 
 const maxSockets = 256;
 const firstSockets = 8;
+const maxHandshakes = 4;
+const maxHedges = 8;
 const reconnectInterval = 500; // milliseconds, while a server is unavailable
 
 // Limits concurrent checks. Opening a connection takes more CPU time than a check, so a burst that
 // opened one per check would time out before reading any response. The limit grows quickly while
-// the event loop is idle, and slowly while it is busy.
+// the event loop is idle, and slowly while it is busy. TLS handshakes are so expensive that only a
+// few run at a time, whatever the limit.
 class Throttle {
+  #agent;
+  #handshakes = 0;
   #limit = firstSockets;
   #running = new Set();
   #waiting = new Set();
   #timer;
 
+  /**
+   * Applies the throttle to an agent, and counts its handshakes.
+   * @param {import('node:http').Agent} agent
+   */
+  watch(agent) {
+    this.#agent = agent;
+    if (!(agent instanceof https.Agent)) return;
+
+    agent.on('free', () => this.#admit());
+    agent.createConnection = (...args) => {
+      const socket = https.Agent.prototype.createConnection.apply(agent, args);
+      const onEnd = () => {
+        socket.off('secureConnect', onEnd).off('close', onEnd);
+        this.#handshakes -= 1;
+        this.#admit();
+      };
+      this.#handshakes += 1;
+      return socket.on('secureConnect', onEnd).on('close', onEnd);
+    };
+  }
+
+  #freeSockets() { return Object.values(this.#agent.freeSockets).flat().length; }
+
   // Calls start once a slot is free. The caller must call leave, even if it gives up earlier.
-  enter(start, agent) {
-    if (this.#running.size === 0) {
-      this.#limit = Math.max(firstSockets, Object.values(agent.freeSockets).flat().length);
-    }
+  enter(start) {
+    if (this.#running.size === 0) this.#limit = Math.max(firstSockets, this.#freeSockets());
     this.#waiting.add(start);
     this.#admit();
   }
@@ -36,6 +62,7 @@ class Throttle {
 
   #admit() {
     for (const start of this.#waiting) {
+      if (this.#handshakes >= maxHandshakes && this.#freeSockets() === 0) return;
       if (this.#running.size >= this.#limit) break;
       this.#waiting.delete(start);
       this.#running.add(start);
@@ -57,6 +84,7 @@ class Server {
   isUnavailable = false; // a response on the current connections has said so
 
   #reconnectAt = 0;
+  #hedges = 0; // in flight
   #url;
   #tokenFile;
   #ca;
@@ -102,6 +130,7 @@ class Server {
     const { Agent } = this.#module;
     const options = { ...this.#options, ca };
     this.#agents = { questions: new Agent(options), writes: new Agent(options) };
+    this.#throttle.watch(this.#agents.questions);
   }
 
   // Closes the idle connections. The others end with their requests.
@@ -181,7 +210,7 @@ class Server {
           else this.#send(kind, path, body, left, { requests, timers }).then(resolve, reject);
         };
         if (isWrite) start();
-        else this.#throttle.enter(start, this.#agents.questions);
+        else this.#throttle.enter(start);
       });
     } finally {
       timers.forEach(clearTimeout);
@@ -213,9 +242,13 @@ class Server {
 
     const first = send(agent);
     const second = half.then(async () => {
-      if (!requests[0].reusedSocket) return first;
+      if (!requests[0].reusedSocket || this.#hedges >= maxHedges) return first;
+
       // A firewall may have dropped the idle connection. The first response wins.
-      const reply = await send(new agent.constructor({ ...agent.options, keepAlive: false }));
+      const hedge = send(new agent.constructor({ ...agent.options, keepAlive: false }));
+      this.#hedges += 1;
+      requests[1].once('close', () => { this.#hedges -= 1; });
+      const reply = await hedge;
       for (const socket of Object.values(agent.freeSockets).flat()) { // probably dead too
         if (!(socket.usedAt > began)) socket.destroy();
       }

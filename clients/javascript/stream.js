@@ -8,6 +8,7 @@ const { LineDecoder, isDecodable, parseAnswers } = require('./stream-lines.js');
 
 const checksPerAttempt = 100; // a short program opens no stream
 const maxInFlight = 256; // as many as single requests; a server lets 1,024 checks wait
+const maxHedges = 4; // per silence of a stream
 const maxQueued = 10_000;
 const checksPerLine = 16; // the server works on a line while the client prepares the next one
 const maxRequestLength = 16_000; // per check and per line, to stay under 64 KiB in UTF-8
@@ -68,6 +69,7 @@ class Check {
 class Stream {
   hasAnswered = false;
   heardAt = 0;
+  hedges = 0; // since heardAt
   credentials;
 
   #owner;
@@ -158,6 +160,7 @@ class Stream {
     const decoder = new LineDecoder();
     response.setEncoding('utf8').on('close', () => this.#close()).on('data', (part) => {
       this.heardAt = performance.now();
+      this.hedges = 0;
       try {
         for (const line of decoder.push(part)) {
           if (line === '') this.#onEcho();
@@ -277,11 +280,12 @@ class CheckMux {
   /**
    * Retires a stream, but uses it until its successor is proven.
    * @param {Stream} stream
+   * @param {number} [echoLimit]
    */
-  replace(stream) {
+  replace(stream, echoLimit) {
     if (stream !== this.#current) return;
 
-    this.#tryOpen();
+    this.#tryOpen(echoLimit);
     if (!this.#opening) this.#retire(stream);
   }
 
@@ -335,7 +339,8 @@ class CheckMux {
     return response;
   }
 
-  #tryOpen() {
+  /** @param {number} [echoLimit] */
+  #tryOpen(echoLimit) {
     const isBusy = this.#checksSinceAttempt >= checksPerAttempt;
     if (this.#opening || !isBusy || performance.now() < this.#retryAt) return;
 
@@ -345,7 +350,7 @@ class CheckMux {
     this.#checksSinceAttempt = 0;
 
     try {
-      this.#opening = new Stream(this.#endpoint, this, this.#echoLimit);
+      this.#opening = new Stream(this.#endpoint, this, echoLimit ?? this.#echoLimit);
       this.#streams.add(this.#opening);
     } catch { // single requests report an unreadable token file
       this.#backOff();
@@ -442,15 +447,30 @@ class CheckMux {
 
   /**
    * Resends a check if its stream is silent: a firewall may have dropped the connection. The first
-   * response counts.
+   * response counts. A few hedges suffice to find out, and more would add to an overload.
    * @param {Check} check
    */
   #hedge(check) {
     check.hedgeAt = Infinity;
-    if (check.stream.heardAt > check.sentAt) return;
+    if (check.stream.heardAt > check.sentAt || check.stream.hedges >= maxHedges) return;
 
-    this.#retire(check.stream);
+    check.stream.hedges += 1;
     this.#resend(check);
+  }
+
+  /**
+   * Delivers the response to a resent check. If its stream is still silent although the server
+   * responds, the stream is dead or slow.
+   * @param {Check} check
+   * @param {Response} response
+   */
+  #onResent(check, response) {
+    const { stream } = check;
+    if (stream && !check.isSettled && stream.heardAt <= check.sentAt) {
+      this.#retire(stream);
+      stream.pending.forEach(this.#resend, this);
+    }
+    this.onResponse(check, response);
   }
 
   /** @param {Check} check */
@@ -460,7 +480,7 @@ class CheckMux {
     check.isResent = true;
     const left = Math.max(1, check.deadline - performance.now());
     this.#endpoint.checkOnce(check.body, left, check.signal).then(
-      (response) => this.onResponse(check, response), (error) => this.#giveUp(check, error));
+      (response) => this.#onResent(check, response), (error) => this.#giveUp(check, error));
   }
 
   /**
@@ -472,7 +492,9 @@ class CheckMux {
     if (!this.#settle(check)) return;
 
     check.reject(error);
-    if (check.stream) this.replace(check.stream);
+
+    // Whatever delayed the check also delays the successor's echo, so that says nothing of a proxy.
+    if (check.stream) this.replace(check.stream, Infinity);
   }
 
   /**

@@ -359,7 +359,7 @@ class Client:
                 server.reconnect_if_due()
 
             # Reserve half of the time for another attempt, in case this one hangs.
-            is_shared = len(self._servers) > 1 or rounds == math.inf
+            is_shared = len(untried) > 0 or rounds == math.inf
             share = (deadline - sent) / (2 if is_shared else 1)
             request = Request(
                 server, path, body, sent + share, pause > 0 and number in silent, may_stream)
