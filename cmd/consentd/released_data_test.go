@@ -23,10 +23,10 @@ import (
 // testdata/releases/record.sh describes the data.
 func TestReleasedData(t *testing.T) {
 	t.Parallel()
-	releases := []string{released.First, released.Seventh}
+	releases := []string{released.First, released.Eighth}
 	if !testing.Short() {
-		releases = append(releases,
-			released.Second, released.Third, released.Fourth, released.Fifth, released.Sixth)
+		releases = append(releases, released.Second, released.Third, released.Fourth,
+			released.Fifth, released.Sixth, released.Seventh)
 	}
 
 	// The releases take turns, because each needs seven processes.

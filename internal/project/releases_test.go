@@ -22,7 +22,7 @@ import (
 func TestExportedNamesOfReleases(t *testing.T) {
 	for _, commit := range []string{
 		released.First, released.Second, released.Third, released.Fourth, released.Fifth,
-		released.Sixth, released.Seventh,
+		released.Sixth, released.Seventh, released.Eighth,
 	} {
 		sources, err := released.Sources(t.Context(), commit, t.TempDir())
 		if errors.Is(err, released.ErrNoHistory) {
