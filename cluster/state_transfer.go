@@ -20,9 +20,8 @@ import (
 // All replicas then switch at the same index, including those that are down or run the previous
 // release. Blocking events are still accepted during the transfer.
 //
-// After an upgrade that skips a release, any record may differ, so checks are unavailable until the
-// switch. During an upgrade from the previous release, only records written under outdated rules
-// differ, and checks continue.
+// After an upgrade from a release with outdated rules, any record may differ, so checks are
+// unavailable until the switch. If only a few log entries had such rules, checks continue.
 
 const (
 	// agreementInterval is how often a replica checks whether a state transfer is needed.
@@ -42,7 +41,7 @@ var errMigrating = apierrors.WithText(consent.ErrStale, "the replicas were upgra
 	"later")
 
 // Migrating returns a consent.ErrStale while checks are unavailable because the replicas' records
-// may differ. That happens once, after an upgrade that skips a release. The replica stays Ready, so
+// may differ. That happens once, after an upgrade from outdated rules. The replica stays Ready, so
 // that it still receives opt-outs.
 func (n *Node) Migrating() error {
 	// Check n.started first, because the store and Raft don't exist before startup.

@@ -149,7 +149,7 @@ func TestCallersBesideTheLastRelease(t *testing.T) {
 		}
 	}
 
-	// The last release writes by outdated rules until it knows the versions of all members.
+	// The last release writes by older rules until it knows the versions of all members.
 	testwait.For(t, "the last release to know the new members", func() bool {
 		report, err := newer[0].peers.Report(ctx, Peer{ID: "n1", Address: first.peerAddress})
 		started := report.GetOthersStarted()

@@ -36,7 +36,7 @@ func (w *eventWriter) foldEvents(linkExists []bool) []consent.Effect {
 	}
 
 	// Two kinds of writes aren't reordered. A restore must reproduce each event as recorded. A
-	// command with rules older than consent.OldestRules must get the timestamps that the old
+	// command with rules older than foldrules.Oldest must get the timestamps that the old
 	// release assigned, and foldOldReplay has to see each of its events.
 	if !txn.isOutdated() && !w.write.isRestored() {
 		w.foldOldEvents(folds, effects)

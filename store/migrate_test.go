@@ -12,6 +12,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/foldrules"
 	"github.com/consentd/consentd/internal/test/testcrash"
 	"github.com/google/go-cmp/cmp"
 )
@@ -19,7 +20,7 @@ import (
 // eachOldLog runs a test with the recorded log of each generation of outdated rules.
 func eachOldLog(t *testing.T, test func(*testing.T, *oldLog)) {
 	t.Helper()
-	for rules := range consent.OldestRules {
+	for rules := range consent.Rules(foldrules.Oldest) {
 		t.Run(fmt.Sprint("rules ", rules), func(t *testing.T) {
 			t.Parallel()
 			test(t, loadOldLog(t, rules))

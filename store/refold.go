@@ -20,7 +20,7 @@ type RefoldCommand struct {
 // rulesOf returns the rules version to use for computing a subject's record in the current command.
 func (txn *entryTxn) rulesOf(subject *pendingSubject) consent.Rules {
 	// Clamp the command's rules version to those under which this release can build records.
-	ofCommand := max(consent.OldestRules, min(txn.rules, foldrules.Newest))
+	ofCommand := max(foldrules.Oldest, min(txn.rules, foldrules.Newest))
 
 	// Never downgrade a record's rules version.
 	return max(ofCommand, subject.record.FoldedBy())

@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/foldrules"
 	"github.com/consentd/consentd/internal/test/randomlog"
 	"github.com/consentd/consentd/store"
 )
@@ -52,7 +53,7 @@ func oldRandomState(t *testing.T, seed uint64, ids int) *randomlog.Log {
 		}
 	})
 
-	log := randomlog.New(s, seed, consent.OldestRules, ids)
+	log := randomlog.New(s, seed, foldrules.Oldest, ids)
 	log.Run(100)
 	log.Rules = consent.NewestRules
 

@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/foldrules"
 	"github.com/consentd/consentd/internal/test/randomlog"
 	"github.com/consentd/consentd/store"
 	"github.com/google/go-cmp/cmp"
@@ -17,30 +18,41 @@ import (
 var releasedHashes = flag.String("released-hashes", "testdata/released",
 	"directory with the hashes that testdata/released/record.sh has written")
 
-// TestSameStateAsRelease applies random logs by the eighth rules. Each must lead to the state that
-// release 3ba410aa reaches, or replicas would differ during a rolling upgrade.
+// eachRecording runs a test with the named hashes of each released version that isn't outdated.
+func eachRecording(t *testing.T, name string, test func(*testing.T, consent.Rules, string)) {
+	t.Helper()
+	for rules := consent.Rules(foldrules.Oldest); rules <= consent.OldestRules; rules++ {
+		file := fmt.Sprintf("hashes-%d-%s.txt", rules+1, name)
+		t.Run(file, func(t *testing.T) {
+			t.Parallel()
+			text, err := os.ReadFile(filepath.Join(*releasedHashes, file))
+			if err != nil {
+				t.Fatal(err)
+			}
+			test(t, rules, strings.TrimSpace(string(text)))
+		})
+	}
+}
+
+// TestSameStateAsRelease applies random logs. Each must lead to the state that the release of its
+// rules reaches, or replicas would differ after an upgrade.
 func TestSameStateAsRelease(t *testing.T) {
 	t.Parallel()
 	starts := map[string][]byte{"empty": nil, "upgraded": store.LoadUpgradedSnapshot(t)}
 
 	for name, snapshot := range starts {
-		text, err := os.ReadFile(filepath.Join(*releasedHashes, "hashes-"+name+".txt"))
-		if err != nil {
-			t.Fatal(err)
-		}
-
-		for seed, want := range strings.Split(strings.TrimSpace(string(text)), "\n\n") {
-			t.Run(fmt.Sprintf("%s/%d", name, seed), func(t *testing.T) {
-				t.Parallel()
-				got, err := randomlog.Hashes(consent.EighthRules, uint64(seed), snapshot)
+		eachRecording(t, name, func(t *testing.T, rules consent.Rules, hashes string) {
+			t.Helper()
+			for seed, want := range strings.Split(hashes, "\n\n") {
+				got, err := randomlog.Hashes(rules, uint64(seed), snapshot)
 				if err != nil {
 					t.Fatal(err)
 				}
 				if diff := cmp.Diff(strings.Split(want, "\n"), got); diff != "" {
-					t.Errorf("hashes (-released +got):\n%s", diff)
+					t.Errorf("hashes of seed %d (-released +got):\n%s", seed, diff)
 				}
-			})
-		}
+			}
+		})
 	}
 }
 
@@ -48,17 +60,14 @@ func TestSameStateAsRelease(t *testing.T) {
 // as unlinks around an invalidation, and the long histories of regular customers.
 func TestSameStoriesAsRelease(t *testing.T) {
 	t.Parallel()
-	text, err := os.ReadFile(filepath.Join(*releasedHashes, "hashes-stories.txt"))
-	if err != nil {
-		t.Fatal(err)
-	}
-	want := strings.Split(strings.TrimSpace(string(text)), "\n")
-
-	got, err := randomlog.StoryHashes(consent.EighthRules)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if diff := cmp.Diff(want, got); diff != "" {
-		t.Errorf("hashes (-released +got):\n%s", diff)
-	}
+	eachRecording(t, "stories", func(t *testing.T, rules consent.Rules, want string) {
+		t.Helper()
+		got, err := randomlog.StoryHashes(rules)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if diff := cmp.Diff(strings.Split(want, "\n"), got); diff != "" {
+			t.Errorf("hashes (-released +got):\n%s", diff)
+		}
+	})
 }

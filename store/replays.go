@@ -79,7 +79,7 @@ func (p *replayPruner) mayReplaceReplay() bool {
 	// A new subject has no earlier copy in the ledger, so its history isn't searched.
 	isNewSubject := len(s.before) == 0
 
-	// Don't prune for commands from before consent.OldestRules. Those versions kept every replay,
+	// Don't prune for commands from before foldrules.Oldest. Those versions kept every replay,
 	// so a retraction later in the log may refer to any of them.
 	if p.txn.isOutdated() {
 		return false

@@ -31,18 +31,18 @@ func TestReplicasAgreeOnReplays(t *testing.T) {
 
 // TestReplicasAgreeDuringUpgrade does the same while commands have old and new rules.
 func TestReplicasAgreeDuringUpgrade(t *testing.T) {
-	if consent.NewestRules == consent.OldestRules {
+	if consent.NewestRules == foldrules.Oldest {
 		t.Skip("this version has the rules of the last release")
 	}
 	t.Parallel()
 	rapid.Check(t, func(rt *rapid.T) {
 		c := newReplicaSet(t, rt)
 		for range 8 {
-			c.step(consent.OldestRules)
+			c.step(foldrules.Oldest)
 		}
 
 		for range 8 {
-			c.step(oneOf(c.dice, consent.OldestRules, consent.NewestRules))
+			c.step(oneOf(c.dice, foldrules.Oldest, consent.NewestRules))
 
 			id := oneOf(c.dice, oneOf(c.dice, c.people...).ids...)
 			c.apply(Command{Refold: &RefoldCommand{Subjects: []Key{id}}})

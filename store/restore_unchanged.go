@@ -112,7 +112,7 @@ func (k *survivorKeeper) maySkip(subject Key, copied *historyCopy) (bool, error)
 	}
 
 	// Don't skip a record from before SeventhRules, because k.add may upgrade its format. Only
-	// records without facts can still be that old. The cutoff isn't consent.OldestRules, which
+	// records without facts can still be that old. The cutoff isn't foldrules.Oldest, which
 	// changes between releases, because all releases must skip the same records.
 	replaced, restored := k.recordsOf(subject)
 	isRecent := len(restored) > 0 && restored.FoldedBy() >= consent.SeventhRules

@@ -82,7 +82,7 @@ func (r *retentionChanges) deleteExpired(txn *entryTxn, c *retention.Command) {
 		if _, isWritten := txn.subjects[subject.key]; isWritten || !subject.isPlain {
 			return false
 		}
-		if subject.hasUndatedConsent && !txn.isLastRelease() {
+		if subject.hasUndatedConsent && !txn.hasOldRetention() {
 			return false
 		}
 
@@ -275,7 +275,7 @@ func (r *retentionChanges) acceptPolicy(
 	if err := state.CheckPolicy(next, document, current); err != nil {
 		return err
 	}
-	if txn.isLastRelease() {
+	if txn.hasOldRetention() {
 		if err := state.CheckKeyStays(next); err != nil {
 			return err
 		}

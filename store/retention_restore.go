@@ -83,7 +83,7 @@ func mergeRetention(replaced *replacedState, txn *entryTxn) error {
 		if err := checkRestoredPolicy(merged, tenant, current); err != nil {
 			return err
 		}
-		if txn.isLastRelease() {
+		if txn.hasOldRetention() {
 			if err := merged.CheckKeyStays(tenant); err != nil {
 				return fmt.Errorf("%w: tenant %s: %w", errRetentionConflict, tenant.Name, err)
 			}

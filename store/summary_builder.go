@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/foldrules"
 )
 
 // summaryBuilder summarizes a history event by event, so that a long history takes little memory.
@@ -286,7 +287,7 @@ func (s *Store) buildStep(st *state, builder *summaryBuilder, isFirst bool) (mor
 	// folded under a rules version that is no longer supported.
 	ok := false
 	needsSummary := tenant != nil && subject.summary == nil
-	hasKnownRules := subject.record.FoldedBy() >= consent.OldestRules
+	hasKnownRules := subject.record.FoldedBy() >= foldrules.Oldest
 	if needsSummary && hasKnownRules && !txn.hasHashes(key, subject) {
 		foldCtx := txn.foldContext(key, subject, tenant)
 		ok, more = builder.read(txn, subject, foldCtx, summarizedAtOnce)

@@ -5,6 +5,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/foldrules"
 	"github.com/consentd/consentd/internal/pacer"
 )
 
@@ -91,7 +92,7 @@ func newEntryTxn(st *state, index uint64, times EntryTimes, clocked bool, comman
 		dueBy:      times.DueBy,
 		clocked:    clocked,
 		recordedAt: times.Now,
-		rules:      consent.OldestRules,
+		rules:      foldrules.Oldest,
 
 		meta:          st.meta,
 		agreement:     st.agreement,

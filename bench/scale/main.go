@@ -24,7 +24,6 @@ import (
 
 	"github.com/consentd/consentd/bench/internal/population"
 	"github.com/consentd/consentd/cluster/chaos/released"
-	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/foldrules"
 )
 
@@ -85,7 +84,7 @@ func run() (isClean bool, err error) {
 
 	// An upgrade rebuilds (refolds) the records only if the rules have changed since the last
 	// release. Otherwise there is nothing to measure.
-	if o.only.MatchString(refoldName) && foldrules.Newest > consent.OldestRules {
+	if o.only.MatchString(refoldName) && foldrules.Newest > foldrules.Oldest {
 		fmt.Fprintf(os.Stderr, "building the last release, %s\n", released.Last)
 		o.earlier, err = released.Build(ctx, released.Last, o.dir)
 		if errors.Is(err, released.ErrNoHistory) {

@@ -53,7 +53,7 @@ func TestMigration(t *testing.T) {
 	}
 }
 
-// outdatedReleases build the releases before the last, by commit.
+// outdatedReleases build the releases with outdated rules, by commit.
 var outdatedReleases = map[string]func() (string, error){
 	released.First:  firstRelease,
 	released.Second: releaseBuilder(released.Second),

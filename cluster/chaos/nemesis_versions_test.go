@@ -28,7 +28,7 @@ func needsLastRelease(s Step) bool {
 	return s.Fault == otherVersion || s.Fault == versionsForgotten
 }
 
-// forgetVersions makes the last release write by outdated rules. Its replica loses its notes about
+// forgetVersions makes the last release write by older rules. Its replica loses its notes about
 // the members, and becomes leader while a member is down and can't report its version.
 func (r *run) forgetVersions(d *rand.Rand) func() {
 	// The notes also have the addresses of members that have moved.

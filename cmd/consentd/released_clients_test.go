@@ -17,7 +17,7 @@ import (
 )
 
 // comparedReleases are the releases whose tests and outputs are compared with today's code.
-var comparedReleases = []string{released.Fifth, released.Sixth, released.Last}
+var comparedReleases = []string{released.Fifth, released.Sixth, released.Seventh, released.Last}
 
 func releasedSources(t *testing.T, commit string) (dir string) {
 	t.Helper()

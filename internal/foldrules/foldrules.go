@@ -1,7 +1,14 @@
-// Package foldrules defines the newest consent.Rules version that changed how events are folded
-// into records. Later versions change only how commands are applied, so upgrading to them doesn't
-// refold any record.
+// Package foldrules defines the range of consent.Rules versions by which this build folds events
+// into records. The constants are untyped to avoid an import cycle with package consent.
 package foldrules
 
-// Newest equals consent.EighthRules. It is untyped to avoid an import cycle with package consent.
-const Newest = 7
+const (
+	// Oldest is the version that introduced the last release's fold, consent.EighthRules. Commands
+	// from this version on have exactly the result that they had in their release. Earlier versions
+	// are called outdated, and their data is migrated.
+	Oldest = 7
+
+	// Newest is the last version that changed the fold, consent.EighthRules. Later versions change
+	// only how commands are applied, so upgrading to them doesn't refold any record.
+	Newest = 7
+)

@@ -72,7 +72,7 @@ type Command struct {
 	// Policy is the policy version used to select the subjects for DeleteExpired.
 	Policy int64
 	// Floor is the minimum value to store in Trace.Newest, the time up to which the deleted
-	// subjects' consents must stay expired. Only leaders running the previous release set it.
+	// subjects' consents must stay expired. Only log entries of 0.6.0 set it.
 	Floor consent.Time
 	// Scanned is the log index at which the pass began, or zero for no limit. Records modified
 	// after that index are skipped until the next pass.

@@ -34,14 +34,15 @@ var (
 	Checked Program = os.Executable
 	// Plain is built without the race detector, for tests of output and data rather than
 	// concurrency.
-	Plain         Program = sync.OnceValues(buildPlain)
-	FirstRelease          = releasedProgram(released.First)
-	SecondRelease         = releasedProgram(released.Second)
-	ThirdRelease          = releasedProgram(released.Third)
-	FourthRelease         = releasedProgram(released.Fourth)
-	FifthRelease          = releasedProgram(released.Fifth)
-	SixthRelease          = releasedProgram(released.Sixth)
-	LastRelease           = releasedProgram(released.Last)
+	Plain          Program = sync.OnceValues(buildPlain)
+	FirstRelease           = releasedProgram(released.First)
+	SecondRelease          = releasedProgram(released.Second)
+	ThirdRelease           = releasedProgram(released.Third)
+	FourthRelease          = releasedProgram(released.Fourth)
+	FifthRelease           = releasedProgram(released.Fifth)
+	SixthRelease           = releasedProgram(released.Sixth)
+	SeventhRelease         = releasedProgram(released.Seventh)
+	LastRelease            = releasedProgram(released.Last)
 )
 
 func releasedProgram(commit string) Program {

@@ -1,14 +1,15 @@
 #!/usr/bin/env bash
-# record.sh [DIR [SEEDS]] records random logs with release 3ba410aa, by default into this folder:
+# record.sh [DIR [SEEDS]] records random logs with released code, by default into this folder:
 #
-#   hashes-empty.txt     seed, phase@index and the start of the StateHash, by the eighth rules
-#   hashes-upgraded.txt  the same for logs that begin with upgraded.gob.gz
-#   hashes-stories.txt   the same for stories that random logs rarely have
-#   upgraded.gob.gz      a snapshot of data by the first to seventh rules, after the refold
-#   rules-N.gob.gz       a log by older rules, with snapshots and answers: see old_logs_test.go
+#   hashes-N-empty.txt     seed, phase@index and the start of the StateHash, by the Nth rules
+#   hashes-N-upgraded.txt  the same for logs that begin with upgraded.gob.gz
+#   hashes-N-stories.txt   the same for stories that random logs rarely have
+#   upgraded.gob.gz        a snapshot of data by the first to seventh rules, after the refold
+#   rules-N.gob.gz         a log by older rules, with snapshots and answers: see old_logs_test.go
 #
-# Release 216d0fa3 writes the data of the first to fifth rules, and 3b83cd23 the data of the sixth.
-# 3ba410aa has none of these rules.
+# Release 216d0fa3 writes the data of the first to fifth rules, 3b83cd23 the data of the sixth, and
+# 3ba410aa the data of the seventh. Each release records the hashes of its own rules: 3ba410aa the
+# eighth, and 28c8488a the ninth.
 #
 # To compare more seeds:
 #
@@ -38,3 +39,4 @@ record() {
 record 216d0fa3
 record 3b83cd23
 record 3ba410aa ${2:+-seeds "$2"}
+record 28c8488a ${2:+-seeds "$2"}

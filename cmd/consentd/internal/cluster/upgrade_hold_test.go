@@ -39,13 +39,10 @@ func TestHeldUpgradeAndRollbacks(t *testing.T) {
 	}
 	hold := []string{holdFlag}
 
-	crashInto(clitest.Plain, hold, first)
-	wantNotFinalized(t, first, "n2 runs consentd")
-	wantNotFinalized(t, last, "runs an older version")
-	crashInto(clitest.Plain, hold, c.Members[1:]...)
+	crashInto(clitest.Plain, hold, c.Members...)
 	putRolling(t, first, 1)
 	clitest.Must(t, first.Addr, "cluster", "snapshot")
-	wantUpgrade(t, first, consent.OldestRules, "upgrade: held by n1, n2, n3")
+	wantUpgrade(t, first, consent.OldestRules, "n1", "n2", "n3")
 
 	crashInto(clitest.LastRelease, nil, c.Members...)
 
@@ -53,11 +50,11 @@ func TestHeldUpgradeAndRollbacks(t *testing.T) {
 	crashInto(clitest.Plain, hold, first)
 	crashInto(clitest.Plain, nil, c.Members[1:]...)
 	crashInto(clitest.Plain, hold, first)
-	wantUpgrade(t, last, consent.OldestRules, "upgrade: held by n1 (")
+	wantUpgrade(t, last, consent.OldestRules, "n1")
 
 	clitest.Must(t, last.Addr, "cluster", "finalize-upgrade")
 	crashInto(clitest.Plain, hold, last, first)
-	wantUpgrade(t, first, consent.NewestRules, "upgrade: finalized")
+	wantUpgrade(t, first, consent.NewestRules, "n1", "n3")
 	clitest.Must(t, first.Addr, "cluster", "finalize-upgrade")
 	putRolling(t, first, 2)
 
@@ -72,45 +69,35 @@ func TestHeldUpgradeAndRollbacks(t *testing.T) {
 		load.checks.Load())
 }
 
-// TestNewKeyNeedsTheOlderBackup applies a policy with a key that the last release doesn't know. A
-// hold refuses it. After the finalization, that release can't take a fresh backup any more, and
-// restores only the backup from before the upgrade.
-func TestNewKeyNeedsTheOlderBackup(t *testing.T) {
+// TestEarlierUpgradeIsStillHeld starts this version in a cluster that holds its upgrade to the last
+// release. That would end the hold, so the replica refuses to start until the finalization.
+func TestEarlierUpgradeIsStillHeld(t *testing.T) {
 	t.Parallel()
-	c := clitest.LastRelease.NewCluster(t)
-	m := c.Add(t, "--bootstrap-expect", "1")
-	m.Start(t)
-	clitest.Must(t, m.Addr, "record", "withdraw", "anna", "newsletter/email")
-	older := backUpWithLastRelease(t, m)
+	c := clitest.SeventhRelease.Cluster(t, 3)
+	first := c.Members[0]
+	optOut(t, clitest.Plain, first.Addr, "anna")
+	wantNotFinalized(t, first, "runs an older version")
 
-	m.Stop(t)
-	m.Program = clitest.Plain
-	m.Flags = append(m.Flags, holdFlag)
-	m.Start(t)
-
-	policy := clitest.WriteFile(t, "policy.yaml", `
-tcf:
-  vendor: 9001
-  consent: [1]
-  vendors:
-    9002: {consent: [1, 3], since: {3: 168}}
-purposes: {ads: {bases: [consent], tcf: [1]}}
-`)
-	apply := []string{"policy", "apply", policy, "--tenant", "ads"}
-	got := clitest.Ask(t, m.Addr, apply...)
-	if !strings.Contains(got.Stderr, "UPGRADE_REPLICAS") ||
-		!strings.Contains(got.Stderr, "consentd cluster finalize-upgrade") {
-		t.Errorf("a new key during the hold = %+v, want UPGRADE_REPLICAS with the remedy", got)
+	stopAll(t, c.Members)
+	for _, m := range c.Members {
+		m.Flags = append(slices.Clone(m.Flags), holdFlag)
 	}
-	clitest.Must(t, m.Addr, "cluster", "finalize-upgrade")
-	clitest.Must(t, m.Addr, apply...)
+	startAllAs(t, c.Members, clitest.LastRelease)
+	c.WaitStatus(t, first, "a cluster of three", clitest.Healthy(3, 3))
+	wantUpgrade(t, first, consent.EighthRules, "n1", "n2", "n3")
 
-	fresh := filepath.Join(t.TempDir(), "fresh.backup")
-	got = clitest.LastRelease.Run(t, nil, "cluster", "backup", fresh, "--addr", m.Addr)
-	if got.Code == cli.ExitDone {
-		t.Errorf("a fresh backup with the last release = %+v, want an error", got)
+	first.Stop(t)
+	const remedy = "consentd cluster finalize-upgrade"
+	if log := wantStartRefused(t, *first); !strings.Contains(log, remedy) {
+		t.Errorf("log of the refused start = %s, want %q", log, remedy)
 	}
-	clitest.CheckWithdrawn(t, restoreIntoLastRelease(t, c, older), []string{"anna"})
+
+	first.Start(t)
+	c.WaitStatus(t, first, "a cluster of three again", clitest.Healthy(3, 3))
+	clitest.Must(t, first.Addr, "cluster", "finalize-upgrade")
+	runAs(t, c, first, clitest.Plain)
+	clitest.CheckWithdrawn(t, first.Addr, []string{"anna"})
+	wantSameState(t, c)
 }
 
 // TestHoldAfterAnUpgrade sets the hold too late, so it must not promise a rollback.
@@ -127,7 +114,7 @@ func TestHoldAfterAnUpgrade(t *testing.T) {
 
 	m.Flags = append(m.Flags, holdFlag)
 	m.Start(t)
-	wantUpgrade(t, m, consent.NewestRules, "upgrade: finalized")
+	wantUpgrade(t, m, consent.NewestRules, "n1")
 }
 
 func wantNotFinalized(t *testing.T, m *clitest.Member, cause string) {
@@ -139,7 +126,7 @@ func wantNotFinalized(t *testing.T, m *clitest.Member, cause string) {
 }
 
 // wantUpgrade checks the rules that a member would write by, and its status in text and JSON.
-func wantUpgrade(t *testing.T, m *clitest.Member, rules consent.Rules, line string) {
+func wantUpgrade(t *testing.T, m *clitest.Member, rules consent.Rules, holders ...string) {
 	t.Helper()
 	service := consentv1.NewClusterServiceClient(clitest.Dial(t, m.Addr))
 	status, err := service.GetClusterStatus(t.Context(), new(consentv1.GetClusterStatusRequest))
@@ -147,16 +134,21 @@ func wantUpgrade(t *testing.T, m *clitest.Member, rules consent.Rules, line stri
 		t.Errorf("rules on %s = %d, %v, want %d", m.ID, status.GetRules(), err, rules)
 	}
 
+	// A release without new rules has nothing to hold.
+	wantHeld := rules < consent.NewestRules
+	line := "upgrade: finalized"
+	if wantHeld {
+		line = "upgrade: held by " + strings.Join(holders, ", ") + " ("
+	}
 	if got := clitest.Ask(t, m.Addr, "cluster", "status"); !strings.Contains(got.Stdout, line) {
 		t.Errorf("status of %s = %+v, want %q", m.ID, got, line)
 	}
 
 	out := clitest.Decode[clusterOutput](t,
 		clitest.Ask(t, m.Addr, "cluster", "status", "-o", "json").Stdout)
-	wantHeld := rules < consent.NewestRules
-	if out.UpgradeHeld != wantHeld || !slices.Contains(out.UpgradeHolders, "n1") {
-		t.Errorf("upgrade_held = %t by %q, want %t by n1", out.UpgradeHeld, out.UpgradeHolders,
-			wantHeld)
+	if out.UpgradeHeld != wantHeld || !slices.Equal(out.UpgradeHolders, holders) {
+		t.Errorf("upgrade_held = %t by %q, want %t by %q", out.UpgradeHeld, out.UpgradeHolders,
+			wantHeld, holders)
 	}
 }
 

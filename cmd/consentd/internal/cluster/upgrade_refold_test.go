@@ -6,7 +6,6 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/foldrules"
 	"github.com/consentd/consentd/internal/test/clitest"
 	"github.com/consentd/consentd/internal/test/testwait"
@@ -23,7 +22,7 @@ const (
 // leader in the middle of the refold. The next leader finishes the refold. No acknowledged
 // withdrawal is lost, the epoch stays, and all replicas have the same state.
 func TestLeaderKilledDuringRefold(t *testing.T) {
-	if foldrules.Newest == consent.OldestRules {
+	if foldrules.Newest == foldrules.Oldest {
 		t.Skip("this version has the fold of the last release, so an upgrade refolds nothing")
 	}
 	t.Parallel()
@@ -65,8 +64,8 @@ func TestLeaderKilledDuringRefold(t *testing.T) {
 }
 
 // lastReleaseCluster starts three replicas of the last release, and waits until they write by that
-// release's newest rules. A leader writes by outdated rules until all members have reported their
-// versions, and an upgrade would then migrate these records.
+// release's newest rules. A leader writes by older rules until all members have reported their
+// versions, and an upgrade might then migrate these records.
 func lastReleaseCluster(t *testing.T, flags ...string) *clitest.Cluster {
 	t.Helper()
 	c := clitest.LastRelease.Cluster(t, 3, flags...)

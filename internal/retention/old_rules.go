@@ -6,9 +6,9 @@ import (
 	"github.com/consentd/consentd/consent"
 )
 
-// This file reproduces the previous release's forget_after behavior, so that replicas in a
-// mixed-version cluster agree. That release drops consents without an explicit timestamp, and
-// doesn't allow forget_after to be removed from a policy.
+// This file reproduces the forget_after rules of 0.6.0, for log entries that were written under
+// them. That release drops consents without an explicit timestamp, and doesn't allow forget_after
+// to be removed from a policy.
 
 // CheckKeyStays returns consent.ErrUpgrade if the new policy omits forget_after for a permission
 // whose records retention has already started deleting.
@@ -29,7 +29,7 @@ func (t Tenant) CheckKeyStays(next *consent.Tenant) error {
 // Rejects reports whether e must be dropped because it may replay a consent whose opt-out has since
 // been deleted. policy may be nil.
 func (t Tenant) Rejects(e *consent.Event, policy *consent.Policy, now consent.Time) bool {
-	if !GivesConsent(e) {
+	if !givesConsent(e) {
 		return false
 	}
 
@@ -64,25 +64,8 @@ func (t Tenant) newestAbout(permission string) (newest consent.Time) {
 	return newest
 }
 
-// NeedsOwnTime returns the first of the event's permissions that requires an explicit timestamp
-// which the event lacks, or "". Permissions with forget_after require one: without it, a replayed
-// consent can be recognized only from the id's history, which may have been deleted. The policy may
-// be nil.
-func NeedsOwnTime(e *consent.Event, policy *consent.Policy) (permission string) {
-	if !GivesConsent(e) {
-		return ""
-	}
-
-	for _, name := range e.Scope.Permissions {
-		if p := policy.Permission(name); p != nil && p.ForgetAfter != 0 && isUntimed(e, p) {
-			return name
-		}
-	}
-	return ""
-}
-
-// GivesConsent reports whether an event grants a consent, confirms it, or adds its proof.
-func GivesConsent(e *consent.Event) bool {
+// givesConsent reports whether an event grants a consent, confirms it, or adds its proof.
+func givesConsent(e *consent.Event) bool {
 	isPart := e.Kind == consent.Granted || e.Kind == consent.Confirmed ||
 		e.Kind == consent.EvidenceAdded
 	return isPart && !e.IsDenial()

@@ -6,7 +6,7 @@ import (
 	"github.com/consentd/consentd/consent"
 )
 
-func TestNeedsOwnTime(t *testing.T) {
+func TestRejectsUntimedConsents(t *testing.T) {
 	policy := newTenant(t, purpose("ads", forgets), purpose("banner", forgets, "tcf: [1]"),
 		purpose("plain", "bases: [consent]")).Policy
 	both := func(e *consent.Event) { e.Scope.Permissions = []string{"plain", "ads"} }
@@ -15,34 +15,34 @@ func TestNeedsOwnTime(t *testing.T) {
 	for _, c := range []struct {
 		name  string
 		event consent.Event
-		want  string
+		want  bool
 	}{
-		{"dated", grant("ads", 0), ""},
-		{"no time", grant("ads", 0, withoutTime), "ads"},
-		{"stamped", grant("ads", 0, stamped), "ads"},
-		{"undated", grant("ads", 0, undated), "ads"},
-		{"second permission", grant("ads", 0, stamped, both), "ads"},
-		{"confirmation", event(consent.Confirmed, "ads", 0, withoutTime), "ads"},
-		{"proof", event(consent.EvidenceAdded, "ads", 0, stamped), "ads"},
+		{"dated", grant("ads", 0), false},
+		{"no time", grant("ads", 0, withoutTime), true},
+		{"stamped", grant("ads", 0, stamped), true},
+		{"undated", grant("ads", 0, undated), true},
+		{"second permission", grant("ads", 0, stamped, both), true},
+		{"confirmation", event(consent.Confirmed, "ads", 0, withoutTime), true},
+		{"proof", event(consent.EvidenceAdded, "ads", 0, stamped), true},
 
-		{"without the key", grant("plain", 0, stamped), ""},
-		{"undeclared", grant("other", 0, stamped), ""},
-		{"opt-out", refusal("ads", 0, withoutTime), ""},
-		{"invalid consent", grant("ads", 0, withoutTime, preTicked), ""},
+		{"without the key", grant("plain", 0, stamped), false},
+		{"undeclared", grant("other", 0, stamped), false},
+		{"opt-out", refusal("ads", 0, withoutTime), false},
+		{"invalid consent", grant("ads", 0, withoutTime, preTicked), false},
 
-		{"undated string", grant("banner", 0, fromString, undated), ""},
-		{"stamped string", grant("banner", 0, fromString, stamped), "banner"},
-		{"string without an end", grant("banner", 0, fromString, undated, endless), "banner"},
-		{"string without tcf", grant("ads", 0, fromString, undated), "ads"},
-		{"string with a bare date", grant("ads", 0, fromString, atMidnight), "ads"},
+		{"undated string", grant("banner", 0, fromString, undated), false},
+		{"stamped string", grant("banner", 0, fromString, stamped), true},
+		{"string without an end", grant("banner", 0, fromString, undated, endless), true},
+		{"string without tcf", grant("ads", 0, fromString, undated), true},
+		{"string with a bare date", grant("ads", 0, fromString, atMidnight), true},
 	} {
-		if got := NeedsOwnTime(&c.event, policy); got != c.want {
-			t.Errorf("%s: got %q, want %q", c.name, got, c.want)
+		if got := (Tenant{}).Rejects(&c.event, policy, onDay(0)); got != c.want {
+			t.Errorf("Rejects(%s) = %t, want %t", c.name, got, c.want)
 		}
 	}
 
-	if got := NeedsOwnTime(new(grant("ads", 0, stamped)), nil); got != "" {
-		t.Errorf("without a policy: got %q", got)
+	if (Tenant{}).Rejects(new(grant("ads", 0, stamped)), nil, onDay(0)) {
+		t.Error("Rejects(stamped, no policy) = true, want false")
 	}
 }
 

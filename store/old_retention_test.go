@@ -9,8 +9,8 @@ import (
 	"github.com/consentd/consentd/internal/retention"
 )
 
-func byLastRelease(command Command) Command {
-	command.Rules = consent.OldestRules
+func byEighthRules(command Command) Command {
+	command.Rules = consent.EighthRules
 	return command
 }
 
@@ -24,7 +24,7 @@ func newFeederWithDeletion(t *testing.T) *retentionFeeder {
 	return f
 }
 
-func TestLastReleaseDropsUntimedConsents(t *testing.T) {
+func TestOldRetentionDropsUntimedConsents(t *testing.T) {
 	t.Parallel()
 	f := newFeederWithDeletion(t)
 	anna, bert := nthKey(1), nthKey(2)
@@ -32,7 +32,7 @@ func TestLastReleaseDropsUntimedConsents(t *testing.T) {
 	number := f.beginImport()
 	write := f.importRows(number, anna, granted(0, "ads"), event(consent.Objected, 0, "stats"))
 	write.Write.Events[1].Key = bert
-	checkEffects(t, f.apply(byLastRelease(write))[0], consent.Superseded, consent.Applied)
+	checkEffects(t, f.apply(byEighthRules(write))[0], consent.Superseded, consent.Applied)
 
 	rows, err := f.store.ImportedSubjects(testTenant, number, nil, 10)
 	if err != nil || len(rows) != 1 || rows[0].Key != bert || rows[0].Row != 2 {
@@ -42,13 +42,13 @@ func TestLastReleaseDropsUntimedConsents(t *testing.T) {
 	f.checkReplicas()
 }
 
-func TestLastReleaseKeepsTheKey(t *testing.T) {
+func TestOldRetentionKeepsTheKey(t *testing.T) {
 	t.Parallel()
 	f := newFeederWithDeletion(t)
 	put := Command{Policy: &PolicyCommand{
 		Tenant: testTenant, RequestID: f.id(), Document: []byte(keepingPolicy),
 	}}
-	if err := f.commit(byLastRelease(put)); !errors.Is(err, consent.ErrUpgrade) {
+	if err := f.commit(byEighthRules(put)); !errors.Is(err, consent.ErrUpgrade) {
 		t.Errorf("the policy without the key got %v, want ErrUpgrade", err)
 	}
 
@@ -65,7 +65,7 @@ func TestLastReleaseKeepsTheKey(t *testing.T) {
 		{Step: RestoreFinish},
 	} {
 		step.Epoch = restoredEpoch
-		err = errors.Join(err, f.commit(byLastRelease(Command{Restore: &step})))
+		err = errors.Join(err, f.commit(byEighthRules(Command{Restore: &step})))
 	}
 	if !errors.Is(err, consent.ErrUpgrade) || f.store.Restoring() {
 		t.Errorf("the restore of that policy got %v, want ErrUpgrade", err)
@@ -73,15 +73,15 @@ func TestLastReleaseKeepsTheKey(t *testing.T) {
 	f.checkReplicas()
 }
 
-func TestLastReleaseDeletesUndatedConsents(t *testing.T) {
+func TestOldRetentionDeletesUndatedConsents(t *testing.T) {
 	t.Parallel()
 	f := newRetentionFeeder(t)
 	anna := nthKey(1)
 	f.importUndated(anna)
 	f.age()
 
-	f.mustApply(byLastRelease(f.step(retention.DeleteExpired, anna)))
+	f.mustApply(byEighthRules(f.step(retention.DeleteExpired, anna)))
 	if f.record(anna) != nil {
-		t.Error("the id was kept, but replicas of the last release delete it")
+		t.Error("the id was kept, but 0.6.0 deletes it")
 	}
 }

@@ -6,15 +6,14 @@ import (
 	"github.com/consentd/consentd/consent"
 )
 
-// isLastRelease reports whether the current command must behave as in the previous release, whose
-// replicas may also apply it.
-func (txn *entryTxn) isLastRelease() bool { return txn.rules < consent.NinthRules }
+// hasOldRetention reports whether the current command follows the forget_after rules of 0.6.0. A
+// consent or policy that was rejected under them must stay rejected when its log entry is replayed.
+func (txn *entryTxn) hasOldRetention() bool { return txn.rules < consent.NinthRules }
 
-// writeNew wraps writeEvents for client writes. If the command must behave as in the previous
-// release, it skips consents that may repeat an event that retention has deleted, and reports them
-// as Superseded.
+// writeNew wraps writeEvents for client writes. Under the rules of 0.6.0, it skips consents that
+// may replay an event that retention has deleted, and reports them as Superseded.
 func (r *retentionChanges) writeNew(txn *entryTxn, write *WriteCommand) ([]consent.Effect, error) {
-	if len(r.Tenants) == 0 || !txn.isLastRelease() {
+	if len(r.Tenants) == 0 || !txn.hasOldRetention() {
 		return writeEvents(txn, write)
 	}
 	tenant := txn.tenant(write.Tenant)
