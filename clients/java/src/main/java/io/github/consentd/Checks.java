@@ -13,6 +13,8 @@ import java.util.concurrent.TimeUnit;
 
 /** Checks of one person: POST /v1/check. */
 final class Checks {
+  static final String PATH = "/v1/check";
+
   private Checks() {}
 
   /** Returns an answer for each permission, in order. */
@@ -31,7 +33,7 @@ final class Checks {
     try {
       return client.session.read(mode.fullyConsistent(), consistency -> {
         request.put("consistency", consistency);
-        return client.servers.call("/v1/check", Json.write(request), Retry.CHECK, deadline,
+        return client.servers.call(PATH, Json.write(request), Retry.CHECK, deadline,
             exchange -> {
               Json response = exchange.json();
               List<Answer> answers = answers(response, subject, permissions);

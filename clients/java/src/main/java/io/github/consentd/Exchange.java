@@ -1,8 +1,11 @@
 package io.github.consentd;
 
-/** A response, and the time at which its request was sent, after any wait for a connection. */
-record Exchange(int status, int retryAfterSeconds, String body, long sentAt) {
+/**
+ * A response, and the time at which its request was sent, after any wait for a connection. A single
+ * request yields a body, and a check stream yields a parsed value. The other field is null.
+ */
+record Exchange(int status, int retryAfterSeconds, String body, Json parsed, long sentAt) {
   Json json() {
-    return Json.parse(body);
+    return parsed == null ? Json.parse(body) : parsed;
   }
 }

@@ -1,6 +1,5 @@
 package io.github.consentd;
 
-import static java.nio.charset.StandardCharsets.UTF_8;
 import static java.util.concurrent.TimeUnit.MILLISECONDS;
 import static java.util.concurrent.TimeUnit.SECONDS;
 
@@ -43,29 +42,27 @@ final class Servers {
     Connection.preload();
   }
 
-  private final List<Pool> pools = new ArrayList<>();
+  private final List<Transport> transports = new ArrayList<>();
   private final Fence fence = new Fence();
   private volatile int preferred; // the server that responded last
   private volatile long retryFirstAt = System.nanoTime();
 
   Servers(List<Endpoint.Config> configs) {
     for (Endpoint.Config config : configs) {
-      var pool = new Pool(new Endpoint(config));
-      pools.add(pool);
-      CLEANER.register(this, pool::close);
+      var transport = new Transport(new Endpoint(config));
+      transports.add(transport);
+      CLEANER.register(this, transport::close);
     }
   }
 
   void close() {
-    pools.forEach(Pool::close);
+    transports.forEach(Transport::close);
   }
 
   /** Returns the decoded response, or throws the last error. */
-  <T> T call(String path, String message, Retry retry, long deadline, Decoder<T> decoder) {
-    byte[] body = message.getBytes(UTF_8);
-
+  <T> T call(String path, String body, Retry retry, long deadline, Decoder<T> decoder) {
     // A server that hangs must leave time for another attempt.
-    int shares = retry == Retry.CHECK && pools.size() == 1 ? 1 : 2;
+    int shares = retry == Retry.CHECK && transports.size() == 1 ? 1 : 2;
 
     try (var waiter = new Waiter(retry == Retry.CHECK || retry == Retry.JOB)) {
       long backoff = 0;
@@ -74,7 +71,7 @@ final class Servers {
         long retryAfter = NEVER;
         int first = firstServer(deadline);
 
-        for (int turn = 0; turn < pools.size(); turn++) {
+        for (int turn = 0; turn < transports.size(); turn++) {
           if (waiter.isCancelled()) {
             throw new ConsentdException("", "the calling thread was interrupted", error);
           }
@@ -87,7 +84,7 @@ final class Servers {
           long began = System.nanoTime();
           Exchange response = null;
           try {
-            response = send(pools.get(server), path, body, waiter, Waiter.share(deadline, shares));
+            response = send(server, path, body, waiter, Waiter.share(deadline, shares));
             if (fence.excludes(server)) { // another call has raised the fence meanwhile
               continue;
             }
@@ -132,12 +129,13 @@ final class Servers {
     return turn <= first ? turn - 1 : turn;
   }
 
-  private static Exchange send(Pool pool, String path, byte[] body, Waiter waiter, long deadline) {
+  private Exchange send(int server, String path, String body, Waiter waiter, long deadline) {
+    Transport transport = transports.get(server);
     try {
-      return pool.send(path, body, waiter, deadline);
+      return transport.send(path, body, waiter, deadline);
     } catch (IOException e) {
       String cause = e.getMessage() == null ? e.toString() : e.getMessage();
-      throw new ConsentdException("", "no response from " + pool.url() + ": " + cause, e)
+      throw new ConsentdException("", "no response from " + transport.url() + ": " + cause, e)
           .retryable(true);
     }
   }
@@ -154,7 +152,7 @@ final class Servers {
         fence.raiseAfter(server);
       }
       if (e.isUnavailable() || response.status() == 503) {
-        pools.get(server).markUnavailable();
+        transports.get(server).markUnavailable();
       }
       throw e;
     }

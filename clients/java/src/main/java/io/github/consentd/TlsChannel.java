@@ -28,6 +28,10 @@ final class TlsChannel {
     engine.beginHandshake();
   }
 
+  boolean isHandshaking() {
+    return engine.getHandshakeStatus() != HandshakeStatus.NOT_HANDSHAKING || hasUnsentBytes();
+  }
+
   boolean hasUnsentBytes() {
     return outgoing.hasRemaining();
   }

@@ -28,6 +28,37 @@ class ResponseParserTest {
   }
 
   @Test
+  void linesDoNotDependOnChunksOrPackets() {
+    for (int i = 0; i < 2000; i++) {
+      String body = randomBody() + "\n" + randomBody() + "\n";
+      byte[] bytes = frame(body + "incomplete").getBytes(ISO_8859_1);
+      var parser = new ResponseParser();
+      var lines = new StringBuilder();
+      assertThrows(ProtocolException.class, () -> {
+        for (int start = 0, size; start < bytes.length; start += size) {
+          size = Math.min(bytes.length - start, random.nextInt(1, 80));
+          parser.feed(ByteBuffer.wrap(bytes, start, size));
+          for (String line = parser.nextLine(); line != null; line = parser.nextLine()) {
+            lines.append(line).append('\n');
+          }
+        }
+      });
+      assertEquals(body, lines.toString());
+    }
+  }
+
+  @Test
+  void sizeLimitOfAStreamAppliesToEachLine() throws IOException {
+    var parser = new ResponseParser();
+    parser.feed(ISO_8859_1.encode(CHUNKED));
+    String line = "x".repeat(0xfffff);
+    for (int i = 0; i < 5; i++) {
+      parser.feed(ISO_8859_1.encode("100000\r\n" + line + "\n\r\n"));
+      assertEquals(line, parser.nextLine());
+    }
+  }
+
+  @Test
   void truncatedResponsesAreRejected() {
     for (int i = 0; i < 50; i++) {
       String message = frame(randomBody());

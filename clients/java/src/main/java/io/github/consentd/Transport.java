@@ -1,0 +1,186 @@
+package io.github.consentd;
+
+import static java.util.concurrent.TimeUnit.MILLISECONDS;
+import static java.util.concurrent.TimeUnit.SECONDS;
+
+import java.io.IOException;
+import java.io.InterruptedIOException;
+import java.time.Duration;
+
+/**
+ * Sends requests to one server: checks on a stream if there is one, and all else through the pool.
+ * A stream is never repaired. Its checks become single requests, which later open another stream.
+ */
+final class Transport {
+  // The backoff counts successful single checks, so a program with few checks opens no stream.
+  static final int MIN_BACKOFF = 32;
+  private static final int MAX_BACKOFF = 1 << 16;
+
+  private static final int MAX_AGE_SECONDS = 60;
+  private static final long OPEN_TIMEOUT_NANOS = SECONDS.toNanos(5);
+
+  /** How long an expired stream is used while its successor opens. */
+  private static final long GRACE_NANOS = SECONDS.toNanos(1);
+
+  private final Endpoint endpoint;
+  private final long echoMarginNanos;
+  private final Budget hedges = new Budget(16, Duration.ofMillis(100));
+  private final Budget reconnects = new Budget(1, Duration.ofMillis(500));
+  private final Pool pool;
+  private volatile boolean isUnavailable;
+
+  // Writes of the remaining fields are guarded by this.
+  private volatile CheckStream stream;
+  private volatile long expiresAt;
+  private boolean isOpening;
+  private boolean isOpeningCancelled;
+  private int backoff = MIN_BACKOFF;
+  private int singleChecks; // since the last attempt to open a stream
+  private long fastestNanos; // of the latest run of single checks
+
+  Transport(Endpoint endpoint) {
+    this(endpoint, MILLISECONDS.toNanos(25));
+  }
+
+  /** A stream is used if its echo takes at most twice as long as a single check, plus a margin. */
+  Transport(Endpoint endpoint, long echoMarginNanos) {
+    this.endpoint = endpoint;
+    this.echoMarginNanos = echoMarginNanos;
+    pool = new Pool(endpoint, hedges);
+  }
+
+  String url() {
+    return endpoint.url();
+  }
+
+  /** Makes a later request reconnect, so that a load balancer can choose another server. */
+  void markUnavailable() {
+    isUnavailable = true;
+  }
+
+  /** Closes each connection once it is idle. Later requests open new ones. */
+  synchronized void close() {
+    pool.close();
+    isOpeningCancelled = true;
+    replace(null);
+  }
+
+  /** Sends an idempotent request. */
+  Exchange send(String path, String body, Waiter waiter, long deadline) throws IOException {
+    if (isUnavailable && reconnects.tryTake(System.nanoTime())) {
+      isUnavailable = false;
+      close();
+    }
+    if (!path.equals(Checks.PATH) || !StreamLines.accepts(body)) {
+      return pool.send(path, body, waiter, deadline);
+    }
+
+    CheckStream current = usableStream();
+    Exchange response = current == null ? null : check(current, body, waiter, deadline);
+    if (response == null) {
+      response = pool.send(path, body, waiter, deadline);
+      countSingleCheck(response);
+    }
+    return response;
+  }
+
+  /** Returns null if the stream has ended. The cause may not apply to a single request. */
+  private Exchange check(CheckStream current, String body, Waiter waiter, long deadline)
+      throws IOException {
+    try (CheckStream.Call call = current.submit(body)) {
+      if (call.await(waiter, Waiter.share(deadline, 2))) {
+        return call.response();
+      }
+
+      Exchange hedged = call.isStreamSilent() ? hedge(body, waiter, deadline) : null;
+      boolean isDone = call.await(waiter, hedged == null ? deadline : System.nanoTime());
+      if (hedged != null) {
+        call.abortDeadStream();
+        return hedged;
+      }
+      if (isDone) {
+        return call.response();
+      }
+      throw new InterruptedIOException(waiter.isCancelled() ? "interrupted" : "timed out");
+    }
+  }
+
+  /** Returns the response to a single request, or null if it fails or exceeds the budget. */
+  private Exchange hedge(String body, Waiter waiter, long deadline) {
+    try {
+      boolean mayHedge = waiter.hasTime(deadline) && hedges.tryTake(System.nanoTime());
+      return mayHedge ? pool.send(Checks.PATH, body, waiter, deadline) : null;
+    } catch (IOException e) {
+      return null;
+    }
+  }
+
+  private CheckStream usableStream() {
+    CheckStream current = stream;
+    boolean isValid = current == null || !current.isRetired() && expiresAt - System.nanoTime() > 0;
+    return isValid ? current : renew();
+  }
+
+  private synchronized CheckStream renew() {
+    long overdue = System.nanoTime() - expiresAt;
+    if (stream == null || stream.isRetired() || overdue > GRACE_NANOS) {
+      replace(null);
+    } else if (overdue >= 0) {
+      startOpening();
+    }
+    return stream;
+  }
+
+  private synchronized void countSingleCheck(Exchange response) {
+    if (response.status() != 200 || stream != null || isOpening) {
+      return;
+    }
+
+    long took = System.nanoTime() - response.sentAt();
+    fastestNanos = singleChecks == 0 ? took : Math.min(fastestNanos, took);
+    singleChecks++;
+    if (singleChecks >= backoff) {
+      startOpening();
+    }
+  }
+
+  /** Opens a stream in another thread, so that no check waits for it. */
+  private synchronized void startOpening() {
+    if (!isOpening) {
+      long maxEchoNanos = 2 * fastestNanos + echoMarginNanos;
+      Waiter.startDaemon("consentd-stream", () -> finishOpening(open(maxEchoNanos)));
+      isOpening = true;
+      isOpeningCancelled = false;
+      singleChecks = 0;
+    }
+  }
+
+  private CheckStream open(long maxEchoNanos) {
+    try {
+      return new CheckStream(this, endpoint, maxEchoNanos, System.nanoTime() + OPEN_TIMEOUT_NANOS);
+    } catch (IOException | RuntimeException e) { // single requests report a lasting cause
+      return null;
+    }
+  }
+
+  private synchronized void finishOpening(CheckStream opened) {
+    isOpening = false;
+    backoff = opened == null ? Math.min(2 * backoff, MAX_BACKOFF) : MIN_BACKOFF;
+    if (opened != null) {
+      int seconds = Math.min(opened.maxAgeSeconds(), MAX_AGE_SECONDS);
+      expiresAt = System.nanoTime() + SECONDS.toNanos(seconds);
+      if (isOpeningCancelled) {
+        opened.retire();
+      }
+    }
+    replace(opened);
+  }
+
+  private synchronized void replace(CheckStream successor) {
+    CheckStream previous = stream;
+    stream = successor;
+    if (previous != null) {
+      previous.retire();
+    }
+  }
+}

@@ -1,0 +1,263 @@
+package io.github.consentd;
+
+import static io.github.consentd.FakeServer.STALE;
+import static io.github.consentd.FakeServer.async;
+import static java.nio.charset.StandardCharsets.UTF_8;
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertFalse;
+import static org.junit.jupiter.api.Assertions.assertTrue;
+
+import io.github.consentd.FakeServer.Peer;
+import java.io.IOException;
+import java.nio.file.Files;
+import java.nio.file.Path;
+import java.time.Duration;
+import java.util.ArrayList;
+import java.util.Collections;
+import java.util.List;
+import java.util.Random;
+import java.util.concurrent.Future;
+import org.junit.jupiter.api.AfterEach;
+import org.junit.jupiter.api.BeforeEach;
+import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.Timeout;
+import org.junit.jupiter.api.io.TempDir;
+
+/** A check is any JSON value here, and the stream answers with that value. */
+@Timeout(120)
+class CheckStreamTest {
+  private static final Duration LONG = Duration.ofMinutes(10);
+
+  private final Random random = new Random(8);
+  private FakeServer server;
+  private Path token;
+  private Endpoint endpoint;
+  private Transport transport;
+  private Peer single; // the pool's connection
+
+  @BeforeEach
+  void start(@TempDir Path directory) throws IOException {
+    server = new FakeServer();
+    token = Files.writeString(directory.resolve("token"), "cd_first");
+    endpoint = new Endpoint(new Endpoint.Config(server.url(), token.toFile(), null));
+    transport = new Transport(endpoint, LONG.toNanos());
+  }
+
+  @AfterEach
+  void stop() throws IOException {
+    transport.close();
+    server.close();
+  }
+
+  @Test
+  void callersGetTheirOwnAnswersInAnyOrderWhileOthersGiveUp() throws Exception {
+    long deadline = Client.deadlineAfter(LONG);
+    var opening = async(() -> new CheckStream(transport, endpoint, LONG.toNanos(), deadline));
+    Peer stream = echo("");
+
+    // The last round exceeds the limit of checks in flight.
+    for (int callers : List.of(1, 2, 3, 5, 8, 13, 21, 34, 55, 700)) {
+      var calls = new ArrayList<Future<Exchange>>();
+      for (int i = 0; i < callers; i++) {
+        String check = Json.write("\u00fc\"also\":[\n" + i);
+        calls.add(async(() -> {
+          try (var call = opening.get().submit(check)) {
+            call.await(new Waiter(true), deadline);
+            return call.response();
+          }
+        }));
+      }
+
+      var pending = new ArrayList<Json>();
+      for (int left = callers; left > 0; ) {
+        while (pending.size() < Math.min(left, 500)) {
+          pending.addAll(receive(stream));
+        }
+        Collections.shuffle(pending, random);
+        if (pending.size() == left) { // a cancelled check that is still queued never arrives
+          calls.get(random.nextInt(callers)).cancel(true);
+        }
+        List<Json> batch = pending.subList(0, 1 + random.nextInt(pending.size()));
+        answer(stream, batch);
+        left -= batch.size();
+        batch.clear();
+      }
+
+      for (int i = 0; i < callers; i++) {
+        if (!calls.get(i).isCancelled()) {
+          assertEquals("\u00fc\"also\":[\n" + i, calls.get(i).get().json().string());
+        }
+      }
+    }
+  }
+
+  @Test
+  void failedCheckIsNotSentAgain() throws Exception {
+    Peer stream = open("");
+    var call = send("1");
+    long id = StreamLines.id(receive(stream).get(0));
+    writeLine(stream, "{\"result\": {\"correlation_id\": " + id + ", \"status\": " + STALE + "}}");
+    assertEquals(503, call.get().status());
+    assertEquals(1, call.get().retryAfterSeconds());
+  }
+
+  @Test
+  void endedStreamFallsBackToSingleRequests() throws Exception {
+    for (String last : List.of("{\"status\": " + STALE.replace("14", "16") + "}", "{", "{}")) {
+      Peer stream = open("");
+      var call = send("1");
+      receive(stream);
+      writeLine(stream, last);
+      single.serve(400, "2");
+      assertEquals("2", call.get().body());
+      assertTrue(stream.isClosed());
+    }
+  }
+
+  @Test
+  void undecodableChecksAreSingleRequests() throws Exception {
+    open("");
+    for (Object check : List.of("\ud800", List.of(-1), List.of(1, -1), "x".repeat(9000))) {
+      assertSingle(Json.write(check));
+    }
+  }
+
+  @Test
+  void rotatedTokenRetiresTheStream() throws Exception {
+    Peer stream = open("");
+    Files.writeString(token, "cd_second");
+    assertSingle("1");
+    assertTrue(stream.isClosed());
+  }
+
+  @Test
+  void unavailableServerLosesItsStreamAfterTheLastAnswer() throws Exception {
+    Peer stream = open("");
+    var call = send("1");
+    List<Json> pending = receive(stream);
+
+    transport.markUnavailable();
+    single = null;
+    assertSingle("2");
+    answer(stream, pending);
+    assertEquals(1, call.get().json().integer());
+    assertTrue(stream.isClosed());
+  }
+
+  @Test
+  void silentStreamIsHedgedAndClosed() throws Exception {
+    Peer stream = open("");
+    var call = send("1", Duration.ofSeconds(10));
+    receive(stream);
+    single.serve(200, "2");
+    assertEquals("2", call.get().body());
+    assertTrue(stream.isClosed());
+  }
+
+  @Test
+  void slowEchoIsRejectedWithBackoff() throws Exception {
+    transport = new Transport(endpoint, -LONG.toNanos());
+    for (int checks : List.of(Transport.MIN_BACKOFF, 2 * Transport.MIN_BACKOFF)) {
+      for (int i = 1; i <= checks; i++) {
+        assertSingle("1");
+        awaitOpening();
+        assertEquals(i == checks ? 1 : 0, server.acceptWaiting(), "streams after check " + i);
+      }
+    }
+  }
+
+  @Test
+  void streamIsReplacedAtTheServersMaxAge() throws Exception {
+    Peer stream = open("Consentd-Max-Age: 1\r\n");
+    async(() -> {
+      while (true) {
+        answer(stream, receive(stream));
+      }
+    });
+    async(() -> {
+      while (true) {
+        single.serve(200, "1");
+      }
+    });
+
+    long wellBeforeDefault = Client.deadlineAfter(Duration.ofSeconds(50));
+    var successor = async(server::accept);
+    while (!successor.isDone()) {
+      send("1").get();
+      assertFalse(System.nanoTime() - wellBeforeDefault > 0, "the stream wasn't replaced");
+    }
+    assertTrue(FakeServer.read(successor.get().in()).startsWith("POST /v1/checks:stream "));
+  }
+
+  private Future<Exchange> send(String check) {
+    return send(check, LONG);
+  }
+
+  private Future<Exchange> send(String check, Duration timeout) {
+    return async(
+        () -> transport.send(Checks.PATH, check, new Waiter(true), Client.deadlineAfter(timeout)));
+  }
+
+  private void assertSingle(String check) throws Exception {
+    var call = send(check);
+    single = single == null ? server.accept() : single;
+    single.serve(200, "single");
+    assertEquals("single", call.get().body());
+  }
+
+  private Peer open(String headers) throws Exception {
+    for (int i = 0; i < Transport.MIN_BACKOFF; i++) {
+      assertSingle("1");
+    }
+    Peer stream = echo(headers);
+    awaitOpening();
+    return stream;
+  }
+
+  private Peer echo(String headers) throws IOException {
+    Peer stream = server.accept();
+    assertTrue(FakeServer.read(stream.in()).contains("Bearer cd_first\n"));
+    assertEquals("", readLine(stream));
+    stream.write("HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n" + headers + "\r\n");
+    writeLine(stream, "");
+    return stream;
+  }
+
+  private static void awaitOpening() throws InterruptedException {
+    for (Thread thread : Thread.getAllStackTraces().keySet()) {
+      if (thread.getName().equals("consentd-stream")) {
+        thread.join();
+      }
+    }
+  }
+
+  private static List<Json> receive(Peer stream) throws IOException {
+    return StreamLines.results("{\"result\": " + readLine(stream) + "}");
+  }
+
+  /** Writes one line, with unknown fields that look like the fields of another result. */
+  private static void answer(Peer stream, List<Json> messages) throws IOException {
+    var results = messages.stream().map(message -> Json.object(
+        "future", Json.object("correlation_id", "1", "check", 0),
+        "check", message.get("check").value(),
+        "correlation_id", Long.toString(StreamLines.id(message)))).toList();
+    results.get(0).put("also", results.subList(1, results.size()));
+    writeLine(stream, Json.write(Json.object("future", 1, "result", results.get(0))));
+  }
+
+  private static String readLine(Peer stream) throws IOException {
+    String size = stream.in().readLine();
+    String line = stream.in().readLine();
+    assertEquals(chunkSize(line), size);
+    assertEquals("", stream.in().readLine());
+    return line;
+  }
+
+  private static void writeLine(Peer stream, String line) throws IOException {
+    stream.write(chunkSize(line) + "\r\n" + line + "\n\r\n");
+  }
+
+  private static String chunkSize(String line) {
+    return Integer.toHexString(line.getBytes(UTF_8).length + 1);
+  }
+}
