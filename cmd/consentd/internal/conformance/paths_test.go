@@ -44,7 +44,7 @@ var paths = []path{
 	{name: "Node", streams: 1, driver: []string{"node", "testdata/driver.js"}},
 	{name: "Python", streams: 1, driver: python("threads")},
 	{name: "asyncio", streams: 1, driver: python("asyncio")},
-	{name: "Java", driver: []string{
+	{name: "Java", streams: 1, driver: []string{
 		"java", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "io.github.consentd.Driver",
 	}},
 	{name: "PHP", driver: []string{"php", "testdata/driver.php"}},

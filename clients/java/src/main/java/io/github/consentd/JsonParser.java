@@ -50,9 +50,10 @@ final class JsonParser {
 
     do {
       String name = string();
-      require(!object.containsKey(name), "duplicate field");
       expect(':');
+      int fields = object.size();
       object.put(name, value(depth));
+      require(object.size() > fields, "duplicate field");
     } while (acceptToken(','));
     expect('}');
     return object;
@@ -74,19 +75,31 @@ final class JsonParser {
 
   private String string() {
     expect('"');
-    StringBuilder unescaped = null; // most strings have no escapes
-    int start = position;
-    for (char c = next(); c != '"'; c = next()) {
-      require(c >= ' ', "control character in a string");
-      if (c == '\\') {
-        unescaped = unescaped == null ? new StringBuilder() : unescaped;
-        unescaped.append(text, start, position - 1).append(escape());
-        start = position;
-      }
+    String plain = plainText();
+    if (accept('"')) { // most strings have no escapes
+      return plain;
     }
 
-    String rest = text.substring(start, position - 1);
-    return unescaped == null ? rest : unescaped.append(rest).toString();
+    var unescaped = new StringBuilder(plain);
+    while (!accept('"')) {
+      require(next() == '\\', "control character in a string");
+      unescaped.append(escape()).append(plainText());
+    }
+    return unescaped.toString();
+  }
+
+  /** Consumes the characters up to a quote, a backslash or a control character. */
+  private String plainText() {
+    int start = position;
+    int end = start;
+    for (; end < text.length(); end++) {
+      char c = text.charAt(end);
+      if (c < ' ' || c == '"' || c == '\\') {
+        break;
+      }
+    }
+    position = end;
+    return text.substring(start, end);
   }
 
   private char escape() {

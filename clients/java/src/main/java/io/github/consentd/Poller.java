@@ -13,25 +13,28 @@ import java.util.concurrent.locks.LockSupport;
  * which exist only while a channel is registered.
  */
 final class Poller {
-  private static Selector selector; // guarded by the class
+  private static volatile Selector selector; // writes are guarded by the class
 
   private Poller() {}
 
   /** Unparks the calling thread once, when the channel is ready for one of the operations. */
-  static synchronized void watch(SocketChannel channel, int operations) throws IOException {
-    if (selector == null || !selector.isOpen()) {
-      Selector opened = Selector.open();
-      Waiter.startDaemon("consentd-poller", () -> run(opened));
-      selector = opened;
+  static void watch(SocketChannel channel, int operations) throws IOException {
+    synchronized (Poller.class) {
+      if (selector == null || !selector.isOpen()) {
+        Selector opened = Selector.open();
+        Waiter.startDaemon("consentd-poller", () -> run(opened));
+        selector = opened;
+      }
+      channel.register(selector, operations, Thread.currentThread());
     }
-    channel.register(selector, operations, Thread.currentThread());
-    selector.wakeup();
+    wakeUp();
   }
 
-  /** Releases the descriptors of closed channels, which a selector holds until it wakes up. */
-  static synchronized void releaseClosed() {
-    if (selector != null) {
-      selector.wakeup();
+  /** Applies new registrations, and releases the descriptors of closed channels. */
+  static void wakeUp() {
+    Selector current = selector;
+    if (current != null) {
+      current.wakeup();
     }
   }
 

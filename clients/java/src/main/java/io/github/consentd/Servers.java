@@ -4,6 +4,7 @@ import static java.util.concurrent.TimeUnit.MILLISECONDS;
 import static java.util.concurrent.TimeUnit.SECONDS;
 
 import java.io.IOException;
+import java.io.InterruptedIOException;
 import java.lang.ref.Cleaner;
 import java.time.DateTimeException;
 import java.util.ArrayList;
@@ -65,9 +66,10 @@ final class Servers {
     int shares = retry == Retry.CHECK && transports.size() == 1 ? 1 : 2;
 
     try (var waiter = new Waiter(retry == Retry.CHECK || retry == Retry.JOB)) {
+      ConsentdException error = null;
+      boolean hasTimedOut = false;
       long backoff = 0;
       for (int round = 1; ; round++) {
-        ConsentdException error = null;
         long retryAfter = NEVER;
         int first = firstServer(deadline);
 
@@ -77,7 +79,8 @@ final class Servers {
           }
 
           int server = serverAt(turn, first);
-          if (fence.excludes(server)) {
+          boolean needsBudget = retry == Retry.CHECK && round > 1 && hasTimedOut;
+          if (fence.excludes(server) || needsBudget && !transports.get(server).admitsRetry()) {
             continue;
           }
 
@@ -91,6 +94,7 @@ final class Servers {
             return accept(server, response, decoder);
           } catch (ConsentdException e) {
             error = e;
+            hasTimedOut |= e.getCause() instanceof InterruptedIOException;
           }
 
           retryAfter = Math.min(retryAfter, retryDelay(error, response, retry));

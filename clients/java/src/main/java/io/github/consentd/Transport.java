@@ -9,12 +9,15 @@ import java.time.Duration;
 
 /**
  * Sends requests to one server: checks on a stream if there is one, and all else through the pool.
- * A stream is never repaired. Its checks become single requests, which later open another stream.
+ * If a stream ends, its checks become single requests, which later open another stream. An old or
+ * suspect stream stays in use while its successor opens, because single requests would multiply the
+ * load of a busy server.
  */
 final class Transport {
-  // The backoff counts successful single checks, so a program with few checks opens no stream.
+  /** Successful single checks before a stream is opened. Each failed attempt doubles them. */
   static final int MIN_BACKOFF = 32;
-  private static final int MAX_BACKOFF = 1 << 16;
+  private static final int MAX_DOUBLINGS = 11;
+  private static final int RENEWAL_ATTEMPTS = 3;
 
   private static final int MAX_AGE_SECONDS = 60;
   private static final long OPEN_TIMEOUT_NANOS = SECONDS.toNanos(5);
@@ -26,15 +29,16 @@ final class Transport {
   private final long echoMarginNanos;
   private final Budget hedges = new Budget(16, Duration.ofMillis(100));
   private final Budget reconnects = new Budget(1, Duration.ofMillis(500));
+  private final Budget renewals = new Budget(RENEWAL_ATTEMPTS, Duration.ofSeconds(1));
   private final Pool pool;
   private volatile boolean isUnavailable;
 
   // Writes of the remaining fields are guarded by this.
   private volatile CheckStream stream;
   private volatile long expiresAt;
-  private boolean isOpening;
+  private volatile boolean isOpening;
   private boolean isOpeningCancelled;
-  private int backoff = MIN_BACKOFF;
+  private int failedOpenings; // in a row
   private int singleChecks; // since the last attempt to open a stream
   private long fastestNanos; // of the latest run of single checks
 
@@ -58,11 +62,18 @@ final class Transport {
     isUnavailable = true;
   }
 
+  /** Returns whether a check that has timed out may be sent again. That is cheap on a stream. */
+  boolean admitsRetry() {
+    return usableStream() != null || hedges.tryTake(System.nanoTime());
+  }
+
   /** Closes each connection once it is idle. Later requests open new ones. */
   synchronized void close() {
     pool.close();
     isOpeningCancelled = true;
-    replace(null);
+    if (stream != null) {
+      stream.retire();
+    }
   }
 
   /** Sends an idempotent request. */
@@ -79,7 +90,9 @@ final class Transport {
     Exchange response = current == null ? null : check(current, body, waiter, deadline);
     if (response == null) {
       response = pool.send(path, body, waiter, deadline);
-      countSingleCheck(response);
+      if (response.status() == 200 && !isOpening) {
+        countSingleCheck(System.nanoTime() - response.sentAt());
+      }
     }
     return response;
   }
@@ -95,7 +108,8 @@ final class Transport {
       Exchange hedged = call.isStreamSilent() ? hedge(body, waiter, deadline) : null;
       boolean isDone = call.await(waiter, hedged == null ? deadline : System.nanoTime());
       if (hedged != null) {
-        call.abortDeadStream();
+        call.suspectStream();
+        usableStream(); // starts to open a successor
         return hedged;
       }
       if (isDone) {
@@ -115,31 +129,33 @@ final class Transport {
     }
   }
 
+  /** Returns the stream or null, and starts to open a successor if one is due. */
   private CheckStream usableStream() {
     CheckStream current = stream;
-    boolean isValid = current == null || !current.isRetired() && expiresAt - System.nanoTime() > 0;
-    return isValid ? current : renew();
-  }
+    if (current == null || current.isRetired()) {
+      return null;
+    }
 
-  private synchronized CheckStream renew() {
-    long overdue = System.nanoTime() - expiresAt;
-    if (stream == null || stream.isRetired() || overdue > GRACE_NANOS) {
-      replace(null);
-    } else if (overdue >= 0) {
+    long now = System.nanoTime();
+    long overdue = now - expiresAt;
+    if (overdue > GRACE_NANOS) {
+      current.retire();
+      return null;
+    }
+    if ((overdue >= 0 || current.isSuspect()) && !isOpening && renewals.tryTake(now)) {
       startOpening();
     }
-    return stream;
+    return current;
   }
 
-  private synchronized void countSingleCheck(Exchange response) {
-    if (response.status() != 200 || stream != null || isOpening) {
+  private synchronized void countSingleCheck(long took) {
+    if (stream != null && !stream.isRetired()) {
       return;
     }
 
-    long took = System.nanoTime() - response.sentAt();
     fastestNanos = singleChecks == 0 ? took : Math.min(fastestNanos, took);
     singleChecks++;
-    if (singleChecks >= backoff) {
+    if (singleChecks >= MIN_BACKOFF << Math.min(failedOpenings, MAX_DOUBLINGS)) {
       startOpening();
     }
   }
@@ -148,10 +164,10 @@ final class Transport {
   private synchronized void startOpening() {
     if (!isOpening) {
       long maxEchoNanos = 2 * fastestNanos + echoMarginNanos;
-      Waiter.startDaemon("consentd-stream", () -> finishOpening(open(maxEchoNanos)));
       isOpening = true;
       isOpeningCancelled = false;
       singleChecks = 0;
+      Waiter.startDaemon("consentd-stream", () -> finishOpening(open(maxEchoNanos)));
     }
   }
 
@@ -164,22 +180,26 @@ final class Transport {
   }
 
   private synchronized void finishOpening(CheckStream opened) {
-    isOpening = false;
-    backoff = opened == null ? Math.min(2 * backoff, MAX_BACKOFF) : MIN_BACKOFF;
-    if (opened != null) {
+    CheckStream previous = stream;
+    if (opened == null) {
+      failedOpenings++;
+    } else if (isOpeningCancelled) {
+      opened.retire();
+    } else {
       int seconds = Math.min(opened.maxAgeSeconds(), MAX_AGE_SECONDS);
       expiresAt = System.nanoTime() + SECONDS.toNanos(seconds);
-      if (isOpeningCancelled) {
-        opened.retire();
-      }
+      failedOpenings = 0;
+      stream = opened;
     }
-    replace(opened);
-  }
+    isOpening = false;
 
-  private synchronized void replace(CheckStream successor) {
-    CheckStream previous = stream;
-    stream = successor;
-    if (previous != null) {
+    if (previous == null) {
+      return;
+    }
+    boolean isReplaced = previous != stream;
+    if (previous.isSuspect() && (isReplaced || failedOpenings >= RENEWAL_ATTEMPTS)) {
+      previous.abort();
+    } else if (isReplaced) {
       previous.retire();
     }
   }

@@ -145,13 +145,19 @@ class CheckStreamTest {
   }
 
   @Test
-  void silentStreamIsHedgedAndClosed() throws Exception {
-    Peer stream = open("");
-    var call = send("1", Duration.ofSeconds(10));
-    receive(stream);
-    single.serve(200, "2");
-    assertEquals("2", call.get().body());
+  void silentStreamIsHedgedAndReplaced() throws Exception {
+    Peer stream = openAndHedge();
+    echo("");
     assertTrue(stream.isClosed());
+  }
+
+  @Test
+  void slowStreamOutlivesAFailedSuccessor() throws Exception {
+    Peer stream = openAndHedge();
+    assertStreamed(stream);
+    server.accept().socket().close();
+    awaitOpening();
+    assertStreamed(stream);
   }
 
   @Test
@@ -212,6 +218,21 @@ class CheckStreamTest {
     Peer stream = echo(headers);
     awaitOpening();
     return stream;
+  }
+
+  private Peer openAndHedge() throws Exception {
+    Peer stream = open("");
+    var call = send("1", Duration.ofSeconds(10));
+    receive(stream);
+    single.serve(200, "2");
+    assertEquals("2", call.get().body());
+    return stream;
+  }
+
+  private void assertStreamed(Peer stream) throws Exception {
+    var call = send("1");
+    answer(stream, receive(stream));
+    assertEquals(1, call.get().json().integer());
   }
 
   private Peer echo(String headers) throws IOException {

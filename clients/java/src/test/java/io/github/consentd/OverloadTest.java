@@ -2,6 +2,7 @@ package io.github.consentd;
 
 import static io.github.consentd.FakeServer.async;
 import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
@@ -10,6 +11,7 @@ import java.io.IOException;
 import java.time.Duration;
 import java.util.concurrent.ExecutionException;
 import java.util.concurrent.Future;
+import java.util.stream.Stream;
 import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.Timeout;
@@ -51,6 +53,21 @@ class OverloadTest {
 
     assertThrows(ExecutionException.class, send(Checks.PATH, SHORT)::get);
     assertEquals(0, server.acceptWaiting());
+  }
+
+  @Test
+  void retriesAfterTimeoutsNeedTokens() throws Exception {
+    Consentd consentd = server.builder().fallback(server.url(), null, null)
+        .timeout(Duration.ofSeconds(1)).build();
+    long began = System.nanoTime();
+    var checks = Stream.generate(() -> async(() -> consentd.allowed("anna", "ads")));
+    for (Future<Boolean> check : checks.limit(100).toList()) {
+      assertFalse(check.get());
+    }
+
+    long tokens = 16 + (System.nanoTime() - began) / Duration.ofMillis(100).toNanos();
+    int connections = server.acceptWaiting();
+    assertTrue(connections <= 2 * (100 + tokens), connections + " connections");
   }
 
   @Test
