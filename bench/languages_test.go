@@ -30,14 +30,15 @@ import (
 
 const (
 	languageSubjects = 20_000
-	listLength       = 100 // ids of a list, as in the drivers
+	listLength       = 100 // ids of a list, as in the drivers for Python and Node
 
-	// warmupTurns aren't measured. They let the JIT compiler of Node finish.
-	warmupTurns = 10
+	// Warm-up turns aren't measured. They let the JIT compilers finish.
+	warmupTurns     = 10
+	javaWarmupTurns = 40
 )
 
 var drivers = map[string][]string{
-	"go":     {"go", "run", "-C", "rivals", "./driver"}, // that module has go-redis
+	"go":     {"go", "run", "-C", "rivals", "./driver"}, // that module has the other clients
 	"python": {"/usr/bin/python3", "-B", "testdata/languages/driver.py"},
 	"node":   {"node", "testdata/languages/driver.js"},
 	"java":   {"java", "testdata/languages/Driver.java"},
@@ -53,7 +54,7 @@ func BenchmarkListCost(b *testing.B) {
 		for _, scheme := range []string{"http", "https"} {
 			b.Run(test.language+"/"+test.way+"/"+scheme, func(b *testing.B) {
 				d := startDriver(b, test.language, replica)
-				list := driverCall{Way: test.way, URL: replica.url(scheme), isList: true}
+				list := driverCall{Way: test.way, URL: replica.url(scheme), Length: listLength}
 				check := driverCall{Way: "check", URL: replica.url(scheme)}
 				pairs(b, d.cpuSide("list-cpu-µs", list, 100),
 					d.cpuSide("check-cpu-µs", check, 300))
@@ -86,7 +87,11 @@ func startHTTPReplica(b *testing.B) *httpReplica {
 	if testing.Short() {
 		b.Skip("processes, for long")
 	}
+	return startHTTPReplicaEvenIfShort(b)
+}
 
+func startHTTPReplicaEvenIfShort(b *testing.B) *httpReplica {
+	b.Helper()
 	address := testnet.FreeAddress(b)
 	files := testca.New(b).Issue(b, "api", func(c *x509.Certificate) {
 		c.IPAddresses = []net.IP{netip.MustParseAddrPort(address).Addr().AsSlice()}
@@ -118,11 +123,25 @@ func (r *httpReplica) url(scheme string) string { return scheme + "://" + r.http
 type driverCall struct {
 	Way string `json:"way"`
 	URL string `json:"url"`
-	// Callers is the number of concurrent callers, for the ways "check", "unary" and "redis".
-	// Python uses asyncio for more than one.
+	// Callers is the number of concurrent callers. Python uses asyncio for more than one.
 	Callers int `json:"callers,omitempty"`
+	// Length is the number of consecutive ids in a call. The default is one.
+	Length int `json:"length"`
+	// NewEvery makes Go and Java replace every nth id of a call, from the first, with a new UUID.
+	NewEvery int `json:"new_every"`
 
-	isList bool
+	isWrite bool
+}
+
+// allowedAt returns the number of allowed ids that a call at a position must report.
+func (c driverCall) allowedAt(position int) (allowed int) {
+	for i := range max(1, c.Length) {
+		isNew := c.NewEvery > 0 && i%c.NewEvery == 0
+		if c.isWrite || !isNew && (position+i)%2 == 0 {
+			allowed++
+		}
+	}
+	return allowed
 }
 
 // driverTurn asks for a call at each position in the file of ids.
@@ -141,13 +160,21 @@ type driverResult struct {
 
 // driver is a running program of drivers.
 type driver struct {
-	b       *testing.B
-	pids    []int // of the driver and the replica
-	turns   *json.Encoder
-	results *json.Decoder
+	b           *testing.B
+	pids        []int // of the driver and the replica
+	warmupTurns int
+	turns       *json.Encoder
+	results     *json.Decoder
 }
 
 func startDriver(b *testing.B, language string, replica *httpReplica) *driver {
+	b.Helper()
+	d := launchDriver(b, language, replica.ids, permission, replica.ca)
+	d.pids = append(d.pids, replica.PID())
+	return d
+}
+
+func launchDriver(b *testing.B, language string, subjects []string, permission, ca string) *driver {
 	b.Helper()
 	command := drivers[language]
 	if _, err := exec.LookPath(command[0]); err != nil {
@@ -155,14 +182,16 @@ func startDriver(b *testing.B, language string, replica *httpReplica) *driver {
 	}
 
 	ids := filepath.Join(b.TempDir(), "ids")
-	if err := os.WriteFile(ids, []byte(strings.Join(replica.ids, "\n")), 0o600); err != nil {
+	if err := os.WriteFile(ids, []byte(strings.Join(subjects, "\n")), 0o600); err != nil {
 		b.Fatal(err)
 	}
 
-	args := slices.Concat(command[1:], []string{ids, permission, replica.ca})
+	args := slices.Concat(command[1:], []string{ids, permission, ca})
 	cmd := exec.CommandContext(b.Context(), command[0], args...)
 	cmd.Env = append(os.Environ(), "PYTHONPATH=../clients/python")
+	warmup := warmupTurns
 	if language == "java" {
+		warmup = javaWarmupTurns
 		cmd.Env = append(cmd.Env, "CLASSPATH="+compileJavaClient(b))
 	}
 	cmd.Stderr = os.Stderr
@@ -180,7 +209,7 @@ func startDriver(b *testing.B, language string, replica *httpReplica) *driver {
 	}
 	b.Cleanup(func() { _ = cmd.Wait() }) // the end of the context kills it
 	return &driver{
-		b: b, pids: []int{cmd.Process.Pid, replica.PID()},
+		b: b, pids: []int{cmd.Process.Pid}, warmupTurns: warmup,
 		turns: json.NewEncoder(input), results: json.NewDecoder(output),
 	}
 }
@@ -188,6 +217,10 @@ func startDriver(b *testing.B, language string, replica *httpReplica) *driver {
 // compileJavaClient returns a directory with the classes of clients/java.
 func compileJavaClient(b *testing.B) string {
 	b.Helper()
+	if _, err := exec.LookPath("javac"); err != nil {
+		b.Skip(err)
+	}
+
 	const sources = "../clients/java/src/main/java"
 	classes := b.TempDir()
 	javac := exec.CommandContext(b.Context(), "javac", "-XDstringConcat=inline", "-d", classes,
@@ -210,15 +243,9 @@ func (d *driver) runTurn(call driverCall, calls int) driverResult {
 	turn := driverTurn{driverCall: call}
 	want := 0
 	for range calls {
-		position := rand.IntN(languageSubjects - listLength)
+		position := rand.IntN(languageSubjects - call.Length)
 		turn.Positions = append(turn.Positions, position)
-
-		switch {
-		case call.isList:
-			want += listLength / 2
-		case position%2 == 0:
-			want++
-		}
+		want += call.allowedAt(position)
 	}
 
 	if err := d.turns.Encode(turn); err != nil {
@@ -236,7 +263,7 @@ func (d *driver) runTurn(call driverCall, calls int) driverResult {
 
 // cpuSide warms a call up, and returns a side that measures its CPU time in microseconds.
 func (d *driver) cpuSide(unit string, call driverCall, callsPerTurn int) side {
-	d.run(call, warmupTurns*callsPerTurn)
+	d.run(call, d.warmupTurns*callsPerTurn)
 	return side{unit, func() float64 {
 		before := preciseCPU(d.b, d.pids)
 		d.run(call, callsPerTurn)

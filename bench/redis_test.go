@@ -15,42 +15,86 @@ import (
 // each language. Go uses Unix sockets, and the other languages TCP. An iteration is one turn of
 // each side. Percentiles cover all calls, and a ratio is the median over the turns.
 //
-// It needs redis-server, Debian's python3-redis, a JDK, and npm install in testdata/languages. Java
-// sends its GET over a bare socket.
+// It needs redis-server, Debian's python3-redis, a JDK, and npm install in testdata/languages.
 func BenchmarkRedis(b *testing.B) {
 	replica := startHTTPReplica(b)
-	httpAddress := testnet.FreeAddress(b)
-	sidecar := newSidecar(b, 1, []*process{replica.process})
-	sidecar.Args = append(sidecar.Args, "--http-listen", httpAddress)
-	sidecar.start()
-	sidecar.awaitReady()
-	fillCache(b, dialSDK(b, sidecar.socket), replica.ids)
-
-	unixRedis := "unix://" + startRedis(b, "unix").withFlags(b, replica.ids).address
-	tcpRedis := "redis://" + startRedis(b, "tcp").withFlags(b, replica.ids).address
+	socket, httpURL := replica.startFilledSidecar(b)
+	unixRedis, tcpRedis := startRedisWithFlags(b, replica.ids)
 	for _, test := range []struct{ language, way, url, redis string }{
-		{"go", "check", sidecar.socket, unixRedis},
-		{"go", "unary", sidecar.socket, unixRedis},
-		{"python", "check", "http://" + httpAddress, tcpRedis},
-		{"node", "check", "http://" + httpAddress, tcpRedis},
-		{"java", "check", "http://" + httpAddress, tcpRedis},
+		{"go", "check", socket, unixRedis},
+		{"go", "unary", socket, unixRedis},
+		{"python", "check", httpURL, tcpRedis},
+		{"node", "check", httpURL, tcpRedis},
+		{"java", "check", httpURL, tcpRedis},
 	} {
-		for _, callers := range []int{1, 64} {
-			name := fmt.Sprintf("%s/%s/callers=%d", test.language, test.way, callers)
+		for _, load := range []struct{ callers, calls int }{{1, 1000}, {64, 4000}} {
+			name := fmt.Sprintf("%s/%s/callers=%d", test.language, test.way, load.callers)
 			b.Run(name, func(b *testing.B) {
-				startDriver(b, test.language, replica).compare(
-					driverCall{Way: test.way, URL: test.url, Callers: callers},
-					driverCall{Way: "redis", URL: test.redis, Callers: callers})
+				startDriver(b, test.language, replica).compare("redis", load.calls,
+					driverCall{Way: test.way, URL: test.url, Callers: load.callers},
+					driverCall{Way: "redis", URL: test.redis, Callers: load.callers})
 			})
 		}
 	}
 }
 
+// BenchmarkCandidates is BenchmarkRedis for one caller's candidate lists, compared with MGET. In
+// the "unknown" lists, 20% of the ids are new, so the sidecar has to ask the replica.
+func BenchmarkCandidates(b *testing.B) {
+	const idsPerTurn = 30_000
+	replica := startHTTPReplica(b)
+	unixRedis, tcpRedis := startRedisWithFlags(b, replica.ids)
+	for _, language := range []string{"go", "java"} {
+		for _, list := range []struct {
+			name             string
+			length, newEvery int
+		}{{"cached", 100, 0}, {"cached", 500, 0}, {"unknown", 100, 5}, {"unknown", 500, 5}} {
+			name := fmt.Sprintf("%s/%s/ids=%d", language, list.name, list.length)
+			b.Run(name, func(b *testing.B) {
+				// The new ids must not evict the cached ones.
+				socket, httpURL := replica.startFilledSidecar(b, "--cache-size", "256MiB")
+				filter := driverCall{
+					Way: "filter", URL: socket, Callers: 1,
+					Length: list.length, NewEvery: list.newEvery,
+				}
+				mget := filter
+				mget.Way, mget.URL = "mget", unixRedis
+				if language == "java" {
+					filter.URL, mget.URL = httpURL, tcpRedis
+				}
+
+				d := startDriver(b, language, replica)
+				d.compare("redis", idsPerTurn/list.length, filter, mget)
+			})
+		}
+	}
+}
+
+// startFilledSidecar starts a sidecar that has cached all of the replica's ids.
+func (r *httpReplica) startFilledSidecar(b *testing.B, flags ...string) (socket, httpURL string) {
+	b.Helper()
+	httpAddress := testnet.FreeAddress(b)
+	sidecar := newSidecar(b, 1, []*process{r.process})
+	sidecar.Args = slices.Concat(sidecar.Args, []string{"--http-listen", httpAddress}, flags)
+	sidecar.start()
+	sidecar.awaitReady()
+	fillCache(b, dialSDK(b, sidecar.socket), r.ids)
+	return sidecar.socket, "http://" + httpAddress
+}
+
+func startRedisWithFlags(b *testing.B, ids []string) (unixURL, tcpURL string) {
+	b.Helper()
+	return "unix://" + startRedis(b, "unix").withFlags(b, ids).address,
+		"redis://" + startRedis(b, "tcp").withFlags(b, ids).address
+}
+
 // fillCache checks each id, so that a sidecar has its record.
 func fillCache(b *testing.B, s sdk, ids []string) {
 	b.Helper()
-	for _, id := range ids {
-		s.Allowed(b.Context(), id, permission)
+	for list := range slices.Chunk(ids, listLength) {
+		if _, err := s.Filter(b.Context(), permission, list); err != nil {
+			b.Fatal(err)
+		}
 	}
 }
 
@@ -66,31 +110,28 @@ func (r redis) withFlags(b *testing.B, ids []string) redis {
 	return r
 }
 
-// compare measures checks and GETs in alternating turns.
-func (d *driver) compare(check, get driverCall) {
-	calls := 1000
-	if check.Callers > 1 {
-		calls = 4000
-	}
-	for range warmupTurns {
-		d.run(check, calls)
-		d.run(get, calls)
+// compare measures consentd and a rival in alternating turns, each with the given number of calls.
+func (d *driver) compare(rival string, calls int, ours, theirs driverCall) {
+	for range d.warmupTurns {
+		d.run(ours, calls)
+		d.run(theirs, calls)
 	}
 
 	f := figures{}
 	took := map[string][]time.Duration{}
-	measure := func(prefix string, call driverCall) (p50, rate float64) {
+	measure := func(prefix string, call driverCall) (p50, p99, rate float64) {
 		result := d.runTurn(call, calls)
 		took[prefix] = append(took[prefix], result.Nanoseconds...)
 		rate = float64(calls) / result.Elapsed.Seconds()
 		f.add(prefix+"calls/s", rate)
-		return percentile(result.Nanoseconds, .5), rate
+		return percentile(result.Nanoseconds, .5), percentile(result.Nanoseconds, .99), rate
 	}
 	for d.b.Loop() {
-		p50, rate := measure("", check)
-		redisP50, redisRate := measure("redis-", get)
-		f.add("p50-ratio", p50/redisP50)
-		f.add("rate-ratio", rate/redisRate)
+		p50, p99, rate := measure("", ours)
+		rivalP50, rivalP99, rivalRate := measure(rival+"-", theirs)
+		f.add("p50-ratio", p50/rivalP50)
+		f.add("p99-ratio", p99/rivalP99)
+		f.add("rate-ratio", rate/rivalRate)
 	}
 
 	for prefix, all := range took {

@@ -1,5 +1,5 @@
-// Driver is the Go client for bench/languages_test.go, using either the SDK or go-redis. That file
-// describes the arguments and the protocol.
+// Driver is the Go client for bench/languages_test.go, using the SDK, go-redis or etcd's client.
+// That file describes the arguments and the protocol.
 package main
 
 import (
@@ -9,19 +9,18 @@ import (
 	"io"
 	"log"
 	"os"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"time"
 
-	"github.com/redis/go-redis/v9"
+	"github.com/google/uuid"
 	"golang.org/x/sync/errgroup"
-
-	"github.com/consentd/consentd/client"
 )
 
 // way identifies a client configuration: the call type, the server and the concurrency.
 type way struct {
-	Way     string `json:"way"` // call type: "check", "unary" or "redis"
+	Way     string `json:"way"`
 	URL     string `json:"url"`
 	Callers int    `json:"callers"`
 }
@@ -29,6 +28,8 @@ type way struct {
 type turn struct {
 	way
 	Positions []int `json:"positions"`
+	Length    int   `json:"length"`
+	NewEvery  int   `json:"new_every"`
 }
 
 type result struct {
@@ -37,8 +38,14 @@ type result struct {
 	Elapsed     time.Duration   `json:"elapsed"`
 }
 
-// A call performs one check against the server under test, and reports whether the id is allowed.
-type call func(ctx context.Context, id string) (bool, error)
+// A call sends one request about some ids. A read returns how many of them are allowed.
+type call func(ctx context.Context, ids []string) (int, error)
+
+// target is a server under test.
+type target struct {
+	measured call
+	readBack call // set if the measured call is a write
+}
 
 func main() {
 	if err := serve(context.Background(), os.Args[1], os.Args[2]); !errors.Is(err, io.EOF) {
@@ -55,20 +62,20 @@ func serve(ctx context.Context, idsFile, permission string) error {
 	}
 	ids := strings.Fields(string(text))
 
-	calls := map[way]call{}
+	targets := map[way]*target{}
 	turns, results := json.NewDecoder(os.Stdin), json.NewEncoder(os.Stdout)
 	for {
 		var t turn
 		if err := turns.Decode(&t); err != nil {
 			return err
 		}
-		if calls[t.way] == nil {
-			if calls[t.way], err = t.connect(ctx, permission); err != nil {
+		if targets[t.way] == nil {
+			if targets[t.way], err = t.connect(ctx, permission); err != nil {
 				return err
 			}
 		}
 
-		r, err := t.run(ctx, calls[t.way], ids)
+		r, err := t.run(ctx, targets[t.way], ids)
 		if err != nil {
 			return err
 		}
@@ -78,31 +85,43 @@ func serve(ctx context.Context, idsFile, permission string) error {
 	}
 }
 
-func (w way) connect(ctx context.Context, permission string) (call, error) {
-	if w.Way == "redis" {
-		path := strings.TrimPrefix(w.URL, "unix://")
-		c := redis.NewClient(&redis.Options{Network: "unix", Addr: path, PoolSize: w.Callers})
-		return func(ctx context.Context, id string) (bool, error) {
-			flag, err := c.Get(ctx, id).Result()
-			return flag == "1", err
-		}, nil
+func (w way) connect(ctx context.Context, permission string) (*target, error) {
+	switch w.Way {
+	case "redis", "mget":
+		return w.connectToRedis(), nil
+	case "put":
+		return w.connectToEtcd(5 * time.Second)
+	case "put-failover":
+		// A follower drops the writes that it forwards to a dead leader, so etcd needs a short
+		// timeout to fail over quickly.
+		return w.connectToEtcd(100 * time.Millisecond)
+	default:
+		return w.connectToConsentd(ctx, permission)
 	}
-
-	var options []client.Option
-	if w.Way == "unary" {
-		options = append(options, client.WithUnaryCalls())
-	}
-	c, err := client.Dial(ctx, w.URL, options...)
-	return func(ctx context.Context, id string) (bool, error) {
-		answer, err := c.Check(ctx, client.Question{Subject: id, Permission: permission})
-		return answer.Allowed, err
-	}, err
 }
 
-// run checks the id at each index in t.Positions. It uses cancelable contexts, as a web server
-// would.
-func (t turn) run(ctx context.Context, ask call, ids []string) (result, error) {
-	took := make([]time.Duration, len(t.Positions))
+// run makes a call for each position. Writes are read back after the measurement.
+func (t turn) run(ctx context.Context, server *target, ids []string) (result, error) {
+	lists := make([][]string, len(t.Positions))
+	for i, at := range t.Positions {
+		lists[i] = slices.Clone(ids[at : at+max(1, t.Length)])
+		for n := 0; t.NewEvery > 0 && n < len(lists[i]); n += t.NewEvery {
+			lists[i][n] = uuid.NewString()
+		}
+	}
+
+	r, err := t.measure(ctx, server.measured, lists)
+	if err != nil || server.readBack == nil {
+		return r, err
+	}
+	stored, err := t.measure(ctx, server.readBack, lists)
+	r.Allowed = stored.Allowed
+	return r, err
+}
+
+// measure makes a call for each list. It uses cancelable contexts, as a web server would.
+func (t turn) measure(ctx context.Context, ask call, lists [][]string) (result, error) {
+	took := make([]time.Duration, len(lists))
 	var next, allowed atomic.Int64
 	caller := func() error {
 		ctx, cancel := context.WithCancel(ctx)
@@ -110,14 +129,12 @@ func (t turn) run(ctx context.Context, ask call, ids []string) (result, error) {
 
 		for i := next.Add(1) - 1; i < int64(len(took)); i = next.Add(1) - 1 {
 			began := time.Now()
-			isAllowed, err := ask(ctx, ids[t.Positions[i]])
+			found, err := ask(ctx, lists[i])
 			took[i] = time.Since(began)
 			if err != nil {
 				return err
 			}
-			if isAllowed {
-				allowed.Add(1)
-			}
+			allowed.Add(int64(found))
 		}
 		return nil
 	}

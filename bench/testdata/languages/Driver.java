@@ -13,53 +13,68 @@ import java.util.regex.Pattern;
 /** Makes the calls of languages_test.go, which describes the arguments and the protocol. */
 public class Driver {
   private interface Call {
-    boolean isAllowed(String id) throws IOException;
+    int countAllowed(List<String> ids) throws IOException;
   }
 
   public static void main(String[] args) throws Exception {
     List<String> ids = Files.readAllLines(Path.of(args[0]));
-    var clients = new HashMap<String, Consentd>();
-    var redisConnections = new ArrayList<Call>();
+    var calls = new HashMap<String, Call>();
     ExecutorService threads = Executors.newCachedThreadPool();
 
     var input = new BufferedReader(new InputStreamReader(System.in, US_ASCII));
     for (String turn = input.readLine(); turn != null; turn = input.readLine()) {
+      String way = field(turn, "\"way\":\"(.*?)\"");
       String url = field(turn, "\"url\":\"(.*?)\"");
-      int callers = Integer.parseInt(field(turn, "\"callers\":(\\d+)"));
-      List<String> subjects = Arrays.stream(field(turn, "\\[(.*)]").split(","))
-          .map(position -> ids.get(Integer.parseInt(position))).toList();
-
-      if (url.startsWith("redis:")) {
-        while (redisConnections.size() < callers) {
-          redisConnections.add(connectToRedis(URI.create(url)));
-        }
-        System.out.println(measure(threads, redisConnections, subjects));
-      } else {
-        Consentd consentd = clients.computeIfAbsent(url, key -> Consentd.builder(key).build());
-        Call check = id -> consentd.allowed(id, args[1]);
-        System.out.println(measure(threads, Collections.nCopies(callers, check), subjects));
-      }
+      Call call = calls.computeIfAbsent(way + url, key -> connect(way, url, args[1]));
+      System.out.println(measure(threads, number(turn, "callers"), call, lists(turn, ids)));
     }
     threads.shutdown();
   }
 
-  private static String measure(ExecutorService threads, List<Call> callers, List<String> subjects)
-      throws Exception {
+  private static Call connect(String way, String url, String permission) {
+    if (url.startsWith("redis:")) {
+      return redisPool(URI.create(url));
+    }
+    Consentd consentd = Consentd.builder(url).build();
+    if (way.equals("filter")) {
+      return ids -> consentd.filter(permission, ids).size();
+    }
+    return ids -> consentd.allowed(ids.get(0), permission) ? 1 : 0;
+  }
+
+  /** Returns the ids of each call in a turn. */
+  private static List<List<String>> lists(String turn, List<String> ids) {
+    int length = Math.max(1, number(turn, "length"));
+    int newEvery = number(turn, "new_every");
+    var lists = new ArrayList<List<String>>();
+    for (String position : field(turn, "\\[(.*)]").split(",")) {
+      int at = Integer.parseInt(position);
+      var list = new ArrayList<>(ids.subList(at, at + length));
+      for (int i = 0; newEvery > 0 && i < length; i += newEvery) {
+        list.set(i, UUID.randomUUID().toString());
+      }
+      lists.add(list);
+    }
+    return lists;
+  }
+
+  private static String measure(
+      ExecutorService threads, int callers, Call call, List<List<String>> lists) throws Exception {
     var next = new AtomicInteger();
-    var nanoseconds = new long[subjects.size()];
-    List<Callable<Integer>> tasks = callers.stream().<Callable<Integer>>map(call -> () -> {
+    var nanoseconds = new long[lists.size()];
+    Callable<Integer> caller = () -> {
       int allowed = 0;
-      for (int i = next.getAndIncrement(); i < subjects.size(); i = next.getAndIncrement()) {
+      for (int i = next.getAndIncrement(); i < lists.size(); i = next.getAndIncrement()) {
         long began = System.nanoTime();
-        allowed += call.isAllowed(subjects.get(i)) ? 1 : 0;
+        allowed += call.countAllowed(lists.get(i));
         nanoseconds[i] = System.nanoTime() - began;
       }
       return allowed;
-    }).toList();
+    };
 
     long began = System.nanoTime();
     int allowed = 0;
-    for (Future<Integer> task : threads.invokeAll(tasks)) {
+    for (Future<Integer> task : threads.invokeAll(Collections.nCopies(callers, caller))) {
       allowed += task.get();
     }
     long elapsed = System.nanoTime() - began;
@@ -67,15 +82,57 @@ public class Driver {
         + ",\"nanoseconds\":" + Arrays.toString(nanoseconds) + "}";
   }
 
-  /** Debian has no Redis client for Java. A bare socket is a lower bound for a blocking one. */
-  private static Call connectToRedis(URI url) throws IOException {
-    var socket = new Socket(url.getHost(), url.getPort());
-    socket.setTcpNoDelay(true);
-    return id -> {
-      String get = "*2\r\n$3\r\nGET\r\n$" + id.length() + "\r\n" + id + "\r\n";
-      socket.getOutputStream().write(get.getBytes(US_ASCII));
-      return socket.getInputStream().readNBytes("$1\r\n1\r\n".length())[4] == '1';
+  /** Debian has no Redis client for Java. This pool has no lock, and no call waits for it. */
+  private static Call redisPool(URI url) {
+    var idle = new ConcurrentLinkedDeque<RedisConnection>();
+    return ids -> {
+      RedisConnection pooled = idle.pollFirst();
+      RedisConnection connection = pooled == null ? new RedisConnection(url) : pooled;
+      int allowed = connection.countAllowed(ids);
+      idle.addFirst(connection);
+      return allowed;
     };
+  }
+
+  /** A buffered, blocking socket with a timeout, as in Jedis. */
+  private static final class RedisConnection {
+    private final Socket socket;
+    private final BufferedReader responses;
+    private final StringBuilder request = new StringBuilder();
+
+    RedisConnection(URI url) throws IOException {
+      socket = new Socket(url.getHost(), url.getPort());
+      socket.setTcpNoDelay(true);
+      socket.setSoTimeout(5000);
+      responses = new BufferedReader(new InputStreamReader(socket.getInputStream(), US_ASCII));
+    }
+
+    int countAllowed(List<String> ids) throws IOException {
+      boolean isList = ids.size() > 1;
+      request.setLength(0);
+      request.append('*').append(1 + ids.size()).append("\r\n");
+      append(isList ? "MGET" : "GET");
+      ids.forEach(this::append);
+      socket.getOutputStream().write(request.toString().getBytes(US_ASCII));
+
+      if (isList) {
+        responses.readLine(); // the length of the array
+      }
+      int allowed = 0;
+      for (int i = 0; i < ids.size(); i++) {
+        boolean exists = !responses.readLine().equals("$-1");
+        allowed += exists && responses.readLine().equals("1") ? 1 : 0;
+      }
+      return allowed;
+    }
+
+    private void append(String argument) {
+      request.append('$').append(argument.length()).append("\r\n").append(argument).append("\r\n");
+    }
+  }
+
+  private static int number(String json, String key) {
+    return Integer.parseInt(field(json, "\"" + key + "\":(\\d+)"));
   }
 
   private static String field(String json, String pattern) {
