@@ -64,7 +64,8 @@ func judge(here, before []outcome, comparisons []comparison) ([]row, error) {
 }
 
 func missingError(name string) error {
-	return fmt.Errorf("benchmark %s not found: update bench/guard/suites.go", name)
+	return fmt.Errorf("benchmark %s not found: update bench/guard/suites.go, or install the "+
+		"tools that it needs", name)
 }
 
 // judgeOne compares one benchmark with its limit and, if available, its earlier result.

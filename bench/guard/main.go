@@ -106,6 +106,7 @@ func guardSpeed(
 		earlier = []*side{{name: "no earlier commit: only the limits apply"}}
 	}
 
+	required := requiredComparisons(w)
 	tables := make([][]row, len(earlier))
 	var worse []string // Benchmarks that regressed in the last round.
 	suites := speedSuites
@@ -122,7 +123,7 @@ func guardSpeed(
 
 		worse = nil
 		for i, s := range earlier {
-			if tables[i], err = judge(here.outcomes, s.outcomes, comparisons); err != nil {
+			if tables[i], err = judge(here.outcomes, s.outcomes, required); err != nil {
 				return 0, err
 			}
 			for _, r := range tables[i] {

@@ -1,8 +1,13 @@
 package main
 
 import (
+	"fmt"
+	"io"
+	"os"
+	"os/exec"
 	"path"
 	"regexp"
+	"runtime"
 	"slices"
 	"strings"
 )
@@ -40,6 +45,7 @@ var speedSuites = []suite{
 	{"bench", "^BenchmarkHTTPList$", "100x", "5"},
 	{"bench", "^BenchmarkSegmentPath$", "2x", "5"},
 	{"bench", "^BenchmarkReadIDs$", "1x", "5"},
+	{"bench", "^BenchmarkJava$", "2000x", "5"},
 }
 
 // runs reports whether the suite runs a benchmark, such as store.Get/hit.
@@ -124,8 +130,23 @@ var comparisons = append([]comparison{
 	{"bench.AdRequest/ranges-registered", "bench.AdRequest/ranges", 2},
 	{"bench.AdRequest/bits-registered", "bench.AdRequest/bits", 2},
 	{"consent.ParseVendors/policy", "consent.ParseVendors/yaml", 0.15},
+	{"bench.Java/threads=1/check", "bench.Java/threads=1/filter", 0.65},
+	{"bench.Java/threads=64/check", "bench.Java/threads=64/filter", 0.5},
 	{"bench.NearHit/uuid/plain", "bench.NearHit/map", 7},
 }, idComparisons()...)
+
+// requiredComparisons omits Java's rows on a machine that can't measure them, except in CI.
+func requiredComparisons(w io.Writer) []comparison {
+	_, err := exec.LookPath("javac")
+	if err == nil && runtime.GOOS == "linux" || os.Getenv("CI") != "" {
+		return comparisons
+	}
+
+	fmt.Fprintln(w, "bench-guard: skipping Java, which needs Linux and a JDK")
+	return slices.DeleteFunc(slices.Clone(comparisons), func(c comparison) bool {
+		return strings.HasPrefix(c.name, "bench.Java/")
+	})
+}
 
 // idComparisons compares each of testads.IDFormats with plain ids of the same length. The limit of
 // 2.5 allows a 2x slowdown plus noise.
