@@ -2,7 +2,7 @@
 # Compares consentd with other software, without the rest of figures.sh: rivals.sh COMMIT. bench.sh writes one result file
 # per module.
 #
-# It takes about six minutes, and ten more to build OpenFGA, SpiceDB and Cerbos the first time. PEOPLE is the size of their
+# It takes about nine minutes, and ten more to build OpenFGA, SpiceDB and Cerbos the first time. PEOPLE is the size of their
 # data set, from 10000 to 1000000. It skips Redis and etcd if they aren't on the PATH (Debian: apt-get install redis-server
 # etcd-server).
 set -eu
@@ -11,5 +11,6 @@ go=${GO:-go}
 for server in redis-server etcd; do
 	command -v "$server" >/dev/null || echo "rivals: skipping $server, which isn't on the PATH" >&2
 done
+GO="$go" tools/bench.sh "$commit" -benchtime=9x -bench='Candidates|Etcd' ./bench
 GO="$go -C bench/rivals" tools/bench.sh "$commit" -timeout=20m -benchtime=10x -bench='Services|CacheHit|HitRatio' .
 GO="$go -C bench/peers" tools/bench.sh "$commit" -timeout=90m -benchtime=20x -bench=Peers .
