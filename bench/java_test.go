@@ -7,23 +7,25 @@ import (
 	"testing"
 )
 
-// BenchmarkJava measures the Java client's checks for bench/guard. The baseline filters a list of
-// one id. That takes one HTTP request, like a check without the stream.
+// BenchmarkJava measures the CPU time of Java's checks for bench/guard, by client and server
+// together. The baseline filters a list of one id. That takes one HTTP request, like a check
+// without the stream.
 func BenchmarkJava(b *testing.B) {
-	const warmupCalls = 20_000
+	// The optimizing JIT compiler would add its own CPU time for many seconds.
+	b.Setenv("JAVA_TOOL_OPTIONS", "-XX:TieredStopAtLevel=1")
 	replica := startHTTPReplicaEvenIfShort(b)
 	d := startDriver(b, "java", replica)
 
-	// Many threads go first, because they warm the JVM up faster.
-	for _, threads := range []int{64, 1} {
+	// The guard takes the best of several runs, so the first ones serve as the warm-up.
+	for _, threads := range []int{1, 64} {
 		for _, way := range []string{"filter", "check"} {
 			call := driverCall{Way: way, URL: replica.url("http"), Callers: threads}
-			d.run(call, warmupCalls)
-
 			b.Run(fmt.Sprintf("threads=%d/%s", threads, way), func(b *testing.B) {
 				own := *d
 				own.b = b
-				b.ReportMetric(float64(own.runTurn(call, b.N).Elapsed)/float64(b.N), "ns/op")
+				before := preciseCPU(b, d.pids)
+				own.run(call, b.N)
+				b.ReportMetric(float64(preciseCPU(b, d.pids)-before)/float64(b.N), "ns/op")
 
 				// This process's allocations aren't the client's.
 				b.ReportMetric(0, "allocs/op")
