@@ -8,8 +8,7 @@ import (
 )
 
 // BenchmarkJava measures the CPU time of Java's checks for bench/guard, by client and server
-// together. The baseline filters a list of one id. That takes one HTTP request, like a check
-// without the stream.
+// together. The baseline sends the checks as single requests.
 func BenchmarkJava(b *testing.B) {
 	// The optimizing JIT compiler would add its own CPU time for many seconds.
 	b.Setenv("JAVA_TOOL_OPTIONS", "-XX:TieredStopAtLevel=1")
@@ -18,7 +17,7 @@ func BenchmarkJava(b *testing.B) {
 
 	// The guard takes the best of several runs, so the first ones serve as the warm-up.
 	for _, threads := range []int{1, 64} {
-		for _, way := range []string{"filter", "check"} {
+		for _, way := range []string{"single", "check"} {
 			call := driverCall{Way: way, URL: replica.url("http"), Callers: threads}
 			b.Run(fmt.Sprintf("threads=%d/%s", threads, way), func(b *testing.B) {
 				own := *d

@@ -130,8 +130,8 @@ var comparisons = append([]comparison{
 	{"bench.AdRequest/ranges-registered", "bench.AdRequest/ranges", 2},
 	{"bench.AdRequest/bits-registered", "bench.AdRequest/bits", 2},
 	{"consent.ParseVendors/policy", "consent.ParseVendors/yaml", 0.15},
-	{"bench.Java/threads=1/check", "bench.Java/threads=1/filter", 0.65},
-	{"bench.Java/threads=64/check", "bench.Java/threads=64/filter", 0.5},
+	{"bench.Java/threads=1/check", "bench.Java/threads=1/single", 0.8},
+	{"bench.Java/threads=64/check", "bench.Java/threads=64/single", 0.7},
 	{"bench.NearHit/uuid/plain", "bench.NearHit/map", 7},
 }, idComparisons()...)
 

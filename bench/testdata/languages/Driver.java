@@ -1,6 +1,7 @@
 import static java.nio.charset.StandardCharsets.US_ASCII;
 
 import io.github.consentd.Consentd;
+import io.github.consentd.Subject;
 import java.io.*;
 import java.net.Socket;
 import java.net.URI;
@@ -38,6 +39,10 @@ public class Driver {
     Consentd consentd = Consentd.builder(url).build();
     if (way.equals("filter")) {
       return ids -> consentd.filter(permission, ids).size();
+    }
+    if (way.equals("single")) {
+      String alias = "single,-request"; // StreamLines.accepts keeps ",-" off the stream
+      return ids -> consentd.allowed(Subject.of(ids.get(0)).withAliases(alias), permission) ? 1 : 0;
     }
     return ids -> consentd.allowed(ids.get(0), permission) ? 1 : 0;
   }
