@@ -55,3 +55,19 @@ func TestOnlyRestrictingAttributesAreCopied(t *testing.T) {
 		t.Errorf("got %+v, want only the attribute that restricts", part.Attributes)
 	}
 }
+
+func TestCopiedCountryReplacesNoOther(t *testing.T) {
+	livesIn := func(country string) consent.Event {
+		return consent.Event{
+			Kind: consent.AttributesSet, OccurredAt: 1,
+			Attributes: consent.Attributes{Country: &country},
+		}
+	}
+
+	for known, want := range map[string]bool{"": true, "DE": true, "PL": false} {
+		record, _ := consent.Fold(nil, livesIn(known), consent.FoldContext{Index: 1})
+		if _, got := restrictingPart(livesIn("DE"), record); got != want {
+			t.Errorf("restrictingPart(DE, record with %q) = %t, want %t", known, got, want)
+		}
+	}
+}

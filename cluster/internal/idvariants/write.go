@@ -222,8 +222,7 @@ func restrictingPart(event consent.Event, record consent.Record) (consent.Event,
 		attributes.BirthDate = nil
 	}
 
-	// Always copy a new country, but never the removal of a country.
-	if attributes.Country != nil && *attributes.Country == "" {
+	if country := attributes.Country; country != nil && !fillsCountry(*country, record.Country()) {
 		attributes.Country = nil
 	}
 
@@ -258,6 +257,12 @@ func mayMakeOlder(born, known consent.Date) bool {
 		cmp.Compare(born.Day, known.Day),
 	)
 	return order < 0
+}
+
+// fillsCountry reports whether a stated country neither removes nor replaces the known one, whose
+// law may be stricter. It is true for an unchanged value, so that a retry produces the same events.
+func fillsCountry(stated string, known [2]byte) bool {
+	return stated != "" && (known == [2]byte{} || stated == string(known[:]))
 }
 
 // relationshipRestricts reports whether replacing a person's stored relationship (known) with an
