@@ -79,9 +79,10 @@ func usesDataOnly(p *consent.Permission) bool {
 type relevance uint8
 
 const (
-	relevant   relevance = iota
-	doubtful             // the user must classify the column's values
-	irrelevant           // the column is ignored
+	relevant    relevance = iota
+	doubtful              // the user must classify the column's values
+	irrelevant            // the column is ignored
+	optOutsOnly           // the column's opt-outs apply, but a yes grants nothing
 )
 
 // These patterns match words whose usual reading is correct only for mailing lists: "subscribed" as
@@ -115,14 +116,16 @@ func (s *inferredSchema) assignRelevance(o *Options, header []string) {
 		// for a consent. So if no relevant column says who consented, ask the user about this one
 		// rather than ignoring it.
 		mayBeOnlyAnswer := c.role.in(meaningfulRoles) && mapsLastChange && !hasAnswers
-		if c.relevance == irrelevant && mayBeOnlyAnswer {
+		hasIgnoredTimes := c.relevance == optOutsOnly && role == roleConsent && c.hasTimes
+		if (c.relevance == irrelevant || hasIgnoredTimes) && mayBeOnlyAnswer {
 			c.relevance = doubtful
 		}
 
 		switch {
 		case c.relevance == relevant, role.in(subjectRoles):
-		case c.relevance == doubtful && role.in(meaningfulRoles|1<<rolePending|1<<roleUnclear):
-			s.roles[i] = roleUnclear
+		case c.relevance == optOutsOnly && role.in(optOutRoles):
+		case c.relevance != irrelevant && role.in(meaningfulRoles|1<<rolePending|1<<roleUnclear):
+			c.relevance, s.roles[i] = doubtful, roleUnclear
 		default:
 			s.roles[i] = roleOther
 		}
@@ -180,6 +183,8 @@ func (s *inferredSchema) relevanceByName(o *Options, c *columnProfile, name stri
 		return doubtful
 	case namesPurpose:
 		return relevant
+	case o.isGeneralMarketing(c, name):
+		return optOutsOnly
 	case isMailingTerm, s.tool.Name != "", o.namesOtherPurpose(name):
 		return doubtful
 	case slices.Contains(c.name.words, registerWord):
@@ -190,6 +195,30 @@ func (s *inferredSchema) relevanceByName(o *Options, c *columnProfile, name stri
 		return doubtful
 	}
 	return relevant
+}
+
+// optOutRoles are the roles of the columns in which a person can opt out of marketing.
+const optOutRoles = 1<<roleUnsubscribed | 1<<roleObjected | 1<<roleConsent | 1<<roleStatus
+
+// isGeneralMarketing reports whether the permission is direct marketing, and a column without a
+// channel holds answers about all marketing. Such a yes is too unspecific to be a consent.
+func (o *Options) isGeneralMarketing(c *columnProfile, name string) bool {
+	permission := o.Policy.Permission(o.Permission)
+	isGeneral := c.name.has(marketingWord|contactWord) && !c.name.has(objectedWord) &&
+		!slices.Contains(c.name.words, registerWord) && !o.namesOtherPurpose(name)
+	return permission != nil && permission.DirectMarketing && isGeneral && c.role.in(optOutRoles)
+}
+
+// ignoresYes reports whether a cell is in a column whose yeses grant nothing, and is neither an
+// opt-out nor unclear.
+func (c *consentColumns) ignoresYes(column *consentColumn, cell string) bool {
+	if column.relevance != optOutsOnly {
+		return false
+	}
+
+	var alone consentState
+	c.readByRole(&alone, column, cell)
+	return !alone.status.isDenial() && len(alone.open) == 0 && alone.err == nil
 }
 
 // noConsentError returns the error for a table without consent columns. If a column was ignored
@@ -257,7 +286,7 @@ func (c *consentColumns) doubtsOptOut(column *consentColumn, cell string) bool {
 	switch {
 	case isDeclared:
 		return false
-	case column.relevance != relevant:
+	case column.relevance != relevant && column.relevance != optOutsOnly:
 		return true
 	case c.topic.isMailing():
 		return false

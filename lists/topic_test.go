@@ -187,3 +187,35 @@ func TestPurposeColumnRejectsAllRows(t *testing.T) {
 		}
 	}
 }
+
+func TestGeneralMarketingColumns(t *testing.T) {
+	for _, tt := range []struct{ header, row, want string }{
+		{"marketing_opt_out", "true", "no"},
+		{"marketing_opt_out", "false", "nothing"},
+		{"marketing_opt_out_at", "2026-01-02", "no"},
+		{"marketing_unsubscribed", "true", "no"},
+		{"do_not_contact", "1", "objected"},
+		{"accepts_marketing", "false", "no"},
+		{"accepts_marketing", "true", "nothing"},
+		{"accepts_marketing", "maybe", reasonUnknownStatus},
+		{"marketing_status", "unsubscribed", "no"},
+		{"marketing_status", "subscribed", "nothing"},
+		{"marketing_consent_at", "2026-01-02", "nothing"},
+		{"marketing_status,status", "subscribed,active", reasonUnknownStatus},
+		{"marketing_opt_out,created_at", "false,2026-01-02", "nothing"},
+		{"accepts_marketing,consent", "true,true", "agreed"},
+		{"accepts_marketing,consent", "false,true", "no"},
+		{"accepts_marketing,consent_date", "true,2026-01-02", "nothing"},
+		{"marketing_opt_out,consent_date", "false,2026-01-02", "agreed"},
+	} {
+		for _, permission := range []string{"ads", "offers"} {
+			table := "user_id,updated_at," + tt.header + "\nu1,2026-01-05," + tt.row + "\n"
+			equal(t, permission+": "+table, outcomes(t, topicOptions(t, permission), table), tt.want)
+		}
+	}
+
+	o := topicOptions(t, "ads")
+	o.Format, o.Columns = CSV, map[string]string{"granted_at": "updated_at"}
+	const table = "user_id,accepts_marketing,updated_at\nu1,true,2026-01-05\nu2,false,2026-01-05\n"
+	equal(t, "with a mapped time", outcomes(t, o, table), "nothing no")
+}
