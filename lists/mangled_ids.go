@@ -47,7 +47,25 @@ const (
 	problemQuoted    = "is enclosed in quotes or brackets: remove them"
 	problemBorder    = "contains table border characters: export the list as CSV"
 	problemTruncated = "is truncated: export the list as CSV"
+	problemMongo     = "is wrapped in a MongoDB type such as ObjectId(...): remove the wrapper, or " +
+		"pass the output of mongoexport --type=json to import-table"
 )
+
+// IDProblem describes how an export tool has mangled a trimmed id, or returns "" for an intact id.
+// The text continues "the id", and has a remedy after a colon. If the policy has a channel for
+// phones, the id may be a phone number in groups of digits. The policy may be nil.
+func IDProblem(id string, policy *consent.Policy) string {
+	if isPlainAddress(id) {
+		return ""
+	}
+
+	var s subjectReader
+	if policy != nil && hasPhoneDigits(id) && !strings.Contains(id, ".") {
+		s.isPhone = slices.ContainsFunc(policy.Permissions,
+			func(p consent.Permission) bool { return reachesPhones(p.Kind) })
+	}
+	return s.problemOf(id)
+}
 
 // checkID validates an id cell that contains no email address.
 func (s *subjectReader) checkID(cell string) error {
@@ -72,8 +90,10 @@ func (s *subjectReader) problemOf(id string) string {
 	// Skip the digit grouping checks for phone numbers, which are normally written in groups.
 	mayBePhone := s.isPhone || isPhoneChannel(s.channel)
 	switch {
-	case !mayBePhone && ungroup(id) != "":
+	case (!mayBePhone || strings.Contains(id, ",")) && ungroup(id) != "":
 		return problemGrouped
+	case mongoValue.MatchString(id):
+		return problemMongo
 	case strings.ContainsFunc(id, isBoxDrawing):
 		return problemBorder
 	case quotedID.MatchString(id):
@@ -181,6 +201,9 @@ var quotedID = regexp.MustCompile(`^(?:` + strings.Join([]string{
 	`b'.*'|(?:np\.\w+|UUID|Decimal)\(.*\)`,  // a Python repr
 	`'[0-9]+|#[A-Z/0]+[!?]`,                 // a spreadsheet's text prefix or formula error
 }, "|") + `)$`)
+
+// mongoValue matches a typed value as mongoexport's CSV and the MongoDB shells write it.
+var mongoValue = regexp.MustCompile(`^(?:new )?(?:ObjectI[dD]|(?:Number)?Long|BinData)\(.*\)$`)
 
 // ungroup returns the digits of an integer formatted with thousands separators or a decimal comma.
 // It returns "" for any other text.

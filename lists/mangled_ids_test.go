@@ -38,6 +38,7 @@ func TestDamagedIDs(t *testing.T) {
 			`"1002"`, `"1002",`, "[1002", "1002]", "'1002", `="1002"`, "(1002,)", "'bo'", "[bo]",
 			`["bo"`, `"bo"]`, `[["bo"]]`, "[1, 2]", `{"id": 7}`,
 		},
+		"MongoDB type": {"ObjectId(65f0a1)", `ObjectID("65f0a1")`, "NumberLong(7)"},
 		"is truncated": {"6f9619ff-8b86-d01..."},
 	} {
 		for _, cell := range cells {
@@ -138,4 +139,10 @@ func TestHashedColumns(t *testing.T) {
 
 	o := Options{Format: Auto, Permission: "newsletter/email", DenialsOnly: true}
 	hasText(t, "for e-mails", readList(t, o, "Email\n"+hash+"\n")[0].Err, "found a hash")
+}
+
+func TestDecimalCommaIsNoPhoneNumber(t *testing.T) {
+	o := Options{Format: Auto, Permission: "offers/sms", Column: "user_id"}
+	row := readList(t, o, "user_id;unsubscribed\n1001,0;true\n")[0]
+	hasText(t, "1001,0", row.undecided(), "decimal comma")
 }
