@@ -38,6 +38,7 @@ type Records struct {
 	lines     *Lines
 	delimiter string
 
+	first string   // see FirstLine
 	width int      // cell count of the previous record, used as a capacity hint
 	spare []string // preallocated space for later records' cells
 }
@@ -71,6 +72,7 @@ func (r *Records) Next() (Record, error) {
 	if err != nil {
 		return Record{}, err
 	}
+	r.first = first.Text
 	if first.TooLong {
 		return Record{Line: first.Number, Err: ErrRowTooLong}, nil
 	}
@@ -120,6 +122,9 @@ func (r *Records) Next() (Record, error) {
 	r.width = len(split.cells)
 	return Record{Line: first.Number, Cells: split.cells, End: end}, nil
 }
+
+// FirstLine returns the text of the line on which the latest record starts.
+func (r *Records) FirstLine() string { return r.first }
 
 // newCells returns an empty list with room for a record. Narrow records share an allocation.
 func (r *Records) newCells() []string {

@@ -5,6 +5,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/lists"
 )
 
 // isNull reports whether cell is a null marker from a database or dataframe export.
@@ -16,9 +17,9 @@ func isNull(cell string) bool {
 	return false
 }
 
-// parseID returns the id in a cell. It rejects ids that are invalid in checks, because an opt-out
-// recorded under such an id would never match.
-func parseID(cell string) (string, *problem) {
+// parseID returns the id in a cell. It rejects ids that are mangled or invalid in checks, because
+// an opt-out recorded under such an id would never match.
+func parseID(cell string, policy *consent.Policy) (string, *problem) {
 	switch {
 	case isNull(cell):
 		return "", &problem{what: "missing id", remedy: "exclude the row from the export"}
@@ -33,6 +34,10 @@ func parseID(cell string) (string, *problem) {
 		return "", &problem{
 			what: "the id " + reason, remedy: "export the original ids as text, or exclude the row",
 		}
+	}
+	if text := lists.IDProblem(cell, policy); text != "" {
+		what, remedy, _ := strings.Cut(text, ": ")
+		return "", &problem{what: "the id " + what, remedy: remedy}
 	}
 	return id, nil
 }

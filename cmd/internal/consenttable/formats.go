@@ -2,12 +2,11 @@ package consenttable
 
 import (
 	"bytes"
+	"cmp"
 	"errors"
 	"fmt"
 	"slices"
 	"strings"
-
-	"github.com/tidwall/gjson"
 
 	"github.com/consentd/consentd/internal/textfile"
 )
@@ -29,43 +28,102 @@ type cellReader interface {
 }
 
 // newCellReader detects a file's format and returns a reader for it, or io.EOF if it is empty.
-func newCellReader(lines *textfile.Lines, columns []column) (cellReader, error) {
+// titles is the number of lines with text that it skipped above the header.
+func newCellReader(lines *textfile.Lines, parser *rowParser) (_ cellReader, titles int, _ error) {
 	start, err := lines.Start()
 	if err != nil {
-		return nil, err
+		return nil, 0, err
 	}
 
-	start = bytes.TrimSpace(start)
-	switch {
-	case bytes.HasPrefix(start, []byte("{")):
-		return &jsonReader{lines: lines, columns: columns, isSet: make([]bool, len(columns))}, nil
-	case bytes.HasPrefix(start, []byte("[")):
-		return nil, errors.New("JSON arrays aren't supported: convert the file to JSON Lines, " +
+	columns, text := parser.columns, bytes.TrimSpace(start)
+	if bytes.HasPrefix(text, []byte("{")) {
+		return &jsonReader{lines, columns, make([]bool, len(columns))}, 0, nil
+	}
+
+	header := findHeader(string(start), columns)
+	if header.found < len(columns) && bytes.HasPrefix(text, []byte("[")) {
+		return nil, 0, errors.New("JSON arrays aren't supported: convert the file to JSON Lines, " +
 			"such as with jq -c '.[]'")
 	}
+	if header.found == 0 {
+		if _, _, err := textfile.DetectEncoding(bytes.NewReader(start), ""); err != nil {
+			return nil, 0, err
+		}
+	}
 
-	firstLine, _, _ := strings.Cut(string(start), "\n")
-	return newCSVReader(lines, delimiterOf(strings.TrimSpace(firstLine), columns), columns)
+	rows, err := newCSVReader(lines, header, columns)
+	if err != nil {
+		return nil, 0, err
+	}
+	titles, err = countTitles(header.above, rows, parser)
+	return rows, titles, err
 }
 
-// delimiterOf returns the delimiter that yields the most matches between header and columns.
-func delimiterOf(header string, columns []column) string {
-	best, bestFound, bestWidth := ",", 0, 0
-	for _, delimiter := range []string{",", "\t", ";", "|"} {
-		for _, record := range textfile.Split([]textfile.Line{{Text: header}}, delimiter) {
-			found := 0
+// headerPlace is a candidate for a file's header.
+type headerPlace struct {
+	delimiter    string
+	line         int
+	found, width int // the number of the layout's columns, and of all cells
+	above        []textfile.Record
+}
+
+// findHeader returns the first line of a file's start that has all columns. If there is none, it
+// returns the closest match, for the error message.
+func findHeader(start string, columns []column) headerPlace {
+	var lines []textfile.Line
+	for i, text := range strings.Split(start, "\n") {
+		text = strings.TrimSuffix(text, "\r")
+		lines = append(lines, textfile.Line{Number: i + 1, Text: text, End: "\n"})
+	}
+
+	delimiters := []string{",", "\t", ";", "|"}
+	if stated := textfile.StatedDelimiter(lines[0].Text); stated != "" {
+		delimiters, lines = slices.Insert(delimiters, 0, stated), lines[1:]
+	}
+
+	best := headerPlace{delimiter: delimiters[0]}
+	for _, delimiter := range delimiters {
+		records := textfile.Split(lines, delimiter)
+		for i, record := range records {
+			next := headerPlace{delimiter, record.Line, 0, len(record.Cells), records[:i]}
 			for _, c := range columns {
-				found += min(1, len(positionsOf(c.name, record.Cells)))
+				next.found += min(1, len(positionsOf(c.name, record.Cells)))
 			}
 
-			// Break ties by column count, which only affects the columns listed in the error
-			// message.
-			if found > bestFound || found == bestFound && len(record.Cells) > bestWidth {
-				best, bestFound, bestWidth = delimiter, found, len(record.Cells)
+			rank := cmp.Or(next.found-best.found, best.line-next.line, next.width-best.width)
+			if hasText(record) && (best.line == 0 || rank > 0) {
+				best = next
 			}
 		}
 	}
 	return best
+}
+
+// countTitles counts the records above a header. It fails if one of them has an answer, as after
+// sorting a file, because skipping that row could lose an opt-out.
+func countTitles(above []textfile.Record, rows *csvReader, parser *rowParser) (n int, _ error) {
+	var parsed row
+	cells := make([]string, len(parser.columns))
+	for _, record := range above {
+		if hasText(record) {
+			n++
+		}
+		if rows.pick(cells, record) == nil && parser.parse(&parsed, cells) == nil &&
+			len(parsed.granted.permissions)+len(parsed.withdrawn.permissions) > 0 {
+			return 0, fmt.Errorf("line %d is a row above the header: move the header to the top",
+				record.Line)
+		}
+	}
+	return n, nil
+}
+
+// hasText reports whether a record is neither blank nor a border of the table.
+func hasText(record textfile.Record) bool {
+	if len(record.Cells) == 1 && textfile.IsRuler(record.Cells[0]) {
+		return false
+	}
+	isFilled := func(cell string) bool { return strings.TrimSpace(cell) != "" }
+	return record.Err != nil || slices.ContainsFunc(record.Cells, isFilled)
 }
 
 // isNamed reports whether a header cell or JSON key matches a column name. It ignores case, which
@@ -79,163 +137,4 @@ func positionsOf(name string, header []string) (positions []int) {
 		}
 	}
 	return positions
-}
-
-// csvReader reads delimited text with a header.
-type csvReader struct {
-	records   *textfile.Records
-	header    []string
-	columns   []column
-	positions []int // header index of each column
-	isTSV     bool
-}
-
-func newCSVReader(lines *textfile.Lines, delimiter string, columns []column) (*csvReader, error) {
-	r := &csvReader{
-		records: textfile.NewRecords(lines, delimiter), columns: columns, isTSV: delimiter == "\t",
-	}
-
-	header, err := r.nextRecord()
-	if err != nil {
-		return nil, err
-	}
-	if header.Err != nil {
-		return nil, fmt.Errorf("line %d: invalid header: %w", header.Line, header.Err)
-	}
-	r.header = header.Cells
-
-	for i := range columns {
-		c := &columns[i]
-		switch positions := positionsOf(c.name, r.header); len(positions) {
-		case 0:
-			return nil, fmt.Errorf("line %d has no column %q: correct %s, or add a header as the "+
-				"first line. Found: %s", header.Line, c.name, c.flag, quoteAll(r.header))
-		case 1:
-			r.positions = append(r.positions, positions[0])
-			c.isSeen = true
-		default:
-			return nil, fmt.Errorf("line %d has %d columns named %q: rename or remove all but one",
-				header.Line, len(positions), c.name)
-		}
-	}
-	return r, nil
-}
-
-// nextRecord skips blank rows, and the repeated headers of concatenated files.
-func (r *csvReader) nextRecord() (textfile.Record, error) {
-	isFilled := func(cell string) bool { return strings.TrimSpace(cell) != "" }
-	for {
-		record, err := r.records.Next()
-		if err != nil || record.Err != nil {
-			return record, err
-		}
-		if slices.ContainsFunc(record.Cells, isFilled) && !slices.Equal(record.Cells, r.header) {
-			return record, nil
-		}
-	}
-}
-
-func (r *csvReader) next(cells []string) (int, error) {
-	record, err := r.nextRecord()
-	switch {
-	case err != nil:
-		return 0, err
-	case record.Err != nil:
-		return record.Line, &problem{what: record.Err.Error(), remedy: exportAsCSV}
-	case len(record.Cells) != len(r.header):
-		return record.Line, &problem{
-			what: fmt.Sprintf("the header has %d columns, but the row has %d", len(r.header),
-				len(record.Cells)),
-			remedy: "check that the export is complete, and has neither a footer nor unquoted " +
-				"delimiters",
-		}
-	}
-
-	for i, position := range r.positions {
-		cells[i] = record.Cells[position]
-	}
-	if r.isTSV {
-		return record.Line, r.checkTSV(record.Cells, cells[idColumn])
-	}
-	return record.Line, nil
-}
-
-const exportAsCSV = "export only the columns that you need, or use standard CSV or JSON Lines"
-
-// checkTSV rejects a row whose meaning depends on the TSV dialect. pandas uses CSV-style quoting,
-// whereas PostgreSQL and MySQL use backslash escapes and treat quotes as ordinary text.
-func (r *csvReader) checkTSV(record []string, id string) error {
-	// Two stray quotes would merge all rows between them into one cell.
-	hidesRows := func(cell string) bool {
-		return strings.Contains(cell, "\n") && strings.Contains(cell, "\t")
-	}
-	if slices.ContainsFunc(record, hidesRows) {
-		return &problem{what: "a quoted cell may contain further rows", remedy: exportAsCSV}
-	}
-
-	if strings.Contains(id, `\`) && !isNull(id) {
-		return &problem{
-			column: r.columns[idColumn].name, what: "a backslash in the id may be an escape",
-			remedy: exportAsCSV,
-		}
-	}
-	return nil
-}
-
-// jsonReader reads one JSON object per line. A missing key is the same as null.
-type jsonReader struct {
-	lines   *textfile.Lines
-	columns []column
-	isSet   []bool // for each column, whether the current row has its key
-}
-
-func (r *jsonReader) next(cells []string) (int, error) {
-	var line textfile.Line
-	for !line.TooLong && strings.TrimSpace(line.Text) == "" {
-		var err error
-		if line, err = r.lines.Next(); err != nil {
-			return 0, err
-		}
-	}
-	if line.TooLong {
-		return line.Number, &problem{
-			what: textfile.ErrRowTooLong.Error(), remedy: "export only the columns that you need",
-		}
-	}
-
-	object := gjson.Parse(line.Text)
-	if !object.IsObject() || !gjson.Valid(line.Text) {
-		return line.Number, &problem{
-			what:   "invalid JSON object",
-			remedy: "check that the export is complete, and has one object per line",
-		}
-	}
-
-	clear(cells)
-	clear(r.isSet)
-	var err error
-	for key, value := range object.ForEach {
-		for i := range r.columns {
-			if err == nil && isNamed(key.Str, r.columns[i].name) {
-				cells[i], err = r.cellOf(i, value)
-			}
-		}
-	}
-	return line.Number, err
-}
-
-// cellOf returns the text of a column's value.
-func (r *jsonReader) cellOf(i int, value gjson.Result) (string, error) {
-	c := &r.columns[i]
-	if r.isSet[i] {
-		return "", &problem{column: c.name, what: "duplicate key", remedy: "remove one of the two"}
-	}
-	r.isSet[i], c.isSeen = true, true
-
-	if value.Type == gjson.JSON {
-		return "", &problem{
-			column: c.name, what: "nested value", remedy: "flatten it in the export",
-		}
-	}
-	return textfile.ValueText(value), nil
 }

@@ -80,6 +80,11 @@ func copyContent(to io.Writer, path string, stdin io.Reader) error {
 	return err
 }
 
+// compressors maps the signatures of unsupported compression formats to their programs.
+var compressors = map[string]string{
+	"\x28\xb5\x2f\xfd": "zstd", "\xfd7zXZ\x00": "xz", "BZh": "bzip2", "\x04\x22\x4d\x18": "lz4",
+}
+
 // decode returns a line reader for file, which may be gzipped. It assumes UTF-8 unless the file
 // starts with a UTF-16 byte order mark, as PowerShell output does.
 func decode(file io.Reader) (*textfile.Lines, error) {
@@ -96,6 +101,13 @@ func decode(file io.Reader) (*textfile.Lines, error) {
 	start, err := text.Peek(textfile.SampleBytes)
 	if err != nil && !errors.Is(err, io.EOF) {
 		return nil, err
+	}
+
+	for signature, program := range compressors {
+		if bytes.HasPrefix(start, []byte(signature)) {
+			return nil, fmt.Errorf("%s compression isn't supported: decompress the file with "+
+				"%[1]s -dc FILE > table.csv, or use gzip", program)
+		}
 	}
 
 	encoding := textfile.UTF8

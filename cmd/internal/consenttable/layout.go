@@ -75,8 +75,8 @@ func (l *Layout) Validate() error {
 			"the table has the time of each answer")
 	case hasAnswers && !hasTimeColumn && l.At.isZero():
 		return errors.New("missing time column: use --chosen-at for the time of the answer, or " +
-			"--updated-at for the row's last change. If the table has neither, set --at to the " +
-			"export time")
+			"--updated-at for the row's last change. If the table has neither, and isn't a " +
+			"log, set --at to the export time")
 
 	case l.Purpose != "" && l.Permission != "":
 		return errors.New("--purpose and --permission can't be combined: to import only some " +
@@ -89,6 +89,17 @@ func (l *Layout) Validate() error {
 			"=PERMISSION")
 	}
 	return nil
+}
+
+// timeRemedy returns the remedy for an answer without a time. It omits --at if the table may be a
+// log, in which an old no with the export time would cancel a later yes.
+func (l *Layout) timeRemedy() string {
+	const remedy = "export a time that puts the row in the right order, such as " +
+		"coalesce(COLUMN, '2020-01-01') if it is older than all dated rows"
+	if l.ChosenAt != "" || l.Purpose != "" {
+		return remedy
+	}
+	return remedy + ". If each person has only one row, set --at to the export time"
 }
 
 // unknownPermission returns an error if the policy doesn't define the named permission. remedy

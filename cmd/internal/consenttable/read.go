@@ -7,6 +7,7 @@ import (
 	"io"
 	"slices"
 
+	"github.com/consentd/consentd/cmd/internal/cli"
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/rownumber"
 )
@@ -91,9 +92,13 @@ func (r *reader) readFile(ctx context.Context, file int) error {
 	if err != nil {
 		return err
 	}
-	rows, err := newCellReader(lines, r.parser.columns)
+	rows, titles, err := newCellReader(lines, r.parser)
 	if err != nil {
 		return ignoreEOF(err) // a sharded export may contain empty files
+	}
+	if titles > 0 {
+		r.warnf("%s: skipped %s above the header", nameOf(r.in.Paths[file]),
+			cli.CountOf(titles, "line"))
 	}
 
 	var parsed row
@@ -119,6 +124,10 @@ func (r *reader) readFile(ctx context.Context, file int) error {
 		}
 	}
 	return nil
+}
+
+func (r *reader) warnf(format string, args ...any) {
+	r.table.Warnings = append(r.table.Warnings, fmt.Sprintf(format, args...))
 }
 
 func ignoreEOF(err error) error {

@@ -7,7 +7,6 @@ import (
 	"unicode/utf8"
 
 	"github.com/consentd/consentd/consent"
-	"github.com/consentd/consentd/internal/dates"
 )
 
 // row is a parsed table row.
@@ -49,7 +48,7 @@ type answerCell struct {
 func newRowParser(l *Layout, policy *consent.Policy) *rowParser {
 	p := &rowParser{
 		layout: l, policy: policy, purposes: map[string][]int{},
-		times: timeParser{dates: dates.NewColumn(dates.UnknownOrder), zone: l.Zone},
+		times: timeParser{zone: l.Zone},
 	}
 
 	p.addColumn(l.ID, "--id")
@@ -133,7 +132,7 @@ func (p *rowParser) parse(r *row, cells []string) *problem {
 		return nil
 	}
 
-	if r.id, found = parseID(cellAt(cells, idColumn)); found != nil {
+	if r.id, found = parseID(cellAt(cells, idColumn), p.policy); found != nil {
 		return p.withColumn(idColumn, found)
 	}
 
@@ -204,9 +203,7 @@ func (p *rowParser) parseAnswers(r *row, cells []string, ofRow []int) *problem {
 		at = p.layout.At
 	}
 	if at.isZero() {
-		return p.withColumn(p.time, &problem{
-			what: "missing time", remedy: "set --at to the export time",
-		})
+		return p.withColumn(p.time, &problem{what: "missing time", remedy: p.layout.timeRemedy()})
 	}
 	r.granted.at, r.withdrawn.at = at.Earliest, at.Latest
 	return nil

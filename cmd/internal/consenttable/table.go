@@ -16,6 +16,8 @@ type Table struct {
 	Samples []*consentv1.ImportRow
 	// HasUndated is set if any consent's time is only an upper bound, from --updated-at or --at.
 	HasUndated bool
+	// Warnings describes the parts of the input that may have another meaning.
+	Warnings []string
 
 	paths  []string
 	layout *Layout

@@ -1,6 +1,9 @@
 package consenttable
 
 import (
+	"fmt"
+	"regexp"
+	"strconv"
 	"strings"
 	"time"
 
@@ -14,27 +17,50 @@ type Interval struct{ Earliest, Latest time.Time }
 
 func (i Interval) isZero() bool { return i.Earliest.IsZero() }
 
-// timeParser parses ISO 8601 and Unix timestamps. Other formats are ambiguous, for example in the
-// order of day and month.
+// timeParser parses ISO 8601, dotted dates and Unix timestamps. Other formats are ambiguous, for
+// example in the order of day and month.
 type timeParser struct {
-	dates *dates.Column
-	zone  *time.Location
-	now   time.Time // cached clock reading, refreshed when a row is newer
+	zone *time.Location
+	now  time.Time // cached clock reading, refreshed when a row is newer
 }
 
-func (p *timeParser) parse(cell string) (Interval, *problem) {
+var (
+	// dottedDate matches 21.03.2025. All countries that write dots put the day first.
+	dottedDate = regexp.MustCompile(`^(\d\d?)\. ?(\d\d?)\. ?(\d{4})(?:,?( .*))?$`)
+	// unorderedDate matches the start of 03/04/2025 and of 21.03.25.
+	unorderedDate = regexp.MustCompile(`^\d\d?(?:[/-]\d\d?[/-]\d|\.\d\d?\.\d\d\b)`)
+)
+
+// parseWritten parses a cell in any supported format. isNever is set for NULL and its sentinels.
+func parseWritten(cell string) (written dates.Time, isNever, isValid bool) {
 	if isNull(cell) || meansNever(cell) {
-		return Interval{}, nil
+		return written, true, true
+	}
+	if written, isValid = parseISO(cell); isValid {
+		return written, false, true
 	}
 
-	written, isValid := parseISO(cell)
-	if !isValid && isUnixTime(cell) {
-		var err error
-		written, err = p.dates.Read(cell)
-		isValid = err == nil
+	if parts := dottedDate.FindStringSubmatch(cell); parts != nil {
+		iso := fmt.Sprintf("%s-%02s-%02s%s", parts[3], parts[2], parts[1], parts[4])
+		written, err := dates.Parse(iso)
+		return written, meansNever(iso), err == nil
 	}
+	written, isValid = parseNumeric(cell)
+	return written, false, isValid
+}
 
+// parseAny parses a time in the past or in the future.
+func (p *timeParser) parseAny(cell string) (Interval, *problem) {
+	written, isNever, isValid := parseWritten(cell)
 	switch {
+	case isNever:
+		return Interval{}, nil
+	case !isValid && unorderedDate.MatchString(cell):
+		return Interval{}, &problem{
+			what: "ambiguous order of day, month and year in dates such as " + quote(cell),
+			remedy: "export ISO 8601, as with PGDATESTYLE=ISO psql --csv -c QUERY, or with the " +
+				"cell format YYYY-MM-DD hh:mm:ss in a spreadsheet",
+		}
 	case !isValid:
 		return Interval{}, &problem{
 			what:   "invalid time " + quote(cell),
@@ -54,9 +80,14 @@ func (p *timeParser) parse(cell string) (Interval, *problem) {
 		}
 	}
 
-	// Reject future times. The server would replace them with the import time, so rerunning the
-	// import could override events recorded since the first run.
 	at := written.Range(p.zone)
+	return Interval{at.Earliest, at.Latest}, nil
+}
+
+// parse parses the time of an event. It rejects future times. The server would replace them with
+// the import time, so rerunning the import could override events recorded since the first run.
+func (p *timeParser) parse(cell string) (Interval, *problem) {
+	at, found := p.parseAny(cell)
 	if at.Earliest.After(p.now) {
 		p.now = time.Now()
 	}
@@ -66,7 +97,7 @@ func (p *timeParser) parse(cell string) (Interval, *problem) {
 			remedy: "check --timezone and the clock of the database, or correct the export",
 		}
 	}
-	return Interval{at.Earliest, at.Latest}, nil
+	return at, found
 }
 
 // meansNever reports whether a cell is a sentinel that databases use instead of a NULL time.
@@ -162,10 +193,24 @@ func (s *digitScanner) offset() time.Duration {
 
 func isDigit(c byte) bool { return c >= '0' && c <= '9' }
 
-// isUnixTime reports whether a cell looks like a Unix timestamp in seconds or a finer unit. It
-// requires at least 10 digits, which covers all times since September 2001.
-func isUnixTime(cell string) bool {
+// parseNumeric parses a Unix time from 2001 to 2286, in seconds to nanoseconds, or a compact time
+// such as 20230525101112. Package dates rejects Unix times that are over a year ahead, as the end
+// of a consent may be.
+func parseNumeric(cell string) (written dates.Time, isValid bool) {
 	const secondsDigits = 10
-	whole, _, _ := strings.Cut(cell, ".")
-	return len(whole) >= secondsDigits && strings.Trim(whole, "0123456789") == ""
+	whole, fraction, _ := strings.Cut(cell, ".")
+	if len(whole) < secondsDigits || whole[0] == '0' ||
+		strings.Trim(whole+fraction, "0123456789") != "" {
+		return written, false
+	}
+
+	switch len(whole) - secondsDigits {
+	case 0, 3, 6, 9:
+		seconds, err := strconv.ParseInt(whole[:secondsDigits], 10, 64)
+		rest := digitScanner{rest: "." + whole[secondsDigits:] + fraction}
+		at := time.Unix(seconds, 0).Add(rest.fraction()).UTC()
+		return dates.Time{Clock: at, Precision: time.Millisecond, Zone: time.UTC}, err == nil
+	}
+	written, err := dates.NewColumn(dates.UnknownOrder).Read(cell)
+	return written, err == nil
 }

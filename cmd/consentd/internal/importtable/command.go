@@ -144,6 +144,9 @@ func readTable(
 	if err != nil {
 		return nil, fmt.Errorf("nothing was written: %w", err)
 	}
+	for _, warning := range table.Warnings {
+		progress.Messagef("consentd: warning: %s", warning)
+	}
 	return table, nil
 }
 

@@ -471,7 +471,8 @@ func (c *explicitCommand) noteMissingFlags() {
 		c.notef("Add --timezone ZONE, such as UTC, because the timestamps have no time zone.")
 	}
 	if t.LacksTime && o.At.IsZero() && !c.hasTimestamps() {
-		c.notef("Add --at TIME, such as the day of the export, for rows without a timestamp.")
+		c.notef("Add --at TIME, such as the day of the export, for rows without a timestamp. In " +
+			"a log, export their times instead, or an old no cancels a later yes.")
 	}
 
 	needsProof := slices.ContainsFunc(c.permissions, func(name string) bool {

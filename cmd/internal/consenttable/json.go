@@ -1,0 +1,93 @@
+package consenttable
+
+import (
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/tidwall/gjson"
+
+	"github.com/consentd/consentd/internal/textfile"
+)
+
+// jsonReader reads one JSON object per line. A missing key is the same as null.
+type jsonReader struct {
+	lines   *textfile.Lines
+	columns []column
+	isSet   []bool // for each column, whether the current row has its key
+}
+
+func (r *jsonReader) next(cells []string) (int, error) {
+	var line textfile.Line
+	for !line.TooLong && strings.TrimSpace(line.Text) == "" {
+		var err error
+		if line, err = r.lines.Next(); err != nil {
+			return 0, err
+		}
+	}
+	if line.TooLong {
+		return line.Number, &problem{
+			what: textfile.ErrRowTooLong.Error(), remedy: "export only the columns that you need",
+		}
+	}
+
+	object := gjson.Parse(line.Text)
+	if !object.IsObject() || !gjson.Valid(line.Text) {
+		return line.Number, &problem{
+			what:   "invalid JSON object",
+			remedy: "check that the export is complete, and has one object per line",
+		}
+	}
+
+	clear(cells)
+	clear(r.isSet)
+	var err error
+	for key, value := range object.ForEach {
+		for i := range r.columns {
+			if err == nil && isNamed(key.Str, r.columns[i].name) {
+				cells[i], err = r.cellOf(i, value)
+			}
+		}
+	}
+	return line.Number, err
+}
+
+// cellOf returns the text of a column's value.
+func (r *jsonReader) cellOf(i int, value gjson.Result) (string, error) {
+	c := &r.columns[i]
+	if r.isSet[i] {
+		return "", &problem{column: c.name, what: "duplicate key", remedy: "remove one of the two"}
+	}
+	r.isSet[i], c.isSeen = true, true
+
+	if value.Type != gjson.JSON {
+		return textfile.ValueText(value), nil
+	}
+	if text, isScalar := unwrapExtended(value); isScalar {
+		return text, nil
+	}
+	return "", &problem{column: c.name, what: "nested value", remedy: "flatten it in the export"}
+}
+
+// unwrapExtended returns the text of a scalar in MongoDB's Extended JSON, such as {"$oid": "5f"}.
+func unwrapExtended(object gjson.Result) (text string, isScalar bool) {
+	members := 0
+	for key, value := range object.ForEach {
+		members++
+		text, isScalar = textfile.ValueText(value), value.Type != gjson.JSON
+
+		switch key.Str {
+		case "$oid", "$uuid", "$numberInt", "$numberLong", "$numberDouble":
+		case "$date":
+			if !isScalar {
+				text, isScalar = unwrapExtended(value)
+			}
+			if millis, err := strconv.ParseInt(text, 10, 64); err == nil {
+				text = time.UnixMilli(millis).UTC().Format(time.RFC3339Nano)
+			}
+		default:
+			return "", false
+		}
+	}
+	return text, isScalar && members == 1
+}
