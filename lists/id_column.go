@@ -338,6 +338,8 @@ func (s *columnSurvey) rejectsGuess(r *rivalEvidence, canWarn bool) bool {
 		return false
 	case r.hasRecords && s.known == 0:
 		return true
+	case canWarn && r.isPlausible && s.known == 0 && s.mayMissObjectors():
+		return true
 	case canWarn && r.isPlausible && !r.hasRecords && !s.guess.isBare:
 		// None of the other column's values has a record, so a warning is enough. The exception is
 		// a guessed column with a generic name such as "id", which often holds row numbers.
@@ -353,6 +355,12 @@ func (s *columnSurvey) rejectsGuess(r *rivalEvidence, canWarn bool) bool {
 	isWatched := s.file.options.SubjectsOnly
 	mayHarm := s.hasOptOuts || isWatched || s.guess.isBare || r.isFields
 	return r.needsEvidence && !isConfirmed && mayHarm
+}
+
+// mayMissObjectors reports whether the list has opt-outs from a permission that sends no messages.
+// An application may check such a permission under any id, so a wrong guess loses all of them.
+func (s *columnSurvey) mayMissObjectors() bool {
+	return s.hasOptOuts && !s.file.options.topic().isMailing()
 }
 
 // plausibleRivals returns the names of the other likely id columns. It returns nil if any guessed

@@ -226,17 +226,25 @@ func TestGuessWithWarning(t *testing.T) {
 		{"a row key as the guess", visits, "", refused},
 		{"unsplit lines", "id\n411::F\n412::M\n", "412", refused},
 	} {
-		const objected = consentv1.EventKind_EVENT_KIND_OBJECTED
-		o := Options{Format: Auto, Permission: "reco", AllRows: objected}
-		r := openList(t, o, writeList(t, "list.csv", tt.list))
+		for _, permission := range []string{"newsletter", "reco"} {
+			const objected = consentv1.EventKind_EVENT_KIND_OBJECTED
+			o := Options{Format: Auto, Permission: permission, AllRows: objected}
+			r := openList(t, o, writeList(t, "list.csv", tt.list))
 
-		var got warnedColumns
-		ctx := idguess.WithWarner(t.Context(), &got)
-		use := ColumnUse{Permission: "reco", IsLasting: true}
-		if r.ConfirmColumn(ctx, &fakeRecords{others: tt.recorded}, use) != nil {
-			got = append(got, refused)
+			var got warnedColumns
+			ctx := idguess.WithWarner(t.Context(), &got)
+			use := ColumnUse{Permission: permission, IsLasting: true}
+			if r.ConfirmColumn(ctx, &fakeRecords{others: tt.recorded}, use) != nil {
+				got = append(got, refused)
+			}
+
+			// A warning isn't enough for opt-outs from a permission without messages.
+			want := tt.want
+			if permission == "reco" && want != "" {
+				want = refused
+			}
+			equal(t, tt.name+" for "+permission, strings.Join(got, ","), want)
 		}
-		equal(t, tt.name, strings.Join(got, ","), tt.want)
 	}
 }
 

@@ -100,10 +100,14 @@ func TestCommandsRefuseDoubtfulColumn(t *testing.T) {
 func TestFirstImportWarnsAboutGuess(t *testing.T) {
 	t.Parallel()
 	addr := startForTables(t)
-	const command = "import - --permission reco --all-rows objected"
-	const table = "customer_id,email\n411,a@example.com\n"
+	const command = "import - --permission reco"
+	const table = "customer_id,email,consent,updated_at\n411,a@example.com,true,2025-03-01\n"
 	const warning = `in column "email", but "customer_id" may also contain ids. Set --column`
 
+	optOuts := pipeTable(t, addr, strings.Replace(table, "true", "false", 1), command)
+	if optOuts.Code != cli.ExitFailed || !strings.Contains(optOuts.Stderr, "--column") {
+		t.Errorf("import of opt-outs = %+v, want exit code 1 and --column", optOuts)
+	}
 	first := pipeTable(t, addr, table, command)
 	if first.Code != cli.ExitDone || !strings.Contains(first.Stderr, warning) {
 		t.Errorf("first import = %+v, want exit code 0 and %q", first, warning)
