@@ -57,7 +57,7 @@ var FlagGroups = map[string][]FlagGroup{
 	"import-table": {
 		{"Answer flags", []string{"answer", "map", "permission", "purpose", "skip", "value"}},
 		{"Time flags", []string{
-			"at", "chosen-at", "granted-at", "revoked-at", "timezone", "updated-at",
+			"at", "chosen-at", "expires-at", "granted-at", "revoked-at", "timezone", "updated-at",
 		}},
 		{"Evidence flags", append([]string{"confirmed", "proof-column"}, evidenceFlags.Flags...)},
 	},

@@ -65,6 +65,10 @@ func BooleanOf(word string) (answer Answer, isKnown bool) {
 }
 
 func (l *Layout) parseAnswer(cell string) (Answer, *problem) {
+	if cell == "" && l.Empty != nil {
+		return *l.Empty, nil
+	}
+
 	word := strings.ToLower(cell)
 	answer, isKnown := l.Values[word]
 	if l.Values == nil {

@@ -36,11 +36,11 @@ func (e *Evidence) missingFlags() string {
 // maxScope is the API limit on permissions per event.
 const maxScope = 64
 
-// importRow converts c to opt-out events if answer is No, or to consent events if it is Yes.
-func (t *Table) importRow(c *choice, answer Answer) *consentv1.ImportRow {
+// importRow converts a yes to consent events, and a no to opt-out events.
+func (t *Table) importRow(c *choice) *consentv1.ImportRow {
 	row := &consentv1.ImportRow{Row: c.number}
 	for permissions := range slices.Chunk(c.permissions, maxScope) {
-		if answer == No {
+		if c.answer == No {
 			row.Events = append(row.Events, t.withdrawal(c, permissions))
 		} else {
 			row.Events = t.appendConsent(row.Events, c, permissions)
@@ -66,9 +66,14 @@ func (t *Table) appendConsent(
 ) []*consentv1.Event {
 	evidence := &t.layout.Evidence
 	at, reference := timestamppb.New(c.at), evidence.referenceOf(c)
+	var terms *consentv1.GrantTerms
+	if c.expires != 0 {
+		terms = &consentv1.GrantTerms{ExpiresAt: timestamppb.New(c.expires.Std())}
+	}
+
 	events = append(events, &consentv1.Event{
 		Subject: c.id, Kind: consentv1.EventKind_EVENT_KIND_GRANTED,
-		OccurredAt: at, Undated: c.isUndated, Scope: t.scopeOf(permissions),
+		OccurredAt: at, Undated: c.isUndated, Scope: t.scopeOf(permissions), Terms: terms,
 		Evidence: &consentv1.Evidence{
 			Method: evidence.Method, Source: evidence.Source, Reference: reference,
 			NoticeVersion: evidence.NoticeVersion,

@@ -109,7 +109,7 @@ func countTitles(above []textfile.Record, rows *csvReader, parser *rowParser) (n
 			n++
 		}
 		if rows.pick(cells, record) == nil && parser.parse(&parsed, cells) == nil &&
-			len(parsed.granted.permissions)+len(parsed.withdrawn.permissions) > 0 {
+			parsed.hasAnswer() {
 			return 0, fmt.Errorf("line %d is a row above the header: move the header to the top",
 				record.Line)
 		}

@@ -19,6 +19,8 @@ type Layout struct {
 	Answers []AnswerColumn
 	// Values maps lowercase cell values to answers, replacing the built-in true/false spellings.
 	Values map[string]Answer
+	// Empty is the declared meaning of an empty answer cell, or nil.
+	Empty *Answer
 
 	Purpose string
 	// Purposes maps purpose column values to permissions. Values mapped to an empty list are
@@ -30,9 +32,11 @@ type Layout struct {
 	// UpdatedAt is the column for a row's modification time. ChosenAt is the column for the time
 	// the person consented or opted out.
 	UpdatedAt, ChosenAt string
-	// GrantedAt and RevokedAt are the columns for when consent was given and withdrawn. They are an
-	// alternative to a yes/no column with a timestamp.
-	GrantedAt, RevokedAt string
+	// GrantedAt is the column for the time of a consent, as an alternative to Answers.
+	GrantedAt string
+	// RevokedAt has the columns for times at which all of a row's permissions were withdrawn.
+	RevokedAt []string
+	ExpiresAt string // the column for the end of a row's consents
 	// At is the default modification time for rows without a time.
 	At   Interval
 	Zone *time.Location // default time zone; if nil, times must specify one
@@ -53,7 +57,7 @@ type AnswerColumn struct {
 // Validate returns an error if the flags are incomplete or contradict each other.
 func (l *Layout) Validate() error {
 	hasAnswers := len(l.Answers) > 0
-	hasTimestamps := l.GrantedAt != "" || l.RevokedAt != ""
+	hasTimestamps := l.GrantedAt != "" || (len(l.RevokedAt) > 0 && !hasAnswers)
 	hasTimeColumn := l.UpdatedAt != "" || l.ChosenAt != ""
 	hasRowPermission := l.Purpose != "" || l.Permission != ""
 
@@ -63,9 +67,13 @@ func (l *Layout) Validate() error {
 	case !hasAnswers && !hasTimestamps:
 		return errors.New("missing --answer: specify the yes/no consent columns, or use " +
 			"--granted-at and --revoked-at")
-	case hasTimestamps && (hasAnswers || hasTimeColumn || l.Values != nil || !l.At.isZero()):
-		return errors.New("--granted-at and --revoked-at can't be combined with --answer, " +
-			"--value, --updated-at, --chosen-at or --at")
+	case hasTimestamps && hasAnswers:
+		return errors.New("--granted-at and --answer can't be combined: use --chosen-at for the " +
+			"time of the answer")
+	case hasTimestamps && (hasTimeColumn || l.Values != nil || l.Empty != nil || !l.At.isZero()):
+		return errors.New("--value, --updated-at, --chosen-at and --at require --answer")
+	case l.ExpiresAt != "" && !hasAnswers && l.GrantedAt == "":
+		return errors.New("--expires-at requires --answer or --granted-at")
 	case hasTimestamps && !hasRowPermission:
 		return errors.New("missing --purpose: specify the purpose column, or set --permission if " +
 			"all rows are for one permission")
@@ -89,6 +97,14 @@ func (l *Layout) Validate() error {
 			"=PERMISSION")
 	}
 	return nil
+}
+
+// hasConsents reports whether a row can state a consent. Otherwise the table lists only opt-outs.
+func (l *Layout) hasConsents() bool {
+	if l.Values != nil {
+		return slices.Contains(slices.Collect(maps.Values(l.Values)), Yes)
+	}
+	return len(l.Answers) > 0 || l.GrantedAt != ""
 }
 
 // timeRemedy returns the remedy for an answer without a time. It omits --at if the table may be a

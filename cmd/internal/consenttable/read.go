@@ -18,6 +18,9 @@ type Input struct {
 	Stdin io.Reader
 	// Progress is called periodically with the rows and bytes read. The total is 0 for a pipe.
 	Progress func(rows int, done, total int64)
+	// ForComparison is set if the table won't be imported. Consents then need no proof, and
+	// Table.EachLatest includes the people without an answer.
+	ForComparison bool
 }
 
 // progressRows is the number of rows between two calls of Input.Progress.
@@ -37,6 +40,10 @@ func Read(ctx context.Context, in Input, layout *Layout, policy *consent.Policy)
 		counts:  make([]Counts, len(policy.Permissions)),
 		sampled: make([]sampleKinds, len(policy.Permissions)),
 	}
+	r.table.queues = newQueues(&r.table.spool, len(r.table.rows))
+	r.parser.skipsProofs = in.ForComparison
+	r.keepsUnanswered = in.ForComparison && layout.hasConsents()
+
 	if err := r.readAll(ctx); err != nil {
 		return nil, errors.Join(err, r.table.Close())
 	}
@@ -48,6 +55,8 @@ type reader struct {
 	in         Input
 	done, size int64 // bytes
 	parser     *rowParser
+	// keepsUnanswered is false for a table of only opt-outs, which says nothing about consents.
+	keepsUnanswered bool
 
 	table   *Table
 	numbers rownumber.Sequence
@@ -80,7 +89,27 @@ func (r *reader) readAll(ctx context.Context) error {
 			t.Permissions = append(t.Permissions, counts)
 		}
 	}
-	return errors.Join(t.optOuts.flush(), t.consents.flush())
+	r.warnAboutEmptyCells()
+	return nil
+}
+
+// warnAboutEmptyCells warns if empty cells may have lost opt-outs, or their order.
+func (r *reader) warnAboutEmptyCells() {
+	p := r.parser
+	for _, cell := range p.answers {
+		lacksNo := cell.counts[Yes] > 0 && cell.counts[No] == 0
+		if lacksNo && cell.empty > 0 && p.layout.Empty == nil {
+			r.warnf("column %q has yeses and %s, but never a no. If false was exported as an "+
+				"empty cell, as by PHP, add --value '=no'. Otherwise add --value '=none'",
+				p.columns[cell.index].name, cli.CountOf(cell.empty, "empty cell"))
+		}
+	}
+
+	if p.untimedOptOuts > 0 {
+		r.warnf("opt-outs in %s have no time, so they cancel every consent up to --at. If a "+
+			"person may have consented again, export an earlier time in column %q",
+			cli.CountOf(p.untimedOptOuts, "row"), p.columns[p.time].name)
+	}
 }
 
 // readFile adds a file's rows. Invalid rows are collected in r.invalid, not returned as errors.
@@ -148,21 +177,44 @@ func (r *reader) addRow(parsed *row, file, line int) error {
 		r.in.Progress(t.Rows, r.done, r.size)
 	}
 
+	r.count(parsed)
+
+	var err error
+	number := r.numbers.Next(uint64(t.Rows), parsed.id)
+	add := func(c *choice, answer Answer) {
+		c.number, c.file, c.line, c.id, c.answer = number, file, line, parsed.id, answer
+		err = errors.Join(err, r.addChoice(c))
+	}
+
+	add(&parsed.withdrawn, No)
+	for i := range parsed.revoked {
+		add(&parsed.revoked[i], No)
+	}
+	add(&parsed.granted, Yes)
+	if r.keepsUnanswered {
+		add(&parsed.unanswered, None)
+	}
+	return err
+}
+
+// count adds a row to the counts of its permissions. Several opt-outs in one row count once.
+func (r *reader) count(parsed *row) {
+	optOuts := parsed.withdrawn.permissions
+	if len(parsed.revoked) > 0 {
+		optOuts = parsed.revoked[0].permissions
+	}
+	r.table.rows[No] += min(1, len(optOuts))
+	r.table.rows[Yes] += min(1, len(parsed.granted.permissions))
+
 	for _, permission := range parsed.granted.permissions {
 		r.counts[permission].Consents++
 	}
-	for _, permission := range parsed.withdrawn.permissions {
+	for _, permission := range optOuts {
 		r.counts[permission].OptOuts++
 	}
-	for _, permission := range parsed.unanswered {
+	for _, permission := range parsed.unanswered.permissions {
 		r.counts[permission].Unanswered++
 	}
-
-	number := r.numbers.Next(uint64(t.Rows), parsed.id)
-	for _, c := range [...]*choice{&parsed.granted, &parsed.withdrawn} {
-		c.number, c.file, c.line, c.id = number, file, line, parsed.id
-	}
-	return errors.Join(r.addChoice(&parsed.withdrawn, No), r.addChoice(&parsed.granted, Yes))
 }
 
 // sampleKinds is a bit set of the kinds of rows that Table.Samples already has for a permission.
@@ -175,7 +227,7 @@ const (
 	undatedConsentSample
 )
 
-func (r *reader) addChoice(c *choice, answer Answer) error {
+func (r *reader) addChoice(c *choice) error {
 	if len(c.permissions) == 0 {
 		return nil
 	}
@@ -185,18 +237,18 @@ func (r *reader) addChoice(c *choice, answer Answer) error {
 	switch {
 	case c.isUndated:
 		kind, t.HasUndated = undatedConsentSample, true
-	case answer == Yes:
+	case c.answer == Yes:
 		kind = consentSample
 	}
 
 	lacksSample := func(permission int) bool { return r.sampled[permission]&kind == 0 }
-	if slices.ContainsFunc(c.permissions, lacksSample) {
-		t.Samples = append(t.Samples, t.importRow(c, answer))
+	if c.answer != None && slices.ContainsFunc(c.permissions, lacksSample) {
+		t.Samples = append(t.Samples, t.importRow(c))
 		for _, permission := range c.permissions {
 			r.sampled[permission] |= kind
 		}
 	}
-	return t.queueOf(answer).add(c)
+	return t.queues[c.answer].add(c)
 }
 
 // checkColumns returns an error if a column didn't appear in any file.

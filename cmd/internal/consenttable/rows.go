@@ -1,6 +1,7 @@
 package consenttable
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -14,9 +15,14 @@ type row struct {
 	id        string
 	isSkipped bool // excluded by --skip; the other cells aren't parsed
 
-	// The row's consent and withdrawal. An absent choice has no permissions.
-	granted, withdrawn choice
-	unanswered         []int
+	// An absent choice has no permissions.
+	granted, withdrawn, unanswered choice
+	// revoked has a withdrawal of all the row's permissions for each time in Layout.RevokedAt.
+	revoked []choice
+}
+
+func (r *row) hasAnswer() bool {
+	return len(r.granted.permissions)+len(r.withdrawn.permissions)+len(r.revoked) > 0
 }
 
 // idColumn is the index of the id column. noColumn marks a column that isn't in the layout.
@@ -30,11 +36,15 @@ type rowParser struct {
 
 	columns []column
 	// Column indexes.
-	purpose, time, grantedAt, revokedAt, proof int
+	purpose, time, grantedAt, expiresAt, proof int
+	revokedAt                                  []int
 	answers                                    []answerCell
 
 	purposes map[string][]int // permission indexes by value of the purpose column
-	fixed    []int            // index of Layout.Permission, if set
+	fixed    []int            // the permissions of every row, without a purpose column
+
+	skipsProofs    bool
+	untimedOptOuts int // rows with a no whose time column is empty
 }
 
 // answerCell describes a yes/no column and the permissions that it applies to. The permissions are
@@ -42,6 +52,9 @@ type rowParser struct {
 type answerCell struct {
 	index       int
 	permissions []int
+
+	counts [No + 1]int // cells by answer
+	empty  int
 }
 
 // newRowParser returns a parser for l. The policy must define all of l's permissions.
@@ -53,16 +66,21 @@ func newRowParser(l *Layout, policy *consent.Policy) *rowParser {
 
 	p.addColumn(l.ID, "--id")
 	p.purpose = p.addColumn(l.Purpose, "--purpose")
+	p.fixed = p.lookUp(l.Permission)
 	for _, c := range l.Answers {
+		permissions := p.lookUp(l.permissionOf(c))
+		p.fixed = addAll(p.fixed, permissions...)
 		p.answers = append(p.answers,
-			answerCell{p.addColumn(c.Name, "--answer"), p.lookUp(l.permissionOf(c))})
+			answerCell{index: p.addColumn(c.Name, "--answer"), permissions: permissions})
 	}
 	p.time = max(p.addColumn(l.UpdatedAt, "--updated-at"), p.addColumn(l.ChosenAt, "--chosen-at"))
 	p.grantedAt = p.addColumn(l.GrantedAt, "--granted-at")
-	p.revokedAt = p.addColumn(l.RevokedAt, "--revoked-at")
+	for _, name := range l.RevokedAt {
+		p.revokedAt = append(p.revokedAt, p.addColumn(name, "--revoked-at"))
+	}
+	p.expiresAt = p.addColumn(l.ExpiresAt, "--expires-at")
 	p.proof = p.addColumn(l.ProofColumn, "--proof-column")
 
-	p.fixed = p.lookUp(l.Permission)
 	for i, name := range permissionNames(policy) {
 		p.purposes[name] = []int{i}
 	}
@@ -121,7 +139,8 @@ func (p *rowParser) parse(r *row, cells []string) *problem {
 	*r = row{
 		granted:    choice{permissions: r.granted.permissions[:0]},
 		withdrawn:  choice{permissions: r.withdrawn.permissions[:0]},
-		unanswered: r.unanswered[:0],
+		unanswered: choice{permissions: r.unanswered.permissions[:0]},
+		revoked:    r.revoked[:0],
 	}
 
 	permissions, found := p.permissionsOf(cells)
@@ -139,15 +158,22 @@ func (p *rowParser) parse(r *row, cells []string) *problem {
 	if len(p.answers) > 0 {
 		found = p.parseAnswers(r, cells, permissions)
 	} else {
-		found = p.parseTimestamps(r, cells, permissions)
+		found = p.parseGrant(r, cells, permissions)
 	}
 	if found != nil {
 		return found
 	}
-	return p.parseProof(r, cells)
+
+	if found := p.parseRevocations(r, cells, permissions); found != nil {
+		return found
+	}
+	if len(r.granted.permissions) == 0 {
+		return nil
+	}
+	return cmp.Or(p.parseEnd(&r.granted, cells), p.parseProof(r, cells))
 }
 
-// permissionsOf returns a row's permissions from its purpose column or Layout.Permission.
+// permissionsOf returns a row's permissions from its purpose column or from the layout.
 func (p *rowParser) permissionsOf(cells []string) ([]int, *problem) {
 	if p.purpose == noColumn {
 		return p.fixed, nil
@@ -170,10 +196,17 @@ func (p *rowParser) permissionsOf(cells []string) ([]int, *problem) {
 
 // parseAnswers reads the answer columns and their time.
 func (p *rowParser) parseAnswers(r *row, cells []string, ofRow []int) *problem {
-	for _, cell := range p.answers {
-		answer, found := p.layout.parseAnswer(cellAt(cells, cell.index))
+	for i := range p.answers {
+		cell := &p.answers[i]
+		text := cellAt(cells, cell.index)
+		answer, found := p.layout.parseAnswer(text)
 		if found != nil {
 			return p.withColumn(cell.index, found)
+		}
+
+		cell.counts[answer]++
+		if text == "" {
+			cell.empty++
 		}
 
 		permissions := cell.permissions
@@ -186,10 +219,10 @@ func (p *rowParser) parseAnswers(r *row, cells []string, ofRow []int) *problem {
 		case No:
 			r.withdrawn.permissions = addAll(r.withdrawn.permissions, permissions...)
 		case None:
-			r.unanswered = addAll(r.unanswered, permissions...)
+			r.unanswered.permissions = addAll(r.unanswered.permissions, permissions...)
 		}
 	}
-	if len(r.granted.permissions)+len(r.withdrawn.permissions) == 0 {
+	if !r.hasAnswer() {
 		return nil
 	}
 
@@ -201,6 +234,9 @@ func (p *rowParser) parseAnswers(r *row, cells []string, ofRow []int) *problem {
 
 	if at.isZero() {
 		at = p.layout.At
+		if p.time != noColumn && len(r.withdrawn.permissions) > 0 {
+			p.untimedOptOuts++
+		}
 	}
 	if at.isZero() {
 		return p.withColumn(p.time, &problem{what: "missing time", remedy: p.layout.timeRemedy()})
@@ -209,27 +245,68 @@ func (p *rowParser) parseAnswers(r *row, cells []string, ofRow []int) *problem {
 	return nil
 }
 
-// parseTimestamps parses the consent and withdrawal timestamps. The later one wins.
-func (p *rowParser) parseTimestamps(r *row, cells []string, ofRow []int) *problem {
-	granted, found := p.times.parse(cellAt(cells, p.grantedAt))
-	if found != nil {
+// parseGrant reads the time of the consent in a table without answer columns.
+func (p *rowParser) parseGrant(r *row, cells []string, ofRow []int) *problem {
+	at, found := p.times.parse(cellAt(cells, p.grantedAt))
+	switch {
+	case found != nil:
 		return p.withColumn(p.grantedAt, found)
+	case at.isZero():
+		r.unanswered.permissions = addAll(r.unanswered.permissions, ofRow...)
+	default:
+		r.granted.permissions = addAll(r.granted.permissions, ofRow...)
+		r.granted.at = at.Earliest
 	}
-	revoked, found := p.times.parse(cellAt(cells, p.revokedAt))
-	if found != nil {
-		return p.withColumn(p.revokedAt, found)
+	return nil
+}
+
+// parseRevocations reads the times at which a row's permissions were withdrawn. That includes the
+// unanswered permissions, which a legitimate interest would allow for a deleted account.
+func (p *rowParser) parseRevocations(r *row, cells []string, ofRow []int) *problem {
+	for _, index := range p.revokedAt {
+		at, found := p.times.parse(cellAt(cells, index))
+		if found != nil {
+			return p.withColumn(index, found)
+		}
+		if !at.isZero() {
+			r.revoked = append(r.revoked, choice{permissions: ofRow, at: at.Latest})
+		}
+	}
+	if len(r.revoked) == 0 {
+		return nil
 	}
 
-	if !granted.isZero() {
-		r.granted.permissions = addAll(r.granted.permissions, ofRow...)
-		r.granted.at = granted.Earliest
+	// A row's last change is never before its revocation, so it doesn't show a renewed consent.
+	if r.granted.isUndated {
+		r.granted.permissions = r.granted.permissions[:0]
 	}
-	if !revoked.isZero() {
-		r.withdrawn.permissions = addAll(r.withdrawn.permissions, ofRow...)
-		r.withdrawn.at = revoked.Latest
+	r.unanswered.permissions = r.unanswered.permissions[:0]
+	return nil
+}
+
+// parseEnd reads the end of a consent. The server requires it to be after the consent's time.
+func (p *rowParser) parseEnd(granted *choice, cells []string) *problem {
+	end, found := p.times.parseAny(cellAt(cells, p.expiresAt))
+	if found != nil {
+		return p.withColumn(p.expiresAt, found)
 	}
-	if granted.isZero() && revoked.isZero() {
-		r.unanswered = addAll(r.unanswered, ofRow...)
+	if end.isZero() || end.Earliest.After(consent.MaxTime.Std()) {
+		return nil
+	}
+
+	granted.expires = consent.TimeOf(end.Earliest)
+	switch given := consent.TimeOf(granted.at); {
+	case given < granted.expires:
+	case granted.isUndated:
+		// The row changed after the consent had ended, so the end is the closer upper bound.
+		granted.at = (granted.expires - 1).Std()
+	case given <= consent.TimeOf(end.Latest):
+		granted.expires = given + 1
+	default:
+		return p.withColumn(p.expiresAt, &problem{
+			what:   "the consent ends before it was given",
+			remedy: "correct the time flags, or export the row as a no",
+		})
 	}
 	return nil
 }
@@ -239,7 +316,7 @@ const maxProofBytes = 512
 
 // parseProof reads the proof of a consent.
 func (p *rowParser) parseProof(r *row, cells []string) *problem {
-	if len(r.granted.permissions) == 0 {
+	if p.skipsProofs {
 		return nil
 	}
 

@@ -1,11 +1,11 @@
 package consenttable
 
 import (
-	"errors"
 	"iter"
 	"slices"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/textfile"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
@@ -23,7 +23,9 @@ type Table struct {
 	layout *Layout
 	policy *consent.Policy
 
-	consents, optOuts queue
+	spool  textfile.Spool
+	queues []queue     // indexed by Answer
+	rows   [No + 1]int // the number of rows with each Answer
 }
 
 // Contents summarizes a table.
@@ -42,34 +44,52 @@ type Counts struct {
 }
 
 // Close deletes the table's temporary files.
-func (t *Table) Close() error {
-	return errors.Join(t.consents.spool.Close(), t.optOuts.spool.Close())
-}
-
-func (t *Table) queueOf(answer Answer) *queue {
-	if answer == No {
-		return &t.optOuts
-	}
-	return &t.consents
-}
+func (t *Table) Close() error { return t.spool.Close() }
 
 // Len returns the number of rows that Events yields.
-func (t *Table) Len(answer Answer) int { return t.queueOf(answer).length }
+func (t *Table) Len(answer Answer) int { return t.rows[answer] }
 
 // Events yields the opt-out rows (No) or the consent rows (Yes) for client.Import. A table row that
 // contains both appears in both sequences, with the same row number.
 func (t *Table) Events(answer Answer) iter.Seq2[*consentv1.ImportRow, error] {
 	return func(yield func(*consentv1.ImportRow, error) bool) {
-		for c, err := range t.queueOf(answer).all() {
+		var row *consentv1.ImportRow
+		for c, err := range t.queues[answer].all() {
 			if err != nil {
 				yield(nil, err)
 				return
 			}
-			if !yield(t.importRow(c, answer), nil) {
+
+			// A table row may have several opt-outs, and its number must be unique.
+			next := t.importRow(c)
+			if row != nil && row.GetRow() == c.number {
+				row.Events = append(row.Events, next.GetEvents()...)
+				continue
+			}
+			if row != nil && !yield(row, nil) {
 				return
 			}
+			row = next
+		}
+		if row != nil {
+			yield(row, nil)
 		}
 	}
+}
+
+// OptedOutIDs returns the first distinct ids that have an opt-out, up to a limit.
+func (t *Table) OptedOutIDs(limit int) (ids []string, _ error) {
+	isListed := map[string]bool{}
+	for c, err := range t.queues[No].all() {
+		if err != nil || len(ids) == limit {
+			return ids, err
+		}
+		if !isListed[c.id] {
+			isListed[c.id] = true
+			ids = append(ids, c.id)
+		}
+	}
+	return ids, nil
 }
 
 // Place is a row's location and id.
@@ -79,19 +99,21 @@ type Place struct {
 	ID   string
 }
 
+func (t *Table) placeOf(c *choice) Place { return Place{nameOf(t.paths[c.file]), c.line, c.id} }
+
 // Locate maps row numbers to their locations. It omits numbers that came from a different table or
 // layout.
 func (t *Table) Locate(numbers []uint64) (map[uint64]Place, error) {
 	numbers = slices.Sorted(slices.Values(numbers))
 	places := map[uint64]Place{}
 
-	for _, q := range []*queue{&t.optOuts, &t.consents} {
+	for _, q := range t.queues {
 		for c, err := range q.all() {
 			if err != nil {
 				return places, err
 			}
 			if _, isWanted := slices.BinarySearch(numbers, c.number); isWanted {
-				places[c.number] = Place{nameOf(t.paths[c.file]), c.line, c.id}
+				places[c.number] = t.placeOf(c)
 			}
 		}
 	}

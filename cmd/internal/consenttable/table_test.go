@@ -51,7 +51,8 @@ func purposeLayout() *Layout {
 
 func timestampLayout() *Layout {
 	return &Layout{
-		ID: "id", Purpose: "purpose", GrantedAt: "from", RevokedAt: "until", Evidence: testEvidence,
+		ID: "id", Purpose: "purpose", GrantedAt: "from", RevokedAt: []string{"until"},
+		Evidence: testEvidence,
 	}
 }
 
@@ -406,6 +407,51 @@ func TestLargeTable(t *testing.T) {
 	}
 }
 
+// TestLatestAcrossPartitions has a yes and a no for each person, under two spellings.
+func TestLatestAcrossPartitions(t *testing.T) {
+	const people = partitionAnswers
+	text := bytes.NewBufferString("id,ads,at\n")
+	for n := range people {
+		fmt.Fprintf(text, "U%d@example.com,t,%d\nu%[1]d@example.com,f,1709283601\n", n,
+			1709283600+n%3)
+	}
+	table, err := readFiles(t, wideLayout(), writeFiles(t, text.String()))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer table.Close()
+
+	got := map[Answer]int{}
+	err = table.EachLatest(t.Context(), func(_ *consent.Permission, batch []Latest) error {
+		if len(batch) > people/2 {
+			t.Errorf("len(batch) = %d, want at most %d", len(batch), people/2)
+		}
+		for _, latest := range batch {
+			got[latest.Answer]++
+		}
+		return nil
+	})
+	if want := map[Answer]int{Yes: people / 3, No: people - people/3}; !cmp.Equal(got, want) {
+		t.Errorf("EachLatest() = %v, %v, want %v", got, err, want)
+	}
+}
+
+// FuzzParseNumeric compares parseNumeric with the reader of mailing lists.
+func FuzzParseNumeric(f *testing.F) {
+	for _, seed := range []string{"1709283600.25", "1709283600250000000", "20240301090000"} {
+		f.Add(seed)
+	}
+
+	f.Fuzz(func(t *testing.T, text string) {
+		got, isValid := parseNumeric(text)
+		want, err := dates.NewColumn(dates.UnknownOrder).Read(text)
+		isComparable := isValid && err == nil && got.Zone == want.Zone
+		if isComparable && got.Clock.Sub(want.Clock).Abs() > time.Microsecond {
+			t.Errorf("parseNumeric(%q) = %v, want %v", text, got, want)
+		}
+	})
+}
+
 // FuzzParseISO compares parseISO with the reader of mailing lists, which accepts more.
 func FuzzParseISO(f *testing.F) {
 	for _, seed := range []string{
@@ -445,6 +491,8 @@ func FuzzTable(f *testing.F) {
 	f.Add("id,ads,at\n7,t,2024-03-01 09:00:00.25+00\n\"8\",0,1709283600\n")
 	f.Add("id\tpurpose\tok\tat\n7\tads\tf\t2024-03-01T09:00:00Z\n8\tads\t\\N\t\\N\n")
 	f.Add(`{"id":"\u00e9","purpose":"ads","from":1709283600250,"until":"2024-03-02 09:00:00 UTC"}`)
+	f.Add("sep=|\nTitle\nid|ads|at\n--+--\n7|t|21.03.2025 9:00 UTC\n(1 row)\n")
+	f.Add(`{"id":{"$oid":"5f"},"ads":false,"at":{"$date":{"$numberLong":"1709283600250"}}}`)
 	f.Add(gzipped("id;ads;at\r\n7;TRUE;2024-03-01 09:00+01:00\r\n"))
 
 	f.Fuzz(func(t *testing.T, text string) {

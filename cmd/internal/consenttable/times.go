@@ -93,8 +93,9 @@ func (p *timeParser) parse(cell string) (Interval, *problem) {
 	}
 	if at.Earliest.After(p.now) {
 		return Interval{}, &problem{
-			what:   quote(cell) + " is in the future",
-			remedy: "check --timezone and the clock of the database, or correct the export",
+			what: quote(cell) + " is in the future",
+			remedy: "check --timezone and the clock of the database, or use --expires-at if the " +
+				"column is the end of the consent",
 		}
 	}
 	return at, found

@@ -38,7 +38,12 @@ its row. Use --chosen-at if the column is the time of the answer, as in a log.
 
 All rows are validated first. If any is invalid, nothing is written and the exit code is 1. Opt-outs
 are written before consents, and imports are idempotent, so you can rerun an interrupted import. The
-caller needs the roles read and record. See docs/migrate.md.`,
+caller needs the roles read and record.
+
+--compare writes nothing. It lists where consentd's decisions differ from the table, and then exits
+with 3. It can't see people who are missing from the table. It needs the roles check and read.
+
+See docs/migrate.md.`,
 		Example: `  # One boolean column per permission
   consentd import-table users.csv --id user_id --answer analytics,ads_ok=ads \
       --updated-at updated_at --method web_form --source settings --proof exports/1
@@ -61,6 +66,7 @@ caller needs the roles read and record. See docs/migrate.md.`,
 	}
 
 	f.add(cmd.Flags())
+	cmd.MarkFlagsMutuallyExclusive("compare", "undo")
 	return cmd
 }
 
@@ -72,20 +78,29 @@ func importTable(cmd *cobra.Command, c *cli.Context, f *flags, paths []string) e
 	}
 	defer j.close()
 
+	if f.compare {
+		return j.compare(ctx, len(paths) > 1)
+	}
 	if err := j.validateSamples(ctx); err != nil {
 		return err
 	}
-	if !f.dryRun {
-		if err := j.write(ctx); err != nil {
-			return err
-		}
-	}
-
-	if err := c.Print(&j.out, j.out.table); err != nil {
+	if err := j.warnUnknownIDs(ctx); err != nil {
 		return err
 	}
-	j.warn()
-	return nil
+	j.out.EarlierImports = j.earlierImports(ctx)
+
+	if f.dryRun {
+		err = j.warnExpired(ctx)
+	} else {
+		j.out.CompareCommand = compareCommand(c.Args)
+		err = j.write(ctx)
+	}
+	if err != nil {
+		return err
+	}
+
+	j.warnIneffective()
+	return c.Print(&j.out, j.out.table)
 }
 
 // openJob checks the flags against the policy, and reads the table.
@@ -118,7 +133,8 @@ func openJob(cmd *cobra.Command, c *cli.Context, f *flags, paths []string) (_ *j
 		return nil, cli.UsageErrorf("%w", err)
 	}
 
-	table, err := readTable(ctx, c, paths, layout, policy)
+	in := consenttable.Input{Paths: paths, Stdin: c.Stdin, ForComparison: f.compare}
+	table, err := readTable(ctx, c, in, layout, policy)
 	if err != nil {
 		return nil, err
 	}
@@ -129,18 +145,16 @@ func openJob(cmd *cobra.Command, c *cli.Context, f *flags, paths []string) (_ *j
 }
 
 func readTable(
-	ctx context.Context, c *cli.Context, paths []string, layout *consenttable.Layout,
+	ctx context.Context, c *cli.Context, in consenttable.Input, layout *consenttable.Layout,
 	policy *consent.Policy,
 ) (*consenttable.Table, error) {
 	progress := c.NewProgress()
 	defer progress.Clear()
 
-	table, err := consenttable.Read(ctx, consenttable.Input{
-		Paths: paths, Stdin: c.Stdin,
-		Progress: func(rows int, done, total int64) {
-			progress.Renew(done, total, func() string { return fmt.Sprintf("read %d rows", rows) })
-		},
-	}, layout, policy)
+	in.Progress = func(rows int, done, total int64) {
+		progress.Renew(done, total, func() string { return fmt.Sprintf("read %d rows", rows) })
+	}
+	table, err := consenttable.Read(ctx, in, layout, policy)
 	if err != nil {
 		return nil, fmt.Errorf("nothing was written: %w", err)
 	}
@@ -159,7 +173,8 @@ func readPolicy(
 	tenant := people.Tenant{Client: server.Client, Name: c.NamedTenant()}
 	policy, err := tenant.ReadPolicy(ctx, 0)
 	if cli.IsDenied(err) {
-		c.Messagef("consentd: import-table requires the roles read and record in this tenant")
+		c.Messagef("consentd: import-table requires the roles read and record in this tenant, " +
+			"or read and check with --compare")
 	}
 	return policy, err
 }

@@ -211,13 +211,19 @@ func TestUsageErrors(t *testing.T) {
 
 	for flags, want := range map[string]string{
 		"":                                                 "missing --answer",
-		"--answer ads --id=":                               "missing --id",
+		"--answer ads --id=":                               `conflicting values "id" and ""`,
 		"--answer ads":                                     "missing time column",
 		"--answer ads= --chosen-at at":                     "invalid --answer",
 		"--answer ads --at 2124-01-01":                     "in the future",
 		"--granted-at at --revoked-at=":                    "missing --purpose",
 		"--granted-at at --permission ads":                 "missing --revoked-at",
 		"--granted-at at --answer ads":                     "can't be combined",
+		"--permission ads --permission picks":              "conflicting values",
+		"--expires-at a --expires-at b":                    "conflicting values",
+		"--id id --revoked-at a --expires-at b":            "--expires-at requires",
+		"--compare --undo 1":                               "compare",
+		"--value =yes":                                     "can't be a consent",
+		"--value =no --value =none":                        "conflicting mappings",
 		"--value on=maybe":                                 "expected VALUE=yes",
 		"--value on=yes --value ON=no":                     "conflicting mappings",
 		"--map a=ads --skip a":                             "both mapped and skipped",
@@ -313,4 +319,97 @@ func TestOptOutsComeFirst(t *testing.T) {
 			t.Errorf("rejecting %s: got %+v", rejectedID, result)
 		}
 	}
+}
+
+func TestTimeColumnsCombine(t *testing.T) {
+	t.Parallel()
+	day := monthsAgo(3)[:len(time.DateOnly)]
+	path := writeTable(t, "id,ads,picks,at,left,deleted,until",
+		"active,t,,"+day+",,,4102444800",
+		"endless,t,,"+day+",,,31.12.2999",
+		"ended,t,,"+day+",,,"+monthsAgo(1),
+		"brief,t,,"+day+" 09:00,,,"+day,
+		"deleted,t,,"+day+",,"+monthsAgo(2)+",",
+		"twice,f,t,"+day+","+monthsAgo(4)+","+monthsAgo(2)+",",
+		"returned,t,,"+day+","+monthsAgo(4)+",,")
+
+	for flag, returned := range map[string]string{
+		"--chosen-at": "ALLOW", "--updated-at": "WITHDRAWN",
+	} {
+		addr := startServer(t, policy)
+		flags := "--answer ads,picks --timezone UTC " + flag + " at"
+		complete := flags + " --revoked-at left --revoked-at deleted --expires-at until"
+
+		// The further columns also correct an import that lacked them.
+		clitest.Must(t, addr, command(path, flags)...)
+		if got := importJSON(t, addr, path, complete).OptOuts; got["written"]+got["superseded"] != 3 {
+			t.Errorf("%s: rows with opt-outs = %v, want 3", complete, got)
+		}
+		wantReasons(t, addr, map[string]string{
+			"active ads": "ALLOW", "active picks": "ALLOW", "endless ads": "ALLOW",
+			"ended ads": "EXPIRED", "brief ads": "EXPIRED", "returned ads": returned,
+			"deleted ads": "WITHDRAWN", "deleted picks": "WITHDRAWN", "twice picks": "WITHDRAWN",
+		})
+		clitest.Must(t, addr, command(path, complete+" --compare")...)
+	}
+}
+
+func TestTableWarnings(t *testing.T) {
+	t.Parallel()
+	addr := startServer(t, policy+`  billing: {bases: [contract], necessary_for_contract: true}
+  stats: {bases: [legitimate_interest], assessment: LIA-2, notice_at_collection: true}`)
+	clitest.Must(t, addr, "record", "withdraw", "known", "ads")
+	times := strings.NewReplacer("OLD", monthsAgo(20), "NEW", monthsAgo(1), " ", "\n")
+	optOuts := func(ids int) (rows string) {
+		for n := range 2 * ids {
+			rows += fmt.Sprint("u", n/2, ",f,NEW, ")
+		}
+		return rows
+	}
+
+	for _, tt := range []struct{ rows, flags, want string }{
+		{"a,t,OLD, b,t,OLD, b,t,NEW, c,f,OLD,", "ads", "1 consent to ads already expired"},
+		{"a,t,OLD,NEW", "analytics --expires-at until", "expired under --expires-at"},
+		{"a,t,NEW,OLD", "analytics --expires-at until", "ends before it was given"},
+		{"a,1,NEW, b,,NEW,", "ads", "add --value '=no'"},
+		{"a,1,NEW, b,,NEW,", "ads --value =no", ""},
+		{"a,1,NEW, b,,NEW,", "ads --value =none", ""},
+		{"a,1,NEW, b,,NEW, c,0,NEW,", "ads", ""},
+		{"a,1,NEW, b,NULL,NEW,", "ads", ""},
+		{"a,f,, a,t,NEW,", "ads --at " + monthsAgo(0), "cancel every consent up to --at"},
+		{"a,t,NEW,", "stats", ""},
+		{"a,t,NEW,", "billing", "will have no effect"},
+		{optOuts(19), "ads", ""},
+		{optOuts(20), "ads", "no existing record for 20 of 20 opted-out ids"},
+	} {
+		path := writeTable(t, "id,ok,at,until", times.Replace(tt.rows))
+		flags := "--dry-run --answer ok --chosen-at at --permission " + tt.flags
+		got := clitest.Ask(t, addr, command(path, flags)...).Stderr
+		if !strings.Contains(got, tt.want) || (got == "") != (tt.want == "") {
+			t.Errorf("import-table(%q, %s) = %q, want %q", tt.rows, tt.flags, got, tt.want)
+		}
+	}
+}
+
+func TestSummaryNamesNextSteps(t *testing.T) {
+	t.Parallel()
+	addr := startServer(t, policy)
+	path := writeTable(t, "id,ads,$(at)", "anna,,"+monthsAgo(1))
+	const flags = "--answer ads --value =no --chosen-at $(at)"
+
+	// The undone imports fill the first page of the server's list.
+	rehearsal := importJSON(t, addr, path, flags).Number
+	for range 5 {
+		number := importJSON(t, addr, path, flags).Number
+		clitest.Must(t, addr, "import-table", "--undo", fmt.Sprint(number))
+	}
+
+	got := clitest.Must(t, addr, command(path, flags)...)
+	if strings.Count(got, "\n  --undo") != 1 || !strings.Contains(got, fmt.Sprint(rehearsal)) {
+		t.Errorf("import-table = %s, want only the earlier import %d", got, rehearsal)
+	}
+	if want := "--value '=no' --chosen-at '$(at)' --compare\n"; !strings.HasSuffix(got, want) {
+		t.Errorf("import-table = %s, want the suffix %q", got, want)
+	}
+	wantReasons(t, addr, map[string]string{"anna ads": "WITHDRAWN"})
 }

@@ -3,6 +3,7 @@ package importtable
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -22,25 +23,27 @@ type flags struct {
 	at      string
 	zone    timeflag.Timezone
 	dryRun  bool
+	compare bool
 	undo    string
 }
 
 func (f *flags) add(set *pflag.FlagSet) {
 	l := &f.layout
 
-	set.StringVar(&l.ID, "id", "", "`COLUMN` with the person's id")
+	singleVar(set, &l.ID, "id", "`COLUMN` with the person's id")
 	set.StringSliceVar(&f.answers, "answer", nil,
 		"`COLUMN` with yes or no, or COLUMN=PERMISSION if the names differ; comma-separated or "+
 			"repeated")
-	set.StringVar(&l.Purpose, "purpose", "", "`COLUMN` with the permission of each row")
-	set.StringVar(&l.Permission, "permission", "", "`PERMISSION` of all rows, instead of --purpose")
+	singleVar(set, &l.Purpose, "purpose", "`COLUMN` with the permission of each row")
+	singleVar(set, &l.Permission, "permission", "`PERMISSION` of all rows, instead of --purpose")
 
-	set.StringVar(&l.UpdatedAt, "updated-at", "", "`COLUMN` with the time of the row's last change")
-	set.StringVar(&l.ChosenAt, "chosen-at", "", "`COLUMN` with the time of the person's answer")
-	set.StringVar(&l.GrantedAt, "granted-at", "",
+	singleVar(set, &l.UpdatedAt, "updated-at", "`COLUMN` with the time of the row's last change")
+	singleVar(set, &l.ChosenAt, "chosen-at", "`COLUMN` with the time of the person's answer")
+	singleVar(set, &l.GrantedAt, "granted-at",
 		"`COLUMN` with the time of the consent, instead of --answer")
-	set.StringVar(&l.RevokedAt, "revoked-at", "",
-		"`COLUMN` with the time of the withdrawal, instead of --answer")
+	set.Func("revoked-at", "`COLUMN` with the time at which all of the row's permissions were "+
+		"withdrawn, such as deleted_at; repeatable", f.addRevokedAt)
+	singleVar(set, &l.ExpiresAt, "expires-at", "`COLUMN` with the time at which the consent ends")
 	set.StringVar(&f.at, "at", "",
 		"`TIME` of the export, as the last change of rows without a time")
 	set.Func("timezone",
@@ -51,15 +54,15 @@ func (f *flags) add(set *pflag.FlagSet) {
 	set.Func("skip", "ignore the rows with this `VALUE` in the purpose column; repeatable",
 		f.setSkip)
 	set.Func("value",
-		"define a value of the answer columns, as `VALUE=yes`, =no or =none; repeatable "+
-			"(default: booleans)", f.setValue)
+		"define a value of the answer columns, as `VALUE=yes`, =no or =none; an empty VALUE is "+
+			"the empty cell; repeatable (default: booleans)", f.setValue)
 
 	set.Func("method", "`method` by which the consents were collected, such as web_form, app or "+
 		"banner", f.setMethod)
 	set.StringVar(&l.Evidence.Source, "source", "", "source of the consents, such as settings")
 	set.StringVar(&l.Evidence.Proof, "proof", "",
 		"`REFERENCE` to the proof of all consents, such as the place where you archive the export")
-	set.StringVar(&l.ProofColumn, "proof-column", "",
+	singleVar(set, &l.ProofColumn, "proof-column",
 		"`COLUMN` with the proof reference of each row (default: --proof)")
 	set.Uint32Var(&l.Evidence.NoticeVersion, "notice-version", 0,
 		"version of the notice that the people saw")
@@ -68,8 +71,30 @@ func (f *flags) add(set *pflag.FlagSet) {
 
 	set.BoolVar(&f.dryRun, "dry-run", false,
 		"validate the table and print the counts per permission, without writing")
+	set.BoolVar(&f.compare, "compare", false,
+		"compare each person's latest answer with consentd's decision, without writing")
 	set.StringVar(&f.undo, "undo", "",
 		"undo the import with this `number`, keeping events that were also recorded elsewhere")
+}
+
+// singleVar adds a string flag that rejects a second value. Replacing the first value silently
+// could drop a column or a permission, with all its opt-outs.
+func singleVar(set *pflag.FlagSet, target *string, name, usage string) {
+	set.Func(name, usage, func(value string) error {
+		if set.Changed(name) && value != *target {
+			return fmt.Errorf("conflicting values %q and %q: remove one, or run the command once "+
+				"for each", *target, value)
+		}
+		*target = value
+		return nil
+	})
+}
+
+func (f *flags) addRevokedAt(column string) error {
+	if column != "" && !slices.Contains(f.layout.RevokedAt, column) {
+		f.layout.RevokedAt = append(f.layout.RevokedAt, column)
+	}
+	return nil
 }
 
 // cutPair splits KEY=VALUE at the last equals sign, because only the key can contain arbitrary
@@ -114,8 +139,11 @@ var answerNames = map[string]consenttable.Answer{
 func (f *flags) setValue(text string) error {
 	value, name, _ := cutPair(strings.ToLower(text))
 	answer, isKnown := answerNames[name]
-	if !isKnown || value == "" {
+	if !isKnown {
 		return fmt.Errorf("invalid value %q: expected VALUE=yes, VALUE=no or VALUE=none", text)
+	}
+	if value == "" {
+		return f.setEmpty(answer)
 	}
 
 	if f.layout.Values == nil {
@@ -125,6 +153,18 @@ func (f *flags) setValue(text string) error {
 		return fmt.Errorf("conflicting mappings for %q: remove one of the two flags", value)
 	}
 	f.layout.Values[value] = answer
+	return nil
+}
+
+// setEmpty defines the empty cell. Unlike other values, it leaves the built-in booleans in effect.
+func (f *flags) setEmpty(answer consenttable.Answer) error {
+	switch before := f.layout.Empty; {
+	case answer == consenttable.Yes:
+		return errors.New("an empty cell can't be a consent: use =no or =none")
+	case before != nil && *before != answer:
+		return errors.New("conflicting mappings for the empty cell: remove one of the two flags")
+	}
+	f.layout.Empty = &answer
 	return nil
 }
 

@@ -1,13 +1,14 @@
 package importtable
 
 import (
+	"context"
 	"fmt"
 	"io"
 	"slices"
+	"strings"
 
 	"github.com/consentd/consentd/cmd/internal/cli"
 	"github.com/consentd/consentd/cmd/internal/consenttable"
-	"github.com/consentd/consentd/consent"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
@@ -20,6 +21,9 @@ type output struct {
 	Consents *results `json:"consents,omitempty"`
 	Revision string   `json:"revision,omitempty"`
 	Number   uint64   `json:"number,omitempty"` // for --undo
+
+	EarlierImports []earlierImport `json:"earlier_imports,omitempty"`
+	CompareCommand string          `json:"compare_command,omitempty"`
 }
 
 // results counts rows by effect. A row counts as written if it changed any of its permissions.
@@ -60,9 +64,23 @@ func (out *output) table(w io.Writer) {
 	fmt.Fprintf(w, "\nrows:\t%d (%d skipped)\n", out.Rows, out.Skipped)
 	if out.DryRun {
 		fmt.Fprintln(w, "dry run:\tvalidation passed, nothing was written")
-		return
+	} else {
+		out.printWrites(w)
 	}
 
+	if len(out.EarlierImports) > 0 {
+		fmt.Fprintln(w, "\nThe latest earlier imports still apply. If one was a rehearsal, undo "+
+			"it after the final import:")
+	}
+	for _, earlier := range out.EarlierImports {
+		fmt.Fprintf(w, "  --undo %d (%s)\n", earlier.Number, earlier.BeganAt)
+	}
+	if out.CompareCommand != "" {
+		fmt.Fprintf(w, "\nTo verify the decisions, run:\n  %s\n", out.CompareCommand)
+	}
+}
+
+func (out *output) printWrites(w io.Writer) {
 	fmt.Fprintf(w, "rows with opt-outs:\t%s\nrows with consents:\t%s\n", out.OptOuts, out.Consents)
 	switch {
 	case out.Revision == "": // no consents or opt-outs to import
@@ -75,44 +93,55 @@ func (out *output) table(w io.Writer) {
 	}
 }
 
-// warn prints a warning for imported consents that won't take effect.
-func (j *job) warn() {
-	for _, counts := range j.out.Permissions {
-		if reason := j.whyIneffective(counts.Permission); reason != "" && counts.Consents > 0 {
-			j.cli.Messagef("consentd: warning: %s to %s will have no effect: %s",
-				cli.CountOf(counts.Consents, "consent"), counts.Permission, reason)
-		}
-	}
+// earlierImport is an import whose events still apply, such as a rehearsal.
+type earlierImport struct {
+	Number  uint64 `json:"number"`
+	BeganAt string `json:"began_at"`
+}
 
-	if !j.table.HasUndated || j.layout.UpdatedAt == "" {
-		return
+const maxEarlierImports = 5
+
+// earlierImports returns the tenant's latest imports that aren't undone. A failure is only a
+// warning, because it must not keep opt-outs from being written.
+func (j *job) earlierImports(ctx context.Context) (imports []earlierImport) {
+	ctx, cancel := context.WithTimeout(cli.ExtraCall(ctx), j.cli.Timeout)
+	defer cancel()
+
+	records := consentv1.NewRecordServiceClient(j.server.Conn())
+	request := &consentv1.ListImportsRequest{
+		Tenant: j.cli.NamedTenant(), PageSize: maxEarlierImports,
 	}
-	remedy := fmt.Sprintf("If %q is the time of the answer, as in a log, use --chosen-at instead",
-		j.layout.UpdatedAt)
-	switch {
-	case j.out.DryRun:
-		j.cli.Messagef("consentd: note: with --updated-at, an imported consent never overrides "+
-			"an opt-out. %s",
-			remedy)
-	case j.out.Consents.Superseded > 0:
-		j.cli.Messagef("consentd: warning: consents in %s have no effect: with --updated-at, "+
-			"consents never override opt-outs, even earlier ones. %s",
-			cli.CountOf(j.out.Consents.Superseded, "row"), remedy)
+	for {
+		page, err := records.ListImports(ctx, request)
+		if err != nil {
+			text, _ := j.cli.ErrorText(err)
+			j.cli.Messagef("consentd: warning: failed to list the earlier imports: %s", text)
+			return imports
+		}
+
+		for _, listed := range page.GetImports() {
+			if listed.GetUndoneAt() == nil && len(imports) < maxEarlierImports {
+				beganAt := cli.TimeText(listed.GetBeganAt().AsTime())
+				imports = append(imports, earlierImport{listed.GetNumber(), beganAt})
+			}
+		}
+		request.PageToken = page.GetNextPageToken()
+		if request.GetPageToken() == "" || len(imports) == maxEarlierImports {
+			return imports
+		}
 	}
 }
 
-// whyIneffective explains why the table's consents to the named permission have no effect under the
-// policy. It returns "" if they may take effect.
-func (j *job) whyIneffective(name string) string {
-	permission := j.policy.Permission(name)
-
-	switch {
-	case !slices.Contains(permission.Bases, consent.BasisConsent):
-		return "its bases in the policy don't include consent"
-	case j.layout.Evidence.NoticeVersion < permission.NoticeMin:
-		return fmt.Sprintf("the policy requires notice version %d or later", permission.NoticeMin)
-	case permission.DoubleOptIn && !j.layout.Confirmed:
-		return "the policy requires a double opt-in. If all of them were confirmed, add --confirmed"
+// compareCommand returns an import's command line with --compare, quoted for a shell.
+func compareCommand(args []string) string {
+	words := []string{"consentd"}
+	for _, arg := range args {
+		words = append(words, cli.ShellQuote(arg))
 	}
-	return ""
+
+	endOfFlags := slices.Index(words, "--")
+	if endOfFlags < 0 {
+		endOfFlags = len(words)
+	}
+	return strings.Join(slices.Insert(words, endOfFlags, "--compare"), " ")
 }

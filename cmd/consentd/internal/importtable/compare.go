@@ -1,0 +1,174 @@
+package importtable
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/consentd/consentd/client"
+	"github.com/consentd/consentd/cmd/internal/cli"
+	"github.com/consentd/consentd/cmd/internal/consenttable"
+	"github.com/consentd/consentd/consent"
+)
+
+// comparison is the result of --compare. It counts one answer per person and permission.
+type comparison struct {
+	Rows          int             `json:"rows"`
+	Skipped       int             `json:"skipped"`
+	Compared      int             `json:"compared"`
+	Disagreeing   int             `json:"disagreeing"`
+	Disagreements []*disagreement `json:"disagreements"`
+}
+
+// disagreement counts the people with the same answer in the table and the same other decision.
+type disagreement struct {
+	Permission string    `json:"permission"`
+	Table      string    `json:"table"`
+	Decision   string    `json:"decision"`
+	Reason     string    `json:"reason"`
+	People     int       `json:"people"`
+	Examples   []example `json:"examples"` // the first maxExamples, in order
+}
+
+// example is the location of a person's latest answer.
+type example struct {
+	File string `json:"file"`
+	Line int    `json:"line"`
+}
+
+const maxExamples = 5
+
+// compare prints where the server's decisions differ from the table.
+func (j *job) compare(ctx context.Context, namesFiles bool) error {
+	out := &comparison{
+		Rows: j.table.Rows, Skipped: j.table.Skipped, Disagreements: []*disagreement{},
+	}
+
+	progress := j.cli.NewProgress()
+	err := j.table.EachLatest(ctx, func(p *consent.Permission, batch []consenttable.Latest) error {
+		progress.Renew(0, 0, func() string { return fmt.Sprint("compared ", out.Compared) })
+		return out.check(ctx, j.server.Client, p.Name, batch)
+	})
+	progress.Clear()
+	if err != nil {
+		return err
+	}
+
+	// A wrong ALLOW is the most urgent, and sorts first.
+	slices.SortFunc(out.Disagreements, func(a, b *disagreement) int {
+		return cmp.Or(cmp.Compare(a.Decision, b.Decision), cmp.Compare(a.Permission, b.Permission),
+			cmp.Compare(a.Table, b.Table), cmp.Compare(a.Reason, b.Reason))
+	})
+	if err := j.cli.Print(out, func(w io.Writer) { out.table(w, namesFiles) }); err != nil {
+		return err
+	}
+	if out.Disagreeing > 0 {
+		return cli.SilentExit(cli.ExitDenied)
+	}
+	return nil
+}
+
+// check compares a batch of answers with decisions that reflect all acknowledged writes.
+func (out *comparison) check(
+	ctx context.Context, server *client.Client, permission string, batch []consenttable.Latest,
+) error {
+	ids := make([]string, len(batch))
+	for i := range batch {
+		ids[i] = batch[i].ID
+	}
+
+	segment := client.Segment{Permission: permission, Consistency: consent.Consistency{Full: true}}
+	for chunk, err := range server.CheckSegment(ctx, segment, slices.Values(ids)) {
+		if err != nil {
+			return err
+		}
+
+		now := consent.TimeOf(time.Now())
+		for i := range chunk.Asked() {
+			latest, reason := &batch[i], chunk.Reason(i)
+			if reason == 0 {
+				return fmt.Errorf("%s: line %d: the server can't check this id: exclude the row",
+					latest.File, latest.Line)
+			}
+			if answer, agrees := judge(latest, reason, now); !agrees {
+				out.add(permission, answer, reason, example{latest.File, latest.Line})
+			}
+		}
+		out.Compared += len(chunk.Asked())
+		batch = batch[len(chunk.Asked()):]
+	}
+	return nil
+}
+
+// judge names the table's answer, and reports whether a decision agrees with it.
+func judge(l *consenttable.Latest, r consent.Reason, now consent.Time) (name string, agrees bool) {
+	switch {
+	case l.Answer == consenttable.None:
+		// The policy decides for a person without an answer, but a consent has another source.
+		return "none", r != consent.ReasonConsent
+	case l.Answer == consenttable.No:
+		return "no", !r.Allows()
+	case l.HasEnded(now):
+		return "expired", !r.Allows()
+	}
+	return "yes", r.Allows()
+}
+
+// add counts a person's disagreement.
+func (out *comparison) add(permission, answer string, reason consent.Reason, where example) {
+	at := slices.IndexFunc(out.Disagreements, func(d *disagreement) bool {
+		return d.Permission == permission && d.Table == answer && d.Reason == reason.String()
+	})
+	if at < 0 {
+		at = len(out.Disagreements)
+		out.Disagreements = append(out.Disagreements, &disagreement{
+			Permission: permission, Table: answer,
+			Decision: cli.AllowText(reason.Allows()), Reason: reason.String(),
+		})
+	}
+
+	d := out.Disagreements[at]
+	d.People++
+	out.Disagreeing++
+
+	d.Examples = append(d.Examples, where)
+	slices.SortFunc(d.Examples, func(a, b example) int {
+		return cmp.Or(cmp.Compare(a.File, b.File), a.Line-b.Line)
+	})
+	d.Examples = d.Examples[:min(len(d.Examples), maxExamples)]
+}
+
+func (out *comparison) table(w io.Writer, namesFiles bool) {
+	if out.Disagreeing > 0 {
+		fmt.Fprintln(w, "PERMISSION\tTABLE\tDECISION\tREASON\tPEOPLE\tLINES")
+		for _, d := range out.Disagreements {
+			fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%d\t%s\n", d.Permission, d.Table, d.Decision, d.Reason,
+				d.People, d.lines(namesFiles))
+		}
+		fmt.Fprintln(w)
+	}
+
+	fmt.Fprintf(w, "rows:\t%d (%d skipped)\n", out.Rows, out.Skipped)
+	fmt.Fprintf(w, "disagreements:\t%d of %s\n", out.Disagreeing,
+		cli.CountOf(out.Compared, "decision"))
+	fmt.Fprintln(w, "not compared:\tpeople who are missing from the table")
+}
+
+func (d *disagreement) lines(namesFiles bool) string {
+	var lines []string
+	for _, e := range d.Examples {
+		line := fmt.Sprint(e.Line)
+		if namesFiles {
+			line = e.File + ":" + line
+		}
+		lines = append(lines, line)
+	}
+	if d.People > len(lines) {
+		lines = append(lines, "...")
+	}
+	return strings.Join(lines, ", ")
+}

@@ -1,0 +1,119 @@
+package consenttable
+
+import (
+	"cmp"
+	"context"
+	"hash/maphash"
+
+	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/textfile"
+)
+
+// Latest is a person's latest answer about one permission.
+type Latest struct {
+	Place
+	Answer      Answer
+	At, Expires consent.Time // zero for none
+}
+
+// HasEnded reports whether the answer is a consent whose end in the table has passed.
+func (l *Latest) HasEnded(now consent.Time) bool { return l.Expires != 0 && l.Expires <= now }
+
+// replaces reports whether l is later than other. At the same time, the stricter answer wins.
+func (l *Latest) replaces(other *Latest) bool {
+	return cmp.Or(
+		cmp.Compare(l.At, other.At),
+		cmp.Compare(l.Answer, other.Answer),
+		cmp.Compare(cmp.Or(other.Expires, consent.MaxTime), cmp.Or(l.Expires, consent.MaxTime)),
+	) > 0
+}
+
+// partitionAnswers is the average number of answers that EachLatest holds in memory.
+const partitionAnswers = 100_000
+
+// EachLatest passes each person's latest answer about each permission to visit, in batches and in
+// no particular order. It partitions the rows by id in a temporary file, and loads one partition at
+// a time.
+func (t *Table) EachLatest(
+	ctx context.Context, visit func(*consent.Permission, []Latest) error,
+) error {
+	answers := 0
+	for _, counts := range t.Permissions {
+		answers += counts.Consents + counts.OptOuts + counts.Unanswered
+	}
+
+	var spool textfile.Spool
+	defer spool.Close() //nolint:errcheck // best-effort removal of a temporary file
+	partitions := newQueues(&spool, 1+answers/partitionAnswers)
+	if err := t.partition(ctx, partitions); err != nil {
+		return err
+	}
+
+	for i := range partitions {
+		batches, err := t.latestIn(&partitions[i])
+		if err := cmp.Or(err, ctx.Err()); err != nil {
+			return err
+		}
+		for permission, batch := range batches {
+			if len(batch) == 0 {
+				continue
+			}
+			if err := visit(&t.policy.Permissions[permission], batch); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// partition copies the choices, such that all spellings of an id end up in the same queue.
+func (t *Table) partition(ctx context.Context, partitions []queue) error {
+	seed := maphash.MakeSeed()
+	for _, q := range t.queues {
+		for c, err := range q.all() {
+			if err := cmp.Or(err, ctx.Err()); err != nil {
+				return err
+			}
+
+			c.id, _ = consent.NormalizeSubject(c.id, t.policy.KeepCase) // parseID has validated it
+			c.proof = ""
+			index := maphash.String(seed, c.id) % uint64(len(partitions))
+			if err := partitions[index].add(c); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// latestIn returns the latest answers in a partition, indexed by permission.
+func (t *Table) latestIn(partition *queue) ([][]Latest, error) {
+	type key struct {
+		id         string
+		permission int
+	}
+	positions := map[key]int{}
+	batches := make([][]Latest, len(t.policy.Permissions))
+
+	for c, err := range partition.all() {
+		if err != nil {
+			return nil, err
+		}
+		next := Latest{Place: t.placeOf(c), Answer: c.answer, Expires: c.expires}
+		if c.answer != None {
+			next.At = consent.TimeOf(c.at)
+		}
+
+		for _, permission := range c.permissions {
+			batch := batches[permission]
+			switch at, isKnown := positions[key{c.id, permission}]; {
+			case !isKnown:
+				positions[key{c.id, permission}] = len(batch)
+				batches[permission] = append(batch, next)
+			case next.replaces(&batch[at]):
+				batch[at] = next
+			}
+		}
+	}
+	return batches, nil
+}
