@@ -19,11 +19,12 @@ const migrateTables = `
 ALTER DATABASE postgres SET timezone = 'Asia/Kolkata';
 
 CREATE TABLE users (user_id bigint, personalization boolean, analytics boolean, ads_ok boolean,
-    sms_opt_out boolean, updated_at timestamptz);
+    sms_opt_out boolean, updated_at timestamptz, deleted_at timestamptz);
 INSERT INTO users VALUES
-    (1, true, false, true, true, now()),
-    (2, true, NULL, false, false, now() - interval '2 years'),
-    (9007199254740993, false, true, false, NULL, now() - interval '1 day');
+    (1, true, false, true, true, now(), NULL),
+    (2, true, NULL, false, false, now() - interval '2 years', NULL),
+    (3, true, true, NULL, NULL, now(), now() - interval '1 day'),
+    (9007199254740993, false, true, false, NULL, now() - interval '1 day', NULL);
 
 CREATE TABLE consent_log (user_id text, purpose text, consent boolean, created_at timestamptz);
 INSERT INTO consent_log VALUES
@@ -48,22 +49,30 @@ func TestMigratePage(t *testing.T) {
 	const page = "docs/migrate.md"
 	database := startEmptyDatabase(t, clitest.ShortDir(t))
 	database.sql(t, migrateTables)
-	addr := clitest.StartServer(t, "--policy", clitest.WriteFile(t, "policy.yaml", migratePolicy))
+	policy := clitest.WriteFile(t, "policy.yaml", migratePolicy)
+	addr := clitest.StartServer(t, "--policy", policy)
 
-	commands := pageBlocks(t, page, "consentd import-table")
-	script := "export CONSENTD_ADDR=" + addr + "\n" + strings.Join(commands, "")
+	commands := slices.DeleteFunc(fragments(t, page, "bash"), func(command string) bool {
+		return strings.HasPrefix(command, "mysql") || strings.HasPrefix(command, "mongoexport")
+	})
+	script := "trap '[ $? = 3 ] || exit 1' ERR\nexport CONSENTD_ADDR=" + addr +
+		"\ncp " + cli.ShellQuote(policy) + " .\n" + strings.Join(commands, "\n")
 	first, second := database.run(t, script), database.run(t, script)
 
-	if counts := fragments(t, page, "text")[0]; !strings.Contains(first, counts) {
-		t.Errorf("the first import printed\n%s\nwant the page's counts\n%s", first, counts)
+	for _, want := range fragments(t, page, "text") {
+		if !strings.Contains(first, want) {
+			t.Errorf("the first run printed\n%s\nwant the page's output\n%s", first, want)
+		}
 	}
-	if got := strings.Count(cli.OneLine(second), ": 0 written"); got != 2*len(commands) {
+	const layouts = 3
+	if got := strings.Count(cli.OneLine(second), ": 0 written"); got != 2*layouts {
 		t.Errorf("the second import isn't idempotent:\n%s", second)
 	}
 
 	for id, reasons := range map[string]string{
 		"1":                "ALLOW WITHDRAWN ALLOW",
 		"2":                "EXPIRED NO_CONSENT WITHDRAWN",
+		"3":                "ERASED ERASED ERASED",
 		"9007199254740993": "WITHDRAWN ALLOW WITHDRAWN",
 		`a,"1"`:            "ALLOW NO_CONSENT NO_CONSENT",
 		"b":                "NO_CONSENT ALLOW WITHDRAWN",
