@@ -47,8 +47,8 @@ const (
 	problemQuoted    = "is enclosed in quotes or brackets: remove them"
 	problemBorder    = "contains table border characters: export the list as CSV"
 	problemTruncated = "is truncated: export the list as CSV"
-	problemMongo     = "is wrapped in a MongoDB type such as ObjectId(...): remove the wrapper, or " +
-		"pass the output of mongoexport --type=json to import-table"
+	problemMongo     = "is wrapped in a MongoDB type such as ObjectId(...): remove the wrapper, " +
+		"or pass the output of mongoexport --type=json to import-table"
 )
 
 // IDProblem describes how an export tool has mangled a trimmed id, or returns "" for an intact id.

@@ -206,11 +206,13 @@ func TestGeneralMarketingColumns(t *testing.T) {
 		{"accepts_marketing,consent", "true,true", "agreed"},
 		{"accepts_marketing,consent", "false,true", "no"},
 		{"accepts_marketing,consent_date", "true,2026-01-02", "nothing"},
+		{"accepts_marketing,consent_date", ",2026-01-02", "agreed"},
 		{"marketing_opt_out,consent_date", "false,2026-01-02", "agreed"},
 	} {
 		for _, permission := range []string{"ads", "offers"} {
 			table := "user_id,updated_at," + tt.header + "\nu1,2026-01-05," + tt.row + "\n"
-			equal(t, permission+": "+table, outcomes(t, topicOptions(t, permission), table), tt.want)
+			got := outcomes(t, topicOptions(t, permission), table)
+			equal(t, permission+": "+table, got, tt.want)
 		}
 	}
 
