@@ -53,8 +53,8 @@ func TestMigrateExports(t *testing.T) {
 			}
 			dir := clitest.ShortDir(t)
 			settings := "export PATH=$PATH:" + cli.ShellQuote(filepath.Dir(program)) +
-				` MYSQL_UNIX_PORT=$PWD/db.sock MONGODB_URI=mongodb://${PWD//\//%2F}%2Fdb.sock/shop` +
-				"\nset -e\n"
+				` MYSQL_UNIX_PORT=$PWD/db.sock` +
+				` MONGODB_URI=mongodb://${PWD//\//%2F}%2Fdb.sock/shop` + "\nset -e\n"
 
 			database := exec.CommandContext(t.Context(), "bash", "-c", settings+tt.start)
 			database.Dir = dir

@@ -36,16 +36,22 @@ func newCellReader(lines *textfile.Lines, parser *rowParser) (_ cellReader, titl
 	}
 
 	columns, text := parser.columns, bytes.TrimSpace(start)
+	objects := &jsonReader{lines, columns, make([]bool, len(columns))}
 	if bytes.HasPrefix(text, []byte("{")) {
-		return &jsonReader{lines, columns, make([]bool, len(columns))}, 0, nil
+		return objects, 0, nil
 	}
 
 	header := findHeader(string(start), columns)
-	if header.found < len(columns) && bytes.HasPrefix(text, []byte("[")) {
+	switch {
+	case bytes.HasPrefix(text, []byte("```")):
+		return nil, 0, errors.New("found a Markdown code block: remove the lines with ```")
+	case header.found == len(columns):
+	case bytes.HasPrefix(text, []byte("[")):
 		return nil, 0, errors.New("JSON arrays aren't supported: convert the file to JSON Lines, " +
 			"such as with jq -c '.[]'")
-	}
-	if header.found == 0 {
+	case bytes.Contains(text, []byte("\n{\"")):
+		return objects, 0, nil // the reader reports the lines above the first object
+	case header.found == 0:
 		if _, _, err := textfile.DetectEncoding(bytes.NewReader(start), ""); err != nil {
 			return nil, 0, err
 		}

@@ -34,22 +34,42 @@ func (r *jsonReader) next(cells []string) (int, error) {
 	object := gjson.Parse(line.Text)
 	if !object.IsObject() || !gjson.Valid(line.Text) {
 		return line.Number, &problem{
-			what:   "invalid JSON object",
-			remedy: "check that the export is complete, and has one object per line",
+			what: "invalid JSON object",
+			remedy: "check that the export is complete, and each line is one object, without " +
+				"comments or other text",
 		}
 	}
 
 	clear(cells)
 	clear(r.isSet)
-	var err error
 	for key, value := range object.ForEach {
 		for i := range r.columns {
-			if err == nil && isNamed(key.Str, r.columns[i].name) {
-				cells[i], err = r.cellOf(i, value)
+			if err := r.readMember(cells, i, r.columns[i].name, key.Str, value); err != nil {
+				return line.Number, err
 			}
 		}
 	}
-	return line.Number, err
+	return line.Number, nil
+}
+
+// readMember sets cells[i] if an object's member is at a path, or contains it. A path such as
+// consents.ads names a field of an embedded object, as in MongoDB.
+func (r *jsonReader) readMember(
+	cells []string, i int, path, key string, value gjson.Result,
+) (err error) {
+	parent, rest, isNested := strings.Cut(path, ".")
+	isParent := isNested && isNamed(key, parent)
+
+	switch {
+	case isNamed(key, path), isParent && value.IsArray(): // cellOf rejects the array
+		cells[i], err = r.cellOf(i, value)
+	case isParent && value.IsObject():
+		value.ForEach(func(key, value gjson.Result) bool {
+			err = r.readMember(cells, i, rest, key.Str, value)
+			return err == nil
+		})
+	}
+	return err
 }
 
 // cellOf returns the text of a column's value.

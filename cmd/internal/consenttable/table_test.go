@@ -254,6 +254,11 @@ func TestEvents(t *testing.T) {
 			wideLayout(), `{"id":9007199254740993,"ads":false,"at":1709283600}`,
 			[]string{"9007199254740993 withdrawn ads 2024-03-01 09:00:00"},
 		},
+		"embedded document": {
+			with(wideLayout(), func(l *Layout) { l.Answers = []AnswerColumn{{"a.b.ads", "ads"}} }),
+			`{"id":1,"a":{"id":2,"b":{"ads":false}},"ads":true,"at":1709283600}`,
+			[]string{"1 withdrawn ads 2024-03-01 09:00:00"},
+		},
 		"only a header": {wideLayout(), "id,ads,at\n", nil},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -293,13 +298,15 @@ func TestInvalidTables(t *testing.T) {
 		"bars with quotes around rows": {
 			nil, "id|ads|at|note\n1|t|1709283600|\"a\n1|f|1709283601|b\"\n", "further rows",
 		},
-		"quote in the header":    {nil, "id|ads|at|\"note\n1|f|1709283601|b\"\n", "further rows"},
-		"row above the header":   {nil, valid + wide + valid, "line 1 is a row above the header"},
-		"wrong row count":        {nil, wide + valid + "(2 rows)\n", "but 1 came before it"},
-		"first rows only":        {nil, wide + valid + "only showing top 1 row\n", "is complete"},
-		"typo below a title":     {nil, "Export\nid,ad,at\n", `line 2 has no column "ads"`},
-		"escaped quote":          {nil, "id,ads,at,n\n" + `1,f,1709283600,"a\"b"`, "backslash escapes"},
-		"escaped line end":       {nil, "id,ads,at,n\n1,f,1709283600,a\\\nb\n", "backslash escapes"},
+		"quote in the header":  {nil, "id|ads|at|\"note\n1|f|1709283601|b\"\n", "further rows"},
+		"row above the header": {nil, valid + wide + valid, "line 1 is a row above the header"},
+		"wrong row count":      {nil, wide + valid + "(2 rows)\n", "but 1 came before it"},
+		"first rows only":      {nil, wide + valid + "only showing top 1 row\n", "is complete"},
+		"typo below a title":   {nil, "Export\nid,ad,at\n", `line 2 has no column "ads"`},
+
+		"escaped quote":    {nil, "id,ads,at,n\n" + `1,f,1709283600,"a\"b"`, "backslash escapes"},
+		"escaped line end": {nil, "id,ads,at,n\n1,f,1709283600,a\\\nb\n", "backslash escapes"},
+
 		"CSV with an escaped id": {nil, wide + `EU\\bo,f,1709283600`, "a backslash in the id"},
 		"zstd":                   {nil, "\x28\xb5\x2f\xfd\n" + wide, "zstd -dc"},
 		"HTML":                   {nil, "<table>", "HTML and XML aren't supported"},
@@ -308,11 +315,17 @@ func TestInvalidTables(t *testing.T) {
 		"thousands":              {nil, wide + "1.000,f,1709283600\n", "thousands separators"},
 		"TSV with an escaped id": {nil, "id\tads\tat\nEU\\\\bo\tf\t1709283600\n", "a backslash in the id"},
 
-		"JSON array":     {nil, `[{"id":1}]`, "JSON arrays aren't supported"},
-		"truncated JSON": {nil, `{"id":1,"ads":false,"at":17`, "line 1: invalid JSON object"},
-		"two objects":    {nil, `{"id":1}{"id":2,"ads":false}`, "line 1: invalid JSON object"},
-		"duplicate key":  {nil, `{"id":1,"ads":false,"ads":true}`, `column "ads": duplicate key`},
-		"nested id":      {nil, `{"id":{"$oid":"5f","n":1},"ads":false}`, `column "id": nested value`},
+		"JSON below text": {nil, "# users\n" + `{"id":1}`, "line 1: invalid JSON object"},
+		"code fence":      {nil, "```\n" + wide + valid + "```\n", "Markdown"},
+		"JSON array":      {nil, `[{"id":1}]`, "JSON arrays aren't supported"},
+		"truncated JSON":  {nil, `{"id":1,"ads":false,"at":17`, "line 1: invalid JSON object"},
+		"two objects":     {nil, `{"id":1}{"id":2,"ads":false}`, "line 1: invalid JSON object"},
+		"duplicate key":   {nil, `{"id":1,"ads":false,"ads":true}`, `column "ads": duplicate key`},
+		"nested id":       {nil, `{"id":{"$oid":"5f","n":1}}`, `column "id": nested value`},
+		"embedded array": {
+			with(wideLayout(), func(l *Layout) { l.Answers = []AnswerColumn{{"a.ads", "ads"}} }),
+			`{"id":1,"a":[{"ads":false}]}`, `column "a.ads": nested value`,
+		},
 		"misspelled key": {
 			timestampLayout(), `{"id":1,"purpose":"ads","from":1709283600,"till":1709283601}`,
 			`no row has the key "until"`,

@@ -342,7 +342,8 @@ func TestTimeColumnsCombine(t *testing.T) {
 
 		// The further columns also correct an import that lacked them.
 		clitest.Must(t, addr, command(path, flags)...)
-		if got := importJSON(t, addr, path, complete).OptOuts; got["written"]+got["superseded"] != 3 {
+		got := importJSON(t, addr, path, complete).OptOuts
+		if got["written"]+got["superseded"] != 3 {
 			t.Errorf("%s: rows with opt-outs = %v, want 3", complete, got)
 		}
 		wantReasons(t, addr, map[string]string{

@@ -40,8 +40,8 @@ func TestCompareFindsPlantedDifferences(t *testing.T) {
 	rapid.Check(t, func(r *rapid.T) {
 		round++
 		id := func(person int) string { return fmt.Sprintf("p-%d-%d", round, person) }
-		draw := rapid.SampledFrom([]layout{wideLayout, logLayout, timestampLayout}).Draw(r, "layout")
-		clicks, table := draw(r, id)
+		layouts := []layout{wideLayout, logLayout, timestampLayout}
+		clicks, table := rapid.SampledFrom(layouts).Draw(r, "layout")(r, id)
 		addEnds(r, &table)
 
 		var file strings.Builder
