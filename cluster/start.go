@@ -111,9 +111,31 @@ func (n *Node) openDir() (err error) {
 		}
 	}
 
+	if err := checkJoinOnly(o, n.dir.Binding().State); err != nil {
+		return err
+	}
+
 	key, err := loadKey(o, n.dir.Binding().State)
 	n.pseudonyms = store.NewPseudonymizer(key)
 	return err
+}
+
+// checkJoinOnly returns an error if a new replica may only join a cluster, but has no peer port.
+// With a peer port, it logs why the replica waits.
+func checkJoinOnly(o Options, state datadir.State) error {
+	if !o.JoinOnly || state != datadir.StateNew {
+		return nil
+	}
+
+	const hint = "check that the volume is mounted. To create a new cluster, for example to " +
+		"restore a backup, start once without --join-only"
+	if o.isolated() {
+		return fmt.Errorf("%w: %s has no data, and --join-only is set: %s",
+			ErrForming, o.DataDir, hint)
+	}
+	o.Logger.Warn("data directory is empty, waiting to join an existing cluster",
+		"dir", o.DataDir, "hint", hint)
+	return nil
 }
 
 // attachToDir creates the components that need the data directory and the key, but no database.

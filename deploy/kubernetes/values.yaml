@@ -81,6 +81,10 @@ spreadOverZones: none
 # RollingUpdate or OnDelete. With OnDelete, a pod is replaced only when you delete it.
 updateStrategy: RollingUpdate
 
+# Set this once the cluster exists, so that replicas that have all lost their volumes don't create an empty one. New pods
+# can still join. Unset it only to restore a backup into a new cluster.
+joinOnly: false
+
 # Keeps "helm rollback" safe after an upgrade, until you run "consentd cluster finalize-upgrade".
 holdUpgrade: false
 

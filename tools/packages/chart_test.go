@@ -175,6 +175,7 @@ func TestChartValues(t *testing.T) {
 		{"spreadOverZones: preferred", "whenUnsatisfiable: ScheduleAnyway"},
 		{"spreadOverZones: required", "whenUnsatisfiable: DoNotSchedule"},
 		{"updateStrategy: OnDelete", "type: OnDelete"},
+		{"joinOnly: true", `- name: CONSENTD_JOIN_ONLY value: "true"`},
 		{"holdUpgrade: true", `- name: CONSENTD_HOLD_UPGRADE value: "true"`},
 		{"extraArgs: ['--tenant=a: b']", `- "--tenant=a: b"`},
 		{"secrets: {pseudonymKey: own}", `name: key secret: secretName: "own"`},

@@ -64,8 +64,8 @@ var FlagGroups = map[string][]FlagGroup{
 	"serve": {
 		{"Cluster flags", []string{
 			"advertise", "allow-plaintext-peers", "bootstrap-expect", "election-timeout", "join",
-			"learner", "node-id", "peer-tls-ca", "peer-tls-cert", "peer-tls-key", "raft-listen",
-			"raft-log-retention",
+			"join-only", "learner", "node-id", "peer-tls-ca", "peer-tls-cert", "peer-tls-key",
+			"raft-listen", "raft-log-retention",
 		}},
 		{"Backup flags", []string{"backup-every", "backup-keep", "backup-to"}},
 		securityFlags, monitoringFlags, limitFlags,

@@ -118,6 +118,10 @@ spec:
               valueFrom:
                 fieldRef:
                   fieldPath: metadata.namespace
+            {{- if $.Values.joinOnly }}
+            - name: CONSENTD_JOIN_ONLY
+              value: "true"
+            {{- end }}
             {{- if $.Values.holdUpgrade }}
             # An older image ignores this variable, but would reject the flag.
             - name: CONSENTD_HOLD_UPGRADE

@@ -27,6 +27,7 @@ type peersConfig struct {
 	advertise       string
 	join            []string
 	bootstrapExpect int
+	joinOnly        bool
 	learner         bool
 	tls             cluster.TLSFiles
 	plaintext       bool
@@ -47,6 +48,9 @@ func (p *peersConfig) add(cmd *cobra.Command) {
 	flags.IntVar(&p.bootstrapExpect, "bootstrap-expect", 0,
 		"bootstrap a new cluster once `N` replicas have discovered each other; must be the same "+
 			"on all of them")
+	flags.BoolVar(&p.joinOnly, "join-only", false,
+		"never create a new cluster, even with --bootstrap-expect: with an empty --data-dir, wait "+
+			"to join one, or exit if there is no --raft-listen; set it after the first start")
 	flags.BoolVar(&p.learner, "learner", false,
 		"join as a learner, which serves local reads but doesn't count toward the quorum; "+
 			"doesn't demote an existing voter")

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"time"
@@ -31,7 +32,8 @@ func NewCommand(c *cli.Context) *cobra.Command {
 a time.
 
 On its first start, a single replica creates pseudonym.key in the data directory. Keep a copy
-elsewhere: without this key, no record can be looked up.
+elsewhere: without this key, no record can be looked up. From then on, set --join-only, so that a
+replica that has lost its volume doesn't start over without the opt-outs.
 
 For high availability, run a cluster: start each replica with --raft-listen, --join and
 --bootstrap-expect, and keep these flags on restarts. All replicas must share one pseudonym key,
@@ -91,6 +93,9 @@ type replica struct {
 	policy  []byte // document to apply at startup, or nil
 	clients clientNode
 	served  chan error // receives the results of the servers' Serve calls
+
+	// mayHaveLostData is set if the data directory is new, but the pseudonym key isn't.
+	mayHaveLostData bool
 }
 
 func serve(ctx context.Context, c *cli.Context, s *serveConfig) error {
@@ -111,11 +116,13 @@ func serve(ctx context.Context, c *cli.Context, s *serveConfig) error {
 	ops := r.ServeOps(r.ready)
 	defer ops.Close() //nolint:errcheck // the process exits
 
+	hadKey := s.hasKeyFile() // cluster.New may create the file
 	node, err := cluster.New(r.nodeOptions())
 	if err != nil {
 		return errors.Join(err, r.peering.close())
 	}
 	r.clients.Node = node
+	r.mayHaveLostData = hadKey && node.ClusterID() == ""
 	r.StartTracing(node.ID())
 	services, err := r.newServices()
 	if err != nil {
@@ -330,6 +337,12 @@ func (s *serveConfig) add(cmd *cobra.Command) {
 		"number of scheduled backups to keep in --backup-to; older ones are deleted")
 }
 
+// hasKeyFile reports whether the replica's pseudonym key file exists.
+func (s *serveConfig) hasKeyFile() bool {
+	_, err := os.Stat(cmp.Or(s.keyFile, filepath.Join(s.dataDir, "pseudonym.key")))
+	return err == nil && !s.dev
+}
+
 // validate checks the configuration before anything is opened.
 func (s *serveConfig) validate() error {
 	if s.dataDir == "" && !s.dev {
@@ -400,7 +413,7 @@ func (s *serveConfig) setDev(cmd *cobra.Command) error {
 	}
 	for _, name := range []string{
 		"data-dir", "pseudonym-key-file", "node-id", "raft-listen", "advertise", "join",
-		"bootstrap-expect", "learner",
+		"bootstrap-expect", "join-only", "learner",
 	} {
 		if cmd.Flags().Changed(name) {
 			return cli.UsageErrorf("--dev can't be combined with --%s", name)
