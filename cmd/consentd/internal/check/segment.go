@@ -72,6 +72,15 @@ func (f *segmentFlags) format() segmentFormat {
 	return decisionsCSV
 }
 
+// warnOfJSONName warns if the name of the output file suggests JSON, which no format is.
+func (f *segmentFlags) warnOfJSONName(c *cli.Context) {
+	switch filepath.Ext(strings.TrimSuffix(strings.ToLower(f.out), ".gz")) {
+	case ".json", ".jsonl", ".ndjson":
+		c.Messagef("warning: %s will contain one plain id per line, not JSON. Name it .txt, or "+
+			"use 'consentd audit' for JSON Lines", cli.OneLine(f.out))
+	}
+}
+
 // NewSegmentCommand returns the segment command.
 func NewSegmentCommand(c *cli.Context) *cobra.Command {
 	f := segmentFlags{options: lists.Options{
@@ -167,6 +176,7 @@ func checkSegment(ctx context.Context, c *cli.Context, f *segmentFlags, permissi
 	if file != nil {
 		defer file.Discard()
 	}
+	f.warnOfJSONName(c)
 
 	s := &segment{
 		list: list, lines: bufio.NewWriterSize(to, outputBufferBytes), format: f.format(),

@@ -321,3 +321,19 @@ func TestUnfinishedSegmentPrintsWholeLines(t *testing.T) {
 		}
 	}
 }
+
+func TestSegmentWarnsOfJSONName(t *testing.T) {
+	t.Parallel()
+	addr := clitest.ShareServer(t)
+	in := clitest.WriteFile(t, "ids.txt", "user-7\n")
+
+	for name, want := range map[string]bool{
+		"a.jsonl": true, "a.NDJSON": true, "a.json": true, "a.txt": false, "a.json.csv": false,
+	} {
+		got := clitest.Ask(t, addr, "segment", "newsletter/email", "--in", in,
+			"--out", filepath.Join(t.TempDir(), name))
+		if got.Code != cli.ExitDone || strings.Contains(got.Stderr, "not JSON") != want {
+			t.Errorf("segment --out %s = %+v, want success with warning = %t", name, got, want)
+		}
+	}
+}
