@@ -15,6 +15,8 @@ import (
 
 // service is a service in the output of "docker compose config".
 type service struct {
+	Build       any
+	DependsOn   map[string]any `json:"depends_on"`
 	Command     []string
 	Environment map[string]string
 	Healthcheck struct{ Test []string }
@@ -54,6 +56,13 @@ c.record_form("user-42", {"recommendations": False}, reference="forms/1", source
 c.erase("user-43")'`)
 	p.await(t, inNetwork("cli")+"curl -s --cacert /keys/app/ca.pem --json {} "+
 		"https://sidecar:7436/v1/check | grep UNAUTHENTICATED")
+
+	for _, name := range servers {
+		p.await(t, inNetwork("cli")+"curl -sf --cacert /keys/app/ca.pem https://"+name+":7434/readyz")
+	}
+	if cli := p.services["cli"]; cli.Build != nil || len(cli.DependsOn) > 0 {
+		t.Errorf("service cli = %+v, want no build or dependency, whose log corrupts a backup", cli)
+	}
 
 	// A second start keeps the keys and the opt-out.
 	for _, name := range servers {
