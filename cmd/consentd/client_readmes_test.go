@@ -159,6 +159,12 @@ func TestServerForTests(t *testing.T) {
 	command := pageBlocks(t, "clients/python/README.md", "start_server.py")[0]
 
 	out, err := runScript(t, t.TempDir(), "set -e\n"+command, "CONSENTD="+checkout(t))
+	if err == nil || !strings.Contains(out, "policy.yaml") {
+		t.Errorf("%s = %q, %v, want an error about the missing policy", command, out, err)
+	}
+
+	const setup = "set -e; echo 'purposes: {ads: {bases: [consent]}}' >policy.yaml\n"
+	out, err = runScript(t, t.TempDir(), setup+command, "CONSENTD="+checkout(t))
 	if err != nil || !strings.Contains(out, "http://127.0.0.1:") {
 		t.Errorf("%s: %v\n%s", command, err, out)
 	}

@@ -26,6 +26,21 @@ func TestReadme(t *testing.T) {
 		"user-42\n", "2 ids: 1 allowed, 1 denied")
 }
 
+// TestReadmeProgram runs the README's program against the README's server.
+func TestReadmeProgram(t *testing.T) {
+	t.Parallel()
+	program := writeProgram(t, t.TempDir(), "main.go", `package main
+		import ("context"; "fmt"; "log"; "os"; "time"; "github.com/consentd/consentd/client")
+		func main() {
+			ctx := context.Background()
+			c, err := client.Dial(ctx, os.Getenv("CONSENTD_ADDR"), client.WithTimeout(time.Minute))
+			if err != nil { log.Fatal(err) }
+		`+fragments(t, "README.md", "go")[0]+"}")
+
+	runPage(t, "../README.md", "\n## Usage", "\n### Check", `go run -C "$CONSENTD" `+program,
+		"Chosen for you")
+}
+
 // TestReadmeMeasures runs the README's benchmark for a moment. Any verdict will do, because other
 // tests keep the machine busy.
 func TestReadmeMeasures(t *testing.T) {
@@ -86,7 +101,6 @@ func TestPagesQuoteTheirPrograms(t *testing.T) {
 	block := regexp.MustCompile("(?s)```[a-z]+\n(.*?)```")
 	indentation := regexp.MustCompile(`(?m)^[ \t]+`)
 	for _, tt := range []struct{ page, heading, program string }{
-		{"README.md", "# consentd", "docs/quickstart.md"},
 		{"docs/comparing.md", "## 2. Report", "examples/comparing/compare.py"},
 		{"docs/comparing.md", "## 5. Enforce", "examples/comparing/decide.py"},
 	} {

@@ -104,9 +104,9 @@ spec:
             capabilities:
               drop: [ALL]
           env:
-            # The port works in every language. In Go, unix:///run/consentd/consentd.sock is faster.
+            # The fastest address for Go. Other gRPC clients use 127.0.0.1:7433, and HTTP clients http://127.0.0.1:7436.
             - name: CONSENTD_ADDR
-              value: 127.0.0.1:7433
+              value: unix:///run/consentd/consentd.sock
             # The application records opt-outs with its own token, which the sidecar forwards.
             - name: CONSENTD_TOKEN_FILE
               value: /etc/consentd/shop.token
