@@ -3,9 +3,12 @@ package server
 import (
 	"context"
 	"fmt"
+	"maps"
+	"slices"
 	"strings"
 	"time"
 
+	"github.com/consentd/consentd/consent"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/server/internal/convert"
 	"github.com/consentd/consentd/server/internal/rpcerror"
@@ -217,4 +220,21 @@ func checkRemovedTenant(name string) error {
 	}
 	_, err := convert.TenantName(name)
 	return err
+}
+
+// ListTenants returns all tenants, because the role operate can't be restricted to some of them.
+func (s *clusterService) ListTenants(
+	ctx context.Context, _ *consentv1.ListTenantsRequest,
+) (*consentv1.ListTenantsResponse, error) {
+	view, err := s.State.View(ctx, consent.Consistency{Full: true})
+	if err != nil {
+		return nil, rpcerror.Public(err)
+	}
+
+	response := &consentv1.ListTenantsResponse{}
+	for _, name := range slices.Sorted(maps.Keys(view.Tenants)) {
+		response.Tenants = append(response.Tenants,
+			&consentv1.TenantSummary{Name: name, HasPolicy: view.Tenants[name].Policy != nil})
+	}
+	return response, nil
 }

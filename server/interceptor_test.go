@@ -237,6 +237,10 @@ func everyClusterCall(r *rig, name, address, file string) map[string]func(contex
 			_, err := r.cluster.RemoveTenant(ctx, &consentv1.RemoveTenantRequest{Tenant: name})
 			return err
 		},
+		"ListTenants": func(ctx context.Context) error {
+			_, err := r.cluster.ListTenants(ctx, &consentv1.ListTenantsRequest{})
+			return err
+		},
 		"PurgeTenant": func(ctx context.Context) error {
 			_, err := r.cluster.PurgeTenant(ctx, &consentv1.PurgeTenantRequest{Tenant: name})
 			return err

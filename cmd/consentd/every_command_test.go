@@ -124,6 +124,7 @@ func (s *smokeTest) localCommands() {
 func (s *smokeTest) recordCommands() {
 	s.run("policy apply "+clitest.ShopPolicy, "version 2")
 	s.run("policy apply --tenant trial "+clitest.ShopPolicy, "version 1")
+	s.run("tenant list", "trial")
 	s.run("tenant remove trial --yes", "trial")
 	s.run("policy list", "(?m)^2 ")
 	s.run("policy show", "newsletter:")

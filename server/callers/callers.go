@@ -35,10 +35,11 @@ const (
 // clusterRoles are the cluster-wide roles, which can't be limited to tenants.
 const clusterRoles = Operate | Observe | BackUp
 
-// roleNames is indexed by the bit position in Roles.
+// roleNames is indexed by the bit position in Roles. Roles that were added after the package was
+// frozen have no constant.
 var roleNames = []string{
 	"check", "record", "refuse", "read", "erase", "policy", "operate", "follow", "observe",
-	"back-up",
+	"back-up", "check-only",
 }
 
 // RoleNames returns the names of all roles, as written in a callers file.

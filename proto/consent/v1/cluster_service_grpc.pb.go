@@ -34,6 +34,7 @@ const (
 	ClusterService_Restore_FullMethodName            = "/consent.v1.ClusterService/Restore"
 	ClusterService_RemoveTenant_FullMethodName       = "/consent.v1.ClusterService/RemoveTenant"
 	ClusterService_PurgeTenant_FullMethodName        = "/consent.v1.ClusterService/PurgeTenant"
+	ClusterService_ListTenants_FullMethodName        = "/consent.v1.ClusterService/ListTenants"
 )
 
 // ClusterServiceClient is the client API for ClusterService service.
@@ -79,6 +80,8 @@ type ClusterServiceClient interface {
 	// imports and policies. From the first call on, checks fail with UNKNOWN_TENANT, and the leader
 	// deletes the records in the background. Poll with the returned token until done is true.
 	PurgeTenant(ctx context.Context, in *PurgeTenantRequest, opts ...grpc.CallOption) (*PurgeTenantResponse, error)
+	// ListTenants returns all tenants, including those without a policy. It reads no records.
+	ListTenants(ctx context.Context, in *ListTenantsRequest, opts ...grpc.CallOption) (*ListTenantsResponse, error)
 }
 
 type clusterServiceClient struct {
@@ -231,6 +234,16 @@ func (c *clusterServiceClient) PurgeTenant(ctx context.Context, in *PurgeTenantR
 	return out, nil
 }
 
+func (c *clusterServiceClient) ListTenants(ctx context.Context, in *ListTenantsRequest, opts ...grpc.CallOption) (*ListTenantsResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ListTenantsResponse)
+	err := c.cc.Invoke(ctx, ClusterService_ListTenants_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // ClusterServiceServer is the server API for ClusterService service.
 // All implementations must embed UnimplementedClusterServiceServer
 // for forward compatibility.
@@ -274,6 +287,8 @@ type ClusterServiceServer interface {
 	// imports and policies. From the first call on, checks fail with UNKNOWN_TENANT, and the leader
 	// deletes the records in the background. Poll with the returned token until done is true.
 	PurgeTenant(context.Context, *PurgeTenantRequest) (*PurgeTenantResponse, error)
+	// ListTenants returns all tenants, including those without a policy. It reads no records.
+	ListTenants(context.Context, *ListTenantsRequest) (*ListTenantsResponse, error)
 	mustEmbedUnimplementedClusterServiceServer()
 }
 
@@ -322,6 +337,9 @@ func (UnimplementedClusterServiceServer) RemoveTenant(context.Context, *RemoveTe
 }
 func (UnimplementedClusterServiceServer) PurgeTenant(context.Context, *PurgeTenantRequest) (*PurgeTenantResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method PurgeTenant not implemented")
+}
+func (UnimplementedClusterServiceServer) ListTenants(context.Context, *ListTenantsRequest) (*ListTenantsResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method ListTenants not implemented")
 }
 func (UnimplementedClusterServiceServer) mustEmbedUnimplementedClusterServiceServer() {}
 func (UnimplementedClusterServiceServer) testEmbeddedByValue()                        {}
@@ -560,6 +578,24 @@ func _ClusterService_PurgeTenant_Handler(srv interface{}, ctx context.Context, d
 	return interceptor(ctx, in, info, handler)
 }
 
+func _ClusterService_ListTenants_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ListTenantsRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(ClusterServiceServer).ListTenants(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: ClusterService_ListTenants_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(ClusterServiceServer).ListTenants(ctx, req.(*ListTenantsRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // ClusterService_ServiceDesc is the grpc.ServiceDesc for ClusterService service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -610,6 +646,10 @@ var ClusterService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "PurgeTenant",
 			Handler:    _ClusterService_PurgeTenant_Handler,
+		},
+		{
+			MethodName: "ListTenants",
+			Handler:    _ClusterService_ListTenants_Handler,
 		},
 	},
 	Streams: []grpc.StreamDesc{

@@ -127,8 +127,7 @@ func TestMissingRoleError(t *testing.T) {
 	_, err := gate.Authorize(tokenStream{token: "check"}.Context(),
 		consentv1.PermissionService_Explain_FullMethodName)
 
-	const want = `caller "check" lacks a role: this call requires read. ` +
-		"Try without --explain, --steps or --at"
+	const want = `caller "check" lacks a role: this call requires read`
 	if !errors.Is(err, apierrors.ErrPermissionDenied) || err.Error() != want {
 		t.Errorf("Authorize(Explain) = %v, want %q", err, want)
 	}

@@ -52,9 +52,6 @@ func (g *Gate) authorize(ctx context.Context, method string) (*callers.Caller, e
 
 	if needs.roles != 0 && caller.Roles&needs.roles == 0 {
 		err = missingRoleError(caller, "this call", needs.roles)
-		if instead := allowedInstead(caller, method); instead != "" {
-			err = fmt.Errorf("%w. %s", err, instead)
-		}
 		g.refuse(ctx, caller, needs.roles, method, err)
 		return nil, rpcerror.Public(err)
 	}
@@ -65,24 +62,6 @@ func (g *Gate) authorize(ctx context.Context, method string) (*callers.Caller, e
 func missingRoleError(caller *callers.Caller, action string, needs callers.Roles) error {
 	return apierrors.WithText(errPermission,
 		fmt.Sprintf("caller %q lacks a role: %s requires %s", caller.Name, action, orRoles(needs)))
-}
-
-// allowedInstead suggests an alternative call that the caller is authorized for, or returns "".
-// Check and Explain require different roles, and an operator often has only one of them.
-func allowedInstead(caller *callers.Caller, refusedMethod string) string {
-	switch refusedMethod {
-	case consentv1.PermissionService_Check_FullMethodName,
-		consentv1.PermissionService_BatchCheck_FullMethodName,
-		consentv1.PermissionService_StreamCheck_FullMethodName:
-		if caller.Roles&callers.Read != 0 {
-			return "Try 'consentd check --explain' or the Explain RPC"
-		}
-	case consentv1.PermissionService_Explain_FullMethodName:
-		if caller.Roles&callers.Check != 0 {
-			return "Try without --explain, --steps or --at"
-		}
-	}
-	return ""
 }
 
 // orRoles formats a set of alternative roles.
@@ -97,6 +76,7 @@ func orRoles(r callers.Roles) string {
 }
 
 func (g *Gate) countRefusal(caller string, needs callers.Roles) {
+	needs &^= checkOnly // keep the released label values, which alerts match on
 	g.refused.WithLabelValues(caller, strings.Join(needs.Names(), "|")).Inc()
 }
 

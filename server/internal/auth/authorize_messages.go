@@ -61,7 +61,7 @@ func checkMessage(caller *callers.Caller, message any) (needs callers.Roles, err
 		// The Compare flag adds decisions to the response, so it requires the check or read role.
 		// Without one, clear the flag instead of rejecting the request, because an optional feature
 		// must never prevent a write.
-		message.Compare = message.GetCompare() && caller.Roles&(callers.Check|callers.Read) != 0
+		message.Compare = message.GetCompare() && caller.Roles&(anyCheck|callers.Read) != 0
 		return checkEvents(caller, message.GetEvents())
 	case *consentv1.ImportEventsRequest:
 		for _, row := range message.GetRows().GetRows() {

@@ -24,17 +24,24 @@ type access struct {
 	person bool // the RPC reads a person's record, and the reader is logged: see AuditLog
 }
 
+var (
+	// checkOnly is the role check without RecordUses.
+	checkOnly = callers.RoleOf("check-only")
+	// anyCheck is the set of roles that allow checks.
+	anyCheck = callers.Check | checkOnly
+)
+
 // methodAccess lists every RPC. A test keeps it in sync with docs/security.md.
 //
 //   - For WriteEvents and ImportEvents, the required role depends on the event kind: see
 //     checkEvents.
 //   - The read role allows PutPolicy only as a dry run: see checkMessage.
 var methodAccess = map[string]access{
-	consentv1.PermissionService_Check_FullMethodName:        {roles: callers.Check, reads: true},
-	consentv1.PermissionService_BatchCheck_FullMethodName:   {roles: callers.Check, reads: true},
-	consentv1.PermissionService_CheckSegment_FullMethodName: {roles: callers.Check, reads: true},
-	consentv1.PermissionService_StreamCheck_FullMethodName:  {roles: callers.Check},
-	consentv1.PermissionService_Compare_FullMethodName:      {roles: callers.Check},
+	consentv1.PermissionService_Check_FullMethodName:        {roles: anyCheck, reads: true},
+	consentv1.PermissionService_BatchCheck_FullMethodName:   {roles: anyCheck, reads: true},
+	consentv1.PermissionService_CheckSegment_FullMethodName: {roles: anyCheck, reads: true},
+	consentv1.PermissionService_StreamCheck_FullMethodName:  {roles: anyCheck},
+	consentv1.PermissionService_Compare_FullMethodName:      {roles: anyCheck},
 	consentv1.PermissionService_Explain_FullMethodName: {
 		roles: callers.Read, reads: true, person: true,
 	},
@@ -55,7 +62,7 @@ var methodAccess = map[string]access{
 		roles: callers.Read | callers.Record, reads: true,
 	},
 	consentv1.RecordService_CountRecords_FullMethodName: {
-		roles: callers.Check | callers.Read | callers.Record, reads: true,
+		roles: anyCheck | callers.Read | callers.Record, reads: true,
 	},
 	consentv1.RecordService_GetRecord_FullMethodName: {
 		roles: callers.Read, reads: true, person: true,
@@ -93,6 +100,7 @@ var methodAccess = map[string]access{
 	consentv1.ClusterService_Restore_FullMethodName:      operation,
 	consentv1.ClusterService_RemoveTenant_FullMethodName: {roles: callers.Erase, logged: true},
 	consentv1.ClusterService_PurgeTenant_FullMethodName:  operation,
+	consentv1.ClusterService_ListTenants_FullMethodName:  {roles: callers.Operate, reads: true},
 
 	consentv1.WatchService_Watch_FullMethodName: {roles: callers.Follow, reads: true},
 	consentv1.WatchService_Fill_FullMethodName:  {roles: callers.Follow, reads: true},

@@ -76,16 +76,17 @@ With --certificate, no token is created. The caller instead authenticates with a
 certificate that contains the given name (mTLS).
 
 Roles:
-  check    run checks, and call RecordUses
-  record   record and import events, except erasures
-  refuse   record only blocking events, such as withdrawals and objections
-  read     read records, histories, explanations and policies
-  erase    erase people
-  policy   read and apply policies
-  operate  manage the cluster and its backups (for operators)
-  observe  read the cluster status and metrics
-  back-up  take backups
-  follow   follow the change stream (for sidecars and in-process caches)
+  check       run checks, and call RecordUses
+  check-only  only run checks; all replicas and sidecars must run 0.8.0 or later
+  record      record and import events, except erasures
+  refuse      record only blocking events, such as withdrawals and objections
+  read        read records, histories, explanations and policies
+  erase       erase people
+  policy      read and apply policies
+  operate     manage the cluster and its backups (for operators)
+  observe     read the cluster status and metrics
+  back-up     take backups
+  follow      follow the change stream (for sidecars and in-process caches)
 
 Two shorthands expand to the roles that console users need:
   officer    ` + strings.Join(roleShorthands["officer"], ", ") + `

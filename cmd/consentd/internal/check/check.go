@@ -145,7 +145,8 @@ arguments. To fail closed, treat every nonzero code as a denial.`,
 			if !cmd.Flags().Changed("wide") {
 				out.wide = isWideByDefault(c, &q)
 			}
-			return check(cmd.Context(), c, &q, args[1:], out)
+			err = check(cmd.Context(), c, &q, args[1:], out)
+			return suggestAuthorizedCheck(cmd, c, err)
 		}),
 	}
 

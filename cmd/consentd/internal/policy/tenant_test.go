@@ -76,3 +76,20 @@ func TestTenantRemove(t *testing.T) {
 		t.Errorf("a tenant that isn't there: %+v", got)
 	}
 }
+
+func TestTenantListShowsMistypedTenant(t *testing.T) {
+	t.Parallel()
+	addr := clitest.StartServer(t)
+	clitest.Ask(t, addr, "record", "withdraw", "anna", "newsletter/email", "--tenant", "brnad")
+
+	for format, want := range map[string]string{
+		"table": "TENANT POLICY brnad no default yes",
+		"json": `{ "tenants": [ { "name": "brnad", "has_policy": false }, ` +
+			`{ "name": "default", "has_policy": true } ] }`,
+	} {
+		out := clitest.Must(t, addr, "tenant", "list", "-o", format)
+		if got := strings.Join(strings.Fields(out), " "); got != want {
+			t.Errorf("tenant list -o %s = %s, want %s", format, got, want)
+		}
+	}
+}
