@@ -110,7 +110,7 @@ func TestCommandsWithOneRole(t *testing.T) {
 		{"check-only", "check anna newsletter/email -o json", cli.ExitDenied, ""},
 		{"check", "audit " + list + " --permission newsletter/email", cli.ExitFailed,
 			"this call requires read ("},
-		{"read", "check anna newsletter/email", cli.ExitFailed, "Or try 'consentd check --explain'"},
+		{"read", "check anna newsletter/email", cli.ExitFailed, "try 'consentd check --explain'"},
 		{"read", "check anna", cli.ExitFailed, "'consentd check --explain'"},
 		{"operate", "check anna newsletter/email", cli.ExitFailed, "callers file\n"},
 		{"operate", "tenant list", cli.ExitDone, ""},

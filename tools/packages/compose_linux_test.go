@@ -58,7 +58,8 @@ c.erase("user-43")'`)
 		"https://sidecar:7436/v1/check | grep UNAUTHENTICATED")
 
 	for _, name := range servers {
-		p.await(t, inNetwork("cli")+"curl -sf --cacert /keys/app/ca.pem https://"+name+":7434/readyz")
+		p.await(t, inNetwork("cli")+
+			"curl -sf --cacert /keys/app/ca.pem https://"+name+":7434/readyz")
 	}
 	if cli := p.services["cli"]; cli.Build != nil || len(cli.DependsOn) > 0 {
 		t.Errorf("service cli = %+v, want no build or dependency, whose log corrupts a backup", cli)
