@@ -82,7 +82,7 @@ func (e *FormError) Unwrap() error { return e.Err }
 // its opt-outs in separate writes.
 //
 // An outage can outlast the retries, so store each form in your own database first, and deliver a
-// person's forms in order: see the outbox in docs/events.md.
+// person's forms in order: see EncodeForm, DeliverForms and docs/events.md.
 func (c *Client) RecordForm(ctx context.Context, f Form) error {
 	if len(f.Choices) == 0 {
 		return nil

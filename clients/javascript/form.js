@@ -1,4 +1,5 @@
-// Records a submitted form. Its opt-outs are recorded even if the rest of it is rejected.
+// Records submitted forms, directly or from an outbox. A form's opt-outs are recorded even if the
+// rest of it is rejected.
 'use strict';
 
 const { inspect, types } = process.getBuiltinModule('node:util');
@@ -14,9 +15,13 @@ const notRetried = ['STORAGE_FULL', 'RESTORING'];
 const methods = ['web_form', 'app', 'email', 'sms', 'phone', 'paper', 'in_person', 'banner'];
 const optionNames = ['reference', 'source', 'method', 'submittedAt', 'noticeVersion'];
 const maxClockSkew = 5 * 60_000; // milliseconds
+const maxBytes = 256; // the server's limit for ids and sources
+const permissionPattern = /^[a-z0-9_.-]{1,64}(\/[a-z0-9_.-]{1,64})?$/;
+const defaults = { source: 'settings', method: 'web_form' };
 
 /**
  * @typedef {import('./consentd').Form} Form
+ * @typedef {import('./consentd').StoredForm} StoredForm
  * @typedef {{subject: string, kind: string, scope: {permissions: string[]}, occurred_at: Date}}
  *   Event
  * @typedef {<T>(events: Event[], read: (response: any) => T,
@@ -222,4 +227,115 @@ function formError(cause, hasNo, optOutsRecorded) {
   return new FormError(message, reason, { optOutsRecorded, cause });
 }
 
-module.exports = { FormError, recordForm };
+/** @type {typeof import('./consentd').encodeForm} */
+function encodeForm(subject, choices, options, earlier) {
+  checkOptions('the options', options, ['source', 'method', 'noticeVersion', 'token']);
+  const { source = defaults.source, method = defaults.method } = options;
+  const { noticeVersion = 0, token = '' } = options;
+
+  checkText('subject', subject && idOf(Object(subject).toJSON?.() ?? subject), 1);
+  checkText('source', source, 1);
+  checkText('token', token, 0);
+  checkChoices(choices);
+  if (!methods.includes(method)) throw invalid('method', method, `one of ${methods.join(', ')}`);
+  if (!Number.isInteger(noticeVersion) || noticeVersion < 0 || noticeVersion >= 2 ** 32) {
+    throw invalid('noticeVersion', noticeVersion, 'an unsigned 32-bit integer');
+  }
+
+  let kept = Object.entries(choices);
+  for (const row of token ? earlier : []) {
+    let old;
+    try {
+      old = decode(row);
+    } catch { // an unreadable row must not prevent an opt-out
+      continue;
+    }
+    if (old.token === token) kept = kept.filter(([name, yes]) => !yes || !old.choices[name]);
+  }
+
+  return JSON.stringify({
+    choices: Object.fromEntries(kept), source, method, notice_version: noticeVersion, token,
+  });
+}
+
+/** @type {(name: string, text: any, minBytes: number) => void} */
+function checkText(name, text, minBytes) {
+  if (!text?.isWellFormed?.() || text.length < minBytes || Buffer.byteLength(text) > maxBytes) {
+    throw new TypeError(`invalid ${name}: must be ${minBytes} to ${maxBytes} bytes of UTF-8`);
+  }
+}
+
+/** @param {Record<string, unknown>} choices */
+function checkChoices(choices) {
+  checkPlain('choices', choices);
+  for (const [name, choice] of Object.entries(choices)) {
+    if (!permissionPattern.test(name)) {
+      throw invalid('permission', name, 'a lowercase name, such as newsletter/email');
+    }
+    if (typeof choice !== 'boolean') throw invalid(`choice for ${name}`, choice, 'true or false');
+  }
+}
+
+/** @param {StoredForm} row */
+function decode({ id, text, millis }) {
+  if (typeof text !== 'string' || !text.startsWith('{') || !(Number(millis) > 0)) {
+    throw invalid('stored form', id, 'a text from encodeForm, with Unix milliseconds');
+  }
+
+  const form = JSON.parse(text);
+  const isBare = !form.choices || typeof form.choices !== 'object'; // from the example of 0.7.0
+  return { ...defaults, ...(isBare ? { choices: form } : form) };
+}
+
+/** @type {typeof import('./consentd').pendingChoices} */
+function pendingChoices(forms) {
+  return Object.fromEntries(forms.flatMap((row) => Object.entries(decode(row).choices)));
+}
+
+/**
+ * Sends an outbox's forms, and returns the ids of those that are done.
+ * @param {Write} write
+ * @param {readonly StoredForm[]} forms
+ */
+async function deliverForms(write, forms) {
+  const done = [];
+  const queued = new Set(); // people with an earlier form that isn't done
+  const optedOut = new Set(); // people with an earlier opt-out in this call
+
+  for (const row of forms) {
+    const { id, subject, millis } = row;
+    try {
+      const form = decode(row);
+      let choices = Object.entries(form.choices);
+      const noes = choices.filter(([, yes]) => yes === false);
+
+      // Until an opt-out is marked as delivered, a crash repeats it, which can cancel a yes.
+      if (noes.length < choices.length && (queued.has(subject) || optedOut.has(subject))) {
+        queued.add(subject);
+        choices = noes;
+      }
+      if (noes.length > 0) optedOut.add(subject);
+
+      await recordForm(write, subject, Object.fromEntries(choices), {
+        reference: `forms/${id}`, source: form.source, method: form.method,
+        submittedAt: new Date(Number(millis)), noticeVersion: form.notice_version,
+      });
+    } catch (error) {
+      console.warn(`consentd: form ${id}: ${error.message}`);
+      if (staysQueued(error)) queued.add(subject);
+    }
+
+    if (!queued.has(subject)) done.push(id);
+  }
+  return done;
+}
+
+/**
+ * Returns whether a form may succeed later, or once its row or the policy has changed.
+ * @param {unknown} error
+ */
+function staysQueued(error) {
+  return !(error instanceof FormError) || error.mustRetry || error.reason === 'UNKNOWN_PERMISSION';
+}
+
+module.exports = { FormError, deliverForms, encodeForm, pendingChoices, recordForm };

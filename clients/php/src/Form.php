@@ -13,7 +13,7 @@ final class Form
 {
     /** In these states the server still accepts opt-outs, so a retry would only delay them. */
     private const NOT_RETRIED = ['STORAGE_FULL', 'RESTORING'];
-    private const METHODS = [
+    public const METHODS = [
         'web_form', 'app', 'email', 'sms', 'phone', 'paper', 'in_person', 'banner',
     ];
     private const MAX_CLOCK_SKEW = 300; // seconds
@@ -198,7 +198,7 @@ final class Form
         return $event['kind'] === 'EVENT_KIND_GRANTED';
     }
 
-    private static function invalid(string $name, mixed $value, string $expected): ConsentdError
+    public static function invalid(string $name, mixed $value, string $expected): ConsentdError
     {
         $shown = is_scalar($value) ? var_export($value, true) : get_debug_type($value);
         return new ConsentdError("invalid $name $shown: must be $expected", 'INVALID_ARGUMENT');

@@ -233,6 +233,17 @@ public final class Consentd implements AutoCloseable, Serializable {
   }
 
   /**
+   * Sends an outbox's forms, and logs failures. Run only one call at a time.
+   *
+   * @param forms the undelivered forms, oldest first
+   * @return the ids of the forms that are done. Mark them as delivered in this order, and call
+   *     again with the rest.
+   */
+  public List<Long> deliverForms(List<StoredForm> forms) {
+    return FormDelivery.deliver(client, forms);
+  }
+
+  /**
    * Records a withdrawal of consent.
    *
    * @param subject the person's id
