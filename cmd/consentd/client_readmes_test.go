@@ -198,6 +198,38 @@ func TestPreferencePageInJavaScript(t *testing.T) {
 			return postPage(t, home+"allowed", nil) == save.want
 		})
 	}
+
+	// A reload resends a yes, and the Back button reuses its token for a no.
+	first, second := hiddenFields(t, home), hiddenFields(t, home)
+	for i, save := range []struct {
+		page url.Values
+		on   string
+		want bool
+	}{
+		{first, "recommendations", true}, {second, "", false}, {first, "recommendations", false},
+		{second, "recommendations", true}, {second, "", false},
+	} {
+		save.page.Set("on", save.on)
+		postPage(t, home, save.page)
+		got := strings.Contains(postPage(t, home, nil), "was_on value=recommendations")
+		if got != save.want {
+			t.Errorf("checked after save %d (%v) = %t, want %t", i, save.page, got, save.want)
+		}
+	}
+}
+
+// hiddenFields loads a page, and returns its token and notice version.
+func hiddenFields(t *testing.T, page string) url.Values {
+	t.Helper()
+	input := regexp.MustCompile(`name="?(token|notice)"? value="?([\w-]+)`)
+	fields := url.Values{}
+	for _, found := range input.FindAllStringSubmatch(postPage(t, page, nil), -1) {
+		fields.Set(found[1], found[2])
+	}
+	if len(fields) != 2 {
+		t.Fatalf("hiddenFields(%s) = %v, want a token and a notice", page, fields)
+	}
+	return fields
 }
 
 func TestSignUpFormInPHP(t *testing.T) {
@@ -209,7 +241,9 @@ func TestSignUpFormInPHP(t *testing.T) {
 	if got := postPage(t, home, nil); !strings.Contains(got, "bestsellers") {
 		t.Errorf("without a consent, the page is:\n%s", got)
 	}
-	postPage(t, home, url.Values{"recommendations": {"on"}})
+	yes := hiddenFields(t, home)
+	yes.Set("recommendations", "on")
+	postPage(t, home, yes)
 	testwait.For(t, "a personalized page", func() bool {
 		return strings.Contains(postPage(t, home, nil), "Chosen for you")
 	})

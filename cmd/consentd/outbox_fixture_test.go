@@ -26,30 +26,40 @@ import (
 )
 
 // outboxExample is the outbox of one language with an application around it, from testdata/outbox.
-// The application reads lines such as "anna ads=true stats=false", and stores the choices, if
-// there are any. It answers each line with the customer's pending choices.
+// The application reads lines such as "anna NOTICE TOKEN ads=true stats=false", and stores the
+// choices, if there are any. It answers each line with the customer's pending choices, and adds
+// "rejected" for an invalid form.
 type outboxExample struct {
+	language   string
 	folder     string
+	env        []string
+	node       *cluster.Node
 	grpc, http string // the addresses of its server
 
-	input  io.Writer
-	output *bufio.Reader
+	appCommand []string
+	input      io.Writer
+	output     *bufio.Reader
 
 	workerCommand []string
 	mu            sync.Mutex
 	worker        *exec.Cmd
 }
 
-// startOutboxExample starts the application, but neither the worker nor the server.
-func startOutboxExample(t *testing.T, language string) *outboxExample {
+// newOutboxExample installs the programs of a language.
+func newOutboxExample(t *testing.T, language string) *outboxExample {
 	t.Helper()
 	o := &outboxExample{
-		folder: t.TempDir(), grpc: testnet.FreeAddress(t), http: testnet.FreeAddress(t),
+		language: language,
+		folder:   t.TempDir(), grpc: testnet.FreeAddress(t), http: testnet.FreeAddress(t),
 	}
-	var command []string
-	command, o.workerCommand = o.install(t, language)
+	o.appCommand, o.workerCommand = o.install(t, language)
+	return o
+}
 
-	app := o.command(t, command)
+// start starts the application, but neither the worker nor the server.
+func (o *outboxExample) start(t *testing.T) {
+	t.Helper()
+	app := o.command(t, o.appCommand)
 	input, err := app.StdinPipe()
 	if err != nil {
 		t.Fatal(err)
@@ -70,7 +80,6 @@ func startOutboxExample(t *testing.T, language string) *outboxExample {
 			t.Log(o.log(t))
 		}
 	})
-	return o
 }
 
 // install puts the programs into the folder, and returns their commands.
@@ -149,6 +158,7 @@ func (o *outboxExample) command(t *testing.T, words []string) *exec.Cmd {
 
 	cmd := exec.Command(words[0], words[1:]...)
 	cmd.Dir, cmd.Stderr = o.folder, log
+	cmd.Env = append(os.Environ(), o.env...)
 	return cmd
 }
 
@@ -164,30 +174,54 @@ func (o *outboxExample) log(t *testing.T) string {
 // submit stores a form, unless it has no choices, and returns the customer's pending choices.
 func (o *outboxExample) submit(t *testing.T, customer string, choices ...string) []string {
 	t.Helper()
-	fmt.Fprintln(o.input, strings.Join(append([]string{customer}, choices...), " "))
+	return o.post(t, postedForm{customer: customer, choices: choices})
+}
+
+// postedForm is a submission with the hidden fields of its page.
+type postedForm struct {
+	customer string
+	notice   int
+	token    string
+	choices  []string
+}
+
+// post is submit for a whole form.
+func (o *outboxExample) post(t *testing.T, f postedForm) []string {
+	t.Helper()
+	words := append([]string{f.customer, fmt.Sprint(f.notice), f.token}, f.choices...)
+	fmt.Fprintln(o.input, strings.Join(words, " "))
 	line, err := o.output.ReadString('\n')
 	if err != nil {
-		t.Fatalf("storing %v for %q: %v", choices, customer, err)
+		t.Fatalf("storing %+v: %v", f, err)
 	}
 	return slices.Sorted(strings.FieldsSeq(line))
 }
 
-// waitUntilPending waits until the customer's pending choices are the given ones. It restarts the
-// worker if the test has killed it.
+// waitUntilPending waits until the customer's pending choices are the given ones.
 func (o *outboxExample) waitUntilPending(t *testing.T, customer string, want ...string) {
 	t.Helper()
+	o.waitFor(t, fmt.Sprintf("the pending choices of %s to be %v", customer, want), func() bool {
+		return slices.Equal(o.submit(t, customer), want)
+	})
+}
+
+// waitFor waits for a condition, and restarts the worker if the test has killed it. It waits longer
+// than testwait.For, because each crash makes the worker resend its whole batch.
+func (o *outboxExample) waitFor(t *testing.T, what string, holds func() bool) {
+	t.Helper()
+	timeout := time.After(5 * time.Minute)
+
 	// Each read locks the database, so frequent reads would starve the worker.
 	poll := time.NewTicker(50 * time.Millisecond)
 	defer poll.Stop()
 
-	testwait.For(t, fmt.Sprintf("the pending choices of %s to be %v", customer, want), func() bool {
-		o.runWorker(t)
-		if slices.Equal(o.submit(t, customer), want) {
-			return true
+	for o.runWorker(t); !holds(); o.runWorker(t) {
+		select {
+		case <-poll.C:
+		case <-timeout:
+			t.Fatalf("timed out waiting for %s", what)
 		}
-		<-poll.C
-		return false
-	})
+	}
 }
 
 // runWorker starts the worker, unless it is running.
@@ -243,6 +277,32 @@ func (r faultyRecords) Write(ctx context.Context, w consent.Write) (consent.Writ
 	return result, r.fault.after()
 }
 
+// changedOutboxPolicy has a new notice for ads, and the new purpose offers.
+const changedOutboxPolicy = `purposes:
+  ads: {bases: [consent], notice: {current: 2, min_material: 2}}
+  stats: {bases: [consent]}
+  offers: {bases: [consent]}`
+
+func (o *outboxExample) putPolicy(t *testing.T, document string) {
+	t.Helper()
+	_, _, err := o.node.PutPolicy(t.Context(), consent.PolicyPut{
+		Tenant: "default", RequestID: consent.RequestID(uuid.Must(uuid.NewV7())),
+		Document: []byte(document),
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+// insertRow writes to the SQLite table without the client's validation.
+func (o *outboxExample) insertRow(t *testing.T, customer, text string) {
+	t.Helper()
+	mustRun(t, o.folder, lookRuntime(t, "/usr/bin/python3"), "-c", `import sqlite3, sys, time
+with sqlite3.connect("shop.db", timeout=60) as db:
+    db.execute("INSERT INTO forms (customer, choices, submitted_at) VALUES (?, ?, ?)",
+               [*sys.argv[1:], int(time.time() * 1000)])`, customer, text)
+}
+
 // serve starts the example's server, and returns a client for it.
 func (o *outboxExample) serve(t *testing.T, fault writeFault) *client.Client {
 	t.Helper()
@@ -257,11 +317,8 @@ func (o *outboxExample) serve(t *testing.T, fault writeFault) *client.Client {
 	check(err)
 	t.Cleanup(func() { check(node.Close()) })
 	testwait.For(t, "the replica", func() bool { return node.Ready() == nil })
-	_, _, err = node.PutPolicy(t.Context(), consent.PolicyPut{
-		Tenant: "default", RequestID: consent.RequestID(uuid.Must(uuid.NewV7())),
-		Document: []byte("purposes: {ads: {bases: [consent]}, stats: {bases: [consent]}}"),
-	})
-	check(err)
+	o.node = node
+	o.putPolicy(t, "purposes: {ads: {bases: [consent]}, stats: {bases: [consent]}}")
 
 	api, err := server.Listen(t.Context(), o.grpc, server.ListenOptions{})
 	check(err)

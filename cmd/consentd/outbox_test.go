@@ -14,7 +14,6 @@ import (
 
 	"github.com/consentd/consentd/client"
 	"github.com/consentd/consentd/consent"
-	"github.com/consentd/consentd/internal/test/testwait"
 )
 
 // forEachOutbox runs a test with the example outbox of each language.
@@ -23,7 +22,9 @@ func forEachOutbox(t *testing.T, test func(*testing.T, *outboxExample)) {
 	for _, language := range []string{"go", "python", "javascript", "php", "java"} {
 		t.Run(language, func(t *testing.T) {
 			t.Parallel()
-			test(t, startOutboxExample(t, language))
+			o := newOutboxExample(t, language)
+			o.start(t)
+			test(t, o)
 		})
 	}
 }
@@ -91,61 +92,117 @@ func (f *randomFaults) after() error {
 	return nil
 }
 
-// TestOutboxLastClickWins submits random forms for many customers, first during an outage, and then
-// while writes fail, acknowledgements are lost and the worker is killed.
+// visitors generates random forms, and tracks the answers that their last clicks demand.
+type visitors struct {
+	random *rand.Rand
+	posted []postedForm
+	spent  map[[2]string]bool   // by token and permission
+	want   map[[2]string]string // by customer and permission, under changedOutboxPolicy
+}
+
+// next returns a submission from a page with the given notice and permissions, or from an old page.
+func (v *visitors) next(notice int, permissions []string) postedForm {
+	const customers = 40
+	form := postedForm{
+		customer: fmt.Sprint("customer-", v.random.IntN(customers)), notice: notice,
+		token: fmt.Sprint("token-", len(v.posted)),
+	}
+
+	switch percent := v.random.IntN(100); {
+	case len(v.posted) == 0:
+	case percent < 20: // a reload
+		form = v.posted[v.random.IntN(len(v.posted))]
+	case percent < 30: // the Back button, and other choices
+		form = v.posted[v.random.IntN(len(v.posted))]
+		form.choices = nil
+	case percent < 65:
+		form.customer = v.posted[len(v.posted)-1].customer
+	}
+	for len(form.choices) == 0 {
+		for _, name := range permissions {
+			if v.random.IntN(2) == 0 {
+				form.choices = append(form.choices, fmt.Sprint(name, "=", v.random.IntN(2) == 0))
+			}
+		}
+	}
+
+	v.track(form)
+	return form
+}
+
+func (v *visitors) track(form postedForm) {
+	v.posted = append(v.posted, form)
+	for _, choice := range form.choices {
+		name, yes, _ := strings.Cut(choice, "=")
+		answer := [2]string{form.customer, name}
+		if yes == "false" {
+			v.want[answer] = "REFUSED"
+			continue
+		}
+
+		click := [2]string{form.token, name}
+		switch {
+		case v.spent[click]:
+		case name != "ads" || form.notice == 2:
+			v.want[answer] = "CONSENT"
+		case v.want[answer] != "CONSENT": // a yes to the old notice doesn't end a valid consent
+			v.want[answer] = "NOTICE_OUTDATED"
+		}
+		v.spent[click] = true
+	}
+}
+
 func TestOutboxLastClickWins(t *testing.T) {
 	t.Parallel()
-	const customers, forms = 40, 150
+	forEachOutbox(t, testLastClickWins)
+}
+
+// testLastClickWins submits and resubmits random forms for many customers, first during an outage,
+// and then while writes fail, acknowledgements are lost and the worker is killed. The page gets a
+// new notice and a new purpose before the policy does.
+func testLastClickWins(t *testing.T, o *outboxExample) {
+	t.Helper()
 	seed, err := strconv.ParseUint(os.Getenv("CONSENTD_SEED"), 10, 64)
 	if err != nil {
 		seed = rand.Uint64()
 	}
 	t.Logf("CONSENTD_SEED=%d", seed)
 
-	forEachOutbox(t, func(t *testing.T, o *outboxExample) {
-		t.Helper()
-		random := rand.New(rand.NewPCG(seed, 1))
-		lastClick := map[[2]string]bool{}
-		var byLastForm []string
-		submit := func(count int) {
-			var customer string
-			for i := range count {
-				// Half of the forms follow at once on a form of the same customer.
-				if i == 0 || random.IntN(2) == 0 {
-					customer = fmt.Sprint("customer-", random.IntN(customers))
-				}
-
-				var choices []string
-				for _, name := range [][]string{{"ads"}, {"stats"}, {"ads", "stats"}}[random.IntN(3)] {
-					yes := random.IntN(2) == 0
-					lastClick[[2]string{customer, name}] = yes
-					choices = append(choices, fmt.Sprint(name, "=", yes))
-				}
-				o.submit(t, customer, choices...)
-				o.runWorker(t)
-
-				byLastForm = slices.DeleteFunc(byLastForm, func(c string) bool { return c == customer })
-				byLastForm = append(byLastForm, customer)
+	v := visitors{
+		random: rand.New(rand.NewPCG(seed, 1)),
+		spent:  map[[2]string]bool{}, want: map[[2]string]string{},
+	}
+	submit := func(notice int, permissions ...string) {
+		for range 50 {
+			form := v.next(notice, permissions)
+			if got := o.post(t, form); slices.Contains(got, "rejected") {
+				t.Fatalf("store(%+v) = %v, want it stored", form, got)
 			}
+			o.runWorker(t)
 		}
-
-		submit(forms / 3)
-		testwait.For(t, "a delivery to fail", func() bool {
-			return strings.Contains(o.log(t), "form ")
+	}
+	waitForLog := func(text string) {
+		o.waitFor(t, "the worker to log "+text, func() bool {
+			return strings.Contains(o.log(t), text)
 		})
+	}
 
-		sdk := o.serve(t, &randomFaults{example: o, random: rand.New(rand.NewPCG(seed, 2))})
-		submit(forms - forms/3)
+	submit(1, "ads", "stats")
+	waitForLog("form ")
 
-		// Wait in delivery order, so that no single timeout has to cover the whole backlog.
-		for _, customer := range byLastForm {
-			o.waitUntilPending(t, customer)
-		}
-		for click, yes := range lastClick {
-			want := map[bool]string{true: "CONSENT", false: "REFUSED"}[yes]
-			wantAnswer(t, sdk, click[0], click[1], want)
-		}
-	})
+	sdk := o.serve(t, &randomFaults{example: o, random: rand.New(rand.NewPCG(seed, 2))})
+	submit(2, "ads", "stats", "offers")
+	waitForLog("offers")
+
+	o.putPolicy(t, changedOutboxPolicy)
+	submit(2, "ads", "stats", "offers")
+
+	for _, form := range v.posted {
+		o.waitUntilPending(t, form.customer)
+	}
+	for answer, want := range v.want {
+		wantAnswer(t, sdk, answer[0], answer[1], want)
+	}
 }
 
 // fullDisk rejects consents while it is true.
@@ -168,15 +225,17 @@ func TestOutboxNeverDelaysOptOuts(t *testing.T) {
 		disk := new(fullDisk)
 		sdk := o.serve(t, disk)
 
-		o.submit(t, "", "ads=false")
+		testInvalidForms(t, o, sdk)
+
 		o.submit(t, "misspelled-no", "adds=false")
 		o.submit(t, "misspelled-no", "ads=false", "stats=true")
-		o.submit(t, "misspelled-yes", "adds=true", "stats=false")
-		o.submit(t, "misspelled-yes", "ads=true")
-		o.waitUntilPending(t, "misspelled-yes")
+		o.submit(t, "early-yes", "offers=true", "stats=false")
+		o.submit(t, "early-yes", "stats=true", "ads=false")
+		o.submit(t, "last", "ads=false")
+		o.waitUntilPending(t, "last")
 
-		wantAnswer(t, sdk, "misspelled-yes", "stats", "REFUSED")
-		wantAnswer(t, sdk, "misspelled-yes", "ads", "CONSENT")
+		wantAnswer(t, sdk, "early-yes", "stats", "REFUSED")
+		wantAnswer(t, sdk, "early-yes", "ads", "REFUSED")
 		wantAnswer(t, sdk, "misspelled-no", "ads", "REFUSED")
 		wantAnswer(t, sdk, "misspelled-no", "stats", "NO_CONSENT")
 		o.waitUntilPending(t, "misspelled-no", "adds=false", "ads=false", "stats=true")
@@ -193,5 +252,91 @@ func TestOutboxNeverDelaysOptOuts(t *testing.T) {
 		o.waitUntilPending(t, "anna")
 		wantAnswer(t, sdk, "anna", "ads", "REFUSED")
 		wantAnswer(t, sdk, "anna", "stats", "CONSENT")
+
+		o.putPolicy(t, changedOutboxPolicy)
+		o.waitUntilPending(t, "early-yes")
+		wantAnswer(t, sdk, "early-yes", "offers", "CONSENT")
+		wantAnswer(t, sdk, "early-yes", "stats", "CONSENT")
+	})
+}
+
+// testInvalidForms checks that store rejects invalid forms, and that the worker copes with rows
+// that store didn't write.
+func testInvalidForms(t *testing.T, o *outboxExample, sdk *client.Client) {
+	t.Helper()
+	no := []string{"ads=false"}
+	forms := []postedForm{
+		{customer: "", choices: no},
+		{customer: strings.Repeat("x", 257), choices: no},
+		{customer: "eva", choices: no, token: strings.Repeat("x", 257)},
+		{customer: "eva", choices: []string{"ads=false", "Stats=true"}},
+		{customer: "eva", choices: []string{"ads/=false"}},
+	}
+	if o.language != "go" { // Go's types exclude these
+		forms = append(forms,
+			postedForm{customer: "eva", choices: []string{"ads=false", "stats=on"}},
+			postedForm{customer: "eva", choices: no, notice: -1})
+	}
+	for _, form := range forms {
+		if got := o.post(t, form); !slices.Equal(got, []string{"rejected"}) {
+			t.Errorf("store(%+v) = %v, want [rejected]", form, got)
+		}
+	}
+
+	released := `{"ads": false, "stats": true}` // as the examples of 0.7.0 stored it
+	if o.language == "java" {
+		released = "ads=false stats=true"
+	}
+	o.insertRow(t, "damaged", "{")
+	o.insertRow(t, "damaged", released)
+	o.insertRow(t, "upgraded", released)
+	o.waitUntilPending(t, "upgraded")
+
+	wantAnswer(t, sdk, "damaged", "ads", "REFUSED")
+	wantAnswer(t, sdk, "damaged", "stats", "NO_CONSENT")
+	wantAnswer(t, sdk, "upgraded", "ads", "REFUSED")
+	wantAnswer(t, sdk, "upgraded", "stats", "CONSENT")
+}
+
+// crashAfterConsent kills the worker once the first consent is recorded, and counts later opt-outs.
+type crashAfterConsent struct {
+	example      *outboxExample
+	consents     atomic.Int32
+	laterOptOuts atomic.Int32
+	crash        sync.Once
+}
+
+func (f *crashAfterConsent) before(w consent.Write) error {
+	if hasConsent(w) {
+		f.consents.Add(1)
+	} else if f.consents.Load() > 0 {
+		f.laterOptOuts.Add(1)
+	}
+	return nil
+}
+
+func (f *crashAfterConsent) after() error {
+	if f.consents.Load() > 0 {
+		f.crash.Do(f.example.killWorker)
+	}
+	return nil
+}
+
+// TestOutboxCrashRepeatsNoOlderOptOut kills the worker before it can mark a yes as delivered.
+func TestOutboxCrashRepeatsNoOlderOptOut(t *testing.T) {
+	t.Parallel()
+	forEachOutbox(t, func(t *testing.T, o *outboxExample) {
+		t.Helper()
+		fault := &crashAfterConsent{example: o}
+		sdk := o.serve(t, fault)
+
+		o.submit(t, "anna", "ads=false")
+		o.submit(t, "anna", "ads=true")
+		o.waitUntilPending(t, "anna")
+
+		wantAnswer(t, sdk, "anna", "ads", "CONSENT")
+		if got := fault.laterOptOuts.Load(); got != 0 {
+			t.Errorf("opt-outs sent after the yes = %d, want 0", got)
+		}
 	})
 }

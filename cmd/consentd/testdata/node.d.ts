@@ -2,10 +2,12 @@
 // one in Debian, which the tests use.
 
 declare const console: Record<'log' | 'warn' | 'error', (...values: unknown[]) => void>;
+declare const crypto: { randomUUID(): string };
 declare const require: { (name: string): any; main: unknown };
 
 declare class URLSearchParams {
   constructor(query: string);
+  get(name: string): string | null;
   getAll(name: string): string[];
 }
 

@@ -1,17 +1,11 @@
 import io.github.consentd.Consentd;
-import io.github.consentd.Form;
-import io.github.consentd.FormException;
-import io.github.consentd.Method;
+import io.github.consentd.StoredForm;
 import java.sql.Connection;
 import java.sql.DriverManager;
 import java.sql.SQLException;
-import java.time.Instant;
 import java.util.ArrayList;
-import java.util.HashMap;
-import java.util.HashSet;
 import java.util.List;
 import java.util.Map;
-import java.util.StringJoiner;
 
 /**
  * An outbox that delivers submitted forms to consentd, so that the last click always wins.
@@ -39,8 +33,6 @@ public final class Outbox {
         max(round((julianday() - 2440587.5) * 86400000), coalesce(max(submitted_at), 0) + 1)
       FROM forms WHERE customer = ?1""";
 
-  private record Row(long id, String customer, Map<String, Boolean> choices, Instant submittedAt) {}
-
   private Outbox() {}
 
   /** Opens the application's own database. Use one connection per thread. */
@@ -52,82 +44,56 @@ public final class Outbox {
     return db;
   }
 
-  /** Stores a form. Call this before you confirm the form to the customer. */
+  /** Stores a form without a notice version or a token. */
   public static void store(Connection db, String customer, Map<String, Boolean> choices)
       throws SQLException {
-    var text = new StringJoiner(" "); // such as "recommendations=true statistics=false"
-    choices.forEach((name, yes) -> text.add(name + "=" + yes));
+    store(db, customer, choices, new StoredForm.Options(0, ""));
+  }
 
+  /** Stores a form, unless it is invalid. Call this before you confirm it to the customer. */
+  public static void store(Connection db, String customer, Map<String, Boolean> choices,
+      StoredForm.Options options) throws SQLException {
+    var earlier = select(db, "customer = ?", customer);
     try (var insert = db.prepareStatement(INSERT)) {
       insert.setString(1, customer);
-      insert.setString(2, text.toString());
+      insert.setString(2, StoredForm.encode(customer, choices, options, earlier));
       insert.executeUpdate();
     }
   }
 
   /** Returns the undelivered choices, which a settings page shows instead of consentd's. */
   public static Map<String, Boolean> pending(Connection db, String customer) throws SQLException {
-    var choices = new HashMap<String, Boolean>();
-    for (Row row : undelivered(db, "AND customer = ?", customer)) {
-      choices.putAll(row.choices());
-    }
-    return choices;
+    return StoredForm.pendingChoices(select(db, "customer = ? AND NOT delivered", customer));
   }
 
-  /** Sends the undelivered forms in order. Delivered forms stay in the table as the proof. */
+  /** Sends the undelivered forms. Delivered forms stay in the table as the proof. */
   public static void deliver(Connection db, Consentd consentd) throws SQLException {
-    var waiting = new HashSet<String>(); // customers with an earlier form that must be retried
-
-    for (Row row : undelivered(db, "")) {
-      // A yes waits for the earlier form, but a no never waits.
-      if (waiting.contains(row.customer())) {
-        row.choices().values().removeIf(yes -> yes);
-      }
-
-      try {
-        consentd.recordForm(new Form(row.customer(), row.choices(), "forms/" + row.id(),
-            "settings", Method.WEB_FORM, row.submittedAt()));
-      } catch (FormException error) {
-        LOG.log(System.Logger.Level.WARNING, "form " + row.id() + ": " + error.getMessage());
-        if (error.mustRetry()) {
-          waiting.add(row.customer());
-        }
-      }
-
-      if (!waiting.contains(row.customer())) {
-        try (var update = db.prepareStatement("UPDATE forms SET delivered = 1 WHERE id = ?")) {
-          update.setLong(1, row.id());
+    List<Long> done;
+    do {
+      done = consentd.deliverForms(select(db, "NOT delivered"));
+      try (var update = db.prepareStatement("UPDATE forms SET delivered = 1 WHERE id = ?")) {
+        for (long id : done) {
+          update.setLong(1, id);
           update.executeUpdate();
         }
       }
-    }
+    } while (!done.isEmpty());
   }
 
-  private static List<Row> undelivered(Connection db, String condition, String... values)
+  private static List<StoredForm> select(Connection db, String where, String... values)
       throws SQLException {
-    String query = "SELECT * FROM forms WHERE NOT delivered " + condition + " ORDER BY id";
-    try (var select = db.prepareStatement(query)) {
+    try (var select = db.prepareStatement("SELECT * FROM forms WHERE " + where + " ORDER BY id")) {
       for (int i = 0; i < values.length; i++) {
         select.setString(i + 1, values[i]);
       }
 
-      var rows = new ArrayList<Row>();
+      var rows = new ArrayList<StoredForm>();
       for (var row = select.executeQuery(); row.next(); ) {
-        rows.add(new Row(row.getLong("id"), row.getString("customer"),
-            parse(row.getString("choices")), Instant.ofEpochMilli(row.getLong("submitted_at"))));
+        rows.add(new StoredForm(row.getLong("id"), row.getString("customer"),
+            row.getString("choices"), row.getLong("submitted_at")));
       }
       return rows;
     }
-  }
-
-  private static Map<String, Boolean> parse(String text) {
-    var choices = new HashMap<String, Boolean>();
-    for (String choice : text.split(" ")) {
-      if (!choice.isEmpty()) {
-        choices.put(choice.replaceFirst("=\\w*$", ""), choice.endsWith("=true"));
-      }
-    }
-    return choices;
   }
 
   /** Runs the worker. */

@@ -6,7 +6,7 @@
 
 const { DatabaseSync } = require('node:sqlite');
 const { setTimeout: sleep } = require('node:timers/promises');
-const { Consentd, FormError } = require('consentd');
+const { Consentd, encodeForm, pendingChoices } = require('consentd');
 
 /** @typedef {Record<string, boolean>} Choices */
 
@@ -26,12 +26,18 @@ const insert = db.prepare(`
     max(round((julianday() - 2440587.5) * 86400000), coalesce(max(submitted_at), 0) + 1)
   FROM forms WHERE customer = :customer`);
 
+/** @type {(where: string, ...values: string[]) => any[]} */
+const select = (where, ...values) => db.prepare(`
+  SELECT id, customer AS subject, choices AS text, submitted_at AS millis
+  FROM forms WHERE ${where} ORDER BY id`).all(...values);
+
 /**
- * Stores a form. Call this before you confirm the form to the customer.
- * @type {(customer: string, choices: Choices) => void}
+ * Stores a form, unless it is invalid. Call this before you confirm it to the customer.
+ * @type {(customer: string, choices: Choices, options?: import('consentd').FormOptions) => void}
  */
-function store(customer, choices) {
-  insert.run({ customer: String(customer), choices: JSON.stringify(choices) });
+function store(customer, choices, options = {}) {
+  const form = encodeForm(customer, choices, options, select('customer = ?', String(customer)));
+  insert.run({ customer: String(customer), choices: form });
 }
 
 /**
@@ -39,40 +45,19 @@ function store(customer, choices) {
  * @type {(customer: string) => Choices}
  */
 function pending(customer) {
-  const select = 'SELECT choices FROM forms WHERE customer = ? AND NOT delivered ORDER BY id';
-  const rows = db.prepare(select).all(String(customer));
-  return Object.assign({}, ...rows.map((row) => JSON.parse(String(row.choices))));
+  return pendingChoices(select('customer = ? AND NOT delivered', String(customer)));
 }
 
 /**
- * Sends the undelivered forms in order. Delivered forms stay in the table as the proof.
+ * Sends the undelivered forms. Delivered forms stay in the table as the proof.
  * @type {(consentd: Consentd) => Promise<void>}
  */
 async function deliver(consentd) {
-  const waiting = new Set(); // customers with an earlier form that must be retried
-
-  for (const form of db.prepare('SELECT * FROM forms WHERE NOT delivered ORDER BY id').all()) {
-    const customer = String(form.customer);
-    let choices = JSON.parse(String(form.choices));
-    if (waiting.has(customer)) { // a yes waits for the earlier form, but a no never waits
-      choices = Object.fromEntries(Object.entries(choices).filter(([, yes]) => !yes));
-    }
-
-    try {
-      await consentd.recordForm(customer, choices, {
-        reference: `forms/${form.id}`, source: 'settings', method: 'web_form',
-        submittedAt: new Date(Number(form.submitted_at)),
-      });
-    } catch (error) {
-      if (!(error instanceof FormError)) throw error;
-      console.warn(`form ${form.id}: ${error.message}`);
-      if (error.mustRetry) waiting.add(customer);
-    }
-
-    if (!waiting.has(customer)) {
-      db.prepare('UPDATE forms SET delivered = 1 WHERE id = ?').run(form.id);
-    }
-  }
+  let done;
+  do {
+    done = await consentd.deliverForms(select('NOT delivered'));
+    for (const id of done) db.prepare('UPDATE forms SET delivered = 1 WHERE id = ?').run(id);
+  } while (done.length > 0);
 }
 
 /** @type {() => Promise<void>} */

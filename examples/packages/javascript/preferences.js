@@ -12,6 +12,7 @@ const consentd = new Consentd('http://127.0.0.1:7436');
 /** @type {Record<string, string>} */
 const labels = { recommendations: 'Choose products for me', statistics: 'Count my visits' };
 const names = Object.keys(labels);
+const noticeVersion = 1; // of the text on this page
 
 /** @type {(customer: string, form: URLSearchParams) => void} */
 function save(customer, form) {
@@ -24,7 +25,9 @@ function save(customer, form) {
     const isUntouched = isChecked && form.getAll('was_on').includes(name);
     if (!isUntouched) choices[name] = isChecked;
   }
-  outbox.store(customer, choices);
+  outbox.store(customer, choices, {
+    noticeVersion: Number(form.get('notice')) || 0, token: form.get('token') || 'missing',
+  });
 }
 
 /** @type {(customer: string, path?: string) => Promise<string>} */
@@ -43,13 +46,16 @@ async function show(customer, path) {
     ${checked[name] ? 'checked' : ''}> ${labels[name]}</label>
     ${checked[name] ? `<input type=hidden name=was_on value=${name}>` : ''}`);
   return `<!doctype html><title>Preferences</title>
-    <form method=post>${lines.join('')}<p><button>Save</button></form>`;
+    <form method=post><input type=hidden name=token value=${crypto.randomUUID()}>
+    <input type=hidden name=notice value=${noticeVersion}>
+    ${lines.join('')}<p><button>Save</button></form>`;
 }
 
 createServer(async (request, response) => {
   const customer = 'customer-1001'; // Take it from the session, never from the request.
   try {
     response.setHeader('Content-Type', 'text/html');
+    response.setHeader('Cache-Control', 'no-store'); // Each visit needs a new token.
     if (request.method === 'POST') { // Saving works even while consentd is unavailable.
       save(customer, new URLSearchParams(await text(request)));
       response.end('<!doctype html><title>Saved</title><p>Saved. <a href=/>Back</a>');

@@ -6,7 +6,7 @@
 
 declare(strict_types=1);
 
-use Consentd\{Consentd, FormError};
+use Consentd\{Consentd, StoredForms};
 
 require_once 'vendor/autoload.php';
 
@@ -23,13 +23,26 @@ function connect(): PDO
     return $db;
 }
 
+/** @return list<array{int, string, string, int}> */
+function selectForms(PDO $db, string $where, string ...$values): array
+{
+    $rows = $db->prepare(
+        "SELECT id, customer, choices, submitted_at FROM forms WHERE $where ORDER BY id");
+    $rows->execute($values);
+    return $rows->fetchAll(PDO::FETCH_NUM);
+}
+
 /**
- * Stores a form. Call this before you confirm the form to the customer.
+ * Stores a form, unless it is invalid. Call this before you confirm it to the customer.
  *
  * @param array<string, bool> $choices
  */
-function store(PDO $db, string $customer, array $choices): void
-{
+function store(
+    PDO $db, string $customer, array $choices, int $noticeVersion = 0, string $token = '',
+): void {
+    $earlier = selectForms($db, 'customer = ?', $customer);
+    $form = StoredForms::encode($customer, $choices, $earlier, $noticeVersion, $token);
+
     // A form gets the database's time in Unix milliseconds, and is later than the customer's last
     // form.
     $insert = $db->prepare('
@@ -37,7 +50,7 @@ function store(PDO $db, string $customer, array $choices): void
         SELECT :customer, :choices,
             max(round((julianday() - 2440587.5) * 86400000), coalesce(max(submitted_at), 0) + 1)
         FROM forms WHERE customer = :customer');
-    $insert->execute(['customer' => $customer, 'choices' => json_encode($choices)]);
+    $insert->execute(['customer' => $customer, 'choices' => $form]);
 }
 
 /**
@@ -47,42 +60,15 @@ function store(PDO $db, string $customer, array $choices): void
  */
 function pending(PDO $db, string $customer): array
 {
-    $rows = $db->prepare(
-        'SELECT choices FROM forms WHERE customer = ? AND NOT delivered ORDER BY id');
-    $rows->execute([$customer]);
-
-    $choices = [];
-    foreach ($rows as $row) {
-        $choices = json_decode($row['choices'], true) + $choices;
-    }
-    return $choices;
+    $forms = selectForms($db, 'customer = ? AND NOT delivered', $customer);
+    return StoredForms::pendingChoices($forms);
 }
 
-/** Sends the undelivered forms in order. Delivered forms stay in the table as the proof. */
+/** Sends the undelivered forms. Delivered forms stay in the table as the proof. */
 function deliver(PDO $db, Consentd $consentd): void
 {
-    $waiting = []; // customers with an earlier form that must be retried
-    $forms = $db->query('SELECT * FROM forms WHERE NOT delivered ORDER BY id')->fetchAll();
-
-    foreach ($forms as ['id' => $id, 'customer' => $customer, 'choices' => $text,
-        'submitted_at' => $millis]) {
-        $choices = json_decode($text, true);
-        if (isset($waiting[$customer])) { // a yes waits for the earlier form, but a no never waits
-            $choices = array_filter($choices, fn (mixed $yes): bool => !$yes);
-        }
-
-        try {
-            $consentd->recordForm(
-                $customer, $choices, reference: "forms/$id", source: 'settings', method: 'web_form',
-                submittedAt: new DateTimeImmutable(sprintf('@%.3F', $millis / 1000)));
-        } catch (FormError $error) {
-            error_log("form $id: {$error->getMessage()}");
-            if ($error->mustRetry) {
-                $waiting[$customer] = true;
-            }
-        }
-
-        if (!isset($waiting[$customer])) {
+    while ($done = StoredForms::deliver($consentd, selectForms($db, 'NOT delivered'))) {
+        foreach ($done as $id) {
             $db->prepare('UPDATE forms SET delivered = 1 WHERE id = ?')->execute([$id]);
         }
     }

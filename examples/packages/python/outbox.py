@@ -3,13 +3,11 @@
 The application calls store(). Run this file as the worker, in exactly one process.
 """
 
-import json
 import logging
 import sqlite3
 import time
-from datetime import datetime, timedelta, timezone
 
-from consentd import Consentd, FormError
+from consentd import Consentd, encode_form, pending_choices
 
 SCHEMA = """
 CREATE TABLE IF NOT EXISTS forms (
@@ -24,7 +22,7 @@ INSERT INTO forms (customer, choices, submitted_at)
 SELECT ?1, ?2, max(round((julianday() - 2440587.5) * 86400000), coalesce(max(submitted_at), 0) + 1)
 FROM forms WHERE customer = ?1"""
 
-EPOCH = datetime(1970, 1, 1, tzinfo=timezone.utc)
+SELECT = "SELECT id, customer, choices, submitted_at FROM forms WHERE {} ORDER BY id"
 
 
 def connect() -> sqlite3.Connection:
@@ -34,42 +32,26 @@ def connect() -> sqlite3.Connection:
     return db
 
 
-def store(db: sqlite3.Connection, customer: str, choices: dict[str, bool]) -> None:
-    """Stores a form. Call this before you confirm the form to the customer."""
+def store(db: sqlite3.Connection, customer: str, choices: dict[str, bool],
+          notice_version: int = 0, token: str = "") -> None:
+    """Stores a form, unless it is invalid. Call this before you confirm it to the customer."""
+    form = encode_form(customer, choices, notice_version=notice_version, token=token,
+                       earlier=db.execute(SELECT.format("customer = ?"), [customer]).fetchall())
     with db:
-        db.execute(INSERT, [customer, json.dumps(choices)])
+        db.execute(INSERT, [customer, form])
 
 
 def pending(db: sqlite3.Connection, customer: str) -> dict[str, bool]:
     """Returns the undelivered choices, which a settings page shows instead of consentd's."""
-    rows = db.execute(
-        "SELECT choices FROM forms WHERE customer = ? AND NOT delivered ORDER BY id", [customer])
-    return {name: yes for [text] in rows for name, yes in json.loads(text).items()}
+    rows = db.execute(SELECT.format("customer = ? AND NOT delivered"), [customer])
+    return pending_choices(rows.fetchall())
 
 
 def deliver(db: sqlite3.Connection, consentd: Consentd) -> None:
-    """Sends the undelivered forms in order. Delivered forms stay in the table as the proof."""
-    waiting = set[str]()  # customers with an earlier form that must be retried
-    rows = db.execute(
-        "SELECT id, customer, choices, submitted_at FROM forms WHERE NOT delivered ORDER BY id")
-
-    for form, customer, text, millis in rows.fetchall():
-        choices = json.loads(text)
-        if customer in waiting:  # a yes waits for the earlier form, but a no never waits
-            choices = {name: yes for name, yes in choices.items() if not yes}
-
-        try:
-            consentd.record_form(
-                customer, choices, reference=f"forms/{form}", source="settings", method="web_form",
-                submitted_at=EPOCH + timedelta(milliseconds=millis))
-        except FormError as error:
-            logging.warning("form %d: %s", form, error)
-            if error.must_retry:
-                waiting.add(customer)
-
-        if customer not in waiting:
-            with db:
-                db.execute("UPDATE forms SET delivered = 1 WHERE id = ?", [form])
+    """Sends the undelivered forms. Delivered forms stay in the table as the proof."""
+    while done := consentd.deliver_forms(db.execute(SELECT.format("NOT delivered"))):
+        with db:
+            db.executemany("UPDATE forms SET delivered = 1 WHERE id = ?", zip(done))
 
 
 def main() -> None:

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"log"
 	"os"
+	"strconv"
 	"strings"
 
 	"github.com/consentd/consentd/client"
@@ -33,12 +34,15 @@ func main() {
 	for lines := bufio.NewScanner(os.Stdin); lines.Scan(); {
 		words := strings.Split(lines.Text(), " ")
 		choices := map[string]bool{}
-		for _, word := range words[1:] {
+		for _, word := range words[3:] {
 			name, yes, _ := strings.Cut(word, "=")
 			choices[name] = yes == "true"
 		}
-		if len(choices) > 0 {
-			must(0, outbox.Store(ctx, db, words[0], choices))
+		page := client.FormOptions{
+			NoticeVersion: uint32(must(strconv.Atoi(words[1]))), Token: words[2],
+		}
+		if len(choices) > 0 && outbox.Store(ctx, db, words[0], choices, page) != nil {
+			fmt.Print("rejected ")
 		}
 
 		for name, yes := range must(outbox.Pending(ctx, db, words[0])) {

@@ -1,8 +1,13 @@
 const outbox = require('./outbox.js');
 
 require('node:readline').createInterface({ input: process.stdin }).on('line', (line) => {
-  const [customer, ...words] = line.split(' ');
-  const choices = words.map((word) => [word.split('=')[0], word.endsWith('=true')]);
-  if (words.length > 0) outbox.store(customer, Object.fromEntries(choices));
+  const [customer, notice, token, ...words] = line.split(' ');
+  const choices = Object.fromEntries(words.map((word) => word.split('='))
+    .map(([name, value]) => [name, { true: true, false: false }[value] ?? value]));
+  try {
+    if (words.length > 0) outbox.store(customer, choices, { noticeVersion: Number(notice), token });
+  } catch {
+    process.stdout.write('rejected ');
+  }
   console.log(Object.entries(outbox.pending(customer)).map((pair) => pair.join('=')).join(' '));
 });

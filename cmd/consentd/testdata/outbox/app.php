@@ -5,13 +5,18 @@ require 'outbox.php';
 $db = connect();
 while (($line = fgets(STDIN)) !== false) {
     $words = explode(' ', rtrim($line, "\n"));
-    $customer = array_shift($words);
+    [$customer, $notice, $token] = array_splice($words, 0, 3);
     $choices = [];
     foreach ($words as $word) {
-        $choices[strtok($word, '=')] = str_ends_with($word, '=true');
+        [$name, $value] = explode('=', $word);
+        $choices[$name] = json_decode($value) ?? $value;
     }
     if ($choices) {
-        store($db, $customer, $choices);
+        try {
+            store($db, $customer, $choices, (int) $notice, $token);
+        } catch (Consentd\ConsentdError) {
+            echo 'rejected ';
+        }
     }
 
     foreach (pending($db, $customer) as $name => $yes) {

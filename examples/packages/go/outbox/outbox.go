@@ -11,13 +11,10 @@
 package outbox
 
 import (
+	"cmp"
 	"context"
 	"database/sql"
-	"encoding/json"
-	"errors"
-	"fmt"
 	"log/slog"
-	"maps"
 	"time"
 
 	"github.com/consentd/consentd/client"
@@ -37,27 +34,31 @@ INSERT INTO forms (customer, choices, submitted_at)
 SELECT ?1, ?2, max(round((julianday() - 2440587.5) * 86400000), coalesce(max(submitted_at), 0) + 1)
 FROM forms WHERE customer = ?1`
 
-// Store stores a form. Call it before you confirm the form to the customer.
-func Store(ctx context.Context, db *sql.DB, customer string, choices map[string]bool) error {
-	text, err := json.Marshal(choices)
+// Store stores a form, unless it is invalid. Call it before you confirm the form to the customer.
+func Store(ctx context.Context, db *sql.DB, customer string, choices map[string]bool,
+	options ...client.FormOptions,
+) error {
+	ctx = context.WithoutCancel(ctx) // The form is stored even if the customer closes the page.
+	earlier, err := query(ctx, db, "customer = ?", customer)
+	if err != nil {
+		return err
+	}
+	form, err := client.EncodeForm(customer, choices, cmp.Or(options...), earlier)
 	if err != nil {
 		return err
 	}
 
-	// The form is stored even if the customer closes the page.
-	_, err = db.ExecContext(context.WithoutCancel(ctx), insert, customer, string(text))
+	_, err = db.ExecContext(ctx, insert, customer, form)
 	return err
 }
 
 // Pending returns the undelivered choices, which a settings page shows instead of consentd's.
 func Pending(ctx context.Context, db *sql.DB, customer string) (map[string]bool, error) {
-	forms, err := query(ctx, db, selectUndelivered+" AND customer = ? ORDER BY id", customer)
-
-	choices := map[string]bool{}
-	for _, form := range forms {
-		maps.Copy(choices, form.Choices)
+	forms, err := query(ctx, db, "customer = ? AND NOT delivered", customer)
+	if err != nil {
+		return nil, err
 	}
-	return choices, err
+	return client.PendingChoices(forms)
 }
 
 // Run delivers the stored forms once a second, until the context ends.
@@ -74,68 +75,43 @@ func Run(ctx context.Context, db *sql.DB, consentd *client.Client) {
 	}
 }
 
-// deliver sends the undelivered forms in order. Delivered forms stay in the table as the proof.
+// deliver sends the undelivered forms. Delivered forms stay in the table as the proof.
 func deliver(ctx context.Context, db *sql.DB, consentd *client.Client) error {
-	forms, err := query(ctx, db, selectUndelivered+" ORDER BY id")
-	if err != nil {
-		return err
-	}
-
-	waiting := map[string]bool{} // customers with an earlier form that must be retried
-	for _, form := range forms {
-		if err := ctx.Err(); err != nil {
+	for {
+		forms, err := query(ctx, db, "NOT delivered")
+		if err != nil {
 			return err
 		}
-		if waiting[form.Subject] { // a yes waits for the earlier form, but a no never waits
-			maps.DeleteFunc(form.Choices, func(_ string, yes bool) bool { return yes })
+		done := consentd.DeliverForms(ctx, forms)
+		if len(done) == 0 {
+			return nil
 		}
 
-		err := consentd.RecordForm(ctx, form.Form)
-		if failed, ok := errors.AsType[*client.FormError](err); ok {
-			slog.WarnContext(ctx, "form failed", "id", form.id, "error", err)
-			waiting[form.Subject] = waiting[form.Subject] || failed.MustRetry
-		}
-		if waiting[form.Subject] {
-			continue
-		}
-
-		const update = "UPDATE forms SET delivered = 1 WHERE id = ?"
-		if _, err := db.ExecContext(ctx, update, form.id); err != nil {
-			return err
+		for _, id := range done {
+			const update = "UPDATE forms SET delivered = 1 WHERE id = ?"
+			if _, err := db.ExecContext(ctx, update, id); err != nil {
+				return err
+			}
 		}
 	}
-	return nil
 }
 
-const selectUndelivered = `
-SELECT id, customer, choices, submitted_at FROM forms WHERE NOT delivered`
-
-type storedForm struct {
-	client.Form
-	id int64
-}
-
-func query(ctx context.Context, db *sql.DB, statement string, args ...any) ([]storedForm, error) {
-	rows, err := db.QueryContext(ctx, statement, args...)
+func query(
+	ctx context.Context, db *sql.DB, where string, args ...any,
+) (forms []client.StoredForm, err error) {
+	rows, err := db.QueryContext(ctx,
+		"SELECT id, customer, choices, submitted_at FROM forms WHERE "+where+" ORDER BY id",
+		args...)
 	if err != nil {
 		return nil, err
 	}
 	defer rows.Close() //nolint:errcheck // rows.Err reports a failure
 
-	var forms []storedForm
 	for rows.Next() {
-		form := storedForm{Form: client.Form{Source: "settings", Method: "web_form"}}
-		var choices []byte
-		var millis int64
-		if err := rows.Scan(&form.id, &form.Subject, &choices, &millis); err != nil {
+		var form client.StoredForm
+		if err := rows.Scan(&form.ID, &form.Subject, &form.Text, &form.Millis); err != nil {
 			return nil, err
 		}
-		if err := json.Unmarshal(choices, &form.Choices); err != nil {
-			return nil, err
-		}
-
-		form.Reference = fmt.Sprintf("forms/%d", form.id)
-		form.SubmittedAt = time.UnixMilli(millis)
 		forms = append(forms, form)
 	}
 	return forms, rows.Err()
