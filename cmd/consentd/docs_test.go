@@ -47,7 +47,7 @@ var foreignFlags = []string{
 	"pyi", "grpc", "plugin", "data-binary", "cacert", "java", "csharp", "php",
 	"retry", "retry-delay", "retry-all-errors", "unbuffered", "argjson",
 	"take-ownership", "server-side", "install", "allow-downgrades", "no-interaction", "name",
-	"rm", "wait", "volumes", "key", "profile", "no-deps",
+	"rm", "wait", "volumes", "key", "profile", "no-deps", "batch", "uri", "collection", "fields",
 }
 
 // TestMentionedFlagsExist checks every flag that documents and examples mention.
