@@ -83,7 +83,7 @@ func (w pendingWrite) apply(txn *entryTxn) (_ []consent.Effect, err error) {
 	}
 
 	// The write can't be rejected after this point.
-	writer := eventWriter{txn: txn, write: w, tenant: tenant}
+	writer := eventWriter{txn: txn, write: w, tenant: tenant, incremental: incrementalFolds{}}
 	effects := writer.foldEvents(links.exists)
 	if changesLinks {
 		links.resolve(effects)

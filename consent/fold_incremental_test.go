@@ -1,0 +1,52 @@
+package consent
+
+import (
+	"slices"
+	"testing"
+
+	"pgregory.net/rapid"
+)
+
+// TestIncrementalFoldIsFoldLate adds random events in any order. It skips the unsupported ones, so
+// that histories grow long.
+func TestIncrementalFoldIsFoldLate(t *testing.T) {
+	rapid.Check(t, func(t *rapid.T) {
+		p := drawScenario(t).p
+		events := drawScenarioHistory(t, p)
+		for range 30 {
+			at := genStart + Time(rapid.IntRange(0, 20).Draw(t, "day"))*genDay
+			kinds := []EventKind{Granted, Granted, Used, Withdrawn, Objected, Invalidated}
+			e := drawScenarioEvent(t, p, kinds, at)
+			e.Stamped = !e.IsDenial() && oneIn(t, 6, "stamped")
+			e.Undated = oneIn(t, 10, "undated")
+			events = append(events, e)
+		}
+		events = append(events, events[len(events)-5:]...) // exact replays
+
+		history := []Event{eventOn(Withdrawn, 1, "ads/web")}
+		record := FoldHistory(history, genContext)
+		c := genContext
+		c.Index++
+		fold := NewIncrementalFold(record, history, c)
+
+		for _, e := range rapid.Permutation(events).Draw(t, "order") {
+			want, effect, keep := FoldLate(record, history, e, c)
+			wantOutcome := LateOutcome{effect, keep, c.IndexOfOriginal(history, e)}
+			got, outcome, ok := fold.Add(record, e)
+			if ok && (!slices.Equal(got, want) || outcome != wantOutcome) {
+				t.Fatalf("Add(%+v) = %v, %+v, want %v, %+v, after %+v",
+					e, got, outcome, want, wantOutcome, history)
+			}
+
+			// Some events that Add declines are supported as part of the history.
+			longer := append(slices.Clip(history), e)
+			if keep && (ok || NewIncrementalFold(want, longer, c) != nil) {
+				history, record = longer, want
+			}
+			if !ok {
+				c.Index++
+				fold = NewIncrementalFold(record, history, c)
+			}
+		}
+	})
+}

@@ -1,0 +1,101 @@
+package store
+
+import (
+	"errors"
+	"slices"
+	"testing"
+
+	"github.com/consentd/consentd/consent"
+	"pgregory.net/rapid"
+)
+
+// kioskLog returns rows of a log of one id, oldest first. Every tenth row is an opt-out.
+func kioskLog(from, to int) (events []consent.Event) {
+	for i := from; i < to; i++ {
+		at := firstStamp - 1000*hour + consent.Time(i)*second
+		if i%10 == 5 {
+			events = append(events, event(consent.Withdrawn, at, "newsletter/email"))
+		} else {
+			events = append(events, form(i, at))
+		}
+	}
+	return events
+}
+
+// TestLateEventsShareOneFold: the budget covers only one fold of this history.
+func TestLateEventsShareOneFold(t *testing.T) {
+	t.Parallel()
+	const length = MaxUntestedEvents + 1000
+	l := newLongID(t, Options{}, "consents", 0, 0)
+	l.apply(l.importRows(0, nthKey(1), kioskLog(0, length)...))
+
+	newestFirst := kioskLog(length, length+300)
+	slices.Reverse(newestFirst)
+	for name, events := range map[string][]consent.Event{
+		"oldest first":       kioskLog(length, length+1000),
+		"newest first":       newestFirst,
+		"before the history": kioskLog(-100, 0),
+		"exact replays":      kioskLog(0, 1000),
+	} {
+		if _, err := l.limit(l.importRows(0, nthKey(1), events...)); err != nil {
+			t.Errorf("FitToBudget(%s) = %v, want nil", name, err)
+		}
+	}
+
+	// No later event supersedes these consents, so each one refolds the whole history.
+	var lasting []consent.Event
+	for i := range consent.Time(100) {
+		lasting = append(lasting, granted(firstStamp-2000*hour+i, "recommendations/web"))
+	}
+	_, err := l.limit(l.importRows(0, nthKey(1), lasting...))
+	if !errors.Is(err, consent.ErrLongHistory) {
+		t.Errorf("FitToBudget(lasting consents) = %v, want ErrLongHistory", err)
+	}
+}
+
+// TestIncrementalFoldKeepsTheState compares a replica with one that always folds whole histories.
+// The state includes the effects of each write.
+func TestIncrementalFoldKeepsTheState(t *testing.T) {
+	t.Parallel()
+	f := newFeeder(t, openStore(t, Options{minSummarized: 1}))
+	f.mustPutPolicy(shopPolicy(t, 1), "")
+
+	rapid.Check(t, func(rt *rapid.T) {
+		d := drawDice(rt)
+		key, now := nthKey(f.index()), f.stamp
+		f.write(key, kioskLog(0, maxShortHistory+1)...)
+
+		// The times are recent, so that the events aren't folded as a batch.
+		draw := func() consent.Event {
+			at := now - consent.Time(d.IntN(12))*second
+			permission := oneOf(d, "newsletter/email", "recommendations/web")
+			switch {
+			case d.oneIn(60):
+				return oneOf(d, form(d.IntN(4), 0), event(consent.Erased, at),
+					event(consent.Confirmed, at, permission), form(0, f.stamp+hour))
+			case d.oneIn(2):
+				return form(d.IntN(4), at)
+			default:
+				kind := oneOf(d, consent.Withdrawn, consent.Objected, consent.Used)
+				return event(kind, oneOf(d, at, at, at, 0), permission)
+			}
+		}
+		for range 4 {
+			events := make([]consent.Event, 10)
+			for i := range events {
+				events[i] = draw()
+			}
+			if d.oneIn(2) {
+				f.write(key, events...)
+			} else {
+				f.apply(f.importRows(f.beginImport(), key, events...))
+			}
+		}
+	})
+
+	plain := openStore(t, Options{minSummarized: unlimited})
+	f.applyLog(plain, f.index())
+	if got, want := stateHash(t, f.store), stateHash(t, plain); got != want {
+		t.Errorf("StateHash() = %x, want %x", got, want)
+	}
+}
