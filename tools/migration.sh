@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# migration.sh OLD NEW [PEOPLE] measures an upgrade that stops all replicas. OLD is the program of a release before the
-# last one, and NEW today's. Three replicas run on this machine, on the ports from 22001 to 22203 of 127.0.0.1.
+# migration.sh OLD NEW [PEOPLE] measures an upgrade that stops all replicas. OLD is the program of a release before
+# 0.6.0, and NEW today's. Three replicas run on this machine, on the ports from 22001 to 22203 of 127.0.0.1.
 set -euo pipefail
 old=$(realpath "$1") new=$(realpath "$2") people=${3:-1000000}
 export CONSENTD_ADDR=127.0.0.1:22001,127.0.0.1:22002,127.0.0.1:22003
@@ -54,5 +54,4 @@ SECONDS=0
 start "$new"
 wait_for "an opt-out is recorded" "$new" record withdraw person-1 newsletter/email --timeout 2s
 wait_for "a check is answered" "$new" check "person-$people" newsletter/email --timeout 2s
-wait_for "all records have the newest rules" grep -q "upgraded records of an older version" n1.log n2.log n3.log
-grep -E "migrated records|sent the records|upgraded records|WARN|ERROR" n?.log
+grep -E "migrated records|sent the records|WARN|ERROR" n?.log

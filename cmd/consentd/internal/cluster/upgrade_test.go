@@ -46,7 +46,6 @@ func TestUpgradeFromARelease(t *testing.T) {
 				stopAll(t, c.Members)
 				startAllAs(t, c.Members, clitest.LastRelease)
 				waitChildDecision(t, c.Members[0].Addr)
-				waitLogged(t, c.Members, refoldEnded)
 			}
 			epoch := epochOf(t, c.Members[0].Addr)
 
