@@ -172,3 +172,49 @@ func TestErasureOfLongHistory(t *testing.T) {
 		}
 	})
 }
+
+// TestBackfillsOfOneIDTakeTurns admits two backfills of one id at once. The first makes the history
+// too long for batches, so the second would refold it for each event.
+func TestBackfillsOfOneIDTakeTurns(t *testing.T) {
+	t.Parallel()
+	for _, length := range []int{0, 6000} {
+		synctest.Test(t, func(t *testing.T) {
+			c := newCluster(t, 1, 0, nil)
+			leader := c.node(c.leader())
+			writeUses(t, leader, "kiosk", length, 0)
+
+			backfill := func(age time.Duration, events int) store.Command {
+				w := grant(t, "kiosk")
+				w.Events = slices.Repeat(w.Events, events)
+				for i := range w.Events {
+					e := &w.Events[i].Event
+					e.Kind = consent.Confirmed
+					e.OccurredAt = consent.TimeOf(time.Now().Add(-age)) - consent.Time(i)
+				}
+				return store.Command{Rules: consent.NewestRules, Write: leader.spellings.Command(w)}
+			}
+			until := time.Now().Add(time.Second)
+
+			first := backfill(2*time.Hour, store.MaxUntestedEvents-length)
+			_, release, err := leader.proposals.Admit(t.Context(), first, until)
+			if err != nil {
+				t.Fatal(err)
+			}
+			second := make(chan error, 1)
+			go func() {
+				_, _, err := leader.proposals.Admit(t.Context(), backfill(3*time.Hour, 1000), until)
+				second <- err
+			}()
+			synctest.Wait()
+
+			entry := store.EncodeEntry(leader.store.Head().Stamp+1, []store.Command{first})
+			if _, err := leader.store.Apply(leader.store.Applied()+1, entry); err != nil {
+				t.Fatal(err)
+			}
+			release()
+			if err := <-second; !errors.Is(err, consent.ErrLongHistory) {
+				t.Errorf("Admit(second backfill, %d events) = %v, want ErrLongHistory", length, err)
+			}
+		})
+	}
+}

@@ -3,6 +3,7 @@ package proposal
 import (
 	"context"
 	"errors"
+	"maps"
 	"time"
 
 	"github.com/consentd/consentd/consent"
@@ -15,6 +16,8 @@ import (
 // at most one of them.
 type admission struct {
 	// ordinary limits how many events the commands in flight may read from normal-length histories.
+	// A write holds at least its Cost.Reach, so concurrent backfills of an id can't make its
+	// history long before all of them are applied.
 	ordinary *semaphore.Weighted
 	// long acts as a read-write lock on long event histories. A command that may read such a
 	// history takes the lock exclusively, so that the history can't change between the dry run that
@@ -38,7 +41,10 @@ const (
 	blockingWait = consent.Time(2 * time.Second / time.Millisecond)
 )
 
-var errBusy = errors.New("busy: too many concurrent requests for ids with long histories")
+var (
+	errBusy        = errors.New("busy: too many concurrent requests for ids with long histories")
+	errCostChanged = errors.New("a history has grown during admission")
+)
 
 func newAdmission() admission {
 	return admission{
@@ -73,65 +79,83 @@ func (p *Pipeline) Admit(
 	if err != nil {
 		return command, nil, NotWritten(err)
 	}
-	if cost.Events == 0 && len(cost.Long) == 0 {
+	if cost.Events == 0 && cost.Reach == 0 && len(cost.Long) == 0 {
 		// Most commands read no history.
 		return command, func() {}, nil
 	}
 
-	if asApplied.IsDivisible() && cost.Events > admissionCapacity {
-		// This error tells the sender to split the command and retry each half.
-		return command, nil, consent.ErrLongHistory
-	}
-
-	held := permit{admission: &p.admission}
-	defer func() {
-		// On failure the caller gets no release function, so release the permit here.
-		if release == nil {
-			held.release()
+	weight := ordinaryWeight(cost)
+	for {
+		if asApplied.IsDivisible() && cost.Events > admissionCapacity {
+			// This error tells the sender to split the command and retry each half.
+			return command, nil, consent.ErrLongHistory
 		}
-	}()
 
-	// Return ErrLongHistory as is. Wrapping it in ErrNotWritten would cause a retry.
-	command.Write, err = p.admitLong(ctx, asApplied, cost, until, &held)
-	if errors.Is(err, consent.ErrLongHistory) {
-		return command, nil, err
-	}
-	if err != nil {
-		return command, nil, NotWritten(err)
-	}
+		held := permit{admission: &p.admission}
+		command.Write, err = p.tryAdmit(ctx, asApplied, &cost, weight, until, &held)
+		if err == nil {
+			return command, held.release, nil
+		}
+		held.release()
 
-	held.ordinary, err = acquire(ctx, p.admission.ordinary, cost.Events)
-	if err != nil {
-		return command, nil, NotWritten(err)
+		switch {
+		case errors.Is(err, errCostChanged):
+			// Ask for more than the new cost, so that a growing history can't starve the command.
+			weight = 2 * ordinaryWeight(cost)
+		case errors.Is(err, consent.ErrLongHistory):
+			// Wrapping this error in ErrNotWritten would cause a retry.
+			return command, nil, err
+		default:
+			return command, nil, NotWritten(err)
+		}
 	}
-	return command, held.release, nil
 }
 
-// admitLong acquires the long-history semaphore for a command, and records the acquired weight in
-// the permit. It returns the write to propose, or nil for an undo command.
-func (p *Pipeline) admitLong(
-	ctx context.Context, command store.Command, cost store.Cost, until time.Time, held *permit,
+// tryAdmit acquires both semaphores for a command, and records the acquired weights in the permit.
+// It returns the write to propose, or nil for an undo command. If the permit turns out to be too
+// small, it updates cost and returns errCostChanged.
+func (p *Pipeline) tryAdmit(
+	ctx context.Context, command store.Command, cost *store.Cost, weight int, until time.Time,
+	held *permit,
 ) (write *store.WriteCommand, err error) {
-	ctx, cancel := context.WithDeadline(ctx, until)
+	limited, cancel := context.WithDeadline(ctx, until)
 	defer cancel()
-	held.long, err = acquire(ctx, p.admission.long, longWeight(cost))
+	held.long, err = acquire(limited, p.admission.long, longWeight(*cost))
 	hasTurn := err == nil
-
-	now := consent.TimeOf(p.clockMonitor.Time())
-	switch {
-	case hasTurn && cost.ReadsLong:
-		return p.store.FitToBudget(command, cost, now)
-	case hasTurn:
-		// The command reads no long history, so it needs no trimming to fit the read budget.
-		return command.Write, nil
-	case maySkipQueue(command.Write, cost, now):
-		// Use the arrival time as the timestamp. The events then sort last, and can be applied
-		// without reading the history.
-		return command.Write.WithArrivalTimes(cost), nil
-	default:
+	if !hasTurn && !maySkipQueue(command.Write, *cost, consent.TimeOf(p.clockMonitor.Time())) {
 		return nil, err
 	}
+	if held.ordinary, err = acquire(ctx, p.admission.ordinary, weight); err != nil {
+		return nil, err
+	}
+
+	// Estimate again, because the commands that this one waited for may have extended its
+	// histories.
+	if cost.Reach > 0 {
+		wasLong := cost.Long
+		if *cost, err = p.store.EstimateCost(&command); err != nil {
+			return nil, err
+		}
+		if ordinaryWeight(*cost) > weight || !maps.Equal(cost.Long, wasLong) {
+			return nil, errCostChanged
+		}
+	}
+
+	switch {
+	case !hasTurn:
+		// Use the arrival time as the timestamp. The events then sort last, and can be applied
+		// without reading the history.
+		return command.Write.WithArrivalTimes(*cost), nil
+	case cost.ReadsLong:
+		return p.store.FitToBudget(command, *cost, consent.TimeOf(p.clockMonitor.Time()))
+	default:
+		// The command reads no long history, so it needs no trimming to fit the read budget.
+		return command.Write, nil
+	}
 }
+
+// ordinaryWeight returns the weight that a command must acquire from the ordinary semaphore.
+func ordinaryWeight(cost store.Cost) int { return max(cost.Events, cost.Reach) }
 
 // longWeight returns the weight that a command must acquire from the long-history semaphore.
 func longWeight(cost store.Cost) int {
