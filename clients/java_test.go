@@ -1,6 +1,7 @@
 package clients_test
 
 import (
+	"bufio"
 	"context"
 	"crypto/tls"
 	"crypto/x509"
@@ -12,6 +13,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"sync"
@@ -21,6 +23,7 @@ import (
 
 	"github.com/consentd/consentd/client/consenttest"
 	"github.com/consentd/consentd/internal/test/testca"
+	"github.com/consentd/consentd/internal/test/testwait"
 )
 
 const javaSources = "java/src/main/java/io/github/consentd/"
@@ -114,11 +117,10 @@ func TestJava(t *testing.T) {
 	}
 }
 
-// TestJavaVerifiesHostName has a trusted certificate for another host. SSLEngine accepts that by
-// default.
-func TestJavaVerifiesHostName(t *testing.T) {
-	t.Parallel()
-	installJava(t)
+// serveTLS starts a server whose certificate is only for localhost, and whose handshakes take at
+// least the given time. It returns the URL and the CA file.
+func serveTLS(t *testing.T, latency time.Duration, handler http.HandlerFunc) (string, string) {
+	t.Helper()
 	files := testca.New(t).Issue(t, "api", func(c *x509.Certificate) {
 		c.DNSNames, c.IPAddresses = []string{"localhost"}, nil
 	})
@@ -127,27 +129,90 @@ func TestJavaVerifiesHostName(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	var requests atomic.Int32
-	server := httptest.NewUnstartedServer(http.HandlerFunc(
-		func(w http.ResponseWriter, _ *http.Request) {
-			requests.Add(1)
-			_, _ = io.WriteString(w, yes)
-		}))
-	server.TLS = &tls.Config{Certificates: []tls.Certificate{certificate}}
-	server.Config.ErrorLog = log.New(io.Discard, "", 0) // of refused certificates
+	server := httptest.NewUnstartedServer(handler)
+	server.TLS = &tls.Config{GetConfigForClient: func(*tls.ClientHelloInfo) (*tls.Config, error) {
+		time.Sleep(latency)
+		return &tls.Config{Certificates: []tls.Certificate{certificate}}, nil
+	}}
+	server.Config.ErrorLog = log.New(io.Discard, "", 0) // of failed handshakes
 	server.StartTLS()
 	t.Cleanup(server.Close)
+	return strings.Replace(server.URL, "127.0.0.1", "localhost", 1), files.CA
+}
+
+// TestJavaHandshakeOutlastsTimeout expects a later check to use the connection of a failed one.
+func TestJavaHandshakeOutlastsTimeout(t *testing.T) {
+	t.Parallel()
+	installJava(t)
+	url, ca := serveTLS(t, 300*time.Millisecond, func(w http.ResponseWriter, _ *http.Request) {
+		_, _ = io.WriteString(w, yes)
+	})
+
+	client := language{t, askers["java"]}.start(url, "0.25", ca)
+	testwait.For(t, "an answer", func() bool {
+		allowed, _ := client.ask(1, "alone")
+		return allowed == 1
+	})
+}
+
+func TestJavaVirtualThreadsShareTLSStream(t *testing.T) {
+	t.Parallel()
+	lookFor(t, "java", "java21")
+
+	var requests atomic.Int32
+	answer := strings.ReplaceAll(yes, "\n", "")
+	ids := regexp.MustCompile(`"correlation_id":\d+`)
+	url, ca := serveTLS(t, 0, func(w http.ResponseWriter, r *http.Request) {
+		requests.Add(1)
+		if r.URL.Path == "/v1/check" {
+			time.Sleep(100 * time.Millisecond) // a distant server, whose echo may be slow too
+			_, _ = io.WriteString(w, yes)
+			return
+		}
+
+		stream := http.NewResponseController(w)
+		_ = stream.EnableFullDuplex()
+		fmt.Fprintln(w)
+		for lines := bufio.NewScanner(r.Body); lines.Scan(); _ = stream.Flush() {
+			for _, id := range ids.FindAllString(lines.Text(), -1) {
+				fmt.Fprintf(w, `{"result":{%s,"check":%s}}`+"\n", id, answer)
+			}
+		}
+	})
+
+	java := language{t, slices.Replace(javaProgram("Asker"), 0, 1, "java21")}
+	client := java.start(url, "120", ca)
+	const checks = 300
+	testwait.For(t, "checks without a new request", func() bool {
+		before := requests.Load()
+		if allowed, _ := client.ask(checks, "virtual"); allowed != checks {
+			t.Fatalf("%d checks were allowed, want %d", allowed, checks)
+		}
+		return requests.Load() == before
+	})
+}
+
+// TestJavaVerifiesHostName has a trusted certificate for another host. SSLEngine accepts that by
+// default.
+func TestJavaVerifiesHostName(t *testing.T) {
+	t.Parallel()
+	installJava(t)
+	var requests atomic.Int32
+	byName, ca := serveTLS(t, 0, func(w http.ResponseWriter, _ *http.Request) {
+		requests.Add(1)
+		_, _ = io.WriteString(w, yes)
+	})
+	byAddress := strings.Replace(byName, "localhost", "127.0.0.1", 1)
 
 	java := language{t, askers["java"]}
-	if allowed, _ := java.start(server.URL, "30", files.CA).ask(1, "alone"); allowed != 0 {
+	if allowed, _ := java.start(byAddress, "30", ca).ask(1, "alone"); allowed != 0 {
 		t.Error("a certificate for localhost was accepted for 127.0.0.1")
 	}
 	if got := requests.Load(); got != 0 {
 		t.Errorf("the wrong host got %d requests, want 0", got)
 	}
 
-	byName := strings.Replace(server.URL, "127.0.0.1", "localhost", 1)
-	if allowed, _ := java.start(byName, "30", files.CA).ask(1, "alone"); allowed != 1 {
+	if allowed, _ := java.start(byName, "30", ca).ask(1, "alone"); allowed != 1 {
 		t.Error("a certificate for localhost was rejected for localhost")
 	}
 }

@@ -23,8 +23,12 @@ final class Asker {
 
     for (var input = new Scanner(System.in); input.hasNext(); ) {
       int checks = input.nextInt();
-      ExecutorService threads =
-          Executors.newFixedThreadPool(input.next().equals("together") ? checks : 1);
+      ExecutorService threads = switch (input.next()) {
+        case "together" -> Executors.newFixedThreadPool(checks);
+        case "virtual" -> (ExecutorService)
+            Executors.class.getMethod("newVirtualThreadPerTaskExecutor").invoke(null);
+        default -> Executors.newSingleThreadExecutor();
+      };
 
       long began = System.nanoTime();
       int allowed = 0;
