@@ -227,7 +227,7 @@ function formError(cause, hasNo, optOutsRecorded) {
   return new FormError(message, reason, { optOutsRecorded, cause });
 }
 
-/** @type {typeof import('./consentd').encodeForm} */
+/** @type {typeof import('./consentd').Consentd.encodeForm} */
 function encodeForm(subject, choices, options, earlier) {
   checkOptions('the options', options, ['source', 'method', 'noticeVersion', 'token']);
   const { source = defaults.source, method = defaults.method } = options;
@@ -287,7 +287,7 @@ function decode({ id, text, millis }) {
   return { ...defaults, ...(isBare ? { choices: form } : form) };
 }
 
-/** @type {typeof import('./consentd').pendingChoices} */
+/** @type {typeof import('./consentd').Consentd.pendingChoices} */
 function pendingChoices(forms) {
   return Object.fromEntries(forms.flatMap((row) => Object.entries(decode(row).choices)));
 }

@@ -6,7 +6,7 @@
 
 const { DatabaseSync } = require('node:sqlite');
 const { setTimeout: sleep } = require('node:timers/promises');
-const { Consentd, encodeForm, pendingChoices } = require('consentd');
+const { Consentd } = require('consentd');
 
 /** @typedef {Record<string, boolean>} Choices */
 
@@ -36,7 +36,8 @@ const select = (where, ...values) => db.prepare(`
  * @type {(customer: string, choices: Choices, options?: import('consentd').FormOptions) => void}
  */
 function store(customer, choices, options = {}) {
-  const form = encodeForm(customer, choices, options, select('customer = ?', String(customer)));
+  const earlier = select('customer = ?', String(customer));
+  const form = Consentd.encodeForm(customer, choices, options, earlier);
   insert.run({ customer: String(customer), choices: form });
 }
 
@@ -45,7 +46,7 @@ function store(customer, choices, options = {}) {
  * @type {(customer: string) => Choices}
  */
 function pending(customer) {
-  return pendingChoices(select('customer = ? AND NOT delivered', String(customer)));
+  return Consentd.pendingChoices(select('customer = ? AND NOT delivered', String(customer)));
 }
 
 /**
