@@ -2,6 +2,7 @@ package bench_test
 
 import (
 	"context"
+	"os/exec"
 	"slices"
 	"sync"
 	"testing"
@@ -51,6 +52,39 @@ func BenchmarkPacer(b *testing.B) {
 		begun.Wait()
 		measure(b)
 	})
+}
+
+// BenchmarkBatchDelay is the quick form of BenchmarkBeside/batches, for the guard. It reports the
+// p90 of checks as their time. It needs processes, because decoding the batches' responses in this
+// one would delay the checks too.
+func BenchmarkBatchDelay(b *testing.B) {
+	if _, err := exec.LookPath("chrt"); err != nil {
+		b.Skip("chrt of Linux gives the batches' client idle priority")
+	}
+	b.Setenv("GOGC", "") // the guard disables the garbage collector, which the server needs
+	replica := newAlone(b)
+	replica.start()
+	replica.awaitReady()
+	generator{b, replica.Program}.measure(replica.socket, "--rate", "100") // writes the data set
+
+	for _, name := range []string{"alone", "beside"} {
+		b.Run(name, func(b *testing.B) {
+			g := generator{b, replica.Program}
+			var p90 []float64
+			for b.Loop() {
+				finish := func() float64 { return 0 }
+				if name == "beside" {
+					finish = closedLoop("batch-1000", "4")(g, replica.socket)
+				}
+				p90 = append(p90, g.measure(replica.socket, "--rate", everydayRate).Latency.P90)
+				finish()
+			}
+
+			b.ReportMetric(1000*median(p90), "ns/op")
+			b.ReportMetric(0, "allocs/op") // this process only starts the others
+			b.ReportMetric(0, "B/op")
+		})
+	}
 }
 
 // repeatSegment sends a chunk again after each reply, until an error.

@@ -39,6 +39,7 @@ var speedSuites = []suite{
 	{"bench", "^BenchmarkSidecarPaths$", "10240x", "1"},
 	{"bench", "^BenchmarkFilter$", "200x", "2"},
 	{"bench", "^BenchmarkPacer$", "3000x", "1"},
+	{"bench", "^BenchmarkBatchDelay$", "1x", "1"},
 	{"bench", "^BenchmarkNearHit$", "4096x", "4"},
 	{"bench", "^BenchmarkAdRequest$", "1024x", "10"},
 	{"bench", "^BenchmarkWrite$", "100x", "3"},
@@ -118,6 +119,7 @@ var comparisons = append([]comparison{
 	{"bench.Filter/new", "bench.Filter/unary", 35},
 	{"bench.Filter/http", "bench.Filter/unary", 15},
 	{"bench.Pacer/beside", "bench.Pacer/alone", 3},
+	{"bench.BatchDelay/beside", "bench.BatchDelay/alone", 2.5},
 	{"bench.HTTPList/list", "bench.HTTPList/check", 5},
 	{"bench.SegmentPath/sidecar", "bench.SegmentPath/replica", 2.2},
 	{"bench.ReadIDs/lists", "bench.ReadIDs/csv", 6.5},
@@ -135,16 +137,23 @@ var comparisons = append([]comparison{
 	{"bench.NearHit/uuid/plain", "bench.NearHit/map", 7},
 }, idComparisons()...)
 
-// requiredComparisons omits Java's rows on a machine that can't measure them, except in CI.
-func requiredComparisons(w io.Writer) []comparison {
-	_, err := exec.LookPath("javac")
-	if err == nil && runtime.GOOS == "linux" || os.Getenv("CI") != "" {
-		return comparisons
-	}
+// neededPrograms lists the benchmarks that need Linux and another program.
+var neededPrograms = map[string]string{"bench.Java": "javac", "bench.BatchDelay": "chrt"}
 
-	fmt.Fprintln(w, "bench-guard: skipping Java, which needs Linux and a JDK")
+// requiredComparisons omits the rows that this machine can't measure, except in CI.
+func requiredComparisons(w io.Writer) []comparison {
 	return slices.DeleteFunc(slices.Clone(comparisons), func(c comparison) bool {
-		return strings.HasPrefix(c.name, "bench.Java/")
+		benchmark, _, _ := strings.Cut(c.name, "/")
+		program := neededPrograms[benchmark]
+		if program == "" || os.Getenv("CI") != "" {
+			return false
+		}
+		if _, err := exec.LookPath(program); err == nil && runtime.GOOS == "linux" {
+			return false
+		}
+
+		fmt.Fprintf(w, "bench-guard: skipping %s, which needs Linux and %s\n", c.name, program)
+		return true
 	})
 }
 
