@@ -11,7 +11,6 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/consentd/consentd/consent"
-	"github.com/consentd/consentd/internal/retention"
 	"github.com/consentd/consentd/store"
 )
 
@@ -225,7 +224,9 @@ func (p *pairs) beyondLimits(person int) (excused questionSet) {
 func (p *pairs) noteWritten(keyed *store.KeyedEvent) {
 	e := &keyed.Event
 	isUntimed := e.OccurredAt == 0 || e.Stamped || e.Undated
-	if !isUntimed || !retention.GivesConsent(e) {
+	isPartOfConsent := e.Kind == consent.Granted || e.Kind == consent.Confirmed ||
+		e.Kind == consent.EvidenceAdded
+	if !isUntimed || !isPartOfConsent || e.IsDenial() {
 		return
 	}
 
