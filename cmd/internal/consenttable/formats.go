@@ -114,8 +114,12 @@ func countTitles(above []textfile.Record, rows *csvReader, parser *rowParser) (n
 		if hasText(record) {
 			n++
 		}
-		if rows.pick(cells, record) == nil && parser.parse(&parsed, cells) == nil &&
-			parsed.hasAnswer() {
+		if rows.pick(cells, record) != nil {
+			continue
+		}
+
+		_ = parser.parse(&parsed, cells) // an answer counts even if its time is invalid
+		if parsed.hasAnswer() {
 			return 0, fmt.Errorf("line %d is a row above the header: move the header to the top",
 				record.Line)
 		}

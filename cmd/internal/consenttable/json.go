@@ -68,6 +68,12 @@ func (r *jsonReader) readMember(
 			err = r.readMember(cells, i, rest, key.Str, value)
 			return err == nil
 		})
+	case isParent && value.Type != gjson.Null:
+		// Reading it as a missing field could lose an opt-out, as in double-encoded JSON.
+		return &problem{
+			column: r.columns[i].name, what: parent + " isn't an object",
+			remedy: "export it as an object or null",
+		}
 	}
 	return err
 }

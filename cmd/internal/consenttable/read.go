@@ -259,8 +259,8 @@ func checkColumns(columns []column, rows int) error {
 		case rows == 0:
 			return errors.New("the input is empty: check that the export succeeded")
 		case c.flag == "--revoked-at":
-			return fmt.Errorf("no row has the key %q: correct --revoked-at, or use "+
-				"--revoked-at '' if nobody has revoked a consent", c.name)
+			return fmt.Errorf("no row has the key %q: correct its --revoked-at, or replace "+
+				"that flag with --revoked-at '' if nobody has revoked a consent", c.name)
 		default:
 			return fmt.Errorf("no row has the key %q: correct or remove %s", c.name, c.flag)
 		}

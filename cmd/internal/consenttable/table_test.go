@@ -300,6 +300,7 @@ func TestInvalidTables(t *testing.T) {
 		},
 		"quote in the header":  {nil, "id|ads|at|\"note\n1|f|1709283601|b\"\n", "further rows"},
 		"row above the header": {nil, valid + wide + valid, "line 1 is a row above the header"},
+		"undated row above it": {nil, "1,f,\n" + wide + valid, "line 1 is a row above the header"},
 		"wrong row count":      {nil, wide + valid + "(2 rows)\n", "but 1 came before it"},
 		"first rows only":      {nil, wide + valid + "only showing top 1 row\n", "is complete"},
 		"typo below a title":   {nil, "Export\nid,ad,at\n", `line 2 has no column "ads"`},
@@ -325,6 +326,10 @@ func TestInvalidTables(t *testing.T) {
 		"embedded array": {
 			with(wideLayout(), func(l *Layout) { l.Answers = []AnswerColumn{{"a.ads", "ads"}} }),
 			`{"id":1,"a":[{"ads":false}]}`, `column "a.ads": nested value`,
+		},
+		"double-encoded object": {
+			with(wideLayout(), func(l *Layout) { l.Answers = []AnswerColumn{{"a.ads", "ads"}} }),
+			`{"id":1,"a":"{\"ads\":false}"}`, `column "a.ads": a isn't an object`,
 		},
 		"misspelled key": {
 			timestampLayout(), `{"id":1,"purpose":"ads","from":1709283600,"till":1709283601}`,

@@ -414,3 +414,16 @@ func TestSummaryNamesNextSteps(t *testing.T) {
 	}
 	wantReasons(t, addr, map[string]string{"anna ads": "WITHDRAWN"})
 }
+
+func TestTableWithoutOptOutsIsOneImport(t *testing.T) {
+	t.Parallel()
+	addr := startServer(t, policy)
+	path := writeTable(t, "id,ads,at", "anna,t,"+monthsAgo(1))
+	const flags = "--answer ads --chosen-at at"
+
+	number := importJSON(t, addr, path, flags).Number
+	clitest.Must(t, addr, "import-table", "--undo", fmt.Sprint(number))
+	if got := clitest.Must(t, addr, command(path, flags)...); strings.Contains(got, "\n  --undo") {
+		t.Errorf("import-table after an undo = %s, want no earlier import", got)
+	}
+}

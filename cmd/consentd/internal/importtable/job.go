@@ -90,6 +90,11 @@ var errRestored = errors.New("a backup was restored during the import, so rows m
 func (j *job) writeRows(
 	ctx context.Context, name string, answer consenttable.Answer, counts *results,
 ) error {
+	// An empty pass would leave an import whose number nobody learns.
+	if j.table.Len(answer) == 0 {
+		return nil
+	}
+
 	progress := j.cli.NewProgress()
 	defer progress.Clear()
 
