@@ -9,6 +9,9 @@ import (
 // memory use.
 const maxIncrementalWords = 256
 
+// skipsPerFold is about how many events can be skipped in the time that folding one takes.
+const skipsPerFold = 16
+
 // IncrementalFold gives the results of FoldLate for a series of events, without refolding the whole
 // history for each. It keeps the record after each timestamp. A new event refolds only from its own
 // time, and only until the record is the same as it was without that event.
@@ -24,14 +27,14 @@ type IncrementalFold struct {
 	// These sets hold the evidence references of consents, and of events that may refer to one.
 	consents, referrers map[string]bool
 
-	refolded int
+	refolded, skipped int
 }
 
 // instant holds the events with one timestamp.
 type instant struct {
 	at     Time
 	events []int  // indexes in IncrementalFold.events, in ascending order
-	after  Record // the record after these events, without its final header
+	after  Record // the record after these events, without its final header; nil if skipped
 }
 
 // NewIncrementalFold folds a history, whose record is r. It returns nil if the history isn't
@@ -52,7 +55,7 @@ func NewIncrementalFold(r Record, history []Event, c FoldContext) *IncrementalFo
 		return nil
 	}
 
-	f.refolded = 0
+	f.refolded, f.skipped = 0, 0
 	return f
 }
 
@@ -77,19 +80,19 @@ func (f *IncrementalFold) Add(r Record, event Event) (next Record, outcome LateO
 
 	f.events = append(f.events, event)
 	position := f.insert(len(f.events) - 1)
-	_, atItsTime := f.foldInstant(position)
 	if !f.refoldFrom(position) {
 		return r, LateOutcome{}, false
 	}
 
 	next = f.record()
+	_, atItsTime := f.foldInstant(position)
 	effect := f.c.finishLate(r, next, f.events, &event, watchedEvent{effect: atItsTime})
 	return next, LateOutcome{Effect: effect, Keep: true, ReplayOf: -1}, true
 }
 
 // Refolded returns the number of events that the calls of Add have folded, as a measure of their
 // cost.
-func (f *IncrementalFold) Refolded() int { return f.refolded }
+func (f *IncrementalFold) Refolded() int { return f.refolded + f.skipped/skipsPerFold }
 
 // admit reports whether an event is supported together with the earlier ones, and notes its
 // reference.
@@ -146,16 +149,24 @@ func (f *IncrementalFold) eventsAt(position int) []Event {
 	return events
 }
 
-// refoldFrom updates the records from a position on. It returns false if a record is too large.
-func (f *IncrementalFold) refoldFrom(position int) bool {
-	for ; position < len(f.instants); position++ {
+// refoldFrom updates the records after an instant has changed. It returns false if a record is too
+// large.
+func (f *IncrementalFold) refoldFrom(changed int) bool {
+	// Both neighbors are refolded too, because the change may have split a run of opt-outs.
+	for position := max(changed-1, 0); position < len(f.instants); position++ {
+		known := &f.instants[position].after
+		if f.repeatsOptOut(position) && f.repeatsOptOut(position+1) {
+			*known = nil
+			f.skipped++
+			continue
+		}
+
 		record, _ := f.foldInstant(position)
 		if len(record) > maxIncrementalWords {
 			return false
 		}
 
-		known := &f.instants[position].after
-		if slices.Equal(record, *known) {
+		if position > changed && slices.Equal(record, *known) {
 			break // all later records are unchanged too
 		}
 		*known = record
@@ -163,11 +174,31 @@ func (f *IncrementalFold) refoldFrom(position int) bool {
 	return true
 }
 
+// repeatsOptOut reports whether an instant and the previous one consist of the same withdrawal or
+// refusal. Only the first and the last of such a run affect the record. An import creates long
+// runs, because it writes all opt-outs before the consents.
+func (f *IncrementalFold) repeatsOptOut(position int) bool {
+	if position == 0 || position == len(f.instants) {
+		return false
+	}
+	previous, current := f.instants[position-1].events, f.instants[position].events
+	if len(previous) > 1 || len(current) > 1 {
+		return false
+	}
+
+	a, b := &f.events[previous[0]], &f.events[current[0]]
+	return (a.Kind == Withdrawn || a.Kind == Refused) && a.Kind == b.Kind &&
+		slices.Equal(a.Scope.Permissions, b.Scope.Permissions) &&
+		slices.Equal(a.Scope.Purposes, b.Scope.Purposes) &&
+		slices.Equal(a.Scope.Channels, b.Scope.Channels)
+}
+
 // foldInstant returns the record after an instant, and the effect of its last added event.
 func (f *IncrementalFold) foldInstant(position int) (Record, Effect) {
 	var before Record
-	if position > 0 {
-		before = f.instants[position-1].after
+	for i := position - 1; i >= 0 && before == nil; i-- {
+		before = f.instants[i].after
+		f.skipped++
 	}
 	state := newFoldState(before, grantWords, f.c)
 

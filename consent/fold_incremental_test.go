@@ -23,6 +23,12 @@ func TestIncrementalFoldIsFoldLate(t *testing.T) {
 		}
 		events = append(events, events[len(events)-5:]...) // exact replays
 
+		repeated := drawScenarioEvent(t, p, []EventKind{Withdrawn, Refused}, genStart)
+		for range rapid.IntRange(0, 30).Draw(t, "repeated opt-outs") {
+			events = append(events, repeated)
+			repeated.OccurredAt += genDay / 2
+		}
+
 		history := []Event{eventOn(Withdrawn, 1, "ads/web")}
 		record := FoldHistory(history, genContext)
 		c := genContext

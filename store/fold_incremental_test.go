@@ -31,10 +31,13 @@ func TestLateEventsShareOneFold(t *testing.T) {
 
 	newestFirst := kioskLog(length, length+300)
 	slices.Reverse(newestFirst)
+	later := kioskLog(length, length+10_000)
+	optOuts := slices.DeleteFunc(later, func(e consent.Event) bool { return !e.IsDenial() })
 	for name, events := range map[string][]consent.Event{
 		"oldest first":       kioskLog(length, length+1000),
 		"newest first":       newestFirst,
 		"before the history": kioskLog(-100, 0),
+		"opt-outs first":     append(optOuts, kioskLog(length, length+1000)...),
 		"exact replays":      kioskLog(0, 1000),
 	} {
 		if _, err := l.limit(l.importRows(0, nthKey(1), events...)); err != nil {
