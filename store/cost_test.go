@@ -403,3 +403,32 @@ func TestUseFoldsNoHistory(t *testing.T) {
 		}
 	}
 }
+
+// TestRepeatedRejectionReadsNoHistory: an import finds its rejected rows by one dry run for each.
+func TestRepeatedRejectionReadsNoHistory(t *testing.T) {
+	t.Parallel()
+	l := newLongID(t, Options{}, "consents", 0, 0)
+	number := l.beginImport()
+	l.apply(l.importRows(number, nthKey(1), kioskLog(0, 16_000)...))
+	late := func() Command { return l.command(nthKey(1), form(-1, firstStamp-hour)) }
+	if _, err := l.limit(late()); !errors.Is(err, consent.ErrLongHistory) {
+		t.Fatalf("FitToBudget(late consent) = %v, want ErrLongHistory", err)
+	}
+
+	txn, err := l.store.beginDryRun(l.stamp, consent.NewestRules)
+	if err != nil {
+		t.Fatal(err)
+	}
+	_, _ = writeEvents(txn, late().Write)
+	read := txn.subject(nthKey(1)).run.read
+	txn.endPreview()
+	if !errors.Is(txn.err, consent.ErrLongHistory) || read != 0 {
+		t.Errorf("second dry run = %v after %d events, want ErrLongHistory after 0", txn.err, read)
+	}
+
+	l.undoImport(number)
+	if err := l.store.dryRun(withRules([]Command{late()})[0],
+		Cost{Long: map[Key]bool{nthKey(1): true}}, l.stamp); err != nil {
+		t.Errorf("dryRun(late consent after the undo) = %v, want nil", err)
+	}
+}
