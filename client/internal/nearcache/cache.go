@@ -214,7 +214,7 @@ func (n *Cache) Ready() error {
 	age, fresh := v.Age(n.watcher.now())
 
 	switch {
-	case v.Head == nil && failure != nil:
+	case failure != nil && (v.Head == nil || apierrors.IsOtherCluster(*failure)):
 		return *failure
 	case v.Head == nil:
 		return apierrors.WithText(consent.ErrNotReady, "not yet synchronized with a replica")

@@ -92,6 +92,11 @@ func (w *watcher) run(ctx context.Context) {
 
 		failure := w.failureOf(err)
 		w.failure.Store(&failure)
+		if apierrors.IsOtherCluster(failure) {
+			// Become stale at once, so that every check reports the cause. Otherwise cache misses
+			// would time out, and their clients would fail over to the other cluster.
+			w.cache.Prove(time.Time{}, 0)
+		}
 		w.fills.streamEnded(unanswered, w.fillFailure(err))
 		address, _ := w.calls.Describe(route)
 		w.outages.failed(streamFailure{

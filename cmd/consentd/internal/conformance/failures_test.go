@@ -105,7 +105,7 @@ func TestHungServerCostsBoundedResources(t *testing.T) {
 
 // count returns the number of entries in a directory that /proc has for the driver.
 func (c caller) count(t *testing.T, directory string) int {
-	entries, err := os.ReadDir(filepath.Join("/proc", c(driverCall{Action: "pid"}), directory))
+	entries, err := os.ReadDir("/proc/" + c(driverCall{Action: "pid"}) + "/" + directory)
 	if err != nil {
 		t.Error(err)
 	}
@@ -133,7 +133,7 @@ func TestNoFailoverToAnotherCluster(t *testing.T) {
 		addr := newSocket(t)
 		start := func(dataDir string) {
 			replica.ServerProcess = clitest.Checked.ReplicaAt(t, addr, dataDir,
-				"--http-listen", replica.httpAddr, "--max-staleness", "4s")
+				"--http-listen", replica.httpAddr, "--max-staleness", "30s")
 		}
 		volume := filepath.Join(t.TempDir(), "data")
 		start(volume)
@@ -174,7 +174,7 @@ func (s *server) awaitOtherCluster(t *testing.T) {
 // data. The Go SDK relies on the cluster id, and the other clients on the error detail.
 func TestSidecarReportsOtherCluster(t *testing.T) {
 	t.Parallel()
-	replica := startReplica(t, clitest.Checked, "--max-staleness", "2s")
+	replica := startReplica(t, clitest.Checked, "--max-staleness", "5m") // the cache stays fresh
 	sidecar := startSidecar(t, clitest.Checked, replica)
 	replica.Stop(t)
 	clitest.Checked.ReplicaAt(t, replica.Addr, filepath.Join(t.TempDir(), "empty"))
