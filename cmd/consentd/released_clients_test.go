@@ -56,16 +56,15 @@ func TestReleasedClientTests(t *testing.T) {
 
 // releasedClientTests matches the tests of the API in the folder clients. The others there test the
 // timing on bad networks, or the checkout.
-const releasedClientTests = `^Test(Clients|SDK|Python|JavaScript|` +
+const releasedClientTests = `^Test(Clients|SDK|Python|JavaScript|Java|` +
 	`PHP(Ids|BadRows|Doubts|NamesFromRequests|ListsWithGaps))$`
 
-// replaceClientPackages puts today's packages for Python, JavaScript and PHP among the tests of a
-// release.
+// replaceClientPackages puts today's client packages among the tests of a release.
 func replaceClientPackages(t *testing.T, sources string) {
 	t.Helper()
 	today, old := filepath.Join("..", "..", "clients"), filepath.Join(sources, "clients")
 
-	for _, dir := range []string{"python/consentd", "php/src"} {
+	for _, dir := range []string{"python/consentd", "php/src", "java/src/main"} {
 		to := filepath.Join(old, dir)
 		err := errors.Join(os.RemoveAll(to), os.CopyFS(to, os.DirFS(filepath.Join(today, dir))))
 		if err != nil {
@@ -97,11 +96,11 @@ var amendments = []struct{ file, old, new string }{
 		"for call in [self.client.reasons]:",
 	},
 	// Comparisons are dropped after a fixed second. On an overloaded machine, the test would then
-	// wait for them forever.
+	// wait for them forever. From 0.7.0 on, the test begins with its own remedy.
 	{
-		"clients/javascript/consentd.test.js", "by their results', async (t) => {",
+		"clients/javascript/consentd.test.js", "by their results', async (t) => {\n  const",
 		"by their results', async (t) => { const wait = setTimeout; " +
-			"t.mock.method(globalThis, 'setTimeout', (f, ms) => wait(f, 30 * ms));",
+			"t.mock.method(globalThis, 'setTimeout', (f, ms) => wait(f, 30 * ms));\n  const",
 	},
 	// The test of bundles lists the files of the package, as a bundler would find them.
 	{
