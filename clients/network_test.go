@@ -240,13 +240,18 @@ func TestForgottenConnections(t *testing.T) {
 			_, _ = io.WriteString(w, yes)
 		}))
 		t.Cleanup(server.CloseClientConnections)
-		client := t.start(server.URL, "2", "")
-		if allowed, _ := client.ask(6, "together"); allowed != 6 {
-			t.Fatalf("%d of 6 questions were allowed at first", allowed)
+		client := t.start(server.URL, "6", "")
+
+		// The burst exceeds the clients' budgets for hedges, and opens no stream.
+		const burst = 28
+		if allowed, _ := client.ask(burst, "together"); allowed != burst {
+			t.Fatalf("%d of %d checks were allowed at first, want all", allowed, burst)
 		}
 		forgotten.Store(true)
-		if allowed, took := client.ask(6, "in-turn"); allowed != 6 {
-			t.Errorf("%d of 6 questions were allowed, within %s", allowed, took)
+		for _, order := range []string{"together", "in-turn"} {
+			if allowed, took := client.ask(burst, order); allowed != burst {
+				t.Errorf("%d of %d checks were allowed within %s, want all", allowed, burst, took)
+			}
 		}
 	})
 }
@@ -290,14 +295,7 @@ func TestSlowFirstAttempt(t *testing.T) {
 						return nil, nil
 					},
 				}
-				server.Config.ErrorLog = log.New(io.Discard, "", 0) // of abandoned handshakes
-				server.StartTLS()
-				t.Cleanup(server.Close)
-				file := filepath.Join(t.TempDir(), "ca.pem")
-				ca := &pem.Block{Type: "CERTIFICATE", Bytes: server.Certificate().Raw}
-				if err := os.WriteFile(file, pem.EncodeToMemory(ca), 0o600); err != nil {
-					t.Fatal(err)
-				}
+				file := startTLS(t.T, server)
 				client := t.start(server.URL, "6", file)
 				defer close(end)
 				if allowed, took := client.ask(2, "in-turn"); allowed != 2 {
@@ -417,15 +415,57 @@ func TestHandshakesAreLimited(t *testing.T) {
 			_, err := c.Conn.Read(make([]byte, 1)) // until the client gives up
 			return nil, err
 		}}
-		server.Config.ErrorLog = log.New(io.Discard, "", 0)
-		server.StartTLS()
-		t.Cleanup(server.Close)
+		ca := startTLS(t.T, server)
 
-		// The margin is for connections whose end the server hasn't noticed yet.
+		// Beside stalled handshakes, clients start about 20 more per second.
 		const checks, limit = 100, 60
-		t.start(server.URL, "2", "").ask(checks, "together")
+		t.start(server.URL, "1", ca).ask(checks, "together")
 		if got := peak.Load(); got > limit {
 			t.Errorf("%d checks started %d handshakes at once, want at most %d", checks, got, limit)
 		}
 	})
+}
+
+// TestStalledHandshakesBlockNoOthers has a load balancer whose first connections reach a frozen
+// server.
+func TestStalledHandshakesBlockNoOthers(t *testing.T) {
+	t.Parallel()
+	eachLanguage(t, func(t language) {
+		name := filepath.Base(t.Name())
+		if name == "php" || name == "asyncio" || name == "uvloop" {
+			t.Skip("this client opens at most four connections at a time, stalled or not")
+		}
+
+		var handshakes atomic.Int32
+		end := make(chan struct{})
+		defer close(end)
+		server := httptest.NewUnstartedServer(http.HandlerFunc(
+			func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, yes) }))
+		server.TLS = &tls.Config{GetConfigForClient: func(*tls.ClientHelloInfo) (*tls.Config, error) {
+			if handshakes.Add(1) <= 4 {
+				<-end
+			}
+			return nil, nil
+		}}
+
+		ca := startTLS(t.T, server)
+		if allowed, _ := t.start(server.URL, "8", ca).ask(12, "together"); allowed == 0 {
+			t.Error("0 of 12 checks were allowed, want those whose handshake didn't stall")
+		}
+	})
+}
+
+// startTLS starts a server, and returns the file with its certificate.
+func startTLS(t *testing.T, server *httptest.Server) string {
+	t.Helper()
+	server.Config.ErrorLog = log.New(io.Discard, "", 0) // of abandoned handshakes
+	server.StartTLS()
+	t.Cleanup(server.Close)
+
+	file := filepath.Join(t.TempDir(), "ca.pem")
+	ca := &pem.Block{Type: "CERTIFICATE", Bytes: server.Certificate().Raw}
+	if err := os.WriteFile(file, pem.EncodeToMemory(ca), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	return file
 }

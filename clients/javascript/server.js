@@ -10,6 +10,7 @@ const { CheckMux } = require('./stream.js');
 const maxSockets = 256;
 const firstSockets = 8;
 const maxHandshakes = 4;
+const slowHandshake = 200; // milliseconds after which one stops counting, in case it has stalled
 const maxHedges = 8;
 const reconnectInterval = 500; // milliseconds, while a server is unavailable
 
@@ -37,10 +38,12 @@ class Throttle {
     agent.createConnection = (...args) => {
       const socket = https.Agent.prototype.createConnection.apply(agent, args);
       const onEnd = () => {
+        clearTimeout(timer);
         socket.off('secureConnect', onEnd).off('close', onEnd);
         this.#handshakes -= 1;
         this.#admit();
       };
+      const timer = setTimeout(onEnd, slowHandshake).unref();
       this.#handshakes += 1;
       return socket.on('secureConnect', onEnd).on('close', onEnd);
     };
@@ -84,7 +87,8 @@ class Server {
   isUnavailable = false; // a response on the current connections has said so
 
   #reconnectAt = 0;
-  #hedges = 0; // in flight
+  /** @type {Set<Promise<unknown>>} The hedges in flight. */
+  #hedges = new Set();
   #url;
   #tokenFile;
   #ca;
@@ -213,7 +217,7 @@ class Server {
         else this.#throttle.enter(start);
       });
     } finally {
-      timers.forEach(clearTimeout);
+      timers.splice(0).forEach(clearTimeout);
       signal?.removeEventListener('abort', abort);
       requests.filter((request) => !request.destroyed).forEach(abandon);
       this.#throttle.leave(start);
@@ -242,12 +246,18 @@ class Server {
 
     const first = send(agent);
     const second = half.then(async () => {
-      if (!requests[0].reusedSocket || this.#hedges >= maxHedges) return first;
+      if (!requests[0].reusedSocket) return first;
+
+      // An overloaded server is silent too, so only a few reads are hedged at a time.
+      while (kind !== 'writes' && this.#hedges.size >= maxHedges) {
+        await Promise.race(this.#hedges);
+        if (timers.length === 0) return first; // the caller has stopped waiting
+      }
 
       // A firewall may have dropped the idle connection. The first response wins.
       const hedge = send(new agent.constructor({ ...agent.options, keepAlive: false }));
-      this.#hedges += 1;
-      requests[1].once('close', () => { this.#hedges -= 1; });
+      const ended = hedge.catch(() => {}).then(() => this.#hedges.delete(ended));
+      this.#hedges.add(ended);
       const reply = await hedge;
       for (const socket of Object.values(agent.freeSockets).flat()) { // probably dead too
         if (!(socket.usedAt > began)) socket.destroy();

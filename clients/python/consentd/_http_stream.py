@@ -8,6 +8,7 @@ import select
 import socket
 import ssl
 import time
+import weakref
 from collections.abc import Callable, Generator
 from typing import TypeVar
 
@@ -16,6 +17,7 @@ from ._client import Reply, Server
 from ._sigpipe import send_flags
 
 _T = TypeVar("_T")
+_MAX_STREAMS = 128  # per server. Further threads use single requests.
 _WOULD_BLOCK = (BlockingIOError, ssl.SSLWantReadError, ssl.SSLWantWriteError)
 
 
@@ -93,6 +95,7 @@ class Streams:
         self._server = server
         self._backoff = _stream.Backoff()
         self.idle = list[Stream]()
+        self._alive = weakref.WeakSet[Stream]()
         self._openings = list[Generator[bool, None, None]]()
 
     def take(self) -> Stream | None:
@@ -124,7 +127,7 @@ class Streams:
 
         if not opening and reply.status == 200:
             self._backoff.note_request(time.monotonic() - began)
-            if self._backoff.is_due():
+            if len(self._alive) < _MAX_STREAMS and self._backoff.is_due():
                 self._openings.append(self._open())
         return reply
 
@@ -166,6 +169,7 @@ class Streams:
             raise
 
         self._backoff.reset()
+        self._alive.add(stream)
         self.idle.append(stream)
 
 

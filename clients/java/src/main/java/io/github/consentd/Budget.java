@@ -21,4 +21,8 @@ final class Budget {
     fullAt = now + refillNanos;
     return true;
   }
+
+  synchronized void refund() {
+    fullAt -= intervalNanos;
+  }
 }
