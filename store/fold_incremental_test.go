@@ -28,6 +28,9 @@ func TestLateEventsShareOneFold(t *testing.T) {
 	const length = MaxUntestedEvents + 1000
 	l := newLongID(t, Options{}, "consents", 0, 0)
 	l.apply(l.importRows(0, nthKey(1), kioskLog(0, length)...))
+	if err := l.store.BuildSummaries(t.Context()); err != nil {
+		t.Fatal(err)
+	}
 
 	newestFirst := kioskLog(length, length+300)
 	slices.Reverse(newestFirst)
@@ -45,14 +48,14 @@ func TestLateEventsShareOneFold(t *testing.T) {
 		}
 	}
 
-	// No later event supersedes these consents, so each one refolds the whole history.
-	var lasting []consent.Event
-	for i := range consent.Time(100) {
-		lasting = append(lasting, granted(firstStamp-2000*hour+i, "recommendations/web"))
+	// No later event supersedes these events, so each one refolds the whole history.
+	lasting := kioskLog(-100, 0)
+	for i := range lasting {
+		lasting[i].Scope.Permissions = []string{"recommendations/web"}
 	}
 	_, err := l.limit(l.importRows(0, nthKey(1), lasting...))
 	if !errors.Is(err, consent.ErrLongHistory) {
-		t.Errorf("FitToBudget(lasting consents) = %v, want ErrLongHistory", err)
+		t.Errorf("FitToBudget(lasting events) = %v, want ErrLongHistory", err)
 	}
 }
 
