@@ -41,7 +41,7 @@ func main() {
 		page := client.FormOptions{
 			NoticeVersion: uint32(must(strconv.Atoi(words[1]))), Token: words[2],
 		}
-		if len(choices) > 0 && outbox.Store(ctx, db, words[0], choices, page) != nil {
+		if len(choices) > 0 && outbox.StoreWithOptions(ctx, db, words[0], choices, page) != nil {
 			fmt.Print("rejected ")
 		}
 

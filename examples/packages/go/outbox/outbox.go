@@ -7,11 +7,10 @@
 //	_, err = db.Exec(outbox.Schema)
 //	go outbox.Run(ctx, db, consentd) // in exactly one process
 //
-// The settings page then calls Store.
+// The settings page then calls StoreWithOptions, with its notice version and token.
 package outbox
 
 import (
-	"cmp"
 	"context"
 	"database/sql"
 	"log/slog"
@@ -34,16 +33,21 @@ INSERT INTO forms (customer, choices, submitted_at)
 SELECT ?1, ?2, max(round((julianday() - 2440587.5) * 86400000), coalesce(max(submitted_at), 0) + 1)
 FROM forms WHERE customer = ?1`
 
-// Store stores a form, unless it is invalid. Call it before you confirm the form to the customer.
-func Store(ctx context.Context, db *sql.DB, customer string, choices map[string]bool,
-	options ...client.FormOptions,
+// Store is StoreWithOptions for a page without a notice version or token.
+func Store(ctx context.Context, db *sql.DB, customer string, choices map[string]bool) error {
+	return StoreWithOptions(ctx, db, customer, choices, client.FormOptions{})
+}
+
+// StoreWithOptions stores a valid form. Call it before you confirm the form to the customer.
+func StoreWithOptions(ctx context.Context, db *sql.DB, customer string, choices map[string]bool,
+	options client.FormOptions,
 ) error {
 	ctx = context.WithoutCancel(ctx) // The form is stored even if the customer closes the page.
 	earlier, err := query(ctx, db, "customer = ?", customer)
 	if err != nil {
 		return err
 	}
-	form, err := client.EncodeForm(customer, choices, cmp.Or(options...), earlier)
+	form, err := client.EncodeForm(customer, choices, options, earlier)
 	if err != nil {
 		return err
 	}
