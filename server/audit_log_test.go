@@ -97,7 +97,7 @@ func TestGetCaller(t *testing.T) {
 	}
 	reply := must[*consentv1.GetCallerResponse](t)(
 		newRig(t).callers.GetCaller(background(t), &consentv1.GetCallerRequest{}))
-	if reply.GetName() != "" || len(reply.GetRoles()) != 10 {
+	if reply.GetName() != "" || len(reply.GetRoles()) != 11 {
 		t.Errorf("without a callers file, the caller is %v", reply)
 	}
 }
