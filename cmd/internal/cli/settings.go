@@ -158,9 +158,9 @@ func unsetSettings(cmd *cobra.Command, known []string) []*pflag.Flag {
 // nonSidecarSettings lists the settings that the sidecar doesn't use. consentd-sidecar accepts and
 // ignores them, so that all commands can share one config file.
 const nonSidecarSettings = "advertise allow_plaintext_peers backup_every backup_keep backup_to " +
-	"bootstrap_expect country data_dir dev election_timeout hold_upgrade join learner " +
-	"max_connection_age no_browser node_id peer_tls_ca peer_tls_cert peer_tls_key policy " +
-	"pseudonym_key_file raft_listen raft_log_retention timezone"
+	"bootstrap_expect country data_dir dev election_timeout hold_upgrade join join_only " +
+	"learner max_connection_age no_browser node_id peer_tls_ca peer_tls_cert peer_tls_key " +
+	"policy pseudonym_key_file raft_listen raft_log_retention timezone"
 
 // SettingNames returns the config file's keys. Environment variables use them in uppercase.
 func SettingNames(root *cobra.Command) []string {
