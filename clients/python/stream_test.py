@@ -362,6 +362,20 @@ class TestThreads(ClientTests):
         self.assertEqual(await self.check("anna"), ["single"])
         await self.open_stream()
 
+    async def test_stream_survives_a_timeout(self) -> None:
+        self.connect(on_error=lambda _: None)
+        await self.open_stream()
+        [streams] = self.client._streams.values()
+        [stream] = streams.idle
+
+        # The process is too busy to read the answer, or to send a hedge.
+        with (mock.patch.object(stream, "_wait", return_value=False),
+              mock.patch.object(self.client, "_send_request", side_effect=TimeoutError)):
+            self.assertFalse(self.client.allowed("late", "news"))
+
+        self.assertTrue(stream._wait(60_000))
+        self.assertEqual(await self.check("anna"), ["stream"])
+
     async def test_other_process_has_no_stream(self) -> None:
         self.connect()
         await self.open_stream()

@@ -10,6 +10,7 @@ import ssl
 import time
 import weakref
 from collections.abc import Callable, Generator
+from contextlib import suppress
 from typing import TypeVar
 
 from . import _stream
@@ -17,6 +18,7 @@ from ._client import Reply, Server
 from ._sigpipe import send_flags
 
 _T = TypeVar("_T")
+_BUSY_ECHO_LIMIT = 0.15  # seconds, below HAProxy's delay
 _MAX_STREAMS = 128  # per server. Further threads use single requests.
 _WOULD_BLOCK = (BlockingIOError, ssl.SSLWantReadError, ssl.SSLWantWriteError)
 
@@ -42,6 +44,11 @@ class Stream:
         """Sends the request, and yields True until its echo arrives within limit seconds."""
         sent = time.monotonic()
         self.sock.sendall(_stream.encode_opening(server, self.token), self._flags)  # it has room
+        yield True  # a single request runs meanwhile
+
+        # If the echo has beaten that request, a moderate delay is due to this process's threads.
+        if self.has_reply():
+            limit = max(limit, _BUSY_ECHO_LIMIT)
 
         while time.monotonic() - sent < limit:
             if self.has_reply():
@@ -64,6 +71,9 @@ class Stream:
             timeout = deadline - time.monotonic()
         raise TimeoutError("timed out")
 
+    def is_answered(self) -> bool:
+        return self._reply is not None
+
     def has_reply(self) -> bool:
         """Returns whether the last check has its answer, without waiting."""
         while not self._reply:
@@ -83,7 +93,7 @@ class Stream:
         return True
 
     def reply(self, _deadline: float) -> tuple[Reply, bool]:
-        """Returns a late answer after has_reply, and that the stream must not be reused."""
+        """Returns a late answer after has_reply, and that this is no connection for the pool."""
         assert self._reply
         return self._reply, False
 
@@ -95,11 +105,15 @@ class Streams:
         self._server = server
         self._backoff = _stream.Backoff()
         self.idle = list[Stream]()
+        self._late = list[Stream]()  # they await the answer to a check that has timed out
         self._alive = weakref.WeakSet[Stream]()
         self._openings = list[Generator[bool, None, None]]()
 
     def take(self) -> Stream | None:
-        """Returns an idle stream, which the caller has to close or return to idle."""
+        """Returns an idle stream, which the caller has to close or give back."""
+        if self._late and (late := _pop(self._late)):
+            self._poll(late)
+
         token = self._server.token() if self.idle else ""
         while stream := _pop(self.idle):
             is_current = stream.token == token and stream.generation == self._server.generation
@@ -107,6 +121,20 @@ class Streams:
                 return stream
             stream.sock.close()
         return None
+
+    def give_back(self, stream: Stream) -> None:
+        if stream.is_answered():
+            self.idle.append(stream)
+        else:
+            self._late.insert(0, stream)
+
+    def _poll(self, late: Stream) -> None:
+        """Makes a late stream idle again once its answer has arrived."""
+        with suppress(OSError, EOFError, ValueError):
+            if late.has_reply() or time.monotonic() < late.expires_at:
+                self.give_back(late)
+                return
+        late.sock.close()
 
     def open_during(self, send_check: Callable[[], Reply]) -> Reply:
         """Returns the response to a single request, and continues to open a stream.
@@ -134,7 +162,7 @@ class Streams:
     def close(self) -> None:
         while opening := _pop(self._openings):
             opening.close()
-        while stream := _pop(self.idle):
+        while stream := _pop(self.idle) or _pop(self._late):
             stream.sock.close()
 
     def _open(self) -> Generator[bool, None, None]:

@@ -12,8 +12,8 @@ Both clients follow the same rules:
 - The server ends a stream at a line that it can't decode, so such a check must not be sent on one.
 - If a stream ends, its pending checks are sent as single requests. The cause, such as a change of
   the callers file, may not apply to a new request.
-- A check on a stream has no deadline at the server. So a stream is retired when a check has used
-  half of its time. That check is also sent as a single request, as on any silent connection.
+- A check on a stream has no deadline at the server. So a stream takes no other check once one has
+  used half of its time. That check is also sent as a single request, as on any silent connection.
 """
 
 import json
