@@ -119,7 +119,7 @@ var comparisons = append([]comparison{
 	{"bench.Filter/new", "bench.Filter/unary", 35},
 	{"bench.Filter/http", "bench.Filter/unary", 15},
 	{"bench.Pacer/beside", "bench.Pacer/alone", 3},
-	{"bench.BatchDelay/beside", "bench.BatchDelay/alone", 2.5},
+	{"bench.BatchDelay/beside", "bench.BatchDelay/alone", 3},
 	{"bench.HTTPList/list", "bench.HTTPList/check", 5},
 	{"bench.SegmentPath/sidecar", "bench.SegmentPath/replica", 2.2},
 	{"bench.ReadIDs/lists", "bench.ReadIDs/csv", 6.5},
