@@ -36,9 +36,14 @@ public final class Answer implements Serializable {
       Set<Integer> allowedVendors) {
     this.allowed = allowed;
     this.reason = reason;
-    this.obligations = Set.copyOf(obligations);
-    this.ignoredSignals = Set.copyOf(ignoredSignals);
-    this.allowedVendors = Set.copyOf(allowedVendors);
+    this.obligations = copyOf(obligations);
+    this.ignoredSignals = copyOf(ignoredSignals);
+    this.allowedVendors = copyOf(allowedVendors);
+  }
+
+  /** Set.copyOf would build a temporary HashSet even for the usual, empty set. */
+  private static <T> Set<T> copyOf(Set<T> set) {
+    return set.isEmpty() ? Set.of() : Set.copyOf(set);
   }
 
   static Answer denial(String reason) {

@@ -25,15 +25,10 @@ final class Checks {
     }
 
     long deadline = Client.deadlineAfter(client.options.timeout());
-    Map<String, Object> request = subject.fields();
-    request.put("permissions", permissions);
-    request.put("similar_goods", mode.similarGoods());
-    request.put("tenant", client.options.tenant());
-
     try {
       return client.session.read(mode.fullyConsistent(), consistency -> {
-        request.put("consistency", consistency);
-        return client.servers.call(PATH, Json.write(request), Retry.CHECK, deadline,
+        String request = request(client, mode, subject, permissions, consistency);
+        return client.servers.call(PATH, request, Retry.CHECK, deadline,
             exchange -> {
               Json response = exchange.json();
               List<Answer> answers = answers(response, subject, permissions);
@@ -47,6 +42,17 @@ final class Checks {
       client.reporter.countUnanswered(e);
       throw e;
     }
+  }
+
+  private static String request(Client client, Client.Mode mode, Subject subject,
+      List<String> permissions, Map<String, Object> consistency) {
+    var out = new StringBuilder(256).append('{');
+    subject.writeFields(out);
+    Json.write(permissions, out.append(",\"permissions\":"));
+    out.append(",\"similar_goods\":").append(mode.similarGoods());
+    Json.write(client.options.tenant(), out.append(",\"tenant\":"));
+    Json.write(consistency, out.append(",\"consistency\":"));
+    return out.append('}').toString();
   }
 
   /** Rejects a response that outlived the staleness bound, for example during a GC pause. */

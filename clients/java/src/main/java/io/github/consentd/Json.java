@@ -26,6 +26,9 @@ record Json(Object value) {
   }
 
   Json get(String field) {
+    if (value instanceof LinkedHashMap<?, ?> object) { // faster than a cast to an interface
+      return new Json(object.get(field));
+    }
     return value == null ? this : new Json(as(Map.class).get(field));
   }
 
@@ -92,7 +95,8 @@ record Json(Object value) {
     return out.toString();
   }
 
-  private static void write(Object value, StringBuilder out) {
+  /** Appends a value. */
+  static void write(Object value, StringBuilder out) {
     if (value instanceof String || value instanceof Instant) {
       quote(value.toString(), out);
     } else if (value instanceof Map<?, ?> object) {
@@ -120,7 +124,8 @@ record Json(Object value) {
     }
   }
 
-  private static void quote(String text, StringBuilder out) {
+  /** Appends a string. */
+  static void quote(String text, StringBuilder out) {
     out.append('"');
     int start = 0;
     for (int i = 0; i < text.length(); i++) {

@@ -11,6 +11,10 @@ final class JsonParser {
   static final int MAX_DEPTH = 32;
   private static final int MAX_LONG_DIGITS = 18;
 
+  /** Recent field names, by length and outer characters. Races are harmless for strings. */
+  private static final String[] NAMES = new String[1024];
+  private static final int MAX_CACHED_NAME = 32;
+
   private final String text;
   private int position;
 
@@ -49,7 +53,7 @@ final class JsonParser {
     }
 
     do {
-      String name = string();
+      String name = name();
       expect(':');
       int fields = object.size();
       object.put(name, value(depth));
@@ -71,6 +75,31 @@ final class JsonParser {
     } while (acceptToken(','));
     expect(']');
     return array;
+  }
+
+  /** Returns a field name. Reusing its string saves scanning, copying and hashing it. */
+  private String name() {
+    skipWhitespace();
+    int start = position + 1;
+    int end = text.indexOf('"', start);
+    int length = end - start;
+    if (peek() != '"' || length < 1 || length > MAX_CACHED_NAME) {
+      return string();
+    }
+
+    int slot = (31 * (31 * length + text.charAt(start)) + text.charAt(end - 1)) % NAMES.length;
+    String cached = NAMES[slot];
+    if (cached != null && cached.length() == length && text.startsWith(cached, start)) {
+      position = end + 1;
+      return cached;
+    }
+
+    String name = string();
+    boolean hasEscapes = name.length() != position - 1 - start;
+    if (!hasEscapes) {
+      NAMES[slot] = name.intern();
+    }
+    return name;
   }
 
   private String string() {
@@ -163,7 +192,9 @@ final class JsonParser {
   }
 
   private boolean acceptToken(char token) {
-    skipWhitespace();
+    if (peek() != token) {
+      skipWhitespace();
+    }
     return accept(token);
   }
 

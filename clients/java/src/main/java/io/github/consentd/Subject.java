@@ -108,6 +108,13 @@ public final class Subject {
     return Json.object("subject", id, "also_known_as", aliases, "signals", signals);
   }
 
+  /** Appends the same fields as JSON, which is faster than encoding their map. */
+  void writeFields(StringBuilder out) {
+    Json.quote(id, out.append("\"subject\":"));
+    Json.write(aliases, out.append(",\"also_known_as\":"));
+    Json.write(signals, out.append(",\"signals\":"));
+  }
+
   /** Returns whether the server has read all aliases and signals. Older servers ignore some. */
   boolean matches(Json considered) {
     int vendors = signals.get("vendors") instanceof List<?> list ? list.size() : 0;

@@ -63,6 +63,17 @@ class JsonTest {
   }
 
   @Test
+  void cachedNamesMatchOnlyThemselves() {
+    for (String name : List.of("allowed", "allOwed", "a\\nd", "a\nd", "a\"d", "allowed")) {
+      Object object = Json.object(name, true);
+      assertEquals(object, JsonParser.parse(Json.write(object)));
+    }
+    assertEquals(Json.object("a\nd", true), JsonParser.parse("{\"a\\nd\":true}"));
+    assertRejected("{\"a\nd\":true}");
+    assertRejected("{\"allowed\":false,\"allowed\":true}");
+  }
+
+  @Test
   void nestingIsLimited() {
     JsonParser.parse("[".repeat(JsonParser.MAX_DEPTH) + "]".repeat(JsonParser.MAX_DEPTH));
     assertRejected("[".repeat(100_000) + "]".repeat(100_000));
