@@ -72,7 +72,7 @@ func TestHungServerCostsBoundedResources(t *testing.T) {
 		switch p.name {
 		case "PHP":
 			callers = 1
-		case "Python", "Java":
+		case "Python", "Java", "JavaRequests":
 			maxThreads += callers // the driver starts a thread for each call
 		}
 

@@ -44,10 +44,15 @@ var paths = []path{
 	{name: "Node", streams: 1, driver: []string{"node", "testdata/driver.js"}},
 	{name: "Python", streams: 1, driver: python("threads")},
 	{name: "asyncio", streams: 1, driver: python("asyncio")},
-	{name: "Java", streams: 1, driver: []string{
-		"java", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "io.github.consentd.Driver",
-	}},
+	{name: "Java", streams: 1, driver: java("stream")},
+	{name: "JavaRequests", driver: java("requests")},
 	{name: "PHP", driver: []string{"php", "testdata/driver.php"}},
+}
+
+func java(transport string) []string {
+	return []string{
+		"java", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "io.github.consentd.Driver", transport,
+	}
 }
 
 func python(concurrency string) []string {

@@ -1,5 +1,6 @@
 package io.github.consentd;
 
+import java.lang.reflect.Field;
 import java.nio.file.Path;
 import java.time.Duration;
 import java.util.List;
@@ -10,12 +11,12 @@ import java.util.concurrent.Executors;
 import java.util.concurrent.TimeUnit;
 
 /**
- * Makes the calls of paths_test.go with the Java client. The argument is a clientConfig. Each line
- * of the input is a driverCall, and gets a line with a driverResult.
+ * Makes the calls of paths_test.go with the Java client. The arguments are "stream" or "requests",
+ * and a clientConfig. Each line of the input is a driverCall, and gets a line with a driverResult.
  */
 final class Driver {
-  public static void main(String[] args) {
-    Json config = Json.parse(args[0]);
+  public static void main(String[] args) throws ReflectiveOperationException {
+    Json config = Json.parse(args[1]);
     Json tokenFile = config.get("tokenFile");
     Path token = tokenFile.isPresent() ? Path.of(tokenFile.string()) : null;
     Consentd.Builder builder = Consentd.builder(config.get("url").string())
@@ -27,6 +28,9 @@ final class Driver {
       builder.fallback(config.get("fallback").string(), token, null);
     }
     Consentd client = builder.build();
+    if (args[0].equals("requests")) {
+      disableStreams(client);
+    }
 
     ExecutorService threads = Executors.newCachedThreadPool();
     for (var input = new Scanner(System.in); input.hasNextLine(); ) {
@@ -35,6 +39,20 @@ final class Driver {
           Json.object("id", call.get("id").integer(), "outcome", outcome(client, call)))));
     }
     threads.shutdown();
+  }
+
+  /** Keeps a client on single requests, as if its streams never finished opening. */
+  private static void disableStreams(Consentd client) throws ReflectiveOperationException {
+    Servers servers = ((Client) field(Consentd.class, "client").get(client)).servers;
+    for (Object transport : (List<?>) field(Servers.class, "transports").get(servers)) {
+      field(Transport.class, "isOpening").set(transport, true);
+    }
+  }
+
+  private static Field field(Class<?> owner, String name) throws NoSuchFieldException {
+    Field field = owner.getDeclaredField(name);
+    field.setAccessible(true);
+    return field;
   }
 
   private static String outcome(Consentd client, Json call) {
