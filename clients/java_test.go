@@ -140,21 +140,6 @@ func serveTLS(t *testing.T, latency time.Duration, handler http.HandlerFunc) (st
 	return strings.Replace(server.URL, "127.0.0.1", "localhost", 1), files.CA
 }
 
-// TestJavaHandshakeOutlastsTimeout expects a later check to use the connection of a failed one.
-func TestJavaHandshakeOutlastsTimeout(t *testing.T) {
-	t.Parallel()
-	installJava(t)
-	url, ca := serveTLS(t, 300*time.Millisecond, func(w http.ResponseWriter, _ *http.Request) {
-		_, _ = io.WriteString(w, yes)
-	})
-
-	client := language{t, askers["java"]}.start(url, "0.25", ca)
-	testwait.For(t, "an answer", func() bool {
-		allowed, _ := client.ask(1, "alone")
-		return allowed == 1
-	})
-}
-
 func TestJavaVirtualThreadsShareTLSStream(t *testing.T) {
 	t.Parallel()
 	lookFor(t, "java", "java21")

@@ -22,6 +22,7 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/internal/test/testca"
+	"github.com/consentd/consentd/internal/test/testwait"
 )
 
 // askers are programs that ask for a permission: the URL, the seconds for each question, and the
@@ -452,6 +453,26 @@ func TestStalledHandshakesBlockNoOthers(t *testing.T) {
 		if allowed, _ := t.start(server.URL, "8", ca).ask(12, "together"); allowed == 0 {
 			t.Error("0 of 12 checks were allowed, want those whose handshake didn't stall")
 		}
+	})
+}
+
+// A TLS handshake continues after its check has timed out, and a later check uses the connection.
+// Otherwise a busy client with a short timeout would never reach its fallback.
+func TestHandshakeOutlastsTimeout(t *testing.T) {
+	t.Parallel()
+	eachLanguage(t, func(t language) {
+		if strings.HasSuffix(t.Name(), "/php") {
+			t.Skip("PHP does no I/O between calls")
+		}
+
+		url, ca := serveTLS(t.T, 300*time.Millisecond, func(w http.ResponseWriter, _ *http.Request) {
+			_, _ = io.WriteString(w, yes)
+		})
+		client := t.start(url, "0.25", ca)
+		testwait.For(t.T, "an answer", func() bool {
+			allowed, _ := client.ask(1, "alone")
+			return allowed == 1
+		})
 	})
 }
 

@@ -86,6 +86,25 @@ class TestServer(unittest.TestCase):
                 Server(url, None, None)
 
 
+class TestFailover(unittest.TestCase):
+    def test_no_time_is_reserved_for_a_hung_server(self) -> None:
+        attempts = list[tuple[str, int]]()
+
+        class Hung(Consentd):
+            async def _exchange(self, request: Request) -> Reply:
+                attempts.append((request.server.url, round(request.time_left())))
+                if request.server.url == URL:
+                    raise TimeoutError("timed out")
+                return Reply(200)
+
+        fallback = "http://127.0.0.1:7446"
+        client = Hung(URL, fallbacks=[Consentd(fallback)])
+        for now in 100, 100.1, 100.9:
+            with mock.patch("time.monotonic", return_value=now):
+                run(client._call("/v1/check", "{}", lambda *_: None, timeout=8, rounds=1))
+        self.assertEqual(attempts, [(URL, 4), (fallback, 8), (fallback, 8), (fallback, 4)])
+
+
 class TestCompare(unittest.TestCase):
     def test_raises_nothing(self) -> None:
         found = list[Difference]()

@@ -342,6 +342,21 @@ class ClientTests(unittest.IsolatedAsyncioTestCase):
         await self.open_stream()
         self.assertEqual({check[2] for check in self.server.checks[before:]}, {"Bearer new"})
 
+    async def test_token_file_is_read_only_after_a_change(self) -> None:
+        directory = tempfile.TemporaryDirectory()
+        self.addCleanup(directory.cleanup)
+        token = Path(directory.name, "token")
+        token.write_text("old")
+        self.connect(token_file=token)
+
+        with (mock.patch("consentd._client._TIMESTAMP_RESOLUTION", -60),
+              mock.patch("consentd._client.open", wraps=open) as opened):
+            await self.open_stream()
+            self.assertEqual(opened.call_count, 1)
+            token.write_text("rotated")
+            await self.check("anna")
+        self.assertEqual(self.server.checks[-1][2], "Bearer rotated")
+
     async def test_copy_has_no_stream(self) -> None:
         self.connect()
         await self.open_stream()

@@ -34,6 +34,8 @@ Path = str | os.PathLike[str]
 MAX_REPLY = 4 << 20  # bytes
 _RECOVERY_DELAY = 5  # seconds without a failure, after which a success ends an outage
 _RECONNECT_INTERVAL = 0.5  # seconds, while a server is unavailable
+_HUNG_INTERVAL = 0.5  # seconds after a timeout
+_TIMESTAMP_RESOLUTION = 1.1  # seconds, on file systems that store whole seconds
 
 
 class Server:
@@ -52,6 +54,7 @@ class Server:
         host = f"[{self.host}]" if ":" in self.host else self.host
         self.authority = f"{host}:{self.port}"  # for the Host header
         self._token_file, self._ca, self._is_secure = token_file, ca, parts.scheme == "https"
+        self._cached_token: tuple[object, str] = None, ""  # the file's version, and its token
         self._tls: ssl.SSLContext | None = None
         self._ca_state: object = None  # version of the CA file that _tls was built from
         self.tls()
@@ -124,13 +127,27 @@ class Server:
         return new
 
     def token(self) -> str:
-        """Returns the token or an empty string. It rereads the file, to pick up rotations."""
+        """Returns the token or an empty string. It rereads the file after a rotation.
+
+        Reading takes eight system calls, and after each a thread queues for the GIL again.
+        """
         if not self._token_file:
             return ""
+
+        stat = os.stat(self._token_file)
+        version = stat.st_dev, stat.st_ino, stat.st_size, stat.st_mtime_ns, stat.st_ctime_ns
+        cached_version, token = self._cached_token
+        if version == cached_version:
+            return token
+
+        # A file that has just changed can change again without a new timestamp.
+        is_settled = time.time() - max(stat.st_mtime, stat.st_ctime) > _TIMESTAMP_RESOLUTION
         with open(self._token_file, encoding="utf-8") as file:
             token = file.read().strip()
         if not re.fullmatch(r"[!-~]+", token):
             raise OSError(f"{self._token_file} must contain only the token")
+        if is_settled:
+            self._cached_token = version, token
         return token
 
 
@@ -304,6 +321,7 @@ class Client:
 
         # The server that worked last, and when to try the first one again.
         self._start, self._return_at = 0, 0.0
+        self._hung_until = 0.0  # the first server has timed out shortly before
         self._usable = len(self._servers)  # the servers after these belong to another cluster
         self._behind = timedelta(0)  # how far the local clock lags behind the leader's
 
@@ -358,8 +376,10 @@ class Client:
             if server.is_unavailable:
                 server.reconnect_if_due()
 
-            # Reserve half of the time for another attempt, in case this one hangs.
-            is_shared = len(untried) > 0 or rounds == math.inf
+            # Reserve half of the time for another attempt, in case this one hangs. A first server
+            # that has just timed out isn't worth it: a busy fallback needs that time more.
+            has_alternative = bool(untried) and (untried != [0] or sent >= self._hung_until)
+            is_shared = has_alternative or rounds == math.inf
             share = (deadline - sent) / (2 if is_shared else 1)
             request = Request(
                 server, path, body, sent + share, pause > 0 and number in silent, may_stream)
@@ -399,10 +419,12 @@ class Client:
                 raise error
             if number == 0:  # the slower the failure, the later the next probe
                 self._return_at = time.monotonic() + max(1, 10 * (time.monotonic() - sent))
+                if isinstance(reply.failure, TimeoutError):
+                    self._hung_until = time.monotonic() + _HUNG_INTERVAL
             wait = float(reply.retry_after) if reply.retry_after.isdecimal() else 0
             waits.append(math.inf if is_refused else wait)
             untried = [other for other in untried if other < self._usable]
-            if untried:
+            if untried and time.monotonic() < deadline:
                 continue
             pause, rounds = max(pause, min(waits)), rounds - 1
             if rounds == 0 or time.monotonic() + pause >= deadline:
