@@ -1,8 +1,7 @@
 // Package audit checks whether each person on a mailing list may still be contacted, and suggests a
 // remedy for each denial.
 //
-// This package is frozen: its released names keep working, but it gets no additions. New programs
-// should use package client.
+// Released names in this package keep working, but new programs should use package client.
 package audit
 
 import (

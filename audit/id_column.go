@@ -20,7 +20,8 @@ type ColumnUse struct {
 	Server    *client.Client
 	Tenant    string // the tenant that the client uses
 	Question  client.Segment
-	IsLasting bool // see lists.ColumnUse
+	IsLasting bool              // see lists.ColumnUse
+	Warner    lists.GuessWarner // see lists.ColumnUse
 }
 
 // ConfirmColumn calls [lists.Reader.ConfirmColumn] with a server's records. The command line and
@@ -29,7 +30,7 @@ func ConfirmColumn(ctx context.Context, list *lists.Reader, use ColumnUse) error
 	// Mark the calls as optional, so that an authorization failure doesn't trigger an alert.
 	ctx = metadata.AppendToOutgoingContext(ctx, "consentd-extra", "1")
 	return list.ConfirmColumn(ctx, serverRecords(use), lists.ColumnUse{
-		Permission: use.Question.Permission, IsLasting: use.IsLasting,
+		Permission: use.Question.Permission, IsLasting: use.IsLasting, Warner: use.Warner,
 	})
 }
 

@@ -13,8 +13,7 @@
 // A Report can be written as a table, JSON, CSV, Go benchmark lines, a percentile distribution or
 // an HTML page. Compare finds regressions between two reports.
 //
-// This package is frozen: its released names keep working, but it gets no additions. New programs
-// should use package client.
+// Released names in this package keep working, but new programs should use package client.
 package bench
 
 import (

@@ -2,8 +2,7 @@
 // publisher feeds it a stream of changes, and the cache fetches missing records. A record is
 // returned only if it is up to date ("exact") at the latest published revision.
 //
-// This package is frozen: its released names keep working, but it gets no additions. New programs
-// should use package client.
+// Released names in this package keep working, but new programs should use package client.
 package cache
 
 import (
@@ -16,7 +15,6 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/consent"
-	"github.com/consentd/consentd/internal/cachesize"
 )
 
 // Options configure a cache.
@@ -189,15 +187,8 @@ func (c *Cache) Close() {
 	c.store.Close()
 }
 
-//nolint:gochecknoinits // the hook keeps resize out of the public API
-func init() {
-	cachesize.Set = func(cache any, maxBytes int64) {
-		cache.(*Cache).resize(maxBytes) //nolint:errcheck // callers pass nothing else
-	}
-}
-
-// resize changes the cache's memory limit. The tables keep their initial sizes.
-func (c *Cache) resize(maxBytes int64) {
+// Resize changes the cache's memory limit, in bytes. The tables keep their initial sizes.
+func (c *Cache) Resize(maxBytes int64) {
 	c.storeMu.Lock()
 	defer c.storeMu.Unlock()
 	if !c.refs.closed.Load() {

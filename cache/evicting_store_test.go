@@ -52,7 +52,7 @@ func TestResize(t *testing.T) {
 		h.add(1000)
 	}
 
-	h.c.resize(small)
+	h.c.Resize(small)
 	if got := h.c.Stats(); got.Bytes > small || got.Entries != 0 {
 		t.Errorf("Stats() = %+v, want an empty cache of at most %d bytes", got, small)
 	}
@@ -60,7 +60,7 @@ func TestResize(t *testing.T) {
 		t.Errorf("%d bytes are left for entries, want %d", got, want)
 	}
 
-	h.c.resize(large)
+	h.c.Resize(large)
 	if got, want := h.c.store.MaxCost(), large-h.c.Stats().Bytes; got != want {
 		t.Errorf("%d bytes are left for entries after growing, want %d", got, want)
 	}

@@ -1,7 +1,7 @@
 // Package client is the Go SDK of consentd. It checks whether a person's data may be used for a
 // permission now, and records consents and opt-outs.
 //
-// This package is the supported Go API, with client/consenttest and proto/consent/v1.
+// This package is the supported Go API, with client/consenttest, consent and proto/consent/v1.
 //
 // # Usage
 //

@@ -159,7 +159,6 @@ No component imports this package. Each declares the interface that it needs, an
 implements them all. start.go creates the components, and workers.go starts their goroutines.
 DESIGN.md describes the durability guarantees and the design decisions.
 
-This package is frozen: its released names keep working, but it gets no additions. New programs
-should use package client.
+Released names in this package keep working, but new programs should use package client.
 */
 package cluster

@@ -163,6 +163,5 @@
 // For replays, read fold_replay_dating.go first. DESIGN.md covers rejected alternatives, trade-offs
 // and limits.
 //
-// This package is frozen: its released names keep working, but it gets no additions. New programs
-// should use package client.
+// Programs that use package client import this package for its reasons, obligations and errors.
 package consent

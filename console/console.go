@@ -1,8 +1,7 @@
 // Package console implements a web UI that shows what people may be contacted for and why, and
 // records their requests. It uses the Go SDK like any other application.
 //
-// This package is frozen: its released names keep working, but it gets no additions. New programs
-// should use package client.
+// Released names in this package keep working, but new programs should use package client.
 package console
 
 import (

@@ -6,7 +6,6 @@ import (
 	"strings"
 
 	"github.com/consentd/consentd/internal/textfile"
-	"github.com/consentd/consentd/internal/unclear"
 	"github.com/consentd/consentd/lists"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
@@ -165,7 +164,7 @@ func fileProblem(err error) phrase {
 
 // mixesPurposes reports whether err rejects a table because it has rows for other purposes.
 func mixesPurposes(err error) bool {
-	table, found := errors.AsType[*unclear.Table](err)
+	table, found := errors.AsType[*lists.UnclearTableError](err)
 	return found && table.MixesPurposes
 }
 

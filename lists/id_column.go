@@ -9,7 +9,6 @@ import (
 	"strings"
 
 	"github.com/consentd/consentd/consent"
-	"github.com/consentd/consentd/internal/idguess"
 )
 
 // Records looks up ids for [Reader.ConfirmColumn], for one tenant and permission. A method returns
@@ -27,6 +26,16 @@ type ColumnUse struct {
 	// IsLasting is set if events will be recorded for the ids, or if the ids will be watched. A
 	// wrong column is then harmful even if it changes no current decision.
 	IsLasting bool
+	// Warner, if set, lets a caller warn and continue when the stored records can't confirm a
+	// guessed id column. Callers without a Warner fail closed instead.
+	Warner GuessWarner
+}
+
+// GuessWarner shows warnings about guessed id columns to the user.
+type GuessWarner interface {
+	// WarnGuess warns that column was chosen as the file's id column. others lists the remaining
+	// candidates.
+	WarnGuess(file, column string, others []string)
 }
 
 // ConfirmColumn checks a guessed id column against the other candidate columns. If the guess is
@@ -66,15 +75,14 @@ func (r *Reader) ConfirmColumn(ctx context.Context, records Records, use ColumnU
 		}
 	}
 
-	warner := idguess.WarnerFrom(ctx)
 	for _, s := range surveys {
-		if err := s.verdict(warner != nil); err != nil {
+		if err := s.verdict(use.Warner != nil); err != nil {
 			return s.file.wrapError(err, len(r.files))
 		}
 	}
 	for _, s := range surveys {
-		if others := s.plausibleRivals(); warner != nil && len(others) > 0 {
-			warner.WarnGuess(s.file.fullName(), s.file.candidateName(s.guess.column), others)
+		if others := s.plausibleRivals(); use.Warner != nil && len(others) > 0 {
+			use.Warner.WarnGuess(s.file.fullName(), s.file.candidateName(s.guess.column), others)
 		}
 	}
 	return nil

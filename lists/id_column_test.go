@@ -9,7 +9,6 @@ import (
 	"testing"
 
 	"github.com/consentd/consentd/consent"
-	"github.com/consentd/consentd/internal/idguess"
 	"github.com/consentd/consentd/internal/textfile"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
@@ -232,9 +231,8 @@ func TestGuessWithWarning(t *testing.T) {
 			r := openList(t, o, writeList(t, "list.csv", tt.list))
 
 			var got warnedColumns
-			ctx := idguess.WithWarner(t.Context(), &got)
-			use := ColumnUse{Permission: permission, IsLasting: true}
-			if r.ConfirmColumn(ctx, &fakeRecords{others: tt.recorded}, use) != nil {
+			use := ColumnUse{Permission: permission, IsLasting: true, Warner: &got}
+			if r.ConfirmColumn(t.Context(), &fakeRecords{others: tt.recorded}, use) != nil {
 				got = append(got, refused)
 			}
 

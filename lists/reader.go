@@ -9,7 +9,6 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/consentd/consentd/internal/unclear"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
@@ -63,10 +62,9 @@ type Row struct {
 // Reader reads the rows of one or several lists. It isn't safe for concurrent use.
 type Reader struct {
 	fileSet
-	unclearSource
 
-	mixed      *unclear.Table // a table that mixes purposes; if set, all rows are rejected
-	header     []string       // column names of all files
+	mixed      *UnclearTableError // a table that mixes purposes; if set, all rows are rejected
+	header     []string           // column names of all files
 	questions  []Question
 	current    int                 // index of the file that is being read
 	rows       rowSource           // reads the current file; nil until it is opened
@@ -142,7 +140,6 @@ func open(sources []source, o Options) (*Reader, error) {
 	}
 
 	r.mixed = r.findMixed()
-	r.unclearSource = unclear.NewSource(r.findUnclear)
 	return r, nil
 }
 

@@ -5,7 +5,6 @@ import (
 	"testing"
 
 	"github.com/consentd/consentd/consent"
-	"github.com/consentd/consentd/internal/unclear"
 )
 
 const topicPolicy = `purposes:
@@ -180,7 +179,7 @@ func TestPurposeColumnRejectsAllRows(t *testing.T) {
 			r := openList(t, o, writeList(t, "list.csv", table))
 
 			name := tt.permission + " with " + tt.column + ": " + tt.values
-			equal(t, name+" is unclear", unclear.Of(r) != nil, tt.want)
+			equal(t, name+" is unclear", r.Unclear() != nil, tt.want)
 			for _, row := range readAll(t, r) {
 				equal(t, name+" has events", len(row.Events) > 0, !tt.want)
 			}

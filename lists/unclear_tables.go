@@ -8,19 +8,14 @@ import (
 
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/textfile"
-	"github.com/consentd/consentd/internal/unclear"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
-// unclearSource is embedded in Reader so that unclear.Of can call findUnclear. It is an alias to
-// keep the embedded field unexported.
-type unclearSource = unclear.Source
-
-// findUnclear returns the first table that is too ambiguous to import, or nil. A mailing list is
+// Unclear returns the first table that is too ambiguous to import, or nil. A mailing list is
 // imported even if the user has yet to explain some values (see Questions), so that its clear
 // opt-outs are recorded. Other tables aren't, because an apparent opt-out may turn out to be
 // unrelated to the permission.
-func (r *Reader) findUnclear() *unclear.Table {
+func (r *Reader) Unclear() *UnclearTableError {
 	if r.mixed != nil {
 		return r.mixed
 	}
@@ -33,7 +28,7 @@ func (r *Reader) findUnclear() *unclear.Table {
 		return nil
 	}
 
-	table := unclear.Table{File: questions[0].File}
+	table := UnclearTableError{File: questions[0].File}
 	for _, f := range r.files {
 		if f.list == table.File && f.consent != nil {
 			table = *f.consent.table
@@ -41,9 +36,9 @@ func (r *Reader) findUnclear() *unclear.Table {
 	}
 	for _, q := range questions {
 		isListed := slices.ContainsFunc(table.Open,
-			func(cell unclear.Cell) bool { return cell.Column == q.Column })
+			func(cell UnclearCell) bool { return cell.Column == q.Column })
 		if !isListed {
-			cell := unclear.Cell{Column: q.Column, Value: quoteValue(q.Value)}
+			cell := UnclearCell{Column: q.Column, Value: quoteValue(q.Value)}
 			table.Open = append(table.Open, cell)
 		}
 	}
@@ -51,7 +46,7 @@ func (r *Reader) findUnclear() *unclear.Table {
 }
 
 // findMixed returns the first table with rows for other purposes, or nil.
-func (r *Reader) findMixed() *unclear.Table {
+func (r *Reader) findMixed() *UnclearTableError {
 	for _, f := range r.files {
 		if c := f.consent; c != nil && c.table != nil && c.table.MixesPurposes {
 			return c.table
@@ -72,8 +67,8 @@ func (s *inferredSchema) describeTable(f *file, c *consentColumns, subject colum
 	if f.isObjects {
 		isStandard = f.json == jsonLines
 	}
-	t := &unclear.Table{
-		File: f.list, Header: f.header, ID: f.header[subject], Hints: map[string]unclear.Hint{},
+	t := &UnclearTableError{
+		File: f.list, Header: f.header, ID: f.header[subject], Hints: map[string]ColumnHint{},
 		IsPortable: isText && isStandard && f.encoding == textfile.UTF8 && f.allRows() == 0,
 	}
 	c.table = t
@@ -98,7 +93,7 @@ func (s *inferredSchema) describeTable(f *file, c *consentColumns, subject colum
 }
 
 // hintOf classifies how a column may affect consent, such as by holding opt-outs or expiry dates.
-func (s *inferredSchema) hintOf(o *Options, at column, name string) unclear.Hint {
+func (s *inferredSchema) hintOf(o *Options, at column, name string) ColumnHint {
 	c, role := &s.profile.columns[at], s.roles[at]
 	purpose, _ := consent.SplitPermission(o.Permission)
 
@@ -111,22 +106,22 @@ func (s *inferredSchema) hintOf(o *Options, at column, name string) unclear.Hint
 
 	switch {
 	case c.filled == 0:
-		return unclear.NoHint
+		return HintNone
 	case role.in(1<<roleExpires | 1<<roleEnded | 1<<rolePending),
 		c.name.has(untilWord) && c.name.isOnly(untilWord|dateWord|activeWord),
 		role == roleMethod && c.hasInvalidMethod():
-		return unclear.Limit
+		return HintLimit
 	case namesOptOut && !c.name.has(notWord) && strings.Contains(foldName(name), foldName(purpose)):
-		return unclear.OwnOptOut
+		return HintOwnOptOut
 	case namesOptOut:
-		return unclear.PossibleOptOut
+		return HintPossibleOptOut
 	case !c.isCategorical(), c.name.has(methodWord | sourceWord | proofWord | noticeWord):
-		return unclear.NoHint
+		return HintNone
 	case c.name.has(subscribedWord|allowWord) && !c.name.has(channelWords),
 		foldName(name) == "channel":
-		return unclear.Scopes
+		return HintScopes
 	}
-	return unclear.Categories
+	return HintCategories
 }
 
 func (c *columnProfile) hasInvalidMethod() bool {
@@ -156,7 +151,7 @@ func (c *columnProfile) isCategorical() bool {
 }
 
 // describePurposes adds a column to the description if its values are purposes.
-func (s *inferredSchema) describePurposes(o *Options, t *unclear.Table, name string,
+func (s *inferredSchema) describePurposes(o *Options, t *UnclearTableError, name string,
 	c *columnProfile) {
 	// In a source or method column, a value such as "newsletter" is the origin of the consent, not
 	// its purpose.
@@ -230,14 +225,14 @@ func (s *inferredSchema) describeAnswers(c *consentColumns, used *consentColumn)
 		return
 	}
 
-	answer := unclear.Answer{
-		Column: used.name, Permission: o.Permission, Values: map[string]unclear.Meaning{},
+	answer := AnswerColumn{
+		Column: used.name, Permission: o.Permission, Values: map[string]CellMeaning{},
 	}
 	hasAnswer := false
 	for word := range profile.words {
 		meaning := c.meaningOfCell(used, word)
 		answer.Values[word] = meaning
-		hasAnswer = hasAnswer || meaning == unclear.Yes || meaning == unclear.No
+		hasAnswer = hasAnswer || meaning == CellYes || meaning == CellNo
 	}
 	if hasAnswer {
 		t.Answers = append(t.Answers, answer)
@@ -253,9 +248,9 @@ func (s *inferredSchema) describeAnswers(c *consentColumns, used *consentColumn)
 		return
 	}
 	for word := range answer.Values {
-		answer.Values[word] = unclear.No
+		answer.Values[word] = CellNo
 		if yes, _ := lookupBool(word); yes {
-			answer.Values[word] = unclear.Yes
+			answer.Values[word] = CellYes
 		}
 	}
 	if answer.Permission == o.Permission {
@@ -288,19 +283,19 @@ func (o *Options) permissionOfColumn(name string) string {
 }
 
 // meaningOfCell interprets a single cell as a consent or opt-out, ignoring the rest of its row.
-func (c *consentColumns) meaningOfCell(used *consentColumn, cell string) unclear.Meaning {
+func (c *consentColumns) meaningOfCell(used *consentColumn, cell string) CellMeaning {
 	var state consentState
 	c.readCell(&state, used, cell)
 
 	switch {
 	case state.status.isDenial():
-		return unclear.No
+		return CellNo
 	case len(state.open) > 0:
-		return unclear.Unknown
+		return CellUnknown
 	case state.status == statusSubscribed:
-		return unclear.Yes
+		return CellYes
 	}
-	return unclear.None
+	return CellNone
 }
 
 // portableTime matches the start of a time in ISO 8601 format, or a Unix time.

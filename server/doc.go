@@ -101,7 +101,6 @@ the same services and errors as on a replica, and its reads never go back in tim
 
 DESIGN.md has a map of the packages, and the alternatives that were rejected.
 
-This package is frozen: its released names keep working, but it gets no additions. New programs
-should use package client.
+Released names in this package keep working, but new programs should use package client.
 */
 package server

@@ -172,6 +172,5 @@
 // DESIGN.md describes the mechanisms behind these guarantees, their trade-offs, and the exceptions
 // to the last invariant.
 //
-// This package is frozen: its released names keep working, but it gets no additions. New programs
-// should use package client.
+// Released names in this package keep working, but new programs should use package client.
 package store

@@ -7,6 +7,5 @@
 //
 // The package doesn't consider opt-outs that were recorded elsewhere: see package consent.
 //
-// This package is frozen: its released names keep working, but it gets no additions. New programs
-// should use package client.
+// Released names in this package keep working, but new programs should use package client.
 package tcf

@@ -2,8 +2,7 @@
 // against thresholds, compares two reports, and writes the output formats. The API calls a metric a
 // Figure. Package bench produces the reports.
 //
-// This package is frozen: its released names keep working, but it gets no additions. New programs
-// should use package client.
+// Released names in this package keep working, but new programs should use package client.
 package report
 
 import (

@@ -5,6 +5,5 @@
 //
 // The consentd binary doesn't use this package.
 //
-// This package is frozen: its released names keep working, but it gets no additions. New programs
-// should use package client.
+// Released names in this package keep working, but new programs should use package client.
 package chaos

@@ -1,8 +1,7 @@
 // Package importer records the events from mailing lists. It provides the logic of 'consentd
 // import' to other applications.
 //
-// This package is frozen: its released names keep working, but it gets no additions. New programs
-// should use package client.
+// Released names in this package keep working, but new programs should use package client.
 package importer
 
 import (
@@ -20,7 +19,6 @@ import (
 	"github.com/consentd/consentd/client"
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/rownumber"
-	"github.com/consentd/consentd/internal/unclear"
 	"github.com/consentd/consentd/lists"
 	"github.com/consentd/consentd/people"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
@@ -163,7 +161,7 @@ func Import(
 		Counts:   Counts{ByReason: map[string]int{}},
 		Contents: Contents{Events: map[string]int{}, OtherChannels: map[string]int{}},
 	}}
-	if table := unclear.Of(list); table != nil {
+	if table := list.Unclear(); table != nil {
 		return r.summary, table
 	}
 

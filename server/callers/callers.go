@@ -1,8 +1,7 @@
 // Package callers parses, edits and reloads the callers file, which lists a server's callers with
 // their credentials, roles and tenants. See docs/security.md for the format.
 //
-// This package is frozen: its released names keep working, but it gets no additions. New programs
-// should use package client.
+// Released names in this package keep working, but new programs should use package client.
 package callers
 
 import (
@@ -20,23 +19,23 @@ type Roles uint16
 
 // Roles that can be granted to a caller.
 const (
-	Check   Roles = 1 << iota // run checks and record uses
-	Record                    // write and import events, except erasures
-	Refuse                    // write blocking events, except erasures
-	Read                      // read records, histories, explanations and policies
-	Erase                     // erase a subject or a whole tenant
-	Policy                    // manage policies
-	Operate                   // manage the cluster and its backups
-	Follow                    // follow the change stream, as near caches and sidecars do
-	Observe                   // read the cluster status and metrics
-	BackUp                    // take backups
+	Check     Roles = 1 << iota // run checks and record uses
+	Record                      // write and import events, except erasures
+	Refuse                      // write blocking events, except erasures
+	Read                        // read records, histories, explanations and policies
+	Erase                       // erase a subject or a whole tenant
+	Policy                      // manage policies
+	Operate                     // manage the cluster and its backups
+	Follow                      // follow the change stream, as near caches and sidecars do
+	Observe                     // read the cluster status and metrics
+	BackUp                      // take backups
+	CheckOnly                   // run checks, without recording uses
 )
 
 // clusterRoles are the cluster-wide roles, which can't be limited to tenants.
 const clusterRoles = Operate | Observe | BackUp
 
-// roleNames is indexed by the bit position in Roles. Roles that were added after the package was
-// frozen have no constant.
+// roleNames is indexed by the bit position in Roles.
 var roleNames = []string{
 	"check", "record", "refuse", "read", "erase", "policy", "operate", "follow", "observe",
 	"back-up", "check-only",

@@ -19,7 +19,6 @@ import (
 	"github.com/consentd/consentd/client/internal/retrybudget"
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/apierrors"
-	"github.com/consentd/consentd/internal/cachesize"
 	"github.com/consentd/consentd/internal/checkcore"
 	"github.com/consentd/consentd/internal/freshness"
 	"github.com/consentd/consentd/internal/subjectid"
@@ -132,7 +131,7 @@ func New(o Options, calls Calls) (*Cache, error) {
 }
 
 // Resize changes Options.MaxBytes. A cache that exceeds the new limit is emptied.
-func (n *Cache) Resize(maxBytes int64) { cachesize.Set(n.cache, maxBytes) }
+func (n *Cache) Resize(maxBytes int64) { n.cache.Resize(maxBytes) }
 
 // Close stops the cache and waits for its goroutines to exit. Blocked calls and later cache misses
 // return an error.

@@ -18,7 +18,6 @@ import (
 
 	"github.com/consentd/consentd/audit"
 	"github.com/consentd/consentd/cmd/internal/cli"
-	"github.com/consentd/consentd/internal/idguess"
 	"github.com/consentd/consentd/lists"
 )
 
@@ -112,12 +111,13 @@ func Advise(err error) error {
 func ConfirmColumn(
 	ctx context.Context, c *cli.Context, list *lists.Reader, use audit.ColumnUse,
 ) error {
-	return Advise(audit.ConfirmColumn(idguess.WithWarner(ctx, guessWarner{c}), list, use))
+	use.Warner = guessWarner{c}
+	return Advise(audit.ConfirmColumn(ctx, list, use))
 }
 
 type guessWarner struct{ cli *cli.Context }
 
-// WarnGuess implements idguess.Warner.
+// WarnGuess implements lists.GuessWarner.
 func (w guessWarner) WarnGuess(file, column string, others []string) {
 	quoted := make([]string, len(others))
 	for i, name := range others {

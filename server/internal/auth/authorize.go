@@ -76,7 +76,7 @@ func orRoles(r callers.Roles) string {
 }
 
 func (g *Gate) countRefusal(caller string, needs callers.Roles) {
-	needs &^= checkOnly // keep the released label values, which alerts match on
+	needs &^= callers.CheckOnly // keep the released label values, which alerts match on
 	g.refused.WithLabelValues(caller, strings.Join(needs.Names(), "|")).Inc()
 }
 

@@ -24,12 +24,8 @@ type access struct {
 	person bool // the RPC reads a person's record, and the reader is logged: see AuditLog
 }
 
-var (
-	// checkOnly is the role check without RecordUses.
-	checkOnly = callers.RoleOf("check-only")
-	// anyCheck is the set of roles that allow checks.
-	anyCheck = callers.Check | checkOnly
-)
+// anyCheck is the set of roles that allow checks.
+const anyCheck = callers.Check | callers.CheckOnly
 
 // methodAccess lists every RPC. A test keeps it in sync with docs/security.md.
 //

@@ -16,7 +16,6 @@ import (
 	"github.com/consentd/consentd/cmd/internal/cli"
 	"github.com/consentd/consentd/cmd/internal/undo"
 	"github.com/consentd/consentd/consent"
-	"github.com/consentd/consentd/internal/unclear"
 	"github.com/consentd/consentd/lists"
 	"github.com/consentd/consentd/lists/importer"
 )
@@ -207,7 +206,7 @@ func importList(ctx context.Context, c *cli.Context, f *importFlags, paths []str
 			if err := f.confirmColumn(ctx, c, list, use); err != nil {
 				return err
 			}
-			if table := unclear.Of(list); table != nil {
+			if table := list.Unclear(); table != nil {
 				return unclearTableError(table, list, f)
 			}
 

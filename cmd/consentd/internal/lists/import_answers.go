@@ -18,7 +18,6 @@ import (
 	"github.com/consentd/consentd/cmd/internal/cli"
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/textfile"
-	"github.com/consentd/consentd/internal/unclear"
 	"github.com/consentd/consentd/lists"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"google.golang.org/grpc/codes"
@@ -137,7 +136,7 @@ func (f *listFlags) loadPolicy(ctx context.Context, c *cli.Context) (hasPolicy b
 // mixesPurposes reports whether a list contains rows for purposes other than the one being
 // imported. Interactive prompts can't resolve that.
 func mixesPurposes(list *lists.Reader) bool {
-	table := unclear.Of(list)
+	table := list.Unclear()
 	return table != nil && table.MixesPurposes
 }
 
@@ -172,7 +171,7 @@ func (f *listFlags) openList(
 // mailing lists, so it returns false for other ambiguous tables, which are rejected instead.
 func needsPrompts(list *lists.Reader) (needed bool, err error) {
 	if len(list.Questions()) > 0 || mixesPurposes(list) {
-		return unclear.Of(list) == nil, nil
+		return list.Unclear() == nil, nil
 	}
 
 	_, err = preview(list, maxPreviewRows, func(row lists.Row) bool {

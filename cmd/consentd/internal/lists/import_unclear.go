@@ -16,7 +16,6 @@ import (
 
 	"github.com/consentd/consentd/cmd/internal/cli"
 	"github.com/consentd/consentd/cmd/internal/consenttable"
-	"github.com/consentd/consentd/internal/unclear"
 	"github.com/consentd/consentd/lists"
 )
 
@@ -67,7 +66,7 @@ func (l *commandLine) hasPlainFiles() bool {
 
 // explicitCommand builds a suggested command that imports an ambiguous table without guessing.
 type explicitCommand struct {
-	table   *unclear.Table
+	table   *lists.UnclearTableError
 	options *lists.Options
 	typed   commandLine
 
@@ -84,7 +83,7 @@ type explicitCommand struct {
 //
 // Users will paste the suggested command without reading the notes. Wherever a guess could lose an
 // opt-out or invent a consent, it therefore contains a placeholder that fails until replaced.
-func unclearTableError(table *unclear.Table, list *lists.Reader, f *importFlags) error {
+func unclearTableError(table *lists.UnclearTableError, list *lists.Reader, f *importFlags) error {
 	repeatsIDs, err := hasRepeatedIDs(list)
 	if err != nil {
 		return err
@@ -135,11 +134,11 @@ func hasRepeatedIDs(list *lists.Reader) (found bool, err error) {
 }
 
 // openColumns returns the unrecognized non-consent columns that have one of the given hints.
-func (c *explicitCommand) openColumns(hints ...unclear.Hint) (columns []string) {
+func (c *explicitCommand) openColumns(hints ...lists.ColumnHint) (columns []string) {
 	t := c.table
 	for _, cell := range t.Open {
 		isAnswer := slices.ContainsFunc(t.Answers,
-			func(answer unclear.Answer) bool { return answer.Column == cell.Column })
+			func(answer lists.AnswerColumn) bool { return answer.Column == cell.Column })
 		if !isAnswer && cell.Column != t.Purpose && slices.Contains(hints, t.Hints[cell.Column]) {
 			columns = append(columns, cell.Column)
 		}
@@ -151,9 +150,9 @@ func (c *explicitCommand) openColumns(hints ...unclear.Hint) (columns []string) 
 // that the policy doesn't define. No --map or --skip flags are generated, so the user must handle
 // each value explicitly.
 func (c *explicitCommand) suspectPurposes() {
-	suspects := c.openColumns(unclear.Scopes)
+	suspects := c.openColumns(lists.HintScopes)
 	if c.repeatsIDs {
-		suspects = append(suspects, c.openColumns(unclear.Categories)...)
+		suspects = append(suspects, c.openColumns(lists.HintCategories)...)
 	}
 	if c.table.Purpose != "" || len(suspects) == 0 {
 		return
@@ -172,19 +171,20 @@ func (c *explicitCommand) ignoredRestrictions() (parts []string) {
 		// If the table mixes purposes, its rows aren't parsed and t.Open is empty, so treat every
 		// column as unresolved.
 		isOpen := t.MixesPurposes || slices.ContainsFunc(t.Open,
-			func(cell unclear.Cell) bool { return cell.Column == name })
+			func(cell lists.UnclearCell) bool { return cell.Column == name })
 		isRead := slices.Contains([]string{t.Purpose, t.GrantedAt, t.RevokedAt}, name) ||
-			slices.ContainsFunc(t.Answers, func(a unclear.Answer) bool { return a.Column == name })
+			slices.ContainsFunc(t.Answers,
+				func(a lists.AnswerColumn) bool { return a.Column == name })
 
 		hint := t.Hints[name]
-		mayRestrict := hint != unclear.NoHint && hint != unclear.Categories
-		restricts := hint == unclear.Limit || (mayRestrict && isOpen)
+		mayRestrict := hint != lists.HintNone && hint != lists.HintCategories
+		restricts := hint == lists.HintLimit || (mayRestrict && isOpen)
 		if restricts && !isRead {
 			parts = append(parts, "the column "+strconv.Quote(name))
 		}
 	}
 
-	isTitle := func(cell unclear.Cell) bool { return !slices.Contains(t.Header, cell.Column) }
+	isTitle := func(cell lists.UnclearCell) bool { return !slices.Contains(t.Header, cell.Column) }
 	if slices.ContainsFunc(t.Open, isTitle) {
 		parts = append(parts, "the file's name or title")
 	}
@@ -229,10 +229,10 @@ func (c *explicitCommand) hasOneAnswer() bool {
 	if len(t.Answers) != 1 || t.RevokedAt != "" {
 		return false
 	}
-	return t.GrantedAt == "" || hasMeaning(t.Answers[0], unclear.Yes)
+	return t.GrantedAt == "" || hasMeaning(t.Answers[0], lists.CellYes)
 }
 
-func hasMeaning(answer unclear.Answer, meaning unclear.Meaning) bool {
+func hasMeaning(answer lists.AnswerColumn, meaning lists.CellMeaning) bool {
 	return slices.Contains(slices.Collect(maps.Values(answer.Values)), meaning)
 }
 
@@ -270,21 +270,21 @@ func (c *explicitCommand) declareColumns() bool {
 	for _, open := range t.Open {
 		_, isDeclared := o.ColumnMeanings[open.Column]
 		at := slices.IndexFunc(t.Answers,
-			func(answer unclear.Answer) bool { return answer.Column == open.Column })
+			func(answer lists.AnswerColumn) bool { return answer.Column == open.Column })
 
 		switch {
 		case isDeclared, !slices.Contains(t.Header, open.Column),
-			t.Hints[open.Column] == unclear.Limit:
+			t.Hints[open.Column] == lists.HintLimit:
 			return false
-		case at < 0 && t.Hints[open.Column] == unclear.OwnOptOut:
+		case at < 0 && t.Hints[open.Column] == lists.HintOwnOptOut:
 			flags = append(flags, "--column-means", open.Column+"=denial")
-		case at < 0 && t.Hints[open.Column] == unclear.PossibleOptOut:
+		case at < 0 && t.Hints[open.Column] == lists.HintPossibleOptOut:
 			flags = append(flags, "--column-means", open.Column+"=MEANING")
 			undecided = append(undecided, open.Column)
 		case at < 0:
 			flags = append(flags, "--column-means", open.Column+"=nothing")
 			ignored = append(ignored, open.Column)
-		case hasMeaning(t.Answers[at], unclear.Unknown):
+		case hasMeaning(t.Answers[at], lists.CellUnknown):
 			return false
 		default:
 			// The column is named after the permission.
@@ -431,9 +431,9 @@ func (c *explicitCommand) addWideAnswers() {
 }
 
 // areBuiltIn reports whether import-table recognizes all the values without --value.
-func areBuiltIn(values map[string]unclear.Meaning) bool {
-	meanings := map[consenttable.Answer]unclear.Meaning{
-		consenttable.Yes: unclear.Yes, consenttable.No: unclear.No,
+func areBuiltIn(values map[string]lists.CellMeaning) bool {
+	meanings := map[consenttable.Answer]lists.CellMeaning{
+		consenttable.Yes: lists.CellYes, consenttable.No: lists.CellNo,
 	}
 	for value, meaning := range values {
 		if answer, _ := consenttable.BooleanOf(strings.ToLower(value)); meanings[answer] != meaning {
@@ -444,7 +444,7 @@ func areBuiltIn(values map[string]unclear.Meaning) bool {
 }
 
 // addValues adds --value flags for the answer column, unless all its values are built in.
-func (c *explicitCommand) addValues(values map[string]unclear.Meaning) {
+func (c *explicitCommand) addValues(values map[string]lists.CellMeaning) {
 	if areBuiltIn(values) {
 		return
 	}
@@ -452,7 +452,7 @@ func (c *explicitCommand) addValues(values map[string]unclear.Meaning) {
 	var unknown []string
 	for _, value := range slices.Sorted(maps.Keys(values)) {
 		meaning := values[value]
-		if meaning == unclear.Unknown {
+		if meaning == lists.CellUnknown {
 			meaning = "MEANING"
 			unknown = append(unknown, value)
 		}
