@@ -18,6 +18,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/consentd/consentd/bench"
+	"github.com/consentd/consentd/internal/test/testlong"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
@@ -25,6 +26,7 @@ const fleetCaches = 4
 
 // TestFleet measures a small fleet, with faults in its change streams.
 func TestFleet(t *testing.T) {
+	testlong.Skip(t)
 	s, o := startMeasured(t)
 	o.Scenario, o.Caches = bench.ScenarioFleet, fleetCaches
 	o.Rate, o.WriteRate = 100, 50

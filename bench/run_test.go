@@ -16,6 +16,7 @@ import (
 
 	"github.com/consentd/consentd/bench"
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/test/testlong"
 	"github.com/consentd/consentd/server"
 )
 
@@ -106,6 +107,7 @@ func measure(t *testing.T, o bench.Options) *bench.Report {
 
 // TestRun measures one replica in several ways.
 func TestRun(t *testing.T) {
+	testlong.Skip(t)
 	s, o := startMeasured(t)
 	for _, test := range []struct {
 		name string
@@ -324,9 +326,7 @@ func testInterruptedMaximum(t *testing.T, s *stallingState, o bench.Options) {
 // The search starts at 400 requests/s, and only rates below 100 meet the threshold.
 func testFindMax(t *testing.T, _ *stallingState, o bench.Options) {
 	t.Helper()
-	if testing.Short() {
-		t.Skip("without -short, this runs some forty measurements; TestSearch simulates them")
-	}
+	testlong.SkipUnlessFull(t)
 	slo, err := bench.ParseThresholds("rate<100")
 	if err != nil {
 		t.Fatal(err)

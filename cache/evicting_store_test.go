@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/test/testlong"
 )
 
 // The live heap of a cache is within a fifth of its limit, both when it has just filled up and
@@ -17,7 +18,7 @@ func TestMemoryStaysWithinLimit(t *testing.T) {
 	sizes := []struct{ mib, words int }{
 		{16, 0}, {16, 10}, {16, 300}, {27, 10}, {40, 0}, {48, 10}, {100, 6},
 	}
-	if syncPointsEnabled || testing.Short() {
+	if syncPointsEnabled || !testlong.Full() {
 		sizes = sizes[1:3] // the race detector changes the other sizes
 	}
 	for _, size := range sizes {

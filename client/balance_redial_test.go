@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/test/testlong"
 	"github.com/consentd/consentd/internal/test/testnet"
 	"github.com/consentd/consentd/internal/test/testwait"
 	"github.com/consentd/consentd/server"
@@ -45,6 +46,7 @@ func TestNoBackoffResetDuringShutdown(t *testing.T) {
 // TestLeavesDrainingReplicaBehindBalancer has a replica that fails its health check, but keeps its
 // connections open, as during --shutdown-delay.
 func TestLeavesDrainingReplicaBehindBalancer(t *testing.T) {
+	testlong.Skip(t)
 	t.Parallel()
 	r := readOnlyFixture(t, 1)
 	var isDraining atomic.Bool

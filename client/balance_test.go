@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/test/testlong"
 )
 
 // wantImmediately fails if a question takes longer than two short retries, or doesn't end with the
@@ -29,6 +30,7 @@ func wantImmediately(
 // TestQuestionsFailFastWithoutReplicas checks that questions fail at once while no replica is up,
 // and succeed again as soon as one is back.
 func TestQuestionsFailFastWithoutReplicas(t *testing.T) {
+	testlong.Skip(t)
 	everyWay := map[string][]Option{
 		"stream": nil, "unary": {WithUnaryCalls()}, "near cache": {WithNearCache(nearBytes)},
 	}
@@ -100,6 +102,7 @@ func TestNearCacheFailsFastWithoutReplicas(t *testing.T) {
 // TestRollingRestart checks that a replica that just came back replaces the last one that stops at
 // once, although gRPC would still wait to dial it.
 func TestRollingRestart(t *testing.T) {
+	testlong.Skip(t)
 	resetCallPool(t)
 	synctest.Test(t, func(t *testing.T) {
 		c, n := dialNetwork(t, eachReplica)

@@ -10,6 +10,7 @@ import (
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/subjectid"
 	"github.com/consentd/consentd/internal/test/testads"
+	"github.com/consentd/consentd/internal/test/testlong"
 )
 
 // fewestAllocations returns the allocations and bytes for each of the calls that a function makes,
@@ -105,6 +106,7 @@ func TestAdRequestAllocatesNothingButResults(t *testing.T) {
 // TestSharedStreamAllocatesNothing counts the allocations of both ends. Those of a message are
 // divided among the callers that share it.
 func TestSharedStreamAllocatesNothing(t *testing.T) {
+	testlong.Skip(t)
 	const callers, checks = 64, 200
 	c := readOnlyFixture(t, 1).dial(t)
 	allocations, _ := fewestAllocations(callers*checks, func() {

@@ -10,6 +10,7 @@ import (
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/apierrors"
 	"github.com/consentd/consentd/internal/test/logtest"
+	"github.com/consentd/consentd/internal/test/testlong"
 	"github.com/consentd/consentd/internal/test/testwait"
 	"github.com/consentd/consentd/server"
 	"google.golang.org/grpc"
@@ -44,6 +45,7 @@ func (*checkCounter) HandleConn(context.Context, stats.ConnStats) {}
 // TestOneCluster has an address of another cluster in a client's list. That one is never asked,
 // whether the client's cluster is ready, stale or gone.
 func TestOneCluster(t *testing.T) {
+	testlong.Skip(t)
 	t.Parallel()
 	r := readOnlyFixture(t, 0)
 	var isStale atomic.Bool
@@ -111,6 +113,7 @@ func namedClusters(c *Client) int {
 // TestReplacedCluster restarts a client's only server with another cluster, and then with the
 // original one.
 func TestReplacedCluster(t *testing.T) {
+	testlong.Skip(t)
 	t.Parallel()
 	const dev = apierrors.DevClusterPrefix
 	const nobodyListens = "127.0.0.1:1"

@@ -12,6 +12,7 @@ import (
 	"github.com/consentd/consentd/client/internal/serverstate"
 	"github.com/consentd/consentd/cluster"
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/test/testlong"
 	"github.com/consentd/consentd/internal/test/testnet"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/server"
@@ -98,6 +99,7 @@ func (r *fixture) startSidecar(t *testing.T, f *follower) string {
 // TestBurstOfMisses has a fleet miss ids at once. Each record is requested once, although the
 // replies are slow.
 func TestBurstOfMisses(t *testing.T) {
+	testlong.Skip(t)
 	const caches, misses = 20, 10
 	proxy := testnet.NewProxy(t, fleetFixture(t, 1).target(), 80*time.Millisecond)
 	fleet := make([]*follower, caches)
@@ -138,6 +140,7 @@ func TestBurstOfMisses(t *testing.T) {
 
 // TestDistantSidecar has a sidecar whose replica is farther away than the deadline of its checks.
 func TestDistantSidecar(t *testing.T) {
+	testlong.Skip(t)
 	r := fleetFixture(t, 1)
 	proxy := testnet.NewProxy(t, r.target(), 150*time.Millisecond)
 	upstream := follow(t, proxy.Address)
@@ -180,6 +183,7 @@ func TestDistantSidecar(t *testing.T) {
 // TestFollowersLeaveDrainingConnections checks that a stream doesn't outlive the server's
 // --max-connection-age, and keeps its cache.
 func TestFollowersLeaveDrainingConnections(t *testing.T) {
+	testlong.Skip(t)
 	r := fleetFixture(t, 1, func(o *server.Options) { o.MaxConnectionAge = 500 * time.Millisecond })
 	f := follow(t, r.target())
 	if err := f.look(t.Context(), anna); err != nil {

@@ -13,6 +13,7 @@ import (
 
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/ctxsleep"
+	"github.com/consentd/consentd/internal/test/testlong"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
@@ -51,6 +52,7 @@ var allCalls = map[string]func(context.Context, *Client) error{
 // has a short deadline. The first replica freezes twice, because its connection was opened again
 // while it was frozen, and answered late.
 func TestSilentReplicas(t *testing.T) {
+	testlong.Skip(t)
 	for name, ask := range allCalls {
 		for _, target := range []string{eachReplica, oneAddress} {
 			for _, timeout := range []time.Duration{20 * time.Second, 100 * time.Millisecond} {

@@ -8,6 +8,7 @@ import (
 
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/checkcore"
+	"github.com/consentd/consentd/internal/test/testlong"
 	"github.com/consentd/consentd/internal/test/testtcf"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/google/uuid"
@@ -124,6 +125,7 @@ func randomQuestion(random *rand.Rand, subjects []string) Question {
 // TestNearAgreesWithReplicaAboutPeople compares the answers of a near cache and of a replica over a
 // random history, for random aliases and signals.
 func TestNearAgreesWithReplicaAboutPeople(t *testing.T) {
+	testlong.Skip(t)
 	r := newFixture(t, 1)
 	r.putPolicy(t, "people", signalPolicy)
 	far := r.dial(t, WithTenant("people"))

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/test/testlong"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
@@ -182,6 +183,7 @@ func TestDeadlineKeepsTheCause(t *testing.T) {
 
 // TestRetriesHaveABudget has all replicas refuse all checks, and then recover.
 func TestRetriesHaveABudget(t *testing.T) {
+	testlong.Skip(t)
 	for reason, code := range map[string]codes.Code{
 		"OVERLOADED": codes.ResourceExhausted, "NOT_READY": codes.Unavailable,
 	} {

@@ -11,6 +11,8 @@ import (
 
 	"google.golang.org/grpc"
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
+
+	"github.com/consentd/consentd/internal/test/testlong"
 )
 
 func askedOf(r *memoryReplica) *atomic.Int64 { return &r.asked }
@@ -95,6 +97,7 @@ func TestStreamsReturnToTheNearReplica(t *testing.T) {
 
 // TestFollowersSpreadAfterARestart starts all caches while only one replica is up.
 func TestFollowersSpreadAfterARestart(t *testing.T) {
+	testlong.Skip(t)
 	synctest.Test(t, func(t *testing.T) {
 		n, reach := newRegions(t, 0, 0, 0)
 		n.setDown(true, 1, 2)

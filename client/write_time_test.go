@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/test/testlong"
 	"github.com/consentd/consentd/internal/test/testwait"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"google.golang.org/genproto/googleapis/rpc/errdetails"
@@ -202,6 +203,7 @@ func (r *fixture) sendLate(
 // TestNoBesideYesOfSlowClock checks that a "no" ends an earlier "yes" although it comes with
 // another "yes", and the client's clock is behind.
 func TestNoBesideYesOfSlowClock(t *testing.T) {
+	testlong.Skip(t)
 	t.Parallel() // one write waits for the staleness bound
 	yes, no := true, false
 	r := newFixture(t, 1)

@@ -12,6 +12,7 @@ import (
 	"testing"
 
 	"github.com/consentd/consentd/client/consenttest"
+	"github.com/consentd/consentd/internal/test/testlong"
 )
 
 // runners are the commands that run the cases, in the folder of a project.
@@ -30,9 +31,7 @@ type runner struct {
 // install installs the package of a language from Git in an empty project, as its README says.
 func install(t *testing.T, language string) runner {
 	t.Helper()
-	if testing.Short() {
-		t.Skip("without -short, this installs packages of other languages")
-	}
+	testlong.SkipUnlessFull(t)
 	project := t.TempDir()
 	if language == "java" {
 		installJava(t)
@@ -90,9 +89,7 @@ const timedPolicy = `purposes:
 // TestJavaScript runs the tests that other languages don't have.
 func TestJavaScript(t *testing.T) {
 	t.Parallel()
-	if testing.Short() {
-		t.Skip("without -short, this runs node")
-	}
+	testlong.SkipUnlessFull(t)
 	node, err := exec.LookPath("node")
 	if err != nil {
 		if os.Getenv("CI") == "true" {

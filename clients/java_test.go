@@ -23,6 +23,7 @@ import (
 
 	"github.com/consentd/consentd/client/consenttest"
 	"github.com/consentd/consentd/internal/test/testca"
+	"github.com/consentd/consentd/internal/test/testlong"
 	"github.com/consentd/consentd/internal/test/testwait"
 )
 
@@ -95,9 +96,7 @@ var buildJava = sync.OnceValue(func() error {
 // installJava builds the jar and the test programs, or skips the test.
 func installJava(t *testing.T) {
 	t.Helper()
-	if testing.Short() {
-		t.Skip("without -short, this runs Maven")
-	}
+	testlong.SkipUnlessFull(t)
 	if !hasJavaTools() {
 		t.Skip("Debian 12's Maven plugins aren't installed: .ci/run installs them")
 	}

@@ -13,6 +13,7 @@ import (
 	"github.com/consentd/consentd/client"
 	"github.com/consentd/consentd/client/consenttest"
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/test/testlong"
 )
 
 // lateConsents are programs that record a consent for a person, and exit with 3 if that fails.
@@ -70,9 +71,7 @@ try {
 // and then the consents arrive. They count from the time of the click.
 func TestLateConsent(t *testing.T) {
 	t.Parallel()
-	if testing.Short() {
-		t.Skip("without -short, this runs other languages")
-	}
+	testlong.SkipUnlessFull(t)
 	if hasJavaTools() {
 		installJava(t)
 	}

@@ -22,6 +22,7 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/internal/test/testca"
+	"github.com/consentd/consentd/internal/test/testlong"
 	"github.com/consentd/consentd/internal/test/testwait"
 )
 
@@ -122,9 +123,7 @@ type language struct {
 // eachLanguage runs a test with each program whose interpreter is there.
 func eachLanguage(t *testing.T, test func(language)) {
 	t.Helper()
-	if testing.Short() {
-		t.Skip("without -short, this runs other languages")
-	}
+	testlong.SkipUnlessFull(t)
 	for name, command := range askers {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

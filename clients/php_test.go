@@ -16,6 +16,8 @@ import (
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
+
+	"github.com/consentd/consentd/internal/test/testlong"
 )
 
 // page asks a question.
@@ -92,6 +94,7 @@ func TestPHPLog(t *testing.T) {
 
 // TestPHPTokenFile checks that errors name what is wrong with the file.
 func TestPHPTokenFile(t *testing.T) {
+	testlong.Skip(t)
 	t.Parallel()
 	if _, err := exec.LookPath("php"); err != nil && os.Getenv("CI") != "true" {
 		t.Skip(err)
@@ -118,6 +121,7 @@ func TestPHPTokenFile(t *testing.T) {
 
 // TestPHPIds checks that only texts and numbers are ids. PHP turns a list into the text "Array".
 func TestPHPIds(t *testing.T) {
+	testlong.Skip(t)
 	t.Parallel()
 	if _, err := exec.LookPath("php"); err != nil && os.Getenv("CI") != "true" {
 		t.Skip(err)
@@ -163,6 +167,7 @@ func TestPHPIds(t *testing.T) {
 
 // TestPHPBadRows checks that rows of a segment that are no ids are counted, and logged once.
 func TestPHPBadRows(t *testing.T) {
+	testlong.Skip(t)
 	t.Parallel()
 	if _, err := exec.LookPath("php"); err != nil && os.Getenv("CI") != "true" {
 		t.Skip(err)
@@ -182,6 +187,7 @@ func TestPHPBadRows(t *testing.T) {
 
 // TestPHPDoubts checks that withdrawals of people without a record are logged once.
 func TestPHPDoubts(t *testing.T) {
+	testlong.Skip(t)
 	t.Parallel()
 	if _, err := exec.LookPath("php"); err != nil && os.Getenv("CI") != "true" {
 		t.Skip(err)
@@ -205,6 +211,7 @@ func TestPHPDoubts(t *testing.T) {
 // TestPHPNamesFromRequests swaps the arguments, so that each person is another unknown permission.
 // Each name with a line of its own in the log also has a file.
 func TestPHPNamesFromRequests(t *testing.T) {
+	testlong.Skip(t)
 	t.Parallel()
 	lookFor(t, "php", "php")
 	command := exec.CommandContext(t.Context(), "php", "-d", "error_log=", "-r", `
@@ -248,6 +255,7 @@ func TestPHPHangingConnection(t *testing.T) {
 
 // TestPHPComparesAtTheEnd checks that a page sends its comparisons together, after its output.
 func TestPHPComparesAtTheEnd(t *testing.T) {
+	testlong.Skip(t)
 	t.Parallel()
 	if _, err := exec.LookPath("php"); err != nil && os.Getenv("CI") != "true" {
 		t.Skip(err)
@@ -286,6 +294,7 @@ func TestPHPComparesAtTheEnd(t *testing.T) {
 // TestPHPListsWithGaps checks that arrays are sent as lists after array_unique or array_filter has
 // left gaps in their keys, for which PHP would write objects.
 func TestPHPListsWithGaps(t *testing.T) {
+	testlong.Skip(t)
 	t.Parallel()
 	if _, err := exec.LookPath("php"); err != nil && os.Getenv("CI") != "true" {
 		t.Skip(err)
@@ -317,6 +326,7 @@ func TestPHPListsWithGaps(t *testing.T) {
 
 // TestPHPLogsEndOfOutage checks that a later PHP request logs the recovery, exactly once.
 func TestPHPLogsEndOfOutage(t *testing.T) {
+	testlong.Skip(t)
 	t.Parallel()
 	lookFor(t, "php", "php")
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {

@@ -13,11 +13,13 @@ import (
 	"testing"
 
 	"github.com/consentd/consentd/client/consenttest"
+	"github.com/consentd/consentd/internal/test/testlong"
 )
 
 // TestPython runs the tests of the Python package in Python's development mode, which warns of
 // unclosed connections and forgotten awaits.
 func TestPython(t *testing.T) {
+	testlong.Skip(t)
 	t.Parallel()
 	runPython(t, "-m", "unittest", "consentd_test.py", "stream_test.py", "tables_test.py")
 }
@@ -25,6 +27,7 @@ func TestPython(t *testing.T) {
 // TestPythonMemoizesRealResponses fails if a new field makes equal answers differ. Decoding each
 // response would slow down every check.
 func TestPythonMemoizesRealResponses(t *testing.T) {
+	testlong.Skip(t)
 	t.Parallel()
 	runPython(t, "-c", `
 import sys
@@ -57,6 +60,7 @@ func runPython(t *testing.T, args ...string) {
 // TestPythonHangingConnections checks that a withdrawal gets past 20 idle connections that hang,
 // like those that a firewall has forgotten.
 func TestPythonHangingConnections(t *testing.T) {
+	testlong.Skip(t)
 	t.Parallel()
 	for name, program := range map[string]string{
 		"threads": `

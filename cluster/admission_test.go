@@ -12,6 +12,7 @@ import (
 
 	"github.com/consentd/consentd/cluster/internal/proposal"
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/test/testlong"
 	"github.com/consentd/consentd/internal/test/testwait"
 	"github.com/consentd/consentd/store"
 )
@@ -47,6 +48,7 @@ func writeUses(t *testing.T, n *Node, subject string, uses int, number uint64) {
 // TestLongHistoriesTakeTurns sends many late consents of one id at once. Each has an entry of its
 // own, so no entry reads the history twice.
 func TestLongHistoriesTakeTurns(t *testing.T) {
+	testlong.Skip(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c, leader, follower := newestCluster(t)
@@ -74,6 +76,7 @@ func TestLongHistoriesTakeTurns(t *testing.T) {
 // TestNoDenialWaitsForEver: while commands about long histories have their turn, other people's
 // writes go on. Of that id, opt-outs are recorded all the same, and consents aren't.
 func TestNoDenialWaitsForEver(t *testing.T) {
+	testlong.Skip(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		_, leader, follower := newestCluster(t)
@@ -114,6 +117,7 @@ func TestNoDenialWaitsForEver(t *testing.T) {
 // TestUndoOfLongHistories undoes an import for everybody but an id with too many rows, and names
 // that. Together, the others have more events than one command may read.
 func TestUndoOfLongHistories(t *testing.T) {
+	testlong.Skip(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c, _, follower := newestCluster(t)
@@ -149,6 +153,7 @@ func TestUndoOfLongHistories(t *testing.T) {
 // TestErasureOfLongHistory: the events leave in steps, also if nothing else is written, and after a
 // change of the leader.
 func TestErasureOfLongHistory(t *testing.T) {
+	testlong.Skip(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c, leader, follower := newestCluster(t)
@@ -176,6 +181,7 @@ func TestErasureOfLongHistory(t *testing.T) {
 // TestBackfillsOfOneIDTakeTurns admits two backfills of one id at once. The first makes the history
 // too long for batches, so the second would refold it for each event.
 func TestBackfillsOfOneIDTakeTurns(t *testing.T) {
+	testlong.Skip(t)
 	t.Parallel()
 	for _, length := range []int{0, 6000} {
 		synctest.Test(t, func(t *testing.T) {

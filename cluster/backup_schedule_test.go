@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
+	"github.com/consentd/consentd/internal/test/testlong"
 	"github.com/consentd/consentd/internal/test/testwait"
 )
 
@@ -45,6 +46,7 @@ func fileNames(t *testing.T, dir string) (names []string) {
 // TestScheduledBackupsInSharedDirectory: one replica makes each backup, also across changes of the
 // leader and restarts.
 func TestScheduledBackupsInSharedDirectory(t *testing.T) {
+	testlong.Skip(t)
 	t.Parallel()
 	dir := t.TempDir()
 	synctest.Test(t, func(t *testing.T) {
@@ -158,6 +160,7 @@ func TestOldBackupsAreDeleted(t *testing.T) {
 // TestBackupDirectoryAppears: a missing directory is reported at a falling rate. Once it is
 // mounted, it gets a backup.
 func TestBackupDirectoryAppears(t *testing.T) {
+	testlong.Skip(t)
 	t.Parallel()
 	dir := filepath.Join(t.TempDir(), "mount")
 	synctest.Test(t, func(t *testing.T) {

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/cluster/chaos"
+	"github.com/consentd/consentd/internal/test/testlong"
 )
 
 // bugAttempts is the number of runs in which a checker has to find a bug. Most show in the first
@@ -23,7 +24,7 @@ const bugAttempts = 60
 func TestBugsFit(t *testing.T) {
 	t.Parallel()
 	overlay := writeBugs(t)
-	if testing.Short() {
+	if !testlong.Full() {
 		return
 	}
 	build := exec.CommandContext(t.Context(), "go", "build", "-overlay="+overlay, ".",

@@ -13,6 +13,7 @@ import (
 
 	"github.com/consentd/consentd/cluster/chaos"
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/test/testlong"
 	"github.com/consentd/consentd/internal/test/testwait"
 )
 
@@ -23,6 +24,7 @@ import (
 // CHAOSRUNS sets the number of runs and CHAOSSEED the first seed: set a failed run's seed and
 // CHAOSRUNS=1 to repeat it. CHAOSLOG=1 prints the replicas' logs.
 func TestChaosInProcess(t *testing.T) {
+	testlong.Skip(t)
 	t.Parallel()
 	report := chaos.NewReport(t, "in one process")
 	for seed := range chaos.Seeds(t, chaos.Runs(t, 2)) {

@@ -13,6 +13,7 @@ import (
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/consent/clocktest"
 	"github.com/consentd/consentd/internal/test/logtest"
+	"github.com/consentd/consentd/internal/test/testlong"
 	"github.com/consentd/consentd/internal/test/testwait"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
@@ -65,6 +66,7 @@ var wrongOffsets = []time.Duration{
 // The clock of a single replica goes wrong and is set right, while the replica runs and over
 // restarts. Every write succeeds at once.
 func TestWritesGoOnOnceTheClockIsRight(t *testing.T) {
+	testlong.Skip(t)
 	t.Parallel()
 	for _, by := range append(wrongOffsets, 250*years) {
 		for _, restart := range []bool{false, true} {
@@ -119,6 +121,7 @@ func newClusterWithWrongClock(
 
 // Every leader dates events by most replicas' clocks, and the status names the wrong clock.
 func TestOneClockOfThreeIsOff(t *testing.T) {
+	testlong.Skip(t)
 	t.Parallel()
 	for _, by := range wrongOffsets {
 		t.Run(by.String(), func(t *testing.T) {

@@ -18,6 +18,7 @@ import (
 	"github.com/consentd/consentd/internal/codec"
 	"github.com/consentd/consentd/internal/durable"
 	"github.com/consentd/consentd/internal/test/testcrash"
+	"github.com/consentd/consentd/internal/test/testlong"
 	"github.com/hashicorp/raft"
 )
 
@@ -25,6 +26,7 @@ import (
 // directory. The start has to report that another version wrote it, and never advise to move
 // anything away. With the original number, it succeeds.
 func TestNewerFormatsAreNamed(t *testing.T) {
+	testlong.Skip(t)
 	ledger := "data/" + datadir.LedgerDir + "/ledger-000001"
 	tests := []struct {
 		name string
@@ -277,6 +279,7 @@ func TestLogLostAfterPowerLoss(t *testing.T) {
 
 // The log was replaced by an older copy, or a part of it is lost.
 func TestOlderLog(t *testing.T) {
+	testlong.Skip(t)
 	tests := []struct {
 		name    string
 		damage  func(*raftlog.Store) error

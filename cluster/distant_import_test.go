@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/internal/ctxsleep"
+	"github.com/consentd/consentd/internal/test/testlong"
 	"github.com/consentd/consentd/internal/test/testnet"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
@@ -15,6 +16,7 @@ import (
 // TestImportAtADistantLearner imports one message during checks, and counts its writes. They are
 // sequential, so each takes a round trip.
 func TestImportAtADistantLearner(t *testing.T) {
+	testlong.Skip(t)
 	const rows, roundTrip = 600, 50 * time.Millisecond
 
 	// On two processors, imports always compete with many checks.

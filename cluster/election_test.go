@@ -10,6 +10,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/test/logtest"
+	"github.com/consentd/consentd/internal/test/testlong"
 	"github.com/consentd/consentd/internal/test/testwait"
 	"github.com/hashicorp/raft"
 )
@@ -18,6 +19,7 @@ import (
 // all, only a bare majority of the new voters returns, n1 among them. It elects a leader that has
 // the withdrawal.
 func TestMajorityElects(t *testing.T) {
+	testlong.Skip(t)
 	t.Parallel()
 	for _, test := range []struct {
 		name             string
@@ -120,6 +122,7 @@ func TestElectionsAreExplained(t *testing.T) {
 // TestElectionTimeoutFitsTheBound requests more than a quarter of the staleness bound, which is
 // given or the cluster's.
 func TestElectionTimeoutFitsTheBound(t *testing.T) {
+	testlong.Skip(t)
 	t.Parallel()
 	o := memoryOptions(t, vfs.NewMem())
 	o.tuning.electionTimeout = 0

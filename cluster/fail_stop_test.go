@@ -22,6 +22,7 @@ import (
 	"github.com/consentd/consentd/cluster/internal/failstop"
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/test/testcrash"
+	"github.com/consentd/consentd/internal/test/testlong"
 	"github.com/google/uuid"
 	"github.com/hashicorp/raft"
 )
@@ -51,9 +52,7 @@ const diskFaultsEnv = "CONSENTD_TEST_DISK_FAULTS"
 // disk has to find all acknowledged writes. The faults run in a process of their own, because
 // goroutines that wait for the disk in a failed node never end.
 func TestDiskFaults(t *testing.T) {
-	if testing.Short() {
-		t.Skip("some eighty nodes are opened")
-	}
+	testlong.SkipUnlessFull(t)
 	t.Parallel()
 	self, err := os.Executable()
 	if err != nil {

@@ -11,6 +11,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 	"github.com/consentd/consentd/cluster/internal/datadir"
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/test/testlong"
 	"github.com/consentd/consentd/internal/test/testwait"
 	"github.com/consentd/consentd/store"
 )
@@ -43,6 +44,7 @@ func (s *slowHistory) unblock() {
 // TestKilledWhileApplying kills a replica while it reads the history that an event needs, and stops
 // it after that. Only the start after the kill says so.
 func TestKilledWhileApplying(t *testing.T) {
+	testlong.Skip(t)
 	t.Parallel()
 	disk := new(slowHistory)
 	c := newCluster(t, 1, 0, func(o *Options) { o.FS, o.tuning.skipSummaries = disk, true })

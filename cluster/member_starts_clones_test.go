@@ -13,6 +13,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/consentd/consentd/cluster/internal/raftfix"
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/test/testlong"
 	"github.com/consentd/consentd/internal/test/testwait"
 	peerv1 "github.com/consentd/consentd/proto/peer/v1"
 	"github.com/hashicorp/raft"
@@ -69,6 +70,7 @@ func openWithoutWaiting(tb testing.TB, o Options) *Node {
 
 // TestWarningOfACopyEnds: the status names a refused address until a replica is accepted there.
 func TestWarningOfACopyEnds(t *testing.T) {
+	testlong.Skip(t)
 	t.Parallel()
 	c := newRealCluster(t, 3)
 	leader, followers := c.leader()

@@ -15,6 +15,7 @@ import (
 	"github.com/consentd/consentd/cluster/internal/raftfix"
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/test/testcrash"
+	"github.com/consentd/consentd/internal/test/testlong"
 	"github.com/consentd/consentd/internal/test/testwait"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
@@ -24,6 +25,7 @@ import (
 // power failure, in which its ledger has lost the withdrawal, and only its log has it. The others
 // don't remove it before its data was restored.
 func TestOldCopiesOfDisks(t *testing.T) {
+	testlong.Skip(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		for _, how := range []struct{ snapshots, powerFails bool }{
@@ -365,6 +367,7 @@ func TestUnconfirmedStartsLockNobodyOut(t *testing.T) {
 // TestTermUsedTwice has two old copies elect a leader in a term that the third replica knows. That
 // replica mustn't take the leader's new entries for its own, or for those that its snapshot covers.
 func TestTermUsedTwice(t *testing.T) {
+	testlong.Skip(t)
 	t.Parallel()
 	type history struct {
 		trailing uint64 // entries that n1 keeps before a snapshot; 0 for no snapshot

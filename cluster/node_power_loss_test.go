@@ -15,6 +15,7 @@ import (
 	"github.com/consentd/consentd/cluster/internal/datadir"
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/test/testcrash"
+	"github.com/consentd/consentd/internal/test/testlong"
 	"github.com/consentd/consentd/internal/test/testwait"
 	"github.com/google/go-cmp/cmp"
 )
@@ -25,6 +26,7 @@ import (
 // node's vote. Every acknowledged write has to be there afterwards, once, and a repeated request
 // has to return its first result. CHAOSRUNS is the number of disks.
 func TestNodeSurvivesPowerLoss(t *testing.T) {
+	testlong.Skip(t)
 	disks, cycles := chaos.Runs(t, 4), 15
 	rng := rand.New(rand.NewPCG(testcrash.Seed(t), 7))
 	lost, kept, unanswered := 0, 0, 0

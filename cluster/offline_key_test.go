@@ -12,6 +12,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/test/testlong"
 )
 
 // erasedInLog returns the options of a crashed replica, and Anna's form. Only the log has her
@@ -86,6 +87,7 @@ func wantErasedAfterOffline(t *testing.T, replica Options, o OfflineOptions, for
 
 // TestOfflineReplayUsesKey replays an erasure, which hashes the erased form with the key.
 func TestOfflineReplayUsesKey(t *testing.T) {
+	testlong.Skip(t)
 	t.Parallel()
 	replica, form := erasedInLog(t, true)
 	wantErasedAfterOffline(t, replica, offlineOf(replica), form)
@@ -93,6 +95,7 @@ func TestOfflineReplayUsesKey(t *testing.T) {
 
 // TestOfflineFindsKey replays an erasure with the key file that the replica last ran with.
 func TestOfflineFindsKey(t *testing.T) {
+	testlong.Skip(t)
 	t.Parallel()
 	replica, form := erasedInLog(t, true)
 	wantErasedAfterOffline(t, replica, OfflineOptions{DataDir: "data", FS: replica.FS}, form)
@@ -101,6 +104,7 @@ func TestOfflineFindsKey(t *testing.T) {
 // TestOfflineWithUnusableKeyFile changes the key file after the replica has stopped. That matters
 // only if the log has writes that the ledger lacks.
 func TestOfflineWithUnusableKeyFile(t *testing.T) {
+	testlong.Skip(t)
 	t.Parallel()
 	for name, spoil := range map[string]func(path string) error{
 		"missing":            func(string) error { return nil },
@@ -159,6 +163,7 @@ func wantKeyRefused(t *testing.T, o OfflineOptions) {
 
 // TestOfflineRefusesOtherKey names a wrong key file, although the replica's own is in its place.
 func TestOfflineRefusesOtherKey(t *testing.T) {
+	testlong.Skip(t)
 	t.Parallel()
 	dir := t.TempDir()
 	other := filepath.Join(dir, "other.key")

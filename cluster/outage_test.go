@@ -8,6 +8,7 @@ import (
 
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/test/logtest"
+	"github.com/consentd/consentd/internal/test/testlong"
 )
 
 // newLoggingCluster starts three voters that share a log.
@@ -38,6 +39,7 @@ func TestGracefulRestartLogsNoWarning(t *testing.T) {
 }
 
 func TestOutageLogsItsStartAndEnd(t *testing.T) {
+	testlong.Skip(t)
 	t.Parallel()
 	for _, tt := range []struct {
 		name       string

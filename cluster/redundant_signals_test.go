@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/test/testlong"
 	"github.com/consentd/consentd/internal/test/testwait"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/store"
@@ -29,6 +30,7 @@ func signalCluster(t *testing.T) *testCluster {
 // TestLaggingReplicaSkipsNoSignal repeats a signal at a replica that has the recorded opt-out, and
 // lacks a later consent.
 func TestLaggingReplicaSkipsNoSignal(t *testing.T) {
+	testlong.Skip(t)
 	t.Parallel()
 	for name, choose := range map[string]func(*testCluster) string{
 		"stale follower": func(c *testCluster) string { return c.followers()[0] },
@@ -78,6 +80,7 @@ func TestLaggingReplicaSkipsNoSignal(t *testing.T) {
 // TestUnsettledReplicaFindsNothingRedundant checks that a replica doesn't judge by its own state
 // while the others may have another.
 func TestUnsettledReplicaFindsNothingRedundant(t *testing.T) {
+	testlong.Skip(t)
 	t.Parallel()
 	c := signalCluster(t)
 	follower := c.followers()[0]

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/test/testlong"
 	peerv1 "github.com/consentd/consentd/proto/peer/v1"
 	"github.com/consentd/consentd/store"
 )
@@ -48,6 +49,7 @@ func (p editingPeers) Report(ctx context.Context, of Peer) (*peerv1.ReportRespon
 // TestRestoreWaitsForTheSlowestBuild: the last step waits for another member's build, and opt-outs
 // go on meanwhile. A build that hangs delays the restore, or aborts it if its member leads.
 func TestRestoreWaitsForTheSlowestBuild(t *testing.T) {
+	testlong.Skip(t)
 	t.Parallel()
 	for name, tt := range map[string]struct {
 		isLeader  bool

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/test/testlong"
 	"github.com/consentd/consentd/internal/test/testwait"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
@@ -85,6 +86,7 @@ func killLeaderDuringDeletions(t *testing.T, begin func(leader *Node)) *testClus
 }
 
 func TestRetentionSurvivesLeaderFailover(t *testing.T) {
+	testlong.Skip(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := killLeaderDuringDeletions(t, func(leader *Node) {

@@ -9,12 +9,14 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/test/testlong"
 	"github.com/consentd/consentd/internal/test/testwait"
 )
 
 // TestChangedStalenessBound raises and lowers the bound while replicas are cut off. No replica may
 // answer without a write after the time within which it takes effect everywhere.
 func TestChangedStalenessBound(t *testing.T) {
+	testlong.Skip(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		random := rand.New(rand.NewPCG(1, 2))
@@ -79,6 +81,7 @@ func TestChangedStalenessBound(t *testing.T) {
 
 // TestLoweredBoundIsPromisedLater lowers the bound, restarts the leader, and waits.
 func TestLoweredBoundIsPromisedLater(t *testing.T) {
+	testlong.Skip(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, 0, func(o *Options) { o.MaxStaleness = 10 * time.Second })

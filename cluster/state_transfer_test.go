@@ -7,6 +7,7 @@ import (
 
 	"github.com/consentd/consentd/cluster/internal/datadir"
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/test/testlong"
 	"github.com/consentd/consentd/internal/test/testwait"
 	peerv1 "github.com/consentd/consentd/proto/peer/v1"
 	"github.com/consentd/consentd/store"
@@ -108,6 +109,7 @@ func TestMigratedReplicasSettle(t *testing.T) {
 
 // TestWaitingSenderOfAStateGoesOn: a sender that waits for a slow member isn't taken for silent.
 func TestWaitingSenderOfAStateGoesOn(t *testing.T) {
+	testlong.Skip(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := newMigratedCluster(t)
@@ -138,6 +140,7 @@ func TestWaitingSenderOfAStateGoesOn(t *testing.T) {
 // TestSenderOfAStateIsKilled writes opt-outs before and after the kill. They survive the next
 // attempt.
 func TestSenderOfAStateIsKilled(t *testing.T) {
+	testlong.Skip(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := newMigratedCluster(t)

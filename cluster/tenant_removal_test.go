@@ -5,12 +5,14 @@ import (
 	"testing"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
+	"github.com/consentd/consentd/internal/test/testlong"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
 // TestTenantPagesAddUp has more events than one page counts, and fewer ids than one page erases.
 // The pages of the count and of the erasure have the same sums as a count without pages.
 func TestTenantPagesAddUp(t *testing.T) {
+	testlong.Skip(t)
 	t.Parallel()
 	n := openNode(t, memoryOptions(t, vfs.NewMem()))
 	const subjects, rounds = 1000, 21

@@ -7,6 +7,8 @@ import (
 	"testing"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"github.com/consentd/consentd/internal/test/testlong"
 )
 
 // linklessFS refuses hard links, as Linux does on FAT and on many network file systems.
@@ -20,6 +22,7 @@ func (linklessFS) wrap(fs vfs.FS) vfs.FS { return linklessFS{fs} }
 
 // A restore keeps the replaced state as a checkpoint, for which Pebble links its tables.
 func TestRestoreWithoutHardLinks(t *testing.T) {
+	testlong.Skip(t)
 	t.Parallel()
 	c := newCluster(t, 1, 0, func(o *Options) { o.FS = linklessFS{} })
 	mustWrite(t, c.node("n1"), grant(t, "anna"))

@@ -11,6 +11,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/consentd/consentd/cluster/internal/proposal"
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/test/testlong"
 	"github.com/consentd/consentd/store"
 )
 
@@ -80,6 +81,7 @@ func TestOneCommandOfACallCantBeRead(t *testing.T) {
 // TestPoliciesHaveAReserveOfNames has a program that misspells names. It sends them to a follower,
 // so that the leader changes a command that it didn't encode.
 func TestPoliciesHaveAReserveOfNames(t *testing.T) {
+	testlong.Skip(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, 0, nil)

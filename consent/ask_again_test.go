@@ -4,6 +4,8 @@ import (
 	"testing"
 
 	"pgregory.net/rapid"
+
+	"github.com/consentd/consentd/internal/test/testrapid"
 )
 
 func TestMayAskFrom(t *testing.T) {
@@ -79,7 +81,7 @@ purposes:
 
 // TestAskingAgainCanHelp checks that nobody is asked in vain: whoever agrees is allowed from then on.
 func TestAskingAgainCanHelp(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
+	testrapid.Check(t, func(t *rapid.T) {
 		s := drawScenario(t)
 		s.q.Signal, s.now = Signal{}, s.last()
 		s.p.AskAgainAfter = int64(genDay)

@@ -4,11 +4,13 @@ import (
 	"testing"
 
 	"pgregory.net/rapid"
+
+	"github.com/consentd/consentd/internal/test/testrapid"
 )
 
 // TestBatchDeciderIsDecide checks that each subject gets the decision of Decide, whatever subjects
 // came before.
-func TestBatchDeciderIsDecide(t *testing.T) { rapid.Check(t, compareBatchDecider) }
+func TestBatchDeciderIsDecide(t *testing.T) { testrapid.Check(t, compareBatchDecider) }
 
 func FuzzBatchDecider(f *testing.F) { f.Fuzz(rapid.MakeFuzz(compareBatchDecider)) }
 
@@ -63,7 +65,7 @@ func drawSubjectHistory(t *rapid.T, p *Permission) []Event {
 // TestBatchDeciderWithin checks that a BatchDecider gives each subject the decision of
 // DecideWithin.
 func TestBatchDeciderWithin(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
+	testrapid.Check(t, func(t *rapid.T) {
 		p, q := drawPermission(t), drawQuestion(t)
 		var batch BatchDecider
 		batch.Reset(p, q)

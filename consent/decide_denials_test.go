@@ -5,6 +5,8 @@ import (
 	"testing"
 
 	"pgregory.net/rapid"
+
+	"github.com/consentd/consentd/internal/test/testrapid"
 )
 
 // TestDenialNeverAllows adds a denial of any kind to a history that arrives in any order, with
@@ -14,7 +16,7 @@ import (
 // them are kept (mayComeFromEvictedGrant). A consent that ends later than now may have had a start
 // that is past by then. And a form that is replayed with a date is a new consent if the denial
 // came in between, while one without date and reference doesn't count after it, nor do its terms.
-func TestDenialNeverAllows(t *testing.T) { rapid.Check(t, checkDenial) }
+func TestDenialNeverAllows(t *testing.T) { testrapid.Check(t, checkDenial) }
 
 func FuzzDenialNeverAllows(f *testing.F) { f.Fuzz(rapid.MakeFuzz(checkDenial)) }
 
@@ -113,7 +115,7 @@ func drawDenial(t *rapid.T, s scenario) Event {
 func TestEmptiedScopesNeverAllow(t *testing.T) {
 	denials := []EventKind{Objected, Objected, Suppressed, Undeliverable, Restricted}
 	ends := []EventKind{ObjectionLifted, Unsuppressed, Deliverable, Unrestricted, GroundsRecorded}
-	rapid.Check(t, func(t *rapid.T) {
+	testrapid.Check(t, func(t *rapid.T) {
 		for range 5 * historiesPerCheck {
 			s := drawScenario(t)
 			s.q.Signal = Signal{}

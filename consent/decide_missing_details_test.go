@@ -5,6 +5,8 @@ import (
 	"testing"
 
 	"pgregory.net/rapid"
+
+	"github.com/consentd/consentd/internal/test/testrapid"
 )
 
 // details are those on which an ALLOW can rest, with what leaves them out of an event or spoils
@@ -70,7 +72,7 @@ func takeOutYes(of func(*Event) **bool) func(*Event) bool {
 
 // TestMissingDetailNeverAllows leaves out a detail of an event that may allow something, or spoils it. No
 // denial becomes an ALLOW.
-func TestMissingDetailNeverAllows(t *testing.T) { rapid.Check(t, checkMissing) }
+func TestMissingDetailNeverAllows(t *testing.T) { testrapid.Check(t, checkMissing) }
 
 func FuzzMissingDetailNeverAllows(f *testing.F) { f.Fuzz(rapid.MakeFuzz(checkMissing)) }
 

@@ -7,6 +7,8 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 	"pgregory.net/rapid"
+
+	"github.com/consentd/consentd/internal/test/testrapid"
 )
 
 // agreedOn returns a question with a consent string whose answers are of a day.
@@ -121,7 +123,7 @@ purposes:
 
 // TestSignalOverridesNoDenial adds a denial from before the string's last change or after it, which
 // nothing lifts. The signal mustn't allow anything then that the record doesn't.
-func TestSignalOverridesNoDenial(t *testing.T) { rapid.Check(t, checkSignalAfterDenial) }
+func TestSignalOverridesNoDenial(t *testing.T) { testrapid.Check(t, checkSignalAfterDenial) }
 
 func checkSignalAfterDenial(t *rapid.T) {
 	s := drawStandingDenial(t, drawScenario(t))
@@ -134,7 +136,7 @@ func checkSignalAfterDenial(t *rapid.T) {
 
 // TestUndatedConsentOverridesNoDenial records the "yes" of a string without the time of the answer.
 func TestUndatedConsentOverridesNoDenial(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
+	testrapid.Check(t, func(t *rapid.T) {
 		s := drawScenario(t)
 		s.p.DirectMarketing, s.p.ProfilingForMarketing = true, true // so that each denial covers it
 		s = drawStandingDenial(t, s)
@@ -220,7 +222,7 @@ func drawDay(t *rapid.T, label string) Time {
 // TestSignals compares the decisions with a signal and without: a "no" never allows, and a "yes"
 // turns no ALLOW into a denial or another ALLOW.
 func TestSignals(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
+	testrapid.Check(t, func(t *rapid.T) {
 		s := drawScenario(t)
 		s.q.Signal = Signal{}
 		without := s.decide()

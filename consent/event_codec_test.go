@@ -10,6 +10,8 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 	"pgregory.net/rapid"
+
+	"github.com/consentd/consentd/internal/test/testrapid"
 )
 
 // everyEvent returns an event of each kind, and some with all possible details.
@@ -64,7 +66,7 @@ func TestEventsSurviveTheirEncoding(t *testing.T) {
 			t.Errorf("(-want +got):\n%s", diff)
 		}
 	}
-	rapid.Check(t, func(t *rapid.T) {
+	testrapid.Check(t, func(t *rapid.T) {
 		e := drawEvent(t, Time(rapid.Int64().Draw(t, "at")&int64(MaxTime)|1))
 		id := e.ID()
 

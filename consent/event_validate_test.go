@@ -6,6 +6,8 @@ import (
 	"testing"
 
 	"pgregory.net/rapid"
+
+	"github.com/consentd/consentd/internal/test/testrapid"
 )
 
 func TestValidateEvent(t *testing.T) {
@@ -181,7 +183,7 @@ func TestEveryKindHasAName(t *testing.T) {
 }
 
 func TestDrawnEventsAreValid(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
+	testrapid.Check(t, func(t *rapid.T) {
 		if err := ValidateEvent(drawEvent(t, Time(rapid.Int64Range(1, 1000).
 			Draw(t, "at")))); err != nil {
 			t.Error(err)

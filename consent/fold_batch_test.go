@@ -6,12 +6,14 @@ import (
 	"testing"
 
 	"pgregory.net/rapid"
+
+	"github.com/consentd/consentd/internal/test/testrapid"
 )
 
 // TestFoldTogetherIsFoldLate adds some events of a random history at once, in any order. The record
 // and the kept events have to be those of adding them one by one.
 func TestFoldTogetherIsFoldLate(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
+	testrapid.Check(t, func(t *rapid.T) {
 		// One by one, only the store remembers the forms that an erasure has dropped.
 		all := slices.DeleteFunc(drawScenarioHistory(t, drawScenario(t).p), func(e Event) bool {
 			return e.Kind == Erased

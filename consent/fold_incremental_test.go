@@ -5,12 +5,16 @@ import (
 	"testing"
 
 	"pgregory.net/rapid"
+
+	"github.com/consentd/consentd/internal/test/testlong"
+	"github.com/consentd/consentd/internal/test/testrapid"
 )
 
 // TestIncrementalFoldIsFoldLate adds random events in any order. It skips the unsupported ones, so
 // that histories grow long.
 func TestIncrementalFoldIsFoldLate(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
+	testlong.Skip(t)
+	testrapid.Check(t, func(t *rapid.T) {
 		p := drawScenario(t).p
 		events := drawScenarioHistory(t, p)
 		for range 30 {

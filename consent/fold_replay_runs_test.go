@@ -6,6 +6,8 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 	"pgregory.net/rapid"
+
+	"github.com/consentd/consentd/internal/test/testrapid"
 )
 
 // withoutReplayRuns returns a history with only the first and the newest event of each run of equal
@@ -39,7 +41,7 @@ func withoutReplayRuns(history []Event, at Time) (short []Event) {
 // of their rows.
 func TestReplayRunsChangeNothing(t *testing.T) {
 	c := foldContext(t)
-	rapid.Check(t, func(t *rapid.T) {
+	testrapid.Check(t, func(t *rapid.T) {
 		var all []Event
 		for _, e := range drawHistory(t) {
 			e.OccurredAt *= 100

@@ -5,6 +5,8 @@ import (
 	"testing"
 
 	"pgregory.net/rapid"
+
+	"github.com/consentd/consentd/internal/test/testrapid"
 )
 
 // TestReplaysNeverAllow sends an event again: with its date, or without it if the event is a
@@ -13,7 +15,7 @@ import (
 // sent: it may show again that somebody is of age, after an erasure had removed it. A guardian's
 // "yes" that an erasure has forgotten is left out: replayed, it ends an older "no" that came
 // late.
-func TestReplaysNeverAllow(t *testing.T) { rapid.Check(t, checkReplay) }
+func TestReplaysNeverAllow(t *testing.T) { testrapid.Check(t, checkReplay) }
 
 func FuzzReplaysNeverAllow(f *testing.F) { f.Fuzz(rapid.MakeFuzz(checkReplay)) }
 

@@ -6,6 +6,8 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 	"pgregory.net/rapid"
+
+	"github.com/consentd/consentd/internal/test/testrapid"
 )
 
 const retractionPolicy = `
@@ -59,7 +61,7 @@ func drawRetractions(t *rapid.T, events []Event, of func(Event) bool) (with, cou
 // the events that they name. Only that there was an erasure is recorded.
 func TestRetractedEventsHaveNoEffect(t *testing.T) {
 	c := foldContext(t)
-	rapid.Check(t, func(t *rapid.T) {
+	testrapid.Check(t, func(t *rapid.T) {
 		events, counting := drawRetractions(t, drawHistory(t), func(Event) bool { return true })
 		want := FoldHistory(counting, c)
 		got := FoldHistory(rapid.Permutation(events).Draw(t, "order"), c)
@@ -82,7 +84,7 @@ func TestRetractedEventsHaveNoEffect(t *testing.T) {
 // erasure changes the events that have them.
 func TestRetractionsArriveInAnyOrder(t *testing.T) {
 	c := foldContext(t)
-	rapid.Check(t, func(t *rapid.T) {
+	testrapid.Check(t, func(t *rapid.T) {
 		events, counting := drawRetractions(t, drawHistory(t), func(e Event) bool {
 			return e.Kind != Erased && e.Attributes.GuardianAuthorised == nil
 		})

@@ -6,12 +6,14 @@ import (
 	"testing"
 
 	"pgregory.net/rapid"
+
+	"github.com/consentd/consentd/internal/test/testrapid"
 )
 
 // TestNoOperationAllowsAgain replays, links, moves, clears and erases facts about a person. None of
 // that turns a DENY into an ALLOW: that takes a new fact, a deliberate correction, a date or a new
 // policy.
-func TestNoOperationAllowsAgain(t *testing.T) { rapid.Check(t, checkOpening) }
+func TestNoOperationAllowsAgain(t *testing.T) { testrapid.Check(t, checkOpening) }
 
 func FuzzNoOperationAllowsAgain(f *testing.F) { f.Fuzz(rapid.MakeFuzz(checkOpening)) }
 
@@ -68,7 +70,7 @@ func (o *openPerson) record() Record {
 
 // TestLimitsApplyToOtherIDs records what limits a person under another id than the one of the
 // question. That allows nothing more than recording it under the same id.
-func TestLimitsApplyToOtherIDs(t *testing.T) { rapid.Check(t, checkElsewhere) }
+func TestLimitsApplyToOtherIDs(t *testing.T) { testrapid.Check(t, checkElsewhere) }
 
 func FuzzLimitsApplyToOtherIDs(f *testing.F) { f.Fuzz(rapid.MakeFuzz(checkElsewhere)) }
 
@@ -123,7 +125,7 @@ func checkElsewhere(t *rapid.T) {
 // TestOlderCachesDeny gives the record of a person with several ids to a near cache of the release
 // before. It allows nothing more there.
 func TestOlderCachesDeny(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
+	testrapid.Check(t, func(t *rapid.T) {
 		for range historiesPerCheck {
 			s := drawScenario(t)
 			s.q.Signal = Signal{}

@@ -10,6 +10,8 @@ import (
 	"testing"
 
 	"pgregory.net/rapid"
+
+	"github.com/consentd/consentd/internal/test/testrapid"
 )
 
 func TestValidNames(t *testing.T) {
@@ -108,7 +110,7 @@ func TestNamesAreImmutable(t *testing.T) {
 		want  []key
 		has   [ChannelName + 1][texts]bool
 	}
-	rapid.Check(t, func(t *rapid.T) {
+	testrapid.Check(t, func(t *rapid.T) {
 		var states []state
 		now := state{}
 		for range rapid.IntRange(1, 8).Draw(t, "steps") {

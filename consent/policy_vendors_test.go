@@ -12,6 +12,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/consentd/consentd/internal/test/testads"
+	"github.com/consentd/consentd/internal/test/testrapid"
 	"github.com/consentd/consentd/tcf"
 )
 
@@ -230,7 +231,7 @@ func TestAbridgedVendorsEqualYAML(t *testing.T) {
 	}
 
 	taken := 0
-	rapid.Check(t, func(t *rapid.T) {
+	testrapid.Check(t, func(t *rapid.T) {
 		for range 10 {
 			var lines strings.Builder
 			for range rapid.IntRange(0, 8).Draw(t, "lines") {

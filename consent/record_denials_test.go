@@ -5,6 +5,8 @@ import (
 	"testing"
 
 	"pgregory.net/rapid"
+
+	"github.com/consentd/consentd/internal/test/testrapid"
 )
 
 // genTenant returns the tenant of the generated records, as a replica or as a near cache has it.
@@ -37,7 +39,7 @@ func drawUndated(t *rapid.T, history []Event) []Event {
 //
 // Records with a consent that is later than the decision are left out, since no write makes them: a
 // denial may end the terms of the consent before it.
-func TestAliasNeverAllows(t *testing.T) { rapid.Check(t, checkAlias) }
+func TestAliasNeverAllows(t *testing.T) { testrapid.Check(t, checkAlias) }
 
 func FuzzAliasNeverAllows(f *testing.F) { f.Fuzz(rapid.MakeFuzz(checkAlias)) }
 
@@ -106,7 +108,7 @@ func TestAliasKeepsTerms(t *testing.T) {
 // TestAliasAppliesAsRecorded compares the record with a fold of both histories' events: the
 // subject's own, and the denials of the other id that still stand.
 func TestAliasAppliesAsRecorded(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
+	testrapid.Check(t, func(t *rapid.T) {
 		tenant := genTenant(true)
 		for range historiesPerCheck {
 			s := drawScenario(t)
@@ -244,7 +246,7 @@ func standingEvents(r Record, t *Tenant) (events []Event) {
 // TestGuardianRefusalStillApplies lets an adult's guardian say no under one id, in any history. Then neither
 // that id nor another one of the person can consent alone, also after an erasure.
 func TestGuardianRefusalStillApplies(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
+	testrapid.Check(t, func(t *rapid.T) {
 		tenant := genTenant(true)
 		for range historiesPerCheck {
 			s := drawScenario(t)

@@ -5,6 +5,8 @@ import (
 	"testing"
 
 	"pgregory.net/rapid"
+
+	"github.com/consentd/consentd/internal/test/testrapid"
 )
 
 const limitsPolicy = `
@@ -157,7 +159,7 @@ func TestManyResidences(t *testing.T) {
 func TestResidences(t *testing.T) {
 	codes := []string{"DE", "FR", "AT", "PL", ""}
 	c := foldContext(t)
-	rapid.Check(t, func(t *rapid.T) {
+	testrapid.Check(t, func(t *rapid.T) {
 		var records []Record
 		var moves [][]string // by id and day
 		for range rapid.IntRange(1, 3).Draw(t, "ids") {

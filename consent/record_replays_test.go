@@ -5,6 +5,8 @@ import (
 	"testing"
 
 	"pgregory.net/rapid"
+
+	"github.com/consentd/consentd/internal/test/testrapid"
 )
 
 // TestReplayedSubmissions sends forms without a date under one id that another id of the person had
@@ -171,7 +173,7 @@ func TestFormsOfRegularVisitor(t *testing.T) {
 // TestNewFormsApply sends a new form, with and without its date. Another id of the person makes no
 // difference between them, unless the form's hash is taken there.
 func TestNewFormsApply(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
+	testrapid.Check(t, func(t *rapid.T) {
 		for i := range historiesPerCheck {
 			s := drawScenario(t)
 			other := FoldHistory(drawScenarioHistory(t, s.p), genContext)

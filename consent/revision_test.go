@@ -5,10 +5,12 @@ import (
 	"testing"
 
 	"pgregory.net/rapid"
+
+	"github.com/consentd/consentd/internal/test/testrapid"
 )
 
 func TestRevisionTokens(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
+	testrapid.Check(t, func(t *rapid.T) {
 		want := Revision{rapid.Uint64().Draw(t, "epoch"), rapid.Uint64().Draw(t, "index")}
 		got, err := ParseRevision(want.String())
 		if err != nil || got != want {

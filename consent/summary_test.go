@@ -7,6 +7,8 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 	"pgregory.net/rapid"
+
+	"github.com/consentd/consentd/internal/test/testrapid"
 )
 
 // TestSummaryFoldsLikeHistory folds events by what is known, and compares each record, effect and decision to
@@ -14,7 +16,7 @@ import (
 func TestSummaryFoldsLikeHistory(t *testing.T) {
 	c := foldContext(t)
 	enough, late := 0, 0
-	rapid.Check(t, func(t *rapid.T) {
+	testrapid.Check(t, func(t *rapid.T) {
 		l := testLedger{c: c}
 		known := map[SummaryKey]SummaryEntry{}
 		for at := Time(10); at < 250; at += 10 {

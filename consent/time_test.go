@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/consent/clocktest"
+	"github.com/consentd/consentd/internal/test/testrapid"
 	"pgregory.net/rapid"
 )
 
@@ -12,7 +13,7 @@ import (
 // if the reference allows at every instant in it. If both ends allow on the same basis, the
 // interval has to allow too.
 func TestIntervalAllowsWhatEveryInstantAllows(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
+	testrapid.Check(t, func(t *rapid.T) {
 		s := drawScenario(t)
 		r := s.record()
 		for range questionsPerHistory {

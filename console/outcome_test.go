@@ -19,6 +19,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/consentd/consentd/client"
+	"github.com/consentd/consentd/internal/test/testlong"
 	"github.com/consentd/consentd/internal/test/testwait"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
@@ -73,6 +74,7 @@ const callTime = time.Second
 
 // TestSentAgain: after an outage, a "no" has the time when the form was first sent.
 func TestSentAgain(t *testing.T) {
+	testlong.Skip(t)
 	t.Parallel()
 	for _, tt := range []struct {
 		name, action string

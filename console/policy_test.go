@@ -12,6 +12,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/consentd/consentd/client"
+	"github.com/consentd/consentd/internal/test/testrapid"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
@@ -180,7 +181,7 @@ func TestTextsOfNoticeDecideNothing(t *testing.T) {
 // TestDiff compares the number of common lines with all possible choices.
 func TestDiff(t *testing.T) {
 	t.Parallel()
-	rapid.Check(t, func(t *rapid.T) {
+	testrapid.Check(t, func(t *rapid.T) {
 		text := rapid.SliceOfN(rapid.SampledFrom([]string{"a", "b", "c"}), 0, 8)
 		a, b := text.Draw(t, "a"), text.Draw(t, "b")
 		var earlier, later []string

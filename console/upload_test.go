@@ -16,6 +16,7 @@ import (
 	"github.com/google/go-cmp/cmp/cmpopts"
 	"pgregory.net/rapid"
 
+	"github.com/consentd/consentd/internal/test/testrapid"
 	"github.com/consentd/consentd/lists"
 )
 
@@ -111,7 +112,7 @@ func TestUploadMemory(t *testing.T) {
 }
 
 func TestUploadedFilesAreUnchanged(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
+	testrapid.Check(t, func(t *rapid.T) {
 		var want []lists.MemoryFile
 		total := 0
 		for i, data := range rapid.SliceOf(rapid.SliceOf(rapid.Byte())).Draw(t, "files") {

@@ -6,6 +6,8 @@ import (
 	"testing"
 
 	"pgregory.net/rapid"
+
+	"github.com/consentd/consentd/internal/test/testrapid"
 )
 
 // TestAddresses reads what TestRandomAddresses doesn't.
@@ -77,7 +79,7 @@ func TestRandomAddresses(t *testing.T) {
 		`@[a-z0-9]{1,8}(-[a-zü]{1,3})?(\.[a-z]{2,4}){1,2}`)
 	around := rapid.SampledFrom([]string{"%", " % ", "Name <%>", `"Name, Other" <%>`, "mailto:%",
 		"%.", "\u200b%", "'%'", "(%)"})
-	rapid.Check(t, func(t *rapid.T) {
+	testrapid.Check(t, func(t *rapid.T) {
 		want := rapid.SliceOfNDistinct(address, 1, 4, strings.ToLower).Draw(t, "addresses")
 		var parts []string
 		for _, one := range want {

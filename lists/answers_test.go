@@ -9,6 +9,8 @@ import (
 	"testing"
 
 	"pgregory.net/rapid"
+
+	"github.com/consentd/consentd/internal/test/testrapid"
 )
 
 const officeList = "E-Mail;Newsletter seit;Bemerkung;Xyz\n" +
@@ -220,7 +222,7 @@ func TestChoicesEnd(t *testing.T) {
 		"please leave me in peace", "Left", "gold", "active"})
 	answers := []Answer{WantsNoMail, SaysNothing, LeftOut, WantsMail}
 	path := filepath.Join(t.TempDir(), "answers.yaml")
-	rapid.Check(t, func(rt *rapid.T) {
+	testrapid.Check(t, func(rt *rapid.T) {
 		header := rapid.SliceOfNDistinct(columns, 1, 4, rapid.ID).Draw(rt, "header")
 		list := "Email,Newsletter since," + strings.Join(header, ",") + ",Note\n"
 		for i := range 6 {

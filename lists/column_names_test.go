@@ -7,6 +7,8 @@ import (
 	"testing"
 
 	"pgregory.net/rapid"
+
+	"github.com/consentd/consentd/internal/test/testrapid"
 )
 
 // eachWord calls a function for each word of the vocabulary, as a person may write it, except the
@@ -73,7 +75,7 @@ func TestFurtherWord(t *testing.T) {
 			t.Errorf("%s alone: %s", name, got)
 		}
 	}
-	rapid.Check(t, func(rt *rapid.T) {
+	testrapid.Check(t, func(rt *rapid.T) {
 		parts := strings.Fields(rapid.SampledFrom(consentNames).Draw(rt, "name"))
 		at := rapid.IntRange(0, len(parts)).Draw(rt, "at")
 		word := rapid.OneOf(rapid.SampledFrom(others), rapid.StringMatching("Q[qxzjk]{3,5}")).

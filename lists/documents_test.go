@@ -11,6 +11,7 @@ import (
 
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"github.com/consentd/consentd/internal/test/testlong"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
@@ -50,6 +51,7 @@ func TestReadHistory(t *testing.T) {
 
 // TestReadLargeDocuments reads documents that are larger than a row may be, one a line.
 func TestReadLargeDocuments(t *testing.T) {
+	testlong.Skip(t)
 	const people, events = 3, 5000
 	document := `{"subject":"p","linked_ids":0,"events":[` + strings.Repeat(`{"subject":"p",`+
 		`"kind":"WITHDRAWN","occurred_at":"2020-01-02T03:04:05Z","scope":{"permissions":["n/a"]}},`,

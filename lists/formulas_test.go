@@ -6,6 +6,7 @@ import (
 
 	"pgregory.net/rapid"
 
+	"github.com/consentd/consentd/internal/test/testrapid"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
@@ -21,7 +22,7 @@ func TestEscapeID(t *testing.T) {
 
 // TestOutputHasSamePeople writes a table as a report and as a copy, twice in a row.
 func TestOutputHasSamePeople(t *testing.T) {
-	rapid.Check(t, func(rt *rapid.T) {
+	testrapid.Check(t, func(rt *rapid.T) {
 		id := rapid.StringMatching(`'{0,2}[-+=@]?[a1][a1+(]{0,3}x`).Draw(rt, "id")
 		list := "user_id,name\n" + id + ",=1+1\n"
 

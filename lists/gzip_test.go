@@ -11,6 +11,8 @@ import (
 	"testing"
 
 	"pgregory.net/rapid"
+
+	"github.com/consentd/consentd/internal/test/testrapid"
 )
 
 // packGzip returns a gzip file with a member for each text.
@@ -46,7 +48,7 @@ func readIDs(o Options, paths ...string) (string, error) {
 // TestGzip splits a list into two members at any byte, and truncates the second one anywhere.
 func TestGzip(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "list")
-	rapid.Check(t, func(t *rapid.T) {
+	testrapid.Check(t, func(t *rapid.T) {
 		format := rapid.SampledFrom([]string{"%s\n", `{"user_id": %q}` + "\n"}).Draw(t, "format")
 		var text strings.Builder
 		var want []string

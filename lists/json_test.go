@@ -10,6 +10,7 @@ import (
 
 	"pgregory.net/rapid"
 
+	"github.com/consentd/consentd/internal/test/testrapid"
 	"github.com/consentd/consentd/internal/textfile"
 )
 
@@ -101,7 +102,7 @@ func anyJSON(depth int) *rapid.Generator[any] {
 // TestJSONLinesRoundTrip reads the ids among arbitrary values, and copies each row unchanged.
 func TestJSONLinesRoundTrip(t *testing.T) {
 	others := rapid.MapOfN(rapid.StringMatching("[a-z]{1,3}"), anyJSON(2), 0, 4)
-	rapid.Check(t, func(t *rapid.T) {
+	testrapid.Check(t, func(t *rapid.T) {
 		ids := rapid.SliceOfN(rapid.Uint64Min(1), 1, 5).Draw(t, "ids")
 		var text, copied strings.Builder
 		for _, id := range ids {

@@ -9,6 +9,7 @@ import (
 
 	"pgregory.net/rapid"
 
+	"github.com/consentd/consentd/internal/test/testrapid"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
@@ -172,7 +173,7 @@ func TestConsentTables(t *testing.T) {
 	}
 	layouts := []string{time.DateTime, time.RFC3339, "2006-01-02 15:04:05.000000-07"}
 
-	rapid.Check(t, func(rt *rapid.T) {
+	testrapid.Check(t, func(rt *rapid.T) {
 		name := rapid.SampledFrom(lastChangeNames).Draw(rt, "name")
 		spelling := rapid.SampledFrom(spellings).Draw(rt, "spelling")
 		layout := rapid.SampledFrom(layouts).Draw(rt, "layout")

@@ -8,6 +8,8 @@ import (
 
 	"github.com/nyaruka/phonenumbers"
 	"pgregory.net/rapid"
+
+	"github.com/consentd/consentd/internal/test/testrapid"
 )
 
 func TestPhones(t *testing.T) {
@@ -112,7 +114,7 @@ func TestPhonesInText(t *testing.T) {
 func TestPhonesRoundTrip(t *testing.T) {
 	countries := []string{"DE", "AT", "CH", "FR", "ES", "IT", "NL", "GB", "US", "SE", "PL", "BR",
 		"IN", "JP", "AU"}
-	rapid.Check(t, func(t *rapid.T) {
+	testrapid.Check(t, func(t *rapid.T) {
 		country := rapid.SampledFrom(countries).Draw(t, "country")
 		number := phonenumbers.GetExampleNumberForType(country, phonenumbers.MOBILE)
 		last := rapid.Uint64Range(0, 9999).Draw(t, "last digits")
@@ -139,7 +141,7 @@ func TestPhonesRoundTrip(t *testing.T) {
 func TestRandomPhones(t *testing.T) {
 	formats := []phonenumbers.PhoneNumberFormat{phonenumbers.E164, phonenumbers.INTERNATIONAL,
 		phonenumbers.NATIONAL}
-	rapid.Check(t, func(t *rapid.T) {
+	testrapid.Check(t, func(t *rapid.T) {
 		country := rapid.SampledFrom([]string{"DE", "AT", "CH", "FR", "ES", "IT", "NL", "GB", "US",
 			"SE", "PL"}).Draw(t, "country")
 		between := rapid.SampledFrom([]string{", ", ";", "\n", " / ", " or "}).Draw(t, "between")

@@ -6,6 +6,8 @@ import (
 	"testing"
 
 	"pgregory.net/rapid"
+
+	"github.com/consentd/consentd/internal/test/testrapid"
 )
 
 func TestColumnByPosition(t *testing.T) {
@@ -42,7 +44,7 @@ func TestColumnByPosition(t *testing.T) {
 
 func TestSeparatorsRoundTrip(t *testing.T) {
 	cell := rapid.StringMatching(`[a: \t"]{0,4}`)
-	rapid.Check(t, func(rt *rapid.T) {
+	testrapid.Check(t, func(rt *rapid.T) {
 		o := onlyIDs
 		o.Column, o.NoHeader = "1", true
 		o.Separator = rapid.SampledFrom([]string{"::", " : ", Whitespace}).Draw(rt, "separator")

@@ -8,6 +8,8 @@ import (
 	"testing"
 
 	"pgregory.net/rapid"
+
+	"github.com/consentd/consentd/internal/test/testrapid"
 )
 
 // delimited returns rows as text, with quotes around each cell.
@@ -66,7 +68,7 @@ func saveAs(t *testing.T, format string, rows [][]string) string {
 func TestFileFormatsRoundTrip(t *testing.T) {
 	// Blank cells differ between the formats: a sheet omits them.
 	cell := rapid.StringMatching(`([a-zß€"'=@][a-z0-9 ,;|"=\t\n]{0,6}[a-zß€"])?`)
-	rapid.Check(t, func(rt *rapid.T) {
+	testrapid.Check(t, func(rt *rapid.T) {
 		rows := [][]string{{"E-Mail"}}
 		for i := range rapid.IntRange(1, 4).Draw(rt, "columns") {
 			rows[0] = append(rows[0], fmt.Sprintf("column, %d", i))

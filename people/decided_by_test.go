@@ -11,6 +11,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/test/testrapid"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
@@ -135,7 +136,7 @@ func dated(events []*consentv1.PersonEvent) string {
 // them. Random histories of people without other ids show it.
 func TestDecidedByProperty(t *testing.T) {
 	f, found := newFixture(t), 0
-	rapid.Check(t, func(t *rapid.T) {
+	testrapid.Check(t, func(t *rapid.T) {
 		tenant := f.tenant(t, drawPolicy(t))
 		h := histories{tenant: tenant}
 		for range rapid.IntRange(1, 8).Draw(t, "writes") {

@@ -17,6 +17,7 @@ import (
 	"github.com/consentd/consentd/client"
 	"github.com/consentd/consentd/cluster"
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/test/testlong"
 	"github.com/consentd/consentd/internal/test/testwait"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/server"
@@ -27,7 +28,7 @@ import (
 func TestMain(m *testing.M) {
 	flag.Parse()
 	checks := "30"
-	if testing.Short() {
+	if !testlong.Full() {
 		checks = "10"
 	}
 	if f := flag.Lookup("rapid.checks"); f.Value.String() == f.DefValue {

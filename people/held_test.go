@@ -7,6 +7,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/test/testrapid"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
@@ -70,7 +71,7 @@ func TestNothingHeld(t *testing.T) {
 // Nobody is allowed there who opted out there, and each opt-out of the document applies.
 func TestImportIntoAnyRecord(t *testing.T) {
 	f := newFixture(t)
-	rapid.Check(t, func(t *rapid.T) {
+	testrapid.Check(t, func(t *rapid.T) {
 		policy := drawPolicy(t)
 		from, to := f.tenant(t, policy), f.tenant(t, policy)
 		there, here := histories{tenant: from}, histories{tenant: to}

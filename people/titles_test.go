@@ -8,6 +8,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/test/testrapid"
 )
 
 // rendererOf returns a renderer for a policy's text.
@@ -139,7 +140,7 @@ func TestTitlesAreDistinct(t *testing.T) {
 		}
 	}
 
-	rapid.Check(t, func(t *rapid.T) {
+	testrapid.Check(t, func(t *rapid.T) {
 		policy := drawTwinsPolicy(t)
 		tag := rapid.SampledFrom(Languages()).Draw(t, "language")
 		w := rendererOf(t, policy, tag, rapid.Bool().Draw(t, "for staff"))

@@ -12,6 +12,7 @@ import (
 	"testing"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/test/testlong"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/proto/wire"
 	"google.golang.org/grpc/codes"
@@ -118,6 +119,7 @@ func TestCheckSegment(t *testing.T) {
 
 // TestSegmentsInPython runs the lines in docs/grpc.md on a response of each form.
 func TestSegmentsInPython(t *testing.T) {
+	testlong.Skip(t)
 	python, err := exec.LookPath("python3")
 	if err != nil {
 		t.Skip("there is no Python")

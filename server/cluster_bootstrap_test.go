@@ -11,6 +11,7 @@ import (
 
 	"github.com/consentd/consentd/cluster"
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/test/testlong"
 	"github.com/consentd/consentd/internal/test/testwait"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/server"
@@ -79,6 +80,7 @@ func (r *replica) waitReady(t *testing.T) {
 // Three replicas with the same options bootstrap a cluster over the network, and another one joins
 // it as a learner.
 func TestClusterFormsOverTheNetwork(t *testing.T) {
+	testlong.Skip(t)
 	t.Parallel()
 	o := cluster.Options{
 		BootstrapExpect: 3, PseudonymKeyFile: filepath.Join(t.TempDir(), "pseudonym.key"),

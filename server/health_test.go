@@ -6,9 +6,12 @@ import (
 	"testing"
 
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
+
+	"github.com/consentd/consentd/internal/test/testlong"
 )
 
 func TestHealthFollowsReady(t *testing.T) {
+	testlong.Skip(t)
 	var down atomic.Bool
 	down.Store(true)
 	r := newRig(t, func(o *Options) {

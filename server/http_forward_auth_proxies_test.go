@@ -17,6 +17,7 @@ import (
 	"testing"
 
 	"github.com/consentd/consentd/internal/test/testca"
+	"github.com/consentd/consentd/internal/test/testlong"
 	"github.com/consentd/consentd/internal/test/testnet"
 	"github.com/consentd/consentd/internal/test/testwait"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
@@ -34,6 +35,7 @@ type proxyExample struct {
 
 // TestProxies runs the examples for nginx and Caddy.
 func TestProxies(t *testing.T) {
+	testlong.Skip(t)
 	nginx := proxyExample{
 		file: "nginx.conf",
 		around: "pid nginx.pid; error_log stderr; events {}\n" +

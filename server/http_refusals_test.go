@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/internal/test/testca"
+	"github.com/consentd/consentd/internal/test/testlong"
 	"github.com/consentd/consentd/server/callers"
 	"github.com/consentd/consentd/server/internal/convert"
 	"github.com/consentd/consentd/server/internal/gateway"
@@ -29,6 +30,7 @@ const question = `{"subject": "` + anna + `", "permissions": ["crm_storage"]}`
 
 // TestHTTPErrors sends what the HTTP API itself refuses.
 func TestHTTPErrors(t *testing.T) {
+	testlong.Skip(t)
 	t.Parallel()
 	r := newHTTPRig(t)
 	tests := []struct{ name, to, body, header, want string }{

@@ -12,6 +12,7 @@ import (
 
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/apierrors"
+	"github.com/consentd/consentd/internal/test/testlong"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	peerv1 "github.com/consentd/consentd/proto/peer/v1"
 	"google.golang.org/genproto/googleapis/rpc/errdetails"
@@ -382,6 +383,7 @@ func succeedsWithout(method, backendCall string, failure error) bool {
 // TestEveryErrorHasOneInfo calls every method with different kinds of invalid input, and with every
 // error of the backend.
 func TestEveryErrorHasOneInfo(t *testing.T) {
+	testlong.Skip(t)
 	r := newRig(t)
 	inputs := []struct {
 		name, tenant, subject, permission string

@@ -12,6 +12,7 @@ import (
 	"sync/atomic"
 	"testing"
 
+	"github.com/consentd/consentd/internal/test/testlong"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/proto/wire"
 	"github.com/consentd/consentd/server/internal/convert"
@@ -224,6 +225,7 @@ func atReplicaAndSidecar(t *testing.T, test func(*testing.T, *httpRig)) {
 }
 
 func TestLongListsAreRefusedCheaply(t *testing.T) {
+	testlong.Skip(t)
 	if racing {
 		t.Skip("takes minutes with the race detector, so make test runs it without")
 	}
@@ -281,6 +283,7 @@ func jsonList(element string, times int) string {
 }
 
 func TestLargeJSONIsRefusedCheaply(t *testing.T) {
+	testlong.Skip(t)
 	const (
 		batch   = consentv1.PermissionService_BatchCheck_FullMethodName
 		check   = consentv1.PermissionService_Check_FullMethodName

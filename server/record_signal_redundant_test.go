@@ -12,6 +12,7 @@ import (
 	"github.com/consentd/consentd/cluster"
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/privacysignal"
+	"github.com/consentd/consentd/internal/test/testlong"
 	"github.com/consentd/consentd/internal/test/testwait"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/google/uuid"
@@ -126,6 +127,7 @@ func aboutEverything(subject string, kind consentv1.EventKind) *consentv1.Event 
 }
 
 func TestRedundantSignals(t *testing.T) {
+	testlong.Skip(t)
 	t.Parallel()
 	var s site
 	s.leader, s.followers = startCluster(t)

@@ -4,6 +4,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/consentd/consentd/internal/test/testlong"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"google.golang.org/protobuf/types/known/timestamppb"
 )
@@ -71,6 +72,7 @@ func occurred(e *consentv1.Event, at time.Time) *consentv1.Event {
 }
 
 func TestReplayedSignals(t *testing.T) {
+	testlong.Skip(t)
 	leader, _ := startCluster(t)
 	must[*consentv1.PutPolicyResponse](t)(leader.policies.PutPolicy(background(t),
 		&consentv1.PutPolicyRequest{Document: bannerPolicy}))

@@ -16,6 +16,7 @@ import (
 	"github.com/consentd/consentd/cluster"
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/test/testcrash"
+	"github.com/consentd/consentd/internal/test/testlong"
 	"github.com/consentd/consentd/internal/test/testwait"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"google.golang.org/grpc"
@@ -186,6 +187,7 @@ const (
 
 // TestThreeReplicas runs the usual operations on a cluster with real connections.
 func TestThreeReplicas(t *testing.T) {
+	testlong.Skip(t)
 	t.Parallel()
 	leader, followers := startCluster(t)
 	all := append([]*replica{leader}, followers...)

@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"github.com/consentd/consentd/internal/test/testca"
+	"github.com/consentd/consentd/internal/test/testlong"
 	"github.com/consentd/consentd/internal/test/testwait"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials"
@@ -31,6 +32,7 @@ func (farConn) RemoteAddr() net.Addr { return &net.TCPAddr{IP: net.IPv4(192, 0, 
 
 // TestRemovedSocket: somebody removes the file of a unix socket. The server makes it again.
 func TestRemovedSocket(t *testing.T) {
+	testlong.Skip(t)
 	t.Parallel()
 	path := filepath.Join(t.TempDir(), "s")
 	l := must[net.Listener](t)(Listen(background(t), "unix://"+path, ListenOptions{}))

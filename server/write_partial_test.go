@@ -14,6 +14,7 @@ import (
 	"github.com/consentd/consentd/cluster"
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/blocking"
+	"github.com/consentd/consentd/internal/test/testlong"
 	"github.com/consentd/consentd/internal/test/testwait"
 )
 
@@ -121,6 +122,7 @@ func (r *fullReplica) allows(t *testing.T, subject, permission string) bool {
 // TestRetryEqualsSingleWrite sends a consent and a withdrawal in both orders, with all kinds of
 // times. The retry after a shortage has to give the answer of a write without a shortage.
 func TestRetryEqualsSingleWrite(t *testing.T) {
+	testlong.Skip(t)
 	r := newFullReplica(t)
 	ages := []time.Duration{0, time.Minute, 2 * time.Minute, time.Hour, -time.Minute}
 	for _, consentAge := range ages {

@@ -5,12 +5,14 @@ import (
 	"testing"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/test/testlong"
 )
 
 // TestCorrectedAttribute sets facts about a person, corrects them under another source, and sends
 // the old ones again without a date. They return only if their own source has said something else
 // since, or if they take permissions away.
 func TestCorrectedAttribute(t *testing.T) {
+	testlong.Skip(t)
 	t.Parallel()
 	yes, no, germany, poland := true, false, "DE", "PL"
 	adult, child := consent.Date{Year: 1993, Month: 5, Day: 2}, consent.Date{Year: 2023, Month: 5, Day: 2}
@@ -108,6 +110,7 @@ func TestRetractedWithItsDate(t *testing.T) {
 // event again without a date, as a nightly job does. That lifts nothing, unless the source has
 // denied in between, too.
 func TestLiftedAgain(t *testing.T) {
+	testlong.Skip(t)
 	t.Parallel()
 	const permission = "catalogue/post"
 	yes := true
@@ -167,6 +170,7 @@ func TestLiftedAgain(t *testing.T) {
 // TestAuthorisationCoversKnownConsents records a guardian's authorisation of all consents, and a
 // consent with an older date. The authorisation covers it only if it was known by then.
 func TestAuthorisationCoversKnownConsents(t *testing.T) {
+	testlong.Skip(t)
 	t.Parallel()
 	const known, late = "newsletter/email", "newsletter/post"
 	born, yes := consent.Date{Year: 2015, Month: 1, Day: 1}, true

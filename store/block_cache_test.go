@@ -6,6 +6,8 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"github.com/consentd/consentd/internal/test/testlong"
 )
 
 const mebibyte = 1 << 20
@@ -35,6 +37,7 @@ func TestCacheSizeFollowsRecordsAndSpareMemory(t *testing.T) {
 // TestPebbleCacheGrowsAndShrinks holds Pebble to the effect of a negative reservation, which it
 // doesn't document.
 func TestPebbleCacheGrowsAndShrinks(t *testing.T) {
+	testlong.Skip(t)
 	t.Parallel()
 	failed := func(err error) { t.Error(err) }
 	l, err := openLedger(vfs.NewMem(), "ledger", discardLogger, nil, failed)

@@ -4,6 +4,7 @@ import (
 	"testing"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/test/testlong"
 )
 
 // wrongAnswers are histories for which release 0.5.0 answers wrongly about the address.
@@ -42,6 +43,7 @@ var wrongAnswers = []struct {
 }
 
 func TestCorrectedAnswers(t *testing.T) {
+	testlong.Skip(t)
 	t.Parallel()
 	for _, tt := range wrongAnswers {
 		t.Run(tt.name, func(t *testing.T) {

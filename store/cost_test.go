@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/test/testlong"
+	"github.com/consentd/consentd/internal/test/testrapid"
 	"github.com/consentd/consentd/store/internal/lengthbound"
 	"pgregory.net/rapid"
 )
@@ -120,6 +122,7 @@ var longCommands = map[string]func(l *longID) Command{
 // TestFitToBudget: up to maxLateHistory events, a late event keeps its date. Beyond, an opt-out applies
 // from its arrival on, and other late events are refused. Events that need no history go on.
 func TestFitToBudget(t *testing.T) {
+	testlong.Skip(t)
 	t.Parallel()
 	l := newLongID(t, Options{}, "equal withdrawals", maxLateHistory-1, 0)
 	check := func(name string, want error, keepsDates bool) {
@@ -155,6 +158,7 @@ func TestFitToBudget(t *testing.T) {
 // TestFitWhileSummarizing: a consent waits until the background has summarized the history. An opt-out
 // doesn't.
 func TestFitWhileSummarizing(t *testing.T) {
+	testlong.Skip(t)
 	t.Parallel()
 	l := newLongID(t, Options{}, "withdrawals in turns", maxCost/costSummarized+1, 0)
 	if _, err := l.limit(longCommands["consent"](l)); !errors.Is(err, ErrSummaryPending) {
@@ -213,7 +217,7 @@ func TestDenialsOfOneCall(t *testing.T) {
 // TestDryRunEndsAnywhere ends dry runs at any cost. None may panic or change anything.
 func TestDryRunEndsAnywhere(t *testing.T) {
 	t.Parallel()
-	rapid.Check(t, func(rt *rapid.T) {
+	testrapid.Check(t, func(rt *rapid.T) {
 		s, err := Open(Options{Logger: discardLogger, minSummarized: 1})
 		if err != nil {
 			rt.Fatal(err)
@@ -246,6 +250,7 @@ func TestDryRunEndsAnywhere(t *testing.T) {
 
 // TestFitManyEvents: the events of a call count together, also if the history is short.
 func TestFitManyEvents(t *testing.T) {
+	testlong.Skip(t)
 	t.Parallel()
 	l := newLongID(t, Options{}, "consents", 1000, 1)
 	late := make([]consent.Event, 500)
@@ -406,6 +411,7 @@ func TestUseFoldsNoHistory(t *testing.T) {
 
 // TestRepeatedRejectionReadsNoHistory: an import finds its rejected rows by one dry run for each.
 func TestRepeatedRejectionReadsNoHistory(t *testing.T) {
+	testlong.Skip(t)
 	t.Parallel()
 	l := newLongID(t, Options{}, "consents", 0, 0)
 	number := l.beginImport()

@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/test/testlong"
 
 	"github.com/google/go-cmp/cmp"
 )
@@ -84,6 +85,7 @@ func TestErasedReplayKeepsFirstTime(t *testing.T) {
 // Anna consents after a backup, and two restores of that backup lose her consent. Her opt-out and a
 // replay of the consent then arrive in one write. The replay is as old as the lost consent.
 func TestSecondRestoreKeepsForms(t *testing.T) {
+	testlong.Skip(t)
 	t.Parallel()
 	const email = "newsletter/email"
 	anna := nthKey(1)

@@ -5,10 +5,12 @@ import (
 	"testing"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/test/testlong"
 )
 
 // TestLengthAfterSteps: a history that has lost more events than were counted is counted anew.
 func TestLengthAfterSteps(t *testing.T) {
+	testlong.Skip(t)
 	t.Parallel()
 	l := newLongID(t, Options{}, "uses", MaxUntestedEvents+2000, 0)
 	if err := l.store.Restore(bytes.NewReader(snapshotOf(t, l.store))); err != nil { // as a start

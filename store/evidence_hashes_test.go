@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/test/testrapid"
 	"pgregory.net/rapid"
 )
 
@@ -213,7 +214,7 @@ func TestErasedForms(t *testing.T) {
 	f.mustPutPolicy(shopPolicy(t, 1), "")
 	f.apply(f.command(nthKey(1), granted(0, "newsletter/email")))
 	st := s.state.Load()
-	rapid.Check(t, func(t *rapid.T) {
+	testrapid.Check(t, func(t *rapid.T) {
 		e := newEntryTxn(st, f.index()+1, EntryTimes{Stamp: f.stamp + 1, Now: f.stamp + 1}, true, 0)
 		e.rules = consent.NewestRules
 		subject := e.subject(nthKey(1))

@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/test/testlong"
 
 	"github.com/google/go-cmp/cmp"
 )
@@ -74,6 +75,7 @@ func (f *feeder) timesOf(key Key) (times []consent.Time) {
 
 // TestBackfillKeepsDates sends three years of two people in one call, with a stranger's withdrawal.
 func TestBackfillKeepsDates(t *testing.T) {
+	testlong.Skip(t)
 	t.Parallel()
 	anna, ben, stranger := nthKey(1), nthKey(2), nthKey(3)
 	random := rand.New(rand.NewPCG(1, 2))
@@ -231,6 +233,7 @@ func TestBackfillWithRetraction(t *testing.T) {
 
 // TestBackfillOfRotatedTokens links and unlinks more ids than a group may have at once.
 func TestBackfillOfRotatedTokens(t *testing.T) {
+	testlong.Skip(t)
 	t.Parallel()
 	const weeks = 3 * 52
 	anna := nthKey(1)

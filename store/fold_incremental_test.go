@@ -6,6 +6,8 @@ import (
 	"testing"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/test/testlong"
+	"github.com/consentd/consentd/internal/test/testrapid"
 	"pgregory.net/rapid"
 )
 
@@ -24,6 +26,7 @@ func kioskLog(from, to int) (events []consent.Event) {
 
 // TestLateEventsShareOneFold: the budget covers only one fold of this history.
 func TestLateEventsShareOneFold(t *testing.T) {
+	testlong.Skip(t)
 	t.Parallel()
 	const length = MaxUntestedEvents + 1000
 	l := newLongID(t, Options{}, "consents", 0, 0)
@@ -62,11 +65,12 @@ func TestLateEventsShareOneFold(t *testing.T) {
 // TestIncrementalFoldKeepsTheState compares a replica with one that always folds whole histories.
 // The state includes the effects of each write.
 func TestIncrementalFoldKeepsTheState(t *testing.T) {
+	testlong.Skip(t)
 	t.Parallel()
 	f := newFeeder(t, openStore(t, Options{minSummarized: 1}))
 	f.mustPutPolicy(shopPolicy(t, 1), "")
 
-	rapid.Check(t, func(rt *rapid.T) {
+	testrapid.Check(t, func(rt *rapid.T) {
 		d := drawDice(rt)
 		key, now := nthKey(f.index()), f.stamp
 		f.write(key, kioskLog(0, maxShortHistory+1)...)

@@ -4,11 +4,13 @@ import (
 	"testing"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/test/testlong"
 )
 
 // TestHistoryInChunks reads a long history. Each event comes once, and with every chunk come the
 // events that decide on others.
 func TestHistoryInChunks(t *testing.T) {
+	testlong.Skip(t)
 	const events, long = 1000, 20
 	f := newFeeder(t, openStore(t, Options{}))
 	f.mustPutPolicy(shopPolicy(t, 1), "")

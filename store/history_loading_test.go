@@ -7,6 +7,8 @@ import (
 	"testing"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/test/testlong"
+	"github.com/consentd/consentd/internal/test/testrapid"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"pgregory.net/rapid"
@@ -15,8 +17,9 @@ import (
 // TestFoldedWithoutHistory applies random logs with long rows of equal events, and again as the
 // released versions do, which read every event. Both must come to the same state.
 func TestFoldedWithoutHistory(t *testing.T) {
+	testlong.Skip(t)
 	t.Parallel()
-	rapid.Check(t, func(rt *rapid.T) {
+	testrapid.Check(t, func(rt *rapid.T) {
 		s, err := Open(Options{
 			Logger: discardLogger, minSummarized: 1,
 			erasedAtOnce: rapid.SampledFrom([]int{1, 10, MaxUntestedEvents}).Draw(rt, "erased at once"),
@@ -56,8 +59,9 @@ func TestFoldedWithoutHistory(t *testing.T) {
 // TestErasedInSteps applies random logs with erasures in steps, and again with erasures at once.
 // Nothing may be allowed by the steps alone, and in the end no erased event is left.
 func TestErasedInSteps(t *testing.T) {
+	testlong.Skip(t)
 	t.Parallel()
-	rapid.Check(t, func(rt *rapid.T) {
+	testrapid.Check(t, func(rt *rapid.T) {
 		s, err := Open(Options{Logger: discardLogger, erasedAtOnce: 1})
 		if err != nil {
 			rt.Fatal(err)
@@ -108,6 +112,7 @@ func TestErasedInSteps(t *testing.T) {
 // TestReplayedOptOut is about a program that is stuck and replays one withdrawal. Whatever happens
 // to the same id afterwards may not take the memory that all of these events need.
 func TestReplayedOptOut(t *testing.T) {
+	testlong.Skip(t)
 	// A history of all events takes four times as much. The ledger's own work needs memory too.
 	const events, batch, most = 100_000, 500, 100 << 20
 	f := newFeeder(t, openStore(t, Options{Dir: t.TempDir(), FS: vfs.Default}))

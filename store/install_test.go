@@ -18,6 +18,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/test/testcrash"
+	"github.com/consentd/consentd/internal/test/testlong"
 	"github.com/consentd/consentd/store/internal/recordmem"
 )
 
@@ -346,6 +347,7 @@ func TestOpenContextEndsTheLoading(t *testing.T) {
 
 // TestPowerLossAtEachStepOfRestore checks that the next start finds one of the two states.
 func TestPowerLossAtEachStepOfRestore(t *testing.T) {
+	testlong.Skip(t)
 	t.Parallel()
 	it := newInstallTest(t)
 	random := rand.New(rand.NewPCG(5, 6))

@@ -5,6 +5,8 @@ import (
 	"testing"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/test/testlong"
+	"github.com/consentd/consentd/internal/test/testrapid"
 
 	"pgregory.net/rapid"
 )
@@ -94,6 +96,7 @@ func (l *life) live(steps int, step func(*life)) {
 // TestOldPeopleAreNotFolded counts the allocations of a step at two ages. Reading or folding a
 // history allocates for each event, so ten times the age would take ten times as many.
 func TestOldPeopleAreNotFolded(t *testing.T) {
+	testlong.Skip(t)
 	for _, habit := range habits {
 		// These habits add an id with each step, and each id has its own records.
 		if habit.name == "tokens" || habit.name == "rotation" {
@@ -121,7 +124,7 @@ func TestOldPeopleAreNotFolded(t *testing.T) {
 // histories has to reach the same state, and each served record has to be that of a full merge.
 func TestLivesOnAnyReplica(t *testing.T) {
 	t.Parallel()
-	rapid.Check(t, func(rt *rapid.T) {
+	testrapid.Check(t, func(rt *rapid.T) {
 		f := newFeederFor(t, rt)
 		f.mustPutPolicy(shopPolicy(t, 1), "")
 		ids := []Key{nthKey(0), nthKey(1), nthKey(2), nthKey(3)}

@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/test/testlong"
 )
 
 // lengthen gives an id so many uses that its history is too long to share.
@@ -41,6 +42,7 @@ func (f *feeder) link(keys ...Key) {
 // The CRM sends a proof and a revocation under Anna's address. She opts out, and the CRM sends both
 // again under her customer number.
 func TestLongHistoriesDateReplays(t *testing.T) {
+	testlong.Skip(t)
 	t.Parallel()
 	address, number := nthKey(1), nthKey(2)
 	proof := granted(0, "stock")

@@ -14,6 +14,7 @@ import (
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/foldrules"
 	"github.com/consentd/consentd/internal/test/testcrash"
+	"github.com/consentd/consentd/internal/test/testlong"
 	"github.com/google/go-cmp/cmp"
 )
 
@@ -70,6 +71,7 @@ func streamOfSnapshot(t *testing.T, snapshot *Snapshot, err error) []byte {
 }
 
 func TestMigrationAnswersAsLastRelease(t *testing.T) {
+	testlong.Skip(t)
 	t.Parallel()
 	eachOldLog(t, func(t *testing.T, old *oldLog) {
 		t.Helper()
@@ -84,6 +86,7 @@ func TestMigrationAnswersAsLastRelease(t *testing.T) {
 }
 
 func TestOldTailKeepsEventsAndAnswers(t *testing.T) {
+	testlong.Skip(t)
 	t.Parallel()
 	eachOldLog(t, func(t *testing.T, old *oldLog) {
 		t.Helper()
@@ -138,6 +141,7 @@ func writeOldDirectory(t *testing.T, stream []byte) *testcrash.Disk {
 }
 
 func TestMigrationSurvivesKills(t *testing.T) {
+	testlong.Skip(t)
 	t.Parallel()
 	disk := writeOldDirectory(t, loadOldLog(t, consent.SecondRules).End.Snapshot)
 
@@ -187,6 +191,7 @@ func countOutdated(t *testing.T, fs vfs.FS) int {
 }
 
 func TestOwnStateSettlesAllPrefixes(t *testing.T) {
+	testlong.Skip(t)
 	t.Parallel()
 	eachOldLog(t, func(t *testing.T, old *oldLog) {
 		t.Helper()
@@ -227,6 +232,7 @@ func TestOwnStateSettlesAllPrefixes(t *testing.T) {
 }
 
 func TestAgreementAfterRestore(t *testing.T) {
+	testlong.Skip(t)
 	t.Parallel()
 	old := loadOldLog(t, consent.FifthRules)
 	var migrated bytes.Buffer

@@ -6,6 +6,8 @@ import (
 	"testing"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/test/testlong"
+	"github.com/consentd/consentd/internal/test/testrapid"
 
 	"github.com/google/go-cmp/cmp"
 	"pgregory.net/rapid"
@@ -36,7 +38,7 @@ type pastHistory struct {
 func TestPastAnswers(t *testing.T) {
 	t.Parallel()
 	unknown, known := 0, 0
-	rapid.Check(t, func(rt *rapid.T) {
+	testrapid.Check(t, func(rt *rapid.T) {
 		s, err := Open(Options{Logger: discardLogger})
 		if err != nil {
 			rt.Fatal(err)
@@ -59,7 +61,7 @@ func TestPastAnswers(t *testing.T) {
 			rt.Error("another replica has another state")
 		}
 	})
-	if !testing.Short() && (unknown == 0 || known == 0) { // few histories may lack one kind
+	if testlong.Full() && (unknown == 0 || known == 0) { // few histories may lack one kind
 		t.Errorf("%d answers were known and %d weren't; want some of both", known, unknown)
 	}
 }

@@ -7,6 +7,7 @@ import (
 
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/retention"
+	"github.com/consentd/consentd/internal/test/testlong"
 	"github.com/google/go-cmp/cmp"
 )
 
@@ -79,6 +80,7 @@ func TestPurgeDeletesAllKeysOfItsTenant(t *testing.T) {
 
 // TestPurgeOfLongHistory has index keys for events beyond those that are deleted one by one.
 func TestPurgeOfLongHistory(t *testing.T) {
+	testlong.Skip(t)
 	t.Parallel()
 	f := newRetentionFeeder(t)
 	anna := nthKey(1)
@@ -272,6 +274,7 @@ func TestRetriedPolicyAfterPurge(t *testing.T) {
 // TestRestoreOfBackupFromPurge restores a backup with half of a linked pair. The opt-outs of a new
 // tenant with that name stay, whether they come before the restore or during it.
 func TestRestoreOfBackupFromPurge(t *testing.T) {
+	testlong.Skip(t)
 	t.Parallel()
 	anna, bert, carl := nthKey(1), nthKey(2), nthKey(3)
 	for _, when := range []string{"before", "during", "during a restore without denials"} {

@@ -4,6 +4,7 @@ import (
 	"testing"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/test/testlong"
 )
 
 const newOwnerPolicy = `
@@ -130,6 +131,7 @@ func TestWhatStaysWithReassignedID(t *testing.T) {
 
 // A restore links the number again, which brings the objection back, but not the contract.
 func TestRestoreKeepsReassignment(t *testing.T) {
+	testlong.Skip(t)
 	t.Parallel()
 	type events = []consent.Event
 	for name, pair := range map[string]events{

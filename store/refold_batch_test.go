@@ -8,6 +8,7 @@ import (
 
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/foldrules"
+	"github.com/consentd/consentd/internal/test/testlong"
 )
 
 // writeOld records events, and gives the records of their ids older rules.
@@ -99,6 +100,7 @@ func (f *feeder) refoldInBatches() (batches [][]Key) {
 }
 
 func TestRefoldBatchesAreBoundedByWork(t *testing.T) {
+	testlong.Skip(t)
 	t.Parallel()
 	for _, tt := range []struct {
 		name         string

@@ -7,6 +7,7 @@ import (
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/foldrules"
 	"github.com/consentd/consentd/internal/test/randomlog"
+	"github.com/consentd/consentd/internal/test/testlong"
 	"github.com/consentd/consentd/store"
 )
 
@@ -15,6 +16,7 @@ var refoldedLogs = flag.Uint64("refolded-logs", 4, "number of random logs that a
 // TestRefoldOrderChangesNoFact refolds random states of older rules twice: in a leader's batches,
 // which have linked ids together, and one id at a time.
 func TestRefoldOrderChangesNoFact(t *testing.T) {
+	testlong.Skip(t)
 	t.Parallel()
 	const ids = 16
 	for seed := range *refoldedLogs {

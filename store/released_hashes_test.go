@@ -11,6 +11,7 @@ import (
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/foldrules"
 	"github.com/consentd/consentd/internal/test/randomlog"
+	"github.com/consentd/consentd/internal/test/testlong"
 	"github.com/consentd/consentd/store"
 	"github.com/google/go-cmp/cmp"
 )
@@ -59,6 +60,7 @@ func TestSameStateAsRelease(t *testing.T) {
 // TestSameStoriesAsRelease is TestSameStateAsRelease for stories that random logs rarely have, such
 // as unlinks around an invalidation, and the long histories of regular customers.
 func TestSameStoriesAsRelease(t *testing.T) {
+	testlong.Skip(t)
 	t.Parallel()
 	eachRecording(t, "stories", func(t *testing.T, rules consent.Rules, want string) {
 		t.Helper()

@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/test/testrapid"
 
 	"pgregory.net/rapid"
 )
@@ -36,7 +37,7 @@ const replayedHistories = 10
 // has sent since: see unclear_confirmations.
 func TestNightlyReplay(t *testing.T) {
 	t.Parallel()
-	rapid.Check(t, func(rt *rapid.T) {
+	testrapid.Check(t, func(rt *rapid.T) {
 		s, err := Open(Options{Logger: discardLogger})
 		if err != nil {
 			rt.Fatal(err)

@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/test/testlong"
 )
 
 func factsFrom(source string, at consent.Time, a consent.Attributes) consent.Event {
@@ -21,6 +22,7 @@ func (f *feeder) attributes(key Key) consent.Attributes {
 }
 
 func TestNightlySyncDoesNotGrowHistory(t *testing.T) {
+	testlong.Skip(t)
 	t.Parallel()
 	anna := nthKey(1)
 	synced := []consent.Event{

@@ -11,6 +11,8 @@ import (
 
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/foldrules"
+	"github.com/consentd/consentd/internal/test/testlong"
+	"github.com/consentd/consentd/internal/test/testrapid"
 
 	"github.com/google/go-cmp/cmp"
 	"pgregory.net/rapid"
@@ -19,8 +21,9 @@ import (
 // TestReplicasAgreeOnReplays applies a log full of replays to replicas that differ in their
 // summaries. Effects and states must be equal, and each record must be the fold of its history.
 func TestReplicasAgreeOnReplays(t *testing.T) {
+	testlong.Skip(t)
 	t.Parallel()
-	rapid.Check(t, func(rt *rapid.T) {
+	testrapid.Check(t, func(rt *rapid.T) {
 		c := newReplicaSet(t, rt)
 		for range 20 {
 			c.step(consent.NewestRules)
@@ -31,11 +34,12 @@ func TestReplicasAgreeOnReplays(t *testing.T) {
 
 // TestReplicasAgreeDuringUpgrade does the same while commands have old and new rules.
 func TestReplicasAgreeDuringUpgrade(t *testing.T) {
+	testlong.Skip(t)
 	if consent.NewestRules == foldrules.Oldest {
 		t.Skip("this version has the rules of the last release")
 	}
 	t.Parallel()
-	rapid.Check(t, func(rt *rapid.T) {
+	testrapid.Check(t, func(rt *rapid.T) {
 		c := newReplicaSet(t, rt)
 		for range 8 {
 			c.step(foldrules.Oldest)
@@ -60,7 +64,7 @@ func TestSummaryIsEnoughForReplays(t *testing.T) {
 	f.mustPutPolicy([]byte(restoredPolicies[0]), "")
 	in := consent.FoldContext{Names: f.store.Head().Tenants[testTenant].Names, Index: 1}
 
-	rapid.Check(t, func(rt *rapid.T) {
+	testrapid.Check(t, func(rt *rapid.T) {
 		d := drawDice(rt)
 		for range 30 {
 			if err := compareFolds(newSyncedPerson(d), in); err != nil {

@@ -13,6 +13,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/test/testlong"
 )
 
 // stalledTarget returns a restoreTarget on a disk that stalls some operations until resume is
@@ -80,6 +81,7 @@ func streamBeyondMemory(t *testing.T) []byte {
 }
 
 func TestPiecesDontWaitForTheBuilder(t *testing.T) {
+	testlong.Skip(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		f, resume := stalledTarget(t, beginsBuild, nil)

@@ -7,6 +7,8 @@ import (
 	"testing"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/test/testlong"
+	"github.com/consentd/consentd/internal/test/testrapid"
 
 	"pgregory.net/rapid"
 )
@@ -60,10 +62,11 @@ func (f *feeder) replace(
 // TestRestoreAllowsNobodyWhoOptedOut restores a backup over random later states. A person who opted
 // out in between has to be denied, also if the opt-out was revoked since.
 func TestRestoreAllowsNobodyWhoOptedOut(t *testing.T) {
+	testlong.Skip(t)
 	t.Parallel()
 	const subjects = 4
 	runs := 0
-	rapid.Check(t, func(rt *rapid.T) {
+	testrapid.Check(t, func(rt *rapid.T) {
 		runs++
 		f := newFeederFor(t, rt)
 		c := f.command(nthKey(1))
@@ -167,6 +170,7 @@ func drawFact(t *rapid.T) consent.Event {
 
 // TestRestoreKeepsBlockingEvents restores a backup over fixed later events.
 func TestRestoreKeepsBlockingEvents(t *testing.T) {
+	testlong.Skip(t)
 	t.Parallel()
 	const games = "games"
 	lift := event(consent.ObjectionLifted, 0, games)
@@ -309,6 +313,7 @@ func (f *feeder) retractNewest() {
 // TestRestoreInPieces restores a backup over the later events of an id, of which there are so many
 // that they are compared in pieces.
 func TestRestoreInPieces(t *testing.T) {
+	testlong.Skip(t)
 	t.Parallel()
 	f := newFeeder(t, openStore(t, Options{minSummarized: 1}))
 	f.putRestored(0)

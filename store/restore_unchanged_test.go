@@ -9,6 +9,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/test/testrapid"
 	"pgregory.net/rapid"
 )
 
@@ -83,7 +84,7 @@ func (f *feeder) writeRandomly(rt *rapid.T, rules consent.Rules, most int, impor
 // histories, and by merging every history. Both ways must lead to the same bytes.
 func TestUnchangedHistoriesNeedNoMerge(t *testing.T) {
 	t.Parallel()
-	rapid.Check(t, func(rt *rapid.T) {
+	testrapid.Check(t, func(rt *rapid.T) {
 		f := newFeederFor(t, rt)
 		f.putRestored(0)
 

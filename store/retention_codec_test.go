@@ -7,6 +7,7 @@ import (
 
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/retention"
+	"github.com/consentd/consentd/internal/test/testrapid"
 	"github.com/google/go-cmp/cmp"
 	"pgregory.net/rapid"
 )
@@ -23,7 +24,7 @@ func TestRetentionStateRoundTrip(t *testing.T) {
 		}
 	})
 
-	rapid.Check(t, func(t *rapid.T) {
+	testrapid.Check(t, func(t *rapid.T) {
 		at := rapid.SliceOfN(times, 5, 5).Draw(t, "times")
 		want := retention.Tenant{
 			Clock:         retention.Clock{Trusted: at[0], LastReading: at[1], SteadySince: at[2]},

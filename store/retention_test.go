@@ -8,6 +8,7 @@ import (
 
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/retention"
+	"github.com/consentd/consentd/internal/test/testlong"
 )
 
 // subjectHistory is a named way to write the history of a subject.
@@ -445,6 +446,7 @@ func TestNoRetentionStateWithoutTheKey(t *testing.T) {
 // TestRestoreKeepsWhatRetentionDeleted restores a consent whose withdrawal is deleted, after the
 // key has been removed.
 func TestRestoreKeepsWhatRetentionDeleted(t *testing.T) {
+	testlong.Skip(t)
 	t.Parallel()
 	f := newRetentionFeeder(t)
 	anna := nthKey(1)

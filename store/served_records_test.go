@@ -4,6 +4,7 @@ import (
 	"testing"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/test/testrapid"
 
 	"github.com/google/go-cmp/cmp"
 	"pgregory.net/rapid"
@@ -30,7 +31,7 @@ func (f *feeder) fullyMerged(key Key) consent.Record {
 func TestSkippedMergesChangeNothing(t *testing.T) {
 	t.Parallel()
 	const subjects = 3
-	rapid.Check(t, func(rt *rapid.T) {
+	testrapid.Check(t, func(rt *rapid.T) {
 		f := newFeederFor(t, rt)
 		f.putRestored(0)
 		drawKey := func() Key { return nthKey(rapid.Uint64Range(1, subjects).Draw(rt, "subject")) }

@@ -7,6 +7,8 @@ import (
 	"testing"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/test/testlong"
+	"github.com/consentd/consentd/internal/test/testrapid"
 	"github.com/google/go-cmp/cmp"
 	"pgregory.net/rapid"
 )
@@ -47,6 +49,7 @@ func (f *feeder) ownRecord(key Key) consent.Record {
 
 // TestDowngradedStreamIsMigrated restores the histories that release 0.5.0 answers wrongly.
 func TestDowngradedStreamIsMigrated(t *testing.T) {
+	testlong.Skip(t)
 	t.Parallel()
 	for _, tt := range wrongAnswers {
 		for _, replaces := range []bool{false, true} {
@@ -79,9 +82,10 @@ func TestDowngradedStreamIsMigrated(t *testing.T) {
 // TestDowngradedStreamLosesNothing restores random states from a downgraded stream and from a
 // complete one, into a new store or over later events. Events and answers have to be equal.
 func TestDowngradedStreamLosesNothing(t *testing.T) {
+	testlong.Skip(t)
 	t.Parallel()
 	const subjects = 4
-	rapid.Check(t, func(rt *rapid.T) {
+	testrapid.Check(t, func(rt *rapid.T) {
 		source := newFeederFor(t, rt)
 		source.putRestored(0)
 		drawKey := func() Key { return nthKey(rapid.Uint64Range(1, subjects).Draw(rt, "subject")) }

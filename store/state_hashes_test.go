@@ -10,6 +10,7 @@ import (
 
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/test/randomlog"
+	"github.com/consentd/consentd/internal/test/testlong"
 )
 
 var (
@@ -24,6 +25,7 @@ var (
 // After a correction of rules that no release has yet, record the states again with -record-hashes.
 // To compare two commits closely, record a larger -hashed-logs with one, and test with the other.
 func TestStateOfRandomLogs(t *testing.T) {
+	testlong.Skip(t)
 	t.Parallel()
 
 	var got []string

@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/test/testlong"
 )
 
 // stepContext calls a function before each step of building a summary.
@@ -21,6 +22,7 @@ func (c stepContext) Err() error {
 
 // TestSummaryOfGrownHistory summarizes a history that has grown without any event that needed it.
 func TestSummaryOfGrownHistory(t *testing.T) {
+	testlong.Skip(t)
 	t.Parallel()
 	l := newLongID(t, Options{}, "uses", 0, 0)
 	for i := 0; ; i++ {
@@ -40,6 +42,7 @@ func TestSummaryOfGrownHistory(t *testing.T) {
 
 // TestBuildSummaries summarizes a long history after a start, while further events arrive.
 func TestBuildSummaries(t *testing.T) {
+	testlong.Skip(t)
 	f := newFeeder(t, openStore(t, Options{Dir: t.TempDir()}))
 	f.mustPutPolicy(shopPolicy(t, 1), "")
 	next := func(i int) consent.Event {

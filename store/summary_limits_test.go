@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/test/testlong"
 )
 
 // tooLongToFold is a number of uses that one command can't load and fold within its budget.
@@ -54,6 +55,7 @@ func (l *longID) checkAccepted(name string, events ...consent.Event) {
 // TestWritesThatNeedSummaries has a write for each part of a summary. The history is too long to
 // fold, so the write is refused or loses its date if that part is missing.
 func TestWritesThatNeedSummaries(t *testing.T) {
+	testlong.Skip(t)
 	t.Parallel()
 	const email, post = "newsletter/email", "newsletter/post"
 

@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"github.com/consentd/consentd/internal/test/testcrash"
+	"github.com/consentd/consentd/internal/test/testlong"
 	"github.com/google/go-cmp/cmp"
 )
 
@@ -45,6 +46,7 @@ func randomStrings(t *testing.T, program string, count int) (lines []byte, seed 
 
 // TestAgreesWithIAB compares random strings with what the IAB's own library reads in them.
 func TestAgreesWithIAB(t *testing.T) {
+	testlong.Skip(t)
 	out, seed := randomStrings(t, "random.js", 60)
 	for line := range bytes.Lines(out) {
 		var v vector
@@ -127,6 +129,7 @@ func (s *canadaSection) allows(vendor, purpose int) bool {
 // TestSectionsAgreeWithIAB compares the sections for Canada and the US of random GPP strings with
 // what the IAB's own library reads in them.
 func TestSectionsAgreeWithIAB(t *testing.T) {
+	testlong.Skip(t)
 	out, seed := randomStrings(t, "gpp.js", 3000)
 	silent := 0
 	for line := range bytes.Lines(out) {

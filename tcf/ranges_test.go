@@ -6,6 +6,8 @@ import (
 	"testing"
 
 	"pgregory.net/rapid"
+
+	"github.com/consentd/consentd/internal/test/testrapid"
 )
 
 // anyID draws ids that are small, near the end of an indexedSet's bitmap, or as large as can be.
@@ -43,7 +45,7 @@ func (w writtenRanges) has(id uint32) bool {
 
 // TestRangesAsWritten compares single lookups and lists with the ranges that a string was made of.
 func TestRangesAsWritten(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
+	testrapid.Check(t, func(t *rapid.T) {
 		var w bitWriter
 		w.number(2, charBits)
 		w.number(0, vendorConsentsAt-charBits)

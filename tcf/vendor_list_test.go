@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"pgregory.net/rapid"
+
+	"github.com/consentd/consentd/internal/test/testrapid"
 )
 
 // bitWriter writes the bits of a segment as text.
@@ -90,7 +92,7 @@ func drawVendors(t *rapid.T) []uint32 {
 // each basis that the vendor may be registered with.
 func TestVendorsOfAListAsSingleOnes(t *testing.T) {
 	allowed, denied := 0, 0
-	rapid.Check(t, func(t *rapid.T) {
+	testrapid.Check(t, func(t *rapid.T) {
 		text, ids := drawConsent(t), drawVendors(t)
 		purposes := Purposes(rapid.Uint32Range(1, 1<<11-1).Draw(t, "purposes") << 1)
 		if rapid.Bool().Draw(t, "one purpose") {
@@ -132,7 +134,7 @@ func TestRegistryAgreesWithVendorBasis(t *testing.T) {
 	somePurposes := rapid.Map(rapid.Uint32(), func(n uint32) Purposes { return ^Purposes(n) })
 
 	allowed := 0
-	rapid.Check(t, func(t *rapid.T) {
+	testrapid.Check(t, func(t *rapid.T) {
 		text, ids := drawConsent(t), drawVendors(t)
 		purposes := PurposesOf(rapid.SliceOfN(rapid.IntRange(1, 11), 1, 3).Draw(t, "purposes")...)
 		dates := deletions[:rapid.IntRange(1, len(deletions)).Draw(t, "dates")]

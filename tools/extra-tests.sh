@@ -6,6 +6,7 @@ go=${GO:-go}
 
 # Helpers that these tests share with others fail instead of skipping only under CI.
 export CI=true
+export LONG=1
 
 tagged() {
 	grep -lE '^//go:build (.* && )?extra( |$)' "$@"

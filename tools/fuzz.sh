@@ -3,6 +3,7 @@
 set -eu
 time=${1:-30s}
 go=${GO:-go}
+export LONG=1
 
 # go test -list prints the names of a package's targets, then a line "ok package time".
 listing=$($go test -list '^Fuzz' ./...)

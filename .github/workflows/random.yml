@@ -15,13 +15,13 @@ jobs:
       options: --init --privileged # the test of a full disk mounts a file system
     timeout-minutes: 120
     env:
-      SEED: ${{ github.run_id }} # repeat a failure with: make test PKGS=./... SLOWTESTS= SEED=…
+      SEED: ${{ github.run_id }} # repeat a failure with: make test-random SEED=…
     steps:
       - uses: actions/checkout@v5
         with:
           fetch-depth: 0 # some tests run the releases beside this version
           persist-credentials: false
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
-      - run: RAPID_SEED=$SEED RAPID_CHECKS=1000 go test -count=1 -timeout=1h ./consent ./store
-      - run: env -u CI make test SEED="$SEED" PKGS=./... SLOWTESTS= # without CI, tests skip the programs that aren't installed
+      - run: LONG=1 CONSENTD_SEED=$SEED RAPID_SEED=$SEED RAPID_CHECKS=1000 go test -count=1 -timeout=1h ./consent ./store
+      - run: env -u CI make test-random SEED="$SEED" # without CI, tests skip the programs that aren't installed
       - run: make chaos CHAOSSEED="$SEED"

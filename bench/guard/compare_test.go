@@ -8,6 +8,8 @@ import (
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
+
+	"github.com/consentd/consentd/internal/test/testlong"
 )
 
 var toMap = comparison{"store.Get/memory", "store.Get/map", 3}
@@ -115,9 +117,7 @@ func TestJudgeRequiresABaseline(t *testing.T) {
 
 // TestEarlierCommitHasToBuild uses a repository whose only commit doesn't compile.
 func TestEarlierCommitHasToBuild(t *testing.T) {
-	if testing.Short() {
-		t.Skip("short tests build no earlier commits")
-	}
+	testlong.SkipUnlessFull(t)
 	t.Chdir(t.TempDir())
 	script := `git init -q && mkdir cache && echo 'module m' >go.mod &&
 		echo 'package cache; var x = y' >cache/x_test.go && git add . &&

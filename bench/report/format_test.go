@@ -9,6 +9,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/consentd/consentd/internal/test/testlong"
 )
 
 func TestCSV(t *testing.T) {
@@ -87,6 +89,7 @@ func TestGobenchFieldsAreSingleWords(t *testing.T) {
 
 // benchstat reads every metric.
 func TestBenchstatReadsGobench(t *testing.T) {
+	testlong.Skip(t)
 	benchstat, err := filepath.Abs("../../.tools/benchstat")
 	if err == nil {
 		_, err = os.Stat(benchstat)

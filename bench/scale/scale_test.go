@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/bench/internal/population"
+	"github.com/consentd/consentd/internal/test/testlong"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
@@ -32,7 +33,7 @@ func TestMain(m *testing.M) {
 }
 
 var buildProgram = sync.OnceValues(func() ([]byte, error) {
-	return exec.Command("go", "build", "-trimpath", "-buildvcs=false", "-ldflags=-w",
+	return exec.Command("go", "build", "-buildvcs=false", "-ldflags=-w",
 		"-o", programDir, "../../cmd/consentd").CombinedOutput()
 })
 
@@ -49,6 +50,7 @@ func smallRun(t *testing.T, replicas int) options {
 
 // Failed calls depend on the machine's load, so only wrong answers fail this test.
 func TestEveryOperationIsMeasured(t *testing.T) {
+	testlong.Skip(t)
 	t.Parallel()
 	var out strings.Builder
 	if _, err := measure(t.Context(), smallRun(t, 2), &out, io.Discard); err != nil {
@@ -69,6 +71,7 @@ func TestEveryOperationIsMeasured(t *testing.T) {
 }
 
 func TestGeneratedData(t *testing.T) {
+	testlong.Skip(t)
 	t.Parallel()
 	ctx := t.Context()
 	o := smallRun(t, 1)

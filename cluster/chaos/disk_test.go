@@ -14,15 +14,14 @@ import (
 	"testing"
 	"time"
 
+	"github.com/consentd/consentd/internal/test/testlong"
 	"github.com/consentd/consentd/internal/test/testwait"
 )
 
 // TestDamagedFiles flips a bit in a file of a killed replica, or cuts the file off. After its
 // restart the replica has to refuse to start, end by itself, or answer exactly like the others.
 func TestDamagedFiles(t *testing.T) {
-	if testing.Short() {
-		t.Skip("without -short, this damages the disks of real replicas")
-	}
+	testlong.SkipUnlessFull(t)
 	damages := Runs(t, 1)
 	report := NewReport(t, "damaged files")
 	result := report.Begin(t, 1, nil)

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/cluster/chaos/released"
+	"github.com/consentd/consentd/internal/test/testlong"
 	"github.com/consentd/consentd/internal/test/testwait"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/google/uuid"
@@ -22,9 +23,7 @@ import (
 // version. The load goes on all the time, and faults hit the migration. There is one run for every
 // ten of CHAOSRUNS.
 func TestMigration(t *testing.T) {
-	if testing.Short() {
-		t.Skip(released.ErrNoHistory)
-	}
+	testlong.SkipUnlessFull(t)
 	commits := slices.Sorted(maps.Keys(outdatedReleases))
 	report := NewReport(t, "migrations")
 

@@ -14,6 +14,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/consentd/consentd/internal/test/testlong"
 	"github.com/consentd/consentd/internal/test/testwait"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/store"
@@ -26,6 +27,7 @@ import (
 // CHAOSRUNS sets the number of runs and CHAOSSEED the first seed: set a failed run's seed and
 // CHAOSRUNS=1 to repeat it. CHAOSFAULTS limits the faults to a list, separated by commas.
 func TestProcesses(t *testing.T) {
+	testlong.Skip(t)
 	report := NewReport(t, "processes")
 	if _, err := binary(); err != nil { // the build takes longer than a run
 		t.Fatal(err)

@@ -5,8 +5,9 @@ import (
 	"math/rand/v2"
 	"slices"
 	"syscall"
-	"testing"
 	"time"
+
+	"github.com/consentd/consentd/internal/test/testlong"
 )
 
 // nemeses are the faults of a cluster of processes. Each function begins a fault and returns the
@@ -111,7 +112,7 @@ func stretch(p Plan) Plan {
 			p[i].For = between(200*time.Millisecond, 5*time.Second)
 		case frozenForLong:
 			p[i].For = between(10*time.Second, time.Minute)
-			if testing.Short() { // still several staleness bounds
+			if !testlong.Full() { // still several staleness bounds
 				p[i].For /= 5
 			}
 		case slowDisk:

@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/consentd/consentd/internal/test/testlong"
 	"github.com/consentd/consentd/internal/test/testwait"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
@@ -20,9 +21,7 @@ import (
 // from different moments. A disk that has lost synced writes looks the same. The voter has to
 // refuse to start, and the command in its message has to bring it back.
 func TestOldCopies(t *testing.T) {
-	if testing.Short() {
-		t.Skip("without -short, this damages the disks of real replicas")
-	}
+	testlong.SkipUnlessFull(t)
 	copies := Runs(t, 1)
 	report := NewReport(t, "old copies")
 	result := report.Begin(t, 1, nil)

@@ -13,6 +13,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/consentd/consentd/internal/test/testlong"
 )
 
 // Step is one fault in a Plan.
@@ -81,10 +83,11 @@ func Play(plan Plan, begin func(Step) (end func())) {
 	finish(math.MaxInt64)
 }
 
-// Seeds returns count consecutive seeds, starting at CHAOSSEED or else at the current time.
+// Seeds returns count consecutive seeds, starting at CHAOSSEED. The default is 1, and 0 means the
+// current time.
 func Seeds(tb testing.TB, count int) iter.Seq[uint64] {
 	tb.Helper()
-	first := envNumber(tb, "CHAOSSEED", uint64(time.Now().UnixMilli()))
+	first := cmp.Or(envNumber(tb, "CHAOSSEED", uint64(1)), uint64(time.Now().UnixMilli()))
 	return func(yield func(uint64) bool) {
 		for i := range uint64(count) {
 			if !yield(first + i) {
@@ -94,10 +97,10 @@ func Seeds(tb testing.TB, count int) iter.Seq[uint64] {
 	}
 }
 
-// Runs returns the value of CHAOSRUNS. The default is runs, or 1 in short mode.
+// Runs returns the value of CHAOSRUNS. The default is runs, or 1 unless tests run at full length.
 func Runs(tb testing.TB, runs int) int {
 	tb.Helper()
-	if testing.Short() {
+	if !testlong.Full() {
 		runs = 1
 	}
 	return envNumber(tb, "CHAOSRUNS", runs)

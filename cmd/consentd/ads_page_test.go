@@ -12,6 +12,7 @@ import (
 
 	"github.com/consentd/consentd/cmd/internal/cli"
 	"github.com/consentd/consentd/internal/test/clitest"
+	"github.com/consentd/consentd/internal/test/testlong"
 	"github.com/consentd/consentd/internal/test/testnet"
 	"github.com/consentd/consentd/internal/test/testtcf"
 	"github.com/consentd/consentd/tcf"
@@ -20,6 +21,7 @@ import (
 // TestAdsPage runs each command of docs/ads.md. Its output has to have the words of the comment
 // behind it. The page's strings would grow old, so the test moves all dates to the last few days.
 func TestAdsPage(t *testing.T) {
+	testlong.Skip(t)
 	t.Parallel()
 	page, err := os.ReadFile("../../docs/ads.md")
 	if err != nil {

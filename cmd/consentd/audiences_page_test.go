@@ -11,6 +11,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/consentd/consentd/internal/test/clitest"
+	"github.com/consentd/consentd/internal/test/testlong"
 	"github.com/consentd/consentd/internal/test/testnet"
 )
 
@@ -133,6 +134,7 @@ func TestAudiencesPage(t *testing.T) {
 // TestAudiencesPageServer starts the server as docs/audiences.md does, and filters the page's first
 // audience there.
 func TestAudiencesPageServer(t *testing.T) {
+	testlong.Skip(t)
 	t.Parallel()
 	const page = "docs/audiences.md"
 	addr := testnet.FreeAddress(t)

@@ -14,6 +14,7 @@ import (
 	"github.com/consentd/consentd/internal/certs"
 	"github.com/consentd/consentd/internal/test/clitest"
 	"github.com/consentd/consentd/internal/test/testca"
+	"github.com/consentd/consentd/internal/test/testlong"
 	"github.com/consentd/consentd/internal/test/testwait"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
@@ -21,6 +22,7 @@ import (
 // TestCertificateRenewalUnderLoad renews a cluster's certificate, and keeps writing and checking
 // until the old one has expired, which makes the replicas reconnect. The clients never retry.
 func TestCertificateRenewalUnderLoad(t *testing.T) {
+	testlong.Skip(t)
 	t.Parallel()
 	ca := testca.New(t)
 	nodes := func(c *x509.Certificate) { c.DNSNames = append(c.DNSNames, "n1", "n2", "n3") }

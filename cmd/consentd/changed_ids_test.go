@@ -12,6 +12,7 @@ import (
 	"github.com/consentd/consentd/cmd/internal/cli"
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/test/clitest"
+	"github.com/consentd/consentd/internal/test/testlong"
 )
 
 const changedIDsPolicy = `
@@ -87,6 +88,7 @@ func grantAds(t *testing.T, addr, id string) {
 }
 
 func TestChangedIDs(t *testing.T) {
+	testlong.Skip(t)
 	t.Parallel()
 	addr := clitest.StartServer(t, "--policy", clitest.WriteFile(t, "p.yaml", changedIDsPolicy))
 	all := newAskers(t, addr)
@@ -145,6 +147,7 @@ func TestChangedIDs(t *testing.T) {
 
 // TestCopiesOfChangedIDs ends an event under one spelling. Its copy under the other ends too.
 func TestCopiesOfChangedIDs(t *testing.T) {
+	testlong.Skip(t)
 	t.Parallel()
 	addr := clitest.StartServer(t, "--policy", clitest.WriteFile(t, "p.yaml", changedIDsPolicy))
 	all := newAskers(t, addr)
@@ -180,6 +183,7 @@ func TestCopiesOfChangedIDs(t *testing.T) {
 
 // TestRetryWithChangedID repeats a request after an opt-out under the other spelling.
 func TestRetryWithChangedID(t *testing.T) {
+	testlong.Skip(t)
 	t.Parallel()
 	addr := clitest.StartServer(t, "--policy", clitest.WriteFile(t, "p.yaml", changedIDsPolicy))
 	now := time.Now().UnixMilli()
@@ -199,9 +203,7 @@ func TestRetryWithChangedID(t *testing.T) {
 // TestChangedIDsOfFifthRelease opens what release 0.4.0 has recorded under floats, and asks its
 // sidecar, which reads one spelling alone.
 func TestChangedIDsOfFifthRelease(t *testing.T) {
-	if testing.Short() {
-		t.Skip("without -short, this builds an older release")
-	}
+	testlong.SkipUnlessFull(t)
 	t.Parallel()
 	data, policy := filepath.Join(t.TempDir(), "data"), clitest.WriteFile(t, "p.yaml", changedIDsPolicy)
 

@@ -11,11 +11,13 @@ import (
 	"testing"
 
 	"github.com/consentd/consentd/internal/test/clitest"
+	"github.com/consentd/consentd/internal/test/testlong"
 	"github.com/consentd/consentd/internal/test/testnet"
 )
 
 // TestShopReadme runs the imports of examples/shop/README.md. Package lists tests its tables.
 func TestShopReadme(t *testing.T) {
+	testlong.Skip(t)
 	t.Parallel()
 	replica := clitest.Plain.Replica(t, filepath.Join(t.TempDir(), "data"))
 	folder := t.TempDir()
@@ -69,6 +71,7 @@ func TestRecommenderReadme(t *testing.T) {
 // TestClientsReadme records the consent of examples/clients/README.md, with which its programs
 // begin. TestJavaClient and TestNodeClient run these.
 func TestClientsReadme(t *testing.T) {
+	testlong.Skip(t)
 	t.Parallel()
 	replica := clitest.Plain.Replica(t, filepath.Join(t.TempDir(), "data"))
 	grant := pageBlocks(t, "examples/clients/README.md", "record grant")[0]
@@ -83,9 +86,7 @@ func TestClientsReadme(t *testing.T) {
 // TestDemoScripts runs the scripts of make demo-lists and make demo-cluster, which fail at an
 // unexpected answer.
 func TestDemoScripts(t *testing.T) {
-	if testing.Short() {
-		t.Skip("without -short, this starts five replicas, and makes 10,000 checks")
-	}
+	testlong.SkipUnlessFull(t)
 	t.Parallel()
 	for _, demo := range []string{"shop", "cluster"} {
 		t.Run(demo, func(t *testing.T) {

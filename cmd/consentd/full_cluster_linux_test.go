@@ -23,6 +23,7 @@ import (
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/console"
 	"github.com/consentd/consentd/internal/test/clitest"
+	"github.com/consentd/consentd/internal/test/testlong"
 	"github.com/consentd/consentd/internal/test/testnet"
 	"github.com/consentd/consentd/internal/test/testwait"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
@@ -87,6 +88,7 @@ type writePath func(t *testing.T, input string) (message string)
 // TestFullClusterRecordsOptOuts fills the memory of one replica, and sends an opt-out together with
 // other data on every write path.
 func TestFullClusterRecordsOptOuts(t *testing.T) {
+	testlong.Skip(t)
 	t.Parallel()
 	c := clitest.Plain.Cluster(t, 3, "--policy", clitest.WriteFile(t, "p.yaml", fullClusterPolicy))
 	status := c.WaitStatus(t, c.Members[0], "a healthy cluster", clitest.Healthy(3, 3))

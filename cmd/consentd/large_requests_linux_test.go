@@ -13,12 +13,14 @@ import (
 	"testing"
 
 	"github.com/consentd/consentd/internal/test/clitest"
+	"github.com/consentd/consentd/internal/test/testlong"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"golang.org/x/sys/unix"
 )
 
 // TestLargeRequestsUnderMemoryCap: the kernel ends a process that builds one of these requests.
 func TestLargeRequestsUnderMemoryCap(t *testing.T) {
+	testlong.Skip(t)
 	t.Parallel()
 	dir := clitest.ShortDir(t)
 	replicaAPI := filepath.Join(dir, "replica.sock")

@@ -7,10 +7,12 @@ import (
 	"testing"
 
 	"github.com/consentd/consentd/internal/test/clitest"
+	"github.com/consentd/consentd/internal/test/testlong"
 )
 
 // TestListsPage runs the commands of docs/lists.md, and imports a list with the page's answers.
 func TestListsPage(t *testing.T) {
+	testlong.Skip(t)
 	t.Parallel()
 	folder := clitest.ShortDir(t)
 	addr := "unix://" + filepath.Join(folder, "s.sock")

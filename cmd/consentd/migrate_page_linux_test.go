@@ -7,6 +7,7 @@ import (
 
 	"github.com/consentd/consentd/cmd/internal/cli"
 	"github.com/consentd/consentd/internal/test/clitest"
+	"github.com/consentd/consentd/internal/test/testlong"
 )
 
 const migratePolicy = `purposes:
@@ -45,6 +46,7 @@ INSERT INTO grants VALUES
 
 // TestMigratePage runs the commands of docs/migrate.md against PostgreSQL, twice.
 func TestMigratePage(t *testing.T) {
+	testlong.Skip(t)
 	t.Parallel()
 	const page = "docs/migrate.md"
 	database := startEmptyDatabase(t, clitest.ShortDir(t))

@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"github.com/consentd/consentd/internal/test/clitest"
+	"github.com/consentd/consentd/internal/test/testlong"
 	"github.com/consentd/consentd/internal/test/testnet"
 )
 
@@ -135,6 +136,7 @@ func TestCommandsOfOperators(t *testing.T) {
 
 // TestClusterOnOneMachine starts the three replicas of docs/operating.md on free ports.
 func TestClusterOnOneMachine(t *testing.T) {
+	testlong.Skip(t)
 	t.Parallel()
 	threeFree := func() []string {
 		return []string{testnet.FreeAddress(t), testnet.FreeAddress(t), testnet.FreeAddress(t)}
@@ -162,6 +164,7 @@ done`
 // TestMeasuringByThePage runs the commands of docs/benchmarking.md with little load, against a
 // replica with authentication and a sidecar. Both get only the page's token.
 func TestMeasuringByThePage(t *testing.T) {
+	testlong.Skip(t)
 	t.Parallel()
 	const page = "docs/benchmarking.md"
 	folder := clitest.ShortDir(t)
@@ -270,6 +273,7 @@ func TestBackupsInObjectStorage(t *testing.T) {
 // TestMoveToNewKey follows docs/security.md after the theft of a pseudonym key: an opt-out that the
 // old cluster got after the first import arrives with the second.
 func TestMoveToNewKey(t *testing.T) {
+	testlong.Skip(t)
 	t.Parallel()
 	folder := clitest.ShortDir(t)
 	old := clitest.Plain.Replica(t, filepath.Join(t.TempDir(), "data"))

@@ -6,10 +6,12 @@ import (
 	"testing"
 
 	"github.com/consentd/consentd/internal/test/clitest"
+	"github.com/consentd/consentd/internal/test/testlong"
 )
 
 // TestOutboxOnPostgreSQL runs the property test with the manual's table and program.
 func TestOutboxOnPostgreSQL(t *testing.T) {
+	testlong.Skip(t)
 	t.Parallel()
 	const page = "docs/outbox-postgresql.md"
 	python := lookRuntime(t, "/usr/bin/python3")

@@ -4,9 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
-	"os"
 	"slices"
-	"strconv"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -14,6 +12,8 @@ import (
 
 	"github.com/consentd/consentd/client"
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/test/testcrash"
+	"github.com/consentd/consentd/internal/test/testlong"
 )
 
 // forEachOutbox runs a test with the example outbox of each language.
@@ -162,11 +162,7 @@ func TestOutboxLastClickWins(t *testing.T) {
 // new notice and a new purpose before the policy does.
 func testLastClickWins(t *testing.T, o *outboxExample) {
 	t.Helper()
-	seed, err := strconv.ParseUint(os.Getenv("CONSENTD_SEED"), 10, 64)
-	if err != nil {
-		seed = rand.Uint64()
-	}
-	t.Logf("CONSENTD_SEED=%d", seed)
+	seed := testcrash.Seed(t)
 
 	v := visitors{
 		random: rand.New(rand.NewPCG(seed, 1)),
@@ -324,6 +320,7 @@ func (f *crashAfterConsent) after() error {
 
 // TestOutboxCrashRepeatsNoOlderOptOut kills the worker before it can mark a yes as delivered.
 func TestOutboxCrashRepeatsNoOlderOptOut(t *testing.T) {
+	testlong.Skip(t)
 	t.Parallel()
 	forEachOutbox(t, func(t *testing.T, o *outboxExample) {
 		t.Helper()

@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/consentd/consentd/internal/test/clitest"
+	"github.com/consentd/consentd/internal/test/testlong"
 	"github.com/consentd/consentd/internal/test/testnet"
 )
 
@@ -155,6 +156,7 @@ func TestCallersOfSecurityPage(t *testing.T) {
 // TestBackupOfStoppedReplicaByThePage runs the command of docs/backup.md that reads a data
 // directory.
 func TestBackupOfStoppedReplicaByThePage(t *testing.T) {
+	testlong.Skip(t)
 	t.Parallel()
 	site := productionSite{folder: t.TempDir()}
 	data, key := filepath.Join(site.folder, "data"), clitest.NewKey(t, site.folder)

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/internal/test/clitest"
+	"github.com/consentd/consentd/internal/test/testlong"
 	"github.com/consentd/consentd/internal/test/testnet"
 )
 
@@ -28,6 +29,7 @@ func TestReadme(t *testing.T) {
 
 // TestReadmeProgram runs the README's program against the README's server.
 func TestReadmeProgram(t *testing.T) {
+	testlong.Skip(t)
 	t.Parallel()
 	program := writeProgram(t, t.TempDir(), "main.go", `package main
 		import ("context"; "fmt"; "log"; "os"; "time"; "github.com/consentd/consentd/client")
@@ -44,6 +46,7 @@ func TestReadmeProgram(t *testing.T) {
 // TestReadmeMeasures runs the README's benchmark for a moment. Any verdict will do, because other
 // tests keep the machine busy.
 func TestReadmeMeasures(t *testing.T) {
+	testlong.Skip(t)
 	t.Parallel()
 	command := pageBlocks(t, "README.md", "consentd bench")[0]
 	command = strings.TrimPrefix(strings.TrimSpace(command), "bin/")

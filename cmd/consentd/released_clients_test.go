@@ -189,7 +189,7 @@ func writeOverlay(t *testing.T, sources string) (path string) {
 func runReleasedTests(t *testing.T, sources, overlay, dir, pattern string) {
 	t.Helper()
 	program := filepath.Join(t.TempDir(), "released.test")
-	build := exec.CommandContext(t.Context(), "go", "test", "-c", "-trimpath", "-buildvcs=false",
+	build := exec.CommandContext(t.Context(), "go", "test", "-c", "-buildvcs=false",
 		"-vet=off", "-ldflags=-w", "-overlay", overlay, "-o", program,
 		"github.com/consentd/consentd/"+overlaidDir+"/"+dir)
 	if out, err := build.CombinedOutput(); err != nil {

@@ -15,6 +15,7 @@ import (
 
 	"github.com/consentd/consentd/cluster/chaos/released"
 	"github.com/consentd/consentd/internal/test/clitest"
+	"github.com/consentd/consentd/internal/test/testlong"
 	"github.com/consentd/consentd/internal/test/testnet"
 )
 
@@ -22,9 +23,10 @@ import (
 // replica must give the answers and events that a release gives for the same data. The script
 // testdata/releases/record.sh describes the data.
 func TestReleasedData(t *testing.T) {
+	testlong.Skip(t)
 	t.Parallel()
 	releases := []string{released.First, released.Eighth}
-	if !testing.Short() {
+	if testlong.Full() {
 		releases = append(releases, released.Second, released.Third, released.Fourth,
 			released.Fifth, released.Sixth, released.Seventh)
 	}

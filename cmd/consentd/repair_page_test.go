@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/internal/test/clitest"
+	"github.com/consentd/consentd/internal/test/testlong"
 	"github.com/consentd/consentd/internal/test/testnet"
 	"github.com/consentd/consentd/internal/test/testwait"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
@@ -45,6 +46,7 @@ func repairCommands(t *testing.T) map[string][]string {
 
 // TestRepairPage breaks a cluster as each section describes, and runs the section's commands.
 func TestRepairPage(t *testing.T) {
+	testlong.Skip(t)
 	t.Parallel()
 	for heading, commands := range repairCommands(t) {
 		t.Run(heading, func(t *testing.T) {
@@ -60,6 +62,7 @@ func TestRepairPage(t *testing.T) {
 
 // TestGivingUpLostWrites runs the last command of its section, in place of the others.
 func TestGivingUpLostWrites(t *testing.T) {
+	testlong.Skip(t)
 	t.Parallel()
 	commands := repairCommands(t)["Lost writes"]
 	r := newRepair(t, commands[len(commands)-1:])
@@ -73,9 +76,7 @@ func TestGivingUpLostWrites(t *testing.T) {
 
 // TestLostWritesWithoutMajority has the voter with the withdrawal win the election. The others stop.
 func TestLostWritesWithoutMajority(t *testing.T) {
-	if testing.Short() {
-		t.Skip("without -short, this waits for six elections beside a dead voter")
-	}
+	testlong.SkipUnlessFull(t)
 	t.Parallel()
 	commands := repairCommands(t)
 	r := newRepair(t, nil)

@@ -11,11 +11,13 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/internal/test/clitest"
+	"github.com/consentd/consentd/internal/test/testlong"
 	"github.com/consentd/consentd/internal/test/testwait"
 )
 
 // TestRetentionPage runs the commands of docs/retention.md against a server with old consents.
 func TestRetentionPage(t *testing.T) {
+	testlong.Skip(t)
 	t.Parallel()
 	const page = "docs/retention.md"
 	text, err := os.ReadFile("../../" + page)

@@ -9,6 +9,7 @@ import (
 	"github.com/consentd/consentd/cluster"
 	"github.com/consentd/consentd/cmd/internal/cli"
 	"github.com/consentd/consentd/internal/test/clitest"
+	"github.com/consentd/consentd/internal/test/testlong"
 	"github.com/consentd/consentd/internal/test/testwait"
 	"github.com/consentd/consentd/server"
 	"github.com/consentd/consentd/server/callers"
@@ -67,6 +68,7 @@ func startWithCallers(t *testing.T) (addr string, tokens map[string]string) {
 // TestCommandsWithOneRole runs commands of callers that may do just that. What a command only adds
 // to its result is left out if the role doesn't cover it.
 func TestCommandsWithOneRole(t *testing.T) {
+	testlong.Skip(t)
 	t.Parallel()
 	addr, tokens := startWithCallers(t)
 	list := clitest.WriteFile(t, "list.csv", "email,status\nben@example.com,unsubscribed\n")
@@ -149,6 +151,7 @@ func TestCommandsWithOneRole(t *testing.T) {
 // TestSidecarWithToken runs a sidecar with a token of its own. It answers checks by that, and
 // passes on everything else with the token of its caller.
 func TestSidecarWithToken(t *testing.T) {
+	testlong.Skip(t)
 	t.Parallel()
 	addr, tokens := startWithCallers(t)
 	asRole := func(addr, role string, args ...string) clitest.Result {

@@ -21,6 +21,7 @@ import (
 	"github.com/consentd/consentd/cmd/internal/cli"
 	"github.com/consentd/consentd/cmd/internal/daemon"
 	"github.com/consentd/consentd/internal/test/clitest"
+	"github.com/consentd/consentd/internal/test/testlong"
 )
 
 func TestMain(m *testing.M) { clitest.Main(m, root.Main, root.Run) }
@@ -442,6 +443,7 @@ func TestInterrupted(t *testing.T) {
 // TestCompletionAsksNoServer completes the arguments and flags of all commands: whoever presses Tab
 // doesn't want to wait for a server, or to send it an id.
 func TestCompletionAsksNoServer(t *testing.T) {
+	testlong.Skip(t)
 	listener, err := net.Listen("unix", filepath.Join(clitest.ShortDir(t), "server.sock"))
 	if err != nil {
 		t.Fatal(err)

@@ -6,11 +6,13 @@ import (
 	"testing"
 
 	"github.com/consentd/consentd/internal/test/clitest"
+	"github.com/consentd/consentd/internal/test/testlong"
 )
 
 // TestListOfStrangers gives each command a list whose ids are spelled in another way than they were
 // recorded in. Only a tenant with records can tell.
 func TestListOfStrangers(t *testing.T) {
+	testlong.Skip(t)
 	t.Parallel()
 	addr := clitest.StartServer(t, "--policy", clitest.WriteFile(t, "p.yaml", changedIDsPolicy))
 	commands := []string{

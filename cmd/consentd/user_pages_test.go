@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/internal/test/clitest"
+	"github.com/consentd/consentd/internal/test/testlong"
 	"github.com/consentd/consentd/internal/test/testnet"
 )
 
@@ -27,6 +28,7 @@ var pageCommand = regexp.MustCompile(`(?m)^    (consentd|curl|printf|cat) .*(\n 
 // may fail. A line of its output has to end with the comment behind it, and the output of the whole
 // page has to contain the given texts, in this order.
 func TestUserPages(t *testing.T) {
+	testlong.Skip(t)
 	t.Parallel()
 	for page, wants := range map[string][]string{
 		"cli.md":             {`"allowed": false`, `"cache_for"`, `"type":"answer"`, `"type":"current"`},
@@ -127,6 +129,7 @@ func TestShopPageCommands(t *testing.T) {
 
 // TestGRPCPage asks with grpcurl as docs/grpc.md does, by reflection alone.
 func TestGRPCPage(t *testing.T) {
+	testlong.Skip(t)
 	t.Parallel()
 	grpcurl, err := exec.LookPath(checkout(t) + "/.tools/grpcurl") // from make tools
 	if err != nil {

@@ -12,6 +12,7 @@ import (
 	"testing"
 
 	"github.com/consentd/consentd/internal/test/clitest"
+	"github.com/consentd/consentd/internal/test/testlong"
 )
 
 func wantFileType(t *testing.T, path string, want fs.FileMode) {
@@ -99,6 +100,7 @@ func wantRefusal(t *testing.T, message string, args ...string) {
 }
 
 func TestReadyFileReplacesNoOtherFile(t *testing.T) {
+	testlong.Skip(t)
 	t.Parallel()
 	const refusal = "isn't a ready file"
 	data := filepath.Join(t.TempDir(), "data")
@@ -143,6 +145,7 @@ func TestServerKeepsAFileInPlaceOfItsSocket(t *testing.T) {
 
 // TestAnswersFromAPipe has a pipe that nobody reads, although the import has questions to save.
 func TestAnswersFromAPipe(t *testing.T) {
+	testlong.Skip(t)
 	t.Parallel()
 	pipe := newPipe(t)
 	go os.WriteFile(pipe, []byte("[]"), 0o600)
@@ -167,6 +170,7 @@ func TestCallersFileBehindALink(t *testing.T) {
 }
 
 func TestServerKeepsLinksAndPipes(t *testing.T) {
+	testlong.Skip(t)
 	t.Parallel()
 	data := filepath.Join(t.TempDir(), "data")
 	ready, readyTarget := newLink(t)

@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"pgregory.net/rapid"
+
+	"github.com/consentd/consentd/internal/test/testrapid"
 )
 
 const machineCores = 16
@@ -82,7 +84,7 @@ func TestReadCPUQuota(t *testing.T) {
 }
 
 func TestSmallestNestedQuotaApplies(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
+	testrapid.Check(t, func(t *rapid.T) {
 		quotas := rapid.SliceOfN(rapid.IntRange(minQuota, 1_500_000), 1, 6).Draw(t, "quotas")
 
 		files, dir, want := texts{}, "", float64(machineCores)

@@ -6,6 +6,8 @@ import (
 	"testing"
 
 	"pgregory.net/rapid"
+
+	"github.com/consentd/consentd/internal/test/testrapid"
 )
 
 func TestReader(t *testing.T) {
@@ -24,7 +26,7 @@ func TestReader(t *testing.T) {
 
 // TestChecksum: a checksum holds for its own data and number only.
 func TestChecksum(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
+	testrapid.Check(t, func(t *rapid.T) {
 		data := rapid.SliceOf(rapid.Byte()).Draw(t, "data")
 		number := rapid.Uint64().Draw(t, "number")
 		sealed := AppendChecksum(append([]byte(nil), data...), 0, number)

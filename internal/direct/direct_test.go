@@ -11,6 +11,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/consentd/consentd/internal/test/testrapid"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/proto/wire"
 	"google.golang.org/grpc"
@@ -54,7 +55,7 @@ func (s *scriptedSocket) Write(p []byte) (int, error) { return s.written.Write(p
 // TestMessagesSurviveSplitsAndInterrupts cuts the bytes of some messages anywhere, and interrupts
 // the reads in between.
 func TestMessagesSurviveSplitsAndInterrupts(t *testing.T) {
-	rapid.Check(t, func(r *rapid.T) {
+	testrapid.Check(t, func(r *rapid.T) {
 		sent := rapid.SliceOf(rapid.SliceOfN(rapid.Byte(), 0, 200)).Draw(r, "messages")
 		socket := newScriptedSocket()
 		conn := newConn(t.Context(), socket, MaxRequestBytes)

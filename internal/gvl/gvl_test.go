@@ -14,6 +14,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/test/testrapid"
 )
 
 const listText = `{
@@ -247,7 +248,7 @@ func TestUpdateNotesGains(t *testing.T) {
 func TestWeeklyUpdates(t *testing.T) {
 	somePurposes := rapid.SliceOfN(rapid.IntRange(0, 13), 0, 6)
 	someDate := rapid.SampledFrom([]string{"", "", "2025-01-02T10:00:00Z"})
-	rapid.Check(t, func(t *rapid.T) {
+	testrapid.Check(t, func(t *rapid.T) {
 		document := []byte("tcf: {publisher: true}\n" + purposes)
 		for week := range rapid.IntRange(1, 4).Draw(t, "weeks") {
 			vendors := map[string]vendorInFile{"99": {ID: 99, Consent: []int{1}}}

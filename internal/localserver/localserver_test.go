@@ -3,9 +3,12 @@ package localserver
 import (
 	"strings"
 	"testing"
+
+	"github.com/consentd/consentd/internal/test/testlong"
 )
 
 func TestRestart(t *testing.T) {
+	testlong.Skip(t)
 	t.Setenv("CONSENTD_ADDR", "for others")
 	p := NewConsentd(t.TempDir(), "server", "sh", "-c",
 		`echo "{\"ops_listen\": \"$ADDR$CONSENTD_ADDR\"}" >"$2"; exec sleep 60`, "sh")
@@ -27,6 +30,7 @@ func TestRestart(t *testing.T) {
 }
 
 func TestEndBeforeReady(t *testing.T) {
+	testlong.Skip(t)
 	p := New(t.TempDir(), "server", "sh", "-c", "echo no such folder; exit 1")
 	if err := p.Start(); err != nil {
 		t.Fatal(err)

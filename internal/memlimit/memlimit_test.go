@@ -10,6 +10,8 @@ import (
 	"testing/fstest"
 
 	"pgregory.net/rapid"
+
+	"github.com/consentd/consentd/internal/test/testrapid"
 )
 
 const mib = 1 << 20
@@ -251,7 +253,7 @@ func TestSoftLimit(t *testing.T) {
 }
 
 func TestFiguresRoundTrip(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
+	testrapid.Check(t, func(t *rapid.T) {
 		names := rapid.StringMatching(`[A-Za-z_()]{1,20}`)
 		want := rapid.MapOf(names, rapid.Int64Range(0, 1<<40)).Draw(t, "kibibytes")
 

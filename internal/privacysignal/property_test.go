@@ -9,6 +9,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/test/testrapid"
 	"github.com/consentd/consentd/proto/wire"
 )
 
@@ -62,7 +63,7 @@ func TestSignalsAndHistories(t *testing.T) {
 			t.Fatalf("%s is allowed by %+v", one.Name, r)
 		}
 	}
-	rapid.Check(t, func(t *rapid.T) {
+	testrapid.Check(t, func(t *rapid.T) {
 		for range 100 { // few cases allow anything, and two calls of Check may have the same seed
 			check(t)
 		}

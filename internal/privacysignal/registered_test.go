@@ -11,6 +11,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/test/testrapid"
 	"github.com/consentd/consentd/internal/test/testtcf"
 	"github.com/consentd/consentd/proto/wire"
 )
@@ -142,7 +143,7 @@ func flowMap(numbers map[int]int) string {
 // mayPursue. The tenant is a publisher that has the person's consent, so it denies no vendor.
 func TestVendorsFollowTheSpecification(t *testing.T) {
 	allowed, denied := 0, 0
-	rapid.Check(t, func(t *rapid.T) {
+	testrapid.Check(t, func(t *rapid.T) {
 		anyID := rapid.OneOf(rapid.IntRange(1, 100), rapid.IntRange(1, 3000))
 		size := rapid.SampledFrom([]int{1, 10, 70, 140}).Draw(t, "size")
 		ids := rapid.SliceOfNDistinct(anyID, size, size, rapid.ID[int]).Draw(t, "ids")

@@ -12,6 +12,7 @@ import (
 
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/test/testads"
+	"github.com/consentd/consentd/internal/test/testrapid"
 	"github.com/consentd/consentd/internal/test/testtcf"
 	"github.com/consentd/consentd/proto/wire"
 )
@@ -88,7 +89,7 @@ func checkVendors(
 func TestVendorsAsSingleOnes(t *testing.T) {
 	const all, consentOnly = 1<<12 - 2, 1<<1 | 1<<3 | 1<<4 | 1<<5 | 1<<6
 	p, texts := newPolicy(t, vendorPolicy), vectors(t)
-	rapid.Check(t, func(t *rapid.T) {
+	testrapid.Check(t, func(t *rapid.T) {
 		r := drawRequest(t, texts)
 		r.Vendors = rapid.SliceOfN(rapid.SampledFrom([]uint32{2, 3, 32, 52, 755, 65535}), 1, 4).
 			Draw(t, "vendors")

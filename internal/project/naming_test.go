@@ -3,10 +3,8 @@ package project_test
 import (
 	"go/ast"
 	"os"
-	"path"
 	"path/filepath"
 	"regexp"
-	"slices"
 	"strings"
 	"testing"
 )
@@ -110,29 +108,6 @@ func TestDesignNamesFiles(t *testing.T) {
 			if !isFile(file) && !isFile(filepath.Join(filepath.Dir(name), file)) {
 				t.Errorf("%s names %s, which doesn't exist", name, file)
 			}
-		}
-	}
-}
-
-// TestSlowTestsAreUnique fails for a line of tools/slow-tests.txt that skips no test, or several.
-func TestSlowTestsAreUnique(t *testing.T) {
-	folders := map[string][]string{}
-	for name, file := range goFiles(t) {
-		for _, declaration := range file.Decls {
-			if function, ok := declaration.(*ast.FuncDecl); ok {
-				folders[function.Name.Name] = append(folders[function.Name.Name], path.Dir(name))
-			}
-		}
-	}
-
-	list, err := os.ReadFile("tools/slow-tests.txt")
-	if err != nil {
-		t.Fatal(err)
-	}
-	for line := range strings.Lines(string(list)) {
-		folder, test, _ := strings.Cut(strings.TrimSpace(line), " ")
-		if folder != "#" && !slices.Equal(folders[test], []string{folder}) {
-			t.Errorf("%s is declared in %q, want only in %s", test, folders[test], folder)
 		}
 	}
 }

@@ -4,6 +4,7 @@ import (
 	"testing"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/test/testrapid"
 	"pgregory.net/rapid"
 )
 
@@ -47,7 +48,7 @@ func TestClock(t *testing.T) {
 // A clock that jumps by any number of weeks, and never stays wrong for a month, never makes the
 // trusted time pass the true time.
 func TestClockIsNeverAhead(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
+	testrapid.Check(t, func(t *rapid.T) {
 		clock, now := StartClock(start), start
 		steps := rapid.SliceOfN(rapid.Int64Range(0, int64(day)), 1, 29)
 

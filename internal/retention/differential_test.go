@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/test/testrapid"
 	"pgregory.net/rapid"
 )
 
@@ -17,7 +18,7 @@ func TestForgettingAllowsNothing(t *testing.T) {
 	deleted := 0
 	parsed := map[string]*consent.Policy{}
 
-	rapid.Check(t, func(t *rapid.T) {
+	testrapid.Check(t, func(t *rapid.T) {
 		for range runsPerCheck {
 			w := newWorlds(t, parsed)
 			for range rapid.IntRange(5, 25).Draw(t, "steps") {

@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/test/testrapid"
 	"github.com/google/go-cmp/cmp"
 	"pgregory.net/rapid"
 )
@@ -63,7 +64,7 @@ func TestMergeKeepsTheNewestTraces(t *testing.T) {
 		return state
 	})
 
-	rapid.Check(t, func(t *rapid.T) {
+	testrapid.Check(t, func(t *rapid.T) {
 		replaced, backup := states.Draw(t, "replaced"), states.Draw(t, "backup")
 		replaced.Clock, backup.Clock = StartClock(onDay(20)), StartClock(onDay(10))
 		merged := replaced.Merge(backup)

@@ -7,6 +7,8 @@ import (
 	"testing"
 
 	"pgregory.net/rapid"
+
+	"github.com/consentd/consentd/internal/test/testrapid"
 )
 
 func TestRestore(t *testing.T) {
@@ -41,7 +43,7 @@ func TestRestore(t *testing.T) {
 // TestFloatIsRightOrRounded writes whole numbers in the formats of programs that hold them as
 // floats. None becomes another number, or stays an id of its own.
 func TestFloatIsRightOrRounded(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
+	testrapid.Check(t, func(t *rapid.T) {
 		id := rapid.Int64().Draw(t, "id")
 		format := rapid.SampledFrom([]string{"%.1f", "%f", "%g", "%.6g", "%.5E", "%.18e", "%v"})
 		written := fmt.Sprintf(format.Draw(t, "format"), float64(id))

@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/consentd/consentd/internal/test/testads"
+	"github.com/consentd/consentd/internal/test/testlong"
 )
 
 const kinds = `(?:account|client|contact|cookie|customer|device|email|id|kunde|member|person|` +
@@ -76,7 +77,7 @@ func randomID(r *rand.Rand) string {
 
 func TestPlaceholdersMatchExpressions(t *testing.T) {
 	ids := 300_000
-	if testing.Short() {
+	if !testlong.Full() {
 		ids = 20_000
 	}
 	r := rand.New(rand.NewPCG(1, 2))

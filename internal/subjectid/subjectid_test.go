@@ -7,6 +7,7 @@ import (
 	"unicode"
 
 	"github.com/consentd/consentd/internal/test/testads"
+	"github.com/consentd/consentd/internal/test/testrapid"
 	"golang.org/x/text/unicode/norm"
 	"pgregory.net/rapid"
 )
@@ -71,7 +72,7 @@ func TestAddressesStayApart(t *testing.T) {
 		"Bo Li <%>", "<%>", "mailto:%", `"Li, Bo" <%>`, "% (Bo)", `"%"`, "% <%>",
 		"'%'", "%.", "%?subject=x", "smtp:%", "\ufeff%",
 	})
-	rapid.Check(t, func(t *rapid.T) {
+	testrapid.Check(t, func(t *rapid.T) {
 		one, other := address.Draw(t, "one"), address.Draw(t, "other")
 		form, _ := Normalize(one, false)
 		otherForm, _ := Normalize(other, false)
@@ -271,7 +272,7 @@ func checkCanonicalAddress(t *testing.T, address string) {
 // record stored under one form couldn't be found by another.
 func TestFormsOfFormsAreTheSame(t *testing.T) {
 	part := rapid.StringMatching(`[a-zäöüßéñçøåłα-ω\x{0308}\x{0301}а-я中国-]{1,8}`)
-	rapid.Check(t, func(t *rapid.T) {
+	testrapid.Check(t, func(t *rapid.T) {
 		address := "a" + part.Draw(t, "name") + "@b" + part.Draw(t, "domain") + ".example"
 		forms := addressForms(address)
 		for _, form := range forms {
@@ -504,7 +505,7 @@ func TestAddressesAreNoPlaceholders(t *testing.T) {
 	)
 	first := part.Filter(func(s string) bool { return s != "undefined" })
 	top := rapid.SampledFrom([]string{"de", "com", "org", "net", "online", "il", "ne", "nl"})
-	rapid.Check(t, func(t *rapid.T) {
+	testrapid.Check(t, func(t *rapid.T) {
 		name := append([]string{first.Draw(t, "first")}, rapid.SliceOfN(part, 0, 2).Draw(t, "name")...)
 		host := append(rapid.SliceOfN(part, 1, 2).Draw(t, "host"), top.Draw(t, "top"))
 		dot := rapid.SampledFrom([]string{".", "-", "_", "+"}).Draw(t, "dot")

@@ -7,6 +7,8 @@ import (
 	"unicode/utf8"
 
 	"pgregory.net/rapid"
+
+	"github.com/consentd/consentd/internal/test/testrapid"
 )
 
 // mixedText has runs of ASCII, whole and broken UTF-8 characters, and letters of Windows-1252.
@@ -35,7 +37,7 @@ func countByCharacter(text string) (c encodingCounts) {
 }
 
 func TestCountsDoNotDependOnParts(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
+	testrapid.Check(t, func(t *rapid.T) {
 		text := mixedText.Draw(t, "text")
 		want := countByCharacter(text)
 
@@ -57,7 +59,7 @@ func TestCountsDoNotDependOnParts(t *testing.T) {
 }
 
 func TestCellsAreAsValidAsTheirText(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
+	testrapid.Check(t, func(t *rapid.T) {
 		text := mixedText.Draw(t, "text")
 		if rapid.Bool().Draw(t, "valid") {
 			text = strings.ToValidUTF8(text, "")

@@ -11,13 +11,15 @@ import (
 	"testing/iotest"
 
 	"pgregory.net/rapid"
+
+	"github.com/consentd/consentd/internal/test/testrapid"
 )
 
 // TestLineEnds compares lines with those of a regular expression, for every kind of line end and
 // buffers that end within a line.
 func TestLineEnds(t *testing.T) {
 	ends := regexp.MustCompile("\r\n|\r|\n")
-	rapid.Check(t, func(rt *rapid.T) {
+	testrapid.Check(t, func(rt *rapid.T) {
 		text := rapid.StringMatching("([ab]{0,20}[\r\n]{0,3}){0,6}").Draw(rt, "text")
 		want := ends.Split(text, -1)
 		if last := len(want) - 1; want[last] == "" {
@@ -128,7 +130,7 @@ func TestRecordsRoundTrip(t *testing.T) {
 		return strings.Join(p, "")
 	})
 
-	rapid.Check(t, func(rt *rapid.T) {
+	testrapid.Check(t, func(rt *rapid.T) {
 		delimiter := rapid.SampledFrom([]string{",", "→"}).Draw(rt, "delimiter")
 		rows := rapid.SliceOfN(rapid.SliceOfN(cell, 1, 4), 1, 4).Draw(rt, "rows")
 		if rapid.Bool().Draw(rt, "long") {

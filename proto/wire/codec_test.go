@@ -17,6 +17,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 	"pgregory.net/rapid"
 
+	"github.com/consentd/consentd/internal/test/testrapid"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
@@ -477,13 +478,13 @@ func TestMatchesGeneratedCode(t *testing.T) {
 		},
 	}
 	for name, check := range tests {
-		t.Run(name, func(t *testing.T) { rapid.Check(t, check) })
+		t.Run(name, func(t *testing.T) { testrapid.Check(t, check) })
 	}
 }
 
 // TestReplySet: the message replaces the whole reply.
 func TestReplySet(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
+	testrapid.Check(t, func(t *rapid.T) {
 		got, want := drawReply(t), drawReply(t)
 		got.Set(want.message())
 		if diff := cmp.Diff(want, got, equal); diff != "" {
@@ -494,7 +495,7 @@ func TestReplySet(t *testing.T) {
 
 // TestMessagesAreReused: nothing of the previous message remains.
 func TestMessagesAreReused(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
+	testrapid.Check(t, func(t *rapid.T) {
 		questions, answers, batch := new(Questions), new(Answers), new(BatchQuestions)
 		for range 3 {
 			copyTo(t, batch, drawBatchQuestions(t))
@@ -524,7 +525,7 @@ func copyTo(t *rapid.T, to, from readable) {
 // TestMaxSize: MaxSize, by which the SDK fills messages, is an upper bound for a question within
 // Questions.
 func TestMaxSize(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
+	testrapid.Check(t, func(t *rapid.T) {
 		q := drawQuestions(t)
 		most := 0
 		for i := range q.List {

@@ -6,6 +6,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/consentd/consentd/internal/test/testrapid"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/proto"
@@ -43,7 +44,7 @@ func agreeInParts(t rapid.TB, data []byte) {
 }
 
 func TestPartsOfArbitraryBytes(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
+	testrapid.Check(t, func(t *rapid.T) {
 		for range 10 {
 			agreeInParts(t, drawFields(t, 3))
 		}

@@ -12,6 +12,8 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 	"pgregory.net/rapid"
+
+	"github.com/consentd/consentd/internal/test/testrapid"
 )
 
 var testNow = time.Date(2026, 12, 20, 9, 0, 0, 0, time.UTC)
@@ -265,7 +267,7 @@ func TestAddedCallersAreParsed(t *testing.T) {
 	roles := rapid.SliceOfNDistinct(rapid.SampledFrom(roleNames[:5]), 1, 5, rapid.ID)
 	tenants := rapid.SliceOfN(rapid.StringMatching(`[ -~äß]{1,9}`), 0, 3)
 	expiries := rapid.SampledFrom([]string{"", "2027-06-30", "2027-06-30T12:00:00Z"})
-	rapid.Check(t, func(t *rapid.T) {
+	testrapid.Check(t, func(t *rapid.T) {
 		var text []byte
 		added := map[string]Entry{}
 		for range rapid.IntRange(1, 5).Draw(t, "callers") {

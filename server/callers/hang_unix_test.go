@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/internal/test/logtest"
+	"github.com/consentd/consentd/internal/test/testlong"
 	"github.com/consentd/consentd/internal/test/testwait"
 )
 
@@ -31,6 +32,7 @@ func makeHang(t *testing.T, path string) *os.File {
 // TestHangingFile has a mount that hangs while the file is followed. The log names the file,
 // callers stay and expire, and the next content applies once the mount is back.
 func TestHangingFile(t *testing.T) {
+	testlong.Skip(t)
 	t.Parallel()
 	f, path, now, log := openFile(t, oneCaller)
 	end := makeHang(t, path)

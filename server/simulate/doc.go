@@ -35,12 +35,12 @@
 //
 // # How to run it
 //
-//	go test ./server/simulate -short         # a few people for 400 days
-//	go test ./server/simulate                # three years, as .ci/run does
-//	go test ./server/simulate -people 200 -days 2000 -run TestShop/stamped
-//	go test ./server/simulate -v -person 7   # one person, with a trace of all calls
+//	LONG=1 go test ./server/simulate -short         # a few people for 400 days
+//	LONG=1 go test ./server/simulate                # three years, as .ci/run does
+//	LONG=1 go test ./server/simulate -people 200 -days 2000 -run TestShop/stamped
+//	LONG=1 go test ./server/simulate -v -person 7   # one person, with a trace of all calls
 //
-// Set CONSENTD_SEED to reproduce a run. Each person's actions depend only on the seed and the
+// Set CONSENTD_SEED for a different run. Each person's actions depend only on the seed and the
 // person's number, not on the population size or the length of the run.
 //
 // # When it fails

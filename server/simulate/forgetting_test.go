@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/internal/test/testcrash"
+	"github.com/consentd/consentd/internal/test/testlong"
 	"github.com/consentd/consentd/internal/test/testtcf"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"google.golang.org/grpc/codes"
@@ -34,15 +35,16 @@ const (
 // TestPublisherForgets shows that records are deleted, and that this changes no answer beyond two
 // limits: see publisher.isBeyondLimits.
 func TestPublisherForgets(t *testing.T) {
+	testlong.Skip(t)
 	// The seed is fixed, because the short hashes of two references may collide. The tenant that
 	// keeps the older one then denies a new TC string by mistake.
 	seed := uint64(1)
-	if os.Getenv("CONSENTD_SEED") != "" {
+	if os.Getenv("CONSENTD_SEED") != "0" {
 		seed = testcrash.Seed(t)
 	}
 
 	visitors, days := 30, 560
-	if testing.Short() {
+	if !testlong.Full() {
 		visitors, days = 30, 210
 	}
 	visitors, days = cmp.Or(*peopleFlag, visitors), cmp.Or(*daysFlag, days)

@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/consentd/consentd/internal/test/testlong"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"google.golang.org/grpc/status"
 )
@@ -164,8 +165,8 @@ func (s statement) concerns(permission string) bool {
 
 // replayCommand returns the command that plays some people until the end of a day.
 func (r *report) replayCommand(peopleFlags string, day int) string {
-	return fmt.Sprintf("replay: CONSENTD_SEED=%d go test ./server/simulate -v -run TestShop/%s "+
-		"%s -days %d", r.plan.seed, r.plan.mode, peopleFlags, day+1)
+	return fmt.Sprintf("replay: LONG=1 CONSENTD_SEED=%d go test ./server/simulate -v "+
+		"-run TestShop/%s %s -days %d", r.plan.seed, r.plan.mode, peopleFlags, day+1)
 }
 
 // personFlags returns the flags that select one person.
@@ -177,7 +178,7 @@ func (p plan) peopleFlags() string {
 	switch {
 	case p.traces:
 		return personFlags(last)
-	case testing.Short():
+	case !testlong.Full():
 		return fmt.Sprint("-short -people ", last+1)
 	default:
 		return fmt.Sprint("-people ", last+1)

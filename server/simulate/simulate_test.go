@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/internal/test/testcrash"
+	"github.com/consentd/consentd/internal/test/testlong"
 )
 
 var (
@@ -30,7 +31,7 @@ type plan struct {
 // newPlan returns the plan that the flags ask for.
 func newPlan(seed uint64, m mode) plan {
 	first, end, days := 0, 40, 1095
-	if testing.Short() {
+	if !testlong.Full() {
 		// Person 0, the test account, would take longer than all others together.
 		first, end, days = 1, 11, 400
 	}
@@ -47,6 +48,7 @@ func newPlan(seed uint64, m mode) plan {
 }
 
 func TestShop(t *testing.T) {
+	testlong.Skip(t)
 	seed := testcrash.Seed(t)
 	for _, m := range []mode{trueTimes, stampedTimes, noTimes} {
 		t.Run(string(m), func(t *testing.T) {

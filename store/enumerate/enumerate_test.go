@@ -5,6 +5,8 @@ import (
 	"runtime/debug"
 	"strings"
 	"testing"
+
+	"github.com/consentd/consentd/internal/test/testlong"
 )
 
 var (
@@ -21,6 +23,7 @@ func TestMain(m *testing.M) {
 
 // TestTopics tries all histories of each topic.
 func TestTopics(t *testing.T) {
+	testlong.Skip(t)
 	skipForSingleHistory(t)
 
 	for _, spec := range topics {
@@ -43,7 +46,7 @@ func chosenLength(full int) int {
 	switch {
 	case hasRaceDetector:
 		return 2
-	case testing.Short():
+	case !testlong.Full():
 		return full - 1 + *deeper
 	default:
 		return full + *deeper

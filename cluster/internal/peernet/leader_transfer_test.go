@@ -9,6 +9,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/consentd/consentd/cluster/internal/raftlog"
 	"github.com/consentd/consentd/internal/logs"
+	"github.com/consentd/consentd/internal/test/testlong"
 	"github.com/consentd/consentd/internal/test/testwait"
 	"github.com/hashicorp/raft"
 )
@@ -55,6 +56,7 @@ func (s *stallingLog) StoreLogs(logs []*raft.Log) error {
 // TestTransferOverWires is TestTransferToAStalledVoter with real connections, over which Raft sends
 // entries without waiting for responses.
 func TestTransferOverWires(t *testing.T) {
+	testlong.Skip(t)
 	t.Parallel()
 	wires := map[string]*Mux{}
 	for _, id := range []string{"a", "b", "c"} {

@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/consentd/consentd/internal/test/testlong"
 )
 
 // TestTransferToAStalledVoter tries again and again to transfer leadership to a voter that accepts
@@ -71,6 +73,7 @@ func TestTransferToAStalledVoter(t *testing.T) {
 // TestTransferFromASlowDisk transfers leadership while the leader's disk takes long for each entry
 // and writers wait for it. The entry that the disk is storing isn't waited for.
 func TestTransferFromASlowDisk(t *testing.T) {
+	testlong.Skip(t)
 	t.Parallel()
 	for _, takes := range []time.Duration{
 		testElectionTimeout / 2, testElectionTimeout, 6 * testElectionTimeout,

@@ -14,6 +14,7 @@ import (
 
 	"github.com/consentd/consentd/internal/test/raftnet"
 	"github.com/consentd/consentd/internal/test/testcrash"
+	"github.com/consentd/consentd/internal/test/testlong"
 	"github.com/hashicorp/raft"
 )
 
@@ -22,7 +23,7 @@ import (
 // entries, it reports no loss, and in the end it catches up.
 func TestRandomFollower(t *testing.T) {
 	histories := uint64(1000)
-	if testing.Short() {
+	if !testlong.Full() {
 		histories = 400
 	}
 	seed := testcrash.Seed(t)

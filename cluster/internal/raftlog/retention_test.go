@@ -9,6 +9,8 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/hashicorp/raft"
 	"pgregory.net/rapid"
+
+	"github.com/consentd/consentd/internal/test/testrapid"
 )
 
 // TestTruncationGuard truncates a log while snapshots are sent: never the entries after one that is
@@ -126,7 +128,7 @@ func TestLogRetention(t *testing.T) {
 // end, and replaced after a snapshot.
 func TestRecentEntriesAreTheLogs(t *testing.T) {
 	space := make([]byte, recentBytes/3)
-	rapid.Check(t, func(t *rapid.T) {
+	testrapid.Check(t, func(t *rapid.T) {
 		var recent recentEntries
 		log := map[uint64]*raft.Log{}
 		first, next := uint64(1), uint64(1)

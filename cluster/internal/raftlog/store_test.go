@@ -15,6 +15,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/consentd/consentd/internal/codec"
 	"github.com/consentd/consentd/internal/test/testcrash"
+	"github.com/consentd/consentd/internal/test/testrapid"
 	"github.com/consentd/consentd/store"
 	"github.com/google/go-cmp/cmp"
 	"github.com/hashicorp/raft"
@@ -425,7 +426,7 @@ func wantBounds(t *testing.T, s *Store, first, last uint64) {
 }
 
 func TestEntryRoundTrip(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
+	testrapid.Check(t, func(t *rapid.T) {
 		want := raft.Log{
 			Index:      rapid.Uint64().Draw(t, "index"),
 			Term:       rapid.Uint64().Draw(t, "term"),

@@ -11,6 +11,7 @@ import (
 
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/memlimit"
+	"github.com/consentd/consentd/internal/test/testrapid"
 	"pgregory.net/rapid"
 )
 
@@ -60,7 +61,7 @@ func TestCheck(t *testing.T) {
 // TestRemedySuffices raises the memory limit to the figure in the error.
 func TestRemedySuffices(t *testing.T) {
 	remedy := regexp.MustCompile(`limit to (\d+) MiB`)
-	rapid.Check(t, func(t *rapid.T) {
+	testrapid.Check(t, func(t *rapid.T) {
 		size := rapid.Int64Range(1, 1<<38)
 		restore := Size{Stream: size.Draw(t, "stream"), Records: size.Draw(t, "records")}
 		member := Resources{MemoryUsed: size.Draw(t, "used"), MemoryLimit: size.Draw(t, "limit")}

@@ -8,6 +8,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/consentd/consentd/internal/durable"
+	"github.com/consentd/consentd/internal/test/testrapid"
 	"pgregory.net/rapid"
 )
 
@@ -29,7 +30,7 @@ func bytesOnDisk(t *rapid.T, fs vfs.FS) (total int) {
 
 // TestSpool reads what was written, and has at most one segment on disk beyond the unread bytes.
 func TestSpool(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
+	testrapid.Check(t, func(t *rapid.T) {
 		fs := vfs.NewMem()
 		s := NewSpool(fs, "upload")
 		s.segmentBytes = rapid.Int64Range(1, 20).Draw(t, "segment")

@@ -18,6 +18,7 @@ import (
 
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/dates"
+	"github.com/consentd/consentd/internal/test/testlong"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
@@ -427,6 +428,7 @@ func TestLargeTable(t *testing.T) {
 
 // TestLatestAcrossPartitions has a yes and a no for each person, under two spellings.
 func TestLatestAcrossPartitions(t *testing.T) {
+	testlong.Skip(t)
 	const people = partitionAnswers
 	text := bytes.NewBufferString("id,ads,at\n")
 	for n := range people {

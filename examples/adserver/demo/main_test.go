@@ -7,10 +7,13 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+
+	"github.com/consentd/consentd/internal/test/testlong"
 )
 
 // TestDemo runs the demo with few people. It fails if bidders get what somebody doesn't allow.
 func TestDemo(t *testing.T) {
+	testlong.Skip(t)
 	dir := t.TempDir()
 	o := options{
 		consentd: filepath.Join(dir, "consentd"), adserver: filepath.Join(dir, "adserver"),
@@ -47,9 +50,8 @@ func TestDemo(t *testing.T) {
 
 func build(t *testing.T, module, to, program string) {
 	t.Helper()
-	// The flags are those of make build, so that both share Go's build cache.
 	out, err := exec.CommandContext(
-		t.Context(), "go", "-C", module, "build", "-trimpath", "-buildvcs=false",
+		t.Context(), "go", "-C", module, "build", "-buildvcs=false",
 		"-ldflags=-s -w", "-o", to, program,
 	).CombinedOutput()
 	if err != nil {

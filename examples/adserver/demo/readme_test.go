@@ -7,11 +7,14 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+
+	"github.com/consentd/consentd/internal/test/testlong"
 )
 
 // TestAdaptTheExample runs the first commands of the README's "Adapt the example" in an empty
 // directory, with this checkout in place of a clone.
 func TestAdaptTheExample(t *testing.T) {
+	testlong.Skip(t)
 	page, err := os.ReadFile("../README.md")
 	if err != nil {
 		t.Fatal(err)

@@ -8,11 +8,14 @@ import (
 	"strings"
 	"testing"
 	"unicode/utf8"
+
+	"github.com/consentd/consentd/internal/test/testlong"
 )
 
 // TestShopDemo runs the demo with few visitors. It fails if somebody gets a page that doesn't fit
 // the visitor's answer.
 func TestShopDemo(t *testing.T) {
+	testlong.Skip(t)
 	programs := t.TempDir()
 	o := options{
 		consentd: filepath.Join(programs, "consentd"), shop: filepath.Join(programs, "recommender"),
@@ -53,9 +56,8 @@ func TestShopDemo(t *testing.T) {
 
 func build(t *testing.T, to, program string) {
 	t.Helper()
-	// The flags are those of make build, so that both share Go's build cache.
 	out, err := exec.CommandContext(
-		t.Context(), "go", "build", "-trimpath", "-buildvcs=false", "-ldflags=-s -w", "-o", to,
+		t.Context(), "go", "build", "-buildvcs=false", "-ldflags=-s -w", "-o", to,
 		program,
 	).CombinedOutput()
 	if err != nil {

@@ -2,25 +2,26 @@
 package testcrash
 
 import (
+	"cmp"
 	"math/rand/v2"
 	"os"
 	"strconv"
 	"testing"
-	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// Seed returns CONSENTD_SEED if it is set, and otherwise a random seed that is logged on failure.
+// Seed returns CONSENTD_SEED, and logs it on failure. The default is 1, and 0 means a random seed.
 func Seed(t *testing.T) uint64 {
 	t.Helper()
-	seed := uint64(time.Now().UnixNano())
-	if given := os.Getenv("CONSENTD_SEED"); given != "" {
-		var err error
-		if seed, err = strconv.ParseUint(given, 10, 64); err != nil {
-			t.Fatalf("CONSENTD_SEED: %v", err)
-		}
+	seed, err := strconv.ParseUint(cmp.Or(os.Getenv("CONSENTD_SEED"), "1"), 10, 64)
+	if err != nil {
+		t.Fatalf("CONSENTD_SEED: %v", err)
 	}
+	if seed == 0 {
+		seed = rand.Uint64()
+	}
+
 	t.Cleanup(func() {
 		if t.Failed() {
 			t.Logf("repeat with CONSENTD_SEED=%d", seed)

@@ -7,6 +7,8 @@ import (
 	"runtime"
 	"sync"
 	"testing"
+
+	"github.com/consentd/consentd/internal/test/testlong"
 )
 
 func TestFreeAddress(t *testing.T) {
@@ -23,6 +25,7 @@ func TestFreeAddress(t *testing.T) {
 
 // TestAddressesStayFreeDuringForks starts processes meanwhile, as parallel tests do.
 func TestAddressesStayFreeDuringForks(t *testing.T) {
+	testlong.Skip(t)
 	if runtime.GOOS != "linux" {
 		t.Skip("only Linux can shut a listener down")
 	}

@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/consentd/consentd/internal/test/testrapid"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/proto/wire"
 	"github.com/google/go-cmp/cmp"
@@ -144,7 +145,7 @@ func compare(t *testing.T, text string, got, want any, message proto.Message) {
 	}
 }
 
-func TestMarshal(t *testing.T) { rapid.Check(t, compareReplies) }
+func TestMarshal(t *testing.T) { testrapid.Check(t, compareReplies) }
 
 // compareReplies compares a reply with the JSON of the message that gRPC's encoding has.
 func compareReplies(t *rapid.T) {

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/consentd/consentd/internal/test/testrapid"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/proto/wire"
 	"github.com/google/go-cmp/cmp"
@@ -68,7 +69,7 @@ func TestReadKnowsEveryFieldOfASegment(t *testing.T) {
 
 // TestReadChunk reads valid lines, and the same lines with a byte range replaced.
 func TestReadChunk(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
+	testrapid.Check(t, func(t *rapid.T) {
 		ids := rapid.SliceOfN(rapid.String(), 1, 8).Draw(t, "ids")
 		list, err := json.Marshal(ids)
 		if err != nil {
@@ -136,7 +137,7 @@ func compareChunk(t rapid.TB, text string) bool {
 
 // TestMarshalSegment compares with protojson, also for times that it refuses.
 func TestMarshalSegment(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
+	testrapid.Check(t, func(t *rapid.T) {
 		reply := drawSegmentReply(t)
 		if _, err := Options.Marshal(reply); err != nil {
 			if text, err := Marshal(reply); err == nil {

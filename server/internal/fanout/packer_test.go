@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/test/testrapid"
 	"pgregory.net/rapid"
 )
 
@@ -32,7 +33,7 @@ func randomBuckets(n int) []uint32 {
 // TestPackReturnsItsOwnList changes one bucket at a time, so most lists share a slot. Like a
 // stream, it reuses the memory of the list.
 func TestPackReturnsItsOwnList(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
+	testrapid.Check(t, func(t *rapid.T) {
 		bucket := rapid.Uint32Range(0, consent.Buckets-1)
 		length := rapid.IntRange(1, 4*minCachedBuckets).Draw(t, "length")
 		list := rapid.SliceOfN(bucket, length, length).Draw(t, "list")

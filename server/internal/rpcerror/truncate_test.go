@@ -5,6 +5,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/consentd/consentd/internal/test/testrapid"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"google.golang.org/genproto/googleapis/rpc/errdetails"
 	"google.golang.org/grpc/codes"
@@ -29,7 +30,7 @@ func TestTruncate(t *testing.T) {
 
 // TestEveryErrorFitsIntoHeaders includes errors of replicas with another version.
 func TestEveryErrorFitsIntoHeaders(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
+	testrapid.Check(t, func(t *rapid.T) {
 		words := func(name string, most int) string {
 			return strings.Repeat(rapid.SampledFrom([]string{
 				"a", "ü", "%", "\n", "語",

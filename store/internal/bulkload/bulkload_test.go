@@ -9,11 +9,13 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"pgregory.net/rapid"
+
+	"github.com/consentd/consentd/internal/test/testrapid"
 )
 
 // TestSorter compares a sorter with a map, for runs of any length.
 func TestSorter(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
+	testrapid.Check(t, func(t *rapid.T) {
 		s := NewSorter(vfs.NewMem(), "sorter")
 		s.runBytes = rapid.IntRange(1, 600).Draw(t, "run")
 

@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/test/testrapid"
 
 	"github.com/google/go-cmp/cmp"
 	"pgregory.net/rapid"
@@ -13,7 +14,7 @@ import (
 
 // TestBatchAgreesWithGet compares GetBatch with get for similar, distinct, known and unknown keys.
 func TestBatchAgreesWithGet(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
+	testrapid.Check(t, func(t *rapid.T) {
 		m := New()
 		defer m.arena.close()
 		alike := func() Key {

@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/test/testrapid"
 
 	"github.com/google/go-cmp/cmp"
 	"pgregory.net/rapid"
@@ -150,7 +151,7 @@ func TestGrowthIsAPublication(t *testing.T) {
 }
 
 func TestShardsFollowKeyOrder(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
+	testrapid.Check(t, func(t *rapid.T) {
 		a, b := drawKey(t), drawKey(t)
 		if inOrder(a, b) && ShardOf(a) > ShardOf(b) {
 			t.Fatalf("%x comes before %x, its shard %d after %d", a, b, ShardOf(a), ShardOf(b))
@@ -169,7 +170,7 @@ func drawKey(t *rapid.T) Key {
 }
 
 func TestMemoryAgreesWithMap(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
+	testrapid.Check(t, func(t *rapid.T) {
 		m := New()
 		defer m.arena.close()
 		model := map[Key][]uint64{}

@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/test/testrapid"
 
 	"pgregory.net/rapid"
 )
@@ -147,7 +148,7 @@ func TestRemoveAgainstMap(t *testing.T) {
 	}
 	someKeys := rapid.SliceOfN(rapid.SampledFrom(keys), 0, len(keys))
 
-	rapid.Check(t, func(t *rapid.T) {
+	testrapid.Check(t, func(t *rapid.T) {
 		m := newModelledMemory()
 		defer m.memory.arena.close()
 

@@ -10,11 +10,13 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 	"pgregory.net/rapid"
+
+	"github.com/consentd/consentd/internal/test/testrapid"
 )
 
 // TestSpoolIsAQueue compares a spool with a buffer, under any order of writes and reads.
 func TestSpoolIsAQueue(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
+	testrapid.Check(t, func(t *rapid.T) {
 		options := Options{
 			FS: vfs.NewMem(), Dir: "spool",
 			ChunkBytes:  rapid.IntRange(1, 20).Draw(t, "chunk"),

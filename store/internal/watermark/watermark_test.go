@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/test/testrapid"
 	"pgregory.net/rapid"
 )
 
@@ -188,7 +189,7 @@ func TestSkippedReplayDeniesNoLess(t *testing.T) {
 	fold := consent.FoldContext{Tenant: tenant.Number, Names: tenant.Names}
 	optOuts := []consent.EventKind{consent.Refused, consent.Objected}
 
-	rapid.Check(t, func(t *rapid.T) {
+	testrapid.Check(t, func(t *rapid.T) {
 		w := New(0)
 		var customer []consent.Event
 		for range rapid.IntRange(1, 4).Draw(t, "events") {

@@ -15,6 +15,7 @@ import (
 	"github.com/consentd/consentd/cmd/consentd/internal/root"
 	"github.com/consentd/consentd/cmd/internal/cli"
 	"github.com/consentd/consentd/internal/test/clitest"
+	"github.com/consentd/consentd/internal/test/testlong"
 )
 
 func TestMain(m *testing.M) {
@@ -54,6 +55,7 @@ func readReport(t *testing.T, got clitest.Result) *bench.Report {
 }
 
 func TestBenchLocalReplica(t *testing.T) {
+	testlong.Skip(t)
 	t.Parallel()
 	page := filepath.Join(t.TempDir(), "report.html")
 	got := runBench(
@@ -79,6 +81,7 @@ func TestBenchLocalReplica(t *testing.T) {
 }
 
 func TestBenchThresholdNotMet(t *testing.T) {
+	testlong.Skip(t)
 	t.Parallel()
 	got := runBench(t, shortRun("--rate", "100", "--require", "p99<1us")...)
 	if got.Code != cli.ExitThreshold || !strings.Contains(got.Stdout, "p99<1us") ||
@@ -88,6 +91,7 @@ func TestBenchThresholdNotMet(t *testing.T) {
 }
 
 func TestBenchRunningServer(t *testing.T) {
+	testlong.Skip(t)
 	t.Parallel()
 	p := clitest.Plain.Replica(t, filepath.Join(t.TempDir(), "data"), "--pprof")
 	profiles := t.TempDir()
@@ -119,6 +123,7 @@ func TestBenchRunningServer(t *testing.T) {
 }
 
 func TestBenchLeaderKill(t *testing.T) {
+	testlong.Skip(t)
 	t.Parallel()
 	got := runBench(
 		t,
@@ -138,6 +143,7 @@ func TestBenchLeaderKill(t *testing.T) {
 }
 
 func TestBenchSidecars(t *testing.T) {
+	testlong.Skip(t)
 	t.Parallel()
 	got := runBench(t,
 		shortRun("--scenario", "withdraw", "--sidecars", "2", "--rate", "50", "-o", "json",
@@ -160,6 +166,7 @@ func TestBenchFleet(t *testing.T) {
 }
 
 func TestBenchFindMax(t *testing.T) {
+	testlong.Skip(t)
 	t.Parallel()
 	got := runBench(
 		t,

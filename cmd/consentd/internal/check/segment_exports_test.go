@@ -15,6 +15,7 @@ import (
 
 	"github.com/consentd/consentd/cmd/internal/cli"
 	"github.com/consentd/consentd/internal/test/clitest"
+	"github.com/consentd/consentd/internal/test/testrapid"
 )
 
 const interestPolicy = `
@@ -132,7 +133,7 @@ func TestNoObjectorInExports(t *testing.T) {
 	someID := rapid.SampledFrom(slices.Concat(objectors, others, []int64{missingID}))
 	decided := filepath.Join(t.TempDir(), "decided.csv")
 
-	rapid.Check(t, func(r *rapid.T) {
+	testrapid.Check(t, func(r *rapid.T) {
 		ids := rapid.SliceOfN(someID, 1, 12).Draw(r, "ids")
 		tool := rapid.SampledFrom(exports).Draw(r, "tool")
 

@@ -20,6 +20,7 @@ import (
 	"github.com/consentd/consentd/cmd/internal/cli"
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/test/clitest"
+	"github.com/consentd/consentd/internal/test/testrapid"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
@@ -291,7 +292,7 @@ func TestCSVCellMatchesEncodingCSV(t *testing.T) {
 	piece := rapid.SampledFrom([]string{
 		"a", "7", ",", `"`, "\r", "\n", " ", "\t", "\u00a0", "\u2003", "ü", "\xff", `\.`, ";", "+",
 	})
-	rapid.Check(t, func(t *rapid.T) {
+	testrapid.Check(t, func(t *rapid.T) {
 		cells := rapid.SliceOfN(rapid.SliceOfN(piece, 0, 4), 20, 20).Draw(t, "cells")
 		for _, pieces := range cells {
 			text := strings.Join(pieces, "")

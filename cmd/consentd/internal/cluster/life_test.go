@@ -13,6 +13,7 @@ import (
 	"github.com/consentd/consentd/cmd/consentd/internal/root"
 	"github.com/consentd/consentd/cmd/internal/cli"
 	"github.com/consentd/consentd/internal/test/clitest"
+	"github.com/consentd/consentd/internal/test/testlong"
 	"github.com/consentd/consentd/internal/test/testnet"
 )
 
@@ -21,6 +22,7 @@ func TestMain(m *testing.M) { clitest.Main(m, root.Main, root.Run) }
 // TestClusterLife runs a cluster of three processes: bootstrap, writes and reads on followers, loss
 // of the leader, new and removed members.
 func TestClusterLife(t *testing.T) {
+	testlong.Skip(t)
 	t.Parallel()
 	c := clitest.Checked.Cluster(t, 3)
 	out := c.WaitStatus(t, c.Members[0], "a cluster of three", clitest.Healthy(3, 3))
@@ -176,6 +178,7 @@ func TestCloneIsRefused(t *testing.T) {
 // TestReadiness stops one of two replicas: after the staleness bound, the other returns STALE and
 // isn't ready. It recovers once the first is back.
 func TestReadiness(t *testing.T) {
+	testlong.Skip(t)
 	t.Parallel()
 	c := clitest.Plain.Cluster(t, 2)
 	left, lost := c.Members[0], c.Members[1]
@@ -199,6 +202,7 @@ func TestReadiness(t *testing.T) {
 
 // TestJoinByCommand joins a waiting replica to a cluster by command, and adds a permanent learner.
 func TestJoinByCommand(t *testing.T) {
+	testlong.Skip(t)
 	t.Parallel()
 	c := clitest.Plain.NewCluster(t)
 	first := c.Add(t)
@@ -248,6 +252,7 @@ func TestJoinByCommand(t *testing.T) {
 
 // TestClusterRefusals starts replicas with invalid configurations: the message has the reason.
 func TestClusterRefusals(t *testing.T) {
+	testlong.Skip(t)
 	t.Parallel()
 	c := clitest.Plain.NewCluster(t)
 	first := c.Add(t)

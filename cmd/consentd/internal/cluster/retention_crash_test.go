@@ -11,6 +11,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/consentd/consentd/internal/test/clitest"
+	"github.com/consentd/consentd/internal/test/testlong"
 	"github.com/consentd/consentd/internal/test/testwait"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
@@ -25,6 +26,7 @@ const (
 // TestKillDuringDeletions kills a follower and the leader while ids are being deleted. The next
 // leader has to end the deletion, and all replicas have to reach the same state.
 func TestKillDuringDeletions(t *testing.T) {
+	testlong.Skip(t)
 	t.Parallel()
 	for name, begin := range map[string]func(t *testing.T, addr string){
 		"forget_after": beginRetention, "purge": beginPurge,

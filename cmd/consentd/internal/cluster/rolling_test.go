@@ -18,6 +18,7 @@ import (
 
 	"github.com/consentd/consentd/cmd/internal/cli"
 	"github.com/consentd/consentd/internal/test/clitest"
+	"github.com/consentd/consentd/internal/test/testlong"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
@@ -25,6 +26,7 @@ import (
 // acknowledged write is lost. The clients follow the documentation: they fail over to the next
 // replica, and repeat writes with the same request id.
 func TestRollingRestartByCommands(t *testing.T) {
+	testlong.Skip(t)
 	t.Parallel()
 	rollFrom(t, clitest.Plain)
 }

@@ -9,6 +9,7 @@ import (
 	"github.com/consentd/consentd/cmd/internal/cli"
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/test/clitest"
+	"github.com/consentd/consentd/internal/test/testlong"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
@@ -18,6 +19,7 @@ const holdFlag = "--hold-upgrade"
 // rolling rollback, a second upgrade and the finalization. Each restart is a kill -9 under load.
 // Then a fresh backup goes back to the last release. No acknowledged withdrawal is lost.
 func TestHeldUpgradeAndRollbacks(t *testing.T) {
+	testlong.Skip(t)
 	t.Parallel()
 	// On a busy machine, proofs of fresh data and a new leader take longer.
 	c := clitest.LastRelease.Cluster(t, 3, "--max-staleness", "1m", "--election-timeout", "500ms")
@@ -72,6 +74,7 @@ func TestHeldUpgradeAndRollbacks(t *testing.T) {
 // TestEarlierUpgradeIsStillHeld starts this version in a cluster that holds its upgrade to the last
 // release. That would end the hold, so the replica refuses to start until the finalization.
 func TestEarlierUpgradeIsStillHeld(t *testing.T) {
+	testlong.Skip(t)
 	t.Parallel()
 	c := clitest.SeventhRelease.Cluster(t, 3)
 	first := c.Members[0]
@@ -102,6 +105,7 @@ func TestEarlierUpgradeIsStillHeld(t *testing.T) {
 
 // TestHoldAfterAnUpgrade sets the hold too late, so it must not promise a rollback.
 func TestHoldAfterAnUpgrade(t *testing.T) {
+	testlong.Skip(t)
 	t.Parallel()
 	m := clitest.LastRelease.NewCluster(t).Add(t, "--bootstrap-expect", "1")
 	m.Start(t)

@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/internal/test/clitest"
+	"github.com/consentd/consentd/internal/test/testlong"
 	"github.com/consentd/consentd/internal/test/testnet"
 )
 
@@ -97,6 +98,7 @@ func within(limit time.Duration, holds func() bool) bool {
 }
 
 func TestClientLeavesStaleServer(t *testing.T) {
+	testlong.Skip(t)
 	t.Parallel()
 	replica := startReplica(t, clitest.Checked, "--max-staleness", "4s")
 	forEachBalancer(t, func(t *testing.T, p path, start startBalancer) {
@@ -151,6 +153,7 @@ func TestClientLeavesDrainingServer(t *testing.T) {
 
 // TestMaxConnectionAge sends new connections to another server, as a DNS change does.
 func TestMaxConnectionAge(t *testing.T) {
+	testlong.Skip(t)
 	t.Parallel()
 	forEachTCPPath(t, func(t *testing.T, p path) {
 		old := startReplica(t, clitest.Checked, "--max-connection-age", "2s")

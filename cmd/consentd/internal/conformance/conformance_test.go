@@ -13,6 +13,7 @@ import (
 	"testing"
 
 	"github.com/consentd/consentd/internal/test/clitest"
+	"github.com/consentd/consentd/internal/test/testlong"
 	"github.com/consentd/consentd/internal/test/testwait"
 )
 
@@ -276,9 +277,7 @@ func TestStaleSidecarAnswersNothing(t *testing.T) {
 
 // TestOlderServer makes enough checks for each client to try its fast path.
 func TestOlderServer(t *testing.T) {
-	if testing.Short() {
-		t.Skip("without -short, this builds the last release")
-	}
+	testlong.SkipUnlessFull(t)
 	t.Parallel()
 	replica := startReplica(t, clitest.LastRelease)
 	forEachPath(t, func(t *testing.T, p path) {

@@ -22,6 +22,7 @@ import (
 
 	"github.com/consentd/consentd/internal/apierrors"
 	"github.com/consentd/consentd/internal/test/clitest"
+	"github.com/consentd/consentd/internal/test/testlong"
 	"github.com/consentd/consentd/internal/test/testnet"
 	"github.com/consentd/consentd/internal/test/testwait"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
@@ -38,6 +39,7 @@ func expectError(t *testing.T, got string) {
 }
 
 func TestAnswerOutlivesStalenessBound(t *testing.T) {
+	testlong.Skip(t)
 	t.Parallel()
 	forEachTCPPath(t, func(t *testing.T, p path) {
 		replica := startReplica(t, clitest.Checked, "--max-staleness", "2s")
@@ -58,6 +60,7 @@ func TestAnswerOutlivesStalenessBound(t *testing.T) {
 }
 
 func TestHungServerCostsBoundedResources(t *testing.T) {
+	testlong.Skip(t)
 	if runtime.GOOS != "linux" {
 		t.Skip("this reads /proc")
 	}
@@ -127,6 +130,7 @@ func TestClosedSocketRaisesNoSignal(t *testing.T) {
 
 // TestNoFailoverToAnotherCluster restarts a sidecar's only replica without its data.
 func TestNoFailoverToAnotherCluster(t *testing.T) {
+	testlong.Skip(t)
 	t.Parallel()
 	forEachPath(t, func(t *testing.T, p path) {
 		replica := &server{httpAddr: newSocket(t)}
@@ -173,6 +177,7 @@ func (s *server) awaitOtherCluster(t *testing.T) {
 // TestSidecarReportsOtherCluster connects the sidecar's first client after the replica has lost its
 // data. The Go SDK relies on the cluster id, and the other clients on the error detail.
 func TestSidecarReportsOtherCluster(t *testing.T) {
+	testlong.Skip(t)
 	t.Parallel()
 	replica := startReplica(t, clitest.Checked, "--max-staleness", "5m") // the cache stays fresh
 	sidecar := startSidecar(t, clitest.Checked, replica)

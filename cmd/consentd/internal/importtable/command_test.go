@@ -17,6 +17,7 @@ import (
 	"github.com/consentd/consentd/cmd/consentd/internal/root"
 	"github.com/consentd/consentd/cmd/internal/cli"
 	"github.com/consentd/consentd/internal/test/clitest"
+	"github.com/consentd/consentd/internal/test/testlong"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
@@ -322,6 +323,7 @@ func TestOptOutsComeFirst(t *testing.T) {
 }
 
 func TestTimeColumnsCombine(t *testing.T) {
+	testlong.Skip(t)
 	t.Parallel()
 	day := monthsAgo(3)[:len(time.DateOnly)]
 	path := writeTable(t, "id,ads,picks,at,left,deleted,until",

@@ -14,6 +14,8 @@ import (
 	"github.com/consentd/consentd/client"
 	"github.com/consentd/consentd/cmd/internal/cli"
 	"github.com/consentd/consentd/internal/test/clitest"
+	"github.com/consentd/consentd/internal/test/testlong"
+	"github.com/consentd/consentd/internal/test/testrapid"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
@@ -28,6 +30,7 @@ type comparison struct {
 
 // TestCompareFindsPlantedDifferences imports a random table, and then reverses some decisions.
 func TestCompareFindsPlantedDifferences(t *testing.T) {
+	testlong.Skip(t)
 	t.Parallel()
 	addr := startServer(t, strings.Replace(policy, ", expires_after: 13mo", "", 1))
 	server, err := client.Dial(t.Context(), addr, client.WithTimeout(clitest.Timeout))
@@ -37,7 +40,7 @@ func TestCompareFindsPlantedDifferences(t *testing.T) {
 	defer server.Close()
 
 	round := 0
-	rapid.Check(t, func(r *rapid.T) {
+	testrapid.Check(t, func(r *rapid.T) {
 		round++
 		id := func(person int) string { return fmt.Sprintf("p-%d-%d", round, person) }
 		layouts := []layout{wideLayout, logLayout, timestampLayout}

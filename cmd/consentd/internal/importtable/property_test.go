@@ -17,6 +17,7 @@ import (
 
 	"github.com/consentd/consentd/client"
 	"github.com/consentd/consentd/internal/test/clitest"
+	"github.com/consentd/consentd/internal/test/testrapid"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
@@ -181,7 +182,7 @@ func TestSameAnswersAsDirectWrites(t *testing.T) {
 			defer server.Close()
 
 			round := 0
-			rapid.Check(t, func(r *rapid.T) {
+			testrapid.Check(t, func(r *rapid.T) {
 				round++
 				imported := func(person int) string { return fmt.Sprintf("table-%d-%d", round, person) }
 				direct := func(person int) string { return fmt.Sprintf("direct-%d-%d", round, person) }

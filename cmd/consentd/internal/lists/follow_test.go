@@ -24,6 +24,7 @@ import (
 	"github.com/consentd/consentd/cmd/internal/cli"
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/test/clitest"
+	"github.com/consentd/consentd/internal/test/testlong"
 	"github.com/consentd/consentd/internal/test/testwait"
 	"github.com/consentd/consentd/lists"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
@@ -406,6 +407,7 @@ func (s *denialServer) ImportEvents(stream consentv1.RecordService_ImportEventsS
 // TestFollowRecordsDenialsFirst sends a consent and a withdrawal while the server takes only
 // denials. The positions follow once it takes both.
 func TestFollowRecordsDenialsFirst(t *testing.T) {
+	testlong.Skip(t)
 	t.Parallel()
 	for reason, code := range map[string]codes.Code{
 		"STORAGE_FULL": codes.ResourceExhausted, "RESTORING": codes.Unavailable,

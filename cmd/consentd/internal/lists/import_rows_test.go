@@ -21,6 +21,7 @@ import (
 	"github.com/consentd/consentd/cmd/internal/cli"
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/test/clitest"
+	"github.com/consentd/consentd/internal/test/testlong"
 	"github.com/consentd/consentd/internal/test/testwait"
 	"github.com/consentd/consentd/lists/importer"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
@@ -159,6 +160,7 @@ func TestImportBesideRestore(t *testing.T) {
 // TestImportGivesUp breaks the connection permanently: the message has the number of imported rows.
 // A busy machine gets a longer timeout for the first chunk's answer.
 func TestImportGivesUp(t *testing.T) {
+	testlong.Skip(t)
 	t.Parallel()
 	want := fmt.Sprintf("rows processed: %d,", chunkRows)
 	for _, timeout := range []string{"5s", "1m"} {

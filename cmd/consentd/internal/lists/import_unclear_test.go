@@ -12,6 +12,7 @@ import (
 
 	"github.com/consentd/consentd/cmd/internal/cli"
 	"github.com/consentd/consentd/internal/test/clitest"
+	"github.com/consentd/consentd/internal/test/testlong"
 )
 
 const unclearPolicy = `purposes:
@@ -51,6 +52,7 @@ func splitPrintedCommand(t *testing.T, stderr string) []string {
 }
 
 func TestPrintedCommandImportsTable(t *testing.T) {
+	testlong.Skip(t)
 	t.Parallel()
 	for name, tt := range map[string]struct {
 		table   string
@@ -240,6 +242,7 @@ func TestNoNeedlessPrompts(t *testing.T) {
 // TestPrintedCommandDecidesNothingUnknown has tables in which only the user knows whether u1 may be
 // allowed. Their commands have to fail if they are copied unchanged.
 func TestPrintedCommandDecidesNothingUnknown(t *testing.T) {
+	testlong.Skip(t)
 	t.Parallel()
 	addr := startTableServer(t)
 

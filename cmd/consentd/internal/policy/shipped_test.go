@@ -17,6 +17,7 @@ import (
 	"github.com/consentd/consentd/cmd/internal/cli"
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/test/clitest"
+	"github.com/consentd/consentd/internal/test/testlong"
 	"github.com/consentd/consentd/internal/test/testtcf"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
@@ -160,6 +161,7 @@ func refusingSignals(now time.Time) []refusingSignal {
 // TestShippedPolicies tries each opt-out and each refusing signal against each permission of each
 // shipped policy, as printed and with all optional lines.
 func TestShippedPolicies(t *testing.T) {
+	testlong.Skip(t)
 	t.Parallel()
 	addr := startDevServer(t)
 

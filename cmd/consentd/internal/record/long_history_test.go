@@ -10,15 +10,14 @@ import (
 	"github.com/consentd/consentd/cmd/consentd/internal/record"
 	"github.com/consentd/consentd/cmd/internal/cli"
 	"github.com/consentd/consentd/internal/test/clitest"
+	"github.com/consentd/consentd/internal/test/testlong"
 )
 
 // TestLongHistory imports a mail log with a test address. The undo names that row and counts the
 // others, and the receipt of its erasure has the events that later steps remove.
 func TestLongHistory(t *testing.T) {
 	t.Parallel()
-	if testing.Short() {
-		t.Skip("imports 18,000 events")
-	}
+	testlong.SkipUnlessFull(t)
 	const uses = 18_000
 	var log strings.Builder
 	for i, subject := range append(strings.Fields(strings.Repeat("test ", uses)), "anna") {

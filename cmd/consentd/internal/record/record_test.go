@@ -18,6 +18,7 @@ import (
 
 	"github.com/consentd/consentd/cmd/internal/cli"
 	"github.com/consentd/consentd/internal/test/clitest"
+	"github.com/consentd/consentd/internal/test/testlong"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
@@ -461,6 +462,7 @@ func TestEverywhere(t *testing.T) {
 
 // TestEverywhereOfAServer waits for the staleness bound of a real server.
 func TestEverywhereOfAServer(t *testing.T) {
+	testlong.Skip(t)
 	t.Parallel()
 	addr := clitest.StartServer(t, "--max-staleness", "1s")
 	for name, args := range map[string][]string{

@@ -8,15 +8,14 @@ import (
 
 	"github.com/consentd/consentd/cmd/internal/cli"
 	"github.com/consentd/consentd/internal/test/clitest"
+	"github.com/consentd/consentd/internal/test/testlong"
 	"github.com/consentd/consentd/internal/test/testtcf"
 )
 
 // TestSignalsOfFifthRelease records strings at a replica of release 0.4.0, and again after its
 // upgrade.
 func TestSignalsOfFifthRelease(t *testing.T) {
-	if testing.Short() {
-		t.Skip("without -short, this builds an older release")
-	}
+	testlong.SkipUnlessFull(t)
 	t.Parallel()
 	data := filepath.Join(t.TempDir(), "data")
 	policy := clitest.WriteFile(t, "policy.yaml", "tcf: {vendor: 755, consent: [1]}\n"+

@@ -15,6 +15,7 @@ import (
 
 	"github.com/consentd/consentd/cmd/internal/cli"
 	"github.com/consentd/consentd/internal/test/clitest"
+	"github.com/consentd/consentd/internal/test/testlong"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
@@ -186,7 +187,7 @@ func TestTimeout(t *testing.T) {
 		consentv1.RegisterPermissionServiceServer(s, hangingServer{})
 	})
 	commands := [][]string{{"check", "anna", "a/b"}}
-	if !testing.Short() { // it asks again for a minute
+	if testlong.Full() { // it asks again for a minute
 		commands = append(commands, []string{"segment", "a/b", "--in", "-"})
 	}
 	for _, args := range commands {

@@ -20,6 +20,7 @@ import (
 	"github.com/consentd/consentd/cmd/consentd/internal/serve"
 	"github.com/consentd/consentd/cmd/internal/cli"
 	"github.com/consentd/consentd/internal/test/clitest"
+	"github.com/consentd/consentd/internal/test/testlong"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
@@ -56,8 +57,9 @@ func TestDrain(t *testing.T) {
 // TestKill repeatedly kills the binary under load with the same data: no acknowledged write is
 // lost. Two independent replicas run in parallel, because a start mostly waits.
 func TestKill(t *testing.T) {
+	testlong.Skip(t)
 	cycles := 12
-	if testing.Short() {
+	if !testlong.Full() {
 		cycles = 3
 	}
 	for _, name := range []string{"one", "two"} {
@@ -199,11 +201,12 @@ var damages = []struct {
 // TestStartWithDamagedFiles damages each file of a data directory in some of these ways. The
 // replica starts with all acknowledged data, or names the damaged file and a remedy.
 func TestStartWithDamagedFiles(t *testing.T) {
+	testlong.Skip(t)
 	t.Parallel()
 	whole := filepath.Join(t.TempDir(), "data")
 	writeTestData(t, whole)
 	share := 6 // one damage of this many is tried
-	if testing.Short() {
+	if !testlong.Full() {
 		share = 24
 	}
 	var refused atomic.Int64

@@ -23,6 +23,7 @@ import (
 	"github.com/consentd/consentd/cmd/internal/cli"
 	"github.com/consentd/consentd/internal/test/clitest"
 	"github.com/consentd/consentd/internal/test/testca"
+	"github.com/consentd/consentd/internal/test/testlong"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
@@ -175,6 +176,7 @@ func unitCommand(t *testing.T, unit, directive string) string {
 // TestSidecarUnitStartsOrFails runs the unit's command that waits for the sidecar: with one that
 // ended early, with one that finds no replica, and with a ready one.
 func TestSidecarUnitStartsOrFails(t *testing.T) {
+	testlong.Skip(t)
 	ready := filepath.Join(t.TempDir(), "ready.json")
 	command := unitCommand(t, "consentd-sidecar.service", "ExecStartPost")
 	if !strings.Contains(unitCommand(t, "consentd-sidecar.service", "ExecStart"),
@@ -253,6 +255,7 @@ func readAlerts(t *testing.T) (rules []alertRule) {
 // TestAlerts runs the tests of the alerts. Each alert needs a test in which it fires, and one in
 // which it doesn't.
 func TestAlerts(t *testing.T) {
+	testlong.Skip(t)
 	t.Parallel()
 	tests, err := os.ReadFile(monitoring + "alerts_test.yml")
 	if err != nil {
@@ -310,6 +313,7 @@ func TestAlertsAfterExpiry(t *testing.T) {
 // TestMonitoredMetricsExist checks that a replica or a sidecar exports every metric in the alerts
 // and the dashboard.
 func TestMonitoredMetricsExist(t *testing.T) {
+	testlong.Skip(t)
 	t.Parallel()
 	replica := clitest.Plain.Replica(t, filepath.Join(t.TempDir(), "data"),
 		append(newTestAuthority(t).issue(t, "n1"),

@@ -13,6 +13,7 @@ import (
 	"github.com/consentd/consentd/cmd/internal/cli"
 	"github.com/consentd/consentd/cmd/internal/daemon"
 	"github.com/consentd/consentd/internal/test/clitest"
+	"github.com/consentd/consentd/internal/test/testlong"
 )
 
 // TestServeDev starts the server as a test suite in another language does.
@@ -70,6 +71,7 @@ func TestServeDevKeepsNoData(t *testing.T) {
 
 // TestServeDevCommands runs the commands that the server prints for a newcomer.
 func TestServeDevCommands(t *testing.T) {
+	testlong.Skip(t)
 	t.Parallel()
 	if _, err := exec.LookPath("curl"); err != nil {
 		t.Skip(err)

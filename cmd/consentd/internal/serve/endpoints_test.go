@@ -16,6 +16,7 @@ import (
 	"github.com/consentd/consentd/client"
 	"github.com/consentd/consentd/cmd/internal/cli"
 	"github.com/consentd/consentd/internal/test/clitest"
+	"github.com/consentd/consentd/internal/test/testlong"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
@@ -61,6 +62,7 @@ type dialChecks func(
 // TestConnectionsAreRenewed runs checks with each kind of client until it has had several
 // connections: no call fails, and no stream breaks.
 func TestConnectionsAreRenewed(t *testing.T) {
+	testlong.Skip(t)
 	t.Parallel()
 	p := clitest.Checked.Replica(
 		t, filepath.Join(t.TempDir(), "data"), "--max-connection-age", "1s", "--listen",

@@ -13,10 +13,12 @@ import (
 	"github.com/consentd/consentd/cmd/internal/cli"
 	"github.com/consentd/consentd/cmd/internal/daemon"
 	"github.com/consentd/consentd/internal/test/clitest"
+	"github.com/consentd/consentd/internal/test/testlong"
 )
 
 // TestHTTPDocs runs the commands of docs/http.md on a replica, and on a sidecar.
 func TestHTTPDocs(t *testing.T) {
+	testlong.Skip(t)
 	t.Parallel()
 	if _, err := exec.LookPath("curl"); err != nil {
 		if os.Getenv("CI") == "true" {

@@ -6,9 +6,11 @@ import (
 
 	"github.com/consentd/consentd/cmd/internal/cli"
 	"github.com/consentd/consentd/internal/test/clitest"
+	"github.com/consentd/consentd/internal/test/testlong"
 )
 
 func TestStandaloneReplicaLosesVolume(t *testing.T) {
+	testlong.Skip(t)
 	t.Parallel()
 	key := "--pseudonym-key-file=" + filepath.Join(t.TempDir(), "key")
 	data, empty := t.TempDir(), t.TempDir()
@@ -36,6 +38,7 @@ func TestStandaloneReplicaLosesVolume(t *testing.T) {
 }
 
 func TestJoinOnlyReplicaWaitsAndJoins(t *testing.T) {
+	testlong.Skip(t)
 	t.Parallel()
 	c := clitest.Plain.NewCluster(t)
 	first := c.Add(t)

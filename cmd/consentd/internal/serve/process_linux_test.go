@@ -19,6 +19,7 @@ import (
 	"github.com/consentd/consentd/cmd/internal/cli"
 	"github.com/consentd/consentd/internal/fileowner"
 	"github.com/consentd/consentd/internal/test/clitest"
+	"github.com/consentd/consentd/internal/test/testlong"
 	"github.com/consentd/consentd/internal/test/testwait"
 )
 
@@ -73,6 +74,7 @@ func fill(t *testing.T, fd int) {
 // end, and both servers get SIGHUP, as after a renewed certificate. They go on, and end in good
 // order.
 func TestServersOutliveTheirLog(t *testing.T) {
+	testlong.Skip(t)
 	t.Parallel()
 	dir := clitest.ShortDir(t)
 	addrs := []string{
@@ -124,6 +126,7 @@ func TestServersOutliveTheirLog(t *testing.T) {
 // TestCrashIsNoWrongSetting ends a command as Go ends a crashed one. Its core dump, which would
 // hold records, is allowed here.
 func TestCrashIsNoWrongSetting(t *testing.T) {
+	testlong.Skip(t)
 	t.Parallel()
 	p := clitest.Checked.Command(t, "serve", "--dev", "-o", "json")
 	p.Path, p.Args = "/bin/sh", append(

@@ -16,11 +16,13 @@ import (
 	"github.com/consentd/consentd/cmd/internal/daemon"
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/test/clitest"
+	"github.com/consentd/consentd/internal/test/testlong"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
 // TestBinary starts a replica, writes, checks, imports twice, stops and restarts.
 func TestBinary(t *testing.T) {
+	testlong.Skip(t)
 	t.Parallel()
 	data := filepath.Join(t.TempDir(), "data")
 	ready := filepath.Join(t.TempDir(), "ready.json")

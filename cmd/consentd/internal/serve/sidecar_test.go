@@ -29,6 +29,7 @@ import (
 	"github.com/consentd/consentd/cmd/internal/sidecar"
 	"github.com/consentd/consentd/internal/test/clitest"
 	"github.com/consentd/consentd/internal/test/testca"
+	"github.com/consentd/consentd/internal/test/testlong"
 	"github.com/consentd/consentd/internal/test/testnet"
 	"github.com/consentd/consentd/internal/test/testwait"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
@@ -37,11 +38,9 @@ import (
 // TestSmallProgram runs the tests of sidecars again, with the program consentd-sidecar in place of
 // the command. It lacks whatever the other imports of consentd register.
 func TestSmallProgram(t *testing.T) {
-	if testing.Short() {
-		t.Skip("builds a program, and repeats tests")
-	}
+	testlong.SkipUnlessFull(t)
 	path := filepath.Join(t.TempDir(), "consentd-sidecar")
-	if out, err := exec.CommandContext(t.Context(), "go", "build", "-trimpath", "-buildvcs=false",
+	if out, err := exec.CommandContext(t.Context(), "go", "build", "-buildvcs=false",
 		"-o", path, "github.com/consentd/consentd/cmd/consentd-sidecar",
 	).CombinedOutput(); err != nil {
 		t.Fatalf("%v: %s", err, out)
@@ -161,6 +160,7 @@ func waitDecision(t *testing.T, conn *grpc.ClientConn, want string) (before []st
 // TestSidecarWithoutReplica kills the only replica: the sidecar answers from its cache until the
 // staleness bound, then returns STALE, and recovers with the replica.
 func TestSidecarWithoutReplica(t *testing.T) {
+	testlong.Skip(t)
 	t.Parallel()
 	data, addr := filepath.Join(t.TempDir(), "data"),
 		"unix://"+filepath.Join(clitest.ShortDir(t), "s.sock")
@@ -258,6 +258,7 @@ func TestPausedSidecar(t *testing.T) {
 
 // TestSidecarOfACluster kills each replica in turn: checks at the sidecar never fail.
 func TestSidecarOfACluster(t *testing.T) {
+	testlong.Skip(t)
 	t.Parallel()
 	c := clitest.Plain.Cluster(t, 3)
 	recordConsent(t, c.Members[0].Addr)
@@ -556,6 +557,7 @@ func TestSidecarOverTLS(t *testing.T) {
 
 // TestSidecarCertificateExpires renews a certificate that has nearly ended, while the sidecar runs.
 func TestSidecarCertificateExpires(t *testing.T) {
+	testlong.Skip(t)
 	t.Parallel()
 	authority := testca.New(t)
 	files := authority.Issue(t, "sidecar", func(c *x509.Certificate) {

@@ -23,6 +23,7 @@ import (
 	"github.com/consentd/consentd/cmd/internal/daemon"
 	"github.com/consentd/consentd/internal/test/clitest"
 	"github.com/consentd/consentd/internal/test/testca"
+	"github.com/consentd/consentd/internal/test/testlong"
 	"github.com/consentd/consentd/internal/test/testnet"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/server"
@@ -119,6 +120,7 @@ func trusting(ca *testca.CA) *tls.Config {
 // TestClusterWithTLSAndCallers forms a cluster whose API has TLS and callers, restarts a replica,
 // and adds another one.
 func TestClusterWithTLSAndCallers(t *testing.T) {
+	testlong.Skip(t)
 	t.Parallel()
 	peers, api := testca.New(t), testca.New(t)
 	c := clitest.Checked.NewCluster(t)

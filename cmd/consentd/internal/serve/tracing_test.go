@@ -23,6 +23,7 @@ import (
 
 	"github.com/consentd/consentd/cmd/internal/cli"
 	"github.com/consentd/consentd/internal/test/clitest"
+	"github.com/consentd/consentd/internal/test/testlong"
 	"github.com/consentd/consentd/internal/test/testnet"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
@@ -297,6 +298,7 @@ func TestTracesOfSomeCalls(t *testing.T) {
 // checks are made than the queue of spans holds. The log has one line. TestMain lets an export take
 // an hour, so a check or a stop that waits for one fails.
 func TestCollectorAway(t *testing.T) {
+	testlong.Skip(t)
 	t.Parallel()
 	for name, url := range map[string]string{
 		"away": "http://" + testnet.FreeAddress(t), "hanging": startCollector(t, true).url,
