@@ -20,6 +20,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/consentd/consentd/internal/test/testca"
+	"github.com/consentd/consentd/internal/test/testexec"
 	"github.com/consentd/consentd/internal/test/testnet"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
@@ -187,7 +188,7 @@ func launchDriver(b *testing.B, language string, subjects []string, permission, 
 	}
 
 	args := slices.Concat(command[1:], []string{ids, permission, ca})
-	cmd := exec.CommandContext(b.Context(), command[0], args...)
+	cmd := testexec.CommandContext(b.Context(), command[0], args...)
 	cmd.Env = append(os.Environ(), "PYTHONPATH=../clients/python")
 	warmup := warmupTurns
 	if language == "java" {

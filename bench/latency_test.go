@@ -17,6 +17,7 @@ import (
 	"github.com/consentd/consentd/bench"
 	"github.com/consentd/consentd/bench/report"
 	"github.com/consentd/consentd/internal/localserver"
+	"github.com/consentd/consentd/internal/test/testexec"
 	"github.com/consentd/consentd/internal/test/testwait"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
@@ -52,7 +53,7 @@ func (g generator) command(target string, duration time.Duration, more ...string
 // start starts a command, and returns a function that waits for its result.
 func (g generator) start(command []string) (wait func() bench.Result) {
 	var out bytes.Buffer
-	cmd := exec.CommandContext(g.b.Context(), command[0], command[1:]...)
+	cmd := testexec.CommandContext(g.b.Context(), command[0], command[1:]...)
 	cmd.Stdout, cmd.Stderr = &out, os.Stderr
 	if err := cmd.Start(); err != nil {
 		g.b.Fatal(err)
@@ -214,7 +215,7 @@ func backups(g generator, target string) func() float64 {
 	var running sync.WaitGroup
 	running.Go(func() {
 		for ; ctx.Err() == nil; people += latencySubjects {
-			backup := exec.CommandContext(g.b.Context(), "chrt", "--idle", "0",
+			backup := testexec.CommandContext(g.b.Context(), "chrt", "--idle", "0",
 				g.program, "cluster", "backup", "-", "--addr", target)
 			if err := backup.Run(); err != nil {
 				g.b.Error(err)

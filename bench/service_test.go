@@ -8,7 +8,6 @@ import (
 	"math/rand/v2"
 	"net"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"testing"
 	"time"
@@ -16,6 +15,7 @@ import (
 	"github.com/consentd/consentd/bench/internal/empty"
 	"github.com/consentd/consentd/cluster"
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/test/testexec"
 	"github.com/consentd/consentd/internal/test/testwait"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/server"
@@ -301,7 +301,7 @@ func serveEmpty(path string) {
 func startEmptyProcess(b *testing.B) (target string) {
 	b.Helper()
 	path := filepath.Join(shortDir(b), "s")
-	cmd := exec.Command(os.Args[0])
+	cmd := testexec.Command(os.Args[0])
 	cmd.Env, cmd.Stderr = append(os.Environ(), emptySocketEnv+"="+path), os.Stderr
 	stdin, err := cmd.StdinPipe()
 	if err != nil {

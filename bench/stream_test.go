@@ -14,6 +14,7 @@ import (
 	"testing"
 
 	"github.com/consentd/consentd/client"
+	"github.com/consentd/consentd/internal/test/testexec"
 	"github.com/consentd/consentd/internal/test/testnet"
 	"github.com/consentd/consentd/internal/test/testwait"
 )
@@ -110,7 +111,8 @@ func startRedis(b *testing.B, network string) redis {
 		}
 		where = []string{"--bind", host, "--port", port}
 	}
-	cmd := exec.Command(binary, append(where, "--save", "", "--appendonly", "no", "--dir", dir)...)
+	cmd := testexec.Command(binary,
+		append(where, "--save", "", "--appendonly", "no", "--dir", dir)...)
 	if err := cmd.Start(); err != nil {
 		b.Fatal(err)
 	}

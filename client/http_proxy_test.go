@@ -9,12 +9,12 @@ import (
 	"net"
 	"net/http"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"sync"
 	"testing"
 
 	"github.com/consentd/consentd/internal/test/testca"
+	"github.com/consentd/consentd/internal/test/testexec"
 	"google.golang.org/grpc/attributes"
 	"google.golang.org/grpc/resolver"
 )
@@ -76,7 +76,7 @@ func tunnel(client net.Conn, routes map[string]string) {
 func TestHTTPSProxy(t *testing.T) {
 	const isChild = "CONSENTD_TEST_PROXY"
 	if os.Getenv(isChild) == "" {
-		child := exec.CommandContext(t.Context(), os.Args[0], "-test.run=^TestHTTPSProxy$")
+		child := testexec.CommandContext(t.Context(), os.Args[0], "-test.run=^TestHTTPSProxy$")
 		child.Env = append(os.Environ(), isChild+"=1", "NO_PROXY=", "no_proxy=")
 		if output, err := child.CombinedOutput(); err != nil {
 			t.Fatalf("%v\n%s", err, output)

@@ -12,6 +12,7 @@ import (
 	"testing"
 
 	"github.com/consentd/consentd/client/consenttest"
+	"github.com/consentd/consentd/internal/test/testexec"
 	"github.com/consentd/consentd/internal/test/testlong"
 )
 
@@ -37,7 +38,7 @@ func install(t *testing.T, language string) runner {
 		installJava(t)
 		return runner{runners[language], project}
 	}
-	command := exec.CommandContext(t.Context(), "./install.sh", language, project)
+	command := testexec.CommandContext(t.Context(), "./install.sh", language, project)
 	if out, err := command.CombinedOutput(); err != nil {
 		if os.Getenv("CI") == "true" || command.ProcessState.ExitCode() != missingTool {
 			t.Fatalf("%v\n%s", err, out)
@@ -63,7 +64,7 @@ func (r runner) run(t *testing.T, plain, secured *httptest.Server) map[string]st
 		}
 	}
 	args := append(slices.Clone(r.command[1:]), "cases.json", plain.URL, secured.URL)
-	command := exec.CommandContext(t.Context(), r.command[0], args...)
+	command := testexec.CommandContext(t.Context(), r.command[0], args...)
 	command.Dir = r.project
 	var errs bytes.Buffer
 	command.Stderr = &errs
@@ -97,7 +98,7 @@ func TestJavaScript(t *testing.T) {
 		}
 		t.Skip(err)
 	}
-	command := exec.CommandContext(t.Context(), node, "--test",
+	command := testexec.CommandContext(t.Context(), node, "--test",
 		"javascript/consentd.test.js", "javascript/stream.test.js")
 	command.Env = append(os.Environ(), "CONSENTD_URL="+consenttest.Start(t, timedPolicy).URL)
 	if out, err := command.CombinedOutput(); err != nil {

@@ -23,6 +23,7 @@ import (
 
 	"github.com/consentd/consentd/client/consenttest"
 	"github.com/consentd/consentd/internal/test/testca"
+	"github.com/consentd/consentd/internal/test/testexec"
 	"github.com/consentd/consentd/internal/test/testlong"
 	"github.com/consentd/consentd/internal/test/testwait"
 )
@@ -75,7 +76,7 @@ func hasJavaTools() bool {
 }
 
 func maven(args ...string) error {
-	command := exec.Command("mvn", append([]string{"-B", "-q", "-s", "debian.xml"}, args...)...)
+	command := testexec.Command("mvn", append([]string{"-B", "-q", "-s", "debian.xml"}, args...)...)
 	command.Dir = javaProject
 	command.Env = append(os.Environ(), "MAVEN_OPTS=-XX:TieredStopAtLevel=1 -XX:+UseSerialGC")
 	if out, err := command.CombinedOutput(); err != nil {
@@ -238,7 +239,7 @@ func TestJavaVirtualThreads(t *testing.T) {
 
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	defer cancel()
-	out, err := exec.CommandContext(ctx, "java21", args...).CombinedOutput()
+	out, err := testexec.CommandContext(ctx, "java21", args...).CombinedOutput()
 	if err != nil {
 		t.Fatalf("the withdrawals didn't finish: %v\n%s", err, out)
 	}

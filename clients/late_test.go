@@ -13,6 +13,7 @@ import (
 	"github.com/consentd/consentd/client"
 	"github.com/consentd/consentd/client/consenttest"
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/test/testexec"
 	"github.com/consentd/consentd/internal/test/testlong"
 )
 
@@ -103,7 +104,8 @@ func TestLateConsent(t *testing.T) {
 		}
 		subjects = append(subjects, subject)
 		programs.Go(func() {
-			program := exec.CommandContext(t.Context(), command[0], append(command[1:], network.URL)...)
+			program := testexec.CommandContext(t.Context(), command[0],
+				append(command[1:], network.URL)...)
 			if out, err := program.CombinedOutput(); program.ProcessState.ExitCode() != 3 {
 				t.Errorf("%s: recorded a consent without a reply: %v\n%s", subject, err, out)
 			}

@@ -22,6 +22,7 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/internal/test/testca"
+	"github.com/consentd/consentd/internal/test/testexec"
 	"github.com/consentd/consentd/internal/test/testlong"
 	"github.com/consentd/consentd/internal/test/testwait"
 )
@@ -136,7 +137,8 @@ func eachLanguage(t *testing.T, test func(language)) {
 // start starts the program.
 func (t language) start(url, timeout, ca string) asker {
 	t.Helper()
-	program := exec.Command(t.command[0], append(slices.Clone(t.command[1:]), url, timeout, ca)...)
+	program := testexec.Command(t.command[0],
+		append(slices.Clone(t.command[1:]), url, timeout, ca)...)
 	program.Stderr = t.Output()
 	input, err := program.StdinPipe()
 	if err != nil {

@@ -17,6 +17,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/consentd/consentd/internal/test/testexec"
 	"github.com/consentd/consentd/internal/test/testlong"
 )
 
@@ -56,7 +57,7 @@ func TestPHPLog(t *testing.T) {
 					t.Fatal(err)
 				}
 			}
-			server := exec.CommandContext(t.Context(), "php", "-S", "127.0.0.1:0", "page.php")
+			server := testexec.CommandContext(t.Context(), "php", "-S", "127.0.0.1:0", "page.php")
 			server.Dir = project
 			server.Env = append(os.Environ(), "CONSENTD_URL="+away.URL, "TMPDIR="+tt.temporary)
 			log, err := server.StderrPipe()
@@ -356,7 +357,7 @@ func TestPHPLogsEndOfOutage(t *testing.T) {
 		for _, seconds := range processes {
 			args := []string{"-d", "error_log=", "-r", script, sapi, server.URL}
 			args = append(args, strings.Fields(seconds)...)
-			php := exec.CommandContext(t.Context(), "php", args...)
+			php := testexec.CommandContext(t.Context(), "php", args...)
 			php.Env = append(os.Environ(), "TMPDIR="+temporary)
 			out, err := php.CombinedOutput()
 			if err != nil {

@@ -13,6 +13,7 @@ import (
 	"testing"
 
 	"github.com/consentd/consentd/client/consenttest"
+	"github.com/consentd/consentd/internal/test/testexec"
 	"github.com/consentd/consentd/internal/test/testlong"
 )
 
@@ -49,7 +50,7 @@ func runPython(t *testing.T, args ...string) {
 		t.Skip(err)
 	}
 	args = append([]string{"-B", "-X", "dev"}, args...)
-	command := exec.CommandContext(t.Context(), python, args...)
+	command := testexec.CommandContext(t.Context(), python, args...)
 	command.Dir = "python"
 	out, err := command.CombinedOutput()
 	if err != nil || strings.Contains(string(out), "Warning") {

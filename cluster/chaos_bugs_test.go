@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/cluster/chaos"
+	"github.com/consentd/consentd/internal/test/testexec"
 	"github.com/consentd/consentd/internal/test/testlong"
 )
 
@@ -40,7 +41,7 @@ func TestBugsAreCaught(t *testing.T) {
 	if chosen == "" {
 		t.Skip("it takes minutes: run make chaos-bugs")
 	}
-	run := exec.CommandContext(t.Context(), "go", "test", "-overlay="+writeBugs(t), "-count=1",
+	run := testexec.CommandContext(t.Context(), "go", "test", "-overlay="+writeBugs(t), "-count=1",
 		"-timeout=1h", "-v", "-run=^TestEachBugIsCaught$/"+chosen, ".")
 	run.Env = append(os.Environ(), "CONSENTD_BUG=none")
 	run.Stdout, run.Stderr = os.Stdout, os.Stderr

@@ -7,7 +7,6 @@ import (
 	"log/slog"
 	"math/rand/v2"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"strings"
 	"sync"
@@ -22,6 +21,7 @@ import (
 	"github.com/consentd/consentd/cluster/internal/failstop"
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/test/testcrash"
+	"github.com/consentd/consentd/internal/test/testexec"
 	"github.com/consentd/consentd/internal/test/testlong"
 	"github.com/google/uuid"
 	"github.com/hashicorp/raft"
@@ -60,7 +60,7 @@ func TestDiskFaults(t *testing.T) {
 	}
 	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
 	defer cancel()
-	process := exec.CommandContext(ctx, self)
+	process := testexec.CommandContext(ctx, self)
 	process.Env = append(os.Environ(), diskFaultsEnv+"="+t.TempDir())
 	output, err := process.CombinedOutput()
 	if err != nil {

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"os/exec"
 	"sync"
 	"syscall"
 	"testing"
@@ -12,6 +11,7 @@ import (
 
 	"github.com/consentd/consentd/cluster/chaos/released"
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/test/testexec"
 	"github.com/consentd/consentd/internal/test/testwait"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/google/go-cmp/cmp"
@@ -108,7 +108,7 @@ func TestCallersBesideTheLastRelease(t *testing.T) {
 	}
 	c := emptyRealCluster(t)
 	first := c.build()
-	old := exec.Command(program, "serve", "--data-dir", first.o.DataDir, "--node-id", "n1",
+	old := testexec.Command(program, "serve", "--data-dir", first.o.DataDir, "--node-id", "n1",
 		"--listen", first.listen, "--raft-listen", first.peerAddress, "--ops-listen", "127.0.0.1:0",
 		"--pseudonym-key-file", c.key, "--bootstrap-expect", "1")
 	if err := old.Start(); err != nil {

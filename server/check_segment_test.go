@@ -12,6 +12,7 @@ import (
 	"testing"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/test/testexec"
 	"github.com/consentd/consentd/internal/test/testlong"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/proto/wire"
@@ -157,7 +158,7 @@ func TestSegmentsInPython(t *testing.T) {
 				pythonList(reply.GetAllowed()), pythonList(reply.GetAnswers())),
 			line, fmt.Sprintf("print(*%s)", variable))
 	}
-	out, err := exec.CommandContext(t.Context(), python, "-c",
+	out, err := testexec.CommandContext(t.Context(), python, "-c",
 		strings.Join(program, "\n")).CombinedOutput()
 	want := strings.Repeat("s1 s2 s12 s16\n", len(lines))
 	if err != nil || string(out) != want {

@@ -17,6 +17,7 @@ import (
 	"testing"
 
 	"github.com/consentd/consentd/internal/test/testca"
+	"github.com/consentd/consentd/internal/test/testexec"
 	"github.com/consentd/consentd/internal/test/testlong"
 	"github.com/consentd/consentd/internal/test/testnet"
 	"github.com/consentd/consentd/internal/test/testwait"
@@ -153,7 +154,7 @@ func (p proxyExample) start(t *testing.T, consentdURL string, edits ...[]string)
 	for _, arg := range p.command[1:] {
 		args = append(args, local.Replace(arg))
 	}
-	startProxy(t, address, exec.Command(p.command[0], append(args, path)...))
+	startProxy(t, address, testexec.Command(p.command[0], append(args, path)...))
 	p.awaitFallback(t, config, fallback)
 	return address
 }

@@ -13,6 +13,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/consentd/consentd/internal/test/testexec"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/google/uuid"
 
@@ -296,7 +297,7 @@ func tryBinary(args ...string) (stdout []byte, err error) {
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
 	defer cancel()
-	out, err := exec.CommandContext(ctx, path, args...).Output()
+	out, err := testexec.CommandContext(ctx, path, args...).Output()
 	var failed *exec.ExitError
 	if errors.As(err, &failed) {
 		err = fmt.Errorf("consentd %v: %w: %s", args, err, failed.Stderr)

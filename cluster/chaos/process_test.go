@@ -22,6 +22,7 @@ import (
 
 	"github.com/consentd/consentd/cluster/chaos/released"
 	"github.com/consentd/consentd/internal/localserver"
+	"github.com/consentd/consentd/internal/test/testexec"
 	"github.com/consentd/consentd/internal/test/testnet"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
@@ -250,7 +251,7 @@ func runBinary(t *testing.T, args ...string) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if out, err := exec.Command(path, args...).CombinedOutput(); err != nil {
+	if out, err := testexec.Command(path, args...).CombinedOutput(); err != nil {
 		t.Fatalf("consentd %s: %v\n%s", strings.Join(args, " "), err, out)
 	}
 }

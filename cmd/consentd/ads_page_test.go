@@ -2,7 +2,6 @@ package main
 
 import (
 	"os"
-	"os/exec"
 	"path/filepath"
 	"regexp"
 	"slices"
@@ -12,6 +11,7 @@ import (
 
 	"github.com/consentd/consentd/cmd/internal/cli"
 	"github.com/consentd/consentd/internal/test/clitest"
+	"github.com/consentd/consentd/internal/test/testexec"
 	"github.com/consentd/consentd/internal/test/testlong"
 	"github.com/consentd/consentd/internal/test/testnet"
 	"github.com/consentd/consentd/internal/test/testtcf"
@@ -57,7 +57,7 @@ func TestAdsPage(t *testing.T) {
 			continue // the test has a list of its own
 		}
 
-		shell := exec.CommandContext(t.Context(), "bash", "-c", "PATH=$PWD:$PATH; "+command)
+		shell := testexec.CommandContext(t.Context(), "bash", "-c", "PATH=$PWD:$PATH; "+command)
 		shell.Dir, shell.Env = folder, env
 		var messages strings.Builder
 		shell.Stderr = &messages

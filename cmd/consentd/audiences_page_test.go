@@ -11,6 +11,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/consentd/consentd/internal/test/clitest"
+	"github.com/consentd/consentd/internal/test/testexec"
 	"github.com/consentd/consentd/internal/test/testlong"
 	"github.com/consentd/consentd/internal/test/testnet"
 )
@@ -202,7 +203,7 @@ func newAudienceJob(t *testing.T) audienceJob {
 // run runs a program with the server's address in place of the page's, and returns its output.
 func (j audienceJob) run(t *testing.T, name string, args ...string) string {
 	t.Helper()
-	cmd := exec.CommandContext(t.Context(), name)
+	cmd := testexec.CommandContext(t.Context(), name)
 	for _, arg := range args {
 		cmd.Args = append(cmd.Args, strings.ReplaceAll(arg, "127.0.0.1:7436", j.api))
 	}

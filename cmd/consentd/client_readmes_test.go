@@ -5,13 +5,13 @@ import (
 	"net/http"
 	"net/url"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"regexp"
 	"strings"
 	"testing"
 
 	"github.com/consentd/consentd/internal/test/clitest"
+	"github.com/consentd/consentd/internal/test/testexec"
 	"github.com/consentd/consentd/internal/test/testnet"
 	"github.com/consentd/consentd/internal/test/testwait"
 )
@@ -87,7 +87,7 @@ func (p clientProgram) installWithOutbox(t *testing.T, runtime string) (folder s
 
 	outbox := exampleProgram(t, p.language, "outbox"+filepath.Ext(p.name))
 	writeProgram(t, folder, outbox.name, strings.ReplaceAll(outbox.text, "127.0.0.1:7436", api))
-	worker := exec.Command(runtime, outbox.name)
+	worker := testexec.Command(runtime, outbox.name)
 	worker.Dir = folder
 	if err := worker.Start(); err != nil {
 		t.Fatal(err)
@@ -142,7 +142,7 @@ func TestFirstProgramsOfReadmes(t *testing.T) {
 		t.Run(tt.language, func(t *testing.T) {
 			t.Parallel()
 			program := firstProgram(t, tt.language)
-			cmd := exec.CommandContext(t.Context(), lookRuntime(t, tt.command), program.name)
+			cmd := testexec.CommandContext(t.Context(), lookRuntime(t, tt.command), program.name)
 			cmd.Dir = program.installWithServer(t)
 
 			if out, err := cmd.CombinedOutput(); err != nil || string(out) != tt.want {
@@ -255,7 +255,7 @@ func TestSignUpFormInPHP(t *testing.T) {
 // servePage starts a program in a folder, and returns the URL of its page.
 func servePage(t *testing.T, folder, page, command string, args ...string) string {
 	t.Helper()
-	cmd := exec.Command(command, args...)
+	cmd := testexec.Command(command, args...)
 	cmd.Dir = folder
 	if err := cmd.Start(); err != nil {
 		t.Fatal(err)

@@ -3,7 +3,6 @@ package main
 import (
 	"fmt"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"regexp"
 	"slices"
@@ -11,6 +10,7 @@ import (
 	"testing"
 
 	"github.com/consentd/consentd/internal/test/clitest"
+	"github.com/consentd/consentd/internal/test/testexec"
 	"github.com/consentd/consentd/internal/test/testlong"
 	"github.com/consentd/consentd/internal/test/testnet"
 )
@@ -106,7 +106,7 @@ func TestDemoScripts(t *testing.T) {
 				ReplaceAllString(string(text), "$${free[$1]}")
 
 			program := clitest.Plain.Command(t)
-			shell := exec.CommandContext(t.Context(), "bash", "-c", script, path)
+			shell := testexec.CommandContext(t.Context(), "bash", "-c", script, path)
 			shell.Env = append(slices.Clip(program.Env), "CONSENTD="+program.Path)
 			if out, err := shell.CombinedOutput(); err != nil {
 				t.Errorf("%v\n%s", err, out)

@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/consentd/consentd/internal/test/clitest"
+	"github.com/consentd/consentd/internal/test/testexec"
 	"github.com/consentd/consentd/internal/test/testnet"
 )
 
@@ -38,7 +39,7 @@ func TestJavaReadme(t *testing.T) {
 	}
 
 	const want = "Chosen for you\nNot counted: REFUSED\n[user-42]\nRanking for user-42\n"
-	out, err := exec.CommandContext(t.Context(), java, "-cp", folder, "First").CombinedOutput()
+	out, err := testexec.CommandContext(t.Context(), java, "-cp", folder, "First").CombinedOutput()
 	if err != nil || string(out) != want {
 		t.Errorf("First.java = %v, and printed %q, want %q", err, out, want)
 	}

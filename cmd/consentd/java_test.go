@@ -7,7 +7,6 @@ import (
 	"io"
 	"net"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"regexp"
 	"strings"
@@ -19,6 +18,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/consentd/consentd/internal/test/clitest"
+	"github.com/consentd/consentd/internal/test/testexec"
 	"github.com/consentd/consentd/internal/test/testnet"
 	"github.com/consentd/consentd/internal/test/testwait"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
@@ -194,7 +194,7 @@ func TestForwardAuthRecipe(t *testing.T) {
 
 	expectAllowed := func(want string) {
 		t.Helper()
-		out, err := exec.CommandContext(t.Context(), java, program).Output()
+		out, err := testexec.CommandContext(t.Context(), java, program).Output()
 		if err != nil || string(out) != want {
 			t.Errorf("%v, and allowed %q, want %q", err, out, want)
 		}

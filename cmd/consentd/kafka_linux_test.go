@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/internal/test/testca"
+	"github.com/consentd/consentd/internal/test/testexec"
 )
 
 // These tests run the Kafka recipe against kfake. The broker that kcat imitates for the other tests
@@ -32,7 +33,7 @@ type fakeKafka struct {
 // newKafkaShop starts a broker and a replica.
 func newKafkaShop(t *testing.T, broker string, args ...string) (*movingShop, *fakeKafka) {
 	t.Helper()
-	cmd := exec.CommandContext(t.Context(), broker, args...)
+	cmd := testexec.CommandContext(t.Context(), broker, args...)
 	cmd.Stderr = t.Output()
 	in, err := cmd.StdinPipe()
 	if err != nil {

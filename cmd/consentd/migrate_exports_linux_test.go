@@ -10,6 +10,7 @@ import (
 
 	"github.com/consentd/consentd/cmd/internal/cli"
 	"github.com/consentd/consentd/internal/test/clitest"
+	"github.com/consentd/consentd/internal/test/testexec"
 	"github.com/consentd/consentd/internal/test/testwait"
 )
 
@@ -56,7 +57,7 @@ func TestMigrateExports(t *testing.T) {
 				` MYSQL_UNIX_PORT=$PWD/db.sock` +
 				` MONGODB_URI=mongodb://${PWD//\//%2F}%2Fdb.sock/shop` + "\nset -e\n"
 
-			database := exec.CommandContext(t.Context(), "bash", "-c", settings+tt.start)
+			database := testexec.CommandContext(t.Context(), "bash", "-c", settings+tt.start)
 			database.Dir = dir
 			if err := database.Start(); err != nil {
 				t.Fatal(err)

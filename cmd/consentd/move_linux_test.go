@@ -9,13 +9,13 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"syscall"
 	"testing"
 	"time"
 
 	"github.com/consentd/consentd/client"
 	"github.com/consentd/consentd/cmd/internal/cli"
 	"github.com/consentd/consentd/internal/test/clitest"
+	"github.com/consentd/consentd/internal/test/testexec"
 	"github.com/consentd/consentd/internal/test/testwait"
 )
 
@@ -28,7 +28,8 @@ type movingShop struct {
 	log      changeLog
 	replica  *clitest.ServerProcess
 	consumer *exec.Cmd
-	errors   string // the file with the consumer's standard error
+	group    *testexec.Group // the consumer and its children
+	errors   string          // the file with the consumer's standard error
 }
 
 type subscription struct {
@@ -87,7 +88,8 @@ func (s *movingShop) follow() {
 	s.consumer.Dir, s.consumer.Stderr, s.errors = s.folder, stderr, stderr.Name()
 	s.t.Cleanup(func() { s.t.Log(readText(s.t, stderr.Name())) })
 	s.consumer.Env = append(slices.Clip(clitest.Plain.Command(s.t).Env), "CONSENTD_ADDR="+s.replica.Addr)
-	s.consumer.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
+	s.group = testexec.NewGroup()
+	s.group.Add(s.consumer)
 	if err := s.consumer.Start(); err != nil {
 		s.t.Fatal(err)
 	}
@@ -96,7 +98,7 @@ func (s *movingShop) follow() {
 // kill ends the recipe with all of its programs, as a crash of the machine does.
 func (s *movingShop) kill() {
 	if s.consumer != nil {
-		_ = syscall.Kill(-s.consumer.Process.Pid, syscall.SIGKILL)
+		s.group.Kill()
 		_ = s.consumer.Wait()
 		s.consumer = nil
 	}
@@ -118,7 +120,7 @@ func (s *movingShop) awaitRecorded() {
 func (s *movingShop) awaitFailure(text string) {
 	s.t.Helper()
 	late := time.AfterFunc(time.Minute, func() {
-		_ = syscall.Kill(-s.consumer.Process.Pid, syscall.SIGKILL)
+		s.group.Kill()
 	})
 	defer late.Stop()
 	_ = s.consumer.Wait() // the exit code says it

@@ -3,7 +3,6 @@ package main
 import (
 	"fmt"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"regexp"
 	"slices"
@@ -11,6 +10,7 @@ import (
 	"testing"
 
 	"github.com/consentd/consentd/internal/test/clitest"
+	"github.com/consentd/consentd/internal/test/testexec"
 	"github.com/consentd/consentd/internal/test/testlong"
 	"github.com/consentd/consentd/internal/test/testnet"
 )
@@ -62,7 +62,7 @@ func runScript(t *testing.T, folder, script string, env ...string) (output strin
 	if err := os.Symlink(cmd.Path, bin); err != nil && !os.IsExist(err) {
 		t.Fatal(err)
 	}
-	shell := exec.CommandContext(t.Context(), "bash", "-c", "PATH=$PWD:$PATH\n"+script)
+	shell := testexec.CommandContext(t.Context(), "bash", "-c", "PATH=$PWD:$PATH\n"+script)
 	shell.Dir, shell.Env = folder, append(slices.Clip(cmd.Env), env...)
 	out, err := shell.CombinedOutput()
 	return string(out), err

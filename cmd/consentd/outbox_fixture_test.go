@@ -20,6 +20,7 @@ import (
 	"github.com/consentd/consentd/client"
 	"github.com/consentd/consentd/cluster"
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/test/testexec"
 	"github.com/consentd/consentd/internal/test/testnet"
 	"github.com/consentd/consentd/internal/test/testwait"
 	"github.com/consentd/consentd/server"
@@ -156,7 +157,7 @@ func (o *outboxExample) command(t *testing.T, words []string) *exec.Cmd {
 	}
 	t.Cleanup(func() { log.Close() })
 
-	cmd := exec.Command(words[0], words[1:]...)
+	cmd := testexec.Command(words[0], words[1:]...)
 	cmd.Dir, cmd.Stderr = o.folder, log
 	cmd.Env = append(os.Environ(), o.env...)
 	return cmd

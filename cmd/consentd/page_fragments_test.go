@@ -12,11 +12,12 @@ import (
 	"go/types"
 	"io"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"regexp"
 	"strings"
 	"testing"
+
+	"github.com/consentd/consentd/internal/test/testexec"
 )
 
 // fragments returns the blocks of a page that are marked with a language.
@@ -45,7 +46,7 @@ func examplePrograms(t *testing.T, language string) []string {
 // mustRun runs a command in a folder, and returns its output.
 func mustRun(t *testing.T, folder, command string, args ...string) string {
 	t.Helper()
-	cmd := exec.CommandContext(t.Context(), command, args...)
+	cmd := testexec.CommandContext(t.Context(), command, args...)
 	cmd.Dir = folder
 	out, err := cmd.CombinedOutput()
 	if err != nil {

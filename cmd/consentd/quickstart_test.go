@@ -2,7 +2,6 @@ package main
 
 import (
 	"os"
-	"os/exec"
 	"path/filepath"
 	"regexp"
 	"slices"
@@ -11,6 +10,7 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/internal/test/clitest"
+	"github.com/consentd/consentd/internal/test/testexec"
 	"github.com/consentd/consentd/internal/test/testlong"
 	"github.com/consentd/consentd/internal/test/testnet"
 )
@@ -199,7 +199,7 @@ func runPageText(t *testing.T, page, last string, wants ...string) {
 		}
 	}
 
-	shell := exec.CommandContext(t.Context(), "bash", "-c", script+last)
+	shell := testexec.CommandContext(t.Context(), "bash", "-c", script+last)
 	shell.Dir = folder
 	shell.Env = append(
 		slices.Clip(cmd.Env), "CONSENTD_ADDR="+replica, "CONSENTD_LISTEN="+replica,

@@ -13,6 +13,7 @@ import (
 
 	"github.com/consentd/consentd/cluster/chaos/released"
 	"github.com/consentd/consentd/internal/test/clitest"
+	"github.com/consentd/consentd/internal/test/testexec"
 	"github.com/consentd/consentd/internal/test/testnet"
 )
 
@@ -197,7 +198,7 @@ func runReleasedTests(t *testing.T, sources, overlay, dir, pattern string) {
 	}
 
 	// Without a timeout of its own, a test that hangs would end this package without its output.
-	run := exec.CommandContext(t.Context(), program,
+	run := testexec.CommandContext(t.Context(), program,
 		"-test.v", "-test.timeout=10m", "-test.run", pattern)
 	run.Dir = filepath.Join(sources, dir)
 	out, err := run.CombinedOutput()
@@ -272,7 +273,7 @@ func TestReleasedClientPackages(t *testing.T) {
 			for language, program := range releasedPrograms {
 				t.Run(language, func(t *testing.T) {
 					args := slices.Concat(program[1:], []string{"http://" + api})
-					cmd := exec.CommandContext(t.Context(), lookRuntime(t, program[0]), args...)
+					cmd := testexec.CommandContext(t.Context(), lookRuntime(t, program[0]), args...)
 					cmd.Dir = filepath.Join(sources, "clients", language)
 					cmd.Env = append(os.Environ(), "SUBJECT=anna-"+language)
 					cmd.Stderr = t.Output()

@@ -2,7 +2,6 @@ package main
 
 import (
 	"os"
-	"os/exec"
 	"path/filepath"
 	"regexp"
 	"slices"
@@ -11,6 +10,7 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/internal/test/clitest"
+	"github.com/consentd/consentd/internal/test/testexec"
 	"github.com/consentd/consentd/internal/test/testlong"
 	"github.com/consentd/consentd/internal/test/testwait"
 )
@@ -38,7 +38,7 @@ func TestRetentionPage(t *testing.T) {
 
 	run := func(commands string) string {
 		t.Helper()
-		shell := exec.CommandContext(t.Context(), "bash", "-ec", "PATH=$PWD:$PATH\n"+commands)
+		shell := testexec.CommandContext(t.Context(), "bash", "-ec", "PATH=$PWD:$PATH\n"+commands)
 		shell.Dir, shell.Env = folder, append(slices.Clip(program.Env), "CONSENTD_ADDR="+addr,
 			"OLD="+time.Now().AddDate(-1, 0, 0).Format(time.RFC3339))
 		out, err := shell.CombinedOutput()

@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/internal/test/clitest"
+	"github.com/consentd/consentd/internal/test/testexec"
 	"github.com/consentd/consentd/internal/test/testnet"
 	"github.com/consentd/consentd/internal/test/testwait"
 )
@@ -65,7 +66,7 @@ func (v *shopVisitor) startShop() {
 		v.t.Fatal(err)
 	}
 	defer log.Close()
-	shop := exec.Command(lookRuntime(v.t, "/usr/bin/python3"), program)
+	shop := testexec.Command(lookRuntime(v.t, "/usr/bin/python3"), program)
 	shop.Dir, shop.Stderr = v.mails, log
 	shop.Env = append(os.Environ(), "CONSENTD_URL="+v.api,
 		"SHOP_URL="+strings.TrimSuffix(v.home, "/"), "SHOP_SECRET=secret")

@@ -16,6 +16,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/consentd/consentd/internal/test/testexec"
 	"github.com/consentd/consentd/internal/test/testwait"
 )
 
@@ -79,7 +80,7 @@ type kafkaLog struct {
 
 func startKafka(t *testing.T) *kafkaLog {
 	t.Helper()
-	l := &kafkaLog{broker: exec.Command(lookRuntime(t, "kcat"), "-P", "-b", "127.0.0.1", "-t",
+	l := &kafkaLog{broker: testexec.Command(lookRuntime(t, "kcat"), "-P", "-b", "127.0.0.1", "-t",
 		"newsletter", "-p", "0", "-X", "test.mock.num.brokers=1", "-d", "mock")}
 	if _, err := l.broker.StdinPipe(); err != nil { // it ends with its input
 		t.Fatal(err)
@@ -123,7 +124,7 @@ func (l *kafkaLog) write(t *testing.T, email string, subscribed bool, at time.Ti
 // produce has a new producer write each line as a message. "KEY|" is a tombstone.
 func (l *kafkaLog) produce(t *testing.T, partition int, lines []byte) {
 	t.Helper()
-	producer := exec.Command("kcat", "-P", "-b", l.addr, "-t", "newsletter", "-K", "|", "-Z",
+	producer := testexec.Command("kcat", "-P", "-b", l.addr, "-t", "newsletter", "-K", "|", "-Z",
 		"-p", fmt.Sprint(partition))
 	producer.Stdin = bytes.NewReader(lines)
 	if out, err := producer.CombinedOutput(); err != nil {
@@ -156,17 +157,17 @@ func startEmptyDatabase(t *testing.T, folder string) *databaseLog {
 	if err != nil || len(programs) == 0 {
 		missing(t, "PostgreSQL isn't installed: .ci/run installs it")
 	}
-	var account *syscall.SysProcAttr
+	var account *syscall.Credential
 	if os.Geteuid() == 0 {
 		const user = 65534
 		if err := os.Chown(folder, user, user); err != nil {
 			t.Fatal(err)
 		}
-		account = &syscall.SysProcAttr{Credential: &syscall.Credential{Uid: user, Gid: user}}
+		account = &syscall.Credential{Uid: user, Gid: user}
 	}
 	program := func(name string, args ...string) *exec.Cmd {
-		cmd := exec.Command(filepath.Join(programs[len(programs)-1], name), args...)
-		cmd.Dir, cmd.SysProcAttr = folder, account
+		cmd := testexec.Command(filepath.Join(programs[len(programs)-1], name), args...)
+		cmd.Dir, cmd.SysProcAttr.Credential = folder, account
 		return cmd
 	}
 	if out, err := program("initdb", "-D", "database", "-A", "trust", "-U", "shop", "--no-sync").

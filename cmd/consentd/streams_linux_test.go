@@ -6,13 +6,13 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
-	"os/exec"
 	"path/filepath"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/consentd/consentd/internal/test/clitest"
+	"github.com/consentd/consentd/internal/test/testexec"
 	"github.com/consentd/consentd/internal/test/testwait"
 )
 
@@ -274,7 +274,8 @@ func TestDatabaseRecipe(t *testing.T) {
 // begin runs statements in a transaction, and returns a function that commits it.
 func (l *databaseLog) begin(t *testing.T, statements string) (commit func()) {
 	t.Helper()
-	psql := exec.CommandContext(t.Context(), "bash", "-c", l.settings()+"exec psql -Xq -v ON_ERROR_STOP=1")
+	psql := testexec.CommandContext(t.Context(), "bash", "-c",
+		l.settings()+"exec psql -Xq -v ON_ERROR_STOP=1")
 	psql.Dir, psql.Stderr = l.folder, t.Output()
 	must := func(err error) {
 		t.Helper()

@@ -23,6 +23,7 @@ import (
 
 	"github.com/consentd/consentd/client"
 	"github.com/consentd/consentd/console"
+	"github.com/consentd/consentd/internal/test/testexec"
 	"github.com/consentd/consentd/internal/test/testwait"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
@@ -46,7 +47,7 @@ func consentd(t *testing.T, args ...string) *exec.Cmd {
 	if program == "" {
 		t.Fatal("set CONSENTD to the binary, or run make test-browser")
 	}
-	cmd := exec.Command(program, args...)
+	cmd := testexec.Command(program, args...)
 	cmd.Env = slices.DeleteFunc(os.Environ(), func(setting string) bool {
 		return strings.HasPrefix(setting, "CONSENTD_") // meant for other servers
 	})

@@ -1,17 +1,33 @@
 package localserver
 
 import (
+	"fmt"
+	"os"
+	"slices"
 	"strings"
 	"testing"
-
-	"github.com/consentd/consentd/internal/test/testlong"
+	"time"
 )
 
+// TestMain lets the test binary act as the server.
+func TestMain(m *testing.M) {
+	switch {
+	case slices.Contains(os.Args, "serve"):
+		addr := os.Getenv("ADDR") + os.Getenv("CONSENTD_ADDR")
+		readyFile := os.Args[len(os.Args)-1]
+		os.WriteFile(readyFile, fmt.Appendf(nil, `{"ops_listen": %q}`, addr), 0o600)
+		time.Sleep(time.Minute)
+	case slices.Contains(os.Args, "fail"):
+		fmt.Println("no such folder")
+		os.Exit(1)
+	default:
+		m.Run()
+	}
+}
+
 func TestRestart(t *testing.T) {
-	testlong.Skip(t)
 	t.Setenv("CONSENTD_ADDR", "for others")
-	p := NewConsentd(t.TempDir(), "server", "sh", "-c",
-		`echo "{\"ops_listen\": \"$ADDR$CONSENTD_ADDR\"}" >"$2"; exec sleep 60`, "sh")
+	p := NewConsentd(t.TempDir(), "server", os.Args[0], "serve")
 	p.Env = []string{"ADDR=here"}
 	for range 2 {
 		if err := p.Start(); err != nil {
@@ -30,8 +46,7 @@ func TestRestart(t *testing.T) {
 }
 
 func TestEndBeforeReady(t *testing.T) {
-	testlong.Skip(t)
-	p := New(t.TempDir(), "server", "sh", "-c", "echo no such folder; exit 1")
+	p := New(t.TempDir(), "server", os.Args[0], "fail")
 	if err := p.Start(); err != nil {
 		t.Fatal(err)
 	}

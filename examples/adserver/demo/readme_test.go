@@ -2,12 +2,12 @@ package main
 
 import (
 	"os"
-	"os/exec"
 	"path/filepath"
 	"regexp"
 	"strings"
 	"testing"
 
+	"github.com/consentd/consentd/internal/test/testexec"
 	"github.com/consentd/consentd/internal/test/testlong"
 )
 
@@ -30,7 +30,7 @@ func TestAdaptTheExample(t *testing.T) {
 		t.Fatalf("the page doesn't begin with a clone:\n%s", commands)
 	}
 	commands = strings.Replace(commands, clone, "ln -s '"+sources+"' consentd\n", 1)
-	shell := exec.CommandContext(t.Context(), "sh", "-ec", commands)
+	shell := testexec.CommandContext(t.Context(), "sh", "-ec", commands)
 	shell.Dir = t.TempDir()
 	// The directory differs in each run, so Go's build cache only helps with -trimpath.
 	shell.Env = append(os.Environ(), "GOFLAGS=-trimpath", "GOWORK=off")

@@ -18,6 +18,7 @@ import (
 	"testing"
 
 	"github.com/consentd/consentd/cluster/chaos/released"
+	"github.com/consentd/consentd/internal/test/testexec"
 	"github.com/consentd/consentd/internal/test/testnet"
 	"github.com/consentd/consentd/internal/test/testwait"
 )
@@ -86,7 +87,7 @@ func (p Program) Command(t *testing.T, args ...string) *exec.Cmd {
 		args = args[1:]
 	}
 
-	cmd := exec.Command(path, args...)
+	cmd := testexec.Command(path, args...)
 	cmd.Env = append(os.Environ(), runAsConsentd+"=1", "GOCOVERDIR="+Dir)
 	return cmd
 }

@@ -6,12 +6,12 @@ package conformance_test
 import (
 	"fmt"
 	"os"
-	"os/exec"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/consentd/consentd/internal/test/clitest"
+	"github.com/consentd/consentd/internal/test/testexec"
 	"github.com/consentd/consentd/internal/test/testnet"
 	"github.com/consentd/consentd/internal/test/testwait"
 )
@@ -52,7 +52,7 @@ func (r reverseProxy) start(t *testing.T, s *server, settings string) string {
 	target := testnet.NewProxy(t, s.httpAddr, 0).Address
 	file := clitest.WriteFile(t, "proxy.conf", fmt.Sprintf(r.config, address, target, settings))
 
-	cmd := exec.CommandContext(t.Context(), r.command[0], append(r.command[1:], file)...)
+	cmd := testexec.CommandContext(t.Context(), r.command[0], append(r.command[1:], file)...)
 	cmd.Dir = t.TempDir()
 	cmd.Stderr = t.Output()
 	if err := cmd.Start(); err != nil {

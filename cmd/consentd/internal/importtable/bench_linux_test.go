@@ -8,13 +8,13 @@ import (
 	"io"
 	"math/rand/v2"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"syscall"
 	"testing"
 	"time"
 
 	"github.com/consentd/consentd/internal/test/clitest"
+	"github.com/consentd/consentd/internal/test/testexec"
 	"github.com/consentd/consentd/internal/test/testwait"
 )
 
@@ -108,8 +108,9 @@ func importIntoNewReplica(b *testing.B, args []string) (client, server *os.Proce
 	}
 	addr := "unix://" + filepath.Join(clitest.Dir, "bench.sock")
 
-	replica := exec.CommandContext(b.Context(), program, "serve", "--data-dir", "data", "--policy",
-		"policy.yaml", "--listen", addr, "--ops-listen", "127.0.0.1:0", "--ready-file", "ready")
+	replica := testexec.CommandContext(b.Context(), program,
+		"serve", "--data-dir", "data", "--policy", "policy.yaml",
+		"--listen", addr, "--ops-listen", "127.0.0.1:0", "--ready-file", "ready")
 	replica.Dir = dir
 	if err := replica.Start(); err != nil {
 		b.Fatal(err)
@@ -119,7 +120,7 @@ func importIntoNewReplica(b *testing.B, args []string) (client, server *os.Proce
 		return err == nil
 	})
 
-	importer := exec.CommandContext(b.Context(), program, append(args, "--addr", addr)...)
+	importer := testexec.CommandContext(b.Context(), program, append(args, "--addr", addr)...)
 	b.StartTimer()
 	out, err := importer.CombinedOutput()
 	b.StopTimer()

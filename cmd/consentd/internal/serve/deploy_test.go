@@ -23,6 +23,7 @@ import (
 	"github.com/consentd/consentd/cmd/internal/cli"
 	"github.com/consentd/consentd/internal/test/clitest"
 	"github.com/consentd/consentd/internal/test/testca"
+	"github.com/consentd/consentd/internal/test/testexec"
 	"github.com/consentd/consentd/internal/test/testlong"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
@@ -187,7 +188,7 @@ func TestSidecarUnitStartsOrFails(t *testing.T) {
 	wait := func(pid int) error {
 		ctx, cancel := context.WithTimeout(t.Context(), clitest.Timeout)
 		defer cancel()
-		cmd := exec.CommandContext(ctx, "/bin/sh", "-c", "exec "+command)
+		cmd := testexec.CommandContext(ctx, "/bin/sh", "-c", "exec "+command)
 		cmd.Env = append(os.Environ(), fmt.Sprintf("MAINPID=%d", pid))
 		return errors.Join(cmd.Run(), ctx.Err())
 	}
@@ -226,7 +227,7 @@ func promtool(t *testing.T, stdin string, args ...string) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	cmd := exec.Command(path, args...)
+	cmd := testexec.Command(path, args...)
 	cmd.Dir, cmd.Stdin = monitoring, strings.NewReader(stdin)
 	if out, err := cmd.CombinedOutput(); err != nil {
 		t.Errorf("promtool %s: %v\n%s", strings.Join(args, " "), err, out)

@@ -13,6 +13,7 @@ import (
 	"github.com/consentd/consentd/cmd/internal/cli"
 	"github.com/consentd/consentd/cmd/internal/daemon"
 	"github.com/consentd/consentd/internal/test/clitest"
+	"github.com/consentd/consentd/internal/test/testexec"
 	"github.com/consentd/consentd/internal/test/testlong"
 )
 
@@ -81,7 +82,7 @@ func TestServeDevCommands(t *testing.T) {
 	if err := os.Symlink(cmd.Path, filepath.Join(dir, "consentd")); err != nil {
 		t.Fatal(err)
 	}
-	shell := exec.CommandContext(t.Context(), "bash", "-c", `
+	shell := testexec.CommandContext(t.Context(), "bash", "-c", `
 		trap 'kill $!; wait' EXIT
 		PATH=$PWD:$PATH
 		consentd serve --dev > text &

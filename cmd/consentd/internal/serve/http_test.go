@@ -13,6 +13,7 @@ import (
 	"github.com/consentd/consentd/cmd/internal/cli"
 	"github.com/consentd/consentd/cmd/internal/daemon"
 	"github.com/consentd/consentd/internal/test/clitest"
+	"github.com/consentd/consentd/internal/test/testexec"
 	"github.com/consentd/consentd/internal/test/testlong"
 )
 
@@ -65,7 +66,7 @@ func TestHTTPDocs(t *testing.T) {
 
 func runShell(t *testing.T, command string) string {
 	t.Helper()
-	out, err := exec.CommandContext(context.Background(), "sh", "-c", command).CombinedOutput()
+	out, err := testexec.CommandContext(context.Background(), "sh", "-c", command).CombinedOutput()
 	if err != nil {
 		t.Fatalf("%s: %v: %s", command, err, out)
 	}

@@ -9,6 +9,7 @@ import (
 	"os/exec"
 	"os/signal"
 	"path/filepath"
+	"runtime"
 	"strings"
 	"syscall"
 	"testing"
@@ -218,7 +219,11 @@ func TestClosedTerminalStops(t *testing.T) {
 	}
 	cmd := clitest.Checked.Command(t, "serve", "--dev", "--log-level", "info")
 	cmd.Stdin, cmd.Stderr = terminal, log
-	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true, Setctty: true}
+	// A new session can't join the process group of testexec. Pdeathsig fires when the starting
+	// thread exits, so the test keeps that thread.
+	runtime.LockOSThread()
+	defer runtime.UnlockOSThread()
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true, Setctty: true, Pdeathsig: syscall.SIGKILL}
 	// nohup has SIGHUP ignored, which the server would inherit. A caught signal has its default
 	// effect there.
 	hangUps := make(chan os.Signal, 1)

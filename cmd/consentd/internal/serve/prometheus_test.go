@@ -23,6 +23,7 @@ import (
 
 	"github.com/consentd/consentd/client"
 	"github.com/consentd/consentd/internal/test/clitest"
+	"github.com/consentd/consentd/internal/test/testexec"
 	"github.com/consentd/consentd/internal/test/testnet"
 	"github.com/consentd/consentd/internal/test/testwait"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
@@ -233,7 +234,7 @@ scrape_configs:
 		strings.Join(replicas, `", "`), sidecar))
 
 	addr := testnet.FreeAddress(t)
-	cmd := exec.CommandContext(t.Context(), path, "--config.file", config, "--log.level", "warn",
+	cmd := testexec.CommandContext(t.Context(), path, "--config.file", config, "--log.level", "warn",
 		"--storage.tsdb.path", t.TempDir(), "--web.listen-address", addr)
 	cmd.Stderr = t.Output()
 	if err := cmd.Start(); err != nil {

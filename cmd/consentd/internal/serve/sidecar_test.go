@@ -29,6 +29,7 @@ import (
 	"github.com/consentd/consentd/cmd/internal/sidecar"
 	"github.com/consentd/consentd/internal/test/clitest"
 	"github.com/consentd/consentd/internal/test/testca"
+	"github.com/consentd/consentd/internal/test/testexec"
 	"github.com/consentd/consentd/internal/test/testlong"
 	"github.com/consentd/consentd/internal/test/testnet"
 	"github.com/consentd/consentd/internal/test/testwait"
@@ -49,7 +50,7 @@ func TestSmallProgram(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	tests := exec.CommandContext(t.Context(), self, "-test.run=Sidecar", "-test.v")
+	tests := testexec.CommandContext(t.Context(), self, "-test.run=Sidecar", "-test.v")
 	tests.Env = append(os.Environ(), "RUN_AS_CONSENTD=", "RUN_AS_SIDECAR="+path)
 	out, err := tests.CombinedOutput()
 	if err != nil || !strings.Contains(string(out), "--- PASS: TestSidecarOfACluster") {

@@ -1,0 +1,28 @@
+// Package testexec starts servers and scripts that don't outlive the test binary, even if it
+// panics, times out or is killed, and runs no cleanup function.
+//
+// The commands join the process group of a watchdog. The watchdog reads from a pipe that the kernel
+// closes when the test binary ends, and then kills the group. Unlike Pdeathsig, this reaches the
+// children of a script, works on macOS, and doesn't depend on the lifetime of a thread. A process
+// that leaves the group isn't killed, and systems without /bin/sh have no watchdog.
+package testexec
+
+import (
+	"context"
+	"os/exec"
+	"sync"
+)
+
+var sharedGroup = sync.OnceValue(NewGroup)
+
+// Command is like [exec.Command]. The caller may modify SysProcAttr, but must not replace it.
+func Command(name string, args ...string) *exec.Cmd {
+	return CommandContext(context.Background(), name, args...)
+}
+
+// CommandContext is like [Command], but also kills the process when ctx is done.
+func CommandContext(ctx context.Context, name string, args ...string) *exec.Cmd {
+	cmd := exec.CommandContext(ctx, name, args...)
+	sharedGroup().Add(cmd)
+	return cmd
+}
