@@ -20,8 +20,8 @@ var (
 	// ErrLedger is returned for a ledger that is damaged, or that a later version wrote.
 	ErrLedger = errors.New("damaged ledger")
 
-	// ErrFormat is wrapped together with ErrLedger if another version of consentd wrote the ledger
-	// or snapshot.
+	// ErrFormat is returned for data that another version of consentd wrote. The error may also
+	// wrap ErrLedger for a ledger, or ErrSnapshot for a snapshot.
 	ErrFormat = errors.New("written by another version of consentd: run that version")
 
 	// ErrSnapshot is returned by Restore for a truncated or corrupt snapshot. A restore command
