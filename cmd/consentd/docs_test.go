@@ -15,8 +15,7 @@ import (
 	"github.com/consentd/consentd/cmd/internal/cli"
 )
 
-// TestCommandsAreDocumented checks that every command and flag has a help text. The manual doesn't
-// list them.
+// TestCommandsAreDocumented checks that every command and flag has a help text.
 func TestCommandsAreDocumented(t *testing.T) {
 	commands, flags := 0, 0
 	var walk func(*cobra.Command)

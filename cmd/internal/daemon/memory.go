@@ -75,15 +75,14 @@ func Memory() (used, limit int64) {
 	return tightest.Used, tightest.Bytes
 }
 
-// memoryMetrics returns the memory limit and the headroom, or nothing if they are unknown.
+// memoryMetrics returns the memory limit and the headroom, without values if they are unknown.
 func memoryMetrics() []Metric {
 	root := os.DirFS("/")
-	limit := memlimit.Configured(root)
-	if limit == 0 {
-		return nil
+	var limit, free any
+	if configured := memlimit.Configured(root); configured != 0 {
+		limit, free = configured, memlimit.Tightest(root).Headroom()
 	}
 
-	free := memlimit.Tightest(root).Headroom()
 	return []Metric{
 		{"memory_limit_bytes", "Memory limit of the process in bytes: its cgroup limit, or the " +
 			"machine's total memory.", limit},
