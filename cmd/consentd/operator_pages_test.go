@@ -91,7 +91,7 @@ func TestCertificatesOfPages(t *testing.T) {
 		blocks := pageBlocks(t, page, "new_ca ")
 		if page == "deploy/README.md" {
 			// The certificates have to stay valid with the CA that an upgrade recreates.
-			blocks = append(blocks, pageBlocks(t, "docs/upgrading-older.md", "new_ca ")...)
+			blocks = append(blocks, pageBlocks(t, "CHANGELOG.md", "new_ca ")...)
 		}
 
 		for _, block := range blocks {
