@@ -61,7 +61,7 @@ func TestReadmeMeasures(t *testing.T) {
 // follow the one in Python.
 func TestGettingStarted(t *testing.T) {
 	t.Parallel()
-	quickstart := readCheckout(t, "docs/quickstart.md")
+	quickstart := inlineExamples(t, readCheckout(t, "docs/quickstart.md"))
 	section := func(heading string) string {
 		_, text, found := strings.Cut(quickstart, "# "+heading+"\n")
 		if !found {
@@ -219,6 +219,18 @@ func runPageText(t *testing.T, page, last string, wants ...string) {
 		}
 		rest = after
 	}
+}
+
+// inlineExamples replaces each command that copies a quickstart program with the program itself,
+// so that runPageText adapts its address and timeout.
+func inlineExamples(t *testing.T, page string) string {
+	t.Helper()
+	command := regexp.MustCompile(`    cp "\$CONSENTD/(examples/quickstart/(.*))" \.\n`)
+	for _, found := range command.FindAllStringSubmatch(page, -1) {
+		program := "Save this as `" + found[2] + "`\n```text\n" + readCheckout(t, found[1])
+		page = strings.Replace(page, found[0], program+"```\n", 1)
+	}
+	return page
 }
 
 func writeProgram(t *testing.T, folder, name, text string) (path string) {

@@ -1,0 +1,30 @@
+import io.github.consentd.*;
+import java.time.*;
+import java.util.*;
+
+public class Shop {
+  public static void main(String[] args) {
+    var consentd = Consentd.builder("http://127.0.0.1:7436").timeout(Duration.ofMillis(50)).build();
+
+    // The user saves their settings.
+    consentd.recordForm(new Form("user-42", Map.of("recommendations", true, "statistics", false),
+        "forms/1", "settings", Method.WEB_FORM, Instant.now()));
+
+    // On each request:
+    if (consentd.allowed("user-42", "recommendations")) {
+      System.out.println("Chosen for you");
+    }
+
+    // The settings page shows the current choices.
+    var current = consentd.checkAll("user-42", List.of("recommendations", "statistics"));
+    System.out.println("statistics: " + (current.get("statistics").allowed() ? "on" : "off"));
+
+    // A ranking service filters its candidates.
+    for (String id : consentd.filter("recommendations", List.of("user-41", "user-42"))) {
+      System.out.println("allowed: " + id);
+    }
+
+    // The user deletes their account.
+    consentd.erase("user-42");
+  }
+}
