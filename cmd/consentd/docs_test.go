@@ -61,7 +61,9 @@ func TestMentionedFlagsExist(t *testing.T) {
 			walk(sub)
 		}
 	}
-	walk(root.NewCommand(&cli.Context{}))
+	consentd := root.NewCommand(&cli.Context{})
+	consentd.InitDefaultCompletionCmd()
+	walk(consentd)
 	mention := regexp.MustCompile("(?:^|[\\s`'(|])--([a-z][a-z-]+)")
 	mentions := 0
 	for _, pattern := range []string{
