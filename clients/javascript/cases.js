@@ -12,7 +12,7 @@ const defaultForm = {
 const word = (allowed) => (allowed === true ? 'allowed' : 'denied');
 const describe = (answer) => [answer.reason, ...answer.ignoredSignals.sort()].join(', ignored ');
 
-// Returns the options with their names in JavaScript.
+// Converts option names to camelCase.
 function optionsOf(fields = {}) {
   return Object.fromEntries(Object.entries(fields).map(
     ([name, value]) => [name.replace(/_(.)/g, (_, letter) => letter.toUpperCase()), value]));
@@ -109,7 +109,7 @@ async function run(test, method, url) {
 async function main([file, url, secureURL]) {
   const results = {};
   for (const [number, test] of JSON.parse(readFileSync(file, 'utf8')).entries()) {
-    if (test.fork) continue; // Node starts other processes from the beginning
+    if (test.fork) continue; // Node has no fork(2)
     const questions = ['allowed', 'answer', 'answers', 'check', 'check_all'];
     for (const method of test.call ? [test.call] : questions) {
       const path = `/${number}/${method}`;

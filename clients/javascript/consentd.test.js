@@ -1,4 +1,4 @@
-// Tests promises, connections and modules, which the cases for all languages don't have.
+// Tests promises, connections and modules, which the cross-language cases don't cover.
 'use strict';
 
 const assert = require('node:assert/strict');
@@ -22,7 +22,7 @@ const yes = { allowed: true, decision: 'DECISION_ALLOW', reason: 'REASON_CONSENT
 const allow = ({ permissions }) => (
   { results: permissions.map((permission) => ({ permission, answer: yes })) });
 
-// Returns a server whose replies are those of a function.
+// Starts a server that responds with the result of replyTo.
 async function serve(t, replyTo) {
   const server = createServer(async (request, response) => {
     let text = '';
@@ -35,7 +35,7 @@ async function serve(t, replyTo) {
   return { server, url: `http://127.0.0.1:${server.address().port}` };
 }
 
-test('a Unix socket has a URL', async (t) => {
+test('a URL can point to a Unix socket', async (t) => {
   const folder = mkdtempSync(join(tmpdir(), 'consentd-'));
   const path = join(folder, 'a ?#%20socket');
   const server = createServer((_, response) => {
@@ -52,7 +52,7 @@ test('a Unix socket has a URL', async (t) => {
   }
 });
 
-test('options are plain objects, so that no "no" in them is lost', async (t) => {
+test('options must be plain objects, so that no opt-out signal is lost', async (t) => {
   let asked = 0;
   const { url } = await serve(t, (question) => {
     asked += 1;
@@ -73,7 +73,7 @@ test('options are plain objects, so that no "no" in them is lost', async (t) => 
   };
   for (const [name, call] of Object.entries(calls)) {
     await assert.rejects(call((async () => fields)()), /is a promise: await it/, name);
-    const others = name === 'terms' ? [] : [[], 1, true]; // the server refuses these terms
+    const others = name === 'terms' ? [] : [[], 1, true]; // the server rejects these terms
     for (const value of [
       new Map([['gpc', true]]), new Set(['gpc']), new Signals(), Object.create({ gpc: true }),
       Object.create(Object.create(null, { gpc: { value: true } })), () => fields, ...others,
@@ -90,7 +90,7 @@ test('options are plain objects, so that no "no" in them is lost', async (t) => 
   await consentd.record('anna', 'granted', 'news', { occurred_at: new Date(), ...fields });
 });
 
-test('an answer that nobody awaits is reported', async (t) => {
+test('an unawaited answer is reported', async (t) => {
   const { url } = await serve(t, allow);
   const reported = [];
   const consentd = new client.Consentd(url, {
@@ -104,7 +104,7 @@ test('an answer that nobody awaits is reported', async (t) => {
   await ask().finally(() => {});
   await (async () => ask())();
   const later = ask();
-  await sleep(100); // the caller does something else meanwhile
+  await sleep(100); // simulates other work before the await
   assert.equal(await later, true);
   assert.equal(reported.length, 0);
 
@@ -121,7 +121,7 @@ test('an answer that nobody awaits is reported', async (t) => {
     ...Array(5).fill('allowed'), 'answer', 'answers', 'check', 'checkAll']);
 });
 
-test('a forgotten answer is reported although the process ends', async (t) => {
+test('an unawaited answer is reported at process exit', async (t) => {
   const { url } = await serve(t, allow);
   const ask = `const { Consentd } = require('./consentd.js');
     const answer = new Consentd('${url}').allowed('anna', 'news');`;
@@ -133,7 +133,7 @@ test('a forgotten answer is reported although the process ends', async (t) => {
   }
 });
 
-test('a forgotten withdrawal is reported, also at the end of the process', async (t) => {
+test('an unawaited withdrawal is reported, even at process exit', async (t) => {
   const { url } = await serve(t, () => (
     { revision: 'AQAAAAAAAAABAAAAAAAAAAI', effects: ['EFFECT_APPLIED'] }));
   const withdraw = `const { Consentd } = require('./consentd.js');
@@ -148,7 +148,7 @@ test('a forgotten withdrawal is reported, also at the end of the process', async
   }
 });
 
-test('a signal ends the wait for an answer', async (t) => {
+test('an AbortSignal cancels a pending check', async (t) => {
   const { url } = await serve(t, () => new Promise(() => {}));
   const consentd = new client.Consentd(url, { onError() {} });
   const signal = AbortSignal.timeout(50);
@@ -157,13 +157,13 @@ test('a signal ends the wait for an answer', async (t) => {
   await assert.rejects(consentd.segment('news', ['anna'], { signal }).next(), signal.reason);
 });
 
-test('the answers to several permissions are no yes in a text or comparison', async (t) => {
+test('the result of checkAll converts to a JSON string', async (t) => {
   const { url } = await serve(t, allow);
   const answers = await new client.Consentd(url).checkAll('anna', ['news']);
   assert.equal(`${answers}`, '{"news":true}');
 });
 
-test('the lines for edge functions need nothing but fetch', async (t) => {
+test('the README snippet for edge functions needs only fetch', async (t) => {
   const { url } = await serve(t, ({ subject, permissions }) => (
     subject ? allow({ permissions }) : { code: 3, message: 'no subject' }));
   const readme = readFileSync(join(__dirname, 'README.md'), 'utf8');
@@ -177,7 +177,7 @@ test('the lines for edge functions need nothing but fetch', async (t) => {
   assert.equal(await allowed('http://127.0.0.1:1')('anna', 'news'), false);
 });
 
-test('a name server that is away leaves the time-out as it is', async (t) => {
+test('the timeout applies when a DNS lookup hangs', async (t) => {
   t.mock.method(dns, 'lookup', () => {}); // never calls back
   const consentd = new client.Consentd('http://consentd.internal', { timeout: 200, onError() {} });
   const began = performance.now();
@@ -185,7 +185,7 @@ test('a name server that is away leaves the time-out as it is', async (t) => {
   assert.ok(performance.now() - began < 3000);
 });
 
-test('a withdrawal waits for an address longer than a question', async (t) => {
+test('a withdrawal has a longer connect timeout than a check', async (t) => {
   const { url } = await serve(t, () => ({ revision: 'AQ', effects: ['EFFECT_APPLIED'] }));
   t.mock.method(dns, 'lookup', (_, __, done) => setImmediate(() => {
     done(null, ['127.0.0.1', '127.0.0.2'].map((address) => ({ address, family: 4 })));
@@ -246,7 +246,7 @@ test('names from requests do not fill the log', async (t) => {
   assert.ok(mock.calls.length < 30, `${mock.calls.length} lines`);
 });
 
-test('a segment is asked again after a write during its question', async (t) => {
+test('a segment request is retried after a concurrent write', async (t) => {
   let asked = 0;
   let finish;
   const written = new Promise((resolve) => { finish = resolve; });
@@ -274,13 +274,13 @@ test('a segment is asked again after a write during its question', async (t) => 
   assert.equal(asked, 2);
 });
 
-test('a segment includes a withdrawal that nobody awaits', async (t) => {
+test('a segment reflects an unawaited withdrawal', async (t) => {
   const withdrawn = new Set();
   const server = createServer(async (request, response) => {
     let text = '';
     for await (const part of request) text += part;
     if (request.url === '/v1/events') {
-      await sleep(50); // the next question would overtake it
+      await sleep(50); // lets the next request overtake the write
       withdrawn.add(JSON.parse(text).events[0].subject);
       response.end('{"revision": "AQAAAAAAAAABAAAAAAAAAAI", "effects": ["EFFECT_APPLIED"]}');
       return;
@@ -319,13 +319,13 @@ test('answers of a segment expire while the machine is suspended', async (t) => 
   const consentd = new client.Consentd(`http://127.0.0.1:${server.address().port}`);
   const segment = consentd.segment('news', ['anna', 'ben']);
   assert.equal((await segment.next()).value, 'anna');
-  const later = Date.now() + 3_600_000; // the monotonic clock stands still meanwhile
+  const later = Date.now() + 3_600_000; // the monotonic clock stops during a suspend
   t.mock.method(Date, 'now', () => later);
   assert.equal((await segment.next()).done, true);
   assert.equal(asked, 2);
 });
 
-test('rows that are no ids are left out of a segment, and logged once', async (t) => {
+test('a segment skips rows with invalid ids, and logs them once', async (t) => {
   const log = t.mock.method(console, 'error', () => {});
   const consentd = new client.Consentd('http://127.0.0.1:7436');
   const rows = [true, 1.5, 2 ** 53, 2n ** 53n, Infinity, NaN, '', null, '\ud800'];
@@ -383,12 +383,12 @@ test('a burst opens its connections a few at a time, and as many as it needs', a
   const withdrawal = consentd.withdraw('ben', 'news');
   const signal = AbortSignal.abort();
   await assert.rejects(consentd.check('anna', 'news', { signal }), signal.reason);
-  assert.equal(connect.mock.callCount(), 8 + 1); // a write doesn't wait behind questions
+  assert.equal(connect.mock.callCount(), 8 + 1); // a write doesn't queue behind checks
   await withdrawal;
   assert.deepEqual(await answers, Array(100).fill(true));
 });
 
-test('a connection survives a question that is late', async (t) => {
+test('a connection is reused after a check times out', async (t) => {
   const { server, url } = await serve(t, (question) => sleep(500, allow(question)));
   const ports = [];
   server.on('request', ({ socket }) => ports.push(socket.remotePort));
@@ -402,7 +402,7 @@ test('a connection survives a question that is late', async (t) => {
   assert.ok(isReused());
 });
 
-test('a withdrawal gets past connections that hang', async (t) => {
+test('a withdrawal bypasses hung connections', async (t) => {
   const used = new Set();
   const { url } = await serve(t, ({ permissions }, { socket }) => {
     if (permissions || used.has(socket)) return new Promise(() => {});
@@ -416,7 +416,7 @@ test('a withdrawal gets past connections that hang', async (t) => {
 });
 
 test('comparisons are counted by their results', async (t) => {
-  // Comparisons are dropped after a fixed second, which is too short on an overloaded machine.
+  // Comparisons are dropped after a fixed 1 s timeout, which is too short on a busy machine.
   const wait = setTimeout;
   t.mock.method(globalThis, 'setTimeout', (f, milliseconds) => wait(f, 30 * milliseconds));
   const { url } = await serve(t, ({ decisions }) => ({
@@ -439,7 +439,7 @@ test('comparisons are counted by their results', async (t) => {
   ]);
 });
 
-test('both kinds of modules have the same classes', async () => {
+test('CommonJS and ES modules export the same classes', async () => {
   const { Consentd, ConsentdError, Denied, FormError } = await import('./consentd.js');
   assert.deepEqual({ Consentd, ConsentdError, Denied, FormError }, client);
 });

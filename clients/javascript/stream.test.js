@@ -15,7 +15,7 @@ const { Consentd } = require('./consentd.js');
 const { parse, resultOf } = require('./replies.js');
 const { LineDecoder, UsualLine, parseAnswers } = require('./stream-lines.js');
 
-// The clock stands still, so that a busy machine doesn't make a stream look slow.
+// Freeze the clock, so that a busy machine doesn't make a stream look slow.
 performance.now = () => 0;
 
 /**
@@ -49,7 +49,7 @@ function decide({ subject, permissions }) {
 }
 
 /**
- * Returns the line of a response.
+ * Encodes answers as one response line.
  * @param {object[]} answers
  */
 function lineOf(answers) {
@@ -57,7 +57,7 @@ function lineOf(answers) {
   return JSON.stringify({ result: { ...first, also } });
 }
 
-/** A server that emits "held" for a streamed check of an id with "held", instead of answering. */
+/** A mock server. If a streamed check's id contains "held", it emits "held" and doesn't answer. */
 class MockServer extends EventEmitter {
   singles = []; // the ids in single requests
   lines = []; // the ids in each line
@@ -150,7 +150,7 @@ test('the bytes of a response may arrive in any pieces', async (t) => {
   const answers = await Promise.all(ids.map((id) => consentd.allowed(id, 'grüße😀')));
   assert.deepEqual(answers, ids.map((id) => id.startsWith('yes')));
   assert.deepEqual(mock.lines.flat(), ids);
-  assert.ok(mock.lines[0].length > 1, 'checks share a line');
+  assert.ok(mock.lines[0].length > 1, 'want more than one check in the first line');
   assert.deepEqual(mock.singles, []);
 });
 
@@ -160,7 +160,7 @@ test('a line has a size limit', () => {
   assert.throws(() => { for (let i = 0; i < 17; i += 1) decoder.push(part); }, /too long/);
 });
 
-// Returns everything that the client reads in a CheckResponse.
+// Returns the CheckResponse fields that the client reads.
 function summary(id, { results, revision, considered, age, staleness_bound_ms: bound }) {
   const answers = results.map((result) => [result.permission, resultOf(result)]);
   return { id: Number(id), revision, considered, age, bound, answers };
@@ -205,7 +205,7 @@ test("a real server's line takes the fast path, also with new fields", {
   }
 });
 
-test('a mutated line has the answers that JSON has, or none', () => {
+test('the fast path agrees with the JSON parser on mutated lines', () => {
   const outcome = (read) => {
     try {
       return read();
@@ -306,7 +306,7 @@ test('a check on a silent stream is hedged at half of its time, and then times o
   await mock.streams[0].closed;
 });
 
-test('a late answer reaches nobody else, and its stream is closed', async (t) => {
+test('a late answer is not delivered to another check, and its stream is closed', async (t) => {
   const { mock, consentd } = await streaming(t);
   const controller = new AbortController();
   const aborted = consentd.check('yes held', 'news', { signal: controller.signal });

@@ -1,4 +1,4 @@
-// Type-checked in a project with the package. The compiler has to find each marked mistake.
+// Type-checked in a project that installs the package. Each marked line must fail to compile.
 import { type Answer, Consentd, Denied, FormError } from 'consentd';
 
 async function use(consentd: Consentd): Promise<string[]> {
@@ -7,16 +7,16 @@ async function use(consentd: Consentd): Promise<string[]> {
   const email: boolean = answers['news/email'];
   // @ts-expect-error: a misspelt permission
   const post: boolean = answers['news/pots'];
-  // @ts-expect-error: without await, each answer would be a yes
+  // @ts-expect-error: without await, the promise is always truthy
   if (consentd.allowed('anna', 'news/email')) return [];
   const allowedAll = await consentd.answers('anna', permissions, { alsoKnownAs: undefined });
-  // @ts-expect-error: one may be denied
+  // @ts-expect-error: the result may be a denial
   const proof: string = allowedAll['news/email'].reason;
-  // @ts-expect-error: a comparison has no answer
+  // @ts-expect-error: compare returns void
   if (consentd.compare('anna', 'news/email', true)) return [];
-  // @ts-expect-error: a lone id would be taken for a list of letters
+  // @ts-expect-error: a single id would be iterated as characters
   consentd.segment('news/email', 'anna');
-  // @ts-expect-error: a text, as from an environment variable
+  // @ts-expect-error: timeout is a string, as from an environment variable
   new Consentd('http://127.0.0.1:7436', { timeout: '200' });
   await consentd.record('anna', 'granted', permissions, { evidence: { method: 'web_form' } });
   // @ts-expect-error: no such kind
@@ -39,12 +39,12 @@ async function save(consentd: Consentd): Promise<number[]> {
   // @ts-expect-error: a checkbox's value isn't a boolean
   await consentd.recordForm(42, { ads: 'off' }, form);
   await consentd.erase(42, 'cookie-81');
-  // @ts-expect-error: a lone id would be taken for a list of letters
+  // @ts-expect-error: a single id would be iterated as characters
   await consentd.filter('ads', 'anna');
   return consentd.filter('ads', [42, null], { fullyConsistent: true });
 }
 
-// Mocks need no ignored signals.
+// Mocks may omit ignoredSignals.
 const mocks: (Answer | Denied)[] = [
   { reason: 'CONSENT', obligations: [] }, new Denied('news/email', 'WITHDRAWN')];
 const ignored: string[] = mocks.flatMap((mock) => mock.ignoredSignals ?? []);

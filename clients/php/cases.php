@@ -20,7 +20,7 @@ const FORM = [
     'submittedAt' => '2026-01-10T09:00:00Z',
 ];
 
-/** Returns options by their names in PHP. */
+/** Converts option names to camelCase. */
 function named(array $options): array
 {
     $named = [];
@@ -117,7 +117,7 @@ function run(array $case, string $method, string $url): string
 {
     $result = $reported = $differences = '';
     for ($i = 0, $consentd = null; $i < ($case['times'] ?? 1); $i++) {
-        if ($i > 0 && ($case['fork'] ?? false) && ($child = pcntl_fork())) { // the child goes on
+        if ($i > 0 && ($case['fork'] ?? false) && ($child = pcntl_fork())) { // the child continues
             pcntl_waitpid($child, $status);
             exit(pcntl_wexitstatus($status));
         }

@@ -20,7 +20,7 @@ loop = asyncio.new_event_loop()
 
 
 class Awaited:
-    """An AsyncConsentd with the methods of Consentd."""
+    """Wraps an AsyncConsentd in the synchronous interface of Consentd."""
 
     def __init__(self, url: str, **options: Any) -> None:
         self.client = AsyncConsentd(url, **options)
@@ -118,7 +118,7 @@ def run(case: dict[str, Any], method: str, url: str, client: Any) -> str:
         for count in range(case.get("times", 1)):
             time.sleep(case.get("pause", 0) if count else 0)
             result = call(consentd, method, case)
-            if case.get("fork") and (child := os.fork()):  # the child goes on
+            if case.get("fork") and (child := os.fork()):  # the child continues
                 os._exit(os.waitstatus_to_exitcode(os.waitpid(child, 0)[1]))
         consentd.close()
         for found in differences:
@@ -141,6 +141,6 @@ questions = ["allowed", "answer", "answers", "check", "check_all"]
 for number, case in enumerate(cases):
     for method in [case["call"]] if "call" in case else questions:
         for digits, client in ((f"{number}", Consentd), (f"0{number}", Awaited)):
-            path = f"/{digits}/{method}"  # a case with a zero before it counts as another call
+            path = f"/{digits}/{method}"  # the leading zero gives the async call a distinct path
             results[path] = run(case, method, sys.argv[3 if case.get("tls") else 2] + path, client)
 print(json.dumps(results))

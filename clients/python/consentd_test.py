@@ -1,4 +1,4 @@
-"""Tests without a server. cases.py has those with one.
+"""Tests that need no server. See cases.py for tests against a server.
 
 Run python3 -X dev -m unittest consentd_test.py.
 """
@@ -34,7 +34,7 @@ YES, NO = Answer(True, "CONSENT", frozenset()), Answer(False, "WITHDRAWN", froze
 
 
 class Canned(Consentd):
-    """A client that gets the same reply each time."""
+    """A client that always receives the same response."""
 
     reply = Reply(failure=ConnectionRefusedError("refused"))
 
@@ -43,7 +43,7 @@ class Canned(Consentd):
 
 
 class AwaitedCanned(AsyncConsentd):
-    """Takes 0.05 s for each reply."""
+    """An async client whose responses each take 50 ms."""
 
     replies = 0
 
@@ -130,7 +130,7 @@ class TestCompare(unittest.TestCase):
 
     def test_too_many(self) -> None:
         with self.assertLogs("consentd"), Canned(URL) as client:
-            with mock.patch("threading.Thread"):  # which sends nothing
+            with mock.patch("threading.Thread"):  # nothing is sent without the thread
                 for _ in range(10_003):
                     client.compare("anna", "news", True)
             [comparisons] = client._comparisons.values()
@@ -183,7 +183,7 @@ class TestAnswers(unittest.TestCase):
     def test_missing_await_is_logged(self) -> None:
         client = AsyncConsentd(URL)
         with warnings.catch_warnings(), self.assertLogs("consentd", "ERROR") as logs:
-            warnings.simplefilter("ignore")  # those of Python about the same
+            warnings.simplefilter("ignore")  # Python's own "never awaited" warnings
             if client.answer("anna", "news") is not None:
                 pass
             match client.check("anna", "news"):
@@ -204,7 +204,7 @@ class TestAnswers(unittest.TestCase):
         async def ask() -> None:
             client = Hanging(URL, timeout=0.01)
             tasks = [asyncio.create_task(client.allowed("anna", "news")) for _ in range(2)]
-            tasks[0].cancel()  # before it has begun
+            tasks[0].cancel()  # before the task starts
             await asyncio.sleep(0)
             tasks[1].cancel()
             await asyncio.gather(*tasks, return_exceptions=True)
@@ -219,7 +219,7 @@ class TestAnswers(unittest.TestCase):
             asyncio.run(await_plainly())
 
     def test_async_methods_pass_for_functions(self) -> None:
-        """Frameworks await them, and mocks of them are awaited."""
+        """Frameworks and mocks must recognize the async methods as coroutine functions."""
         client = AsyncConsentd(URL)
         mocks = mock.create_autospec(client), mock.create_autospec(AsyncConsentd)
         for name in (
@@ -237,7 +237,7 @@ class TestAnswers(unittest.TestCase):
 
 
 class TestRepeatedReplies(unittest.TestCase):
-    """Replies that differ only in their times are decoded once."""
+    """Responses that differ only in their time fields are decoded once."""
 
     @staticmethod
     def reply(allowed: bool, number: int = 1) -> Reply:
@@ -276,7 +276,7 @@ class TestRepeatedReplies(unittest.TestCase):
 
 class TestSegment(unittest.TestCase):
     def test_bad_rows(self) -> None:
-        """They are left out, counted, and logged once."""
+        """Invalid rows are skipped, counted, and logged once."""
         client = Canned(URL)
         rows: list[Any] = [True, 1.5, 2.0 ** 53, float("inf"), float("nan"), "", None, "\ud800"]
         with self.assertLogs("consentd") as logged:
@@ -291,7 +291,7 @@ class TestSegment(unittest.TestCase):
         self.assertEqual(client.unanswered, 1)
 
     def test_write_meanwhile(self) -> None:
-        """Another thread withdraws while the segment is asked, and gets an error."""
+        """Another thread's withdrawal returns an error during the segment request."""
         class Busy(Canned):
             async def _exchange(self, request: Request) -> Reply:
                 if request.path == "/v1/events":
@@ -306,7 +306,7 @@ class TestSegment(unittest.TestCase):
         self.assertEqual([], list(Busy(URL).segment("news", ["anna"])))
 
     def test_suspended_machine(self) -> None:
-        """The monotonic clock stands still meanwhile."""
+        """The monotonic clock stops while the machine is suspended."""
         replies = [(2, b"[0, 1]"), (1, b"[]")]
 
         class Suspended(Canned):
@@ -354,11 +354,11 @@ class TestOptions(unittest.TestCase):
 
 class TestFork(unittest.TestCase):
     def test_thread_of_the_parent_holds_the_lock(self) -> None:
-        """As if another thread counted an answer while a server such as gunicorn forks."""
+        """Simulates a fork, as by gunicorn, while another thread holds the client's lock."""
         client = Canned(URL, timeout=0.01, on_error=lambda _: None)
         with client._lock:
             if not (child := os.fork()):
-                signal.alarm(5)  # which ends a process that waits for ever
+                signal.alarm(5)  # kills the child if it deadlocks
                 client.allowed("anna", "news")
                 os._exit(0)
         self.assertEqual(os.waitpid(child, 0)[1], 0)
@@ -388,7 +388,7 @@ class TestIds(unittest.TestCase):
 
 
 class TestTime(unittest.TestCase):
-    """The machine 127.0.0.2 is away, and the server at 127.0.0.1 answers one question."""
+    """127.0.0.2 is unreachable, and the server at 127.0.0.1 answers one request."""
 
     def setUp(self) -> None:
         server = self.enterContext(socket.create_server(("127.0.0.1", 0)))
@@ -396,7 +396,7 @@ class TestTime(unittest.TestCase):
         away = self.enterContext(socket.socket())
         away.bind(("127.0.0.2", self.port))
         away.listen(0)
-        for _ in range(3):  # until its queue is full
+        for _ in range(3):  # fill the listen backlog
             waiting = self.enterContext(socket.socket())
             waiting.setblocking(False)
             waiting.connect_ex(away.getsockname())
@@ -416,7 +416,7 @@ class TestTime(unittest.TestCase):
     def ask(
         self, client: type[Consentd] | type[AsyncConsentd], found: Any, timeout: float = 1,
     ) -> tuple[bool, float]:
-        """Returns the answer, and how long it took."""
+        """Returns the answer and the elapsed time."""
         asked: Any = client(
             f"http://consentd.internal:{self.port}", timeout=timeout, on_error=lambda _: None)
 
@@ -452,7 +452,7 @@ class TestTime(unittest.TestCase):
         self.assertTrue(self.ask(AsyncConsentd, found)[0])
 
     def test_first_address_is_slow_with_asyncio(self) -> None:
-        """The connection to the right address is ready only after the next one was tried."""
+        """The first address connects only after the client has tried the second."""
         connect, tried = asyncio.BaseEventLoop.create_connection, asyncio.Event()
 
         async def connect_late(loop: Any, new: Any, address: str, *args: Any, **more: Any) -> Any:
@@ -469,7 +469,7 @@ class TestTime(unittest.TestCase):
             self.assertTrue(self.ask(AsyncConsentd, found, timeout=4)[0])
 
     def test_no_thread_can_start(self) -> None:
-        """Python 3.12 starts none in atexit, where programs deliver their last withdrawals."""
+        """Python 3.12 can't start threads in atexit, where programs flush withdrawals."""
         def found(_: str, port: int, **__: object) -> list[Any]:
             return [(0, 0, 0, "", ("127.0.0.1", port))]
         with mock.patch("threading.Thread.start", side_effect=RuntimeError):
@@ -539,7 +539,7 @@ class TestLog(unittest.TestCase):
         self.assertEqual(client.unanswered, 5)
 
     def test_names_from_requests(self) -> None:
-        """With swapped arguments, each person is another unknown permission."""
+        """With swapped arguments, each subject id is a distinct unknown permission."""
         client = Canned(URL)
         with self.assertLogs("consentd") as logs:
             for number in range(300):
@@ -575,7 +575,7 @@ class TestLog(unittest.TestCase):
 
 class TestIdleConnection(unittest.TestCase):
     def test_request_larger_than_the_buffers(self) -> None:
-        """The first send on an idle connection doesn't wait, so it takes only a part."""
+        """The first send on an idle connection is non-blocking, so the write is partial."""
         class Echo(BaseHTTPRequestHandler):
             protocol_version = "HTTP/1.1"
 
@@ -633,7 +633,7 @@ class TestHTTP(unittest.IsolatedAsyncioTestCase):
                         self.assertEqual((whole[0].body, whole[1]), want)
 
     def test_whole_reply(self) -> None:
-        """It takes neither a part of a reply, nor bytes that follow one."""
+        """whole_reply rejects truncated responses and trailing bytes."""
         sent = b"HTTP/1.1 503 No\r\nRetry-After: 1\r\nContent-Length: 2\r\n\r\n{}"
         self.assertEqual(whole_reply(sent), (Reply(503, "1", b"{}"), True))
         for other in [sent[:end] for end in range(len(sent))] + [sent + b" ", sent + sent]:

@@ -39,13 +39,13 @@ def chunk(content: bytes) -> bytes:
 
 
 def response(subject: str) -> dict[str, Any]:
-    """Returns a CheckResponse whose reason is the subject, so that a mix-up shows."""
+    """Returns a CheckResponse whose reason is the subject, to detect mismatched responses."""
     answer = {"allowed": True, "decision": "DECISION_ALLOW", "reason": subject}
     return {"results": [{"permission": "news", "answer": answer}]}
 
 
 def result(answers: dict[int, dict[str, Any]]) -> dict[str, Any]:
-    """Returns a line of the response with some answers, by correlation id."""
+    """Returns a response line for the given answers, which are keyed by correlation id."""
     first, *others = (
         {"correlation_id": str(number), **answer, "also": []} for number, answer in answers.items())
     return {"result": first | {"also": others}}
@@ -70,7 +70,7 @@ class TestFraming(unittest.TestCase):
             comma = rng.choice([",", ",", ", "])  # protojson may add spaces
             lines.append(json.dumps(result(answers), separators=(comma, ":")).encode() + b"\n")
 
-        is_rechunked = rng.random() < 0.5  # as by a proxy
+        is_rechunked = rng.random() < 0.5  # a proxy may rechunk the body
         return [*map(chunk, split(rng, b"".join(lines)) if is_rechunked else lines)], want
 
     def test_any_split(self) -> None:
@@ -157,7 +157,7 @@ class MockServer(ThreadingHTTPServer):
         self.url = f"http://127.0.0.1:{self.server_port}"
         self.is_buffering = False
         self.streams = 0
-        self.lines = list[int]()  # the number of checks in each
+        self.lines = list[int]()  # the number of checks per line
         self.checks = list[tuple[object, str, str]]()  # subject, transport, token
         self.is_holding = threading.Event()
 
@@ -228,12 +228,12 @@ class Handler(BaseHTTPRequestHandler):
 
 
 class ClientTests(unittest.IsolatedAsyncioTestCase):
-    """The tests of both clients."""
+    """Tests shared by the sync and async clients."""
 
     client_class: Any
 
     async def asyncSetUp(self) -> None:
-        asyncio.get_running_loop().set_debug(False)  # it takes most of the time
+        asyncio.get_running_loop().set_debug(False)  # debug mode dominates the run time
         self.server = self.start_server()
 
     def start_server(self, address: tuple[str, int] = ("127.0.0.1", 0)) -> MockServer:

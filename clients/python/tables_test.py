@@ -1,5 +1,5 @@
-"""Tests of jobs with tables, without a server, and with stand-ins for the values of pandas and
-Arrow. TestAudiencesPage in cmd/consentd has the real ones.
+"""Tests of batch jobs on tables. They need no server, and use fakes for pandas and Arrow values.
+TestAudiencesPage in cmd/consentd uses the real libraries.
 """
 
 import asyncio
@@ -24,7 +24,7 @@ from consentd._ids import id_of, usable_id
 URL = "http://127.0.0.1:7436"
 REVISION = "AQAAAAAAAAABAAAAAAAAAAI"
 ANNA = UUID("0b1f6c1e-7a52-4c0e-9d3b-5f2a8e4d6c71")
-NUMBERS = {"": 0, "NULL": 0, "16": 29, "later denial": 99, "later basis": 19}  # others have 3
+NUMBERS = {"": 0, "NULL": 0, "16": 29, "later denial": 99, "later basis": 19}  # default: 3
 
 logging.getLogger("consentd").addHandler(logging.NullHandler())
 
@@ -62,11 +62,11 @@ MISSING: list[Any] = [None, float("nan"), Decimal("NaN"), NAType(), ArrowScalar(
 
 
 class Answering(Client):
-    """Answers by NUMBERS, until it has no replies left."""
+    """Responds with the codes in NUMBERS, and fails once replies_left reaches 0."""
 
     replies_left = 100
-    lost_answers = 0  # of each reply
-    request: Any = None  # the first line of the last one
+    lost_answers = 0  # answers to drop from each response
+    request: Any = None  # the first line of the last request
 
     async def _exchange(self, request: Request) -> Reply:
         if self.replies_left == 0:
@@ -98,7 +98,7 @@ class Awaited(Answering, AsyncConsentd):
 
 
 def result_of(call: Any) -> Any:
-    """Returns the result of a call of either client, and that of a segment as a list."""
+    """Returns the result of a sync or async call. A segment is collected into a list."""
     async def wait() -> Any:
         return [one async for one in call] if isinstance(call, AsyncIterator) else await call
 

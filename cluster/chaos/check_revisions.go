@@ -69,7 +69,7 @@ func (h *History) checkStamps(v *violations, writes []*Op) {
 			byStamp := cmp.Compare(before.Stamp, op.Stamp)
 			byIndex := cmp.Compare(before.Revision.Index, op.Revision.Index)
 			if byStamp != byIndex {
-				v.fault("%s is stamped %s, and %s is stamped %s",
+				v.fault("%s is stamped %s, and %s is stamped %s, want timestamps in revision order",
 					before, before.Stamp, op, op.Stamp)
 			}
 		}

@@ -39,12 +39,12 @@ func JudgeLinear(h *History) error { return CheckLinear(h) }
 // Deprecated: use [CheckExact].
 func JudgeExact(h *History) error { return CheckExact(h) }
 
-// JudgeRevisions compares the revisions of all replies.
+// JudgeRevisions compares the revisions of all responses.
 //
 // Deprecated: use [CheckRevisions].
 func JudgeRevisions(h *History) error { return CheckRevisions(h) }
 
-// JudgeRestore checks the replies before and after a restore.
+// JudgeRestore checks the responses before and after a restore.
 //
 // Deprecated: use [CheckRestore].
 func JudgeRestore(h *History) error { return CheckRestore(h) }

@@ -112,7 +112,7 @@ func envNumber[T int | uint64](tb testing.TB, name string, usual T) T {
 	tb.Helper()
 	number, err := strconv.ParseUint(cmp.Or(os.Getenv(name), fmt.Sprint(usual)), 10, 64)
 	if err != nil {
-		tb.Fatalf("%s: %v", name, err)
+		tb.Fatalf("failed to parse %s: %v", name, err)
 	}
 	return T(number)
 }

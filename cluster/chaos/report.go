@@ -47,7 +47,7 @@ func NewReport(tb testing.TB, name string) *Report {
 		const flags = os.O_CREATE | os.O_APPEND | os.O_WRONLY
 		//nolint:gosec // user-supplied path
 		if r.out, err = os.OpenFile(path, flags, 0o644); err != nil {
-			tb.Fatalf("CHAOSOUT: %v", err)
+			tb.Fatalf("failed to open $CHAOSOUT: %v", err)
 		}
 	}
 	r.logf(tb, "## %s, %s", name, r.began.UTC().Format(time.RFC3339))
@@ -77,7 +77,7 @@ func (r *Report) logf(tb testing.TB, format string, args ...any) {
 	tb.Log(line)
 	if r.out != nil {
 		if _, err := fmt.Fprintln(r.out, line); err != nil {
-			tb.Errorf("CHAOSOUT: %v", err)
+			tb.Errorf("failed to write to $CHAOSOUT: %v", err)
 		}
 	}
 }
@@ -118,7 +118,7 @@ func (r *Report) end() {
 
 	if r.out != nil {
 		if err := r.out.Close(); err != nil {
-			r.tb.Errorf("CHAOSOUT: %v", err)
+			r.tb.Errorf("failed to close $CHAOSOUT: %v", err)
 		}
 	}
 }

@@ -29,8 +29,8 @@
 //
 //	LONG=1 go test ./store/enumerate -short         # one step shorter
 //	LONG=1 go test ./store/enumerate                # the full length, as .ci/run does
-//	make enumerate DEEPER=1 TOPICS='^links$'        # a step more takes some 20 times as long
-//	LONG=1 go test ./store/enumerate -v -patterns   # all shortest patterns, one a line
+//	make enumerate DEEPER=1 TOPICS='^links$'        # each extra step takes about 20 times as long
+//	LONG=1 go test ./store/enumerate -v -patterns   # all shortest patterns, one per line
 //	go test ./store/enumerate -v -history 'links: link a b; withdraw b; unlink a'
 //
 // # When it fails

@@ -47,7 +47,7 @@ public class Driver {
     return ids -> consentd.allowed(ids.get(0), permission) ? 1 : 0;
   }
 
-  /** Returns the ids of each call in a turn. */
+  /** Returns the ids for each call of a benchmark turn. */
   private static List<List<String>> lists(String turn, List<String> ids) {
     int length = Math.max(1, number(turn, "length"));
     int newEvery = number(turn, "new_every");
@@ -87,7 +87,7 @@ public class Driver {
         + ",\"nanoseconds\":" + Arrays.toString(nanoseconds) + "}";
   }
 
-  /** Debian has no Redis client for Java. This pool has no lock, and no call waits for it. */
+  /** Debian has no Redis client for Java. This connection pool is lock-free and never blocks. */
   private static Call redisPool(URI url) {
     var idle = new ConcurrentLinkedDeque<RedisConnection>();
     return ids -> {

@@ -9,7 +9,7 @@ const [idsFile, permission, ca] = process.argv.slice(2);
 const ids = readFileSync(idsFile, 'ascii').trim().split('\n');
 const list = 100; // ids
 
-// A call gets the position of its first id, and returns how many ids are allowed.
+// A call takes the index of its first id, and returns the number of allowed ids.
 const calls = {
   check: (client, at) => client.allowed(ids[at], permission),
   redis: async (client, at) => await client.get(ids[at]) === '1',
@@ -21,7 +21,7 @@ const calls = {
 };
 
 function connect(way, url) {
-  if (way === 'redis') return new (require('ioredis'))(url); // the other ways don't need it
+  if (way === 'redis') return new (require('ioredis'))(url); // only this mode needs ioredis
   return new Consentd(url, { ca, onError(error) { throw error; } });
 }
 

@@ -17,7 +17,7 @@ LIST = 100  # ids
 with open(IDS_FILE, encoding="ascii") as file:
     IDS = file.read().split()
 
-# A call gets the position of its first id, and returns how many ids are allowed.
+# A call takes the index of its first id, and returns the number of allowed ids.
 Call = Callable[[int], int]
 AsyncCall = Callable[[int], Awaitable[int]]
 # The number of allowed ids in a turn, and the duration of each call in nanoseconds.
@@ -39,7 +39,7 @@ def async_check(url: str) -> AsyncCall:
 
 
 def get(url: str) -> Call:
-    import redis  # the other ways don't need it
+    import redis  # only this mode needs redis
     client = redis.from_url(url)
     return lambda at: client.get(IDS[at]) == b"1"
 
@@ -66,7 +66,7 @@ def reasons(url: str) -> Call:
 
 
 def bare(url: str) -> Call:
-    """Sends the package's request over a socket. It has no timeout, retry or validation."""
+    """Sends the client's request over a raw socket, without timeouts, retries or validation."""
     address = urlsplit(url)
     sock = socket.create_connection((address.hostname, address.port or 80))
     sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)

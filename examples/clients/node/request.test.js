@@ -1,4 +1,4 @@
-// What the client refuses before it sends anything. Needs no server: node --test
+// Tests client-side request validation. No server is needed: run node --test.
 'use strict';
 
 const test = require('node:test');
@@ -12,7 +12,7 @@ const scope = { permissions: ['newsletter/email'] };
 const granted = { subject: 'anna@example.com', kind: 'EVENT_KIND_GRANTED', scope };
 const event = (more) => ({ events: [{ ...granted, ...more }] });
 
-// refuses expects a call to end with a TypeError that says where the fault is, and what is likely meant.
+// refuses asserts that a call fails with a TypeError naming the invalid field and the likely fix.
 async function refuses(call, ...words) {
   await assert.rejects(call, (error) => {
     assert.ok(error instanceof TypeError, `${error}`);
@@ -23,7 +23,7 @@ async function refuses(call, ...words) {
 
 const at = timestamp(new Date());
 
-test('fields that no message has', async (t) => {
+test('rejects unknown fields', async (t) => {
   for (const [name, request, ...words] of [
     ['in camelCase', event({ occurredAt: at }), 'events[0].occurredAt', 'occurred_at'],
     ['of the request', { ...event({}), validateOnly: true }, 'validateOnly', 'validate_only'],
@@ -45,7 +45,7 @@ test('fields that no message has', async (t) => {
   });
 });
 
-test('values that no field takes', async (t) => {
+test('rejects invalid field values', async (t) => {
   for (const [name, request, ...words] of [
     ['an enum without its prefix', { ...event({}), wait_for: 'EVERYWHERE' }, 'wait_for', 'WAIT_FOR_EVERYWHERE'],
     ['a Date', event({ occurred_at: new Date() }), 'events[0].occurred_at', 'timestamp(date)'],
@@ -59,20 +59,20 @@ test('values that no field takes', async (t) => {
   }
 });
 
-test('events that take back each "no" of their kind, unless that is meant', async (t) => {
+test('revoking all blocking events of a kind requires the everything option', async (t) => {
   for (const kind of ['EVENT_KIND_OBJECTION_LIFTED', 'EVENT_KIND_DELIVERABLE', 'EVENT_KIND_GROUNDS_RECORDED', 7]) {
     for (const empty of [undefined, null, {}, { permissions: [] }, { permissions: undefined }]) {
       await t.test(`${kind} over ${JSON.stringify(empty)}`, () => refuses(consentd.writeEvents(event({ kind, scope: empty })), 'scope', 'everything'));
     }
     await t.test(`${kind}, as is meant`, async () => {
-      const sent = (error) => !(error instanceof TypeError); // to nobody
+      const sent = (error) => !(error instanceof TypeError); // there is no server
       await assert.rejects(consentd.writeEvents(event({ kind, scope: undefined }), { everything: true }), sent);
       await assert.rejects(consentd.writeEvents(event({ kind })), sent);
     });
   }
 });
 
-test('times count forwards, before 1970 as well', () => {
+test('timestamps have non-negative nanos, even before 1970', () => {
   for (const [text, seconds, nanos] of [
     ['1970-01-01T00:00:00.000Z', 0, 0],
     ['1969-12-31T23:59:59.999Z', -1, 999_000_000],
@@ -84,7 +84,7 @@ test('times count forwards, before 1970 as well', () => {
   assert.throws(() => timestamp(new Date('yesterday')), TypeError);
 });
 
-test('answers that ignore a part of the question', () => {
+test('rejects responses that ignore part of the request', () => {
   const question = { also_known_as: ['cookie-7'], signals: { gpc: true } };
   const considered = { also_known_as: 1, tc_string: false, gpp: false, gpc: true };
   const ignored = /upgrade it/;

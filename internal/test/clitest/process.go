@@ -202,7 +202,7 @@ func (p *ServerProcess) Wait(t *testing.T) int {
 		t.Fatal(err)
 	}
 	if strings.Contains(p.Log.Text.String(), "DATA RACE") {
-		t.Errorf("a race in the binary:\n%s", p.Log.Text.String())
+		t.Errorf("data race in the server process; log:\n%s", p.Log.Text.String())
 	}
 	return p.Cmd.ProcessState.ExitCode()
 }
@@ -220,7 +220,7 @@ func (p *ServerProcess) Stop(t *testing.T) {
 	t.Helper()
 	p.Signal(t, syscall.SIGTERM)
 	if code := p.Wait(t); code != 0 {
-		t.Fatalf("exit code %d:\n%s", code, p.Log.Text.String())
+		t.Fatalf("exit code after SIGTERM = %d, want 0; log:\n%s", code, p.Log.Text.String())
 	}
 }
 
@@ -243,7 +243,7 @@ func (p *ServerProcess) Get(t *testing.T, path string) (status int, body string)
 // body.
 func (p *ServerProcess) WaitStatus(t *testing.T, path string, want int) (body string) {
 	t.Helper()
-	testwait.For(t, fmt.Sprintf("%s with status %d", path, want), func() bool {
+	testwait.For(t, fmt.Sprintf("%s to return status %d", path, want), func() bool {
 		var status int
 		status, body = p.Get(t, path)
 		return status == want
@@ -265,7 +265,7 @@ func NewKey(t *testing.T, dir string) (path string) {
 	t.Helper()
 	path = filepath.Join(dir, "pseudonym.key")
 	if got := Run(t, "keys", "new", path); got.Code != 0 {
-		t.Fatalf("keys new: %+v", got)
+		t.Fatalf("keys new = %+v, want exit code 0", got)
 	}
 	return path
 }
@@ -410,7 +410,7 @@ func (c *Cluster) Member(t *testing.T, id string) *Member {
 	t.Helper()
 	i := slices.IndexFunc(c.Members, func(m *Member) bool { return m.ID == id })
 	if i < 0 {
-		t.Fatalf("%q is no member that was started", id)
+		t.Fatalf("Member(%q): no such cluster member", id)
 	}
 	return c.Members[i]
 }

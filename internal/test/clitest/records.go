@@ -60,7 +60,8 @@ func CheckWithdrawn(t *testing.T, addr string, subjects []string) {
 		for i, item := range reply.GetItems() {
 			got := item.GetResults()[0].GetAnswer().GetReason()
 			if got != consentv1.Reason_REASON_WITHDRAWN {
-				t.Fatalf("the acknowledged withdrawal of %s is lost: %v", chunk[i], got)
+				t.Fatalf("reason for %s after an acknowledged withdrawal = %v, want WITHDRAWN",
+					chunk[i], got)
 			}
 		}
 	}
@@ -89,7 +90,7 @@ func FindEvent(t *testing.T, addr, subject, kind string) (name, line string) {
 			return fields[len(fields)-1], line
 		}
 	}
-	t.Fatalf("no event is %s in\n%s", kind, history)
+	t.Fatalf("no %s event found in the history:\n%s", kind, history)
 	return "", ""
 }
 

@@ -45,7 +45,7 @@ func (r *Recorder) WaitWarning(tb testing.TB, want string) {
 	tb.Helper()
 	testwait.For(tb, "a warning", func() bool { return len(r.Warnings()) > 0 })
 	if line := r.Warnings()[0]; !strings.Contains(line, want) {
-		tb.Errorf("warned %s, want a line with %q", line, want)
+		tb.Errorf("first warning = %q, want it to contain %q", line, want)
 	}
 }
 

@@ -235,7 +235,7 @@ func (s *memSnapshot) Close() (err error) {
 	return errors.Join(err, s.sink.Close())
 }
 
-// ID implements raft.SnapshotSink. Raft asks for it after Close.
+// ID implements raft.SnapshotSink. Raft calls it after Close.
 func (s *memSnapshot) ID() string { return s.sink.ID() }
 
 func (s *memSnapshot) Cancel() error { return nil }

@@ -15,7 +15,7 @@ func MapHit(b *testing.B) {
 	keys, values := newMap()
 	for i := 0; b.Loop(); i++ {
 		if !values[keys[i%size]] {
-			b.Fatal("a key is missing")
+			b.Fatal("map lookup missed, want a hit")
 		}
 	}
 }
@@ -25,7 +25,7 @@ func MapHitAndClock(b *testing.B) {
 	keys, values := newMap()
 	for i := 0; b.Loop(); i++ {
 		if !values[keys[i%size]] || time.Now().IsZero() {
-			b.Fatal("a key is missing")
+			b.Fatal("map lookup missed, want a hit")
 		}
 	}
 }

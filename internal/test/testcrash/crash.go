@@ -16,7 +16,7 @@ func Seed(t *testing.T) uint64 {
 	t.Helper()
 	seed, err := strconv.ParseUint(cmp.Or(os.Getenv("CONSENTD_SEED"), "1"), 10, 64)
 	if err != nil {
-		t.Fatalf("CONSENTD_SEED: %v", err)
+		t.Fatalf("invalid CONSENTD_SEED: %v", err)
 	}
 	if seed == 0 {
 		seed = rand.Uint64()

@@ -102,13 +102,13 @@ func (s *State) Tenant() *consent.Tenant {
 func (h *History) JudgeView(v consent.View) error {
 	i, found := h.Find(v.Revision)
 	if !found {
-		return fmt.Errorf("there was no revision %+v", v.Revision)
+		return fmt.Errorf("revision %+v not found in the history", v.Revision)
 	}
 	if got, want := v.Tenants["shop"].Policy.Version, h.States[i].Policy; got != want {
-		return fmt.Errorf("at %+v, the policy has version %d, want %d", v.Revision, got, want)
+		return fmt.Errorf("policy version at %+v = %d, want %d", v.Revision, got, want)
 	}
 	if i+1 < len(h.States) && h.States[i+1].AckedAt.Before(v.FreshAsOf) {
-		return fmt.Errorf("%+v is said to be fresh as of %v, and %+v was acknowledged at %v",
+		return fmt.Errorf("view at %+v has FreshAsOf = %v, but misses %+v, acknowledged at %v",
 			v.Revision, v.FreshAsOf, h.States[i+1].At, h.States[i+1].AckedAt)
 	}
 	return nil
@@ -125,6 +125,6 @@ func (h *History) JudgeRecord(from, to consent.Revision, subject int, record con
 			return nil
 		}
 	}
-	return fmt.Errorf("subject %d is said to have changed at %d; at %+v it had changed at %d",
+	return fmt.Errorf("subject %d: record index = %d, want one in the revision range (at %+v: %d)",
 		subject, record.Index(), to, h.States[last].lastChange[subject])
 }

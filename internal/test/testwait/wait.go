@@ -12,7 +12,7 @@ func For(tb testing.TB, what string, holds func() bool) {
 	tb.Helper()
 	for began := time.Now(); !holds(); time.Sleep(time.Millisecond) {
 		if time.Since(began) > time.Minute {
-			tb.Fatalf("waited a minute for %s", what)
+			tb.Fatalf("timed out waiting for %s", what)
 		}
 	}
 }

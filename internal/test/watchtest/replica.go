@@ -135,7 +135,7 @@ func receive[T any](t *testing.T, what string, from <-chan T) T {
 	case v := <-from:
 		return v
 	case <-time.After(time.Minute):
-		t.Fatalf("waited for %s in vain", what)
+		t.Fatalf("timed out waiting for %s", what)
 		panic("not reached")
 	}
 }

@@ -1,4 +1,4 @@
-// Returns a function of whole numbers below a limit, the same ones for the same seed (mulberry32).
+// Returns a seeded generator of pseudorandom integers below a limit (mulberry32).
 'use strict';
 
 module.exports = (seed) => {

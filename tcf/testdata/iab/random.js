@@ -1,4 +1,4 @@
-// Prints random TC strings of the IAB's library, each with its content as JSON in a line.
+// Prints random TC strings from the IAB's library, one JSON line each, with the decoded fields.
 //
 //   node random.js COUNT SEED
 'use strict';
@@ -11,7 +11,7 @@ const random = require('./numbers.js')(seed);
 const some = (last, share) => Array.from({ length: last }, (_, i) => i + 1).filter(() => random(100) < share);
 const numbers = (vector) => [...vector].filter(([, has]) => has).map(([id]) => id);
 
-// vendorList returns a list in which each vendor pursues some purposes, and may change the basis of all.
+// vendorList returns a list in which each vendor declares some purposes, all with a flexible basis.
 function vendorList() {
   const purposes = Object.fromEntries(Array.from({ length: 11 }, (_, i) => [i + 1, { id: i + 1, name: '', description: '', illustrations: [] }]));
   const vendors = {};

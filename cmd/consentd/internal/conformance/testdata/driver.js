@@ -1,5 +1,5 @@
 // Makes the calls of paths_test.go with the Node client. The argument is a clientConfig. Each line
-// of the input is a driverCall, and gets a line with a driverResult.
+// of the input is a driverCall, and produces one driverResult line.
 'use strict';
 
 const { createInterface } = require('node:readline');

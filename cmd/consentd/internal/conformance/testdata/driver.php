@@ -1,7 +1,7 @@
 <?php
 
 // Makes the calls of paths_test.go with the PHP client, one at a time. The argument is a
-// clientConfig. Each line of the input is a driverCall, and gets a line with a driverResult.
+// clientConfig. Each line of the input is a driverCall, and produces one driverResult line.
 
 use Consentd\{Consentd, ConsentdError, Denied};
 

@@ -1,5 +1,5 @@
 """Makes the calls of paths_test.go with a Python client. The arguments are "threads" or "asyncio",
-and a clientConfig. Each line of the input is a driverCall, and gets a line with a driverResult.
+and a clientConfig. Each line of the input is a driverCall, and produces one driverResult line.
 """
 
 import asyncio
@@ -42,7 +42,7 @@ def run_in_thread(client, call):
         report(call, outcome_of(start(client, call)))
     except ConsentdError as error:
         report(call, f"error {error.reason}")
-    except Exception as error:  # the pool would hide it
+    except Exception as error:  # the thread pool would swallow the exception
         report(call, repr(error))
 
 
@@ -55,7 +55,7 @@ async def run_as_task(client, call):
         report(call, f"error {error.reason}")
     except asyncio.TimeoutError:
         report(call, "canceled")
-    except Exception as error:  # the group would hide it until the input ends
+    except Exception as error:  # the task group would hide the exception until the input ends
         report(call, repr(error))
 
 
@@ -74,7 +74,7 @@ def serve_threads():
             threads.submit(run_in_thread, client, json.loads(line))
 
 
-signal.signal(signal.SIGPIPE, signal.SIG_DFL)  # as scripts do that write to a pipe
+signal.signal(signal.SIGPIPE, signal.SIG_DFL)  # common in scripts that write to a pipe
 if sys.argv[1] == "asyncio":
     asyncio.run(serve_tasks())
 else:

@@ -9,7 +9,7 @@ import java.util.concurrent.ExecutorService;
 import java.util.concurrent.Executors;
 import java.util.concurrent.Future;
 
-/** The Java program of clients/network_test.go, which describes its input and output. */
+/** The Java driver for clients/network_test.go, which describes its input and output. */
 final class Asker {
   private Asker() {}
 

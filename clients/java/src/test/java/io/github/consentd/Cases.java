@@ -20,7 +20,7 @@ import java.util.concurrent.CopyOnWriteArrayList;
 final class Cases {
   private static final String PERMISSION = "news/email";
 
-  /** The case can't be written in Java. */
+  /** Thrown for a case that can't be expressed in Java. */
   private static final class Skip extends RuntimeException {
     private static final long serialVersionUID = 1;
 
@@ -134,7 +134,7 @@ final class Cases {
         try {
           call(consentd, string(test.get("of"), "allowed"));
         } catch (ConsentdException e) {
-          // The count is the result.
+          // Ignore the error: this case tests only the unanswered count.
         }
         return Long.toString(consentd.unanswered());
       default:

@@ -23,7 +23,7 @@ import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.Timeout;
 import org.junit.jupiter.api.io.TempDir;
 
-/** A check is any JSON value here, and the stream answers with that value. */
+/** In these tests, a check is an arbitrary JSON value that the fake stream echoes back. */
 @Timeout(120)
 class CheckStreamTest {
   private static final Duration LONG = Duration.ofMinutes(10);

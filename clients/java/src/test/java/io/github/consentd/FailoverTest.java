@@ -77,7 +77,7 @@ class FailoverTest {
     sidecar.accept().socket().close();
     assertFalse(fenced.get());
 
-    // Responses to earlier requests neither lift the fence nor pass it.
+    // Responses to earlier requests neither clear nor bypass the fence.
     delayed.respond(200, DENY);
     assertFalse(older.get());
     foreign.serve(200, ALLOW);

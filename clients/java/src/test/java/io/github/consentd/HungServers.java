@@ -6,7 +6,7 @@ import java.time.Duration;
 import java.util.ArrayList;
 import java.util.concurrent.CountDownLatch;
 
-/** The program of TestJavaVirtualThreads in clients/java_test.go. It needs Java 21 to run. */
+/** The driver for TestJavaVirtualThreads in clients/java_test.go. It needs Java 21 to run. */
 final class HungServers {
   private static final int CHECKS_PER_SERVER = 400;
 

@@ -108,7 +108,7 @@ class JsonTest {
     };
   }
 
-  /** Returns any chars, including control characters and unpaired surrogates. */
+  /** Returns random chars, including control characters and unpaired surrogates. */
   private String randomString() {
     var text = new StringBuilder();
     for (int i = random.nextInt(8); i > 0; i--) {

@@ -2,7 +2,7 @@ package io.github.consentd;
 
 import java.time.Duration;
 
-/** The Java program of clients/late_test.go. */
+/** The Java driver for clients/late_test.go. */
 final class LateConsent {
   private LateConsent() {}
 

@@ -89,7 +89,7 @@ class OverloadTest {
     assertTrue(queued.get().sentAt() - releasedAt > 0);
   }
 
-  /** Makes checks hang, expects that one more gets no connection, and returns the last one. */
+  /** Fills the pool with hung checks, asserts that it can't grow, and returns the last peer. */
   private Peer occupy(int limit) throws IOException {
     Peer last = null;
     for (int i = 0; i < limit; i++) {

@@ -33,7 +33,7 @@ import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.Timeout;
 import org.junit.jupiter.api.io.TempDir;
 
-/** Each test plays the server on a Unix socket, while another thread calls the client. */
+/** Each test acts as the server on a Unix socket, while another thread calls the client. */
 @Timeout(120)
 class TransportTest {
   @TempDir Path directory;
@@ -126,7 +126,7 @@ class TransportTest {
       }
     }
     respond(WRITTEN);
-    assertTrue(write.get(), "the interrupt flag is restored");
+    assertTrue(write.get(), "the interrupt flag wasn't restored");
   }
 
   @Test
@@ -151,7 +151,7 @@ class TransportTest {
         Consentd consentd = Consentd.builder(scheme + "://127.0.0.1:" + silent.getLocalPort())
             .timeout(Duration.ofMillis(500)).onError(errors::add).build();
 
-        List<String> ids = Collections.nCopies(50_000, "x".repeat(200)); // beyond socket buffers
+        List<String> ids = Collections.nCopies(50_000, "x".repeat(200)); // exceeds socket buffers
         assertEquals(List.of(), consentd.filter("ads", ids));
         assertTrue(errors.get(0).getMessage().contains("timed out"), errors.toString());
       }
