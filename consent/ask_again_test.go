@@ -32,16 +32,16 @@ func TestMayAskFrom(t *testing.T) {
 		r := FoldHistory(tt.history, genContext)
 		d := Decide(p, r, Question{}, now)
 		if got := MayAskFrom(p, r, d, now); got != tt.want {
-			t.Errorf("%s, %s: %s, want %s", name, d.Reason, got, tt.want)
+			t.Errorf("%s: MayAskFrom() for reason %s = %s, want %s", name, d.Reason, got, tt.want)
 		}
 		p.AskAgainAfter = 0
 		if got := MayAskFrom(p, r, d, now); got != 0 {
-			t.Errorf("%s: %s without ask_again_after", name, got)
+			t.Errorf("%s: MayAskFrom() without ask_again_after = %s, want 0", name, got)
 		}
 	}
 }
 
-// The reason of a denial may hide an opt-out that forbids asking.
+// An opt-out can forbid asking for consent again even if the denial reports a different reason.
 func TestMayNotAskAfterHiddenOptOut(t *testing.T) {
 	const unmarked, news, offers = "unmarked/email", "news/email", "offers/email"
 	w := newFixture(t, `
@@ -71,15 +71,16 @@ purposes:
 		p, r := w.permission(t, tt.permission), FoldHistory(tt.history, w.c)
 		d := Decide(p, r, Question{}, onDay(20))
 		if got := MayAskFrom(p, r, d, onDay(20)); got != 0 {
-			t.Errorf("%s, %s: may ask from %s", name, d.Reason, got)
+			t.Errorf("%s: MayAskFrom() for reason %s = %s, want 0", name, d.Reason, got)
 		}
 		if n := testing.AllocsPerRun(10, func() { MayAskFrom(p, r, d, onDay(20)) }); n != 0 {
-			t.Errorf("%s: %v allocations", name, n)
+			t.Errorf("%s: MayAskFrom() allocated %v times, want 0", name, n)
 		}
 	}
 }
 
-// TestAskingAgainCanHelp checks that nobody is asked in vain: whoever agrees is allowed from then on.
+// TestAskingAgainCanHelp checks that MayAskFrom permits a new consent request only if consenting
+// would change the decision to ALLOW.
 func TestAskingAgainCanHelp(t *testing.T) {
 	testrapid.Check(t, func(t *rapid.T) {
 		s := drawScenario(t)
@@ -95,7 +96,8 @@ func TestAskingAgainCanHelp(t *testing.T) {
 		asked := s.with(yes).with(confirmed)
 		asked.now += 2
 		if d := asked.decide(); !d.Allowed {
-			t.Fatalf("%v, but an agreement only leads to %v after %+v", s.decide(), d, s.history)
+			t.Fatalf("Decide() after a new consent = %v, want ALLOW; previous decision: %v, "+
+				"history: %+v", d, s.decide(), s.history)
 		}
 	})
 }
@@ -114,7 +116,8 @@ func TestTextsInLanguage(t *testing.T) {
 	} {
 		p := Permission{Name: "newsletter/email", Titles: tt.texts}
 		if got := p.PublicTitle(tt.language); got != tt.want {
-			t.Errorf("%v in %s: %q, want %q", tt.texts, tt.language, got, tt.want)
+			t.Errorf("PublicTitle(%q) with titles %v = %q, want %q",
+				tt.language, tt.texts, got, tt.want)
 		}
 	}
 }

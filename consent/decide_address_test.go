@@ -7,7 +7,8 @@ import (
 	"testing"
 )
 
-// addressHead lets each kind of advertising rest on something else than consent.
+// addressHead is a policy header that allows each kind of advertising on a legal basis other than
+// consent.
 const addressHead = `
 marketing_without_consent:
   default: FR
@@ -29,8 +30,9 @@ purposes:
   flyers: {direct_marketing: true, bases: [legitimate_interest], assessment: a, notice_at_collection: true, channels: {post: }}
 `
 
-// renamedPolicy has other names for the same, "letterbox" for another kind, two purposes that
-// advertising doesn't concern, and one that may be advertising.
+// renamedPolicy renames the purposes and channels of addressPolicy, and reuses "letterbox" for a
+// different channel kind. It also has two non-advertising purposes, and one purpose that leaves
+// direct_marketing unset.
 const renamedPolicy = addressHead + `
 channels: {letterbox: sms, notices: email}
 purposes:
@@ -42,9 +44,9 @@ purposes:
   unsaid: {bases: [legitimate_interest], assessment: a, notice_at_collection: true, channels: {post: , letterbox: }}
 `
 
-// TestDenialReachesKindOfChannel checks that a "no" to advertising closes all advertising without
-// consent over that kind of channel, whatever basis allows it, and whatever the next policy calls
-// purposes and channels. Everything else stays open.
+// TestDenialReachesKindOfChannel checks that an advertising opt-out blocks all advertising without
+// consent over the same kind of channel. This holds for any legal basis, and even if the next
+// policy renames purposes and channels. All other permissions remain allowed.
 func TestDenialReachesKindOfChannel(t *testing.T) {
 	over := func(kind EventKind, s Scope) Event {
 		return Event{Kind: kind, OccurredAt: onDay(2), Scope: s}
@@ -135,29 +137,30 @@ func TestDenialReachesKindOfChannel(t *testing.T) {
 			slices.Sort(closed)
 			want := slices.Sorted(slices.Values(tt.closed))
 			if got, want := strings.Join(closed, " "), strings.Join(want, " "); got != want {
-				t.Errorf("closed are %q, want %q", got, want)
+				t.Errorf("denied permissions = %q, want %q", got, want)
 			}
 		})
 	}
 }
 
-// TestConsentHoldsOffDenial checks that an answer that rests on a consent after a "no" ends with
-// that consent.
-func TestConsentHoldsOffDenial(t *testing.T) {
+// TestConsentOverridesOptOutUntilExpiry checks that a consent overrides an earlier opt-out only until the
+// consent expires.
+func TestConsentOverridesOptOutUntilExpiry(t *testing.T) {
 	w := newFixture(t, addressPolicy)
 	r := FoldHistory([]Event{eventOn(Withdrawn, 2, "news/letterbox"),
 		grantOn(3, "flyers/post", until(onDay(9)))}, w.c)
 	p := w.permission(t, "flyers/post")
 	if d := Decide(p, r, Question{}, onDay(8)); !d.Allowed || d.NextChange != onDay(9) {
-		t.Errorf("before the end: %+v", d)
+		t.Errorf("Decide() before the consent expires = %+v, want ALLOW until day 9", d)
 	}
 	if d := Decide(p, r, Question{}, onDay(9)); d.Allowed {
-		t.Errorf("after the end: %+v", d)
+		t.Errorf("Decide() after the consent expires = %+v, want DENY", d)
 	}
 }
 
-// TestOptOutOutlivesItsChannel checks that an opt-out over one channel applies to the purpose once
-// that has no channels, or another name for that channel. It ends nothing over other channels.
+// TestOptOutOutlivesItsChannel checks that an opt-out for one channel still applies after the
+// policy renames that channel or removes all channels from the purpose. Other channels are
+// unaffected.
 func TestOptOutOutlivesItsChannel(t *testing.T) {
 	const tips = "tips: {bases: [%s], assessment: a, notice_at_collection: true"
 	const interest, both = "legitimate_interest", "consent, legitimate_interest"
@@ -169,7 +172,7 @@ func TestOptOutOutlivesItsChannel(t *testing.T) {
 		return Event{Kind: Objected, OccurredAt: onDay(2), Scope: Scope{Channels: []string{channel}}}
 	}
 	tests := []struct {
-		name, bases, settings string // of the purpose after the opt-out
+		name, bases, settings string // the purpose's configuration after the opt-out
 		permission            string
 		want                  Reason
 		history               []Event
@@ -227,16 +230,16 @@ func TestOptOutOutlivesItsChannel(t *testing.T) {
 			d := Decide(p, r, Question{}, onDay(9))
 			there := near.WithSameAddress(after.SameAddress()).Permission(p.Name)
 			if got := Decide(there, r, Question{}, onDay(9)); got != d {
-				t.Errorf("a near cache decides %v", got.Reason)
+				t.Errorf("Decide() with the near cache's policy = %+v, want %+v", got, d)
 			}
 			if d.Reason != tt.want {
-				t.Errorf("got %v, want %v", d.Reason, tt.want)
+				t.Errorf("Decide().Reason = %v, want %v", d.Reason, tt.want)
 			}
 			checkSteps(t, d, Explain(p, r, Question{}, onDay(9)))
 			var batch BatchDecider
 			batch.Reset(p, Question{})
 			if batch.Decide(nil, onDay(9)); batch.Decide(r, onDay(9)) != d {
-				t.Errorf("the batch decides %v", batch.Decide(r, onDay(9)).Reason)
+				t.Errorf("BatchDecider.Decide() = %+v, want %+v", batch.Decide(r, onDay(9)), d)
 			}
 		})
 	}

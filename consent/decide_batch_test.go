@@ -8,9 +8,9 @@ import (
 	"github.com/consentd/consentd/internal/test/testrapid"
 )
 
-// TestBatchDeciderIsDecide checks that each subject gets the decision of Decide, whatever subjects
-// came before.
-func TestBatchDeciderIsDecide(t *testing.T) { testrapid.Check(t, compareBatchDecider) }
+// TestBatchDeciderMatchesDecide checks that BatchDecider matches Decide for each subject, regardless of
+// the earlier subjects in the batch.
+func TestBatchDeciderMatchesDecide(t *testing.T) { testrapid.Check(t, compareBatchDecider) }
 
 func FuzzBatchDecider(f *testing.F) { f.Fuzz(rapid.MakeFuzz(compareBatchDecider)) }
 
@@ -29,14 +29,14 @@ func compareBatchDecider(t *rapid.T) {
 	for range rapid.IntRange(1, 60).Draw(t, "subjects") {
 		r, now := FoldHistory(drawSubjectHistory(t, p), genContext), drawNow(t)
 		if got, want := batch.Decide(r, now), Decide(p, r, q, now); got != want {
-			t.Fatalf("%+v\n%x at %d: the batch decides %+v, Decide %+v", p,
-				[]uint64(r), now, got, want)
+			t.Fatalf("BatchDecider.Decide(%x, %d) = %+v, want %+v\npermission: %+v",
+				[]uint64(r), now, got, want, p)
 		}
 	}
 }
 
-// drawSubjectHistory draws the history of one of many subjects: a grant and its confirmation,
-// attributes, one event, a few, or none.
+// drawSubjectHistory generates a random history for one subject of a batch, such as a confirmed
+// grant, attributes only, a few events, or no events.
 func drawSubjectHistory(t *rapid.T, p *Permission) []Event {
 	at := genStart + Time(rapid.Int64Range(0, 10).Draw(t, "day"))*genDay
 	granted := func(at Time) Event { return drawScenarioEvent(t, p, []EventKind{Granted}, at) }
@@ -62,8 +62,7 @@ func drawSubjectHistory(t *rapid.T, p *Permission) []Event {
 	}
 }
 
-// TestBatchDeciderWithin checks that a BatchDecider gives each subject the decision of
-// DecideWithin.
+// TestBatchDeciderWithin checks that BatchDecider matches DecideWithin for each subject.
 func TestBatchDeciderWithin(t *testing.T) {
 	testrapid.Check(t, func(t *rapid.T) {
 		p, q := drawPermission(t), drawQuestion(t)
@@ -73,15 +72,16 @@ func TestBatchDeciderWithin(t *testing.T) {
 			r, from := FoldHistory(drawSubjectHistory(t, p), genContext), drawNow(t)
 			now := Interval{from, from + drawClockDifference(t)}
 			if got, want := batch.DecideWithin(r, now), DecideWithin(p, r, q, now); got != want {
-				t.Fatalf("%+v\n%x within %v: the batch decides %+v, want %+v", p,
-					[]uint64(r), now, got, want)
+				t.Fatalf("BatchDecider.DecideWithin(%x, %v) = %+v, want %+v\npermission: %+v",
+					[]uint64(r), now, got, want, p)
 			}
 		}
 	})
 }
 
-// TestBatchDeciderKeepsCustomersApart decides an unknown subject, and then one with a refusal of
-// other mail. Their reasons differ, because such a refusal concerns an existing customer's address.
+// TestBatchDeciderKeepsCustomersApart evaluates an unknown subject, and then a subject who refused
+// email for another purpose. The reasons must differ, because under the existing-customer basis
+// that refusal applies to the whole address.
 func TestBatchDeciderKeepsCustomersApart(t *testing.T) {
 	p := genBound("newsletter/email")
 	p.Bases, p.DirectMarketing = []Basis{BasisExistingCustomer}, true
@@ -94,13 +94,15 @@ func TestBatchDeciderKeepsCustomersApart(t *testing.T) {
 	for _, history := range [][]Event{nil, {refused}} {
 		r, now := FoldHistory(history, genContext), genStart+genDay
 		if got, want := batch.Decide(r, now), Decide(p, r, Question{}, now); got != want {
-			t.Errorf("after %d events the batch decides %+v, want %+v", len(history), got, want)
+			t.Errorf("BatchDecider.Decide() after %d events = %+v, want %+v",
+				len(history), got, want)
 		}
 	}
 }
 
-// TestBatchDeciderSeesErasureOfOtherID decides an unknown subject, and then one whose only fact is
-// that an alias was erased. The suppression of that erasure has been lifted.
+// TestBatchDeciderSeesErasureOfOtherID evaluates an unknown subject, and then a subject whose
+// record holds only the erasure of an alias. The suppression implied by the erasure has been
+// lifted.
 func TestBatchDeciderSeesErasureOfOtherID(t *testing.T) {
 	w := newFixture(t, `
 format: 1
@@ -116,9 +118,10 @@ purposes:
 	var batch BatchDecider
 	batch.Reset(p, Question{})
 	if !batch.Decide(nil, onDay(3)).Allowed {
-		t.Fatal("an unknown subject is denied")
+		t.Fatal("BatchDecider.Decide(unknown subject) = DENY, want ALLOW")
 	}
 	if got := batch.Decide(erased, onDay(3)); got.Allowed {
-		t.Errorf("the batch decides %+v, Decide %+v", got, Decide(p, erased, Question{}, onDay(3)))
+		t.Errorf("BatchDecider.Decide(subject with an erased alias) = %+v, want DENY (Decide "+
+			"returns %+v)", got, Decide(p, erased, Question{}, onDay(3)))
 	}
 }

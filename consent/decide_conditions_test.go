@@ -6,7 +6,8 @@ import (
 	"time"
 )
 
-// conditionsPolicy has a permission for each condition that a row has besides others.
+// conditionsPolicy defines a permission for each individual condition of the decision table rows
+// that have several.
 const conditionsPolicy = `
 channels: {mail: email}
 purposes:
@@ -327,7 +328,8 @@ func scopeCases() []conditionCase {
 	}
 }
 
-// TestConditions checks each condition of a row by itself: removing one from Decide fails a case.
+// TestConditions checks each condition of a decision table row in isolation, so that removing any
+// condition from Decide fails a test case.
 func TestConditions(t *testing.T) {
 	w := newFixture(t, conditionsPolicy)
 	names, err := w.c.Names.Add(PermissionName, "old/email")
@@ -349,7 +351,7 @@ func TestConditions(t *testing.T) {
 			q := Question{SimilarGoods: true}
 			d := Decide(p, r, q, onDay(30))
 			if got := d.Reason.String() + " " + d.Basis.String(); got != tt.want {
-				t.Errorf("%s, want %s", got, tt.want)
+				t.Errorf("Decide() = %s, want %s", got, tt.want)
 			}
 			checkSteps(t, d, Explain(p, r, q, onDay(30)))
 		})
@@ -357,7 +359,7 @@ func TestConditions(t *testing.T) {
 	p := w.permission(t, "newsletter/email")
 	if d := Decide(p, FoldHistory([]Event{attributesOn(1, customer)}, w.c),
 		Question{}, onDay(30)); d.Allowed {
-		t.Errorf("other goods than those bought: %+v", d)
+		t.Errorf("Decide() for a customer without SimilarGoods = %+v, want DENY", d)
 	}
 }
 
@@ -370,13 +372,14 @@ func TestNoExemptionForMarketing(t *testing.T) {
 				": true, bases: [legitimate_interest], assessment: a, " +
 				"notice_at_collection: true, exempt_from: {" + from + "}, channels: {post: {}}}}"
 			if _, err := ParsePolicy([]byte(document)); err == nil {
-				t.Errorf("taken: %s", document)
+				t.Errorf("ParsePolicy(%q) succeeded, want an error", document)
 			}
 		}
 	}
 }
 
-// TestExpandedFacts checks that the readable form of a record has the facts behind such decisions.
+// TestExpandedFacts checks that Record.Expand reports guardian authorisations and the last sale
+// date.
 func TestExpandedFacts(t *testing.T) {
 	isTrue := true
 	w := newFixture(t, conditionsPolicy)
@@ -387,13 +390,13 @@ func TestExpandedFacts(t *testing.T) {
 	sale := d.Attributes.LastSale
 	if d.AuthorisedUntil != onDay(1) || !slices.Equal(d.Authorised, []string{"games"}) ||
 		sale == nil || *sale != (Date{2024, 3, 3}) {
-		t.Errorf("authorised until %v, and for %v; last sale %v", d.AuthorisedUntil,
-			d.Authorised, sale)
+		t.Errorf("Expand() has AuthorisedUntil %v, Authorised %v, LastSale %v, want day 1, "+
+			"[games], 2024-03-03", d.AuthorisedUntil, d.Authorised, sale)
 	}
 }
 
-// TestKindsThatNeedConsent checks which kinds are electronic mail. The policy can decide that for push
-// alone.
+// TestKindsThatNeedConsent checks which channel kinds are treated as electronic mail and so require
+// consent. The policy can override this only for push notifications.
 func TestKindsThatNeedConsent(t *testing.T) {
 	mail := []Kind{KindEmail, KindSMS, KindMessenger, KindFax, KindAutocall, KindPush}
 	for kind := KindNone; int(kind) < len(kindNames); kind++ {
@@ -404,15 +407,15 @@ func TestKindsThatNeedConsent(t *testing.T) {
 				kind == KindPhone
 			got := Decide(&p, nil, Question{}, onDay(1)).Reason == ReasonChannelConsentRequired
 			if got != want {
-				t.Errorf("%v, push no mail %t: consent required %t, want %t", kind,
-					noMail, got, want)
+				t.Errorf("Decide(kind %v, PushIsNoMail=%t) requires consent = %t, want %t",
+					kind, noMail, got, want)
 			}
 		}
 	}
 }
 
-// TestAgeOfConsent gives consent on the second day, in March 2024. Without an age in the policy,
-// that of Art. 8(1) GDPR applies.
+// TestAgeOfConsent checks the age limit for a consent given on day 2, in March 2024. If the policy
+// sets no age, the default from Art. 8(1) GDPR applies.
 func TestAgeOfConsent(t *testing.T) {
 	for _, tt := range []struct {
 		age  uint8
@@ -429,13 +432,14 @@ func TestAgeOfConsent(t *testing.T) {
 		r := FoldHistory([]Event{attributesOn(1, Attributes{BirthDate: &tt.born}),
 			grantOn(2, "crm")}, genContext)
 		if d := Decide(p, r, Question{}, onDay(30)); d.Reason != tt.want {
-			t.Errorf("born %v, with an age of %d: %v, want %v", tt.born, tt.age, d.Reason, tt.want)
+			t.Errorf("Decide(born %v, age of consent %d) = %v, want %v",
+				tt.born, tt.age, d.Reason, tt.want)
 		}
 	}
 }
 
-// TestConsentOnTheBirthday gives consent at the first instant of the day of the required age, and a
-// millisecond before.
+// TestConsentOnTheBirthday checks a consent given exactly when the person reaches the age of
+// consent, and a consent given one millisecond earlier.
 func TestConsentOnTheBirthday(t *testing.T) {
 	p := genBound("crm")
 	p.Bases = []Basis{BasisConsent}
@@ -446,13 +450,13 @@ func TestConsentOnTheBirthday(t *testing.T) {
 		g.OccurredAt = at
 		if d := Decide(p, FoldHistory([]Event{attributesOn(1, born(2008, 3, 3)), g}, genContext),
 			Question{}, onDay(30)); d.Reason != want {
-			t.Errorf("given at %v: %v, want %v", at, d, want)
+			t.Errorf("Decide() for a consent given at %v = %v, want %v", at, d, want)
 		}
 	}
 }
 
-// TestLaterConsentNeedsProof overrides a denial with a consent that has no proof, although the
-// policy doesn't require proof otherwise.
+// TestLaterConsentNeedsProof checks that a consent needs proof to override an opt-out, even if the
+// policy doesn't otherwise require proof.
 func TestLaterConsentNeedsProof(t *testing.T) {
 	p := genBound("newsletter/email")
 	p.Bases, p.DirectMarketing = []Basis{BasisConsent}, true
@@ -462,14 +466,15 @@ func TestLaterConsentNeedsProof(t *testing.T) {
 			false: grantOn(2, p.Name, noProof)} {
 			if d := Decide(p, FoldHistory([]Event{denial, g}, genContext),
 				Question{}, onDay(3)); d.Allowed != allowed {
-				t.Errorf("%v, and a yes with proof %t: %v", denial.Kind, allowed, d)
+				t.Errorf("Decide() after %v and a consent (proof: %t) = %v, want Allowed = %t",
+					denial.Kind, allowed, d, allowed)
 			}
 		}
 	}
 }
 
-// TestSaleNeedsItsDay has customers whose last sale is on a known day, or only was recorded on one.
-// Policies of older rules count from the latter.
+// TestSaleNeedsItsDay checks that the existing-customer basis requires a known sale date. Older
+// rules versions fall back to the date on which the sale was recorded.
 func TestSaleNeedsItsDay(t *testing.T) {
 	const document = "purposes: {news: {direct_marketing: true, bases: [existing_customer], " +
 		"customer_for: 10d, channels: {email: }}}"
@@ -480,7 +485,7 @@ func TestSaleNeedsItsDay(t *testing.T) {
 	for _, tt := range []struct {
 		name          string
 		history       []Event
-		older, newest bool // whether it allows
+		older, newest bool // expected value of Allowed
 	}{
 		{"with a date", []Event{bought}, true, true},
 		{"without a date", []Event{stamped}, true, false},
@@ -501,7 +506,8 @@ func TestSaleNeedsItsDay(t *testing.T) {
 			r := FoldHistory(tt.history, FoldContext{Names: names, Rules: NewestRules})
 			d := Decide(&p.Permissions[0], r, Question{SimilarGoods: true}, onDay(8))
 			if d.Allowed != want {
-				t.Errorf("%s, by rules %d: %+v", tt.name, by, d)
+				t.Errorf("%s: Decide() under rules version %d = %+v, want Allowed = %t",
+					tt.name, by, d, want)
 			}
 		}
 	}

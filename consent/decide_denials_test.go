@@ -9,13 +9,14 @@ import (
 	"github.com/consentd/consentd/internal/test/testrapid"
 )
 
-// TestDenialNeverAllows adds a denial of any kind to a history that arrives in any order, with
-// clocks that may disagree. It may say the same as an earlier one, or be a fact. No DENY may become
-// an ALLOW. The denial may be dated before other events, with four exceptions. An erasure starts a
-// new history, so it is dated last. With more than four grants, the denial also influences which of
-// them are kept (mayComeFromEvictedGrant). A consent that ends later than now may have had a start
-// that is past by then. And a form that is replayed with a date is a new consent if the denial
-// came in between, while one without date and reference doesn't count after it, nor do its terms.
+// TestDenialNeverAllows checks that adding a blocking event never turns a DENY into an ALLOW, for
+// any arrival order and with clock skew. The event may be of any kind, a replay of an earlier
+// event, or an attribute change. It may also be backdated, with four exceptions:
+//   - An erasure starts a new history, so it is always dated last.
+//   - With more than four grants, the event affects which are evicted (mayComeFromEvictedGrant).
+//   - A consent that is ended at a future time may have become valid by then.
+//   - A form replayed with a date after the event is a new consent. A form with no date and no
+//     reference is ignored after the event, including its terms.
 func TestDenialNeverAllows(t *testing.T) { testrapid.Check(t, checkDenial) }
 
 func FuzzDenialNeverAllows(f *testing.F) { f.Fuzz(rapid.MakeFuzz(checkDenial)) }
@@ -43,27 +44,29 @@ func checkDenial(t *rapid.T) {
 		if endsConsent && becomesValid(s.history, now.Earliest, denial.OccurredAt) {
 			continue
 		}
-		// A child that may agree at any age isn't an adult whose guardian said no.
+		// With AnyAge, a child's birth date can allow more, because the person is no longer treated
+		// as an adult whose guardian refused.
 		isFree := s.p.AnyAge && denial.Attributes.BirthDate != nil
 		if isFree || isSentAgainAfter(s.history, denial.OccurredAt) {
 			continue
 		}
 		isLast := denial.OccurredAt == s.last()
 		if !before.Allowed && after.Allowed && (isLast || !mayComeFromEvictedGrant(s, after)) {
-			t.Fatalf("%+v turned %+v into %+v", denial, before, after)
+			t.Fatalf("adding blocking event %+v changed the decision from %+v to %+v, want DENY",
+				denial, before, after)
 		}
 	}
 }
 
-// denyingFacts only take permissions away: a child's birth date, the end of a contract, a
-// guardian's refusal.
+// denyingFacts lists attributes that can only remove permissions, such as a child's birth date, an
+// ended contract or a guardian's refusal.
 var denyingFacts = []Attributes{
 	born(2023, 5, 2), {ContractActive: new(bool)}, {GuardianAuthorised: new(bool)},
 	{AddressFromSale: new(bool)}, {OptOutNoticeGiven: new(bool)},
 }
 
-// isSentAgainAfter reports whether a form was sent before a denial, and again after it with a date,
-// or a consent has neither date nor reference.
+// isSentAgainAfter reports whether a form sent before the blocking event is replayed with a later
+// date, or whether any consent has neither a date nor a reference.
 func isSentAgainAfter(history []Event, denied Time) bool {
 	hasLost := slices.ContainsFunc(history, func(e Event) bool {
 		return e.Kind == Granted && e.Stamped && e.Evidence.Reference == ""
@@ -77,7 +80,7 @@ func isSentAgainAfter(history []Event, denied Time) bool {
 	})
 }
 
-// foldAsArrived returns the record of events in the order of their arrival.
+// foldAsArrived folds the events in arrival order and returns the resulting record.
 func foldAsArrived(history []Event) Record {
 	l := testLedger{c: genContext}
 	for _, e := range history {
@@ -110,8 +113,9 @@ func drawDenial(t *rapid.T, s scenario) Event {
 	return denial
 }
 
-// TestEmptiedScopesNeverAllow ends a denial by an event with an emptied scope, as from a page
-// without a ticked box. That is refused, or turns no DENY into ALLOW.
+// TestEmptiedScopesNeverAllow tries to revoke a blocking event with an explicitly empty scope, as
+// sent by a form with no box ticked. The revocation must either be rejected or leave a DENY
+// unchanged.
 func TestEmptiedScopesNeverAllow(t *testing.T) {
 	denials := []EventKind{Objected, Objected, Suppressed, Undeliverable, Restricted}
 	ends := []EventKind{ObjectionLifted, Unsuppressed, Deliverable, Unrestricted, GroundsRecorded}
@@ -126,14 +130,16 @@ func TestEmptiedScopesNeverAllow(t *testing.T) {
 				continue
 			}
 			if after := s.with(e).decide(); after.Allowed {
-				t.Fatalf("%+v gives %v, after %+v", e, after, s.history)
+				t.Fatalf("Decide() after empty-scope event %+v = %v, want DENY; history: %+v",
+					e, after, s.history)
 			}
 		}
 	})
 }
 
-// TestProfilingNeedsConsentInForce objects to profiling, and consents from a later day. Until then, a
-// consent without a date overrides nothing.
+// TestProfilingNeedsConsentInForce checks that an objection to profiling applies until a later
+// consent reaches its start date. An undated consent doesn't override the objection in the
+// meantime.
 func TestProfilingNeedsConsentInForce(t *testing.T) {
 	const permission = "ads/web"
 	p := boundPermission(genContext.Names, permission)
@@ -147,7 +153,7 @@ func TestProfilingNeedsConsentInForce(t *testing.T) {
 	}, genContext)
 	for day, want := range map[int]bool{10: false, 20: true} {
 		if d := Decide(p, r, Question{}, onDay(day)); d.Allowed != want {
-			t.Errorf("on day %d %+v, want %t", day, d, want)
+			t.Errorf("Decide() on day %d = %+v, want Allowed = %t", day, d, want)
 		}
 	}
 }

@@ -8,7 +8,7 @@ func refusalOn(day int, permissions ...string) Event {
 	return refusal
 }
 
-// The person is 16 on day 10. From then on, their own consent is enough: Art. 8(1) GDPR.
+// The person turns 16 on day 10. From then on, their own consent is sufficient (Art. 8(1) GDPR).
 func TestGuardianRefusalEndsAtAgeOfConsent(t *testing.T) {
 	p := boundPermission(genContext.Names, email)
 	p.Bases = []Basis{BasisConsent}
@@ -28,12 +28,13 @@ func TestGuardianRefusalEndsAtAgeOfConsent(t *testing.T) {
 		}
 		d := Decide(p, FoldHistory(history, genContext), Question{}, onDay(20))
 		if d.Reason != tt.want {
-			t.Errorf("%s: %v, want %v", name, d.Reason, tt.want)
+			t.Errorf("%s: Decide().Reason = %v, want %v", name, d.Reason, tt.want)
 		}
 	}
 }
 
-// The person is 16 on day 9. Their consent of day 2 has no authorisation, and so no effect.
+// The person turns 16 on day 9. The consent given on day 2 has no effect, because no guardian
+// authorised it.
 func TestChildsConsentDoesNotServeLaterConsent(t *testing.T) {
 	birth := attributesOn(1, born(2008, 3, 10))
 	fromList := func(e *Event) { e.Undated = true }
@@ -55,7 +56,7 @@ func TestChildsConsentDoesNotServeLaterConsent(t *testing.T) {
 		p.Once, p.ProfilingForMarketing = tt.permission.Once, tt.permission.ProfilingForMarketing
 
 		if Decide(p, FoldHistory(tt.history, genContext), Question{}, onDay(20)).Allowed {
-			t.Errorf("%s: allowed", name)
+			t.Errorf("%s: Decide() = ALLOW, want DENY", name)
 		}
 	}
 }

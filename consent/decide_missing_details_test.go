@@ -9,13 +9,13 @@ import (
 	"github.com/consentd/consentd/internal/test/testrapid"
 )
 
-// details are those on which an ALLOW can rest, with what leaves them out of an event or spoils
-// them. Each reports whether the event had the detail.
+// details maps each event field that an ALLOW can depend on to a function that clears or
+// invalidates the field. The function reports whether the field was set.
 //
-// Others only limit what an event allows, so leaving them out may allow more: the terms of a
-// consent (start and end), a birth date, a country, a "no" in attributes, the permission that a
-// guardian's answer names, and the reference and the time of a form that several events name. Its
-// terms go with it, and it counts from the first of these.
+// The remaining fields only restrict an event, so omitting them may allow more. They are a
+// consent's start and expiry, the birth date, the country, attributes set to false, the permission
+// in a guardian's answer, and the reference and time of a form shared by several events. Such a
+// form keeps its terms, and takes effect at the first of those events.
 var details = map[string]func(e *Event) bool{
 	"method":                takeOut(func(e *Event) *Method { return &e.Evidence.Method }),
 	"source":                takeOut(func(e *Event) *string { return &e.Evidence.Source }),
@@ -29,7 +29,7 @@ var details = map[string]func(e *Event) bool{
 	"contract":              takeOutYes(func(e *Event) **bool { return &e.Attributes.ContractActive }),
 	"business":              takeOutYes(func(e *Event) **bool { return &e.Attributes.Business }),
 	"last sale": func(e *Event) bool {
-		// An event with a time of its own dates a sale by itself, so its day only limits that.
+		// An explicit event timestamp already dates the sale, so LastSale can only restrict it.
 		datesSale := isSetTo(e.Attributes.AddressFromSale, true) && !e.lacksTime()
 		had := e.Attributes.LastSale != nil && !datesSale
 		if had {
@@ -44,7 +44,7 @@ var details = map[string]func(e *Event) bool{
 		}
 		return had
 	},
-	"time": func(e *Event) bool { // one from a wrong clock makes an event undated
+	"time": func(e *Event) bool { // a timestamp from a bad clock makes the event undated
 		had := e.Kind == Granted && !e.Undated
 		e.Undated = e.Undated || had
 		return had
@@ -70,8 +70,8 @@ func takeOutYes(of func(*Event) **bool) func(*Event) bool {
 	}
 }
 
-// TestMissingDetailNeverAllows leaves out a detail of an event that may allow something, or spoils it. No
-// denial becomes an ALLOW.
+// TestMissingDetailNeverAllows checks that clearing or invalidating a field of a non-blocking event
+// never turns a DENY into an ALLOW.
 func TestMissingDetailNeverAllows(t *testing.T) { testrapid.Check(t, checkMissing) }
 
 func FuzzMissingDetailNeverAllows(f *testing.F) { f.Fuzz(rapid.MakeFuzz(checkMissing)) }
@@ -104,16 +104,18 @@ func checkMissing(t *rapid.T) {
 		without := s
 		without.history = slices.Delete(slices.Clone(s.history), i, i+1)
 		if e.IsDenial() || !details[name](e) || e.IsDenial() || without.decide().Allowed {
-			continue // or the event only limits what others allow
+			continue // also skips events that only restrict other events
 		}
 		if d := spoilt.decide(); d.Allowed {
-			t.Fatalf("without %s of event %d: %+v instead of %+v\n%+v", name, i, d, s.decide(), s.history)
+			t.Fatalf("Decide() without field %q of event %d = %+v, want DENY; original decision: "+
+				"%+v\nhistory: %+v", name, i, d, s.decide(), s.history)
 		}
 	}
 }
 
-// hasLimitedReplay reports whether another event gives the form of an event a start or an end.
-// Without its reference, the event is a new consent that has neither.
+// hasLimitedReplay reports whether another event with the same form reference as history[index] has
+// a start or expiry date. Without the reference, history[index] would be a new consent with neither
+// date.
 func hasLimitedReplay(history []Event, index int) bool {
 	others := slices.Delete(slices.Clone(history), index, index+1)
 	return slices.ContainsFunc(others, func(e Event) bool {
@@ -121,9 +123,9 @@ func hasLimitedReplay(history []Event, index int) bool {
 	})
 }
 
-// mayEvictBesideDates reports whether a history has more consents than a record keeps, and one with
-// a start or an end. The dates of an evicted consent may deny too much, and whether a consent has a
-// time decides which one is evicted.
+// mayEvictBesideDates reports whether history has more consents than a record can store, at least
+// one of them with a start or expiry date. The dates of an evicted consent can cause extra denials,
+// and the eviction order depends on which consents have a timestamp.
 func mayEvictBesideDates(history []Event) bool {
 	consents := slices.DeleteFunc(slices.Clone(history), func(e Event) bool {
 		return e.Kind != Granted

@@ -19,8 +19,8 @@ purposes:
     channels: {email: }
 `
 
-// TestReasonNamesOptOut checks that no reason suggests asking a person who would be allowed on
-// another basis, had they not opted out.
+// TestReasonNamesOptOut checks that a denial reports the opt-out if another legal basis would
+// otherwise have applied. The reason must not suggest asking that person for consent.
 func TestReasonNamesOptOut(t *testing.T) {
 	bought := attributesOn(1, customer)
 	left := eventOn(Withdrawn, 2, "news/email")
@@ -52,7 +52,7 @@ func TestReasonNamesOptOut(t *testing.T) {
 			[]Event{bought, eventOn(Suppressed, 2), grantOn(3, "deals/email")},
 			ReasonSuppressed, BasisExistingCustomer},
 
-		// In these cases, the opt-out has taken no basis away.
+		// In these cases, no other legal basis would apply even without the opt-out.
 		{"no customer", "offers/email", similar, []Event{left}, ReasonNoConsent, BasisConsent},
 		{"other goods", "offers/email", Question{}, []Event{bought, left},
 			ReasonNoConsent, BasisConsent},
@@ -62,7 +62,7 @@ func TestReasonNamesOptOut(t *testing.T) {
 			[]Event{bought, eventOn(Withdrawn, 2, "deals/email"), grantOn(3, "deals/email")},
 			ReasonExpired, BasisConsent},
 
-		// These reasons don't suggest asking.
+		// These reasons already don't suggest asking for consent.
 		{"left this newsletter", "offers/email", similar,
 			[]Event{bought, eventOn(Withdrawn, 2, "offers/email")}, ReasonWithdrawn, BasisConsent},
 		{"a consent that begins later", "offers/email", similar,
@@ -78,13 +78,14 @@ func TestReasonNamesOptOut(t *testing.T) {
 
 			got := Decide(p, record, tt.question, onDay(30))
 			if got.Allowed || got.Reason != tt.reason || got.Basis != tt.basis {
-				t.Errorf("got %+v, want %v for %v", got, tt.reason, tt.basis)
+				t.Errorf("Decide() = %+v, want DENY with reason %v and basis %v",
+					got, tt.reason, tt.basis)
 			}
 			checkSteps(t, got, Explain(p, record, tt.question, onDay(30)))
 
 			decide := func() { Decide(p, record, tt.question, onDay(30)) }
 			if n := testing.AllocsPerRun(10, decide); n != 0 {
-				t.Errorf("Decide allocates %v times", n)
+				t.Errorf("Decide() allocated %v times, want 0", n)
 			}
 		})
 	}

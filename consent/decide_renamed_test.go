@@ -42,8 +42,8 @@ func TestLiftedOptOutOfOldName(t *testing.T) {
 			for _, optOut := range []EventKind{Withdrawn, Refused} {
 				got, want := decide(oldName, optOut, events), decide(newName, optOut, events)
 				if got != want {
-					t.Errorf("%s; %v; consent: %s: %v, want %v",
-						keys, optOut, name, got.Reason, want.Reason)
+					t.Errorf("policy %q, opt-out %v, consent %q: Decide() with the old channel "+
+						"name = %+v, want %+v", keys, optOut, name, got, want)
 				}
 			}
 		}

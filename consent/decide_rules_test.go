@@ -9,7 +9,7 @@ import (
 	"pgregory.net/rapid"
 )
 
-// rowsPolicy has a permission for every row that is reachable with a valid policy.
+// rowsPolicy defines a permission for every decision table row that a valid policy can reach.
 const rowsPolicy = `
 format: 1
 age_of_consent: {default: 16, by_country: {AT: 14}}
@@ -403,25 +403,25 @@ func TestRows(t *testing.T) {
 			d := Decide(p, r, tt.q, tt.now)
 			checkSteps(t, d, Explain(p, r, tt.q, tt.now))
 			if got := d.Reason.String() + " " + d.Basis.String(); got != tt.want {
-				t.Errorf("%s, want %s", got, tt.want)
+				t.Errorf("Decide() = %s, want %s", got, tt.want)
 			}
 			if d.NextChange != tt.change {
-				t.Errorf("next change at %v, want %v", d.NextChange, tt.change)
+				t.Errorf("Decide().NextChange = %v, want %v", d.NextChange, tt.change)
 			}
 			if got, want := toRefDecision(d), refDecideSignal(p, tt.history, tt.q, tt.now); got != want {
-				t.Errorf("%+v, but the reference says %+v", got, want)
+				t.Errorf("Decide() = %+v, want %+v (reference)", got, want)
 			}
 		})
 	}
 }
 
-// TestRowsOfImpossiblePolicies covers rows for contradictions that ParsePolicy refuses. Decide
-// evaluates these rows all the same.
+// TestRowsOfImpossiblePolicies covers the decision table rows for contradictory policies.
+// ParsePolicy rejects such policies, but Decide still evaluates the rows.
 func TestRowsOfImpossiblePolicies(t *testing.T) {
 	tests := []struct {
 		row, name, want string
 		permission      Permission
-		history         []Event // over everything, or over the permission crm
+		history         []Event // events are unscoped, or scoped to "crm"
 	}{
 		{"2", "profiled ads from special categories", "SPECIAL_CATEGORY none", Permission{
 			ProfiledAdsOnline: true, SpecialCategory: true, Bases: []Basis{BasisVitalInterest},
@@ -587,14 +587,14 @@ func TestRowsOfImpossiblePolicies(t *testing.T) {
 			d := Decide(&tt.permission, r, q, onDay(30))
 			checkSteps(t, d, Explain(&tt.permission, r, q, onDay(30)))
 			if got := d.Reason.String() + " " + d.Basis.String(); got != tt.want {
-				t.Errorf("%s, want %s", got, tt.want)
+				t.Errorf("Decide() = %s, want %s", got, tt.want)
 			}
 		})
 	}
 }
 
-// TestRowsAreAllTested checks that each row decides one of the cases above, or one of the random
-// ones that compareWithReference draws.
+// TestRowsAreAllTested checks that every decision table row is covered by a test case above or by a
+// random scenario of the kind that compareWithReference uses.
 func TestRowsAreAllTested(t *testing.T) {
 	tested := []string{"9", "10", "country", "13", "14", "36"}
 	for _, tt := range ruleCases() {
@@ -611,7 +611,7 @@ func TestRowsAreAllTested(t *testing.T) {
 	}
 	for _, rule := range decisions.rules[ruleNone+1:] {
 		if !slices.Contains(tested, rule.number) {
-			t.Errorf("no case for row %s, %s", rule.number, rule.condition)
+			t.Errorf("no test case covers decision table row %s (%s)", rule.number, rule.condition)
 		}
 	}
 }

@@ -11,7 +11,7 @@ import (
 	"github.com/consentd/consentd/internal/test/testrapid"
 )
 
-// agreedOn returns a question with a consent string whose answers are of a day.
+// agreedOn returns a request with a consent string that grants consent on day n.
 func agreedOn(n int) Question {
 	return Question{Signal: Signal{Kind: SignalGiven, At: onDay(n), Until: onDay(400),
 		Why: "the consent string agrees"}}
@@ -89,8 +89,8 @@ func signalRuleCases() []ruleCase {
 	}
 }
 
-// TestEndOfRecordedString: a newer string in the request outlasts the end of a recorded string, and
-// not an end that the person set.
+// TestEndOfRecordedString checks that a newer consent string in the request overrides the expiry of
+// a recorded consent string, but not an expiry that the person set.
 func TestEndOfRecordedString(t *testing.T) {
 	w := newFixture(t, `
 tcf: {vendor: 755, consent: [1]}
@@ -113,16 +113,17 @@ purposes:
 		p := w.permission(t, tt.permission)
 		r := FoldHistory([]Event{grantOn(2, tt.permission, until(tt.end))}, w.c)
 		if got := Decide(p, r, Question{}, onDay(420)).Reason; got != ReasonExpired {
-			t.Errorf("%s: %v by the record alone, want EXPIRED", tt.name, got)
+			t.Errorf("%s: Decide() without a signal = %v, want EXPIRED", tt.name, got)
 		}
 		if got := Decide(p, r, newer, onDay(420)).Reason; got != tt.want {
-			t.Errorf("%s: %v with a newer string, want %v", tt.name, got, tt.want)
+			t.Errorf("%s: Decide() with a newer consent string = %v, want %v",
+				tt.name, got, tt.want)
 		}
 	}
 }
 
-// TestSignalOverridesNoDenial adds a denial from before the string's last change or after it, which
-// nothing lifts. The signal mustn't allow anything then that the record doesn't.
+// TestSignalOverridesNoDenial checks that a consent string never overrides an unrevoked blocking
+// event, whether that event is older or newer than the string's last update.
 func TestSignalOverridesNoDenial(t *testing.T) { testrapid.Check(t, checkSignalAfterDenial) }
 
 func checkSignalAfterDenial(t *rapid.T) {
@@ -130,15 +131,16 @@ func checkSignalAfterDenial(t *rapid.T) {
 	without := s.decide()
 	s.q.Signal = Signal{Kind: SignalGiven, At: drawDay(t, "string changed on day")}
 	if with := s.decide(); with != without {
-		t.Fatalf("the signal turned %+v into %+v", without, with)
+		t.Fatalf("Decide() with a consent signal = %+v, want %+v (unchanged)", with, without)
 	}
 }
 
-// TestUndatedConsentOverridesNoDenial records the "yes" of a string without the time of the answer.
+// TestUndatedConsentOverridesNoDenial checks that an undated consent recorded from a consent string
+// never overrides a blocking event.
 func TestUndatedConsentOverridesNoDenial(t *testing.T) {
 	testrapid.Check(t, func(t *rapid.T) {
 		s := drawScenario(t)
-		s.p.DirectMarketing, s.p.ProfilingForMarketing = true, true // so that each denial covers it
+		s.p.DirectMarketing, s.p.ProfilingForMarketing = true, true // so every opt-out applies
 		s = drawStandingDenial(t, s)
 		without := s.decide()
 		s = s.with(Event{
@@ -150,13 +152,15 @@ func TestUndatedConsentOverridesNoDenial(t *testing.T) {
 			},
 		})
 		if with := s.decide(); with.Allowed && !without.Allowed {
-			t.Fatalf("the consent turned %+v into %+v, by %v after %+v", without, with, s.record(), s.history)
+			t.Fatalf("an undated consent changed the decision from %+v to %+v, want DENY; record: "+
+				"%v, history: %+v", without, with, s.record(), s.history)
 		}
 	})
 }
 
-// An invalid consent and one without a date don't add up to a valid one after an objection.
-func TestUndatedConsentCompletesNoLaterOne(t *testing.T) {
+// After an objection, an invalid consent and an undated consent must not combine into a valid
+// consent.
+func TestUndatedAndInvalidConsentsDoNotCombine(t *testing.T) {
 	start := TimeOf(time.Date(2024, 3, 1, 9, 0, 0, 0, time.UTC))
 	for name, tt := range map[string]struct {
 		later        Evidence
@@ -183,12 +187,13 @@ func TestUndatedConsentCompletesNoLaterOne(t *testing.T) {
 			yes(start+2000, true, Evidence{NoticeVersion: 2, Reference: "list/1"}),
 		}, genContext)
 		if got := Decide(p, r, Question{}, start+3000); got.Allowed != tt.want {
-			t.Errorf("%s: got %+v", name, got)
+			t.Errorf("%s: Decide() = %+v, want Allowed = %t", name, got, tt.want)
 		}
 	}
 }
 
-// drawStandingDenial returns the scenario without a signal, and with a denial that nothing lifts.
+// drawStandingDenial removes the signal from s and adds a random blocking event that is never
+// revoked.
 func drawStandingDenial(t *rapid.T, s scenario) scenario {
 	s.q.Signal = Signal{}
 	s.history = slices.DeleteFunc(s.history, func(e Event) bool {
@@ -219,8 +224,8 @@ func drawDay(t *rapid.T, label string) Time {
 	return genStart + Time(rapid.Int64Range(0, 30).Draw(t, label))*genDay
 }
 
-// TestSignals compares the decisions with a signal and without: a "no" never allows, and a "yes"
-// turns no ALLOW into a denial or another ALLOW.
+// TestSignals compares decisions with and without a signal. An opt-out signal must always deny, and
+// a consent signal must leave an existing ALLOW unchanged.
 func TestSignals(t *testing.T) {
 	testrapid.Check(t, func(t *rapid.T) {
 		s := drawScenario(t)
@@ -230,15 +235,16 @@ func TestSignals(t *testing.T) {
 			s.q.Signal = Signal{Kind: kind, At: s.now}
 			switch with := s.decide(); {
 			case kind != SignalGiven && with.Allowed:
-				t.Fatalf("a signal of kind %d allows: %+v", kind, with)
+				t.Fatalf("Decide() with signal kind %d = %+v, want DENY", kind, with)
 			case kind == SignalGiven && without.Allowed && with != without:
-				t.Fatalf("a consent turned %+v into %+v", without, with)
+				t.Fatalf("Decide() with a consent signal = %+v, want %+v (unchanged)",
+					with, without)
 			}
 		}
 	})
 }
 
-// TestExplainSignals checks the step of a signal, and the conditions that fail.
+// TestExplainSignals checks the step and the failed conditions that Explain reports for a signal.
 func TestExplainSignals(t *testing.T) {
 	w := newFixture(t, rowsPolicy)
 	mixed := w.permission(t, "mixed")
@@ -277,10 +283,12 @@ func TestExplainSignals(t *testing.T) {
 		t.Run(tt.name, func(t *testing.T) {
 			step, failed := explain(tt.q, tt.history...)
 			if step.Row != "signal" || step.Matched != tt.matched || len(failed) != tt.failed {
-				t.Errorf("%+v, %+v", step, failed)
+				t.Errorf("Explain() = last step %+v, failed conditions %+v, want the signal row "+
+					"with Matched = %t and %d failed conditions",
+					step, failed, tt.matched, tt.failed)
 			}
 			if diff := cmp.Diff(tt.facts, step.Facts); diff != "" {
-				t.Errorf("the facts (-want +got):\n%s", diff)
+				t.Errorf("Step.Facts mismatch (-want +got):\n%s", diff)
 			}
 		})
 	}

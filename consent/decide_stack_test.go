@@ -13,10 +13,11 @@ func atDepth(frames int, f func()) {
 	atDepth(frames-1, f)
 }
 
-// TestDecideWhileStackGrows decides in new goroutines at each depth, so that the runtime moves the
-// stack within each condition. The pointer from hidden has to move with it.
+// TestDecideWhileStackGrows calls Decide in a new goroutine at each stack depth, so that the
+// runtime relocates the stack during every condition. The pointer returned by the hidden function
+// must be relocated too.
 func TestDecideWhileStackGrows(t *testing.T) {
-	const maxFrames = 256 // of 32 bytes: the stack doubles at least once
+	const maxFrames = 256 // 32 bytes each, so the stack doubles at least once
 
 	w := newFixture(t, rowsPolicy)
 	for _, tt := range ruleCases() {
@@ -28,7 +29,8 @@ func TestDecideWhileStackGrows(t *testing.T) {
 			decided := make(chan Decision)
 			go atDepth(frames, func() { decided <- Decide(p, r, tt.q, now) })
 			if got := <-decided; got != want {
-				t.Errorf("%s, below %d frames: %+v, want %+v", tt.name, frames, got, want)
+				t.Errorf("%s: Decide() at stack depth %d = %+v, want %+v",
+					tt.name, frames, got, want)
 				break
 			}
 		}

@@ -6,8 +6,8 @@ import (
 	"testing"
 )
 
-// TestRequestTimeError checks that the message has both times, and names a clock as wrong only if
-// another is known to be right.
+// TestRequestTimeError checks that the message contains both timestamps, and reports a specific
+// clock as wrong only if the other clock is known to be correct.
 func TestRequestTimeError(t *testing.T) {
 	const now Time = 1_800_000_000_000
 	for _, tt := range []struct {
@@ -51,11 +51,11 @@ func TestRequestTimeError(t *testing.T) {
 		text := tt.err.Error()
 		for _, says := range []string{tt.says, tt.err.Made.String(), now.String()} {
 			if !strings.Contains(text, says) {
-				t.Errorf("%s: %q isn't in %q", tt.name, says, text)
+				t.Errorf("%s: Error() = %q, want it to contain %q", tt.name, text, says)
 			}
 		}
 		if !errors.Is(&tt.err, tt.err.Err) {
-			t.Errorf("%s: it isn't %v", tt.name, tt.err.Err)
+			t.Errorf("%s: errors.Is(err, %v) = false, want true", tt.name, tt.err.Err)
 		}
 	}
 }

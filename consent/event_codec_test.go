@@ -14,7 +14,7 @@ import (
 	"github.com/consentd/consentd/internal/test/testrapid"
 )
 
-// everyEvent returns an event of each kind, and some with all possible details.
+// everyEvent returns one event of each kind, plus events that cover all optional fields.
 func everyEvent() []Event {
 	yes, no, country, none := true, false, "DE", ""
 	var events []Event
@@ -55,15 +55,15 @@ func everyEvent() []Event {
 	)
 }
 
-func TestEventsSurviveTheirEncoding(t *testing.T) {
+func TestEventEncodingRoundTrip(t *testing.T) {
 	for _, e := range everyEvent() {
 		data := AppendEvent([]byte("before"), e)
 		got, err := DecodeEvent(data[len("before"):])
 		if err != nil {
-			t.Errorf("%+v: %v", e, err)
+			t.Errorf("DecodeEvent(AppendEvent(%+v)): %v", e, err)
 		}
 		if diff := cmp.Diff(e, got); diff != "" {
-			t.Errorf("(-want +got):\n%s", diff)
+			t.Errorf("event round trip mismatch (-want +got):\n%s", diff)
 		}
 	}
 	testrapid.Check(t, func(t *rapid.T) {
@@ -79,22 +79,24 @@ func TestEventsSurviveTheirEncoding(t *testing.T) {
 		e.Live = rapid.Bool().Draw(t, "live")
 		e.MovedBy = Time(rapid.Int64Range(0, int64(MaxClockSkew)).Draw(t, "moved by"))
 		if e.ID() != id {
-			t.Error("the way in which an event has arrived changes its id")
+			t.Error("ID() changed after setting the event's ingestion metadata, want it unchanged")
 		}
 
 		got, err := DecodeEvent(AppendEvent(nil, e))
 		if diff := cmp.Diff(e, got); diff != "" || err != nil {
-			t.Errorf("%v (-want +got):\n%s", err, diff)
+			t.Errorf("DecodeEvent() error = %v, want nil; round trip diff (-want +got):\n%s",
+				err, diff)
 		}
 	})
 }
 
-// TestEventEncodingIsFixed guards the bytes in existing ledgers, which must never change.
+// TestEventEncodingIsFixed pins the event encoding, which must never change because existing
+// ledgers use it.
 func TestEventEncodingIsFixed(t *testing.T) {
 	e := withEvidence(granted(1_700_000_000_000, explicit), proof)
 	want := "\x01\x01\x80\xa0\xab\xfe\xf9\x62\xe9\x03\x01\x10newsletter/email\x03\x01\x08checkout\x0aforms/8812"
 	if got := AppendEvent(nil, e); string(got) != want {
-		t.Errorf("encoded as %q, want %q", got, want)
+		t.Errorf("AppendEvent() = %q, want %q", got, want)
 	}
 }
 
@@ -102,7 +104,7 @@ func TestDecodeEventRejects(t *testing.T) {
 	whole := AppendEvent(nil, granted(10, until(90)))
 	for n := range whole {
 		if _, err := DecodeEvent(whole[:n]); !errors.Is(err, errEvent) {
-			t.Errorf("%d bytes of %d: %v", n, len(whole), err)
+			t.Errorf("DecodeEvent(first %d of %d bytes) = %v, want errEvent", n, len(whole), err)
 		}
 	}
 	for _, tt := range []struct{ name, data string }{
@@ -127,13 +129,13 @@ func TestDecodeEventRejects(t *testing.T) {
 		{"unknown attributes", "\x01\x11\x02\x80\x80\x01\x80\x40"},
 	} {
 		if e, err := DecodeEvent([]byte(tt.data)); !errors.Is(err, errEvent) {
-			t.Errorf("%s: decoded as %+v, %v", tt.name, e, err)
+			t.Errorf("%s: DecodeEvent() = %+v, %v, want errEvent", tt.name, e, err)
 		}
 	}
 }
 
-// FuzzDecodeEvent checks that accepted bytes are encoded to the same bytes, and that a valid event
-// folds to a valid record.
+// FuzzDecodeEvent checks that any accepted input re-encodes to the same bytes, and that a valid
+// event folds into a valid record.
 func FuzzDecodeEvent(f *testing.F) {
 	for _, e := range everyEvent() {
 		f.Add(AppendEvent(nil, e))
@@ -144,7 +146,7 @@ func FuzzDecodeEvent(f *testing.F) {
 			return
 		}
 		if again := AppendEvent(nil, e); !bytes.Equal(again, data) {
-			t.Fatalf("%x was decoded, and encoded as %x", data, again)
+			t.Fatalf("AppendEvent(DecodeEvent(%x)) = %x, want the input bytes", data, again)
 		}
 		if ValidateEvent(e) != nil {
 			return
@@ -157,10 +159,10 @@ func FuzzDecodeEvent(f *testing.F) {
 		c := FoldContext{Names: names, Index: 1}
 		r, _ := Fold(nil, e, c)
 		if err := r.Validate(); err != nil {
-			t.Fatalf("%+v: %v", e, err)
+			t.Fatalf("Fold(%+v).Validate() = %v, want nil", e, err)
 		}
 		if again := FoldHistory([]Event{e}, c); !slices.Equal(r, again) {
-			t.Fatalf("%+v folds to %x and to %x", e, []uint64(r), []uint64(again))
+			t.Fatalf("Fold(%+v) = %x, want %x (from FoldHistory)", e, []uint64(r), []uint64(again))
 		}
 	})
 }

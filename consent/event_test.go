@@ -10,7 +10,8 @@ func TestClamped(t *testing.T) {
 	for _, tt := range []struct{ at, want Time }{{0, 100}, {1, 1}, {99, 99}, {100, 100}, {101, 100},
 		{-5, 100}, {MaxTime + 1, 100}} {
 		if got := (Event{OccurredAt: tt.at}).Clamped(100).OccurredAt; got != tt.want {
-			t.Errorf("%d is clamped to %d, want %d", tt.at, got, tt.want)
+			t.Errorf("Event{OccurredAt: %d}.Clamped(100).OccurredAt = %d, want %d",
+				tt.at, got, tt.want)
 		}
 	}
 }
@@ -37,11 +38,11 @@ func TestWithPlausibleTime(t *testing.T) {
 				want, isUndated := tt.want, tt.at != tt.want && got.MayAllow()
 				if isUndated && slices.Contains([]EventKind{
 					ObjectionLifted, Unsuppressed, Deliverable, Unrestricted}, kind) {
-					want, isUndated = first, false // older than any "no"
+					want, isUndated = first, false // older than any blocking event
 				}
 				if got.OccurredAt != want || got.Undated != isUndated {
-					t.Errorf("%s: %s, undated %t; want %s, %t", kind, got.OccurredAt, got.Undated, want,
-						isUndated)
+					t.Errorf("%s: WithPlausibleTime() = time %s, undated %t, want %s, %t",
+						kind, got.OccurredAt, got.Undated, want, isUndated)
 				}
 			}
 		})

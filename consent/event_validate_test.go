@@ -149,7 +149,8 @@ func TestValidateEvent(t *testing.T) {
 				fault = &EventError{}
 			}
 			if fault.Field != tt.field {
-				t.Errorf("got %v, want a fault of %q", err, tt.field)
+				t.Errorf("ValidateEvent() = %v, want invalid field %q (empty if valid)",
+					err, tt.field)
 			}
 		})
 	}
@@ -162,7 +163,8 @@ func retraction(change func(e *Event)) Event {
 	return e
 }
 
-// authorised returns a guardian's authorisation for named permissions, with other attributes.
+// authorised returns an event that sets the attributes a, plus a guardian's authorisation for one
+// permission.
 func authorised(a Attributes) Event {
 	yes := true
 	a.GuardianAuthorised = &yes
@@ -172,12 +174,12 @@ func authorised(a Attributes) Event {
 func TestEveryKindHasAName(t *testing.T) {
 	for kind := Granted; int(kind) < len(kinds); kind++ {
 		if kind.String() == "" || kind.String() == "unknown" {
-			t.Errorf("kind %d is called %q", kind, kind)
+			t.Errorf("EventKind(%d).String() = %q, want the kind's name", kind, kind)
 		}
 	}
 	for _, kind := range []EventKind{0, EventKind(len(kinds)), 255} {
 		if kind.String() != "unknown" {
-			t.Errorf("kind %d is called %q", kind, kind)
+			t.Errorf("EventKind(%d).String() = %q, want \"unknown\"", kind, kind)
 		}
 	}
 }

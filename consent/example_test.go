@@ -15,8 +15,8 @@ purposes:
       email: {bases: [consent, existing_customer], double_opt_in: true}
 `
 
-// shop returns the permission of a newsletter, and the record of a subject with an unproven consent
-// and a purchase.
+// shop returns a newsletter permission and the record of a subject who has an unproven consent and
+// a purchase.
 func shop() (*consent.Permission, consent.Record) {
 	policy, err := consent.ParsePolicy([]byte(shopPolicy))
 	if err != nil {
@@ -119,12 +119,12 @@ func ExampleExplain() {
 	// 28 existing_customer EXISTING_CUSTOMER_CONDITIONS RECORD_SALE
 }
 
-// A grant and its withdrawal, which arrived first.
+// This example folds a grant and its withdrawal, which arrive out of order.
 func ExampleFoldHistory() {
 	monday := consent.TimeOf(time.Date(2026, time.November, 23, 9, 0, 0, 0, time.UTC))
 	newsletter := consent.Scope{Permissions: []string{"newsletter/email"}}
 	history := []consent.Event{
-		{Kind: consent.Withdrawn, OccurredAt: monday + 24*3600*1000}, // over everything
+		{Kind: consent.Withdrawn, OccurredAt: monday + 24*3600*1000}, // all permissions
 		{Kind: consent.Granted, OccurredAt: monday, Scope: newsletter},
 	}
 	names, err := (*consent.Names)(nil).AddScope(newsletter)

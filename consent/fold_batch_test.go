@@ -10,11 +10,12 @@ import (
 	"github.com/consentd/consentd/internal/test/testrapid"
 )
 
-// TestFoldTogetherIsFoldLate adds some events of a random history at once, in any order. The record
-// and the kept events have to be those of adding them one by one.
-func TestFoldTogetherIsFoldLate(t *testing.T) {
+// TestFoldTogetherMatchesFoldLate adds part of a random history as one batch, in random order. The
+// resulting record and the retained events must be the same as when FoldLate adds the events one by
+// one.
+func TestFoldTogetherMatchesFoldLate(t *testing.T) {
 	testrapid.Check(t, func(t *rapid.T) {
-		// One by one, only the store remembers the forms that an erasure has dropped.
+		// Exclude erasures: when events are added one by one, only the store tracks erased forms.
 		all := slices.DeleteFunc(drawScenarioHistory(t, drawScenario(t).p), func(e Event) bool {
 			return e.Kind == Erased
 		})
@@ -36,7 +37,7 @@ func TestFoldTogetherIsFoldLate(t *testing.T) {
 		before := FoldHistory(history, genContext)
 		got, outcomes := FoldTogether(before, history, added, genContext)
 
-		// Events of one instant keep the order of the write.
+		// Events with equal timestamps keep their order within the write.
 		byTime := inOrder(added)
 		slices.SortFunc(byTime, func(i, j int) int {
 			return cmp.Or(cmp.Compare(added[i].OccurredAt, added[j].OccurredAt), i-j)
@@ -50,13 +51,14 @@ func TestFoldTogetherIsFoldLate(t *testing.T) {
 				kept = append(kept, added[i])
 			}
 			if outcomes[i].Keep != keep || outcomes[i].Effect == 0 {
-				t.Fatalf("event %d has the outcome %+v, and alone keep is %t: %+v, after %+v",
-					i, outcomes[i], keep, added, history)
+				t.Fatalf("FoldTogether() outcome %d = %+v, want Keep = %t and a nonzero Effect; "+
+					"added: %+v, history: %+v", i, outcomes[i], keep, added, history)
 			}
 		}
 
 		if !got.EqualForDecisions(want) || got.Validate() != nil {
-			t.Fatalf("together %v, one by one %v: %+v, after %+v", got, want, added, history)
+			t.Fatalf("FoldTogether() = %v, want a valid record equivalent to %v (from FoldLate); "+
+				"added: %+v, history: %+v", got, want, added, history)
 		}
 	})
 }
@@ -71,7 +73,7 @@ func TestEffectsOfBackfill(t *testing.T) {
 	_, outcomes := FoldTogether(nil, nil, events, genContext)
 	for i, outcome := range outcomes {
 		if outcome.Effect != want[i] {
-			t.Errorf("event %d has the effect %d, want %d", i, outcome.Effect, want[i])
+			t.Errorf("FoldTogether() effect of event %d = %d, want %d", i, outcome.Effect, want[i])
 		}
 	}
 }

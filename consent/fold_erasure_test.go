@@ -28,13 +28,13 @@ func TestFoldLateKeepsNoTraceFromBeforeAnErasure(t *testing.T) {
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			if _, _, keep := FoldLate(r, history, tt.e, c); keep != tt.keep {
-				t.Errorf("keep is %v, want %v", keep, tt.keep)
+				t.Errorf("FoldLate() keep = %v, want %v", keep, tt.keep)
 			}
 		})
 	}
 }
 
-// TestKeepProofFor erases consents under policies with terms for their proof.
+// TestKeepProofFor erases consents under policies with different retention periods for proof.
 func TestKeepProofFor(t *testing.T) {
 	const year = 365 * 24 * 3600 * 1000
 	history := []Event{
@@ -57,8 +57,8 @@ func TestKeepProofFor(t *testing.T) {
 		policy.index()
 		for i, effect := range ErasureEffects(history, globalEvent(30, Erased), policy) {
 			if effect.RetainedUntil != tt.want[i] {
-				t.Errorf("%s: event %d stays until %s, want %s", name, i, effect.RetainedUntil,
-					tt.want[i])
+				t.Errorf("%s: ErasureEffects()[%d].RetainedUntil = %s, want %s",
+					name, i, effect.RetainedUntil, tt.want[i])
 			}
 		}
 	}
@@ -104,17 +104,18 @@ func TestErasureEffects(t *testing.T) {
 		{RetainedUntil: day("2028-01-01")}, {}, {},
 	}
 	if diff := cmp.Diff(want, ErasureEffects(history, erasure, policy)); diff != "" {
-		t.Errorf("effects (-want +got):\n%s", diff)
+		t.Errorf("ErasureEffects() mismatch (-want +got):\n%s", diff)
 	}
 	for i, effect := range ErasureEffects(history, erasure, nil) {
 		if effect.RetainedUntil != 0 {
-			t.Errorf("event %d is retained without a policy", i)
+			t.Errorf("ErasureEffects(nil policy)[%d].RetainedUntil = %v, want 0",
+				i, effect.RetainedUntil)
 		}
 	}
 }
 
-// TestReplayOfErasedConsent records a form without its date after an erasure, and learns only then
-// that the form is from before.
+// TestReplayOfErasedConsent records a form without its date after an erasure. A late event then
+// shows that the form predates the erasure.
 func TestReplayOfErasedConsent(t *testing.T) {
 	c := foldContext(t)
 	first, again := granted(10), granted(30)
@@ -122,12 +123,13 @@ func TestReplayOfErasedConsent(t *testing.T) {
 	history := []Event{globalEvent(20, Erased), again}
 	r, _, keep := FoldLate(FoldHistory(history, c), history, first, c)
 	if r.grantCount() != 0 || keep {
-		t.Errorf("%d consents are left, and the late one is kept: %v", r.grantCount(), keep)
+		t.Errorf("FoldLate() = %d grants, keep %v, want 0, false", r.grantCount(), keep)
 	}
 }
 
-// TestReplayedRelationshipAfterErasure sends a customer's attributes again after an erasure. They
-// allow nothing until another sale, also if the policy exempts the purpose from erasure.
+// TestReplayedRelationshipAfterErasure replays a customer's attributes after an erasure. The
+// attributes must not allow anything until the next sale, even if the policy exempts the purpose
+// from erasure.
 func TestReplayedRelationshipAfterErasure(t *testing.T) {
 	p := boundPermission(genContext.Names, "crm")
 	p.Bases, p.ErasureExemption = []Basis{BasisLegitimateInterest}, "legal claims"
@@ -138,7 +140,7 @@ func TestReplayedRelationshipAfterErasure(t *testing.T) {
 	} {
 		r := FoldHistory(append(history, later...), genContext)
 		if d := Decide(p, r, Question{}, onDay(8)); d.Reason != want {
-			t.Errorf("after %+v %+v, want %s", later, d, want)
+			t.Errorf("Decide() after events %+v = %+v, want %s", later, d, want)
 		}
 	}
 }

@@ -6,7 +6,8 @@ import (
 	"testing"
 )
 
-// A use that finds no room must neither wake a dormant consent, nor leave a single use unused.
+// Even if the record is full, a Used event must still consume a one-time consent and must not
+// reactivate a dormant consent.
 func TestUseInFullRecord(t *testing.T) {
 	names := make([]string, maxScopedWords)
 	for i := range names {
@@ -38,7 +39,8 @@ func TestUseInFullRecord(t *testing.T) {
 		used, _ := Fold(r, tt.use, c)
 		d := Decide(tt.p, used, Question{}, onDay(20)+1)
 		if err := used.Validate(); err != nil || d.Allowed != tt.allowed {
-			t.Errorf("%s: %v, %v", name, d.Reason, err)
+			t.Errorf("%s: Decide() = %v, Validate() = %v, want Allowed = %t and no error",
+				name, d.Reason, err, tt.allowed)
 		}
 	}
 }

@@ -5,14 +5,15 @@ import (
 	"testing"
 )
 
-// foldCase is a history with the answer for one of the policy's permissions.
+// foldCase holds a history and the expected decision reason for one permission.
 type foldCase struct {
 	name, permission string
 	events           []Event
 	want             Reason
 }
 
-// checkFolds decides each case at a time. The order of arrival makes no difference.
+// checkFolds checks the decision for each case at time now, with the events arriving in forward and
+// in reverse order.
 func checkFolds(t *testing.T, document string, now Time, tests []foldCase) {
 	t.Helper()
 	w := newFixture(t, document)
@@ -27,7 +28,8 @@ func checkFolds(t *testing.T, document string, now Time, tests []foldCase) {
 					t.Error(err)
 				}
 				if d := Decide(w.permission(t, tt.permission), l.record, Question{}, now); d.Reason != tt.want {
-					t.Errorf("%v, want %v, after %v", d.Reason, tt.want, tt.events)
+					t.Errorf("Decide().Reason = %v, want %v; events: %v",
+						d.Reason, tt.want, tt.events)
 				}
 				slices.Reverse(tt.events)
 			}
@@ -35,7 +37,8 @@ func checkFolds(t *testing.T, document string, now Time, tests []foldCase) {
 	}
 }
 
-// TestClickProvesDelivery confirms consents after mails have bounced.
+// TestClickProvesDelivery checks when a click on a confirmation link clears an earlier email
+// bounce.
 func TestClickProvesDelivery(t *testing.T) {
 	const mail, tips, card, push = "newsletter/mail", "tips/mail", "newsletter/post", "newsletter/push"
 	click := func(n int, permission string, change ...func(*Event)) Event {
@@ -79,7 +82,8 @@ purposes:
 	})
 }
 
-// TestInvalidConsentEndsItsForm records consents that are none after valid ones.
+// TestInvalidConsentEndsItsForm records an invalid consent after valid consents, and checks which
+// of them it invalidates.
 func TestInvalidConsentEndsItsForm(t *testing.T) {
 	const mail, tips = "newsletter/email", "tips/email"
 	void := func(n int, permission, reference string) Event {
@@ -124,7 +128,8 @@ purposes:
 	})
 }
 
-// TestDormantUses uses consents that went dormant, and some that other uses had kept awake.
+// TestDormantUses records uses of dormant consents, and of consents that earlier uses have kept
+// active.
 func TestDormantUses(t *testing.T) {
 	const mail, tips = "newsletter/email", "tips/email"
 	w := newFixture(t, `
@@ -153,10 +158,10 @@ purposes:
 				l.write(e.WithDormant(w.policy, l.record))
 			}
 			if len(l.history) != len(tt.events) {
-				t.Errorf("%d of %d events are kept", len(l.history), len(tt.events))
+				t.Errorf("got %d events in the ledger, want %d", len(l.history), len(tt.events))
 			}
 			if d := Decide(w.permission(t, tt.permission), l.record, Question{}, onDay(28)); d.Reason != tt.want {
-				t.Errorf("%v, want %v", d.Reason, tt.want)
+				t.Errorf("Decide().Reason = %v, want %v", d.Reason, tt.want)
 			}
 		})
 	}

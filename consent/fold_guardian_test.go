@@ -2,7 +2,8 @@ package consent
 
 import "testing"
 
-// TestGuardianRefusalIsFound has histories in which a guardian's "no" stands, and is easily lost.
+// TestGuardianRefusalIsFound covers edge cases in which a guardian's refusal still applies but
+// could easily be lost.
 func TestGuardianRefusalIsFound(t *testing.T) {
 	const permission = "newsletter/email"
 	no, yes := new(bool), new(bool)
@@ -42,14 +43,15 @@ func TestGuardianRefusalIsFound(t *testing.T) {
 			p := boundPermission(genContext.Names, permission)
 			p.Bases = []Basis{BasisConsent}
 			if d := Decide(p, r, Question{}, onDay(6)); d.Reason != ReasonMinorNoGuardian {
-				t.Errorf("%+v", d)
+				t.Errorf("Decide() = %+v, want MINOR_NO_GUARDIAN", d)
 			}
 		})
 	}
 }
 
-// TestGuardianRefusalEndsWithChildhood replays the "no" to a child after the 18th birthday on day
-// 10. It doesn't become one to an adult, also if the birth date comes only now.
+// TestGuardianRefusalEndsWithChildhood replays a guardian's refusal after the child turns 18 on day
+// 10. The replay must not be treated as a refusal for an adult, even if only the replay includes
+// the birth date.
 func TestGuardianRefusalEndsWithChildhood(t *testing.T) {
 	const permission = "newsletter/email"
 	p := boundPermission(genContext.Names, permission)
@@ -65,12 +67,13 @@ func TestGuardianRefusalEndsWithChildhood(t *testing.T) {
 		r := FoldHistory([]Event{attributesOn(7, said[0]), replayed, grantOn(17, permission)},
 			genContext)
 		if d := Decide(p, r, Question{}, onDay(20)); d.Reason != ReasonConsent {
-			t.Errorf("the birth date %s: %+v", name, d)
+			t.Errorf("birth date sent %s refusal: Decide() = %+v, want CONSENT", name, d)
 		}
 	}
 }
 
-// A guardian has refused for a child, and refuses anew after the 18th birthday on day 10.
+// A guardian refuses on behalf of a child, and makes a new refusal after the child turns 18 on day
+// 10.
 func TestGuardianRefusesAnewForAdult(t *testing.T) {
 	p := boundPermission(genContext.Names, email)
 	p.Bases = []Basis{BasisConsent}
@@ -85,18 +88,20 @@ func TestGuardianRefusesAnewForAdult(t *testing.T) {
 			l.write(e)
 		}
 		if d := Decide(p, l.record, Question{}, onDay(20)); d.Reason != ReasonMinorNoGuardian {
-			t.Errorf("with its %s: %v", name, d.Reason)
+			t.Errorf("Decide() after a refusal with a new %s = %v, want MINOR_NO_GUARDIAN",
+				name, d.Reason)
 		}
 	}
 }
 
-// TestImportAfterChildsConsent imports a consent without proof after one that a child gave alone.
-// The import must not take its place, or it would open the next basis.
+// TestImportAfterChildsConsent imports an unproven consent after a child consented without
+// authorisation. The import must not replace the child's consent, because Decide would then fall
+// through to the next basis.
 func TestImportAfterChildsConsent(t *testing.T) {
 	const permission = "newsletter/post"
 	p := boundPermission(genContext.Names, permission)
 	p.Bases, p.ProofRequired = []Basis{BasisConsent, BasisVitalInterest}, true
-	authorised := born(2008, 3, 10) // 16 on day 9
+	authorised := born(2008, 3, 10) // turns 16 on day 9
 	authorised.GuardianAuthorised = &isTrue
 	history := []Event{attributesOn(1, authorised), grantOn(8, permission)}
 	for name, events := range map[string][]Event{
@@ -104,13 +109,13 @@ func TestImportAfterChildsConsent(t *testing.T) {
 	} {
 		d := Decide(p, FoldHistory(events, genContext), Question{}, onDay(20))
 		if d.Reason != ReasonMinorNoGuardian {
-			t.Errorf("%s the import: %+v", name, d)
+			t.Errorf("Decide() %s the import = %+v, want MINOR_NO_GUARDIAN", name, d)
 		}
 	}
 }
 
-// TestGuardianRefusalSurvivesRestore restores a backup that has the retraction of a "no" like the later
-// one, but without its other attributes.
+// TestGuardianRefusalSurvivesRestore restores a backup that contains a retracted guardian's
+// refusal. A later refusal, which differs only in its other attributes, must survive the restore.
 func TestGuardianRefusalSurvivesRestore(t *testing.T) {
 	first := attributesOn(1, Attributes{GuardianAuthorised: new(bool)})
 	backup := []Event{first, retractionOf(onDay(2), first)}
@@ -122,12 +127,13 @@ func TestGuardianRefusalSurvivesRestore(t *testing.T) {
 		}
 	}
 	if r := FoldHistory(restored, genContext); r.guardianRefusal() == nil {
-		t.Errorf("the refusal is lost in %+v", restored)
+		t.Errorf("guardianRefusal() after the restore = nil, want a refusal; history: %+v",
+			restored)
 	}
 }
 
-// TestGuardianAllowsOnePermission erases a subject after a guardian's "yes" to one permission. That
-// outlives the erasure only as the exception from a "no" to all.
+// TestGuardianAllowsOnePermission erases a subject after a guardian authorised one permission. The
+// authorisation survives the erasure only if it is an exception to a refusal of all permissions.
 func TestGuardianAllowsOnePermission(t *testing.T) {
 	const permission, other = "newsletter/email", "ads/email"
 	yes, child := true, Date{2015, 1, 1}
@@ -154,14 +160,15 @@ func TestGuardianAllowsOnePermission(t *testing.T) {
 			p := boundPermission(genContext.Names, permission)
 			p.Bases = []Basis{BasisConsent}
 			if d := Decide(p, l.record, Question{}, onDay(6)); d.Reason != tt.want {
-				t.Errorf("%+v", d)
+				t.Errorf("Decide() = %+v, want %v", d, tt.want)
 			}
 		})
 	}
 }
 
-// TestGuardianRefusalComesLast has a guardian's "no" and "yes" at one instant, in both orders. The "yes"
-// comes with another "no", which ranks as high.
+// TestGuardianRefusalComesLast checks that a guardian's refusal wins over an authorisation with the
+// same timestamp, in either order. The authorisation also sets another attribute to false, which
+// gives both events the same sort rank.
 func TestGuardianRefusalComesLast(t *testing.T) {
 	no, yes := false, true
 	refused := attributesOn(1, Attributes{GuardianAuthorised: &no})
@@ -169,7 +176,7 @@ func TestGuardianRefusalComesLast(t *testing.T) {
 	for _, history := range [][]Event{{refused, authorised}, {authorised, refused}} {
 		r := FoldHistory(history, genContext)
 		if answer := r.attributes().value(answerGuardian); answer == nil || *answer {
-			t.Errorf("the guardian authorised by %v", r)
+			t.Errorf("guardian's answer in record %v is unset or true, want false", r)
 		}
 	}
 }

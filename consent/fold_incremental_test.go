@@ -10,9 +10,9 @@ import (
 	"github.com/consentd/consentd/internal/test/testrapid"
 )
 
-// TestIncrementalFoldIsFoldLate adds random events in any order. It skips the unsupported ones, so
-// that histories grow long.
-func TestIncrementalFoldIsFoldLate(t *testing.T) {
+// TestIncrementalFoldMatchesFoldLate checks that IncrementalFold matches FoldLate for random events in
+// any order. Unsupported events are skipped so that histories can grow long.
+func TestIncrementalFoldMatchesFoldLate(t *testing.T) {
 	testlong.Skip(t)
 	testrapid.Check(t, func(t *rapid.T) {
 		p := drawScenario(t).p
@@ -44,11 +44,11 @@ func TestIncrementalFoldIsFoldLate(t *testing.T) {
 			wantOutcome := LateOutcome{effect, keep, c.IndexOfOriginal(history, e)}
 			got, outcome, ok := fold.Add(record, e)
 			if ok && (!slices.Equal(got, want) || outcome != wantOutcome) {
-				t.Fatalf("Add(%+v) = %v, %+v, want %v, %+v, after %+v",
+				t.Fatalf("Add(%+v) = %v, %+v, want %v, %+v; history: %+v",
 					e, got, outcome, want, wantOutcome, history)
 			}
 
-			// Some events that Add declines are supported as part of the history.
+			// NewIncrementalFold accepts some events in its initial history that Add rejects.
 			longer := append(slices.Clip(history), e)
 			if keep && (ok || NewIncrementalFold(want, longer, c) != nil) {
 				history, record = longer, want

@@ -7,8 +7,8 @@ import (
 	"github.com/google/go-cmp/cmp"
 )
 
-// TestKeyEncodings pins the keys whose hashes the ledgers of all releases hold. With another
-// encoding, the replay of a removed event would look new.
+// TestKeyEncodings pins the encoding of the keys whose hashes every release stores in its ledger.
+// If the encoding changed, a replay of a removed event would be treated as new.
 func TestKeyEncodings(t *testing.T) {
 	fromCRM := func(kind EventKind, reference string) Event {
 		return Event{
@@ -48,12 +48,12 @@ func TestKeyEncodings(t *testing.T) {
 		`erased 0 "\xff\x14\x00\ferased sales"`,
 	}
 	if diff := cmp.Diff(want, got); diff != "" {
-		t.Errorf("keys (-want +got):\n%s", diff)
+		t.Errorf("encoded keys mismatch (-want +got):\n%s", diff)
 	}
 }
 
-// TestSharedTimeLookup folds a revocation that a linked id got before an objection. The objection
-// stays in force only if the fold finds that shared time.
+// TestSharedTimeLookup folds a revocation that was first recorded under a linked id, before an
+// objection. The objection stays in force only if the fold looks up that earlier timestamp.
 func TestSharedTimeLookup(t *testing.T) {
 	revocation := Event{Kind: ObjectionLifted, OccurredAt: 30, Stamped: true}
 	underOtherID := revocation
@@ -78,7 +78,7 @@ func TestSharedTimeLookup(t *testing.T) {
 		"Erased beside SharedTime": {FoldContext{Erased: lookup, SharedTime: none}, 30},
 	} {
 		if got := FoldHistory(history, tt.c).mark(MarkLiftedMarketing, 0, 0, 0); got != tt.want {
-			t.Errorf("%s: the revocation applies from %d, want %d", name, got, tt.want)
+			t.Errorf("%s: revocation time = %d, want %d", name, got, tt.want)
 		}
 	}
 }

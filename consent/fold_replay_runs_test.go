@@ -10,9 +10,9 @@ import (
 	"github.com/consentd/consentd/internal/test/testrapid"
 )
 
-// withoutReplayRuns returns a history with only the first and the newest event of each run of equal
-// events, as IsEncodedRepeat defines them. It keeps the events of one time, and retracted events.
-// That time splits a run in two, as a late event does in the store.
+// withoutReplayRuns returns a copy of history that keeps only the first and last event of each run
+// of duplicates, as defined by IsEncodedRepeat. Retracted events and events at the given time are
+// always kept. That time also splits a run in two, as a late event does in the store.
 func withoutReplayRuns(history []Event, at Time) (short []Event) {
 	retracted := map[EventID]bool{}
 	for i := range history {
@@ -37,8 +37,8 @@ func withoutReplayRuns(history []Event, at Time) (short []Event) {
 	return short
 }
 
-// TestReplayRunsChangeNothing folds an event of any time onto histories with and without the middle
-// of their rows.
+// TestReplayRunsChangeNothing checks that dropping the middle of each run of duplicate events
+// doesn't change the result of folding another event, whatever its timestamp.
 func TestReplayRunsChangeNothing(t *testing.T) {
 	c := foldContext(t)
 	testrapid.Check(t, func(t *rapid.T) {
@@ -71,13 +71,16 @@ func TestReplayRunsChangeNothing(t *testing.T) {
 		e.Stamped = !e.IsDenial() && rapid.Bool().Draw(t, "stamped")
 		short, r := withoutReplayRuns(all, e.OccurredAt), FoldHistory(all, c)
 		if got := FoldHistory(short, c); !slices.Equal(r, got) {
-			t.Fatalf("of %+v (-all +short): %s", short, cmp.Diff(r.Expand(c.Names), got.Expand(c.Names)))
+			t.Fatalf("FoldHistory(%+v) mismatch (-full history +compacted history):\n%s",
+				short, cmp.Diff(r.Expand(c.Names), got.Expand(c.Names)))
 		}
 		want, effect, keep := FoldLate(r, all, e, c)
 		got, gotEffect, gotKeep := FoldLate(r, short, e, c)
 		if effect != gotEffect || keep != gotKeep || !slices.Equal(want, got) {
-			t.Fatalf("%+v after %+v: effect %d, keep %t, want %d, %t; (-all +short): %s", e, short,
-				gotEffect, gotKeep, effect, keep, cmp.Diff(want.Expand(c.Names), got.Expand(c.Names)))
+			t.Fatalf("FoldLate(%+v) on compacted history %+v = effect %d, keep %t, want %d, %t; "+
+				"record diff (-want +got):\n%s",
+				e, short, gotEffect, gotKeep, effect, keep,
+				cmp.Diff(want.Expand(c.Names), got.Expand(c.Names)))
 		}
 	})
 }

@@ -9,12 +9,12 @@ import (
 	"github.com/consentd/consentd/internal/test/testrapid"
 )
 
-// TestReplaysNeverAllow sends an event again: with its date, or without it if the event is a
-// consent or an attribute that still has its value. That turns no DENY into ALLOW. Nor does it once
-// a denial arrives that came between the event and its replay. A birth date is true whenever it is
-// sent: it may show again that somebody is of age, after an erasure had removed it. A guardian's
-// "yes" that an erasure has forgotten is left out: replayed, it ends an older "no" that came
-// late.
+// TestReplaysNeverAllow checks that replaying an event never turns a DENY into an ALLOW, even if a
+// blocking event dated between the original and the replay arrives later. The replay may omit its
+// date if it is a consent or an attribute whose value is still current. There are two exceptions:
+//   - A birth date is valid whenever it is sent, so after an erasure its replay may show again that
+//     the person is an adult.
+//   - Replaying an erased guardian authorisation overrides an older refusal that arrived late.
 func TestReplaysNeverAllow(t *testing.T) { testrapid.Check(t, checkReplay) }
 
 func FuzzReplaysNeverAllow(f *testing.F) { f.Fuzz(rapid.MakeFuzz(checkReplay)) }
@@ -40,7 +40,7 @@ func checkReplay(t *rapid.T) {
 		if yes := e.Attributes.GuardianAuthorised; yes != nil && *yes && once.forgotten[e.OccurredAt] {
 			continue
 		}
-		if e.isBareRevocation() && e.lacksTime() { // it is new after an opt-out from its source
+		if e.isBareRevocation() && e.lacksTime() { // not a replay after a same-source opt-out
 			continue
 		}
 		again := e
@@ -58,7 +58,8 @@ func checkReplay(t *rapid.T) {
 			before, after := Decide(s.p, withBirthDateOf(once.record, twice.record), s.q, now),
 				Decide(s.p, twice.record, s.q, now)
 			if !before.Allowed && after.Allowed {
-				t.Fatalf("%s, %+v turned %+v into %+v, after %+v", when, again, before, after, s.history)
+				t.Fatalf("%s: replaying %+v changed the decision from %+v to %+v, want DENY; "+
+					"history: %+v", when, again, before, after, s.history)
 			}
 		}
 		compare("replayed")
@@ -70,7 +71,8 @@ func checkReplay(t *rapid.T) {
 	}
 }
 
-// withBirthDateOf returns a record with the birth date of another one, if an erasure had removed it.
+// withBirthDateOf returns r with the birth date copied from other, if an erasure removed r's birth
+// date.
 func withBirthDateOf(r, other Record) Record {
 	born := other.BirthDate()
 	if r.ErasedAt() == 0 || r.BirthDate() != (Date{}) || born == (Date{}) {
@@ -81,8 +83,7 @@ func withBirthDateOf(r, other Record) Record {
 	return r
 }
 
-// canBeKnown reports whether the event is a consent, or an attribute whose value is the recorded
-// one.
+// canBeKnown reports whether e is a consent, or sets attributes to the values that r already has.
 func canBeKnown(e Event, r Record) bool {
 	switch e.Kind {
 	case Granted:

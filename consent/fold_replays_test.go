@@ -2,8 +2,8 @@ package consent
 
 import "testing"
 
-// TestReplayedEvents folds events of which one comes twice, the second time without its date. No
-// replay allows anything.
+// TestReplayedEvents folds histories in which one event is replayed without its date. The replay
+// must never result in an ALLOW.
 func TestReplayedEvents(t *testing.T) {
 	w := newFixture(t, `
 format: 1
@@ -58,13 +58,14 @@ purposes:
 		t.Run(tt.name, func(t *testing.T) {
 			d := Decide(w.permission(t, tt.permission), FoldHistory(tt.events, w.c), similar, onDay(10))
 			if d.Allowed || d.Reason != tt.want {
-				t.Errorf("%v, want %v", d, tt.want)
+				t.Errorf("Decide() = %v, want DENY with reason %v", d, tt.want)
 			}
 		})
 	}
 }
 
-// TestRetractedRetractionSurvives takes back a withdrawal by mistake, which then counts again.
+// TestRetractedRetractionSurvives retracts a withdrawal by mistake and then retracts that
+// retraction. The reinstated withdrawal must survive a restore.
 func TestRetractedRetractionSurvives(t *testing.T) {
 	withdrawal := eventOn(Withdrawn, 1)
 	retract := func(n int, e Event) Event {
@@ -73,12 +74,12 @@ func TestRetractedRetractionSurvives(t *testing.T) {
 	mistake := retract(2, withdrawal)
 	list := KeptByRestore([]Event{withdrawal, mistake, retract(3, mistake)}, nil, NewestRules)
 	if len(list) != 2 || list[0].Of != 0 || list[1].Of != 2 {
-		t.Errorf("%+v survive, want the withdrawal and the second retraction", list)
+		t.Errorf("KeptByRestore() = %+v, want the withdrawal and the second retraction", list)
 	}
 }
 
-// TestForms sends forms again in other words. Only the person, the permission and the reference
-// identify a form.
+// TestForms replays consent forms with different evidence and terms. A form is identified only by
+// the person, the permission and the reference.
 func TestForms(t *testing.T) {
 	w := newFixture(t, `
 format: 1
@@ -93,7 +94,7 @@ purposes:
   back: {direct_marketing: true, bases: [consent], once: true, expires_after: 20d, channels: {email: }}
 `)
 	const undated = 0
-	// event returns an event of a day about the form, by the CRM if it is undated.
+	// event returns an event for the given day and form. Undated events come from the CRM.
 	event := func(kind EventKind, day int, form string, change ...func(*Event)) Event {
 		e := eventOn(kind, day)
 		e.Evidence = Evidence{Method: MethodWebForm, Source: "shop", Reference: form, NoticeVersion: 2}
@@ -214,7 +215,7 @@ purposes:
 			}
 			d := Decide(w.permission(t, tt.permission+"/email"), l.record, Question{}, onDay(28))
 			if d.Reason != tt.want {
-				t.Errorf("%v, want %v", d, tt.want)
+				t.Errorf("Decide() = %v, want reason %v", d, tt.want)
 			}
 			if err := l.record.Validate(); err != nil {
 				t.Error(err)

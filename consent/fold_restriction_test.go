@@ -33,7 +33,7 @@ func TestUndatedConsentOverridesNoRestriction(t *testing.T) {
 		other := FoldHistory(tt.other, genContext)
 		r := FoldHistory(tt.own, genContext).WithDenialsOf(other, genTenant(true))
 		if d := Decide(p, r, Question{}, onDay(5)); d.Reason != tt.want {
-			t.Errorf("%s: %v, want %v", name, d.Reason, tt.want)
+			t.Errorf("%s: Decide().Reason = %v, want %v", name, d.Reason, tt.want)
 		}
 	}
 }

@@ -25,8 +25,8 @@ func retractionOf(at Time, e Event) Event {
 	}
 }
 
-// drawRetractions appends retractions of any events of a history, retractions included. It also
-// returns the events that are still effective.
+// drawRetractions appends retractions of random events, including other retractions. It also
+// returns the events that remain in effect.
 func drawRetractions(t *rapid.T, events []Event, of func(Event) bool) (with, counting []Event) {
 	with = events
 	at := events[len(events)-1].OccurredAt
@@ -40,8 +40,7 @@ func drawRetractions(t *rapid.T, events []Event, of func(Event) bool) (with, cou
 		named[i] = append(named[i], len(with))
 		with = append(with, retractionOf(at, with[i]))
 	}
-	// Each retraction is later than the event that it names, so the result for the last event is
-	// known first.
+	// Iterate backwards, because each retraction comes after the event that it retracts.
 	counts := make([]bool, len(with))
 	for i := len(with) - 1; i >= 0; i-- {
 		counts[i] = true
@@ -57,8 +56,9 @@ func drawRetractions(t *rapid.T, events []Event, of func(Event) bool) (with, cou
 	return with, counting
 }
 
-// TestRetractedEventsHaveNoEffect folds histories with retractions, and without the retractions and
-// the events that they name. Only that there was an erasure is recorded.
+// TestRetractedEventsHaveNoEffect checks that a history with retractions folds to the same record
+// as that history without the retractions and their targets. The only difference is the marker that
+// a retracted erasure leaves.
 func TestRetractedEventsHaveNoEffect(t *testing.T) {
 	c := foldContext(t)
 	testrapid.Check(t, func(t *rapid.T) {
@@ -74,14 +74,14 @@ func TestRetractedEventsHaveNoEffect(t *testing.T) {
 		})...)
 		if !want.EqualForDecisions(got) {
 			diff := cmp.Diff(want.Expand(c.Names), got.Expand(c.Names))
-			t.Fatalf("another record (-without +retracted):\n%s", diff)
+			t.Fatalf("FoldHistory() with retractions mismatch (-want +got):\n%s", diff)
 		}
 	})
 }
 
-// TestRetractionsArriveInAnyOrder writes events and retractions as the store does. It retracts no
-// erasures, because these remove events that arrived earlier, and no guardian's answers, because an
-// erasure changes the events that have them.
+// TestRetractionsArriveInAnyOrder writes events and retractions in random order, the way the store
+// does. It never retracts erasures, which delete events that arrived earlier, or guardian answers,
+// whose events an erasure rewrites.
 func TestRetractionsArriveInAnyOrder(t *testing.T) {
 	c := foldContext(t)
 	testrapid.Check(t, func(t *rapid.T) {
@@ -95,24 +95,26 @@ func TestRetractionsArriveInAnyOrder(t *testing.T) {
 			grantedAgain := effect == Superseded && e.hasLaterGrant(l.record, c.Names)
 			changed := !before.EqualForDecisions(l.record)
 			if changed != (effect == Applied) && !grantedAgain || effect == 0 {
-				t.Fatalf("%v at %d: effect %d, and changed is %v", e.Kind,
-					e.OccurredAt, effect, changed)
+				t.Fatalf("write(%v at %d) = effect %d, record changed = %v, want a nonzero effect "+
+					"that is Applied if and only if it changed",
+					e.Kind, e.OccurredAt, effect, changed)
 			}
 		}
 		if want := FoldHistory(l.remembered(counting), c); !want.EqualForDecisions(l.record) {
 			diff := cmp.Diff(want.Expand(c.Names), l.record.Expand(c.Names))
-			t.Fatalf("another record (-without +retracted):\n%s", diff)
+			t.Fatalf("record mismatch after out-of-order retractions (-want +got):\n%s", diff)
 		}
 		for _, e := range rapid.Permutation(l.remembered(events)).Draw(t, "again") {
 			if effect := l.write(e); effect == Applied {
-				t.Fatalf("%v at %d applied again", e.Kind, e.OccurredAt)
+				t.Fatalf("write(replay of %v at %d) = Applied, want no effect",
+					e.Kind, e.OccurredAt)
 			}
 		}
 	})
 }
 
-// TestRetractedErasure checks that retracting an erasure lifts its suppression. The removed events
-// stay removed, and later ones count.
+// TestRetractedErasure checks that retracting an erasure lifts its suppression. Erased events
+// aren't restored, but events written afterwards take effect.
 func TestRetractedErasure(t *testing.T) {
 	w := newFixture(t, retractionPolicy)
 	l := testLedger{c: w.c}
@@ -122,31 +124,33 @@ func TestRetractedErasure(t *testing.T) {
 	}
 	retraction := retractionOf(onDay(4), erasure)
 	if effect := l.write(retraction); effect != Applied {
-		t.Errorf("the retraction has effect %d", effect)
+		t.Errorf("write(retraction) effect = %d, want Applied", effect)
 	}
 	allowed := func() bool {
 		return Decide(w.permission(t, "newsletter/email"), l.record, Question{}, onDay(30)).Allowed
 	}
 	if r := l.record; r.ErasedAt() != 0 || r.SuppressedAt() != 0 || allowed() {
-		t.Errorf("erased at %s, suppressed at %s, allowed is %t", r.ErasedAt(),
-			r.SuppressedAt(), allowed())
+		t.Errorf("after retracting the erasure: ErasedAt() = %s, SuppressedAt() = %s, Allowed = "+
+			"%t, want 0, 0, false", r.ErasedAt(), r.SuppressedAt(), allowed())
 	}
 	if len(l.record.Expand(w.c.Names).Marks) == 0 {
-		t.Error("the objection from before is gone")
+		t.Error("got no marks after retracting the erasure, want the earlier objection")
 	}
 	if l.write(consented); !allowed() {
-		t.Error("the consent doesn't count although it was recorded again")
+		t.Error("Decide() after recording the consent again = DENY, want ALLOW")
 	}
 	l.write(retractionOf(onDay(5), retraction))
 	if allowed() || l.record.ErasedAt() != erasure.OccurredAt {
-		t.Errorf("the erasure counts again, and allowed is %t", allowed())
+		t.Errorf("after reinstating the erasure: Allowed = %t, ErasedAt() = %v, want false, %v",
+			allowed(), l.record.ErasedAt(), erasure.OccurredAt)
 	}
 	if l.write(retractionOf(onDay(6), l.history[len(l.history)-1])); allowed() {
-		t.Error("the third retraction restores a consent")
+		t.Error("Decide() after the third retraction = ALLOW, want DENY")
 	}
 }
 
-// TestRetractionEffects checks the effects that callers receive.
+// TestRetractionEffects checks the Effect that FoldLate returns for retractions and retracted
+// events.
 func TestRetractionEffects(t *testing.T) {
 	c := foldContext(t)
 	first, second := globalEvent(20, Withdrawn), globalEvent(30, Withdrawn)
@@ -159,7 +163,7 @@ func TestRetractionEffects(t *testing.T) {
 		want    Effect
 	}{
 		{"the only withdrawal", base[:2:2], retractionOf(40, first), Applied},
-		// The mark gets its earlier time again.
+		// The withdrawal time reverts to the time of the first withdrawal.
 		{"the later of two withdrawals", base, retractionOf(40, second), Applied},
 		{"the earlier of two withdrawals", base, retractionOf(40, first), Superseded},
 		{"what is retracted already", retracted, retractionOf(50, second), Unchanged},
@@ -173,13 +177,14 @@ func TestRetractionEffects(t *testing.T) {
 		t.Run(tt.name, func(t *testing.T) {
 			if _, effect, _ := FoldLate(FoldHistory(tt.history, c),
 				tt.history, tt.e, c); effect != tt.want {
-				t.Errorf("effect %d, want %d", effect, tt.want)
+				t.Errorf("FoldLate() effect = %d, want %d", effect, tt.want)
 			}
 		})
 	}
 }
 
-// TestRetractionAffectsOnlyNamedEvent checks that each other denial still applies.
+// TestRetractionAffectsOnlyNamedEvent checks that retracting one blocking event leaves other
+// blocking events in effect.
 func TestRetractionAffectsOnlyNamedEvent(t *testing.T) {
 	w := newFixture(t, retractionPolicy)
 	for _, denial := range []Event{
@@ -196,11 +201,12 @@ func TestRetractionAffectsOnlyNamedEvent(t *testing.T) {
 				return Decide(w.permission(t, "newsletter/email"), record, Question{}, onDay(30))
 			}
 			if decide().Allowed {
-				t.Error("the first one is lost with the second")
+				t.Error("Decide() after retracting one of two blocking events = ALLOW, want DENY")
 			}
 			history = append(history, retractionOf(onDay(6), first))
 			if d := decide(); !d.Allowed {
-				t.Errorf("without both it is denied: %v", d.Reason)
+				t.Errorf("Decide() after retracting both blocking events = DENY %v, want ALLOW",
+					d.Reason)
 			}
 		})
 	}

@@ -2,8 +2,8 @@ package consent
 
 import "testing"
 
-// TestStoredUnlinkAllowsNothingNew folds unlinks as release 216d0fa3 has stored them. An upgrade
-// must neither bring back a sale or a contract, nor take an opt-out off the id.
+// TestStoredUnlinkAllowsNothingNew folds Unlinked events in the form stored by release 216d0fa3. An
+// upgrade must not restore a sale or a contract, or remove an opt-out from the id.
 func TestStoredUnlinkAllowsNothingNew(t *testing.T) {
 	w := newFixture(t, `
 format: 1
@@ -25,12 +25,14 @@ purposes:
 		r := FoldHistory(history, w.c)
 
 		for _, name := range []string{"news/email", "bill", "tips"} {
-			// That release took the unlink for a reassignment, which leaves the objection behind.
+			// Release 216d0fa3 treats this unlink as a reassignment of the id, so the objection no
+			// longer applies.
 			if name == "tips" && delay <= maxReassignmentDelay {
 				continue
 			}
 			if Decide(w.permission(t, name), r, similar, onDay(10)).Allowed {
-				t.Errorf("%s is allowed after an unlink %d ms after the invalidation", name, delay)
+				t.Errorf("Decide(%s) with an unlink %d ms after the invalidation = ALLOW, "+
+					"want DENY", name, delay)
 			}
 		}
 	}

@@ -9,8 +9,8 @@ import (
 	"pgregory.net/rapid"
 )
 
-// The generators of policies, histories, questions and times for all properties. They draw from few
-// times, so that many deadlines are met to the millisecond.
+// This file provides the generators of policies, histories, requests and times for all property
+// tests. Times come from a small set, so that they often fall exactly on a deadline.
 
 const genDay = Time(24 * time.Hour / time.Millisecond)
 
@@ -43,7 +43,7 @@ var genContext = func() FoldContext {
 	return FoldContext{Tenant: 3, Names: names, Index: 77, Rules: NewestRules}
 }()
 
-// genSameAddress returns the names of direct marketing over the same kind of channel.
+// genSameAddress returns the scope IDs of all direct marketing over the same kind of channel as p.
 func genSameAddress(p *Permission) []ScopeID {
 	one := *p
 	one.DirectMarketing, one.Bases = true, []Basis{BasisExistingCustomer}
@@ -62,7 +62,7 @@ func genBound(name string) *Permission {
 	return p
 }
 
-// scenario is a permission, a subject's history in the order of arrival, and a question.
+// scenario holds a permission, a subject's history in arrival order, and a request.
 type scenario struct {
 	p       *Permission
 	history []Event
@@ -80,7 +80,7 @@ func (s scenario) with(e Event) scenario {
 	return s
 }
 
-// last returns a time later than every event, and than the answer in the signal.
+// last returns a time after every event and after the signal's timestamp.
 func (s scenario) last() Time {
 	last := max(genStart, s.q.Signal.At)
 	for _, e := range s.history {
@@ -97,7 +97,8 @@ func drawScenario(t *rapid.T) scenario {
 	return s
 }
 
-// drawSignal draws no signal, or one with the time of an event.
+// drawSignal generates either an empty signal or a signal whose timestamp may coincide with an
+// event.
 func drawSignal(t *rapid.T) (s Signal) {
 	if !oneIn(t, 3, "signal") {
 		return s
@@ -115,7 +116,7 @@ func drawSignal(t *rapid.T) (s Signal) {
 	return s
 }
 
-// oneIn returns true once in n times.
+// oneIn returns true with probability 1/n.
 func oneIn(t *rapid.T, n int, label string) bool { return rapid.IntRange(1, n).Draw(t, label) == n }
 
 func oneInText(t *rapid.T, n int, label string) string {
@@ -127,7 +128,7 @@ func oneInText(t *rapid.T, n int, label string) string {
 
 func drawPermission(t *rapid.T) *Permission {
 	p := genBound(rapid.SampledFrom(genPermissions).Draw(t, "permission"))
-	for field, value := range reflect.ValueOf(p).Elem().Fields() { // also those that have no line below
+	for field, value := range reflect.ValueOf(p).Elem().Fields() { // includes fields not set below
 		if value.Kind() == reflect.Bool {
 			value.SetBool(oneIn(t, 12, field.Name))
 		}
@@ -148,7 +149,8 @@ func drawPermission(t *rapid.T) *Permission {
 	p.StrictlyNecessary = rapid.Bool().Draw(t, "strictly necessary")
 	p.NecessaryForContract = !oneIn(t, 4, "not necessary for contract")
 	if p.SpecialCategory = oneIn(t, 6, "special category"); p.SpecialCategory {
-		// Consent has to be explicit: a policy names no ground for it.
+		// Skip the consent basis, which requires explicit consent instead of an Article 9 ground in
+		// the policy.
 		for _, b := range genBases[1:] {
 			p.Article9Ground[b] = oneInText(t, 2, "Art. 9(2)")
 		}
@@ -172,7 +174,8 @@ func drawPermission(t *rapid.T) *Permission {
 	return p
 }
 
-// drawMarketingLaw draws lines for some countries, and for people without a recorded one.
+// drawMarketingLaw generates marketing rules for some countries, and for people whose country is
+// unknown.
 func drawMarketingLaw(t *rapid.T) map[[2]byte]MarketingLine {
 	law := map[[2]byte]MarketingLine{}
 	for _, country := range [...][2]byte{{}, {'A', 'T'}, {'D', 'E'}} {
@@ -208,7 +211,8 @@ func drawConsentTerms(t *rapid.T, p *Permission) {
 	p.AgeByCountry = map[[2]byte]uint8{{'A', 'T'}: 14}
 }
 
-// drawBases draws bases as policies list them, with consent first.
+// drawBases generates a list of legal bases. If consent is included, it comes first, as in a
+// policy.
 func drawBases(t *rapid.T) []Basis {
 	if oneIn(t, 40, "no basis") {
 		return nil
@@ -234,9 +238,10 @@ func drawNow(t *rapid.T) Time {
 		Time(rapid.Int64Range(-1, 1).Draw(t, "off by"))
 }
 
-// drawScenarioHistory draws up to fourteen events in any order. They are on distinct days, but a
-// denial may share the instant of another event, and a grant the instant of another grant. One
-// history in four consists mostly of grants, more than a record keeps.
+// drawScenarioHistory generates up to 14 events in random order. The events fall on distinct days,
+// except that a blocking event may share a timestamp with any event, and a grant with another
+// grant. One history in four consists mostly of grants, to exceed the number that a record can
+// store.
 func drawScenarioHistory(t *rapid.T, p *Permission) []Event {
 	days := rapid.SliceOfNDistinct(rapid.Int64Range(0, 25), 0, 14, rapid.ID[int64]).Draw(t, "days")
 	kinds := genEventKinds
@@ -308,12 +313,12 @@ func drawScenarioEvent(t *rapid.T, p *Permission, kinds []EventKind, at Time) Ev
 		if e.Kind == Used && oneIn(t, 3, "dormant") {
 			e.Dormant = e.Scope.Permissions[:1]
 		}
-		// The reference knows no confirmations of other permissions.
+		// The reference implementation doesn't model confirmations of other permissions.
 		if e.Kind == Confirmed && slices.Equal(e.Scope.Permissions, []string{p.Name}) {
 			e.Evidence.Method = rapid.SampledFrom([]Method{MethodWebForm, MethodEmail}).Draw(t, "method")
 		}
 	case EvidenceAdded:
-		// ValidateEvent refuses it
+		// ValidateEvent rejects added evidence with MethodPreTicked.
 		if e.Evidence = drawProof(t); e.Evidence.Method == MethodPreTicked {
 			e.Evidence.Method = MethodPaper
 		}

@@ -46,11 +46,12 @@ func TestLearnedLater(t *testing.T) {
 			case a.Country != nil:
 				got = append(got, fmt.Sprint(i, " ", *a.Country))
 			default:
-				t.Errorf("%s: event %d has %+v", tt.name, i, a)
+				t.Errorf("%s: LearnedLater() event %d has attributes %+v, want only a birth date, "+
+					"a guardian's refusal or a country", tt.name, i, a)
 			}
 		}
 		if got := strings.Join(got, ", "); got != tt.want {
-			t.Errorf("%s: %q, want %q", tt.name, got, tt.want)
+			t.Errorf("%s: LearnedLater() = %q, want %q", tt.name, got, tt.want)
 		}
 	}
 }

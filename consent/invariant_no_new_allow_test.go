@@ -10,23 +10,23 @@ import (
 	"github.com/consentd/consentd/internal/test/testrapid"
 )
 
-// TestNoOperationAllowsAgain replays, links, moves, clears and erases facts about a person. None of
-// that turns a DENY into an ALLOW: that takes a new fact, a deliberate correction, a date or a new
-// policy.
+// TestNoOperationAllowsAgain checks that replays, links, country changes, cleared attributes and
+// erasures never turn a DENY into an ALLOW. Only new information, a deliberate correction, reaching
+// a date or a new policy may do that.
 func TestNoOperationAllowsAgain(t *testing.T) { testrapid.Check(t, checkOpening) }
 
 func FuzzNoOperationAllowsAgain(f *testing.F) { f.Fuzz(rapid.MakeFuzz(checkOpening)) }
 
-// openPerson is a person with several ids. The question is about the first, with those linked.
+// openPerson models a person with several ids. Checks use the first id and any ids linked to it.
 type openPerson struct {
 	ids    [3]testLedger
 	linked [3]bool
-	sent   [3][]Event  // also those that were erased since
+	sent   [3][]Event  // includes erased events
 	now    Time        // later than every event
-	dated  *openPerson // as if the last operation had sent a date; nil if that makes no difference
+	dated  *openPerson // state if the last operation had been dated; nil if the same
 }
 
-// isNamed reports whether the question is also about an id.
+// isNamed reports whether a check includes the id with index i.
 func (o *openPerson) isNamed(i int) bool { return i == 0 || o.linked[i] }
 
 func (o *openPerson) clone() *openPerson {
@@ -40,7 +40,8 @@ func (o *openPerson) clone() *openPerson {
 	return &c
 }
 
-// drawPerson draws the histories of a person, the first of which is the scenario's.
+// drawPerson generates a history for each of a person's ids. The first id uses the scenario's
+// history.
 func drawPerson(t *rapid.T, s scenario) *openPerson {
 	o := &openPerson{now: onDay(26)}
 	for i := range o.ids {
@@ -68,8 +69,8 @@ func (o *openPerson) record() Record {
 	return r
 }
 
-// TestLimitsApplyToOtherIDs records what limits a person under another id than the one of the
-// question. That allows nothing more than recording it under the same id.
+// TestLimitsApplyToOtherIDs checks that recording a restrictive event under a linked id never
+// allows more than recording it under the id being checked.
 func TestLimitsApplyToOtherIDs(t *testing.T) { testrapid.Check(t, checkElsewhere) }
 
 func FuzzLimitsApplyToOtherIDs(f *testing.F) { f.Fuzz(rapid.MakeFuzz(checkElsewhere)) }
@@ -85,21 +86,21 @@ func checkElsewhere(t *rapid.T) {
 		switch rapid.IntRange(0, 3).Draw(t, "limit") {
 		case 0:
 			if other.GuardianAuthorised() || slices.ContainsFunc(other.facts(), isAuthorisation) {
-				continue // the authorisation comes with the birth date
+				continue // the authorisation would be merged with the birth date
 			}
 			if here.ids[0].record.residences() == nil && here.record().residences() != nil {
-				continue // without a country, the policy's default limits only this id's birth date
+				continue // with no country, the default age applies only to this id's birth date
 			}
 			e.Attributes = born(2010, 3, 10)
 		case 1:
-			if other.residences() != nil { // which may show where the person lived before
+			if other.residences() != nil { // may reveal an earlier country of residence
 				continue
 			}
 			e.Attributes.Country = &country
 		case 2:
 			if other.subjectTime(contractEnded) != 0 || slices.ContainsFunc(here.ids[:],
 				func(l testLedger) bool { return l.record.ContractActive() }) {
-				continue // it ended before, or goes on under another id
+				continue // the contract already ended, or is active under another id
 			}
 			e.Attributes.ContractActive = new(bool)
 		default:
@@ -113,17 +114,17 @@ func checkElsewhere(t *rapid.T) {
 		there.ids[1].write(e)
 		now := here.now + Time(rapid.Int64Range(1, 15).Draw(t, "days later"))*genDay
 		was, is := Decide(s.p, here.record(), s.q, now), Decide(s.p, there.record(), s.q, now)
-		// A country that allows less may rule out the basis whose denial ended the evaluation.
+		// A stricter country may rule out the basis whose denial stopped the evaluation.
 		isDuty := e.Attributes.Country != nil && !isSubjectToOptOut(is.Basis)
 		if !was.Allowed && is.Allowed && !isDuty {
-			t.Fatalf("%+v gives %+v, and under another id %+v, by\n%v\n%v", e, was, is, here.record(),
-				there.record())
+			t.Fatalf("Decide() with %+v under a linked id = %+v, want DENY as under the same id "+
+				"(%+v)\nsame id: %v\nlinked id: %v", e, is, was, here.record(), there.record())
 		}
 	}
 }
 
-// TestOlderCachesDeny gives the record of a person with several ids to a near cache of the release
-// before. It allows nothing more there.
+// TestOlderCachesDeny downgrades the record of a person with several ids for a near cache of the
+// previous release. The downgraded record must not allow more than the original.
 func TestOlderCachesDeny(t *testing.T) {
 	testrapid.Check(t, func(t *rapid.T) {
 		for range historiesPerCheck {
@@ -131,28 +132,33 @@ func TestOlderCachesDeny(t *testing.T) {
 			s.q.Signal = Signal{}
 			r := drawPerson(t, s).record()
 			older := r.Downgrade(FourthRules)
-			if s.p.ConfirmByReference { // older caches don't know the key
+			if s.p.ConfirmByReference { // older caches don't support this policy key
 				continue
 			}
 			if len(older) > 0 && (older.Validate() != nil || older.FoldedBy() > FourthRules) {
-				t.Fatalf("%v became %v, by rules %d", r, older, older.FoldedBy())
+				t.Fatalf("Record(%v).Downgrade(FourthRules) = %v with rules version %d, want a "+
+					"valid record of at most FourthRules", r, older, older.FoldedBy())
 			}
 			now := max(s.now, onDay(26))
 
-			// For an older cache, a use ends all earlier consents. Upgrade says that in today's terms.
+			// In an older cache, a Used event ends all earlier consents. Upgrade expresses the same
+			// behavior under the current rules.
 			want, got := Decide(s.p, r, s.q, now), Decide(s.p, older.Upgrade(), s.q, now)
 			if got.Allowed && !want.Allowed {
-				t.Fatalf("%+v became %+v, by\n%v\n%v", want, got, r, older)
+				t.Fatalf("Downgrade() changed the decision from %+v to %+v, want DENY\noriginal: "+
+					"%v\ndowngraded: %v", want, got, r, older)
 			}
 		}
 	})
 }
 
-// openings are the operations. Each returns what it did, or nothing if it doesn't apply.
+// openings lists the operations under test. Each returns the events that it applied, or nil if it
+// isn't applicable.
 var openings = map[string]func(*rapid.T, scenario, *openPerson) any{
 	"link": func(t *rapid.T, s scenario, o *openPerson) any {
 		i := rapid.IntRange(1, 2).Draw(t, "with")
-		// A contract that another id has since before the end keeps the person's consents.
+		// The person's consents stay valid if the other id has an active contract that began before
+		// the first contract ended.
 		if began := o.ids[i].record.subjectTime(contractBegan); s.p.EndsWithContract &&
 			o.ids[i].record.ContractActive() && began < o.record().subjectTime(endedElsewhere) {
 			return nil
@@ -171,19 +177,19 @@ var openings = map[string]func(*rapid.T, scenario, *openPerson) any{
 			return nil
 		}
 		e := rapid.SampledFrom(events).Draw(t, "replayed")
-		isUnnamed := e.Kind == Granted && e.Evidence.Reference == "" // a new one, for other ids
+		isUnnamed := e.Kind == Granted && e.Evidence.Reference == "" // new to other ids
 		if !canBeKnown(e, l.record) || i != under && isUnnamed {
 			return nil
 		}
 		first := e
-		if proofFlags(&e.Evidence) == grantProof { // another system has other words for the same form
+		if proofFlags(&e.Evidence) == grantProof { // another system sends different evidence
 			e.Evidence.Method = rapid.SampledFrom([]Method{MethodWebForm, MethodApp, MethodPaper}).
 				Draw(t, "method")
 			e.Evidence.Source = rapid.SampledFrom([]string{"shop", "crm"}).Draw(t, "source")
 			e.Evidence.NoticeVersion = rapid.Uint32Range(0, 6).Draw(t, "notice again")
 			e.Terms.ValidFrom, e.Terms.ExpiresAt = 0, 0
 		}
-		if i != under { // the form counts as if it had come with its own dates
+		if i != under { // the replay is treated as having the form's original dates
 			o.dated = o.clone()
 			for _, known := range events {
 				if known.ID() == first.ID() || first.RepeatsForm(&known, FifthRules) {
@@ -202,7 +208,7 @@ var openings = map[string]func(*rapid.T, scenario, *openPerson) any{
 		}
 		l := &o.ids[rapid.IntRange(0, 2).Draw(t, "under")]
 		if l.record.residences() == nil {
-			return nil // the first country that is known counts for earlier consents too
+			return nil // the first recorded country also applies to earlier consents
 		}
 		country := rapid.SampledFrom([]string{"AT", "DE", "FR", ""}).Draw(t, "to")
 		e := Event{Kind: AttributesSet, OccurredAt: o.now, Attributes: Attributes{Country: &country}}
@@ -221,7 +227,7 @@ var openings = map[string]func(*rapid.T, scenario, *openPerson) any{
 		born := o.ids[under].record.BirthDate()
 		for _, other := range o.ids {
 			if date := other.record.BirthDate(); date != born && date != (Date{}) && born != (Date{}) {
-				return nil // the other date counts from now on
+				return nil // the other id's birth date would apply after the erasure
 			}
 		}
 		o.ids[under].write(e)
@@ -248,8 +254,9 @@ func checkOpening(t *rapid.T) {
 			own.history = after.ids[0].history
 			isEvicted := after.dated != nil && mayComeFromEvictedGrant(own, is)
 			if did != nil && !was.Allowed && is.Allowed && !isEvicted {
-				t.Fatalf("%s %+v turned %+v into %+v, by\n%v\n%v", name, did, was, is, before.record(),
-					after.record())
+				t.Fatalf("operation %s(%+v) changed the decision from %+v to %+v, want "+
+					"DENY\nbefore: %v\nafter: %v",
+					name, did, was, is, before.record(), after.record())
 			}
 			before = after
 		}

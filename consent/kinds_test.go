@@ -2,25 +2,27 @@ package consent
 
 import "testing"
 
-// TestBlockingKindsNeverAllow: a kind that can only deny neither allows anything nor ends another
-// denial. TestDenialNeverAllows tests what its events do.
+// TestBlockingKindsNeverAllow checks that no blocking event kind is defined to allow anything or to
+// revoke another blocking event. TestDenialNeverAllows covers the behavior of such events.
 func TestBlockingKindsNeverAllow(t *testing.T) {
 	for kind := range EventKind(len(kinds)) {
 		rule := kind.rule()
 		if kind.IsDenial() && (rule.allows || rule.endsDenial || rule.by == byNobody) {
-			t.Errorf("%s is a denial, and has the rules of other events: %+v", kind, *rule)
+			t.Errorf("rule() of blocking kind %s = %+v, want allows and endsDenial false, and by "+
+				"!= byNobody", kind, *rule)
 		}
 	}
 }
 
-// TestConfirms has a row for each method, and a column for each kind of channel.
+// TestConfirms checks Method.Confirms with one table row per method and one column per channel
+// kind.
 func TestConfirms(t *testing.T) {
 	kinds := [...]Kind{
 		KindEmail, KindSMS, KindPhone, KindMessenger, KindAutocall, KindFax, KindPost, KindPush,
 		KindWeb, KindApp, KindNone,
 	}
 	if len(kinds) != len(kindNames) {
-		t.Fatalf("%d of %d kinds", len(kinds), len(kindNames))
+		t.Fatalf("test table covers %d channel kinds, want %d", len(kinds), len(kindNames))
 	}
 	for _, tt := range []struct {
 		name   string
@@ -43,7 +45,7 @@ func TestConfirms(t *testing.T) {
 		t.Run(tt.name, func(t *testing.T) {
 			for i, kind := range kinds {
 				if got := tt.method.Confirms(kind); got != (tt.want[i] == 'y') {
-					t.Errorf("%s: %t", kind, got)
+					t.Errorf("Confirms(%s) = %t, want %t", kind, got, !got)
 				}
 			}
 		})

@@ -39,10 +39,10 @@ func TestValidNames(t *testing.T) {
 	}
 	for _, test := range tests {
 		if err := ValidName(test.text); (err == nil) != test.name {
-			t.Errorf("ValidName(%q) = %v", test.text, err)
+			t.Errorf("ValidName(%q) = %v, want valid = %t", test.text, err, test.name)
 		}
 		if err := ValidPermission(test.text); (err == nil) != test.permission {
-			t.Errorf("ValidPermission(%q) = %v", test.text, err)
+			t.Errorf("ValidPermission(%q) = %v, want valid = %t", test.text, err, test.permission)
 		}
 	}
 }
@@ -53,10 +53,10 @@ func TestNilNamesAreEmpty(t *testing.T) {
 	kind, text := n.Name(1)
 	if n.Len() != 0 || n.ID(PurposeName, "a") != 0 || purpose != 0 || channel != 0 || kind != 0 ||
 		text != "" {
-		t.Errorf("names that don't exist have a name")
+		t.Errorf("a method of a nil *Names returned a nonzero result, want zero values")
 	}
 	if added, err := n.AddScope(Scope{}); added != nil || err != nil {
-		t.Errorf("adding nothing gave %v, %v", added, err)
+		t.Errorf("AddScope(empty scope) = %v, %v, want nil, nil", added, err)
 	}
 }
 
@@ -81,24 +81,25 @@ func TestNamesGiveAPermissionItsParts(t *testing.T) {
 		{ChannelName, "phone", "", ""},
 	}
 	if n.Len() != len(want) {
-		t.Fatalf("%d names, want %d", n.Len(), len(want))
+		t.Fatalf("Names.Len() = %d, want %d", n.Len(), len(want))
 	}
 	for i, w := range want {
 		id := NameID(i + 1)
 		if kind, text := n.Name(id); kind != w.kind || text != w.text ||
 			n.ID(w.kind, w.text) != id {
-			t.Errorf("name %d is %d %q, found as %d; want %d %q", id, kind, text,
-				n.ID(w.kind, w.text), w.kind, w.text)
+			t.Errorf("Name(%d) = %d, %q and ID() = %d, want %d, %q and the same ID",
+				id, kind, text, n.ID(w.kind, w.text), w.kind, w.text)
 		}
 		purpose, channel := n.Parts(id)
 		if purpose != n.ID(PurposeName, w.purpose) || channel != n.ID(ChannelName, w.channel) {
-			t.Errorf("the parts of %q are %d and %d", w.text, purpose, channel)
+			t.Errorf("Parts(%q) = %d, %d, want the IDs of %q and %q",
+				w.text, purpose, channel, w.purpose, w.channel)
 		}
 	}
 }
 
-// TestNamesAreImmutable compares names with a plain list, and every older value with its original
-// contents.
+// TestNamesAreImmutable compares Names with a plain slice, and checks that adding names leaves
+// every earlier Names value unchanged.
 func TestNamesAreImmutable(t *testing.T) {
 	const texts = 2000
 	type key struct {
@@ -145,19 +146,20 @@ func TestNamesAreImmutable(t *testing.T) {
 		}
 		for _, s := range states {
 			if s.names.Len() != len(s.want) {
-				t.Fatalf("%d names, want %d", s.names.Len(), len(s.want))
+				t.Fatalf("Names.Len() = %d, want %d", s.names.Len(), len(s.want))
 			}
 			for i, want := range s.want {
 				kind, text := s.names.Name(NameID(i + 1))
 				if (key{kind, text}) != want || s.names.ID(kind, text) != NameID(i+1) {
-					t.Fatalf("name %d is %d %q, want %v", i+1, kind, text, want)
+					t.Fatalf("Name(%d) = %d, %q, want %v and a matching ID()",
+						i+1, kind, text, want)
 				}
 			}
 		}
 	})
 }
 
-// almostAllNames returns names that leave one number.
+// almostAllNames returns a Names table with exactly one free ID.
 var almostAllNames = sync.OnceValues(func() (*Names, error) {
 	scope := Scope{Purposes: make([]string, maxNameID-1)}
 	for i := range scope.Purposes {
@@ -171,23 +173,24 @@ func TestNamesRunOut(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	// A permission with a new purpose needs two numbers, and there is one left.
+	// A permission with a new purpose needs two IDs, but only one is free.
 	same, err := almost.Add(PermissionName, "new")
 	if !errors.Is(err, ErrTooManyNames) || same != almost || almost.Len() != maxNameID-1 {
-		t.Fatalf("a name too many: %v, %d names", err, almost.Len())
+		t.Fatalf("Add() beyond the limit = %v with %d names, want ErrTooManyNames and an "+
+			"unchanged table", err, almost.Len())
 	}
 	full, err := almost.Add(PermissionName, "p1")
 	if err != nil || full.Len() != maxNameID {
-		t.Fatalf("the last name: %v", err)
+		t.Fatalf("Add() with one free ID = %v, want nil and a full table", err)
 	}
 	if purpose, _ := full.Parts(maxNameID); purpose != full.ID(PurposeName, "p1") {
-		t.Errorf("the last permission's purpose is %d", purpose)
+		t.Errorf("Parts(maxNameID) purpose = %d, want the ID of p1", purpose)
 	}
 	if _, err = full.Add(ChannelName, "email"); !errors.Is(err, ErrTooManyNames) {
-		t.Errorf("no number is left, but: %v", err)
+		t.Errorf("Add(new name) on a full table = %v, want ErrTooManyNames", err)
 	}
 	if again, err := full.Add(PurposeName, "p7"); err != nil || again != full {
-		t.Errorf("adding a name that is there: %v", err)
+		t.Errorf("Add(existing name) on a full table = %v, want nil and the same table", err)
 	}
 }
 
@@ -205,7 +208,7 @@ func BenchmarkNamesID(b *testing.B) {
 			b.ReportAllocs()
 			for i := 0; b.Loop(); i++ {
 				if n.ID(PurposeName, scope.Purposes[i%count]) == 0 {
-					b.Fatal("a name isn't found")
+					b.Fatal("ID(existing name) = 0, want a nonzero ID")
 				}
 			}
 		})

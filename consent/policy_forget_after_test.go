@@ -26,7 +26,7 @@ func TestForgetAfterIsParsed(t *testing.T) {
 		"ads": 390, "news/email": 30, "news/push": 365, "news/sms": 0, "plain": 0,
 	} {
 		if got := f.permission(t, name).ForgetAfter; got != days*day {
-			t.Errorf("%s: got %d, want %d days", name, got, days)
+			t.Errorf("%s: ForgetAfter = %d ms, want %d days", name, got, days)
 		}
 	}
 }
@@ -57,30 +57,32 @@ func TestForgetAfterFaults(t *testing.T) {
 			faults := faultsOf(t, "purposes:\n  a: {"+c.settings+"}\n")
 			if len(faults) != 1 || !strings.Contains(faults[0], c.want) ||
 				!strings.Contains(faults[0], "purposes.a.forget_after") {
-				t.Errorf("got %q, want one fault of the key with %q", faults, c.want)
+				t.Errorf("ParsePolicy() errors = %q, want one error for forget_after containing %q",
+					faults, c.want)
 			}
 		})
 	}
 }
 
-// No decision depends on the key. So an older sidecar gets the policy without it.
+// No decision depends on forget_after, so Downgrade simply removes the key for older sidecars.
 func TestForgetAfterIsDowngraded(t *testing.T) {
 	policy := newFixture(t, forgetAfterPolicy).policy
 
 	for reader := FirstRules; reader < EighthRules; reader++ {
 		if _, err := ParsePolicyBy([]byte(forgetAfterPolicy), reader); err == nil {
-			t.Errorf("rules %d accept the key", reader)
+			t.Errorf("ParsePolicyBy(rules version %d) accepted forget_after, want an error", reader)
 		}
 
 		downgraded := policy.Downgrade([]byte(forgetAfterPolicy), reader)
 		older, err := ParsePolicyBy(downgraded.Document, reader)
 		if err != nil {
-			t.Fatalf("rules %d: %v", reader, err)
+			t.Fatalf("ParsePolicyBy(downgraded policy, %d): %v", reader, err)
 		}
 		for i := range policy.Permissions {
 			p := &policy.Permissions[i]
 			if downgraded.Denies(p.Name) || older.Permission(p.Name).ExpiresAfter != p.ExpiresAfter {
-				t.Errorf("rules %d decide %s differently:\n%s", reader, p.Name, downgraded.Document)
+				t.Errorf("Downgrade(%d) denies %s or changes its expiry, want it unchanged; "+
+					"document:\n%s", reader, p.Name, downgraded.Document)
 			}
 		}
 	}
@@ -95,7 +97,8 @@ func TestForgetAfterWarnsIfItDeletesNothing(t *testing.T) {
 		warnings := newFixture(t, "purposes:\n  a: {"+settings+key+"}\n").policy.Warnings
 		got := len(warnings) == 1 && strings.Contains(warnings[0].Message, "never deletes")
 		if got != warns {
-			t.Errorf("%s: got the warnings %v", key, warnings)
+			t.Errorf("%s: Warnings = %v, want a \"never deletes\" warning: %t",
+				key, warnings, warns)
 		}
 	}
 }

@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-// marketingPolicy has its own lines on marketing without consent.
+// marketingPolicy defines per-country rules for marketing without consent.
 const marketingPolicy = `
 marketing_without_consent:
   default: DE
@@ -42,8 +42,8 @@ purposes:
     channels: {web: {bases: [legitimate_interest], assessment: LIA-3, notice_at_collection: true}}
 `
 
-// TestMarketingLaw asks about customers and businesses of several countries. Each explanation has
-// to agree, and to name the country and the source.
+// TestMarketingLaw checks decisions for customers and businesses in several countries. Each
+// explanation must match the decision, and must include the country and the legal source.
 func TestMarketingLaw(t *testing.T) {
 	w := newFixture(t, marketingPolicy)
 	in := func(country string) Event { return attributesOn(2, Attributes{Country: &country}) }
@@ -110,7 +110,7 @@ func TestMarketingLaw(t *testing.T) {
 			batch.Reset(p, tt.q)
 			batch.Decide(nil, onDay(30)) // an unknown subject
 			if got := batch.Decide(r, onDay(30)); got != d {
-				t.Errorf("%v in a batch, and %v alone", got, d)
+				t.Errorf("BatchDecider.Decide() = %v, want %v", got, d)
 			}
 			detail, source := "", x.Steps[len(x.Steps)-1].Source
 			if !d.Allowed {
@@ -118,16 +118,16 @@ func TestMarketingLaw(t *testing.T) {
 				source = x.Failed[0].Source
 			}
 			if d.Reason.String() != tt.want || detail != tt.detail || source != tt.source {
-				t.Errorf("%v: %q [%s], want %s: %q [%s]", d.Reason, detail, source, tt.want, tt.detail,
-					tt.source)
+				t.Errorf("Explain() = %v: %q [%s], want %s: %q [%s]",
+					d.Reason, detail, source, tt.want, tt.detail, tt.source)
 			}
 		})
 	}
 }
 
-// TestRefusedNumber refuses texts about one thing. They are then closed for everything that rests
-// on being a customer, and e-mail isn't.
-func TestRefusedNumber(t *testing.T) {
+// TestSMSRefusalCoversOtherPurposes checks that refusing SMS for one purpose blocks all SMS based on
+// existing_customer, but doesn't affect email.
+func TestSMSRefusalCoversOtherPurposes(t *testing.T) {
 	w := newFixture(t, marketingPolicy)
 	gb := "GB"
 	r := FoldHistory([]Event{attributesOn(1, customer), attributesOn(2, Attributes{Country: &gb}),
@@ -135,24 +135,24 @@ func TestRefusedNumber(t *testing.T) {
 	for permission, want := range map[string]Reason{"offers/sms": ReasonRefused,
 		"offers/email": ReasonExistingCustomer} {
 		if d := Decide(w.permission(t, permission), r, similar, onDay(30)); d.Reason != want {
-			t.Errorf("%s: %v, want %v", permission, d.Reason, want)
+			t.Errorf("Decide(%s).Reason = %v, want %v", permission, d.Reason, want)
 		}
 	}
 }
 
-// TestMarketingLawForOlderReaders converts the policy for readers that don't know the key. They
-// deny what it decides about, and get the rest.
+// TestMarketingLawForOlderReaders downgrades a policy to rules versions that don't support
+// marketing_without_consent. Only the permissions that depend on that key must be denied.
 func TestMarketingLawForOlderReaders(t *testing.T) {
 	policy := newFixture(t, marketingPolicy).policy
 	for by := FirstRules; by < ThirdRules; by++ {
 		older := policy.Downgrade([]byte(marketingPolicy), by)
 		if _, err := ParsePolicyBy(older.Document, by); err != nil {
-			t.Fatalf("%v:\n%s", err, older.Document)
+			t.Fatalf("ParsePolicyBy(downgraded policy): %v\n%s", err, older.Document)
 		}
 		want := []string{"news/email", "news/phone", "news/post", "news/sms", "offers/email",
 			"offers/sms"}
 		if got := deniedBy(older, policy); !slices.Equal(got, want) {
-			t.Errorf("by rules %d, %v are denied, want %v", by, got, want)
+			t.Errorf("Downgrade(%d) denies permissions %v, want %v", by, got, want)
 		}
 	}
 }
@@ -164,6 +164,6 @@ func TestDecideByMarketingLawDoesNotAllocate(t *testing.T) {
 		attributesOn(2, Attributes{Country: &pl})}, w.c)
 	p := w.permission(t, "news/email")
 	if n := testing.AllocsPerRun(100, func() { Decide(p, r, similar, onDay(30)) }); n != 0 {
-		t.Errorf("%v allocations", n)
+		t.Errorf("Decide() allocated %v times, want 0", n)
 	}
 }

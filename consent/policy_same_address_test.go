@@ -2,8 +2,8 @@ package consent
 
 import "testing"
 
-// TestOptOutOfOldNameEndsConsent checks which opt-outs of a removed channel end a consent to the
-// channel that is left.
+// TestOptOutOfOldNameEndsConsent checks which opt-outs for a removed channel also end a consent for
+// the remaining channel.
 func TestOptOutOfOldNameEndsConsent(t *testing.T) {
 	const head = "channels: {site: web}\npurposes:\n  tips: {bases: [consent], channels: "
 	const old, both, renamed = head + "{web: }}", head + "{web: , site: }}", head + "{site: }}"
@@ -41,11 +41,11 @@ func TestOptOutOfOldNameEndsConsent(t *testing.T) {
 			}
 			r := FoldHistory(append([]Event{consent}, tt.history...), FoldContext{Names: names})
 
-			// A sidecar gets only the lists.
+			// A sidecar receives only the SameAddress lists.
 			for _, p := range []*Policy{policy, policy.WithSameAddress(policy.SameAddress())} {
 				d := Decide(p.Permission("tips/site"), r, Question{}, onDay(9))
 				if d.Allowed == tt.isEnded {
-					t.Errorf("got %v", d.Reason)
+					t.Errorf("Decide() = %v, want Allowed = %t", d.Reason, !tt.isEnded)
 				}
 			}
 		})

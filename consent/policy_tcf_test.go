@@ -28,7 +28,7 @@ func TestPolicyTCF(t *testing.T) {
 		Flexible: 1<<2 | 1<<7,
 	}
 	if diff := cmp.Diff(want, w.policy.TCF); diff != "" {
-		t.Errorf("the registration (-want +got):\n%s", diff)
+		t.Errorf("Policy.TCF mismatch (-want +got):\n%s", diff)
 	}
 	for _, tt := range []struct {
 		permission string
@@ -39,13 +39,15 @@ func TestPolicyTCF(t *testing.T) {
 		{"reports", 1 << 7, false}, {"crm", 0, false},
 	} {
 		if p := w.permission(t, tt.permission); p.TCF != tt.tcf || p.HonoursGPC != tt.gpc {
-			t.Errorf("%s has %b, and honours GPC: %t", tt.permission, p.TCF, p.HonoursGPC)
+			t.Errorf("%s: TCF = %b, HonoursGPC = %t, want %b, %t",
+				tt.permission, p.TCF, p.HonoursGPC, tt.tcf, tt.gpc)
 		}
 	}
 	publisher := newFixture(t, "tcf: {publisher: true}\n"+
 		"purposes: {a: {bases: [consent, legitimate_interest], tcf: [8, 11]}}").policy
 	if got := (TCF{Publisher: true}); publisher.TCF != got || len(publisher.Warnings) != 0 {
-		t.Errorf("a publisher has %+v, with %v", publisher.TCF, publisher.Warnings)
+		t.Errorf("Policy.TCF = %+v with warnings %v, want only Publisher set and no warnings",
+			publisher.TCF, publisher.Warnings)
 	}
 }
 
@@ -55,12 +57,12 @@ func TestUnusedRegistration(t *testing.T) {
 		t.Fatal(err)
 	}
 	if len(p.Warnings) != 1 || p.Warnings[0].Path != "tcf" {
-		t.Errorf("the warnings are %v", p.Warnings)
+		t.Errorf("ParsePolicy().Warnings = %v, want one warning for the tcf key", p.Warnings)
 	}
 }
 
-// TestDowngradeTCF: a reader that knows no signals gets the purposes that depend on them as denied,
-// and all others as they are.
+// TestDowngradeTCF downgrades a policy to a rules version without privacy signals. Purposes that
+// depend on a signal must be denied, and all other purposes must be preserved.
 func TestDowngradeTCF(t *testing.T) {
 	const unused = "tcf: {publisher: true}\npurposes: {crm: {bases: [consent]}}"
 	for document, denied := range map[string]string{
@@ -70,22 +72,24 @@ func TestDowngradeTCF(t *testing.T) {
 		older := w.policy.Downgrade([]byte(document), FirstRules)
 		read, err := ParsePolicyBy(older.Document, FirstRules)
 		if err != nil {
-			t.Fatalf("%v:\n%s", err, older.Document)
+			t.Fatalf("ParsePolicyBy(downgraded policy): %v\n%s", err, older.Document)
 		}
 		for _, p := range w.policy.Permissions {
 			if got := read.Permission(p.Name); got == nil ||
 				older.Denies(p.Name) != strings.Contains(denied, p.Name) {
-				t.Errorf("%s is denied: %t, and read as %+v", p.Name, older.Denies(p.Name), got)
+				t.Errorf("Denies(%s) = %t, parsed permission = %+v, want %t and a non-nil "+
+					"permission",
+					p.Name, older.Denies(p.Name), got, strings.Contains(denied, p.Name))
 			}
 		}
 		if by, err := KnownRules().ForPolicy([]byte(document)); err != nil || by != SecondRules {
-			t.Errorf("the policy needs rules %d, error %v", by, err)
+			t.Errorf("ForPolicy() = %d, %v, want SecondRules", by, err)
 		}
 	}
 }
 
-// TestProfilesWithoutGPC: a purpose with profiles for marketing says what Global Privacy Control
-// means.
+// TestProfilesWithoutGPC checks that a purpose with profiling for marketing is reported as
+// undecided unless it specifies how to handle Global Privacy Control.
 func TestProfilesWithoutGPC(t *testing.T) {
 	for keys, want := range map[string]int{
 		"profiling_for_marketing: true":                                          1,
@@ -99,7 +103,8 @@ func TestProfilesWithoutGPC(t *testing.T) {
 			t.Fatal(err)
 		}
 		if len(p.Undecided) != want || len(p.Warnings) != 0 {
-			t.Errorf("%s: %v and the warnings %v, want %d", keys, p.Undecided, p.Warnings, want)
+			t.Errorf("%s: Undecided = %v, Warnings = %v, want %d undecided and no warnings",
+				keys, p.Undecided, p.Warnings, want)
 		}
 	}
 }

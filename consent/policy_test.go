@@ -9,7 +9,7 @@ import (
 	"github.com/google/go-cmp/cmp/cmpopts"
 )
 
-// bindings returns the numbers of the names in a bound policy.
+// bindings returns the name IDs of each permission in a bound policy.
 func bindings(p *Policy) map[string]Binding {
 	all := map[string]Binding{}
 	for i := range p.Permissions {
@@ -19,8 +19,8 @@ func bindings(p *Policy) map[string]Binding {
 	return all
 }
 
-// TestBindTo checks that a policy bound in another process to a replica's numbers gives the
-// replica's decisions.
+// TestBindTo checks that a policy that another process binds to a replica's name IDs gives the same
+// decisions as on the replica.
 func TestBindTo(t *testing.T) {
 	parsed, err := ParsePolicy([]byte(bindPolicy))
 	if err != nil {
@@ -32,7 +32,7 @@ func TestBindTo(t *testing.T) {
 	}
 	here, err := parsed.BindTo(7, bindings(there))
 	if err != nil || here.Version != 7 || here == parsed {
-		t.Fatalf("%+v, %v", here, err)
+		t.Fatalf("BindTo(7) = %+v, %v, want a copy of the policy with version 7", here, err)
 	}
 	record, _ := Fold(nil, Event{
 		Kind: Granted, OccurredAt: genStart, Scope: Scope{
@@ -42,11 +42,11 @@ func TestBindTo(t *testing.T) {
 	for i := range parsed.Permissions {
 		name := parsed.Permissions[i].Name
 		if parsed.Permission(name).ID != 0 {
-			t.Errorf("%s: the parsed policy was bound too", name)
+			t.Errorf("%s: ID in the original policy is nonzero after binding, want 0", name)
 		}
 		want := Decide(there.Permission(name), record, Question{}, genStart+1)
 		if got := Decide(here.Permission(name), record, Question{}, genStart+1); got != want {
-			t.Errorf("%s: %v here, %v there", name, got, want)
+			t.Errorf("Decide(%s) after BindTo() = %v, want %v", name, got, want)
 		}
 	}
 }
@@ -62,9 +62,9 @@ purposes:
     bases: [consent]
 `
 
-// TestBindToWantsEveryNumber refuses policies with a missing number, or with a channel's number for
-// a permission without a channel.
-func TestBindToWantsEveryNumber(t *testing.T) {
+// TestBindToRejectsInvalidBindings checks that BindTo rejects bindings with a missing ID, or with a
+// channel ID for a permission that has no channel.
+func TestBindToRejectsInvalidBindings(t *testing.T) {
 	parsed, err := ParsePolicy([]byte(bindPolicy))
 	if err != nil {
 		t.Fatal(err)
@@ -87,12 +87,12 @@ func TestBindToWantsEveryNumber(t *testing.T) {
 				all["newsletter/email"] = b
 			}
 			if p, err := parsed.BindTo(1, all); err == nil {
-				t.Errorf("bound to %v: %+v", all, p)
+				t.Errorf("BindTo(%v) = %+v, want an error", all, p)
 			}
 		})
 	}
 	if p, err := parsed.BindTo(1, nil); err == nil {
-		t.Errorf("bound to nothing: %+v", p)
+		t.Errorf("BindTo(nil) = %+v, want an error", p)
 	}
 }
 
@@ -152,7 +152,7 @@ func TestShopPolicy(t *testing.T) {
 	crm.ErasureExemption, crm.RestrictionExemption = "legal_obligation", "storage"
 	want = append(want, crm)
 	if diff := cmp.Diff(want, got.Permissions); diff != "" {
-		t.Errorf("the shop's permissions (-want +got):\n%s", diff)
+		t.Errorf("shop policy permissions mismatch (-want +got):\n%s", diff)
 	}
 }
 
@@ -178,42 +178,44 @@ func TestBind(t *testing.T) {
 		t.Fatal(err)
 	}
 	if bound.Version != 7 || p.Version != 0 || p.Permissions[0].ID != 0 {
-		t.Errorf("the policy has version %d, and the one it was made of %d",
-			bound.Version, p.Version)
+		t.Errorf("after Bind(7): bound version = %d, original version = %d, want 7, 0 and the "+
+			"original still unbound", bound.Version, p.Version)
 	}
 	for _, name := range []string{"a/email", "a/web", "b"} {
 		got := bound.Permission(name)
 		if got == nil || got.Name != name || p.Permission(name) == nil {
-			t.Fatalf("%s isn't found", name)
+			t.Fatalf("Permission(%q) not found, want it in both the bound and the original policy",
+				name)
 		}
 		purpose, channel := SplitPermission(name)
 		if got.ID == 0 || got.ID != names.ID(PermissionName, name) ||
 			got.PurposeID != names.ID(PurposeName, purpose) ||
 			got.ChannelID != names.ID(ChannelName, channel) {
-			t.Errorf("%s has the numbers %d, %d and %d", name, got.ID, got.PurposeID, got.ChannelID)
+			t.Errorf("%s: ID, PurposeID, ChannelID = %d, %d, %d, want the IDs from the name table",
+				name, got.ID, got.PurposeID, got.ChannelID)
 		}
 	}
 	if bound.Permission("a/phone") != nil || bound.Permission("a") != nil ||
 		bound.Permission("gone/email") != nil {
-		t.Error("a permission is found that isn't declared")
+		t.Error("Permission(undeclared name) returned a permission, want nil")
 	}
 	for id := range NameID(before.Len()) {
 		kind, text := before.Name(id + 1)
 		if nowKind, now := names.Name(id + 1); nowKind != kind || now != text {
-			t.Errorf("number %d was %q and is %q", id+1, text, now)
+			t.Errorf("Name(%d) after Bind() = %q, want %q with the same kind", id+1, now, text)
 		}
 	}
 	again, same, err := p.Bind(8, names)
 	if err != nil || same != names {
-		t.Errorf("binding again gave out numbers: %v", err)
+		t.Errorf("second Bind() error = %v, want nil and an unchanged name table", err)
 	}
 	if diff := cmp.Diff(bound, again, cmpopts.IgnoreUnexported(Policy{}),
 		cmpopts.IgnoreFields(Policy{}, "Version")); diff != "" {
-		t.Errorf("binding again gave another policy:\n%s", diff)
+		t.Errorf("Bind() mismatch (-first +second):\n%s", diff)
 	}
 }
 
-func TestBindWithoutNumbersLeft(t *testing.T) {
+func TestBindWithNameIDsExhausted(t *testing.T) {
 	almost, err := almostAllNames()
 	if err != nil {
 		t.Fatal(err)
@@ -221,7 +223,8 @@ func TestBindWithoutNumbersLeft(t *testing.T) {
 	p := parsed(t, "purposes: {a: {bases: [consent]}}")
 	if bound, names, err := p.Bind(1, almost); bound != nil || names != almost ||
 		!errors.Is(err, ErrTooManyNames) {
-		t.Errorf("one number is left, but: %v", err)
+		t.Errorf("Bind() with one free name ID = %v, want ErrTooManyNames, a nil policy and "+
+			"unchanged names", err)
 	}
 }
 
@@ -230,9 +233,9 @@ func TestPermissionAllocatesNothing(t *testing.T) {
 	name := "a/web"
 	if got := testing.AllocsPerRun(100, func() {
 		if !p.Permission(name).HasBasis(BasisConsent) {
-			t.Fatal("the permission isn't found")
+			t.Fatal("Permission(a/web).HasBasis(BasisConsent) = false, want true")
 		}
 	}); got != 0 {
-		t.Errorf("looking a permission up allocates %v times", got)
+		t.Errorf("Permission() allocated %v times, want 0", got)
 	}
 }

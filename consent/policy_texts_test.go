@@ -22,32 +22,35 @@ func TestTextsOfLetters(t *testing.T) {
 		t.Fatal(err)
 	}
 	if got := p.Controller.In("en"); got != "Shop GmbH" {
-		t.Errorf("the controller is %q", got)
+		t.Errorf("Controller.In(en) = %q, want \"Shop GmbH\"", got)
 	}
 	for name, want := range map[string]string{
 		"news": "https://shop.example/3", "lottery": "", "calls/web": "folder 7",
 	} {
 		if got := p.Permission(name).NoticeTexts[3].In("de"); got != want {
-			t.Errorf("%s: the notice is at %q, want %q", name, got, want)
+			t.Errorf("%s: NoticeTexts[3] = %q, want %q", name, got, want)
 		}
 	}
 	for _, version := range []string{"0", "new"} {
 		if _, err := ParsePolicy(fmt.Appendf(nil, letterPolicy, version)); err == nil {
-			t.Errorf("%s is accepted as a version", version)
+			t.Errorf("ParsePolicy(notice version %q) succeeded, want an error", version)
 		}
 	}
 
-	// Replicas of older rules never get the document, and their sidecars get it without the texts.
+	// Replicas on older rules versions never receive this document. Older sidecars receive it
+	// without the controller and notice texts.
 	if by, err := KnownRules().ForPolicy(document); by != SixthRules || err != nil {
-		t.Errorf("the document needs rules %d, error %v", by, err)
+		t.Errorf("ForPolicy() = %d, %v, want SixthRules", by, err)
 	}
 	for by := FirstRules; by < SixthRules; by++ {
 		older := p.Downgrade(document, by)
 		read, err := ParsePolicyBy(older.Document, by)
 		if err != nil || len(older.denied) > 0 || read.Permission("news").NoticeMin != 2 {
-			t.Errorf("rules %d: error %v, denied %v:\n%s", by, err, older.denied, older.Document)
+			t.Errorf("Downgrade(%d): parse error %v, denied %v, want no error, nothing denied and "+
+				"NoticeMin = 2; document:\n%s", by, err, older.denied, older.Document)
 		} else if by >= ThirdRules && read.Permission("news").AskAgainAfter == 0 {
-			t.Errorf("rules %d lose a key that they know:\n%s", by, older.Document)
+			t.Errorf("Downgrade(%d) dropped ask_again_after, want it kept; document:\n%s",
+				by, older.Document)
 		}
 	}
 }

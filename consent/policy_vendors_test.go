@@ -50,17 +50,17 @@ func TestPolicyVendors(t *testing.T) {
 		{Vendor: tcf.Vendor{ID: 65535, Consent: of(1, 4)}},
 	} {
 		if got, found := p.Vendors.Lookup(want.ID); !found || got != want {
-			t.Errorf("%+v (%t), want %+v", got, found, want)
+			t.Errorf("Vendors.Lookup() = %+v, %t, want %+v, true", got, found, want)
 		}
 	}
 	if _, found := p.Vendors.Lookup(5); found {
-		t.Error("vendor 5 is listed")
+		t.Error("Vendors.Lookup(5) found a vendor, want none")
 	}
 
-	// An empty list denies all vendors, so it must differ from none.
+	// An empty list denies all vendors, so it must be distinguishable from a missing list.
 	for _, empty := range []string{"", " {}"} {
 		if p, err := ParsePolicy(policyWithVendors(empty)); err != nil || p.Vendors == nil {
-			t.Errorf("vendors:%s gives no list: %v", empty, err)
+			t.Errorf("ParsePolicy(vendors:%s) error = %v, want nil and non-nil Vendors", empty, err)
 		}
 	}
 }
@@ -87,9 +87,11 @@ func TestPolicyVendorFaults(t *testing.T) {
 		_, err := ParsePolicy(policyWithVendors(first + entry))
 		invalid, ok := errors.AsType[*PolicyError](err)
 		if !ok || len(invalid.Faults) != 1 || !strings.Contains(invalid.Faults[0].Message, want) {
-			t.Errorf("%q: %v, want one fault with %q", entry, err, want)
+			t.Errorf("ParsePolicy(vendor entry %q) = %v, want one error containing %q",
+				entry, err, want)
 		} else if line := invalid.Faults[0].Line; line != 7 && want != "control characters" {
-			t.Errorf("%q has its fault on line %d", entry, line)
+			t.Errorf("ParsePolicy(vendor entry %q) reported an error on line %d, want line 7",
+				entry, line)
 		}
 	}
 }
@@ -106,17 +108,17 @@ func TestOwnVendorInList(t *testing.T) {
 		}
 		got := fmt.Sprint(p.Warnings)
 		if (want == "") != (len(p.Warnings) == 0) || !strings.Contains(got, want) {
-			t.Errorf("%s: the warnings are %s, want %q", entry, got, want)
+			t.Errorf("ParsePolicy(vendor entry %s).Warnings = %s, want %q", entry, got, want)
 		}
 	}
 }
 
-// TestDowngradeVendors: an older sidecar would allow unregistered vendors, so it denies the
-// purposes with tcf, and only these.
+// TestDowngradeVendors checks that Downgrade denies exactly the purposes that use tcf, because an
+// older sidecar would allow unregistered vendors.
 func TestDowngradeVendors(t *testing.T) {
 	document := policyWithVendors("\n    1: {consent: [1]}\n    2: {consent: [1]}")
 	if rules, err := KnownRules().ForPolicy(document); rules != EighthRules || err != nil {
-		t.Fatalf("the policy needs rules %d: %v", rules, err)
+		t.Fatalf("ForPolicy() = %d, %v, want EighthRules", rules, err)
 	}
 	p, err := ParsePolicy(document)
 	if err != nil {
@@ -127,19 +129,21 @@ func TestDowngradeVendors(t *testing.T) {
 		downgraded := p.Downgrade(document, reader)
 		read, err := ParsePolicyBy(downgraded.Document, reader)
 		if err != nil {
-			t.Fatalf("rules %d: %v", reader, err)
+			t.Fatalf("ParsePolicyBy(downgraded policy, %d): %v", reader, err)
 		}
 		if !downgraded.Denies("ads") || read.Permission("ads").TCF != 0 ||
 			downgraded.Denies("crm") {
-			t.Errorf("rules %d: %+v\n%s", reader, downgraded.denied, downgraded.Document)
+			t.Errorf("Downgrade(%d) denies %+v, want only ads, with its tcf key removed; "+
+				"document:\n%s", reader, downgraded.denied, downgraded.Document)
 		}
 	}
 	if downgraded := p.Downgrade(document, EighthRules); downgraded.Denies("ads") {
-		t.Error("the newest rules deny ads")
+		t.Error("Downgrade(EighthRules).Denies(ads) = true, want false")
 	}
 }
 
-// TestDowngradeListVersions: a sidecar of 0.6.0 would let an old string allow a gained purpose.
+// TestDowngradeListVersions checks that Downgrade removes purposes that a vendor added in a later
+// vendor list version. A 0.6.0 sidecar would otherwise allow them for older consent strings.
 func TestDowngradeListVersions(t *testing.T) {
 	const plain = "\n    1: {consent: [1, 3, 4]}"
 	document := policyWithVendors(plain + "\n    2: {consent: [1, 3], interest: [2, 7], " +
@@ -158,14 +162,15 @@ func TestDowngradeListVersions(t *testing.T) {
 		t.Errorf("Downgrade() = %s, denying %v, want %s", got.Document, got.denied, want)
 	}
 
-	// An entry in another layout can't be rewritten, so the reader denies the purpose.
+	// Downgrade can't rewrite a vendor entry with a different layout, so it denies the purpose.
 	document = policyWithVendors("\n    2: {since: {3: 9}, consent: [1, 3, 4]}")
 	if got := p.Downgrade(document, EighthRules); !got.Denies("ads") {
 		t.Errorf("Downgrade() = %s, want ads to be denied", got.Document)
 	}
 }
 
-// TestDowngradeVendorsAndLaterKey: a reader that lacks a further key denies its purpose too.
+// TestDowngradeVendorsAndLaterKey checks that, in addition to the tcf purposes, Downgrade denies a
+// purpose that uses another unsupported key.
 func TestDowngradeVendorsAndLaterKey(t *testing.T) {
 	document := append(policyWithVendors(" {1: {consent: [1]}}"),
 		"  sale: {bases: [consent], gpc: objection}\n"...)
@@ -176,11 +181,12 @@ func TestDowngradeVendorsAndLaterKey(t *testing.T) {
 
 	downgraded := p.Downgrade(document, FirstRules)
 	if !downgraded.Denies("ads") || !downgraded.Denies("sale") || downgraded.Denies("crm") {
-		t.Errorf("denied: %v, want ads and sale", downgraded.denied)
+		t.Errorf("Downgrade(FirstRules) denies %v, want ads and sale", downgraded.denied)
 	}
 }
 
-// TestExplainUnregisteredVendor: the string is valid then, and the CMP needs no fix.
+// TestExplainUnregisteredVendor checks that the explanation mentions the vendor registration. In
+// this case the consent string is valid, and the CMP needs no fix.
 func TestExplainUnregisteredVendor(t *testing.T) {
 	p, err := ParsePolicy(policyWithVendors(" {2: {consent: [1]}}"))
 	if err != nil {
@@ -194,12 +200,13 @@ func TestExplainUnregisteredVendor(t *testing.T) {
 	failed := Explain(p.Permission("ads"), nil, Question{Signal: signal}, 1).Failed[0]
 	if !strings.Contains(failed.Summary, "vendor") ||
 		!strings.Contains(failed.Advice, "allowed vendors") {
-		t.Errorf("the explanation blames only the string: %q, %q", failed.Summary, failed.Advice)
+		t.Errorf("Explain() summary = %q, advice = %q, want them to contain \"vendor\" and "+
+			"\"allowed vendors\"", failed.Summary, failed.Advice)
 	}
 }
 
-// checkAbridged fails if the shortcut for vendors' lines changes the result of parsing. It reports
-// whether the shortcut was taken.
+// checkAbridged fails the test if the fast path for vendor entries gives a different result than
+// the full parser. It reports whether the fast path was used.
 func checkAbridged(t interface{ Fatalf(string, ...any) }, document []byte) bool {
 	fast, ok := parseAbridged(document, NewestRules)
 	if !ok {
@@ -210,8 +217,8 @@ func checkAbridged(t interface{ Fatalf(string, ...any) }, document []byte) bool 
 	whole.parse(document)
 	if len(whole.Faults) > 0 || !reflect.DeepEqual(fast.policy, whole.policy) ||
 		!reflect.DeepEqual(fast.warnings, whole.warnings) {
-		t.Fatalf("the shortcut changes the result, with the faults %v of\n%s", whole.Faults,
-			document)
+		t.Fatalf("parseAbridged() differs from the full parser (errors: %v), want the same "+
+			"result; document:\n%s", whole.Faults, document)
 	}
 	return true
 }
@@ -223,7 +230,8 @@ func TestAbridgedVendorsEqualYAML(t *testing.T) {
 		"{consent: [1, 2], flexible: [2], since: {1: 5, 2: 6}, flexible_since: {2: 7}}",
 		"{since: {1: 5, 1: 6}}", "{since: {}}", "{since: {12: 1}}", "{since: {1: 65536}}",
 	}
-	// These lines put entries into texts and braces, or make the document invalid.
+	// These lines move vendor entries into YAML strings or flow mappings, or make the document
+	// invalid.
 	others := []string{
 		"", "# comment", "    # \u2028", "  vendors: {", "  }", "notes: |", "controller: |", "\tx",
 		"controller: \"", "\"", "    7: {consent: [1]},", "      8: {consent: [1]}", "    9:",
@@ -248,15 +256,16 @@ func TestAbridgedVendorsEqualYAML(t *testing.T) {
 		}
 	})
 	if taken == 0 {
-		t.Error("the shortcut was never taken")
+		t.Error("parseAbridged() accepted no generated document, want at least one")
 	}
 
 	inText := policyWithVendors("\ncontroller: |\n    1: {consent: [1]}\n    2: {consent: [1]}")
 	if _, err := ParsePolicy(inText); err != nil || checkAbridged(t, inText) {
-		t.Errorf("lines in a text were taken for vendors: %v", err)
+		t.Errorf("ParsePolicy(vendor entries inside a string) = %v, want nil without using the "+
+			"fast path", err)
 	}
 	if !checkAbridged(t, []byte(testads.PolicyWithVendors(0))) {
-		t.Error("a generated list doesn't take the shortcut")
+		t.Error("parseAbridged(generated vendor list) = false, want true")
 	}
 }
 

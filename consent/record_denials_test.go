@@ -9,7 +9,8 @@ import (
 	"github.com/consentd/consentd/internal/test/testrapid"
 )
 
-// genTenant returns the tenant of the generated records, as a replica or as a near cache has it.
+// genTenant returns the tenant of the generated records, as seen by either a replica or a near
+// cache.
 func genTenant(isReplica bool) *Tenant {
 	p := &Policy{}
 	for _, name := range genPermissions {
@@ -23,7 +24,7 @@ func genTenant(isReplica bool) *Tenant {
 	return t
 }
 
-// drawUndated returns a history in which some consents have no time of their own.
+// drawUndated returns a copy of history with some consents randomly marked as undated.
 func drawUndated(t *rapid.T, history []Event) []Event {
 	history = slices.Clone(history)
 	for i := range history {
@@ -34,11 +35,11 @@ func drawUndated(t *rapid.T, history []Event) []Event {
 	return history
 }
 
-// TestAliasNeverAllows adds the denials of another id, and of a third one. No DENY may become an
-// ALLOW, and a near cache decides like a replica.
+// TestAliasNeverAllows merges the blocking events of two aliases into a record. A DENY must never
+// become an ALLOW, and a near cache must give the same decision as a replica.
 //
-// Records with a consent that is later than the decision are left out, since no write makes them: a
-// denial may end the terms of the consent before it.
+// Records with a consent dated after the check are exempt, because no write can produce them. In
+// such a record, a blocking event may end the terms of the preceding consent.
 func TestAliasNeverAllows(t *testing.T) { testrapid.Check(t, checkAlias) }
 
 func FuzzAliasNeverAllows(f *testing.F) { f.Fuzz(rapid.MakeFuzz(checkAlias)) }
@@ -54,16 +55,19 @@ func checkAlias(t *rapid.T) {
 			merged := r.WithDenialsOf(other, replica)
 			if len(merged) > 0 {
 				if err := merged.Validate(); err != nil {
-					t.Fatalf("%v and the denials of %v give %v: %v", r, other, merged, err)
+					t.Fatalf("Record(%v).WithDenialsOf(%v) = %v, want a valid record: %v",
+						r, other, merged, err)
 				}
 			}
 			after := Decide(s.p, merged, s.q, s.now)
 			if !before.Allowed && after.Allowed && !hasLaterGrant(r, s.now) {
-				t.Fatalf("the denials of %v turned %+v into %+v\n%v\n%v %v %+v", other, before, after, r, merged, s.now, s.history)
+				t.Fatalf("WithDenialsOf(%v) changed the decision from %+v to %+v, want "+
+					"DENY\nrecord: %v\nmerged: %v\ntime: %v, history: %+v",
+					other, before, after, r, merged, s.now, s.history)
 			}
 			cached := Decide(s.p, r.WithDenialsOf(other.ForDecisions(nil), near), s.q, s.now)
 			if cached != after {
-				t.Fatalf("a near cache decides %+v, and a replica %+v", cached, after)
+				t.Fatalf("Decide() in a near cache = %+v, want %+v as on a replica", cached, after)
 			}
 			r, before = merged, after
 		}
@@ -79,8 +83,8 @@ func hasLaterGrant(r Record, now Time) bool {
 	return false
 }
 
-// TestAliasKeepsTerms refuses under another id, and records overriding grounds after it. They don't
-// override the terms that the subject had set for the consent before.
+// TestAliasKeepsTerms records a refusal under an alias, followed by overriding grounds. The grounds
+// must not override the start or expiry that the subject set on the earlier consent.
 func TestAliasKeepsTerms(t *testing.T) {
 	const permission = "newsletter/post"
 	p := boundPermission(genContext.Names, permission)
@@ -99,14 +103,14 @@ func TestAliasKeepsTerms(t *testing.T) {
 		r := own.WithDenialsOf(other, genTenant(true))
 		for day, want := range tt.want {
 			if d := Decide(p, r, Question{}, onDay(day)); d.Reason != want {
-				t.Errorf("%s: on day %d %+v, want %s", name, day, d, want)
+				t.Errorf("%s: Decide() on day %d = %+v, want %s", name, day, d, want)
 			}
 		}
 	}
 }
 
-// TestAliasAppliesAsRecorded compares the record with a fold of both histories' events: the
-// subject's own, and the denials of the other id that still stand.
+// TestAliasAppliesAsRecorded compares WithDenialsOf with folding a combined history, made of the
+// subject's own events and the alias's unrevoked blocking events.
 func TestAliasAppliesAsRecorded(t *testing.T) {
 	testrapid.Check(t, func(t *rapid.T) {
 		tenant := genTenant(true)
@@ -115,46 +119,51 @@ func TestAliasAppliesAsRecorded(t *testing.T) {
 			own := drawUndated(t, s.history)
 			other := FoldHistory(withOtherForms(drawScenarioHistory(t, s.p)), genContext)
 			if other.ErasedAt() != 0 && s.p.ErasureExemption != "" {
-				continue // that exempts from the erasure, and not from the events that stand for it
+				continue // the exemption covers the erasure, but not the events that model it
 			}
 			denials := standingEvents(other, tenant)
 			want := Decide(s.p, FoldHistory(append(slices.Clone(own), denials...), genContext), s.q,
 				s.now)
 			got := Decide(s.p, FoldHistory(own, genContext).WithDenialsOf(other, tenant), s.q, s.now)
-			// The record keeps the birth date, which an erasure of its own would have removed.
+			// The merged record keeps the birth date, whereas erasing the subject's own id would
+			// remove it.
 			forgot := other.ErasedAt() != 0 && want.Reason == ReasonMinorProtected
 			forgot = forgot || hasForgottenStart(own, denials, s.p)
-			// The record doesn't show that a guardian's "yes" came without a date. And it shows the birth
-			// date that goes with the other one's "no".
+			// The record doesn't store that a guardian's authorisation was undated. It also
+			// includes the birth date that accompanies the refusal under the alias.
 			forgot = forgot || other.guardianRefusal() != nil && (other.attributes().birthDate() != Date{} ||
 				slices.ContainsFunc(own, func(e Event) bool {
 					return e.Stamped && e.Attributes.GuardianAuthorised != nil
 				}))
-			// Nor that an undated confirmation came after a denial, and may be about an older consent.
+			// The record also doesn't store that an undated confirmation followed a blocking event
+			// and so may refer to an older consent.
 			forgot = forgot || s.p.ConfirmByReference
 
-			// The other id's revocations may apply to its withdrawals, but never to this id's own.
+			// Revocations under the alias may lift the alias's withdrawals, but never the subject's
+			// own.
 			allows := func(events ...[]Event) bool {
 				return Decide(s.p, FoldHistory(slices.Concat(events...), genContext), s.q, s.now).Allowed
 			}
 			mayAllow := want.Allowed ||
 				allows(own) && allows(own, denials, revocationsByName(other))
 			if got.Allowed && !mayAllow && !forgot && !mayComeFromEvictedGrant(s, got) {
-				t.Fatalf("the denials %+v give %+v, and as events %+v, after %+v", denials, got, want, own)
+				t.Fatalf("Decide() with an alias's blocking events %+v = %+v, want DENY as for "+
+					"the combined history (%+v); own events: %+v", denials, got, want, own)
 			}
-			isUndated := func(e Event) bool { // void instead of forgotten: see WithDenialsOf
+			isUndated := func(e Event) bool { // invalidated, not dropped; see WithDenialsOf
 				return e.Undated || e.Stamped && e.Evidence.Reference == ""
 			}
 			isVoid := other.ErasedAt() != 0 || got.Reason == ReasonExpired || slices.ContainsFunc(own, isUndated)
 			isVoid = isVoid || other.hasLimits() || isRefusedAnew(FoldHistory(own, genContext), other, s.p)
 			if want.Allowed && !got.Allowed && !isVoid && !mayComeFromEvictedGrant(s, want) {
-				t.Fatalf("the denials %+v give %+v, and as events %+v, after %+v", denials, got, want, own)
+				t.Fatalf("Decide() with an alias's blocking events %+v = %+v, want ALLOW as for "+
+					"the combined history (%+v); own events: %+v", denials, got, want, own)
 			}
 		}
 	})
 }
 
-// revocationsByName returns the revocations in a record that name a permission or a purpose.
+// revocationsByName returns the revocations in r that are scoped to a permission or a purpose.
 func revocationsByName(r Record) (events []Event) {
 	for _, word := range r.facts() {
 		kind, id, at := factOf(word)
@@ -173,8 +182,8 @@ func revocationsByName(r Record) (events []Event) {
 	return events
 }
 
-// withOtherForms renames the forms of a history, so that another one has no replays of them. None
-// of the hashes are equal.
+// withOtherForms prefixes the form references in history, so that they aren't treated as replays of
+// the forms in another history. The resulting form hashes don't collide.
 func withOtherForms(history []Event) []Event {
 	for i := range history {
 		if e := &history[i]; e.Evidence.Reference != "" {
@@ -184,8 +193,9 @@ func withOtherForms(history []Event) []Event {
 	return history
 }
 
-// hasForgottenStart reports whether a consent was to begin after one of the denials, and was ended
-// under its own id once it had begun. Its record then no longer has the start.
+// hasForgottenStart reports whether a consent has a start date after one of the blocking events,
+// and was ended under its own id after it started. In that case the record no longer stores the
+// start date.
 func hasForgottenStart(own, denials []Event, p *Permission) bool {
 	ended := FoldHistory(own, genContext).refusedAt(p.ID, p.PurposeID, p.ChannelID)
 	return slices.ContainsFunc(denials, func(denial Event) bool {
@@ -193,17 +203,18 @@ func hasForgottenStart(own, denials []Event, p *Permission) bool {
 	})
 }
 
-// isRefusedAnew reports whether a guardian's "no" under another id counts for more than the same
-// event under this one. The record can't tell whether this guardian's authorisation of the
-// permission is older, or whether an erasure removed a later one. And an event would only replay
-// this guardian's "no", which may have been to a child.
+// isRefusedAnew reports whether a guardian's refusal can deny more under an alias than under the
+// subject's own id. The record doesn't store whether the subject's own authorisation for the
+// permission is older, or whether an erasure removed a later authorisation. Under the own id, the
+// event could also be a mere replay of an earlier refusal that applied only during childhood.
 func isRefusedAnew(own, other Record, p *Permission) bool {
 	return other.guardianRefusal() != nil &&
 		(own.guardianRefusal() != nil || own.fact(factAuthorised, p.ID) == uint64(MaxTime) ||
 			own.ErasedAt() >= other.subjectTime(guardianRefused))
 }
 
-// standingEvents returns the events that record the denials of another id.
+// standingEvents converts the unrevoked blocking events in an alias's record back into a list of
+// events.
 func standingEvents(r Record, t *Tenant) (events []Event) {
 	refused := attributesOn(1, Attributes{GuardianAuthorised: new(bool)})
 	refused.OccurredAt = r.subjectTime(guardianRefused)
@@ -243,8 +254,8 @@ func standingEvents(r Record, t *Tenant) (events []Event) {
 	return events
 }
 
-// TestGuardianRefusalStillApplies lets an adult's guardian say no under one id, in any history. Then neither
-// that id nor another one of the person can consent alone, also after an erasure.
+// TestGuardianRefusalStillApplies adds a refusal by an adult's guardian to a random history. The
+// person's own consent must then be insufficient under every linked id, even after an erasure.
 func TestGuardianRefusalStillApplies(t *testing.T) {
 	testrapid.Check(t, func(t *rapid.T) {
 		tenant := genTenant(true)
@@ -275,14 +286,15 @@ func TestGuardianRefusalStillApplies(t *testing.T) {
 				"another id": other.record.WithDenialsOf(refused.record, tenant),
 			} {
 				if d := Decide(s.p, r, s.q, onDay(30)); d.Allowed {
-					t.Fatalf("%s may get %s: %+v, by %v", name, s.p.Name, d, r)
+					t.Fatalf("%s: Decide(%s) after a guardian's refusal = %+v, want DENY; "+
+						"record: %v", name, s.p.Name, d, r)
 				}
 			}
 		}
 	})
 }
 
-// ofAdult returns an event without a birth date.
+// ofAdult returns e with its birth date removed.
 func ofAdult(e Event) Event {
 	e.Attributes.BirthDate = nil
 	return e

@@ -15,7 +15,7 @@ purposes:
   news: {bases: [consent], direct_marketing: true, channels: {email: }}
 `
 
-// endsAsString gives a consent the end of a TC string of its time.
+// endsAsString sets the consent's expiry to match a TC string created at the event's time.
 func endsAsString(e *Event) {
 	e.Terms.ExpiresAt = TimeOf(e.OccurredAt.Std().AddDate(0, stringMonths, 0))
 }
@@ -33,7 +33,7 @@ func TestFootprint(t *testing.T) {
 	for _, c := range []struct {
 		name   string
 		events []Event
-		want   *Footprint // nil if the record has more
+		want   *Footprint // nil if the footprint is expected to be incomplete
 	}{
 		{"consent", []Event{consent}, &Footprint{Newest: onDay(1), Consents: newsIDs, Forms: forms}},
 		{
@@ -90,17 +90,18 @@ func TestFootprint(t *testing.T) {
 		{"link", []Event{consent, eventOn(Linked, 2)}, nil},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			// Nothing of an earlier record may stay.
+			// Start with stale values, which Footprint must overwrite.
 			got := Footprint{StringsEnd: 9, Consents: []NameID{9}, OptOuts: []NameID{9}, Forms: []uint16{9}}
 
 			isComplete := FoldHistory(c.events, f.c).Footprint(tenant, &got)
 			if isComplete != (c.want != nil) {
-				t.Fatalf("complete is %t, with %+v", isComplete, got)
+				t.Fatalf("Footprint() = %t, want %t; footprint: %+v",
+					isComplete, c.want != nil, got)
 			}
 
 			got.Consents, got.Forms = slices.Compact(got.Consents), slices.Compact(got.Forms)
 			if diff := cmp.Diff(c.want, &got, cmpopts.EquateEmpty()); isComplete && diff != "" {
-				t.Errorf("-want +got:\n%s", diff)
+				t.Errorf("Footprint() mismatch (-want +got):\n%s", diff)
 			}
 		})
 	}
@@ -144,7 +145,7 @@ func TestUntimedConsents(t *testing.T) {
 	} {
 		got := slices.Collect(FoldHistory(c.events, f.c).UntimedConsents(f.policy))
 		if !slices.Equal(got, c.want) {
-			t.Errorf("%s: got %+v, want %+v", c.name, got, c.want)
+			t.Errorf("%s: UntimedConsents() = %+v, want %+v", c.name, got, c.want)
 		}
 	}
 }

@@ -2,8 +2,8 @@ package consent
 
 import "testing"
 
-// A guardian refuses under an id without a birth date, so the refusal has no end. By the birth date
-// of another id, the person is 18 on day 10.
+// A guardian's refusal under an id without a birth date never expires, even though the birth date
+// under a linked id shows that the person turns 18 on day 10.
 func TestEndlessRefusalInEachOrderOfIDs(t *testing.T) {
 	p := boundPermission(genContext.Names, email)
 	p.Bases = []Basis{BasisConsent}
@@ -16,7 +16,8 @@ func TestEndlessRefusalInEachOrderOfIDs(t *testing.T) {
 		for order, others := range [][]Record{{withAge, refused}, {refused, withAge}} {
 			r := own.LinkedWith(others, genTenant(true))
 			if d := Decide(p, r, Question{}, onDay(20)); d.Reason != ReasonMinorNoGuardian {
-				t.Errorf("order %d, refusal of %v: %v", order, refusal.Scope, d.Reason)
+				t.Errorf("link order %d, refusal scope %v: Decide().Reason = %v, want "+
+					"MINOR_NO_GUARDIAN", order, refusal.Scope, d.Reason)
 			}
 		}
 	}

@@ -22,13 +22,13 @@ purposes:
   ads: {profiling_for_marketing: true, profiled_ads_online: true, bases: [consent], channels: {web: }}
 `
 
-// TestLimitsOfPerson records facts under several ids of a person, and asks about the first. The
-// order of the others doesn't matter, nor does it matter if one is added twice.
+// TestLimitsOfPerson records attributes under several ids of a person, and checks the decision for
+// the first id. Reordering or duplicating the other ids must not change the result.
 func TestLimitsOfPerson(t *testing.T) {
 	f := newFixture(t, limitsPolicy)
 	no, yes := false, true
 	in := func(day int, country string) Event { return attributesOn(day, Attributes{Country: &country}) }
-	// Somebody turns 15 on day 100, and 16 a year later.
+	// turns sets a birth date such that the person reaches the given age on the given day.
 	turns := func(age uint16, day int) Event {
 		at := onDay(day).Std()
 		return attributesOn(0, born(uint16(at.Year())-age, uint8(at.Month()), uint8(at.Day())))
@@ -123,11 +123,11 @@ func TestLimitsOfPerson(t *testing.T) {
 					r = r.WithDenialsOf(other, tenant)
 				}
 				if err := r.Validate(); err != nil {
-					t.Fatalf("%x: %v", r, err)
+					t.Fatalf("Record(%x).Validate() = %v, want nil", r, err)
 				}
 				d := Decide(f.permission(t, tt.about), r, similar, onDay(200))
 				if d.Reason != tt.want {
-					t.Errorf("%s, want %s, by %x", d.Reason, tt.want, r)
+					t.Errorf("Decide().Reason = %s, want %s; record: %x", d.Reason, tt.want, r)
 				}
 			}
 		})
@@ -140,8 +140,8 @@ func reversed(list []Record) []Record {
 	return list
 }
 
-// TestManyResidences sets another country each day, as two systems that contradict each other do. The
-// record stays small, and the strictest of the countries counts.
+// TestManyResidences changes the country every day, as two conflicting source systems would. The
+// record must stay small. The strictest of the countries applies.
 func TestManyResidences(t *testing.T) {
 	f := newFixture(t, limitsPolicy)
 	events := []Event{attributesOn(0, customer), grantOn(1, email)}
@@ -151,11 +151,13 @@ func TestManyResidences(t *testing.T) {
 	}
 	r := FoldHistory(events, f.c)
 	if err := r.Validate(); err != nil || len(r) > 2*maxResidences {
-		t.Errorf("%d words: %v", len(r), err)
+		t.Errorf("len(record) = %d, Validate() = %v, want at most 2*maxResidences, nil",
+			len(r), err)
 	}
 }
 
-// TestResidences compares the countries that count at a time with those of all moves.
+// TestResidences compares the countries that apply on each day with a model that tracks every
+// change of residence.
 func TestResidences(t *testing.T) {
 	codes := []string{"DE", "FR", "AT", "PL", ""}
 	c := foldContext(t)
@@ -174,7 +176,7 @@ func TestResidences(t *testing.T) {
 				}
 				list[day] = known
 			}
-			for day := range list { // before the first one that is known
+			for day := range list { // backfill the days before the first known country
 				if first := slices.IndexFunc(list, func(code string) bool { return code != "" }); day < first {
 					list[day] = list[first]
 				}
@@ -194,7 +196,9 @@ func TestResidences(t *testing.T) {
 			})
 			for _, list := range moves {
 				if code := list[day]; code != "" && !got[code] {
-					t.Fatalf("on day %d, %v lacks %s of %v: %v, %v", day, got, code, moves, r.residences(), records[1].residences())
+					t.Fatalf("eachCountry(day %d) = %v, want it to contain %s; model: %v, merged "+
+						"residences: %v, alias residences: %v",
+						day, got, code, moves, r.residences(), records[1].residences())
 				}
 			}
 		}

@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-// formOn returns a proven consent with the reference of a numbered form.
+// formOn returns a proven consent whose reference is "forms/" followed by the form number.
 func formOn(day Time, form int) Event {
 	return Event{
 		Kind: Granted, OccurredAt: genStart + day*genDay,
@@ -25,13 +25,15 @@ func TestMergeKeepsFirstTimeOfSubmission(t *testing.T) {
 		first.Merge(second, genContext.Names), second.Merge(first, genContext.Names),
 	} {
 		if _, at := submissionOf(merged.submissionTimes()[0]); at != genStart+genDay {
-			t.Errorf("the form is of %v, want its first time, %v", at, genStart+genDay)
+			t.Errorf("submission time after Merge() = %v, want %v (the earliest)",
+				at, genStart+genDay)
 		}
 	}
 }
 
 func TestMergeKeepsUsesOfEvictedGrant(t *testing.T) {
-	// Each consent has an older notice than the one before it, so none replaces another.
+	// Each consent has an older notice version than the previous consent, so none supersedes
+	// another.
 	var consents []Event
 	for i := range maxGrants + 1 {
 		e := formOn(Time(2*i), i)

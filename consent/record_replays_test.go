@@ -9,8 +9,8 @@ import (
 	"github.com/consentd/consentd/internal/test/testrapid"
 )
 
-// TestReplayedSubmissions sends forms without a date under one id that another id of the person had
-// before.
+// TestReplayedSubmissions replays consent forms without a date, after they were first recorded
+// under another id of the same person.
 func TestReplayedSubmissions(t *testing.T) {
 	const name = "newsletter/email"
 	form := func(day int, reference string, change ...func(*Event)) Event {
@@ -75,15 +75,15 @@ func TestReplayedSubmissions(t *testing.T) {
 				want Reason
 			}{{here.record, tt.alone}, {here.record.WithDenialsOf(there.record, tenant), tt.want}} {
 				if d := Decide(w.permission(t, name), c.r, Question{}, onDay(30)); d.Reason != c.want {
-					t.Errorf("%v, want %v, by %v", d.Reason, c.want, c.r)
+					t.Errorf("Decide().Reason = %v, want %v; record: %v", d.Reason, c.want, c.r)
 				}
 			}
 		})
 	}
 }
 
-// TestUsesOutlastOtherIDs uses up two consents to a single use, after a third one without proof.
-// Another id of the person dates or removes the third one, and the uses stay.
+// TestUsesOutlastOtherIDs records two one-time consents, a third unproven consent, and two uses.
+// The uses must still apply after a linked id backdates or removes the third consent.
 func TestUsesOutlastOtherIDs(t *testing.T) {
 	form := grantOn(0, email, noProof)
 	form.Evidence.Reference = "form-1"
@@ -103,13 +103,14 @@ func TestUsesOutlastOtherIDs(t *testing.T) {
 		there := FoldHistory([]Event{tt.there}, genContext)
 		for _, r := range []Record{here, here.WithDenialsOf(there, genTenant(true))} {
 			if d := Decide(p, r, Question{}, onDay(6)); d.Reason != ReasonExpired {
-				t.Errorf("%s: %+v by %v, want %v", name, d, r, ReasonExpired)
+				t.Errorf("%s: Decide() = %+v for record %v, want reason %v",
+					name, d, r, ReasonExpired)
 			}
 		}
 	}
 }
 
-// TestFormsOfRegularVisitor gives an alias more forms than a record remembers.
+// TestFormsOfRegularVisitor records more form submissions under an alias than a record can store.
 func TestFormsOfRegularVisitor(t *testing.T) {
 	const clicks, banner = 3 * maxSubmissions, "ads/web"
 	form := func(day int, permission, reference string) Event {
@@ -123,7 +124,7 @@ func TestFormsOfRegularVisitor(t *testing.T) {
 
 	for _, tt := range []struct {
 		name          string
-		before, after []Event // the clicks of day 3
+		before, after []Event // events before and after the banner clicks on day 3
 	}{
 		{"withdrawn before the clicks", []Event{eventOn(Withdrawn, 2, email)}, nil},
 		{"withdrawn after the clicks", nil, []Event{eventOn(Withdrawn, 4, email)}},
@@ -146,12 +147,13 @@ func TestFormsOfRegularVisitor(t *testing.T) {
 				here.write(form(5, email, reference))
 				served := here.record.WithDenialsOf(there.record, genTenant(true))
 				if got := served.Consent(genBound(email)).State; got != want || served.Validate() != nil {
-					t.Errorf("the form %q has the state %d, want %d", reference, got, want)
+					t.Errorf("Consent().State for form %q = %d, want %d in a valid record",
+						reference, got, want)
 				}
 			}
 
-			// A replica of 0.5.0 sends the record without its last submissions. It denies the
-			// replay if the withdrawal follows the clicks. So must a sidecar, also after a merge.
+			// A 0.5.0 replica sends the record without its last submissions, and denies the replay
+			// if the withdrawal follows the clicks. A sidecar must deny it too, even after a merge.
 			if tt.after == nil {
 				return
 			}
@@ -163,15 +165,17 @@ func TestFormsOfRegularVisitor(t *testing.T) {
 			for _, other := range []Record{old, old.WithDenialsOf(third.record, genTenant(true))} {
 				got := here.record.WithDenialsOf(other, genTenant(true)).Consent(genBound(email))
 				if err := other.Validate(); got.State != StateWithdrawn || err != nil {
-					t.Errorf("beside an outdated record, the state is %d: %v", got.State, err)
+					t.Errorf("with a SeventhRules alias record: Consent().State = %d, Validate() "+
+						"= %v, want StateWithdrawn, nil", got.State, err)
 				}
 			}
 		})
 	}
 }
 
-// TestNewFormsApply sends a new form, with and without its date. Another id of the person makes no
-// difference between them, unless the form's hash is taken there.
+// TestNewFormsApply checks that a new form gives the same decision with and without a date,
+// whatever a linked id has recorded. Cases in which the form's hash collides with a form of the
+// linked id are skipped.
 func TestNewFormsApply(t *testing.T) {
 	testrapid.Check(t, func(t *rapid.T) {
 		for i := range historiesPerCheck {
@@ -191,7 +195,8 @@ func TestNewFormsApply(t *testing.T) {
 				got[j] = Decide(s.p, l.record.WithDenialsOf(other, genTenant(true)), s.q, onDay(30))
 			}
 			if got[0] != got[1] {
-				t.Fatalf("with its date %+v, without it %+v, by %v", got[0], got[1], other)
+				t.Fatalf("Decide() for an undated form = %+v, want %+v as for a dated form; "+
+					"linked record: %v", got[1], got[0], other)
 			}
 		}
 	})

@@ -2,8 +2,9 @@ package consent
 
 import "testing"
 
-// Anna has withdrawn under one id, and taken that back. Her objection under a third id is older, and was
-// never lifted. An older sidecar can't tell that the revocation in the served record is borrowed.
+// Anna withdrew under one id and then revoked the withdrawal. Her older objection under a third id
+// was never lifted and must still apply. An older sidecar can't detect that the revocation in the
+// served record came from a linked id.
 func TestBorrowedRevocationLiftsNothingElse(t *testing.T) {
 	const name = "recommendations"
 	w := newFixture(t, "purposes: {recommendations: {bases: [legitimate_interest], "+
@@ -17,19 +18,19 @@ func TestBorrowedRevocationLiftsNothingElse(t *testing.T) {
 	lifted := FoldHistory([]Event{event(Withdrawn, 2), event(ObjectionLifted, 3)}, w.c)
 	served := EmptyRecord(w.c).LinkedWith([]Record{lifted}, tenant)
 	if d := Decide(p, served, Question{}, onDay(4)); !d.Allowed {
-		t.Fatalf("after the revocation: %v", d.Reason)
+		t.Fatalf("Decide() after the revocation = DENY %v, want ALLOW", d.Reason)
 	}
 
 	for by := FirstRules; by <= NewestRules; by++ {
 		merged := served.Downgrade(by).WithDenialsOf(objected.Downgrade(by), tenant)
 		if Decide(p, merged, Question{}, onDay(4)).Allowed {
-			t.Errorf("a reader of rules %d loses the objection", by)
+			t.Errorf("Decide() after Downgrade(%d) = ALLOW, want DENY because of the objection", by)
 		}
 	}
 }
 
-// Grounds are recorded under Anna's address, and she objects. Then a sync sends the same grounds
-// under her customer number.
+// Overriding grounds are recorded under Anna's address, and she then objects. A sync later replays
+// the same grounds under her customer number, which must not override the objection.
 func TestReplayedGroundsKeepTheirTime(t *testing.T) {
 	const name = "fraud"
 	w := newFixture(t, "purposes: {fraud: {bases: [legitimate_interest], assessment: LIA-1, "+
@@ -45,7 +46,8 @@ func TestReplayedGroundsKeepTheirTime(t *testing.T) {
 		number := FoldHistory([]Event{grounds(3, reference)}, w.c)
 		r := number.WithDenialsOf(address, &Tenant{Names: w.c.Names})
 		if d := Decide(w.permission(t, name), r, Question{}, onDay(4)); d.Allowed != want {
-			t.Errorf("%s: %v", reference, d.Reason)
+			t.Errorf("Decide() with overriding grounds %s = %v, want Allowed = %t",
+				reference, d.Reason, want)
 		}
 	}
 
@@ -53,6 +55,6 @@ func TestReplayedGroundsKeepTheirTime(t *testing.T) {
 	erasure := eventOn(Erased, 5)
 	with := FoldHistory([]Event{grounds(1, "cases/1"), erasure}, w.c)
 	if without := FoldHistory([]Event{erasure}, w.c); !with.EqualFacts(without) {
-		t.Errorf("the erasure leaves %x, want %x", with, without)
+		t.Errorf("FoldHistory(grounds, erasure) = %x, want the same facts as %x", with, without)
 	}
 }

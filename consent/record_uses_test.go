@@ -6,8 +6,8 @@ import (
 	"testing"
 )
 
-// TestUsedForms uses a consent to a single use under one id. Another id of the person has the same
-// form, and nothing is left of it there.
+// TestUsedForms checks that using a one-time consent under one id also consumes the same form under
+// the person's other ids.
 func TestUsedForms(t *testing.T) {
 	form := func(day int, reference string) Event {
 		e := grantOn(day, email)
@@ -85,17 +85,20 @@ func TestUsedForms(t *testing.T) {
 				batch.Decide(FoldHistory([]Event{form(1, "form-1")}, genContext), onDay(20))
 				d := Decide(p, r, Question{}, onDay(20))
 				if d.Reason != tt.want || r.Validate() != nil || batch.Decide(r, onDay(20)) != d {
-					t.Errorf("%s: %+v by %v, want %v", name, d, r, tt.want)
+					t.Errorf("%s: Decide() = %+v for record %v, want %v, a valid record and the "+
+						"same result from BatchDecider", name, d, r, tt.want)
 				}
 			}
 			older := served.Downgrade(FourthRules)
 			if d := Decide(p, older, Question{}, onDay(20)); tt.want == ReasonExpired && d.Allowed {
-				t.Errorf("older sidecars decide %+v by %v", d, older)
+				t.Errorf("Decide() after Downgrade(FourthRules) = %+v, want DENY; record: %v",
+					d, older)
 			}
 			unused := FoldHistory(slices.DeleteFunc(slices.Clone(tt.there),
 				func(e Event) bool { return e.Kind == Used }), genContext)
 			if tt.want == ReasonExpired && unused.HasSameDenials(there, tenant) {
-				t.Error("the use makes no difference for other ids")
+				t.Error("HasSameDenials() for records with and without the Used event = true, " +
+					"want false")
 			}
 		})
 	}

@@ -14,23 +14,23 @@ type refGrant struct {
 	at, confirmedAt, validFrom, expiresAt                   Time
 	notice                                                  uint32
 	hasMethod, hasSource, hasReference, explicit, overrides bool
-	// dropped is permanent: another grant has all its properties, or takes precedence.
+	// dropped is set permanently once another grant supersedes or evicts this grant.
 	dropped bool
-	unclear bool // the confirmation may be about another form
-	ended   bool // a use named the form
-	undated bool // nothing shows that it is newer than an opt-out
-	uses    int  // other uses before the next grant
+	unclear bool // the confirmation may refer to another form
+	ended   bool // a Used event referenced this form
+	undated bool // may predate an opt-out
+	uses    int  // uses before the next grant that reference no form
 }
 
 type refFacts struct {
-	// "withdrawn", "refused", "invalidated", "objected to marketing", ...: the latest event that
-	// covers the permission
+	// times holds the time of the latest event that covers the permission, keyed by "withdrawn",
+	// "refused", "invalidated", "objected to marketing" and so on.
 	times map[string]Time
 
 	grants       []refGrant // oldest first, including dropped ones
 	requested    bool
 	birth        Date
-	cleared      Time // the birth date counts only for consents until then
+	cleared      Time // the birth date applies only to consents before this time
 	country      string
 	moves        []refStay // earlier countries, oldest first
 	relationship string
@@ -40,41 +40,41 @@ type refFacts struct {
 	saleUndated      bool            // lastSale is only the day on which a sale was recorded
 	authorised       Time            // a guardian authorised all consents up to this time
 	authorisedByName bool            // a guardian authorised the consents to this permission
-	ignoredAt        Time            // of the last consent that a denial made add no grant
-	deniedEnd        Time            // the earliest end of a grant before a denial
-	liftedByName     Time            // the last end of an objection to the permission or its purpose
+	ignoredAt        Time            // time of the last consent ignored due to a blocking event
+	deniedEnd        Time            // earliest expiry of grants ended by a blocking event
+	liftedByName     Time            // last revocation scoped to the permission or purpose
 	refusedByName    bool            // a guardian refused the consents to this permission
-	references       map[string]bool // of the authorisations of all consents
+	references       map[string]bool // references of unscoped guardian authorisations
 
 	doubleOptIn bool
-	forms       map[string]refForm // by reference; the first of all under ""
-	known       map[string]bool    // the references of all forms, also of later ones
-	given       map[string]bool    // each reference with each time from which it counted
-	invalid     []Time             // the times of the grants that a pre-ticked form has ended
+	forms       map[string]refForm // keyed by reference; "" holds the first form
+	known       map[string]bool    // references of all forms, including later forms
+	given       map[string]bool    // set of "reference@time" for each grant
+	invalid     []Time             // times of grants invalidated by a pre-ticked form
 
 	said           []refFact // oldest first
-	hasGuardiansNo bool      // anywhere in the history
+	hasGuardiansNo bool      // the history contains a guardian's refusal
 }
 
-// refStay is a country in which the subject lived until a time.
+// refStay records a former country of residence and when the subject left it.
 type refStay struct {
 	until   Time
 	country string
 }
 
-// refStep is an event at a time at which it counts.
+// refStep is an event whose OccurredAt is set to the time at which it takes effect.
 type refStep struct {
 	Event
-	sent Time // the event's own time
-	// a consent without a reference that was replayed: only its terms count
+	sent Time // the event's original timestamp
+	// onlyTerms marks a replayed consent without a reference. Only its terms apply.
 	onlyTerms bool
 }
 
-// refForm is a form that the subject sent: since when it counts, and its narrowest terms.
+// refForm holds the effective time and the narrowest terms of a submitted form.
 type refForm struct{ at, from, until Time }
 
-// refSteps returns the events in the order in which they count for a permission. What has no time
-// of its own counts at the time of the first of the same form.
+// refSteps returns the events in the order in which they take effect for p. An event without an
+// explicit timestamp takes the time of the first event for the same form.
 func refSteps(p *Permission, history []Event) []refStep {
 	var steps []refStep
 	for i, e := range history {
@@ -86,7 +86,7 @@ func refSteps(p *Permission, history []Event) []refStep {
 		names := func(e Event) bool {
 			return e.Kind.scope() != scopePermissions || slices.Contains(e.Scope.Permissions, p.Name)
 		}
-		hasTime := false // whether the first consent of the form has one
+		hasTime := false // the form's first consent has an explicit timestamp
 		for _, other := range history {
 			a, b := e.Evidence, other.Evidence
 			isSame := a.Reference == b.Reference && (a.Reference != "" ||
@@ -100,7 +100,7 @@ func refSteps(p *Permission, history []Event) []refStep {
 				first.OccurredAt, hasTime = other.OccurredAt, isDated
 			}
 		}
-		for _, proof := range history { // may have named the form before
+		for _, proof := range history { // earlier evidence may reference the form
 			if e.Kind == Granted && mayBeReplay && (e.Stamped || e.Undated) && !hasTime &&
 				proof.Kind == EvidenceAdded && names(proof) && proof.Evidence.Reference != "" &&
 				proof.Evidence.Reference == e.Evidence.Reference {
@@ -118,7 +118,7 @@ func refSteps(p *Permission, history []Event) []refStep {
 		if steps[i].OccurredAt != steps[j].OccurredAt {
 			return steps[i].OccurredAt < steps[j].OccurredAt
 		}
-		rank := func(step refStep) int { // a form has the rank of its replay with terms
+		rank := func(step refStep) int { // a form takes the highest rank of its replays
 			highest := refRank(step.Event)
 			for _, other := range steps {
 				if step.Kind == Granted && !refIsDenial(step.Event) && other.Kind == Granted &&
@@ -158,7 +158,7 @@ func refFold(p *Permission, history []Event) *refFacts {
 		}
 	}
 	if erased := f.times["erased"]; erased != 0 && f.lastSale <= erased {
-		f.relationship = "unknown" // what was sent since may be older
+		f.relationship = "unknown" // attributes sent since the erasure may predate it
 		for _, name := range []string{"sale", "opt-out", "business"} {
 			delete(f.answers, name)
 		}
@@ -182,8 +182,9 @@ func (g *refGrant) limit(from, until Time) {
 	}
 }
 
-// refRank orders events of the same time. Denials come last, so that ties deny. Grants come before
-// the events that refer to them, and limits after the grants that they limit.
+// refRank orders events with equal timestamps. Blocking events come last, so that ties fail closed.
+// Grants come before the events that refer to them, and time-limited grants come after unlimited
+// grants.
 func refRank(e Event) int {
 	switch {
 	case refIsDenial(e):
@@ -210,8 +211,8 @@ func refVoid(m Method) bool {
 	return m == MethodPreTicked || m == MethodImplied || m == MethodBoughtList
 }
 
-// refCovers reports whether an event is about the permission. A denial, or the event that lifts
-// one, may name a purpose as a permission.
+// refCovers reports whether the scope of e covers p. A blocking event or its revocation may list a
+// purpose in place of a permission.
 func refCovers(e Event, p *Permission) bool {
 	s := e.Scope
 	back := e.Kind == ObjectionLifted || e.Kind == Deliverable
@@ -310,7 +311,7 @@ func (f *refFacts) fold(p *Permission, e Event) {
 	}
 }
 
-// markObjection marks the kinds of processing that an objection, or its end, is about.
+// markObjection calls mark for each kind of processing that an objection or its revocation covers.
 func (f *refFacts) markObjection(e Event, prefix string, mark func(string)) {
 	switch e.Objection {
 	case ObjectionUnclear:
@@ -325,9 +326,9 @@ func (f *refFacts) markObjection(e Event, prefix string, mark func(string)) {
 	}
 }
 
-// recordNo records when a contract ended, and when a guardian refused. Replayed answers count once,
-// except that a guardian's "no" is renewed. After the 18th birthday, that needs a time or a
-// reference.
+// recordNo records when a contract ended and when a guardian refused. Replays are ignored, except
+// that they renew a guardian's refusal. After the 18th birthday, a renewal requires an explicit
+// timestamp or a reference.
 func (f *refFacts) recordNo(e Event) {
 	birth := f.birth
 	if e.Attributes.BirthDate != nil {
@@ -347,8 +348,8 @@ func (f *refFacts) recordNo(e Event) {
 	}
 }
 
-// prove adds evidence to the last grant of the instant that it names, or to the latest grant. If
-// that was dropped, it has no effect.
+// prove adds evidence to the last grant at e.GrantAt, or to the latest grant if GrantAt is zero. It
+// does nothing if that grant was dropped.
 func (f *refFacts) prove(e Event) {
 	if len(f.grants) == 0 {
 		return
@@ -465,18 +466,20 @@ func (f *refFacts) set(e Event) {
 	}
 }
 
-// mayPrecedeNo reports whether a guardian's "yes" without date and reference comes after a "no".
+// mayPrecedeNo reports whether a guardian's authorisation with no date and no reference arrives
+// after a refusal, and so might be older than the refusal.
 func (f *refFacts) mayPrecedeNo(e Event) bool {
 	return (e.Stamped || e.Undated) && e.Evidence.Reference == "" && f.saidNo("guardian")
 }
 
-// mayPrecedeErasure reports whether an event without a time of its own comes after an erasure.
+// mayPrecedeErasure reports whether an event without an explicit timestamp arrives after an
+// erasure, and so might be older than the erasure.
 func (f *refFacts) mayPrecedeErasure(e Event) bool {
 	return (e.Stamped || e.Undated) && f.times["erased"] != 0
 }
 
-// erase removes everything but denials, the events that lifted them, and the erasure itself, which
-// also suppresses.
+// erase clears all state except blocking events and their revocations. It then records the erasure,
+// which implies a suppression.
 func (f *refFacts) erase(at Time) {
 	delete(f.times, "used")
 	delete(f.times, "clicked")

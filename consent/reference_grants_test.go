@@ -5,9 +5,9 @@ import (
 	"slices"
 )
 
-// effectiveGrant returns the grant that counts: the one that comes furthest in the table before the
-// rows about time, and of equals the latest. A grant that overrides a "no" precedes others that
-// pass the table, and all others if the permission doesn't rest on consent.
+// effectiveGrant returns the grant that passes the most decision table rows, ignoring the
+// time-based rows. Ties go to the latest grant. A grant that overrides an opt-out is preferred if
+// it passes every row, or if consent isn't one of the permission's bases.
 func (c *refCase) effectiveGrant() *refGrant {
 	var best *refGrant
 	furthest := -2
@@ -30,8 +30,8 @@ func (c *refCase) effectiveGrant() *refGrant {
 	return best
 }
 
-// closingDenial returns the time of the latest "no" that only a later yes to the permission
-// overrides.
+// closingDenial returns the time of the latest opt-out that only a later consent to the permission
+// can override.
 func (c *refCase) closingDenial() (latest Time) {
 	isMarketing := c.p.DirectMarketing || c.p.ProfilingForMarketing || c.p.MayBeMarketing
 	for _, no := range [...]struct {
@@ -60,8 +60,9 @@ func (g *refGrant) failingRow(c *refCase) int {
 	case needsExplicit && !g.explicit:
 		return 8
 	case c.p.ProofRequired && !g.proven():
-		return 10 // not 20: a consent without proof doesn't replace one that row 11 denies
-	// Without an authorisation or a move, later grants are never worse.
+		return 10 // not 20, so an unproven grant ranks below a grant denied by row 11
+	// Without a guardian's authorisation or a change of country, a later grant never fares worse on
+	// the age check.
 	case (c.authorised != 0 || c.refusedByName || len(c.moves) > 0) && c.isUnderAge(g):
 		return 11
 	case c.p.DoubleOptIn && !g.confirmed(c.p):
@@ -73,8 +74,9 @@ func (g *refGrant) failingRow(c *refCase) int {
 	}
 }
 
-// isUnused reports whether the consent that counts is still unused. Each use ends the oldest that
-// was valid from the consent before the use until the next one. Without any, it may have ended each.
+// isUnused reports whether the effective grant is still unused. Each use consumes the oldest grant
+// that was valid for the whole interval between the grants before and after that use. If there is
+// no such grant, all earlier grants are treated as consumed.
 func (c *refCase) isUnused() bool {
 	grants, left := c.left(), map[int]bool{}
 	isUnused := false
@@ -104,7 +106,7 @@ func (c *refCase) isUnused() bool {
 	return isUnused && len(grants) > 1
 }
 
-// wasValid reports whether a grant was valid from one time until another.
+// wasValid reports whether g was valid for the whole interval from first to last.
 func (c *refCase) wasValid(g *refGrant, first, last Time) bool {
 	from, until := c.limits(slices.IndexFunc(c.grants, func(one refGrant) bool { return one == *g }))
 	for _, term := range []int64{c.p.ExpiresAfter, c.p.DormantAfter + min(c.p.DormantAfter, 1)} {
@@ -137,8 +139,8 @@ func (c *refCase) hasLaterConsent(denial Time) bool {
 		(!c.p.DoubleOptIn || c.grant.confirmed(c.p))
 }
 
-// consentsToProfiling reports whether an objection to profiling isn't overridden by undated consents
-// alone. Beside such a consent, a later one has to be valid by itself.
+// consentsToProfiling returns false if only undated consents override an objection to profiling. If
+// an undated consent exists, there must also be a valid dated consent after the objection.
 func (c *refCase) consentsToProfiling() bool {
 	objected := c.times["objected to profiling"]
 	applies := c.p.ProfilingForMarketing && objected >= c.times["lifted for profiling"]
@@ -161,7 +163,7 @@ func (c *refCase) consentsToProfiling() bool {
 	return false
 }
 
-// latestDenial returns the time of the latest "no" that stands, or zero.
+// latestDenial returns the time of the latest unrevoked blocking event, or zero if there is none.
 func (f *refFacts) latestDenial() Time {
 	latest := max(f.times["withdrawn"], f.times["refused"], f.times["invalidated"],
 		f.times["suppressed"], f.times["erased"])
@@ -173,8 +175,8 @@ func (f *refFacts) latestDenial() Time {
 	return latest
 }
 
-// grant adds a consent, unless it is a form that was replayed: that can only narrow its terms. It
-// is a new consent if a "no" came in between.
+// grant adds a consent. A replayed form only narrows the terms of the original grant, unless a
+// blocking event occurred in between, which makes the form a new consent.
 func (f *refFacts) grant(e Event) {
 	reference, hasNoTime := e.Evidence.Reference, e.Stamped || e.Undated
 	if reference == "" && hasNoTime && f.latestDenial() != 0 {
@@ -226,7 +228,8 @@ func (f *refFacts) grant(e Event) {
 	f.evict()
 }
 
-// limitEndless applies the terms of an ignored consent to the unconfirmed grants without an end.
+// limitEndless applies the terms of an ignored consent to the unconfirmed grants that have no
+// expiry.
 func (f *refFacts) limitEndless(terms Terms) {
 	endsEarlierGrants := func(g *refGrant) bool { return g.confirmedAt != 0 && g.expiresAt != 0 }
 	left := f.left()
@@ -237,8 +240,9 @@ func (f *refFacts) limitEndless(terms Terms) {
 	}
 }
 
-// endForm ends the consents that a void one is about. It returns false if it ends all: without a
-// reference, or if there is no older one with a proof under another reference.
+// endForm removes the grants that the invalid consent e refers to. It returns false if all grants
+// must be invalidated instead, because e has no reference or no older proven grant has a different
+// reference.
 func (f *refFacts) endForm(e Event) bool {
 	reference := e.Evidence.Reference
 	isOther := func(g *refGrant) bool {
@@ -268,14 +272,15 @@ func (f *refFacts) endForm(e Event) bool {
 	}
 	isOnlyOneLeft := len(kept) == 1 && len(f.left()) > 1
 	if isOnlyOneLeft && kept[0].uses == 0 && !kept[0].ended && f.times["used"] >= kept[0].at {
-		delete(f.times, "used") // the use was of another grant
+		delete(f.times, "used") // the use belonged to a removed grant
 	}
 	f.grants = slices.DeleteFunc(f.grants, func(g refGrant) bool { return g.at == 0 })
 	f.times["invalidated"] = max(f.times["invalidated"], 1)
 	return true
 }
 
-// keepEnd keeps the earliest end of the consents that a denial ends, unless it was lifted.
+// keepEnd records the earliest expiry among the consents that a blocking event ends, ignoring any
+// expiry that was lifted.
 func (f *refFacts) keepEnd(denied Time, stays func(*refGrant) bool) {
 	ends, left := []Time{f.deniedEnd}, f.left()
 	for i, g := range left {
@@ -293,7 +298,7 @@ func (f *refFacts) keepEnd(denied Time, stays func(*refGrant) bool) {
 			ends = append(ends, max(limited.expiresAt, g.at))
 		}
 		if limited.validFrom > denied && f.liftedByName <= g.at {
-			ends = append(ends, max(1, f.liftedByName)) // the subject asked for silence
+			ends = append(ends, max(1, f.liftedByName)) // the subject asked not to be contacted yet
 		}
 	}
 
@@ -313,8 +318,8 @@ func (f *refFacts) left() (list []*refGrant) {
 	return list
 }
 
-// limitEarlier narrows each grant to the terms of later ones, before one of those is dropped. An
-// unconfirmed one doesn't limit a confirmed one.
+// limitEarlier applies the terms of later grants to earlier grants, so that the terms survive when
+// a grant is dropped. An unconfirmed grant doesn't limit a confirmed grant.
 func (f *refFacts) limitEarlier() {
 	for i, g := range f.grants {
 		for j := range f.grants[:i] {
@@ -325,8 +330,9 @@ func (f *refFacts) limitEarlier() {
 	}
 }
 
-// limits returns the limits of a grant: the narrowest of its own terms and the terms of all later
-// grants. With a double opt-in, an unconfirmed one doesn't limit a confirmed one.
+// limits returns a grant's validity period, which is the intersection of its own terms and the
+// terms of all later grants. With double opt-in, an unconfirmed grant doesn't limit a confirmed
+// grant.
 func (f *refFacts) limits(of int) (from, until Time) {
 	g := f.grants[of]
 	for _, later := range f.grants[of:] {
@@ -337,8 +343,9 @@ func (f *refFacts) limits(of int) (from, until Time) {
 	return g.validFrom, g.expiresAt
 }
 
-// prune drops each grant with all its properties in a later one, if that is of the same instant or
-// there are more than four. The oldest stays while the next isn't limited as much.
+// prune drops each grant that a later grant supersedes, if both have the same timestamp or there
+// are more than four grants. The oldest grant is kept if its terms are narrower than the next
+// grant's.
 func (f *refFacts) prune() {
 	for i := range f.grants {
 		g := &f.grants[i]
@@ -353,8 +360,8 @@ func (f *refFacts) prune() {
 	}
 }
 
-// drop drops a grant. Its uses count for the one before it. If it makes room for a fifth, all
-// earlier ones keep its terms.
+// drop marks g as dropped and transfers its uses to the previous grant. If g is dropped to make
+// room for a fifth grant, all earlier grants inherit its terms.
 func (f *refFacts) drop(g *refGrant) {
 	left := f.left()
 	of := slices.Index(left, g)
@@ -369,8 +376,8 @@ func (f *refFacts) drop(g *refGrant) {
 	g.dropped = true
 }
 
-// isOldestWithTerms reports whether a grant is the oldest, and ends before the next or begins
-// later.
+// isOldestWithTerms reports whether grant i is the oldest grant and either expires earlier or
+// starts later than the next grant.
 func (f *refFacts) isOldestWithTerms(i int) bool {
 	left := f.left()
 	if len(left) < 2 || left[0] != &f.grants[i] {
@@ -380,7 +387,8 @@ func (f *refFacts) isOldestWithTerms(i int) bool {
 	return left[0].validFrom > left[1].validFrom || end != 0 && (next == 0 || next > end)
 }
 
-// use records a use. It belongs to the form that it names, or else to the latest consent before it.
+// use attributes a Used event to the form that it references, or else to the latest earlier
+// consent.
 func (f *refFacts) use(p *Permission, e Event) {
 	left, form := f.left(), f.forms[e.Evidence.Reference]
 	isOfForm := func(g *refGrant) bool {
@@ -396,12 +404,12 @@ func (f *refFacts) use(p *Permission, e Event) {
 	}
 	for i, g := range left {
 		switch {
-		case len(left) == 1: // the time of the last use says it, if that is later
+		case len(left) == 1: // implied by the last use time, if later than the grant
 			g.uses, g.ended = 1, f.times["used"] < g.at
 			if g.ended {
 				g.uses = 0
 			}
-		case isDormant && !isNamed: // it may have been any
+		case isDormant && !isNamed: // any grant may have been used
 			g.ended = true
 		case isNamed:
 			g.ended = g.ended || isOfForm(g)
@@ -411,8 +419,8 @@ func (f *refFacts) use(p *Permission, e Event) {
 	}
 }
 
-// confirm confirms the grants of the form that the event names, or else all. It is unclear if it
-// has no time, and may be about something else.
+// confirm confirms the grants of the form that e references, or all grants if e references no known
+// form. A confirmation is marked unclear if it has no timestamp and could refer to another consent.
 func (f *refFacts) confirm(e Event) {
 	form, isNamed := f.forms[e.Evidence.Reference], f.known[e.Evidence.Reference]
 	isUnclear := (e.Stamped || e.Undated) && !isNamed && (len(f.left()) > 1 || f.latestDenial() != 0)
@@ -442,8 +450,9 @@ func (g *refGrant) isDominatedBy(later refGrant) bool {
 	return later.confirmedAt != 0 && later.confirmedAt-later.at <= g.confirmedAt-g.at
 }
 
-// evict drops one of five grants: the oldest without proof, or the oldest without confirmation
-// except the newest, or the oldest. The oldest is the last of each if it is limited most.
+// evict drops one grant if there are five. It picks the oldest unproven grant, or else the oldest
+// unconfirmed grant other than the newest, or else the oldest grant. If the oldest grant has the
+// narrowest terms, each step considers it last.
 func (f *refFacts) evict() {
 	in, hasTerms := f.left(), false
 	for i := range f.grants {

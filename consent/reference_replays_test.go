@@ -6,9 +6,11 @@ import (
 	"slices"
 )
 
-// The reference's rules for the proofs, revocations and facts that are replayed.
+// This file contains the reference implementation's rules for replayed evidence, revocations and
+// attributes.
 
-// refProofTime returns the time of the first proof that an event replays, or its own.
+// refProofTime returns the time of the original evidence if e is a replay, and e.OccurredAt
+// otherwise.
 func refProofTime(p *Permission, e Event, history []Event) Time {
 	at := e.OccurredAt
 	if e.Kind != EvidenceAdded || !e.lacksTime() {
@@ -33,8 +35,9 @@ func refProofTime(p *Permission, e Event, history []Event) Time {
 	return at
 }
 
-// refRevocationWords returns what the source of a revocation without time and reference has said
-// about it before, the newest first, back to the first event that is about all of it.
+// refRevocationWords returns the indexes of earlier events that have the same source as a
+// revocation and overlap its scope, newest first. It stops at the first event that covers the whole
+// scope. It returns nil if the revocation has a timestamp or a reference.
 func refRevocationWords(index int, history []Event) (words []int) {
 	e := history[index]
 	if e.Kind == AttributesSet || e.Evidence.Reference != "" || !e.lacksTime() {
@@ -55,7 +58,8 @@ func refRevocationWords(index int, history []Event) (words []int) {
 	return words
 }
 
-// refRevocationTime returns the time from which all of a revocation without a reference applies.
+// refRevocationTime returns the effective time, for its whole scope, of a revocation that has no
+// reference.
 func refRevocationTime(index int, history []Event) Time {
 	at := history[index].OccurredAt
 	for _, i := range refRevocationWords(index, history) {
@@ -66,8 +70,8 @@ func refRevocationTime(index int, history []Event) Time {
 	return at
 }
 
-// refRenewals returns a revocation for each part of a replayed revocation that its source has
-// blocked since.
+// refRenewals returns a new revocation for each part of a replayed revocation's scope that the same
+// source has blocked again since the original.
 func refRenewals(index int, history []Event) (steps []refStep) {
 	e, words := history[index], refRevocationWords(index, history)
 	since := refRevocationTime(index, history)
@@ -96,7 +100,7 @@ func refRenewals(index int, history []Event) (steps []refStep) {
 	return steps
 }
 
-// refFact is one field of Attributes, as a source has sent it.
+// refFact is one Attributes field, as sent by one source.
 type refFact struct {
 	field, source, reference string
 	permissions              []string
@@ -104,7 +108,7 @@ type refFact struct {
 	isReplayed               bool
 }
 
-// news returns the facts of an event without those that are ignored as old.
+// news returns the attributes of e, with stale and replayed fields cleared.
 func (f *refFacts) news(e Event) Attributes {
 	for field, value := range reflect.ValueOf(&e.Attributes).Elem().Fields() {
 		if value.IsZero() {
@@ -126,7 +130,7 @@ func (f *refFacts) news(e Event) Attributes {
 	return e.Attributes
 }
 
-// lastSaid returns the value that a fact's source has sent last, or nil.
+// lastSaid returns the most recent value that the same source sent for this field, or nil.
 func (f *refFacts) lastSaid(fact refFact) any {
 	for _, said := range slices.Backward(f.said) {
 		isAmbiguous := fact.source == "" && (fact.field == "BirthDate" || fact.field == "Country")
@@ -165,8 +169,8 @@ func (f *refFacts) isLimitedBy(fact refFact) bool {
 	}
 }
 
-// isOutdated reports whether a fact is an earlier sale, or may replay an erased fact against a
-// newer value.
+// isOutdated reports whether fact is a sale older than the recorded sale, or a possible replay of
+// an erased attribute that would overwrite a newer value.
 func (f *refFacts) isOutdated(fact refFact, isHeard bool) bool {
 	if day, _ := fact.value.(Date); fact.field == "LastSale" {
 		return day != Date{} && !f.saleUndated && refBirthday(day, 0)+genDay <= f.lastSale
@@ -175,7 +179,8 @@ func (f *refFacts) isOutdated(fact refFact, isHeard bool) bool {
 	return !isHeard && f.times["erased"] != 0 && now != nil && now != fact.value
 }
 
-// current returns the value of a field other than the country and the sale, or nil.
+// current returns the current value of an attribute, or nil if it is unset. Country and LastSale
+// aren't supported.
 func (f *refFacts) current(field string) any {
 	answer, isKnown := f.answers[map[string]string{
 		"GuardianAuthorised": "guardian", "AddressFromSale": "sale", "OptOutNoticeGiven": "opt-out",

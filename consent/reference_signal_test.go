@@ -7,7 +7,7 @@ var refSignalDenials = map[SignalKind]string{
 	SignalNone: "", SignalGiven: "",
 }
 
-// refDecideSignal is refDecide for questions with a signal.
+// refDecideSignal is like refDecide, but also handles requests with a signal.
 func refDecideSignal(p *Permission, history []Event, q Question, now Time) refDecision {
 	recorded := refDecide(p, history, q, now)
 	denial, known := refSignalDenials[q.Signal.Kind]
@@ -48,7 +48,7 @@ func refDecideSignal(p *Permission, history []Event, q Question, now Time) refDe
 	return refDecision{true, "CONSENT", "consent", refObligations(p, BasisConsent)}
 }
 
-// deniedAtAll reports whether the history has a "no" that stands.
+// deniedAtAll reports whether the history has an unrevoked blocking event.
 func (c *refCase) deniedAtAll() bool {
 	for denial, lifted := range map[string]string{
 		"withdrawn": "", "refused": "", "invalidated": "", "suppressed": "", "erased": "",

@@ -45,7 +45,8 @@ func FuzzParseRevision(f *testing.F) {
 	f.Fuzz(func(t *testing.T, token string) {
 		r, err := ParseRevision(token)
 		if err == nil && r.String() != token && r != (Revision{}) {
-			t.Errorf("%q and %q are both tokens of %v", token, r.String(), r)
+			t.Errorf("ParseRevision(%q).String() = %q, want the input token; revision: %v",
+				token, r.String(), r)
 		}
 	})
 }

@@ -64,7 +64,7 @@ func TestSetScope(t *testing.T) {
 			var fault *EventError
 			if errors.As(err, &fault) != (tt.want == refused) ||
 				fault != nil && fault.Field != "scope.everything" {
-				t.Fatalf("error %v, want it %s", err, tt.want)
+				t.Fatalf("SetScope() = %v, want outcome %q", err, tt.want)
 			}
 			want := Scope{}
 			if tt.want == "names" {

@@ -16,7 +16,7 @@ func TestBucket(t *testing.T) {
 		{Pseudonym{1<<64 - 1, 0}, Buckets - 1},
 	} {
 		if got := tt.pseudonym.Bucket(); got != tt.want {
-			t.Errorf("%x is in bucket %d, want %d", tt.pseudonym, got, tt.want)
+			t.Errorf("Pseudonym(%x).Bucket() = %d, want %d", tt.pseudonym, got, tt.want)
 		}
 	}
 }

@@ -11,8 +11,8 @@ import (
 	"github.com/consentd/consentd/internal/test/testrapid"
 )
 
-// TestSummaryFoldsLikeHistory folds events by what is known, and compares each record, effect and decision to
-// keep the event with those from the whole history.
+// TestSummaryFoldsLikeHistory checks that FoldWithSummary gives the same record, effect and keep
+// decision as folding with the full history.
 func TestSummaryFoldsLikeHistory(t *testing.T) {
 	c := foldContext(t)
 	enough, late := 0, 0
@@ -44,8 +44,8 @@ func TestSummaryFoldsLikeHistory(t *testing.T) {
 			}
 			l.write(e)
 			if !isEnough {
-				// An erasure leaves a record that isn't that of the remaining history, until that
-				// is folded.
+				// After an erasure, the record can differ from the remaining history until that
+				// history is folded again.
 				var folded Record
 				if known, folded = Summarize(l.history, l.c); !folded.EqualExceptRevision(l.record) {
 					known = nil
@@ -56,26 +56,29 @@ func TestSummaryFoldsLikeHistory(t *testing.T) {
 				late++
 			}
 			if !slices.Equal(got, wantRecord) || effect != wantEffect || (recorded == 0) != wantKeep {
-				t.Fatalf("%+v\nafter %+v\neffect %d, want %d; recorded %d, keep %t; %x, want %x (-want +got):\n%s",
-					e, history, effect, wantEffect, recorded, wantKeep, []uint64(got), []uint64(wantRecord),
-					cmp.Diff(wantRecord.Expand(c.Names), got.Expand(c.Names)))
+				t.Fatalf("FoldWithSummary(%+v) mismatch\nhistory: %+v\neffect = %d, want %d; "+
+					"recorded = %d, want zero: %t; record = %x, want %x (-want +got):\n%s",
+					e, history, effect, wantEffect, recorded, wantKeep, []uint64(got),
+					[]uint64(wantRecord), cmp.Diff(wantRecord.Expand(c.Names), got.Expand(c.Names)))
 			}
 			original := l.c.IndexOfOriginal(history, e)
 			if original >= 0 && history[original].OccurredAt != recorded {
-				t.Fatalf("%+v\nafter %+v\nis recorded at %d, not %d", e, history,
-					history[original].OccurredAt, recorded)
+				t.Fatalf("FoldWithSummary(%+v) recorded time = %d, want %d\nhistory: %+v",
+					e, recorded, history[original].OccurredAt, history)
 			}
 			if again, _ := Summarize(l.history, l.c); !maps.Equal(again, known) {
-				t.Fatalf("%+v\nafter %+v\nknown (-history +got): %s", e, history, cmp.Diff(again, known))
+				t.Fatalf("summary mismatch after folding %+v onto history %+v (-want +got):\n%s",
+					e, history, cmp.Diff(again, known))
 			}
 		}
 	})
 	if enough == 0 || late == 0 {
-		t.Errorf("%d events needed no history, %d of them late", enough, late)
+		t.Errorf("FoldWithSummary() handled %d events, %d of them late, want both counts > 0",
+			enough, late)
 	}
 }
 
-// drawReplay draws an event that may replay one of a history, refer to it, or be late.
+// drawReplay generates an event that may replay an event in history, refer to one, or arrive late.
 func drawReplay(t *rapid.T, history []Event, at Time) Event {
 	e := drawEvent(t, at)
 	if e.isAboutConsent() || e.Kind.rule().replays == byReference ||

@@ -9,9 +9,9 @@ import (
 	"pgregory.net/rapid"
 )
 
-// TestIntervalAllowsWhatEveryInstantAllows checks that a decision within an interval is ALLOW only
-// if the reference allows at every instant in it. If both ends allow on the same basis, the
-// interval has to allow too.
+// TestIntervalAllowsWhatEveryInstantAllows checks that DecideWithin returns ALLOW only if the
+// reference implementation does so at every instant of the interval. It must return ALLOW if both
+// endpoints are allowed on the same basis.
 func TestIntervalAllowsWhatEveryInstantAllows(t *testing.T) {
 	testrapid.Check(t, func(t *rapid.T) {
 		s := drawScenario(t)
@@ -21,15 +21,18 @@ func TestIntervalAllowsWhatEveryInstantAllows(t *testing.T) {
 			now := Interval{s.now, s.now + drawClockDifference(t)}
 			d := DecideWithin(s.p, r, s.q, now)
 			if d.NextChange != 0 && d.NextChange <= now.Latest {
-				t.Fatalf("the next change at %v isn't later than %v", d.NextChange, now.Latest)
+				t.Fatalf("DecideWithin().NextChange = %v, want a time after %v",
+					d.NextChange, now.Latest)
 			}
 			allowed, reason, basis := decisionOf(ExplainWithin(s.p, r, s.q, now))
 			if allowed != d.Allowed || reason != d.Reason || basis != d.Basis {
-				t.Fatalf("%+v within %v, and the steps say %v for %v", d, now, reason, basis)
+				t.Fatalf("ExplainWithin(%v) steps imply reason %v and basis %v, want %+v",
+					now, reason, basis, d)
 			}
 			first, last := Decide(s.p, r, s.q, now.Earliest), Decide(s.p, r, s.q, now.Latest)
 			if first.Allowed && last.Allowed && first.Basis == last.Basis && !d.Allowed {
-				t.Fatalf("%+v within %v, and at both ends %+v", d, now, first)
+				t.Fatalf("DecideWithin(%v) = %+v, want ALLOW as at both endpoints (%+v)",
+					now, d, first)
 			}
 			if !d.Allowed {
 				continue
@@ -39,23 +42,25 @@ func TestIntervalAllowsWhatEveryInstantAllows(t *testing.T) {
 					continue
 				}
 				if then := refDecide(s.p, s.history, s.q, at); !then.Allowed {
-					t.Fatalf("%+v within %v, and at %v the reference says %+v", d, now, at, then)
+					t.Fatalf("DecideWithin(%v) = %+v, want DENY because refDecide(%v) = %+v",
+						now, d, at, then)
 				}
 			}
 		}
 	})
 }
 
-// drawClockDifference draws the difference between two clocks: days, and a millisecond more or
-// less, so that deadlines are met exactly.
+// drawClockDifference generates a clock skew of whole days plus or minus one millisecond, so that
+// times fall exactly on deadlines.
 func drawClockDifference(t *rapid.T) Time {
 	days := Time(rapid.Int64Range(0, 3).Draw(t, "days apart"))
 	return max(0, days*genDay+Time(rapid.Int64Range(-1, 1).Draw(t, "apart by")))
 }
 
-func TestTimeOfNothing(t *testing.T) {
+func TestTimeOfZeroTime(t *testing.T) {
 	if got := TimeOf(time.Time{}); got != 0 || !got.Std().IsZero() {
-		t.Errorf("the zero time is %d, and back %v", got, got.Std())
+		t.Errorf("TimeOf(time.Time{}) = %d with Std() = %v, want 0 and the zero time",
+			got, got.Std())
 	}
 }
 
@@ -100,11 +105,11 @@ func TestViewInterval(t *testing.T) {
 			v := View{Head: &Head{Stamp: tt.stamp}, FreshAsOf: now, Bound: time.Second,
 				Clocks: tt.clocks}
 			if got := v.Interval(tt.now); got != tt.want {
-				t.Errorf("%v to %v, want %v to %v", got.Earliest, got.Latest,
-					tt.want.Earliest, tt.want.Latest)
+				t.Errorf("View.Interval() = [%v, %v], want [%v, %v]",
+					got.Earliest, got.Latest, tt.want.Earliest, tt.want.Latest)
 			}
 			if n := testing.AllocsPerRun(10, func() { v.Interval(tt.now) }); n != 0 {
-				t.Errorf("%v allocations", n)
+				t.Errorf("View.Interval() allocated %v times, want 0", n)
 			}
 		})
 	}

@@ -38,7 +38,7 @@ func TestViewAge(t *testing.T) {
 		})
 	}
 	if _, fresh := (View{}).Age(time.Now()); fresh {
-		t.Error("the zero View is fresh")
+		t.Error("View{}.Age() fresh = true, want false")
 	}
 }
 
@@ -64,8 +64,8 @@ func TestWithinBound(t *testing.T) {
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
 			if got := withinBound(tt.monotonic, tt.wall, bound); got != tt.want {
-				t.Errorf("holds(%v, %v, %v) = %t, want %t", tt.monotonic, tt.wall,
-					bound, got, tt.want)
+				t.Errorf("withinBound(%v, %v, %v) = %t, want %t",
+					tt.monotonic, tt.wall, bound, got, tt.want)
 			}
 		})
 	}
