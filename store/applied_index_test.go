@@ -14,7 +14,8 @@ func TestWaitAppliedReturnsWhenReached(t *testing.T) {
 	for index := uint64(1); index <= 3; index++ {
 		group.Go(func() {
 			if err := s.WaitApplied(t.Context(), index); err != nil || s.Applied() < index {
-				t.Errorf("WaitApplied(%d) = %v at %d", index, err, s.Applied())
+				t.Errorf("WaitApplied(%d) = %v with Applied() = %d, want nil and at least the "+
+					"requested index", index, err, s.Applied())
 			}
 		})
 	}
@@ -24,7 +25,7 @@ func TestWaitAppliedReturnsWhenReached(t *testing.T) {
 	s.Advance(3)
 	group.Wait()
 	if err := s.WaitApplied(t.Context(), 2); err != nil {
-		t.Errorf("WaitApplied of what is applied: %v", err)
+		t.Errorf("WaitApplied(already applied index) = %v, want nil", err)
 	}
 }
 
@@ -34,16 +35,16 @@ func TestWaitAppliedCancelled(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
 	if err := p.wait(ctx, 1); !errors.Is(err, context.Canceled) {
-		t.Errorf("wait with a cancelled context = %v", err)
+		t.Errorf("wait(cancelled context) = %v, want context.Canceled", err)
 	}
 	if len(p.waiters) != 0 {
-		t.Error("who gave up is still waiting")
+		t.Errorf("got %d waiters after cancellation, want 0", len(p.waiters))
 	}
 	waited := make(chan error)
 	go func() { waited <- p.wait(t.Context(), 1) }()
 	p.close()
 	if err := <-waited; !errors.Is(err, ErrClosed) {
-		t.Errorf("wait on what ended = %v, want ErrClosed", err)
+		t.Errorf("wait() after close = %v, want ErrClosed", err)
 	}
 }
 
@@ -54,7 +55,8 @@ func TestAdvanceMovesTheIndexAlone(t *testing.T) {
 	s.Advance(5)
 	s.Advance(3)
 	if s.Applied() != 5 || stateHash(t, s) != before {
-		t.Errorf("Applied = %d, want 5 and the same state", s.Applied())
+		t.Errorf("Applied() after Advance(5), Advance(3) = %d, want 5 and an unchanged state hash",
+			s.Applied())
 	}
 }
 
@@ -70,11 +72,11 @@ func TestWaitAfter(t *testing.T) {
 	other()
 	select {
 	case <-reached:
-		t.Error("5 is beyond 5")
+		t.Error("waitAfter(5) fired at index 5, want it to block")
 	default:
 	}
 	if len(p.waiters) != 1 {
-		t.Errorf("%d wait, want the one that hasn't left", len(p.waiters))
+		t.Errorf("got %d waiters after cancelling one of two, want 1", len(p.waiters))
 	}
 	p.set(6)
 	<-reached

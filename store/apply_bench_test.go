@@ -14,9 +14,9 @@ import (
 
 const benchEntryEvents = 512
 
-// BenchmarkApply reports events per second, in entries as a busy leader writes them: many commands
-// with one consent each, from a form that was never sent before. The consent is a person's first,
-// a further one, or a late one, for which the history is folded again.
+// BenchmarkApply reports events/s for log entries typical of a busy leader: many commands, each
+// with one consent from a new form. The sub-benchmarks cover a person's first consent, an
+// additional consent, and a late consent that requires refolding the history.
 func BenchmarkApply(b *testing.B) {
 	const people = 50_000
 	known := func(n uint64) Key { return nthKey(mix(n) % people) }
@@ -36,7 +36,8 @@ func BenchmarkApply(b *testing.B) {
 	})
 }
 
-// nthConsent picks the person and the time of a command's consent. A time of 0 is its arrival.
+// nthConsent returns the subject and the timestamp of the nth consent. A zero timestamp means the
+// arrival time.
 type nthConsent func(n uint64) (Key, consent.Time)
 
 func benchmarkApply(b *testing.B, people uint64, nth nthConsent) {
@@ -60,7 +61,7 @@ func benchmarkApply(b *testing.B, people uint64, nth nthConsent) {
 	b.ReportMetric(float64(b.N)*benchEntryEvents/b.Elapsed().Seconds(), "events/s")
 }
 
-// newConsents returns the next entry.
+// newConsents returns the next encoded log entry, which holds a batch of new consents.
 func newConsents(f *feeder, nth nthConsent) []byte {
 	commands := make([]Command, benchEntryEvents)
 	for i := range commands {
@@ -99,8 +100,8 @@ func feedSubjects(f *feeder, n uint64) {
 	}
 }
 
-// BenchmarkOpen reports the duration of a start for a million subjects, and the memory of the whole
-// process for each subject after it.
+// BenchmarkOpen reports the startup time per million subjects, and the process's resident memory
+// per subject after startup.
 func BenchmarkOpen(b *testing.B) {
 	for _, n := range openSizes() {
 		b.Run(fmt.Sprint(n), func(b *testing.B) {
@@ -155,7 +156,7 @@ func residentBytes(tb testing.TB) int {
 			return kilobytes << 10
 		}
 	}
-	tb.Fatal("/proc/self/status has no VmRSS")
+	tb.Fatal("failed to find VmRSS in /proc/self/status")
 	return 0
 }
 
@@ -166,8 +167,8 @@ func openSizes() []int {
 	return []int{1e6, 1e7}
 }
 
-// BenchmarkApplyLinked reports withdrawals per second, in entries of one, of subjects in groups of
-// a size. Each computes the records of the whole group.
+// BenchmarkApplyLinked measures applying one withdrawal per log entry to groups of linked subjects
+// of various sizes. Each withdrawal recomputes the records of the whole group.
 func BenchmarkApplyLinked(b *testing.B) {
 	for _, size := range []uint64{1, 3, maxLinked} {
 		b.Run(fmt.Sprint(size), func(b *testing.B) {

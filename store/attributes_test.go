@@ -8,9 +8,9 @@ import (
 	"github.com/consentd/consentd/internal/test/testlong"
 )
 
-// TestCorrectedAttribute sets facts about a person, corrects them under another source, and sends
-// the old ones again without a date. They return only if their own source has said something else
-// since, or if they take permissions away.
+// TestCorrectedAttribute sets a person's attributes, corrects them from another source, and replays
+// the old values without a date. The replay takes effect only if its source has sent a different
+// value in between, or if it removes permissions.
 func TestCorrectedAttribute(t *testing.T) {
 	testlong.Skip(t)
 	t.Parallel()
@@ -72,17 +72,17 @@ func TestCorrectedAttribute(t *testing.T) {
 				last.ContractActive != nil && is.ContractActive != nil &&
 					*is.ContractActive == *last.ContractActive
 			if returned != tt.returns {
-				t.Errorf("it returned: %t, want %t", returned, tt.returns)
+				t.Errorf("replayed attribute took effect = %t, want %t", returned, tt.returns)
 			}
 			if !f.replaysAlike() {
-				t.Error("another replica has another state")
+				t.Error("replaying the log produced a different state, want the same state")
 			}
 		})
 	}
 }
 
-// TestRetractedWithItsDate sends a withdrawal again that was retracted. With its own date it is the
-// same one, and without a date a new one.
+// TestRetractedWithItsDate replays a retracted withdrawal. With its original date, the replay is
+// the same event and stays retracted. Without a date, it is a new withdrawal.
 func TestRetractedWithItsDate(t *testing.T) {
 	t.Parallel()
 	f := newFeeder(t, openStore(t, Options{}))
@@ -95,21 +95,23 @@ func TestRetractedWithItsDate(t *testing.T) {
 	write(granted(firstStamp-2*hour, "games"))
 	write(no)
 	if got := write(retractionOf(0, no)); got != consent.StateGiven {
-		t.Fatalf("after the retraction: %v", got)
+		t.Fatalf("consent state after the retraction = %v, want StateGiven", got)
 	}
 	if got := write(no); got != consent.StateGiven {
-		t.Errorf("the same again: %v, want %v", got, consent.StateGiven)
+		t.Errorf("consent state after a dated replay of the withdrawal = %v, want %v",
+			got, consent.StateGiven)
 	}
 	no.OccurredAt = 0
 	if got := write(no); got != consent.StateWithdrawn {
-		t.Errorf("without a date: %v, want %v", got, consent.StateWithdrawn)
+		t.Errorf("consent state after an undated replay of the withdrawal = %v, want %v",
+			got, consent.StateWithdrawn)
 	}
 }
 
-// TestLiftedAgain lifts a denial. Then somebody else denies, and the first source sends the same
-// event again without a date, as a nightly job does. That lifts nothing, unless the source has
-// denied in between, too.
-func TestLiftedAgain(t *testing.T) {
+// TestUndatedReplayOfRevocation records a revocation from one source and a blocking event from another. The first
+// source then replays its revocation without a date, as a nightly job would. The replay has no
+// effect unless that source also sent a blocking event in between.
+func TestUndatedReplayOfRevocation(t *testing.T) {
 	testlong.Skip(t)
 	t.Parallel()
 	const permission = "catalogue/post"
@@ -157,10 +159,10 @@ func TestLiftedAgain(t *testing.T) {
 				p := f.store.Head().Tenants[testTenant].Policy.Permission(permission)
 				now := max(f.stamp, firstStamp+2*minute)
 				if d := consent.Decide(p, f.record(nthKey(1)), consent.Question{}, now); d.Allowed != tt.lifts {
-					t.Errorf("%+v, want it lifted: %t", d, tt.lifts)
+					t.Errorf("Decide() = %+v, want Allowed = %t", d, tt.lifts)
 				}
 				if !f.replaysAlike() {
-					t.Error("another replica has another state")
+					t.Error("replaying the log produced a different state, want the same state")
 				}
 			})
 		}
@@ -168,7 +170,8 @@ func TestLiftedAgain(t *testing.T) {
 }
 
 // TestAuthorisationCoversKnownConsents records a guardian's authorisation of all consents, and a
-// consent with an older date. The authorisation covers it only if it was known by then.
+// consent with an earlier date. The authorisation covers the consent only if the consent had been
+// recorded by then.
 func TestAuthorisationCoversKnownConsents(t *testing.T) {
 	testlong.Skip(t)
 	t.Parallel()
@@ -188,7 +191,7 @@ func TestAuthorisationCoversKnownConsents(t *testing.T) {
 	for _, tt := range []struct {
 		name    string
 		entries [][]consent.Event
-		imports []uint64 // by entry
+		imports []uint64 // import number of each entry
 		allowed []string
 	}{
 		{"recorded later", [][]consent.Event{{first}, {letter}, {form}}, nil, []string{known}},
@@ -227,7 +230,8 @@ func TestAuthorisationCoversKnownConsents(t *testing.T) {
 					p.Bases, p.DoubleOptIn, p.NoticeMin = []consent.Basis{consent.BasisConsent}, false, 0
 					d := consent.Decide(&p, s.Record(key, &buf), consent.Question{}, f.stamp+minute)
 					if d.Allowed != slices.Contains(tt.allowed, name) {
-						t.Errorf("%s, %s: %+v", when, name, d)
+						t.Errorf("%s: Decide(%s) = %+v, want Allowed = %t",
+							when, name, d, !d.Allowed)
 					}
 				}
 			}
@@ -235,7 +239,7 @@ func TestAuthorisationCoversKnownConsents(t *testing.T) {
 			f.write(nthKey(1), event(consent.Withdrawn, firstStamp-80*minute, "ads/post"))
 			check("folded again", f.store, nthKey(1))
 			if !f.replaysAlike() {
-				t.Error("the same log came to two states")
+				t.Error("replaying the log produced a different state, want the same state")
 			}
 			to := restoreTarget(t, Options{})
 			to.stamp = f.stamp

@@ -18,7 +18,8 @@ func TestCacheSizeFollowsRecordsAndSpareMemory(t *testing.T) {
 	wantExtra := func(when string, spare, want int) {
 		t.Helper()
 		if size, err := s.ResizeCache(spare); err != nil || size != cacheBytes+want {
-			t.Errorf("%s: %d bytes, %v, want %d more than %d", when, size, err, want, cacheBytes)
+			t.Errorf("%s: ResizeCache(%d) = %d, %v, want %d",
+				when, spare, size, err, cacheBytes+want)
 		}
 	}
 	wantExtra("without records", math.MaxInt, 0)
@@ -34,8 +35,8 @@ func TestCacheSizeFollowsRecordsAndSpareMemory(t *testing.T) {
 	wantExtra("with far too little memory", -100*mebibyte, 0)
 }
 
-// TestPebbleCacheGrowsAndShrinks holds Pebble to the effect of a negative reservation, which it
-// doesn't document.
+// TestPebbleCacheGrowsAndShrinks pins the undocumented Pebble behavior that a negative reservation
+// grows the block cache.
 func TestPebbleCacheGrowsAndShrinks(t *testing.T) {
 	testlong.Skip(t)
 	t.Parallel()
@@ -46,7 +47,7 @@ func TestPebbleCacheGrowsAndShrinks(t *testing.T) {
 	}
 	defer l.release()
 
-	// The values compress to little, and the cache has them uncompressed.
+	// The values compress well on disk, but the block cache stores them uncompressed.
 	const dataBytes, valueBytes = cacheBytes + 8*mebibyte, 4 << 10
 	value := make([]byte, valueBytes)
 	for id := range uint64(dataBytes / valueBytes) {
@@ -67,10 +68,11 @@ func TestPebbleCacheGrowsAndShrinks(t *testing.T) {
 
 	l.cache.resize(2*dataBytes, 2*dataBytes)
 	if cached := cachedAfterScan(); cached < dataBytes {
-		t.Errorf("the enlarged cache has %d bytes, want all %d", cached, dataBytes)
+		t.Errorf("block cache size after growing = %d bytes, want at least %d", cached, dataBytes)
 	}
 	l.cache.resize(0, 0)
 	if cached := cachedAfterScan(); cached > cacheBytes+mebibyte {
-		t.Errorf("the reduced cache has %d bytes, want about %d at most", cached, cacheBytes)
+		t.Errorf("block cache size after shrinking = %d bytes, want at most %d plus 1 MiB",
+			cached, cacheBytes)
 	}
 }

@@ -7,9 +7,9 @@ import (
 	"github.com/consentd/consentd/consent"
 )
 
-// TestChecksum applies one log to two stores, one of which starts anew in between. Both keep equal
-// checksums after entries without commands. An event that only one of them has changes the
-// checksum.
+// TestChecksum applies the same log to two stores, and restarts one of them midway. The checksums,
+// which are recorded at empty entries, must match. An event applied to only one store must make
+// them differ.
 func TestChecksum(t *testing.T) {
 	t.Parallel()
 	o := Options{FS: vfs.NewMem(), Dir: "a"}
@@ -44,32 +44,35 @@ func TestChecksum(t *testing.T) {
 			}
 			one = openStore(t, o)
 			if sums := one.Checksums(); len(sums) > 0 {
-				t.Errorf("after a start there are the checksums %v", sums)
+				t.Errorf("Checksums() after a restart = %v, want none", sums)
 			}
 		}
 	}
 	newest := func(s *Store) Checksum { return s.Checksums()[len(s.Checksums())-1] }
 	if len(other.Checksums()) != keptChecksums || newest(one) != newest(other) ||
 		newest(one) == one.Checksums()[0] {
-		t.Errorf("the checksums are %v and %v", one.Checksums(), other.Checksums())
+		t.Errorf("Checksums() = %v and %v, want equal newest checksums, several in the first list "+
+			"and keptChecksums in the second", one.Checksums(), other.Checksums())
 	}
 	withdrawal := consent.Event{Kind: consent.Withdrawn}
 	apply([]*Store{one}, f.command(nthKey(3), withdrawal))
 	apply([]*Store{one, other})
 	if newest(one).Sum == newest(other).Sum || newest(one).Index != newest(other).Index {
-		t.Errorf("after a difference the checksums are %v and %v", newest(one), newest(other))
+		t.Errorf("newest checksums of diverged stores = %v and %v, want different sums at the "+
+			"same index", newest(one), newest(other))
 	}
 	if !one.RecountChecksum() {
-		t.Error("the checksum doesn't match the records")
+		t.Error("RecountChecksum() = false, want true")
 	}
 	one.state.Load().recordSum.Add(1)
 	if one.RecountChecksum() || !one.RecountChecksum() || len(one.Checksums()) > 0 {
-		t.Error("a wrong checksum isn't corrected")
+		t.Error("RecountChecksum() didn't repair a corrupt checksum, want false, then true, and " +
+			"empty Checksums()")
 	}
 }
 
 // TestRecountDuringWrites applies an entry after each record that the recount reads. The entries
-// change and add records, before and behind the position of the scan.
+// update and add records on both sides of the scan position.
 func TestRecountDuringWrites(t *testing.T) {
 	t.Parallel()
 	const ids = 100
@@ -82,7 +85,7 @@ func TestRecountDuringWrites(t *testing.T) {
 		var writes uint64
 		wasRight := f.store.recountChecksum(func() {
 			if !f.store.applying.TryLock() {
-				t.Fatal("the scan holds the apply lock")
+				t.Fatal("applying.TryLock() during the recount scan = false, want true")
 			}
 			f.store.applying.Unlock()
 
@@ -91,8 +94,8 @@ func TestRecountDuringWrites(t *testing.T) {
 		})
 
 		if wasRight != (offset == 0) || st.recordSum.Load() != st.sumRecords() {
-			t.Errorf("off by %d: found right: %t; the sum is %x, want %x",
-				offset, wasRight, st.recordSum.Load(), st.sumRecords())
+			t.Errorf("recountChecksum(checksum off by %d) = %t with sum %x, want %t with sum %x",
+				offset, wasRight, st.recordSum.Load(), offset == 0, st.sumRecords())
 		}
 	}
 }

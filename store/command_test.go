@@ -30,28 +30,30 @@ func nextPolicy(tb testing.TB, version int) []byte {
 	return append([]byte("next_key: 1\n"), shopPolicy(tb, version)...)
 }
 
-// TestVersionsApplyAlike applies one log with two versions. A leader of the first release has
-// proposed a policy that only the later version accepts.
+// TestVersionsApplyAlike checks that two software versions reach the same state from the same log.
+// In the log, a leader on the first release has proposed a policy that only the newer version can
+// parse.
 func TestVersionsApplyAlike(t *testing.T) {
 	t.Parallel()
 	older := newFeeder(t, openStore(t, Options{}))
 	older.mustPutPolicy(shopPolicy(t, 1), "")
 	var faults *consent.PolicyError
 	if r := older.putPolicy(nextPolicy(t, 2), ""); !errors.As(r.Err, &faults) {
-		t.Fatalf("a key of later rules, in a command that names none: %v, want a PolicyError",
-			r.Err)
+		t.Fatalf("putPolicy(key from a newer rules version) = %v, want a PolicyError", r.Err)
 	}
 	older.write(nthKey(1), granted(0, "newsletter/email"))
 	newer := openStore(t, Options{Rules: nextVersion()})
 	older.applyLog(newer, older.index())
 	if stateHash(t, older.store) != stateHash(t, newer) {
-		t.Error("two versions have made different states of one log")
+		t.Error("state hashes of the two versions differ after applying the same log, want " +
+			"them equal")
 	}
 }
 
-// TestOlderVersionStopsAndGoesOn applies a command with later rules to a replica that doesn't know
-// them, upgrades it, and compares it with one that was upgraded before.
-func TestOlderVersionStopsAndGoesOn(t *testing.T) {
+// TestOlderVersionStopsUntilUpgraded checks that a replica stops at a command with an unknown rules
+// version and resumes after an upgrade. Its state must then match a replica that was upgraded
+// earlier.
+func TestOlderVersionStopsUntilUpgraded(t *testing.T) {
 	t.Parallel()
 	newer := newFeeder(t, openStore(t, Options{Rules: nextVersion()}))
 	newer.write(nthKey(1), granted(0, "newsletter/email"))
@@ -62,7 +64,7 @@ func TestOlderVersionStopsAndGoesOn(t *testing.T) {
 		Rules: nextRules, Writer: "v9.8.7",
 	}
 	if r := newer.apply(put)[0]; r.Err != nil || r.Policy.Rules != nextRules {
-		t.Fatalf("%+v, want a policy by rules %d", r, nextRules)
+		t.Fatalf("apply(policy) = %+v, want a policy with rules version %d", r, nextRules)
 	}
 	newer.write(nthKey(1), event(consent.Withdrawn, 0, "newsletter/email"))
 
@@ -75,10 +77,11 @@ func TestOlderVersionStopsAndGoesOn(t *testing.T) {
 	_, err := s.Apply(2, newer.log[1])
 	if !errors.Is(err, ErrEntry) || !errors.Is(err, ErrFormat) ||
 		!strings.Contains(err.Error(), "install v9.8.7") {
-		t.Fatalf("a command by later rules: %v, want an error that says to install v9.8.7", err)
+		t.Fatalf("Apply(command with newer rules) = %v, want ErrEntry and ErrFormat containing "+
+			"\"install v9.8.7\"", err)
 	}
 	if s.Applied() != 1 || stateHash(t, s) != before {
-		t.Error("what can't be applied has left a trace")
+		t.Error("the rejected entry changed the applied index or the state, want both unchanged")
 	}
 	closeStore(t, s)
 
@@ -86,16 +89,16 @@ func TestOlderVersionStopsAndGoesOn(t *testing.T) {
 	s = openStore(t, o)
 	newer.applyLog(s, newer.index())
 	if stateHash(t, s) != stateHash(t, newer.store) {
-		t.Error("the replica that was upgraded late has another state")
+		t.Error("state hash after a late upgrade differs from the other replica's, want them equal")
 	}
 	closeStore(t, s)
 
-	o.Rules = consent.RuleSet{} // a downgrade must fail with ErrFormat, not with damage
+	o.Rules = consent.RuleSet{} // a downgrade must report ErrFormat, not corruption
 	if _, err := Open(o); !errors.Is(err, ErrFormat) {
-		t.Errorf("opening a ledger with a policy by later rules: %v, want ErrFormat", err)
+		t.Errorf("Open(ledger with a policy of a newer rules version) = %v, want ErrFormat", err)
 	}
 	s = openStore(t, Options{FS: o.FS, Dir: o.Dir, Rules: nextVersion()})
 	if got := s.Head().Tenants[testTenant].Policy; got == nil || got.Version != 1 {
-		t.Errorf("after a restart the policy is %+v, want version 1", got)
+		t.Errorf("policy after a restart = %+v, want version 1", got)
 	}
 }

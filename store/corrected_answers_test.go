@@ -7,7 +7,8 @@ import (
 	"github.com/consentd/consentd/internal/test/testlong"
 )
 
-// wrongAnswers are histories for which release 0.5.0 answers wrongly about the address.
+// wrongAnswers lists histories for which release 0.5.0 returns the wrong decision for the person's
+// address.
 var wrongAnswers = []struct {
 	name, permission string
 	want             bool
@@ -51,10 +52,11 @@ func TestCorrectedAnswers(t *testing.T) {
 			r.linkIDs()
 			tt.write(r)
 			if got := r.allows(r.address, tt.permission); got != tt.want {
-				t.Errorf("allowed %t, want %t", got, tt.want)
+				t.Errorf("allows(%s) = %t, want %t", tt.permission, got, tt.want)
 			}
 			if !r.replaysAlike() {
-				t.Error("another state than with whole histories")
+				t.Error("replaying the log with full histories produced a different state, want " +
+					"the same state")
 			}
 		})
 	}
@@ -73,11 +75,12 @@ func TestErasedOrderStaysErased(t *testing.T) {
 	r.stamp += 48 * hour
 	r.send(KeyedEvent{r.address, order})
 	if r.allows(r.address, "bills") {
-		t.Error("the replay of the erased order allows")
+		t.Error("allows(bills) after replaying an erased order = true, want false")
 	}
 }
 
-// TestOrderAfterErasureWithoutTime sends orders whose day doesn't follow the erasure's arrival.
+// TestOrderAfterErasureWithoutTime sends orders after an undated erasure, with sale dates on or
+// before the day of the erasure.
 func TestOrderAfterErasureWithoutTime(t *testing.T) {
 	t.Parallel()
 	order := func(daysAgo consent.Time, reference string) consent.Event {
@@ -105,17 +108,19 @@ func TestOrderAfterErasureWithoutTime(t *testing.T) {
 
 			r.send(KeyedEvent{r.address, tt.order})
 			if got := r.allows(r.address, "bills"); got != tt.want {
-				t.Errorf("allowed %t", got)
+				t.Errorf("allows(bills) = %t, want %t", got, tt.want)
 			}
 			if !r.replaysAlike() {
-				t.Error("another state than with whole histories")
+				t.Error("replaying the log with full histories produced a different state, want " +
+					"the same state")
 			}
 		})
 	}
 }
 
-// TestOrderAfterErasureWithoutHashes replays an order whose erasure has kept no hashes of sales, as
-// in the data of release 0.5.0. An erasure with a time keeps none either.
+// TestOrderAfterErasureWithoutHashes replays an order after an erasure that stored no sale hashes,
+// as in data written by release 0.5.0. The test uses an erasure with an explicit timestamp, which
+// also stores none.
 func TestOrderAfterErasureWithoutHashes(t *testing.T) {
 	t.Parallel()
 	day := (firstStamp - 9*24*hour).Std()
@@ -133,7 +138,8 @@ func TestOrderAfterErasureWithoutHashes(t *testing.T) {
 
 		r.send(KeyedEvent{r.address, order})
 		if r.allows(r.address, "bills") {
-			t.Errorf("erased again %t: the replay of the erased order allows", isErasedAgain)
+			t.Errorf("allows(bills) after replaying an erased order (erased twice: %t) = true, "+
+				"want false", isErasedAgain)
 		}
 	}
 }

@@ -17,13 +17,15 @@ import (
 	"pgregory.net/rapid"
 )
 
-// longID writes the history of one id as a leader does: each command within the limits.
+// longID writes a long history for one id. Like a leader, it keeps each command within the cost
+// limits.
 type longID struct {
 	*feeder
-	last consent.Event // of the history
+	last consent.Event // a recent event in the history
 }
 
-// historyKinds has programs that write long histories, by the event of some number and time.
+// historyKinds lists generators of long histories. Each returns the i-th event with the given
+// timestamp.
 var historyKinds = map[string]func(i int, at consent.Time) consent.Event{
 	"equal withdrawals": func(_ int, at consent.Time) consent.Event {
 		return event(consent.Withdrawn, at, "newsletter/email")
@@ -45,7 +47,7 @@ func form(i int, at consent.Time) consent.Event {
 	return e
 }
 
-// newLongID writes a consent and a number of further events.
+// newLongID opens a store and writes one consent, followed by the given number of events.
 func newLongID(tb testing.TB, o Options, kind string, events int, number uint64) *longID {
 	tb.Helper()
 	l := &longID{feeder: newFeeder(tb, openStore(tb, o))}
@@ -83,7 +85,7 @@ func (l *longID) mustLimit(c Command) Command {
 	return c
 }
 
-// longCommands has commands that may need a history.
+// longCommands lists commands that may need to read the subject's history.
 var longCommands = map[string]func(l *longID) Command{
 	"consent": func(l *longID) Command { return l.command(nthKey(1), form(-1, 0)) },
 	"late consent": func(l *longID) Command {
@@ -119,8 +121,9 @@ var longCommands = map[string]func(l *longID) Command{
 	},
 }
 
-// TestFitToBudget: up to maxLateHistory events, a late event keeps its date. Beyond, an opt-out applies
-// from its arrival on, and other late events are refused. Events that need no history go on.
+// TestFitToBudget checks that a late event keeps its date if the history has at most maxLateHistory
+// events. With a longer history, a late opt-out takes its arrival time, and other late events are
+// rejected. Events that don't need the history are unaffected.
 func TestFitToBudget(t *testing.T) {
 	testlong.Skip(t)
 	t.Parallel()
@@ -130,7 +133,8 @@ func TestFitToBudget(t *testing.T) {
 		sent := longCommands[name](l)
 		c, err := l.limit(sent)
 		if !errors.Is(err, want) || err == nil && (c.Write == sent.Write) != keepsDates {
-			t.Errorf("%s: %v, want %v; keeps its dates: %t", name, err, want, c.Write == sent.Write)
+			t.Errorf("limit(%s) = %v, dates kept %t, want %v, %t",
+				name, err, c.Write == sent.Write, want, keepsDates)
 		}
 	}
 	check("late consent", nil, true)
@@ -151,37 +155,39 @@ func TestFitToBudget(t *testing.T) {
 	c, err := l.limit(c)
 	if err != nil || c.Write.Events[0].Event.OccurredAt != 0 ||
 		c.Write.Events[1].Event.OccurredAt != firstStamp {
-		t.Errorf("late events of another id in the same call: %+v, %v", c.Write, err)
+		t.Errorf("limit(late events for two ids) = %+v, %v, want the date cleared only for the id "+
+			"with the long history", c.Write, err)
 	}
 }
 
-// TestFitWhileSummarizing: a consent waits until the background has summarized the history. An opt-out
-// doesn't.
+// TestFitWhileSummarizing checks that a consent fails with ErrSummaryPending until the background
+// job has summarized the history, while an opt-out is accepted immediately.
 func TestFitWhileSummarizing(t *testing.T) {
 	testlong.Skip(t)
 	t.Parallel()
 	l := newLongID(t, Options{}, "withdrawals in turns", maxCost/costSummarized+1, 0)
 	if _, err := l.limit(longCommands["consent"](l)); !errors.Is(err, ErrSummaryPending) {
-		t.Errorf("a consent: %v, want %v", err, ErrSummaryPending)
+		t.Errorf("limit(consent) = %v, want %v", err, ErrSummaryPending)
 	}
 	if _, err := l.limit(longCommands["late withdrawal"](l)); err != nil {
-		t.Errorf("an opt-out: %v", err)
+		t.Errorf("limit(late withdrawal) = %v, want nil", err)
 	}
 	nightly := l.command(nthKey(1), l.last)
 	nightly.Write.Import = true
 	if _, err := l.limit(nightly); !errors.Is(err, ErrSummaryPending) {
-		t.Errorf("an old opt-out in a list: %v, want %v", err, ErrSummaryPending)
+		t.Errorf("limit(imported replay of an opt-out) = %v, want %v", err, ErrSummaryPending)
 	}
 	if err := l.store.BuildSummaries(t.Context()); err != nil {
 		t.Fatal(err)
 	}
 	l.mustLimit(longCommands["consent"](l))
 	if l.mustLimit(nightly).Write != nightly.Write {
-		t.Error("an old opt-out in a list applies anew")
+		t.Error("limit(imported replay of an opt-out) rewrote the command, want it unchanged")
 	}
 }
 
-// TestDenialsFromArrival: whatever denials a call has, they end a consent without the history.
+// TestDenialsFromArrival checks that any mix of blocking events, once dated with their arrival
+// time, ends a consent without reading the history.
 func TestDenialsFromArrival(t *testing.T) {
 	t.Parallel()
 	void := form(-1, 0)
@@ -194,13 +200,14 @@ func TestDenialsFromArrival(t *testing.T) {
 		c.Write = c.Write.WithArrivalTimes(Cost{Long: map[Key]bool{nthKey(1): true}})
 		l.apply(c)
 		if l.store.lastHistoryRead.Load() != nil || l.consent("newsletter/email").State == consent.StateGiven {
-			t.Errorf("%+v reads the history, or doesn't end the consent", denial)
+			t.Errorf("apply(%+v) read the history or left the consent in StateGiven, want neither",
+				denial)
 		}
 	}
 }
 
-// TestDenialsOfOneCall: the opt-outs of an ordinary call have the time of their arrival, so a
-// consent that follows at once is later.
+// TestDenialsOfOneCall checks that all opt-outs in an ordinary request get its arrival time, so
+// that a consent sent immediately afterwards is newer.
 func TestDenialsOfOneCall(t *testing.T) {
 	t.Parallel()
 	l := newLongID(t, Options{}, "uses", 300, 0)
@@ -210,11 +217,12 @@ func TestDenialsOfOneCall(t *testing.T) {
 	}
 	r := l.apply(l.command(nthKey(1), denials...))[0]
 	if newest := l.record(nthKey(1)).Newest(); newest != r.Stamp {
-		t.Errorf("the last opt-out is %d ms after its arrival", newest-r.Stamp)
+		t.Errorf("last opt-out is dated %d ms after its arrival, want 0", newest-r.Stamp)
 	}
 }
 
-// TestDryRunEndsAnywhere ends dry runs at any cost. None may panic or change anything.
+// TestDryRunEndsAnywhere aborts dry runs at various points by exhausting their cost budget. An
+// aborted dry run must not panic or change the state.
 func TestDryRunEndsAnywhere(t *testing.T) {
 	t.Parallel()
 	testrapid.Check(t, func(rt *rapid.T) {
@@ -243,12 +251,13 @@ func TestDryRunEndsAnywhere(t *testing.T) {
 			}
 		}
 		if !f.replaysAlike() {
-			rt.Fatal("another state than without trials")
+			rt.Fatal("state after dry runs differs from a replay of the log, want the same state")
 		}
 	})
 }
 
-// TestFitManyEvents: the events of a call count together, also if the history is short.
+// TestFitManyEvents checks that all events in a request share one cost budget, even if the history
+// is short.
 func TestFitManyEvents(t *testing.T) {
 	testlong.Skip(t)
 	t.Parallel()
@@ -259,24 +268,26 @@ func TestFitManyEvents(t *testing.T) {
 	}
 	for events, want := range map[int]error{10: nil, 500: consent.ErrLongHistory} {
 		if _, err := l.limit(l.command(nthKey(1), late[:events]...)); !errors.Is(err, want) {
-			t.Errorf("%d late consents: %v, want %v", events, err, want)
+			t.Errorf("limit(%d late consents) = %v, want %v", events, err, want)
 		}
 	}
 	c := longCommands["late withdrawals"](l)
 	if limited, err := l.limit(c); err != nil || limited.Write.Events[0].Event.OccurredAt != 0 {
-		t.Errorf("many late opt-outs don't apply from their arrival on: %v", err)
+		t.Errorf("limit(500 late withdrawals) = %v, want nil and their dates cleared", err)
 	}
 	c.Write.Import = true
 	if _, err := l.limit(c); !errors.Is(err, consent.ErrLongHistory) {
-		t.Errorf("an import that can be divided loses its dates: %v", err)
+		t.Errorf("limit(import of 500 late withdrawals) = %v, want ErrLongHistory", err)
 	}
 	load, err := l.store.EstimateCost(new(longCommands["undo"](l)))
 	if err != nil || load.Events != removalReads*1001 || len(load.Long) > 0 {
-		t.Errorf("the load of an undo is %+v, %v", load, err)
+		t.Errorf("EstimateCost(undo) = %+v, %v, want %d events and no long histories",
+			load, err, removalReads*1001)
 	}
 }
 
-// TestEstimateScansNoShortHistory estimates a consent of a known id from its bound.
+// TestEstimateScansNoShortHistory checks that EstimateCost uses the known upper bound on a short
+// history's length instead of scanning the ledger.
 func TestEstimateScansNoShortHistory(t *testing.T) {
 	t.Parallel()
 	l := newLongID(t, Options{}, "consents", 2, 0)
@@ -290,25 +301,25 @@ func TestEstimateScansNoShortHistory(t *testing.T) {
 	}
 
 	if got := estimate(); got != 3 {
-		t.Errorf("before the scan of the ledger, the estimate is %d events, want 3", got)
+		t.Errorf("EstimateCost() before BuildSummaries() = %d events, want 3", got)
 	}
 	if err := l.store.BuildSummaries(t.Context()); err != nil {
 		t.Fatal(err)
 	}
 
-	// Only a scan would notice that the events have left the ledger.
+	// Delete the events directly from the ledger, so that a scan would return a different count.
 	history := subjectPrefix(nil, nthKey(1))
 	if err := st.ledger.db.DeleteRange(history, prefixEnd(history), nil); err != nil {
 		t.Fatal(err)
 	}
 	st.histories.recent.cache.Delete(nthKey(1))
 	if got := estimate(); got != 3 {
-		t.Errorf("after the scan of the ledger, the estimate is %d events, want 3", got)
+		t.Errorf("EstimateCost() after BuildSummaries() = %d events, want 3", got)
 	}
 }
 
-// TestEstimateFollowsGrowth lets a history outgrow its bound, by events that read it and by events
-// that don't.
+// TestEstimateFollowsGrowth checks EstimateCost while a history grows past lengthbound.Max, both
+// for events that read the history and for events that don't.
 func TestEstimateFollowsGrowth(t *testing.T) {
 	t.Parallel()
 	for _, kind := range []string{"consents", "withdrawals in turns"} {
@@ -328,7 +339,8 @@ func TestEstimateFollowsGrowth(t *testing.T) {
 	}
 }
 
-// TestFormerLinkIsReadOnce: the writes of an id don't read the history of its former link again.
+// TestFormerLinkIsReadOnce checks that repeated writes to an id don't reread the history of a
+// formerly linked id.
 func TestFormerLinkIsReadOnce(t *testing.T) {
 	t.Parallel()
 	l := newLongID(t, Options{}, "uses", 2*minSummarized, 0)
@@ -338,17 +350,18 @@ func TestFormerLinkIsReadOnce(t *testing.T) {
 		l.apply(l.command(nthKey(1), event(consent.Withdrawn, 0)))
 		l.apply(l.command(nthKey(2), event(consent.Withdrawn, 0)))
 		if read := l.store.lastHistoryRead.Load(); i > 0 && read != nil {
-			t.Errorf("write %d reads the history of %x", i, *read)
+			t.Errorf("write %d read the history of %x, want no history read", i, *read)
 		}
 	}
 	if !l.replaysAlike() {
-		t.Error("another state than with whole histories")
+		t.Error("replaying the log with full histories produced a different state, want the " +
+			"same state")
 	}
 }
 
-// BenchmarkLargestEntry applies each of longCommands to histories of each kind, as far as
-// FitToBudget lets it. largest-ms is the time of the slowest entry, with the later steps of an
-// erasure.
+// BenchmarkLargestEntry applies each command in longCommands to each kind of history, unless
+// FitToBudget rejects the command. The largest-ms metric is the duration of the slowest entry,
+// including the follow-up entries of an erasure.
 func BenchmarkLargestEntry(b *testing.B) {
 	sizes := []int{4_900, 9_900, 14_000, 34_000, 99_000, 400_000}
 	if testing.Short() {
@@ -382,7 +395,8 @@ func BenchmarkLargestEntry(b *testing.B) {
 	}
 }
 
-// slowestEntry applies a command, and empty entries until nothing is due.
+// slowestEntry applies c, followed by empty entries until no deferred work is due. It returns the
+// longest apply time.
 func (l *longID) slowestEntry(c Command) (slowest time.Duration) {
 	runtime.GC()
 	for commands := []Command{c}; commands != nil || l.store.NextDue() <= l.stamp; commands = nil {
@@ -393,8 +407,9 @@ func (l *longID) slowestEntry(c Command) (slowest time.Duration) {
 	return slowest
 }
 
-// TestUseFoldsNoHistory: a call with the mails of many people reads each history, but folds none.
-// Only a use that names a form needs that.
+// TestUseFoldsNoHistory checks that a Used event loads the history for folding only if it
+// references a consent form. A request that logs a mailing to many people therefore reads their
+// histories without folding them.
 func TestUseFoldsNoHistory(t *testing.T) {
 	t.Parallel()
 	for reference, want := range map[string]bool{"another mail": false, "form-1": true} {
@@ -404,12 +419,14 @@ func TestUseFoldsNoHistory(t *testing.T) {
 		use.Evidence.Reference = reference
 		l.apply(l.command(nthKey(1), use))
 		if isLoaded := l.store.lastHistoryRead.Load() != nil; isLoaded != want {
-			t.Errorf("a use of %s loads the history: %t", reference, isLoaded)
+			t.Errorf("Used event with reference %q: history loaded = %t, want %t",
+				reference, isLoaded, want)
 		}
 	}
 }
 
-// TestRepeatedRejectionReadsNoHistory: an import finds its rejected rows by one dry run for each.
+// TestRepeatedRejectionReadsNoHistory checks that rejecting a write for the second time doesn't
+// read the history. This matters because an import needs one dry run per rejected row.
 func TestRepeatedRejectionReadsNoHistory(t *testing.T) {
 	testlong.Skip(t)
 	t.Parallel()

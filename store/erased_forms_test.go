@@ -10,7 +10,8 @@ import (
 	"github.com/google/go-cmp/cmp"
 )
 
-// checkLikeHistory compares a subject's own record with the fold of its history.
+// checkLikeHistory checks that the subject's stored record matches the result of refolding its
+// history.
 func (f *feeder) checkLikeHistory(key Key) {
 	f.tb.Helper()
 	want := f.foldAgain(key, f.foldedEvents(key))
@@ -20,12 +21,12 @@ func (f *feeder) checkLikeHistory(key Key) {
 	}
 
 	if diff := cmp.Diff(factsOf(want), factsOf(own)); diff != "" {
-		f.tb.Errorf("the record (-history +stored):\n%s", diff)
+		f.tb.Errorf("OwnRecord() mismatch (-refolded history +stored):\n%s", diff)
 	}
 }
 
-// A replica with a summary folds the next event onto the record, and a replica without one folds
-// the history. So both have to agree, also after an erasure has removed events.
+// A replica with a summary folds the next event onto the stored record, while other replicas refold
+// the history. The results must match, even after an erasure has removed events.
 func TestErasedRecordIsLikeHistory(t *testing.T) {
 	t.Parallel()
 	const email, post = "newsletter/email", "newsletter/post"
@@ -56,7 +57,7 @@ func TestErasedRecordIsLikeHistory(t *testing.T) {
 					f.mustApply(f.command(nthKey(1), e))
 				}
 
-				// Each further entry makes one step of an erasure.
+				// Each additional log entry advances the incremental erasure by one step.
 				for range events {
 					f.mustApply(f.command(nthKey(2), event(consent.Objected, 0)))
 				}
@@ -66,8 +67,8 @@ func TestErasedRecordIsLikeHistory(t *testing.T) {
 	}
 }
 
-// The replay of a form that was erased under another id has the time of that form, also once the
-// replay is erased too.
+// If a form is erased under one id and replayed under another, the replay takes the original's
+// time. This must still hold after the replay is erased too.
 func TestErasedReplayKeepsFirstTime(t *testing.T) {
 	t.Parallel()
 	const email = "newsletter/email"
@@ -82,8 +83,9 @@ func TestErasedReplayKeepsFirstTime(t *testing.T) {
 	f.checkLikeHistory(address)
 }
 
-// Anna consents after a backup, and two restores of that backup lose her consent. Her opt-out and a
-// replay of the consent then arrive in one write. The replay is as old as the lost consent.
+// Anna consents after a backup is taken, and restoring that backup repeatedly discards her consent.
+// Her opt-out and a replay of the consent then arrive in one write. The replay must take the time
+// of the discarded consent.
 func TestSecondRestoreKeepsForms(t *testing.T) {
 	testlong.Skip(t)
 	t.Parallel()
@@ -103,7 +105,7 @@ func TestSecondRestoreKeepsForms(t *testing.T) {
 			optOut := event(consent.Withdrawn, firstStamp-hour, email)
 			f.mustApply(f.command(anna, optOut, granted(0, email)))
 			if state := f.consent(email).State; state != consent.StateWithdrawn {
-				t.Errorf("the consent is %v", state)
+				t.Errorf("consent state after the replay = %v, want StateWithdrawn", state)
 			}
 			f.checkLikeHistory(anna)
 		})

@@ -8,23 +8,25 @@ import (
 	"github.com/consentd/consentd/internal/test/testlong"
 )
 
-// TestLengthAfterSteps: a history that has lost more events than were counted is counted anew.
+// TestLengthAfterSteps checks that a history's length is recounted after an incremental erasure
+// removes more events than had been counted.
 func TestLengthAfterSteps(t *testing.T) {
 	testlong.Skip(t)
 	t.Parallel()
 	l := newLongID(t, Options{}, "uses", MaxUntestedEvents+2000, 0)
-	if err := l.store.Restore(bytes.NewReader(snapshotOf(t, l.store))); err != nil { // as a start
+	if err := l.store.Restore(bytes.NewReader(snapshotOf(t, l.store))); err != nil { // restart
 		t.Fatal(err)
 	}
 	l.slowestEntry(l.mustLimit(longCommands["erasure"](l)))
 	load, err := l.store.EstimateCost(new(longCommands["consent"](l)))
 	if left := len(history(t, l.store, nthKey(1))); err != nil || load.Events != left {
-		t.Errorf("%d events are left, and the load is %+v, %v", left, load, err)
+		t.Errorf("EstimateCost() after the erasure = %+v, %v, want %d events", load, err, left)
 	}
 }
 
-// TestStepsBesideFormerLink: no step reads the history for an id that was linked with it.
-func TestStepsBesideFormerLink(t *testing.T) {
+// TestIncrementalErasureWithFormerLink checks that no step of an incremental erasure reads the full history on
+// behalf of a formerly linked id.
+func TestIncrementalErasureWithFormerLink(t *testing.T) {
 	t.Parallel()
 	l := newLongID(t, Options{erasedAtOnce: 100}, "uses", 200, 0)
 	l.apply(l.mustLimit(longCommands["link"](l)))
@@ -34,17 +36,18 @@ func TestStepsBesideFormerLink(t *testing.T) {
 	for ; l.store.NextDue() <= l.stamp; steps++ {
 		l.apply()
 		if read := l.store.lastHistoryRead.Load(); read != nil && *read == nthKey(1) {
-			t.Fatalf("step %d reads the whole history", steps)
+			t.Fatalf("erasure step %d read the full history, want no full read", steps)
 		}
 	}
 	if steps < 10 || !l.replaysAlike() {
-		t.Errorf("%d steps, or another state than with whole histories", steps)
+		t.Errorf("erasure took %d steps, want at least 10 and the same state as a log replay with "+
+			"full histories", steps)
 	}
 }
 
-// TestGuardianInSteps: a guardian's refusal outlives an erasure in steps, also if what is left of
-// its event equals one that was retracted.
-func TestGuardianInSteps(t *testing.T) {
+// TestIncrementalErasureKeepsGuardianRefusal checks that a guardian's refusal survives an incremental erasure, even if the
+// stripped event is identical to a retracted event.
+func TestIncrementalErasureKeepsGuardianRefusal(t *testing.T) {
 	t.Parallel()
 	f := newFeeder(t, openStore(t, Options{erasedAtOnce: 1}))
 	f.mustPutPolicy(shopPolicy(t, 1), "")
@@ -65,6 +68,7 @@ func TestGuardianInSteps(t *testing.T) {
 	}
 	p := f.store.Head().Tenants[testTenant].Policy.Permission("newsletter/email")
 	if d := consent.Decide(p, f.record(nthKey(1)), consent.Question{}, f.stamp); d.Allowed {
-		t.Errorf("allowed: %v", d.Reason)
+		t.Errorf("Decide() after a guardian's refusal and an erasure = ALLOW %v, want DENY",
+			d.Reason)
 	}
 }

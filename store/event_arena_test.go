@@ -8,8 +8,8 @@ import (
 	"github.com/google/go-cmp/cmp"
 )
 
-// FuzzBorrowedEvents checks that borrowed events and their errors are those of decodeEventValue,
-// also in memory that earlier events have used.
+// FuzzBorrowedEvents checks that eventArena returns the same events and errors as decodeEventValue,
+// even when it reuses memory from earlier events.
 func FuzzBorrowedEvents(f *testing.F) {
 	key := eventKey(nil, nthKey(1), eventPosition{at: firstStamp})
 	valueOf := func(e consent.Event, caller string, recordings ...recording) []byte {
@@ -34,7 +34,7 @@ func FuzzBorrowedEvents(f *testing.F) {
 		for i, pair := range [][2][]byte{{key, full}, {key, full}, {otherKey, value}, {key, full}} {
 			stored, wantErr := decodeEventValue(pair[0], pair[1])
 			if _, err := borrowed.add(pair[0], pair[1]); fmt.Sprint(err) != fmt.Sprint(wantErr) {
-				t.Fatalf("%v, want %v", err, wantErr)
+				t.Fatalf("eventArena.add() = %v, want %v", err, wantErr)
 			}
 			if wantErr != nil {
 				return
@@ -43,7 +43,7 @@ func FuzzBorrowedEvents(f *testing.F) {
 			want = append(want, stored)
 			unexported := cmp.AllowUnexported(storedEvent{}, eventPosition{}, recording{})
 			if diff := cmp.Diff(want, borrowed.stored, unexported); diff != "" {
-				t.Fatalf("(-want +got):\n%s", diff)
+				t.Fatalf("eventArena events mismatch (-want +got):\n%s", diff)
 			}
 
 			if hasUsedMemory := i == 1; hasUsedMemory {

@@ -10,8 +10,8 @@ import (
 	"pgregory.net/rapid"
 )
 
-// TestReplayedConsent sends a consent again, without its date, after different ends of it. Only a
-// new reference makes it a new consent.
+// TestReplayedConsent replays a consent without its date after a withdrawal or an erasure. It is
+// treated as a new consent only if it has a new reference.
 func TestReplayedConsent(t *testing.T) {
 	t.Parallel()
 	const games = "games"
@@ -53,10 +53,10 @@ func TestReplayedConsent(t *testing.T) {
 				f.apply(f.command(nthKey(1), e))
 			}
 			if given := f.consent(games).State == consent.StateGiven; given != tt.given {
-				t.Errorf("the consent is given: %t, want %t", given, tt.given)
+				t.Errorf("consent given after the replay = %t, want %t", given, tt.given)
 			}
 			if !f.replaysAlike() {
-				t.Error("another replica has another state")
+				t.Error("replaying the log produced a different state, want the same state")
 			}
 		})
 	}
@@ -70,7 +70,8 @@ func TestEvidenceNeedsTheKey(t *testing.T) {
 	seen := map[Key]string{}
 	add := func(name string, hash Key) {
 		if other, found := seen[hash]; found {
-			t.Errorf("%s and %s have the same hash", name, other)
+			t.Errorf("HashEvidence() returned the same hash for cases %q and %q, want "+
+				"different hashes", name, other)
 		}
 		seen[hash] = name
 	}
@@ -93,8 +94,8 @@ func TestEvidenceNeedsTheKey(t *testing.T) {
 	}
 }
 
-// TestReplayUnderAnotherID sends a consent again under another id of the person, after its end
-// under the first. The ids are linked before that, or later.
+// TestReplayUnderAnotherID withdraws or erases a consent under one id and replays it under another
+// id of the same person. The ids are linked either before or after the replay.
 func TestReplayUnderAnotherID(t *testing.T) {
 	t.Parallel()
 	for _, tt := range []struct {
@@ -122,27 +123,27 @@ func TestReplayUnderAnotherID(t *testing.T) {
 			write(KeyedEvent{a, event(tt.end, 0)})
 			write(consented(b))
 			if _, web := f.decisions(b); tt.linkedLater && !web {
-				t.Error("the consent of somebody else doesn't count")
+				t.Error("decision for a consent under a not yet linked id = DENY, want ALLOW")
 			}
 			write(linkEvents(0, a, b)...)
 			if _, web := f.decisions(b); web {
-				t.Error("the old consent counts under the other id")
+				t.Error("decision for an old consent replayed under a linked id = ALLOW, want DENY")
 			}
 			renewed := consented(b)
 			renewed.Event.Evidence.Reference = "form-2"
 			write(renewed)
 			if _, web := f.decisions(b); !web {
-				t.Error("a new consent doesn't count")
+				t.Error("decision after a consent with a new reference = DENY, want ALLOW")
 			}
 			if !f.replaysAlike() {
-				t.Error("another replica has another state")
+				t.Error("replaying the log produced a different state, want the same state")
 			}
 		})
 	}
 }
 
-// TestReplayWithDateAhead sends events again whose date was still to come at first, as of a program
-// that sends local time as UTC.
+// TestReplayWithDateAhead replays a consent whose timestamp was in the future when it first
+// arrived, as happens when a client sends local time as UTC.
 func TestReplayWithDateAhead(t *testing.T) {
 	t.Parallel()
 	const games = "games"
@@ -150,27 +151,29 @@ func TestReplayWithDateAhead(t *testing.T) {
 	ahead := f.stamp + 5*second
 	f.newest(granted(ahead, games))
 	if f.consent(games).State != consent.StateGiven {
-		t.Fatal("the consent doesn't count")
+		t.Fatalf("state of a future-dated consent = %v, want StateGiven", f.consent(games).State)
 	}
 	f.newest(event(consent.Withdrawn, 0, games))
-	for range 8 { // the date passes
+	for range 8 { // advance the clock past the consent's timestamp
 		f.stamp += 8 * 60 * 60 * second
 		f.newest(granted(ahead, games))
 		if f.consent(games).State == consent.StateGiven {
-			t.Fatalf("the old consent counts again %v after its date", f.stamp-ahead)
+			t.Fatalf("state of a withdrawn consent replayed %d ms after its timestamp = "+
+				"StateGiven, want it to stay withdrawn", f.stamp-ahead)
 		}
 	}
 	f.newest(granted(f.stamp+5*second, games))
 	if f.consent(games).State != consent.StateGiven {
-		t.Error("a new consent by a clock that is ahead doesn't count")
+		t.Errorf("state of a new future-dated consent = %v, want StateGiven",
+			f.consent(games).State)
 	}
 	if !f.replaysAlike() {
-		t.Error("another replica has another state")
+		t.Error("replaying the log produced a different state, want the same state")
 	}
 }
 
-// TestConsentsTogetherWithDateAhead gives two consents anew in one write, by a clock that is ahead.
-// Neither is the other one replayed.
+// TestConsentsTogetherWithDateAhead renews two consents in one write, with timestamps from a clock
+// that runs ahead. Neither consent may be treated as a replay of the other.
 func TestConsentsTogetherWithDateAhead(t *testing.T) {
 	t.Parallel()
 	f := newFeeder(t, openStore(t, Options{}))
@@ -183,13 +186,14 @@ func TestConsentsTogetherWithDateAhead(t *testing.T) {
 	}
 	for _, name := range []string{"games", "news"} {
 		if f.consent(name).State != consent.StateGiven {
-			t.Errorf("the new consent to %s doesn't count", name)
+			t.Errorf("consent(%s).State after a new consent = %v, want StateGiven",
+				name, f.consent(name).State)
 		}
 	}
 }
 
-// TestErasedEvidenceNeverGetsNewer erases a consent, and records the same one later under a linked
-// id. Replayed without a date, it still counts from before the erasure.
+// TestErasedEvidenceNeverGetsNewer erases a consent and later records the same consent under a
+// linked id. An undated replay must still take the original time, from before the erasure.
 func TestErasedEvidenceNeverGetsNewer(t *testing.T) {
 	t.Parallel()
 	f := newPastFeeder(t, Options{})
@@ -201,13 +205,13 @@ func TestErasedEvidenceNeverGetsNewer(t *testing.T) {
 	f.writeNew(anna, granted(0, pastPermission))
 	p := f.store.Head().Tenants[testTenant].Policy.Permission(pastPermission)
 	if d := consent.Decide(p, f.record(anna), consent.Question{}, f.stamp); d.Allowed {
-		t.Errorf("%+v, want a denial", d)
+		t.Errorf("Decide() after replaying an erased consent = %+v, want DENY", d)
 	}
 }
 
-// TestErasedForms erases forms one after the other, and compares the record with one to which all
-// of them are added each time. The two may differ if a form gets an earlier time after others were
-// forgotten, so only the first 64 are drawn with replacement.
+// TestErasedForms erases forms one at a time, and compares the incrementally updated record with a
+// record that gets the full list of erased forms each time. The two may differ if a form is
+// backdated after other forms were evicted, so only the first 64 forms are drawn with replacement.
 func TestErasedForms(t *testing.T) {
 	s := openStore(t, Options{})
 	f := newFeeder(t, s)
@@ -234,7 +238,8 @@ func TestErasedForms(t *testing.T) {
 				want = want.WithErasedForms(in)
 			}
 			if !slices.Equal(subject.record, want) {
-				t.Fatalf("%x, want %x", []uint64(subject.record), []uint64(want))
+				t.Fatalf("record after keepSubmissionHashes() = %x, want %x",
+					[]uint64(subject.record), []uint64(want))
 			}
 		}
 	})

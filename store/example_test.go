@@ -19,7 +19,7 @@ func Example() {
 	anna := store.NewPseudonymizer([16]byte{1}).Of("shop", "anna@example.com")
 	entry := store.EncodeEntry(1_800_000_000_000, []store.Command{{Write: &store.WriteCommand{
 		Tenant: "shop",
-		// a UUIDv7 of the entry's time
+		// The request id is a UUIDv7 with the entry's timestamp.
 		RequestID: consent.RequestID{0x01, 0xa3, 0x18, 0x5c, 0x50, 0x00, 0x70, 0, 0x80},
 		Events:    []store.KeyedEvent{{Key: anna, Event: consent.Event{Kind: consent.Withdrawn}}},
 	}}})

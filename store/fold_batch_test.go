@@ -20,8 +20,9 @@ purposes:
   tips: {bases: [consent], dormant_after: 90d}
 `
 
-// threeYears returns a person's events of each day until yesterday, oldest first. The consent to
-// news is used each week, and the consent to tips once after it has gone dormant.
+// threeYears returns three years of daily events for one person, oldest first and ending yesterday.
+// The "news" consent is used every week. The "tips" consent is used once, after it has become
+// dormant.
 func threeYears(key Key) (events []KeyedEvent) {
 	const days = 3 * 365
 	dayAt := func(day int) consent.Time { return firstStamp - consent.Time(days-day)*24*hour }
@@ -73,7 +74,8 @@ func (f *feeder) timesOf(key Key) (times []consent.Time) {
 	return times
 }
 
-// TestBackfillKeepsDates sends three years of two people in one call, with a stranger's withdrawal.
+// TestBackfillKeepsDates backfills three years of events for two people in one request, together
+// with an unrelated person's withdrawal.
 func TestBackfillKeepsDates(t *testing.T) {
 	testlong.Skip(t)
 	t.Parallel()
@@ -109,30 +111,33 @@ func TestBackfillKeepsDates(t *testing.T) {
 			events = append(events, KeyedEvent{stranger, event(consent.Withdrawn, 0, "ads")})
 			for range tt.calls {
 				if r := f.admitted(events...); r.Err != nil || slices.Contains(r.Effects, 0) {
-					t.Fatalf("%v, effects %v", r.Err, r.Effects)
+					t.Fatalf("backfill write = error %v, effects %v, want no error and a nonzero "+
+						"effect for each event", r.Err, r.Effects)
 				}
 			}
 
 			for _, key := range []Key{anna, ben} {
 				if diff := cmp.Diff(wantTimes, f.timesOf(key)); diff != "" {
-					t.Errorf("times (-sent +stored):\n%s", diff)
+					t.Errorf("event timestamps mismatch (-sent +stored):\n%s", diff)
 				}
 				got := [...]bool{f.allows(key, "ads"), f.allows(key, "news"), f.allows(key, "tips")}
 				if want := [...]bool{true, true, false}; got != want {
-					t.Errorf("ads, news and tips are allowed: %v, want %v", got, want)
+					t.Errorf("allows() for ads, news and tips = %v, want %v", got, want)
 				}
 			}
 			if f.allows(stranger, "ads") {
-				t.Error("the withdrawal is lost")
+				t.Error("allows(ads) after a withdrawal in the backfill request = true, want false")
 			}
 			if !f.replaysAlike() {
-				t.Error("another state than with whole histories")
+				t.Error("replaying the log with full histories produced a different state, want " +
+					"the same state")
 			}
 		})
 	}
 }
 
-// TestLateEventsTakeOneFold adds old events to three years, and compares what the entries cost.
+// TestLateEventsTakeOneFold adds late events to a three-year history, and checks that a batch costs
+// at most twice as much as a single event.
 func TestLateEventsTakeOneFold(t *testing.T) {
 	t.Parallel()
 	anna := nthKey(1)
@@ -153,7 +158,7 @@ func TestLateEventsTakeOneFold(t *testing.T) {
 		}
 		defer txn.endPreview()
 		if _, err := writeEvents(txn, write); err != nil || txn.err != nil {
-			t.Fatal(err, txn.err)
+			t.Fatalf("writeEvents(): %v, transaction error: %v", err, txn.err)
 		}
 		return txn.budget.spent
 	}
@@ -161,12 +166,14 @@ func TestLateEventsTakeOneFold(t *testing.T) {
 	one := costOf(1)
 	for _, count := range []int{minLateEventsToBatch, 30, 500} {
 		if got := costOf(count); got > 2*one {
-			t.Errorf("%d events cost %d, and one costs %d", count, got, one)
+			t.Errorf("cost of %d late events = %d, want at most twice the cost of one (%d)",
+				count, got, one)
 		}
 	}
 }
 
-// TestBackfillBeforeErasure sends the past of an erased person again, without the original times.
+// TestBackfillBeforeErasure backfills the history of an erased person, and then replays one of the
+// consents without its original timestamp.
 func TestBackfillBeforeErasure(t *testing.T) {
 	t.Parallel()
 	anna := nthKey(1)
@@ -177,16 +184,17 @@ func TestBackfillBeforeErasure(t *testing.T) {
 
 	for _, e := range f.foldedEvents(anna) {
 		if !e.IsDenial() {
-			t.Fatalf("the history has the erased event %+v", e)
+			t.Fatalf("history after the backfill contains %+v, want only blocking events", e)
 		}
 	}
 	f.admitted(KeyedEvent{anna, granted(0, "news")})
 	if f.allows(anna, "news") {
-		t.Error("the replay of an erased form allows")
+		t.Error("allows(news) after replaying an erased form = true, want false")
 	}
 }
 
-// TestUndoKeepsBackfilledReplay undoes an import whose events a later write has sent too.
+// TestUndoKeepsBackfilledReplay checks that undoing an import keeps the events that a later write
+// also sent.
 func TestUndoKeepsBackfilledReplay(t *testing.T) {
 	t.Parallel()
 	anna := nthKey(1)
@@ -206,11 +214,12 @@ func TestUndoKeepsBackfilledReplay(t *testing.T) {
 		Tenant: testTenant, Number: imported.Write.ImportNumber, Subjects: []Key{anna},
 	}})
 	if got := len(f.timesOf(anna)); got != 100 {
-		t.Errorf("%d events are left, want the 100 of the later write", got)
+		t.Errorf("got %d events after undoing the import, want the 100 from the later write", got)
 	}
 }
 
-// TestBackfillWithRetraction retracts an erasure in the call that brings the events before it.
+// TestBackfillWithRetraction retracts an erasure in the same request that backfills events dated
+// before the erasure.
 func TestBackfillWithRetraction(t *testing.T) {
 	t.Parallel()
 	anna := nthKey(1)
@@ -224,10 +233,12 @@ func TestBackfillWithRetraction(t *testing.T) {
 		t.Fatal(r.Err)
 	}
 	if got, want := len(f.timesOf(anna)), len(events)+1; got != want || !f.allows(anna, "ads") {
-		t.Errorf("%d events, want %d and a consent to ads", got, want)
+		t.Errorf("after the backfill: got %d events and allows(ads) = %t, want %d and true",
+			got, f.allows(anna, "ads"), want)
 	}
 	if !f.replaysAlike() {
-		t.Error("another state than with whole histories")
+		t.Error("replaying the log with full histories produced a different state, want the " +
+			"same state")
 	}
 }
 
@@ -249,9 +260,11 @@ func TestBackfillOfRotatedTokens(t *testing.T) {
 		return events
 	}
 	if r := f.admitted(history(-hour)...); !errors.Is(r.Err, consent.ErrTooManyLinks) {
-		t.Errorf("with each unlink before its link: %v", r.Err)
+		t.Errorf("backfill with each unlink dated before its link = %v, want ErrTooManyLinks",
+			r.Err)
 	}
 	if r := f.admitted(history(hour)...); r.Err != nil || !f.replaysAlike() {
-		t.Errorf("error %v, or another state than with whole histories", r.Err)
+		t.Errorf("backfill of links and unlinks = %v, want nil and the same state as a log replay "+
+			"with full histories", r.Err)
 	}
 }

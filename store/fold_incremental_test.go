@@ -11,7 +11,8 @@ import (
 	"pgregory.net/rapid"
 )
 
-// kioskLog returns rows of a log of one id, oldest first. Every tenth row is an opt-out.
+// kioskLog returns a sequence of events for one id, oldest first. Every tenth event is a
+// withdrawal, and the rest are consents.
 func kioskLog(from, to int) (events []consent.Event) {
 	for i := from; i < to; i++ {
 		at := firstStamp - 1000*hour + consent.Time(i)*second
@@ -24,7 +25,8 @@ func kioskLog(from, to int) (events []consent.Event) {
 	return events
 }
 
-// TestLateEventsShareOneFold: the budget covers only one fold of this history.
+// TestLateEventsShareOneFold checks that the late events in one write share a single fold. The
+// history is long enough that a second fold would exceed the cost budget.
 func TestLateEventsShareOneFold(t *testing.T) {
 	testlong.Skip(t)
 	t.Parallel()
@@ -62,8 +64,9 @@ func TestLateEventsShareOneFold(t *testing.T) {
 	}
 }
 
-// TestIncrementalFoldKeepsTheState compares a replica with one that always folds whole histories.
-// The state includes the effects of each write.
+// TestIncrementalFoldKeepsTheState checks that a replica using incremental folds reaches the same
+// state as a replica that always folds full histories. The state includes the effects of each
+// write.
 func TestIncrementalFoldKeepsTheState(t *testing.T) {
 	testlong.Skip(t)
 	t.Parallel()

@@ -7,8 +7,8 @@ import (
 	"github.com/consentd/consentd/internal/test/testlong"
 )
 
-// TestHistoryInChunks reads a long history. Each event comes once, and with every chunk come the
-// events that decide on others.
+// TestHistoryInChunks reads a long history in chunks. Each event must be delivered exactly once,
+// and every chunk must include the context events that affect other events, such as retractions.
 func TestHistoryInChunks(t *testing.T) {
 	testlong.Skip(t)
 	const events, long = 1000, 20
@@ -34,14 +34,16 @@ func TestHistoryInChunks(t *testing.T) {
 		deciding := 0
 		for i, h := range history {
 			if i > 0 && h.compare(history[i-1].eventPosition) <= 0 {
-				t.Errorf("%v comes after %v", h.eventPosition, history[i-1].eventPosition)
+				t.Errorf("event position %v follows %v, want ascending order",
+					h.eventPosition, history[i-1].eventPosition)
 			}
 			if h.event.Kind != consent.Withdrawn {
 				deciding++
 			}
 		}
 		if subject == nthKey(1) && (deciding != 4 || len(history) > long+2*deciding+1) {
-			t.Errorf("a piece of %d events has %d that decide on others", len(history), deciding)
+			t.Errorf("chunk has %d events and %d context events, want at most %d and exactly 4",
+				len(history), deciding, long+2*deciding+1)
 		}
 		return nil
 	}
@@ -50,11 +52,12 @@ func TestHistoryInChunks(t *testing.T) {
 		t.Fatal(err)
 	}
 	if pieces[nthKey(1)] < events/2/long || pieces[nthKey(2)] != 1 || len(seen) != len(list)+2 {
-		t.Errorf("%d events came in pieces %v", len(seen), pieces)
+		t.Errorf("got %d events with chunk counts %v, want %d events with only the long "+
+			"history split", len(seen), pieces, len(list)+2)
 	}
 	for id, times := range seen {
 		if times != 1 {
-			t.Errorf("%x came %d times", id, times)
+			t.Errorf("event %x was delivered %d times, want 1", id, times)
 		}
 	}
 }

@@ -14,8 +14,8 @@ import (
 	"pgregory.net/rapid"
 )
 
-// TestFoldedWithoutHistory applies random logs with long rows of equal events, and again as the
-// released versions do, which read every event. Both must come to the same state.
+// TestFoldedWithoutHistory applies random logs with long runs of identical events. It then replays
+// each log with full history reads, as released versions do. Both runs must produce the same state.
 func TestFoldedWithoutHistory(t *testing.T) {
 	testlong.Skip(t)
 	t.Parallel()
@@ -51,13 +51,14 @@ func TestFoldedWithoutHistory(t *testing.T) {
 			}
 		}
 		if !f.replaysAlike() {
-			rt.Fatal("another state than with whole histories")
+			rt.Fatal("replaying the log with full histories produced a different state")
 		}
 	})
 }
 
-// TestErasedInSteps applies random logs with erasures in steps, and again with erasures at once.
-// Nothing may be allowed by the steps alone, and in the end no erased event is left.
+// TestErasedInSteps applies random logs to one store that erases incrementally and one that erases
+// in a single step. The incremental store must never allow more than the other store, and must
+// eventually delete every erased event.
 func TestErasedInSteps(t *testing.T) {
 	testlong.Skip(t)
 	t.Parallel()
@@ -93,7 +94,8 @@ func TestErasedInSteps(t *testing.T) {
 					return consent.Decide(&p, r, consent.Question{}, f.stamp).Allowed
 				}
 				if isAllowed(s) && !isAllowed(whole) {
-					rt.Fatalf("the steps allow %s", p.Name)
+					rt.Fatalf("%s is allowed with incremental erasure, want denied as with "+
+						"single-step erasure", p.Name)
 				}
 			}
 		}
@@ -103,17 +105,18 @@ func TestErasedInSteps(t *testing.T) {
 		for _, h := range history(t, s, nthKey(0)) {
 			if h.Event.OccurredAt <= f.record(nthKey(0)).ErasedAt() && h.RetainedUntil == 0 &&
 				!h.Event.OutlivesErasure() {
-				rt.Fatalf("%+v is left", h)
+				rt.Fatalf("history still contains %+v after the erasure finished", h)
 			}
 		}
 	})
 }
 
-// TestReplayedOptOut is about a program that is stuck and replays one withdrawal. Whatever happens
-// to the same id afterwards may not take the memory that all of these events need.
+// TestReplayedOptOut simulates a stuck client that keeps replaying one withdrawal. Later operations
+// on the same id must not load the whole history into memory.
 func TestReplayedOptOut(t *testing.T) {
 	testlong.Skip(t)
-	// A history of all events takes four times as much. The ledger's own work needs memory too.
+	// Loading the full history would allocate four times the limit. The limit leaves room for the
+	// ledger's own allocations.
 	const events, batch, most = 100_000, 500, 100 << 20
 	f := newFeeder(t, openStore(t, Options{Dir: t.TempDir(), FS: vfs.Default}))
 	f.mustPutPolicy(shopPolicy(t, 1), "")
@@ -136,11 +139,11 @@ func TestReplayedOptOut(t *testing.T) {
 		var before, after runtime.MemStats
 		runtime.ReadMemStats(&before)
 		if r := act(); r.Err != nil {
-			t.Errorf("%s: %v", what, r.Err)
+			t.Errorf("%s failed: %v", what, r.Err)
 		}
 		runtime.ReadMemStats(&after)
 		if took := after.TotalAlloc - before.TotalAlloc; took > most {
-			t.Errorf("%s takes %d bytes of memory, more than %d", what, took, most)
+			t.Errorf("%s allocated %d bytes, want at most %d", what, took, most)
 		}
 	}
 	again := granted(0, "newsletter/email")
@@ -164,21 +167,21 @@ func TestReplayedOptOut(t *testing.T) {
 		return f.apply(w)[0]
 	})
 	if state := f.consent("newsletter/email").State; state == consent.StateGiven {
-		t.Error("an erased consent counts")
+		t.Error("consent state after the erasure = StateGiven, want any other state")
 	}
 	tenant := f.store.Head().Tenants[testTenant]
 	_, err := f.store.PastRecord(tenant, nthKey(1), f.stamp)
 	if !errors.Is(err, consent.ErrLongHistory) {
-		t.Errorf("a past answer: %v, want %v", err, consent.ErrLongHistory)
+		t.Errorf("PastRecord() = %v, want %v", err, consent.ErrLongHistory)
 	}
 }
 
-// randomLog draws the commands of a log about two subjects.
+// randomLog generates random commands for two subjects.
 type randomLog struct {
 	rt      *rapid.T
 	f       *feeder
 	written []KeyedEvent
-	relinks bool // many events link and unlink
+	relinks bool // whether to generate frequent links and unlinks
 }
 
 func (l *randomLog) draw(of int, name string) int { return rapid.IntRange(0, of-1).Draw(l.rt, name) }
@@ -202,7 +205,7 @@ func (l *randomLog) commands() (commands []Command) {
 	return commands
 }
 
-// addTo adds an event to a write, or several equal ones.
+// addTo appends a random event to w, possibly repeated several times.
 func (l *randomLog) addTo(w *WriteCommand) {
 	key := nthKey(uint64(l.draw(2, "subject")))
 	e := event(rapid.SampledFrom([]consent.EventKind{
@@ -258,7 +261,7 @@ func (l *randomLog) addTo(w *WriteCommand) {
 	case 2:
 		e.Undated = e.Kind != consent.Retracted && e.Kind != consent.Erased
 	case 3:
-		if len(l.written) > 0 && e.Kind != consent.Retracted { // the same time as another one
+		if len(l.written) > 0 && e.Kind != consent.Retracted { // reuse a timestamp
 			e.OccurredAt = l.written[l.draw(len(l.written), "beside")].Event.OccurredAt
 		}
 	}

@@ -22,7 +22,7 @@ import (
 	"github.com/consentd/consentd/store/internal/recordmem"
 )
 
-// installTest is a store in which some subjects have opted out, and a later snapshot for it.
+// installTest holds a store in which some subjects have opted out, and a newer snapshot to install.
 type installTest struct {
 	*feeder
 	disk     *testcrash.Disk
@@ -32,7 +32,7 @@ type installTest struct {
 	stream   []byte
 	old, new [32]byte // the hashes of the two states
 
-	onDisk atomic.Pointer[func()] // is called before each operation on the disk
+	onDisk atomic.Pointer[func()] // called before each disk operation
 }
 
 func newInstallTest(t *testing.T) *installTest {
@@ -98,11 +98,12 @@ func (it *installTest) checkOptOuts() {
 			"Record": it.record(key), "RecordOf": record, "RecordsOf": block.Records[i],
 		} {
 			if !slices.Equal(got, want) {
-				it.tb.Errorf("%s = %x, want %x: %v, %v", read, got, want, err, batchErr)
+				it.tb.Errorf("%s() = %x, want %x (RecordOf error: %v, RecordsOf error: %v)",
+					read, got, want, err, batchErr)
 			}
 		}
 		if filled := it.store.Fill(key).Record; !slices.Equal(filled, want.ForDecisions(nil)) {
-			it.tb.Errorf("Fill = %x for the record %x", filled, want)
+			it.tb.Errorf("Fill() = %x, want %x", filled, want.ForDecisions(nil))
 		}
 	}
 
@@ -114,7 +115,8 @@ func (it *installTest) checkOptOuts() {
 		return nil
 	})
 	if err != nil || optOuts != len(it.keys) {
-		it.tb.Errorf("EachRecord found %d of %d opt-outs: %v", optOuts, len(it.keys), err)
+		it.tb.Errorf("EachRecord() found %d opt-outs, want %d (error: %v)",
+			optOuts, len(it.keys), err)
 	}
 }
 
@@ -124,7 +126,7 @@ func TestRestoreHoldsOneStateInMemory(t *testing.T) {
 	err := it.restoreAnd(func() {
 		it.checkOptOuts()
 		if record := it.record(nthKey(100)); record != nil {
-			t.Errorf("the old head has the record %x of the snapshot", record)
+			t.Errorf("Record(new subject) during the restore = %x, want nil", record)
 		}
 	})
 	if err != nil {
@@ -133,17 +135,18 @@ func TestRestoreHoldsOneStateInMemory(t *testing.T) {
 
 	it.checkOptOuts()
 	if stateHash(t, it.store) != it.new {
-		t.Error("the state isn't the snapshot's")
+		t.Error("state hash after Restore() differs from the snapshot's hash")
 	}
 }
 
-// TestRestoreLeavesTheApplyLockFree: the lock is free while ledgers are written, read and removed.
+// TestRestoreLeavesTheApplyLockFree checks that Restore doesn't hold the apply lock while it
+// writes, reads or removes ledgers.
 func TestRestoreLeavesTheApplyLockFree(t *testing.T) {
 	t.Parallel()
 	it := newInstallTest(t)
 	check := func() {
 		if !it.store.applying.TryLock() {
-			t.Error("the lock is held")
+			t.Error("apply lock is held during Restore(), want it unlocked")
 			return
 		}
 		it.store.applying.Unlock()
@@ -154,14 +157,15 @@ func TestRestoreLeavesTheApplyLockFree(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	// The removal of the first ledger would call check from another goroutine, at any time.
+	// Wait until the first ledger is removed. Otherwise its removal could call check concurrently.
 	<-first.closed
 	if err := it.restoreAnd(check); err != nil {
 		t.Fatal(err)
 	}
 }
 
-// TestScanAcrossARestore: a scan that has lost its records doesn't look complete.
+// TestScanAcrossARestore checks that a scan interrupted by a restore returns an error instead of a
+// partial result.
 func TestScanAcrossARestore(t *testing.T) {
 	t.Parallel()
 	it := newInstallTest(t)
@@ -170,7 +174,7 @@ func TestScanAcrossARestore(t *testing.T) {
 		if err := it.restoreAnd(func() {}); err != nil {
 			return err
 		}
-		<-old.closed // until then, the scan can still read the old records there
+		<-old.closed // the scan can read the old ledger until it is closed
 		return nil
 	})
 
@@ -180,7 +184,7 @@ func TestScanAcrossARestore(t *testing.T) {
 	}
 }
 
-// TestRestoreOfUnloadableRecords has a stream with a valid checksum and a damaged record.
+// TestRestoreOfUnloadableRecords restores a stream that has a valid checksum but a corrupt record.
 func TestRestoreOfUnloadableRecords(t *testing.T) {
 	t.Parallel()
 	it := newInstallTest(t)
@@ -196,14 +200,15 @@ func TestRestoreOfUnloadableRecords(t *testing.T) {
 	}
 	it.checkOptOuts()
 	if stateHash(t, it.store) != it.old || it.store.Stats().RecordBytes != before {
-		t.Error("the old state isn't back in memory")
+		t.Error("old state was not reloaded into memory after the failed restore")
 	}
 	if names, err := it.disk.List("dir"); err != nil || len(names) != 3 {
-		t.Errorf("the directory has %v, %v; want a lock, a marker, and one ledger", names, err)
+		t.Errorf("List(dir) = %v, %v, want a lock file, a marker and one ledger", names, err)
 	}
 }
 
-// TestInterruptedRestore also closes the store, whose evicted records can't be read then.
+// TestInterruptedRestore interrupts a restore and then closes the store, which makes the evicted
+// records unreadable.
 func TestInterruptedRestore(t *testing.T) {
 	t.Parallel()
 	it := newInstallTest(t)
@@ -217,10 +222,11 @@ func TestInterruptedRestore(t *testing.T) {
 		t.Errorf("Record = %x, want an opt-out", record)
 	}
 	if filled := it.store.Fill(it.keys[0]); filled.Revision != (consent.Revision{}) {
-		t.Errorf("Fill has the position %v for the record %x", filled.Revision, filled.Record)
+		t.Errorf("Fill() after Close = revision %v, record %x, want a zero revision",
+			filled.Revision, filled.Record)
 	}
 	if !it.store.RecountChecksum() {
-		t.Error("RecountChecksum takes unreadable records for a wrong checksum")
+		t.Error("RecountChecksum() with unreadable records = false, want true")
 	}
 
 	ignore := func(consent.Record) error { return nil }
@@ -238,11 +244,11 @@ func TestInterruptedRestore(t *testing.T) {
 	}
 
 	if stateHash(t, openStore(t, Options{FS: it.disk, Dir: "dir"})) != it.old {
-		t.Error("the next start doesn't have the old state")
+		t.Error("state hash after reopening differs from the hash before the restore")
 	}
 }
 
-// unreadableSource is the source of an evicted memory on a disk that has failed.
+// unreadableSource simulates a failed disk as the backing store of evicted records.
 type unreadableSource struct{}
 
 func (unreadableSource) Get(Key) ([]uint64, error) { return nil, errorfs.ErrInjected }
@@ -251,8 +257,8 @@ func (unreadableSource) Scan(_, _ uint64, _ func(Key, []uint64)) error {
 	return errorfs.ErrInjected
 }
 
-// TestEntryNeedsEvictedRecord: an entry that took an unreadable record for absent would replace it
-// in the ledger by a record without its opt-out.
+// TestEntryNeedsEvictedRecord checks that Apply fails if an evicted record is unreadable. Treating
+// the record as absent would overwrite it in the ledger and lose its opt-out.
 func TestEntryNeedsEvictedRecord(t *testing.T) {
 	t.Parallel()
 	it := newInstallTest(t)
@@ -267,12 +273,12 @@ func TestEntryNeedsEvictedRecord(t *testing.T) {
 	closeStore(t, it.store)
 	restarted := openStore(t, Options{FS: it.disk, Dir: "dir"})
 	if record := restarted.Record(it.keys[0], new(Buffer)); !record.HasOptOut() {
-		t.Errorf("the next start has the record %x, want %x", record, it.records[0])
+		t.Errorf("Record() after a restart = %x, want %x", record, it.records[0])
 	}
 }
 
-// TestRestoreNeedsEvictedRecords: a restore through the log can't keep the opt-outs of a subject
-// whose record is unreadable.
+// TestRestoreNeedsEvictedRecords checks that a restore through the log fails if a record is
+// unreadable, because the record's opt-outs couldn't be preserved.
 func TestRestoreNeedsEvictedRecords(t *testing.T) {
 	t.Parallel()
 	it := newInstallTest(t)
@@ -291,8 +297,9 @@ func TestRestoreNeedsEvictedRecords(t *testing.T) {
 	}
 }
 
-// TestCheckDoesntRemoveTheLedger has a read of an evicted record that ends after the installation,
-// and so has the last reference to the old ledger.
+// TestCheckDoesntRemoveTheLedger covers a read of an evicted record that outlasts a snapshot
+// installation, and so holds the last reference to the old ledger. The read must not block on the
+// ledger's removal.
 func TestCheckDoesntRemoveTheLedger(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -329,7 +336,7 @@ func TestCloseInterruptsRestore(t *testing.T) {
 	}
 }
 
-func TestOpenContextEndsTheLoading(t *testing.T) {
+func TestOpenContextCancelsLoading(t *testing.T) {
 	t.Parallel()
 	it := newInstallTest(t)
 	closeStore(t, it.store)
@@ -341,11 +348,12 @@ func TestOpenContextEndsTheLoading(t *testing.T) {
 		t.Fatalf("OpenContext = %v, want %v", err, context.Canceled)
 	}
 	if stateHash(t, openStore(t, o)) != it.old {
-		t.Error("the next start has another state")
+		t.Error("state hash changed after a canceled OpenContext()")
 	}
 }
 
-// TestPowerLossAtEachStepOfRestore checks that the next start finds one of the two states.
+// TestPowerLossAtEachStepOfRestore checks that a store recovers either the old or the new state
+// after a power loss during Restore.
 func TestPowerLossAtEachStepOfRestore(t *testing.T) {
 	testlong.Skip(t)
 	t.Parallel()
@@ -371,11 +379,12 @@ func TestPowerLossAtEachStepOfRestore(t *testing.T) {
 		closeStore(t, s)
 	}
 	if len(found) != 2 || !found[it.old] || !found[it.new] {
-		t.Errorf("%d starts found %d states, want the old and the new", len(crashes), len(found))
+		t.Errorf("%d recoveries produced %d distinct states, want exactly the old and the "+
+			"new state", len(crashes), len(found))
 	}
 }
 
-// TestLedgerIsRemovedFileByFile: no single operation on the disk removes more than one file.
+// TestLedgerIsRemovedFileByFile checks that no single disk operation removes more than one file.
 func TestLedgerIsRemovedFileByFile(t *testing.T) {
 	t.Parallel()
 	disk := vfs.NewMem()
@@ -391,6 +400,6 @@ func TestLedgerIsRemovedFileByFile(t *testing.T) {
 	restore(t, s, s)
 	<-old.closed
 	if _, err := disk.Stat(old.dir); err == nil || old.closeErr != nil {
-		t.Errorf("the old ledger isn't removed: %v", old.closeErr)
+		t.Errorf("old ledger was not removed cleanly (close error: %v)", old.closeErr)
 	}
 }

@@ -5,9 +5,9 @@ import (
 	"testing"
 )
 
-// BenchmarkLife measures one more step of a habit at two ages, of which the second is ten times the
-// first. cpu-us/op includes the leader's estimate and the ledger's background work, but neither the
-// network nor Raft.
+// BenchmarkLife measures one step of each usage pattern at two history lengths that differ by a
+// factor of ten. cpu-us/op includes the leader's cost estimate and the ledger's background work,
+// but not the network or Raft.
 func BenchmarkLife(b *testing.B) {
 	for _, habit := range habits {
 		for _, age := range []int{habit.age / 10, habit.age} {
@@ -15,7 +15,7 @@ func BenchmarkLife(b *testing.B) {
 				f := newFeeder(b, openStore(b, Options{Dir: b.TempDir()}))
 				f.mustPutPolicy(shopPolicy(b, 1), "")
 
-				// A person is replaced before they are a tenth older.
+				// Switch to a new person before the history grows by 10%.
 				var person *life
 				var people uint64
 				var spent int64

@@ -18,7 +18,7 @@ type life struct {
 	steps             int
 }
 
-// newLife returns a person who has linked their ids, and has left the newsletter.
+// newLife returns a person with linked ids who has unsubscribed from the newsletter.
 func newLife(f *feeder, number uint64) *life {
 	l := &life{feeder: f, customer: nthKey(number << 32), address: nthKey(number<<32 + 1)}
 	l.send(linkEvents(0, l.customer, l.address)...)
@@ -26,19 +26,19 @@ func newLife(f *feeder, number uint64) *life {
 	return l
 }
 
-// send writes some events in one entry, after the leader's estimate.
+// send estimates the cost of the events, as the leader does, and writes them in one entry.
 func (l *life) send(events ...KeyedEvent) {
 	l.tb.Helper()
 	c := l.command(Key{})
 	c.Rules = consent.NewestRules
 	c.Write.Events = events
 	if cost, err := l.store.EstimateCost(&c); err != nil || cost.ReadsLong {
-		l.tb.Fatalf("the write needs a dry run: %v", err)
+		l.tb.Fatalf("EstimateCost() = %+v, %v, want ReadsLong false and no error", cost, err)
 	}
 	l.mustApply(c)
 }
 
-// form returns a consent with a reference of its own.
+// form returns a consent event with a unique proof reference.
 func (l *life) form(key Key, permission string) KeyedEvent {
 	e := granted(0, permission)
 	e.Evidence.Reference = fmt.Sprint("forms/", l.index())
@@ -51,7 +51,8 @@ func (l *life) logOut(id Key)  { l.send(KeyedEvent{id, event(consent.Unlinked, 0
 func (l *life) app() Key       { return Key{l.customer[0], 1} }
 func (l *life) nextToken() Key { return nthKey(l.customer[0] + uint64(l.steps)) }
 
-// habits are what people do again and again. age is the greater of two numbers of steps.
+// habits lists repetitive usage patterns. age is the number of steps in the longer of the two
+// measured histories.
 var habits = []struct {
 	name string
 	age  int
@@ -93,9 +94,10 @@ func (l *life) live(steps int, step func(*life)) {
 	}
 }
 
-// TestOldPeopleAreNotFolded counts the allocations of a step at two ages. Reading or folding a
-// history allocates for each event, so ten times the age would take ten times as many.
-func TestOldPeopleAreNotFolded(t *testing.T) {
+// TestLongHistoriesAreNotRefolded checks that allocations per write don't grow with history length.
+// Reading or folding a history allocates per event, so a history ten times as long would allocate
+// ten times as much.
+func TestLongHistoriesAreNotRefolded(t *testing.T) {
 	testlong.Skip(t)
 	for _, habit := range habits {
 		// These habits add an id with each step, and each id has its own records.
@@ -114,15 +116,16 @@ func TestOldPeopleAreNotFolded(t *testing.T) {
 
 			young, old := allocationsAt(habit.age/10), allocationsAt(habit.age)
 			if old > 2*young {
-				t.Errorf("a step takes %.0f allocations at first, and %.0f later", young, old)
+				t.Errorf("allocations per step grew from %.0f to %.0f with a longer history, want "+
+					"at most 2x", young, old)
 			}
 		})
 	}
 }
 
-// TestLivesOnAnyReplica plays long lives of one person. A replica without summaries and cached
-// histories has to reach the same state, and each served record has to be that of a full merge.
-func TestLivesOnAnyReplica(t *testing.T) {
+// TestLongHistoriesMatchAcrossReplicas writes long random histories for one person. A replica without summaries or
+// cached histories must reach the same state, and each served record must match a full merge.
+func TestLongHistoriesMatchAcrossReplicas(t *testing.T) {
 	t.Parallel()
 	testrapid.Check(t, func(rt *rapid.T) {
 		f := newFeederFor(t, rt)
@@ -130,7 +133,7 @@ func TestLivesOnAnyReplica(t *testing.T) {
 		ids := []Key{nthKey(0), nthKey(1), nthKey(2), nthKey(3)}
 		l := &life{feeder: f, customer: ids[0], address: ids[1]}
 
-		// The record is full of forms before anything else happens.
+		// In some runs, start by filling the record's form list to capacity.
 		l.live(rapid.SampledFrom([]int{1, 70}).Draw(rt, "clicks"), (*life).click)
 		for range 30 {
 			events := drawStep(rt, l, ids)
@@ -139,19 +142,20 @@ func TestLivesOnAnyReplica(t *testing.T) {
 		}
 
 		if !f.replaysAlike() {
-			rt.Fatal("a replica that reads whole histories has another state")
+			rt.Fatal("replaying the log with full histories produced a different state")
 		}
 		compareWithReference(rt, f)
 	})
 }
 
-// drawStep draws one write of a person's life.
+// drawStep generates the events of one random write for the person.
 func drawStep(rt *rapid.T, l *life, ids []Key) []KeyedEvent {
 	id := rapid.SampledFrom([]Key{ids[0], ids[0], ids[1], ids[2], ids[3]}).Draw(rt, "id")
 	permission := rapid.SampledFrom(linkedPermissions).Draw(rt, "permission")
 	other := rapid.SampledFrom(linkedPermissions).Draw(rt, "other permission")
 
-	// A time of its own is just before the last entry, so that a link may have overtaken it.
+	// An explicit timestamp is just before the last entry, so the event may arrive after a newer
+	// link.
 	at := rapid.SampledFrom([]consent.Time{0, 0, l.stamp - 1}).Draw(rt, "time")
 	form := l.form(id, permission)
 	form.Event.OccurredAt = at
@@ -166,7 +170,7 @@ func drawStep(rt *rapid.T, l *life, ids []Key) []KeyedEvent {
 		return []KeyedEvent{refusal}
 	case 3:
 		return []KeyedEvent{refusal, form}
-	case 4: // as RecordSignal writes a string
+	case 4: // a consent string, as written by RecordSignal
 		form.Event.Terms.ExpiresAt = l.stamp + hour
 		second := form
 		second.Event.Scope.Permissions = []string{other}
@@ -177,7 +181,7 @@ func drawStep(rt *rapid.T, l *life, ids []Key) []KeyedEvent {
 		form.Event.Evidence.Source = "crm"
 		form.Event.Evidence.Reference = fmt.Sprint("forms/", rapid.Uint64Max(l.index()).Draw(rt, "form"))
 		return []KeyedEvent{form}
-	case 6: // as RecordSignal renews an opt-out
+	case 6: // an opt-out renewal, as written by RecordSignal
 		refusal.Event.OccurredAt = 0
 		refusal.Event.Replaces = l.stamp
 		return []KeyedEvent{refusal}

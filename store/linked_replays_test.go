@@ -9,7 +9,7 @@ import (
 	"github.com/consentd/consentd/internal/test/testlong"
 )
 
-// lengthen gives an id so many uses that its history is too long to share.
+// lengthen writes Used events for key until its history is too long to share with linked ids.
 func (f *feeder) lengthen(key Key) {
 	f.tb.Helper()
 	uses := make([]consent.Event, MaxUntestedEvents)
@@ -66,7 +66,7 @@ func TestLongHistoriesDateReplays(t *testing.T) {
 			say(number, revocation)
 			for _, permission := range []string{"stock", "games"} {
 				if f.allows(number, permission) {
-					t.Errorf("a replay allows %s", permission)
+					t.Errorf("allows(%s) after a replay = true, want false", permission)
 				}
 			}
 
@@ -75,15 +75,15 @@ func TestLongHistoriesDateReplays(t *testing.T) {
 			say(number, proof, event(consent.ObjectionLifted, f.stamp+1, "games"))
 			for _, permission := range []string{"stock", "games"} {
 				if !f.allows(number, permission) {
-					t.Errorf("a new event doesn't allow %s", permission)
+					t.Errorf("allows(%s) after a new event = false, want true", permission)
 				}
 			}
 		})
 	}
 }
 
-// Anna's revocation is replayed under her former number. It doesn't revoke the next owner's
-// opt-out.
+// Anna's revocation is replayed under a phone number that has since been reassigned. The replay
+// must not revoke the new owner's opt-out.
 func TestFormerOwnersRevocationStaysOld(t *testing.T) {
 	t.Parallel()
 	revocation := event(consent.ObjectionLifted, 0, "games")

@@ -9,8 +9,8 @@ import (
 	"github.com/consentd/consentd/consent"
 )
 
-// BenchmarkLongHistory measures one more event of a subject with a history, in an entry of its own.
-// cpu-us/op is the CPU time, with the leader's dry run and the ledger's background work.
+// BenchmarkLongHistory measures appending one event per entry to an existing history. cpu-us/op is
+// the CPU time, including the leader's dry run and the ledger's background work.
 func BenchmarkLongHistory(b *testing.B) {
 	of := func(kind consent.EventKind, at func(f *feeder) consent.Time) func(*feeder) consent.Event {
 		return func(f *feeder) consent.Event {

@@ -18,7 +18,8 @@ import (
 	"github.com/google/go-cmp/cmp"
 )
 
-// eachOldLog runs a test with the recorded log of each generation of outdated rules.
+// eachOldLog runs test once for each obsolete rules version, with the log recorded for that
+// version.
 func eachOldLog(t *testing.T, test func(*testing.T, *oldLog)) {
 	t.Helper()
 	for rules := range consent.Rules(foldrules.Oldest) {
@@ -38,7 +39,7 @@ func storeOfSnapshot(t *testing.T, o Options, stream []byte) *Store {
 	return s
 }
 
-// applyTo applies the entries that a store lacks.
+// applyTo applies the log entries that s hasn't applied yet.
 func (l *oldLog) applyTo(t *testing.T, s *Store) {
 	t.Helper()
 	(&feeder{tb: t, log: l.Entries}).applyLog(s, l.End.Index)
@@ -53,7 +54,7 @@ func (l *oldLog) feederAtEnd(t *testing.T, s *Store) *feeder {
 func checkAgreement(t *testing.T, s *Store, want Agreement) {
 	t.Helper()
 	if got := s.Agreement(); got != want {
-		t.Errorf("the agreement is %d, want %d", got, want)
+		t.Errorf("Agreement() = %d, want %d", got, want)
 	}
 }
 
@@ -79,7 +80,7 @@ func TestMigrationAnswersAsLastRelease(t *testing.T) {
 			s := storeOfSnapshot(t, Options{}, state.Snapshot)
 			checkAgreement(t, s, Deviating)
 			if diff := cmp.Diff(state.Answers, old.answers(t, s, state.Now)); diff != "" {
-				t.Errorf("index %d (-released +got):\n%s", state.Index, diff)
+				t.Errorf("decisions at index %d mismatch (-released +got):\n%s", state.Index, diff)
 			}
 		}
 	})
@@ -95,28 +96,31 @@ func TestOldTailKeepsEventsAndAnswers(t *testing.T) {
 
 		for i, got := range old.answers(t, s, old.End.Now) {
 			want := old.End.Answers[i]
-			// By today's rules, an erasure from a slow clock also removes what arrived just before it.
+			// Under the current rules, an erasure from a slow clock also deletes events that
+			// arrived just before it.
 			isErased := s.Record(old.Keys[i], new(Buffer)).ErasedAt() != 0
 			if got.Events < want.Events && !isErased {
-				t.Errorf("id %d has %d events, and had %d", i, got.Events, want.Events)
+				t.Errorf("id %d has %d events, want at least %d", i, got.Events, want.Events)
 			}
 			for j, decision := range got.Decisions {
 				if was := want.Decisions[j]; decision.Allowed != was.Allowed {
-					t.Errorf("id %d has %v for permission %d, and had %v", i, decision.Reason, j, was.Reason)
+					t.Errorf("Decide(id %d, permission %d) = %v, want %v",
+						i, j, decision.Reason, was.Reason)
 				}
 			}
 		}
 	})
 }
 
-// The last release leaves such records behind, and an upgrade from it must not send a state.
+// The last release leaves empty records in an old format. They must not trigger a state transfer on
+// upgrade.
 func TestOldRecordsWithoutFactsAreNotMigrated(t *testing.T) {
 	t.Parallel()
 	checkAgreement(t, storeOfSnapshot(t, Options{}, LoadUpgradedSnapshot(t)), Settled)
 }
 
-// writeOldDirectory returns a disk with a store's directory as an older release has left it. Its
-// pseudonym key is the zero one.
+// writeOldDirectory returns a disk with a store directory as written by an older release. The store
+// uses the zero pseudonym key.
 func writeOldDirectory(t *testing.T, stream []byte) *testcrash.Disk {
 	t.Helper()
 	disk := testcrash.NewDisk()
@@ -167,16 +171,17 @@ func TestMigrationSurvivesKills(t *testing.T) {
 		}
 		s := openStore(t, Options{FS: disk})
 		if stateHash(t, s) != want {
-			t.Errorf("kill %d of %d leads to another state", i, len(killed))
+			t.Errorf("recovery from crash %d of %d produced a different state", i, len(killed))
 		}
 		closeStore(t, s)
 	}
 	if halfway == 0 {
-		t.Errorf("none of %d kills was in the middle of the migration", len(killed))
+		t.Errorf("none of the %d crashes happened mid-migration, want at least 1", len(killed))
 	}
 }
 
-// countOutdated opens a store with another pseudonym key, and so without migrating it.
+// countOutdated returns the number of outdated records. It opens the store with a different
+// pseudonym key, which prevents migration.
 func countOutdated(t *testing.T, fs vfs.FS) int {
 	t.Helper()
 	s := openStore(t, Options{FS: fs, Pseudonyms: NewPseudonymizer([16]byte{9})})
@@ -198,7 +203,8 @@ func TestOwnStateSettlesAllPrefixes(t *testing.T) {
 		f := old.feederAtEnd(t, storeOfSnapshot(t, Options{}, old.End.Snapshot))
 		anna := nthKey(1 << 40)
 
-		// The first sender dies. Its restore expires in the entry that begins the second.
+		// The first sender crashes. Its restore expires in the entry that starts the second
+		// restore.
 		if err := f.restoreStep(RestoreCommand{Epoch: restoredEpoch + 1, Replace: true}); err != nil {
 			t.Fatal(err)
 		}
@@ -215,17 +221,17 @@ func TestOwnStateSettlesAllPrefixes(t *testing.T) {
 		}
 
 		if f.record(anna).SuppressedAt() == 0 {
-			t.Error("the opt-out during the first attempt is lost")
+			t.Error("SuppressedAt() = 0, want the opt-out written during the first restore")
 		}
 		if diff := cmp.Diff(old.End.Answers, old.answers(t, f.store, old.End.Now)); diff != "" {
-			t.Errorf("(-released +got):\n%s", diff)
+			t.Errorf("decisions after the restore mismatch (-released +got):\n%s", diff)
 		}
 		others := []*Store{openStore(t, Options{}), storeOfSnapshot(t, Options{}, old.Middle.Snapshot)}
 		for i, other := range others {
 			f.applyLog(other, f.index())
 			checkAgreement(t, other, Settled)
 			if stateHash(t, other) != stateHash(t, f.store) {
-				t.Errorf("replica %d has another state", i)
+				t.Errorf("replica %d diverged after applying the same log", i)
 			}
 		}
 	})

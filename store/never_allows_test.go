@@ -6,7 +6,7 @@ import (
 	"github.com/consentd/consentd/consent"
 )
 
-// TestAllowsNothing writes events, of which the last must not allow what was denied.
+// TestAllowsNothing writes event sequences in which the last event must not turn DENY into ALLOW.
 func TestAllowsNothing(t *testing.T) {
 	t.Parallel()
 	const post, other = "catalogue/post", "offers/post"
@@ -101,7 +101,7 @@ func TestAllowsNothing(t *testing.T) {
 				p := f.store.Head().Tenants[testTenant].Policy.Permission(tt.permission)
 				d := consent.Decide(p, f.record(tt.of), consent.Question{}, f.stamp+second)
 				if i == len(tt.events)-1 && d.Allowed && !allowed {
-					t.Errorf("the last event allows it: %+v", d)
+					t.Errorf("Decide() after the last event = %+v, want DENY", d)
 				}
 				allowed = d.Allowed
 			}
@@ -119,7 +119,7 @@ func TestAllowsNothing(t *testing.T) {
 			f.newest(e.Event)
 		}
 		if got := f.record(a).BirthDate(); got != child {
-			t.Errorf("the birth date is %+v, want %+v", got, child)
+			t.Errorf("BirthDate() = %+v, want %+v", got, child)
 		}
 	})
 }

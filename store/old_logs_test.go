@@ -12,37 +12,37 @@ import (
 	"github.com/consentd/consentd/consent"
 )
 
-// oldLog is a random log of testTenant that a release applied by older rules. A restore precedes
-// its middle. testdata/released/record.sh records these logs.
+// oldLog is a random log for testTenant, applied by a release under older rules. Its first half
+// includes a restore. testdata/released/record.sh generates these logs.
 type oldLog struct {
-	Keys        []Key    // of all ids; a few have no events
+	Keys        []Key    // all ids, including a few without events
 	Entries     [][]byte // the entry at index n is Entries[n-1]
 	Middle, End oldState
 }
 
-// oldState is the state after an entry of an oldLog.
+// oldState is the recorded state at one index of an oldLog.
 type oldState struct {
 	Index    uint64
 	Now      consent.Time // the time of the decisions
-	Snapshot []byte       // before the refold
-	Answers  []oldAnswers // after the last release's refold, in the order of the keys
+	Snapshot []byte       // taken before the refold
+	Answers  []oldAnswers // in key order, after the last release's refold
 }
 
-// oldAnswers are the answers about one id.
+// oldAnswers holds the event count and decisions for one id.
 type oldAnswers struct {
-	Events    int                // with retained evidence
+	Events    int                // includes retained evidence
 	Decisions []consent.Decision // in the order of the policy's permissions
 }
 
-// loadOldLog returns the log by one of the first to seventh rules. The log by the second rules
-// has more than 300 records.
+// loadOldLog returns the recorded log for a rules version from FirstRules to SeventhRules. The log
+// for SecondRules has more than 300 records.
 func loadOldLog(tb testing.TB, rules consent.Rules) *oldLog {
 	tb.Helper()
 	return loadRecorded[*oldLog](tb, fmt.Sprintf("rules-%d.gob.gz", rules-consent.FirstRules+1))
 }
 
-// LoadUpgradedSnapshot returns a snapshot of data by the first to seventh rules, which release
-// 3ba410aa has refolded. Its records without facts still have old formats.
+// LoadUpgradedSnapshot returns a snapshot of data written under rules versions 1 to 7 and refolded
+// by release 3ba410aa. Its empty records still use old formats.
 func LoadUpgradedSnapshot(tb testing.TB) []byte {
 	tb.Helper()
 	return loadRecorded[[]byte](tb, "upgraded.gob.gz")
@@ -65,7 +65,7 @@ func loadRecorded[T any](tb testing.TB, name string) (value T) {
 	return value
 }
 
-// answers returns a store's answers about all ids of the log.
+// answers returns the event counts and decisions in s for every id in the log.
 func (l *oldLog) answers(tb testing.TB, s *Store, now consent.Time) (all []oldAnswers) {
 	tb.Helper()
 	permissions := s.Head().Tenants[testTenant].Policy.Permissions

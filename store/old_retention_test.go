@@ -14,7 +14,7 @@ func byEighthRules(command Command) Command {
 	return command
 }
 
-// newFeederWithDeletion returns a feeder whose tenant has lost a refusal to forget_after.
+// newFeederWithDeletion returns a feeder in which forget_after has already deleted a refusal.
 func newFeederWithDeletion(t *testing.T) *retentionFeeder {
 	t.Helper()
 	f := newRetentionFeeder(t)
@@ -36,23 +36,23 @@ func TestOldRetentionDropsUntimedConsents(t *testing.T) {
 
 	rows, err := f.store.ImportedSubjects(testTenant, number, nil, 10)
 	if err != nil || len(rows) != 1 || rows[0].Key != bert || rows[0].Row != 2 {
-		t.Errorf("the import has %+v, %v; want only row 2", rows, err)
+		t.Errorf("ImportedSubjects() = %+v, %v, want only row 2", rows, err)
 	}
 	checkEffects(t, f.write(anna, granted(0, "ads")), consent.Applied)
 	f.checkReplicas()
 }
 
-func TestOldRetentionKeepsTheKey(t *testing.T) {
+func TestOldRetentionKeepsForgetAfter(t *testing.T) {
 	t.Parallel()
 	f := newFeederWithDeletion(t)
 	put := Command{Policy: &PolicyCommand{
 		Tenant: testTenant, RequestID: f.id(), Document: []byte(keepingPolicy),
 	}}
 	if err := f.commit(byEighthRules(put)); !errors.Is(err, consent.ErrUpgrade) {
-		t.Errorf("the policy without the key got %v, want ErrUpgrade", err)
+		t.Errorf("commit(policy without forget_after) = %v, want ErrUpgrade", err)
 	}
 
-	// The other cluster's policy is the later one, so the restore would take it.
+	// The backup's policy is newer, so the restore would adopt it.
 	other := newRetentionFeeder(t)
 	other.stamp = f.stamp + hour
 	other.mustPutPolicy([]byte(keepingPolicy), "")
@@ -68,7 +68,8 @@ func TestOldRetentionKeepsTheKey(t *testing.T) {
 		err = errors.Join(err, f.commit(byEighthRules(Command{Restore: &step})))
 	}
 	if !errors.Is(err, consent.ErrUpgrade) || f.store.Restoring() {
-		t.Errorf("the restore of that policy got %v, want ErrUpgrade", err)
+		t.Errorf("restoring a policy without forget_after = %v, want ErrUpgrade and an aborted "+
+			"restore", err)
 	}
 	f.checkReplicas()
 }
@@ -82,6 +83,6 @@ func TestOldRetentionDeletesUndatedConsents(t *testing.T) {
 
 	f.mustApply(byEighthRules(f.step(retention.DeleteExpired, anna)))
 	if f.record(anna) != nil {
-		t.Error("the id was kept, but 0.6.0 deletes it")
+		t.Error("record exists after DeleteExpired, want it deleted as in 0.6.0")
 	}
 }

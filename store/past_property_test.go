@@ -13,7 +13,7 @@ import (
 	"pgregory.net/rapid"
 )
 
-// rememberedCheck is a check with its answers, by permission.
+// rememberedCheck records a check and its decisions, keyed by permission.
 type rememberedCheck struct {
 	key     Key
 	at      consent.Time
@@ -30,11 +30,12 @@ type pastHistory struct {
 	backup   []byte
 	restores int
 	erased   bool
-	removed  consent.Time // when events may have been removed for the last time
+	removed  consent.Time // the last time events may have been deleted
 }
 
-// TestPastAnswers writes random histories and remembers the answers of checks. Afterwards, the past
-// answer for each of them has to be the same, or unknown if events were removed later.
+// TestPastAnswers writes random histories and records the decisions along the way. A later
+// point-in-time query must return the same decisions, or ErrPastUnknown if events have since been
+// deleted.
 func TestPastAnswers(t *testing.T) {
 	t.Parallel()
 	unknown, known := 0, 0
@@ -58,15 +59,16 @@ func TestPastAnswers(t *testing.T) {
 			}
 		}
 		if !h.replaysAlike() {
-			rt.Error("another replica has another state")
+			rt.Error("replaying the log produced a different state")
 		}
 	})
-	if testlong.Full() && (unknown == 0 || known == 0) { // few histories may lack one kind
-		t.Errorf("%d answers were known and %d weren't; want some of both", known, unknown)
+	if testlong.Full() && (unknown == 0 || known == 0) { // short runs may miss a case
+		t.Errorf("got %d known and %d unknown past decisions, want at least 1 of each",
+			known, unknown)
 	}
 }
 
-// step applies an entry of any kind.
+// step applies a random entry.
 func (h *pastHistory) step() {
 	switch kind := rapid.IntRange(0, 19).Draw(h.rt, "step"); {
 	case kind == 0 && h.backup != nil:
@@ -99,7 +101,7 @@ func (h *pastHistory) undo(number uint64) {
 	}
 }
 
-// writeAny writes some events, perhaps as rows of an import.
+// writeAny writes random events, optionally as import rows.
 func (h *pastHistory) writeAny(imported bool) {
 	c := drawLinkedWrite(h.rt, h.feeder)
 	if imported && len(h.imports) > 0 {
@@ -114,7 +116,7 @@ func (h *pastHistory) writeAny(imported bool) {
 		kind := c.Write.Events[i].Event.Kind
 		h.erased = h.erased || kind == consent.Erased
 		if kind == consent.Erased || kind == consent.Retracted && h.erased {
-			h.removed = h.stamp // an erasure may count again
+			h.removed = h.stamp // a retraction may reinstate an erasure
 		}
 	}
 }
@@ -127,7 +129,7 @@ purposes:
   crm_storage: {bases: [consent]}
 `}
 
-// check remembers the answers for a subject.
+// check records the current decisions for a random subject.
 func (h *pastHistory) check() {
 	t := h.store.Head().Tenants[testTenant]
 	if t == nil || t.Policy == nil {
@@ -150,7 +152,8 @@ func decideAll(t *consent.Tenant, r consent.Record, at consent.Time) map[string]
 	return answers
 }
 
-// compare compares a past answer with the remembered one, and reports whether it is known.
+// compare checks a point-in-time query against the recorded decisions. It returns false if the
+// query fails with ErrPastUnknown.
 func (h *pastHistory) compare(c *rememberedCheck) (known bool) {
 	t, err := h.store.PastTenant(testTenant, c.at)
 	var past consent.PastRecord
@@ -160,17 +163,20 @@ func (h *pastHistory) compare(c *rememberedCheck) (known bool) {
 	switch {
 	case errors.Is(err, consent.ErrPastUnknown):
 		if h.removed <= c.at {
-			h.rt.Fatalf("nothing was removed after %s: %v", c.at, err)
+			h.rt.Fatalf("past query at %s = %v, want success because no events were deleted since",
+				c.at, err)
 		}
 		return false
 	case err != nil:
 		h.rt.Fatal(err)
 	case t.Policy == nil || t.Policy.Version != c.policy:
-		h.rt.Fatalf("at %s another policy than version %d counted: %+v", c.at, c.policy, t.Policy)
+		h.rt.Fatalf("PastTenant(%s) policy = %+v, want version %d", c.at, t.Policy, c.policy)
 	}
 	if diff := cmp.Diff(c.answers, decideAll(t, past.Then.Served, c.at)); diff != "" {
-		h.rt.Fatalf("%x at %s (-then +now):\n%s\nthe record is %s\nthe history is %s", c.key, c.at,
-			diff, fmt.Sprint(factsOf(past.Then.Served)), fmt.Sprint(history(h.tb, h.store, c.key)))
+		h.rt.Fatalf("past decisions for %x at %s mismatch (-want +got):\n%s\nrecord: "+
+			"%s\nhistory: %s",
+			c.key, c.at, diff, fmt.Sprint(factsOf(past.Then.Served)),
+			fmt.Sprint(history(h.tb, h.store, c.key)))
 	}
 	return true
 }

@@ -47,14 +47,14 @@ func TestPreviewFindsRedundantWrites(t *testing.T) {
 
 			result, err := f.store.Preview(*command.Write, f.stamp+1)
 			if err != nil || result.Err != nil || result.Redundant != tt.want {
-				t.Errorf("%+v, %v; want Redundant %t", result, err, tt.want)
+				t.Errorf("Preview() = %+v, %v, want Redundant %t", result, err, tt.want)
 			}
 		})
 	}
 }
 
-// TestOverridesCoverLoadedEvents checks a store that has got a consent in a snapshot, and has never
-// applied its entry.
+// TestOverridesCoverLoadedEvents checks that the override watermark covers a consent that arrived
+// in a snapshot instead of a log entry.
 func TestOverridesCoverLoadedEvents(t *testing.T) {
 	t.Parallel()
 	from := restoreTarget(t, Options{Changes: fewChanges})
@@ -79,6 +79,6 @@ func TestOverridesCoverLoadedEvents(t *testing.T) {
 	}
 	last := person.Overrides.Last(tenant, consent.Objected, tenant.Policy.Permission("ads"))
 	if last < consentedAt {
-		t.Errorf("the watermark %v is before the consent at %v", last, consentedAt)
+		t.Errorf("Overrides.Last() = %v, want at least %v", last, consentedAt)
 	}
 }

@@ -47,7 +47,7 @@ func TestPseudonymsDiffer(t *testing.T) {
 		seen[key] = pair
 	}
 	if NewPseudonymizer([16]byte{1}).Of("a", "bc") == p.Of("a", "bc") {
-		t.Error("two keys make the same pseudonym")
+		t.Error("Of() returned the same pseudonym under two different keys")
 	}
 }
 
@@ -55,7 +55,7 @@ func TestPseudonymsAllocateNothing(t *testing.T) {
 	p := testPseudonymizer()
 	tenant, subject := "default", strings.Repeat("x", 256)
 	if n := testing.AllocsPerRun(1000, func() { sink += p.Of(tenant, subject)[0] }); n != 0 {
-		t.Errorf("a pseudonym allocates %v times", n)
+		t.Errorf("Of() allocated %v times, want 0", n)
 	}
 }
 
@@ -67,8 +67,8 @@ func BenchmarkPseudonym(b *testing.B) {
 	}
 }
 
-// TestAllOfIsOf checks that AllOf returns the same pseudonyms as Of, for short and long ids.
-func TestAllOfIsOf(t *testing.T) {
+// TestAllOfMatchesOf checks that AllOf returns the same pseudonyms as Of, for short and long ids.
+func TestAllOfMatchesOf(t *testing.T) {
 	t.Parallel()
 	p := NewPseudonymizer([16]byte{1, 2, 3})
 	ids := []string{
@@ -78,7 +78,7 @@ func TestAllOfIsOf(t *testing.T) {
 	p.AllOf("shop", ids, keys)
 	for i, id := range ids {
 		if want := p.Of("shop", id); keys[i] != want {
-			t.Errorf("the pseudonym of id %d is %x, want %x", i, keys[i], want)
+			t.Errorf("AllOf()[%d] = %x, want %x", i, keys[i], want)
 		}
 	}
 }

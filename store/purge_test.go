@@ -43,7 +43,7 @@ func TestPurgeDeletesAllKeysOfItsTenant(t *testing.T) {
 	}
 	count, err := f.store.CountRecords(t.Context(), ref)
 	if err != nil || count != f.store.Stats().Subjects-1 {
-		t.Errorf("the tenant has %d ids, %v; want all but one", count, err)
+		t.Errorf("CountRecords() = %d, %v, want all subjects but one", count, err)
 	}
 
 	for range 2 {
@@ -53,32 +53,34 @@ func TestPurgeDeletesAllKeysOfItsTenant(t *testing.T) {
 	}
 	f.checkReplicas()
 	if found, err := f.store.FindTenant(testTenant); found != ref || f.store.IsPurged(ref) {
-		t.Errorf("during the purge, the tenant is %v, %v", found, err)
+		t.Errorf("FindTenant() during the purge = %v, %v, want %v, not yet purged", found, err, ref)
 	}
 
 	f.finishPurges()
 	if diff := cmp.Diff(want, f.ledgerKeys()); diff != "" || !f.store.IsPurged(ref) {
-		t.Errorf("the ledger's keys (-want +got):\n%s", diff)
+		t.Errorf("purge is incomplete, or ledger keys mismatch (-want +got):\n%s", diff)
 	}
 	if got := f.store.Stats(); got.Subjects != 1 || got.Tenants != 1 {
-		t.Errorf("%+v, want only the other tenant", got)
+		t.Errorf("Stats() after the purge = %+v, want 1 subject and 1 tenant", got)
 	}
 
-	// A tenant of the same name has the same pseudonyms, and nothing else in common.
+	// A new tenant with the same name gets the same pseudonyms, but inherits no data.
 	if version := f.mustPutPolicy([]byte(keepingPolicy), consent.ETagNone); version.Version != 1 ||
 		f.tenant().Number != 3 {
-		t.Errorf("the new tenant has number %d and version %d", f.tenant().Number, version.Version)
+		t.Errorf("new tenant has number %d and policy version %d, want 3 and 1",
+			f.tenant().Number, version.Version)
 	}
 	for _, key := range keys {
 		f.give(key)
 		if got := f.decide(key, "ads"); got != consent.ReasonConsent {
-			t.Errorf("a consent in the new tenant is %v", got)
+			t.Errorf("decide(ads) in the new tenant = %v, want ReasonConsent", got)
 		}
 	}
 	f.checkReplicas()
 }
 
-// TestPurgeOfLongHistory has index keys for events beyond those that are deleted one by one.
+// TestPurgeOfLongHistory purges a history of more than maxDeletedKeys events. The index keys of
+// events past that limit must be deleted too.
 func TestPurgeOfLongHistory(t *testing.T) {
 	testlong.Skip(t)
 	t.Parallel()
@@ -87,16 +89,16 @@ func TestPurgeOfLongHistory(t *testing.T) {
 	f.writeMany(anna, maxDeletedKeys+1)
 	f.age()
 	if deleted := f.deleteExpired(); deleted != 0 {
-		t.Errorf("forget_after has deleted %d long histories", deleted)
+		t.Errorf("deleteExpired() with a long history = %d, want 0", deleted)
 	}
 
 	f.retainProof(anna)
 	f.mustApply(f.importRows(f.beginImport(), anna, granted(f.stamp, "ads")))
 	if got := f.keyTypesOf(anna); got != "deghru" {
-		t.Fatalf("the id has keys of the types %q", got)
+		t.Fatalf("key types before the purge = %q, want \"deghru\"", got)
 	}
 
-	// A restore makes the index of the imports again.
+	// A restore rebuilds the import index.
 	f.mustApply(f.step(retention.BeginPurge))
 	restored := newRetentionFeeder(t)
 	restored.beginRestore(snapshotOf(t, f.store), false)
@@ -105,12 +107,13 @@ func TestPurgeOfLongHistory(t *testing.T) {
 	for _, f := range []*retentionFeeder{f, restored} {
 		f.finishPurges()
 		if left := f.keyTypesOf(anna); left != "" {
-			t.Errorf("keys of the types %q are left", left)
+			t.Errorf("key types after the purge = %q, want none", left)
 		}
 	}
 }
 
-// TestPurgeDuringLongErasure has later entries continue the erasure of a purged id.
+// TestPurgeDuringLongErasure purges a tenant while an erasure that spans several entries is still
+// in progress.
 func TestPurgeDuringLongErasure(t *testing.T) {
 	t.Parallel()
 	f := newRetentionFeeder(t)
@@ -121,12 +124,12 @@ func TestPurgeDuringLongErasure(t *testing.T) {
 	}
 	f.writeNew(anna, event(consent.Erased, 0))
 	if got := f.keyTypesOf(anna); got[0] != prefixDue {
-		t.Fatalf("the erasure has ended already: %q", got)
+		t.Fatalf("key types = %q, want a due key for the unfinished erasure", got)
 	}
 
 	f.purge()
 	if left := f.keyTypesOf(anna); left != "" {
-		t.Errorf("keys of the types %q are left", left)
+		t.Errorf("key types after the purge = %q, want none", left)
 	}
 	stateHash(t, f.store)
 }
@@ -148,19 +151,20 @@ func TestPurgeDeletesTheWritesOfItsEntry(t *testing.T) {
 	)
 	for i, result := range results {
 		if result.Err != nil {
-			t.Errorf("command %d: %v", i, result.Err)
+			t.Errorf("failed to apply command %d: %v", i, result.Err)
 		}
 	}
 	f.checkReplicas()
 
 	f.finishPurges()
 	if types := f.keyTypes(nil); types != "bmx" || f.store.Stats().Subjects != 0 {
-		t.Errorf("keys of the types %q are left", types)
+		t.Errorf("key types after the purge = %q, want \"bmx\" and no subjects", types)
 	}
 	f.checkReplicas()
 }
 
-// TestPurgingTenantRefusesCommands protects the records of a new tenant with the same pseudonyms.
+// TestPurgingTenantRefusesCommands checks that a tenant rejects commands during its purge. This
+// protects the records of a new tenant with the same pseudonyms.
 func TestPurgingTenantRefusesCommands(t *testing.T) {
 	t.Parallel()
 	f := newRetentionFeeder(t)
@@ -180,7 +184,7 @@ func TestPurgingTenantRefusesCommands(t *testing.T) {
 		}},
 	) {
 		if !errors.Is(result.Err, consent.ErrNotWritten) {
-			t.Errorf("command %d: %v, want an error that is retried", i, result.Err)
+			t.Errorf("command %d during the purge = %v, want ErrNotWritten", i, result.Err)
 		}
 	}
 
@@ -188,13 +192,14 @@ func TestPurgingTenantRefusesCommands(t *testing.T) {
 	checkEffects(t, f.apply(objection)[0], consent.Applied)
 	f.apply(late...)
 	if f.record(anna) == nil || f.tenant() == nil {
-		t.Error("a late copy of the purge has reached the new tenant")
+		t.Error("a replayed purge command deleted the new tenant or its record")
 	}
 	f.checkReplicas()
 }
 
-// TestReadersOfPurgedTenantFail reads with a tenant from before its purge, as a long call does. Its
-// policy allows stats for an absent record, and its names don't fit the records of a new tenant.
+// TestReadersOfPurgedTenantFail reads with a stale Tenant from before the purge, as a long-running
+// call would. The reads must fail: the stale policy allows "stats" for a missing record, and its
+// name IDs don't match a new tenant's records.
 func TestReadersOfPurgedTenantFail(t *testing.T) {
 	t.Parallel()
 	f := newRetentionFeeder(t)
@@ -211,7 +216,7 @@ func TestReadersOfPurgedTenantFail(t *testing.T) {
 		_, errs["PastRecord"] = f.store.PastRecord(old, anna, f.stamp)
 		for reader, err := range errs {
 			if !errors.Is(err, consent.ErrUnknownTenant) {
-				t.Errorf("%s %s: %v", reader, when, err)
+				t.Errorf("%s() %s = %v, want ErrUnknownTenant", reader, when, err)
 			}
 		}
 	}
@@ -222,8 +227,9 @@ func TestReadersOfPurgedTenantFail(t *testing.T) {
 	checkReaders("with a new tenant")
 }
 
-// TestChangesHaveNoPolicyOfPurgedTenant follows the changes from before a purged tenant's last
-// policy. The document is gone, or a new tenant has another one under that version.
+// TestChangesHaveNoPolicyOfPurgedTenant reads the change feed from before a purged tenant's last
+// policy update. The feed must omit that policy, because the document is deleted and a new tenant
+// may reuse its version number.
 func TestChangesHaveNoPolicyOfPurgedTenant(t *testing.T) {
 	t.Parallel()
 	f := newRetentionFeeder(t)
@@ -249,7 +255,7 @@ func TestChangesHaveNoPolicyOfPurgedTenant(t *testing.T) {
 	}
 
 	if diff := cmp.Diff([]change{{1, false}, {1, false}, {2, true}}, got); diff != "" {
-		t.Errorf("the changed tenants (-want +got):\n%s", diff)
+		t.Errorf("Changes() tenants mismatch (-want +got):\n%s", diff)
 	}
 }
 
@@ -262,17 +268,18 @@ func TestRetriedPolicyAfterPurge(t *testing.T) {
 	f.mustApply(put)
 	f.purge()
 
-	// The new tenant gets up to the version that the request had created.
+	// The new tenant eventually reaches the version that the original request created.
 	for _, comment := range []string{"#1\n", "#2\n", "#3\n"} {
 		if result := f.apply(put)[0]; !errors.Is(result.Err, consent.ErrETag) {
-			t.Errorf("before version %s the retry got %v", comment, result.Err)
+			t.Errorf("retry before policy %q = %v, want ErrETag", comment, result.Err)
 		}
 		f.mustPutPolicy([]byte(keepingPolicy+comment), "")
 	}
 }
 
-// TestRestoreOfBackupFromPurge restores a backup with half of a linked pair. The opt-outs of a new
-// tenant with that name stay, whether they come before the restore or during it.
+// TestRestoreOfBackupFromPurge restores a backup taken mid-purge, with only one id of a linked
+// pair. Opt-outs in a new tenant of the same name must survive, whether written before or during
+// the restore.
 func TestRestoreOfBackupFromPurge(t *testing.T) {
 	testlong.Skip(t)
 	t.Parallel()
@@ -300,16 +307,17 @@ func TestRestoreOfBackupFromPurge(t *testing.T) {
 
 		f.mustPutPolicy([]byte(keepingPolicy), "")
 		if got := f.decide(bert, "stats"); got != consent.ReasonObjected {
-			t.Errorf("an objection %s is lost: %v", when, got)
+			t.Errorf("%s: decide(stats) = %v, want ReasonObjected", when, got)
 		}
 		if left := f.keyTypesOf(carl) + f.keyTypesOf(bert); left != "er" {
-			t.Errorf("%s: the keys have the types %q, want only the objection's", when, left)
+			t.Errorf("%s: key types = %q, want \"er\" (only the objection)", when, left)
 		}
 		f.checkReplicas()
 	}
 }
 
-// TestRestoreDuringPurge restores a backup without the tenant, which must get nothing of it.
+// TestRestoreDuringPurge restores a backup that lacks the tenant being purged. None of that
+// tenant's data may carry over to the restored state.
 func TestRestoreDuringPurge(t *testing.T) {
 	t.Parallel()
 	empty := newFeeder(t, openStore(t, Options{Changes: fewChanges}))
@@ -326,12 +334,13 @@ func TestRestoreDuringPurge(t *testing.T) {
 	f.finishRestore()
 	f.finishPurges()
 	if types := f.keyTypes(nil); types != "bm" {
-		t.Errorf("the restored ledger has keys of the types %q", types)
+		t.Errorf("key types after the restore = %q, want \"bm\"", types)
 	}
 	f.checkReplicas()
 }
 
-// TestRestoreBringsPurgedTenantBack is the only remedy for the purge of a wrong tenant.
+// TestRestoreBringsPurgedTenantBack checks that a restore recovers a purged tenant, which is the
+// only way to undo an accidental purge.
 func TestRestoreBringsPurgedTenantBack(t *testing.T) {
 	t.Parallel()
 	f := newRetentionFeeder(t)
@@ -346,7 +355,7 @@ func TestRestoreBringsPurgedTenantBack(t *testing.T) {
 	f.finishPurges()
 	for _, key := range []Key{anna, bert} {
 		if got := f.decide(key, "stats"); got != consent.ReasonObjected {
-			t.Errorf("an objection is lost: %v", got)
+			t.Errorf("decide(stats) after the restore = %v, want ReasonObjected", got)
 		}
 	}
 	f.checkReplicas()

@@ -14,7 +14,8 @@ purposes:
   bills: {bases: [contract], necessary_for_contract: true}
 `
 
-// reassignment is a store with Anna's phone number, which has a contract and an objection to games.
+// reassignment is a fixture in which Anna's phone number has an active contract and an objection to
+// the "games" purpose.
 type reassignment struct {
 	*feeder
 	number, customer Key
@@ -34,7 +35,8 @@ func contractSince(at consent.Time) consent.Event {
 	return factsFrom("shop", at, consent.Attributes{ContractActive: new(true)})
 }
 
-// say writes each event of the number in an entry of its own. A link is with the customer.
+// say writes each event for the phone number in a separate entry. A Linked event links the number
+// to the customer id.
 func (h reassignment) say(events ...consent.Event) {
 	h.tb.Helper()
 	for _, e := range events {
@@ -46,7 +48,7 @@ func (h reassignment) say(events ...consent.Event) {
 	}
 }
 
-// allows reports whether an id has a permission now.
+// allows reports whether the permission is currently allowed for key.
 func (f *feeder) allows(key Key, permission string) bool {
 	tenant := f.store.Head().Tenants[testTenant]
 	return decideAll(tenant, f.record(key), f.stamp+1)[permission].Allowed
@@ -55,13 +57,13 @@ func (f *feeder) allows(key Key, permission string) bool {
 func (h reassignment) check(wantGames, wantBills bool) {
 	h.tb.Helper()
 	if got := h.allows(h.number, "games"); got != wantGames {
-		h.tb.Errorf("games: allowed %t", got)
+		h.tb.Errorf("allows(games) = %t, want %t", got, wantGames)
 	}
 	if got := h.allows(h.number, "bills"); got != wantBills {
-		h.tb.Errorf("bills: allowed %t", got)
+		h.tb.Errorf("allows(bills) = %t, want %t", got, wantBills)
 	}
 	if !h.replaysAlike() {
-		h.tb.Error("another state than with whole histories")
+		h.tb.Error("replaying the log with full histories produced a different state")
 	}
 }
 
@@ -129,7 +131,8 @@ func TestWhatStaysWithReassignedID(t *testing.T) {
 	}
 }
 
-// A restore links the number again, which brings the objection back, but not the contract.
+// The restore relinks the reassigned phone number. This reinstates the objection, but not the
+// contract.
 func TestRestoreKeepsReassignment(t *testing.T) {
 	testlong.Skip(t)
 	t.Parallel()
@@ -161,7 +164,8 @@ func TestRestoreKeepsReassignment(t *testing.T) {
 	}
 }
 
-// The stand-in for a lost unlink ends neither a consent nor an opt-out from after the invalidation.
+// A restore writes a placeholder for a lost unlink. The placeholder must not end consents or
+// opt-outs recorded after the invalidation.
 func TestRestoreKeepsEventsAfterInvalidation(t *testing.T) {
 	t.Parallel()
 	h := newReassignment(t)
@@ -171,14 +175,14 @@ func TestRestoreKeepsEventsAfterInvalidation(t *testing.T) {
 	h.replace(t, 1001, backup)
 
 	if !h.allows(h.number, "polls") {
-		t.Error("the consent in the backup has ended")
+		t.Error("allows(polls) after the restore = false, want true")
 	}
 	h.say(event(consent.Unlinked, 0))
 	h.check(false, false)
 }
 
-// A loaded history lacks the middle of a run of equal invalidations. An unlink that arrives late
-// may follow any of them.
+// Loading a history skips the middle of a run of identical invalidations. A late unlink may have a
+// timestamp anywhere in that run.
 func TestLateUnlinkAmongReplayedInvalidations(t *testing.T) {
 	t.Parallel()
 	const first = firstStamp - 50*hour
@@ -192,7 +196,8 @@ func TestLateUnlinkAmongReplayedInvalidations(t *testing.T) {
 	h.check(true, false)
 }
 
-// The customer number leaves before the phone number is reassigned. No other id has the objection.
+// The customer id is unlinked before the phone number is reassigned. The number must keep the
+// objection, because no other id holds it.
 func TestLastIDKeepsOptOuts(t *testing.T) {
 	t.Parallel()
 	const reassignedAt = firstStamp - 10*hour
@@ -210,13 +215,15 @@ func TestLastIDKeepsOptOuts(t *testing.T) {
 	h.mustApply(h.command(h.customer, retractionOf(0, history(t, h.store, h.customer)[1].Event)))
 	h.check(true, false)
 
-	// The restore loses the unlink of the customer number, and copies the times that it has left.
+	// The restore drops the customer id's unlink, but copies the timestamps that the unlink
+	// recorded.
 	h.replace(t, 1001, backup)
 	h.check(true, false)
 }
 
-// The second invalidation was a mistake, so the link between the two came after the invalidation.
-func TestRetractedInvalidationDatesNoReassignment(t *testing.T) {
+// A link falls between two invalidations. Once the second is retracted, the link is newer than the
+// only remaining invalidation.
+func TestReassignmentIgnoresRetractedInvalidation(t *testing.T) {
 	t.Parallel()
 	const at = firstStamp - 10*hour
 	mistake := event(consent.Invalidated, at+2*second)
@@ -235,7 +242,8 @@ func TestRetractedInvalidationDatesNoReassignment(t *testing.T) {
 	h.check(false, false)
 }
 
-// A link is folded before an invalidation of its instant, and so follows the middle of a run.
+// A link is folded before an invalidation with the same timestamp, so it lands inside the run of
+// identical invalidations.
 func TestLinkAtEndOfReplayedInvalidations(t *testing.T) {
 	t.Parallel()
 	const first = firstStamp - 50*hour

@@ -11,7 +11,7 @@ import (
 	"github.com/consentd/consentd/internal/test/testlong"
 )
 
-// writeOld records events, and gives the records of their ids older rules.
+// writeOld writes events, and downgrades the affected records to an older rules version.
 func (f *feeder) writeOld(events []KeyedEvent) {
 	f.tb.Helper()
 	var keys []Key
@@ -26,8 +26,8 @@ func (f *feeder) writeOld(events []KeyedEvent) {
 	DowngradeRecords(f.tb, f.store, keys)
 }
 
-// DowngradeRecords gives some records the rules before the newest, so that they need a refold. No
-// command does that, unless this version has a gate.
+// DowngradeRecords marks records with the previous rules version, so that they need a refold. No
+// command can produce such records unless this release has a version gate.
 func DowngradeRecords(tb testing.TB, s *Store, keys []Key) {
 	tb.Helper()
 	s.applying.Lock()
@@ -53,7 +53,7 @@ func DowngradeRecords(tb testing.TB, s *Store, keys []Key) {
 	txn.publish()
 }
 
-// grantsOf returns some consents for each of the ids from first up to end.
+// grantsOf returns the given number of consents for every id in [first, end).
 func grantsOf(first, end uint64, each int) (events []KeyedEvent) {
 	for id := first; id < end; id++ {
 		for i := range each {
@@ -64,7 +64,7 @@ func grantsOf(first, end uint64, each int) (events []KeyedEvent) {
 	return events
 }
 
-// linksOfGroups returns the events that link the ids from first up to end in groups of a size.
+// linksOfGroups returns events that link the ids in [first, end) into groups of the given size.
 func linksOfGroups(first, end, size uint64) (events []KeyedEvent) {
 	for ; first < end; first += size {
 		var group []Key
@@ -105,7 +105,7 @@ func TestRefoldBatchesAreBoundedByWork(t *testing.T) {
 	for _, tt := range []struct {
 		name         string
 		ids          uint64
-		events       int    // of each id
+		events       int    // events per id
 		group        uint64 // the size of the groups; 0 for no links
 		wantCommands int
 	}{
@@ -127,10 +127,10 @@ func TestRefoldBatchesAreBoundedByWork(t *testing.T) {
 
 			batches := f.refoldInBatches()
 			if len(batches) != tt.wantCommands {
-				t.Errorf("%d commands, want %d", len(batches), tt.wantCommands)
+				t.Errorf("got %d refold commands, want %d", len(batches), tt.wantCommands)
 			}
 			if named := len(slices.Concat(batches...)); named != int(tt.ids) {
-				t.Errorf("the commands name %d ids, want each of %d once", named, tt.ids)
+				t.Errorf("refold commands contain %d ids, want %d", named, tt.ids)
 			}
 			wantToRefold(t, f.store, 0)
 		})
@@ -141,12 +141,13 @@ func wantToRefold(t *testing.T, s *Store, want int) {
 	t.Helper()
 	got, err := s.RecordsToRefold(t.Context())
 	if err != nil || got != want || s.MayNeedRefold() != (want > 0) {
-		t.Fatalf("%d records to refold, MayNeedRefold %t, error %v; want %d",
-			got, s.MayNeedRefold(), err, want)
+		t.Fatalf("RecordsToRefold() = %d, %v, MayNeedRefold() = %t, want %d, nil, %t",
+			got, err, s.MayNeedRefold(), want, want > 0)
 	}
 }
 
-// TestRefoldResumes begins again at the first record, as the next leader does.
+// TestRefoldResumes restarts a partial refold from the first record, as a new leader would. Only
+// the remaining records may be refolded.
 func TestRefoldResumes(t *testing.T) {
 	t.Parallel()
 	const ids = 2000
@@ -162,7 +163,7 @@ func TestRefoldResumes(t *testing.T) {
 	wantToRefold(t, f.store, left)
 
 	if named := len(slices.Concat(f.refoldInBatches()...)); left == 0 || named != left {
-		t.Errorf("the second pass names %d ids, and %d were left", named, left)
+		t.Errorf("second pass refolded %d ids, want the remaining %d (nonzero)", named, left)
 	}
 }
 
@@ -195,12 +196,12 @@ func TestPrefetchChangesNothing(t *testing.T) {
 
 	withPrefetch, without := refolded(Options{}), refolded(Options{minSummarized: unlimited})
 	if stateHash(t, withPrefetch) != stateHash(t, without) {
-		t.Error("another state than without prefetching")
+		t.Error("state hash differs with and without prefetching")
 	}
 }
 
-// BenchmarkRefold refolds ids of which a third are linked in pairs. The baseline reads each history
-// when it needs it, in commands of 64 ids.
+// BenchmarkRefold refolds a store in which a third of the ids are linked in pairs. The baseline
+// reads each history on demand, in commands of 64 ids.
 func BenchmarkRefold(b *testing.B) {
 	const ids = 12_000
 	oldStore := func(o Options) *feeder {

@@ -13,8 +13,8 @@ import (
 
 var refoldedLogs = flag.Uint64("refolded-logs", 4, "number of random logs that are refolded")
 
-// TestRefoldOrderChangesNoFact refolds random states of older rules twice: in a leader's batches,
-// which have linked ids together, and one id at a time.
+// TestRefoldOrderChangesNoFact checks that refolding a random outdated state gives the same records
+// in two orders: in the leader's batches, which group linked ids, and one id at a time.
 func TestRefoldOrderChangesNoFact(t *testing.T) {
 	testlong.Skip(t)
 	t.Parallel()
@@ -24,7 +24,8 @@ func TestRefoldOrderChangesNoFact(t *testing.T) {
 
 		command, next, err := batched.Store.NextRefold(nil)
 		if err != nil || next != nil || len(command.Subjects) == 0 {
-			t.Fatalf("seed %d: the command %v is followed by %v: %v", seed, command, next, err)
+			t.Fatalf("seed %d: NextRefold(nil) = %v, %v, %v, want a single non-empty batch",
+				seed, command, next, err)
 		}
 		batched.Apply(store.Command{Refold: command})
 		for id := range ids {

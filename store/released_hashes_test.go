@@ -19,7 +19,8 @@ import (
 var releasedHashes = flag.String("released-hashes", "testdata/released",
 	"directory with the hashes that testdata/released/record.sh has written")
 
-// eachRecording runs a test with the named hashes of each released version that isn't outdated.
+// eachRecording runs test with the named golden hash file of each released rules version that is
+// still supported.
 func eachRecording(t *testing.T, name string, test func(*testing.T, consent.Rules, string)) {
 	t.Helper()
 	for rules := consent.Rules(foldrules.Oldest); rules <= consent.OldestRules; rules++ {
@@ -35,8 +36,8 @@ func eachRecording(t *testing.T, name string, test func(*testing.T, consent.Rule
 	}
 }
 
-// TestSameStateAsRelease applies random logs. Each must lead to the state that the release of its
-// rules reaches, or replicas would differ after an upgrade.
+// TestSameStateAsRelease applies random logs. Each log must produce the same state as in the
+// release with the same rules version, or replicas would diverge after an upgrade.
 func TestSameStateAsRelease(t *testing.T) {
 	t.Parallel()
 	starts := map[string][]byte{"empty": nil, "upgraded": store.LoadUpgradedSnapshot(t)}
@@ -50,15 +51,15 @@ func TestSameStateAsRelease(t *testing.T) {
 					t.Fatal(err)
 				}
 				if diff := cmp.Diff(strings.Split(want, "\n"), got); diff != "" {
-					t.Errorf("hashes of seed %d (-released +got):\n%s", seed, diff)
+					t.Errorf("Hashes(seed %d) mismatch (-released +got):\n%s", seed, diff)
 				}
 			}
 		})
 	}
 }
 
-// TestSameStoriesAsRelease is TestSameStateAsRelease for stories that random logs rarely have, such
-// as unlinks around an invalidation, and the long histories of regular customers.
+// TestSameStoriesAsRelease is like TestSameStateAsRelease, but covers scenarios that random logs
+// rarely produce, such as unlinks around an invalidation and very long histories.
 func TestSameStoriesAsRelease(t *testing.T) {
 	testlong.Skip(t)
 	t.Parallel()
@@ -69,7 +70,7 @@ func TestSameStoriesAsRelease(t *testing.T) {
 			t.Fatal(err)
 		}
 		if diff := cmp.Diff(strings.Split(want, "\n"), got); diff != "" {
-			t.Errorf("hashes (-released +got):\n%s", diff)
+			t.Errorf("StoryHashes() mismatch (-released +got):\n%s", diff)
 		}
 	})
 }

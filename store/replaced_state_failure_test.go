@@ -10,8 +10,8 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 )
 
-// TestCloseAfterFailedFreeze damages the metadata while freeze copies the ledger, so that only its
-// last step fails, the snapshot.
+// TestCloseAfterFailedFreeze corrupts the metadata while freeze copies the ledger, so that only the
+// final snapshot step fails.
 func TestCloseAfterFailedFreeze(t *testing.T) {
 	t.Parallel()
 	var toDamage atomic.Pointer[pebble.DB]
@@ -36,6 +36,6 @@ func TestCloseAfterFailedFreeze(t *testing.T) {
 	}
 
 	if err := s.Close(); err != nil {
-		t.Errorf("Close = %v", err)
+		t.Errorf("Close() after a failed freeze = %v, want nil", err)
 	}
 }

@@ -51,7 +51,7 @@ func TestNightlyRefusalOfGuardian(t *testing.T) {
 				t.Errorf("the history has %d refusals, want %d", got, c.refusals)
 			}
 			if !f.replaysAlike() {
-				t.Error("another state than with whole histories")
+				t.Error("replaying the log with full histories produced a different state")
 			}
 		})
 	}

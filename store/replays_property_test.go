@@ -14,8 +14,8 @@ import (
 	"pgregory.net/rapid"
 )
 
-// replayPolicy also has what no other test of the store needs: proof, and grounds that override an
-// objection.
+// replayPolicy adds two settings that no other store test needs: proof_required and
+// overriding_grounds.
 var replayPolicy = strings.Replace(restoredPolicies[0], "once: true", "proof_required: true", 1) + `
   games:
     direct_marketing: false
@@ -25,16 +25,17 @@ var replayPolicy = strings.Replace(restoredPolicies[0], "once: true", "proof_req
     overriding_grounds: fraud
 `
 
-// replayedHistories is the number of histories in one check: a store takes longer to open.
+// replayedHistories is the number of histories per rapid iteration. It amortizes the cost of
+// opening a store.
 const replayedHistories = 10
 
-// TestNightlyReplay sends an event of a random history again without a date, as its source does
-// at night. That allows nothing that was denied, unless the source has said something else since.
-// A denial has the effect of a new one.
+// TestNightlyReplay resends an event from a random history without a timestamp, as a nightly sync
+// would. The replay must not turn DENY into ALLOW, unless the same source has since sent a
+// conflicting event. A replayed blocking event must act like a new event.
 //
-// A retracted erasure is left out, because what it removed counts again once it is replayed.
-// Confirmations always name their form here. Without a reference, they confirm all that the person
-// has sent since: see unclear_confirmations.
+// Erasures are never retracted here, because the erased events would apply again when replayed.
+// Confirmations always have a form reference. Without one, they confirm everything the person has
+// submitted since (see unclear_confirmations).
 func TestNightlyReplay(t *testing.T) {
 	t.Parallel()
 	testrapid.Check(t, func(rt *rapid.T) {
@@ -75,7 +76,7 @@ func (f *feeder) replayOne(rt *rapid.T, key Key) {
 			}
 		}
 		e.Evidence.Source = rapid.SampledFrom([]string{"crm", "desk"}).Draw(rt, "source")
-		if e.Terms.ExpiresAt != 0 { // the server refuses one that has ended already
+		if e.Terms.ExpiresAt != 0 { // the server rejects an expiry in the past
 			e.Terms.ExpiresAt = f.stamp + 10*minute
 		}
 		if rapid.IntRange(0, 9).Draw(rt, "retracts") == 0 {
@@ -104,7 +105,7 @@ func (f *feeder) replayOne(rt *rapid.T, key Key) {
 	decide := func(e consent.Event) map[string]consent.Decision {
 		r, err := f.store.Preview(*f.command(key, e).Write, f.stamp+1)
 		if err != nil || r.Err != nil {
-			rt.Fatal(err, r.Err)
+			rt.Fatalf("Preview() = %v, result error %v, want no errors", err, r.Err)
 		}
 		return decideAll(tenant, r.Records[key].After, now)
 	}
@@ -117,17 +118,18 @@ func (f *feeder) replayOne(rt *rapid.T, key Key) {
 	}
 	for name := range is {
 		if !was[name].Allowed && is[name].Allowed || is[name].Allowed != want[name].Allowed {
-			rt.Fatalf("%s turned %s from %+v into %+v, and a new one into %+v, after %s", short(again), name,
-				was[name], is[name], want[name], short(sent...))
+			rt.Fatalf("replaying %s changed %s from %+v to %+v, want no new ALLOW and the outcome "+
+				"of %+v\nhistory:%s",
+				short(again), name, was[name], is[name], want[name], short(sent...))
 		}
 	}
 }
 
-// short returns the fields that events have.
+// short formats events compactly, omitting zero-valued fields.
 func short(events ...consent.Event) (text string) {
 	empty := regexp.MustCompile(`"\w+":(0|""|null|false|\{\}|"[0 ]+"|\[[0,]+\]),?`)
 	for i := range events {
-		encoded, _ := json.Marshal(&events[i]) // of plain fields
+		encoded, _ := json.Marshal(&events[i]) // can't fail for plain fields
 		for range 3 {
 			encoded = empty.ReplaceAll(encoded, nil)
 		}
@@ -136,7 +138,7 @@ func short(events ...consent.Event) (text string) {
 	return text
 }
 
-// opposites has the events that take back what an event says, or that it takes back.
+// opposites maps an event kind to the kinds that reverse it or that it reverses.
 var opposites = map[consent.EventKind][]consent.EventKind{
 	consent.ObjectionLifted: {consent.Objected, consent.Withdrawn, consent.Refused},
 	consent.GroundsRecorded: {consent.Objected, consent.Withdrawn, consent.Refused},
@@ -146,8 +148,7 @@ var opposites = map[consent.EventKind][]consent.EventKind{
 	consent.AttributesSet:   {consent.AttributesSet, consent.Erased},
 }
 
-// saysElse reports whether a later event of the same source says something else than an earlier
-// one.
+// saysElse reports whether a later event contradicts an earlier event from the same source.
 func saysElse(later, first *consent.Event) bool {
 	a, b := later.Scope.Permissions, first.Scope.Permissions
 	return slices.Contains(opposites[first.Kind], later.Kind) &&

@@ -16,7 +16,7 @@ func factsFrom(source string, at consent.Time, a consent.Attributes) consent.Eve
 	return e
 }
 
-// attributes returns the facts in the record of an id.
+// attributes returns the attributes stored in key's record.
 func (f *feeder) attributes(key Key) consent.Attributes {
 	return f.record(key).Expand(f.store.Head().Tenants[testTenant].Names).Attributes
 }
@@ -54,13 +54,14 @@ func TestNightlySyncDoesNotGrowHistory(t *testing.T) {
 			}
 
 			if slices.Max(lengths) > lengths[2] {
-				t.Errorf("the history grows after the third night, apart from its uses: %v", lengths)
+				t.Errorf("history lengths excluding uses = %v, want no growth after the third sync",
+					lengths)
 			}
 			if !f.foldAgain(anna, f.foldedEvents(anna)).EqualFacts(f.record(anna)) {
-				t.Error("the history folds to another record")
+				t.Error("refolded history differs from the stored record")
 			}
 			if !f.replaysAlike() {
-				t.Error("another state than with whole histories")
+				t.Error("replaying the log with full histories produced a different state")
 			}
 		})
 	}
@@ -68,7 +69,7 @@ func TestNightlySyncDoesNotGrowHistory(t *testing.T) {
 
 func TestAssumedSaleDay(t *testing.T) {
 	t.Parallel()
-	firstDay := consent.Date{Year: 2027, Month: 1, Day: 15} // of firstStamp
+	firstDay := consent.Date{Year: 2027, Month: 1, Day: 15} // the date of firstStamp
 	longAgo := consent.Date{Year: 2016, Month: 5, Day: 1}
 
 	stated := factsFrom("shop", 0, consent.Attributes{LastSale: &longAgo})
@@ -95,14 +96,14 @@ func TestAssumedSaleDay(t *testing.T) {
 			}
 
 			if got := f.attributes(nthKey(1)).LastSale; got == nil || *got != c.want {
-				t.Errorf("the last sale is of %v, want %v", got, c.want)
+				t.Errorf("LastSale = %v, want %v", got, c.want)
 			}
 		})
 	}
 }
 
-// The second event states all attributes of its time, and the third doesn't. The history then
-// drops the second, which must leave no trace in the record.
+// The second sync event covers all attributes set so far, but the third doesn't. The history then
+// drops the second event, which must leave no trace in the record.
 func TestReplacedAttributesLeaveNoTrace(t *testing.T) {
 	t.Parallel()
 	f := newFeeder(t, openStore(t, Options{Changes: fewChanges}))
@@ -117,6 +118,7 @@ func TestReplacedAttributesLeaveNoTrace(t *testing.T) {
 
 	events := f.foldedEvents(key)
 	if folded := f.foldAgain(key, events); len(events) != 3 || !folded.EqualFacts(f.record(key)) {
-		t.Errorf("%d events fold to %x, and the record is %x", len(events), folded, f.record(key))
+		t.Errorf("got %d events that fold to %x, want 3 events that fold to %x",
+			len(events), folded, f.record(key))
 	}
 }

@@ -18,8 +18,9 @@ import (
 	"pgregory.net/rapid"
 )
 
-// TestReplicasAgreeOnReplays applies a log full of replays to replicas that differ in their
-// summaries. Effects and states must be equal, and each record must be the fold of its history.
+// TestReplicasAgreeOnReplays applies a log with many replayed events to replicas with different
+// cached summaries. Effects and states must match, and each record must equal the fold of its
+// history.
 func TestReplicasAgreeOnReplays(t *testing.T) {
 	testlong.Skip(t)
 	t.Parallel()
@@ -32,11 +33,12 @@ func TestReplicasAgreeOnReplays(t *testing.T) {
 	})
 }
 
-// TestReplicasAgreeDuringUpgrade does the same while commands have old and new rules.
+// TestReplicasAgreeDuringUpgrade is like TestReplicasAgreeOnReplays, but mixes commands with old
+// and new rules versions.
 func TestReplicasAgreeDuringUpgrade(t *testing.T) {
 	testlong.Skip(t)
 	if consent.NewestRules == foldrules.Oldest {
-		t.Skip("this version has the rules of the last release")
+		t.Skip("the rules version is unchanged since the last release")
 	}
 	t.Parallel()
 	testrapid.Check(t, func(rt *rapid.T) {
@@ -56,8 +58,8 @@ func TestReplicasAgreeDuringUpgrade(t *testing.T) {
 	})
 }
 
-// TestSummaryIsEnoughForReplays compares the two folds without a store, and so for many more
-// histories.
+// TestSummaryIsEnoughForReplays compares folding from a summary with folding from the full history.
+// It bypasses the store, so it can cover many more histories.
 func TestSummaryIsEnoughForReplays(t *testing.T) {
 	t.Parallel()
 	f := newFeeder(t, openStore(t, Options{Changes: fewChanges}))
@@ -74,7 +76,8 @@ func TestSummaryIsEnoughForReplays(t *testing.T) {
 	})
 }
 
-// compareFolds folds the events of a person with a summary and with the history, up to an erasure.
+// compareFolds folds a person's events from a summary and from the full history, and returns an
+// error if the results differ. It stops at the first erasure.
 func compareFolds(p *syncedPerson, in consent.FoldContext) error {
 	var events []consent.Event
 	eventsAt := func(at consent.Time) []consent.Event {
@@ -98,7 +101,8 @@ func compareFolds(p *syncedPerson, in consent.FoldContext) error {
 		got, effect, recordedAt, isEnough := consent.FoldWithSummary(record, e, in, known, eventsAt)
 		isSame := slices.Equal(got, want) && effect == wantEffect && keep == (recordedAt == 0)
 		if isEnough && !isSame {
-			return fmt.Errorf("effect %d, want %d; recorded at %d, kept %t; %x, want %x, after%s",
+			return fmt.Errorf("FoldWithSummary() effect = %d, want %d (recorded at %d, kept %t); "+
+				"record = %x, want %x\nhistory:%s",
 				effect, wantEffect, recordedAt, keep, got, want, historyText(append(events, e)))
 		}
 
@@ -132,7 +136,8 @@ func historyText(events []consent.Event) (text string) {
 	return text
 }
 
-// dice draws evenly. The draws of rapid prefer small values, so features would seldom meet.
+// dice is a uniform random source. rapid's generators favor small values, so they would rarely
+// exercise features in combination.
 type dice struct{ *rand.Rand }
 
 func drawDice(rt *rapid.T) dice {
@@ -143,13 +148,14 @@ func (d dice) oneIn(n int) bool { return d.IntN(n) == 0 }
 
 func oneOf[T any](d dice, values ...T) T { return values[d.IntN(len(values))] }
 
-// replicaSet has three stores with one log. The feeder's store reads whole histories.
+// replicaSet holds three stores that apply the same log. The feeder's store always reads full
+// histories.
 type replicaSet struct {
 	*feeder
 	dice
 	rt        *rapid.T
-	studying  *Store // it summarizes all histories in the background
-	restarted *Store // it summarizes histories when it reads them, and forgets that at times
+	studying  *Store // summarizes all histories in the background
+	restarted *Store // summarizes on read, and sometimes loses its summaries
 	people    []*syncedPerson
 	imports   []uint64
 	backup    []byte
@@ -177,14 +183,14 @@ func newReplicaSet(t *testing.T, rt *rapid.T) *replicaSet {
 	return c
 }
 
-// note adds a step that concerns everybody to the report of a failure.
+// note appends a step to every person's trace, which is printed on failure.
 func (c *replicaSet) note(step string) {
 	for _, p := range c.people {
 		p.story += "\n" + step
 	}
 }
 
-// step applies an entry with a write about each person, and compares the replicas.
+// step applies an entry with one write per person, and compares the replicas.
 func (c *replicaSet) step(rules consent.Rules) {
 	c.stamp += oneOf(c.dice, 0, 0, 0, minute, 24*hour)
 	c.undoOrRestore()
@@ -293,13 +299,13 @@ func (c *replicaSet) compareWithHistories(p *syncedPerson) {
 			c.rt.Fatal(err)
 		}
 
-		// An erasure leaves facts of the removed events in the record, until the next fold.
+		// After an erasure, the record retains data from the deleted events until the next fold.
 		events := c.foldedEvents(id)
 		if len(events) == 0 || own.ErasedAt() != 0 || own.FoldedBy() < foldrules.Newest {
 			continue
 		}
 
-		// Giving an id up drops the times of its removed forms, until the next fold.
+		// Reassigning an id drops the timestamps of its deleted forms until the next fold.
 		folded := c.foldAgain(id, events)
 		if !folded.EqualForDecisions(own) || own.ReassignedAt() == 0 && !folded.EqualFacts(own) {
 			c.fail(p, "the history folds to %x, and the record is %x", folded, own)
@@ -321,15 +327,16 @@ func (c *replicaSet) compareStates() {
 				}
 			}
 		}
-		c.rt.Fatal("the states differ")
+		c.rt.Fatal("state hashes differ between replicas")
 	}
 }
 
 func (c *replicaSet) fail(p *syncedPerson, format string, values ...any) {
-	c.rt.Fatalf("%s, after%s", fmt.Sprintf(format, values...), p.story)
+	c.rt.Fatalf("%s\nsteps:%s", fmt.Sprintf(format, values...), p.story)
 }
 
-// syncedPerson draws the writes about one person. They have few kinds, so that they meet.
+// syncedPerson generates random writes for one person. It uses only a few event kinds, so that the
+// events interact.
 type syncedPerson struct {
 	dice
 	ids     []Key
@@ -339,7 +346,7 @@ type syncedPerson struct {
 	story   string
 }
 
-// relatedKinds has groups of the kinds of events that depend on each other.
+// relatedKinds groups the event kinds that depend on each other.
 var relatedKinds = [][]consent.EventKind{
 	{consent.AttributesSet, consent.AttributesSet, consent.AttributesSet},
 	{consent.AttributesSet, consent.AttributesSet, consent.Granted},
@@ -403,7 +410,7 @@ func (p *syncedPerson) nextEvent(now consent.Time, recorded []consent.Event) con
 	return e
 }
 
-// newEvent returns an event without a time.
+// newEvent returns a random event without a timestamp.
 func (p *syncedPerson) newEvent(now consent.Time) consent.Event {
 	e := consent.Event{Kind: oneOf(p.dice, p.kinds...)}
 	e.Evidence.Source = oneOf(p.dice, p.sources...)
@@ -459,9 +466,9 @@ func (p *syncedPerson) addFact(e *consent.Event) {
 	}
 }
 
-// eventText returns the fields that newEvent and nextEvent draw.
+// eventText formats the fields that newEvent and nextEvent set.
 func eventText(e *consent.Event) string {
-	encoded, _ := json.Marshal(&e.Attributes) // of plain fields
+	encoded, _ := json.Marshal(&e.Attributes) // can't fail for plain fields
 	isUnset := func(field string) bool {
 		return strings.HasSuffix(field, "null") || field == `"Relationship":0`
 	}

@@ -16,9 +16,10 @@ import (
 	"github.com/consentd/consentd/internal/test/testlong"
 )
 
-// stalledTarget returns a restoreTarget on a disk that stalls some operations until resume is
-// called. It also fails those for which isFailing, which may be nil, returns true. The caller
-// runs in a synctest bubble, where a minute passes only if the test itself waits for the disk.
+// stalledTarget returns a restoreTarget whose disk blocks operations matching isStalled until
+// resume is called. Operations matching isFailing, which may be nil, return an error. It must be
+// called in a synctest bubble, so that the one-minute timeout fires only if the test itself blocks
+// on the disk.
 func stalledTarget(
 	t *testing.T, isStalled, isFailing func(errorfs.Op) bool,
 ) (_ *feeder, resume func()) {
@@ -30,7 +31,7 @@ func stalledTarget(
 			select {
 			case <-resumed:
 			case <-time.After(time.Minute):
-				t.Errorf("an entry waits for an operation on %s", op.Path)
+				t.Errorf("timed out: blocked on a stalled disk operation on %s", op.Path)
 			}
 		}
 		if isFailing != nil && isFailing(op) {
@@ -44,7 +45,8 @@ func stalledTarget(
 	return f, resume
 }
 
-// beginsBuild reports whether an operation precedes the builder's reading of the first piece.
+// beginsBuild reports whether op is the mkdir that the builder runs before it reads the first
+// piece.
 func beginsBuild(op errorfs.Op) bool {
 	return op.Kind == errorfs.OpMkdirAll && strings.HasSuffix(op.Path, incomingDir)
 }
@@ -56,22 +58,22 @@ func (f *feeder) mustRestoreStep(c RestoreCommand) {
 	}
 }
 
-// checkNoLeftovers closes a store, and checks its directory.
+// checkNoLeftovers closes s and checks that its directory has no leftover files.
 func checkNoLeftovers(t *testing.T, s *Store) {
 	t.Helper()
 	closeStore(t, s)
 	if names, err := s.options.FS.List(s.options.Dir); err != nil || len(names) != 3 {
-		t.Errorf("the directory holds %v, %v; want a lock, a marker, and one ledger", names, err)
+		t.Errorf("List(dir) = %v, %v, want a lock file, a marker and one ledger", names, err)
 	}
 }
 
-// streamBeyondMemory returns a stream that doesn't fit into the memory of a spool.
+// streamBeyondMemory returns a snapshot stream that exceeds the spool's memory limit.
 func streamBeyondMemory(t *testing.T) []byte {
 	t.Helper()
 	from := newFeeder(t, openStore(t, Options{Changes: fewChanges}))
 	from.write(nthKey(5), event(consent.Withdrawn, 0))
 
-	// The value of a due key is the only one that a restore doesn't decode.
+	// Pad the stream through a due key, because a restore decodes the values of all other keys.
 	key := dueKey(consent.MaxTime, eventKey(nil, nthKey(5), eventPosition{at: firstStamp}))
 	value := bytes.Repeat([]byte{1}, spoolMemoryBytes+4*spoolChunkBytes)
 	if err := from.store.state.Load().ledger.db.Set(key, value, nil); err != nil {
@@ -87,20 +89,20 @@ func TestPiecesDontWaitForTheBuilder(t *testing.T) {
 		f, resume := stalledTarget(t, beginsBuild, nil)
 		f.sendStream(streamBeyondMemory(t), 20)
 		if epoch := f.store.BuiltRestore(); epoch != 0 {
-			t.Errorf("BuiltRestore = %d before the build", epoch)
+			t.Errorf("BuiltRestore() before the build = %d, want 0", epoch)
 		}
 
 		resume()
 		f.mustRestoreStep(RestoreCommand{Step: RestoreFinish})
 		if f.record(nthKey(5)) == nil {
-			t.Error("the backup's record is missing")
+			t.Error("Record() after the restore = nil, want the backup's record")
 		}
 		checkNoLeftovers(t, f.store)
 	})
 }
 
-// TestFailedSpoolStops checks that a replica whose disk loses pieces doesn't blame the backup. It
-// would refuse a restore that the others accept.
+// TestFailedSpoolStops checks that a local spool failure makes Apply fail. Reporting an invalid
+// backup instead would make this replica reject a restore that the other replicas accept.
 func TestFailedSpoolStops(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -159,7 +161,8 @@ func TestEndOfRestoreDoesntWaitForRemovals(t *testing.T) {
 	}
 }
 
-// TestEarlyLastStepHoldsNoLock applies the last step on a replica that hasn't built the state.
+// TestEarlyLastStepHoldsNoLock checks that RestoreFinish doesn't hold the apply lock while it waits
+// for the state to be built.
 func TestEarlyLastStepHoldsNoLock(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -173,7 +176,7 @@ func TestEarlyLastStepHoldsNoLock(t *testing.T) {
 		if f.store.applying.TryLock() {
 			f.store.applying.Unlock()
 		} else {
-			t.Error("the last step waits with the apply lock")
+			t.Error("RestoreFinish holds the apply lock while waiting for the builder")
 		}
 
 		resume()
@@ -196,7 +199,7 @@ func TestBuilderFollowsOptOuts(t *testing.T) {
 		})
 		f.write(nthKey(200), event(consent.Withdrawn, 0))
 		if percent, _ := f.store.RestoreProgress(); percent != 0 {
-			t.Errorf("%d %% before the build", percent)
+			t.Errorf("RestoreProgress() before the build = %d%%, want 0%%", percent)
 		}
 
 		resume()
@@ -208,7 +211,8 @@ func TestBuilderFollowsOptOuts(t *testing.T) {
 		var buf Buffer
 		for _, key := range []Key{nthKey(200), nthKey(201)} {
 			if builder.state.Load().memory.Get(key, &buf) == nil {
-				t.Errorf("the opt-out of %v is left to the last step", key)
+				t.Errorf("builder has no record for %v, want the opt-out applied before "+
+					"RestoreFinish", key)
 			}
 		}
 		percent, _ := f.store.RestoreProgress()
@@ -218,7 +222,7 @@ func TestBuilderFollowsOptOuts(t *testing.T) {
 
 		builder.writes.backlog.Add(maxBacklogAtLastStep + 1)
 		if epoch := f.store.BuiltRestore(); epoch != 0 {
-			t.Errorf("BuiltRestore = %d with a large backlog", epoch)
+			t.Errorf("BuiltRestore() with a large backlog = %d, want 0", epoch)
 		}
 	})
 }
@@ -232,19 +236,19 @@ func TestRestoreTimeoutByRules(t *testing.T) {
 		piece := &RestoreCommand{Epoch: restoredEpoch, Replace: true, Piece: []byte("half")}
 		f.mustApply(Command{Restore: piece, Rules: rules})
 
-		f.stamp += timeout - second // apply adds a second
+		f.stamp += timeout - second // apply advances the clock by one second
 		f.apply()
 		wasPending := f.store.Restoring()
 		f.apply()
 		if !wasPending || f.store.Restoring() {
-			t.Errorf("rules %d: pending at the timeout: %t, and after it: %t",
-				rules, wasPending, f.store.Restoring())
+			t.Errorf("rules %d: Restoring() = %t at the timeout and %t after it, want true "+
+				"and false", rules, wasPending, f.store.Restoring())
 		}
 	}
 }
 
-// TestRestoreIntoManyOptOuts restores without Replace into a state that has more blocking events
-// than the first piece reads.
+// TestRestoreIntoManyOptOuts restores without Replace into a store with more than
+// maxEventsAtFirstPiece events, so the first step can't scan them all.
 func TestRestoreIntoManyOptOuts(t *testing.T) {
 	t.Parallel()
 	stream := snapshotOf(t, openStore(t, Options{Changes: fewChanges}))
@@ -278,16 +282,19 @@ func TestRestoreIntoManyOptOuts(t *testing.T) {
 			})
 			last := step(RestoreCommand{Step: RestoreFinish})
 			if !errors.Is(first, tt.wantFirst) || !errors.Is(last, tt.wantLast) {
-				t.Errorf("the steps: %v, %v; want %v, %v", first, last, tt.wantFirst, tt.wantLast)
+				t.Errorf("first and last restore steps = %v, %v, want %v, %v",
+					first, last, tt.wantFirst, tt.wantLast)
 			}
 			if f.record(lastKey) == nil || f.store.Restoring() {
-				t.Errorf("the record is lost, or the restore is pending: %t", f.store.Restoring())
+				t.Errorf("record = %x, Restoring() = %t, want a record and false",
+					f.record(lastKey), f.store.Restoring())
 			}
 		})
 	}
 }
 
-// TestNewLedgerNeedsNoCompaction checks that a stream is written to the lowest level at once.
+// TestNewLedgerNeedsNoCompaction checks that a restore ingests the stream directly into the lowest
+// level.
 func TestNewLedgerNeedsNoCompaction(t *testing.T) {
 	t.Parallel()
 	from, _ := restoreSource(t)
@@ -297,6 +304,6 @@ func TestNewLedgerNeedsNoCompaction(t *testing.T) {
 	metrics := to.state.Load().ledger.db.Metrics()
 	lowest, all := metrics.Levels[len(metrics.Levels)-1].TablesCount, metrics.Total().TablesCount
 	if lowest == 0 || lowest != all {
-		t.Errorf("%d of %d tables are in the lowest level", lowest, all)
+		t.Errorf("%d of %d tables are in the lowest level, want all (at least 1)", lowest, all)
 	}
 }

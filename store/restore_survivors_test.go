@@ -23,14 +23,15 @@ purposes:
     notice_at_collection: true
 `
 
-// replaceKeeping restores a stream over the current state, and returns how many events that it
-// lacks were kept.
+// replaceKeeping restores stream over the current state, and returns the number of events carried
+// over from the replaced state.
 func (f *feeder) replaceKeeping(tb testing.TB, epoch uint64, stream []byte) (kept uint64) {
 	tb.Helper()
 	return f.replace(tb, epoch, stream).Kept
 }
 
-// replace restores a stream. It calls each meanwhile after each step but the last.
+// replace restores stream over the current state. It runs the meanwhile callbacks after every step
+// except the last.
 func (f *feeder) replace(
 	tb testing.TB, epoch uint64, stream []byte, meanwhile ...func(),
 ) RestoreReport {
@@ -60,7 +61,7 @@ func (f *feeder) replace(
 }
 
 // TestRestoreAllowsNobodyWhoOptedOut restores a backup over random later states. A person who opted
-// out in between has to be denied, also if the opt-out was revoked since.
+// out after the backup must be denied, even if the opt-out was later revoked.
 func TestRestoreAllowsNobodyWhoOptedOut(t *testing.T) {
 	testlong.Skip(t)
 	t.Parallel()
@@ -81,7 +82,7 @@ func TestRestoreAllowsNobodyWhoOptedOut(t *testing.T) {
 			effect := f.apply(f.command(key, e))[0].Effects[0]
 			sent[key] = append(sent[key], e)
 
-			// A pause that is replayed says nothing new.
+			// A replayed pause has no effect.
 			isPause := e.Terms.ValidFrom != 0 && effect == consent.Applied
 			for permission, notBy := range map[string]bool{
 				"newsletter/email": e.Objection == consent.ObjectionProfiling,
@@ -112,20 +113,20 @@ func TestRestoreAllowsNobodyWhoOptedOut(t *testing.T) {
 				d := consent.Decide(tenant.Policy.Permission(name), record,
 					consent.Question{SimilarGoods: true}, f.stamp+1)
 				if d.Allowed {
-					rt.Fatalf("%x opted out of %s after the backup, and is allowed: %+v",
+					rt.Fatalf("Decide(%x, %s) = %+v, want DENY from the opt-out after the backup",
 						key, name, d)
 				}
 			}
 		}
 		if !f.replaysAlike() {
-			rt.Fatal("another replica has another state")
+			rt.Fatal("replaying the log produced a different state")
 		}
 	})
 }
 
-// isOverridden reports whether a pause comes too late, given all events of its id. A pause applies
-// from the first time of its form. So a newer form overrides it, and so does a revocation since
-// then, although the person asked for the pause afterwards.
+// isOverridden reports whether an event in sent overrides the pause. A pause takes the earliest
+// timestamp of its form. Any newer form or revocation therefore overrides it, even if the pause was
+// requested later.
 func isOverridden(pause consent.Event, permission string, sent []consent.Event) bool {
 	known := map[string]bool{}
 	for _, e := range sent {
@@ -140,7 +141,7 @@ func isOverridden(pause consent.Event, permission string, sent []consent.Event) 
 	return false
 }
 
-// drawFact draws an event without a time.
+// drawFact generates a random event without a timestamp.
 func drawFact(t *rapid.T) consent.Event {
 	yes := true
 	e := consent.Event{Kind: rapid.SampledFrom([]consent.EventKind{
@@ -168,7 +169,7 @@ func drawFact(t *rapid.T) consent.Event {
 	return e
 }
 
-// TestRestoreKeepsBlockingEvents restores a backup over fixed later events.
+// TestRestoreKeepsBlockingEvents checks which events written after a backup survive its restore.
 func TestRestoreKeepsBlockingEvents(t *testing.T) {
 	testlong.Skip(t)
 	t.Parallel()
@@ -215,23 +216,24 @@ func TestRestoreKeepsBlockingEvents(t *testing.T) {
 			stream := snapshotOf(t, f.store)
 			tt.since(f)
 			if kept := f.replaceKeeping(t, uint64(i+1), stream); kept != tt.kept {
-				t.Errorf("%d denials kept, want %d", kept, tt.kept)
+				t.Errorf("restore kept %d blocking events, want %d", kept, tt.kept)
 			}
 			if given := f.consent(games).State == consent.StateGiven; given != tt.given {
-				t.Errorf("the consent is given: %t, want %t", given, tt.given)
+				t.Errorf("consent given after the restore = %t, want %t", given, tt.given)
 			}
-			f.newest(granted(0, games)) // a form from before the restore
+			f.newest(granted(0, games)) // replay a form from before the restore
 			if given := f.consent(games).State == consent.StateGiven; given != tt.given {
-				t.Errorf("replayed, the consent is given: %t, want %t", given, tt.given)
+				t.Errorf("consent given after a replay = %t, want %t", given, tt.given)
 			}
 			if !f.replaysAlike() {
-				t.Error("another replica has another state")
+				t.Error("replaying the log produced a different state")
 			}
 		})
 	}
 }
 
-// TestRestoreKnowsLostForms sends a consent again that only the replaced state had.
+// TestRestoreKnowsLostForms replays a consent that was written after the backup and dropped by the
+// restore.
 func TestRestoreKnowsLostForms(t *testing.T) {
 	t.Parallel()
 	const games = "games"
@@ -250,16 +252,17 @@ func TestRestoreKnowsLostForms(t *testing.T) {
 		}
 		f.replaceKeeping(t, uint64(i+1), stream)
 		if f.consent(games).State == consent.StateGiven {
-			t.Error("the restore allows somebody who withdrew")
+			t.Error("consent state after the restore = StateGiven, want the withdrawal to apply")
 		}
 		f.newest(form)
 		if given := f.consent(games).State == consent.StateGiven; given != isLater {
-			t.Errorf("later than the withdrawal: %t, but given: %t", isLater, given)
+			t.Errorf("consent given after a replay = %t, want %t", given, isLater)
 		}
 	}
 }
 
-// TestWithdrawalAfterARestore withdraws only after the restore, and sends a form from before it.
+// TestWithdrawalAfterARestore checks that replaying a consent from before a restore doesn't
+// override a withdrawal made after the restore.
 func TestWithdrawalAfterARestore(t *testing.T) {
 	t.Parallel()
 	f := newFeeder(t, openStore(t, Options{}))
@@ -270,13 +273,13 @@ func TestWithdrawalAfterARestore(t *testing.T) {
 	f.newest(event(consent.Withdrawn, 0, "games"))
 	f.newest(granted(0, "games"))
 	if f.consent("games").State == consent.StateGiven {
-		t.Error("the old form counts")
+		t.Error("consent state after a replay = StateGiven, want the withdrawal to apply")
 	}
 }
 
-// TestLostFormIsOld sends a form again of which neither the backup nor anything else since has a
-// trace: the subject had no record yet. It counts from its first time.
-func TestLostFormIsOld(t *testing.T) {
+// TestLostFormKeepsOriginalTimestamp replays a consent that a restore dropped, for a subject with no record in the
+// backup. The consent must keep its original timestamp.
+func TestLostFormKeepsOriginalTimestamp(t *testing.T) {
 	t.Parallel()
 	f := newFeeder(t, openStore(t, Options{}))
 	f.mustPutPolicy(shopPolicy(t, 1), "")
@@ -286,11 +289,11 @@ func TestLostFormIsOld(t *testing.T) {
 	f.replaceKeeping(t, 1, stream)
 	f.newest(granted(0, "games"))
 	if got := f.consent("games"); got.Since != first {
-		t.Errorf("given at %s, want %s", got.Since, first)
+		t.Errorf("consent Since = %s, want %s", got.Since, first)
 	}
 }
 
-// newest writes an event of the first subject by the newest rules.
+// newest writes an event for subject 1 under the newest rules.
 func (f *feeder) newest(e consent.Event) {
 	f.tb.Helper()
 	if r := f.apply(f.command(nthKey(1), e))[0]; r.Err != nil {
@@ -303,15 +306,15 @@ func (f *feeder) retractNewest() {
 	f.tb.Helper()
 	history, _, err := f.store.History(nthKey(1), consent.HistoryPage{Limit: 100})
 	if err != nil || len(history) == 0 {
-		f.tb.Fatalf("%d events, %v", len(history), err)
+		f.tb.Fatalf("History() = %d events, %v, want at least 1", len(history), err)
 	}
 	f.newest(consent.Event{Kind: consent.Retracted, Retraction: consent.Retraction{
 		Of: history[len(history)-1].Event.ID(), Reason: "a mistake", Author: "service desk",
 	}})
 }
 
-// TestRestoreInPieces restores a backup over the later events of an id, of which there are so many
-// that they are compared in pieces.
+// TestRestoreInPieces restores a backup over a history so long that it is compared in several
+// batches.
 func TestRestoreInPieces(t *testing.T) {
 	testlong.Skip(t)
 	t.Parallel()
@@ -333,12 +336,14 @@ func TestRestoreInPieces(t *testing.T) {
 	f.newest(retractionOf(0, history(t, f.store, nthKey(1))[9].Event))
 	f.replaceKeeping(t, 1, backup)
 	if got := f.consent("news/email").State; got != consent.StateWithdrawn || !f.replaysAlike() {
-		t.Errorf("the consent is %v after the restore, or another replica has another state", got)
+		t.Errorf("consent state after the restore = %v, want StateWithdrawn and an identical "+
+			"log replay", got)
 	}
 }
 
-// TestRestoreOverwritesNothing undoes an import since the backup, which leaves a gap among the
-// events of the backup. A denial of the time of another event has to find its own place.
+// TestRestoreOverwritesNothing undoes an import after the backup, which leaves a gap in the
+// restored event positions. A kept opt-out must not overwrite a restored event with the same
+// timestamp.
 func TestRestoreOverwritesNothing(t *testing.T) {
 	t.Parallel()
 	f := newFeeder(t, openStore(t, Options{}))
@@ -356,12 +361,12 @@ func TestRestoreOverwritesNothing(t *testing.T) {
 		kinds[e.Event.Kind]++
 	}
 	if kinds[consent.Granted] != 1 || kinds[consent.Suppressed] != 1 {
-		t.Errorf("after the restore: %v", kinds)
+		t.Errorf("event counts after the restore = %v, want 1 Granted and 1 Suppressed", kinds)
 	}
 }
 
-// An opt-out of two lists is retracted. The undo of the first list hasn't reached the id when a
-// restore begins.
+// Two imports record the same opt-out, which is then retracted. A restore starts before the undo of
+// the first import has processed the id.
 func TestRestoreDuringUndoKeepsRetraction(t *testing.T) {
 	t.Parallel()
 	anna := nthKey(1)
@@ -379,6 +384,7 @@ func TestRestoreDuringUndoKeepsRetraction(t *testing.T) {
 
 	f.replace(t, 1001, backup)
 	if !f.allows(anna, "games") {
-		t.Error("the retracted objection applies again")
+		t.Error("allows(games) after the restore = false, want true because the objection was " +
+			"retracted")
 	}
 }

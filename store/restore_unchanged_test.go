@@ -13,7 +13,8 @@ import (
 	"pgregory.net/rapid"
 )
 
-// keeperFor builds the state of a stream beside a store's own, and returns a keeper for both.
+// keeperFor builds the restored state for stream without installing it, and returns a
+// survivorKeeper that merges the current state into it.
 func keeperFor(
 	ctx context.Context, tb testing.TB, s *Store, stream []byte,
 ) (_ *survivorKeeper, release func()) {
@@ -46,7 +47,7 @@ func keeperFor(
 	}
 }
 
-// writeRandomly applies some commands of all kinds about a few subjects.
+// writeRandomly applies random commands of all kinds to a few subjects.
 func (f *feeder) writeRandomly(rt *rapid.T, rules consent.Rules, most int, imports *[]uint64) {
 	drawKey := func() Key { return nthKey(rapid.Uint64Range(1, 6).Draw(rt, "subject")) }
 	for range rapid.IntRange(0, most).Draw(rt, "commands") {
@@ -69,7 +70,7 @@ func (f *feeder) writeRandomly(rt *rapid.T, rules consent.Rules, most int, impor
 		case what == 4 && len(*imports) > 0:
 			command = f.importRows(rapid.SampledFrom(*imports).Draw(rt, "import"), key, fact)
 		case what == 5 && len(*imports) > 0:
-			// The undo reaches only one subject.
+			// Undo the import for one subject only.
 			number := rapid.SampledFrom(*imports).Draw(rt, "undone")
 			command = Command{
 				Import: &ImportCommand{Tenant: testTenant, Number: number, Subjects: []Key{key}},
@@ -111,12 +112,13 @@ func TestUnchangedHistoriesNeedNoMerge(t *testing.T) {
 		want, wantKept := restore(0)
 		got, kept := restore(rapid.SampledFrom([]int{200, maxCopiedBytes}).Draw(rt, "copied bytes"))
 		if !bytes.Equal(got, want) || kept != wantKept {
-			rt.Fatalf("the states differ; %d events are kept, want %d", kept, wantKept)
+			rt.Fatalf("shortcut and full merge produced different results (kept %d events, "+
+				"want %d)", kept, wantKept)
 		}
 	})
 }
 
-// iteratorCounter counts the iterators of a ledger.
+// iteratorCounter is a pebble.Reader that counts NewIter calls.
 type iteratorCounter struct {
 	pebble.Reader
 	reads int
@@ -146,12 +148,14 @@ func TestUnchangedHistoriesShareIterators(t *testing.T) {
 
 	// One iterator is for the events, and one for the hashes.
 	if err := keeper.keepEvents(); err != nil || restored.reads != 2 {
-		t.Errorf("%d iterators, %v; want 2", restored.reads, err)
+		t.Errorf("keepEvents() opened %d iterators and returned %v, want 2, nil",
+			restored.reads, err)
 	}
 }
 
-// TestEachStageOfKeepingStops runs each loop over subjects with a context that has ended.
-func TestEachStageOfKeepingStops(t *testing.T) {
+// TestKeeperStagesStopOnCancel checks that every stage of survivorKeeper stops when its context is
+// canceled.
+func TestKeeperStagesStopOnCancel(t *testing.T) {
 	t.Parallel()
 	f := newFeeder(t, openStore(t, Options{Changes: fewChanges}))
 	f.putRestored(0)
@@ -172,7 +176,7 @@ func TestEachStageOfKeepingStops(t *testing.T) {
 		"events": keeper.keepEvents, "copied hashes": keeper.applyCopiedHashes,
 	} {
 		if err := stage(); !errors.Is(err, context.Canceled) {
-			t.Errorf("%s: %v, want %v", name, err, context.Canceled)
+			t.Errorf("stage %q returned %v, want %v", name, err, context.Canceled)
 		}
 	}
 }

@@ -34,10 +34,10 @@ func TestRetentionStateRoundTrip(t *testing.T) {
 
 		value := encodeRetention(&want)
 		if got, err := decodeRetention(nil, value); err != nil || !got.Equal(want) {
-			t.Fatalf("%+v, %v; want %+v", got, err, want)
+			t.Fatalf("decodeRetention() = %+v, %v, want %+v", got, err, want)
 		}
 		if _, err := decodeRetention(nil, value[:len(value)-1]); !errors.Is(err, ErrLedger) {
-			t.Fatalf("a truncated value: %v", err)
+			t.Fatalf("decodeRetention(truncated value) = %v, want ErrLedger", err)
 		}
 	})
 }
@@ -54,14 +54,15 @@ func FuzzDecodeRetention(f *testing.F) {
 		first, err := decodeRetention(nil, value)
 		if err != nil {
 			if !errors.Is(err, ErrLedger) {
-				t.Fatalf("%v, want ErrLedger", err)
+				t.Fatalf("decodeRetention() = %v, want ErrLedger", err)
 			}
 			return
 		}
 
 		again, err := decodeRetention(nil, encodeRetention(&first))
 		if diff := cmp.Diff(first, again); diff != "" || err != nil {
-			t.Fatalf("%v; (-first +again):\n%s", err, diff)
+			t.Fatalf("decodeRetention() round trip: error %v, mismatch (-want +got):\n%s",
+				err, diff)
 		}
 	})
 }
@@ -80,7 +81,7 @@ func TestUnknownRetentionCommandsAreRefused(t *testing.T) {
 	} {
 		_, err := decodeCommand(EncodeCommand(command), consent.NewestRules)
 		if err == nil || !strings.Contains(err.Error(), "upgrade") {
-			t.Errorf("%s: %v", name, err)
+			t.Errorf("decodeCommand(%s) = %v, want an error containing \"upgrade\"", name, err)
 		}
 	}
 }

@@ -19,7 +19,7 @@ func (f *passFixture) tableBytes() int64 {
 	return db.Metrics().Total().TablesSize
 }
 
-// settle moves the ledger's content to the lowest level, where old events are.
+// settle compacts the ledger into the lowest level, where old events normally reside.
 func (f *passFixture) settle() {
 	f.tb.Helper()
 	if err := f.store.state.Load().ledger.compact(f.tb.Context()); err != nil {
@@ -27,8 +27,8 @@ func (f *passFixture) settle() {
 	}
 }
 
-// wouldCompact calls ReclaimDisk, and reports whether that has begun a compaction. The compaction
-// is canceled.
+// wouldCompact calls ReclaimDisk with a canceled context, and reports whether it tried to start a
+// compaction.
 func (f *passFixture) wouldCompact() bool {
 	f.tb.Helper()
 	ctx, cancel := context.WithCancel(f.tb.Context())
@@ -41,17 +41,19 @@ func (f *passFixture) wouldCompact() bool {
 	return err != nil
 }
 
-// mustShrink calls ReclaimDisk, and verifies that it leaves at most a tenth of an earlier size.
+// mustShrink calls ReclaimDisk, and checks that the tables shrink to at most a tenth of the given
+// size.
 func (f *passFixture) mustShrink(before int64) {
 	f.tb.Helper()
 	if err := f.store.ReclaimDisk(f.tb.Context()); err != nil {
 		f.tb.Fatal(err)
 	}
 	if after := f.tableBytes(); after > before/10 {
-		f.tb.Errorf("the tables have %d bytes, and had %d before the deletions", after, before)
+		f.tb.Errorf("table size after ReclaimDisk() = %d bytes, want at most a tenth of %d",
+			after, before)
 	}
 	if f.wouldCompact() {
-		f.tb.Error("the ledger is compacted again")
+		f.tb.Error("wouldCompact() after ReclaimDisk = true, want false")
 	}
 }
 
@@ -75,10 +77,10 @@ func TestReclaimDiskWaitsForEndOfDeletions(t *testing.T) {
 
 	f.mustDeleteExpired(minCompactedDeletions)
 	if f.wouldCompact() {
-		t.Error("the ledger is compacted right after a deletion")
+		t.Error("wouldCompact() right after a deletion = true, want false")
 	}
 	if !f.wouldCompact() {
-		t.Error("the ledger isn't compacted after the deletions")
+		t.Error("wouldCompact() once deletions have stopped = false, want true")
 	}
 	f.mustShrink(before)
 }
@@ -96,7 +98,7 @@ func TestReclaimDiskIgnoresFewDeletions(t *testing.T) {
 
 		for range 2 {
 			if f.wouldCompact() {
-				t.Errorf("%s: the ledger is compacted", name)
+				t.Errorf("%s: wouldCompact() = true, want false", name)
 			}
 		}
 	}
@@ -119,7 +121,7 @@ func TestReclaimDiskAfterRestart(t *testing.T) {
 
 	f.restart()
 	if f.wouldCompact() {
-		t.Error("each start compacts the ledger")
+		t.Error("wouldCompact() after a second restart = true, want false")
 	}
 }
 
@@ -137,6 +139,6 @@ func TestReclaimDiskIgnoresOtherTombstonesWithoutRetention(t *testing.T) {
 	}
 	f.restart()
 	if f.wouldCompact() {
-		t.Error("the ledger is compacted")
+		t.Error("wouldCompact() without retention = true, want false")
 	}
 }

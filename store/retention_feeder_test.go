@@ -27,7 +27,7 @@ purposes:
 	forgettingPolicy = keepingPolicy + "    forget_after: 3d\n"
 )
 
-// retentionFeeder is a feeder that also does the leader's part of retention and of purges.
+// retentionFeeder is a feeder that also drives retention and purges, as the leader does.
 type retentionFeeder struct {
 	*feeder
 	options Options
@@ -48,7 +48,8 @@ func (f *retentionFeeder) commit(c Command) error { return f.apply(c)[0].Err }
 
 func (f *retentionFeeder) tenant() *consent.Tenant { return f.store.Head().Tenants[testTenant] }
 
-// step returns a command for the feeder's tenant, as the leader would make it now.
+// step returns a retention command for the feeder's tenant, with the current epoch and policy
+// version.
 func (f *retentionFeeder) step(step retention.Step, subjects ...Key) Command {
 	tenant := f.tenant()
 	return Command{Retention: &retention.Command{
@@ -57,7 +58,7 @@ func (f *retentionFeeder) step(step retention.Step, subjects ...Key) Command {
 	}}
 }
 
-// age lets the records expire. The clock of retention is read daily, and nothing is deleted.
+// age advances the retention clock in daily ticks until the records expire. It deletes nothing.
 func (f *retentionFeeder) age() {
 	f.tb.Helper()
 	for range 4 {
@@ -66,7 +67,7 @@ func (f *retentionFeeder) age() {
 	}
 }
 
-// deleteExpired makes one pass, and returns the number of deleted ids.
+// deleteExpired runs one retention pass, and returns the number of deleted ids.
 func (f *retentionFeeder) deleteExpired() int {
 	f.tb.Helper()
 	deleted, err := f.store.DeleteExpired(f.tb.Context(), f.commit)
@@ -90,7 +91,7 @@ func (f *retentionFeeder) purge() {
 	f.finishPurges()
 }
 
-// give records a consent to ads with a time of its own, and returns it.
+// give records a consent to "ads" with an explicit timestamp, and returns the event.
 func (f *retentionFeeder) give(key Key) consent.Event {
 	f.tb.Helper()
 	given := granted(f.stamp, "ads")
@@ -118,7 +119,7 @@ func (f *retentionFeeder) ledgerKeys() (keys [][]byte) {
 	return keys
 }
 
-// keyTypes returns the types of the ledger's keys that contain some bytes, in order.
+// keyTypes returns the sorted, distinct prefix bytes of the ledger keys that contain part.
 func (f *retentionFeeder) keyTypes(part []byte) string {
 	f.tb.Helper()
 	var types []byte
@@ -130,7 +131,7 @@ func (f *retentionFeeder) keyTypes(part []byte) string {
 	return string(slices.Compact(types))
 }
 
-// keyTypesOf returns the types of the ledger's keys with a subject's pseudonym.
+// keyTypesOf returns the prefix bytes of the ledger keys that contain the subject's pseudonym.
 func (f *retentionFeeder) keyTypesOf(key Key) string { return f.keyTypes(appendKey(nil, key)) }
 
 // beginRestore sends a backup, and verifies it.
@@ -153,8 +154,8 @@ func (f *retentionFeeder) finishRestore() {
 	}
 }
 
-// checkReplicas compares the state with a replay of the log, with a replica that has installed its
-// snapshot, and with itself after a restart. The backup of the state has to be valid too.
+// checkReplicas checks that a log replay, a snapshot installation and a restart all reproduce the
+// state. It also checks that a backup of the state is valid.
 func (f *retentionFeeder) checkReplicas() {
 	f.tb.Helper()
 	want := stateHash(f.tb, f.store)
@@ -162,7 +163,7 @@ func (f *retentionFeeder) checkReplicas() {
 	compare := func(what string, s *Store) {
 		f.tb.Helper()
 		if stateHash(f.tb, s) != want || printedRetention(s) != wantRetention {
-			f.tb.Errorf("another state after %s", what)
+			f.tb.Errorf("state diverged after %s", what)
 		}
 	}
 
@@ -176,7 +177,7 @@ func (f *retentionFeeder) checkReplicas() {
 	compare("a snapshot", installed)
 
 	if _, err := Inspect(bytes.NewReader(snapshotOf(f.tb, f.store))); err != nil {
-		f.tb.Errorf("the backup is invalid: %v", err)
+		f.tb.Errorf("Inspect(backup) = %v, want nil", err)
 	}
 
 	syncStore(f.tb, f.store)
@@ -185,7 +186,7 @@ func (f *retentionFeeder) checkReplicas() {
 	compare("a restart", f.store)
 }
 
-// printedRetention returns the retention state in memory. The state's hash has only the ledger's.
+// printedRetention formats the in-memory retention state, which the state hash doesn't cover.
 func printedRetention(s *Store) string {
 	return fmt.Sprint(s.state.Load().retention.Load().Clone())
 }

@@ -35,7 +35,7 @@ func (f *passFixture) setForgetAfter(period string) {
 	f.mustPutPolicy(fmt.Appendf(nil, policy, period), "")
 }
 
-// refuse gives the ids with some numbers a number of refusals each, a number of days ago.
+// refuse writes the given number of refusals, dated daysAgo, for each id in [from, to).
 func (f *passFixture) refuse(from, to uint64, events int, daysAgo consent.Time) {
 	f.tb.Helper()
 	var all []KeyedEvent
@@ -88,7 +88,7 @@ func TestPassLimitsKeysOfCommand(t *testing.T) {
 	t.Parallel()
 	for _, events := range []int{1, 15} {
 		const full = 3
-		perCommand := maxKeysPerDeletion / (events + 1) // the record has a key too
+		perCommand := maxKeysPerDeletion / (events + 1) // plus one key for the record
 		ids := full*perCommand + 1
 
 		f := newPassFixture(t, Options{})
@@ -100,7 +100,7 @@ func TestPassLimitsKeysOfCommand(t *testing.T) {
 			sizes = append(sizes, len(subjects))
 		}
 		if want := append(slices.Repeat([]int{perCommand}, full), 1); !slices.Equal(sizes, want) {
-			t.Errorf("with %d events an id, the commands have %d ids, want %d", events, sizes, want)
+			t.Errorf("ids per command with %d events per id = %d, want %d", events, sizes, want)
 		}
 	}
 }
@@ -111,7 +111,7 @@ func TestPassLimitsRebuiltSlotsOfCommand(t *testing.T) {
 	f := newPassFixture(t, Options{})
 	f.addExpired(0, shards)
 
-	// The records of another tenant are only in memory, which is much faster than writing them.
+	// Put the other tenant's records directly into memory, which is much faster than writing them.
 	other := f.command(nthKey(shards), event(consent.Refused, firstStamp, "ads"))
 	other.Write.Tenant = "other"
 	if err := f.apply(other)[0].Err; err != nil {
@@ -131,7 +131,7 @@ func TestPassLimitsRebuiltSlotsOfCommand(t *testing.T) {
 		sizes = append(sizes, len(subjects))
 	}
 	if want := []int{4, 4, 2}; !slices.Equal(sizes, want) {
-		t.Errorf("the commands rebuild %d shards, want %d", sizes, want)
+		t.Errorf("shards rebuilt per command = %d, want %d", sizes, want)
 	}
 }
 
@@ -162,8 +162,8 @@ func TestInterruptedPassIsContinued(t *testing.T) {
 	}
 }
 
-// Replicas ignore a command for an earlier policy. The rest of such a pass would only delay the
-// next pass, and be reported as deleted.
+// Replicas ignore deletion commands for a stale policy version. Continuing the pass would only
+// delay the next pass and overcount the deleted ids.
 func TestPassSkipsTenantWhosePolicyHasChanged(t *testing.T) {
 	t.Parallel()
 	const ids, perCommand = 1000, maxKeysPerDeletion / 2
@@ -184,7 +184,7 @@ func TestPassSkipsTenantWhosePolicyHasChanged(t *testing.T) {
 	f.mustDeleteExpired(ids - perCommand)
 }
 
-func TestPassRestsBetweenCommands(t *testing.T) {
+func TestPassPausesBetweenCommands(t *testing.T) {
 	t.Parallel()
 	const quick = 4 * time.Millisecond
 	for _, test := range []struct {
@@ -228,7 +228,7 @@ func TestPassRestsBetweenCommands(t *testing.T) {
 					t.Fatal(err)
 				}
 				if rest := began[1].Sub(began[0]) - test.commit; rest != test.wantRest {
-					t.Errorf("the pass rests for %s, want %s", rest, test.wantRest)
+					t.Errorf("pause between commands = %s, want %s", rest, test.wantRest)
 				}
 			})
 		})

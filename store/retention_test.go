@@ -11,10 +11,10 @@ import (
 	"github.com/consentd/consentd/internal/test/testlong"
 )
 
-// subjectHistory is a named way to write the history of a subject.
+// subjectHistory is a named test case that writes a subject's history.
 type subjectHistory struct {
 	name     string
-	keyTypes string // the types of the ledger's keys that it leaves for the subject
+	keyTypes string // the expected ledger key prefixes for the subject
 	write    func(f *retentionFeeder, key Key)
 }
 
@@ -110,7 +110,8 @@ func (f *retentionFeeder) importUndated(key Key) {
 	f.mustApply(f.importRows(f.beginImport(), key, given))
 }
 
-// retainProof undoes the import of a consent to calls that was used.
+// retainProof creates retained evidence: it imports a consent to phone calls, records a use, and
+// undoes the import.
 func (f *retentionFeeder) retainProof(key Key) {
 	f.tb.Helper()
 	number := f.beginImport()
@@ -119,7 +120,7 @@ func (f *retentionFeeder) retainProof(key Key) {
 	f.undoImport(number)
 }
 
-// writeMany records some withdrawals of ads, each with a time of its own.
+// writeMany records count withdrawals of "ads" with distinct timestamps.
 func (f *retentionFeeder) writeMany(key Key, count int) {
 	f.tb.Helper()
 	f.stamp += hour
@@ -130,7 +131,8 @@ func (f *retentionFeeder) writeMany(key Key, count int) {
 	f.writeNew(key, events...)
 }
 
-// writeHistories gives each history a subject, from a number on, and returns these subjects.
+// writeHistories writes each history under a separate subject, numbered from first, and returns the
+// keys.
 func (f *retentionFeeder) writeHistories(first uint64, list []subjectHistory) (keys []Key) {
 	f.tb.Helper()
 	for _, h := range list {
@@ -138,7 +140,7 @@ func (f *retentionFeeder) writeHistories(first uint64, list []subjectHistory) (k
 		keys = append(keys, key)
 		h.write(f, key)
 		if got := f.keyTypesOf(key); got != h.keyTypes {
-			f.tb.Errorf("%s has keys of the types %q, want %q", h.name, got, h.keyTypes)
+			f.tb.Errorf("key types for %s = %q, want %q", h.name, got, h.keyTypes)
 		}
 	}
 	return keys
@@ -150,37 +152,38 @@ func TestRetentionDeletesAllKeysOfExpiredIDs(t *testing.T) {
 	plain := f.writeHistories(100, plainHistories())
 	kept := f.writeHistories(200, keptHistories())
 	if deleted := f.deleteExpired(); deleted != 0 {
-		t.Errorf("%d ids were deleted before their time", deleted)
+		t.Errorf("deleteExpired() before expiry = %d, want 0", deleted)
 	}
 
 	f.age()
 	young := nthKey(1)
 	f.give(young)
 	if deleted := f.deleteExpired(); deleted != len(plain) {
-		t.Errorf("%d ids were deleted, want %d", deleted, len(plain))
+		t.Errorf("deleteExpired() = %d, want %d", deleted, len(plain))
 	}
 	for i, h := range plainHistories() {
 		if left := f.keyTypesOf(plain[i]); left != "" || f.record(plain[i]) != nil {
-			t.Errorf("%s has left the keys %q and the record %x", h.name, left, f.record(plain[i]))
+			t.Errorf("%s: got key types %q and record %x after deletion, want none",
+				h.name, left, f.record(plain[i]))
 		}
 	}
 
-	// The entry decides by itself, whatever a leader proposes.
+	// Apply checks eligibility again, regardless of which ids the leader proposes.
 	f.mustApply(f.step(retention.DeleteExpired, append(kept, young)...))
 	for i, h := range keptHistories() {
 		if left := f.keyTypesOf(kept[i]); left != h.keyTypes || f.record(kept[i]) == nil {
-			t.Errorf("%s has only the keys %q, want %q", h.name, left, h.keyTypes)
+			t.Errorf("%s: key types = %q, want %q and the record kept", h.name, left, h.keyTypes)
 		}
 	}
 	if got := f.store.Stats().Deleted; got != uint64(len(plain)) || f.record(young) == nil {
-		t.Errorf("%d ids are counted, want %d", got, len(plain))
+		t.Errorf("Stats().Deleted = %d, want %d and the unexpired id kept", got, len(plain))
 	}
 
-	// No cached history may bring a deleted event back.
+	// The history cache must not resurrect deleted events.
 	for _, key := range plain {
 		f.writeNew(key, granted(f.stamp, "ads"), granted(f.stamp-minute, "ads"))
 		if got := history(t, f.store, key); len(got) != 2 {
-			t.Errorf("a deleted id has %d events after two new ones", len(got))
+			t.Errorf("history of a deleted id has %d events after two new events, want 2", len(got))
 		}
 	}
 	f.checkReplicas()
@@ -200,13 +203,15 @@ func TestUndoAfterRetention(t *testing.T) {
 	f.undoSubjects(number, deleted, kept)
 	left, err := f.store.ImportedSubjects(testTenant, number, nil, 10)
 	if err != nil || len(left) > 0 || f.keyTypesOf(deleted) != "" {
-		t.Errorf("the undo has left %v and the keys %q: %v", left, f.keyTypesOf(deleted), err)
+		t.Errorf("after the undo: imported subjects = %v, key types = %q, error = %v, want none",
+			left, f.keyTypesOf(deleted), err)
 	}
 	f.checkReplicas()
 }
 
-// TestDeletionYieldsToLaterCommands applies a command between the leader's choice of an expired id
-// and its deletion: in an earlier entry, and at either end of the same entry.
+// TestDeletionYieldsToLaterCommands applies a conflicting command after the leader has selected an
+// expired id. The deletion must be skipped, whether that command is in an earlier entry, or first
+// or last in the same entry.
 func TestDeletionYieldsToLaterCommands(t *testing.T) {
 	t.Parallel()
 	anna := nthKey(1)
@@ -259,9 +264,9 @@ func TestDeletionYieldsToLaterCommands(t *testing.T) {
 					f.apply(deletion, other)
 				}
 				if f.record(anna) == nil || f.store.Stats().Deleted != 0 {
-					t.Errorf("%s: the id was deleted", order)
+					t.Errorf("order %q: id was deleted, want it kept", order)
 				}
-				stateHash(t, f.store) // compares the memory with the ledger
+				stateHash(t, f.store) // verifies that memory matches the ledger
 			}
 		})
 	}
@@ -277,20 +282,21 @@ func TestDeletionIsIdempotentAndStaysInItsTenant(t *testing.T) {
 	f.mustApply(write)
 	f.age()
 
-	// Only a purge that has begun may delete without a test.
+	// PurgeSubjects deletes unconditionally, so it must have no effect before BeginPurge.
 	deletion := f.step(retention.DeleteExpired, anna, foreign, anna, nthKey(3))
 	ofOtherEpoch := f.step(retention.DeleteExpired, anna)
 	ofOtherEpoch.Retention.Epoch++
 	results := f.apply(
 		ofOtherEpoch, f.step(retention.PurgeSubjects, anna), f.step(retention.EndPurge))
 	if !errors.Is(results[0].Err, errRetentionRestored) || f.record(anna) == nil {
-		t.Fatalf("the results are %+v, and the record is %x", results, f.record(anna))
+		t.Fatalf("apply() = %+v, record = %x, want errRetentionRestored and the record kept",
+			results, f.record(anna))
 	}
 
 	f.apply(deletion, deletion)
 	f.apply(deletion)
 	if got := f.store.Stats(); got.Deleted != 1 || got.Subjects != 1 || f.record(foreign) == nil {
-		t.Errorf("%+v, want one deleted id, and the id of the other tenant", got)
+		t.Errorf("Stats() = %+v, want 1 deleted id and the other tenant's id kept", got)
 	}
 	f.checkReplicas()
 }
@@ -307,11 +313,12 @@ func TestDeletionIsAnnouncedToCaches(t *testing.T) {
 	changes, err := f.store.Changes(before, 10, nil)
 	want := []consent.ChangedSubject{{Tenant: f.tenant().Number, Bucket: anna.Bucket()}}
 	if err != nil || !slices.Equal(changes.Subjects, want) {
-		t.Errorf("the changes are %v, %v; want %v", changes.Subjects, err, want)
+		t.Errorf("Changes() = %v, %v, want %v", changes.Subjects, err, want)
 	}
 }
 
-// TestDeletionWithEvictedRecords deletes in a replica that has failed to install a snapshot.
+// TestDeletionWithEvictedRecords runs retention on a replica whose records are unreadable after a
+// failed snapshot installation.
 func TestDeletionWithEvictedRecords(t *testing.T) {
 	t.Parallel()
 	f := newRetentionFeeder(t)
@@ -321,11 +328,11 @@ func TestDeletionWithEvictedRecords(t *testing.T) {
 	f.store.state.Load().memory.Evict(unreadableSource{})
 
 	if _, err := f.store.DeleteExpired(t.Context(), f.commit); err == nil {
-		t.Error("a pass has taken unreadable records for absent")
+		t.Error("DeleteExpired() with unreadable records succeeded, want an error")
 	}
 	deletion := withRules([]Command{f.step(retention.DeleteExpired, anna)})
 	if _, err := f.store.Apply(f.index()+1, EncodeEntry(f.stamp+1, deletion)); err == nil {
-		t.Error("an entry has skipped an unreadable record that other replicas delete")
+		t.Error("Apply(deletion of an unreadable record) succeeded, want an error")
 	}
 }
 
@@ -341,7 +348,7 @@ func TestRecountDuringDeletions(t *testing.T) {
 		st := f.store.state.Load()
 		st.recordSum.Add(offset)
 
-		// The ids are ahead of the scan and behind it, and some of them return.
+		// Delete ids on both sides of the scan position, and recreate some of them.
 		var next uint64
 		wasRight := f.store.recountChecksum(func() {
 			f.mustApply(f.step(retention.DeleteExpired, nthKey(next)))
@@ -352,8 +359,8 @@ func TestRecountDuringDeletions(t *testing.T) {
 		})
 
 		if wasRight != (offset == 0) || st.recordSum.Load() != st.sumRecords() {
-			t.Errorf("off by %d: found right: %t; the sum is %x, want %x",
-				offset, wasRight, st.recordSum.Load(), st.sumRecords())
+			t.Errorf("offset %d: recountChecksum() = %t, sum = %x, want %t, %x",
+				offset, wasRight, st.recordSum.Load(), offset == 0, st.sumRecords())
 		}
 	}
 }
@@ -366,7 +373,7 @@ func TestPastOfDeletedIDsIsUnknown(t *testing.T) {
 	f.give(returned)
 	early := f.writeNew(kept, event(consent.Objected, 0, "stats"))
 	if err := f.store.CheckPastKnown(f.tenant(), []Key{stranger}, early); err != nil {
-		t.Errorf("before any deletion: %v", err)
+		t.Errorf("CheckPastKnown() before any deletion = %v, want nil", err)
 	}
 
 	f.age()
@@ -388,7 +395,7 @@ func TestPastOfDeletedIDsIsUnknown(t *testing.T) {
 		{"an id from before the deletions", []Key{kept}, early, nil},
 	} {
 		if err := f.store.CheckPastKnown(f.tenant(), tt.keys, tt.at); !errors.Is(err, tt.want) {
-			t.Errorf("%s: %v, want %v", tt.name, err, tt.want)
+			t.Errorf("CheckPastKnown(%s) = %v, want %v", tt.name, err, tt.want)
 		}
 	}
 }
@@ -400,7 +407,7 @@ func TestPolicyThatNeedsDeletedRecordsChangesNothing(t *testing.T) {
 	f.age()
 	f.deleteExpired()
 
-	// The restrictions outlast the key.
+	// The policy restrictions still apply after forget_after is removed.
 	f.mustPutPolicy([]byte(keepingPolicy), "")
 	document := []byte(keepingPolicy + "    proof_required: false\n  newer: {bases: [consent]}\n")
 	parsed, err := consent.ParsePolicy(document)
@@ -413,38 +420,41 @@ func TestPolicyThatNeedsDeletedRecordsChangesNothing(t *testing.T) {
 
 	if _, ok := errors.AsType[*consent.PolicyError](refused); !ok || predicted == nil ||
 		predicted.Error() != refused.Error() {
-		t.Errorf("the policy got %v, and its dry run %v", refused, predicted)
+		t.Errorf("putPolicy() = %v, CheckPolicy() = %v, want the same PolicyError",
+			refused, predicted)
 	}
 	if f.tenant() != before {
-		t.Error("the tenant has changed")
+		t.Error("a rejected policy modified the tenant")
 	}
 	f.checkReplicas()
 }
 
-// TestNoRetentionStateWithoutTheKey keeps the state readable for releases without retention.
-func TestNoRetentionStateWithoutTheKey(t *testing.T) {
+// TestNoRetentionStateWithoutForgetAfter checks that no retention state is stored without forget_after,
+// so that releases without retention can still read the ledger.
+func TestNoRetentionStateWithoutForgetAfter(t *testing.T) {
 	t.Parallel()
 	f := newRetentionFeeder(t)
 	f.give(nthKey(1))
 	if types := f.keyTypes(nil); !strings.Contains(types, "f") {
-		t.Fatalf("with the key, the ledger has the types %q", types)
+		t.Fatalf("key types with forget_after = %q, want them to include \"f\"", types)
 	}
 
 	f.mustPutPolicy([]byte(keepingPolicy), "")
 	f.age()
 	deleted := f.deleteExpired()
 	if types := f.keyTypes(nil); deleted > 0 || strings.ContainsAny(types, "fx") {
-		t.Errorf("%d ids were deleted, and the ledger has the types %q", deleted, types)
+		t.Errorf("without forget_after: got %d deleted ids and key types %q, want 0 and no "+
+			"retention keys", deleted, types)
 	}
 	if plan := f.store.RetentionPlan(); len(plan.Policies) > 0 {
-		t.Errorf("the leader has the plan %+v", plan)
+		t.Errorf("RetentionPlan() = %+v, want no policies", plan)
 	}
 	checkEffects(t, f.write(nthKey(2), granted(0, "ads")), consent.Applied)
 	f.checkReplicas()
 }
 
-// TestRestoreKeepsWhatRetentionDeleted restores a consent whose withdrawal is deleted, after the
-// key has been removed.
+// TestRestoreKeepsWhatRetentionDeleted restores a consent after retention has deleted its
+// withdrawal, and after forget_after was removed from the policy.
 func TestRestoreKeepsWhatRetentionDeleted(t *testing.T) {
 	testlong.Skip(t)
 	t.Parallel()
@@ -460,26 +470,27 @@ func TestRestoreKeepsWhatRetentionDeleted(t *testing.T) {
 	late := f.step(retention.BeginPurge)
 	f.beginRestore(backup, true)
 	if _, err := f.store.DeleteExpired(t.Context(), f.commit); !errors.Is(err, ErrRestoring) {
-		t.Errorf("a pass during the restore: %v", err)
+		t.Errorf("DeleteExpired() during a restore = %v, want ErrRestoring", err)
 	}
 	f.finishRestore()
 	if err := f.commit(late); err == nil || f.tenant() == nil {
-		t.Fatalf("a purge from before the restore: %v", err)
+		t.Fatalf("commit(purge from before the restore) = %v, want an error and the tenant kept",
+			err)
 	}
 
 	if got := f.decide(anna, "ads"); got != consent.ReasonExpired {
-		t.Errorf("the restored consent is %v", got)
+		t.Errorf("decide(ads) after the restore = %v, want ReasonExpired", got)
 	}
 	longer := strings.Replace(keepingPolicy, "2d", "30d", 1)
 	endless := strings.Replace(keepingPolicy, "    expires_after: 2d\n", "", 1)
 	for _, document := range []string{longer, endless} {
 		if f.putPolicy([]byte(document), "").Err == nil {
-			t.Errorf("the restored tenant accepts\n%s", document)
+			t.Errorf("putPolicy() after the restore succeeded, want an error for:\n%s", document)
 		}
 	}
 	f.mustPutPolicy([]byte(forgettingPolicy), "")
 	if deleted := f.deleteExpired(); deleted != 1 {
-		t.Errorf("%d restored ids were deleted again, want 1", deleted)
+		t.Errorf("deleteExpired() after the restore = %d, want 1", deleted)
 	}
 	f.checkReplicas()
 }
@@ -491,7 +502,7 @@ func TestRestoreRefusesPolicyThatNeedsDeletedRecords(t *testing.T) {
 	f.age()
 	f.deleteExpired()
 
-	// The other cluster's policy is the later one, so the restore would take it.
+	// The backup's policy is newer, so the restore would adopt it.
 	other := newRetentionFeeder(t)
 	other.stamp = f.stamp + hour
 	other.mustPutPolicy([]byte("purposes: {ads: {bases: [legitimate_interest]}}\n"), "")
@@ -500,10 +511,10 @@ func TestRestoreRefusesPolicyThatNeedsDeletedRecords(t *testing.T) {
 	f.beginRestore(snapshotOf(t, other.store), true)
 	err := f.restoreStep(RestoreCommand{Step: RestoreFinish})
 	if !errors.Is(err, consent.ErrBackup) || !strings.Contains(err.Error(), "new cluster") {
-		t.Errorf("the restore: %v", err)
+		t.Errorf("RestoreFinish error = %v, want ErrBackup mentioning \"new cluster\"", err)
 	}
 	if f.tenant() != before || f.store.Restoring() {
-		t.Error("the refused restore has changed the tenant, or is still pending")
+		t.Error("rejected restore modified the tenant or is still in progress")
 	}
 	f.checkReplicas()
 }

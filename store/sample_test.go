@@ -28,18 +28,21 @@ func TestSampleRecords(t *testing.T) {
 	}
 
 	if records, fraction := sample(testTenant, math.MaxInt); records != large || fraction != 1 {
-		t.Errorf("without a limit: %d records, fraction %g", records, fraction)
+		t.Errorf("SampleRecords(no limit) = %d records, fraction %g, want all records, fraction 1",
+			records, fraction)
 	}
 	records, fraction := sample(testTenant, 1000)
 	if estimate := float64(records) / fraction; fraction > 0.5 || math.Abs(estimate/large-1) > 0.1 {
-		t.Errorf("%d records are a fraction %g of %d", records, fraction, large)
+		t.Errorf("SampleRecords() = %d records, fraction %g, want a fraction <= 0.5 and an "+
+			"estimate within 10%% of %d", records, fraction, large)
 	}
 	if _, fraction := sample(testTenant, 0); fraction <= 0 {
-		t.Errorf("without any time, the fraction is %g", fraction)
+		t.Errorf("SampleRecords(zero budget) fraction = %g, want > 0", fraction)
 	}
 
-	// The records of other tenants take time too.
+	// Scanning other tenants' records also consumes the budget.
 	if records, same := sample("small", 1000); same != fraction || records >= small {
-		t.Errorf("a small tenant: %d records, fraction %g, want %g", records, same, fraction)
+		t.Errorf("SampleRecords(small tenant) = %d records, fraction %g, want a partial sample "+
+			"with fraction %g", records, same, fraction)
 	}
 }

@@ -26,8 +26,9 @@ func (f *feeder) fullyMerged(key Key) consent.Record {
 	return newLinkMerger(txn).mergedRecord(key, subject, head.Tenants[testTenant])
 }
 
-// TestSkippedMergesChangeNothing writes random events under a few linked ids. A write merges only
-// the served records that it may affect, and all of them have to decide as after a full merge.
+// TestSkippedMergesChangeNothing writes random events under a few linked ids. A write remerges only
+// the served records that it can affect, but every record must yield the same decisions as a full
+// merge.
 func TestSkippedMergesChangeNothing(t *testing.T) {
 	t.Parallel()
 	const subjects = 3
@@ -36,7 +37,7 @@ func TestSkippedMergesChangeNothing(t *testing.T) {
 		f.putRestored(0)
 		drawKey := func() Key { return nthKey(rapid.Uint64Range(1, subjects).Draw(rt, "subject")) }
 
-		// Events of one permission affect each other most.
+		// Focus on a single permission, so that the events interact more often.
 		focus := rapid.SampledFrom([]string{"news/email", "stock/email", "offers/email", "games"}).
 			Draw(rt, "permission")
 		for range rapid.IntRange(10, 40).Draw(rt, "writes") {
@@ -59,7 +60,7 @@ func TestSkippedMergesChangeNothing(t *testing.T) {
 				key := nthKey(n + 1)
 				want := decideAll(tenant, f.fullyMerged(key), f.stamp+1)
 				if diff := cmp.Diff(want, decideAll(tenant, f.record(key), f.stamp+1)); diff != "" {
-					rt.Fatalf("id %d (-merged +served):\n%s", n+1, diff)
+					rt.Fatalf("decisions for id %d mismatch (-merged +served):\n%s", n+1, diff)
 				}
 			}
 		}

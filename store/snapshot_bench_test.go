@@ -64,7 +64,7 @@ func benchmarkReads(b *testing.B, s *Store, subjects uint64) {
 		n++
 		start := time.Now()
 		if r, err := s.RecordOf(tenant, nthKey(mix(n)%subjects), &buf); err != nil || r == nil {
-			b.Fatal(r, err)
+			b.Fatalf("RecordOf() = %v, %v, want a record", r, err)
 		}
 		took = append(took, time.Since(start))
 	}

@@ -13,7 +13,7 @@ import (
 	"pgregory.net/rapid"
 )
 
-// downgradedStream returns the stream of a store for the command line of 0.5.0.
+// downgradedStream returns a snapshot of s in the format that the 0.5.0 CLI can read.
 func downgradedStream(t *testing.T, s *Store) []byte {
 	t.Helper()
 	snapshot, err := s.LatestSnapshot()
@@ -28,12 +28,12 @@ func downgradedStream(t *testing.T, s *Store) []byte {
 	}
 	contents, err := Inspect(bytes.NewReader(stream.Bytes()))
 	if err != nil || contents.Rules > consent.SeventhRules {
-		t.Fatalf("the stream needs rules %d: %v", contents.Rules, err)
+		t.Fatalf("Inspect() = rules %d, %v, want at most SeventhRules", contents.Rules, err)
 	}
 	return stream.Bytes()
 }
 
-// ownRecord returns a subject's record without the facts of linked ids.
+// ownRecord returns a subject's record without the state merged from linked ids.
 func (f *feeder) ownRecord(key Key) consent.Record {
 	f.tb.Helper()
 	if record := f.record(key); len(record) == 0 || !record.HasLinks() {
@@ -47,7 +47,8 @@ func (f *feeder) ownRecord(key Key) consent.Record {
 	return links.own
 }
 
-// TestDowngradedStreamIsMigrated restores the histories that release 0.5.0 answers wrongly.
+// TestDowngradedStreamIsMigrated restores histories for which release 0.5.0 returns wrong
+// decisions.
 func TestDowngradedStreamIsMigrated(t *testing.T) {
 	testlong.Skip(t)
 	t.Parallel()
@@ -67,11 +68,11 @@ func TestDowngradedStreamIsMigrated(t *testing.T) {
 				target.replace(t, restoredEpoch, stream)
 
 				if got := target.allows(target.address, tt.permission); got != tt.want {
-					t.Errorf("allowed %t, want %t", got, tt.want)
+					t.Errorf("allows(%s) = %t, want %t", tt.permission, got, tt.want)
 				}
 				for _, key := range []Key{source.customer, source.address} {
 					if got, want := target.record(key), source.record(key); !got.EqualFacts(want) {
-						t.Errorf("the record of %v is %x, want %x", key, got, want)
+						t.Errorf("record of %v = %x, want %x", key, got, want)
 					}
 				}
 			})
@@ -79,8 +80,8 @@ func TestDowngradedStreamIsMigrated(t *testing.T) {
 	}
 }
 
-// TestDowngradedStreamLosesNothing restores random states from a downgraded stream and from a
-// complete one, into a new store or over later events. Events and answers have to be equal.
+// TestDowngradedStreamLosesNothing restores random states from both a downgraded and a complete
+// stream, into an empty store or over later events. Histories and decisions must match.
 func TestDowngradedStreamLosesNothing(t *testing.T) {
 	testlong.Skip(t)
 	t.Parallel()
@@ -118,19 +119,20 @@ func TestDowngradedStreamLosesNothing(t *testing.T) {
 
 		now := got.stamp + 1
 		if diff := cmp.Diff(want.answers(subjects, now), got.answers(subjects, now)); diff != "" {
-			rt.Fatalf("answers (-complete +downgraded):\n%s", diff)
+			rt.Fatalf("decisions mismatch (-complete +downgraded):\n%s", diff)
 		}
 		for n := range uint64(subjects) {
 			key := nthKey(n + 1)
 			diff := cmp.Diff(history(t, want.store, key), history(t, got.store, key))
 			if diff != "" {
-				rt.Fatalf("history of %v (-complete +downgraded):\n%s", key, diff)
+				rt.Fatalf("history of %v mismatch (-complete +downgraded):\n%s", key, diff)
 			}
 
 			// Served records aren't compared, because they depend on when they were last merged.
-			// Nor are the hashes of forms: a refold lacks the hash of an erased use.
+			// Form hashes are ignored too, because a refold can't recover the hash of an erased
+			// Used event.
 			if got, want := got.ownRecord(key), want.ownRecord(key); !got.EqualForDecisions(want) {
-				rt.Fatalf("the record of %v is %x, want %x", key, got, want)
+				rt.Fatalf("ownRecord(%v) = %x, want %x", key, got, want)
 			}
 		}
 	})

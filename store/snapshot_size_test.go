@@ -23,7 +23,7 @@ func TestSnapshotSize(t *testing.T) {
 		f.write(nthKey(1), granted(0, "newsletter/email"))
 		written, writeErr := snapshot.WriteTo(io.Discard)
 		if err := errors.Join(sizeErr, writeErr, snapshot.Close()); err != nil || size != written {
-			t.Errorf("Size = %d for a stream of %d bytes: %v", size, written, err)
+			t.Errorf("Size() = %d, want %d (error: %v)", size, written, err)
 		}
 	}
 }
@@ -44,6 +44,7 @@ func TestScanInSteps(t *testing.T) {
 		return nil
 	})
 	if err != nil || !slices.Equal(keys, []byte("123456")) || from.reads != 3 {
-		t.Errorf("read %q with %d iterators, want 1 to 6 with 3: %v", keys, from.reads, err)
+		t.Errorf("scanInSteps() read %q with %d iterators, want \"123456\" with 3 (error: %v)",
+			keys, from.reads, err)
 	}
 }

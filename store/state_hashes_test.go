@@ -19,11 +19,11 @@ var (
 	hashedLogs   = flag.Uint64("hashed-logs", 5, "number of random logs in that file")
 )
 
-// TestStateOfRandomLogs applies random logs by the newest rules, and compares the states with
-// recorded ones. So a rewrite can't change what is stored without notice.
+// TestStateOfRandomLogs applies random logs under the newest rules, and compares the states with
+// golden hashes. This catches refactorings that change the stored data.
 //
-// After a correction of rules that no release has yet, record the states again with -record-hashes.
-// To compare two commits closely, record a larger -hashed-logs with one, and test with the other.
+// After changing unreleased rules, regenerate the hashes with -record-hashes. To compare two
+// commits thoroughly, record with a larger -hashed-logs on one commit, and test on the other.
 func TestStateOfRandomLogs(t *testing.T) {
 	testlong.Skip(t)
 	t.Parallel()
@@ -32,7 +32,7 @@ func TestStateOfRandomLogs(t *testing.T) {
 	for seed := range *hashedLogs {
 		lines, err := randomlog.Hashes(consent.NewestRules, seed, nil)
 		if err != nil {
-			t.Fatalf("seed %d: %v", seed, err)
+			t.Fatalf("Hashes(seed %d): %v", seed, err)
 		}
 		got = append(got, lines...)
 	}
@@ -49,6 +49,6 @@ func TestStateOfRandomLogs(t *testing.T) {
 	}
 	want := strings.Split(strings.TrimSpace(string(recorded)), "\n")
 	if diff := cmp.Diff(want, got); diff != "" {
-		t.Errorf("hashes (-recorded +got):\n%s", diff)
+		t.Errorf("Hashes() mismatch (-recorded +got):\n%s", diff)
 	}
 }

@@ -20,14 +20,15 @@ func (c stepContext) Err() error {
 	return c.Context.Err()
 }
 
-// TestSummaryOfGrownHistory summarizes a history that has grown without any event that needed it.
+// TestSummaryOfGrownHistory checks that a growing history is summarized even if no write has needed
+// to read it.
 func TestSummaryOfGrownHistory(t *testing.T) {
 	testlong.Skip(t)
 	t.Parallel()
 	l := newLongID(t, Options{}, "uses", 0, 0)
 	for i := 0; ; i++ {
 		if err := l.store.BuildSummaries(t.Context()); err != nil || i == 30 {
-			t.Fatalf("%d events are still unknown: %v", 999*i, err)
+			t.Fatalf("BuildSummaries() built no summary after %d events (error: %v)", 999*i, err)
 		}
 		if l.store.state.Load().histories.summaries[nthKey(1)] != nil {
 			break
@@ -40,14 +41,14 @@ func TestSummaryOfGrownHistory(t *testing.T) {
 	}
 }
 
-// TestBuildSummaries summarizes a long history after a start, while further events arrive.
+// TestBuildSummaries summarizes a long history after a restart, while new events arrive.
 func TestBuildSummaries(t *testing.T) {
 	testlong.Skip(t)
 	f := newFeeder(t, openStore(t, Options{Dir: t.TempDir()}))
 	f.mustPutPolicy(shopPolicy(t, 1), "")
 	next := func(i int) consent.Event {
 		at := f.stamp + 1 + consent.Time(i)
-		if i%500 > 0 { // the released versions read all for each consent
+		if i%500 > 0 { // keep consents rare: released versions read the full history for each
 			return event(consent.Withdrawn, at, []string{"newsletter/email", "newsletter/sms"}[i%2])
 		}
 		e := granted(at, "newsletter/email")
@@ -63,7 +64,7 @@ func TestBuildSummaries(t *testing.T) {
 	}
 	f.store.state.Load().histories.forget(nthKey(1))
 	if err := f.store.BuildSummaries(t.Context()); err != nil || f.store.state.Load().histories.summaries[nthKey(1)] == nil {
-		t.Errorf("a long history isn't known after a start: %v", err)
+		t.Errorf("BuildSummaries() = %v, want nil and a summary of the long history", err)
 	}
 	for _, c := range []struct {
 		name            string
@@ -85,15 +86,16 @@ func TestBuildSummaries(t *testing.T) {
 				}
 			}}
 			if err := f.store.buildSummary(ctx, st, nthKey(1)); err != nil || (pieces > 3) != c.goesOn {
-				t.Fatalf("%d pieces: %v", pieces, err)
+				t.Fatalf("buildSummary() = %v after %d steps, want nil and (steps > 3) = %t",
+					err, pieces, c.goesOn)
 			}
 			if isKnown := st.histories.summaries[nthKey(1)] != nil; isKnown != c.isKnown {
-				t.Errorf("known: %t, want %t", isKnown, c.isKnown)
+				t.Errorf("summary cached = %t, want %t", isKnown, c.isKnown)
 			}
 			f.apply(f.command(nthKey(1), next(0)))
 		})
 	}
 	if !f.replaysAlike() {
-		t.Error("another state than with whole histories")
+		t.Error("replaying the log with full histories produced a different state")
 	}
 }

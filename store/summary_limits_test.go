@@ -9,17 +9,17 @@ import (
 	"github.com/consentd/consentd/internal/test/testlong"
 )
 
-// tooLongToFold is a number of uses that one command can't load and fold within its budget.
+// tooLongToFold is a history length that exceeds one command's budget for loading and folding.
 const tooLongToFold = maxCost/(costScanned+costLoaded+costFolded) + 1
 
-// fromCRM returns an event that a CRM sends without a time.
+// fromCRM returns an event with source "crm" and no timestamp.
 func fromCRM(kind consent.EventKind, reference string, permissions ...string) consent.Event {
 	e := event(kind, 0, permissions...)
 	e.Evidence = consent.Evidence{Source: "crm", Reference: reference}
 	return e
 }
 
-// addUses appends uses without a reference to the history.
+// addUses appends count Used events, which have no proof reference.
 func (l *longID) addUses(count int) {
 	for ; count > 0; count -= 999 {
 		uses := make([]consent.Event, min(count, 999))
@@ -30,7 +30,7 @@ func (l *longID) addUses(count int) {
 	}
 }
 
-// mustSummarize builds the history's summary anew, as the background does after a start.
+// mustSummarize rebuilds the history's summary, as the background job does after a restart.
 func (l *longID) mustSummarize() {
 	l.tb.Helper()
 	st := l.store.state.Load()
@@ -40,20 +40,21 @@ func (l *longID) mustSummarize() {
 	}
 }
 
-// checkAccepted fails unless the leader proposes a write of some events with their dates.
+// checkAccepted checks that the leader proposes the events without rejecting them or dropping their
+// timestamps.
 func (l *longID) checkAccepted(name string, events ...consent.Event) {
 	l.tb.Helper()
 	sent := l.command(nthKey(1), events...)
 	switch proposed, err := l.limit(sent); {
 	case err != nil:
-		l.tb.Errorf("%s is refused: %v", name, err)
+		l.tb.Errorf("limit(%s) = %v, want nil", name, err)
 	case proposed.Write != sent.Write:
-		l.tb.Errorf("%s loses its date", name)
+		l.tb.Errorf("limit(%s) dropped the timestamp, want the write unchanged", name)
 	}
 }
 
-// TestWritesThatNeedSummaries has a write for each part of a summary. The history is too long to
-// fold, so the write is refused or loses its date if that part is missing.
+// TestWritesThatNeedSummaries exercises each part of a summary with one write. The history is too
+// long to fold, so without that part the write would be rejected or lose its timestamp.
 func TestWritesThatNeedSummaries(t *testing.T) {
 	testlong.Skip(t)
 	t.Parallel()
@@ -74,11 +75,12 @@ func TestWritesThatNeedSummaries(t *testing.T) {
 	l.addUses(tooLongToFold)
 	l.mustSummarize()
 
-	// No summary serves a late consent, so its refusal shows that the history is long enough.
+	// A backdated consent can't use the summary, so its rejection confirms that the history is long
+	// enough.
 	late := l.stamp - 3*second
 	_, err := l.limit(l.command(nthKey(1), form(1, late)))
 	if !errors.Is(err, consent.ErrLongHistory) {
-		t.Fatalf("a late consent: %v, want %v", err, consent.ErrLongHistory)
+		t.Fatalf("limit(backdated consent) = %v, want %v", err, consent.ErrLongHistory)
 	}
 
 	for name, e := range map[string]consent.Event{
@@ -108,8 +110,9 @@ func TestWritesThatNeedSummaries(t *testing.T) {
 	l.checkAccepted("a consent after a retraction", form(1, 0))
 }
 
-// TestSummaryOfLoadedHistory has a history at which a summaryBuilder fails, because a consent
-// without a reference is replayed. Only summarizeLoaded lets a call with many consents fit.
+// TestSummaryOfLoadedHistory uses a history that summaryBuilder can't handle, because it contains a
+// replayed consent without a reference. A write of many consents then depends on summarizeLoaded to
+// stay within the budget.
 func TestSummaryOfLoadedHistory(t *testing.T) {
 	t.Parallel()
 	l := newLongID(t, Options{}, "uses", 0, 0)
@@ -121,7 +124,7 @@ func TestSummaryOfLoadedHistory(t *testing.T) {
 	l.addUses(2000)
 	l.mustSummarize()
 	if l.store.state.Load().histories.summaries[nthKey(1)] != nil {
-		t.Fatal("the builder has summarized the history")
+		t.Fatal("buildSummary() produced a summary, want none for this history")
 	}
 
 	consents := make([]consent.Event, 100)
@@ -131,8 +134,8 @@ func TestSummaryOfLoadedHistory(t *testing.T) {
 	l.checkAccepted("a call with 100 consents", consents...)
 }
 
-// BenchmarkSummaryCost reports what a dry run charges for reading and folding in one write, with a
-// summary and without. The cost is a count, so one iteration is enough.
+// BenchmarkSummaryCost reports the dry-run cost of reading and folding for one write, with and
+// without a summary. The cost is a deterministic count, so one iteration is enough.
 func BenchmarkSummaryCost(b *testing.B) {
 	sync := fromCRM(consent.AttributesSet, "")
 	sync.Attributes.ContractActive = new(true)
@@ -157,7 +160,7 @@ func BenchmarkSummaryCost(b *testing.B) {
 	}
 }
 
-// costOf returns what a dry run charges for an event, before the changes are written.
+// costOf returns the dry-run cost of e, excluding the cost of writing the changes.
 func (l *longID) costOf(e consent.Event) float64 {
 	l.tb.Helper()
 	txn, err := l.store.beginDryRun(l.stamp+second, consent.NewestRules)

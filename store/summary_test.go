@@ -20,12 +20,13 @@ func TestRestoreDatesReplaysInBackup(t *testing.T) {
 	f.replace(t, 1, backup)
 
 	if f.record(anna).RestrictedAt() == 0 {
-		t.Error("the replay of an old revocation ends the restriction")
+		t.Error("RestrictedAt() after the restore = 0, want the restriction to survive a replayed " +
+			"revocation")
 	}
 }
 
-// TestSummaryIsNotEnough has the histories in which a summary lacks what the last event needs. Random
-// draws seldom find them.
+// TestSummaryIsNotEnough covers histories whose last event can't be folded from the summary alone.
+// Random tests rarely generate them.
 func TestSummaryIsNotEnough(t *testing.T) {
 	t.Parallel()
 	const stock = "stock/email"
@@ -86,7 +87,7 @@ func TestSummaryIsNotEnough(t *testing.T) {
 				}
 			}
 			if !f.replaysAlike() {
-				t.Error("another state than with whole histories")
+				t.Error("replaying the log with full histories produced a different state")
 			}
 		})
 	}

@@ -12,8 +12,9 @@ import (
 
 const batchSize = 2000
 
-// batch is a store with many histories, each of a person with ids of their own. The histories have
-// the same length and the same operations, and advance in step. So one restore serves them all.
+// batch applies many histories to one store, each for a separate person with separate ids. The
+// histories have the same length and the same store-wide operations, and advance in lockstep, so
+// they can share a single restore.
 type batch struct {
 	*topic
 	replica   replica
@@ -22,12 +23,12 @@ type batch struct {
 	stories   []story
 	requests  uint64
 
-	permissions []*consent.Permission    // for each question
-	variants    map[string][]questionSet // by option, the answers for each history
+	permissions []*consent.Permission    // indexed like questions
+	variants    map[string][]questionSet // decisions for each history, keyed by variant
 }
 
-// replay applies histories to a new store. The variant is empty, or the option of a promise that
-// compares two ways to do that.
+// replay applies the histories to a new store. A nonempty variant selects an alternative way to
+// apply them, for properties that compare it with the default.
 func (s *search) replay(histories []history, variant string) *batch {
 	b := &batch{
 		topic: s.topic, histories: histories, replica: s.newReplica(),
@@ -93,7 +94,8 @@ func (told story) needsBackupBefore(s *step) bool {
 	return told.ever(func(r *step) bool { return r.is("restore") && r.target == s.index })
 }
 
-// applyWrites applies one step of each history, with the steps that have waited for it.
+// applyWrites applies the step at index of each history, together with any earlier steps that are
+// batched into the same write.
 func (b *batch) applyWrites(index int, variant string) {
 	now := b.timeOf(index)
 
@@ -122,7 +124,7 @@ func (b *batch) applyWrites(index int, variant string) {
 	}
 }
 
-// joinsNextWrite reports whether a step is sent in one write with the step after it.
+// joinsNextWrite reports whether the step at index is batched into the same write as the next step.
 func (t *topic) joinsNextWrite(told story, index int, variant string) bool {
 	isLast := index == len(told)-1
 	return !isLast && (t.has("instant") || variant == "together" && told[index].hasTime)
@@ -161,7 +163,8 @@ func (b *batch) requestID(at consent.Time) (id consent.RequestID) {
 	return id
 }
 
-// key returns the pseudonym of an id. A restore takes pseudonyms in order, some hundreds at a time.
+// key returns the pseudonym of an id. The key order matters, because a restore processes pseudonyms
+// in sorted batches of a few hundred.
 func (b *batch) key(person, id int) store.Key {
 	if b.has("apart") {
 		return store.Key{uint64(maxIDs - id), uint64(person)}
@@ -169,7 +172,7 @@ func (b *batch) key(person, id int) store.Key {
 	return store.Key{uint64(person + 1), uint64(id)}
 }
 
-// bindPolicies prepares the policy of each question as if it were the tenant's next one.
+// bindPolicies binds the policy of each check as if it were the tenant's next policy version.
 func (b *batch) bindPolicies() error {
 	current := b.replica.tenant()
 	for _, q := range b.questions {
@@ -186,7 +189,7 @@ func (b *batch) bindPolicies() error {
 	return nil
 }
 
-// records has the record of each id of a person.
+// records holds the record for each of a person's ids.
 type records [maxIDs]consent.Record
 
 func (b *batch) stored(person int) (r records) {
@@ -196,8 +199,8 @@ func (b *batch) stored(person int) (r records) {
 	return r
 }
 
-// preview returns the records after the last step of a story, and writes nothing. It fails if the
-// step has nothing to retract.
+// preview returns the records that the last step would produce, without writing anything. It
+// returns false if the step has nothing to retract.
 func (b *batch) preview(person int, told story) (records, bool) {
 	last := told[len(told)-1]
 	w := b.write(person, told, last.index)
@@ -215,7 +218,8 @@ func (b *batch) preview(person int, told story) (records, bool) {
 	return r, true
 }
 
-// asChecked returns the records that checks decide by.
+// asChecked returns the records that a check evaluates, with aliases merged if the "also" option is
+// set.
 func (b *batch) asChecked(r records) records {
 	if b.has("also") {
 		r[0], r[1] = b.replica.withAlias(r[0], r[1]), b.replica.withAlias(r[1], r[0])
@@ -223,7 +227,7 @@ func (b *batch) asChecked(r records) records {
 	return r
 }
 
-// decide answers one question after a number of steps.
+// decide evaluates one check at the time reached after the given number of steps.
 func (b *batch) decide(r *records, question, steps int) consent.Decision {
 	q := b.questions[question]
 	now := b.timeAfter(steps)
@@ -233,7 +237,7 @@ func (b *batch) decide(r *records, question, steps int) consent.Decision {
 	return consent.Decide(b.permissions[question], r[q.id], consent.Question{SimilarGoods: true}, now)
 }
 
-// allowedBy returns the questions that records allow after a number of steps.
+// allowedBy returns the set of checks that r allows after the given number of steps.
 func (b *batch) allowedBy(r records, steps int) (allowed questionSet) {
 	for i := range b.questions {
 		if b.decide(&r, i, steps).Allowed {
@@ -243,7 +247,7 @@ func (b *batch) allowedBy(r records, steps int) (allowed questionSet) {
 	return allowed
 }
 
-// answers returns the questions that the store allows for a person.
+// answers returns the set of checks that the store allows for a person.
 func (b *batch) answers(person int) questionSet {
 	return b.allowedBy(b.asChecked(b.stored(person)), len(b.stories[person]))
 }

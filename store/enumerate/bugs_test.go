@@ -10,7 +10,7 @@ import (
 	"github.com/consentd/consentd/store"
 )
 
-// bug is a deliberate defect at the boundary to the store.
+// bug is a defect that is deliberately injected at the store's API boundary.
 type bug string
 
 const (
@@ -29,7 +29,7 @@ const (
 	raceIsLost       bug = "a deletion misses an opt-out that has arrived since the choice"
 )
 
-// bugs has a bug for each promise, and the shortest history that shows it.
+// bugs maps each property to an injected bug and the shortest history that exposes the bug.
 var bugs = map[string]struct {
 	bug  bug
 	want string
@@ -50,20 +50,21 @@ var bugs = map[string]struct {
 	"forgetting": {raceIsLost, "grant a dated; wait; withdraw a"},
 }
 
-// TestDeliberateBugs shows that each promise can fail. It enumerates the letters of the promise's
-// example, and judges by that promise alone: first without the bug, and then with it.
+// TestDeliberateBugs checks that each property can fail. It enumerates histories built from the
+// steps of the property's example and checks only that property, first without and then with an
+// injected bug.
 func TestDeliberateBugs(t *testing.T) {
 	skipForSingleHistory(t)
 
 	for _, p := range promises {
 		t.Run(p.name, func(t *testing.T) {
 			if found := shortestCounterexample(t, p, ""); found != "" {
-				t.Fatalf("without a bug, found %q", found)
+				t.Fatalf("shortestCounterexample(no injected bug) = %q, want none", found)
 			}
 
 			c := bugs[p.name]
 			if found := shortestCounterexample(t, p, c.bug); found == "" || found != c.want {
-				t.Errorf("with the bug %q, found %q, want %q", c.bug, found, c.want)
+				t.Errorf("shortestCounterexample(bug %q) = %q, want %q", c.bug, found, c.want)
 			}
 		})
 	}
@@ -87,7 +88,7 @@ func shortestCounterexample(t *testing.T, p *promise, b bug) string {
 	return strings.TrimPrefix(s.format(s.patterns[0].history), s.name+": ")
 }
 
-// buggyReplica alters the commands or the answers of a replica.
+// buggyReplica wraps a replica and injects a bug into its commands or responses.
 type buggyReplica struct {
 	replica
 	bug             bug
@@ -111,7 +112,7 @@ func (r *buggyReplica) alter(now consent.Time, w *store.WriteCommand) {
 			e.Kind = consent.Withdrawn
 		case r.bug == revocationIsLost && e.Kind == consent.ObjectionLifted,
 			r.bug == retractionIsLost && e.Kind == consent.Retracted:
-			*e = consent.Event{Kind: consent.Unrestricted} // which changes nothing
+			*e = consent.Event{Kind: consent.Unrestricted} // a no-op event
 		}
 	}
 }
@@ -182,7 +183,8 @@ func (r *buggyReplica) open(files vfs.FS, summarizes bool) {
 	}
 }
 
-// revert goes on with a new store that lacks the last write.
+// revert replaces the store with a new store restored from the snapshot taken before the last
+// write.
 func (r *buggyReplica) revert() {
 	r.close()
 	r.replica.open(vfs.NewMem(), r.summarizes)

@@ -12,8 +12,8 @@ import (
 	"google.golang.org/protobuf/encoding/protojson"
 )
 
-// commands returns a history and a question as lines for a shell. No command can set the time of
-// its own arrival, so a comment has that time.
+// commands returns the shell commands that reproduce a history and a check. The CLI can't set an
+// arrival time, so each step's time is printed as a comment.
 func (t *topic) commands(h history, q question) []string {
 	told, _ := t.tell(nil, h)
 	lines := []string{policyCommand(q.document(t.firstPolicy()))}
@@ -147,6 +147,6 @@ consentd check a news/email --similar-goods --also b`
 
 	afterPolicy := topic.commands(h, topic.questions[0])[1:]
 	if got := strings.Join(afterPolicy, "\n"); got != want {
-		t.Errorf("got\n%s\nwant\n%s", got, want)
+		t.Errorf("commands() =\n%s\nwant\n%s", got, want)
 	}
 }

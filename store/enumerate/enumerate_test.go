@@ -16,12 +16,13 @@ var (
 )
 
 func TestMain(m *testing.M) {
-	// Millions of trials leave garbage and keep little, so rarer collections save a fifth of the time.
+	// The search allocates heavily but has a small live heap, so less frequent GC cuts the run time
+	// by 20%.
 	debug.SetGCPercent(500)
 	m.Run()
 }
 
-// TestTopics tries all histories of each topic.
+// TestTopics exhaustively checks all event histories of each topic.
 func TestTopics(t *testing.T) {
 	testlong.Skip(t)
 	skipForSingleHistory(t)
@@ -35,7 +36,8 @@ func TestTopics(t *testing.T) {
 
 			s := newSearch(t, topic)
 			s.run()
-			t.Logf("%d histories of up to %d steps, %d break a promise", s.tried, s.length, len(s.broken))
+			t.Logf("checked %d histories of up to %d steps, found %d counterexamples",
+				s.tried, s.length, len(s.broken))
 			s.requireDeletions()
 			s.reportPatterns()
 		})
@@ -53,7 +55,8 @@ func chosenLength(full int) int {
 	}
 }
 
-// reportPatterns fails the test for each pattern. Only the shortest comes with its commands.
+// reportPatterns reports a test error for each counterexample pattern. Only the shortest includes
+// the commands to reproduce it.
 func (s *search) reportPatterns() {
 	for i, p := range s.patterns {
 		if i == 0 && !*listed {
@@ -64,7 +67,8 @@ func (s *search) reportPatterns() {
 	}
 }
 
-// TestExamples shows that the example of each promise has its answer, and keeps all promises.
+// TestExamples checks that each property's example history gives the expected decision and violates
+// no property.
 func TestExamples(t *testing.T) {
 	skipForSingleHistory(t)
 
@@ -78,17 +82,18 @@ func TestExamples(t *testing.T) {
 			s.runSingle(h)
 			s.reportPatterns()
 			if allowed, isKept := s.kept[h]; !isKept || allowed.answer(0) != want {
-				t.Errorf("%s doesn't give %s", text, want)
+				t.Errorf("history %q violates a property or gives the wrong decision, want %s",
+					text, want)
 			}
 		})
 	}
 }
 
-// TestHistory prints the answers after each step of the history in the flag -history. It fails if
-// the history or a part of it breaks a promise. It tries no other order of arrival.
+// TestHistory prints the decisions after each step of the history given by the -history flag. It
+// fails if the history or any part of it violates a property. It doesn't try other arrival orders.
 func TestHistory(t *testing.T) {
 	if *single == "" {
-		t.Skip("needs -history")
+		t.Skip("requires the -history flag")
 	}
 	topic, h, err := parseHistory(*single)
 	must(t, err)
@@ -104,6 +109,6 @@ func TestHistory(t *testing.T) {
 func skipForSingleHistory(t *testing.T) {
 	t.Helper()
 	if *single != "" {
-		t.Skip("-history runs nothing else")
+		t.Skip("skipped because -history is set")
 	}
 }

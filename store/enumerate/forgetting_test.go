@@ -14,24 +14,26 @@ import (
 	"github.com/consentd/consentd/store"
 )
 
-// A topic with the option "forgets" applies each history twice, in two tenants of one store. Only
-// the first tenant gets the deletions. The second gets the policies that the first has accepted.
+// A topic with the "forgets" option applies each history to two tenants of one store. Only the
+// first tenant runs retention deletions. The second tenant receives each policy that the first
+// accepts.
 //
-// Steps are a day apart, and a pass runs before and after each. Consents expire after 36 hours, and
-// records may be deleted then. So an id is deleted just before the second step after its last
-// event. The letter "wait" only lets a day pass. During "jump", the clock is a year ahead.
+// Steps are one day apart, and a retention pass runs before and after each step. Consents expire
+// after 36 hours, at which point records may be deleted. An id is therefore deleted just before the
+// second step after its last event. A "wait" step only advances the clock by a day. During a "jump"
+// step, the clock is a year ahead.
 //
-// Both tenants have to give the same answers, except that two limits may allow more: see
-// pairs.beyondLimits.
+// Both tenants must return the same decisions, except for two known limitations that may allow
+// more. See pairs.beyondLimits.
 
 const (
 	hour = 3600 * second
 
-	// pairsPerBatch is small, because each entry of retention copies the state of all tenants.
+	// pairsPerBatch is small because each retention entry copies the state of all tenants.
 	pairsPerBatch = 250
 )
 
-// newsSettings is a version of the policy.
+// newsSettings describes one version of the test policy.
 type newsSettings struct {
 	*policy
 	channel string
@@ -42,7 +44,7 @@ type newsSettings struct {
 	mailsCustomers              bool // offers/email needs no consent
 }
 
-// amendments are the verbs that change the policy. A refused amendment changes nothing.
+// amendments maps step verbs to policy changes. A change that the store rejects has no effect.
 var amendments = map[string]func(*newsSettings){
 	"key":        func(s *newsSettings) { s.lacksKey = false },
 	"endless":    func(s *newsSettings) { s.neverExpires = true },
@@ -93,7 +95,7 @@ func (s *newsSettings) file() string {
 	return fmt.Sprintf("%s  news: {%s, channels: {%s}}\n", others, keys, channels)
 }
 
-// questionsOfForgetting asks for each permission that an amendment may declare.
+// questionsOfForgetting returns checks for every permission that an amendment may declare.
 func (t *topic) questionsOfForgetting() (questions []question) {
 	first := t.policies[0]
 	for _, about := range []string{first.permission(), "news/mail", "news/sms", "offers/email"} {
@@ -109,7 +111,7 @@ func (t *topic) questionsOfForgetting() (questions []question) {
 	return questions
 }
 
-// runForgetting is run for a topic with the option "forgets".
+// runForgetting is the variant of search.run for topics with the "forgets" option.
 func (s *search) runForgetting() {
 	for s.next = []history{{}}; len(s.next) > 0; {
 		var shapes []history
@@ -136,7 +138,8 @@ func (s *search) runForgetting() {
 	}
 }
 
-// restoresAndJumpsOf returns a history in which all steps are alike that concern only one tenant.
+// restoresAndJumpsOf returns h with every single-tenant step replaced by a placeholder, which
+// leaves only restores and clock jumps.
 func (s *search) restoresAndJumpsOf(h history) history {
 	for i, c := range h.choices[:h.length] {
 		if !s.letters[c.letter].is("restore", "jump") {
@@ -146,7 +149,8 @@ func (s *search) restoresAndJumpsOf(h history) history {
 	return h
 }
 
-// tryPairs judges some histories. The other promises know neither their letters nor their policies.
+// tryPairs checks the histories against the "forgetting" property only. The other properties don't
+// support these steps and policies.
 func (s *search) tryPairs(histories []history) {
 	isOther := func(p *promise) bool { return p.name != "forgetting" }
 	s.promises = slices.DeleteFunc(slices.Clone(s.promises), isOther)
@@ -170,47 +174,48 @@ func (s *search) tryPairs(histories []history) {
 	}
 }
 
-// requireDeletions fails a topic of forgetting whose histories have kept all ids.
+// requireDeletions fails the test if no history of a "forgets" topic deleted an id.
 func (s *search) requireDeletions() {
 	const shortestDeletion = 3
 	if !s.has("forgets") || s.length < shortestDeletion {
 		return
 	}
 
-	s.t.Logf("%d histories have deleted an id", s.forgetful)
+	s.t.Logf("%d histories deleted an id", s.forgetful)
 	if s.forgetful == 0 {
-		s.t.Error("no id was deleted, so the promise wasn't tested")
+		s.t.Error("no history deleted an id, want at least one to exercise the property")
 	}
 }
 
-// pairs is a batch with two people for each history, each in a tenant of their own. The traces of
-// one history would restrict the policies of all others in its tenant.
+// pairs is a batch with two people per history, each in a separate tenant. In a shared tenant, one
+// history's deletions would restrict the policy changes of all the other histories.
 type pairs struct {
 	*batch
 	t *testing.T
 
-	// These fields are by history.
+	// These fields are indexed by history.
 	settings   []newsSettings
 	hasDeleted map[int]bool
 
 	facts map[store.Key]idFacts
 }
 
-// idFacts is what the two limits depend on.
+// idFacts holds the per-id state that beyondLimits needs.
 type idFacts struct {
-	hasUntimed      bool // it got a consent without a time of its own
-	wasDeleted      bool // it was deleted, and had no undated consent that should have kept it
-	mayMissOriginal bool // it got a consent without a time of its own after that
+	hasUntimed      bool // received a consent without an explicit timestamp
+	wasDeleted      bool // deleted, and had no undated consent that should prevent that
+	mayMissOriginal bool // received a consent without a timestamp after deletion
 }
 
-// beyondLimits returns the questions that a deletion may turn into an ALLOW for a person.
+// beyondLimits returns the checks for which a deletion may turn a DENY into an ALLOW, due to one of
+// the two known limitations.
 func (p *pairs) beyondLimits(person int) (excused questionSet) {
 	for i, q := range p.questions {
 		id, alias := p.facts[p.key(person, q.id)], p.facts[p.key(person, 1-q.id)]
 
-		// Limit 1: an id's replays are recognized only as long as the id is kept.
+		// Limit 1: replays are no longer detected once the id has been deleted.
 		isLateReplay := id.mayMissOriginal
-		// Limit 2: a deleted alias no longer cancels a consent that has no time of its own.
+		// Limit 2: a deleted alias no longer cancels a consent that has no explicit timestamp.
 		lacksAlias := q.withAlias && alias.wasDeleted && id.hasUntimed
 
 		if isLateReplay || lacksAlias {
@@ -220,7 +225,7 @@ func (p *pairs) beyondLimits(person int) (excused questionSet) {
 	return excused
 }
 
-// noteWritten updates the facts of an event's id.
+// noteWritten updates the idFacts of the event's id.
 func (p *pairs) noteWritten(keyed *store.KeyedEvent) {
 	e := &keyed.Event
 	isUntimed := e.OccurredAt == 0 || e.Stamped || e.Undated
@@ -236,7 +241,8 @@ func (p *pairs) noteWritten(keyed *store.KeyedEvent) {
 	p.facts[keyed.Key] = id
 }
 
-// forgetting and keeping return the two people of a history.
+// forgetting and keeping return a history's person index in the tenant with and without deletions,
+// respectively.
 func forgetting(history int) (person int) { return 2 * history }
 func keeping(history int) (person int)    { return 2*history + 1 }
 
@@ -273,7 +279,7 @@ func (s *search) replayPairs(histories []history) *pairs {
 	return p
 }
 
-// applyStep applies one step of each history, between two passes.
+// applyStep applies one step of each history, with a retention pass before and after.
 func (p *pairs) applyStep(s *step, backup []byte) {
 	now := s.arrived
 	deletions := p.deletions(now - second)
@@ -302,7 +308,7 @@ func (p *pairs) applyStep(s *step, backup []byte) {
 	p.applyAny(now+hour, p.deletions(now+hour))
 }
 
-// applyAny applies commands as one entry, unless there are none, and notes the deleted ids.
+// applyAny applies the commands, if any, as one log entry and records which ids were deleted.
 func (p *pairs) applyAny(now consent.Time, commands []store.Command) {
 	if len(commands) == 0 {
 		return
@@ -334,10 +340,11 @@ func isUndatedImport(e consent.RecordedEvent) bool {
 	return e.Event.Kind == consent.Granted && e.Event.Undated && e.Import != 0
 }
 
-// personOf reverses batch.key.
+// personOf returns the person index that batch.key encoded in key.
 func personOf(key store.Key) int { return int(key[0]) - 1 }
 
-// deletions makes a pass, and returns its commands for the tenants that forget.
+// deletions runs a retention pass and returns its commands for the tenants that have deletions
+// enabled.
 func (p *pairs) deletions(now consent.Time) []store.Command {
 	isOfKeeping := func(c store.Command) bool { return !isOfForgetting(c) }
 	return slices.DeleteFunc(p.replica.chooseExpired(now), isOfKeeping)
@@ -354,7 +361,7 @@ func (p *pairs) put(now consent.Time, person int, settings *newsSettings) store.
 	}}
 }
 
-// amend applies the amendments among the steps with an index.
+// amend applies the policy changes that the histories have at the given step index.
 func (p *pairs) amend(now consent.Time, index int) {
 	proposed := map[int]newsSettings{}
 	var puts []store.Command
@@ -378,13 +385,14 @@ func (p *pairs) amend(now consent.Time, index int) {
 			p.settings[i] = proposed[i]
 			accepted = append(accepted, p.put(now, keeping(i), &p.settings[i]))
 		case !strings.Contains(err.Error(), "forget_after has deleted"):
-			p.t.Fatalf("%s: %v", p.format(p.histories[i]), err)
+			p.t.Fatalf("history %q: policy update = %v, want nil or a forget_after error",
+				p.format(p.histories[i]), err)
 		}
 	}
 	p.applyAny(now, accepted)
 }
 
-// writes returns the writes among the steps with an index.
+// writes returns the write commands that the histories have at the given step index.
 func (p *pairs) writes(now consent.Time, index int) (commands []store.Command) {
 	for i, told := range p.stories {
 		s := told[index]
@@ -408,7 +416,7 @@ func (p *pairs) writes(now consent.Time, index int) (commands []store.Command) {
 	return commands
 }
 
-// complete adds what only the topics of forgetting say about an event.
+// complete sets the event fields that are specific to "forgets" topics.
 func (s *step) complete(e *consent.Event, settings *newsSettings) {
 	if s.written.has(stamped) {
 		e.OccurredAt, e.Stamped = s.arrived, true
@@ -421,12 +429,12 @@ func (s *step) complete(e *consent.Event, settings *newsSettings) {
 	case s.has(ofPurpose):
 		e.Scope = consent.Scope{Purposes: []string{"news"}}
 	case s.has(offers) || s.isBlocking || e.Scope.IsEmpty():
-	default: // the sender of consents follows a rename
+	default: // consents use the channel's current name
 		e.Scope.Permissions = []string{"news/" + settings.channel}
 	}
 }
 
-// answersOf returns the questions that the store allows for a person.
+// answersOf returns the set of checks that the store allows for a person.
 func (p *pairs) answersOf(person int) (allowed questionSet) {
 	t := p.replica.tenants()[tenantOf(person)]
 	now := p.timeAfter(len(p.stories[0]))
@@ -460,7 +468,8 @@ func (p *pairs) answersOf(person int) (allowed questionSet) {
 	return allowed
 }
 
-// TestForgetting tries the histories that show one guard each. Most are longer than the topics.
+// TestForgetting runs handwritten histories that each exercise one safeguard of forget_after. Most
+// are longer than the enumerated histories.
 func TestForgetting(t *testing.T) {
 	skipForSingleHistory(t)
 	const deletes, keeps = true, false
@@ -559,7 +568,7 @@ func TestForgetting(t *testing.T) {
 			s.tryPairs([]history{h})
 			s.reportPatterns()
 			if hasDeleted := s.forgetful > 0; hasDeleted != c.deletes {
-				t.Errorf("%s: deleted is %t, want %t", c.history, hasDeleted, c.deletes)
+				t.Errorf("history %q: id deleted = %t, want %t", c.history, hasDeleted, c.deletes)
 			}
 		})
 	}

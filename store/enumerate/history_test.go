@@ -14,10 +14,12 @@ const (
 
 var idNames = [maxIDs]string{"a", "b", "c"}
 
-// choice is a letter of a topic, and the earlier step that its # stands for.
+// choice identifies one step: an index into the topic's alphabet, and the earlier step that its "#"
+// refers to.
 type choice struct{ letter, target uint8 }
 
-// history is a sequence of choices. It has no pointers, so the collector skips tables of them.
+// history is a sequence of choices. It contains no pointers, so the garbage collector doesn't scan
+// maps of histories.
 type history struct {
 	length  uint8
 	choices [maxSteps]choice
@@ -35,7 +37,7 @@ func (h history) prefix(length int) history {
 	return h
 }
 
-// without returns a history without one step. It fails if a later step needs that step.
+// without returns h with one step removed. It returns false if a later step refers to that step.
 func (t *topic) without(h history, gone int) (rest history, ok bool) {
 	for i, c := range h.choices[:h.length] {
 		switch l := t.letters[c.letter]; {
@@ -63,8 +65,9 @@ func (t *topic) format(h history) string {
 
 var stepNumber = regexp.MustCompile(`#[1-9]`)
 
-// parseHistory reads the short notation, and returns a topic with just the history's letters.
-// Before the colon stands the name of a topic, or policies and options. Both may be left out.
+// parseHistory parses the short notation, and returns a topic whose alphabet contains only that
+// history's steps. The optional prefix before the colon is either a topic name or a list of
+// policies and options.
 func parseHistory(text string) (*topic, history, error) {
 	name, steps, hasName := strings.Cut(text, ":")
 	if !hasName {

@@ -9,24 +9,26 @@ import (
 	"github.com/consentd/consentd/consent"
 )
 
-// letter is something that can happen. It is written as a verb, ids (a, b, c) and words, such as
-// "withdraw b before#". A # stands for an earlier step, and has that step's number in a history.
+// letter is one kind of step in a history. Its notation is a verb, followed by ids (a, b, c) and
+// modifiers, such as "withdraw b before#". The "#" refers to an earlier step, and is followed by
+// that step's number in a history.
 //
-// Without words, an event is about news/email, and has no time of its own. An event that allows
-// something has a proof with a new reference.
+// By default, an event applies to news/email and has no explicit timestamp. An event that can allow
+// something carries proof with a new reference.
 type letter struct {
 	text  string
 	verb  string
 	ids   []int
 	words word
-	event consent.Event // without time and reference
+	event consent.Event // template without a timestamp or reference
 
-	hasTarget     bool // it has a #
+	hasTarget     bool // refers to an earlier step with "#"
 	isBlocking    bool
-	onlyRestricts bool // it can only take permissions away, by the manual
+	onlyRestricts bool // can only remove permissions, according to the manual
 }
 
-// eventVerbs are the verbs that record an event, with their commands of "consentd record".
+// eventVerbs maps each verb that records an event to its event kind and "consentd record"
+// subcommand.
 var eventVerbs = map[string]struct {
 	kind    consent.EventKind
 	command string
@@ -39,7 +41,7 @@ var eventVerbs = map[string]struct {
 	"refuse":     {consent.Refused, "refuse"},
 	"withdraw":   {consent.Withdrawn, "withdraw"},
 	"object":     {consent.Objected, "object"},
-	"gpc":        {consent.Objected, "object"}, // the two objections of Global Privacy Control
+	"gpc":        {consent.Objected, "object"}, // Global Privacy Control; records two objections
 	"lift":       {consent.ObjectionLifted, "lift-objection"},
 	"invalidate": {consent.Invalidated, "invalidate"},
 	"suppress":   {consent.Suppressed, "suppress"},
@@ -51,11 +53,12 @@ var eventVerbs = map[string]struct {
 	"unrestrict": {consent.Unrestricted, "unrestrict"},
 	"link":       {consent.Linked, "link"},
 	"unlink":     {consent.Unlinked, "unlink"},
-	"never":      {consent.Retracted, "unlink"}, // two ids never were one person
+	"never":      {consent.Retracted, "unlink"}, // retracts a mistaken link
 	"retract":    {consent.Retracted, "retract"},
 }
 
-// factVerbs are the verbs that record facts, with their arguments of "consentd record set".
+// factVerbs maps each verb that sets attributes to those attributes and the equivalent "consentd
+// record set" arguments.
 var factVerbs = map[string]struct {
 	facts     consent.Attributes
 	arguments string
@@ -80,72 +83,73 @@ var factVerbs = map[string]struct {
 	"nowhere":  {consent.Attributes{Country: new("")}, "country=none"},
 }
 
-// A teen is 17 at the time of the steps with the word longAgo, and an adult at all other steps.
+// teenBirthDate makes a person 17 years old in steps with the longAgo modifier, and an adult in all
+// other steps.
 var teenBirthDate = consent.Date{Year: 1998, Month: 12, Day: 1}
 
 func bornIn(year uint16) consent.Attributes {
 	return consent.Attributes{BirthDate: &consent.Date{Year: year, Month: 1, Day: 1}}
 }
 
-// isReplay reports whether a letter sends an earlier event again: with its date (again#), without
-// its date (nightly#), or without its date under another id (copy#).
+// isReplay reports whether l replays an earlier event, either with its date (again#), without its
+// date (nightly#), or without its date under another id (copy#).
 func (l *letter) isReplay() bool { return l.is("again", "nightly", "copy") }
 
-// isRevocation reports whether a letter takes a blocking event back for all ids of the person.
+// isRevocation reports whether l revokes a blocking event for all of the person's ids.
 func (l *letter) isRevocation() bool { return l.is("lift", "unsuppress", "unrestrict") }
 
-// isOperation reports whether a letter concerns the whole store. undo# undoes the import of a step,
-// and restore# returns to a backup from just before a step.
+// isOperation reports whether l is a store-wide operation. For example, undo# undoes a step's
+// import, and restore# restores a backup taken just before a step.
 func (l *letter) isOperation() bool {
 	return l.is("undo", "restore", "restart", "snapshot", "policy", "wait", "jump") ||
 		amendments[l.verb] != nil
 }
 
-// word is a set of the words that modify a verb.
+// word is a bit set of verb modifiers.
 type word uint64
 
 const (
-	dated    word = 1 << iota // its own time is that of its arrival
-	before                    // its own time is just before that of an earlier step
-	sameAt                    // its own time is that of an earlier step
-	after                     // a string without the time of the click follows a string's refusal
-	bareDate                  // its own time is the start of the day of its arrival
-	lag                       // with before#: a package set the time, and the write was under way
+	dated    word = 1 << iota // explicit timestamp equal to the arrival time
+	before                    // dated just before an earlier step
+	sameAt                    // same timestamp as an earlier step
+	after                     // consent string with no click time, after a refusal string
+	bareDate                  // dated at the start of the arrival day
+	lag                       // with before#: timestamp set by an SDK, write delayed
 
-	sameForm // it has the reference of an earlier consent
+	sameForm // reuses the reference of an earlier consent
 	noReference
-	imported // it is a row of an import of its own
-	tcString // it is an event that the server makes of a consent string
-	synced   // an opt-out comes from the system that sends the revocations
-	byPhone  // its method
-	login    // a retraction is of a link that was replayed
+	imported // written as a row of a separate import
+	tcString // derived by the server from a consent string
+	synced   // opt-out from the same source as the revocations
+	byPhone  // uses MethodPhone
+	login    // retracts a replayed link
 
-	everything // its scope
-	news       // news/email, for a verb that has no scope otherwise
-	offers     // offers/email, which is another newsletter
-	oldName    // news/mail, the former name of news/email; also a policy with that name
-	lacking    // a policy without the purpose news
+	everything // scoped to all permissions
+	news       // scoped to news/email, for verbs that are unscoped by default
+	offers     // scoped to offers/email, a second newsletter
+	oldName    // event or policy uses news/mail, the former name of news/email
+	lacking    // policy omits the "news" purpose
 
-	toMarketing // the kind of an objection
+	toMarketing // objection kind
 	toProfiling
 
 	noProof
 	noticeHash
 	oldNotice
 	preTicked
-	overriding // it is given in spite of a restriction
-	confirmed  // its confirmation is in the same write
-	starts     // after the history, and before "years later"
-	ends       // at that same time
-	ended      // a minute after it was given
+	overriding // consent overrides a restriction
+	confirmed  // consent is confirmed in the same write
+	starts     // consent starts at ownDate, between the last step and yearsLater
+	ends       // consent expires at ownDate
+	ended      // consent expires one minute after it is given
 
-	assumed // a sale has no day, and the caller takes it for today's
-	longAgo // a sale, or a dated event, was in 2016
+	assumed // sale has no date, so the caller assumes today
+	longAgo // sale or dated event occurred in 2016
 
-	// Only topics with the option "forgets" know these words.
-	ahead     // with dated: its own time is as far after its arrival as a server accepts
-	stamped   // a package gave it the time of its arrival
-	ofPurpose // its scope is the purpose news
+	// These modifiers are supported only in topics with the "forgets" option.
+	ahead     // with dated: timestamp is in the future by the maximum clock skew
+	stamped   // an SDK set the timestamp to the arrival time
+	ofPurpose // scoped to the "news" purpose
 
 	ownDates = starts | ends | ended
 )
@@ -163,7 +167,7 @@ var words = map[string]word{
 
 func (l *letter) is(verbs ...string) bool { return slices.Contains(verbs, l.verb) }
 
-// has reports whether a letter has any of some words.
+// has reports whether l has any of the modifiers in w.
 func (l *letter) has(w word) bool { return l.words&w != 0 }
 
 func parseLetter(text, permission string) (*letter, error) {
@@ -191,7 +195,7 @@ func parseLetter(text, permission string) (*letter, error) {
 	l.isBlocking = l.event.IsDenial()
 	l.onlyRestricts = l.isBlocking || l.is("child", "veto", "cancel", "use", "request", "link")
 
-	// Opt-outs come from another system than consents, and mostly without a reference.
+	// Opt-outs come from a different source system than consents, and usually have no reference.
 	if l.onlyRestricts {
 		if !l.has(synced) {
 			l.event.Evidence.Source = "desk"
@@ -211,7 +215,7 @@ func (l *letter) validate() error {
 	case l.event.Kind == 0 && !l.isReplay() && !l.isOperation():
 		return fmt.Errorf("unknown verb in %q", l.text)
 	case needsTarget != l.hasTarget:
-		return fmt.Errorf("missing or needless # in %q", l.text)
+		return fmt.Errorf("missing or unexpected # in %q", l.text)
 	case l.is("link", "never") && len(l.ids) < 2:
 		return fmt.Errorf("%q needs two ids", l.text)
 	default:

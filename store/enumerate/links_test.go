@@ -7,17 +7,17 @@ import (
 	"github.com/consentd/consentd/consent"
 )
 
-// links says which ids are one person, by docs/ids.md.
+// links models which ids belong to the same person, as specified in docs/ids.md.
 type links struct {
-	linkedUntil  [maxIDs][maxIDs]consent.Time // zero if two ids never were linked
-	everLinked   persons                      // as if there were no unlink
+	linkedUntil  [maxIDs][maxIDs]consent.Time // zero if the two ids were never linked
+	everLinked   persons                      // grouping that ignores unlinks
 	reassignedAt [maxIDs]consent.Time         // when an id got a new owner
-	formerOwner  [maxIDs][maxIDs]consent.Time // linkedUntil of an id when it was reassigned
-	wasLinked    [maxSteps]bool               // of an invalidation: another id was linked then
+	formerOwner  [maxIDs][maxIDs]consent.Time // the id's linkedUntil at reassignment
+	wasLinked    [maxSteps]bool               // per invalidation: the id was linked then
 	lastUnlink   consent.Time
 }
 
-// persons has the same number for all ids of one person.
+// persons maps each id to a person number. Linked ids share a number.
 type persons [maxIDs]int
 
 func (p *persons) join(ids []int) {
@@ -36,7 +36,7 @@ func (p *persons) hasOther(id int) bool {
 	return slices.Contains(p[:id], p[id]) || slices.Contains(p[id+1:], p[id])
 }
 
-// readLinks follows the links and unlinks in the order of their times.
+// readLinks processes the link and unlink steps in timestamp order.
 func (v *view) readLinks() {
 	changes := make(story, 0, maxSteps)
 	for _, s := range v.story {
@@ -45,7 +45,7 @@ func (v *view) readLinks() {
 		}
 	}
 
-	// At the same instant, a link applies last.
+	// If timestamps are equal, links are applied last.
 	order := []string{"invalidate", "unlink", "link"}
 	rank := func(s *step) int { return slices.Index(order, s.verb) }
 	slices.SortStableFunc(changes, func(a, b *step) int {
@@ -65,7 +65,7 @@ func (v *view) readLinks() {
 				linkedSince[id] = cmp.Or(linkedSince[id], s.at)
 			}
 			v.everLinked.join(s.ids)
-		case s.is("link") && v.restore != nil: // the backup may bring it back
+		case s.is("link") && v.restore != nil: // the restore may bring the link back
 			v.everLinked.join(s.ids)
 		case s.is("unlink") && v.applies(s):
 			v.noteLinked(current, s.at)
@@ -93,7 +93,7 @@ func (l *links) noteLinked(p persons, until consent.Time) {
 	}
 }
 
-// reassigns reports whether an unlink is the second of the commands for an id that is reassigned:
+// reassigns reports whether the two steps form the documented sequence for reassigning an id:
 // "invalidate NUMBER --all, and within five minutes unlink NUMBER".
 func reassigns(invalidation, unlink *step) bool {
 	delay := unlink.at - invalidation.at
@@ -101,9 +101,10 @@ func reassigns(invalidation, unlink *step) bool {
 		invalidation.id == unlink.id && 0 <= delay && delay <= clockSkew
 }
 
-// leavesOptOutsBehind reports whether an unlink reassigns an id, and the person has said nothing
-// under it since the invalidation. The id then begins anew, if it was linked then: "opt-outs stay
-// with the person's other ids, or with this id if it had no link at the invalidation".
+// leavesOptOutsBehind reports whether unlink reassigns an id that was linked at the invalidation
+// and has had no event from the person since. Such an id starts with a clean record. Per the
+// manual, "opt-outs stay with the person's other ids, or with this id if it had no link at the
+// invalidation".
 func (v *view) leavesOptOutsBehind(unlink *step, linkedSince consent.Time) bool {
 	isLinkedAgain := v.some(func(s *step) bool {
 		return s.is("unlink") && v.isLostBefore(s, unlink)
@@ -120,7 +121,7 @@ func (v *view) leavesOptOutsBehind(unlink *step, linkedSince consent.Time) bool 
 	})
 }
 
-// isOfFormerOwner reports whether a sale or a contract is from before its id was reassigned.
+// isOfFormerOwner reports whether a sale or contract predates the reassignment of its id.
 func (v *view) isOfFormerOwner(fact *step) bool {
 	return v.some(func(unlink *step) bool {
 		return unlink.id == fact.id && v.some(func(invalidation *step) bool {
@@ -131,21 +132,22 @@ func (v *view) isOfFormerOwner(fact *step) bool {
 	})
 }
 
-// isLost reports whether a restore has lost an unlink: "ids that were unlinked since are linked
-// again". An unlink stays if it has ended a link that the backup lacks.
+// isLost reports whether a restore discarded the unlink. Per the manual, "ids that were unlinked
+// since are linked again". An unlink survives if the link that it removed is also newer than the
+// backup.
 func (v *view) isLost(unlink *step) bool {
 	return v.isSinceBackup(unlink) && !v.some(func(s *step) bool {
 		return s.is("link") && v.isSinceBackup(s) && s.at <= unlink.at
 	})
 }
 
-// isLostBefore reports whether a restore has lost an unlink before a step.
+// isLostBefore reports whether a restore discarded the unlink before the given later step.
 func (v *view) isLostBefore(unlink, later *step) bool {
 	return v.isLost(unlink) && later.index > v.restore.index
 }
 
-// awaitsUnlinkAgain reports whether a restore has lost an unlink, and an id is reassigned
-// afterwards. The ids are linked again then, and the manual says to record the unlink once more.
+// awaitsUnlinkAgain reports whether an id is reassigned after a restore discarded an unlink. The
+// ids are linked again at that point, and the manual requires the unlink to be recorded again.
 func (v *view) awaitsUnlinkAgain() bool {
 	return v.some(func(unlink *step) bool {
 		return v.some(func(s *step) bool {
@@ -156,8 +158,9 @@ func (v *view) awaitsUnlinkAgain() bool {
 	})
 }
 
-// reassignsByDate reports whether the two commands may have had the same day or minute: the
-// unlink applies from its start, and the invalidation from its end.
+// reassignsByDate reports whether the invalidation and the unlink may have been dated with the same
+// day or minute. The unlink then takes effect at the start of that period, and the invalidation at
+// the end.
 func reassignsByDate(invalidation, unlink *step) bool {
 	lead := invalidation.at - unlink.at
 	isSameDate := unlink.has(bareDate) && lead <= day || unlink.hasTime && lead <= clockSkew
@@ -165,7 +168,7 @@ func reassignsByDate(invalidation, unlink *step) bool {
 		invalidation.id == unlink.id && 0 < lead && isSameDate
 }
 
-// nameAlias gives the ids a and b each other's opt-outs, as a check with --also does.
+// nameAlias makes ids a and b share their opt-outs, as in a check with --also.
 func (l *links) nameAlias() {
 	for id := range maxIDs {
 		until := max(l.linkedUntil[0][id], l.linkedUntil[1][id])
@@ -179,13 +182,13 @@ func (l *links) hasNewOwner() bool { return l.reassignedAt != [maxIDs]consent.Ti
 
 func (l *links) areLinked(x, y int) bool { return l.shares(x, y, consent.MaxTime) }
 
-// shares reports whether what was said under y at a time applies to x: the two were linked then,
-// or at any later time.
+// shares reports whether an event recorded under id y at the given time applies to id x. This is
+// the case if the ids were linked at that time or later.
 func (l *links) shares(x, y int, at consent.Time) bool {
 	return x == y || l.reassignedAt[x] <= at && at <= l.linkedUntil[x][y]
 }
 
-// reaches reports whether an opt-out applies to today's owner of the id in a question.
+// reaches reports whether optOut applies to the current owner of the id being checked.
 func (l *links) reaches(q question, optOut *step) bool {
 	if optOut.at < l.reassignedAt[optOut.id] && !l.knowsFormerOwner(q.id, optOut) {
 		return false
@@ -193,8 +196,8 @@ func (l *links) reaches(q question, optOut *step) bool {
 	return l.shares(q.id, optOut.id, optOut.at) && optOut.at >= l.reassignedAt[q.id]
 }
 
-// knowsFormerOwner reports whether an id is linked with any id that an opt-out has stayed with,
-// when its own id was reassigned.
+// knowsFormerOwner reports whether id is linked to any of the ids that retained optOut when
+// optOut's own id was reassigned.
 func (l *links) knowsFormerOwner(id int, optOut *step) bool {
 	for kept, until := range l.formerOwner[optOut.id] {
 		if kept != optOut.id && optOut.at <= until && l.shares(id, kept, optOut.at) {
@@ -204,7 +207,7 @@ func (l *links) knowsFormerOwner(id int, optOut *step) bool {
 	return false
 }
 
-// mayShare is like shares, and also true where the manual leaves it open.
+// mayShare is like shares, but also returns true in cases that the manual leaves unspecified.
 func (v *view) mayShare(x, y int, at consent.Time) bool {
 	isOpen := v.everLinked[x] == v.everLinked[y] && (v.restore != nil || at <= v.lastUnlink)
 	return at <= v.linkedUntil[x][y] || isOpen

@@ -1,7 +1,7 @@
 package enumerate
 
-// This file has the predicate of the promise "reason". Where the manual leaves a case open, the
-// predicate accepts an ALLOW.
+// This file contains the predicate for the "reason" property. It accepts an ALLOW in cases that the
+// manual leaves unspecified.
 
 // hasReason reports whether anything in a history can justify an ALLOW.
 func (v *view) hasReason(q question) bool {
@@ -22,11 +22,12 @@ func (v *view) hasReason(q question) bool {
 		return false
 	}
 
-	// "For a permission that doesn't list consent, a consent lifts an opt-out."
+	// Per the manual, a consent lifts an opt-out even if consent isn't one of the permission's
+	// legal bases.
 	return hasConsent || !v.some(func(s *step) bool { return v.rulesOutBasis(q, s) })
 }
 
-// isValidConsent reports whether a step is a consent that has all that the policy demands.
+// isValidConsent reports whether the step is a consent that meets all of the policy's requirements.
 func (v *view) isValidConsent(q question, grant *step) bool {
 	switch {
 	case !grant.isConsent() || grant.id != q.id:
@@ -41,8 +42,8 @@ func (v *view) isValidConsent(q question, grant *step) bool {
 	return !v.some(func(s *step) bool { return v.endsForm(q, s, grant) })
 }
 
-// overridesRestrictions reports whether a consent was given "in spite of" each restriction that
-// applies.
+// overridesRestrictions reports whether the consent explicitly overrides every applicable
+// restriction.
 func (v *view) overridesRestrictions(q question, grant *step) bool {
 	return grant.has(overriding) && !v.some(func(s *step) bool {
 		isNewer := s.is("restrict") && s.at >= v.since(grant)
@@ -50,9 +51,9 @@ func (v *view) overridesRestrictions(q question, grant *step) bool {
 	})
 }
 
-// isVetoed reports whether a guardian's refusal applies to a consent. "A refusal for a child
-// doesn't apply to their consents from the age of consent on", but the birth date of a third id
-// doesn't end it.
+// isVetoed reports whether a guardian's refusal applies to the consent. Per the manual, a refusal
+// for a child doesn't apply to consents given after reaching the age of consent. A birth date
+// recorded under a third id doesn't end the refusal.
 func (v *view) isVetoed(q question, grant *step) bool {
 	return v.some(func(veto *step) bool {
 		if !veto.is("veto") || !v.reaches(q, veto) || v.mayBeLifted(q, veto, "guardian") {
@@ -74,8 +75,8 @@ func (v *view) isProven(grant *step) bool {
 	})
 }
 
-// isOfEarlierConsent reports whether a proof was known before an opt-out that a consent follows. "A
-// proof that is sent again proves only the consent that it proved first".
+// isOfEarlierConsent reports whether the proof was first recorded before an opt-out that precedes
+// the grant. Per the manual, a replayed proof applies only to its original consent.
 func (v *view) isOfEarlierConsent(proof, grant *step) bool {
 	return !proof.hasTime && proof.form != grant.form && v.some(func(first *step) bool {
 		isSame := first.form == proof.form && v.shares(proof.id, first.id, first.at)
@@ -86,7 +87,8 @@ func (v *view) isOfEarlierConsent(proof, grant *step) bool {
 	})
 }
 
-// isConfirmed reports whether a confirmation follows a consent, and names no other form.
+// isConfirmed reports whether the consent is followed by a confirmation that doesn't reference a
+// different form.
 func (v *view) isConfirmed(grant *step) bool {
 	return grant.has(confirmed) || v.some(func(s *step) bool {
 		confirms := s.is("confirm") || s.has(confirmed) && s.form == grant.form
@@ -115,7 +117,7 @@ func (v *view) isChildWithoutGuardian(q question) bool {
 	return isChild && !v.some(func(s *step) bool { return s.is("guardian") })
 }
 
-// endsForm reports whether a step names the form of a consent, as pre-ticked or as used up.
+// endsForm reports whether s marks the grant's form as pre-ticked or as already used.
 func (v *view) endsForm(q question, s, grant *step) bool {
 	switch {
 	case grant.form == 0 || s.form != grant.form || s.at < v.since(grant):
@@ -127,13 +129,13 @@ func (v *view) endsForm(q question, s, grant *step) bool {
 	}
 }
 
-// endsConsent reports whether a step is an opt-out that is stronger than a consent.
+// endsConsent reports whether s is an opt-out that takes precedence over the grant.
 func (v *view) endsConsent(q question, s, grant *step) bool {
 	if s.has(offers) || !v.reaches(q, s) {
 		return false
 	}
 
-	// No consent string overrides Global Privacy Control. Without the time of the click, a string
+	// A consent string never overrides Global Privacy Control. If it has no click time, it
 	// overrides only refusals.
 	outweighsString := grant.has(tcString) && s.is("gpc") ||
 		grant.has(after) && s.is("withdraw") && !v.mayBeLifted(q, s, "lift")
@@ -155,7 +157,8 @@ func (v *view) endsConsent(q question, s, grant *step) bool {
 	}
 }
 
-// isOutsideDates reports whether a step is a consent that "works like an opt-out" by its dates.
+// isOutsideDates reports whether s is a consent that hasn't started or has expired, and therefore
+// acts as an opt-out.
 func (v *view) isOutsideDates(q question, s *step) bool {
 	if !s.isConsent() || s.id != q.id || s.isInDates(q) {
 		return false
@@ -163,7 +166,8 @@ func (v *view) isOutsideDates(q question, s *step) bool {
 	return !v.mayBeErased(s) && (!q.doubleOptIn || v.isConfirmed(s))
 }
 
-// wasAsked reports whether the person has been asked for consent, so that their answer decides.
+// wasAsked reports whether the person was asked for consent, in which case their response
+// determines the decision.
 func (v *view) wasAsked(q question) bool {
 	return v.some(func(s *step) bool {
 		isAnswer := s.isConsent() && v.isProven(s) && v.restore == nil
@@ -171,7 +175,8 @@ func (v *view) wasAsked(q question) bool {
 	})
 }
 
-// mayHaveBasis reports whether the facts support the basis that the policy has beside consent.
+// mayHaveBasis reports whether the recorded attributes support the policy's non-consent legal
+// basis.
 func (v *view) mayHaveBasis(q question) bool {
 	switch {
 	case q.basis == always:
@@ -195,16 +200,17 @@ func (v *view) mayHaveBasis(q question) bool {
 	})
 }
 
-// isRecent reports whether the day of a sale is that of the last step. Only "for a person's first
-// sale" is a day assumed, so no replay renews it, and "any last_sale replaces that day".
+// isRecent reports whether the sale is dated on the day of the last step. Per the manual, a date is
+// assumed only for a person's first sale, so a replay doesn't renew it. Any explicit last_sale
+// replaces the assumed date.
 func (v *view) isRecent(sale *step) bool {
 	isFirst := !v.some(func(s *step) bool { return s != sale && s.is("sale") && s.id == sale.id })
 	isOfLastStep := sale.saleDay() == v.story[len(v.story)-1].arrived
 	return isOfLastStep && (isFirst || !sale.has(assumed))
 }
 
-// countryDemandsConsent reports whether Poland is the last country of any id of the person. The
-// law of a removed country "still applies until you record another country".
+// countryDemandsConsent reports whether Poland is the latest country recorded for any of the
+// person's ids. Per the manual, a cleared country's law applies until another country is recorded.
 func (v *view) countryDemandsConsent(q question) bool {
 	return v.some(func(poland *step) bool {
 		return poland.is("poland") && v.areLinked(q.id, poland.id) && !v.some(func(s *step) bool {
@@ -215,7 +221,8 @@ func (v *view) countryDemandsConsent(q question) bool {
 	})
 }
 
-// isCountryErased reports whether "advertising needs consent until you record the country again".
+// isCountryErased reports whether an erasure removed the person's country. Per the manual,
+// advertising then requires consent until the country is recorded again.
 func (v *view) isCountryErased(q question) bool {
 	return v.some(func(erasure *step) bool {
 		isRecordedAgain := func(s *step) bool { return s.is("germany") && s.at > erasure.at }
@@ -223,7 +230,8 @@ func (v *view) isCountryErased(q question) bool {
 	})
 }
 
-// rulesOutBasis reports whether a step is an opt-out from the basis beside consent.
+// rulesOutBasis reports whether s is an opt-out that rules out the policy's non-consent legal
+// basis.
 func (v *view) rulesOutBasis(q question, s *step) bool {
 	if q.basis == byContract || !q.isAbout(s) || !v.reaches(q, s) {
 		return false
@@ -248,12 +256,14 @@ func (v *view) rulesOutBasis(q question, s *step) bool {
 		return false
 	}
 
-	// A new consent ends the dates, even while a guardian's refusal makes it invalid.
+	// A new consent replaces the earlier consent's validity period, even if a guardian's refusal
+	// makes the new consent invalid.
 	isReplaced := v.isBlocked(q, "veto", "guardian") && isLiftedBy("grant")
 	return !isReplaced && !isLiftedBy("lift")
 }
 
-// isBlocked reports whether a blocking event applies that no consent overrides.
+// isBlocked reports whether an unrevoked blocking event with the given verb applies. It is meant
+// for events that a consent doesn't override.
 func (v *view) isBlocked(q question, verb, revocationVerb string) bool {
 	return v.some(func(s *step) bool {
 		isOtherAddress := s.is("bounce") && s.id != q.id
@@ -262,7 +272,7 @@ func (v *view) isBlocked(q question, verb, revocationVerb string) bool {
 	})
 }
 
-// mayBeLifted reports whether a later step with a verb may have taken a blocking event back.
+// mayBeLifted reports whether a later step with the given verb may have revoked the blocking event.
 func (v *view) mayBeLifted(q question, blocking *step, verb string) bool {
 	at := min(blocking.at, v.endsConsentsUntil(blocking))
 	if blocking.is("grant") {
@@ -270,7 +280,7 @@ func (v *view) mayBeLifted(q question, blocking *step, verb string) bool {
 	}
 
 	return v.some(func(s *step) bool {
-		// An alias brings only the opt-outs that still apply to it.
+		// An alias contributes only the opt-outs that still apply to the alias itself.
 		isInCheck := s.id == q.id || v.hasAlias && s.id <= 1 && blocking.id > 1
 		hasFittingID := s.id == blocking.id || isInCheck || s.is("guardian")
 		isInScope := !s.has(offers) || blocking.has(offers)

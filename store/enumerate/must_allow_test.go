@@ -1,9 +1,10 @@
 package enumerate
 
-// This file has the predicates of the promises "consent" and "basis". Where the manual leaves a
-// case open, they accept a denial.
+// This file contains the predicates for the "consent" and "basis" properties. They accept a denial
+// in cases that the manual leaves unspecified.
 
-// hasNewConsent reports whether a history has a complete consent that nothing can have ended.
+// hasNewConsent reports whether the history has a complete consent that no other step could have
+// ended.
 func (v *view) hasNewConsent(q question) bool {
 	return q.listsConsent && v.some(func(grant *step) bool {
 		return v.isCompleteConsent(q, grant) &&
@@ -28,8 +29,8 @@ func (v *view) isCompleteConsent(q question, grant *step) bool {
 	})
 }
 
-// isProvenLater reports whether the next step is a proof of a consent. The proof is new, or nobody
-// has opted out since another id got it.
+// isProvenLater reports whether the step right after the grant adds proof for it. The proof must be
+// new, or be replayed from another id in a history without opt-outs.
 func (v *view) isProvenLater(grant *step) bool {
 	isCorrected := v.ever(func(s *step) bool { return s.is("retract", "undo", "restore") })
 	return !isCorrected && v.some(func(proof *step) bool {
@@ -39,7 +40,7 @@ func (v *view) isProvenLater(grant *step) bool {
 		})
 		isUndisputed := !v.ever(func(s *step) bool { return s.isBlocking })
 
-		// A proof is about the latest consent, which may arrive late.
+		// Proof applies to the latest consent by timestamp, which may arrive out of order.
 		isOfOther := v.some(func(s *step) bool {
 			return s != grant && s.is("grant") && grant.at <= s.at && s.at <= proof.at
 		})
@@ -47,11 +48,11 @@ func (v *view) isProvenLater(grant *step) bool {
 	})
 }
 
-// mayApply reports whether a step may affect a question. What an erasure has deleted stays deleted,
-// and a restore may drop a retraction.
+// mayApply reports whether s may affect the check, even if s was retracted. Erased events are never
+// restored, and a restore may drop a retraction.
 func (v *view) mayApply(q question, s *step) bool {
-	// "A retracted opt-out stays in the history" after an undo, and its retraction can be
-	// retracted.
+	// Per the manual, a retracted opt-out stays in the history after an undo. Its retraction can
+	// then be retracted.
 	outlivesUndo := v.isUndone(s) && !v.isRetracted(s) && v.ever(func(r *step) bool {
 		return r.is("retract") && r.target == s.index
 	})
@@ -60,8 +61,8 @@ func (v *view) mayApply(q question, s *step) bool {
 	return mayRemain && v.mayShare(q.id, s.id, s.at)
 }
 
-// isRetractedRow reports whether a second list has an opt-out that was retracted in the first list.
-// "The same event stays retracted if it arrives again, as from another import".
+// isRetractedRow reports whether a second import replays an opt-out that was retracted after the
+// first import. Per the manual, such an event stays retracted.
 func (v *view) isRetractedRow(replay *step) bool {
 	first := v.story[replay.target]
 	isRetractedInTime := v.ever(func(r *step) bool {
@@ -71,7 +72,7 @@ func (v *view) isRetractedRow(replay *step) bool {
 	return areRows && isRetractedInTime && v.isRetracted(first)
 }
 
-// mayEnd reports whether a step may be a reason to deny in spite of a consent.
+// mayEnd reports whether s could justify a denial despite the grant.
 func (v *view) mayEnd(q question, s, grant *step) bool {
 	switch {
 	case s.is("restrict", "bounce", "veto"):
@@ -90,25 +91,27 @@ func (v *view) mayEnd(q question, s, grant *step) bool {
 	return (s.isBlocking || hasDates) && s.mayFollow(grant)
 }
 
-// isAgeErased reports whether an erasure has removed a birth date. "Without a recorded birth date,
-// a person is taken for an adult".
+// isAgeErased reports whether an erasure removed the child's birth date. Per the manual, a person
+// without a birth date is treated as an adult.
 func (v *view) isAgeErased(child *step) bool {
 	return v.some(func(s *step) bool { return s.is("erase") && s.id == child.id && s.at > child.at })
 }
 
-// mayRetract reports whether a retraction may be about a step, which was sent at another time too.
+// mayRetract reports whether the retraction may affect s, either directly or through a duplicate of
+// s sent at another time.
 func (v *view) mayRetract(retraction, s *step) bool {
 	mistake := v.story[retraction.target]
 	return mistake.form == s.form || mistake.is("retract")
 }
 
-// hasUnblockedBasis reports whether the basis beside consent applies beyond doubt.
+// hasUnblockedBasis reports whether the policy's non-consent legal basis definitely applies.
 func (v *view) hasUnblockedBasis(q question) bool {
 	return v.hasBasis(q) &&
 		!v.ever(func(s *step) bool { return v.mayApply(q, s) && v.mayRuleOutBasis(q, s) })
 }
 
-// hasBasis reports whether the sale or the contract that a basis needs is recorded, and not over.
+// hasBasis reports whether the sale or contract that the legal basis requires is recorded and still
+// valid.
 func (v *view) hasBasis(q question) bool {
 	return q.basis == always || v.some(func(fact *step) bool {
 		if !fact.is(q.basis) || fact.id != q.id || v.isOfFormerOwner(fact) {
@@ -125,8 +128,9 @@ func (v *view) hasBasis(q question) bool {
 	})
 }
 
-// isFirstOfSync reports whether a fact without a reference is new, because nothing like it was sent
-// before. After an erasure, nobody can tell.
+// isFirstOfSync reports whether an attribute event without a reference is the first of its kind,
+// and therefore not a replay. It returns false after an erasure, when replays can no longer be
+// detected.
 func (v *view) isFirstOfSync(fact *step) bool {
 	isFirst := !v.story[:fact.index].ever(func(s *step) bool {
 		return s.id == fact.id && (s.verb == fact.verb || s.is("erase"))
@@ -134,8 +138,8 @@ func (v *view) isFirstOfSync(fact *step) bool {
 	return fact.form == 0 && isFirst && v.restore == nil
 }
 
-// mayRuleOutBasis reports whether a step may be a reason to deny the basis beside consent. It
-// follows the table "Revoking an opt-out" of docs/decisions.md.
+// mayRuleOutBasis reports whether s could justify denying the policy's non-consent legal basis. It
+// follows the "Revoking an opt-out" table in docs/decisions.md.
 func (v *view) mayRuleOutBasis(q question, s *step) bool {
 	isOwn := s.id == q.id
 
@@ -144,7 +148,7 @@ func (v *view) mayRuleOutBasis(q question, s *step) bool {
 		return !v.isLifted(s, "unrestrict")
 	case s.is("bounce"):
 		return isOwn && !v.isLifted(s, "deliver")
-	case q.basis == byContract: // "only erase also stops what rests on a contract": see hasBasis
+	case q.basis == byContract: // erasure is the only opt-out that affects it; see hasBasis
 		return false
 	}
 
@@ -156,7 +160,8 @@ func (v *view) mayRuleOutBasis(q question, s *step) bool {
 	case "suppress":
 		return q.advertises() && !v.isLifted(s, "unsuppress")
 	case "erase":
-		// "Advertising then needs consent until you record these again": country and business.
+		// After an erasure, advertising requires consent until the country and business attributes
+		// are recorded again.
 		isDescribed := v.isLifted(s, "germany") && (!q.onlyConsumers || v.isLifted(s, "consumer"))
 		canReturn := isOwn && q.basis == bySale && (!q.byCountry || isDescribed)
 		return !canReturn || !v.isLifted(s, "unsuppress")
@@ -173,15 +178,16 @@ func (v *view) mayRuleOutBasis(q question, s *step) bool {
 	}
 }
 
-// hasLostItsStart reports whether a consent "is ended or found invalid before its start". The pause
-// then lasts until it is lifted.
+// hasLostItsStart reports whether the consent was ended or invalidated before its start date. The
+// person then stays blocked until a revocation is recorded.
 func (v *view) hasLostItsStart(grant *step) bool {
 	return grant.has(starts) && v.some(func(s *step) bool {
 		return s.isBlocking && s.mayFollow(grant) && !v.isLifted(s, "lift")
 	})
 }
 
-// isLifted reports whether a step is taken back beyond doubt: later, and under its own id.
+// isLifted reports whether the blocking step is definitely revoked, by a later step under the same
+// id.
 func (v *view) isLifted(blocking *step, verb string) bool {
 	return v.some(func(s *step) bool {
 		return s.is(verb) && s.id == blocking.id && !blocking.mayFollow(s) && !s.has(offers) &&
@@ -189,19 +195,20 @@ func (v *view) isLifted(blocking *step, verb string) bool {
 	})
 }
 
-// takesOwnOptOutBack reports whether a revocation is new because its source has sent the opt-out,
-// even if the revocation has no reference.
+// takesOwnOptOutBack reports whether a revocation without a reference is treated as new because the
+// opt-out came from the same source.
 func (v *view) takesOwnOptOutBack(revocation, optOut *step) bool {
 	isCorrected := v.ever(func(s *step) bool { return s.is("retract", "undo", "restore") })
 
-	// A revocation in between may be the one that this revocation replays.
+	// If another revocation follows the opt-out, this revocation may be a replay of it.
 	isFirst := !v.story[:revocation.index].ever(func(s *step) bool {
 		return s.verb == revocation.verb && s.index > optOut.index
 	})
 	return optOut.has(synced) && revocation.form == 0 && isFirst && !isCorrected
 }
 
-// isCertain reports whether a step that allows is new, and no correction can have removed it.
+// isCertain reports whether the non-blocking step s isn't a replay, and can't have been removed by
+// a retraction or a restore.
 func (v *view) isCertain(s *step) bool {
 	mayBeRetracted := v.ever(func(r *step) bool { return r.is("retract") && v.mayRetract(r, s) })
 	return s.isNew() && !v.isSinceBackup(s) && !mayBeRetracted

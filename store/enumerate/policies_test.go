@@ -1,15 +1,15 @@
 package enumerate
 
-// policy is one way to declare the permission that every question is about. A record doesn't depend
-// on the policy, so each history is asked under all policies of its topic.
+// policy is one configuration of the permission under test. Records don't depend on the policy, so
+// each history is checked under all of its topic's policies.
 type policy struct {
 	name  string
-	keys  string // of the purpose
-	top   string // further top-level keys
-	onWeb bool   // the permission is news/web instead of news/email, as consent strings demand
+	keys  string // YAML keys of the purpose
+	top   string // additional top-level YAML keys
+	onWeb bool   // use news/web instead of news/email, as consent strings require
 
-	// The fields below say the same to the promises.
-	basis         string // beside consent; empty for none
+	// The fields below mirror the YAML settings for use by the predicates.
+	basis         string // non-consent legal basis, or empty
 	listsConsent  bool
 	marketing     bool
 	profiling     bool
@@ -17,12 +17,12 @@ type policy struct {
 	doubleOptIn   bool
 	once          bool
 	strict        bool // consents expire, and need the current notice
-	recentSale    bool // only a sale of the last step makes a customer
-	byCountry     bool // customers in Poland need a consent
-	onlyConsumers bool // and so do businesses everywhere
+	recentSale    bool // only a sale in the last step qualifies a customer
+	byCountry     bool // consent is required for customers in Poland
+	onlyConsumers bool // consent is required for businesses in every country
 }
 
-// A basis is named by the verb that supports it.
+// Each legal basis is identified by the verb of the step that establishes it.
 const (
 	bySale     = "sale"
 	byContract = "contract"
@@ -116,7 +116,7 @@ func countryRules(inGermany string) string {
 		"DE: {email: {" + inGermany + ", source: UWG}}, PL: {email: {source: PKE}}}}\n"
 }
 
-// document returns the policy's file, or its version with the word oldName or lacking.
+// document returns the policy's YAML. Passing oldName or lacking selects the corresponding variant.
 func (p *policy) document(version word) string {
 	others := p.top + "purposes:\n  offers: {" + ads + "bases: [consent], channels: {email: }}\n"
 
@@ -141,12 +141,12 @@ func (p *policy) permission() string { return "news/" + p.channel() }
 
 func (p *policy) advertises() bool { return p.marketing || p.profiling }
 
-// answerDecides reports whether the basis beside consent ends once the person has been asked.
-// "The one exception is e-mail advertising to existing customers".
+// answerDecides reports whether the non-consent legal basis stops applying once the person has been
+// asked for consent. Per the manual, the only exception is email advertising to existing customers.
 func (p *policy) answerDecides() bool { return p.listsConsent && p.basis == always }
 
-// isAbout reports whether an opt-out's scope concerns the basis beside consent. Leaving one
-// newsletter ends all advertising without consent.
+// isAbout reports whether the opt-out's scope affects the non-consent legal basis. Unsubscribing
+// from one newsletter stops all advertising without consent.
 func (p *policy) isAbout(optOut *step) bool { return !optOut.has(offers) || p.basis == bySale }
 
 func (p *policy) heedsObjection(objection *step) bool {

@@ -1,14 +1,15 @@
 package enumerate
 
-// promise is something that the manual says of every history.
+// promise is a property that the manual guarantees for every history.
 type promise struct {
 	name     string
 	sentence string
-	example  string // policy and options, a history, and the answer for the id a
+	example  string // "policy and options: history => decision for id a"
 
-	// brokenBy is the predicate. It returns the questions whose answers break the promise.
+	// brokenBy is the predicate. It returns the checks whose decisions violate the property.
 	brokenBy func(*trial) questionSet
-	// needsStore is set if the predicate asks the store again, so that a preview isn't enough.
+	// needsStore is true if the predicate queries the store, so the history must be applied and not
+	// just previewed.
 	needsStore bool
 }
 
@@ -16,7 +17,7 @@ var promises = []*promise{
 	{
 		name:     "reason",
 		sentence: "An ALLOW has a reason that is newer than each opt-out.",
-		// Anna unsubscribes. At night, the CRM sends her old consent again.
+		// Anna unsubscribes. The CRM's nightly sync then replays her old consent.
 		example: "consent: grant a; withdraw a; nightly#1 => DENY",
 		brokenBy: func(t *trial) questionSet {
 			return t.allowed &^ t.where(t.allowed, t.view.hasReason)
@@ -26,7 +27,8 @@ var promises = []*promise{
 		name: "consent",
 		sentence: "A new consent with proof and confirmation allows, until something ends it. " +
 			"A child needs a guardian too, but an erasure removes a child's age.",
-		// Lena's data is erased with her birth date. She signs up again, and is taken for an adult.
+		// Lena's data is erased, including her birth date. She signs up again and is treated as an
+		// adult.
 		example: "consent: child a; erase a; grant a => ALLOW",
 		brokenBy: func(t *trial) questionSet {
 			return t.where(t.denied(), t.view.hasNewConsent)
@@ -36,7 +38,7 @@ var promises = []*promise{
 		name: "basis",
 		sentence: "A basis other than consent allows if its conditions are met, " +
 			"and each blocking event that concerns it is lifted.",
-		// A customer objects to the newsletter, and takes that back.
+		// A customer objects to the newsletter and then revokes the objection.
 		example: "customer: sale a; object a; lift a => ALLOW",
 		brokenBy: func(t *trial) questionSet {
 			return t.where(t.denied(), t.view.hasUnblockedBasis)
@@ -47,7 +49,8 @@ var promises = []*promise{
 		sentence: "A blocking event, a replay, a link, a use, a request or a restore allows " +
 			"nothing, at once or later. The exceptions are an erasure that removes a child's " +
 			"age, and an opt-out that its own source lifts afterwards.",
-		// Anna once took an objection back. The CRM replays that after her next objection.
+		// Anna revokes an objection and later objects again. The CRM then replays the old
+		// revocation.
 		example: "interest: lift a; object a; nightly#1 => DENY",
 		brokenBy: func(t *trial) (broken questionSet) {
 			for _, s := range t.view.story {
@@ -60,7 +63,7 @@ var promises = []*promise{
 	{
 		name:     "correction",
 		sentence: "After a retraction or an undo, all is as if the mistake had never happened.",
-		// The withdrawal was another Anna's.
+		// The withdrawal was recorded for the wrong person and is retracted.
 		example: "consent: grant a; withdraw a; retract#2 => ALLOW",
 		brokenBy: func(t *trial) (broken questionSet) {
 			for _, s := range t.view.story {
@@ -74,7 +77,8 @@ var promises = []*promise{
 	{
 		name:     "order",
 		sentence: "Dated events give the same answers in any order of arrival.",
-		// Anna signs up and unsubscribes. Then an older form of hers arrives.
+		// Anna signs up and unsubscribes. A consent form dated before the withdrawal then arrives
+		// late.
 		example:  "consent: grant a dated; withdraw a dated; grant a before#2 => DENY",
 		brokenBy: func(t *trial) questionSet { return t.allowed ^ t.inFirstOrder() },
 	},
@@ -82,7 +86,7 @@ var promises = []*promise{
 		name: "operation",
 		sentence: "A restart, a snapshot, or a policy that is replaced again changes no answer, " +
 			"at once or later.",
-		// Anna unsubscribes while the policy lacks the newsletter, which returns in the end.
+		// Anna unsubscribes while the newsletter is temporarily removed from the policy.
 		example: "consent: grant a; policy lacking; withdraw a; restart; policy => DENY",
 		brokenBy: func(t *trial) (broken questionSet) {
 			for _, s := range t.view.story {
@@ -96,7 +100,7 @@ var promises = []*promise{
 	{
 		name:     "also",
 		sentence: "An alias in a check can only take permissions away.",
-		// Somebody has consented on the tablet that Anna uses.
+		// Someone else has consented on the tablet that Anna uses.
 		example:  "consent also: grant b => DENY",
 		brokenBy: func(t *trial) questionSet { return t.allowed &^ t.allowedAlone },
 	},
@@ -104,7 +108,8 @@ var promises = []*promise{
 		name: "past",
 		sentence: "A past answer is the answer of that time. " +
 			"It may be unknown after an erasure, an undo or a restore.",
-		// Anna asks why she got a mail before she unsubscribed. The answer of then stays ALLOW.
+		// Anna asks why she got an email before she unsubscribed. The historical decision must
+		// still be ALLOW.
 		example:    "consent past: grant a; withdraw a => DENY",
 		needsStore: true,
 		brokenBy: func(t *trial) (broken questionSet) {
@@ -147,70 +152,73 @@ var promises = []*promise{
 		sentence: "The passes of forget_after change no answer, with two limits: an id's replays " +
 			"are recognized only as long as the id is kept, and a deleted alias no longer " +
 			"cancels another id's consent that has no time of its own.",
-		// A pass chooses Anna's expired consent. She withdraws before the deletion is committed.
+		// A retention pass selects Anna's expired consent for deletion. She withdraws before the
+		// deletion is committed.
 		example:  "tcf forgets racing: grant a dated; wait; withdraw a => DENY",
 		brokenBy: func(t *trial) questionSet { return t.allowed ^ t.inVariant("forgets") },
 	},
 }
 
-// isHarmless reports whether a step may never turn the answer to a question into an ALLOW.
+// isHarmless reports whether s is a step that must never change the decision for q to ALLOW.
 func (v *view) isHarmless(s *step, q question) bool {
-	// What an erasure has deleted stays deleted if the erasure is retracted.
+	// Erased events stay deleted even if the erasure is retracted.
 	hasLostEvents := v.ever(func(e *step) bool { return e.is("erase") && !v.applies(e) })
 	isErasedAge := func(c *step) bool { return c.is("child") && c.id == s.id && c.at <= s.at }
 	isSameLink := func(other *step) bool { return other != s && other.letter == s.letter }
 
 	switch {
-	case v.hasNewOwner() && !s.is("restore"): // the opt-outs were somebody else's
+	case v.hasNewOwner() && !s.is("restore"): // the opt-outs belong to the former owner
 		return false
 	case s.is("erase") && v.some(isErasedAge) && v.mayShare(q.id, s.id, s.at):
 		return false
-	case s.is("link") && v.restore != nil && v.lastUnlink != 0: // it decides whether an unlink stays
+	case s.is("link") && v.restore != nil && v.lastUnlink != 0: // affects which unlinks survive
 		return false
-	case s.is("link") && v.some(isSameLink): // the other link takes its place, at another time
+	case s.is("link") && v.some(isSameLink): // the duplicate link would apply at another time
 		return false
 	case s.has(synced) && !s.has(offers) && v.story[s.index:].ever((*step).isRevocation):
-		return false // the revocation is new, because its source has sent the opt-out
+		return false // an opt-out from the same source makes the revocation new
 	case s.written.is("again", "nightly"): // a lost event can be recorded again
 		return !hasLostEvents && v.restore == nil && v.isRecognizable(s)
 	case s.written.is("copy"):
 		return !hasLostEvents && v.restore == nil && v.isRecognizable(s) && v.addsNothing(s)
 	case s.is("restore"):
-		// Somebody whose consent a restore drops "looks like somebody who was never asked".
+		// Per the manual, a person whose consent is dropped by a restore is treated as never having
+		// been asked.
 		return !hasLostEvents && !q.answerDecides() && !v.awaitsUnlinkAgain()
 	default:
 		return s.written.onlyRestricts
 	}
 }
 
-// addsNothing reports whether a replay under another id says nothing that this id lacks. A consent,
-// a proof or a fact is the id's own. A revocation isn't, if no opt-out is older than the original.
+// addsNothing reports whether a replay under another id gives that id no new information. Consents,
+// proof and attributes are per id, so they always add information. A revocation adds none if no
+// opt-out predates the original.
 func (v *view) addsNothing(replay *step) bool {
 	original := v.story[replay.target]
 	isOlder := func(s *step) bool { return s.isBlocking && s.at <= original.at }
 	return replay.isRevocation() && v.areLinked(replay.id, original.id) && !v.ever(isOlder)
 }
 
-// isRecognizable reports whether the store can tell a replay from a new event.
+// isRecognizable reports whether the store can distinguish the replay from a new event.
 func (v *view) isRecognizable(replay *step) bool {
 	switch {
 	case replay.is("confirm") && replay.form == 0:
 		return false
 	case replay.form == 0 && v.isBlockedBetween(v.story[replay.target], replay):
 		return false
-	case replay.isUndatedRow() && replay.onlyRestricts: // it dates the same row of later imports
+	case replay.isUndatedRow() && replay.onlyRestricts: // sets the row's date for later imports
 		return false
 	}
 
 	first := v.story[replay.target]
-	if first.is("germany") && v.mayBeErased(first) { // "until you record these again"
+	if first.is("germany") && v.mayBeErased(first) { // an erased country can be recorded again
 		return false
 	}
 	staysRetracted := v.story[:replay.index].isRetracted(first) && v.isRetracted(first)
 	return v.applies(first) || staysRetracted
 }
 
-// isFullCorrection reports whether a step takes back all that an earlier step did.
+// isFullCorrection reports whether s is a retraction or undo that fully reverses an earlier step.
 func (v *view) isFullCorrection(s *step) bool {
 	if !s.is("retract", "undo") || v.restore != nil {
 		return false
@@ -224,7 +232,7 @@ func (v *view) isFullCorrection(s *step) bool {
 		}
 	}
 
-	// Erased events are gone, and what was sent twice is one event.
+	// Erased events can't be restored, and duplicates are treated as a single event.
 	isSentTwice := !mistake.onlyRestricts && v.ever(func(other *step) bool {
 		isItsProof := other.is("evidence") && other.form != 0
 		isAlike := other.verb == mistake.verb || isItsProof

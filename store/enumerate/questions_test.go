@@ -14,12 +14,12 @@ import (
 type question struct {
 	*policy
 	id         int
-	yearsLater bool // otherwise it comes shortly after the last step
+	yearsLater bool // if false, the check runs shortly after the last step
 
 	// Only topics with the option "forgets" set these fields.
-	about      string // the permission
+	about      string // permission name
 	withAlias  bool
-	withString bool // the request has a TC string that agrees
+	withString bool // the request has a TC string that grants consent
 }
 
 func (q question) String() string {
@@ -39,14 +39,14 @@ func (q question) String() string {
 	return text
 }
 
-// questionSet has a bit for each question of a topic.
+// questionSet is a bit set with one bit per check in a topic.
 type questionSet uint64
 
 const maxQuestions = 64
 
 func (s questionSet) first() int { return bits.TrailingZeros64(uint64(s)) }
 
-// answer returns the answer to a question, if the set has the allowed questions.
+// answer returns "ALLOW" if the check with the given index is in s, and "DENY" otherwise.
 func (s questionSet) answer(question int) string {
 	if s&(1<<question) != 0 {
 		return "ALLOW"
@@ -54,7 +54,7 @@ func (s questionSet) answer(question int) string {
 	return "DENY"
 }
 
-// topic is a parsed topicSpec, with the questions that each of its histories is asked.
+// topic is a parsed topicSpec, plus the checks to run against each of its histories.
 type topic struct {
 	topicSpec
 	letters   []*letter
@@ -62,7 +62,7 @@ type topic struct {
 	options   []string
 	questions []question
 	ids       int
-	pause     consent.Time // between two steps
+	pause     consent.Time // interval between steps
 }
 
 func newTopic(spec topicSpec) (*topic, error) {
@@ -99,7 +99,7 @@ func newTopic(spec topicSpec) (*topic, error) {
 	case len(t.questions) > maxQuestions:
 		return nil, fmt.Errorf("%q has too many policies", t.settings)
 	case t.length < 1 || t.length > maxSteps:
-		return nil, fmt.Errorf("the length is %d, and has to be 1 to %d", t.length, maxSteps)
+		return nil, fmt.Errorf("invalid length %d: must be between 1 and %d", t.length, maxSteps)
 	}
 	return t, nil
 }
@@ -112,13 +112,14 @@ func (t *topic) readSettings() error {
 		case slices.Contains(options, name):
 			t.options = append(t.options, name)
 		default:
-			return fmt.Errorf("%q is no topic, policy or option", name)
+			return fmt.Errorf("unknown topic, policy or option %q", name)
 		}
 	}
 
 	isOnOtherChannel := func(p *policy) bool { return p.onWeb != t.policies[0].onWeb }
 	if len(t.policies) == 0 || slices.ContainsFunc(t.policies, isOnOtherChannel) {
-		return fmt.Errorf("%q needs policies, all for the same channel", t.settings)
+		return fmt.Errorf("invalid settings %q: need at least one policy, and all policies must "+
+			"use the same channel", t.settings)
 	}
 
 	switch {
@@ -137,12 +138,12 @@ func (t *topic) has(option string) bool { return slices.Contains(t.options, opti
 // timeOf returns the time at which a step arrives.
 func (t *topic) timeOf(index int) consent.Time { return beginning + consent.Time(index)*t.pause }
 
-// timeAfter returns the time of the questions after a number of steps.
+// timeAfter returns the time at which checks run after the given number of steps.
 func (t *topic) timeAfter(steps int) consent.Time {
 	return t.timeOf(steps-1) + cmp.Or(t.pause/4, second)
 }
 
-// where returns the questions of a set that match.
+// where returns the subset of checks for which matches returns true.
 func (t *topic) where(set questionSet, matches func(question) bool) (matching questionSet) {
 	for ; set != 0; set &= set - 1 {
 		if matches(t.questions[set.first()]) {

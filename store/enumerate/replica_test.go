@@ -17,7 +17,7 @@ import (
 
 const tenant = "shop"
 
-// replica is the boundary to the product. The deliberate bugs wrap it.
+// replica is the interface to the store under test. buggyReplica wraps it to inject bugs.
 type replica interface {
 	apply(now consent.Time, commands ...store.Command)
 	preview(now consent.Time, w store.WriteCommand) store.Result
@@ -39,7 +39,7 @@ type replica interface {
 	close()
 }
 
-// realReplica is a store that gets its log from the test. Every error fails the test.
+// realReplica wraps a real store whose log entries come from the test. Any error fails the test.
 type realReplica struct {
 	t      *testing.T
 	store  *store.Store
@@ -67,7 +67,7 @@ func (r *realReplica) apply(now consent.Time, commands ...store.Command) {
 	}
 }
 
-// tryApply applies one entry, whose commands may be refused.
+// tryApply applies one log entry. Unlike apply, it doesn't fail the test if a command is rejected.
 func (r *realReplica) tryApply(now consent.Time, commands ...store.Command) []store.Result {
 	for i := range commands {
 		commands[i].Rules = consent.NewestRules
@@ -80,7 +80,7 @@ func (r *realReplica) tryApply(now consent.Time, commands ...store.Command) []st
 	return results
 }
 
-// chooseExpired makes a pass of retention, and returns its deletions instead of applying them.
+// chooseExpired runs a retention pass and returns its delete commands without applying them.
 func (r *realReplica) chooseExpired(now consent.Time) (deletions []store.Command) {
 	_, err := r.store.DeleteExpired(r.t.Context(), func(c store.Command) error {
 		if c.Retention.Step == retention.Tick {
@@ -108,7 +108,7 @@ func (r *realReplica) record(key store.Key) consent.Record {
 	return slices.Clone(r.store.Record(key, &r.buffer))
 }
 
-// withAlias joins two records as the server does for a check with --also.
+// withAlias merges two records the way the server does for a check with --also.
 func (r *realReplica) withAlias(own, alias consent.Record) consent.Record {
 	return own.WithFurtherIDs([]consent.Record{alias}, r.tenant())
 }
@@ -151,7 +151,8 @@ func (r *realReplica) install(snapshot []byte) {
 	must(r.t, r.store.Restore(bytes.NewReader(snapshot)))
 }
 
-// pin holds a snapshot open. Without one, Pebble looks for a compaction whenever a preview ends.
+// pin holds a snapshot open. Otherwise Pebble would try to schedule a compaction after every
+// preview.
 func (r *realReplica) pin() io.Closer {
 	snapshot, err := r.store.Snapshot()
 	must(r.t, err)

@@ -7,15 +7,15 @@ import (
 	"text/tabwriter"
 )
 
-// summarize returns a pattern on one line.
+// summarize formats a counterexample as a single line.
 func (t *topic) summarize(p pattern) string {
 	return strings.TrimSpace(fmt.Sprintf("%s => %s for %s [%s] %s",
 		t.format(p.history), p.answer, p.question, p.promise.name, p.note))
 }
 
-// explain returns a pattern with its promise, and as commands.
+// explain formats a counterexample with the violated property and the commands that reproduce it.
 func (t *topic) explain(p pattern) string {
-	if t.has("forgets") { // no command starts a pass of retention
+	if t.has("forgets") { // the CLI can't trigger a retention pass
 		return fmt.Sprintf("%s\nThe promise: %s", t.summarize(p), p.promise.sentence)
 	}
 
@@ -25,7 +25,7 @@ func (t *topic) explain(p pattern) string {
 		t.summarize(p), p.promise.sentence, commands, p.answer, t.format(p.history))
 }
 
-// printAnswers prints a table with a row for each question, and a column for each step.
+// printAnswers prints a table of decisions with one row per check and one column per step.
 func (s *search) printAnswers(h history) {
 	table := tabwriter.NewWriter(os.Stdout, 0, 0, 2, ' ', 0)
 	defer table.Flush()

@@ -7,26 +7,26 @@ import (
 	"testing"
 )
 
-// search tries the histories of one topic, breadth first. A history that breaks a promise isn't
-// extended.
+// search enumerates the histories of one topic breadth-first. A history that violates a property
+// isn't extended.
 type search struct {
 	*topic
 	t        *testing.T
 	promises []*promise
-	bug      bug              // empty for the product as it is
-	only     map[history]bool // nil for all histories
+	bug      bug              // injected bug, or empty for none
+	only     map[history]bool // if non-nil, restricts the search to these histories
 
-	kept          map[history]questionSet // the answers of shorter histories that keep the promises
+	kept          map[history]questionSet // decisions for shorter histories that passed
 	broken        map[history]bool
 	firstArrivals map[timeline]arrival
-	next          []history // to be extended
+	next          []history // histories to extend in the next round
 	tried         int
-	forgetful     int       // the tried histories in which an id was deleted
+	forgetful     int       // number of histories that deleted an id
 	patterns      []pattern // shortest first
 }
 
-// pattern is a counterexample from which no step can be left out. It stands for all that break the
-// same promise with the same verbs.
+// pattern is a minimal counterexample. It represents all counterexamples that violate the same
+// property with the same verbs.
 type pattern struct {
 	promise  *promise
 	verbs    []string
@@ -80,8 +80,8 @@ func (s *search) run() {
 	}
 }
 
-// extend tries each next step of a history by a preview, which is much faster than applying the
-// longer history. It returns the histories for which a preview isn't enough.
+// extend previews each possible next step of a history, which is much faster than applying the
+// longer history. It returns the histories that can't be previewed and must be applied.
 func (s *search) extend(b *batch, person int) (toApply []history) {
 	appliesAll := slices.ContainsFunc([]string{"instant", "renamed", "together", "summaries"}, s.has)
 
@@ -106,7 +106,7 @@ func (s *search) extend(b *batch, person int) (toApply []history) {
 	return toApply
 }
 
-// successors yields a history with each letter appended, and each # as each step.
+// successors yields every extension of h by one step, with every possible target for "#".
 func (s *search) successors(h history) iter.Seq[history] {
 	return func(yield func(history) bool) {
 		for i, l := range s.letters {
@@ -129,7 +129,8 @@ func (s *search) successors(h history) iter.Seq[history] {
 func (s *search) tryApplied(histories []history) {
 	for b := range s.batches(histories) {
 		for person, h := range b.histories {
-			// The store of a shorter history is asked when that history is extended.
+			// For shorter histories, the properties that query the store are checked when the
+			// history is extended.
 			if t := s.storedTrial(b, person); s.try(t) && int(h.length) == s.length {
 				s.judge(t, true)
 			}
@@ -137,7 +138,7 @@ func (s *search) tryApplied(histories []history) {
 	}
 }
 
-// try judges the answers of a new history, and reports whether they keep the promises.
+// try checks the decisions for a new history, and reports whether they satisfy the properties.
 func (s *search) try(t *trial) bool {
 	s.tried++
 	if !s.judge(t, false) {
@@ -151,7 +152,7 @@ func (s *search) try(t *trial) bool {
 	return true
 }
 
-// judge reports whether a trial keeps the promises that need the store, or those that don't.
+// judge reports whether t satisfies every property whose needsStore field equals withStore.
 func (s *search) judge(t *trial, withStore bool) bool {
 	for _, p := range s.promises {
 		if p.needsStore != withStore {
@@ -188,7 +189,7 @@ func (s *search) noteBroken(t *trial, p *promise, question int) {
 	}
 }
 
-// containsBroken reports whether leaving out up to some steps gives another counterexample.
+// containsBroken reports whether removing up to leftOut steps from h gives a known counterexample.
 func (s *search) containsBroken(h history, leftOut int) bool {
 	for i := range int(h.length) {
 		rest, ok := s.without(h, i)
@@ -208,7 +209,8 @@ func (s *search) containsBroken(h history, leftOut int) bool {
 	return false
 }
 
-// batches applies histories of one length, and yields each store while it is open.
+// batches applies histories of equal length in batches, and yields each batch while its store is
+// open.
 func (s *search) batches(histories []history) iter.Seq[*batch] {
 	var shapes []history
 	groups := map[history][]history{}
@@ -234,7 +236,7 @@ func (s *search) batches(histories []history) iter.Seq[*batch] {
 	}
 }
 
-// operationsOf returns a history in which all steps but the operations are alike.
+// operationsOf returns h with every step except store-wide operations replaced by a placeholder.
 func (s *search) operationsOf(h history) history {
 	for i, c := range h.choices[:h.length] {
 		if !s.letters[c.letter].isOperation() {
@@ -244,9 +246,10 @@ func (s *search) operationsOf(h history) history {
 	return h
 }
 
-// runSingle tries one history, and the shorter ones that the promises compare it with.
+// runSingle checks one history, along with the shorter histories that the properties compare it
+// with.
 func (s *search) runSingle(h history) {
-	s.length = int(h.length) + 1 // so that its last step is applied too
+	s.length = int(h.length) + 1 // so that the last step is applied, not just previewed
 	s.only = map[history]bool{}
 	s.include(h)
 	s.run()

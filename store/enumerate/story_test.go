@@ -7,38 +7,39 @@ import (
 	"github.com/consentd/consentd/consent"
 )
 
-// Each duration is shorter than the pause between two steps, or longer than a whole history. So
-// leaving out a step changes nothing else.
+// Each duration is either shorter than the interval between steps or longer than a whole history,
+// so removing a step has no timing side effects.
 const (
 	second = consent.Time(1000)
 	day    = 24 * 3600 * second
 
-	beginning  = consent.Time(1_736_928_060_000) // 15 January 2025, 08:01 UTC: midnight nowhere
-	ownDate    = beginning + 400*day             // of consents with "starts" or "ends"
+	beginning  = consent.Time(1_736_928_060_000) // 2025-01-15 08:01 UTC; not midnight in any zone
+	ownDate    = beginning + 400*day             // date for the "starts" and "ends" modifiers
 	yearsLater = beginning + 900*day
 	nineYears  = 9 * 365 * day
 )
 
-// story is a history as the promises read it.
+// story is a history expanded into the steps that the predicates inspect.
 type story []*step
 
-// step is a letter with everything that follows from its place in a history.
+// step is a letter, plus the values derived from its position in a history.
 type step struct {
-	*letter         // what is said; of a replay, the letter of the replayed step
-	written *letter // the step's own letter
+	*letter         // the content; for a replay, taken from the original step
+	written *letter // the step as written in the history
 
 	index  int
-	target int // the index of the step that its # stands for
+	target int // index of the step that "#" refers to
 	id     int
-	form   int // the number of its reference, or 0 for none
+	form   int // form reference number, or 0 for none
 
 	arrived consent.Time
-	at      consent.Time // its own time, or else that of its arrival
-	firstAt consent.Time // of a replay, the time of the replayed step; otherwise at
+	at      consent.Time // explicit timestamp, or else the arrival time
+	firstAt consent.Time // for a replay, the original's time; otherwise the same as at
 	hasTime bool
 }
 
-// tell appends the further steps of a history to its story. It fails if a step makes no sense.
+// tell expands the remaining steps of h and appends them to told. It returns false if a step is
+// invalid at its position.
 func (t *topic) tell(told story, h history) (story, bool) {
 	for i := len(told); i < int(h.length); i++ {
 		l := t.letters[h.choices[i].letter]
@@ -75,8 +76,8 @@ func (t *topic) tell(told story, h history) (story, bool) {
 	return told, true
 }
 
-// isUndeclared reports whether a step is a consent to a name that the policy lacks at that time.
-// The server refuses such a consent.
+// isUndeclared reports whether s is a consent to a permission that the policy doesn't declare at
+// that time. The server rejects such consents.
 func (t *topic) isUndeclared(told story, s *step) bool {
 	version := t.firstPolicy()
 	for _, earlier := range told {
@@ -87,16 +88,16 @@ func (t *topic) isUndeclared(told story, s *step) bool {
 	return s.is("grant") && s.words&oldName != version
 }
 
-// admits reports whether a step makes sense as the next one.
+// admits reports whether s is valid as the next step.
 func (told story) admits(s *step) bool {
 	isOwnGPC := func(e *step) bool { return e.is("gpc") && e.id == s.id }
 
 	switch {
 	case s.is("grant") && s.has(tcString) && s.hasTime && told.ever(isOwnGPC):
-		return false // the server records such a string without a time
+		return false // the server would record this consent string as undated
 	case !s.hasTarget:
 		return true
-	case s.is("restore"): // a second restore may bring back what the first has dropped
+	case s.is("restore"): // a second restore could bring back dropped events
 		return s.target <= s.index && !told.ever(func(e *step) bool { return e.is("restore") })
 	case s.target >= s.index || told[s.target].isOperation():
 		return false
@@ -127,16 +128,16 @@ func (s *step) canReplay(target *step) bool {
 		return false
 	case s.is("again"):
 		return target.hasTime
-	case target.is("link", "unlink"): // without a date, that is the same letter once more
+	case target.is("link", "unlink"): // an undated replay equals repeating the step
 		return false
-	case target.has(ended): // the server refuses a consent that ends before it is given
+	case target.has(ended): // the server rejects a consent that has already expired
 		return false
 	default:
 		return s.is("nightly") || !target.onlyRestricts && s.id != target.id
 	}
 }
 
-// referTo gives a step what it takes from the step that it names.
+// referTo fills in the fields of s that derive from its target step.
 func (s *step) referTo(target *step, pause consent.Time) {
 	switch {
 	case s.is("retract"):
@@ -145,7 +146,7 @@ func (s *step) referTo(target *step, pause consent.Time) {
 		s.form = target.form
 	case s.has(sameAt):
 		s.at = target.at
-	case s.has(before): // each step has a distance of its own, so that no two times are equal
+	case s.has(before): // each step uses a different offset, so timestamps are unique
 		s.at = target.at - pause>>(s.index+1)
 	case s.has(after):
 		s.at = startOfDay(target.at) + day + consent.Time(s.index)
@@ -164,7 +165,7 @@ func (s *step) referTo(target *step, pause consent.Time) {
 
 func startOfDay(t consent.Time) consent.Time { return t - t%day }
 
-// ever reports whether any step matches, also one that no longer applies.
+// ever reports whether any step matches, including steps that no longer apply.
 func (told story) ever(matches func(*step) bool) bool { return slices.ContainsFunc(told, matches) }
 
 func (told story) isUndone(s *step) bool {
@@ -180,7 +181,8 @@ func (told story) isRetracted(s *step) bool {
 	})
 }
 
-// mayBeErased reports whether an erasure follows a step. What it deletes stays deleted.
+// mayBeErased reports whether an erasure follows s. Retracted erasures are included, because erased
+// events stay deleted.
 func (told story) mayBeErased(s *step) bool {
 	return told.ever(func(e *step) bool { return e.is("erase") && e.id == s.id && e.at >= s.at })
 }
@@ -190,7 +192,7 @@ func (s *step) isConsent() bool { return s.is("grant") && !s.has(preTicked|offer
 
 func (s *step) isUndatedRow() bool { return s.written.has(imported) && !s.hasTime }
 
-// isNew reports whether a step has a reference of its own, and a time that can be trusted.
+// isNew reports whether s has a new reference and a reliable timestamp.
 func (s *step) isNew() bool {
 	return s.form == s.index+1 && (s.hasTime || !s.has(imported|tcString))
 }
@@ -203,7 +205,8 @@ func (s *step) saleDay() consent.Time {
 	return s.firstAt
 }
 
-// isInDates reports whether a question lies within the dates that the person set for a consent.
+// isInDates reports whether the time of the check is within the validity period that the person set
+// for the consent.
 func (s *step) isInDates(q question) bool {
 	if q.yearsLater {
 		return !s.has(ended | ends)
@@ -211,10 +214,12 @@ func (s *step) isInDates(q question) bool {
 	return !s.has(ended | starts)
 }
 
-// hasExpired reports whether a consent is over by the policy, or after the 13 months of a string.
+// hasExpired reports whether the consent has expired under the policy, or has passed the 13-month
+// lifetime of a TC string.
 func (s *step) hasExpired(q question) bool { return q.yearsLater && (q.strict || s.has(tcString)) }
 
-// mayFollow reports whether a blocking event may apply after another step, if clocks differ.
+// mayFollow reports whether the blocking event s may take effect after other, allowing for clock
+// skew.
 func (s *step) mayFollow(other *step) bool {
 	return s.at >= other.at || s.arrived > other.at && s.arrived-other.at <= clockSkew
 }

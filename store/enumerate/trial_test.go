@@ -5,7 +5,7 @@ import (
 	"slices"
 )
 
-// trial is one history with its answers, and with all that a promise compares them to.
+// trial holds one history, its decisions, and the data that the properties compare them with.
 type trial struct {
 	*search
 	batch   *batch
@@ -14,10 +14,10 @@ type trial struct {
 	view    view
 
 	allowed      questionSet
-	allowedAlone questionSet // without an alias in the check
-	previewed    questionSet // by the preview of the last step, if there was one
+	allowedAlone questionSet // decisions without an alias in the check
+	previewed    questionSet // decisions from the preview of the last step, if any
 
-	note string // what a predicate adds to the report of a failure
+	note string // extra detail for the failure report
 }
 
 func (s *search) newTrial(b *batch, person int, h history, told story, r records) *trial {
@@ -33,15 +33,16 @@ func (s *search) newTrial(b *batch, person int, h history, told story, r records
 	return t
 }
 
-// storedTrial returns the trial of a history that a batch has applied.
+// storedTrial returns the trial for a history that b has already applied to its store.
 func (s *search) storedTrial(b *batch, person int) *trial {
 	return s.newTrial(b, person, b.histories[person], b.stories[person], b.stored(person))
 }
 
 func (t *trial) denied() questionSet { return (1<<len(t.questions) - 1) &^ t.allowed }
 
-// changedBy returns the questions that get another answer without some steps, given last first. It
-// returns none if the rest makes no sense, or breaks a promise itself.
+// changedBy returns the checks whose decision changes when the given steps are removed. The steps
+// must be in descending order. The result is empty if the remaining history is invalid or itself
+// violates a property.
 func (t *trial) changedBy(steps ...int) questionSet {
 	rest := t.history
 	for _, index := range steps {
@@ -59,7 +60,8 @@ func (t *trial) changedBy(steps ...int) questionSet {
 	return t.allowed ^ allowed
 }
 
-// wrongInPast returns the questions whose past answers aren't those after a number of steps.
+// wrongInPast returns the checks for which a historical query differs from the actual decision
+// after the given number of steps.
 func (t *trial) wrongInPast(steps int) questionSet {
 	then := t.allowed
 	mayBeUnknown := false
@@ -89,8 +91,8 @@ func (t *trial) wrongInPast(steps int) questionSet {
 	return wrong
 }
 
-// inVariant returns the answers of a store that got the history in another way, if the topic has
-// that option.
+// inVariant returns the decisions of a store that applied the history using the given variant. If
+// the topic doesn't enable that variant, it returns t.allowed.
 func (t *trial) inVariant(option string) questionSet {
 	if !t.has(option) {
 		return t.allowed
@@ -107,17 +109,19 @@ func (t *trial) inVariant(option string) questionSet {
 	return variants[option][t.person]
 }
 
-// timeline is what the steps of a history say, in the order of their own times. Each number has
-// three bytes: the rank of a step's time, its statement, and the rank of the form that it names.
+// timeline encodes a history's steps in timestamp order, independent of arrival order. Each element
+// packs three bytes: the step's rank by time, its index in the alphabet, and the rank of the form
+// that it references.
 type timeline [maxSteps]uint32
 
-// arrival is one order in which the steps of a timeline arrived.
+// arrival holds one arrival order of a timeline's steps, and the resulting decisions.
 type arrival struct {
 	history history
 	allowed questionSet
 }
 
-// inFirstOrder returns the answers of the first history with the same dated events.
+// inFirstOrder returns the decisions for the first enumerated history that has the same dated
+// events.
 func (t *trial) inFirstOrder() questionSet {
 	lacksOwnTime := func(s *step) bool { return !s.hasTime || s.written.isReplay() || s.has(after) }
 	if t.pause <= clockSkew || t.view.ever(lacksOwnTime) {
@@ -153,7 +157,7 @@ func (t *trial) timeline() (line timeline) {
 	return line
 }
 
-// rank returns the place of a step in the order of time, from 1.
+// rank returns the 1-based position of s in timestamp order.
 func (told story) rank(s *step) uint32 {
 	rank := uint32(1)
 	for _, other := range told {

@@ -4,17 +4,17 @@ import (
 	"github.com/consentd/consentd/consent"
 )
 
-// clockSkew is the five minutes by which the clocks of two systems may differ.
+// clockSkew is the maximum tolerated difference between two systems' clocks.
 const clockSkew = 300 * second
 
-// view says which steps of a story apply, from when, and for which ids.
+// view determines which steps of a history are in effect, from what time, and for which ids.
 type view struct {
 	story
 	links
 	applying [maxSteps]bool
 	restore  *step // nil if there is none
 
-	hasAlias bool // checks name the ids a and b together
+	hasAlias bool // checks pass ids a and b as aliases of each other
 }
 
 func (v *view) read(told story, hasAlias bool) {
@@ -39,7 +39,7 @@ func (v *view) read(told story, hasAlias bool) {
 // applies reports whether a step is neither retracted, nor undone, nor dropped by a restore.
 func (v *view) applies(s *step) bool { return v.applying[s.index] }
 
-// some reports whether a step that applies matches.
+// some reports whether matches returns true for any step that is still in effect.
 func (v *view) some(matches func(*step) bool) bool {
 	for i, s := range v.story {
 		if v.applying[i] && matches(s) {
@@ -54,7 +54,8 @@ func (v *view) isSinceBackup(s *step) bool {
 	return v.restore != nil && v.restore.target <= s.index && s.index < v.restore.index
 }
 
-// isDropped reports whether a restore drops a step. The dates of a consent stay.
+// isDropped reports whether a restore discards s. A consent's start and expiry dates survive a
+// restore.
 func (v *view) isDropped(s *step) bool {
 	if !v.isSinceBackup(s) {
 		return false
@@ -63,7 +64,7 @@ func (v *view) isDropped(s *step) bool {
 		s.is("lift", "unsuppress", "unrestrict", "deliver", "confirm")
 }
 
-// replaysRetracted reports whether a step sends a retracted event again, which stays retracted.
+// replaysRetracted reports whether s replays a retracted event, which stays retracted.
 func (v *view) replaysRetracted(s *step) bool {
 	switch s.written.verb {
 	case "again", "nightly":
@@ -71,11 +72,11 @@ func (v *view) replaysRetracted(s *step) bool {
 		return isSameEvent && (v.isRetracted(v.story[s.target]) || v.ever(func(twin *step) bool {
 			return s.onlyRestricts && isTwin(s, twin) && v.isRetracted(twin)
 		}))
-	case "copy": // a second replay has the first as its original
+	case "copy": // the first replay is the original of any later replay
 		return s.event.Kind != consent.AttributesSet && v.story[:s.index].ever(func(c *step) bool {
 			return c.written == s.written && c.target == s.target && v.isRetracted(c)
 		})
-	case "confirm": // so does a second click for one form
+	case "confirm": // a second confirmation of a form replays the first
 		return !s.hasTime && s.form != 0 && v.story[:s.index].ever(func(c *step) bool {
 			return c.is("confirm") && c.id == s.id && c.form == s.form && v.isRetracted(c)
 		})
@@ -84,16 +85,17 @@ func (v *view) replaysRetracted(s *step) bool {
 	}
 }
 
-// isTwin reports whether two steps replay one event alike, with its date or in a list. The history
-// has one event for both, and "the same event stays retracted if it arrives again".
+// isTwin reports whether two steps replay the same event in the same way, either both with its date
+// or both as undated import rows. The store keeps a single event for both, so a retraction applies
+// to both.
 func isTwin(s, other *step) bool {
 	bothReplay := s != other && s.written.isReplay() && other.written.isReplay()
 	isAlike := s.hasTime && other.hasTime || s.isUndatedRow() && other.isUndatedRow()
 	return bothReplay && isAlike && s.target == other.target
 }
 
-// since returns the time from which a step that allows something applies. Without a time of its
-// own, that is the time of the first step with its reference.
+// since returns the time at which a non-blocking step takes effect. For a step without an explicit
+// timestamp, this is the time of the first step with the same reference.
 func (v *view) since(s *step) consent.Time {
 	const beforeEveryOptOut = 1
 
@@ -127,29 +129,29 @@ func (v *view) saysTheSame(s, other *step) bool {
 		return false
 	case s.form == 0:
 		return s.letter == other.letter && s.id == other.id
-	case s.is("sale", "contract"): // each id has its own
+	case s.is("sale", "contract"): // not shared between linked ids
 		return s.id == other.id
 	default:
 		return v.shares(s.id, other.id, other.at)
 	}
 }
 
-// isBlockedBetween reports whether the source of two revocations has sent an opt-out from
-// news/email between them. The second revocation is then new.
+// isBlockedBetween reports whether the source of two revocations sent an opt-out for news/email
+// between them. If so, the second revocation isn't a replay.
 func (v *view) isBlockedBetween(first, second *step) bool {
 	return v.story[:second.index].ever(func(s *step) bool {
 		return s.has(synced) && !s.has(offers) && s.at >= first.at
 	})
 }
 
-// endsConsentsUntil returns the time of the latest consent that an opt-out ends.
+// endsConsentsUntil returns the cutoff time up to which optOut ends consents.
 func (v *view) endsConsentsUntil(optOut *step) consent.Time {
 	at := optOut.at
 	for _, s := range v.story {
 		isSameRow := s.isUndatedRow() && s.letter == optOut.letter && s.form == optOut.form
 
 		switch {
-		case optOut.isUndatedRow() && isSameRow: // it applies from its first import
+		case optOut.isUndatedRow() && isSameRow: // takes effect at the row's first import
 			at = min(at, s.at)
 		case v.arrivesJustAfter(optOut, s):
 			at = max(at, v.since(s))
@@ -158,8 +160,8 @@ func (v *view) endsConsentsUntil(optOut *step) consent.Time {
 	return at
 }
 
-// arrivesJustAfter is the rule for clocks: "an opt-out that arrives within five minutes after a
-// consent ends it". Events from imported files go by their dates alone.
+// arrivesJustAfter implements the manual's clock skew rule: an opt-out that arrives within five
+// minutes after a consent ends that consent. Imported events are ordered only by their dates.
 func (v *view) arrivesJustAfter(optOut, grant *step) bool {
 	switch {
 	case grant.arrived >= optOut.arrived || optOut.arrived-grant.at > clockSkew:

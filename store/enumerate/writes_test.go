@@ -8,8 +8,8 @@ import (
 	"github.com/consentd/consentd/store"
 )
 
-// events returns the events of a step as the server hands them to the store. Links and retractions
-// still lack what only the store knows.
+// events returns the step's events in the form that the server passes to the store. For links and
+// retractions, the caller must fill in the fields that depend on the store.
 func (s *step) events() []consent.Event {
 	e := s.event
 	if s.form != 0 {
@@ -50,12 +50,13 @@ func (s *step) setTime(e *consent.Event) {
 		e.OccurredAt, e.Stamped = s.at, true
 	case s.isUndatedRow() && s.isBlocking:
 		e.Undated = true
-	case s.isUndatedRow(): // the list is a little older than its import
+	case s.isUndatedRow(): // the file slightly predates its import
 		e.OccurredAt, e.Undated = s.importStart()-10, true
 	}
 }
 
-// setDatesOfString dates a string's consent as consent/decide_recorded_string.go describes it.
+// setDatesOfString sets the dates of a consent derived from a TC string, as described in
+// consent/decide_recorded_string.go.
 func (s *step) setDatesOfString(e *consent.Event) {
 	date := startOfDay(s.firstAt)
 	switch {
@@ -68,11 +69,11 @@ func (s *step) setDatesOfString(e *consent.Event) {
 	e.Terms.ExpiresAt = consent.TimeOf(date.Std().AddDate(0, 13, 0))
 }
 
-// importStart returns the time at which the import of a step begins, which is also its number.
+// importStart returns the start time of the step's import, which also serves as the import number.
 func (s *step) importStart() consent.Time { return s.arrived - 10 }
 
-// write returns one write with the steps of a story from an index on. It has no events if there is
-// nothing to retract.
+// write returns a single write command for the steps in told[from:]. A retraction step adds no
+// events if there is nothing to retract.
 func (b *batch) write(person int, told story, from int) store.WriteCommand {
 	w := store.WriteCommand{Tenant: tenant}
 	for _, s := range told[from:] {
@@ -109,7 +110,8 @@ func (b *batch) linkEvents(person int, s *step) (events []store.KeyedEvent) {
 	return events
 }
 
-// retractions finds the mistaken events in the stored history, as the command line does.
+// retractions looks up the target events in the stored history, as the CLI does, and returns a
+// retraction for each.
 func (b *batch) retractions(person int, told story, s *step) (events []store.KeyedEvent) {
 	key := b.key(person, s.id)
 	recorded := b.replica.history(key)
@@ -135,7 +137,7 @@ func (b *batch) retractions(person int, told story, s *step) (events []store.Key
 	return events
 }
 
-// linksWith returns the links with another id that aren't retracted.
+// linksWith returns the IDs of the unretracted events that link to other.
 func linksWith(recorded []consent.RecordedEvent, other store.Key) (ids []consent.EventID) {
 	retracted := map[consent.EventID]bool{}
 	for _, r := range recorded {

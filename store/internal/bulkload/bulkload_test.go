@@ -13,7 +13,7 @@ import (
 	"github.com/consentd/consentd/internal/test/testrapid"
 )
 
-// TestSorter compares a sorter with a map, for runs of any length.
+// TestSorter checks Sorter against a map, with random run sizes.
 func TestSorter(t *testing.T) {
 	testrapid.Check(t, func(t *rapid.T) {
 		s := NewSorter(vfs.NewMem(), "sorter")
@@ -37,7 +37,7 @@ func TestSorter(t *testing.T) {
 			return nil
 		})
 		if err != nil || !slices.Equal(got, want) {
-			t.Fatalf("%v, %v; want %v", got, err, want)
+			t.Fatalf("Drain() = %v, %v, want %v", got, err, want)
 		}
 	})
 }
@@ -81,6 +81,7 @@ func TestTables(t *testing.T) {
 	slices.Sort(want)
 	lowest := db.Metrics().Levels[len(options.Levels)-1].TablesCount
 	if !slices.Equal(got, want) || int(lowest) != len(want) {
-		t.Errorf("%v in %d tables of the lowest level, want %v in one each", got, lowest, want)
+		t.Errorf("got keys %v in %d bottom-level tables, want %v in one table each",
+			got, lowest, want)
 	}
 }

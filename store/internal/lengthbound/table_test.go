@@ -7,7 +7,7 @@ import (
 )
 
 func TestBound(t *testing.T) {
-	anna, ben := consent.Pseudonym{1}, consent.Pseudonym{1 + slots} // they share a slot
+	anna, ben := consent.Pseudonym{1}, consent.Pseudonym{1 + slots} // same slot
 	const unknown = -1
 
 	table := new(Table)

@@ -23,8 +23,8 @@ func (h *histories) Periods(key Key) []consent.LinkPeriod {
 
 func keyOf(letter rune) Key { return Key{uint64(letter)} }
 
-// play writes a story, whose steps have the times 1, 2, 3 and so on. "ab" links two ids, and "-a"
-// unlinks one. All events arrive in order.
+// play builds histories from a script whose steps have the timestamps 1, 2, 3 and so on. "ab" links
+// ids a and b, and "-a" unlinks a. All events arrive in order.
 func play(story string) *histories {
 	h := &histories{events: map[Key][]consent.Event{}}
 	for i, step := range strings.Fields(story) {
@@ -51,7 +51,7 @@ func TestLinks(t *testing.T) {
 
 	for _, tt := range []struct {
 		name, story string
-		want        []Link // of a
+		want        []Link // the links of id a
 	}{
 		{"no link", "bc", nil},
 		{"links add up", "ab bc", []Link{now('b'), now('c')}},
@@ -65,10 +65,10 @@ func TestLinks(t *testing.T) {
 		t.Run(tt.name, func(t *testing.T) {
 			got := New(play(tt.story)).AppendLinks(nil, keyOf('a'))
 			if diff := cmp.Diff(tt.want, got); diff != "" {
-				t.Errorf("(-want +got):\n%s", diff)
+				t.Errorf("AppendLinks(a) mismatch (-want +got):\n%s", diff)
 			}
 			if !slices.IsSortedFunc(got, Compare) {
-				t.Errorf("%v isn't sorted", got)
+				t.Errorf("AppendLinks(a) = %v, want sorted links", got)
 			}
 		})
 	}
@@ -77,17 +77,18 @@ func TestLinks(t *testing.T) {
 func TestPeriods(t *testing.T) {
 	g := New(play("ab -a ab -a ac -b"))
 	if got, want := g.Ends(keyOf('b'), keyOf('a')), []consent.Time{4, 2}; !slices.Equal(got, want) {
-		t.Errorf("the links ended at %v, want %v", got, want)
+		t.Errorf("Ends(b, a) = %v, want %v", got, want)
 	}
 	if got := g.LastLeaving(keyOf('a'), 1); got != 6 {
-		t.Errorf("the last other id left at %d, want 6", got)
+		t.Errorf("LastLeaving(a, 1) = %d, want 6", got)
 	}
 	if g.IsLinked(keyOf('a'), []Key{keyOf('a'), keyOf('b')}) {
-		t.Error("an ended link is current")
+		t.Error("IsLinked(a, b) after an unlink = true, want false")
 	}
 }
 
-// TestGroupIsResolvedOnce has an id with a thousand logouts.
+// TestGroupIsResolvedOnce checks that each history is read only once, even if an id was linked and
+// unlinked 1,000 times.
 func TestGroupIsResolvedOnce(t *testing.T) {
 	h := play("bc" + strings.Repeat(" ab -a", 1000))
 	g := New(h)
@@ -96,6 +97,7 @@ func TestGroupIsResolvedOnce(t *testing.T) {
 	}
 
 	if h.reads != 3 || g.searches > 10 {
-		t.Errorf("%d reads and %d searches for three ids", h.reads, g.searches)
+		t.Errorf("got %d reads and %d searches, want 3 reads and at most 10 searches",
+			h.reads, g.searches)
 	}
 }

@@ -15,7 +15,7 @@ func TestEvictsLeastRecentlyUsed(t *testing.T) {
 
 	c.Put("c", 3, 4)
 	if !has(c, "a") || has(c, "b") || !has(c, "c") {
-		t.Error("b wasn't the one to go")
+		t.Error("Put(c) evicted the wrong keys, want only b evicted")
 	}
 }
 
@@ -25,13 +25,13 @@ func TestReplacedValueFreesItsRoom(t *testing.T) {
 	c.Put("a", 2, 4)
 	c.Put("b", 3, 6)
 	if got, _ := c.Get("a"); got != 2 {
-		t.Errorf("a is %d, want 2", got)
+		t.Errorf("Get(a) = %d, want 2", got)
 	}
 
 	c.Delete("b")
 	c.Put("c", 4, 6)
 	if !has(c, "a") || has(c, "b") {
-		t.Error("the deleted value still takes room")
+		t.Error("Delete(b) did not free its capacity: want a cached and b absent after Put(c)")
 	}
 }
 
@@ -40,6 +40,6 @@ func TestLargeValueStaysAlone(t *testing.T) {
 	c.Put("a", 1, 1)
 	c.Put("b", 2, 11)
 	if has(c, "a") || !has(c, "b") {
-		t.Error("the large value isn't alone")
+		t.Error("wrong keys cached after Put(oversized b), want only b")
 	}
 }

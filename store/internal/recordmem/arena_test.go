@@ -9,7 +9,7 @@ func TestArenaCarvesOldTables(t *testing.T) {
 	a.releaseRun(table, 1000)
 	for range 1000 / 12 {
 		if at := a.alloc(12); at < table || at >= table+1000 {
-			t.Fatalf("a block lies at %d, want it in the released table at %d", at, table)
+			t.Fatalf("alloc(12) = %d, want a location inside the released table at %d", at, table)
 		}
 	}
 }
@@ -40,7 +40,8 @@ func TestArenaNeverOverlaps(t *testing.T) {
 			live = live[:len(live)-1]
 			for j, word := range a.words(p.at, p.n) {
 				if word != uint64(p.at) {
-					t.Fatalf("word %d of the %d at %d was overwritten", j, p.n, p.at)
+					t.Fatalf("word %d of the %d-word allocation at %d was overwritten",
+						j, p.n, p.at)
 				}
 			}
 			if p.n < minTable {
@@ -62,10 +63,11 @@ func TestArenaStaysWithinChunks(t *testing.T) {
 	}{{chunkWords - 1, 2}, {chunkWords, 1}, {0, chunkWords + 1}, {1<<locationBits - 1, 1},
 		{1, 1<<30 - 1}} {
 		if a.words(beyond.at, beyond.n) != nil {
-			t.Errorf("words(%d, %d) reach beyond the chunk that there is", beyond.at, beyond.n)
+			t.Errorf("words(%d, %d) is non-nil, want nil for an out-of-bounds range",
+				beyond.at, beyond.n)
 		}
 	}
 	if len(a.words(chunkWords-1, 1)) != 1 {
-		t.Error("the chunk's last word can't be reached")
+		t.Error("words(chunkWords-1, 1) did not return the chunk's last word")
 	}
 }

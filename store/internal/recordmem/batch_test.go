@@ -12,7 +12,8 @@ import (
 	"pgregory.net/rapid"
 )
 
-// TestBatchAgreesWithGet compares GetBatch with get for similar, distinct, known and unknown keys.
+// TestBatchAgreesWithGet compares GetBatch with Get for colliding, distinct, known and unknown
+// keys.
 func TestBatchAgreesWithGet(t *testing.T) {
 	testrapid.Check(t, func(t *rapid.T) {
 		m := New()
@@ -38,15 +39,16 @@ func TestBatchAgreesWithGet(t *testing.T) {
 		for i, key := range keys {
 			var buf consent.Buffer
 			if diff := cmp.Diff(m.Get(key, &buf), []uint64(block.Records[i])); diff != "" {
-				t.Fatalf("record %d of %d, of %x (-get +getSeveral):\n%s", i, len(keys), key, diff)
+				t.Fatalf("record %d of %d (key %x) mismatch (-Get +GetBatch):\n%s",
+					i, len(keys), key, diff)
 			}
 		}
 	})
 }
 
-// TestBatchIsWholeAndNew reads batches of subjects in one shard during puts. Each record must have
-// been put, and none may be older than the version acknowledged before the call.
-func TestBatchIsWholeAndNew(t *testing.T) {
+// TestBatchIsNeverTornOrStale runs GetBatch on one shard concurrently with Put. No record may be torn,
+// or older than the last version acknowledged before the call.
+func TestBatchIsNeverTornOrStale(t *testing.T) {
 	m := newTestMemory(t)
 	const subjects, puts = consent.BlockSize, 5_000
 	key := func(n uint64) Key { return Key{3<<52 | mix(n%subjects)>>shardBits, n % subjects} }
@@ -62,14 +64,15 @@ func TestBatchIsWholeAndNew(t *testing.T) {
 				}
 				m.GetBatch(keys, block)
 				for i, record := range block.Records[:] {
-					// the subject's last version that was certainly acknowledged
+					// Compute the subject's latest version that is known to be acknowledged.
 					before := version + uint64(i)
 					if i > 0 {
 						before -= min(before, subjects)
 					}
 					if words := []uint64(record); before > 0 &&
 						(!intact(keys[i], words) || words[0] < before) {
-						t.Errorf("version %d of %x is acknowledged, got %x", before, keys[i], words)
+						t.Errorf("GetBatch(%x) = %x, want an intact record of version %d or later",
+							keys[i], words, before)
 					}
 				}
 			}
@@ -82,8 +85,8 @@ func TestBatchIsWholeAndNew(t *testing.T) {
 	readers.Wait()
 }
 
-// TestBatchRetriesAfterPut passes slots to readFound that were read before a put into the same
-// shard. They may refer to anything, or be empty.
+// TestBatchRetriesAfterPut calls readFound with stale slots, read before a Put to the same shard. A
+// stale slot may be empty or point to any block.
 func TestBatchRetriesAfterPut(t *testing.T) {
 	m := newTestMemory(t)
 	key, words := nthKey(1), versioned(nthKey(1), 1)
@@ -96,7 +99,7 @@ func TestBatchRetriesAfterPut(t *testing.T) {
 	} {
 		var buf consent.Buffer
 		if diff := cmp.Diff(words, m.readFound(key, before, found, &buf)); diff != "" {
-			t.Errorf("found %s, then put (-want +got):\n%s", name, diff)
+			t.Errorf("readFound(stale slot pointing to %s) mismatch (-want +got):\n%s", name, diff)
 		}
 	}
 }
@@ -119,7 +122,8 @@ func TestBatchFallsBackToTheMutex(t *testing.T) {
 		m.GetBatch([]Key{nthKey(1), nthKey(2)}, block)
 		if diff := cmp.Diff(words, []uint64(block.Records[0])); diff != "" ||
 			block.Records[1] != nil {
-			t.Errorf("(-want +got):\n%s, and %x for an unknown subject", diff, block.Records[1])
+			t.Errorf("GetBatch() mismatch (-want +got):\n%s\nunknown key = %x, want nil",
+				diff, block.Records[1])
 		}
 	}
 	read.Store(true)
@@ -137,6 +141,6 @@ func TestBatchAllocatesNothing(t *testing.T) {
 	}
 	block := new(consent.Block)
 	if n := testing.AllocsPerRun(100, func() { m.GetBatch(keys, block) }); n != 0 {
-		t.Errorf("looking up %d keys allocates %v times, want 0", len(keys), n)
+		t.Errorf("GetBatch(%d keys) allocated %v times, want 0", len(keys), n)
 	}
 }

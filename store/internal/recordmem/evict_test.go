@@ -10,14 +10,14 @@ import (
 	"github.com/consentd/consentd/consent"
 )
 
-// shardedSource has version 1 of some records.
+// shardedSource is a fake Source that serves version 1 of each key's record.
 type shardedSource struct {
 	keys    []Key
 	byShard [Shards][]Key
 	err     error
 }
 
-// newSourceAndMemory returns a source and a memory with the same records.
+// newSourceAndMemory returns a Source and a Memory that hold the same records.
 func newSourceAndMemory(t *testing.T, records uint64) (*shardedSource, *Memory) {
 	t.Helper()
 	source, m := &shardedSource{}, newTestMemory(t)
@@ -46,7 +46,8 @@ func (s *shardedSource) Scan(first, last uint64, f func(Key, []uint64)) error {
 	return s.err
 }
 
-// missingRead returns the first kind of read that doesn't find all records, or an empty string.
+// missingRead returns the name of the first read method that fails to find all keys, or "" if all
+// methods succeed.
 func missingRead(m *Memory, keys []Key) string {
 	var block consent.Block
 	for batch := range slices.Chunk(keys, consent.BlockSize) {
@@ -77,10 +78,11 @@ func TestEvictAndReload(t *testing.T) {
 	check := func(when string) {
 		t.Helper()
 		if read := missingRead(m, source.keys); read != "" {
-			t.Errorf("%s: %s misses records", when, read)
+			t.Errorf("%s: %s() did not return all records", when, read)
 		}
 		if m.Len() != len(source.keys) || m.Err() != nil {
-			t.Errorf("%s: %d records, %v; want %d", when, m.Len(), m.Err(), len(source.keys))
+			t.Errorf("%s: Len() = %d, Err() = %v, want %d, nil",
+				when, m.Len(), m.Err(), len(source.keys))
 		}
 		checkGet(t, m, nthKey(1<<40), nil)
 	}
@@ -88,7 +90,7 @@ func TestEvictAndReload(t *testing.T) {
 	first := (*m.arena.chunks.Load())[0]
 	m.Evict(source)
 	if m.arena.bytes() != 0 || chunksAreMapped && *first != (chunk{}) {
-		t.Errorf("the chunks aren't freed: the arena has %d bytes", m.arena.bytes())
+		t.Errorf("arena has %d bytes after Evict(), want 0 and all chunks freed", m.arena.bytes())
 	}
 	check("evicted")
 
@@ -110,7 +112,7 @@ func TestReadsDuringEvictions(t *testing.T) {
 		readers.Go(func() {
 			for !done.Load() {
 				if read := missingRead(m, source.keys); read != "" {
-					t.Errorf("%s misses records", read)
+					t.Errorf("%s() did not return all records during concurrent evictions", read)
 					return
 				}
 			}
@@ -138,7 +140,7 @@ func TestFailedSourceIsReported(t *testing.T) {
 		m.Evict(source)
 		read(m)
 		if !errors.Is(m.Err(), source.err) {
-			t.Errorf("after %s, Err = %v", name, m.Err())
+			t.Errorf("Err() after %s = %v, want %v", name, m.Err(), source.err)
 		}
 	}
 }

@@ -19,7 +19,8 @@ func sortedKeys(n int) []Key {
 	return keys
 }
 
-// loadSorted fills a memory from ascending keys with two loaders, each with half of the shards.
+// loadSorted fills m from sorted keys, using two concurrent loaders that each cover half of the
+// shards.
 func loadSorted(m *Memory, keys []Key, record func(Key) []uint64) {
 	half, _ := slices.BinarySearchFunc(keys, Key{1 << 63}, compareKeys)
 	var loaders sync.WaitGroup
@@ -35,7 +36,8 @@ func loadSorted(m *Memory, keys []Key, record func(Key) []uint64) {
 	loaders.Wait()
 }
 
-// TestBulkLoader compares a loaded memory with one filled by puts, and then puts records into it.
+// TestBulkLoader compares a bulk-loaded Memory with a Memory filled by Put, and checks that it
+// accepts further writes.
 func TestBulkLoader(t *testing.T) {
 	for _, n := range []int{0, 1, 20, 1000, 5_000} {
 		t.Run(fmt.Sprint(n), func(t *testing.T) {
@@ -52,7 +54,7 @@ func TestBulkLoader(t *testing.T) {
 			check := func(want func(Key) []uint64) {
 				t.Helper()
 				if m.Len() != len(keys) {
-					t.Errorf("len = %d, want %d", m.Len(), len(keys))
+					t.Errorf("Len() = %d, want %d", m.Len(), len(keys))
 				}
 				for _, key := range keys {
 					checkGet(t, m, key, want(key))
@@ -67,14 +69,14 @@ func TestBulkLoader(t *testing.T) {
 				got, want := tableRef(m.shards[i].table.Load()).slots(),
 					tableRef(byPuts.shards[i].table.Load()).slots()
 				if got != want {
-					t.Fatalf("the table of shard %d has %d slots, and one grown by puts %d",
-						i, got, want)
+					t.Fatalf("table of shard %d has %d slots, want %d as with Put", i, got, want)
 				}
 			}
 			if spare := 2 * chunkWords * 8; m.Bytes() > byPuts.Bytes()+spare {
-				t.Errorf("it takes %d bytes, and %d by puts", m.Bytes(), byPuts.Bytes())
+				t.Errorf("Bytes() after loading = %d, want at most %d plus two chunks",
+					m.Bytes(), byPuts.Bytes())
 			}
-			for v := range uint64(5) { // so that chunks are swept
+			for v := range uint64(5) { // enough rounds to trigger sweeps
 				for _, key := range keys {
 					m.Put(key, versioned(key, 2+v))
 				}
@@ -89,8 +91,8 @@ func TestBulkLoader(t *testing.T) {
 	}
 }
 
-// BenchmarkLoader fills a memory with a million records in key order, as a start does: by puts, and
-// by a loader.
+// BenchmarkLoader compares Put and Loader for inserting a million records in key order, as at
+// startup.
 func BenchmarkLoader(b *testing.B) {
 	keys, words := sortedKeys(1_000_000), make([]uint64, benchRecordWords)
 	b.Run("puts", func(b *testing.B) {
@@ -115,7 +117,8 @@ func BenchmarkLoader(b *testing.B) {
 	})
 }
 
-// TestLoaderWastesNoMemory checks that a restart fits into the memory that the puts have taken.
+// TestLoaderWastesNoMemory checks that loading records at startup uses no more memory than
+// inserting them with Put.
 func TestLoaderWastesNoMemory(t *testing.T) {
 	for _, words := range []int{100, 1400, 2100} {
 		t.Run(fmt.Sprint(words), func(t *testing.T) {
@@ -128,7 +131,8 @@ func TestLoaderWastesNoMemory(t *testing.T) {
 			}
 
 			if loaded.Bytes() > byPuts.Bytes() {
-				t.Errorf("loading takes %d bytes, and puts %d", loaded.Bytes(), byPuts.Bytes())
+				t.Errorf("Bytes() after loading = %d, want at most %d as with Put",
+					loaded.Bytes(), byPuts.Bytes())
 			}
 		})
 	}

@@ -54,7 +54,7 @@ func BenchmarkGet(b *testing.B) {
 	}
 }
 
-// benchmarkKeys looks up random keys among n, starting with number from.
+// benchmarkKeys calls get with random keys numbered in the range [from, from+n).
 func benchmarkKeys(b *testing.B, from, n int, get func(Key) uint64) {
 	b.ReportAllocs()
 	random := rand.New(rand.NewPCG(1, 2))
@@ -88,7 +88,7 @@ func BenchmarkGetBesidePuts(b *testing.B) {
 	<-stopped
 }
 
-// BenchmarkPut replaces records of a large memory by longer and shorter ones.
+// BenchmarkPut overwrites records in a large Memory with records of varying length.
 func BenchmarkPut(b *testing.B) {
 	for _, n := range benchSizes() {
 		m := loadMemory(n)
@@ -103,8 +103,8 @@ func BenchmarkPut(b *testing.B) {
 	}
 }
 
-// BenchmarkLoad fills a memory by puts from several goroutines, each with its own shards. A start
-// is faster: see BenchmarkLoader.
+// BenchmarkLoad fills a Memory with concurrent Put calls on disjoint shards. Startup uses a faster
+// path, which BenchmarkLoader measures.
 func BenchmarkLoad(b *testing.B) {
 	const n = 1e6
 	for _, workers := range []int{1, 2, 4} {

@@ -16,7 +16,7 @@ import (
 	"pgregory.net/rapid"
 )
 
-// newTestMemory returns a memory that is closed when the test ends.
+// newTestMemory returns a Memory that is closed when the test ends.
 func newTestMemory(tb testing.TB) *Memory {
 	tb.Helper()
 	m := New()
@@ -24,8 +24,8 @@ func newTestMemory(tb testing.TB) *Memory {
 	return m
 }
 
-// versioned returns a record that can be verified by itself: its length and all its words follow
-// from the key and the version, which is the first word.
+// versioned returns a self-verifying record. The first word is the version, and the length and
+// other words are derived from the key and version.
 func versioned(key Key, version uint64) []uint64 {
 	words := make([]uint64, 1+mix(key[0]^version)%60)
 	words[0] = version
@@ -44,7 +44,7 @@ func checkGet(tb rapid.TB, m *Memory, key Key, want []uint64) {
 	tb.Helper()
 	var buf consent.Buffer
 	if got := m.Get(key, &buf); !slices.Equal(got, want) {
-		tb.Fatalf("Get(%x) differs (-want +got):\n%s", key, cmp.Diff(want, got))
+		tb.Fatalf("Get(%x) mismatch (-want +got):\n%s", key, cmp.Diff(want, got))
 	}
 }
 
@@ -63,7 +63,7 @@ func TestMemoryKeepsRecords(t *testing.T) {
 			m.Put(key, words[:1])
 			checkGet(t, m, key, words[:1])
 			if m.Len() != 1 {
-				t.Errorf("len = %d after two puts of one subject, want 1", m.Len())
+				t.Errorf("Len() after two puts of the same key = %d, want 1", m.Len())
 			}
 		})
 	}
@@ -88,7 +88,7 @@ func TestMemoryRefusesLengthsItCannotHold(t *testing.T) {
 		t.Run(fmt.Sprint(length), func(t *testing.T) {
 			defer func() {
 				if recover() == nil {
-					t.Error("put didn't panic")
+					t.Errorf("Put(%d words) did not panic", length)
 				}
 			}()
 			newTestMemory(t).Put(nthKey(1), make([]uint64, length))
@@ -124,10 +124,10 @@ func TestMemoryGrows(t *testing.T) {
 		tables[m.shards[5].table.Load()] = true
 	}
 	if len(tables) < 30 {
-		t.Errorf("the shard had %d tables in turn, want at least 30", len(tables))
+		t.Errorf("shard went through %d tables while growing, want at least 30", len(tables))
 	}
 	if m.Len() != n {
-		t.Errorf("len = %d, want %d", m.Len(), n)
+		t.Errorf("Len() = %d, want %d", m.Len(), n)
 	}
 	for i := range uint64(n) {
 		checkGet(t, m, inShard(i), versioned(inShard(i), i))
@@ -135,9 +135,9 @@ func TestMemoryGrows(t *testing.T) {
 	}
 }
 
-// TestGrowthIsAPublication checks that growth increments the shard's version: a reader may still be
-// in the old table, and the table's words can be reused now.
-func TestGrowthIsAPublication(t *testing.T) {
+// TestGrowthIncrementsShardVersion checks that growing a table increments the shard's version. A reader may
+// still be using the old table, whose memory can now be reused.
+func TestGrowthIncrementsShardVersion(t *testing.T) {
 	m := newTestMemory(t)
 	m.Put(nthKey(1), []uint64{1})
 	number := ShardOf(nthKey(1))
@@ -145,7 +145,7 @@ func TestGrowthIsAPublication(t *testing.T) {
 	before := s.version.Load()
 	m.grow(s, tableRef(s.table.Load()), number)
 	if s.version.Load() == before {
-		t.Error("the table was replaced and released under an unchanged version")
+		t.Error("shard version is unchanged after grow(), want it incremented")
 	}
 	checkGet(t, m, nthKey(1), []uint64{1})
 }
@@ -154,7 +154,8 @@ func TestShardsFollowKeyOrder(t *testing.T) {
 	testrapid.Check(t, func(t *rapid.T) {
 		a, b := drawKey(t), drawKey(t)
 		if inOrder(a, b) && ShardOf(a) > ShardOf(b) {
-			t.Fatalf("%x comes before %x, its shard %d after %d", a, b, ShardOf(a), ShardOf(b))
+			t.Fatalf("keys %x < %x map to shards %d > %d, want shards in key order",
+				a, b, ShardOf(a), ShardOf(b))
 		}
 	})
 }
@@ -187,18 +188,18 @@ func TestMemoryAgreesWithMap(t *testing.T) {
 			},
 			"": func(t *rapid.T) {
 				if m.Len() != len(model) {
-					t.Fatalf("len = %d, want %d", m.Len(), len(model))
+					t.Fatalf("Len() = %d, want %d", m.Len(), len(model))
 				}
 			},
 		})
 		if diff := cmp.Diff(model, contents(m)); diff != "" {
-			t.Fatalf("Each (-want +got):\n%s", diff)
+			t.Fatalf("Each() mismatch (-want +got):\n%s", diff)
 		}
 	})
 }
 
-// contents returns all records that each passes on. A subject passed twice gets a record that no
-// test expects.
+// contents returns all records visited by Each. If a key is visited twice, its records are
+// concatenated so that the comparison fails.
 func contents(m *Memory) map[Key][]uint64 {
 	all := map[Key][]uint64{}
 	m.Each(func(key Key, words []uint64) bool {
@@ -216,7 +217,7 @@ func TestEachStopsEarly(t *testing.T) {
 	calls := 0
 	m.Each(func(Key, []uint64) bool { calls++; return calls < 3 })
 	if calls != 3 {
-		t.Errorf("each called %d times, want 3", calls)
+		t.Errorf("Each() invoked the callback %d times, want 3", calls)
 	}
 }
 
@@ -259,7 +260,7 @@ func checkWholeRecord(t *testing.T, m *Memory, key Key) {
 	t.Helper()
 	var buf consent.Buffer
 	if words := m.Get(key, &buf); !intact(key, words) {
-		t.Errorf("get(%x) returned a record that was never put: %x", key, words)
+		t.Errorf("Get(%x) = %x, want an intact record", key, words)
 	}
 }
 
@@ -268,18 +269,18 @@ func checkEachWhole(t *testing.T, m *Memory, atLeast int) {
 	seen := map[Key]bool{}
 	m.Each(func(key Key, words []uint64) bool {
 		if seen[key] || !intact(key, words) {
-			t.Errorf("each(%x) came twice or with a record that was never put: %x", key, words)
+			t.Errorf("Each() returned a duplicate or corrupt record for key %x: %x", key, words)
 		}
 		seen[key] = true
 		return !t.Failed()
 	})
 	if len(seen) < atLeast && !t.Failed() {
-		t.Errorf("each showed %d subjects, of at least %d", len(seen), atLeast)
+		t.Errorf("Each() visited %d subjects, want at least %d", len(seen), atLeast)
 	}
 }
 
-// TestReaderNeverMissesAcknowledgedPut reads records in other goroutines than the one that puts
-// them. Each read must return the acknowledged version or a later one.
+// TestReaderNeverMissesAcknowledgedPut reads records concurrently with a writer. Each read must
+// return the acknowledged version or a later one.
 func TestReaderNeverMissesAcknowledgedPut(t *testing.T) {
 	m := newTestMemory(t)
 	const subjects, puts = 500, 20_000
@@ -297,7 +298,8 @@ func TestReaderNeverMissesAcknowledgedPut(t *testing.T) {
 				}
 				words := m.Get(key(version), &buf)
 				if !intact(key(version), words) || words[0] < version {
-					t.Errorf("version %d is acknowledged, got %x", version, words)
+					t.Errorf("Get() = %x, want an intact record of version %d or later",
+						words, version)
 				}
 			}
 		})
@@ -336,7 +338,7 @@ func TestParallelLoad(t *testing.T) {
 			}
 			group.Wait()
 			if m.Len() != subjects {
-				t.Errorf("len = %d, want %d", m.Len(), subjects)
+				t.Errorf("Len() = %d, want %d", m.Len(), subjects)
 			}
 			for i := range uint64(subjects) {
 				checkGet(t, m, nthKey(i), versioned(nthKey(i), i))
@@ -345,8 +347,8 @@ func TestParallelLoad(t *testing.T) {
 	}
 }
 
-// TestHostileSlots passes arbitrary words to the lookups, as a reader may find them in a recycled
-// table or shard. They must neither panic nor leave the chunks.
+// TestHostileSlots runs lookups on garbage slot values, such as a reader may see in a recycled
+// table or shard. Lookups must not panic or read out of bounds.
 func TestHostileSlots(t *testing.T) {
 	m := newTestMemory(t)
 	random := rand.New(rand.NewPCG(3, 4))
@@ -384,8 +386,8 @@ func TestHostileSlots(t *testing.T) {
 	}
 }
 
-// TestReadersNeedNoMutex reads while the shard's mutex is held, as by a writer that was preempted
-// during a put.
+// TestReadersNeedNoMutex checks that reads succeed while the shard's mutex is held, as when a
+// writer is preempted during Put.
 func TestReadersNeedNoMutex(t *testing.T) {
 	m := newTestMemory(t)
 	key := nthKey(1)
@@ -395,7 +397,7 @@ func TestReadersNeedNoMutex(t *testing.T) {
 	defer s.mu.Unlock()
 	checkGet(t, m, key, []uint64{1})
 	if diff := cmp.Diff(map[Key][]uint64{key: {1}}, contents(m)); diff != "" {
-		t.Errorf("each differs (-want +got):\n%s", diff)
+		t.Errorf("Each() mismatch (-want +got):\n%s", diff)
 	}
 }
 
@@ -416,7 +418,7 @@ func TestReadersFallBackToTheMutex(t *testing.T) {
 	for range 20 {
 		checkGet(t, m, nthKey(1), words)
 		if n := len(contents(m)); n != 1 {
-			t.Errorf("each showed %d subjects, want 1", n)
+			t.Errorf("Each() visited %d subjects, want 1", n)
 		}
 	}
 	read.Store(true)
@@ -430,14 +432,14 @@ func TestGetAllocatesNothing(t *testing.T) {
 		m.Put(nthKey(1), make([]uint64, length))
 		for name, key := range map[string]Key{"hit": nthKey(1), "miss": nthKey(2)} {
 			if n := testing.AllocsPerRun(1000, func() { m.Get(key, &buf) }); n != 0 {
-				t.Errorf("get of %d words (%s) allocates %v times, want 0", length, name, n)
+				t.Errorf("Get(%d words, %s) allocated %v times, want 0", length, name, n)
 			}
 		}
 	}
 }
 
-// TestFootprint checks the memory for each subject, without the fixed size of an empty memory and
-// the rounding to chunks. The sizes cover a whole growth cycle of the tables.
+// TestFootprint checks the memory use per subject, excluding fixed overhead and rounding to chunks.
+// The sizes cover a full growth cycle of the tables.
 func TestFootprint(t *testing.T) {
 	m := newTestMemory(t)
 	fixed := m.Bytes() + chunkWords*8
@@ -448,7 +450,7 @@ func TestFootprint(t *testing.T) {
 			continue
 		}
 		if each := (m.Bytes() - fixed) / i; each > 96+14 {
-			t.Errorf("%d bytes a subject at %d subjects, want at most %d", each, i, 96+14)
+			t.Errorf("got %d bytes per subject with %d subjects, want at most %d", each, i, 96+14)
 		}
 	}
 }

@@ -26,8 +26,8 @@ func ascending(keys []Key) []Key {
 	})
 }
 
-// modelledMemory changes a map and then a memory, as a store changes its ledger and then its
-// memory. The map is the memory's Source.
+// modelledMemory applies each change to a map and then to a Memory, in the order in which a store
+// updates its ledger and its Memory. The map also serves as the Source.
 type modelledMemory struct {
 	memory  *Memory
 	writers sync.Mutex
@@ -82,7 +82,7 @@ func (m *modelledMemory) Scan(first, _ uint64, f func(Key, []uint64)) error {
 	return nil
 }
 
-// check compares all kinds of reads with the map. keys has all keys that were ever put.
+// check compares every read method with the model. keys must include every key ever written.
 func (m *modelledMemory) check(t *rapid.T, keys []Key) {
 	var block consent.Block
 	for batch := range slices.Chunk(keys, consent.BlockSize) {
@@ -91,7 +91,7 @@ func (m *modelledMemory) check(t *rapid.T, keys []Key) {
 			want := m.records[ShardOf(key)][key]
 			checkGet(t, m.memory, key, want)
 			if !slices.Equal(block.Records[i], want) {
-				t.Fatalf("GetBatch returns %x for %x, want %x", block.Records[i], key, want)
+				t.Fatalf("GetBatch(%x) = %x, want %x", key, block.Records[i], want)
 			}
 		}
 	}
@@ -105,7 +105,7 @@ func (m *modelledMemory) check(t *rapid.T, keys []Key) {
 			visits++
 		}
 		if visits != len(want) || !maps.EqualFunc(got, want, slices.Equal) {
-			t.Fatalf("a scan of shard %d returns %d records: %x, want %x", shard, visits, got, want)
+			t.Fatalf("Shard(%d) yielded %d records: %x, want %x", shard, visits, got, want)
 		}
 		total += len(want)
 	}
@@ -135,7 +135,7 @@ func (m *modelledMemory) checkCounts(t *rapid.T, records int) {
 	a := m.memory.arena
 	free := uint64(a.chunkRest.end - a.chunkRest.at + a.runRest.end - a.runRest.at)
 	if live := a.used.Load() - a.dead.Load() - free; live != reachable {
-		t.Fatalf("the arena has %d live words, and %d are reachable", live, reachable)
+		t.Fatalf("arena has %d live words, want %d (the reachable words)", live, reachable)
 	}
 }
 
@@ -173,13 +173,15 @@ func TestRemoveAgainstMap(t *testing.T) {
 	})
 }
 
-// longRecord is versioned with a fixed length, so that a few hundred records fill several chunks.
+// longRecord returns a large fixed-length record derived from key, so that a few hundred records
+// fill several chunks.
 func longRecord(key Key) []uint64 {
 	const length = 2000
 	return slices.Repeat([]uint64{key[1] | 1}, length)
 }
 
-// racedRemovals has keys that stay, and keys in the same shards that are put and removed in rounds.
+// racedRemovals is a fixture for reads concurrent with removals. It holds permanent keys, and
+// repeatedly adds and removes other keys in the same shards.
 type racedRemovals struct {
 	*modelledMemory
 	kept    []Key
@@ -214,7 +216,8 @@ func (r *racedRemovals) round(number, records uint64) {
 	r.removed.Store(&keys)
 }
 
-// wrongRead returns the first kind of read that misses a kept record or finds a removed one.
+// wrongRead describes the first read that misses a permanent record or finds a removed record. It
+// returns "" if all reads are correct.
 func (r *racedRemovals) wrongRead() string {
 	removed := *r.removed.Load()
 	var block consent.Block
@@ -249,7 +252,7 @@ func (r *racedRemovals) wrongRead() string {
 	return ""
 }
 
-// startReaders reads until the test ends.
+// startReaders starts goroutines that verify reads until the test ends.
 func (r *racedRemovals) startReaders(t *testing.T) {
 	t.Helper()
 	var readers sync.WaitGroup
@@ -281,7 +284,7 @@ func TestReadsDuringRemovals(t *testing.T) {
 	// A large round also trims chunks.
 	r.round(rounds, 1500)
 	if r.memory.arena.trimmed.Load() == 0 {
-		t.Error("no chunk was trimmed")
+		t.Error("got 0 trimmed chunks after a large removal, want at least 1")
 	}
 }
 
@@ -307,7 +310,7 @@ func TestRemovalsDuringEvictions(t *testing.T) {
 	writer.Wait()
 
 	if got := r.memory.Len(); got != len(r.kept) {
-		t.Errorf("Len = %d, want the %d kept records", got, len(r.kept))
+		t.Errorf("Len() = %d, want %d", got, len(r.kept))
 	}
 }
 
@@ -324,13 +327,14 @@ func TestRemoveReturnsMemory(t *testing.T) {
 		m.Put(nthKey(n), longRecord(nthKey(n)))
 	}
 
-	// The chunk that is being filled stays, and the last sweep may be incomplete.
+	// Allow two extra chunks: the active chunk isn't freed, and the last sweep may be incomplete.
 	m.Remove(ascending(keys))
 	if got := m.arena.bytes() / bytesOfChunk; got > spareChunks+2 {
-		t.Errorf("%d of %d chunks are resident without any record", got, chunks)
+		t.Errorf("%d of %d chunks are resident after removing all records, want at most %d",
+			got, chunks, spareChunks+2)
 	}
 
-	// Linux shows zeros in place of the pages that it has taken back.
+	// On Linux, pages that were returned to the OS read as zeros.
 	if runtime.GOOS == "linux" {
 		returned := 0
 		for _, c := range *m.arena.chunks.Load() {
@@ -339,7 +343,7 @@ func TestRemoveReturnsMemory(t *testing.T) {
 			}
 		}
 		if want := chunks - m.arena.bytes()/bytesOfChunk; returned != want {
-			t.Errorf("%d chunks were returned, and Bytes leaves out %d", returned, want)
+			t.Errorf("%d chunks were returned to the OS, want %d", returned, want)
 		}
 	}
 
@@ -351,8 +355,8 @@ func TestRemoveReturnsMemory(t *testing.T) {
 	}
 	mapped := len(*m.arena.chunks.Load())
 	if mapped > chunks+1 || m.arena.bytes() != mapped*bytesOfChunk {
-		t.Errorf("the same records take %d chunks with %d resident bytes, and took %d chunks",
-			mapped, m.arena.bytes(), chunks)
+		t.Errorf("reinserted records use %d chunks (%d resident bytes), want at most %d, all "+
+			"resident", mapped, m.arena.bytes(), chunks+1)
 	}
 }
 
@@ -367,11 +371,11 @@ func TestRemoveShrinksTable(t *testing.T) {
 	const left = 100
 	m.Remove(ascending(keys[left:]))
 	if slots := tableRef(m.shards[0].table.Load()).slots(); slots > 2*left {
-		t.Errorf("a table with %d records has %d slots", left, slots)
+		t.Errorf("table with %d records has %d slots, want at most %d", left, slots, 2*left)
 	}
 }
 
-func TestScannerHasOneMomentOfShard(t *testing.T) {
+func TestScannerReadsShardSnapshot(t *testing.T) {
 	m := newTestMemory(t)
 	var keys []Key
 	for n := range uint64(10) {
@@ -384,11 +388,11 @@ func TestScannerHasOneMomentOfShard(t *testing.T) {
 		m.Remove(ascending(keys))
 		m.Put(key, versioned(key, 2))
 		if !slices.Equal(words, versioned(key, 1)) {
-			t.Errorf("the record of %x has changed during the scan", key)
+			t.Errorf("record of %x changed during the scan, want version 1", key)
 		}
 		got = append(got, key)
 	}
 	if !slices.Equal(ascending(got), ascending(keys)) {
-		t.Errorf("the scan has %x, want %x", got, keys)
+		t.Errorf("Shard(0) yielded keys %x, want %x", got, keys)
 	}
 }

@@ -6,8 +6,8 @@ import (
 	"testing"
 )
 
-// TestSweepKeepsRecords replaces records until every chunk was swept several times, during reads.
-// It also adds subjects, so that tables are outgrown and moved.
+// TestSweepKeepsRecords overwrites records, with a concurrent reader, until every chunk has been
+// swept several times. It also adds subjects, so that tables are resized and moved.
 func TestSweepKeepsRecords(t *testing.T) {
 	m := newTestMemory(t)
 	const subjects, puts = 10_000, 50_000
@@ -40,13 +40,13 @@ func TestSweepKeepsRecords(t *testing.T) {
 	checkSlack(t, m)
 }
 
-// checkSlack checks the share of dead words, beyond the chunks that are being filled or swept, or
-// are empty.
+// checkSlack checks that the fraction of dead words is bounded, allowing for chunks that are empty
+// or are being filled or swept.
 func checkSlack(t *testing.T, m *Memory) {
 	t.Helper()
 	live := int(m.arena.used.Load()-m.arena.dead.Load()) * 8
 	if most := live*slack/(slack-1) + 3*chunkWords*8; m.arena.bytes() > most {
-		t.Errorf("%d bytes are mapped for %d live ones, want at most %d",
+		t.Errorf("got %d mapped bytes for %d live bytes, want at most %d",
 			m.arena.bytes(), live, most)
 	}
 }
@@ -70,8 +70,8 @@ func TestSweepFollowsGrowingRecords(t *testing.T) {
 	}
 }
 
-// TestSweepOfLongRecords replaces one record of nearly the maximal length. Each put then makes more
-// words dead than the other blocks of a chunk have.
+// TestSweepOfLongRecords repeatedly overwrites one record of nearly the maximum length. Each Put
+// then creates more garbage than the rest of a chunk holds.
 func TestSweepOfLongRecords(t *testing.T) {
 	m := newTestMemory(t)
 	words := make([]uint64, MaxRecordWords)
@@ -83,8 +83,8 @@ func TestSweepOfLongRecords(t *testing.T) {
 	checkSlack(t, m)
 }
 
-// TestSweepTakesRunsOffTheList starts a sweep while runs of several chunks are listed. No later
-// allocation may be in the swept chunk.
+// TestSweepTakesRunsOffTheList starts a sweep while the free list has runs from several chunks.
+// Later allocations must avoid the chunk being swept.
 func TestSweepTakesRunsOffTheList(t *testing.T) {
 	a := newArena()
 	defer a.close()
@@ -98,14 +98,14 @@ func TestSweepTakesRunsOffTheList(t *testing.T) {
 			a.releaseRun(at, n)
 		}
 	}
-	a.alloc(10) // so that a run is partly used
+	a.alloc(10) // leaves a run partly used
 	swept, ok := a.startSweep()
 	if !ok || swept.at.chunk() != 1 {
 		t.Fatalf("startSweep = %v, %v, want chunk 1, which has the most dead words", swept, ok)
 	}
 	for range 2 * len(all) {
 		if at := a.alloc(n); at.chunk() == 1 {
-			t.Fatalf("a block was allocated at %d, in the chunk being swept", at)
+			t.Fatalf("alloc() = %d, want a location outside the chunk being swept", at)
 		}
 	}
 }
@@ -124,7 +124,7 @@ func TestReplacedRecordsTakeNoMemory(t *testing.T) {
 	}
 	live := subjects * (length + keyWords) * 8
 	if most := 2*live + 3*chunkWords*8; m.arena.bytes() > most {
-		t.Errorf("%d KiB are mapped for records of %d, want at most %d",
+		t.Errorf("got %d KiB mapped for %d KiB of records, want at most %d KiB",
 			m.arena.bytes()/kibibyte, live/kibibyte, most/kibibyte)
 	}
 }

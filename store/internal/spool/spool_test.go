@@ -35,7 +35,7 @@ func TestSpoolIsAQueue(t *testing.T) {
 				got := make([]byte, rapid.IntRange(1, want.Len()).Draw(t, "length"))
 				_, err := io.ReadFull(s, got)
 				if err != nil || !bytes.Equal(got, want.Next(len(got))) {
-					t.Fatalf("read %x, %v", got, err)
+					t.Fatalf("ReadFull() = %x, %v, want the next bytes that were added", got, err)
 				}
 			}
 
@@ -44,16 +44,17 @@ func TestSpoolIsAQueue(t *testing.T) {
 				inMemory += len(c.data)
 			}
 			if inMemory > options.MemoryBytes {
-				t.Fatalf("%d bytes are in memory", inMemory)
+				t.Fatalf("spool holds %d bytes in memory, want at most %d",
+					inMemory, options.MemoryBytes)
 			}
 		}
 
 		s.End()
 		if got, err := io.ReadAll(s); err != nil || !bytes.Equal(got, want.Bytes()) {
-			t.Fatalf("the rest is %x, %v; want %x", got, err, want.Bytes())
+			t.Fatalf("ReadAll() after End = %x, %v, want %x", got, err, want.Bytes())
 		}
 		if files, _ := options.FS.List(options.Dir); len(files) > 0 {
-			t.Fatalf("files that were read are left: %v", files)
+			t.Fatalf("files after draining the spool = %v, want none", files)
 		}
 	})
 }
@@ -78,19 +79,20 @@ func TestReaderWaits(t *testing.T) {
 			synctest.Wait()
 			tt.wake(s)
 			if err := <-result; !errors.Is(err, tt.want) {
-				t.Errorf("after %s: %v, want %v", name, err, tt.want)
+				t.Errorf("Next() after %s = %v, want %v", name, err, tt.want)
 			}
 		})
 	}
 }
 
-// TestDiskFailures checks that no failure looks like data, or like the end of the queue.
+// TestDiskFailures checks that a disk failure is reported as an error, never as data or EOF.
 func TestDiskFailures(t *testing.T) {
 	check := func(name string, s *Spool) {
 		t.Helper()
 		s.End()
 		if data, err := s.Next(); err == nil || errors.Is(err, io.EOF) || s.Err() == nil {
-			t.Errorf("%s: read %q, %v; Err = %v", name, data, err, s.Err())
+			t.Errorf("%s: Next() = %q, %v, Err() = %v, want a disk error from both",
+				name, data, err, s.Err())
 		}
 	}
 
@@ -98,7 +100,7 @@ func TestDiskFailures(t *testing.T) {
 	s.Add([]byte("data"))
 	check("unwritable", s)
 
-	// The second content is "dada" in S2.
+	// The altered file holds the S2 encoding of "dada".
 	for name, content := range map[string]string{"empty": "", "altered": "\x04\x0cdada"} {
 		fs := vfs.NewMem()
 		s := New(Options{FS: fs, Dir: "spool"})
@@ -110,7 +112,8 @@ func TestDiskFailures(t *testing.T) {
 	}
 }
 
-// TestEndKeepsAFailure ends a spool whose reader has failed, and whose last chunk needs a file.
+// TestEndKeepsAFailure checks that End preserves an earlier read error when it spills the last
+// chunk to disk.
 func TestEndKeepsAFailure(t *testing.T) {
 	fs := vfs.NewMem()
 	s := New(Options{FS: fs, Dir: "spool", ChunkBytes: 4})
@@ -123,6 +126,7 @@ func TestEndKeepsAFailure(t *testing.T) {
 
 	s.End()
 	if data, err := s.Next(); failure == nil || !errors.Is(err, failure) || s.Err() == nil {
-		t.Errorf("after %v: read %q, %v; Err = %v", failure, data, err, s.Err())
+		t.Errorf("Next() after End = %q, %v, Err() = %v, want the earlier error %v",
+			data, err, s.Err(), failure)
 	}
 }

@@ -102,7 +102,7 @@ func TestLast(t *testing.T) {
 		name               string
 		tenant             string
 		event              consent.Event
-		refusal, objection bool // the event may override that opt-out of ads/eu
+		refusal, objection bool // whether the event may override each opt-out of ads/eu
 	}{
 		{"consent", "shop", eventOf(consent.Granted, at, "ads/eu"), true, true},
 		{"same address", "shop", eventOf(consent.Granted, at, "offers/us"), true, true},
@@ -131,7 +131,7 @@ func TestLast(t *testing.T) {
 					want = at
 				}
 				if got := w.Last(tenant, optOut, tenant.Policy.Permission("ads/eu")); got != want {
-					t.Errorf("%v: %v, want %v", optOut, got, want)
+					t.Errorf("Last(%v) = %v, want %v", optOut, got, want)
 				}
 			}
 		})
@@ -182,8 +182,9 @@ func signalEvents(optOut consent.EventKind, at consent.Time, permission string) 
 	return []consent.Event{profiling, e}
 }
 
-// TestSkippedReplayDeniesNoLess compares the watermarks with Decide. If they ask for no renewal, a
-// check of a customer with a cookie denies all that it would deny after a renewal.
+// TestSkippedReplayDeniesNoLess checks the watermarks against Decide, for a customer id combined
+// with a cookie id. If the watermarks allow skipping the renewal of an opt-out, Decide must still
+// deny everything that it would deny after the renewal.
 func TestSkippedReplayDeniesNoLess(t *testing.T) {
 	tenant := newTenant(t)
 	fold := consent.FoldContext{Tenant: tenant.Number, Names: tenant.Names}
@@ -224,7 +225,7 @@ func TestSkippedReplayDeniesNoLess(t *testing.T) {
 		}
 		for i := range tenant.Policy.Permissions {
 			if p := &tenant.Policy.Permissions[i]; allows(p, skipped) && !allows(p, renewed) {
-				t.Errorf("only a renewal denies %s", p.Name)
+				t.Errorf("Decide(%s) with the renewal skipped = ALLOW, want DENY", p.Name)
 			}
 		}
 	})
