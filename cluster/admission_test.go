@@ -17,7 +17,8 @@ import (
 	"github.com/consentd/consentd/store"
 )
 
-// newestCluster returns a cluster whose leader and one follower know that all members are new.
+// newestCluster returns a cluster in which the leader and one follower have confirmed that all
+// members support the newest rules.
 func newestCluster(t *testing.T) (c *testCluster, leader, follower *Node) {
 	t.Helper()
 	c = newCluster(t, 3, 0, nil)
@@ -29,7 +30,8 @@ func newestCluster(t *testing.T) (c *testCluster, leader, follower *Node) {
 	return c, leader, follower
 }
 
-// writeUses records mails to a subject, an hour ago. They are rows of an import if it has a number.
+// writeUses records Used events for subject, dated an hour ago. If number is nonzero, the events
+// belong to that import.
 func writeUses(t *testing.T, n *Node, subject string, uses int, number uint64) {
 	t.Helper()
 	first := consent.TimeOf(time.Now().Add(-time.Hour))
@@ -45,9 +47,9 @@ func writeUses(t *testing.T, n *Node, subject string, uses int, number uint64) {
 	}
 }
 
-// TestLongHistoriesTakeTurns sends many late consents of one id at once. Each has an entry of its
-// own, so no entry reads the history twice.
-func TestLongHistoriesTakeTurns(t *testing.T) {
+// TestLongHistoryWritesAreSerialized sends concurrent backdated consents for one id. Each must get a
+// separate log entry, so that no entry reads the history twice.
+func TestLongHistoryWritesAreSerialized(t *testing.T) {
 	testlong.Skip(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -67,15 +69,16 @@ func TestLongHistoriesTakeTurns(t *testing.T) {
 		}
 		writers.Wait()
 		if slices.Sort(indexes); len(slices.Compact(slices.Clone(indexes))) != len(indexes) {
-			t.Errorf("the consents are in the entries %v", indexes)
+			t.Errorf("log indexes of the consents = %v, want all distinct", indexes)
 		}
 		c.waitEqual()
 	})
 }
 
-// TestNoDenialWaitsForEver: while commands about long histories have their turn, other people's
-// writes go on. Of that id, opt-outs are recorded all the same, and consents aren't.
-func TestNoDenialWaitsForEver(t *testing.T) {
+// TestOptOutAdmissionWaitIsBounded checks that writes for other subjects proceed while a long-history
+// command holds the admission slot. For the affected id, opt-outs are still recorded but consents
+// are rejected.
+func TestOptOutAdmissionWaitIsBounded(t *testing.T) {
 	testlong.Skip(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -83,12 +86,12 @@ func TestNoDenialWaitsForEver(t *testing.T) {
 		writeUses(t, leader, "bot", store.MaxUntestedEvents, 0)
 		mustWrite(t, leader, grant(t, "anna"))
 
-		// A late consent reads the long history, and keeps the turn because it is never released.
+		// This backdated consent reads the long history and never releases its admission slot.
 		reader := grant(t, "bot")
 		reader.Events[0].Event.OccurredAt = consent.TimeOf(time.Now().Add(-2 * time.Hour))
 		command := store.Command{Write: leader.spellings.Command(reader)}
 		if _, _, err := leader.proposals.Admit(t.Context(), command, time.Now()); err != nil {
-			t.Fatalf("a write that is applied still has its turn: %v", err)
+			t.Fatalf("Admit() after all earlier writes were applied = %v, want nil", err)
 		}
 
 		for _, n := range []*Node{leader, follower} {
@@ -104,18 +107,20 @@ func TestNoDenialWaitsForEver(t *testing.T) {
 			} {
 				began := time.Now()
 				if mustWrite(t, n, c.write); time.Since(began) > c.most {
-					t.Errorf("%+v took %s of virtual time", c.write.Events, time.Since(began))
+					t.Errorf("Write(%+v) took %s of virtual time, want at most %s",
+						c.write.Events, time.Since(began), c.most)
 				}
 			}
 			if _, err := n.Write(t.Context(), grant(t, "bot")); err == nil {
-				t.Error("a consent didn't wait for its turn")
+				t.Error("Write(consent) while the admission slot is held succeeded, want an error")
 			}
 		}
 	})
 }
 
-// TestUndoOfLongHistories undoes an import for everybody but an id with too many rows, and names
-// that. Together, the others have more events than one command may read.
+// TestUndoOfLongHistories checks that an undo skips an id with too many rows and reports a partial
+// undo. The other ids are undone, even though their combined events exceed the read limit of one
+// command.
 func TestUndoOfLongHistories(t *testing.T) {
 	testlong.Skip(t)
 	t.Parallel()
@@ -135,23 +140,24 @@ func TestUndoOfLongHistories(t *testing.T) {
 				func(consent.UndoneSubject) {})
 		}
 		if took := time.Since(began); took > proposal.DefaultTimeout/2 {
-			t.Errorf("the follower took %s to believe a refusal", took)
+			t.Errorf("UndoImport() on a follower took %s, want at most %s",
+				took, proposal.DefaultTimeout/2)
 		}
 		if !errors.Is(err, consent.ErrLongHistory) || !strings.Contains(err.Error(), "import "+
 			"partly undone") {
-			t.Errorf("the undo: %v", err)
+			t.Errorf("UndoImport() = %v, want ErrLongHistory reporting a partial undo", err)
 		}
 		for i := range 3 {
 			if left := historyOf(t, follower, fmt.Sprint("reader ", i)); len(left) > 0 {
-				t.Errorf("%d events are left", len(left))
+				t.Errorf("got %d events after the undo, want 0", len(left))
 			}
 		}
 		c.waitEqual()
 	})
 }
 
-// TestErasureOfLongHistory: the events leave in steps, also if nothing else is written, and after a
-// change of the leader.
+// TestErasureOfLongHistory checks that erased events are deleted incrementally, even in an idle
+// cluster and after a leader failover.
 func TestErasureOfLongHistory(t *testing.T) {
 	testlong.Skip(t)
 	t.Parallel()
@@ -167,20 +173,22 @@ func TestErasureOfLongHistory(t *testing.T) {
 			return err != nil || len(uses) > 0
 		}
 		if !hasUses(leader) {
-			t.Error("one entry removed all events")
+			t.Error("erasure deleted all events in one entry, want incremental deletion")
 		}
 		c.kill(c.leader())
 		began := time.Now()
 		testwait.For(t, "the events to be removed", func() bool { return !hasUses(follower) })
 		if took := time.Since(began); took > 3*retentionInterval {
-			t.Errorf("ten steps took %s of virtual time", took)
+			t.Errorf("incremental deletion took %s of virtual time, want at most %s",
+				took, 3*retentionInterval)
 		}
 	})
 }
 
-// TestBackfillsOfOneIDTakeTurns admits two backfills of one id at once. The first makes the history
-// too long for batches, so the second would refold it for each event.
-func TestBackfillsOfOneIDTakeTurns(t *testing.T) {
+// TestBackfillsOfOneIDAreSerialized submits two concurrent backfills for one id. The first makes the
+// history too long for batching, so the second must be rejected: it would refold the history for
+// each event.
+func TestBackfillsOfOneIDAreSerialized(t *testing.T) {
 	testlong.Skip(t)
 	t.Parallel()
 	for _, length := range []int{0, 6000} {

@@ -13,7 +13,7 @@ func TestApplyTimer(t *testing.T) {
 		check := func(when string, want time.Duration) {
 			t.Helper()
 			if got := timer.longest(); got != want {
-				t.Errorf("%s: %s, want %s", when, got, want)
+				t.Errorf("longest() %s = %s, want %s", when, got, want)
 			}
 		}
 		apply := func(took time.Duration) {

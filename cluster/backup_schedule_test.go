@@ -17,14 +17,14 @@ import (
 	"github.com/consentd/consentd/internal/test/testwait"
 )
 
-// backupTimes returns the times in the names of the backups in a directory, the oldest first.
+// backupTimes returns the timestamps in the backup file names in dir, oldest first.
 func backupTimes(t *testing.T, dir string) (times []time.Time) {
 	t.Helper()
 	for _, name := range fileNames(t, dir) {
 		text := strings.TrimSuffix(name[strings.LastIndex(name, "-")+1:], ".backup")
 		at, err := time.Parse("20060102T150405Z", text)
 		if err != nil {
-			t.Errorf("%s isn't the name of a backup: %v", name, err)
+			t.Errorf("failed to parse backup file name %s: %v", name, err)
 		}
 		times = append(times, at)
 	}
@@ -43,8 +43,8 @@ func fileNames(t *testing.T, dir string) (names []string) {
 	return names
 }
 
-// TestScheduledBackupsInSharedDirectory: one replica makes each backup, also across changes of the
-// leader and restarts.
+// TestScheduledBackupsInSharedDirectory checks that exactly one replica takes each backup, even
+// across leader changes and restarts.
 func TestScheduledBackupsInSharedDirectory(t *testing.T) {
 	testlong.Skip(t)
 	t.Parallel()
@@ -64,18 +64,18 @@ func TestScheduledBackupsInSharedDirectory(t *testing.T) {
 		time.Sleep(every)
 		times := backupTimes(t, dir)
 		if len(times) < 5 {
-			t.Errorf("backups of %s, want one every %s", times, every)
+			t.Errorf("backup times = %s, want at least 5, one every %s", times, every)
 		}
 		for i := 1; i < len(times); i++ {
 			if since := times[i].Sub(times[i-1]); since < every || since > 2*every {
-				t.Errorf("%s between two backups, want %s", since, every)
+				t.Errorf("interval between backups = %s, want %s to %s", since, every, 2*every)
 			}
 		}
 	})
 }
 
-// TestScheduledBackupsInLocalDirectories: after the loss of the leader's machine, the next leader
-// makes a backup in its own directory.
+// TestScheduledBackupsInLocalDirectories checks that after a failover, the new leader takes a
+// backup in its local directory.
 func TestScheduledBackupsInLocalDirectories(t *testing.T) {
 	root := t.TempDir()
 	synctest.Test(t, func(t *testing.T) {
@@ -92,7 +92,7 @@ func TestScheduledBackupsInLocalDirectories(t *testing.T) {
 				return c.node(leader).Stats().LastBackup != (time.Time{})
 			})
 			if times := backupTimes(t, filepath.Join(root, leader)); len(times) != 1 {
-				t.Errorf("%s has made the backups %s, want one", leader, times)
+				t.Errorf("backup times on %s = %s, want exactly one backup", leader, times)
 			}
 			if len(c.running()) == 3 {
 				c.stop(leader)
@@ -101,7 +101,7 @@ func TestScheduledBackupsInLocalDirectories(t *testing.T) {
 	})
 }
 
-// scheduledNode opens a cluster of one that makes a backup every second.
+// scheduledNode opens a single-node cluster that takes a backup every second.
 func scheduledNode(t *testing.T, dir string, keep int, log io.Writer) *Node {
 	t.Helper()
 	o := memoryOptions(t, vfs.NewMem())
@@ -110,7 +110,8 @@ func scheduledNode(t *testing.T, dir string, keep int, log io.Writer) *Node {
 	return openNode(t, o)
 }
 
-// TestOldBackupsAreDeleted: only complete backups of this cluster count, and only they are deleted.
+// TestOldBackupsAreDeleted checks that retention only counts and deletes complete backups of this
+// cluster.
 func TestOldBackupsAreDeleted(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
@@ -120,7 +121,7 @@ func TestOldBackupsAreDeleted(t *testing.T) {
 		prefix := "consentd-" + n.ClusterID()[:8] + "-"
 		own := fileNames(t, dir)
 		if len(own) != 3 {
-			t.Fatalf("after 2.5 s there are %q", own)
+			t.Fatalf("backups after 2.5s = %q, want 3 files", own)
 		}
 		whole, err := os.ReadFile(filepath.Join(dir, own[0]))
 		if err != nil {
@@ -149,16 +150,16 @@ func TestOldBackupsAreDeleted(t *testing.T) {
 			}
 		}
 		if got := len(fileNames(t, dir)) - len(made); got != len(others) {
-			t.Errorf("%d of %d other files are left", got, len(others))
+			t.Errorf("got %d unrelated files after pruning, want %d", got, len(others))
 		}
 		if len(made) != 3 || slices.Contains(made, own[2]) {
-			t.Errorf("the backups %q are left, want the three newest", made)
+			t.Errorf("backups after pruning = %q, want the 3 newest", made)
 		}
 	})
 }
 
-// TestBackupDirectoryAppears: a missing directory is reported at a falling rate. Once it is
-// mounted, it gets a backup.
+// TestBackupDirectoryAppears checks that a missing directory is logged with backoff, and that
+// backups resume once the directory is mounted.
 func TestBackupDirectoryAppears(t *testing.T) {
 	testlong.Skip(t)
 	t.Parallel()
@@ -167,14 +168,15 @@ func TestBackupDirectoryAppears(t *testing.T) {
 		var log bytes.Buffer
 		o := memoryOptions(t, vfs.NewMem())
 		o.Backups = BackupSchedule{Dir: dir, Every: 24 * time.Hour, Keep: 2}
-		// few heartbeats and promotions in more than an hour
+		// Use long intervals to limit heartbeats and promotion checks during the simulated hour.
 		o.tuning.electionTimeout, o.tuning.promotionInterval = 10*time.Second, time.Minute
 		o.Logger = slog.New(slog.NewTextHandler(&log, nil))
 		n := openNode(t, o)
 		time.Sleep(10 * time.Minute)
 		synctest.Wait()
 		if lines := strings.Count(log.String(), "create the directory, or mount it"); lines != 4 {
-			t.Errorf("%d lines in ten minutes:\n%s", lines, log.String())
+			t.Errorf("got %d missing-directory log lines in 10 minutes, want 4:\n%s",
+				lines, log.String())
 		}
 		wantWarning(t, n, "scheduled backup to "+dir+" failed", "create the directory")
 		if err := os.Mkdir(dir, 0o700); err != nil {
@@ -182,7 +184,8 @@ func TestBackupDirectoryAppears(t *testing.T) {
 		}
 		time.Sleep(time.Hour)
 		if names := fileNames(t, dir); len(names) != 1 || n.Stats().LastBackup.IsZero() {
-			t.Errorf("an hour later there are %q", names)
+			t.Errorf("backups an hour after creating the directory = %q, want 1 file and "+
+				"LastBackup set", names)
 		}
 		wantWarning(t, n)
 		if got := strings.Count(log.String(), "scheduled backups recovered"); got != 1 {
@@ -191,7 +194,8 @@ func TestBackupDirectoryAppears(t *testing.T) {
 	})
 }
 
-// wantWarning checks that the status has one warning with these texts, or none without texts.
+// wantWarning checks that the status has exactly one warning, containing all of texts. If texts is
+// empty, it expects no warnings.
 func wantWarning(t *testing.T, n *Node, texts ...string) {
 	t.Helper()
 	status, err := n.Status(t.Context())
@@ -200,11 +204,11 @@ func wantWarning(t *testing.T, n *Node, texts ...string) {
 	}
 	got := status.GetWarnings()
 	if len(got) != min(len(texts), 1) {
-		t.Fatalf("the status has the warnings %q, want one with %q", got, texts)
+		t.Fatalf("Status() warnings = %q, want %d containing %q", got, min(len(texts), 1), texts)
 	}
 	for _, text := range texts {
 		if !strings.Contains(got[0], text) {
-			t.Errorf("the status has the warning %q, want one with %q", got[0], text)
+			t.Errorf("Status() warning = %q, want it to contain %q", got[0], text)
 		}
 	}
 }

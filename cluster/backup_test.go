@@ -35,18 +35,21 @@ func compress(tb testing.TB, plain []byte) []byte {
 	return file.Bytes()
 }
 
-// TestCompressedBackup inspects and restores a compressed backup, and refuses damaged ones.
+// TestCompressedBackup checks that a compressed backup can be inspected and restored, and that
+// corrupt backups are rejected.
 func TestCompressedBackup(t *testing.T) {
 	o := memoryOptions(t, vfs.NewMem())
 	n := openNode(t, o)
 	plain := makeBackup(t, o.PseudonymKeyFile, 500)
 	file := compress(t, plain)
 	if len(file) > len(plain)/2 {
-		t.Errorf("%d bytes of a backup are compressed to %d", len(plain), len(file))
+		t.Errorf("CompressBackup(%d bytes) wrote %d bytes, want at most half the input size",
+			len(plain), len(file))
 	}
 	slowly := iotest.OneByteReader(bytes.NewReader(file))
 	if got, err := io.ReadAll(UncompressBackup(slowly)); err != nil || !bytes.Equal(got, plain) {
-		t.Errorf("uncompressed, %d bytes of %d: %v", len(got), len(plain), err)
+		t.Errorf("UncompressBackup() = %d bytes, %v, want the original %d bytes",
+			len(got), err, len(plain))
 	}
 	altered := bytes.Clone(file)
 	altered[len(file)/2] ^= 1
@@ -59,35 +62,35 @@ func TestCompressedBackup(t *testing.T) {
 		"altered":      altered,
 	} {
 		if _, err := Inspect(bytes.NewReader(damaged)); !errors.Is(err, consent.ErrBackup) {
-			t.Errorf("%s: inspected: %v, want %v", name, err, consent.ErrBackup)
+			t.Errorf("%s: Inspect() = %v, want %v", name, err, consent.ErrBackup)
 		}
 		_, err := n.Restore(t.Context(), false, bytes.NewReader(damaged))
 		if !errors.Is(err, consent.ErrBackup) {
-			t.Errorf("%s: restored: %v, want %v", name, err, consent.ErrBackup)
+			t.Errorf("%s: Restore() = %v, want %v", name, err, consent.ErrBackup)
 		}
 	}
 	_, err := Inspect(bytes.NewReader(file[:len(file)-1]))
 	if strings.Count(fmt.Sprint(err), "use another copy") != 1 {
-		t.Errorf("the error must have its remedy once: %v", err)
+		t.Errorf("Inspect(truncated backup) = %v, want \"use another copy\" exactly once", err)
 	}
 	broken := errors.New("the disk fails")
 	half := io.MultiReader(bytes.NewReader(file[:len(file)/2]), iotest.ErrReader(broken))
 	if _, err := Inspect(half); !errors.Is(err, broken) || errors.Is(err, consent.ErrBackup) {
-		t.Errorf("from a file that can't be read: %v, want %v", err, broken)
+		t.Errorf("Inspect(failing reader) = %v, want %v", err, broken)
 	}
 	info, err := Inspect(bytes.NewReader(file))
 	if err != nil || info.Subjects != 500 || info.Bytes != int64(len(file)) {
-		t.Errorf("inspected: %+v, %v", info, err)
+		t.Errorf("Inspect() = %+v, %v, want 500 subjects and %d bytes", info, err, len(file))
 	}
 	restoreInto(t, n, false, file)
 	if events := historyOf(t, n, "old 0 499"); len(events) != 1 {
-		t.Errorf("restored %+v", events)
+		t.Errorf("history after the restore = %+v, want 1 event", events)
 	}
 }
 
-// TestBackupOfFirstVersion restores a file written by commit dedfb0e, with the key of its cluster.
-// In it, anna has granted the newsletter by email and confirmed it, and bert has granted it and
-// withdrawn everything.
+// TestBackupOfFirstVersion restores a backup written by commit dedfb0e, using that cluster's key.
+// In the backup, anna has granted and confirmed consent to the email newsletter, and bert has
+// granted consent and then withdrawn everything.
 func TestBackupOfFirstVersion(t *testing.T) {
 	file, err := os.ReadFile(filepath.Join("testdata", "first-version.backup"))
 	if err != nil {
@@ -95,7 +98,7 @@ func TestBackupOfFirstVersion(t *testing.T) {
 	}
 	info, err := Inspect(bytes.NewReader(file))
 	if err != nil || info.Subjects != 2 || info.Events != 4 || len(info.Tenants) != 1 {
-		t.Fatalf("inspected: %+v, %v", info, err)
+		t.Fatalf("Inspect() = %+v, %v, want 2 subjects, 4 events and 1 tenant", info, err)
 	}
 	o := memoryOptions(t, vfs.NewMem())
 	o.PseudonymKeyFile = filepath.Join("testdata", "first-version.key")
@@ -107,7 +110,7 @@ func TestBackupOfFirstVersion(t *testing.T) {
 	} {
 		events, _, err := n.History(t.Context(), tenant, subject, consent.HistoryPage{Limit: 10})
 		if err != nil || len(events) != len(want) {
-			t.Errorf("%s: %+v, %v", subject, events, err)
+			t.Errorf("History(%q) = %+v, %v, want %d events", subject, events, err, len(want))
 			continue
 		}
 		for i, e := range events {
@@ -118,9 +121,9 @@ func TestBackupOfFirstVersion(t *testing.T) {
 	}
 }
 
-// TestRevisionOfAnUnknownRestore: a replica that lags behind a restore can't tell that a revision
-// after it is of another epoch. It answers STALE, so that the caller keeps the revision and asks
-// another replica.
+// TestRevisionOfAnUnknownRestore checks that a replica that hasn't applied a restore returns STALE
+// for a revision from the new epoch, which it doesn't know yet. The caller then keeps the revision
+// and retries on another replica.
 func TestRevisionOfAnUnknownRestore(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, 0, nil)
@@ -132,44 +135,48 @@ func TestRevisionOfAnUnknownRestore(t *testing.T) {
 		defer cancel()
 		_, err := c.node(behind).View(ctx, consent.Consistency{AtLeast: revision})
 		if !errors.Is(err, consent.ErrStale) || errors.Is(err, consent.ErrEpoch) {
-			t.Errorf("a replica that lacks the restore answers %v, want %v", err, consent.ErrStale)
+			t.Errorf("View() on a replica that missed the restore = %v, want %v",
+				err, consent.ErrStale)
 		}
 		c.heal()
 		if _, err := c.node(behind).View(
 			t.Context(), consent.Consistency{AtLeast: revision},
 		); err != nil {
-			t.Errorf("once it has the restore: %v", err)
+			t.Errorf("View() after the partition healed = %v, want nil", err)
 		}
-		// the cluster was lost, and a backup restored into a new one with fewer entries
+		// Simulate a revision from a lost cluster whose backup was restored into a new cluster with
+		// a shorter log.
 		lost := consent.Revision{Epoch: revision.Epoch + 1, Index: revision.Index + 1_000_000}
 		for _, id := range c.ids {
 			began := time.Now()
 			_, err := c.node(id).View(t.Context(), consent.Consistency{AtLeast: lost})
 			if took := time.Since(began); !errors.Is(err, consent.ErrEpoch) || took > time.Second {
-				t.Errorf("%s answers a revision of a lost cluster after %s with %v, want %v",
+				t.Errorf("%s: View(revision of a lost cluster) after %s = %v, want %v within 1s",
 					id, took, err, consent.ErrEpoch)
 			}
 		}
 	})
 }
 
-// TestLastBackup checks that only complete backups count, and that the time survives a restart.
+// TestLastBackup checks that only a successful backup updates LastBackup, and that the value
+// survives a restart.
 func TestLastBackup(t *testing.T) {
 	o := memoryOptions(t, vfs.NewMem())
 	n := openNode(t, o)
 	if err := n.BackUp(t.Context(), failingWriter{}); err == nil || !n.Stats().LastBackup.IsZero() {
-		t.Errorf("after a backup that failed with %v: %s", err, n.Stats().LastBackup)
+		t.Errorf("BackUp(failing writer) = %v with LastBackup %s, want an error and the zero time",
+			err, n.Stats().LastBackup)
 	}
 	before := time.Now().Truncate(time.Second)
 	if err := n.BackUp(t.Context(), io.Discard); err != nil {
 		t.Fatal(err)
 	}
 	if at := n.Stats().LastBackup; at.Before(before) {
-		t.Errorf("the last backup is said to be of %s, and was made after %s", at, before)
+		t.Errorf("LastBackup = %s, want %s or later", at, before)
 	}
 	closeNode(t, n)
 	if at := openNode(t, o).Stats().LastBackup; at.Before(before) {
-		t.Errorf("after a restart, the last backup is of %s, and was made after %s", at, before)
+		t.Errorf("LastBackup after a restart = %s, want %s or later", at, before)
 	}
 }
 

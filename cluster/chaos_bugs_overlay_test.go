@@ -15,12 +15,12 @@ import (
 	"testing"
 )
 
-// The deliberate bugs wrap functions of the product, in a build of their own. bugsDir mirrors the
-// module's folders. Its file cache/bugs.go has a method Cache.Reset, for example, which takes the
-// place of the product's method. The product's method is then called soundReset.
+// bugsDir holds the deliberate bugs, which wrap production functions in a separate build. It
+// mirrors the module's directory layout. For example, its cache/bugs.go defines Cache.Reset, which
+// replaces the production method, and the original is renamed to soundReset.
 //
-// So a bug depends on the name and the signature of a function, and never on the text of its body.
-// A function whose name begins with "deliberate" is a helper, and wraps nothing.
+// A bug therefore depends only on a function's name and signature, not on its body. Functions with
+// the prefix "deliberate" are helpers rather than wrappers.
 const bugsDir = "testdata/bugs"
 
 // deliberateCode is added to each package that has a deliberate bug.
@@ -38,10 +38,11 @@ func deliberate(bug string) bool { return os.Getenv("CONSENTD_BUG") == bug }
 func deliberatePause() { <-time.After(5 * time.Millisecond) }
 `
 
-// overlay has the contents of the files that a build adds or replaces, by their absolute paths.
+// overlay maps absolute paths to the contents of the files that a build adds or replaces.
 type overlay map[string][]byte
 
-// writeBugs returns a file for the flag -overlay of go, which adds the deliberate bugs.
+// writeBugs writes a file for "go build -overlay" that adds the deliberate bugs, and returns its
+// path.
 func writeBugs(t *testing.T) (overlayFile string) {
 	t.Helper()
 	files := overlay{}
@@ -69,7 +70,7 @@ func writeBugs(t *testing.T) (overlayFile string) {
 
 	for _, bug := range chaosBugs {
 		if !strings.Contains(string(allBugs), fmt.Sprintf("deliberate(%q)", bug.name)) {
-			t.Errorf("%s lacks the bug %q", bugsDir, bug.name)
+			t.Errorf("%s has no implementation of bug %q", bugsDir, bug.name)
 		}
 	}
 	return files.write(t)
@@ -79,7 +80,7 @@ func writeBugs(t *testing.T) (overlayFile string) {
 func (o overlay) addBugs(packageDir string, bugs []byte) error {
 	parsed, err := parser.ParseFile(token.NewFileSet(), "", bugs, parser.SkipObjectResolution)
 	if err != nil {
-		return fmt.Errorf("bugs for %s: %w", packageDir, err)
+		return fmt.Errorf("parsing bugs for %s: %w", packageDir, err)
 	}
 	o[filepath.Join(packageDir, "deliberate_bugs.go")] = bugs
 	o[filepath.Join(packageDir, "deliberate.go")] = fmt.Appendf(nil, deliberateCode, parsed.Name)
@@ -105,13 +106,14 @@ func (o overlay) addBugs(packageDir string, bugs []byte) error {
 	}
 
 	for name := range unmatched {
-		return fmt.Errorf("%s has no function %s any more: adapt its bug in %s",
+		return fmt.Errorf("%s no longer defines %s: update its wrapper in %s",
 			packageDir, name, bugsDir)
 	}
 	return nil
 }
 
-// renameWrapped renames the functions of a file that are in a set, and takes them out of the set.
+// renameWrapped renames each function in the file that is listed in unmatched, and deletes it from
+// unmatched.
 func (o overlay) renameWrapped(path string, unmatched map[string]bool) error {
 	code, err := os.ReadFile(path)
 	if err != nil {
@@ -123,7 +125,7 @@ func (o overlay) renameWrapped(path string, unmatched map[string]bool) error {
 		return err
 	}
 
-	// The last function comes first, so that the offsets of the others stay valid.
+	// Iterate in reverse so that earlier offsets stay valid.
 	for _, function := range slices.Backward(functionsOf(parsed)) {
 		if !unmatched[qualifiedName(function)] {
 			continue
@@ -156,7 +158,7 @@ func qualifiedName(function *ast.FuncDecl) string {
 	return types.ExprString(function.Recv.List[0].Type) + "." + function.Name.Name
 }
 
-// write stores the files in a temporary folder, and returns the file that lists them for go.
+// write stores the files in a temporary directory and returns the path of the overlay JSON file.
 func (o overlay) write(t *testing.T) string {
 	t.Helper()
 	dir := t.TempDir()

@@ -16,12 +16,12 @@ import (
 	"github.com/consentd/consentd/internal/test/testlong"
 )
 
-// bugAttempts is the number of runs in which a checker has to find a bug. Most show in the first
-// run, but the rarest in about one of eight.
+// bugAttempts is the maximum number of runs allowed to detect a bug. Most bugs surface in the first
+// run, but the rarest only in about one run in eight.
 const bugAttempts = 60
 
-// TestBugsFit builds the product with its deliberate bugs. A short test only finds the functions
-// that the bugs wrap.
+// TestBugsFit checks that the code compiles with the deliberate bugs. In short mode, it only checks
+// that the wrapped functions exist.
 func TestBugsFit(t *testing.T) {
 	t.Parallel()
 	overlay := writeBugs(t)
@@ -31,15 +31,15 @@ func TestBugsFit(t *testing.T) {
 	build := exec.CommandContext(t.Context(), "go", "build", "-overlay="+overlay, ".",
 		"../client/...", "../server")
 	if out, err := build.CombinedOutput(); err != nil {
-		t.Errorf("%v\n%s", err, out)
+		t.Errorf("go build with the bug overlay failed: %v\n%s", err, out)
 	}
 }
 
-// TestBugsAreCaught runs TestEachBugIsCaught with the deliberate bugs in the product.
+// TestBugsAreCaught runs TestEachBugIsCaught in a build that includes the deliberate bugs.
 func TestBugsAreCaught(t *testing.T) {
 	chosen := os.Getenv("CHAOSBUGS")
 	if chosen == "" {
-		t.Skip("it takes minutes: run make chaos-bugs")
+		t.Skip("skipping slow test; run make chaos-bugs")
 	}
 	run := testexec.CommandContext(t.Context(), "go", "test", "-overlay="+writeBugs(t), "-count=1",
 		"-timeout=1h", "-v", "-run=^TestEachBugIsCaught$/"+chosen, ".")
@@ -50,11 +50,11 @@ func TestBugsAreCaught(t *testing.T) {
 	}
 }
 
-// TestEachBugIsCaught enables one bug after the other, and a checker has to find each.
-// TestChaosInProcess is the control without bugs.
+// TestEachBugIsCaught enables each bug in turn and verifies that a checker detects it.
+// TestChaosInProcess is the bug-free control.
 func TestEachBugIsCaught(t *testing.T) {
 	if os.Getenv("CONSENTD_BUG") == "" {
-		t.Skip("the product has no deliberate bugs: run make chaos-bugs")
+		t.Skip("requires a build with deliberate bugs; run make chaos-bugs")
 	}
 	for _, b := range chaosBugs {
 		t.Run(b.name, func(t *testing.T) {
@@ -64,16 +64,16 @@ func TestEachBugIsCaught(t *testing.T) {
 				attempt++
 				plan := chaos.NewPlan(seed, b.faults, 4, 3*time.Second)
 				if verdict := tryBug(t, seed, plan); verdict != nil {
-					t.Logf("found in run %d, seed %d: %.400s", attempt, seed, verdict)
+					t.Logf("bug detected in run %d, seed %d: %.400s", attempt, seed, verdict)
 					return
 				}
 			}
-			t.Errorf("%d runs, and no checker has found it", attempt)
+			t.Errorf("no checker detected the bug in %d runs", attempt)
 		})
 	}
 }
 
-// tryBug returns the checkers' findings, or any other failure of a run.
+// tryBug runs the plan and returns any checker violations or other failures.
 func tryBug(t *testing.T, seed uint64, plan chaos.Plan) (verdict error) {
 	t.Helper()
 	w := &recordingTB{TB: t}

@@ -14,18 +14,18 @@ import (
 	"github.com/consentd/consentd/consent"
 )
 
-// chaosPolicy allows a newsletter to subjects that granted it.
+// chaosPolicy requires consent for the newsletter.
 const chaosPolicy = "purposes: {newsletter: {channels: {email: {bases: [consent]}}}}\n"
 
-// chaosReplica is the load's client of a replica, whether that runs or not. A call that overlaps a
-// crash of the replica fails.
+// chaosReplica is the workload's client for one replica, which may be down. Calls that overlap a
+// replica crash fail.
 type chaosReplica struct {
 	net        *testNet
 	id         string
 	unexpected *unexpectedErrors
 }
 
-// unexpectedErrors are errors that no fault explains.
+// unexpectedErrors collects errors that can't be attributed to an injected fault.
 type unexpectedErrors struct {
 	mu  sync.Mutex
 	all []error
@@ -62,7 +62,7 @@ func (r *chaosReplica) Write(ctx context.Context, w chaos.Write) (chaos.Reply, e
 	):
 		return chaos.Reply{}, fmt.Errorf("%w: %w", chaos.ErrNotDone, err)
 	case err != nil:
-		r.unexpected.add(fmt.Errorf("%s answered a write with: %w", r.id, err))
+		r.unexpected.add(fmt.Errorf("unexpected write error from %s: %w", r.id, err))
 		return chaos.Reply{}, err
 	}
 	return reply, nil
@@ -124,7 +124,7 @@ func (r *chaosReplica) Check(ctx context.Context, q chaos.Question) (chaos.Reply
 	return reply, err
 }
 
-// tenantAndSubject returns the tenant and the subject of a question.
+// tenantAndSubject returns the tenant and subject of a check request.
 func tenantAndSubject(q chaos.Question) (tenant, subject string) {
 	if q.Subject == chaos.PolicySubject {
 		return chaos.PolicyTenant, chaos.PolicyHolder
@@ -145,7 +145,7 @@ func chaosDecide(
 	return chaos.Reply{Revision: view.Revision, Allowed: decision.Allowed, Age: age}, nil
 }
 
-// recordedEvents returns a replica's events of some subjects.
+// recordedEvents returns the events that a replica has stored for the given subjects.
 func recordedEvents(n *Node, subjects []string) (map[string][]chaos.Event, error) {
 	head := n.store.Head()
 	tenant := head.Tenants["shop"]
@@ -165,7 +165,8 @@ func recordedEvents(n *Node, subjects []string) (map[string][]chaos.Event, error
 			context.Background(), tenant, subject, consent.HistoryPage{Limit: 1000},
 		)
 		if err != nil || more {
-			return nil, errors.Join(err, fmt.Errorf("more than 1000 events of a subject: %t", more))
+			return nil, errors.Join(err, fmt.Errorf("failed to read the full history (more than "+
+				"1000 events: %t)", more))
 		}
 		for _, e := range events {
 			all[subject] = append(all[subject], chaos.Event{
@@ -177,7 +178,7 @@ func recordedEvents(n *Node, subjects []string) (map[string][]chaos.Event, error
 	return all, nil
 }
 
-// recordedPolicies returns the versions of the policy that changes.
+// recordedPolicies returns the policy versions written by the workload.
 func recordedPolicies(n *Node, epoch uint64) (all []chaos.Event, err error) {
 	for version := int64(chaos.PolicyVersions + 1); ; version++ {
 		v, err := n.Policy(context.Background(), chaos.PolicyTenant, version)
@@ -197,8 +198,8 @@ func recordedPolicies(n *Node, epoch uint64) (all []chaos.Event, err error) {
 	}
 }
 
-// skewedClock returns a clock with a wrong wall time. The time between two readings stays right, as
-// in a process on a machine whose clock is set.
+// skewedClock returns a clock with a skewed wall time. Monotonic durations are unaffected, as when
+// the system clock is stepped.
 func skewedClock(ahead *atomic.Int64) func() time.Time {
 	return func() time.Time { return shiftWallClock(time.Now(), time.Duration(ahead.Load())) }
 }
@@ -206,7 +207,7 @@ func skewedClock(ahead *atomic.Int64) func() time.Time {
 // shiftWallClock returns t with its wall clock moved by whole seconds and its monotonic reading
 // unchanged. Package time has no function for this: its functions move both.
 func shiftWallClock(t time.Time, by time.Duration) time.Time {
-	const nanosecondBits = 30 // below the seconds, in a time with a monotonic reading
+	const nanosecondBits = 30 // low bits of wall, if t has a monotonic reading
 	inside := (*struct {
 		wall uint64
 		ext  int64
@@ -216,16 +217,16 @@ func shiftWallClock(t time.Time, by time.Duration) time.Time {
 	return t
 }
 
-// TestShiftWallClock shows that a shifted time is equal to a reading of a clock that was set.
+// TestShiftWallClock checks that shiftWallClock moves the wall clock but not the monotonic clock.
 func TestShiftWallClock(t *testing.T) {
 	began := time.Now()
 	for _, by := range []time.Duration{7 * time.Hour, -7 * time.Hour, 0} {
 		set := shiftWallClock(began, by)
 		if passed := set.Sub(began); passed != 0 {
-			t.Errorf("set by %s: %s have passed on the monotonic clock, not 0", by, passed)
+			t.Errorf("shiftWallClock(%s) moved the monotonic clock by %s, want 0", by, passed)
 		}
 		if moved := time.Duration(set.UnixNano() - began.UnixNano()); moved != by {
-			t.Errorf("the clock was set by %s, not %s", moved, by)
+			t.Errorf("shiftWallClock() moved the wall clock by %s, want %s", moved, by)
 		}
 	}
 }

@@ -17,12 +17,12 @@ import (
 	"github.com/consentd/consentd/internal/test/testwait"
 )
 
-// TestChaosInProcess injects faults into clusters of three voters and a learner, all in one
-// process. Disks lose power, clocks are wrong, and logs are truncated as early as Raft allows.
-// Afterwards the checkers check the history of the calls.
+// TestChaosInProcess injects faults into in-process clusters of three voters and a learner. Disks
+// lose power, clocks are skewed, and logs are truncated as early as Raft allows. Afterwards, the
+// checkers verify the operation history.
 //
-// CHAOSRUNS sets the number of runs and CHAOSSEED the first seed: set a failed run's seed and
-// CHAOSRUNS=1 to repeat it. CHAOSLOG=1 prints the replicas' logs.
+// CHAOSRUNS sets the number of runs and CHAOSSEED sets the first seed. To reproduce a failure, use
+// its seed with CHAOSRUNS=1. CHAOSLOG=1 prints the replica logs.
 func TestChaosInProcess(t *testing.T) {
 	testlong.Skip(t)
 	t.Parallel()
@@ -44,20 +44,20 @@ type chaosRun struct {
 	c            *testCluster
 	unexpected   *unexpectedErrors
 	disks        map[string]*chaosDisk
-	clockOffsets map[string]*atomic.Int64 // of the replicas' clocks, in nanoseconds
-	wrongClock   *atomic.Int64            // the one of them that is wrong by hours, or nil
-	demoted      int                      // number of voters that are learners at the moment
+	clockOffsets map[string]*atomic.Int64 // per-replica skew in nanoseconds
+	wrongClock   *atomic.Int64            // offset of the clock that is hours off, or nil
+	demoted      int                      // number of currently demoted voters
 	load         *chaos.Load
 	subjects     []string
 	bound        time.Duration
-	step         string         // the fault that begins or ends
-	effects      map[string]int // how often each fault had an effect
+	step         string         // name of the current fault
+	effects      map[string]int // effective injections per fault
 
 	apis           *chaosAPIs
 	near           []*chaosNear
 	streamFaults   *streamFaults
 	replacedCaches int            // number of near caches that were replaced
-	largeRecord    consent.Record // the record of every subject that fills a thrashed cache
+	largeRecord    consent.Record // filler record for thrashing a cache
 
 	restored     *chaos.Restore // nil if no restore was requested
 	oldEpoch     uint64         // the epoch before the restore
@@ -65,15 +65,15 @@ type chaosRun struct {
 	restoreFault string // the fault that restored the backup
 }
 
-// chaosChanges is the number of changes that a replica keeps for near caches. It is so low that a
-// near cache has to start over after a disconnect.
+// chaosChanges is the number of changes that a replica retains for near caches. It is small enough
+// to force a near cache to resync after a disconnect.
 const chaosChanges = 64
 
-// The replicas' clocks start within firstSkew of the test's clock. They stay within chaosSkew of it
-// when faults move them, except one clock at a time.
+// Replica clocks start within firstSkew of the test clock. Faults push at most one clock at a time
+// beyond chaosSkew.
 const firstSkew, chaosSkew = 10 * time.Second, 20 * time.Second
 
-// chaosSubjects is so low that callers often use the same subject.
+// chaosSubjects is small so that callers often contend on the same subject.
 const chaosSubjects = 12
 
 func newChaosRun(tb testing.TB, seed uint64) *chaosRun {
@@ -121,7 +121,7 @@ func newChaosRun(tb testing.TB, seed uint64) *chaosRun {
 	return r
 }
 
-// prepare puts the policies that the load's checks are decided by.
+// prepare installs the policies used by the workload's checks.
 func (r *chaosRun) prepare() {
 	r.tb.Helper()
 	n, ctx := r.c.node("n1"), r.tb.Context()
@@ -145,7 +145,7 @@ func (r *chaosRun) prepare() {
 	}
 }
 
-// run plays a plan, checks the history and returns the calls.
+// run executes a plan, verifies the history and returns the recorded operations.
 func (r *chaosRun) run(plan chaos.Plan) []chaos.Op {
 	r.tb.Helper()
 	ops := r.runPlan(plan)
@@ -155,7 +155,7 @@ func (r *chaosRun) run(plan chaos.Plan) []chaos.Op {
 	return ops
 }
 
-// runPlan injects the plan's faults, ends them all and returns the calls.
+// runPlan injects the plan's faults, heals them and returns the recorded operations.
 func (r *chaosRun) runPlan(plan chaos.Plan) []chaos.Op {
 	r.tb.Helper()
 	loading, stopLoad := context.WithCancel(context.Background())
@@ -171,11 +171,11 @@ func (r *chaosRun) runPlan(plan chaos.Plan) []chaos.Op {
 	r.c.waitReady(r.c.ids...)
 	for _, id := range r.c.ids {
 		if found := r.c.node(id).Stats().StateDifferences; found > 0 {
-			r.tb.Errorf("%s found other records on another replica %d times", id, found)
+			r.tb.Errorf("%s: StateDifferences = %d, want 0", id, found)
 		}
-		// A report of a loss stays until an operator acts, so none can have come and gone.
+		// A lost-write report persists until an operator clears it, so checking once is enough.
 		if err := r.c.node(id).LostWrites(); err != nil {
-			r.tb.Errorf("%s reports a loss: %v", id, err)
+			r.tb.Errorf("%s: LostWrites() = %v, want nil", id, err)
 		}
 	}
 	timeout := time.AfterFunc(time.Minute, stopCalm)
@@ -211,8 +211,8 @@ func (r *chaosRun) endFaults() {
 	r.waitRestored()
 }
 
-// stopProbes ends the empty entries that a leader writes every 50 ms. A busy machine can't compare
-// four states between two of them.
+// stopProbes stops the leader from appending an empty entry every 50 ms. A loaded machine can't
+// compare four replica states within that interval.
 func (r *chaosRun) stopProbes() {
 	r.tb.Helper()
 	for _, id := range r.c.ids {
@@ -222,7 +222,7 @@ func (r *chaosRun) stopProbes() {
 	}
 }
 
-// checkHistory returns the checkers' findings.
+// checkHistory runs all checkers and returns the violations they find.
 func (r *chaosRun) checkHistory(ops []chaos.Op) error {
 	r.tb.Helper()
 	r.stopProbes()

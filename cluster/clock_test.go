@@ -18,7 +18,7 @@ import (
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
-// scopeWithdrawal is a write of one withdrawal, without a time.
+// scopeWithdrawal returns a write with a single withdrawal that has no timestamp.
 func scopeWithdrawal(tb testing.TB, subject string) consent.Write {
 	tb.Helper()
 	w := grant(tb, subject)
@@ -26,20 +26,20 @@ func scopeWithdrawal(tb testing.TB, subject string) consent.Write {
 	return w
 }
 
-// checkLastEvent checks that a subject's newest event is of a kind, and dated by the right clock
-// unless it has to follow an event that wasn't.
+// checkLastEvent checks the kind and timestamps of a subject's latest event. The event must be
+// future-dated only if ahead is set, because it then follows an event from a skewed clock.
 func checkLastEvent(t *testing.T, n *Node, subject string, kind consent.EventKind, ahead bool) {
 	t.Helper()
 	events := historyOf(t, n, subject)
 	last := events[len(events)-1]
 	now := consent.TimeOf(time.Now()) + maxAhead
 	if last.Event.Kind != kind || last.Event.OccurredAt > now != ahead || last.Stamp > now {
-		t.Errorf("the last event of %s is %+v, stamped %s at %s",
-			subject, last.Event, last.Stamp, now)
+		t.Errorf("last event of %s = %+v, stamp %s, want kind %v, stamp <= %s, future-dated = %t",
+			subject, last.Event, last.Stamp, kind, now, ahead)
 	}
 }
 
-// maxAhead and warnOffset are the limits of the same names in the package clock.
+// maxAhead and warnOffset mirror the limits in package clock.
 const (
 	maxAhead   = consent.Time(time.Second / time.Millisecond)
 	warnOffset = time.Second
@@ -47,8 +47,8 @@ const (
 
 const years = 365 * 24 * time.Hour
 
-// offsetClock returns a clock that was set by an offset. Its monotonic reading stays, except beyond
-// the year 2157, where there is none.
+// offsetClock returns a clock whose wall time is shifted by off. The monotonic reading is
+// preserved, except for times after the year 2157, which can't carry one.
 func offsetClock(off *atomic.Int64) func() time.Time {
 	return func() time.Time {
 		by := time.Duration(off.Load())
@@ -63,9 +63,9 @@ var wrongOffsets = []time.Duration{
 	11 * time.Minute, time.Hour, 20 * time.Hour, 30 * years, -time.Hour, -48 * time.Hour,
 }
 
-// The clock of a single replica goes wrong and is set right, while the replica runs and over
-// restarts. Every write succeeds at once.
-func TestWritesGoOnOnceTheClockIsRight(t *testing.T) {
+// TestWritesResumeAfterClockCorrection skews and then corrects the clock of a single replica, with and
+// without restarts. Writes must succeed immediately after the correction.
+func TestWritesResumeAfterClockCorrection(t *testing.T) {
 	testlong.Skip(t)
 	t.Parallel()
 	for _, by := range append(wrongOffsets, 250*years) {
@@ -86,7 +86,8 @@ func TestWritesGoOnOnceTheClockIsRight(t *testing.T) {
 				mustWrite(t, n, scopeWithdrawal(t, "carl"))
 				_, err := n.Write(t.Context(), grant(t, "bert"))
 				if err != nil && !isRequestTimeError(err) {
-					t.Errorf("%s off: %v", by, err)
+					t.Errorf("Write() with clock skew %s = %v, want nil or a request time error",
+						by, err)
 				}
 				set(0)
 				for _, subject := range []string{"anna", "bert", "carl", "dora"} {
@@ -104,7 +105,8 @@ func TestWritesGoOnOnceTheClockIsRight(t *testing.T) {
 	}
 }
 
-// newClusterWithWrongClock starts three replicas. The clock of one is off by the returned offset.
+// newClusterWithWrongClock starts three replicas. The clock of replica id is skewed by the returned
+// offset.
 func newClusterWithWrongClock(
 	t *testing.T, id string, by time.Duration,
 ) (c *testCluster, off *atomic.Int64) {
@@ -119,7 +121,8 @@ func newClusterWithWrongClock(
 	return c, off
 }
 
-// Every leader dates events by most replicas' clocks, and the status names the wrong clock.
+// TestOneClockOfThreeIsOff checks that every leader timestamps events with the quorum's time, and
+// that the status identifies the replica with the skewed clock.
 func TestOneClockOfThreeIsOff(t *testing.T) {
 	testlong.Skip(t)
 	t.Parallel()
@@ -137,7 +140,7 @@ func TestOneClockOfThreeIsOff(t *testing.T) {
 					} {
 						r := mustWrite(t, c.node(id), w)
 						if r.Stamp < began-maxAhead || r.Stamp > consent.TimeOf(time.Now())+maxAhead/10 {
-							t.Errorf("led by %s, a write at %s is stamped %s at %s",
+							t.Errorf("leader %s: Write() on %s has stamp %s, want about %s",
 								leader, id, r.Stamp, began)
 						}
 						if _, err := c.node(id).View(
@@ -175,7 +178,7 @@ func checkOwnRequest(t *testing.T, n *Node) {
 	mustWrite(t, n, w)
 }
 
-// checkTimes checks that decisions use the right time only.
+// checkTimes checks that the time interval used for decisions tightly bounds the true time.
 func checkTimes(t *testing.T, n *Node) {
 	t.Helper()
 	view, err := n.View(t.Context(), consent.Consistency{})
@@ -186,19 +189,19 @@ func checkTimes(t *testing.T, n *Node) {
 	times := view.Interval(n.options.Now())
 	after := consent.TimeOf(time.Now())
 	if times.Earliest > after || times.Latest < before || times.Latest-times.Earliest > 2*maxAhead {
-		t.Errorf("%s decides by %s to %s at %s", n.dir.NodeID(), times.Earliest, times.Latest,
-			before)
+		t.Errorf("%s: Interval() = [%s, %s], want a narrow interval around %s",
+			n.dir.NodeID(), times.Earliest, times.Latest, before)
 	}
 }
 
-// checkReportedClock checks which replica's clock the status reports as wrong. Until then, a busy
-// machine may give replicas other faults.
+// checkReportedClock waits until the status reports clock skew for replica want only. It polls
+// because a loaded machine can make replicas temporarily unhealthy for other reasons.
 func checkReportedClock(t *testing.T, n *Node, want string) {
 	t.Helper()
 	var last *consentv1.GetClusterStatusResponse
 	defer func() {
 		if t.Failed() {
-			t.Logf("%s said at last: %v", n.dir.NodeID(), last)
+			t.Logf("last status from %s: %v", n.dir.NodeID(), last)
 		}
 	}()
 	testwait.For(t, "the status to blame only the clock of \""+want+"\"", func() bool {
@@ -212,7 +215,8 @@ func checkReportedClock(t *testing.T, n *Node, want string) {
 		})
 	})
 	if off := n.Stats().ClockOffset.Abs() > warnOffset; off != (n.dir.NodeID() == want) {
-		t.Errorf("%s is off by %s", n.dir.NodeID(), n.Stats().ClockOffset)
+		t.Errorf("%s: ClockOffset = %s, want more than %s only on replica %q",
+			n.dir.NodeID(), n.Stats().ClockOffset, warnOffset, want)
 	}
 }
 
@@ -225,7 +229,8 @@ func wrongClock(t *testing.T) (o Options, ahead *atomic.Int64) {
 	return o, ahead
 }
 
-// A node that starts with a wrong clock delays its term start, and then leads without an election.
+// TestStartWithWrongClock checks that a node started with a skewed clock delays its term start, and
+// becomes ready without a new election once the clock is corrected.
 func TestStartWithWrongClock(t *testing.T) {
 	o, ahead := wrongClock(t)
 	var log logtest.Recorder
@@ -239,14 +244,14 @@ func TestStartWithWrongClock(t *testing.T) {
 		return len(log.Lines("clock is wrong, refusing all writes")) > 0
 	})
 	if err := n.Ready(); !errors.Is(err, consent.ErrNotReady) {
-		t.Errorf("Ready with a wrong clock: %v", err)
+		t.Errorf("Ready() with a skewed clock = %v, want ErrNotReady", err)
 	}
 	term := n.Stats().Term
 	ahead.Store(0)
 	waitReady(t, n)
 	mustWrite(t, n, grant(t, "anna"))
 	if got := n.Stats().Term; got != term {
-		t.Errorf("term %d, and it was %d: there was an election", got, term)
+		t.Errorf("term = %d, want %d (no new election)", got, term)
 	}
 	closeNode(t, n)
 

@@ -22,15 +22,15 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// TestNewerFormatsAreNamed raises each version number that a start reads, in an otherwise intact
-// directory. The start has to report that another version wrote it, and never advise to move
-// anything away. With the original number, it succeeds.
+// TestNewerFormatsAreNamed bumps each format version that is read at startup, in an otherwise
+// intact directory. Open must report a version mismatch and must not suggest moving any files. With
+// the original version restored, Open must succeed.
 func TestNewerFormatsAreNamed(t *testing.T) {
 	testlong.Skip(t)
 	ledger := "data/" + datadir.LedgerDir + "/ledger-000001"
 	tests := []struct {
 		name string
-		path func(t *testing.T, fs vfs.FS) string // of the file with the number
+		path func(t *testing.T, fs vfs.FS) string // locates the versioned file
 		to   func(path string, contents []byte) (string, []byte)
 	}{
 		{"FORMAT", file("data", formatFile), replaced("format "+format, "format 3")},
@@ -54,7 +54,7 @@ func TestNewerFormatsAreNamed(t *testing.T) {
 			}
 			newer, changed := tt.to(path, contents)
 			if newer == path && bytes.Equal(changed, contents) {
-				t.Fatalf("%s holds no version to raise: %q", path, contents)
+				t.Fatalf("found no format version to bump in %s: %q", path, contents)
 			}
 			replaceFile(t, fs, path, newer, changed)
 			for range 2 {
@@ -72,7 +72,7 @@ func raisedMarker(path string, contents []byte) (string, []byte) {
 	return path, codec.AppendChecksum(body, 0, 0)
 }
 
-// file returns a function that finds the newest file in a directory with a prefix.
+// file returns a function that finds the newest file in dir with the given prefix.
 func file(dir, prefix string) func(*testing.T, vfs.FS) string {
 	return func(t *testing.T, fs vfs.FS) string {
 		t.Helper()
@@ -82,12 +82,12 @@ func file(dir, prefix string) func(*testing.T, vfs.FS) string {
 		}
 		var found string
 		for _, name := range names {
-			if strings.HasPrefix(name, prefix) && name > found { // the newest
+			if strings.HasPrefix(name, prefix) && name > found { // newer files sort last
 				found = name
 			}
 		}
 		if found == "" {
-			t.Fatalf("%s holds no %s*: %q", dir, prefix, names)
+			t.Fatalf("List(%s) = %q, want a file with prefix %q", dir, names, prefix)
 		}
 		return fs.PathJoin(dir, found)
 	}
@@ -105,7 +105,7 @@ func renamed(path string, contents []byte) (string, []byte) {
 	return formatInName.ReplaceAllString(path, ".999"), contents
 }
 
-// replaceFile replaces a file by another one.
+// replaceFile removes the file old and writes contents to path.
 func replaceFile(t *testing.T, fs vfs.FS, old, path string, contents []byte) {
 	t.Helper()
 	if err := fs.Remove(old); err != nil {
@@ -127,21 +127,22 @@ func wantOtherVersion(t *testing.T, o Options) {
 	n, err := Open(t.Context(), o)
 	if err == nil {
 		closeNode(t, n)
-		t.Fatal("a newer format was opened")
+		t.Fatal("Open(newer format) succeeded, want ErrDataDir")
 	}
 	message := err.Error()
 	advised := strings.Contains(message, "run that version") ||
 		strings.Contains(message, "run the version that")
 	if !errors.Is(err, ErrDataDir) || !advised || containsAny(message, repairAdvice, "damaged") {
-		t.Errorf("%v, want %v, with the advice to run the version that wrote it", err, ErrDataDir)
+		t.Errorf("Open(newer format) = %v, want %v advising to run the matching version",
+			err, ErrDataDir)
 	}
 }
 
-// TestLostFormatFile: a directory without FORMAT is recognized as consentd's, whatever else it
-// contains.
+// TestLostFormatFile checks that a data directory with a missing FORMAT file is still recognized as
+// a consentd directory.
 func TestLostFormatFile(t *testing.T) {
 	fs := vfs.NewMem()
-	// There is space for a ballast file.
+	// Leave enough space for a ballast file.
 	fs.TestingSetDiskUsage(vfs.DiskUsage{AvailBytes: 10 << 30, TotalBytes: 10 << 30})
 	o := memoryOptions(t, fs)
 	useDataDir(t, o)
@@ -152,7 +153,7 @@ func TestLostFormatFile(t *testing.T) {
 	wantError(t, err, ErrDataDir, "FORMAT is missing", repairAdvice)
 }
 
-// joiningNode returns a node bound to a cluster, with the parts that exist before Raft runs.
+// joiningNode returns a node that is bound to a cluster but hasn't started Raft.
 func joiningNode(t *testing.T, fs vfs.FS) *Node {
 	t.Helper()
 	d, err := datadir.Open(fs, "data", "n1")
@@ -175,8 +176,8 @@ func joiningNode(t *testing.T, fs vfs.FS) *Node {
 	return n
 }
 
-// A replica becomes a member with its first write that it may acknowledge to others: a term, a vote
-// or an entry.
+// TestFirstWriteMakesAMember checks that a replica becomes a member when it first persists a term,
+// vote or entry that it could acknowledge to a peer.
 func TestFirstWriteMakesAMember(t *testing.T) {
 	tests := []struct {
 		name  string
@@ -206,15 +207,15 @@ func TestFirstWriteMakesAMember(t *testing.T) {
 				t.Fatal(err)
 			}
 			if got := n.dir.Binding().State; got != tt.want {
-				t.Errorf("the replica is %s, want %s", got, tt.want)
+				t.Errorf("Binding().State = %s, want %s", got, tt.want)
 			}
 		})
 	}
 }
 
-// A disk error while the replica becomes a member ends the process: it acknowledges nothing more,
-// even if the disk works again.
-func TestFailedStepToMemberIsFinal(t *testing.T) {
+// TestFailedMemberTransitionIsFatal checks that a disk error during the transition to StateMember is
+// fatal. The replica acknowledges no further writes, even if the disk recovers.
+func TestFailedMemberTransitionIsFatal(t *testing.T) {
 	var fails atomic.Bool
 	fs := errorfs.Wrap(vfs.NewMem(), errorfs.InjectorFunc(func(op errorfs.Op) error {
 		if fails.Load() && op.Kind == errorfs.OpFileSync && strings.Contains(op.Path, formatFile) {
@@ -225,39 +226,39 @@ func TestFailedStepToMemberIsFinal(t *testing.T) {
 	n := joiningNode(t, fs)
 	fails.Store(true)
 	if err := n.logs.SetUint64(raftlog.CurrentTermKey, 1); !errors.Is(err, errorfs.ErrInjected) {
-		t.Errorf("the first term: %v", err)
+		t.Errorf("SetUint64(CurrentTermKey, 1) = %v, want ErrInjected", err)
 	}
 	if err := n.failStop.Err(); !errors.Is(err, errorfs.ErrInjected) {
-		t.Errorf("the failure is %v", err)
+		t.Errorf("failStop.Err() = %v, want ErrInjected", err)
 	}
 	fails.Store(false)
 	if err := n.logs.StoreLog(&raft.Log{Index: 1, Term: 1}); !errors.Is(err, errorfs.ErrInjected) {
-		t.Errorf("an entry after it: %v", err)
+		t.Errorf("StoreLog() after a fatal disk error = %v, want ErrInjected", err)
 	}
 	if got := n.dir.Binding().State; got != datadir.StateJoining {
-		t.Errorf("the replica is %s", got)
+		t.Errorf("Binding().State = %s, want StateJoining", got)
 	}
 }
 
-// wantLostLog opens a node and expects the error for a lost log, now and at the next start.
+// wantLostLog checks that Open fails with a lost-log error on two consecutive attempts.
 func wantLostLog(t *testing.T, o Options, message string) {
 	t.Helper()
 	for range 2 {
 		n, err := Open(t.Context(), o)
 		if err == nil {
 			closeNode(t, n)
-			t.Fatal("the node has started without its log")
+			t.Fatal("Open() with a lost log succeeded, want ErrDataDir")
 		}
 		for _, part := range []string{message, "could vote twice", repairAdvice} {
 			if !errors.Is(err, ErrDataDir) || !strings.Contains(err.Error(), part) {
-				t.Errorf("%v, want %v with %q", err, ErrDataDir, part)
+				t.Errorf("Open() = %v, want %v containing %q", err, ErrDataDir, part)
 			}
 		}
 	}
 }
 
-// The power loss removes unsynced data from the ledger, so writes acknowledged since the snapshot
-// were only in the log.
+// TestLogLostAfterPowerLoss deletes the log after a power loss has discarded unsynced ledger data.
+// The log held the only copy of the writes acknowledged since the snapshot.
 func TestLogLostAfterPowerLoss(t *testing.T) {
 	fs := testcrash.NewDisk()
 	o := memoryOptions(t, fs)
@@ -277,7 +278,7 @@ func TestLogLostAfterPowerLoss(t *testing.T) {
 	wantLostLog(t, o, "log is missing")
 }
 
-// The log was replaced by an older copy, or a part of it is lost.
+// TestOlderLog checks that Open rejects a log that is partly lost or was replaced by an older copy.
 func TestOlderLog(t *testing.T) {
 	testlong.Skip(t)
 	tests := []struct {
@@ -312,8 +313,8 @@ func TestOlderLog(t *testing.T) {
 	}
 }
 
-// A call of another replica may still be running when a node is closed. By then the directory may
-// belong to the next process.
+// TestClosedDirectoryIsNotWritten checks that writes fail after Close. A peer RPC may still be in
+// flight at that point, when another process may already own the directory.
 func TestClosedDirectoryIsNotWritten(t *testing.T) {
 	fs := vfs.NewMem()
 	n, err := New(memoryOptions(t, fs))
@@ -330,10 +331,10 @@ func TestClosedDirectoryIsNotWritten(t *testing.T) {
 		"a note of a policy":  n.NotePolicy("shop", PolicyNote{Version: 1}),
 	} {
 		if !errors.Is(err, os.ErrClosed) {
-			t.Errorf("%s: got %v, want %v", name, err, os.ErrClosed)
+			t.Errorf("writing %s after Close = %v, want %v", name, err, os.ErrClosed)
 		}
 	}
 	if after := fs.String(); after != before {
-		t.Errorf("the files were\n%s\nand are\n%s", before, after)
+		t.Errorf("files changed after Close:\ngot:\n%s\nwant:\n%s", after, before)
 	}
 }

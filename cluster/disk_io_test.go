@@ -21,10 +21,10 @@ func TestDiskIOIsReported(t *testing.T) {
 	before := reported()
 	mustWrite(t, n, withdrawal(t, "anna"))
 	if after := reported(); after <= before {
-		t.Errorf("%d bytes before a write, and %d after it", before, after)
+		t.Errorf("DiskIoBytes after a write = %d, want more than %d", after, before)
 	}
 
-	// The command line parses this text.
+	// The CLI parses this error message.
 	starting, err := New(memoryOptions(t, vfs.NewMem()))
 	if err != nil {
 		t.Fatal(err)
@@ -33,6 +33,6 @@ func TestDiskIOIsReported(t *testing.T) {
 	starting.diskIOBytes.Store(3 << 20)
 	if err := starting.checkRunning(); !strings.Contains(
 		err.Error(), "is starting, and has read or written 3 MiB") {
-		t.Errorf("a starting replica says %q", err)
+		t.Errorf("checkRunning() during startup = %q, want it to report 3 MiB of I/O", err)
 	}
 }

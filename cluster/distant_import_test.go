@@ -13,13 +13,13 @@ import (
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
-// TestImportAtADistantLearner imports one message during checks, and counts its writes. They are
-// sequential, so each takes a round trip.
+// TestImportAtADistantLearner imports one batch through a high-latency learner under check load,
+// and counts the forwarded writes. The writes are sequential, so each costs a round trip.
 func TestImportAtADistantLearner(t *testing.T) {
 	testlong.Skip(t)
 	const rows, roundTrip = 600, 50 * time.Millisecond
 
-	// On two processors, imports always compete with many checks.
+	// With only two CPUs, imports always compete with a heavy check load.
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(2))
 
 	c := emptyRealCluster(t)
@@ -49,8 +49,8 @@ func TestImportAtADistantLearner(t *testing.T) {
 	before := learner.Stats().Forwarded
 	importRows(t, consentv1.NewRecordServiceClient(learner.dial()), rows)
 
-	// One more command begins the import.
+	// Subtract the command that begins the import.
 	if writes := learner.Stats().Forwarded - before - 1; writes > 2 {
-		t.Errorf("%d rows took %d writes, want at most 2", rows, writes)
+		t.Errorf("importing %d rows took %d writes, want at most 2", rows, writes)
 	}
 }

@@ -15,9 +15,9 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// TestMajorityElects has n1 miss changes of the members, and a withdrawal. After a power loss of
-// all, only a bare majority of the new voters returns, n1 among them. It elects a leader that has
-// the withdrawal.
+// TestMajorityElects keeps n1 down during membership changes and a withdrawal. After a cluster-wide
+// power loss, only a bare quorum of the new voters restarts, including n1. The quorum must elect a
+// leader that has the withdrawal.
 func TestMajorityElects(t *testing.T) {
 	testlong.Skip(t)
 	t.Parallel()
@@ -26,7 +26,7 @@ func TestMajorityElects(t *testing.T) {
 		voters, learners int
 		promoted         []string
 		removed          []string
-		returning        []string // beside n1
+		returning        []string // restarted in addition to n1
 	}{
 		{name: "no change", voters: 3, returning: []string{"n3"}},
 		{name: "a removal", voters: 4, removed: []string{"n2"}, returning: []string{"n3"}},
@@ -75,18 +75,19 @@ func TestMajorityElects(t *testing.T) {
 	}
 }
 
-// wantWithdrawal tests that the last event of a subject is a withdrawal.
+// wantWithdrawal checks that the subject's last event is a withdrawal.
 func wantWithdrawal(t *testing.T, n *Node, subject string) {
 	t.Helper()
 	events := historyOf(t, n, subject)
 	if len(events) == 0 || events[len(events)-1].Event.Kind != consent.Withdrawn {
-		t.Errorf("%s has %v on %s, want a withdrawal", subject, events, n.ID())
+		t.Errorf("history of %s on %s = %v, want a withdrawal as the last event",
+			subject, n.ID(), events)
 	}
 }
 
-// TestElectionsAreExplained kills the leader, and then another replica: the first leaves followers
-// without a leader, the second a leader without a majority. The log explains both, and a start
-// isn't reported as a fault.
+// TestElectionsAreExplained kills the leader, causing an election, and then a follower, causing a
+// loss of quorum. The logs must give the reason for both, and must not report the initial election
+// as a failure.
 func TestElectionsAreExplained(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -106,7 +107,7 @@ func TestElectionsAreExplained(t *testing.T) {
 			return false
 		}
 		if !explained(slog.LevelInfo, "starting an election: no leader") {
-			t.Error("the first election isn't explained")
+			t.Error("log has no INFO line with the reason for the initial election")
 		}
 		c.kill(c.leader())
 		testwait.For(t, "an election that is explained", func() bool {
@@ -119,8 +120,8 @@ func TestElectionsAreExplained(t *testing.T) {
 	})
 }
 
-// TestElectionTimeoutFitsTheBound requests more than a quarter of the staleness bound, which is
-// given or the cluster's.
+// TestElectionTimeoutFitsTheBound checks that the election timeout is limited to a quarter of the
+// staleness bound, whether the bound is configured locally or inherited from the cluster.
 func TestElectionTimeoutFitsTheBound(t *testing.T) {
 	testlong.Skip(t)
 	t.Parallel()
@@ -128,17 +129,17 @@ func TestElectionTimeoutFitsTheBound(t *testing.T) {
 	o.tuning.electionTimeout = 0
 	o.MaxStaleness, o.ElectionTimeout = 2*time.Second, time.Second
 	if err := o.Validate(); err == nil {
-		t.Error("an election timeout of half the staleness bound is valid")
+		t.Error("Validate(ElectionTimeout=1s, MaxStaleness=2s) = nil, want an error")
 	}
 	o.ElectionTimeout = time.Millisecond
 	if err := o.Validate(); err == nil {
-		t.Error("an election timeout of a millisecond is valid")
+		t.Error("Validate(ElectionTimeout=1ms) = nil, want an error")
 	}
 	o.MaxStaleness, o.ElectionTimeout = 0, 700*time.Millisecond
 	n := openNode(t, o)
 	got, want := n.raft.ReloadableConfig().ElectionTimeout, defaultMaxStaleness/electionsPerBound
 	if got != want {
-		t.Errorf("with the default bound, an election timeout of 700ms counts as %s, want %s",
+		t.Errorf("effective election timeout for 700ms with the default bound = %s, want %s",
 			got, want)
 	}
 }

@@ -30,7 +30,7 @@ func stoppedReplica() (dir string) {
 	return dir
 }
 
-// This example compresses the backup of a stopped replica, as the command line does.
+// This example compresses the backup of a stopped replica, as the CLI does.
 func ExampleBackUpStopped() {
 	dir := stoppedReplica()
 	defer os.RemoveAll(dir)
@@ -52,8 +52,8 @@ func ExampleBackUpStopped() {
 	// Output: true 0 <nil>
 }
 
-// The last copy of a lost cluster becomes a new cluster. The callback confirms that writes may be
-// lost.
+// This example forms a new cluster from the last surviving replica. The callback confirms that
+// losing writes is acceptable.
 func ExampleForceNewCluster() {
 	dir := stoppedReplica()
 	defer os.RemoveAll(dir)
@@ -68,8 +68,8 @@ func ExampleForceNewCluster() {
 	// true <nil>
 }
 
-// All functions that read a backup accept both forms. UncompressBackup is for callers that need the
-// uncompressed form.
+// All functions that read a backup accept both compressed and uncompressed input. UncompressBackup
+// is for callers that need the raw bytes.
 func ExampleUncompressBackup() {
 	var file bytes.Buffer
 	compressed, err := cluster.CompressBackup(&file)

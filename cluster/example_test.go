@@ -11,7 +11,7 @@ import (
 	"github.com/google/uuid"
 )
 
-// A replica that starts in an empty directory becomes a cluster of one.
+// A replica that starts in an empty directory forms a single-node cluster.
 func ExampleOpen() {
 	dir, err := os.MkdirTemp("", "consentd")
 	if err != nil {

@@ -43,14 +43,13 @@ func unfailing(tb testing.TB) *failstop.Guard {
 	return f
 }
 
-// diskFaultsEnv is set for the process that TestDiskFaults starts. It contains a directory for
-// keys.
+// diskFaultsEnv is set in the subprocess of TestDiskFaults. It holds the key directory.
 const diskFaultsEnv = "CONSENTD_TEST_DISK_FAULTS"
 
-// TestDiskFaults fails each file operation of log and ledger in each phase of a node's life that
-// uses it, once or for ever. The node has to end with an error message, and a restart on a working
-// disk has to find all acknowledged writes. The faults run in a process of their own, because
-// goroutines that wait for the disk in a failed node never end.
+// TestDiskFaults injects a transient or permanent error into each log and ledger file operation, in
+// each lifecycle phase that uses the operation. The node must stop with an error, and must recover
+// all acknowledged writes when restarted on a healthy disk. The test runs in a subprocess, because
+// a failed node leaks goroutines that are blocked on disk I/O.
 func TestDiskFaults(t *testing.T) {
 	testlong.SkipUnlessFull(t)
 	t.Parallel()
@@ -66,7 +65,7 @@ func TestDiskFaults(t *testing.T) {
 	if err != nil {
 		t.Error(err)
 	}
-	t.Logf("%s", output)
+	t.Logf("subprocess output:\n%s", output)
 }
 
 // operationNames maps the failing operations to their names in error messages.
@@ -106,11 +105,11 @@ var operationsOf = map[string][]errorfs.OpKind{
 	},
 }
 
-// minFaults is how many faults have to occur.
+// minFaults is the minimum number of injected faults that must trigger.
 const minFaults = 35
 
-// runDiskFaults injects the faults, if this is the process for them, and exits: with 1 if a node
-// handled one of them wrongly.
+// runDiskFaults injects the faults and exits if diskFaultsEnv is set. The exit status is 1 if a
+// node mishandled any fault.
 func runDiskFaults() {
 	keys := os.Getenv(diskFaultsEnv)
 	if keys == "" {
@@ -147,7 +146,7 @@ func runDiskFaults() {
 	os.Exit(0)
 }
 
-// fault is a failing operation.
+// fault injects errors into one kind of file operation.
 type fault struct {
 	kind  errorfs.OpKind
 	word  string
@@ -179,7 +178,7 @@ func (f *fault) String() string { return f.word }
 func (f *fault) options(fs vfs.FS) Options {
 	return Options{
 		DataDir: "data", FS: fs, PseudonymKeyFile: f.key, MaxStaleness: time.Hour,
-		// like a process that has ended
+		// The exit hook blocks forever to simulate a terminated process.
 		tuning: tuning{
 			electionTimeout: nodeTuning.electionTimeout, promotionInterval: time.Hour,
 			trailingLogs: 1,
@@ -188,7 +187,7 @@ func (f *fault) options(fs vfs.FS) Options {
 	}
 }
 
-// run injects the fault in a phase, and returns the mistakes of the node.
+// run injects the fault in the given phase and returns an error if the node mishandles it.
 func (f *fault) run(when string) error {
 	f.disk = testcrash.NewDisk()
 	fs := errorfs.Wrap(f.disk, f)
@@ -197,10 +196,10 @@ func (f *fault) run(when string) error {
 		err = n.Start(context.Background())
 	}
 	if err != nil {
-		return fmt.Errorf("opening on a good disk: %w", err)
+		return fmt.Errorf("opening the node on a healthy disk: %w", err)
 	}
 	if err := f.write(n, 8); err != nil {
-		return fmt.Errorf("writing on a good disk: %w", err)
+		return fmt.Errorf("writing on a healthy disk: %w", err)
 	}
 	var step func() error
 	switch when {
@@ -234,7 +233,7 @@ func (f *fault) waitFatal(n *Node, step func() error) error {
 	select {
 	case fatal = <-n.Failed():
 	case <-time.After(20 * time.Second):
-		return fmt.Errorf("it hangs after %d faults", f.hits.Load())
+		return fmt.Errorf("node hung after %d injected faults", f.hits.Load())
 	case err := <-done:
 		if f.hits.Load() == 0 {
 			return err
@@ -242,14 +241,15 @@ func (f *fault) waitFatal(n *Node, step func() error) error {
 		select {
 		case fatal = <-n.Failed():
 		default:
-			return fmt.Errorf("it goes on after %d faults (%w)", f.hits.Load(), err)
+			return fmt.Errorf("node kept running after %d injected faults, want a fatal error "+
+				"(step returned %w)", f.hits.Load(), err)
 		}
 	}
 	if !strings.Contains(fatal.Error(), f.word) ||
 		!strings.Contains(fatal.Error(), "data/"+f.part) ||
 		!errors.Is(fatal, syscall.EIO) ||
 		strings.Count(fatal.Error(), "input/output error") != 1 {
-		return fmt.Errorf("it says %w", fatal)
+		return fmt.Errorf("fatal error = %w, want a single EIO with the operation and path", fatal)
 	}
 	if n.Ready() == nil {
 		return errors.New("it is still ready")
@@ -257,7 +257,8 @@ func (f *fault) waitFatal(n *Node, step func() error) error {
 	return nil
 }
 
-// load writes, and makes both databases flush, truncate and read, like an hour of normal use.
+// load simulates an hour of normal use: it writes events and forces flushes, truncation and reads
+// in both databases.
 func (f *fault) load(n *Node) error {
 	for range 3 {
 		if err := f.write(n, 8); err != nil {
@@ -304,27 +305,27 @@ func (f *fault) write(n *Node, writes int) error {
 	return nil
 }
 
-// checkRecovery restarts the node on a working disk that has lost part of the unsynced data, and
-// looks for all acknowledged writes.
+// checkRecovery restarts the node on a healthy disk that has lost some unsynced data, and verifies
+// that all acknowledged writes survived.
 func (f *fault) checkRecovery() error {
 	random := rand.New(rand.NewPCG(uint64(f.kind), 1))
-	f.mu.Lock() // a write that is still pending doesn't count any more
+	f.mu.Lock() // ignore writes that are still in flight
 	defer f.mu.Unlock()
 	disk := f.disk.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: random.IntN(101), RNG: random})
 	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
 	defer cancel()
 	n, err := Open(ctx, f.options(disk))
 	if err != nil {
-		return fmt.Errorf("starting it again: %w", err)
+		return fmt.Errorf("reopening the node: %w", err)
 	}
 	view, err := n.View(ctx, consent.Consistency{Full: true})
 	if err != nil {
-		return fmt.Errorf("asking it again: %w", err)
+		return fmt.Errorf("View() after the restart: %w", err)
 	}
 	for _, subject := range f.acked {
 		record, err := n.Record(ctx, view.Tenants["shop"], subject, new(consent.Buffer))
 		if err != nil || record == nil {
-			return fmt.Errorf("%s is lost: %w", subject, err)
+			return fmt.Errorf("record of %s is missing after the restart: %w", subject, err)
 		}
 	}
 	return n.Close()

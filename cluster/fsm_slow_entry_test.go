@@ -16,7 +16,7 @@ import (
 	"github.com/consentd/consentd/store"
 )
 
-// slowHistory is a file system on which reading the ledger takes until unblock is called.
+// slowHistory is a file system that can block ledger reads until unblock is called.
 type slowHistory struct {
 	vfs.FS
 	blocked atomic.Pointer[chan struct{}]
@@ -41,8 +41,8 @@ func (s *slowHistory) unblock() {
 	}
 }
 
-// TestKilledWhileApplying kills a replica while it reads the history that an event needs, and stops
-// it after that. Only the start after the kill says so.
+// TestKilledWhileApplying blocks a replica on a history read while it applies an entry, and then
+// either kills it or stops it cleanly. The next start must warn only after the kill.
 func TestKilledWhileApplying(t *testing.T) {
 	testlong.Skip(t)
 	t.Parallel()
@@ -50,7 +50,7 @@ func TestKilledWhileApplying(t *testing.T) {
 	c := newCluster(t, 1, 0, func(o *Options) { o.FS, o.tuning.skipSummaries = disk, true })
 	long := grant(t, "anna")
 	long.Events[0].Event = consent.Event{Kind: consent.Withdrawn}
-	long.Events = slices.Repeat(long.Events, 1000) // more than one block of the ledger
+	long.Events = slices.Repeat(long.Events, 1000) // spans several ledger blocks
 	mustWrite(t, c.node(c.leader()), long)
 	for _, isKill := range []bool{false, true, false} {
 		c.stop("n1")
@@ -58,7 +58,7 @@ func TestKilledWhileApplying(t *testing.T) {
 		n := c.node(c.leader())
 		disk.block()
 		var written sync.WaitGroup
-		command := store.EncodeCommand(store.Command{ // its admission would read the history first
+		command := store.EncodeCommand(store.Command{ // bypass admission, which reads the history
 			Write: n.spellings.Command(grant(t, "anna")), Rules: consent.NewestRules,
 		})
 		written.Go(func() { _, _ = n.proposals.ProposeEntry(command) })

@@ -21,18 +21,18 @@ import (
 	peerv1 "github.com/consentd/consentd/proto/peer/v1"
 )
 
-// bootCluster is a group of replicas that discover each other and bootstrap a cluster. The
-// addresses of their APIs are made up: api-a belongs to replica a. Raft uses real connections on
-// loopback, and all other calls are method calls. Only the test's goroutine may call its methods.
+// bootCluster is a group of replicas that discover each other and bootstrap a cluster. API
+// addresses are fake: replica a has the address api-a. Raft uses real loopback connections, and all
+// other RPCs are direct method calls. Its methods must be called from the test goroutine.
 type bootCluster struct {
 	tb  testing.TB
 	key string
 
 	mu       sync.Mutex
-	replicas map[string]*bootReplica // by id
+	replicas map[string]*bootReplica // keyed by node id
 }
 
-// bootReplica is a replica of a bootCluster, running or not.
+// bootReplica is a running or stopped replica in a bootCluster.
 type bootReplica struct {
 	cluster *bootCluster
 	id      string
@@ -41,7 +41,7 @@ type bootReplica struct {
 	log     *logtest.Recorder
 	trap    *powerLossInjector // may be nil
 
-	node    *Node // nil while the replica doesn't run
+	node    *Node // nil while the replica is stopped
 	mux     *PeerMux
 	cancel  context.CancelFunc
 	started chan error // receives the result of Start
@@ -60,14 +60,14 @@ func newBootCluster(tb testing.TB) *bootCluster {
 		for _, h := range s.replicas {
 			h.stop()
 			if tb.Failed() {
-				tb.Logf("the log of %s:\n%s", h.id, h.log)
+				tb.Logf("log of %s:\n%s", h.id, h.log)
 			}
 		}
 	})
 	return s
 }
 
-// build adds a replica that doesn't run yet, and that looks for the replicas in join.
+// build adds an unstarted replica that is configured to join the given peers.
 func (b *bootCluster) build(id string, expect int, join ...string) *bootReplica {
 	h := &bootReplica{cluster: b, id: id, fs: testcrash.NewDisk(), log: &logtest.Recorder{}}
 	for _, other := range join {
@@ -76,7 +76,7 @@ func (b *bootCluster) build(id string, expect int, join ...string) *bootReplica 
 	h.o.DataDir, h.o.NodeID, h.o.PseudonymKeyFile, h.o.BootstrapExpect = "data", id, b.key, expect
 	h.o.Logger = slog.New(slog.NewTextHandler(h.log, nil))
 	h.o.tuning = clusterTuning
-	// Connections are real, so that a busy machine delays heartbeats.
+	// Use a longer timeout, because a loaded machine delays heartbeats over real connections.
 	h.o.tuning.electionTimeout = 400 * time.Millisecond
 	h.o.tuning.discoveryDelay = 5 * time.Millisecond
 	h.o.tuning.registerInterval, h.o.tuning.promotionInterval = 20*time.Millisecond,
@@ -96,14 +96,14 @@ func (b *bootCluster) buildAll(ids ...string) []*bootReplica {
 	return replicas
 }
 
-// open opens the replica, at the address of the last time if there was one.
+// open opens the replica, reusing its previous address if it has one.
 func (b *bootReplica) open() {
 	b.cluster.tb.Helper()
 	if b.mux != nil {
 		b.openAt(b.mux.Address())
 		return
 	}
-	b.openAt(testnet.FreeAddress(b.cluster.tb)) // no other socket takes it during a restart
+	b.openAt(testnet.FreeAddress(b.cluster.tb)) // stays reserved across restarts
 }
 
 func (b *bootReplica) openAt(listen string) {
@@ -126,7 +126,7 @@ func (b *bootReplica) openAt(listen string) {
 	b.node, b.mux = node, mux
 }
 
-// start opens and starts the replica, without waiting until it has started.
+// start opens the replica and starts it asynchronously.
 func (b *bootReplica) start() {
 	b.cluster.tb.Helper()
 	b.open()
@@ -151,7 +151,7 @@ func (b *bootReplica) stop() {
 	}
 }
 
-// disconnect makes all calls to the replica and from it fail.
+// disconnect makes all calls to and from the replica fail.
 func (b *bootReplica) disconnect() *Node {
 	b.cluster.mu.Lock()
 	defer b.cluster.mu.Unlock()
@@ -172,7 +172,7 @@ func (b *bootReplica) close(node *Node) {
 	}
 }
 
-// wipe replaces the disk of a stopped replica by an empty one.
+// wipe gives a stopped replica an empty disk.
 func (b *bootReplica) wipe() { b.fs = testcrash.NewDisk() }
 
 // wantStarted waits until Start has succeeded.
@@ -185,7 +185,7 @@ func (b *bootReplica) wantStarted() {
 			b.cluster.tb.Fatalf("starting %s: %v", b.id, err)
 		}
 	case <-time.After(time.Minute):
-		b.cluster.tb.Fatalf("waited a minute for the start of %s; its log:\n%s", b.id, b.log)
+		b.cluster.tb.Fatalf("timed out waiting for %s to start; log:\n%s", b.id, b.log)
 	}
 }
 
@@ -197,22 +197,21 @@ func (b *bootReplica) wantRefused(want error, says ...string) {
 		b.started <- err
 		wantError(b.cluster.tb, err, want, says...)
 	case <-time.After(time.Minute):
-		b.cluster.tb.Fatalf("waited a minute for the start of %s to fail; its log:\n%s", b.id,
-			b.log)
+		b.cluster.tb.Fatalf("timed out waiting for Start() to fail on %s; log:\n%s", b.id, b.log)
 	}
 }
 
-// wantError checks that err is want, and that its message contains each text.
+// wantError checks that err matches want and contains each of the given substrings.
 func wantError(tb testing.TB, err, want error, says ...string) {
 	tb.Helper()
 	if !errors.Is(err, want) {
-		tb.Errorf("%v, want %v", err, want)
+		tb.Errorf("got error %v, want %v", err, want)
 		return
 	}
 
 	for _, part := range says {
 		if !strings.Contains(err.Error(), part) {
-			tb.Errorf("%v, want %v with %q", err, want, part)
+			tb.Errorf("got error %v, want %v containing %q", err, want, part)
 		}
 	}
 }
@@ -223,7 +222,7 @@ func (b *bootReplica) wantReady() {
 	waitReady(b.cluster.tb, b.node)
 }
 
-// wantLog waits until the log contains a text.
+// wantLog waits until the replica's log contains the given string.
 func (b *bootReplica) wantLog(says string) {
 	b.cluster.tb.Helper()
 	testwait.For(b.cluster.tb, fmt.Sprintf("%q in the log of %s", says, b.id), func() bool {
@@ -231,14 +230,15 @@ func (b *bootReplica) wantLog(says string) {
 	})
 }
 
-// wantMembers waits until the replica knows exactly these members, in the form of memberText.
+// wantMembers waits until the replica's configuration has exactly the given members, as formatted
+// by memberText.
 func (b *bootReplica) wantMembers(want ...string) {
 	b.cluster.tb.Helper()
 	slices.Sort(want)
 	var got []string
 	defer func() {
 		if b.cluster.tb.Failed() {
-			b.cluster.tb.Logf("%s knows %v, want %v", b.id, got, want)
+			b.cluster.tb.Logf("members on %s = %v, want %v", b.id, got, want)
 		}
 	}()
 	testwait.For(b.cluster.tb, "the members", func() bool {
@@ -266,7 +266,7 @@ type bootPeers struct {
 
 var errNotRunning = errors.New("connection refused")
 
-// invoke calls another replica. It fails unless both replicas run until the call has returned.
+// invoke calls another replica. It fails unless both replicas stay up for the whole call.
 func (p *bootPeers) invoke(to string, call func(*Node) error) error {
 	running := func() *Node {
 		p.cluster.mu.Lock()
@@ -292,7 +292,7 @@ func (p *bootPeers) invokeAt(api string, call func(*Node) error) error {
 	return p.invoke(strings.TrimPrefix(api, "api-"), call)
 }
 
-// invokePeer calls a replica at its address for peers.
+// invokePeer calls a replica at its peer address.
 func (p *bootPeers) invokePeer(to Peer, call func(*Node) error) error {
 	return p.invoke(to.ID, func(n *Node) error {
 		if string(n.address()) != to.Address {

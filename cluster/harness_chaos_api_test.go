@@ -13,8 +13,7 @@ import (
 	"github.com/consentd/consentd/server"
 )
 
-// chaosAPIs are the gRPC APIs of the running replicas, over connections in memory. Near caches use
-// them.
+// chaosAPIs serves the gRPC APIs of the running replicas to near caches over in-memory connections.
 type chaosAPIs struct {
 	net *testNet
 	ids []string
@@ -24,14 +23,14 @@ type chaosAPIs struct {
 	stopping sync.WaitGroup
 }
 
-// chaosAPI is the API of one replica between a start and a stop.
+// chaosAPI is the API server for a single lifetime of a replica.
 type chaosAPI struct {
 	node *Node
 	conn *grpc.ClientConn
 	stop func()
 }
 
-// api returns a replica's API, or nil if the replica doesn't run.
+// api returns a replica's API, or nil if the replica is down.
 func (a *chaosAPIs) api(id string) (*chaosAPI, error) {
 	a.net.mu.Lock()
 	node := a.net.nodes[id]
@@ -56,7 +55,7 @@ func (a *chaosAPIs) api(id string) (*chaosAPI, error) {
 	return current, err
 }
 
-// runs reports whether the API's replica still runs.
+// runs reports whether the replica behind api is still running.
 func (a *chaosAPIs) runs(id string, api *chaosAPI) bool {
 	a.net.mu.Lock()
 	defer a.net.mu.Unlock()

@@ -13,8 +13,7 @@ import (
 	"github.com/consentd/consentd/internal/test/testcrash"
 )
 
-// chaosDiskFaults returns the faults of disks, and the fault that cuts the power during a certain
-// disk operation.
+// chaosDiskFaults returns the disk faults, including power losses during specific disk operations.
 func chaosDiskFaults() map[string]chaosFault {
 	return map[string]chaosFault{
 		"disk full":  (*chaosRun).fillDisk,
@@ -45,8 +44,8 @@ func (r *chaosRun) fillDisk(*rand.Rand) func() {
 	}
 }
 
-// slowDisks delays each sync on all replicas, or on all but one. In some runs a vote takes several
-// election timeouts.
+// slowDisks delays every sync on all replicas but one. In some runs, persisting a vote takes
+// several election timeouts.
 func (r *chaosRun) slowDisks(d *rand.Rand) func() {
 	spared, longest := r.c.ids[d.IntN(len(r.c.ids))], []int{40, 400}[d.IntN(2)]
 	for id, disk := range r.disks {
@@ -64,17 +63,17 @@ func (r *chaosRun) slowDisks(d *rand.Rand) func() {
 	}
 }
 
-// maxStall limits a stall, because another step of the plan may wait for the same disk.
+// maxStall bounds a disk stall, because another step of the plan may be blocked on the same disk.
 const maxStall = 2 * time.Second
 
-// stallDisk blocks a replica's syncs until the fault ends. Its heartbeats and reads go on.
+// stallDisk blocks a replica's syncs until the fault ends. Heartbeats and reads are unaffected.
 func (r *chaosRun) stallDisk(id string) func() {
 	if id == "" {
 		return nil
 	}
 	disk, stalled := r.disks[id], make(chan struct{})
 	if !disk.stalled.CompareAndSwap(nil, &stalled) {
-		return nil // another fault stalls this disk
+		return nil // already stalled by another fault
 	}
 	stop := time.AfterFunc(maxStall, disk.resume)
 	return func() {
@@ -86,8 +85,8 @@ func (r *chaosRun) stallDisk(id string) func() {
 	}
 }
 
-// interruptInstall cuts a replica's power, and cuts it again after the restart when the replica
-// creates the ledger for a received snapshot. The replica's old log still exists then.
+// interruptInstall crashes a replica, restarts it, and crashes it again as it creates the ledger
+// for a received snapshot. At that point, the replica's old log still exists.
 func (r *chaosRun) interruptInstall(d *rand.Rand) func() {
 	id := r.anyFollower(d)
 	if id == "" || d.IntN(2) == 0 {
@@ -99,7 +98,7 @@ func (r *chaosRun) interruptInstall(d *rand.Rand) func() {
 	r.c.crash(id, testcrash.Config(d))
 	return func() {
 		if r.c.replicas[id].Node != nil {
-			return // the end of another fault has started it
+			return // already restarted by another fault
 		}
 		installing := make(chan struct{}, 1)
 		r.disks[id].installing.Store(&installing)
@@ -115,8 +114,8 @@ func (r *chaosRun) interruptInstall(d *rand.Rand) func() {
 	}
 }
 
-// interruptElection starts an election, and cuts a voter's power before one of its next writes to
-// the log's database: the term, the vote's term and candidate, or the first entries.
+// interruptElection starts an election and injects a power loss on a voter just before one of its
+// next log store writes: the current term, the vote term, the candidate or the first entries.
 func (r *chaosRun) interruptElection(d *rand.Rand) func() {
 	victim, next := r.anyFollower(d), r.anyFollower(d)
 	if victim == "" {
@@ -138,11 +137,11 @@ func (r *chaosRun) interruptElection(d *rand.Rand) func() {
 	defer free()
 	disk.onUnblock.Store(&free)
 
-	go startElection(r.c.net.Find(next), r.leaderOrAny()) // it may wait for the held write
+	go startElection(r.c.net.Find(next), r.leaderOrAny()) // may block on the held write
 	select {
 	case <-held:
 		return r.losePower(d, victim)
-	case <-time.After(time.Second): // another fault keeps the writes away
+	case <-time.After(time.Second): // another fault prevented the writes
 		return nil
 	}
 }
@@ -179,14 +178,14 @@ func (f chaosFS) GetDiskUsage(string) (vfs.DiskUsage, error) {
 // chaosDisk is the state of a replica's disk. It survives restarts of the replica.
 type chaosDisk struct {
 	full       atomic.Bool
-	syncDelay  atomic.Int64                  // nanoseconds by which each sync is delayed
-	stalled    atomic.Pointer[chan struct{}] // syncs block until it is closed
-	slowed     atomic.Bool                   // a sync was delayed
-	installing atomic.Pointer[chan struct{}] // receives a value when a snapshot is installed
+	syncDelay  atomic.Int64                  // per-sync delay in nanoseconds
+	stalled    atomic.Pointer[chan struct{}] // if set, syncs block until closed
+	slowed     atomic.Bool                   // set once a sync has been delayed
+	installing atomic.Pointer[chan struct{}] // signaled when a snapshot install starts
 	resumeMu   sync.Mutex
 
-	beforeLogWrite atomic.Pointer[func()] // is called before each commit of the log's database
-	onUnblock      atomic.Pointer[func()] // ends a wait in beforeLogWrite
+	beforeLogWrite atomic.Pointer[func()] // called before each log store commit
+	onUnblock      atomic.Pointer[func()] // unblocks beforeLogWrite
 }
 
 // unblock implements blockingFS.
@@ -197,7 +196,7 @@ func (f chaosFS) unblock() {
 	}
 }
 
-// resume ends a stall. It may be called repeatedly.
+// resume ends a stall. It is idempotent.
 func (d *chaosDisk) resume() {
 	d.resumeMu.Lock()
 	defer d.resumeMu.Unlock()
@@ -222,8 +221,8 @@ func (d *chaosDisk) delay(op errorfs.Op) {
 	}
 }
 
-// installHold is how long an installation is held at its beginning, so that the test can cut the
-// power there.
+// installHold is how long a snapshot install pauses at its start, so that the test can inject a
+// power loss there.
 const installHold = 200 * time.Millisecond
 
 // watchInstall signals d.installing when the replica creates a new ledger, which it does to install

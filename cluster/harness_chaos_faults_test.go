@@ -17,11 +17,11 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// chaosFault begins a fault and returns the function that ends it, or nil. It calls countEffect
-// once the fault has had an effect.
+// chaosFault starts a fault and returns a function that ends it, or nil. It calls countEffect once
+// the fault has taken effect.
 type chaosFault = func(*chaosRun, *rand.Rand) (end func())
 
-// chaosFaults are the faults of a cluster in one process.
+// chaosFaults lists the faults that can be injected into an in-process cluster.
 var chaosFaults = merged(chaosDiskFaults(), merged(nearFaults(), map[string]chaosFault{
 	"power loss of the leader": func(r *chaosRun, d *rand.Rand) func() {
 		return r.losePower(d, r.leaderOrAny())
@@ -94,7 +94,7 @@ func (r *chaosRun) leaderOrAny() string {
 	return running[0]
 }
 
-// anyFollower returns a running voter that doesn't lead, or "".
+// anyFollower returns a random running voter other than the leader, or "".
 func (r *chaosRun) anyFollower(d *rand.Rand) string {
 	leader := r.leaderOrAny()
 	others := slices.DeleteFunc(r.c.running(), func(id string) bool {
@@ -106,7 +106,8 @@ func (r *chaosRun) anyFollower(d *rand.Rand) string {
 	return others[d.IntN(len(others))]
 }
 
-// losePower cuts the power of several replicas at once, and starts them when the fault ends.
+// losePower simulates a simultaneous power loss on the given replicas, and restarts them when the
+// fault ends.
 func (r *chaosRun) losePower(d *rand.Rand, ids ...string) func() {
 	var down []string
 	for _, id := range ids {
@@ -150,8 +151,8 @@ func (r *chaosRun) restart(ids []string) {
 	}
 }
 
-// countLinkEffect returns the function that ends a fault of links. The fault had an effect if it
-// affected a message.
+// countLinkEffect returns a function that ends a network fault. The fault counts as effective if it
+// affected any message.
 func (r *chaosRun) countLinkEffect(end func()) func() {
 	before := r.c.net.Affected.Load()
 	return func() {
@@ -167,9 +168,9 @@ func (r *chaosRun) isolate(ids ...string) func() {
 	return r.countLinkEffect(r.c.heal)
 }
 
-// depose cuts the leader and the learner off from the other voters, and makes one of these voters
-// start an election at the same moment, as a leadership transfer does. So there is a new leader
-// long before the old leader notices, and the old leader's lease is wrong for the longest time.
+// depose partitions the leader and the learner from the other voters, and immediately triggers an
+// election among those voters, as a leadership transfer would. A new leader is elected long before
+// the old leader steps down, which maximizes the time that the old leader holds an invalid lease.
 func (r *chaosRun) depose(d *rand.Rand) func() {
 	leader, next := r.leaderOrAny(), r.anyFollower(d)
 	if next == "" {
@@ -185,14 +186,15 @@ func (r *chaosRun) depose(d *rand.Rand) func() {
 	}
 }
 
-// startElection makes a voter start an election, as a leader does that hands over.
+// startElection sends TimeoutNow to a voter, as a leader does during a leadership transfer.
 func startElection(voter *raftnet.Transport, leader string) {
 	_, _ = voter.Handle(&raft.TimeoutNowRequest{RPCHeader: raft.RPCHeader{
 		ProtocolVersion: raft.ProtocolVersionMax, ID: []byte(leader), Addr: []byte(leader),
 	}}, nil, raftnet.RPCTimeout) // the voter may have stopped
 }
 
-// otherLeads reports whether another replica leads, even if the old leader hasn't noticed yet.
+// otherLeads reports whether a different replica is leader, even if the old leader hasn't stepped
+// down yet.
 func (r *chaosRun) otherLeads(than string) bool {
 	return slices.ContainsFunc(r.c.running(), func(id string) bool {
 		return id != than && r.c.node(id).raft.State() == raft.Leader
@@ -251,7 +253,7 @@ func (r *chaosRun) transferLeadership(d *rand.Rand) func() {
 	done, transfer := make(chan error, 1), r.c.node(leader).transfer
 	go func() { done <- transfer.To(target, target) }()
 	return func() {
-		if <-done == nil { // otherwise the replica doesn't lead, or the target can't
+		if <-done == nil { // fails if leadership changed or the target can't take over
 			r.countEffect()
 		}
 	}
@@ -269,7 +271,7 @@ func (r *chaosRun) takeSnapshots(*rand.Rand) func() {
 			done = done || err == nil
 			if err != nil && !errors.Is(err, raft.ErrNothingNewToSnapshot) &&
 				!errors.Is(err, raft.ErrRaftShutdown) &&
-				// Raft doesn't wrap them
+				// Raft doesn't wrap these errors, so match their messages.
 				!strings.Contains(err.Error(), snapshot.ErrNewer.Error()) &&
 				!strings.Contains(err.Error(), raftfix.ErrInstalling.Error()) {
 				r.unexpected.add(err)
@@ -288,14 +290,14 @@ func (r *chaosRun) demote(d *rand.Rand) func() {
 		return nil
 	}
 	r.demoted++
-	// fails if this replica doesn't lead
+	// DemoteVoter fails if this replica isn't the leader.
 	if r.c.node(leader).raft.DemoteVoter(raft.ServerID(id), 0, time.Second).Error() == nil {
 		r.countEffect()
 	}
 	return func() {
 		r.demoted--
 		if leader := r.leaderOrAny(); leader != "" {
-			// as above
+			// AddVoter fails if this replica isn't the leader.
 			_ = r.c.node(leader).raft.AddVoter(
 				raft.ServerID(id), raft.ServerAddress(id), 0, time.Second,
 			).Error()
@@ -303,8 +305,8 @@ func (r *chaosRun) demote(d *rand.Rand) func() {
 	}
 }
 
-// changeMembers calls change on the leader. That fails if the replica has lost leadership, or if no
-// majority confirms the change in time.
+// changeMembers calls change on the leader. It fails if the replica has lost leadership or a quorum
+// doesn't commit the change in time.
 func (r *chaosRun) changeMembers(change func(*raft.Raft) raft.IndexFuture) error {
 	leader := r.leaderOrAny()
 	if leader == "" {
@@ -344,7 +346,7 @@ func (r *chaosRun) addLearner() error {
 	})
 }
 
-// jumpClock permanently sets a replica's clock ahead.
+// jumpClock permanently advances a random replica's clock.
 func (r *chaosRun) jumpClock(d *rand.Rand) func() {
 	offset := r.clockOffsets[r.c.ids[d.IntN(len(r.c.ids))]]
 	offset.Add(int64(1+d.IntN(3000)) * int64(time.Millisecond))
@@ -352,11 +354,11 @@ func (r *chaosRun) jumpClock(d *rand.Rand) func() {
 	return nil
 }
 
-// breakClock sets a voter's clock wrong by up to a day until the fault ends. The other clocks are
-// right, so this fault doesn't excuse a refused write.
+// breakClock skews a voter's clock by up to a day until the fault ends. The other clocks are
+// correct, so this fault must not cause writes to be rejected.
 func (r *chaosRun) breakClock(d *rand.Rand) func() {
 	if r.wrongClock != nil || r.demoted > 0 {
-		return nil // the right clocks would be no majority
+		return nil // a quorum must keep correct clocks
 	}
 	r.wrongClock = r.clockOffsets[[]string{"n1", "n2", "n3"}[d.IntN(3)]]
 	by := int64(10+d.IntN(23*60)) * int64(time.Minute)
@@ -384,7 +386,7 @@ func (r *chaosRun) backUp(d *rand.Rand) func() {
 	go func() { made <- n.BackUp(ctx, &file) }()
 	return func() {
 		defer cancel()
-		if <-made != nil { // the replica had no proof of freshness, or has stopped
+		if <-made != nil { // the replica was stale or has stopped
 			return
 		}
 		r.countEffect()

@@ -13,7 +13,7 @@ import (
 	"github.com/consentd/consentd/internal/test/testwait"
 )
 
-// nearFaults are the faults of near caches and of their connections.
+// nearFaults returns the faults that target near caches and their connections.
 func nearFaults() map[string]chaosFault {
 	return map[string]chaosFault{
 		"streams cut": func(r *chaosRun, _ *rand.Rand) func() {
@@ -51,8 +51,8 @@ func nearFaults() map[string]chaosFault {
 	}
 }
 
-// countStreamEffect returns the function that ends a fault of streams. The fault had an effect if
-// it affected a message.
+// countStreamEffect returns a function that ends a stream fault. The fault counts as effective if
+// it affected any message.
 func (r *chaosRun) countStreamEffect() func() {
 	before := r.streamFaults.affected.Load()
 	return func() {
@@ -63,8 +63,8 @@ func (r *chaosRun) countStreamEffect() func() {
 	}
 }
 
-// isolateCaches disconnects all near caches from the replicas. The fault had an effect if a near
-// cache became stale.
+// isolateCaches disconnects all near caches from the replicas. The fault counts as effective if a
+// near cache becomes stale.
 func (r *chaosRun) isolateCaches(*rand.Rand) func() {
 	r.streamFaults.disconnected.Store(true)
 	return func() {
@@ -78,7 +78,7 @@ func (r *chaosRun) isolateCaches(*rand.Rand) func() {
 	}
 }
 
-// suspendCache sets a near cache's clock ahead, as after a suspension of the machine.
+// suspendCache advances a near cache's clock to simulate a system suspend.
 func (r *chaosRun) suspendCache(d *rand.Rand) func() {
 	n := r.near[d.IntN(len(r.near))]
 	n.clockOffset.Add(int64(r.bound) + int64(d.IntN(3000))*int64(time.Millisecond))
@@ -86,7 +86,7 @@ func (r *chaosRun) suspendCache(d *rand.Rand) func() {
 	return nil
 }
 
-// restore makes a backup, and restores it under load when the fault ends. It does so once a run.
+// restore takes a backup and restores it under load when the fault ends, at most once per run.
 func (r *chaosRun) restore(d *rand.Rand) func() {
 	running := r.c.running()
 	if r.restored != nil || len(running) == 0 || !r.hasWritten() {
@@ -102,7 +102,7 @@ func (r *chaosRun) restore(d *rand.Rand) func() {
 	restored.Ended = r.load.Recorder.Now()
 	return func() {
 		running := r.c.running()
-		if len(running) == 0 || r.restored != nil { // by a step that overlaps this one
+		if len(running) == 0 || r.restored != nil { // an overlapping step may have restored
 			return
 		}
 		n := r.c.node(running[d.IntN(len(running))])
@@ -116,15 +116,15 @@ func (r *chaosRun) restore(d *rand.Rand) func() {
 	}
 }
 
-// hasWritten reports whether a write was acknowledged, so that a backup has to hold something.
+// hasWritten reports whether any write has been acknowledged, which guarantees a non-empty backup.
 func (r *chaosRun) hasWritten() bool {
 	return slices.ContainsFunc(r.load.Recorder.Ops(), func(o chaos.Op) bool {
 		return o.Kind != chaos.Check && o.Outcome == chaos.Done
 	})
 }
 
-// restoreBackup restores a backup. If the call fails, resolveRestore finds out whether the restore
-// happened. The restored state is exactly the backup, as the checkers expect.
+// restoreBackup restores a backup. If the call fails, resolveRestore determines whether the restore
+// took effect. The restored state matches the backup exactly, as the checkers expect.
 func (r *chaosRun) restoreBackup(n *Node, file []byte) {
 	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
 	defer cancel()
@@ -138,7 +138,7 @@ func (r *chaosRun) restoreBackup(n *Node, file []byte) {
 	}
 }
 
-// waitRestored waits for the end of a restore, and for calls after it.
+// waitRestored waits for a restore to finish and for the workload to make progress afterwards.
 func (r *chaosRun) waitRestored() {
 	if r.restored == nil {
 		return
@@ -160,14 +160,12 @@ func (r *chaosRun) resolveRestore(h *chaos.History) error {
 	acknowledged := r.restored.Return != chaos.Never
 	switch {
 	case epoch == r.oldEpoch && acknowledged:
-		return fmt.Errorf("a restore was acknowledged, and the epoch is still %016x", epoch)
+		return fmt.Errorf("epoch after an acknowledged restore = %016x, want a new epoch", epoch)
 	case epoch == r.oldEpoch:
 		return nil
 	case acknowledged && r.restored.Revision.Epoch != epoch:
-		return fmt.Errorf(
-			"a restore was acknowledged with the epoch %016x, and it is %016x",
-			r.restored.Revision.Epoch, epoch,
-		)
+		return fmt.Errorf("epoch after an acknowledged restore = %016x, want %016x",
+			epoch, r.restored.Revision.Epoch)
 	}
 	r.restored.Revision.Epoch = epoch
 	h.Restore = r.restored

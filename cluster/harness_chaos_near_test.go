@@ -20,19 +20,18 @@ import (
 // chaosCaches is the number of near caches in a run.
 const chaosCaches = 4
 
-// chaosNear is one near cache of a run, with a faulty connection to the replicas. A replacement
-// gets a name of its own in the load, because it may answer from an older state than its
-// predecessor.
+// chaosNear is a near cache with a faulty connection to the replicas. A replacement cache gets a
+// new name in the workload, because it may serve older state than its predecessor.
 type chaosNear struct {
 	*client.NearCache
 	name          string
 	conn          *faultyConn
-	clockOffset   *atomic.Int64 // of its clock, in nanoseconds
+	clockOffset   *atomic.Int64 // clock skew in nanoseconds
 	now           func() time.Time
-	stopThrashing func() // stops the lookups that thrash the cache; nil if there are none
+	stopThrashing func() // nil unless the cache is being thrashed
 }
 
-// addCaches adds near caches to the run, and waits until they answer.
+// addCaches adds near caches to the run and waits until they are ready.
 func (r *chaosRun) addCaches(seed uint64) {
 	r.tb.Helper()
 	r.apis = &chaosAPIs{net: r.c.net, ids: r.c.ids, byID: map[string]*chaosAPI{}}
@@ -96,7 +95,7 @@ func (n *chaosNear) close() {
 	n.conn.close()
 }
 
-// Check implements chaos.Checker. The answer belongs exactly to its revision.
+// Check implements chaos.Checker. The response reflects exactly the revision it reports.
 func (n *chaosNear) Check(ctx context.Context, q chaos.Question) (chaos.Reply, error) {
 	view, err := n.View(ctx, consent.Consistency{AtLeast: q.Asked, Full: q.Level == chaos.Full})
 	if err != nil {
@@ -120,7 +119,7 @@ func (n *chaosNear) Check(ctx context.Context, q chaos.Question) (chaos.Reply, e
 	}
 }
 
-// replaceCache closes a near cache and replaces it by an empty one.
+// replaceCache closes a near cache and replaces it with an empty cache.
 func (r *chaosRun) replaceCache(i int, seed uint64) {
 	r.tb.Helper()
 	old := r.near[i]
@@ -131,7 +130,7 @@ func (r *chaosRun) replaceCache(i int, seed uint64) {
 	old.close()
 }
 
-// waitCaches waits until all near caches answer from the newest state.
+// waitCaches waits until all near caches have caught up.
 func (r *chaosRun) waitCaches() {
 	r.tb.Helper()
 	for _, n := range r.near {
@@ -139,25 +138,23 @@ func (r *chaosRun) waitCaches() {
 	}
 }
 
-// compareCaches checks every subject on every near cache, and compares the answers with a
-// replica's. Nothing is written meanwhile.
+// compareCaches verifies that every near cache returns the same decision as a replica for every
+// subject. It assumes that there are no concurrent writes.
 func (r *chaosRun) compareCaches() error {
 	r.tb.Helper()
 	for _, subject := range r.subjects {
 		want := r.checkFull(r.load.Replicas[r.c.ids[0]], subject)
 		for _, n := range r.near {
 			if got := r.checkFull(n, subject); got.Allowed != want.Allowed {
-				return fmt.Errorf(
-					"%s says of %s that it is allowed: %t, and a replica: %t", n.name, subject,
-					got.Allowed, want.Allowed,
-				)
+				return fmt.Errorf("near cache %s: Check(%q).Allowed = %t, want %t as on the "+
+					"replica", n.name, subject, got.Allowed, want.Allowed)
 			}
 		}
 	}
 	return nil
 }
 
-// checkFull repeats a fully consistent check until it succeeds.
+// checkFull retries a fully consistent check until it succeeds.
 func (r *chaosRun) checkFull(c chaos.Checker, subject string) (reply chaos.Reply) {
 	r.tb.Helper()
 	testwait.For(r.tb, "an answer about "+subject, func() bool {

@@ -16,12 +16,12 @@ import (
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
-// streamFaults are the faults of the messages between replicas and near caches. A zero field
-// disables its fault.
+// streamFaults configures fault injection for messages between replicas and near caches. A zero
+// field disables the corresponding fault.
 type streamFaults struct {
-	// streams live long, streams end soon, and no replica is reachable
+	// These flags make streams long-lived, make them short-lived, or make all replicas unreachable.
 	longStreams, shortStreams, disconnected atomic.Bool
-	// the longest delay of a message, or of a response to Fill, in nanoseconds
+	// Maximum delays for stream messages and Fill responses, in nanoseconds.
 	messageDelay, fillDelay              atomic.Int64
 	dropOneIn, duplicateOneIn, swapOneIn atomic.Int32 // each affects one message in n
 	affected                             atomic.Int64
@@ -38,9 +38,9 @@ func (f *streamFaults) heal() {
 	}
 }
 
-// faultyConn is a connection that picks a random replica for each stream and each call. So a Fill
-// may reach a replica that lags behind the one that streams the changes. Streams end after a while
-// even without faults, so that their readers change replicas.
+// faultyConn routes each stream and each call to a random replica, so a Fill may reach a replica
+// that lags behind the change stream. Streams have a limited lifetime even without faults, which
+// forces clients to switch replicas.
 type faultyConn struct {
 	apis   *chaosAPIs
 	faults *streamFaults
@@ -53,7 +53,7 @@ type faultyConn struct {
 
 var _ grpc.ClientConnInterface = (*faultyConn)(nil)
 
-// maxStreamLife is roughly the longest life of a stream without faults.
+// maxStreamLife is the approximate maximum lifetime of a stream when no fault is active.
 const maxStreamLife = 800 * time.Millisecond
 
 func newFaultyConn(apis *chaosAPIs, faults *streamFaults, seed uint64) *faultyConn {
@@ -69,7 +69,7 @@ func (c *faultyConn) randN(n int64) int64 {
 	return c.rng.Int64N(n)
 }
 
-// affects reports whether a fault that affects one message in n affects this one.
+// affects reports whether to inject a fault into the current message, with probability 1/oneIn.
 func (c *faultyConn) affects(oneIn *atomic.Int32) bool {
 	n := oneIn.Load()
 	if n == 0 || c.randN(int64(n)) > 0 {
@@ -156,20 +156,21 @@ func (c *faultyConn) NewStream(
 	return &faultyStream{ClientStream: stream, conn: c, ctx: ctx, runs: runs}, nil
 }
 
-// faultyStream is a stream whose messages are subject to streamFaults. One goroutine receives.
+// faultyStream is a stream whose messages are subject to streamFaults. Only one goroutine may
+// receive from it.
 type faultyStream struct {
 	grpc.ClientStream
 	conn  *faultyConn
 	ctx   context.Context
 	runs  func() bool
-	queue []*consentv1.WatchResponse // to be received next
+	queue []*consentv1.WatchResponse // messages pending delivery
 }
 
 // RecvMsg implements grpc.ClientStream.
 func (s *faultyStream) RecvMsg(m any) error {
 	to, ok := m.(*consentv1.WatchResponse)
 	if !ok {
-		return fmt.Errorf("near caches receive no %T", m)
+		return fmt.Errorf("RecvMsg() got %T, want *WatchResponse", m)
 	}
 	if len(s.queue) == 0 {
 		if err := s.receive(); err != nil {

@@ -13,20 +13,20 @@ import (
 	"google.golang.org/grpc"
 )
 
-// thrashedCache is the near cache that is looked up for more records than it has room for, and so
-// are its replacements. The records of the load's subjects are evicted and fetched again all the
-// time, or found in its first-level table after the eviction.
+// thrashedCache names the near cache whose working set exceeds its capacity. Its replacements are
+// also thrashed. The workload's records are constantly evicted, and are then either refetched or
+// found in the first-level table.
 const thrashedCache = "s4"
 
 const (
 	thrashPrefix           = "crowd-"
-	thrashSubjects         = 64 // subjects; the cache has room for some 50
+	thrashSubjects         = 64 // the cache holds about 50
 	largeRecordPermissions = 15_000
 	thrashPause            = time.Millisecond
 )
 
-// largeRecordConn is a connection that returns a large record for every subject that fills the
-// cache. The rest of the response comes from a replica, which has no record of these subjects.
+// largeRecordConn is a connection that injects a large record for every filler subject. The rest of
+// the response comes from a replica, which has no record of these subjects.
 type largeRecordConn struct {
 	*faultyConn
 	record consent.Record
@@ -46,7 +46,7 @@ func (c *largeRecordConn) Invoke(
 	return err
 }
 
-// NewStream returns a stream that takes no requests for records, so that Invoke gets them all.
+// NewStream returns a stream that doesn't accept fills, so that all fills go through Invoke.
 func (c *largeRecordConn) NewStream(
 	ctx context.Context, desc *grpc.StreamDesc, method string, opts ...grpc.CallOption,
 ) (grpc.ClientStream, error) {
@@ -65,7 +65,7 @@ func (s *streamWithoutFills) RecvMsg(m any) error {
 	return err
 }
 
-// newLargeRecord returns the record of a subject with very many withdrawals.
+// newLargeRecord returns a record with largeRecordPermissions withdrawn permissions.
 func newLargeRecord(tb testing.TB, tenant uint32) consent.Record {
 	tb.Helper()
 	e := consent.Event{Kind: consent.Withdrawn, OccurredAt: consent.TimeOf(time.Now())}
@@ -78,12 +78,13 @@ func newLargeRecord(tb testing.TB, tenant uint32) consent.Record {
 	}
 	record, _ := consent.Fold(nil, e, consent.FoldContext{Tenant: tenant, Names: names, Index: 1})
 	if err := record.Validate(); err != nil || len(record) < largeRecordPermissions {
-		tb.Fatalf("a record of %d words: %v", len(record), err)
+		tb.Fatalf("record has %d words, Validate() = %v, want at least %d words and nil",
+			len(record), err, largeRecordPermissions)
 	}
 	return record
 }
 
-// thrash looks up more subjects than a near cache has room for, until the caller calls stop.
+// thrash repeatedly looks up more subjects than the near cache can hold, until stop is called.
 func thrash(n *client.NearCache) (stop func()) {
 	ctx, cancel := context.WithCancel(context.Background())
 	done := make(chan struct{})
@@ -94,7 +95,7 @@ func thrash(n *client.NearCache) (stop func()) {
 		for i := 0; ctx.Err() == nil; i = (i + 1) % thrashSubjects {
 			if view, err := n.View(ctx, consent.Consistency{}); err == nil &&
 				view.Tenants["shop"] != nil {
-				// the result doesn't matter
+				// The lookup only serves to cause evictions, so ignore the result.
 				_, _, _ = n.Look(ctx, view.Tenants["shop"], fmt.Sprint(thrashPrefix, i))
 			}
 			select {

@@ -12,17 +12,17 @@ import (
 	"github.com/consentd/consentd/store"
 )
 
-// randomLog generates entries with everything that a log can hold, valid and invalid. It knows as
-// much of the state as a leader does.
+// randomLog generates log entries with all kinds of commands, both valid and invalid. It uses only
+// state that would be available to a leader.
 type randomLog struct {
 	rng          *rand.Rand
 	stamp        consent.Time
 	ids          uint64
 	terms        uint64
-	proposed     []store.Command // proposed before, to be repeated
+	proposed     []store.Command // earlier commands, for simulating retries
 	restore      []store.RestoreCommand
 	restoreRules consent.Rules
-	lateRestores []store.RestoreCommand // first pieces of restores that have ended
+	lateRestores []store.RestoreCommand // first chunks of past restores
 }
 
 const (
@@ -30,8 +30,8 @@ const (
 	day             consent.Time = 24 * 60 * 60 * 1000
 )
 
-// entry returns the next entry. newest is the newest stamp of the state, and backup returns a
-// backup that the entry may restore.
+// entry returns the next log entry. newest is the store's latest timestamp, and backup supplies
+// data for a restore.
 func (l *randomLog) entry(newest consent.Time, backup func() []byte) []byte {
 	l.stamp = max(newest, randomLogBegins) + l.stampDelta()
 	var commands []store.Command
@@ -47,9 +47,9 @@ func (l *randomLog) entry(newest consent.Time, backup func() []byte) []byte {
 	return store.EncodeEntry(l.stamp, commands)
 }
 
-// stampDelta returns the difference between an entry's stamp and the newest one. It is mostly a
-// second. Sometimes it is negative, or so large that something expires: a restore, the stored
-// request ids, or evidence.
+// stampDelta returns the offset of the next entry's timestamp from the latest timestamp. It is
+// usually one second, but is sometimes negative or large enough to expire a restore, stored request
+// ids or evidence.
 func (l *randomLog) stampDelta() consent.Time {
 	switch l.rng.IntN(50) {
 	case 0, 1:
@@ -65,17 +65,17 @@ func (l *randomLog) stampDelta() consent.Time {
 	}
 }
 
-// restoreStep returns the next step of the current restore, the first step of a new one, or a late
-// step of one that has ended.
+// restoreStep returns the next step of the current restore, the first step of a new restore, or a
+// delayed step from a past restore.
 func (l *randomLog) restoreStep(backup func() []byte) *store.RestoreCommand {
 	switch n := l.rng.IntN(30); {
 	case len(l.restore) == 0 && n == 0:
 		l.planRestore(backup())
-	case len(l.restore) > 0 && n == 0: // abandoned
+	case len(l.restore) > 0 && n == 0: // abort the restore
 		gone := l.restore[0].Epoch
 		l.restore = nil
 		return &store.RestoreCommand{Epoch: gone, Step: store.RestoreAbort}
-	case len(l.restore) > 0 && n < 12: // repeated
+	case len(l.restore) > 0 && n < 12: // duplicate a step
 		return &l.restore[0]
 	case len(l.lateRestores) > 0 && n == 12:
 		return &l.lateRestores[l.rng.IntN(len(l.lateRestores))]
@@ -88,7 +88,7 @@ func (l *randomLog) restoreStep(backup func() []byte) *store.RestoreCommand {
 	return &step
 }
 
-// planRestore plans the steps of a restore. One stream in four is damaged.
+// planRestore queues the steps of a restore. It corrupts one stream in four.
 func (l *randomLog) planRestore(stream []byte) {
 	if l.rng.IntN(4) == 0 {
 		stream[l.rng.IntN(len(stream))] ^= 1
@@ -116,7 +116,7 @@ func (l *randomLog) command() store.Command {
 	case 16:
 		return l.undo()
 	case 0:
-		return l.write(l.id(0), 20+l.rng.IntN(30)) // a part of an import
+		return l.write(l.id(0), 20+l.rng.IntN(30)) // an import-sized batch
 	case 1, 2:
 		if len(l.proposed) > 0 {
 			return l.proposed[l.rng.IntN(len(l.proposed))]
@@ -150,7 +150,7 @@ func (l *randomLog) command() store.Command {
 	}
 }
 
-// id returns a new request id, whose time differs from the stamp by after.
+// id returns a new request id whose timestamp is l.stamp+after.
 func (l *randomLog) id(after consent.Time) (id consent.RequestID) {
 	l.ids++
 	binary.BigEndian.PutUint64(id[:], uint64(l.stamp+after)<<16|7<<12)
@@ -158,7 +158,7 @@ func (l *randomLog) id(after consent.Time) (id consent.RequestID) {
 	return id
 }
 
-// conflicting returns another command with the request id of c.
+// conflicting returns a different command that reuses c's request id.
 func (l *randomLog) conflicting(c store.Command) store.Command {
 	if c.Write != nil {
 		return l.write(c.Write.RequestID, 1)
@@ -206,11 +206,11 @@ func (l *randomLog) write(id consent.RequestID, events int) store.Command {
 	return c
 }
 
-// importNumber returns the number of an import, which begins with its first write. The numbers grow
-// slowly, because an undone import can't write any more.
+// importNumber returns an import number. An import starts with its first write. The numbers
+// increase gradually, because an undone import rejects further writes.
 func (l *randomLog) importNumber() uint64 { return 1 + l.ids/50 + l.rng.Uint64N(2) }
 
-// undo returns a command that begins an import, or undoes one for some subjects.
+// undo returns a command that either starts an import or undoes an import for random subjects.
 func (l *randomLog) undo() store.Command {
 	c := &store.ImportCommand{Tenant: l.tenant()}
 	if l.rng.IntN(4) > 0 {
@@ -227,7 +227,8 @@ func randomKey(tenant string, number int) store.Key {
 	return store.NewPseudonymizer([16]byte{}).Of(tenant, fmt.Sprint(number))
 }
 
-// event returns an event that is late, has the time of another event, or is new.
+// event returns a random event, which may be backdated, tied with another event's timestamp, or
+// new.
 func (l *randomLog) event() consent.Event {
 	e := consent.Event{
 		Kind: consent.EventKind(1 + l.rng.IntN(int(consent.Erased))),
@@ -256,8 +257,8 @@ func (l *randomLog) event() consent.Event {
 	return e
 }
 
-// fullRecord returns a write that fills the record of a subject, and a second write that doesn't
-// fit any more.
+// fullRecord returns a write that fills a subject's record to capacity, and a second write that
+// overflows it.
 func (l *randomLog) fullRecord() []store.Command {
 	full := &store.WriteCommand{Tenant: "shop", RequestID: l.id(0)}
 	for batch := range 16 {
@@ -265,7 +266,7 @@ func (l *randomLog) fullRecord() []store.Command {
 		for i := range names {
 			names[i] = fmt.Sprintf("p%d/email", 64*batch+i)
 		}
-		for notice := range uint32(4) { // none of these grants covers another
+		for notice := range uint32(4) { // no grant subsumes another
 			e := consent.Event{
 				Kind: consent.Granted, Evidence: consent.Evidence{NoticeVersion: 9 - notice},
 				Scope: consent.Scope{Permissions: names},

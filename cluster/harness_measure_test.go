@@ -9,8 +9,8 @@ import (
 	"time"
 )
 
-// perSecond calls a function from several goroutines for a while, and returns the number of
-// successful calls a second. Each call gets its own number. An error ends the benchmark.
+// perSecond runs call from several goroutines for the given duration and returns the throughput in
+// calls per second. Each call gets a unique number. Any error fails the benchmark.
 func perSecond(
 	b *testing.B, callers int, span time.Duration, call func(caller, number int) error,
 ) float64 {
@@ -22,7 +22,7 @@ func perSecond(
 		all.Go(func() {
 			for time.Since(began) < span {
 				if err := call(caller, int(numbers.Add(1))); err != nil {
-					b.Errorf("caller %d: %v", caller, err)
+					b.Errorf("call from goroutine %d failed: %v", caller, err)
 					return
 				}
 			}
@@ -35,7 +35,7 @@ func perSecond(
 	return float64(numbers.Load()) / time.Since(began).Seconds()
 }
 
-// quantile returns the value below which a given part of all values lies.
+// quantile returns the given quantile of values, where part is between 0 and 1.
 func quantile[T cmp.Ordered](values []T, part float64) T {
 	sorted := slices.Sorted(slices.Values(values))
 	return sorted[min(int(part*float64(len(sorted))), len(sorted)-1)]

@@ -11,26 +11,26 @@ import (
 	peerv1 "github.com/consentd/consentd/proto/peer/v1"
 )
 
-// testNet is a raftnet.Net that also carries the calls of Peers.
+// testNet is a raftnet.Net that also carries Peers RPCs.
 type testNet struct {
 	*raftnet.Net
 	mu       sync.Mutex
 	nodes    map[string]*Node
-	proposed atomic.Int64 // calls of Propose that were sent
-	answered atomic.Int64 // calls of Propose that were received and answered
+	proposed atomic.Int64 // Propose calls sent
+	answered atomic.Int64 // Propose calls completed by the receiver
 }
 
 func newTestNet() *testNet { return &testNet{Net: raftnet.New(), nodes: map[string]*Node{}} }
 
 // testPeers implements Peers for one replica of a testNet.
 type testPeers struct {
-	Peers // for the methods that aren't below: they always fail
+	Peers // methods that aren't overridden always fail
 	net   *testNet
 	from  string
 }
 
-// callPeer calls another replica. The replica gets the time that is left until the deadline when
-// the call is sent, as with gRPC. Unlike with gRPC, it isn't notified if the caller gives up.
+// callPeer calls another replica. As in gRPC, the remaining timeout is propagated when the request
+// is sent. Unlike in gRPC, cancellation isn't propagated.
 func callPeer[T any](
 	ctx context.Context, p *testPeers, of Peer, method func(context.Context, *Node) (T, error),
 ) (T, error) {
@@ -51,7 +51,7 @@ func callPeer[T any](
 			defer cancel()
 		}
 		value, err := method(ctx, n)
-		if !p.net.runs(of.ID, n) { // a response after a crash is lost
+		if !p.net.runs(of.ID, n) { // drop the response if the replica crashed
 			<-p.net.Closed()
 			return none, raftnet.ErrRefused
 		}
@@ -59,7 +59,7 @@ func callPeer[T any](
 	})
 }
 
-// runs reports whether a replica still runs.
+// runs reports whether n is still the running node for id.
 func (t *testNet) runs(id string, n *Node) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -18,15 +18,15 @@ import (
 	"github.com/consentd/consentd/server"
 )
 
-// realCluster is a cluster of replicas as they are shipped, except that they share a process: on a
-// real disk, and with real connections on loopback. In benchmarks it has the default timings.
+// realCluster runs production replicas in a single process, with a real disk and real loopback
+// connections. Benchmarks use the default timeouts.
 type realCluster struct {
 	tb       testing.TB
 	key      string
 	replicas []*realReplica
 }
 
-// realReplica is a replica of a realCluster, running or not.
+// realReplica is a running or stopped replica in a realCluster.
 type realReplica struct {
 	*Node
 	cluster     *realCluster
@@ -37,7 +37,7 @@ type realReplica struct {
 	stop        func()
 }
 
-// newRealCluster bootstraps a cluster, and waits until all replicas answer.
+// newRealCluster bootstraps a cluster and waits until all replicas are ready.
 func newRealCluster(tb testing.TB, size int) *realCluster {
 	tb.Helper()
 	c := emptyRealCluster(tb)
@@ -68,7 +68,7 @@ func emptyRealCluster(tb testing.TB) *realCluster {
 	return c
 }
 
-// build adds a replica that doesn't run yet.
+// build adds a replica without starting it.
 func (c *realCluster) build() *realReplica {
 	c.tb.Helper()
 	r := &realReplica{
@@ -79,7 +79,8 @@ func (c *realCluster) build() *realReplica {
 		PseudonymKeyFile: c.key, MinFreeBytes: -1, Listen: []string{r.listen},
 	}
 
-	// A test must pass on a busy machine too, where the default timeout deposes each new leader.
+	// Tests must also pass on a loaded machine, where the default timeout causes constant leader
+	// churn.
 	if _, isTest := c.tb.(*testing.T); isTest {
 		r.o.ElectionTimeout = time.Second
 		r.o.MaxStaleness = 10 * time.Second
@@ -161,7 +162,7 @@ func (r *realReplica) wantReady(started <-chan error) {
 	waitReady(r.cluster.tb, r.Node)
 }
 
-// putPolicy puts a policy with the permission newsletter/email for tenant shop.
+// putPolicy installs a policy with the permission newsletter/email for the tenant "shop".
 func (c *realCluster) putPolicy() {
 	c.tb.Helper()
 	put := consent.PolicyPut{
@@ -173,7 +174,7 @@ func (c *realCluster) putPolicy() {
 	}
 }
 
-// leader waits until a replica leads, and returns it and the others.
+// leader waits for a leader and returns it along with the followers.
 func (c *realCluster) leader() (leader *realReplica, followers []*realReplica) {
 	c.tb.Helper()
 	testwait.For(c.tb, "a leader", func() bool {
@@ -190,7 +191,7 @@ func (c *realCluster) leader() (leader *realReplica, followers []*realReplica) {
 	return leader, followers
 }
 
-// dial returns a connection to the replica's API, and closes it with the test.
+// dial returns a connection to the replica's API. It is closed when the test ends.
 func (r *realReplica) dial() *grpc.ClientConn {
 	tb := r.cluster.tb
 	tb.Helper()

@@ -16,12 +16,12 @@ import (
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
-// importEvents is the least number of events in a command of an import.
+// importEvents is the minimum number of events per import command.
 const importEvents = 256
 
-// BenchmarkImport imports grants of new subjects to one replica and to three. The benchmark
-// "commands" writes commands of 256 events, eight at a time like the server's import, and "gRPC"
-// calls that import itself. An iteration is a command.
+// BenchmarkImport imports grants for new subjects into clusters of one and three replicas. The
+// "commands" case writes eight concurrent 256-event commands, as the server does, and the "gRPC"
+// case calls the import RPC. Each iteration is one command.
 func BenchmarkImport(b *testing.B) {
 	for _, size := range []int{1, 3} {
 		b.Run(fmt.Sprintf("replicas=%d", size), func(b *testing.B) {
@@ -43,7 +43,7 @@ func BenchmarkImport(b *testing.B) {
 // lastSubject is the number of the last imported subject. No subject is imported twice.
 var lastSubject atomic.Int64
 
-// importCommands writes commands with grants of new subjects.
+// importCommands writes the given number of commands, each with grants for new subjects.
 func importCommands(tb testing.TB, n *Node, commands int) {
 	tb.Helper()
 	const importers = 8
@@ -67,7 +67,7 @@ func importCommands(tb testing.TB, n *Node, commands int) {
 	}
 }
 
-// newSubjectGrants returns a write with grants of new subjects.
+// newSubjectGrants returns a write with grants for new subjects.
 func newSubjectGrants(tb testing.TB, events int) consent.Write {
 	tb.Helper()
 	w := grant(tb, "")
@@ -83,8 +83,8 @@ func newSubjectGrants(tb testing.TB, events int) consent.Write {
 
 func importedSubject(number int64) string { return fmt.Sprintf("subject%d@example.com", number) }
 
-// BenchmarkUndoImport imports a million rows of new subjects, and undoes that. It reports the time
-// of the undo relative to the import's.
+// BenchmarkUndoImport imports a million rows for new subjects and then undoes the import. It
+// reports the ratio of undo time to import time.
 func BenchmarkUndoImport(b *testing.B) {
 	rows := 1_000_000
 	if testing.Short() {
@@ -109,7 +109,7 @@ func BenchmarkUndoImport(b *testing.B) {
 					}
 					r.PageToken = reply.GetNextPageToken()
 					if subjects += reply.GetSubjects(); r.GetPageToken() == "" && subjects != uint64(rows) {
-						b.Fatalf("undone for %d subjects", subjects)
+						b.Fatalf("UndoImport() covered %d subjects, want %d", subjects, rows)
 					}
 				}
 				undone += time.Since(began)
@@ -143,13 +143,14 @@ func importRows(
 		}
 		for _, result := range reply.GetResults() {
 			if result.GetStatus() != nil {
-				tb.Fatalf("row %d: %v", result.GetRow(), result.GetStatus())
+				tb.Fatalf("failed to import row %d: %v", result.GetRow(), result.GetStatus())
 			}
 		}
 		acknowledged, number = reply.GetAcknowledgedRow(), reply.GetNumber()
 	}
 	if err := <-sent; err != nil || acknowledged != uint64(rows) {
-		tb.Fatalf("%d of %d rows are acknowledged; sending them: %v", acknowledged, rows, err)
+		tb.Fatalf("ImportEvents() acknowledged %d rows with send error %v, want %d rows and nil",
+			acknowledged, err, rows)
 	}
 	return number
 }

@@ -8,7 +8,8 @@ import (
 	"time"
 )
 
-// oneFollower is a cluster with a follower whose answer depends on the time since a start.
+// oneFollower is a fake cluster with one follower, whose applied index is a function of the elapsed
+// time.
 type oneFollower struct {
 	began   time.Time
 	applied func(ctx context.Context, elapsed time.Duration) (uint64, error)
@@ -20,7 +21,8 @@ func (c oneFollower) Applied(ctx context.Context, _ string) (uint64, error) {
 	return c.applied(ctx, time.Since(c.began))
 }
 
-// TestThrottle commits entries that take the leader 20 ms each, for 4 s in all.
+// TestThrottle commits entries that take 20ms each on the leader, or 4s in total without
+// throttling.
 func TestThrottle(t *testing.T) {
 	t.Parallel()
 	const entries, entryTime = 200, 20 * time.Millisecond
@@ -59,7 +61,8 @@ func TestThrottle(t *testing.T) {
 				}
 
 				if took := time.Since(began); took < tt.least || took > tt.most {
-					t.Errorf("the entries took %s, want %s to %s", took, tt.least, tt.most)
+					t.Errorf("committing the entries took %s, want between %s and %s",
+						took, tt.least, tt.most)
 				}
 			})
 		})

@@ -8,7 +8,8 @@ import (
 	"github.com/consentd/consentd/consent"
 )
 
-// TestRetention: only a leader proposes entries, as long as something is due.
+// Only the leader proposes retention entries, and it continues until no more data is due for
+// deletion.
 func TestRetention(t *testing.T) {
 	n := openNode(t, memoryOptions(t, vfs.NewMem()))
 	due := 3
@@ -22,17 +23,17 @@ func TestRetention(t *testing.T) {
 	before := n.store.Applied()
 	n.removeDue(t.Context(), nextDue)
 	if got := n.store.Applied() - before; got != 3 || due != 0 {
-		t.Errorf("%d entries were applied, want 3", got)
+		t.Errorf("removeDue() applied %d entries, want 3", got)
 	}
 	if next := n.store.NextDue(); next <= consent.MaxTime {
-		t.Errorf("where nothing is due, the next is at %s", next)
+		t.Errorf("NextDue() with nothing due = %s, want a time after MaxTime", next)
 	}
 
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, 0, nil)
 		due = 1
 		if c.node(c.followers()[0]).removeDue(t.Context(), nextDue); due != 1 {
-			t.Error("a replica that doesn't lead has proposed something")
+			t.Error("removeDue() on a follower called nextDue, want a no-op")
 		}
 	})
 }

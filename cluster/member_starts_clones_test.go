@@ -19,7 +19,7 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// waitRemembered waits until the other running replicas remember the start of a voter.
+// waitRemembered waits until all other running replicas have recorded the voter's latest start.
 func (c *testCluster) waitRemembered(id string) {
 	c.tb.Helper()
 	for _, other := range c.running() {
@@ -30,8 +30,8 @@ func (c *testCluster) waitRemembered(id string) {
 	}
 }
 
-// TestCloneWithTheSameAddress starts a clone that names the address of the original, which is down.
-// Nobody reaches the clone there. So it doesn't vote, and doesn't lock the original out.
+// TestCloneWithTheSameAddress starts a clone that advertises the address of the stopped original.
+// The clone is unreachable at that address, so it can't vote or lock out the original.
 func TestCloneWithTheSameAddress(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -47,10 +47,10 @@ func TestCloneWithTheSameAddress(t *testing.T) {
 		clone := openWithoutWaiting(t, o)
 		time.Sleep(5 * time.Second)
 		if clone.notes.LastReport("n1") == nil {
-			t.Fatal("the clone hasn't reached n1")
+			t.Fatal("clone's LastReport(n1) = nil, want a report")
 		}
 		if clone.copies.MayVote("n1") {
-			t.Error("the clone may vote")
+			t.Error("clone's MayVote(n1) = true, want false")
 		}
 		closeNode(t, clone)
 		c.start("n3")
@@ -68,8 +68,8 @@ func openWithoutWaiting(tb testing.TB, o Options) *Node {
 	return n
 }
 
-// TestWarningOfACopyEnds: the status names a refused address until a replica is accepted there.
-func TestWarningOfACopyEnds(t *testing.T) {
+// The status warns about a rejected clone until a replica is accepted at the clone's address.
+func TestCloneWarningClears(t *testing.T) {
 	testlong.Skip(t)
 	t.Parallel()
 	c := newRealCluster(t, 3)
@@ -88,7 +88,7 @@ func TestWarningOfACopyEnds(t *testing.T) {
 			return found
 		})
 	}
-	<-clone.start() // it is refused now, or soon
+	<-clone.start() // The clone is rejected during or shortly after startup.
 	testwait.For(t, "the status to name the clone", warns)
 	original.stop()
 	clone.stop()
@@ -97,7 +97,8 @@ func TestWarningOfACopyEnds(t *testing.T) {
 	testwait.For(t, "the warning to end", func() bool { return !warns() })
 }
 
-// backingOffPeers fails calls at once until the connections are closed, as gRPC does in a backoff.
+// backingOffPeers fails calls immediately until the connection is closed, like gRPC during
+// reconnect backoff.
 type backingOffPeers struct {
 	Peers
 	backingOff atomic.Bool
@@ -119,8 +120,8 @@ func (p *backingOffPeers) Keep(peers []Peer) {
 	}
 }
 
-// TestCloneBesideRestartedOriginal: a connection in its backoff doesn't show that the original is
-// down.
+// A connection in reconnect backoff doesn't prove that the original replica is down, so the clone
+// is still rejected.
 func TestCloneBesideRestartedOriginal(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -20,10 +20,10 @@ import (
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
-// Two of three replicas get an old copy of their disks back, and elect a leader without a
-// withdrawal that was acknowledged. The third replica stops, and keeps the withdrawal: also after a
-// power failure, in which its ledger has lost the withdrawal, and only its log has it. The others
-// don't remove it before its data was restored.
+// Two of three replicas are rolled back to old disk images and elect a leader that is missing an
+// acknowledged withdrawal. The third replica stops and preserves the withdrawal, even if a power
+// loss has left it only in the Raft log. That replica can't be removed until its data has been
+// restored.
 func TestOldCopiesOfDisks(t *testing.T) {
 	testlong.Skip(t)
 	t.Parallel()
@@ -43,7 +43,7 @@ func TestOldCopiesOfDisks(t *testing.T) {
 			for _, id := range []string{"n2", "n3"} {
 				c.stop(id)
 				old[id] = c.replicas[id].fs.CrashClone(vfs.CrashCloneCfg{})
-				if err := old[id].Remove("data/" + datadir.NotesFile); err != nil { // as with 0.2
+				if err := old[id].Remove("data/" + datadir.NotesFile); err != nil { // as in v0.2
 					t.Fatal(err)
 				}
 				c.start(id)
@@ -62,7 +62,7 @@ func TestOldCopiesOfDisks(t *testing.T) {
 			c.start("n2")
 			c.start("n3")
 			c.waitReady("n2", "n3")
-			// n2 and n3 have forgotten the newest terms, so the first election may repeat n1's.
+			// n2 and n3 have lost the latest terms, so their first election may reuse n1's term.
 			c.handOver(t, "n2")
 			c.handOver(t, "n3")
 			if how.powerFails {
@@ -73,14 +73,14 @@ func TestOldCopiesOfDisks(t *testing.T) {
 			kept := c.node("n1")
 			testwait.For(t, "n1 to stop", func() bool { return kept.failStop.Err() != nil })
 			if err := kept.failStop.Err(); !errors.Is(err, raftfix.ErrCommittedLost) {
-				t.Errorf("n1 stopped because of %v", err)
+				t.Errorf("n1 stopped with %v, want ErrCommittedLost", err)
 			}
 			if _, err := kept.View(t.Context(), consent.Consistency{}); err == nil {
-				t.Error("n1 goes on answering")
+				t.Error("View() on stopped replica n1 succeeded, want an error")
 			}
 			c.wantLastCopy("n1", !how.snapshots)
 			c.wantNoAnswers("n1", "n2", "n3")
-			// one after the other, so that all notes are old
+			// Do a rolling restart, so that all member notes predate the running processes.
 			for _, id := range []string{"n2", "n3"} {
 				c.stop(id)
 				c.start(id)
@@ -90,26 +90,27 @@ func TestOldCopiesOfDisks(t *testing.T) {
 			c.stop("n1")
 			if _, err := Open(t.Context(), c.replicas["n1"].o); !errors.Is(err, ErrDataDir) ||
 				!strings.Contains(err.Error(), "backup lost.backup") {
-				t.Errorf("the next start of n1 returned %v", err)
+				t.Errorf("Open(n1) = %v, want ErrDataDir with backup instructions", err)
 			}
 			c.wantLastCopy("n1", !how.snapshots)
 
 			c.restoreFrom("n1", "n3")
 			c.waitAnswers("n2", "n3")
 			if events := historyOf(t, c.node("n3"), "anna"); len(events) != 2 {
-				t.Errorf("after the restore there are %d events, want the consent and the "+
-					"withdrawal", len(events))
+				t.Errorf("got %d events after the restore, want 2 (the consent and the withdrawal)",
+					len(events))
 			}
 			if err := c.node("n2").RemoveMember(t.Context(), "n1"); err != nil {
-				t.Errorf("after the restore: %v", err)
+				t.Errorf("RemoveMember(n1) after the restore = %v, want nil", err)
 			}
 		}
 	})
 }
 
-// Two of three replicas get old copies of their disks back, and write before the third returns. The
-// third wins the election, and both others stop with writes that it lacks. Nothing can be written
-// then. So the status has commands that work without a majority, and they lose no "no".
+// Two of three replicas are rolled back to old disk images and accept writes before the third
+// restarts. The third wins the election, and the other two stop because it is missing their writes.
+// Quorum is then lost, so the status must suggest recovery commands that work without a quorum and
+// preserve every opt-out.
 func TestLastCopiesWithoutMajority(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, 0, nil)
@@ -118,14 +119,15 @@ func TestLastCopiesWithoutMajority(t *testing.T) {
 		for _, id := range []string{"n2", "n3"} {
 			c.stop(id)
 			old[id] = c.replicas[id].fs.CrashClone(vfs.CrashCloneCfg{})
-			// A file of d1179e6f has no addresses, and the first release has no file.
+			// The notes file has no addresses in version d1179e6f, and doesn't exist in the first
+			// release.
 			if err := old[id].Remove("data/" + datadir.NotesFile); err != nil {
 				t.Fatal(err)
 			}
 			c.start(id)
 			c.waitReady(id)
 		}
-		for _, id := range []string{"n2", "n3", "n1", "n2", "n3", "n1"} { // n1 gets a higher term
+		for _, id := range []string{"n2", "n3", "n1", "n2", "n3", "n1"} { // Raise n1's term.
 			c.handOver(t, id)
 		}
 		mustWrite(t, c.node("n1"), withdrawal(t, "anna"))
@@ -139,13 +141,13 @@ func TestLastCopiesWithoutMajority(t *testing.T) {
 		c.waitReady("n2", "n3")
 		mustWrite(t, c.node("n2"), withdrawal(t, "bert"))
 		c.waitEqual()
-		c.cut("n2", "n3") // otherwise one of them may win again
+		c.cut("n2", "n3") // Prevent n2 or n3 from being reelected.
 		c.cut("n3", "n2")
 		c.start("n1")
 		for _, id := range []string{"n2", "n3"} {
 			testwait.For(t, id+" to stop", func() bool { return c.node(id).failStop.Err() != nil })
 			if err := c.node(id).failStop.Err(); !errors.Is(err, raftfix.ErrCommittedLost) {
-				t.Errorf("%s stopped because of %v", id, err)
+				t.Errorf("%s stopped with %v, want ErrCommittedLost", id, err)
 			}
 			c.stop(id)
 		}
@@ -158,14 +160,16 @@ func TestLastCopiesWithoutMajority(t *testing.T) {
 			if m.GetId() == "n1" {
 				if because := m.GetUnhealthyBecause(); !strings.Contains(because, "without n2 and n3") ||
 					!strings.Contains(because, "'consentd cluster force-new --data-dir ") {
-					t.Errorf("n1 %s", because)
+					t.Errorf("n1: UnhealthyBecause = %q, want it to name n2 and n3 and suggest "+
+						"force-new", because)
 				}
 				continue
 			}
 			stop := m.GetStopped()
 			if !stop.GetHasLastCopy() || len(stop.GetCommands()) != 2 || slices.ContainsFunc(
 				stop.GetCommands(), func(s string) bool { return strings.Contains(s, "remove") }) {
-				t.Errorf("the status has %v for %s", stop, m.GetId())
+				t.Errorf("%s: Stopped = %v, want HasLastCopy and 2 commands other than remove",
+					m.GetId(), stop)
 			}
 		}
 
@@ -181,16 +185,17 @@ func TestLastCopiesWithoutMajority(t *testing.T) {
 			for _, subject := range []string{"anna", "bert"} {
 				if events := historyOf(t, c.node("n1"), subject); len(events) != 1 ||
 					events[0].Event.Kind != consent.Withdrawn {
-					t.Errorf("after the restore from %s, %s has %v", id, subject, events)
+					t.Errorf("after restoring from %s, historyOf(%s) = %v, want one withdrawal",
+						id, subject, events)
 				}
 			}
 		}
 	})
 }
 
-// wantLastCopy tests that the other replicas know that one may have the last copy of acknowledged
-// writes, and refuse to remove it. They know since when they lack writes, unless their logs are too
-// short.
+// wantLastCopy verifies that the other replicas refuse to remove replica id, because it may hold
+// the only copy of acknowledged writes. If longLogs is set, they must also report when the missing
+// writes began.
 func (c *testCluster) wantLastCopy(id string, longLogs bool) {
 	c.tb.Helper()
 	for _, other := range c.running() {
@@ -205,7 +210,8 @@ func (c *testCluster) wantLastCopy(id string, longLogs bool) {
 		remove := "consentd cluster remove " + id
 		if commands := stop.GetCommands(); !stop.GetHasLastCopy() ||
 			longLogs && stop.GetMissingSince() == nil || len(commands) < 3 || commands[len(commands)-1] != remove {
-			c.tb.Errorf("%s knows of %s: %v", other, id, stop)
+			c.tb.Errorf("%s: StopOf(%s) = %v, want HasLastCopy and recovery commands ending "+
+				"with remove", other, id, stop)
 		}
 		err := c.node(other).RemoveMember(c.tb.Context(), id)
 		wantError(c.tb, err, consent.ErrMembership, "last copy", stop.GetCommands()[0],
@@ -213,9 +219,9 @@ func (c *testCluster) wantLastCopy(id string, longLogs bool) {
 	}
 }
 
-// TestOldCopyIsRefused puts an old copy of a disk back under one voter while the others run. They
-// remember what it had applied, so it doesn't start. A learner, and a voter that has lost nothing,
-// start as usual.
+// TestOldCopyIsRefused rolls one voter back to an old disk image while the others keep running.
+// They remember its applied index, so it fails to start. A rolled-back learner and a voter with
+// intact data start normally.
 func TestOldCopyIsRefused(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -248,12 +254,14 @@ func TestOldCopyIsRefused(t *testing.T) {
 			r.o.FS = old
 			if _, err := Open(t.Context(), r.o); !errors.Is(err, ErrDataDir) ||
 				!strings.Contains(err.Error(), "'consentd cluster remove n3'") {
-				t.Errorf("a start with an old copy returned %v", err)
+				t.Errorf("Open(old disk image) = %v, want ErrDataDir with removal instructions",
+					err)
 			}
 			stop := c.node("n1").notes.StopOf("n3")
 			if stop.GetHasLastCopy() || !slices.Equal(stop.GetCommands(),
 				[]string{"consentd cluster remove n3"}) {
-				t.Errorf("n1 knows of n3: %v", stop)
+				t.Errorf("StopOf(n3) = %v, want only the remove command and HasLastCopy unset",
+					stop)
 			}
 			r.fs = newest
 			c.start(id)
@@ -262,8 +270,8 @@ func TestOldCopyIsRefused(t *testing.T) {
 	})
 }
 
-// TestOldCopyIsRefusedAfterRestarts puts an old copy of a disk back that lacks no entry, but a
-// start. The others remember that on disk.
+// TestOldCopyIsRefusedAfterRestarts restores a disk image that has every entry but predates the
+// replica's last start. The other replicas detect the rollback because they persisted that start.
 func TestOldCopyIsRefusedAfterRestarts(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -281,12 +289,12 @@ func TestOldCopyIsRefusedAfterRestarts(t *testing.T) {
 		o := c.replicas["n3"].o
 		o.FS = old
 		if n, err := Open(t.Context(), o); !errors.Is(err, ErrDataDir) {
-			t.Errorf("a start with an old copy returned %v, %v", n, err)
+			t.Errorf("Open(old disk image) = %v, %v, want ErrDataDir", n, err)
 		}
 		c.stop("n1")
 		c.stop("n2")
 		if _, err := Open(t.Context(), o); !errors.Is(err, clonecheck.ErrOldCopy) {
-			t.Errorf("its next start, without the others, returned %v", err)
+			t.Errorf("second Open(old disk image) with all peers down = %v, want ErrOldCopy", err)
 		}
 		c.start("n2")
 		c.start("n3")
@@ -294,12 +302,13 @@ func TestOldCopyIsRefusedAfterRestarts(t *testing.T) {
 	})
 }
 
-// TestOldCopyMeetsLateWitness starts an old copy while the only voter that remembers the newer
-// start is down. The copy stops when that voter returns and no majority remembers the copy.
+// TestOldCopyMeetsLateWitness starts a rolled-back replica while the only voter that recorded its
+// later start is down. The replica stops when that voter returns and no quorum confirms the
+// replica's current start.
 func TestOldCopyMeetsLateWitness(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		c := newCluster(t, 4, 0, nil) // so that n1 and n3 commit nothing
+		c := newCluster(t, 4, 0, nil) // With four voters, n1 and n3 lack a quorum.
 		for _, id := range []string{"n2", "n3", "n4"} {
 			c.stop(id)
 		}
@@ -318,16 +327,16 @@ func TestOldCopyMeetsLateWitness(t *testing.T) {
 		select {
 		case err := <-c.node("n3").Failed():
 			if !errors.Is(err, raftfix.ErrCommittedLost) {
-				t.Errorf("the copy stopped with %v", err)
+				t.Errorf("rolled-back replica stopped with %v, want ErrCommittedLost", err)
 			}
 		case <-time.After(time.Minute):
-			t.Fatal("the copy goes on")
+			t.Fatal("timed out waiting for the rolled-back replica to stop")
 		}
 	})
 }
 
-// TestStartIsToldToLateVoters restarts a voter while another is down, which learns of it later.
-func TestStartIsToldToLateVoters(t *testing.T) {
+// A voter that was down while another voter restarted is notified of the restart later.
+func TestRestartPropagatesToLateVoters(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, 0, nil)
@@ -340,8 +349,8 @@ func TestStartIsToldToLateVoters(t *testing.T) {
 	})
 }
 
-// TestUnconfirmedStartsLockNobodyOut crashes a voter after it has drawn numbers that nobody, or
-// only a minority, remembers.
+// TestUnconfirmedStartsLockNobodyOut crashes a voter before a quorum has recorded its new start id.
+// The voter must still be able to restart.
 func TestUnconfirmedStartsLockNobodyOut(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -353,7 +362,7 @@ func TestUnconfirmedStartsLockNobodyOut(t *testing.T) {
 			c.crash("n5", vfs.CrashCloneCfg{})
 			c.start("n5")
 			if c.node("n5").copies.IsConfirmed() {
-				t.Errorf("a majority remembers the start of n5 while only %v run", c.running())
+				t.Errorf("IsConfirmed() on n5 with only %v running = true, want false", c.running())
 			}
 		}
 		c.crash("n5", vfs.CrashCloneCfg{})
@@ -364,19 +373,19 @@ func TestUnconfirmedStartsLockNobodyOut(t *testing.T) {
 	})
 }
 
-// TestTermUsedTwice has two old copies elect a leader in a term that the third replica knows. That
-// replica mustn't take the leader's new entries for its own, or for those that its snapshot covers.
+// Two rolled-back replicas elect a leader in a term that the third replica has already used. The
+// third replica must not mistake the new entries for entries in its own log or snapshot.
 func TestTermUsedTwice(t *testing.T) {
 	testlong.Skip(t)
 	t.Parallel()
 	type history struct {
-		trailing uint64 // entries that n1 keeps before a snapshot; 0 for no snapshot
-		lacked   int    // entries of the term before that the copies lack
+		trailing uint64 // entries that n1 keeps after compaction; 0 for no snapshot
+		lacked   int    // entries from the previous term that the old disks lack
 	}
 	left := []history{{1, 0}, {1000, 0}, {0, 0}, {0, 1}, {0, 2}, {1, 1}, {1000, 1}, {1000, 2}}
 	for runs := 0; len(left) > 0; runs++ {
 		if runs == 50 {
-			t.Fatal("the old copies never use the term of n1")
+			t.Fatal("rolled-back replicas did not reuse n1's term in every case within 50 runs")
 		}
 		how := left[0]
 		synctest.Test(t, func(t *testing.T) {
@@ -389,7 +398,7 @@ func TestTermUsedTwice(t *testing.T) {
 			old := map[string]*testcrash.Disk{}
 			for _, id := range []string{"n2", "n3"} {
 				old[id] = c.replicas[id].fs.CrashClone(vfs.CrashCloneCfg{})
-				_ = old[id].Remove("data/" + datadir.NotesFile) // if it was synced
+				_ = old[id].Remove("data/" + datadir.NotesFile) // exists only if it was synced
 			}
 			for range how.lacked {
 				mustWrite(t, c.node("n2"), withdrawal(t, "carl"))
@@ -410,22 +419,22 @@ func TestTermUsedTwice(t *testing.T) {
 			c.start("n2")
 			c.start("n3")
 			c.waitReady("n2", "n3")
-			time.Sleep(2 * time.Second) // virtual: both confirm their starts
+			time.Sleep(2 * time.Second) // virtual time for both starts to be confirmed
 			leader := c.otherLeader("n1")
-			if c.node(leader).raft.CurrentTerm() == term { // not after a split vote
+			if c.node(leader).raft.CurrentTerm() == term { // Retry after a split vote.
 				left = left[1:]
 			}
 			c.heal()
-			time.Sleep(5 * time.Second) // virtual: the leader reaches n1
+			time.Sleep(5 * time.Second) // virtual time for the leader to reach n1
 			c.isolate(map[string]string{"n2": "n3", "n3": "n2"}[leader])
 			ctx, cancel := context.WithTimeout(t.Context(), 3*time.Second)
 			defer cancel()
 			if _, err := c.node(leader).Write(ctx, withdrawal(t, "anna")); err == nil {
-				t.Errorf("%+v: n1 acknowledged a withdrawal", how)
+				t.Errorf("%+v: Write() that needs n1 for a quorum succeeded, want an error", how)
 			}
 			if err := c.node("n1").failStop.Err(); how.trailing != 1 && how.lacked > 0 &&
 				!errors.Is(err, raftfix.ErrCommittedLost) {
-				t.Errorf("%+v: n1 reports %v", how, err)
+				t.Errorf("%+v: failStop.Err() on n1 = %v, want ErrCommittedLost", how, err)
 			}
 		})
 	}

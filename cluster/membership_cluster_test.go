@@ -22,7 +22,7 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// load writes to replicas until it is stopped, each time for another subject.
+// load is a background workload that uses a new subject for each write.
 type load struct {
 	acknowledged atomic.Int64
 	stop         func()
@@ -43,16 +43,16 @@ func startLoad(tb testing.TB, c *testCluster, ids ...string) *load {
 					return
 				default:
 				}
-				// long enough for a slow machine; the test isn't about latency
+				// Use a generous timeout for slow machines. This test doesn't measure latency.
 				ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 				_, err := n.Write(ctx, grant(tb, fmt.Sprintf("%s-%d", id, i)))
 				cancel()
 				if err != nil {
-					tb.Errorf("writing to %s: %v", id, err)
+					tb.Errorf("Write() on %s: %v", id, err)
 					return
 				}
 				l.acknowledged.Add(1)
-				<-time.After(time.Millisecond) // virtual time passes only while all wait
+				<-time.After(time.Millisecond) // Block so that virtual time can advance.
 			}
 		})
 	}
@@ -61,7 +61,7 @@ func startLoad(tb testing.TB, c *testCluster, ids ...string) *load {
 	return l
 }
 
-// waitMore waits for a number of further acknowledged writes.
+// waitMore waits until the given number of additional writes have been acknowledged.
 func (l *load) waitMore(tb testing.TB, writes int64) {
 	tb.Helper()
 	enough := l.acknowledged.Load() + writes
@@ -77,26 +77,26 @@ func (l *load) verify(tb testing.TB, c *testCluster) {
 	c.waitEqual()
 	for _, id := range c.running() {
 		if got := int64(c.node(id).store.Stats().Subjects); got != l.acknowledged.Load() {
-			tb.Errorf("%s holds %d subjects, and %d were acknowledged", id, got,
-				l.acknowledged.Load())
+			tb.Errorf("%s has %d subjects, want %d (one per acknowledged write)",
+				id, got, l.acknowledged.Load())
 		}
 	}
 }
 
-// isInterrupted reports whether a change failed because of an election, or because too few voters
-// were healthy after one.
+// isInterrupted reports whether a membership change failed because of an election, or because too
+// few voters were healthy afterwards.
 func isInterrupted(err error) bool {
 	return errors.Is(err, consent.ErrNoLeader) || regexp.MustCompile(
 		"outcome unknown|try again|hasn't said whether|healthy").MatchString(err.Error())
 }
 
-// mustChange changes a member, and repeats the change if an election interrupted it.
+// mustChange applies a membership change, retrying if an election interrupts it.
 func mustChange(tb testing.TB, change func(context.Context, string) error, id string) {
 	tb.Helper()
 	var failed error
 	defer func() {
 		if tb.Failed() {
-			tb.Logf("the last failed change of %s: %v", id, failed)
+			tb.Logf("last error from the membership change for %s: %v", id, failed)
 		}
 	}()
 	testwait.For(tb, "a change of "+id, func() bool {
@@ -105,7 +105,7 @@ func mustChange(tb testing.TB, change func(context.Context, string) error, id st
 			return true
 		}
 		if failed = err; !isInterrupted(err) {
-			tb.Fatalf("the change of %s: %v", id, err)
+			tb.Fatalf("membership change for %s failed: %v", id, err)
 		}
 		return false
 	})
@@ -129,8 +129,8 @@ func TestRemovalUnderLoad(t *testing.T) {
 	})
 }
 
-// TestLeaderRemovalUnderLoad removes the leader through another replica and through itself. The
-// leader transfers its leadership first.
+// TestLeaderRemovalUnderLoad removes the leader, sending the request either to a learner or to the
+// leader itself. The leader transfers leadership first.
 func TestLeaderRemovalUnderLoad(t *testing.T) {
 	t.Parallel()
 	for _, asked := range []string{"a learner", "itself"} {
@@ -173,11 +173,12 @@ func TestTransferUnderLoadLosesNothing(t *testing.T) {
 			}
 			led, err := c.node(c.ids[i%3]).TransferLeadership(t.Context(), to)
 			if err != nil {
-				t.Logf("from %s to %q: %v", from, to, err) // an election may interrupt the transfer
+				t.Logf("leadership transfer from %s to %q failed: %v", from, to, err) // an election may interrupt the transfer
 				continue
 			}
 			if led == from || to != "" && led != to {
-				t.Errorf("from %s to %q: %s leads", from, to, led)
+				t.Errorf("TransferLeadership(%q) = %s, want the requested leader and not %s",
+					to, led, from)
 			}
 			handed++
 		}
@@ -203,8 +204,8 @@ func TestPromotionUnderLoad(t *testing.T) {
 	})
 }
 
-// TestDemotedLeaderFollows demotes a leader directly in Raft, as when a demotion by the previous
-// leader takes effect late.
+// TestDemotedLeaderFollows demotes the leader directly in Raft. This simulates a demotion that the
+// previous leader proposed and that takes effect late.
 func TestDemotedLeaderFollows(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -221,8 +222,7 @@ func TestDemotedLeaderFollows(t *testing.T) {
 	})
 }
 
-// TestDemotedStaysLearner: a demoted voter stays a learner under every leader, until it is promoted
-// manually.
+// A demoted voter remains a learner across leader changes until it is promoted manually.
 func TestDemotedStaysLearner(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -241,7 +241,7 @@ func TestDemotedStaysLearner(t *testing.T) {
 		testwait.For(t, "all to be healthy", fit)
 		mustChange(t, c.node("l1").PromoteMember, demoted)
 		if c.node(c.leader()).store.StaysLearner(demoted) {
-			t.Errorf("%s was promoted, and is still to stay a learner", demoted)
+			t.Errorf("StaysLearner(%s) after promotion = true, want false", demoted)
 		}
 	})
 }
@@ -262,22 +262,24 @@ func TestMembersWithoutALeader(t *testing.T) {
 		})
 		s := status(t, n)
 		if memberIDs(s) != "n1 n2 n3" || s.GetFailuresTolerated() != 0 || s.GetNodeId() != left {
-			t.Errorf("got %v", s)
+			t.Errorf("Status() = %v, want node %s, members n1 n2 n3, and 0 failures tolerated",
+				s, left)
 		}
 		if err := n.RemoveMember(t.Context(), c.ids[0]); !errors.Is(err, consent.ErrNoLeader) {
-			t.Errorf("removing without a leader: %v, want %v", err, consent.ErrNoLeader)
+			t.Errorf("RemoveMember() without a leader = %v, want %v", err, consent.ErrNoLeader)
 		}
 		if _, err := n.TransferLeadership(t.Context(), ""); !errors.Is(err, consent.ErrNoLeader) {
-			t.Errorf("transferring without a leader: %v, want %v", err, consent.ErrNoLeader)
+			t.Errorf("TransferLeadership() without a leader = %v, want %v",
+				err, consent.ErrNoLeader)
 		}
 		if err := n.BackUp(t.Context(), io.Discard); !errors.Is(err, consent.ErrNoLeader) {
-			t.Errorf("backing up without a leader: %v, want %v", err, consent.ErrNoLeader)
+			t.Errorf("BackUp() without a leader = %v, want %v", err, consent.ErrNoLeader)
 		}
 		ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
 		defer cancel()
 		if err := n.DemoteMember(ctx, left); !errors.Is(err, consent.ErrNoLeader) {
-			t.Errorf("demoting without a leader, by a deadline: %v, want %v", err,
-				consent.ErrNoLeader)
+			t.Errorf("DemoteMember() with a deadline and no leader = %v, want %v",
+				err, consent.ErrNoLeader)
 		}
 	})
 }
@@ -302,10 +304,11 @@ func TestStatus(t *testing.T) {
 			})
 			if s.GetNodeId() != id || memberIDs(s) != "l1 n1 n2 n3" ||
 				s.GetFailuresTolerated() != 1 || s.GetTerm() == 0 {
-				t.Errorf("%s says %v", id, s)
+				t.Errorf("Status() on %s = %v, want its node id, 4 members, a term, and 1 failure "+
+					"tolerated", id, s)
 			}
 			if s.GetMaxStaleness().AsDuration() != 2*time.Second {
-				t.Errorf("%s says that the bound is %s", id, s.GetMaxStaleness().AsDuration())
+				t.Errorf("MaxStaleness on %s = %s, want 2s", id, s.GetMaxStaleness().AsDuration())
 			}
 			for _, m := range s.GetMembers() {
 				want := consentv1.MemberRole_MEMBER_ROLE_VOTER
@@ -318,7 +321,8 @@ func TestStatus(t *testing.T) {
 				if m.GetRole() != want || m.GetAddress() != m.GetId() || m.GetVersion() != "v9" ||
 					m.GetListen()[0] != "there:7433" ||
 					m.GetApplied() == 0 || m.GetTrailsLeaderBy() != 0 || m.GetLastContact() == nil {
-					t.Errorf("%s says of %s: %v, want role %s", id, m.GetId(), m, want)
+					t.Errorf("Status() on %s: member %s = %v, want an up-to-date member with "+
+						"role %s", id, m.GetId(), m, want)
 				}
 			}
 		}
@@ -336,22 +340,23 @@ func TestStatusOfADeadMember(t *testing.T) {
 		began := time.Now()
 		s := status(t, c.node(c.leader()))
 		if took := time.Since(began); took > health.ReportTimeout+100*time.Millisecond {
-			t.Errorf("it took %s", took)
+			t.Errorf("Status() took %s, want at most ReportTimeout plus 100ms", took)
 		}
 		for _, m := range s.GetMembers() {
 			if m.GetHealthy() != (m.GetId() != dead) ||
 				(m.GetLastContact() == nil) != (m.GetId() == dead) {
-				t.Errorf("with %s cut off, %v", dead, m)
+				t.Errorf("member status = %v, want only %s to be unhealthy and unreachable",
+					m, dead)
 			}
 		}
 		if s.GetFailuresTolerated() != 0 {
-			t.Errorf("%d failures are tolerated, want none", s.GetFailuresTolerated())
+			t.Errorf("FailuresTolerated = %d, want 0", s.GetFailuresTolerated())
 		}
 	})
 }
 
-// TestStatusOfAFault: a follower says since when another member is unhealthy, and has the load that
-// the others report.
+// A follower's status includes the time at which another member became unhealthy, and the load
+// reported by other members.
 func TestStatusOfAFault(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -375,13 +380,14 @@ func TestStatusOfAFault(t *testing.T) {
 			if m.GetId() == dead && m.GetUnhealthySince().AsTime().Before(began) ||
 				m.GetId() != dead && m.GetUnhealthySince() != nil ||
 				m.GetId() == leader && m.GetLoad().GetChecksPerSecond() != 7 {
-				t.Errorf("with %s cut off since %s, %s says %v", dead, began, asked, m)
+				t.Errorf("Status() on %s: member = %v, want only %s unhealthy since %s, and "+
+					"leader load 7", asked, m, dead, began)
 			}
 		}
 	})
 }
 
-// TestStatsOfMembers checks the figures about members and leaders on each replica.
+// TestStatsOfMembers checks the membership and leadership metrics on each replica.
 func TestStatsOfMembers(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -405,7 +411,8 @@ func TestStatsOfMembers(t *testing.T) {
 				s.Members != 4 || s.Voters != 4 ||
 				(s.FailuresTolerated < 0) != (id != leader) ||
 				(s.Forwarded > 0) != (id == c.followers()[0]) || s.LastContact < 0 {
-				t.Errorf("%s, while %s leads: %+v", id, leader, s)
+				t.Errorf("Stats() on %s = %+v, want metrics for 4 voters with leader %s",
+					id, s, leader)
 			}
 		}
 		c.stop(leader)
@@ -420,10 +427,11 @@ func TestTakeSnapshot(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := openNode(t, memoryOptions(t, vfs.NewMem()))
 		wrote := mustWrite(t, n, grant(t, "anna"))
-		for range 2 { // the second one has nothing new to cover
+		for range 2 { // The second snapshot has no new entries.
 			index, err := n.TakeSnapshot(t.Context())
 			if err != nil || index < wrote.Revision.Index {
-				t.Errorf("got index %d, %v; want at least %d", index, err, wrote.Revision.Index)
+				t.Errorf("TakeSnapshot() = %d, %v, want an index of at least %d",
+					index, err, wrote.Revision.Index)
 			}
 		}
 	})

@@ -16,7 +16,7 @@ import (
 )
 
 // limitedCluster starts three voters and a learner with 1,024 MiB of memory each, in virtual time.
-// setUsed changes the usage of a replica in MiB, and waits until all replicas know it.
+// setUsed sets a replica's memory usage in MiB and waits for the change to propagate.
 func limitedCluster(t *testing.T) (c *testCluster, setUsed func(id string, mebibytes int64)) {
 	t.Helper()
 	used := map[string]*atomic.Int64{}
@@ -38,7 +38,7 @@ func wantMemoryFull(t *testing.T, n *Node, w consent.Write, text string) {
 	isRejected := errors.Is(err, consent.ErrStorageFull) &&
 		!errors.Is(err, consent.ErrOutcomeUnknown)
 	if !isRejected || !strings.Contains(err.Error(), text) {
-		t.Errorf("a write at %s: %v, want a rejection with %q", n.ID(), err, text)
+		t.Errorf("Write() on %s = %v, want ErrStorageFull containing %q", n.ID(), err, text)
 	}
 }
 
@@ -49,12 +49,12 @@ func wantMemoryWarnings(t *testing.T, n *Node, beginnings ...string) {
 		t.Fatal(err)
 	}
 	if !slices.EqualFunc(status.GetWarnings(), beginnings, strings.HasPrefix) {
-		t.Errorf("the warnings are %q, want %q", status.GetWarnings(), beginnings)
+		t.Errorf("status warnings = %q, want prefixes %q", status.GetWarnings(), beginnings)
 	}
 }
 
-// TestIdleReplicasMeasureMemoryRarely counts measurements, each of which reads files of the kernel.
-// The reports of an idle replica add none, but a report after a write does.
+// Measuring memory usage requires reading kernel files. Report triggers a new measurement after a
+// write, but not on an idle replica.
 func TestIdleReplicasMeasureMemoryRarely(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var measurements, used atomic.Int64
@@ -83,7 +83,7 @@ func TestIdleReplicasMeasureMemoryRarely(t *testing.T) {
 	})
 }
 
-func TestFullLearnerStopsData(t *testing.T) {
+func TestLearnerMemoryLimitRejectsGrants(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, setUsed := limitedCluster(t)
 		mustWrite(t, c.node("n1"), grant(t, "anna"))
@@ -98,7 +98,7 @@ func TestFullLearnerStopsData(t *testing.T) {
 			wantMemoryFull(t, c.node(id), grant(t, "carl"), full)
 			mustWrite(t, c.node(id), withdrawal(t, "anna"))
 			if got := c.node(id).Stats().MemoryFull; got != (id == c.leader()) {
-				t.Errorf("%s: MemoryFull is %t", id, got)
+				t.Errorf("%s: MemoryFull = %t, want true only on the leader", id, got)
 			}
 		}
 		wantMemoryWarnings(t, c.node("n1"), low, "l1: not enough memory for a second copy of the "+
@@ -106,7 +106,8 @@ func TestFullLearnerStopsData(t *testing.T) {
 			c.leader()+": "+full)
 		stats := c.node("l1").Stats()
 		if !stats.MemoryTooSmallForRestore || stats.MemoryReserveBytes != 192<<20 {
-			t.Errorf("the figures of the learner: %+v", stats)
+			t.Errorf("learner Stats() = %+v, want MemoryTooSmallForRestore and a 192 MiB reserve",
+				stats)
 		}
 
 		policy := &store.PolicyCommand{
@@ -114,7 +115,7 @@ func TestFullLearnerStopsData(t *testing.T) {
 			Document: []byte("purposes:\n  ads: {bases: [consent]}\n"),
 		}
 		if _, err := c.node("n1").commit(t.Context(), store.Command{Policy: policy}); err != nil {
-			t.Errorf("a policy: %v", err)
+			t.Errorf("commit(policy) with memory full = %v, want nil", err)
 		}
 
 		setUsed("l1", 100)
@@ -123,7 +124,8 @@ func TestFullLearnerStopsData(t *testing.T) {
 	})
 }
 
-// TestNewLeaderKnowsARestartingMember stops a full learner, and then the leader.
+// TestNewLeaderKnowsARestartingMember stops a learner that is low on memory, and then the leader.
+// The new leader must still reject grants.
 func TestNewLeaderKnowsARestartingMember(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, setUsed := limitedCluster(t)
@@ -143,8 +145,8 @@ func TestNewLeaderKnowsARestartingMember(t *testing.T) {
 	})
 }
 
-// TestBulkWritesTakeTurnsNearTheLimit sends batches whose charges exceed the room, through a
-// follower. Each has to wait, and none may fail.
+// TestBulkWritesTakeTurnsNearTheLimit sends concurrent batches through a follower. Their memory
+// reservations exceed the headroom, so they must be serialized rather than rejected.
 func TestBulkWritesTakeTurnsNearTheLimit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, setUsed := limitedCluster(t)
@@ -169,7 +171,8 @@ func TestBulkWritesTakeTurnsNearTheLimit(t *testing.T) {
 		writing.Wait()
 
 		if entries := leader.Stats().Entries - before.Entries; entries < batches {
-			t.Errorf("%d batches shared %d entries", batches, entries)
+			t.Errorf("%d batches were committed in %d entries, want at least one entry per batch",
+				batches, entries)
 		}
 	})
 }

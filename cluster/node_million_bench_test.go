@@ -38,7 +38,7 @@ func BenchmarkMillion(b *testing.B) {
 	})
 }
 
-// benchmarkRestart restarts a member, and measures the time until it answers.
+// benchmarkRestart restarts a member and measures the time until it is ready.
 func benchmarkRestart(b *testing.B, r *realReplica, size int) {
 	var took []time.Duration
 	for range b.N {
@@ -51,9 +51,8 @@ func benchmarkRestart(b *testing.B, r *realReplica, size int) {
 	b.ReportMetric(median(took).Seconds()*1e6/float64(size), "s/million")
 }
 
-// benchmarkJoin adds a learner during fifty writes a second. It measures the time from the
-// learner's start until the learner answers and has applied everything that was acknowledged by
-// then.
+// benchmarkJoin adds a learner under a load of 50 writes/s. It measures the time until the learner
+// is ready and has applied all writes acknowledged up to that point.
 func benchmarkJoin(b *testing.B, c *realCluster, size int) {
 	leader, _ := c.leader()
 	if _, err := leader.TakeSnapshot(context.Background()); err != nil {
@@ -76,7 +75,7 @@ func benchmarkJoin(b *testing.B, c *realCluster, size int) {
 		}
 		took = append(took, time.Since(began))
 		if got := r.Stats().Subjects; got < size*9/10 {
-			b.Fatalf("the new replica holds %d subjects of %d", got, size)
+			b.Fatalf("new replica has %d subjects, want about %d", got, size)
 		}
 		if err := leader.RemoveMember(context.Background(), r.o.NodeID); err != nil {
 			b.Fatal(err)
@@ -87,7 +86,7 @@ func benchmarkJoin(b *testing.B, c *realCluster, size int) {
 	reportMS(b, "caught-up", took)
 }
 
-// writeSlowly writes fifty times a second until the caller calls stop.
+// writeSlowly issues 50 writes/s until stop is called.
 func writeSlowly(b *testing.B, n *Node) (stop func()) {
 	ended, done := make(chan struct{}), make(chan struct{})
 	go func() {
@@ -108,7 +107,7 @@ func writeSlowly(b *testing.B, n *Node) (stop func()) {
 	return func() { close(ended); <-done }
 }
 
-// waitLong is waitFor with a limit of five minutes.
+// waitLong polls until the condition holds, with a five-minute timeout.
 func waitLong(tb testing.TB, what string, holds func() bool) {
 	tb.Helper()
 	tick := time.NewTicker(time.Millisecond)
@@ -118,12 +117,12 @@ func waitLong(tb testing.TB, what string, holds func() bool) {
 		select {
 		case <-tick.C:
 		case <-deadline:
-			tb.Fatalf("waited 5m for %s", what)
+			tb.Fatalf("timed out after 5m waiting for %s", what)
 		}
 	}
 }
 
-// backgroundLoads are the loads under which checks and writes are measured.
+// backgroundLoads are the workloads that run while check and write latency is measured.
 var backgroundLoads = []struct {
 	name string
 	work func(*realReplica) error
@@ -135,9 +134,9 @@ var backgroundLoads = []struct {
 	{"grpc", backUpThroughGRPC},
 }
 
-// benchmarkUnderLoad measures calls to a replica, by turns under a background load and without it.
-// An iteration is at least a second of load, and the same time without. The load begins ten times a
-// second at most: a snapshot takes only milliseconds, and is rare.
+// benchmarkUnderLoad measures call latency with and without a background workload. Each iteration
+// runs for at least one second under load, then equally long without. The workload runs at most ten
+// times per second, because snapshots take only milliseconds and are rare in practice.
 func benchmarkUnderLoad(b *testing.B, r *realReplica, every time.Duration, call func() error) {
 	if err := requestSnapshot(r); err != nil {
 		b.Fatal(err)
@@ -172,7 +171,7 @@ func benchmarkUnderLoad(b *testing.B, r *realReplica, every time.Duration, call 
 	}
 }
 
-// callDuring makes calls at an interval until work is done, and returns their latencies.
+// callDuring invokes call at a fixed interval until work returns, and returns the latencies.
 func callDuring(
 	b *testing.B, every time.Duration, call func() error, work func(),
 ) (took []time.Duration) {
@@ -202,7 +201,7 @@ func callDuring(
 	}
 }
 
-// checkImported returns a function that checks one imported subject after the other through gRPC.
+// checkImported returns a function that checks a different imported subject over gRPC on each call.
 func checkImported(r *realReplica, imported [2]int64) func() error {
 	client := consentv1.NewPermissionServiceClient(r.dial())
 	var asked atomic.Int64
@@ -215,13 +214,13 @@ func checkImported(r *realReplica, imported [2]int64) func() error {
 		})
 		if err != nil ||
 			reply.GetResults()[0].GetAnswer().GetDecision() != consentv1.Decision_DECISION_ALLOW {
-			return fmt.Errorf("subject %d: %v, %w", subject, reply, err)
+			return fmt.Errorf("Check(subject %d) = %v, %w, want ALLOW", subject, reply, err)
 		}
 		return nil
 	}
 }
 
-// spin keeps a processor busy with work outside the replica.
+// spin keeps one CPU busy with work unrelated to the replica.
 func spin(*realReplica) error {
 	var block [4096]byte
 	for began := time.Now(); time.Since(began) < time.Second; {
@@ -231,7 +230,7 @@ func spin(*realReplica) error {
 	return nil
 }
 
-// streamSnapshot builds the stream of the newest snapshot, as for a follower.
+// streamSnapshot streams the latest snapshot as if sending it to a follower.
 func streamSnapshot(r *realReplica) error {
 	newest := r.snapshots.Latest()
 	if newest == nil {
@@ -250,7 +249,7 @@ func requestSnapshot(r *realReplica) error {
 	return err
 }
 
-// backUpThroughGRPC makes a backup as the command line does.
+// backUpThroughGRPC takes a backup over gRPC, as the CLI does.
 func backUpThroughGRPC(r *realReplica) error {
 	stream, err := consentv1.NewClusterServiceClient(r.dial()).BackUp(
 		context.Background(), &consentv1.BackUpRequest{},

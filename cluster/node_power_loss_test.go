@@ -20,11 +20,12 @@ import (
 	"github.com/google/go-cmp/cmp"
 )
 
-// TestNodeSurvivesPowerLoss repeatedly cuts the power of a whole node, log and ledger on one disk:
-// during writes, while snapshots truncate the log as far as Raft allows, and in the middle of
-// starts. It also cuts the power between two writes to the log's database, among them those of the
-// node's vote. Every acknowledged write has to be there afterwards, once, and a repeated request
-// has to return its first result. CHAOSRUNS is the number of disks.
+// TestNodeSurvivesPowerLoss repeatedly simulates power loss on a node whose log and ledger share a
+// disk. Power fails during writes, during aggressive log truncation, during startup, and between
+// writes to the log store, including those that persist a vote.
+//
+// Every acknowledged write must survive exactly once, and a retry must return the original result.
+// CHAOSRUNS sets the number of disks to test.
 func TestNodeSurvivesPowerLoss(t *testing.T) {
 	testlong.Skip(t)
 	disks, cycles := chaos.Runs(t, 4), 15
@@ -54,11 +55,11 @@ func TestNodeSurvivesPowerLoss(t *testing.T) {
 		closeNode(t, n)
 		lost, kept, unanswered = lost+l.lost, kept+len(l.recorded), unanswered+l.unanswered
 	}
-	t.Logf("%d power losses, %d acknowledged writes kept, %d without an answer",
+	t.Logf("%d power losses, %d acknowledged writes survived, %d writes were in flight",
 		lost, kept, unanswered)
 }
 
-// powerLossTest is a node's disk, and the writes to it.
+// powerLossTest holds a node's disk and the history of writes to the node.
 type powerLossTest struct {
 	t   *testing.T
 	rng *rand.Rand
@@ -81,7 +82,7 @@ func (p *powerLossTest) open() *Node {
 	p.o.FS = p.fs
 	n, err := Open(context.Background(), p.o)
 	if err != nil {
-		p.t.Fatalf("after %d power losses: %v", p.lost, err)
+		p.t.Fatalf("Open() after %d power losses: %v", p.lost, err)
 	}
 	return n
 }
@@ -93,7 +94,7 @@ func (p *powerLossTest) openLeading() *Node {
 	return n
 }
 
-// cutPower returns the disk as a power loss leaves it.
+// cutPower returns a copy of the disk as it would be after a power loss.
 func (p *powerLossTest) cutPower() *testcrash.Disk {
 	p.lost++
 	return p.fs.CrashClone(testcrash.Config(p.rng))
@@ -113,12 +114,12 @@ func (p *powerLossTest) cutPowerWhileOpening() {
 	p.fs = after
 }
 
-// writesPerElection is the least number of writes to the log's database until a node leads: its
-// term, the term and the candidate of its vote, Raft's first entry, and the start of the term.
+// writesPerElection is the minimum number of log store writes before a node becomes leader: the
+// current term, the vote's term and candidate, Raft's first entry, and the term-start entry.
 const writesPerElection = 5
 
-// cutPowerBeforeLogWrite opens the node, and cuts the power before its n-th write to the log's
-// database.
+// cutPowerBeforeLogWrite opens the node and simulates a power loss before the nth write to the log
+// store.
 func (p *powerLossTest) cutPowerBeforeLogWrite(n int64) {
 	p.t.Helper()
 	var writes atomic.Int64
@@ -135,8 +136,8 @@ func (p *powerLossTest) cutPowerBeforeLogWrite(n int64) {
 	p.fs = <-cut
 }
 
-// writeAndCutPower opens the node, checks the state after the last power loss, and cuts the power
-// during writes.
+// writeAndCutPower opens the node, verifies the recovered state, and simulates another power loss
+// while writes are in flight.
 func (p *powerLossTest) writeAndCutPower(cycle int) {
 	p.t.Helper()
 	n := p.openLeading()
@@ -152,7 +153,7 @@ func (p *powerLossTest) writeAndCutPower(cycle int) {
 	for range p.rng.IntN(40) {
 		p.record(<-acknowledged)
 	}
-	after := p.cutPower() // no later write is acknowledged to this test
+	after := p.cutPower() // Later writes count as unacknowledged.
 	cancel()
 	go func() { writing.Wait(); close(acknowledged) }()
 	for w := range acknowledged {
@@ -166,20 +167,20 @@ func (p *powerLossTest) writeAndCutPower(cycle int) {
 // record records an acknowledged write.
 func (p *powerLossTest) record(w recordedWrite) {
 	if w.err != nil {
-		p.t.Errorf("write: %v", w.err)
+		p.t.Errorf("Write(): %v", w.err)
 		return
 	}
 	p.recorded = append(p.recorded, w)
 }
 
-// repeatLater records a write without a response, to be repeated at the next start as a client
+// repeatLater records an unacknowledged write, which the test retries after the restart as a client
 // would.
 func (p *powerLossTest) repeatLater(w recordedWrite) {
 	w.result = consent.WriteResult{}
 	p.recorded = append(p.recorded, w)
 }
 
-// writeLoop writes until the context ends.
+// writeLoop issues writes until ctx is canceled.
 func writeLoop(
 	ctx context.Context, t *testing.T, n *Node, subject string, acknowledged chan<- recordedWrite,
 ) {
@@ -192,7 +193,8 @@ func writeLoop(
 	}
 }
 
-// check repeats writes, expects the first results, and each event once.
+// check retries the writes. It verifies that each returns its original result and that each event
+// is stored exactly once.
 func (p *powerLossTest) check(n *Node, promised []recordedWrite) {
 	p.t.Helper()
 	repeated := make([]recordedWrite, len(promised))
@@ -208,14 +210,14 @@ func (p *powerLossTest) check(n *Node, promised []recordedWrite) {
 	for i, r := range repeated {
 		w := &promised[i]
 		if r.err != nil {
-			p.t.Fatalf("after %d power losses: repeating: %v", p.lost, r.err)
+			p.t.Fatalf("retry of Write() after %d power losses: %v", p.lost, r.err)
 		}
 		if w.result.Stamp == 0 {
 			w.result = r.result // the first response was lost
 		}
 		if diff := cmp.Diff(w.result, r.result); diff != "" {
-			p.t.Fatalf("after %d power losses: a repeated request returned something else (-first "+
-				"+repeated):\n%s", p.lost, diff)
+			p.t.Fatalf("Write() result mismatch after %d power losses (-original +retry):\n%s",
+				p.lost, diff)
 		}
 		subjects[w.write.Events[0].Subject] = map[string]int{}
 	}
@@ -227,13 +229,14 @@ func (p *powerLossTest) check(n *Node, promised []recordedWrite) {
 	for _, w := range promised {
 		event := w.write.Events[0]
 		if times := subjects[event.Subject][event.Event.Evidence.Reference]; times != 1 {
-			p.t.Fatalf("after %d power losses: an acknowledged event is in the ledger %d times",
-				p.lost, times)
+			p.t.Fatalf("after %d power losses, ledger has %d copies of an acknowledged "+
+				"event, want 1", p.lost, times)
 		}
 	}
 }
 
-// A lost acknowledged write has to be detected, or the test above proves nothing.
+// TestPowerLossIsDetected verifies that the harness can detect a lost write. Otherwise
+// TestNodeSurvivesPowerLoss could pass vacuously.
 func TestPowerLossIsDetected(t *testing.T) {
 	fs := testcrash.NewDisk()
 	o := memoryOptions(t, fs)
@@ -246,10 +249,10 @@ func TestPowerLossIsDetected(t *testing.T) {
 	o.FS = before
 	n = openNode(t, o)
 	if events := historyOf(t, n, "bert"); len(events) != 0 {
-		t.Errorf("what was written after the loss is there: %v", events)
+		t.Errorf("events written after the power loss = %v, want none", events)
 	}
 	if events := historyOf(t, n, "anna"); len(events) != 1 {
-		t.Errorf("what was written before the loss: %v", events)
+		t.Errorf("events written before the power loss = %v, want 1 event", events)
 	}
 	if _, err := n.Write(t.Context(), w); err != nil && !errors.Is(err, consent.ErrNotWritten) {
 		t.Error(err)

@@ -15,8 +15,9 @@ import (
 	"github.com/consentd/consentd/internal/test/testlong"
 )
 
-// erasedInLog returns the options of a crashed replica, and Anna's form. Only the log has her
-// erasure. The ledger has the check value of the key only if isSynced is true.
+// erasedInLog returns the options of a crashed replica and the write that recorded Anna's consent.
+// Her erasure is in the log but not in the ledger. The ledger contains the key check value only if
+// isSynced is true.
 func erasedInLog(t *testing.T, isSynced bool) (Options, consent.Write) {
 	t.Helper()
 	c := newCluster(t, 1, 0, nil)
@@ -43,7 +44,7 @@ func erase(t *testing.T, n *Node, subject string) {
 	mustWrite(t, n, erasure)
 }
 
-// offlineOf returns the offline options for the replica with these options.
+// offlineOf converts a replica's Options to OfflineOptions.
 func offlineOf(o Options) OfflineOptions {
 	return OfflineOptions{DataDir: o.DataDir, FS: o.FS, PseudonymKeyFile: o.PseudonymKeyFile}
 }
@@ -53,20 +54,21 @@ func (c *testCluster) offline(id string) OfflineOptions {
 	return OfflineOptions{DataDir: "data", FS: c.replicas[id].fs, PseudonymKeyFile: c.keyPath()}
 }
 
-// wantStillErased sends Anna's erased form again, and expects that it isn't recorded.
+// wantStillErased replays Anna's erased consent and verifies that it isn't recorded.
 func wantStillErased(t *testing.T, n *Node, form consent.Write) {
 	t.Helper()
 	form.RequestID = newRequestID(t)
 	mustWrite(t, n, form)
 	for _, recorded := range historyOf(t, n, "anna") {
 		if recorded.Event.Kind == consent.Granted {
-			t.Errorf("the erased form is recorded again: %+v", recorded)
+			t.Errorf("history contains grant %+v, want the replay of an erased consent to be "+
+				"ignored", recorded)
 		}
 	}
 }
 
-// wantErasedAfterOffline runs both offline operations, and expects that their results still
-// recognize Anna's erased form.
+// wantErasedAfterOffline runs BackUpStopped and ForceNewCluster, and verifies that both resulting
+// clusters still ignore a replay of Anna's erased consent.
 func wantErasedAfterOffline(t *testing.T, replica Options, o OfflineOptions, form consent.Write) {
 	t.Helper()
 	var backup bytes.Buffer
@@ -85,7 +87,8 @@ func wantErasedAfterOffline(t *testing.T, replica Options, o OfflineOptions, for
 	wantStillErased(t, openNode(t, replica), form)
 }
 
-// TestOfflineReplayUsesKey replays an erasure, which hashes the erased form with the key.
+// Replaying an erasure offline requires the pseudonym key, which is used to hash the erased
+// consent.
 func TestOfflineReplayUsesKey(t *testing.T) {
 	testlong.Skip(t)
 	t.Parallel()
@@ -93,7 +96,7 @@ func TestOfflineReplayUsesKey(t *testing.T) {
 	wantErasedAfterOffline(t, replica, offlineOf(replica), form)
 }
 
-// TestOfflineFindsKey replays an erasure with the key file that the replica last ran with.
+// By default, offline replay uses the key file from the replica's last run.
 func TestOfflineFindsKey(t *testing.T) {
 	testlong.Skip(t)
 	t.Parallel()
@@ -101,8 +104,8 @@ func TestOfflineFindsKey(t *testing.T) {
 	wantErasedAfterOffline(t, replica, OfflineOptions{DataDir: "data", FS: replica.FS}, form)
 }
 
-// TestOfflineWithUnusableKeyFile changes the key file after the replica has stopped. That matters
-// only if the log has writes that the ledger lacks.
+// TestOfflineWithUnusableKeyFile makes the key file unusable after the replica has stopped. Offline
+// operations fail only if the log contains unapplied writes.
 func TestOfflineWithUnusableKeyFile(t *testing.T) {
 	testlong.Skip(t)
 	t.Parallel()
@@ -111,7 +114,7 @@ func TestOfflineWithUnusableKeyFile(t *testing.T) {
 		"of another cluster": NewKeyFile,
 		"a pipe":             func(path string) error { return syscall.Mkfifo(path, 0o600) },
 	} {
-		// moveKey returns the options of the replica with its key in a new place.
+		// moveKey moves the key file and returns the updated options.
 		moveKey := func(t *testing.T, replica Options) Options {
 			t.Helper()
 			old := replica.PseudonymKeyFile
@@ -125,7 +128,7 @@ func TestOfflineWithUnusableKeyFile(t *testing.T) {
 		t.Run(name+", after a clean stop", func(t *testing.T) {
 			replica, form := erasedInLog(t, true)
 			n := openNode(t, replica)
-			mustWrite(t, n, grant(t, "ben")) // the whole log is applied afterwards
+			mustWrite(t, n, grant(t, "ben")) // ensures that the whole log is applied
 			closeNode(t, n)
 
 			o := OfflineOptions{DataDir: "data", FS: replica.FS}
@@ -142,7 +145,8 @@ func TestOfflineWithUnusableKeyFile(t *testing.T) {
 	}
 }
 
-// wantKeyRefused expects an error that names the flag, and an unchanged directory.
+// wantKeyRefused verifies that offline operations fail with an error mentioning
+// --pseudonym-key-file, and leave the data directory unchanged.
 func wantKeyRefused(t *testing.T, o OfflineOptions) {
 	t.Helper()
 	before := filesOf(t, o.FS, "data")
@@ -151,17 +155,18 @@ func wantKeyRefused(t *testing.T, o OfflineOptions) {
 	_, err := BackUpStopped(t.Context(), o, &backup)
 	wantError(t, err, ErrPseudonymKey, "--pseudonym-key-file")
 	if backup.Len() > 0 {
-		t.Errorf("%d bytes of a backup were written", backup.Len())
+		t.Errorf("failed BackUpStopped() wrote %d bytes, want 0", backup.Len())
 	}
 
 	_, _, err = ForceNewCluster(o, confirmAlways)
 	wantError(t, err, ErrPseudonymKey, "--pseudonym-key-file")
 	if after := filesOf(t, o.FS, "data"); after != before {
-		t.Errorf("the directory held %s before, and holds %s", before, after)
+		t.Errorf("data directory changed; got:\n%s\nwant:\n%s", after, before)
 	}
 }
 
-// TestOfflineRefusesOtherKey names a wrong key file, although the replica's own is in its place.
+// An explicitly specified wrong key file is rejected, even if the replica's own key file is
+// available.
 func TestOfflineRefusesOtherKey(t *testing.T) {
 	testlong.Skip(t)
 	t.Parallel()
@@ -189,8 +194,8 @@ func TestOfflineRefusesOtherKey(t *testing.T) {
 	}
 }
 
-// TestBackUpReadOnlyDiskWithOwnKey finds the key in the data directory, although the backup is made
-// of a copy elsewhere.
+// A backup of a read-only disk works on a temporary copy, but must still find the key in the
+// original data directory.
 func TestBackUpReadOnlyDiskWithOwnKey(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
@@ -217,7 +222,7 @@ func TestOfflineFlags(t *testing.T) {
 		"/etc/pseudonym.key":  "--data-dir /data --pseudonym-key-file /etc/pseudonym.key",
 	} {
 		if got := offlineFlags("/data", keyFile); got != want {
-			t.Errorf("with the key file %q: %q, want %q", keyFile, got, want)
+			t.Errorf("offlineFlags(/data, %q) = %q, want %q", keyFile, got, want)
 		}
 	}
 }

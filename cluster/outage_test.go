@@ -11,7 +11,7 @@ import (
 	"github.com/consentd/consentd/internal/test/testlong"
 )
 
-// newLoggingCluster starts three voters that share a log.
+// newLoggingCluster starts three voters that log to the same recorder.
 func newLoggingCluster(t *testing.T) (*testCluster, *logtest.Recorder) {
 	t.Helper()
 	log := new(logtest.Recorder)
@@ -58,7 +58,8 @@ func TestOutageLogsItsStartAndEnd(t *testing.T) {
 				}
 				time.Sleep(45 * time.Second)
 				if len(log.Lines(`level=WARN msg="`+tt.start)) == 0 || len(log.Lines(tt.end)) > 0 {
-					t.Errorf("want the warning %q without %q, got:\n%s", tt.start, tt.end, log)
+					t.Errorf("log during the outage = %q, want warning %q and no %q",
+						log, tt.start, tt.end)
 				}
 
 				for _, id := range down {
@@ -66,14 +67,16 @@ func TestOutageLogsItsStartAndEnd(t *testing.T) {
 				}
 				time.Sleep(10 * time.Second)
 				if len(log.Lines(`level=INFO msg="`+tt.end)) != 1 {
-					t.Errorf("want %q once, got:\n%s", tt.end, log)
+					t.Errorf("log after the outage = %q, want it to contain %q exactly once",
+						log, tt.end)
 				}
 			})
 		})
 	}
 }
 
-// The first write reaches the leader's log before it steps down. The second finds no leader.
+// The first write is appended before the leader steps down. The second write fails because there is
+// no leader.
 func TestWriteWithoutQuorumNamesTheCause(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

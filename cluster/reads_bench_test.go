@@ -9,9 +9,8 @@ import (
 	"github.com/consentd/consentd/consent"
 )
 
-// BenchmarkVisible writes fifty times a second to the leader of three replicas. It measures the
-// time from each acknowledgement until a follower answers from a state with the write. An iteration
-// is a write.
+// BenchmarkVisible sends 50 writes/s to the leader of three replicas. It measures the time from
+// each acknowledgement until the write is visible on a follower. Each iteration is one write.
 func BenchmarkVisible(b *testing.B) {
 	c := newRealCluster(b, 3)
 	leader, followers := c.leader()

@@ -16,7 +16,7 @@ import (
 
 const reaperDay = 24 * time.Hour
 
-// fakeLeader notes when passes begin.
+// fakeLeader records the start time of each reaper pass.
 type fakeLeader struct {
 	follows bool
 	plan    store.RetentionPlan
@@ -24,7 +24,7 @@ type fakeLeader struct {
 	err     error
 
 	began  time.Time
-	passes []time.Duration // the starts of the passes, since began
+	passes []time.Duration // start times, relative to began
 	log    bytes.Buffer
 	reaper *reaper
 }
@@ -47,7 +47,7 @@ func (l *fakeLeader) DeleteExpired(context.Context) (int, error) {
 	return 7, l.err
 }
 
-// runUntil checks twice a minute, up to and excluding a time since the beginning.
+// runUntil calls Check every 30 seconds until the total elapsed time reaches end.
 func (l *fakeLeader) runUntil(t *testing.T, end time.Duration) {
 	t.Helper()
 	for time.Since(l.began) < end {
@@ -59,14 +59,14 @@ func (l *fakeLeader) runUntil(t *testing.T, end time.Duration) {
 func (l *fakeLeader) checkPasses(t *testing.T, want ...time.Duration) {
 	t.Helper()
 	if !slices.Equal(l.passes, want) {
-		t.Errorf("passes at %v, want %v", l.passes, want)
+		t.Errorf("reaper passes started at %v, want %v", l.passes, want)
 	}
 }
 
 func TestIntervalFollowsForgetAfter(t *testing.T) {
 	for forgetAfter, interval := range map[time.Duration]time.Duration{
 		400 * reaperDay: reaperDay, 8 * time.Hour: 2 * time.Hour, time.Second: time.Minute,
-		0: reaperDay, // the clock of a tenant that had the key goes on
+		0: reaperDay, // The tenant's clock still advances after forget_after is removed.
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			l := newFakeLeader(forgetAfter)
@@ -76,7 +76,7 @@ func TestIntervalFollowsForgetAfter(t *testing.T) {
 	}
 }
 
-func TestOnlyLeaderWithTheKeyMakesPasses(t *testing.T) {
+func TestReaperRunsOnlyOnLeaderWithRetentionPolicy(t *testing.T) {
 	for name, pause := range map[string]func(*fakeLeader){
 		"a follower":      func(l *fakeLeader) { l.follows = true },
 		"without the key": func(l *fakeLeader) { l.plan = store.RetentionPlan{} },
@@ -86,16 +86,16 @@ func TestOnlyLeaderWithTheKeyMakesPasses(t *testing.T) {
 			plan := l.plan
 			l.runUntil(t, time.Hour)
 			if !l.reaper.LastPass().Equal(l.began) {
-				t.Errorf("the last pass was at %v", l.reaper.LastPass())
+				t.Errorf("LastPass() = %v, want %v", l.reaper.LastPass(), l.began)
 			}
 
 			pause(l)
 			l.runUntil(t, 2*time.Hour)
 			if !l.reaper.LastPass().IsZero() {
-				t.Errorf("%s reports a pass", name)
+				t.Errorf("%s: LastPass() = %v, want the zero time", name, l.reaper.LastPass())
 			}
 
-			// The other leader may have stopped in the middle of a pass.
+			// A new pass starts immediately, because the previous leader may have stopped mid-pass.
 			l.follows, l.plan = false, plan
 			l.runUntil(t, 3*time.Hour)
 			l.checkPasses(t, 0, 2*time.Hour)
@@ -103,7 +103,7 @@ func TestOnlyLeaderWithTheKeyMakesPasses(t *testing.T) {
 	}
 }
 
-func TestChangeStartsPassAfterRest(t *testing.T) {
+func TestPlanChangeStartsPassAfterCooldown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := newFakeLeader(400 * reaperDay)
 		l.takes = time.Minute
@@ -122,7 +122,8 @@ func TestFailedPassIsRetried(t *testing.T) {
 		l.err = errors.New("no quorum")
 		l.runUntil(t, 2*time.Minute)
 		if !l.reaper.LastPass().IsZero() || !strings.Contains(l.log.String(), "no quorum") {
-			t.Errorf("the last pass is %v, and the log has %q", l.reaper.LastPass(), &l.log)
+			t.Errorf("LastPass() = %v, log = %q, want the zero time and the error logged",
+				l.reaper.LastPass(), &l.log)
 		}
 
 		l.err = nil
@@ -145,7 +146,7 @@ func TestJumpOfClockIsLogged(t *testing.T) {
 		log := l.log.String()
 		hasWarning := strings.Contains(log, "clock jumped")
 		if hasWarning != isLogged || !strings.Contains(log, "subjects=7") {
-			t.Errorf("with a lag of %v, the log has %q", lag, log)
+			t.Errorf("lag %v: log = %q, want subjects=7 and clock warning = %t", lag, log, isLogged)
 		}
 	}
 }

@@ -27,8 +27,8 @@ func signalCluster(t *testing.T) *testCluster {
 	return c
 }
 
-// TestLaggingReplicaSkipsNoSignal repeats a signal at a replica that has the recorded opt-out, and
-// lacks a later consent.
+// TestLaggingReplicaSkipsNoSignal resends a privacy signal to a stale replica that has the original
+// opt-out but is missing a later consent.
 func TestLaggingReplicaSkipsNoSignal(t *testing.T) {
 	testlong.Skip(t)
 	t.Parallel()
@@ -63,7 +63,7 @@ func TestLaggingReplicaSkipsNoSignal(t *testing.T) {
 			leader := c.node(c.otherLeader(lagging))
 			consentedAt := mustWrite(t, leader, grant(t, "customer")).Stamp
 			if signal(200*time.Millisecond) == nil {
-				t.Error("an isolated replica has acknowledged the signal")
+				t.Error("RecordSignal() on a partitioned replica succeeded, want an error")
 			}
 
 			c.heal()
@@ -71,14 +71,14 @@ func TestLaggingReplicaSkipsNoSignal(t *testing.T) {
 			c.waitEqual()
 			history := historyOf(t, leader, "cookie")
 			if last := history[len(history)-1].Event.OccurredAt; last < consentedAt {
-				t.Errorf("the last opt-out is at %v, before the consent at %v", last, consentedAt)
+				t.Errorf("last opt-out time = %v, want no earlier than the consent at %v",
+					last, consentedAt)
 			}
 		})
 	}
 }
 
-// TestUnsettledReplicaFindsNothingRedundant checks that a replica doesn't judge by its own state
-// while the others may have another.
+// A replica doesn't report a write as redundant while its state may differ from the other replicas.
 func TestUnsettledReplicaFindsNothingRedundant(t *testing.T) {
 	testlong.Skip(t)
 	t.Parallel()
@@ -99,7 +99,8 @@ func TestUnsettledReplicaFindsNothingRedundant(t *testing.T) {
 		}
 		preview, err := n.Preview(t.Context(), write)
 		if want := agreement == store.Settled; err != nil || preview.Redundant != want {
-			t.Errorf("agreement %v: %+v, %v; want Redundant %t", agreement, preview, err, want)
+			t.Errorf("Preview() with agreement %v = %+v, %v, want Redundant = %t",
+				agreement, preview, err, want)
 		}
 	}
 }

@@ -12,9 +12,10 @@ import (
 	"github.com/google/uuid"
 )
 
-// A denial is accepted with any time in its request id, and a repeat is the same write. Any other
-// write is refused, with both times.
-func TestRequestIDsOfCallersWhoseClocksAreOff(t *testing.T) {
+// An opt-out is accepted regardless of the timestamp in its request id, and retries are idempotent.
+// Other writes with a skewed timestamp are rejected with an error that includes the client and
+// server times.
+func TestRequestIDsWithCallerClockSkew(t *testing.T) {
 	n := openNode(t, memoryOptions(t, vfs.NewMem()))
 	for _, by := range []time.Duration{
 		11 * time.Minute, -20 * time.Minute, 48 * time.Hour, -56 * years,
@@ -30,25 +31,28 @@ func TestRequestIDsOfCallersWhoseClocksAreOff(t *testing.T) {
 		again := mustWrite(t, n, w)
 		if again.Revision != first.Revision &&
 			again.Stamp/requestIDStep == first.Stamp/requestIDStep {
-			t.Errorf("%s off: a repeat is another write", by)
+			t.Errorf("clock skew %s: retry got revision %v, want %v",
+				by, again.Revision, first.Revision)
 		}
 		_, err := n.Write(t.Context(), timed(grant(t, "anna")))
 		var timeErr *consent.RequestTimeError
 		if !isRequestTimeError(err) || !errors.As(err, &timeErr) ||
 			(timeErr.Made-made).Abs() > requestIDStep ||
 			(timeErr.Now-first.Stamp).Abs() > requestIDStep {
-			t.Errorf("%s off: a grant: %v", by, err)
+			t.Errorf("clock skew %s: Write(grant) = %v, want a RequestTimeError with both times",
+				by, err)
 		}
 		mixed := timed(scopeWithdrawal(t, "anna"))
 		mixed.Events = append(mixed.Events, grant(t, "anna").Events...)
 		if _, err := n.Write(t.Context(), mixed); !isRequestTimeError(err) {
-			t.Errorf("%s off: a grant beside a withdrawal: %v", by, err)
+			t.Errorf("clock skew %s: Write(withdrawal and grant) = %v, want a request time error",
+				by, err)
 		}
 	}
 }
 
-// TestRequestIDWithoutTime writes with UUIDs that aren't of version 7. A caller may make them from
-// names, so a denial with the id of an earlier one is written too, and not taken for a repeat.
+// TestRequestIDWithoutTime uses request ids that aren't UUIDv7. A caller may derive such ids from
+// names, so an opt-out that reuses an id is written again rather than treated as a retry.
 func TestRequestIDWithoutTime(t *testing.T) {
 	n := openNode(t, memoryOptions(t, vfs.NewMem()))
 	for name, id := range map[string]uuid.UUID{
@@ -61,7 +65,7 @@ func TestRequestIDWithoutTime(t *testing.T) {
 			mustWrite(t, n, w)
 			events := historyOf(t, n, "anna")
 			if last := events[len(events)-1].Event.Kind; last != consent.Withdrawn {
-				t.Errorf("%s, denial %d: the newest event is %s", name, i, last)
+				t.Errorf("%s, opt-out %d: latest event = %s, want Withdrawn", name, i, last)
 			}
 		}
 		another := scopeWithdrawal(t, "bert "+name)
@@ -70,14 +74,13 @@ func TestRequestIDWithoutTime(t *testing.T) {
 		g := grant(t, "anna")
 		g.RequestID = consent.RequestID(id)
 		if _, err := n.Write(t.Context(), g); err == nil {
-			t.Errorf("%s: a grant is written, although a late repeat of it couldn't be recognized",
-				name)
+			t.Errorf("%s: Write(grant with a non-v7 request id) succeeded, want an error", name)
 		}
 	}
 }
 
-// A slow clock makes old request ids look new. The repeat of a grant with a forgotten id mustn't be
-// executed then: there may have been a denial since.
+// A slow clock makes old request ids look recent. A retried grant whose id has expired must still
+// be rejected, because the person may have opted out since.
 func TestRepeatsWhileTheClockIsSlow(t *testing.T) {
 	o, off := wrongClock(t)
 	n := openNode(t, o)
@@ -94,7 +97,7 @@ func TestRepeatsWhileTheClockIsSlow(t *testing.T) {
 
 	set(-time.Minute)
 	if _, err := n.Write(t.Context(), old); !isRequestTimeError(err) {
-		t.Errorf("a grant that was executed and forgotten: %v", err)
+		t.Errorf("Write(grant with an expired request id) = %v, want a request time error", err)
 	}
 	checkLastEvent(t, n, "anna", consent.Withdrawn, false)
 	now := grant(t, "carl")
@@ -104,12 +107,12 @@ func TestRepeatsWhileTheClockIsSlow(t *testing.T) {
 	first := mustWrite(t, n, now)
 	off.Add(int64(time.Minute))
 	if again := mustWrite(t, n, now); again.Revision != first.Revision {
-		t.Error("a repeat that is remembered was executed twice")
+		t.Errorf("retried Write() got revision %v, want %v", again.Revision, first.Revision)
 	}
 }
 
-// An erasure that is delivered again after its id was forgotten would remove everything recorded
-// since.
+// An erasure with an expired request id is rejected, because a replay would delete everything
+// recorded since the original.
 func TestOldErasureIsntRepeated(t *testing.T) {
 	n := openNode(t, memoryOptions(t, vfs.NewMem()))
 	mustWrite(t, n, grant(t, "anna"))
@@ -118,10 +121,10 @@ func TestOldErasureIsntRepeated(t *testing.T) {
 	erasure.RequestID = proposal.DeriveRequestID(erasure.RequestID,
 		consent.TimeOf(time.Now().Add(-time.Hour)))
 	if _, err := n.Write(t.Context(), erasure); !errors.Is(err, consent.ErrRequestExpired) {
-		t.Errorf("an erasure of an hour ago: %v", err)
+		t.Errorf("Write(hour-old erasure) = %v, want ErrRequestExpired", err)
 	}
 	checkLastEvent(t, n, "anna", consent.Granted, false)
 }
 
-// requestIDStep is how long a retry gets the same derived id.
+// requestIDStep is the time window within which retries get the same derived id.
 const requestIDStep = consent.Time(5 * time.Minute / time.Millisecond)

@@ -17,14 +17,14 @@ import (
 	"github.com/consentd/consentd/store"
 )
 
-// reportEditor changes the reports that the replicas of a test cluster get from each other.
+// reportEditor modifies the status reports exchanged between the replicas of a test cluster.
 type reportEditor struct {
 	edit atomic.Pointer[func(of string, report *peerv1.ReportResponse)]
 }
 
 func (e *reportEditor) install(o *Options) { o.Peers = editingPeers{o.Peers, e} }
 
-// set edits the reports of one member from now on.
+// set applies edit to all future reports from the given member.
 func (e *reportEditor) set(id string, edit func(*peerv1.ReportResponse)) {
 	e.edit.Store(new(func(of string, report *peerv1.ReportResponse) {
 		if of == id {
@@ -46,8 +46,8 @@ func (p editingPeers) Report(ctx context.Context, of Peer) (*peerv1.ReportRespon
 	return report, err
 }
 
-// TestRestoreWaitsForTheSlowestBuild: the last step waits for another member's build, and opt-outs
-// go on meanwhile. A build that hangs delays the restore, or aborts it if its member leads.
+// The final restore step waits for every member to build the new state, and opt-outs are still
+// accepted during the wait. A hung follower only delays the restore, but a hung leader aborts it.
 func TestRestoreWaitsForTheSlowestBuild(t *testing.T) {
 	testlong.Skip(t)
 	t.Parallel()
@@ -85,30 +85,31 @@ func TestRestoreWaitsForTheSlowestBuild(t *testing.T) {
 				restoring.Go(func() {
 					_, err = n.Restore(t.Context(), true, bytes.NewReader(file))
 				})
-				time.Sleep(7 * time.Second) // virtual
+				time.Sleep(7 * time.Second) // virtual time
 				status, statusErr := n.Status(t.Context())
 				if stage := status.GetRestoreStage(); stage != "waiting for "+slow {
-					t.Errorf("the restore's stage is %q: %v", stage, statusErr)
+					t.Errorf("restore stage = %q (err = %v), want %q",
+						stage, statusErr, "waiting for "+slow)
 				}
 				mustWrite(t, n, withdrawal(t, "anna"))
 				restoring.Wait()
 
 				if (err != nil) != tt.isAborted ||
 					err != nil && !strings.Contains(err.Error(), slow) {
-					t.Errorf("Restore = %v", err)
+					t.Errorf("Restore() = %v, want an error naming %s: %t", err, slow, tt.isAborted)
 				}
 				mustWrite(t, n, grant(t, "berta"))
 				c.waitEqual()
 				wantOneEventEach(t, n, "anna", "berta")
 				if isRestored := len(historyOf(t, n, "old 0 4")) == 1; isRestored == tt.isAborted {
-					t.Errorf("restored: %t", isRestored)
+					t.Errorf("backup restored = %t, want %t", isRestored, !tt.isAborted)
 				}
 			})
 		})
 	}
 }
 
-// TestPiecesWaitForTheSlowestMember: a member that lags stops the pieces, but not the restore.
+// A lagging member pauses the transfer of backup chunks, but doesn't cause the restore to expire.
 func TestPiecesWaitForTheSlowestMember(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -126,10 +127,11 @@ func TestPiecesWaitForTheSlowestMember(t *testing.T) {
 		err := sender.sendPieces(ctx, bytes.NewReader(make([]byte, 2*restoreWindow*restoreChunk)))
 		if sent := sender.command.Offset / restoreChunk; sent != restoreWindow ||
 			!errors.Is(err, context.DeadlineExceeded) {
-			t.Errorf("%d pieces were sent, want %d: %v", sent, restoreWindow, err)
+			t.Errorf("sendPieces() = %v after %d pieces, want DeadlineExceeded after %d",
+				err, sent, restoreWindow)
 		}
 		if _, isPending := n.store.RestoreProgress(); !isPending {
-			t.Error("the restore has expired")
+			t.Error("RestoreProgress() reports no pending restore, want one")
 		}
 	})
 }

@@ -16,7 +16,7 @@ import (
 	"github.com/consentd/consentd/store"
 )
 
-// announcingReader is an upload that announces another size than it has.
+// announcingReader is an upload whose declared size differs from its actual size.
 type announcingReader struct {
 	*bytes.Reader
 	size int64
@@ -24,8 +24,9 @@ type announcingReader struct {
 
 func (r announcingReader) Size() int64 { return r.size }
 
-// TestRestoreThatDoesNotFit: whichever member lacks space, nothing enters the log. The upload is
-// spared if its size or the member's state shows the lack.
+// If any member is short of memory or disk space, the restore fails without appending to the log.
+// It fails before the upload if the declared size or the member's usage already reveals the
+// shortage.
 func TestRestoreThatDoesNotFit(t *testing.T) {
 	t.Parallel()
 	const mib = 1 << 20
@@ -36,7 +37,8 @@ func TestRestoreThatDoesNotFit(t *testing.T) {
 		plain := makeBackup(t, c.keyPath(), 1250)
 		file := compress(t, plain)
 
-		// Of this limit, a restore may use 928 MiB. The smallest restore needs 16 MiB.
+		// A restore may use up to 928 MiB of the 1,024 MiB limit. The smallest restore needs 16
+		// MiB.
 		using := func(used int64) func(*peerv1.ReportResponse) {
 			return func(r *peerv1.ReportResponse) {
 				r.MemoryBytes, r.MemoryLimitBytes = used, 1024*mib
@@ -69,24 +71,26 @@ func TestRestoreThatDoesNotFit(t *testing.T) {
 			if !errors.Is(err, consent.ErrStorageFull) ||
 				!strings.Contains(err.Error(), "Replica l1") ||
 				!strings.Contains(err.Error(), tt.want) {
-				t.Fatalf("%s: %v", name, err)
+				t.Fatalf("%s: Restore() = %v, want ErrStorageFull mentioning l1 and %s",
+					name, err, tt.want)
 			}
 			if isEarly := upload.Len() > 0; isEarly != tt.isEarly || n.Stats().Last != last {
-				t.Errorf("%s: %d bytes are unread, and the log has grown by %d", name, upload.Len(),
-					n.Stats().Last-last)
+				t.Errorf("%s: got %d unread bytes and %d new entries, want early rejection = %t "+
+					"and no entries", name, upload.Len(), n.Stats().Last-last, tt.isEarly)
 			}
 			if names, err := snapshotFiles(n); err != nil || len(names) > 0 {
-				t.Errorf("%s: left behind: %q, %v", name, names, err)
+				t.Errorf("%s: snapshotFiles() = %q, %v, want no files", name, names, err)
 			}
 		}
 
-		// A member that is down can't prevent a disaster recovery.
+		// A member that is down must not block disaster recovery.
 		c.stop("l1")
 		restoreInto(t, n, true, file)
 	})
 }
 
-// TestSettlingThatDoesNotFit: replicas without memory for two states say so, and keep running.
+// If a replica doesn't have enough memory for two copies of the state, the cluster reports a
+// warning and keeps running.
 func TestSettlingThatDoesNotFit(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -107,8 +111,8 @@ func TestSettlingThatDoesNotFit(t *testing.T) {
 	})
 }
 
-// TestLogIsReclaimedAfterRestore: each replica removes the pieces of a restore from its log, unless
-// a member may still need them.
+// After a restore, each replica truncates the backup chunks from its log, unless another member may
+// still need them.
 func TestLogIsReclaimedAfterRestore(t *testing.T) {
 	t.Parallel()
 	for _, isMemberDown := range []bool{false, true} {
@@ -128,7 +132,7 @@ func TestLogIsReclaimedAfterRestore(t *testing.T) {
 			}
 
 			piece := step(store.RestorePiece, []byte("half"))
-			time.Sleep(2 * reclaimInterval) // virtual
+			time.Sleep(2 * reclaimInterval) // virtual time
 			step(store.RestoreAbort, nil)
 			time.Sleep(3 * reclaimInterval)
 
@@ -137,8 +141,8 @@ func TestLogIsReclaimedAfterRestore(t *testing.T) {
 				snapshot := c.node(id).snapshots.Latest()
 				if snapshot == nil || snapshot.Meta.Index <= piece ||
 					(first <= piece) != isMemberDown {
-					t.Errorf("%s, member down: %t: the log begins at %d, the piece is at %d, "+
-						"and the snapshot is %+v", id, isMemberDown, first, piece, snapshot)
+					t.Errorf("%s: first index = %d, snapshot = %+v, want a snapshot past entry %d "+
+						"and entry kept = %t", id, first, snapshot, piece, isMemberDown)
 				}
 			}
 
@@ -155,7 +159,7 @@ func TestLogIsReclaimedAfterRestore(t *testing.T) {
 	}
 }
 
-// TestUploadIsStoredCompressed also compresses an upload that arrives uncompressed.
+// An uploaded backup is stored compressed, even if it was sent uncompressed.
 func TestUploadIsStoredCompressed(t *testing.T) {
 	t.Parallel()
 	o := memoryOptions(t, vfs.NewMem())
@@ -169,10 +173,10 @@ func TestUploadIsStoredCompressed(t *testing.T) {
 			t.Fatal(err)
 		}
 		if stored := backup.file.Size(); stored > int64(len(plain))/2 {
-			t.Errorf("a backup of %d bytes takes %d", len(plain), stored)
+			t.Errorf("stored size = %d bytes, want at most half of %d", stored, len(plain))
 		}
 		if n.restoreActivity.work.Load() == before {
-			t.Error("the verification has shown no progress")
+			t.Error("prepareBackup() did not advance the progress counter")
 		}
 		backup.discard()
 	}

@@ -27,8 +27,8 @@ func putAdsPolicy(t *testing.T, n *Node, document string) error {
 	return err
 }
 
-// writeOldRefusals gives some cookies a refusal that is older than forget_after. Deleting a
-// thousand of them takes several entries.
+// writeOldRefusals writes a refusal older than forget_after for the given number of cookie ids.
+// Deleting a thousand such ids takes several log entries.
 func writeOldRefusals(t *testing.T, n *Node, cookies int) {
 	t.Helper()
 	w := consent.Write{Tenant: "shop", RequestID: newRequestID(t)}
@@ -44,8 +44,8 @@ func writeOldRefusals(t *testing.T, n *Node, cookies int) {
 	mustWrite(t, n, w)
 }
 
-// killLeaderDuringDeletions slows the log down, lets begin start the deletion of some ids, and
-// kills the leader when it has deleted a part of them.
+// killLeaderDuringDeletions slows down replication, calls begin to start a bulk deletion, and kills
+// the leader partway through.
 func killLeaderDuringDeletions(t *testing.T, begin func(leader *Node)) *testCluster {
 	t.Helper()
 	const cookies = 1000
@@ -67,7 +67,7 @@ func killLeaderDuringDeletions(t *testing.T, begin func(leader *Node)) *testClus
 		}
 	}
 	if left := n.Stats().Subjects; left == 0 {
-		t.Fatal("the leader has deleted all ids at once")
+		t.Fatal("test setup: all ids were deleted before the leader could be killed")
 	}
 	c.kill(leader)
 	c.heal()
@@ -77,7 +77,7 @@ func killLeaderDuringDeletions(t *testing.T, begin func(leader *Node)) *testClus
 		return next.Stats().Subjects == 0
 	})
 	if deleted := next.Stats().DeletedSubjects; deleted != cookies {
-		t.Errorf("%d deletions are counted, want %d", deleted, cookies)
+		t.Errorf("DeletedSubjects = %d, want %d", deleted, cookies)
 	}
 
 	c.start(leader)
@@ -101,13 +101,14 @@ func TestRetentionSurvivesLeaderFailover(t *testing.T) {
 
 		follower := c.node(c.followers()[0])
 		if at := follower.Stats().LastRetentionPass; !at.IsZero() {
-			t.Errorf("a follower reports a pass at %v", at)
+			t.Errorf("LastRetentionPass on a follower = %v, want the zero time", at)
 		}
 
-		// The leader's refusal keeps its faults on the way to a follower.
+		// The leader's PolicyError is preserved when it is returned through a follower.
 		err := putAdsPolicy(t, follower, adsPolicy+"    proof_required: false\n")
 		if _, ok := errors.AsType[*consent.PolicyError](err); !ok {
-			t.Errorf("a policy that needs the deleted refusals: %v", err)
+			t.Errorf("PutPolicy(policy that depends on deleted refusals) = %v, want a PolicyError",
+				err)
 		}
 
 		tenant := follower.store.Head().Tenants["shop"]
@@ -122,19 +123,20 @@ func TestPurgeSurvivesLeaderFailover(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		request := &consentv1.PurgeTenantRequest{Tenant: "shop"}
 		c := killLeaderDuringDeletions(t, func(leader *Node) {
-			// The caller gives up before the leader has deleted anything.
+			// The call times out before the leader has deleted anything.
 			ctx, cancel := context.WithTimeout(t.Context(), 70*time.Millisecond)
 			defer cancel()
 			reply, err := leader.PurgeTenant(ctx, request)
 			if err != nil || reply.GetDone() {
-				t.Fatalf("%v, %v", reply, err)
+				t.Fatalf("PurgeTenant() with a short timeout = %v, %v, want Done = false",
+					reply, err)
 			}
 			request.Token = reply.GetToken()
 		})
 
 		reply, err := c.node(c.followers()[0]).PurgeTenant(t.Context(), request)
 		if err != nil || !reply.GetDone() {
-			t.Errorf("the retry: %v, %v", reply, err)
+			t.Errorf("retried PurgeTenant() = %v, %v, want Done = true", reply, err)
 		}
 		c.waitEqual()
 	})
@@ -154,34 +156,35 @@ func TestPurgeThroughFollower(t *testing.T) {
 
 		counted, err := purge("", true)
 		if err != nil || counted.GetSubjects() != 3 || counted.GetDone() {
-			t.Fatalf("the count: %v, %v", counted, err)
+			t.Fatalf("PurgeTenant(ValidateOnly) = %v, %v, want 3 subjects and Done = false",
+				counted, err)
 		}
 		for _, token := range []string{"nonsense", "1-1", counted.GetToken() + "0"} {
 			_, err := purge(token, false)
 			if _, ok := errors.AsType[*consent.EventError](err); !ok {
-				t.Errorf("the token %q: %v", token, err)
+				t.Errorf("PurgeTenant(token %q) = %v, want an EventError", token, err)
 			}
 		}
 		if left := follower.Stats().Subjects; left != 3 {
-			t.Fatalf("%d ids are left before the purge", left)
+			t.Fatalf("got %d subjects before the purge, want 3", left)
 		}
 
 		if reply, err := purge(counted.GetToken(), false); err != nil || !reply.GetDone() {
-			t.Fatalf("the purge: %v, %v", reply, err)
+			t.Fatalf("PurgeTenant() = %v, %v, want Done = true", reply, err)
 		}
 		_, err = purge("", false)
 		wantError(t, err, consent.ErrUnknownTenant, "tenant")
 		_, err = follower.Fill(t.Context(), "shop", "cookie-1", follower.store.Head().Revision)
 		wantError(t, err, consent.ErrUnknownTenant, "tenant")
 
-		// A retry leaves a new tenant of the same name alone.
+		// A retry must not purge a new tenant with the same name.
 		writeOldRefusals(t, follower, 2)
 		if reply, err := purge(counted.GetToken(), false); err != nil || !reply.GetDone() {
-			t.Errorf("the retry: %v, %v", reply, err)
+			t.Errorf("retried PurgeTenant() = %v, %v, want Done = true", reply, err)
 		}
 		c.waitEqual()
 		if stats := follower.Stats(); stats.Subjects != 2 || stats.Tenants != 1 {
-			t.Errorf("the new tenant has %d ids", stats.Subjects)
+			t.Errorf("got %d subjects and %d tenants, want 2 and 1", stats.Subjects, stats.Tenants)
 		}
 	})
 }

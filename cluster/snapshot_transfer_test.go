@@ -20,7 +20,7 @@ import (
 type receiverDisk struct {
 	vfs.FS
 	isFull      atomic.Bool
-	onNewLedger atomic.Pointer[func()] // is called once, when the next installation begins
+	onNewLedger atomic.Pointer[func()] // called once, when the next install starts
 }
 
 func (d *receiverDisk) wrap(fs vfs.FS) vfs.FS {
@@ -30,7 +30,7 @@ func (d *receiverDisk) wrap(fs vfs.FS) vfs.FS {
 		}
 		if f := d.onNewLedger.Swap(nil); f != nil {
 			(*f)()
-			<-time.After(time.Second) // virtual time passes once the test waits for the replica
+			<-time.After(time.Second) // Virtual time advances once the test blocks.
 		}
 		return nil
 	}))
@@ -63,8 +63,8 @@ func newClusterWithReceiver(t *testing.T) (*testCluster, *receiverDisk) {
 	return c, disk
 }
 
-// TestStopDuringAnInstallation stops a replica while Raft installs a snapshot, and again while the
-// next start does. Neither waits for the installation, or takes the stop for a fault.
+// TestStopDuringAnInstallation stops a replica during a snapshot install, and again when startup
+// retries the install. Neither shutdown may wait for the install or report a fatal error.
 func TestStopDuringAnInstallation(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -76,7 +76,8 @@ func TestStopDuringAnInstallation(t *testing.T) {
 		<-installing
 		c.stop("l1")
 		if n.store.Applied() >= n.snapshots.Latest().Covers || n.failStop.Err() != nil {
-			t.Fatalf("stopped at index %d with the fault %v", n.store.Applied(), n.failStop.Err())
+			t.Fatalf("Applied() = %d, failStop.Err() = %v, want an unfinished install and no error",
+				n.store.Applied(), n.failStop.Err())
 		}
 
 		ctx, cancel := context.WithCancel(t.Context())
@@ -84,10 +85,10 @@ func TestStopDuringAnInstallation(t *testing.T) {
 		disk.onNewLedger.Store(new(func() { cancel() }))
 		_, err := Open(ctx, c.replicas["l1"].o)
 		if !errors.Is(err, context.Canceled) || errors.Is(err, ErrDataDir) {
-			t.Fatalf("the interrupted start returned %v", err)
+			t.Fatalf("interrupted Open() = %v, want context.Canceled and not ErrDataDir", err)
 		}
 		if !n.snapshots.HasStream(n.snapshots.Latest()) {
-			t.Error("the interrupted start has completed the installation")
+			t.Error("HasStream() after an interrupted startup = false, want true")
 		}
 
 		c.start("l1")
@@ -95,10 +96,10 @@ func TestStopDuringAnInstallation(t *testing.T) {
 		c.waitEqual()
 		n = c.node("l1")
 		if n.snapshots.HasStream(n.snapshots.Latest()) {
-			t.Error("the stream is kept after its installation")
+			t.Error("HasStream() after the install = true, want false")
 		}
 
-		// The replica starts without the stream.
+		// The replica can restart after the stream file has been deleted.
 		c.stop("l1")
 		c.start("l1")
 		c.waitReady("l1")
@@ -121,7 +122,7 @@ func TestReceiverWithoutDiskSpace(t *testing.T) {
 		c.waitReady("l1")
 		c.waitEqual()
 		if warns() {
-			t.Error("the warning has outlasted the installation")
+			t.Error("disk space warning is still reported after the install, want it cleared")
 		}
 	})
 }

@@ -10,8 +10,8 @@ import (
 	"github.com/consentd/consentd/internal/subjectid"
 )
 
-// TestAddressSpellings reads a consent that the first release recorded under another spelling of an
-// address, and withdraws it there too.
+// The first release may have recorded a consent under a non-canonical form of an email address.
+// Reads and withdrawals that use the canonical form must apply to that consent too.
 func TestAddressSpellings(t *testing.T) {
 	const kept, canonical = "anna@xn--mller-kva.de", "anna@müller.de"
 	n := openNode(t, memoryOptions(t, vfs.NewMem()))
@@ -35,29 +35,29 @@ func TestAddressSpellings(t *testing.T) {
 		}
 		own, served, err := n.OwnRecord(t.Context(), tenant, subject)
 		if err != nil || !slices.Equal(own, record) || !slices.Equal(served, record) {
-			t.Errorf("%s: the own record is %v, and the served one %v (%v), want %v", subject, own,
-				served, err, record)
+			t.Errorf("OwnRecord(%q) = %v, %v, %v, want both records to be %v",
+				subject, own, served, err, record)
 		}
 		block := new(consent.Block)
 		if err := n.Records(t.Context(), tenant, []string{subject}, block); err != nil {
 			t.Fatal(err)
 		}
 		if together := block.Records[0].Consent(p); together != record.Consent(p) {
-			t.Errorf("%s: %+v together with others, %+v alone", subject, together,
-				record.Consent(p))
+			t.Errorf("Records(%q) has consent %+v, want %+v as returned by Record()",
+				subject, together, record.Consent(p))
 		}
 		return record.Consent(p).State
 	}
 	if got := state(canonical); got != consent.StateGiven {
-		t.Errorf("the consent under the other spelling isn't found: state %d", got)
+		t.Errorf("state(canonical address) = %d, want StateGiven", got)
 	}
 	result, err := n.Write(t.Context(), withdrawal(t, canonical))
 	if err != nil || len(result.Effects) != 1 {
-		t.Fatalf("%+v, %v, want one effect for the one event", result, err)
+		t.Fatalf("Write(withdrawal) = %+v, %v, want 1 effect", result, err)
 	}
 	for _, subject := range []string{canonical, kept} {
 		if got := state(subject); got != consent.StateWithdrawn {
-			t.Errorf("%s: state %d after the withdrawal", subject, got)
+			t.Errorf("state(%q) after the withdrawal = %d, want StateWithdrawn", subject, got)
 		}
 	}
 	checkHistory(t, n, canonical, consent.Granted, consent.Withdrawn)
@@ -75,14 +75,15 @@ func TestAddressSpellings(t *testing.T) {
 	var buffer consent.Buffer
 	record, err := n.Record(t.Context(), n.store.Head().Tenants["shop"], canonical, &buffer)
 	if err != nil || record.SuppressedAt() != 0 {
-		t.Errorf("the suppression that was lifted stands since %v, %v", record.SuppressedAt(), err)
+		t.Errorf("SuppressedAt() after Unsuppressed = %v (err = %v), want 0",
+			record.SuppressedAt(), err)
 	}
 	checkHistory(t, n, canonical, consent.Granted, consent.Withdrawn, consent.Suppressed,
 		consent.Unsuppressed)
 }
 
-// TestTextAroundAddresses: a denial under an id with an address in it counts for the address, and
-// the record of the address is read with the id. Nothing else passes from one to the other.
+// An opt-out for an id that contains an email address also applies to the bare address, and reads
+// of the id include the address's record. Nothing else is shared between the two.
 func TestTextAroundAddresses(t *testing.T) {
 	n := openNode(t, memoryOptions(t, vfs.NewMem()))
 	record := func(subject string) consent.Record {
@@ -116,26 +117,28 @@ func TestTextAroundAddresses(t *testing.T) {
 		}
 		for _, address := range people {
 			if own := record(address); own != nil {
-				t.Errorf("after a grant under %q, %s has the record %v", id, address, own)
+				t.Errorf("after a grant for %q, record(%q) = %v, want nil", id, address, own)
 			}
 		}
 		write(id, consent.Suppressed)
 		write(id, consent.Unsuppressed)
 		for _, address := range people {
 			if record(address).SuppressedAt() == 0 {
-				t.Errorf("the suppression under %q doesn't count for %s", id, address)
+				t.Errorf("after suppressing %q, SuppressedAt() for %q = 0, want non-zero",
+					id, address)
 			}
 			write(address, consent.Restricted)
 		}
 		if isRead := record(id).RestrictedAt() != 0; isRead != (len(people) == 1) {
-			t.Errorf("the record of %q has the restriction of %s: %t", id, people, isRead)
+			t.Errorf("record(%q) after restricting %s: restricted = %t, want %t",
+				id, people, isRead, len(people) == 1)
 		}
 	}
 }
 
-// TestLimitsUnderTextAroundAddresses: what limits a person counts for the address in an id too, and
-// what allows something doesn't.
-func TestLimitsUnderTextAroundAddresses(t *testing.T) {
+// Restrictive attributes propagate from an id to the email address it contains. Permissive
+// attributes don't.
+func TestRestrictiveAttributesApplyToEmbeddedAddress(t *testing.T) {
 	const text, address = "Eli <eli@example.com>", "eli@example.com"
 	child := consent.Date{Year: 2013, Month: 1, Day: 1}
 	adult := consent.Date{Year: 1980, Month: 1, Day: 1}
@@ -155,11 +158,11 @@ func TestLimitsUnderTextAroundAddresses(t *testing.T) {
 		w := grant(t, subject)
 		w.Events[0].Event = consent.Event{Kind: consent.AttributesSet, Attributes: a}
 		mustWrite(t, n, w)
-		mustWrite(t, n, w) // a repeated request must be the same one
+		mustWrite(t, n, w) // A retry must be idempotent.
 	}
-	mustWrite(t, n, withdrawal(t, "Joe <joe@example.com>")) // the first write of the tenant
+	mustWrite(t, n, withdrawal(t, "Joe <joe@example.com>")) // the tenant's first write
 	if record("joe@example.com") == nil {
-		t.Error("the first withdrawal of a tenant didn't reach the address")
+		t.Error("record(bare address) after the tenant's first withdrawal = nil, want a record")
 	}
 	set(text, consent.Attributes{
 		GuardianAuthorised: &yes, AddressFromSale: &yes, OptOutNoticeGiven: &yes,
@@ -167,18 +170,18 @@ func TestLimitsUnderTextAroundAddresses(t *testing.T) {
 		Relationship: consent.RelationshipCustomer,
 	})
 	if r := record(address); r != nil {
-		t.Errorf("attributes that only allow reached the address: %v", r)
+		t.Errorf("record(bare address) after setting permissive attributes = %v, want nil", r)
 	}
 	set(text, consent.Attributes{BirthDate: &child, Country: &country, ContractActive: &yes})
 	if r := record(address); r.BirthDate() != child || r.Country() != [2]byte{'D', 'E'} ||
 		r.ContractActive() {
-		t.Errorf("the address has the birth date %v, country %s and contract %t", r.BirthDate(),
-			r.Country(), r.ContractActive())
+		t.Errorf("got birth date %v, country %s, contract %t, want 2013-01-01, DE, false",
+			r.BirthDate(), r.Country(), r.ContractActive())
 	}
 	set(text, consent.Attributes{BirthDate: &adult})
 	set(text, consent.Attributes{BirthDate: &consent.Date{}})
 	if got := record(address).BirthDate(); got != child {
-		t.Errorf("the text makes the child's birth date %v", got)
+		t.Errorf("BirthDate() = %v, want %v", got, child)
 	}
 	set(address, consent.Attributes{
 		ContractActive: &yes, Relationship: consent.RelationshipCustomer,
@@ -188,11 +191,12 @@ func TestLimitsUnderTextAroundAddresses(t *testing.T) {
 	})
 	if r := record(address); r.ContractActive() ||
 		r.Relationship() != consent.RelationshipFormerCustomer {
-		t.Errorf("the end of the contract is lost: %t, %v", r.ContractActive(), r.Relationship())
+		t.Errorf("ContractActive(), Relationship() = %t, %v, want false, "+
+			"RelationshipFormerCustomer", r.ContractActive(), r.Relationship())
 	}
 }
 
-// checkHistory reads a subject's history in pages of one event.
+// checkHistory reads a subject's history one event per page and compares the event kinds with want.
 func checkHistory(t *testing.T, n *Node, subject string, want ...consent.EventKind) {
 	t.Helper()
 	page := consent.HistoryPage{Limit: 1}
@@ -210,12 +214,12 @@ func checkHistory(t *testing.T, n *Node, subject string, want ...consent.EventKi
 		more = follow
 	}
 	if !slices.Equal(kinds, want) {
-		t.Errorf("the history has events of the kinds %v, want %v", kinds, want)
+		t.Errorf("History() event kinds = %v, want %v", kinds, want)
 	}
 }
 
-// TestOldReadersReceiveChanges: a sidecar of the first release requests another spelling of an
-// address, and has to receive changes of the same bucket.
+// A sidecar from the first release requests addresses in a legacy form. That form must map to the
+// same bucket as the canonical address, so that the sidecar receives its changes.
 func TestOldReadersReceiveChanges(t *testing.T) {
 	n := openNode(t, memoryOptions(t, vfs.NewMem()))
 	result, err := n.Write(t.Context(), grant(t, "anna@müller.de"))
@@ -229,14 +233,13 @@ func TestOldReadersReceiveChanges(t *testing.T) {
 	for _, form := range subjectid.LegacyForms("anna@müller.de") {
 		if got, err := n.Fill(t.Context(), "shop", form, result.Revision); err != nil ||
 			got.Bucket != want.Bucket {
-			t.Errorf("%q is in bucket %d, %v; changes are told for %d", form, got.Bucket, err,
-				want.Bucket)
+			t.Errorf("Fill(%q) = bucket %d, %v, want bucket %d", form, got.Bucket, err, want.Bucket)
 		}
 	}
 }
 
-// TestAllReadsMergeChangedIDsAlike has an opt-out under 16, and then an undated copy of the consent
-// under 16.0. Explanations and past answers have to deny, as checks do.
+// This test records an opt-out for id "16", then replays the original consent without a timestamp
+// for id "16.0". Explanations and point-in-time reads must deny, just as checks do.
 func TestAllReadsMergeChangedIDsAlike(t *testing.T) {
 	t.Parallel()
 	n := openNode(t, memoryOptions(t, vfs.NewMem()))
@@ -275,7 +278,7 @@ func TestAllReadsMergeChangedIDsAlike(t *testing.T) {
 		"own in hindsight": past.Today.IDs[0].Own, "served in hindsight": past.Today.Served,
 	} {
 		if got := record.Consent(p).State; got != consent.StateWithdrawn {
-			t.Errorf("the %s record has the state %v, want a withdrawal", name, got)
+			t.Errorf("%s record: state = %v, want StateWithdrawn", name, got)
 		}
 	}
 }

@@ -13,8 +13,9 @@ import (
 	"github.com/consentd/consentd/internal/test/testwait"
 )
 
-// TestChangedStalenessBound raises and lowers the bound while replicas are cut off. No replica may
-// answer without a write after the time within which it takes effect everywhere.
+// TestChangedStalenessBound raises and lowers the staleness bound while replicas are partitioned.
+// Once EverywhereWithin has elapsed after a write, no replica may serve a read that misses the
+// write.
 func TestChangedStalenessBound(t *testing.T) {
 	testlong.Skip(t)
 	t.Parallel()
@@ -27,7 +28,7 @@ func TestChangedStalenessBound(t *testing.T) {
 		}
 		var promised []promise
 		answers, longest := 0, time.Duration(0)
-		// watch checks all replicas for a time, which passes at once.
+		// watch polls all replicas for the given period of virtual time.
 		watch := func(period time.Duration) {
 			for end := time.Now().Add(period); time.Now().Before(end); time.Sleep(20 * time.Millisecond) {
 				for _, id := range c.ids {
@@ -41,7 +42,8 @@ func TestChangedStalenessBound(t *testing.T) {
 					answers++
 					for _, p := range promised {
 						if time.Now().After(p.until) && v.Revision.Index < p.index {
-							t.Fatalf("%s answers at %d, %s after the write at %d was in effect",
+							t.Fatalf("%s served index %d at %s past the propagation deadline, "+
+								"want at least index %d",
 								id, v.Revision.Index, time.Since(p.until), p.index)
 						}
 					}
@@ -74,12 +76,14 @@ func TestChangedStalenessBound(t *testing.T) {
 			return leader.EverywhereWithin() == leader.ClusterBound()
 		})
 		if answers == 0 || longest <= 5*time.Second {
-			t.Errorf("%d answers, and the longest time was %s", answers, longest)
+			t.Errorf("got %d fresh reads and a maximum EverywhereWithin() of %s, want > 0 and > 5s",
+				answers, longest)
 		}
 	})
 }
 
-// TestLoweredBoundIsPromisedLater lowers the bound, restarts the leader, and waits.
+// A lowered staleness bound is guaranteed only after the old bound has elapsed, even across a
+// leader restart.
 func TestLoweredBoundIsPromisedLater(t *testing.T) {
 	testlong.Skip(t)
 	t.Parallel()
@@ -88,7 +92,7 @@ func TestLoweredBoundIsPromisedLater(t *testing.T) {
 		follower := c.node(c.followers()[0])
 		reply, err := follower.SetMaxStaleness(t.Context(), 2*time.Second)
 		if err != nil || reply.GetEverywhereWithin().AsDuration() != 10*time.Second {
-			t.Fatalf("%v, %v", reply, err)
+			t.Fatalf("SetMaxStaleness(2s) = %v, %v, want EverywhereWithin 10s", reply, err)
 		}
 		old := c.leader()
 		c.stop(old)
@@ -99,7 +103,7 @@ func TestLoweredBoundIsPromisedLater(t *testing.T) {
 			return c.node(c.leader()).EverywhereWithin() == 2*time.Second
 		})
 		if after := time.Since(lowered); after < 9*time.Second || after > 21*time.Second {
-			t.Errorf("the lower bound was promised after %s", after)
+			t.Errorf("lower bound took effect after %s, want between 9s and 21s", after)
 		}
 	})
 }
@@ -124,23 +128,25 @@ func TestMaxStalenessIsRefused(t *testing.T) {
 			_, err := n.SetMaxStaleness(t.Context(), tt.bound)
 			var fault *consent.EventError
 			if !errors.As(err, &fault) || !strings.Contains(err.Error(), tt.want) {
-				t.Errorf("%s: %v, want %q", tt.bound, err, tt.want)
+				t.Errorf("SetMaxStaleness(%s) = %v, want an EventError containing %q",
+					tt.bound, err, tt.want)
 			}
 		}
 		reply, err := n.SetMaxStaleness(t.Context(), 5*time.Second)
 		if lower := reply.GetLowerBounds(); err != nil || len(lower) != 1 || lower[0].GetId() != "n2" ||
 			lower[0].GetMaxStaleness().AsDuration() != 2*time.Second {
-			t.Errorf("%v, %v", reply, err)
+			t.Errorf("SetMaxStaleness(5s) = %v, %v, want only n2 listed with a lower bound of 2s",
+				reply, err)
 		}
 		v, err := c.node("n2").View(t.Context(), consent.Consistency{Full: true})
 		if err != nil || v.Bound != 2*time.Second {
-			t.Errorf("n2 uses %s (%v)", v.Bound, err)
+			t.Errorf("View() on n2 = bound %s, %v, want 2s", v.Bound, err)
 		}
 	})
 }
 
 // TestStalenessBoundWithoutAVoter changes the bound while a voter with a long election timeout is
-// away. It would go on with that timeout, so the bound can't become less than four times as long.
+// unreachable. The voter keeps that timeout, so the bound must remain at least four times as long.
 func TestStalenessBoundWithoutAVoter(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -157,16 +163,16 @@ func TestStalenessBoundWithoutAVoter(t *testing.T) {
 			t.Helper()
 			_, err := c.node(c.otherLeader("n2")).SetMaxStaleness(t.Context(), bound)
 			if (err == nil) != (want == "") || err != nil && !strings.Contains(err.Error(), want) {
-				t.Errorf("%s: %v, want %q", bound, err, want)
+				t.Errorf("SetMaxStaleness(%s) = %v, want error %q", bound, err, want)
 			}
 		}
-		time.Sleep(10 * time.Second) // until all have reported
+		time.Sleep(10 * time.Second) // Wait for all members to report.
 		c.isolate("n2")
 		set(2*time.Second, "the election timeout of n2, which is 2s: set at least 8s")
 		set(10*time.Second, "")
 		set(20*time.Second, "")
 
-		for _, id := range []string{"n1", "n3"} { // they forget the reports
+		for _, id := range []string{"n1", "n3"} { // Restarting discards the cached reports.
 			c.stop(id)
 			c.start(id)
 			c.waitReady("n1", "n3")

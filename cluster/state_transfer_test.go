@@ -13,9 +13,9 @@ import (
 	"github.com/consentd/consentd/store"
 )
 
-// newMigratedCluster returns three stopped replicas. Each has applied the last entry with another
-// result, and has no recorded start, as after an outdated release. Messages take some time, so that
-// a test can act while a state is sent.
+// newMigratedCluster returns three stopped replicas that look as if they had run an outdated
+// release: their states diverge at the last entry, and they have no start history. The network has
+// latency, so that tests can act during the state transfer.
 func newMigratedCluster(t *testing.T) *testCluster {
 	t.Helper()
 	c := newCluster(t, 3, 0, func(o *Options) { o.tuning.electionTimeout = 300 * time.Millisecond })
@@ -49,7 +49,7 @@ func newMigratedCluster(t *testing.T) *testCluster {
 	return c
 }
 
-// waitSender waits until the leader has begun to send its state, and returns its id.
+// waitSender waits until the leader starts the state transfer, and returns the leader's id.
 func (c *testCluster) waitSender() string {
 	c.tb.Helper()
 	testwait.For(c.tb, "the leader to send its state", func() bool {
@@ -59,7 +59,7 @@ func (c *testCluster) waitSender() string {
 	return c.leader()
 }
 
-// waitSettled waits until the running replicas answer checks, and compares their states.
+// waitSettled waits until all running replicas serve checks and have identical state.
 func (c *testCluster) waitSettled() {
 	c.tb.Helper()
 	for _, id := range c.running() {
@@ -74,12 +74,13 @@ func wantOneEventEach(t *testing.T, n *Node, subjects ...string) {
 	t.Helper()
 	for _, subject := range subjects {
 		if events := historyOf(t, n, subject); len(events) != 1 {
-			t.Errorf("%s has the events %+v, want one", subject, events)
+			t.Errorf("historyOf(%q) = %+v, want 1 event", subject, events)
 		}
 	}
 }
 
-// TestMigratedReplicasSettle starts two migrated replicas, and the third once they have settled.
+// TestMigratedReplicasSettle starts two migrated replicas, waits for them to converge, and then
+// starts the third.
 func TestMigratedReplicasSettle(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -91,7 +92,7 @@ func TestMigratedReplicasSettle(t *testing.T) {
 		for _, id := range c.running() {
 			wantError(t, c.node(id).Migrating(), consent.ErrStale, "upgraded")
 			if answersChecks(c.node(id)) {
-				t.Errorf("%s answers checks", id)
+				t.Errorf("answersChecks(%s) during the state transfer = true, want false", id)
 			}
 		}
 		mustWrite(t, sender, withdrawal(t, "bert"))
@@ -102,13 +103,13 @@ func TestMigratedReplicasSettle(t *testing.T) {
 		c.waitSettled()
 		wantOneEventEach(t, c.node("n3"), "anna", "bert")
 		if sender.store.Head().Revision.Epoch != epoch {
-			t.Error("the late replica has caused another restore")
+			t.Error("epoch changed after the third replica started, want no second state transfer")
 		}
 	})
 }
 
-// TestWaitingSenderOfAStateGoesOn: a sender that waits for a slow member isn't taken for silent.
-func TestWaitingSenderOfAStateGoesOn(t *testing.T) {
+// A state transfer isn't aborted as stalled while the sender is waiting for a slow member.
+func TestStateTransferWaitsForSlowMember(t *testing.T) {
 	testlong.Skip(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -129,17 +130,17 @@ func TestWaitingSenderOfAStateGoesOn(t *testing.T) {
 		first, _ := sender.store.RestoreActivity()
 		c.waitSettled()
 		if took := time.Since(began); took < 2*initialStallTimeout {
-			t.Errorf("the sender has waited only %s", took)
+			t.Errorf("state transfer took %s, want at least %s", took, 2*initialStallTimeout)
 		}
 		if sender.store.Head().Revision.Epoch != first.Epoch {
-			t.Error("the first attempt was aborted")
+			t.Error("first state transfer was aborted, want it to complete")
 		}
 	})
 }
 
-// TestSenderOfAStateIsKilled writes opt-outs before and after the kill. They survive the next
-// attempt.
-func TestSenderOfAStateIsKilled(t *testing.T) {
+// TestLeaderKilledDuringStateTransfer kills the leader during a state transfer. Opt-outs written before and
+// after the kill must survive the retry.
+func TestLeaderKilledDuringStateTransfer(t *testing.T) {
 	testlong.Skip(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -158,7 +159,7 @@ func TestSenderOfAStateIsKilled(t *testing.T) {
 		wantError(t, next.Migrating(), consent.ErrStale, "upgraded")
 		c.waitSettled()
 		if took := time.Since(killed); took > 15*time.Second {
-			t.Errorf("no check was answered for %s", took)
+			t.Errorf("checks were unavailable for %s, want at most 15s", took)
 		}
 
 		c.start(sender)

@@ -9,8 +9,8 @@ import (
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
-// TestTenantPagesAddUp has more events than one page counts, and fewer ids than one page erases.
-// The pages of the count and of the erasure have the same sums as a count without pages.
+// TestTenantPagesAddUp uses a tenant that exceeds the per-page event limit but not the per-page id
+// limit. The totals of the paginated count and erasure must match an unpaginated count.
 func TestTenantPagesAddUp(t *testing.T) {
 	testlong.Skip(t)
 	t.Parallel()
@@ -48,14 +48,14 @@ func TestTenantPagesAddUp(t *testing.T) {
 	const events = subjects * rounds
 	want := sums{pages: 1, subjects: subjects, events: events, denials: events}
 	if got := addUp(&consentv1.RemoveTenantRequest{ValidateOnly: true}); got != want {
-		t.Errorf("a released client counts %+v, want %+v", got, want)
+		t.Errorf("unpaginated RemoveTenant(ValidateOnly) totals = %+v, want %+v", got, want)
 	}
 	want.pages = 2
 	paged := &consentv1.RemoveTenantRequest{ValidateOnly: true, PageToken: firstCountedPage}
 	if got := addUp(paged); got != want {
-		t.Errorf("the pages of the count have %+v, want %+v", got, want)
+		t.Errorf("paginated RemoveTenant(ValidateOnly) totals = %+v, want %+v", got, want)
 	}
 	if got := addUp(&consentv1.RemoveTenantRequest{}); got != want {
-		t.Errorf("the pages of the erasure have %+v, want %+v", got, want)
+		t.Errorf("RemoveTenant() totals = %+v, want %+v", got, want)
 	}
 }

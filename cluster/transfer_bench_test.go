@@ -8,9 +8,9 @@ import (
 	"time"
 )
 
-// BenchmarkTransfer transfers leadership, and measures the outage: the longest time without an
-// accepted write on any replica. Writers write to all replicas, one write every two milliseconds on
-// each. An iteration is a transfer.
+// BenchmarkTransfer measures the write outage during a leadership transfer, defined as the longest
+// gap between accepted writes across all replicas. Each replica receives a write every 2ms. Each
+// iteration is one transfer.
 func BenchmarkTransfer(b *testing.B) {
 	c := newRealCluster(b, 3)
 	writes := watchWrites(b, c)
@@ -65,8 +65,8 @@ func watchWrites(b *testing.B, c *realCluster) *acceptedWrites {
 	return a
 }
 
-// longestGap returns the longest time after from without an accepted write. It first waits until
-// writes are accepted steadily again.
+// longestGap waits for writes to stabilize, then returns the longest gap between accepted writes
+// since the given time.
 func (a *acceptedWrites) longestGap(from time.Time) (longest time.Duration) {
 	settle := time.NewTimer(500 * time.Millisecond)
 	<-settle.C

@@ -14,9 +14,10 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// BenchmarkVisibility measures how long after its acknowledgement a write is applied on followers,
-// at one write every 10 ms. It also measures the CPU time of an idle replica. Both depend on Raft's
-// CommitTimeout. The replicas run in one process, with TCP connections and disks in memory.
+// BenchmarkVisibility measures the delay between acknowledging a write and applying it on the
+// followers, at one write every 10ms. It also measures the CPU time of an idle replica. Both depend
+// on Raft's CommitTimeout. The replicas run in one process, with TCP connections and in-memory
+// disks.
 func BenchmarkVisibility(b *testing.B) {
 	for _, commit := range []time.Duration{
 		2 * time.Millisecond, 10 * time.Millisecond, 50 * time.Millisecond, 200 * time.Millisecond,
@@ -51,7 +52,7 @@ func BenchmarkVisibility(b *testing.B) {
 	}
 }
 
-// newTCPCluster is newCluster with Raft over TCP.
+// newTCPCluster is like newCluster, but runs Raft over TCP.
 func newTCPCluster(tb testing.TB, voters int, set func(*Options)) *testCluster {
 	tb.Helper()
 	muxes := map[string]*PeerMux{}

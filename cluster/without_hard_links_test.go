@@ -11,7 +11,7 @@ import (
 	"github.com/consentd/consentd/internal/test/testlong"
 )
 
-// linklessFS refuses hard links, as Linux does on FAT and on many network file systems.
+// linklessFS doesn't support hard links, like FAT and many network file systems on Linux.
 type linklessFS struct{ vfs.FS }
 
 func (linklessFS) Link(from, to string) error {
@@ -20,7 +20,7 @@ func (linklessFS) Link(from, to string) error {
 
 func (linklessFS) wrap(fs vfs.FS) vfs.FS { return linklessFS{fs} }
 
-// A restore keeps the replaced state as a checkpoint, for which Pebble links its tables.
+// A restore saves the old state as a Pebble checkpoint, which normally hard-links the sstables.
 func TestRestoreWithoutHardLinks(t *testing.T) {
 	testlong.Skip(t)
 	t.Parallel()

@@ -8,7 +8,7 @@ import (
 	"time"
 )
 
-// TestWorkersRunTogether counts how often workers of different durations wake the process.
+// Periodic workers with the same interval wake up together, regardless of how long each one runs.
 func TestWorkersRunTogether(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const interval, rounds = 100 * time.Millisecond, 20
@@ -29,7 +29,7 @@ func TestWorkersRunTogether(t *testing.T) {
 		workers.running.Wait()
 
 		if len(wakeups) != rounds {
-			t.Errorf("the workers woke at %d times, want %d", len(wakeups), rounds)
+			t.Errorf("got %d distinct wakeup times, want %d", len(wakeups), rounds)
 		}
 	})
 }

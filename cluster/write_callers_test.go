@@ -26,8 +26,8 @@ func recordedCallers(tb testing.TB, n *Node, subject string) (callers []string) 
 	return callers
 }
 
-// TestCallersInHistory writes through the leader and a follower, for many callers at once, so that
-// commands of several callers share a batch. It then removes the tenant.
+// TestCallersInHistory writes concurrently through the leader and a follower, so that commands from
+// different callers share a batch. It then removes the tenant.
 func TestCallersInHistory(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -59,7 +59,8 @@ func TestCallersInHistory(t *testing.T) {
 			for _, id := range c.ids {
 				got := recordedCallers(t, c.node(id), fmt.Sprint("subject ", i))
 				if diff := cmp.Diff([]string{caller(i)}, got); diff != "" {
-					t.Errorf("%s, write %d (-want +got):\n%s", id, i, diff)
+					t.Errorf("%s, write %d: recordedCallers() mismatch (-want +got):\n%s",
+						id, i, diff)
 				}
 			}
 		}
@@ -68,14 +69,15 @@ func TestCallersInHistory(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		c.waitEqual() // another replica may lead meanwhile
+		c.waitEqual() // The leader may have changed.
 		if got := recordedCallers(t, leader, "subject 1"); len(got) != 1 || got[0] != "dpo" {
-			t.Errorf("after the removal the callers are %q, want that of the erasure", got)
+			t.Errorf("recordedCallers() after RemoveTenant = %q, want [dpo]", got)
 		}
 	})
 }
 
-// TestCallerOfPolicy puts a policy through each replica. It has its caller and its note.
+// TestCallerOfPolicy stores a policy through each replica and verifies that the caller and note are
+// recorded.
 func TestCallerOfPolicy(t *testing.T) {
 	t.Parallel()
 	const want = "dpo"
@@ -89,15 +91,17 @@ func TestCallerOfPolicy(t *testing.T) {
 			c.waitEqual()
 			got, readErr := c.node("n3").Policy(t.Context(), "shop", 0)
 			if err != nil || readErr != nil || got.Caller != want || string(got.Note) != want {
-				t.Errorf("through %s: %+v, %v, %v, want %q", id, got, err, readErr, want)
+				t.Errorf("PutPolicy() via %s = %v, Policy() = %+v, %v, want caller and note %q",
+					id, err, got, readErr, want)
 			}
 		}
 	})
 }
 
-// TestCallersBesideTheLastRelease adds two replicas to one of the last release, and then upgrades
-// that one. Writes have their caller, whoever leads.
-func TestCallersBesideTheLastRelease(t *testing.T) {
+// TestCallersInMixedVersionCluster joins two replicas to a replica running the previous release,
+// then upgrades the old replica. Writes must record their caller regardless of which version is the
+// leader.
+func TestCallersInMixedVersionCluster(t *testing.T) {
 	t.Parallel()
 	program, err := released.Build(t.Context(), released.Last, t.TempDir())
 	if errors.Is(err, released.ErrNoHistory) {
@@ -120,7 +124,7 @@ func TestCallersBesideTheLastRelease(t *testing.T) {
 			stopped = true
 			_ = old.Process.Signal(syscall.SIGTERM)
 			if err := old.Wait(); err != nil {
-				t.Errorf("the last release's replica: %v", err)
+				t.Errorf("replica running the previous release exited with an error: %v", err)
 			}
 		}
 	}
@@ -136,7 +140,7 @@ func TestCallersBesideTheLastRelease(t *testing.T) {
 		t.Helper()
 		for _, r := range newer {
 			if _, err := r.Write(ctx, grant(t, subject)); err != nil {
-				t.Fatalf("%s, through %s: %v", subject, r.o.NodeID, err)
+				t.Fatalf("Write(%q) via %s: %v", subject, r.o.NodeID, err)
 			}
 		}
 		for _, r := range newer {
@@ -144,12 +148,13 @@ func TestCallersBesideTheLastRelease(t *testing.T) {
 				t.Fatal(err)
 			}
 			if diff := cmp.Diff(want, recordedCallers(t, r.Node, subject)); diff != "" {
-				t.Errorf("%s at %s: callers (-want +got):\n%s", subject, r.o.NodeID, diff)
+				t.Errorf("recordedCallers(%q) on %s mismatch (-want +got):\n%s",
+					subject, r.o.NodeID, diff)
 			}
 		}
 	}
 
-	// The last release writes by older rules until it knows the versions of all members.
+	// The previous release uses older rules for writes until every member has reported its version.
 	testwait.For(t, "the last release to know the new members", func() bool {
 		report, err := newer[0].peers.Report(ctx, Peer{ID: "n1", Address: first.peerAddress})
 		started := report.GetOthersStarted()
@@ -161,7 +166,7 @@ func TestCallersBesideTheLastRelease(t *testing.T) {
 		return err == nil && newer[0].Stats().Leads
 	})
 	write("while a new one leads", "crm", "crm")
-	stop() // fails if the old one couldn't apply something
+	stop() // fails if the old replica couldn't apply an entry
 
 	first.wantReady(first.start())
 	testwait.For(t, "the upgrade to be known", func() bool {

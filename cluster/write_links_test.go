@@ -22,7 +22,8 @@ func linkOf(tb testing.TB, subject string, others ...string) consent.Write {
 	return w
 }
 
-// firstReleaseConn is the connection of a near cache of the first release, which knows no rules.
+// firstReleaseConn makes a near cache identify itself as the first release, which predates rule
+// versions.
 type firstReleaseConn struct{ grpc.ClientConnInterface }
 
 func (c firstReleaseConn) Invoke(
@@ -50,8 +51,9 @@ func (s firstReleaseStream) SendMsg(m any) error {
 	return s.ClientStream.SendMsg(m)
 }
 
-// TestLinkedEverywhere fills near caches with the consents of a person's ids, and links these. A
-// withdrawal under one id has to end all of the consents, at every replica and every near cache.
+// TestLinkedEverywhere loads the consents for a person's ids into near caches, then links the ids.
+// A withdrawal for one id must revoke all of the consents, on every replica and in every near
+// cache.
 func TestLinkedEverywhere(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -109,7 +111,7 @@ func TestLinkedEverywhere(t *testing.T) {
 						return err == nil
 					})
 					if got != want {
-						t.Errorf("%s, %s allows %s: %t", when, name, id, got)
+						t.Errorf("%s: %s: allowed(%q) = %t, want %t", when, name, id, got, want)
 					}
 				}
 			}
@@ -122,11 +124,11 @@ func TestLinkedEverywhere(t *testing.T) {
 		link := linkOf(t, ids[0], ids[1], ids[2])
 		preview, err := c.node("n3").Preview(t.Context(), link)
 		if err != nil || len(preview.Effects) != 1 || preview.Effects[0] != consent.Applied {
-			t.Errorf("the preview: %+v, %v", preview, err)
+			t.Errorf("Preview(link) = %+v, %v, want one Applied effect", preview, err)
 		}
 		written = mustWrite(t, c.node("n2"), link)
 		if len(written.Effects) != 1 || written.Effects[0] != consent.Applied {
-			t.Errorf("the link's effects: %v", written.Effects)
+			t.Errorf("Write(link) effects = %v, want [Applied]", written.Effects)
 		}
 		check("with the link", written.Revision, true)
 		written = mustWrite(t, c.node("n3"), scopeWithdrawal(t, ids[1]))
@@ -141,8 +143,8 @@ func allowsEmail(t *consent.Tenant, r consent.Record) bool {
 		t.Policy.Permission("newsletter/email"), r, consent.Question{}, now).Allowed
 }
 
-// TestLinkedSpellings links an address that has a denial of the first release under another
-// spelling.
+// TestLinkedSpellings links an address whose opt-out was recorded by the first release under a
+// non-canonical form.
 func TestLinkedSpellings(t *testing.T) {
 	const kept, canonical, other = "anna@xn--mller-kva.de", "anna@müller.de", "customer 7"
 	n := openNode(t, memoryOptions(t, vfs.NewMem()))
@@ -160,19 +162,19 @@ func TestLinkedSpellings(t *testing.T) {
 		return record.Mark(consent.MarkWithdrawn, &consent.Permission{})
 	}
 	if withdrawn() == 0 {
-		t.Error("the withdrawal under the other spelling is lost")
+		t.Error("linked id has no withdrawal, want the one recorded under the legacy address")
 	}
 	w, first := grant(t, canonical), withdrawn()
 	w.Events[0].Event = consent.Event{Kind: consent.Unlinked}
 	mustWrite(t, n, w)
 	mustWrite(t, n, withdrawal(t, kept))
 	if at := withdrawn(); at != first {
-		t.Errorf("after the link, the latest withdrawal is of %s, not %s", at, first)
+		t.Errorf("withdrawal time after unlinking = %s, want %s", at, first)
 	}
 }
 
-// TestLinkedTextAroundAddresses: a link of an id with an address in it links the address, at either
-// end. Several addresses may be several people, and aren't linked.
+// Linking an id that contains an email address also links the bare address, on either side of the
+// link. Multiple addresses in one id aren't linked, because they may belong to different people.
 func TestLinkedTextAroundAddresses(t *testing.T) {
 	n := openNode(t, memoryOptions(t, vfs.NewMem()))
 	for _, tt := range []struct {
@@ -193,8 +195,8 @@ func TestLinkedTextAroundAddresses(t *testing.T) {
 			t.Fatal(err)
 		}
 		if got := record.Mark(consent.MarkWithdrawn, &consent.Permission{}) != 0; got != tt.counts {
-			t.Errorf("after a link of %q with %q, the withdrawal of %s counts for %s: %t",
-				tt.subject, tt.other, tt.denied, tt.asked, got)
+			t.Errorf("link(%q, %q), withdraw(%q): %q withdrawn = %t, want %t",
+				tt.subject, tt.other, tt.denied, tt.asked, got, tt.counts)
 		}
 	}
 }

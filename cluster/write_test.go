@@ -15,9 +15,9 @@ import (
 	"github.com/consentd/consentd/store"
 )
 
-// A proposal from another replica is never forwarded again, and only commands that callers may
-// write are proposed.
-func TestProposalsOfOthers(t *testing.T) {
+// A forwarded proposal is never forwarded a second time, and may contain only commands that clients
+// are allowed to write.
+func TestForwardedProposals(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, 0, nil)
 		n := c.node(c.followers()[0])
@@ -33,14 +33,14 @@ func TestProposalsOfOthers(t *testing.T) {
 		}
 		if err := propose(n, write); !errors.Is(err, consent.ErrNotWritten) ||
 			!errors.Is(err, ErrNotLeading) {
-			t.Errorf("on a replica that doesn't lead: %v", err)
+			t.Errorf("Propose() on a follower = %v, want ErrNotWritten and ErrNotLeading", err)
 		}
 		if asked := n.Stats().Forwarded; asked != 0 {
-			t.Errorf("it was passed on %d times", asked)
+			t.Errorf("Stats().Forwarded = %d, want 0", asked)
 		}
 		leading := c.node(c.leader())
 		if err := propose(leading, write); err != nil {
-			t.Errorf("on the leader: %v", err)
+			t.Errorf("Propose() on the leader = %v, want nil", err)
 		}
 		for name, command := range map[string][]byte{
 			"nothing":   nil,
@@ -52,14 +52,14 @@ func TestProposalsOfOthers(t *testing.T) {
 			}),
 		} {
 			if err := propose(leading, command); !errors.Is(err, consent.ErrNotWritten) {
-				t.Errorf("%s: %v", name, err)
+				t.Errorf("Propose(%s) = %v, want ErrNotWritten", name, err)
 			}
 		}
 	})
 }
 
-// A command that can't be decoded doesn't affect the others in its call.
-func TestOneCommandOfACallCantBeRead(t *testing.T) {
+// A malformed command doesn't affect the other commands in its batch.
+func TestMalformedCommandInBatch(t *testing.T) {
 	n := openNode(t, memoryOptions(t, vfs.NewMem()))
 	text := func(subject string) []byte {
 		return store.EncodeCommand(store.Command{Write: n.spellings.Command(grant(t, subject))})
@@ -68,18 +68,18 @@ func TestOneCommandOfACallCantBeRead(t *testing.T) {
 		text("anna"), []byte("garbage"), text("berta"),
 	})
 	if err != nil || len(outcomes) != 3 {
-		t.Fatalf("%d outcomes, %v", len(outcomes), err)
+		t.Fatalf("Propose() = %d outcomes, %v, want 3", len(outcomes), err)
 	}
 	for i, want := range []error{nil, consent.ErrNotWritten, nil} {
 		_, err := proposal.DecodeOutcome(outcomes[i], new(store.Command))
 		if !errors.Is(err, want) {
-			t.Errorf("command %d: %v, want %v", i, err, want)
+			t.Errorf("DecodeOutcome(command %d) = %v, want %v", i, err, want)
 		}
 	}
 }
 
-// TestPoliciesHaveAReserveOfNames has a program that misspells names. It sends them to a follower,
-// so that the leader changes a command that it didn't encode.
+// TestPoliciesHaveAReserveOfNames simulates a client that exhausts the name table with misspelled
+// purposes. The client writes to a follower, so that the leader has to modify a forwarded command.
 func TestPoliciesHaveAReserveOfNames(t *testing.T) {
 	testlong.Skip(t)
 	t.Parallel()
@@ -112,22 +112,23 @@ func TestPoliciesHaveAReserveOfNames(t *testing.T) {
 		}
 		err := write(consent.GroundsRecorded, "ben", "new")
 		if !errors.Is(err, consent.ErrTooManyNames) {
-			t.Errorf("an event that isn't a denial: %v, want %v", err, consent.ErrTooManyNames)
+			t.Errorf("Write(non-blocking event with a new name) = %v, want %v",
+				err, consent.ErrTooManyNames)
 		}
 		events := historyOf(t, leader, "ben")
 		if len(events) != 2 || events[0].Event.Scope.IsEmpty() == events[1].Event.Scope.IsEmpty() {
-			t.Errorf("events %+v, want a denial of one purpose, and one of everything", events)
+			t.Errorf("historyOf(ben) = %+v, want one scoped and one unscoped withdrawal", events)
 		}
 		if _, _, err := follower.PutPolicy(t.Context(), consent.PolicyPut{
 			Tenant: "shop", RequestID: newRequestID(t), Document: []byte(chaosPolicy),
 		}); err != nil {
-			t.Errorf("a policy with new names: %v", err)
+			t.Errorf("PutPolicy(policy with new names) = %v, want nil", err)
 		}
 		c.waitEqual()
 	})
 }
 
-// Concurrent writers share entries.
+// Concurrent writes are batched into shared log entries.
 func TestWritersShareEntries(t *testing.T) {
 	n := openNode(t, Options{DataDir: filepath.Join(t.TempDir(), "data"), tuning: nodeTuning})
 	const writers, each = 100, 10
@@ -144,10 +145,11 @@ func TestWritersShareEntries(t *testing.T) {
 	writing.Wait()
 	s := n.Stats()
 	if s.Commands != writers*each {
-		t.Errorf("%d commands, want %d", s.Commands, writers*each)
+		t.Errorf("Stats().Commands = %d, want %d", s.Commands, writers*each)
 	}
 	if s.Entries > s.Commands/5 {
-		t.Errorf("%d commands took %d entries", s.Commands, s.Entries)
+		t.Errorf("%d commands used %d log entries, want at least 5 commands per entry",
+			s.Commands, s.Entries)
 	}
 	t.Logf("%d commands in %d entries", s.Commands, s.Entries)
 }

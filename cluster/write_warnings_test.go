@@ -11,7 +11,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 )
 
-// TestRepeatedEvents has a program that is stuck and repeats a withdrawal.
+// TestRepeatedEvents simulates a client that is stuck in a loop, resending the same withdrawal.
 func TestRepeatedEvents(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -30,7 +30,7 @@ func TestRepeatedEvents(t *testing.T) {
 		want := fmt.Sprintf("events of the pseudonym %s from shop-web",
 			leader.pseudonyms.Of("shop", "anna"))
 		if diff := cmp.Diff([]string{want}, leader.Stats().Warnings); diff != "" {
-			t.Errorf("warnings of the metrics, -want +got:\n%s", diff)
+			t.Errorf("Stats().Warnings mismatch (-want +got):\n%s", diff)
 		}
 	})
 }

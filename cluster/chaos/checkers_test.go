@@ -8,7 +8,7 @@ import (
 	"github.com/consentd/consentd/consent"
 )
 
-// ms returns a time since the beginning of a history.
+// ms returns an offset of n milliseconds from the start of a history.
 func ms(n int) time.Duration { return time.Duration(n) * time.Millisecond }
 
 func at(index uint64) consent.Revision { return consent.Revision{Epoch: 1, Index: index} }
@@ -27,7 +27,7 @@ func check(level Level, call, end int, index uint64, allowed bool) Op {
 	}
 }
 
-// with returns a copy of a call that f has changed.
+// with returns a copy of o modified by f.
 func with(o Op, f func(*Op)) Op {
 	f(&o)
 	return o
@@ -49,7 +49,7 @@ func historyOf(ops ...Op) *History {
 	return h
 }
 
-// validHistory returns a history without a violation, but with everything that resembles one.
+// validHistory returns a valid history with edge cases that resemble violations.
 func validHistory() *History {
 	unknown := with(write(Grant, 50, 60, 0), func(o *Op) {
 		o.Outcome, o.Reference = Unknown, "lost"
@@ -61,15 +61,15 @@ func validHistory() *History {
 		write(Grant, 0, 10, 5),
 		check(Full, 11, 12, 5, true),
 		write(Withdraw, 13, 30, 7),
-		check(Full, 14, 15, 5, true),   // during the withdrawal
+		check(Full, 14, 15, 5, true),   // concurrent with the withdrawal
 		check(Fast, 40, 41, 7, false),  // soon after the withdrawal
-		check(Full, 100, 101, 8, true), // the grant of unknown outcome has been done
+		check(Full, 100, 101, 8, true), // the indeterminate grant was applied
 		unknown, refused,
-		// the data may be older than the withdrawal
+		// A stale read may predate the withdrawal.
 		with(check(Fast, 32, 33, 5, true), func(o *Op) { o.Replica, o.Age = "b", ms(10) }),
-		// the withdrawal came between the reads of revision and record
+		// The withdrawal was applied between reading the revision and reading the record.
 		with(check(Fast, 16, 17, 5, false), func(o *Op) { o.Replica = "b" }),
-		// from a near cache that lacks the withdrawal
+		// This check is served by a near cache that hasn't seen the withdrawal.
 		with(check(Fast, 18, 19, 6, true), func(o *Op) { o.Replica, o.Upto = "c", 6 }),
 	)
 	for _, recorded := range h.Recorded {
@@ -84,8 +84,8 @@ func TestCheckersAcceptValidHistory(t *testing.T) {
 	}
 }
 
-// TestCheckExactWithinAnEntry checks two writes in one entry: a withdrawal wins over a grant, and a
-// later version of the policy over an earlier one.
+// TestCheckExactWithinAnEntry checks precedence between two writes in the same log entry: a
+// withdrawal overrides a grant, and a later policy version overrides an earlier version.
 func TestCheckExactWithinAnEntry(t *testing.T) {
 	for _, tt := range []struct {
 		subject string
@@ -107,16 +107,14 @@ func TestCheckExactWithinAnEntry(t *testing.T) {
 			asked := with(check(Fast, 11, 12, 5, allowed), func(o *Op) { o.Subject = tt.subject })
 			err := CheckExact(historyOf(of(tt.first, "first"), of(tt.last, "last"), asked))
 			if (err == nil) != (allowed == tt.allowed) {
-				t.Errorf(
-					"%s, a %s and then a %s in one entry, allowed %t: %v", tt.subject, tt.first,
-					tt.last, allowed, err,
-				)
+				t.Errorf("CheckExact(%s: %s then %s, allowed=%t) = %v, want error: %t",
+					tt.subject, tt.first, tt.last, allowed, err, allowed != tt.allowed)
 			}
 		}
 	}
 }
 
-// TestCheckersFindFaults shows each checker every violation that it has to find.
+// TestCheckersFindFaults verifies that the checkers detect every kind of violation.
 func TestCheckersFindFaults(t *testing.T) {
 	granted, withdrawn := write(Grant, 0, 10, 5), write(Withdraw, 20, 30, 7)
 	recorded := func(f func(events map[string][]Event), ops ...Op) *History {
@@ -261,7 +259,7 @@ func TestCheckersFindFaults(t *testing.T) {
 		t.Run(tt.name, func(t *testing.T) {
 			err := CheckHistory(tt.history)
 			if err == nil || !strings.Contains(err.Error(), tt.want) {
-				t.Errorf("got %v, want an error with %q", err, tt.want)
+				t.Errorf("CheckHistory() = %v, want an error containing %q", err, tt.want)
 			}
 		})
 	}

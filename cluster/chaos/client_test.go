@@ -18,15 +18,15 @@ import (
 
 var _ Replica = (*replica)(nil)
 
-// Reasons for which a write certainly wasn't done, and reasons that leave its outcome unknown. Any
-// other reason is unexpected. That includes UNKNOWN_TENANT: the policy was acknowledged before the
-// load began, so such a replica would be stale without reporting it.
+// notDoneReasons mean that a write definitely wasn't applied, and unknownReasons mean that its
+// outcome is unknown. Any other reason is unexpected, including UNKNOWN_TENANT: the policy was
+// acknowledged before the workload started, so that error would indicate a silently stale replica.
 var (
 	notDoneReasons = []string{"NOT_WRITTEN", "OVERLOADED", "STORAGE_FULL", "NO_LEADER", "RESTORING"}
 	unknownReasons = []string{"OUTCOME_UNKNOWN", "DEADLINE_EXCEEDED", "CANCELLED", "NOT_READY"}
 )
 
-// reasonOf returns the reason in an error of consentd, or "" for an error of the connection.
+// reasonOf returns the reason code of a consentd error, or "" for a connection error.
 func reasonOf(err error) string {
 	for _, detail := range status.Convert(err).Details() {
 		if info, ok := detail.(*errdetails.ErrorInfo); ok {
@@ -36,7 +36,7 @@ func reasonOf(err error) string {
 	return ""
 }
 
-// isConnectionError reports whether an error only concerns the connection or a deadline.
+// isConnectionError reports whether err is a connection failure, timeout or cancellation.
 func isConnectionError(err error) bool {
 	return slices.Contains(
 		[]codes.Code{codes.Unavailable, codes.DeadlineExceeded, codes.Canceled}, status.Code(err),
@@ -52,7 +52,7 @@ func (r *replica) Write(ctx context.Context, w Write) (Reply, error) {
 	case slices.Contains(notDoneReasons, reason):
 		return Reply{}, fmt.Errorf("%w: %w", ErrNotDone, err)
 	case !slices.Contains(unknownReasons, reason) && (reason != "" || !isConnectionError(err)):
-		r.unexpected.add(fmt.Errorf("%s answered a write with %w", r.id, err))
+		r.unexpected.add(fmt.Errorf("unexpected write error from %s: %w", r.id, err))
 	}
 	return Reply{}, err
 }
@@ -98,8 +98,8 @@ func (r *replica) writeEvent(ctx context.Context, tenant string, w Write) (Reply
 	return replyOf(reply.GetRevision(), reply.GetStamp().AsTime())
 }
 
-// preparePolicy puts the first version of the policy that changes, and the grant that it applies
-// to.
+// preparePolicy writes the initial version of the policy that the workload updates, and a grant
+// under that policy.
 func (r *replica) preparePolicy() {
 	r.t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), waitTimeout)
@@ -145,7 +145,7 @@ func (r *replica) Check(ctx context.Context, q Question) (Reply, error) {
 		reason := reasonOf(err)
 		if !isConnectionError(err) && reason != "OVERLOADED" &&
 			(reason != "EPOCH_CHANGED" || !r.unexpected.epochMayChange.Load()) {
-			r.unexpected.add(fmt.Errorf("%s answered a check with %w", r.id, err))
+			r.unexpected.add(fmt.Errorf("unexpected check error from %s: %w", r.id, err))
 		} else if reason == "STALE" {
 			err = fmt.Errorf("%w: %w", consent.ErrStale, err)
 		}
@@ -172,7 +172,8 @@ func replyOf(token string, stamp time.Time) (Reply, error) {
 	return reply, err
 }
 
-// recordedEvents returns the events of some subjects, including all that were acknowledged before.
+// recordedEvents returns the events of the given subjects, including all previously acknowledged
+// writes.
 func (r *replica) recordedEvents(subjects []string) (map[string][]Event, error) {
 	all := map[string][]Event{}
 	for _, subject := range subjects {
@@ -214,7 +215,7 @@ func (r *replica) recordedEvents(subjects []string) (map[string][]Event, error) 
 	return all, nil
 }
 
-// recordedPolicies returns the versions of the policy that changes.
+// recordedPolicies returns the policy versions written by the workload.
 func (r *replica) recordedPolicies() (all []Event, err error) {
 	for version := int64(PolicyVersions + 1); ; version++ {
 		ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)

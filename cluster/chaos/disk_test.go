@@ -18,8 +18,8 @@ import (
 	"github.com/consentd/consentd/internal/test/testwait"
 )
 
-// TestDamagedFiles flips a bit in a file of a killed replica, or cuts the file off. After its
-// restart the replica has to refuse to start, end by itself, or answer exactly like the others.
+// TestDamagedFiles kills a replica and then truncates one of its files or flips a bit in it. On
+// restart, the replica must fail to start, exit, or serve the same data as the other replicas.
 func TestDamagedFiles(t *testing.T) {
 	testlong.SkipUnlessFull(t)
 	damages := Runs(t, 1)
@@ -33,7 +33,7 @@ func TestDamagedFiles(t *testing.T) {
 		victim := r.anyFollower(rng)
 		r.kill(victim)
 		description := damageFile(t, rng, filepath.Join(victim.dir, "data"))
-		t.Logf("CHAOSSEED=%d: %s of %s", seed, description, victim.id)
+		t.Logf("CHAOSSEED=%d: injected %s on %s", seed, description, victim.id)
 		victim.start()
 		if r.answersRight(victim) {
 			right++
@@ -50,11 +50,11 @@ func TestDamagedFiles(t *testing.T) {
 	}
 }
 
-// damage is a fault that damages a file of a killed voter before its restart. When the fault ends,
-// a new replica with an empty disk replaces the voter, as the manual advises. The log
-// isn't damaged: a majority may depend on its last entries, and their loss looks like entries that
-// were never synced. It happens once a run, and not while another voter is demoted, because one of
-// two voters is no majority.
+// damage kills a voter, corrupts one of its files and restarts it. When the fault ends, a new
+// replica with an empty disk replaces the voter, as the manual recommends. The Raft log is left
+// intact: a quorum may depend on its last entries, and lost entries are indistinguishable from
+// unsynced entries. The fault runs at most once per run, and never while another voter is demoted,
+// because one of two voters isn't a quorum.
 func (r *run) damage(d *rand.Rand) func() {
 	target := r.anyFollower(d)
 	if !r.mayRemove(target) || len(r.demoted) > 0 || !r.takeRisk("loss") {
@@ -72,7 +72,8 @@ func (r *run) damage(d *rand.Rand) func() {
 	return func() { r.addMember("") }
 }
 
-// damageFile damages a random file below some paths, and returns a description.
+// damageFile corrupts a random file under the given paths and returns a description of the
+// corruption.
 func damageFile(t *testing.T, rng *rand.Rand, below ...string) (description string) {
 	t.Helper()
 	var files []string
@@ -107,7 +108,8 @@ func damageFile(t *testing.T, rng *rand.Rand, below ...string) (description stri
 	return description + filepath.Base(path)
 }
 
-// writeSome makes some writes of the load. All of their outcomes have to be known in time.
+// writeSome issues the given number of workload writes. All must have a known outcome before the
+// timeout.
 func (r *run) writeSome(calls int) {
 	r.t.Helper()
 	ctx, cancel := context.WithTimeout(r.t.Context(), waitTimeout)
@@ -119,12 +121,12 @@ func (r *run) writeSome(calls int) {
 		c.write(ctx)
 	}
 	if ctx.Err() != nil {
-		r.t.Fatalf("waited %s for %d writes", waitTimeout, calls)
+		r.t.Fatalf("timed out after %s waiting for %d writes", waitTimeout, calls)
 	}
 }
 
-// answersRight waits until a replica answers or has ended, and reports whether it answers like the
-// others.
+// answersRight waits until victim responds or exits, and reports whether its events match the
+// leader's.
 func (r *run) answersRight(victim *replica) (right bool) {
 	r.t.Helper()
 	leader := r.leaderOrAny()
@@ -141,25 +143,26 @@ func (r *run) answersRight(victim *replica) (right bool) {
 			return false
 		}
 		if right = maps.EqualFunc(got, want, slices.Equal); !right {
-			r.t.Errorf("%s answers something else than %s", victim.id, leader.id)
+			r.t.Errorf("events on %s differ from events on %s, want identical",
+				victim.id, leader.id)
 		}
 		return true
 	})
 	return right
 }
 
-// TestFullDisk fills the disk of a replica under load, first up to the reserve of free space and
-// then completely, and frees it again.
+// TestFullDisk fills a replica's disk under load, first to the free-space reserve and then
+// completely, and finally frees the space.
 func TestFullDisk(t *testing.T) {
 	if os.Getenv("CHAOSRUNS") == "" {
-		t.Skip("it mounts a file system: set CHAOSRUNS")
+		t.Skip("mounts a file system; set CHAOSRUNS to run")
 	}
 	disk := t.TempDir()
 	if err := syscall.Mount("tmpfs", disk, "tmpfs", 0, "size=420m"); err != nil {
 		if os.Getenv("CI") != "" {
-			t.Fatalf("no file system can be mounted here: %v", err)
+			t.Fatalf("failed to mount tmpfs: %v", err)
 		}
-		t.Skipf("no file system can be mounted here: %v", err)
+		t.Skipf("cannot mount tmpfs: %v", err)
 	}
 	t.Cleanup(func() { syscall.Unmount(disk, 0) })
 	r := newRunOf(t, 1, 3, 0)
@@ -190,7 +193,7 @@ func TestFullDisk(t *testing.T) {
 	}
 	nemeses["disk quite full"] = func(r *run, _ *rand.Rand) func() {
 		if err := fill(1 << 30); !errors.Is(err, syscall.ENOSPC) {
-			t.Errorf("the disk isn't full: %v", err)
+			t.Errorf("fill(1 GiB) = %v, want ENOSPC", err)
 		}
 		return func() {
 			if err := os.Remove(filepath.Join(disk, "filling")); err != nil {
@@ -198,7 +201,7 @@ func TestFullDisk(t *testing.T) {
 			}
 			if victim.ended() {
 				r.countEffect()
-				t.Logf("%s ended when its disk was full", victim.id)
+				t.Logf("%s exited because its disk was full", victim.id)
 				victim.reap()
 			}
 		}

@@ -19,9 +19,9 @@ import (
 	"github.com/google/uuid"
 )
 
-// TestMigration kills three replicas of a release before the last, and starts them with today's
-// version. The load goes on all the time, and faults hit the migration. There is one run for every
-// ten of CHAOSRUNS.
+// TestMigration kills three replicas running a release older than the latest, and restarts them
+// with the current version. The workload runs throughout, and faults are injected during the
+// migration. The test runs CHAOSRUNS/10 times.
 func TestMigration(t *testing.T) {
 	testlong.SkipUnlessFull(t)
 	commits := slices.Sorted(maps.Keys(outdatedReleases))
@@ -52,7 +52,7 @@ func TestMigration(t *testing.T) {
 	}
 }
 
-// outdatedReleases build the releases with outdated rules, by commit.
+// outdatedReleases maps the commit of each release with outdated rules to its build function.
 var outdatedReleases = map[string]func() (string, error){
 	released.First:  firstRelease,
 	released.Second: releaseBuilder(released.Second),
@@ -62,15 +62,15 @@ var outdatedReleases = map[string]func() (string, error){
 	released.Sixth:  releaseBuilder(released.Sixth),
 }
 
-// migration is a run that begins with an outdated release.
+// migration is a chaos run that starts on an outdated release.
 type migration struct {
 	*run
 	rng      *rand.Rand
 	oldEpoch uint64
 }
 
-// upgradeUnderLoad returns all writes, and the checks since the upgrade. The answers of the old
-// release aren't under test.
+// upgradeUnderLoad upgrades the cluster and returns all writes, plus the checks made after the
+// upgrade. The old release's responses aren't under test.
 func (m *migration) upgradeUnderLoad(plan Plan) []Op {
 	m.t.Helper()
 	m.writeCrowd()
@@ -87,7 +87,7 @@ func (m *migration) upgradeUnderLoad(plan Plan) []Op {
 		}
 		m.playInTurn(plan)
 
-		// A majority doesn't need the replica that is late.
+		// A quorum must serve checks without waiting for the late replica.
 		for _, o := range m.running() {
 			testwait.For(m.t, o.id+" to answer checks again", o.answersChecks)
 		}
@@ -100,8 +100,9 @@ func (m *migration) upgradeUnderLoad(plan Plan) []Op {
 	})
 }
 
-// crashWithDifferentPrefixes kills all replicas. Before that, each stops gracefully at another
-// time, which syncs its ledger. The last one stays down, so its log is shorter too.
+// crashWithDifferentPrefixes kills all replicas. Each replica is first stopped gracefully at a
+// different time, which syncs its ledger. The last replica isn't restarted, so its log is also
+// shorter.
 func (m *migration) crashWithDifferentPrefixes() {
 	m.t.Helper()
 	for turn, i := range m.rng.Perm(len(m.replicas)) {
@@ -123,7 +124,8 @@ func (m *migration) crashWithDifferentPrefixes() {
 	}
 }
 
-// playInTurn injects one fault after the other. A fault that waits for its moment delays the rest.
+// playInTurn injects the faults sequentially. A fault that waits for a trigger delays the remaining
+// faults.
 func (m *migration) playInTurn(plan Plan) {
 	faults := maps.Clone(nemeses)
 	maps.Copy(faults, sendingFaults)
@@ -142,7 +144,7 @@ func (m *migration) playInTurn(plan Plan) {
 	}
 }
 
-// checkPause looks for a check that was answered before the replicas had one state.
+// checkPause returns an error if any check was served before the replicas converged on one state.
 func (m *migration) checkPause(ops []Op) error {
 	v := &violations{checker: "migration"}
 	for i := range ops {
@@ -153,8 +155,8 @@ func (m *migration) checkPause(ops []Op) error {
 	return v.err()
 }
 
-// The crowd are people with one consent, whom the load leaves alone. They make the migration and
-// the sending last long enough for a fault to hit them.
+// The crowd is a set of subjects with one consent each that the workload never touches. It makes
+// the migration and state transfer last long enough for a fault to interrupt them.
 const (
 	crowdSize  = 10_000
 	crowdBatch = 500
@@ -180,8 +182,8 @@ func (m *migration) writeCrowd() {
 	}
 }
 
-// checkCrowd checks some people of the crowd. It also makes a backup, so that checkBackups notices
-// if the event of any person is missing.
+// checkCrowd verifies the consents of a sample of the preloaded subjects. It also takes a backup,
+// so that checkBackups detects a missing event for any subject.
 func (m *migration) checkCrowd() error {
 	m.t.Helper()
 	testwait.For(m.t, "a backup", func() bool {
@@ -211,13 +213,13 @@ func (m *migration) checkCrowd() error {
 	return v.err()
 }
 
-// The names of the faults keepDown and killMigrating.
+// Fault names for keepDown and killMigrating.
 const (
 	returnsLate     = "replica returns late"
 	killedMigrating = "kill -9 while migrating"
 )
 
-// sendingFaults begin while a replica sends its state.
+// sendingFaults are injected during a state transfer.
 var sendingFaults = map[string]func(*run, *rand.Rand) func(){
 	"kill -9 of the sender": func(r *run, d *rand.Rand) func() {
 		return r.kill(r.waitSender(d))
@@ -235,8 +237,8 @@ var sendingFaults = map[string]func(*run, *rand.Rand) func(){
 	},
 }
 
-// newMigrationPlan returns faults for the migration, for the sending, and at random times. They
-// don't overlap, but for a late replica, which misses all of them.
+// newMigrationPlan schedules faults during the migration, during the state transfer and at random
+// times. Faults don't overlap, except that a late replica stays down throughout.
 func newMigrationPlan(rng *rand.Rand) Plan {
 	var plan Plan
 	var end time.Duration
@@ -266,7 +268,7 @@ func newMigrationPlan(rng *rand.Rand) Plan {
 	return plan
 }
 
-// keepDown kills a replica, which only endFaults starts again.
+// keepDown kills a replica and leaves it down until endFaults.
 func (r *run) keepDown(d *rand.Rand) func() {
 	r.kill(r.replicas[d.IntN(len(r.replicas))])
 	return nil
@@ -278,8 +280,8 @@ const (
 	logMigrated  = "migrated records of an older version"
 )
 
-// killMigrating kills the first replica that migrates. The fault had an effect if the migration
-// wasn't complete.
+// killMigrating kills the first replica that starts migrating. The fault counts as effective if it
+// interrupted the migration.
 func (r *run) killMigrating(d *rand.Rand) func() {
 	target := r.waitLogged(d, logMigrating)
 	target.kill()
@@ -289,7 +291,8 @@ func (r *run) killMigrating(d *rand.Rand) func() {
 	return target.start
 }
 
-// waitSender returns the first replica that sends its state, or nil if it has finished already.
+// waitSender returns the first replica to start a state transfer, or nil if the transfer has
+// already finished.
 func (r *run) waitSender(d *rand.Rand) *replica {
 	sender := r.waitLogged(d, logSending)
 	if strings.Contains(sender.log(), logSent) {
@@ -298,8 +301,8 @@ func (r *run) waitSender(d *rand.Rand) *replica {
 	return sender
 }
 
-// waitLogged returns the first running replica that logs a text. It returns a random moment later,
-// so that faults hit different parts of the work.
+// waitLogged returns the first running replica to log text. It adds a random delay so that faults
+// hit different phases of the operation.
 func (r *run) waitLogged(d *rand.Rand, text string) *replica {
 	r.t.Helper()
 	running := r.running()

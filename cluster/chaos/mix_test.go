@@ -21,11 +21,10 @@ import (
 )
 
 // TestProcesses injects faults into clusters of real processes under load. All connections go
-// through proxies. Afterwards the checkers check the history of the calls, and the data on the
-// disks.
+// through proxies. Afterwards, the checkers verify the operation history and the on-disk data.
 //
-// CHAOSRUNS sets the number of runs and CHAOSSEED the first seed: set a failed run's seed and
-// CHAOSRUNS=1 to repeat it. CHAOSFAULTS limits the faults to a list, separated by commas.
+// CHAOSRUNS sets the number of runs and CHAOSSEED sets the first seed. To reproduce a failure, use
+// its seed with CHAOSRUNS=1. CHAOSFAULTS restricts the faults to a comma-separated list.
 func TestProcesses(t *testing.T) {
 	testlong.Skip(t)
 	report := NewReport(t, "processes")
@@ -51,20 +50,20 @@ type run struct {
 	*realCluster
 	oldest         *replica               // always runs the last release; may be nil
 	sidecarRelease func() (string, error) // builds the older release for sidecars
-	maySettle      bool                   // an older release takes part: see CheckSettling
+	maySettle      bool                   // mixed versions; see CheckSettling
 
 	sidecars []*sidecar
 	load     *Load
 	subjects []string
-	step     string         // the fault that begins or ends
-	effects  map[string]int // how often each fault had an effect
+	step     string         // name of the current fault
+	effects  map[string]int // effective injections per fault
 
 	demoted      []string
 	added        int // number of members that were added under load
 	joining      []joining
-	removed      *replica // the cluster may not have removed it yet
-	removalFault string   // the fault that removes it
-	damaged      string   // description of the damage to its disk
+	removed      *replica // removal may still be pending
+	removalFault string   // fault that triggered the removal
+	damaged      string   // describes the injected corruption
 	lagging      []*replica
 	risk         string // see takeRisk
 
@@ -73,12 +72,12 @@ type run struct {
 	restored     *Restore    // nil if no restore was requested
 	toRestore    *backupFile // the backup to restore
 	restoreDone  chan struct{}
-	restoreFault string // the fault that restores it
+	restoreFault string // fault that triggered the restore
 
-	postponedRestore *rand.Rand // has the details of a restore that waits; may be nil
+	postponedRestore *rand.Rand // random source for a deferred restore; may be nil
 }
 
-// chaosSubjects is so low that callers often use the same subject.
+// chaosSubjects is small so that callers often contend on the same subject.
 const chaosSubjects = 16
 
 func newRun(t *testing.T, seed uint64, plan Plan) *run {
@@ -94,7 +93,7 @@ func newRun(t *testing.T, seed uint64, plan Plan) *run {
 
 	var older []string
 	if slices.ContainsFunc(plan, needsLastRelease) {
-		// With more voters of the last release, the leader is more often one of them.
+		// Running the last release on more voters makes an old-version leader more likely.
 		if program := olderProgram(t, lastRelease); program != "" {
 			older = slices.Repeat([]string{program}, 1+rng.IntN(voters-1))
 		}
@@ -112,7 +111,7 @@ func newRun(t *testing.T, seed uint64, plan Plan) *run {
 	return r
 }
 
-// newRunOf starts a run. The last voters run the older programs.
+// newRunOf starts a chaos run in which the last voters use the binaries in older.
 func newRunOf(t *testing.T, seed uint64, voters, learners int, older ...string) *run {
 	t.Helper()
 	r := &run{realCluster: newProcesses(t, voters, learners, older), effects: map[string]int{}}
@@ -127,7 +126,7 @@ func newRunOf(t *testing.T, seed uint64, voters, learners int, older ...string) 
 	replicas := map[string]Replica{}
 	for _, o := range r.replicas {
 		replicas[o.id] = o
-		testwait.For(t, "the policy on "+o.id, func() bool { // another replica has put it
+		testwait.For(t, "the policy on "+o.id, func() bool { // wait for replication
 			_, err := o.recordedEvents(r.subjects[1:2])
 			return err == nil
 		})
@@ -141,7 +140,7 @@ func newRunOf(t *testing.T, seed uint64, voters, learners int, older ...string) 
 	return r
 }
 
-// runPlan injects the plan's faults, ends them all and returns the calls.
+// runPlan injects the plan's faults, heals them and returns the recorded operations.
 func (r *run) runPlan(plan Plan) []Op {
 	r.t.Helper()
 	return r.underLoad(func() {
@@ -162,7 +161,7 @@ func (r *run) play(plan Plan) {
 	})
 }
 
-// underLoad runs the load during a function, and returns the calls.
+// underLoad calls during while the workload is running, and returns the recorded operations.
 func (r *run) underLoad(during func()) []Op {
 	r.t.Helper()
 	loading, stopLoad := context.WithCancel(context.Background())
@@ -213,7 +212,7 @@ func (r *run) endFaults() {
 	r.waitRestored()
 }
 
-// waitRestored waits for the end of a restore, and for calls after it.
+// waitRestored waits for a restore to finish and for the workload to make progress afterwards.
 func (r *run) waitRestored() {
 	r.t.Helper()
 	if r.restored == nil {
@@ -223,7 +222,7 @@ func (r *run) waitRestored() {
 	r.waitCalls("calls after the restore")
 }
 
-// waitCalls waits until the load has made some more calls.
+// waitCalls waits until the workload has recorded over 100 more operations.
 func (r *run) waitCalls(what string) {
 	r.t.Helper()
 	calls := len(r.load.Recorder.Ops())
@@ -232,7 +231,7 @@ func (r *run) waitCalls(what string) {
 	})
 }
 
-// checkHistory returns the checkers' findings.
+// checkHistory runs all checkers and returns the violations they find.
 func (r *run) checkHistory(ops []Op) error {
 	r.t.Helper()
 	h := &History{
@@ -246,20 +245,20 @@ func (r *run) checkHistory(ops []Op) error {
 	)
 }
 
-// checkLossReports returns an error if a replica has ever reported lost writes. No fault loses one,
-// and a false report would end the answers of a whole cluster.
+// checkLossReports returns an error if any replica has reported lost writes. None of the faults
+// loses writes, and a false positive would stop the whole cluster from serving checks.
 func (r *run) checkLossReports() error {
 	for _, o := range r.withRemoved() {
 		for line := range strings.Lines(o.log()) {
 			if strings.Contains(line, "lost acknowledged writes") {
-				return fmt.Errorf("%s reports a loss: %s", o.id, line)
+				return fmt.Errorf("%s reported lost writes: %s", o.id, line)
 			}
 		}
 	}
 	return nil
 }
 
-// withRemoved returns all replicas that have been members.
+// withRemoved returns all current and removed replicas.
 func (r *run) withRemoved() []*replica {
 	all := slices.Clone(r.replicas)
 	if r.removed != nil {
@@ -268,8 +267,8 @@ func (r *run) withRemoved() []*replica {
 	return all
 }
 
-// rereads is how often the replicas are read again if they seem to have recorded different events.
-// A write from a process that was frozen can arrive between two reads.
+// rereads is the maximum number of attempts to read identical events from all replicas. A write
+// from a previously paused process can arrive between two reads.
 const rereads = 5
 
 // readRecorded returns the recorded events of each replica.
@@ -304,14 +303,12 @@ func (r *run) resolveRestore(h *History) error {
 	acknowledged := r.restored.Return != Never
 	switch before := r.toRestore.epoch; {
 	case epoch == before && acknowledged:
-		return fmt.Errorf("a restore was acknowledged, and the epoch is still %016x", epoch)
+		return fmt.Errorf("epoch after an acknowledged restore = %016x, want a new epoch", epoch)
 	case epoch == before:
 		return nil
 	case acknowledged && r.restored.Revision.Epoch != epoch:
-		return fmt.Errorf(
-			"a restore was acknowledged with the epoch %016x, and it is %016x",
-			r.restored.Revision.Epoch, epoch,
-		)
+		return fmt.Errorf("epoch after an acknowledged restore = %016x, want %016x",
+			epoch, r.restored.Revision.Epoch)
 	}
 	r.restored.Revision.Epoch = epoch
 	h.Restore = r.restored
@@ -338,8 +335,8 @@ func (r *run) checkBackups(h *History) error {
 	return errors.Join(errs...)
 }
 
-// checkDisks stops all replicas at the same index, and compares the states on their disks. If an
-// election or a refold comes between, it tries again, and waits for a longer rest of the log.
+// checkDisks stops all replicas at the same index and compares their on-disk state. If an election
+// or a refold intervenes, it retries with a longer quiet period.
 func (r *run) checkDisks() error {
 	r.t.Helper()
 	for attempt := range 5 + len(r.replicas) {
@@ -356,8 +353,8 @@ func (r *run) checkDisks() error {
 	return errors.New("the replicas never stop settled and at the same index")
 }
 
-// stopAll shuts all replicas down gracefully, because the ledger of a killed one may lack entries
-// that its log still has. The leader is last, so that no other replica becomes leader and writes.
+// stopAll shuts down all replicas gracefully, because a killed replica's ledger may lag behind its
+// log. The leader stops last, so that no other replica becomes leader and appends entries.
 func (r *run) stopAll() {
 	leader := r.leaderOrAny()
 	others := slices.DeleteFunc(slices.Clone(r.replicas), func(o *replica) bool {
@@ -369,15 +366,15 @@ func (r *run) stopAll() {
 	}
 }
 
-// compareDisks reports whether all replicas have stopped at the same index, and returns an error if
-// their states differ there.
+// compareDisks reports whether all replicas stopped at the same index, and returns an error if
+// their states differ at that index.
 //
-// A replica that went back to the last release before it had settled can't send its state. It gets
-// today's version for its next start, and the disks have to be compared again.
+// A replica that was rolled back to the last release before settling can't transfer its state. It
+// is upgraded on its next start, and the caller must compare the disks again.
 func (r *run) compareDisks() (level bool, err error) {
 	r.t.Helper()
 	type state struct {
-		index uint64 // of the last entry that changed the state
+		index uint64 // last entry that changed the state
 		hash  [32]byte
 	}
 	states := map[state]string{}
@@ -393,30 +390,28 @@ func (r *run) compareDisks() (level bool, err error) {
 		isSettled := s.Agreement() == store.Settled
 		is.hash, err = s.StateHash()
 		if err := errors.Join(err, s.Close()); err != nil {
-			return false, fmt.Errorf("the state of %s: %w", o.id, err)
+			return false, fmt.Errorf("hashing the state of %s: %w", o.id, err)
 		}
 
 		switch {
 		case isSettled:
 		case o.program == "":
-			return false, fmt.Errorf("the disk of %s isn't settled, and it didn't say so", o.id)
+			return false, fmt.Errorf("%s has unsettled state on disk but didn't report it", o.id)
 		default:
-			r.t.Logf("%s can't settle with the last release, and is upgraded", o.id)
+			r.t.Logf("upgrading %s: its state can't settle on the last release", o.id)
 			o.program = ""
 			return false, nil
 		}
 		states[is], indexes[is.index] = o.id, true
 	}
 	if len(indexes) == 1 && len(states) > 1 {
-		return true, fmt.Errorf(
-			"replicas stand at the same index with different states: %v",
-			slices.Sorted(maps.Values(states)),
-		)
+		return true, fmt.Errorf("replica states diverge at the same index: %v",
+			slices.Sorted(maps.Values(states)))
 	}
 	return len(indexes) == 1, nil
 }
 
-// waitLevel waits until all replicas have stood at the same index for some time.
+// waitLevel waits until all replicas have stayed at the same index for the given duration.
 func (r *run) waitLevel(rest time.Duration) {
 	r.t.Helper()
 	var index uint64

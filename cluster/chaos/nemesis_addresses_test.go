@@ -20,8 +20,8 @@ func (r *run) changeAddress(d *rand.Rand) func() {
 	return end
 }
 
-// moveAfterLoss damages the disk of a voter, and restarts all others at new addresses. They have to
-// elect a leader without it.
+// moveAfterLoss corrupts one voter's disk and restarts the other replicas at new addresses. They
+// must elect a leader without that voter.
 func (r *run) moveAfterLoss(d *rand.Rand) func() {
 	if !r.mayMoveAll() {
 		return nil
@@ -35,8 +35,8 @@ func (r *run) moveAfterLoss(d *rand.Rand) func() {
 	return func() { restart(); replace() }
 }
 
-// moveAfterMissedRemoval removes a voter while another one is down. Then the rest restart at new
-// addresses, and don't agree on who the members are.
+// moveAfterMissedRemoval removes a voter while another voter is down. The remaining replicas then
+// restart at new addresses with conflicting membership views.
 func (r *run) moveAfterMissedRemoval(d *rand.Rand) func() {
 	if !r.mayMoveAll() || r.removed != nil || len(r.demoted) > 0 {
 		return nil
@@ -49,18 +49,18 @@ func (r *run) moveAfterMissedRemoval(d *rand.Rand) func() {
 		return nil
 	}
 
-	// A removal has to leave a healthy majority. Of three voters, that takes a fourth.
+	// A removal must leave a healthy quorum, so a three-voter cluster needs a fourth voter first.
 	r.addMember("")
 	fourth := r.joining[len(r.joining)-1].replica
 	if !r.becomesVoter(fourth) {
-		return nil // another fault is in the way
+		return nil // another fault blocked the promotion
 	}
 	r.joining = r.joining[:len(r.joining)-1]
 	r.replicas = append(r.replicas, fourth)
 
 	absent.kill()
 	r.exclude(gone)
-	_ = r.removeMember() // waitRemoved repeats a removal that may have failed
+	_ = r.removeMember() // waitRemoved retries on failure
 	return r.moveAll(d)
 }
 
@@ -80,13 +80,14 @@ func (r *run) becomesVoter(o *replica) bool {
 	return false
 }
 
-// mayMoveAll reports whether all replicas run, and none of them will run an older version.
+// mayMoveAll reports whether all replicas are running and none will be restarted with an older
+// version.
 func (r *run) mayMoveAll() bool {
 	return len(r.current()) == len(r.replicas) && r.oldest == nil
 }
 
-// changeAllAddresses restarts all members at new addresses, or at those of each other. All of them
-// have to run today's version.
+// changeAllAddresses restarts all members with new or swapped addresses. All members must be
+// running the current version.
 func (r *run) changeAllAddresses(d *rand.Rand) func() {
 	isOld := func(o *replica) bool { return o.program != "" }
 	if len(r.running()) < len(r.replicas) || slices.ContainsFunc(r.replicas, isOld) ||
@@ -96,7 +97,7 @@ func (r *run) changeAllAddresses(d *rand.Rand) func() {
 	return r.moveAll(d)
 }
 
-// moveAll kills all members. The returned function starts them at other addresses.
+// moveAll kills all members. The returned function restarts them at different addresses.
 func (r *run) moveAll(d *rand.Rand) (restart func()) {
 	moved := slices.Clone(r.replicas)
 	r.kill(moved...)
@@ -137,7 +138,7 @@ func (r *run) reuseAddress(d *rand.Rand) func() {
 	}
 }
 
-// knowsAddress reports whether the cluster has a member's current address.
+// knowsAddress reports whether the cluster status lists target's current address.
 func (r *run) knowsAddress(target *replica) bool {
 	for _, m := range r.status().GetMembers() {
 		if m.GetId() == target.id {

@@ -41,8 +41,8 @@ func (r *run) takeSnapshots() (taken bool) {
 	return taken
 }
 
-// pastTheLog is more entries than remain in the log after a snapshot, if no bytes are retained
-// (raftlog.MinTrailing).
+// pastTheLog exceeds the number of log entries kept after a snapshot when size-based retention is
+// off (raftlog.MinTrailing).
 const pastTheLog = 300
 
 // outlastLog keeps a replica down until the others have truncated the entries that it needs, so
@@ -61,8 +61,8 @@ func (r *run) outlastLog(d *rand.Rand) func() {
 	}
 }
 
-// killInstalling also keeps a replica down for so long. It kills the replica again as soon as that
-// has received a snapshot, and restarts it.
+// killInstalling is like outlastLog, but also kills and restarts the replica as soon as it receives
+// a snapshot.
 func (r *run) killInstalling(d *rand.Rand) func() {
 	target := r.anyButLeader(d)
 	if target == nil || target.hasSnapshot() {
@@ -81,7 +81,7 @@ func (r *run) killInstalling(d *rand.Rand) func() {
 }
 
 // anyButLeader returns a random follower or learner. It returns nil if there is none, or if fewer
-// than two replicas run.
+// than two replicas are running.
 func (r *run) anyButLeader(d *rand.Rand) *replica {
 	target := r.anyFollower(d)
 	if learners := r.learners(); len(learners) > 0 && d.IntN(2) == 0 {
@@ -93,8 +93,8 @@ func (r *run) anyButLeader(d *rand.Rand) *replica {
 	return target
 }
 
-// killPastLog kills a replica, and writes more entries on the others than these keep in their logs.
-// The function that it returns waits for these writes, and reports whether the logs were truncated.
+// killPastLog kills target and writes more entries than the other replicas retain in their logs.
+// The returned function waits for the writes and reports whether the logs were truncated.
 func (r *run) killPastLog(target *replica) (cut func() bool) {
 	target.kill()
 	flooded := make(chan uint64, 1)
@@ -102,7 +102,7 @@ func (r *run) killPastLog(target *replica) (cut func() bool) {
 	go func() { flooded <- flood(through, pastTheLog) }()
 	return func() bool {
 		if entries := <-flooded; entries < pastTheLog {
-			r.t.Logf("%s was away for %d entries only", target.id, entries)
+			r.t.Logf("%s missed only %d entries while it was down", target.id, entries)
 			return false
 		}
 		return r.takeSnapshots()
@@ -117,9 +117,9 @@ func noiseSubjects() (subjects []string) {
 	return subjects
 }
 
-// flood writes entries about subjects that the load doesn't check, and returns how many it has
-// written. On a busy machine they take a while. It gives up if there are none for some seconds,
-// because another fault may have left no majority.
+// flood writes entries for subjects that the workload doesn't check, and returns the number
+// written. This can be slow on a loaded machine. It gives up after five seconds without progress,
+// because another fault may have caused a loss of quorum.
 func flood(through []*replica, entries uint64) (written uint64) {
 	var writing sync.WaitGroup
 	defer writing.Wait()
@@ -169,14 +169,13 @@ func (r *replica) writeNoise(ctx context.Context, subject string) (index uint64,
 	return reply.Revision.Index, err
 }
 
-// hasSnapshot reports whether a replica has received a snapshot from another one.
+// hasSnapshot reports whether the replica has received a snapshot from a peer.
 func (r *replica) hasSnapshot() bool {
 	streams, err := filepath.Glob(filepath.Join(r.dir, "data", "snapshots", "*.state"))
 	return err == nil && len(streams) > 0
 }
 
-// waitSnapshot waits until a replica has received a snapshot, and reports whether it has before the
-// timeout.
+// waitSnapshot waits for the replica to receive a snapshot. It returns false on timeout.
 func (r *replica) waitSnapshot(timeout time.Duration) bool {
 	tick := time.NewTicker(time.Millisecond)
 	defer tick.Stop()
@@ -190,19 +189,19 @@ func (r *replica) waitSnapshot(timeout time.Duration) bool {
 	return true
 }
 
-// preparedEvents is how many events were written before the load began.
+// preparedEvents is the number of events written before the workload starts.
 const preparedEvents = 1
 
-// backupFile is a backup, and when it was made.
+// backupFile describes a backup and when it was taken.
 type backupFile struct {
 	file         string
 	began, ended time.Duration
 	index        uint64
 	epoch        uint64
-	events       int // number of events that the load has written
+	events       int // number of events written by the workload
 }
 
-// backUp makes a backup through a random replica, and verifies it.
+// backUp takes a backup through a random replica and verifies it.
 func (r *run) backUp(d *rand.Rand) (*backupFile, error) {
 	running := r.running()
 	if len(running) == 0 {
@@ -221,7 +220,7 @@ func (r *run) backUp(d *rand.Rand) (*backupFile, error) {
 	c.ended = r.load.Recorder.Now()
 	text, err := tryBinary("cluster", "inspect", c.file, "-o", "json")
 	if err != nil {
-		r.unexpected.add(fmt.Errorf("a backup that was made can't be read: %w", err))
+		r.unexpected.add(fmt.Errorf("failed to inspect a completed backup: %w", err))
 		return nil, err
 	}
 	var info struct {
@@ -237,7 +236,8 @@ func (r *run) backUp(d *rand.Rand) (*backupFile, error) {
 	return c, err
 }
 
-// checkTimes checks for each write whether the backup has to contain it, or mustn't.
+// checkTimes verifies that the backup includes all writes acknowledged before it started, and no
+// writes issued after it finished.
 func (b *backupFile) checkTimes(h *History) error {
 	v := &violations{checker: "backup"}
 	for i := range h.Ops {
@@ -259,14 +259,15 @@ func (b *backupFile) checkTimes(h *History) error {
 	return v.err()
 }
 
-// checkEvents checks the number of events in the backup, if these are still distinguishable from
-// newer ones.
+// checkEvents verifies the backup's event count, provided that its events can still be
+// distinguished from newer events.
 func (b *backupFile) checkEvents(h *History, recorded map[string][]Event) error {
-	index, last := b.index, Never // of the events in the backup
+	index, last := b.index, Never // upper bounds for events in the backup
 	switch {
 	case b.epoch == h.firstRecorded().Epoch:
 	case h.Restore != nil && h.Restore.Began == b.began:
-		// Withdrawals during the restore may share the log entry of its last step.
+		// Withdrawals concurrent with the restore may share a log entry with the restore's final
+		// step.
 		index, last = h.firstRecorded().Index, b.ended
 	default:
 		return nil
@@ -281,15 +282,12 @@ func (b *backupFile) checkEvents(h *History, recorded map[string][]Event) error 
 		}
 	}
 	if count != b.events {
-		return fmt.Errorf(
-			"backup: that at index %d holds %d events, and %d were recorded up to there", b.index,
-			b.events, count,
-		)
+		return fmt.Errorf("backup at index %d has %d events, want %d", b.index, b.events, count)
 	}
 	return nil
 }
 
-// tryBinary runs a command of the binary, and returns its error.
+// tryBinary runs a consentd command and returns its output and error.
 func tryBinary(args ...string) (stdout []byte, err error) {
 	path, err := binary()
 	if err != nil {
@@ -313,10 +311,11 @@ func (r *run) backup(d *rand.Rand) func() {
 	return nil
 }
 
-// restore makes a backup, and restores it under load when the fault ends. It does so once a run.
+// restore takes a backup and restores it under load when the fault ends, at most once per run.
 //
-// Beside the last release, it waits for the end of the other faults. Until then replicas may
-// settle, and the checkers couldn't tell the events of the backup from later ones.
+// In a mixed-version cluster, the restore is deferred until the other faults end. Before then,
+// replicas may still settle, and the checkers couldn't distinguish the backup's events from later
+// events.
 func (r *run) restore(d *rand.Rand) func() {
 	if r.maySettle {
 		r.restoreFault = r.step
@@ -326,7 +325,7 @@ func (r *run) restore(d *rand.Rand) func() {
 	return r.beginRestore(d)
 }
 
-// restorePostponed makes and restores a backup if that had to wait until the replicas have settled.
+// restorePostponed runs a backup and restore that were deferred until the replicas settled, if any.
 func (r *run) restorePostponed() {
 	if r.postponedRestore == nil {
 		return
@@ -339,7 +338,8 @@ func (r *run) restorePostponed() {
 	}
 }
 
-// beginRestore makes a backup, and returns the function that restores it, or nil.
+// beginRestore takes a backup and returns a function that restores it, or nil if the restore is
+// skipped.
 func (r *run) beginRestore(d *rand.Rand) func() {
 	if r.restored != nil {
 		return nil
@@ -364,8 +364,9 @@ func (r *run) beginRestore(d *rand.Rand) func() {
 	}
 }
 
-// restoreBackup restores a backup. If the command fails, resolveRestore finds out whether the
-// restore happened. The checkers expect the backup's state without the denials that followed it.
+// restoreBackup restores a backup. If the command fails, resolveRestore determines whether the
+// restore took effect. Later opt-outs are dropped, because the checkers expect exactly the backup's
+// state.
 func (r *run) restoreBackup(c *backupFile, at *replica) {
 	text, err := tryBinary(
 		"cluster", "restore", c.file, "--replace", "--drop-denials", "--addr", at.api, "-o", "json",

@@ -8,8 +8,8 @@ import (
 	"time"
 )
 
-// countLinkEffect returns the function that ends a fault of links. The fault had an effect if it
-// affected any data.
+// countLinkEffect returns a function that ends a network fault. The fault counts as effective if it
+// affected any traffic.
 func (r *run) countLinkEffect(end func()) func() {
 	before := r.links.Affected()
 	return func() {
@@ -20,8 +20,8 @@ func (r *run) countLinkEffect(end func()) func() {
 	}
 }
 
-// isolate cuts some replicas off from the others. Their connections break at once, or stall and go
-// on when the fault ends.
+// isolate partitions the given replicas from the rest. Their connections either break immediately
+// or stall until the fault ends.
 func (r *run) isolate(d *rand.Rand, some ...*replica) func() {
 	breaks := d.IntN(2) == 0
 	some = slices.DeleteFunc(some, func(o *replica) bool { return o == nil })
@@ -40,7 +40,7 @@ func (r *run) isolate(d *rand.Rand, some ...*replica) func() {
 	return r.countLinkEffect(r.links.Heal)
 }
 
-// isolateWithLearners cuts the leader and the learners off from the other voters.
+// isolateWithLearners partitions the leader and the learners from the other voters.
 func (r *run) isolateWithLearners(d *rand.Rand) func() {
 	leader, learners := r.knownLeader(), r.learners()
 	if leader == nil || len(learners) == 0 {
@@ -70,7 +70,7 @@ func (r *run) stallOneWay(from, to *replica) func() {
 	return r.stall(from, to)
 }
 
-// stall stalls the links from one replica to another. Nil stands for all replicas.
+// stall stalls traffic from one replica to another. A nil argument matches all replicas.
 func (r *run) stall(from, to *replica) func() {
 	for _, a := range r.replicas {
 		for _, b := range r.replicas {

@@ -14,8 +14,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// sendSignals sends all processes the signals of a closed terminal and of a closed pipe. They have
-// to go on. The first release doesn't.
+// sendSignals sends SIGHUP and SIGPIPE to all current-version processes, which must keep running.
+// The first release doesn't survive these signals.
 func (r *run) sendSignals(*rand.Rand) func() {
 	all := r.current()
 	for _, s := range r.sidecars {
@@ -24,7 +24,7 @@ func (r *run) sendSignals(*rand.Rand) func() {
 		}
 	}
 	for _, o := range all {
-		// A process ignores them shortly after its start.
+		// Skip processes that are still starting, because they may not ignore the signals yet.
 		if _, err := os.Stat(filepath.Join(o.dir, o.id+".ready")); err == nil {
 			o.process.Signal(syscall.SIGHUP)
 			o.process.Signal(syscall.SIGPIPE)
@@ -34,22 +34,22 @@ func (r *run) sendSignals(*rand.Rand) func() {
 	return func() { r.checkAlive("SIGHUP and SIGPIPE", all...) }
 }
 
-// current returns the running replicas of today's version.
+// current returns the replicas that are running the current version.
 func (r *run) current() []*replica {
 	return slices.DeleteFunc(r.running(), func(o *replica) bool { return o.program != "" })
 }
 
-// checkAlive reports the processes that have ended by themselves.
+// checkAlive records an error for each process that has exited unexpectedly.
 func (r *run) checkAlive(after string, all ...*replica) {
 	for _, o := range all {
 		if o.ended() {
-			r.unexpected.add(fmt.Errorf("%s ended by itself after %s", o.id, after))
+			r.unexpected.add(fmt.Errorf("%s exited unexpectedly after %s", o.id, after))
 		}
 	}
 }
 
-// ignoreLog restarts a replica with a full pipe for its log, which nobody reads. When the fault
-// ends, the pipe is closed, and the replica has to go on all the same.
+// ignoreLog restarts a replica with its log redirected to a full pipe that is never drained. The
+// pipe is closed when the fault ends, and the replica must keep running.
 func (r *run) ignoreLog(d *rand.Rand) func() {
 	all := r.current()
 	if len(all) == 0 {
@@ -61,7 +61,7 @@ func (r *run) ignoreLog(d *rand.Rand) func() {
 		r.t.Fatal(err)
 	}
 	defer writer.Close()
-	for err == nil { // until it is full
+	for err == nil { // fill the pipe
 		if err = writer.SetWriteDeadline(time.Now().Add(time.Millisecond)); err == nil {
 			_, err = writer.Write(make([]byte, os.Getpagesize()))
 		}
@@ -79,11 +79,11 @@ func (r *run) ignoreLog(d *rand.Rand) func() {
 	}
 }
 
-// blockIO is the folder of the control groups that limit disks.
+// blockIO is the cgroup directory for block I/O throttling.
 const blockIO = "/sys/fs/cgroup/blkio"
 
-// slowDisk limits a replica's disk to a few writes a second, or to almost none. That takes root and
-// version 1 of control groups. Without them the fault has no effect.
+// slowDisk throttles a replica's disk to a few writes per second or less. It requires root and
+// cgroup v1, and is otherwise a no-op.
 func (r *run) slowDisk(d *rand.Rand) func() {
 	all := r.running()
 	if len(all) == 0 {
@@ -108,7 +108,7 @@ func (r *run) slowDisk(d *rand.Rand) func() {
 	}
 	slow := limit("write_iops_device", 2+d.IntN(30))
 	if d.IntN(2) == 0 {
-		slow = limit("write_bps_device", 512) // 8 s for a page
+		slow = limit("write_bps_device", 512) // 8s per page
 	}
 	move := func(to string) error {
 		return os.WriteFile(filepath.Join(to, "cgroup.procs"),

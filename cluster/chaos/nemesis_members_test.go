@@ -12,8 +12,7 @@ import (
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
-// changeCluster makes a call through the leader, or through any running replica if there is no
-// known leader.
+// changeCluster sends a request to the leader, or to any running replica if the leader is unknown.
 func (r *run) changeCluster(
 	call func(context.Context, consentv1.ClusterServiceClient) error,
 ) error {
@@ -51,8 +50,7 @@ func (r *run) demote(d *rand.Rand) func() {
 	return r.promote
 }
 
-// promote promotes the voters that were demoted. A later call tries those again that can't be
-// promoted now.
+// promote promotes the demoted voters. Failed promotions are retried on the next call.
 func (r *run) promote() {
 	r.demoted = slices.DeleteFunc(r.demoted, func(id string) bool {
 		return r.removed != nil && r.removed.id == id ||
@@ -63,15 +61,15 @@ func (r *run) promote() {
 	})
 }
 
-// join starts a new replica that joins the cluster. That may take until all other faults have
-// ended.
+// join starts a new replica that joins the cluster. The join may not complete until all other
+// faults have ended.
 func (r *run) join(*rand.Rand) func() {
 	r.addMember(r.step)
 	return nil
 }
 
-// addMember starts a replica with an id that no other has had. If fault isn't empty, it has an
-// effect once the replica has joined.
+// addMember starts a replica with a fresh id. If fault is non-empty, that fault counts as effective
+// once the replica has joined.
 func (r *run) addMember(fault string) {
 	r.added++
 	o := newReplica(r.t, r.links, r.unexpected, fmt.Sprintf("m%d", r.added), r.dir)
@@ -87,8 +85,8 @@ type joining struct {
 	fault string
 }
 
-// remove removes a voter, perhaps the leader. When the fault ends, a new replica with another id
-// replaces it. It does so once a run.
+// remove removes a voter, possibly the leader, at most once per run. When the fault ends, a replica
+// with a new id replaces the voter.
 func (r *run) remove(d *rand.Rand) func() {
 	target := r.anyFollower(d)
 	if d.IntN(3) == 0 {
@@ -98,17 +96,17 @@ func (r *run) remove(d *rand.Rand) func() {
 		return nil
 	}
 	r.exclude(target)
-	_ = r.removeMember() // waitRemoved repeats a removal that may have failed
+	_ = r.removeMember() // waitRemoved retries on failure
 	return func() { r.addMember("") }
 }
 
-// mayRemove reports whether a member may be the one that a run removes. Without the oldest member,
-// the cluster would begin to use newer rules, and no replica could go back to the last release.
+// mayRemove reports whether target can be this run's removed member. Removing the old-version
+// member would activate newer rules, which prevents rollback to the last release.
 func (r *run) mayRemove(target *replica) bool {
 	return target != nil && target != r.oldest && r.removed == nil
 }
 
-// exclude removes a member from the replicas that have to be healthy at the end.
+// exclude drops target from the set of replicas that must be healthy at the end of the run.
 func (r *run) exclude(target *replica) {
 	r.removed, r.removalFault = target, r.step
 	r.replicas = slices.DeleteFunc(r.replicas, func(o *replica) bool { return o == target })
@@ -125,9 +123,9 @@ func (r *run) removeMember() error {
 	return err
 }
 
-// waitRemoved waits until the member that is being removed has left the cluster, and has ended by
-// itself with the reason. A member with a damaged disk needn't notice. The checkers check its
-// answers like all others.
+// waitRemoved waits until the removed member has left the cluster, logged the reason and exited. A
+// member with a corrupt disk isn't required to detect its removal, but the checkers still verify
+// its responses.
 func (r *run) waitRemoved() {
 	r.t.Helper()
 	o := r.removed
@@ -135,7 +133,7 @@ func (r *run) waitRemoved() {
 		return
 	}
 	if r.damaged != "" {
-		r.t.Logf("%s: it ended by itself: %t", r.damaged, o.ended())
+		r.t.Logf("after %s: replica exited = %t", r.damaged, o.ended())
 		o.kill()
 	}
 	testwait.For(r.t, o.id+" to be removed", func() bool { return r.removeMember() == nil })
@@ -148,7 +146,7 @@ func (r *run) waitRemoved() {
 	testwait.For(r.t, o.id+", which was removed, to end by itself", o.ended)
 	if tail := o.logTail(); !o.logsElsewhere && !strings.Contains(tail, "has no replica "+o.id) &&
 		!strings.Contains(tail, "has removed "+o.id) {
-		r.t.Errorf("%s doesn't say that it was removed:\n%s", o.id, tail)
+		r.t.Errorf("log of %s doesn't mention its removal:\n%s", o.id, tail)
 	}
 	r.effects[r.removalFault]++
 }

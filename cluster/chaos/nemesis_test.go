@@ -10,8 +10,9 @@ import (
 	"github.com/consentd/consentd/internal/test/testlong"
 )
 
-// nemeses are the faults of a cluster of processes. Each function begins a fault and returns the
-// function that ends it, or nil. It calls countEffect once the fault has had an effect.
+// nemeses maps fault names to injectors for a multi-process cluster. Each injector starts a fault
+// and returns a function that ends it, or nil. It calls countEffect once the fault has taken
+// effect.
 var nemeses = map[string]func(*run, *rand.Rand) func(){
 	"kill -9 of the leader": func(r *run, _ *rand.Rand) func() {
 		return r.kill(r.knownLeader())
@@ -84,20 +85,21 @@ var nemeses = map[string]func(*run, *rand.Rand) func(){
 	"backup restored":              (*run).restore,
 }
 
-// leftWithLearners needs a learner.
+// leftWithLearners names a fault that requires a learner in the cluster.
 const leftWithLearners = "leader left with learners"
 
-// awayPastTheLog counts as effective once the replica is back and has received a snapshot.
+// awayPastTheLog names a fault that counts as effective once the restarted replica has received a
+// snapshot.
 const awayPastTheLog = "follower away past the log"
 
-// pauseOfLeader has a duration of its own: see stretch.
+// pauseOfLeader names a fault with a custom duration. See stretch.
 const pauseOfLeader = "SIGSTOP of the leader"
 
-// frozenForLong lasts longer than all timeouts between replicas: see stretch.
+// frozenForLong names a fault that outlasts all inter-replica timeouts. See stretch.
 const frozenForLong = "SIGSTOP for up to a minute"
 
-// slowDisk lasts long enough for a leader to be replaced, but not until the process ends: see
-// stretch.
+// slowDisk names a fault that lasts long enough to cause a failover, but not long enough to make
+// the process exit. See stretch.
 const slowDisk = "slow disk"
 
 // stretch sets the durations of three faults: a leader is paused for 0.2 to 5 s, any replica is
@@ -112,7 +114,7 @@ func stretch(p Plan) Plan {
 			p[i].For = between(200*time.Millisecond, 5*time.Second)
 		case frozenForLong:
 			p[i].For = between(10*time.Second, time.Minute)
-			if !testlong.Full() { // still several staleness bounds
+			if !testlong.Full() { // still several times the staleness bound
 				p[i].For /= 5
 			}
 		case slowDisk:
@@ -125,14 +127,15 @@ func stretch(p Plan) Plan {
 // countEffect records that the current fault had an effect.
 func (r *run) countEffect() { r.effects[r.step]++ }
 
-// takeRisk reports whether a "move" or a "loss" of a voter may begin. Beside an older version, a
-// run has only one of the two kinds: a moved voter of 0.4.0 waits for all others of three.
+// takeRisk reports whether a voter fault of the given kind ("move" or "loss") may start. A
+// mixed-version run allows only one kind, because a 0.4.0 voter in a three-voter cluster waits for
+// both peers after an address change.
 func (r *run) takeRisk(kind string) bool {
 	r.risk = cmp.Or(r.risk, kind)
 	return r.risk == kind || r.oldest == nil
 }
 
-// anyFollower returns a running voter that doesn't lead, or nil.
+// anyFollower returns a random running voter other than the leader, or nil.
 func (r *run) anyFollower(d *rand.Rand) *replica {
 	leader := r.leaderOrAny()
 	others := slices.DeleteFunc(r.running(), func(o *replica) bool {
@@ -148,7 +151,7 @@ func (r *run) learners() []*replica {
 	return slices.DeleteFunc(r.running(), func(o *replica) bool { return o.id[0] != 'l' })
 }
 
-// kill kills replicas, and starts them when the fault ends.
+// kill kills the given replicas and restarts them when the fault ends.
 func (r *run) kill(targets ...*replica) func() {
 	var down []*replica
 	for _, o := range targets {
@@ -184,8 +187,8 @@ func (r *run) pause(target *replica) func() {
 	return func() { target.signal(syscall.SIGCONT) }
 }
 
-// pauseLeader suspends the leader. The fault had an effect if another leader has written before the
-// old one continues.
+// pauseLeader suspends the leader. The fault counts as effective if a new leader commits a write
+// before the old leader resumes.
 func (r *run) pauseLeader(*rand.Rand) func() {
 	target := r.knownLeader()
 	if target == nil {
@@ -202,11 +205,11 @@ func (r *run) pauseLeader(*rand.Rand) func() {
 	}
 }
 
-// freeze suspends any replica for so long that connections and timeouts expire.
+// freeze suspends a random replica long enough for connections and requests to time out.
 func (r *run) freeze(d *rand.Rand) func() {
 	running := r.running()
 	if len(running) < len(r.replicas) {
-		return nil // no majority would be left
+		return nil // would lose quorum
 	}
 	return r.pause(running[d.IntN(len(running))])
 }

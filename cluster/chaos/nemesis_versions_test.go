@@ -18,7 +18,7 @@ import (
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
-// The names of the faults changeVersion and forgetVersions.
+// Fault names for changeVersion and forgetVersions.
 const (
 	otherVersion      = "another version"
 	versionsForgotten = "versions forgotten"
@@ -28,10 +28,11 @@ func needsLastRelease(s Step) bool {
 	return s.Fault == otherVersion || s.Fault == versionsForgotten
 }
 
-// forgetVersions makes the last release write by older rules. Its replica loses its notes about
-// the members, and becomes leader while a member is down and can't report its version.
+// forgetVersions forces the last release to write with older rules. It deletes that replica's
+// persisted peer state, and makes it leader while another member is down and can't report its
+// version.
 func (r *run) forgetVersions(d *rand.Rand) func() {
-	// The notes also have the addresses of members that have moved.
+	// The persisted peer state also stores the new addresses of members that have moved.
 	if r.oldest == nil || len(r.running()) < len(r.replicas) || !r.takeRisk("loss") {
 		return nil
 	}
@@ -51,7 +52,8 @@ func (r *run) forgetVersions(d *rand.Rand) func() {
 	return func() { r.restart([]*replica{absent}) }
 }
 
-// writesAsLeader reports whether a replica can be made the leader within a few seconds, and writes.
+// writesAsLeader transfers leadership to o, and reports whether o became leader within a few
+// seconds and accepted writes.
 func (r *run) writesAsLeader(o *replica) bool {
 	const patience = 5 * time.Second
 	poll := time.NewTicker(100 * time.Millisecond)
@@ -59,7 +61,7 @@ func (r *run) writesAsLeader(o *replica) bool {
 
 	for began := time.Now(); r.knownLeader() != o; <-poll.C {
 		if time.Since(began) > patience {
-			return false // another fault is in the way
+			return false // another fault blocked the transfer
 		}
 		_ = r.changeCluster(func(ctx context.Context, c consentv1.ClusterServiceClient) error {
 			_, err := c.TransferLeadership(ctx, &consentv1.TransferLeadershipRequest{Id: o.id})
@@ -69,9 +71,9 @@ func (r *run) writesAsLeader(o *replica) bool {
 	return flood([]*replica{o}, 10) > 0
 }
 
-// changeVersion restarts a member with the other version: the last release, or today's. A
-// downgrade is only possible until the last member is upgraded, so one member of the run always
-// runs that release.
+// changeVersion restarts a member, switching it between the last release and the current version.
+// Rollback is only possible until all members are upgraded, so one member always stays on the last
+// release.
 func (r *run) changeVersion(d *rand.Rand) func() {
 	running := slices.DeleteFunc(r.running(), func(o *replica) bool { return o == r.oldest })
 	if len(running) == 0 {
@@ -87,7 +89,7 @@ func (r *run) changeVersion(d *rand.Rand) func() {
 	return func() { r.restart([]*replica{target}) }
 }
 
-// changeSidecarVersion restarts a sidecar with the other version.
+// changeSidecarVersion restarts a sidecar, switching it between the old and current versions.
 func (r *run) changeSidecarVersion(d *rand.Rand) func() {
 	s := r.anySidecar(d)
 	if s.process == nil {
@@ -98,7 +100,8 @@ func (r *run) changeSidecarVersion(d *rand.Rand) func() {
 	return end
 }
 
-// switchProgram selects the other version for the next start. It reports whether there is one.
+// switchProgram toggles between the given release and the current version for the next start. It
+// returns false if the release is unavailable.
 func (r *replica) switchProgram(release func() (string, error)) bool {
 	r.t.Helper()
 	if r.program != "" {
@@ -115,7 +118,7 @@ func olderProgram(t *testing.T, release func() (string, error)) string {
 	t.Helper()
 	program, err := release()
 	if errors.Is(err, released.ErrNoHistory) {
-		t.Logf("one version only: %v", err)
+		t.Logf("testing only the current version: %v", err)
 		return ""
 	}
 	if err != nil {
@@ -130,11 +133,11 @@ const (
 	logSent    = "sent the records to the other replicas"
 )
 
-// unsettledWarning is a part of each warning of a replica whose state may differ.
+// unsettledWarning is a substring of every warning that a replica's state may have diverged.
 const unsettledWarning = "an older release"
 
-// checkSendings returns an error if a replica has sent its state although all have only ever run
-// today's version. Consents would be refused for no reason.
+// checkSendings returns an error if a state transfer occurred in a cluster that has only run the
+// current version. Such a transfer would needlessly reject consents.
 func (r *run) checkSendings() error {
 	for _, o := range r.withRemoved() {
 		log := o.log()
@@ -143,22 +146,24 @@ func (r *run) checkSendings() error {
 			continue
 		}
 		if !r.maySettle {
-			return fmt.Errorf("%s sent its state, and no older release took part", o.id)
+			return fmt.Errorf("%s started a state transfer, want none in a single-version cluster",
+				o.id)
 		}
-		r.t.Logf("%s sent its state: %d begun, %d done", o.id, began, strings.Count(log, logSent))
+		r.t.Logf("state transfers from %s: %d started, %d completed",
+			o.id, began, strings.Count(log, logSent))
 	}
 	return nil
 }
 
-// waitSettled waits until no replica has a reason to send its state, or will get one.
+// waitSettled waits until no state transfer is pending or can still be triggered.
 func (r *run) waitSettled() {
 	r.t.Helper()
 	if !r.maySettle {
 		return
 	}
 
-	// After the first round, every replica knows all versions, so none writes by the first rules.
-	// In the second round, every replica has applied the last of those writes.
+	// After the first pass, every replica knows all member versions, so none writes with the oldest
+	// rules. After the second pass, every replica has applied all such writes.
 	for range 2 {
 		for _, o := range r.replicas {
 			testwait.For(r.t, o.id+" to answer checks", o.answersChecks)
@@ -167,7 +172,7 @@ func (r *run) waitSettled() {
 	}
 }
 
-// answersChecks reports whether a replica answers a fully consistent check.
+// answersChecks reports whether the replica can serve a fully consistent check.
 func (r *replica) answersChecks() bool {
 	ctx, cancel := context.WithTimeout(r.t.Context(), 2*time.Second)
 	defer cancel()
@@ -175,7 +180,8 @@ func (r *replica) answersChecks() bool {
 	return err == nil
 }
 
-// findsAllSettled reports whether a replica reaches all members, and none warns of its state.
+// findsAllSettled reports whether the replica sees all members as healthy, with no warnings about
+// unsettled state.
 func (r *replica) findsAllSettled() bool {
 	ctx, cancel := context.WithTimeout(r.t.Context(), 2*time.Second)
 	defer cancel()

@@ -16,10 +16,11 @@ import (
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
-// TestOldCopies puts an old copy of its data back under one voter at a time, while the others run
-// and remember what it had. The copy is that of a killed replica, or of a running one, with files
-// from different moments. A disk that has lost synced writes looks the same. The voter has to
-// refuse to start, and the command in its message has to bring it back.
+// TestOldCopies rolls back one voter at a time to a stale copy of its data directory, while its
+// peers keep running and retain its last known progress. The copy is taken from either a killed
+// replica or a running one, in which case the files are inconsistent. A disk that loses synced
+// writes has the same effect. The voter must refuse to start, and the command in its error message
+// must recover it.
 func TestOldCopies(t *testing.T) {
 	testlong.SkipUnlessFull(t)
 	copies := Runs(t, 1)
@@ -34,7 +35,7 @@ func TestOldCopies(t *testing.T) {
 			victim, asked = r.replicas[0], r.replicas[1]
 		})
 		running := rng.IntN(2) == 0
-		t.Logf("CHAOSSEED=%d: %s, copied while it runs: %t", seed, victim.id, running)
+		t.Logf("CHAOSSEED=%d: victim = %s, live copy = %t", seed, victim.id, running)
 		r.writeSome(5)
 		old := r.copyData(victim, running)
 		r.writeSome(1 + rng.IntN(20))
@@ -51,13 +52,13 @@ func TestOldCopies(t *testing.T) {
 		testwait.For(t, victim.id+" to refuse its old data", victim.ended)
 		command := "consentd cluster remove " + victim.id
 		if tail := victim.logTail(); !strings.Contains(tail, command) && !running {
-			t.Errorf("%s doesn't say %q:\n%s", victim.id, command, tail)
+			t.Errorf("log of %s doesn't contain %q:\n%s", victim.id, command, tail)
 		}
 		victim.reap()
 
 		r.replace(victim, asked)
 		if !r.answersRight(victim) {
-			t.Errorf("%s has ended", victim.id)
+			t.Errorf("answersRight(%s) after replacement = false, want true", victim.id)
 		}
 	}
 	result.Ops, result.Judged = r.load.Recorder.Ops(), true
@@ -66,8 +67,8 @@ func TestOldCopies(t *testing.T) {
 	}
 }
 
-// replace gives a replica that has ended an empty disk, as the manual advises. Another one is asked
-// to remove it before.
+// replace removes the stopped victim from the cluster through another replica, and restarts it with
+// an empty disk, as the manual recommends.
 func (r *run) replace(victim, asked *replica) {
 	r.t.Helper()
 	testwait.For(r.t, victim.id+" to be removed", func() bool {
@@ -85,7 +86,7 @@ func (r *run) replace(victim, asked *replica) {
 	})
 }
 
-// copyData copies the data directory of a replica, which runs afterwards.
+// copyData copies a replica's data directory. The replica is running when copyData returns.
 func (r *run) copyData(of *replica, running bool) (dir string) {
 	r.t.Helper()
 	if !running {
@@ -95,7 +96,7 @@ func (r *run) copyData(of *replica, running bool) (dir string) {
 	testwait.For(r.t, "a copy of "+of.id, func() bool {
 		dir = filepath.Join(r.t.TempDir(), "copy")
 		err := os.CopyFS(dir, os.DirFS(filepath.Join(of.dir, "data")))
-		if err != nil && !errors.Is(err, fs.ErrNotExist) { // a file may vanish meanwhile
+		if err != nil && !errors.Is(err, fs.ErrNotExist) { // files may be deleted concurrently
 			r.t.Fatal(err)
 		}
 		return err == nil
@@ -103,7 +104,7 @@ func (r *run) copyData(of *replica, running bool) (dir string) {
 	return dir
 }
 
-// waitMember asks a replica until the status of another one is as wanted.
+// waitMember polls one replica's cluster status until the given member satisfies the predicate.
 func (r *run) waitMember(asked, about *replica, wanted func(*consentv1.Member) bool) {
 	r.t.Helper()
 	testwait.For(r.t, about.id+" to be as wanted", func() bool {

@@ -27,7 +27,8 @@ import (
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
-// waitTimeout is how long a test waits for a condition, on a machine that is busy with other tests.
+// waitTimeout bounds the wait for a condition. It allows for a machine that is loaded by other
+// tests.
 const waitTimeout = 60 * time.Second
 
 var buildDir string
@@ -49,7 +50,7 @@ func TestMain(m *testing.M) {
 // binary builds consentd once, with the race detector if the tests run with it.
 var binary = sync.OnceValues(func() (string, error) {
 	path := filepath.Join(buildDir, "consentd")
-	// without symbols for debuggers, it is linked in half the time
+	// Omitting debug symbols halves the link time.
 	args := []string{"build", "-buildvcs=false", "-ldflags=-s -w", "-o", path}
 	if raceDetector {
 		args = append(args, "-race")
@@ -58,12 +59,13 @@ var binary = sync.OnceValues(func() (string, error) {
 		"go", append(args, "github.com/consentd/consentd/cmd/consentd")...,
 	).CombinedOutput()
 	if err != nil {
-		err = fmt.Errorf("%w: %s", err, out)
+		err = fmt.Errorf("go build: %w: %s", err, out)
 	}
 	return path, err
 })
 
-// These build a release once. They need a clone with the release's commit.
+// firstRelease and lastRelease each build a release once. The Git clone must contain the release's
+// commit.
 var firstRelease, lastRelease = releaseBuilder(released.First), releaseBuilder(released.Last)
 
 func releaseBuilder(commit string) func() (program string, err error) {
@@ -72,10 +74,10 @@ func releaseBuilder(commit string) func() (program string, err error) {
 	})
 }
 
-// replica is a process of a cluster, running or not.
+// replica manages one cluster process, which may or may not be running.
 type replica struct {
 	t           *testing.T
-	program     string // path of the binary; empty for today's version
+	program     string // binary path; empty for the current version
 	id          string
 	dir         string
 	args        []string
@@ -89,11 +91,11 @@ type replica struct {
 	members     consentv1.ClusterServiceClient
 	unexpected  *unexpectedErrors
 
-	output *os.File // gets the log of the next process instead of the log file; may be nil
-	// the current process has such an output
+	output *os.File // if set, overrides the log file on the next start
+	// logsElsewhere is true if the current process doesn't write to the log file.
 	logsElsewhere bool
-	process       *localserver.Process // nil while it doesn't run, unless it ended by itself
-	stopped       bool                 // by SIGSTOP
+	process       *localserver.Process // nil before start and after reap
+	stopped       bool                 // suspended by SIGSTOP
 }
 
 // newReplica prepares a replica that isn't started yet. Its peers can only reach it through a
@@ -121,7 +123,7 @@ func newPeerProxy(t *testing.T, links *Links, port string) *Proxy {
 	return proxy
 }
 
-// advertise sets the proxy through which a stopped replica is reachable from its next start on.
+// advertise sets the proxy whose address a stopped replica advertises on its next start.
 func (r *replica) advertise(proxy *Proxy) {
 	at := slices.Index(r.args, "--advertise") + 1
 	r.proxy, r.args[at] = proxy, proxy.Address()
@@ -168,8 +170,8 @@ func (r *replica) start() {
 		r.t.Fatal(err)
 	}
 	r.process = localserver.NewConsentd(r.dir, r.id, cmp.Or(r.program, path), r.args...)
-	// The log is so short that a replica needs a snapshot after an absence. The first release
-	// ignores this setting.
+	// Keep the Raft log short so that a replica needs a snapshot after any downtime. The first
+	// release ignores this setting.
 	r.process.Env = []string{"CONSENTD_RAFT_LOG_RETENTION=1KiB"}
 	r.process.Output, r.output, r.logsElsewhere = r.output, nil, r.output != nil
 	if err := r.process.Start(); err != nil {
@@ -177,7 +179,7 @@ func (r *replica) start() {
 	}
 }
 
-// kill ends the process as a crash does.
+// kill kills the process to simulate a crash.
 func (r *replica) kill() {
 	if r.process != nil {
 		r.process.Kill()
@@ -190,18 +192,19 @@ func (r *replica) reap() {
 	r.process, r.stopped = nil, false
 }
 
-// cleanUp kills the process, and reports data races and, after a failure, the end of the log.
+// cleanUp kills the process and reports any data races. If the test failed, it also prints the log
+// tail.
 func (r *replica) cleanUp() {
 	r.kill()
 	if strings.Contains(r.log(), "DATA RACE") {
-		r.t.Errorf("a race in %s:\n%s", r.id, r.logTail())
+		r.t.Errorf("data race detected in %s:\n%s", r.id, r.logTail())
 	}
 	if r.t.Failed() && testing.Verbose() {
-		r.t.Logf("the end of the log of %s:\n%s", r.id, r.logTail())
+		r.t.Logf("log tail of %s:\n%s", r.id, r.logTail())
 	}
 }
 
-// ended reports whether the process has ended by itself.
+// ended reports whether the process has exited on its own.
 func (r *replica) ended() bool {
 	if r.process == nil {
 		return false
@@ -229,7 +232,7 @@ func (r *replica) waitReady() {
 	}
 }
 
-// log returns what all processes of the replica have logged.
+// log returns the replica's log output across all restarts.
 func (r *replica) log() string {
 	text, err := os.ReadFile(filepath.Join(r.dir, r.id+".log"))
 	if err != nil {
@@ -244,7 +247,7 @@ func (r *replica) logTail() string {
 	return text[max(0, len(text)-4000):]
 }
 
-// runBinary runs a command of the binary, which has to succeed.
+// runBinary runs a consentd command and fails the test on error.
 func runBinary(t *testing.T, args ...string) {
 	t.Helper()
 	path, err := binary()
@@ -269,8 +272,8 @@ type realCluster struct {
 
 const chaosPolicy = "purposes: {newsletter: {channels: {email: {bases: [consent]}}}}\n"
 
-// newProcesses starts voters and learners, and waits until all are ready. The last voters run the
-// older programs.
+// newProcesses starts voters and learners, and waits until all are ready. The last voters use the
+// binaries in older.
 func newProcesses(t *testing.T, voters, learners int, older []string) *realCluster {
 	t.Helper()
 	p := &realCluster{
@@ -344,8 +347,8 @@ func (p *realCluster) running() []*replica {
 	return running
 }
 
-// status returns the status from the first replica that has one. A replica takes half a second to
-// answer if it can't reach a member.
+// status returns the cluster status from the first replica that reports a leader. A replica takes
+// 500 ms to respond if any member is unreachable.
 func (p *realCluster) status() *consentv1.GetClusterStatusResponse {
 	for _, r := range p.running() {
 		ctx, cancel := context.WithTimeout(context.Background(), 1500*time.Millisecond)
@@ -380,9 +383,9 @@ func (p *realCluster) leaderOrAny() *replica {
 	return nil
 }
 
-// unexpectedErrors are errors that no fault explains.
+// unexpectedErrors collects errors that can't be attributed to an injected fault.
 type unexpectedErrors struct {
-	epochMayChange atomic.Bool // a restore was requested, or replicas may settle
+	epochMayChange atomic.Bool // after a restore, or with mixed versions
 
 	mu  sync.Mutex
 	all []error

@@ -10,7 +10,7 @@ import (
 	"time"
 )
 
-// echo starts a server that reads a preface, and then returns all data that it receives.
+// echo starts a server that reads the connection preface and then echoes all data.
 func echo(t *testing.T) (address string) {
 	t.Helper()
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
@@ -76,7 +76,7 @@ func (c *echoConn) roundTrip(word string) (after time.Duration) {
 	began := time.Now()
 	c.send(word)
 	if got, err := c.answers.ReadString('\n'); err != nil || got != word+"\n" {
-		c.t.Fatalf("heard %q, %v, want %q", got, err, word)
+		c.t.Fatalf("ReadString() = %q, %v, want %q", got, err, word)
 	}
 	return time.Since(began)
 }
@@ -87,15 +87,15 @@ func (c *echoConn) wantSilence() {
 		c.t.Fatal(err)
 	}
 	if got, err := c.answers.ReadByte(); err == nil {
-		c.t.Fatalf("heard %q over a stalled link", got)
+		c.t.Fatalf("ReadByte() on a stalled link = %q, want a timeout", got)
 	}
 	if err := c.conn.SetReadDeadline(time.Time{}); err != nil {
 		c.t.Fatal(err)
 	}
 }
 
-// TestLinks shows that each direction is a separate link, whichever replica has dialled, and that
-// data on a stalled link arrives after the stall.
+// TestLinks checks that each direction is a separate link regardless of which replica dialed, and
+// that stalled data is delivered once the link heals.
 func TestLinks(t *testing.T) {
 	for name, direction := range map[string][2]string{"there": {"a", "b"}, "back": {"b", "a"}} {
 		t.Run(name, func(t *testing.T) {
@@ -107,33 +107,34 @@ func TestLinks(t *testing.T) {
 			k.send("held")
 			k.wantSilence()
 			if k.links.Affected() != 1 {
-				t.Errorf("%d troubles were met, want that of one word", k.links.Affected())
+				t.Errorf("Affected() = %d, want 1", k.links.Affected())
 			}
 			k.links.Heal()
 			if got, err := k.answers.ReadString('\n'); err != nil || got != "held\n" {
-				t.Fatalf("heard %q, %v", got, err)
+				t.Fatalf("ReadString() after Heal = %q, %v, want %q", got, err, "held\n")
 			}
 
 			k.links.Set(direction[0], direction[1], Condition{Delay: 40 * time.Millisecond})
 			if after := k.roundTrip("slow"); after < 40*time.Millisecond {
-				t.Errorf("a delay of 40ms took %s", after)
+				t.Errorf("round trip on a delayed link took %s, want at least 40ms", after)
 			}
 			k.links.Set(direction[0], direction[1], Condition{Rate: 100})
 			if after := k.roundTrip("slow"); after < 50*time.Millisecond {
-				t.Errorf("5 bytes at 100 a second took %s", after)
+				t.Errorf("sending 5 bytes at 100 B/s took %s, want at least 50ms", after)
 			}
 			k.links.Heal()
 			k.links.Break("a", "c")
 			k.roundTrip("still there")
 			k.links.Break("b", "a")
 			if _, err := k.answers.ReadByte(); err == nil {
-				t.Error("a broken connection answers")
+				t.Error("ReadByte() after Break succeeded, want an error")
 			}
 		})
 	}
 }
 
-// TestUnreachableReplica: the caller of a replica that is down loses its connection at once.
+// TestUnreachableReplica checks that the proxy immediately closes connections to a replica that is
+// down.
 func TestUnreachableReplica(t *testing.T) {
 	down, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -156,6 +157,6 @@ func TestUnreachableReplica(t *testing.T) {
 		t.Fatal(err)
 	}
 	if _, err := conn.Read(make([]byte, 1)); errors.Is(err, os.ErrDeadlineExceeded) {
-		t.Error("the connection stays open")
+		t.Error("Read() timed out, want the proxy to close the connection")
 	}
 }

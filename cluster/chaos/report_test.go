@@ -63,11 +63,11 @@ func TestReport(t *testing.T) {
 	}
 }
 
-func TestIdleFaults(t *testing.T) {
+func TestIneffectiveFaults(t *testing.T) {
 	planned := map[string]int{"rain": minPlanned, "snow": minPlanned, "hail": minPlanned - 1}
 	if got := ineffective(
 		planned, map[string]int{"rain": 1},
 	); !slices.Equal(got, []string{"snow"}) {
-		t.Errorf("got %v, want those that were planned often and did nothing", got)
+		t.Errorf("ineffective() = %v, want [snow]", got)
 	}
 }

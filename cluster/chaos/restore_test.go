@@ -7,11 +7,11 @@ import (
 	"github.com/consentd/consentd/consent"
 )
 
-// inEpoch returns a copy of a call whose reply has another epoch.
+// inEpoch returns a copy of o with its revision in the given epoch.
 func inEpoch(epoch uint64, o Op) Op { return with(o, func(o *Op) { o.Revision.Epoch = epoch }) }
 
-// restored returns a history with a backup, made from 40 to 50 ms and restored from 100 to 120 ms.
-// The backup contains the grant "kept", and lacks the later withdrawal "lost".
+// restored returns a history with a backup taken at 40-50 ms and restored at 100-120 ms. The backup
+// contains the grant "kept" but not the later withdrawal "lost".
 func restored(more ...Op) *History {
 	kept, lost := write(Grant, 0, 10, 5), write(Withdraw, 60, 70, 7)
 	h := historyOf(kept, lost)
@@ -28,7 +28,7 @@ func restored(more ...Op) *History {
 	return h
 }
 
-// withRecorded adds a write of the new epoch to the calls and to the recorded events.
+// withRecorded adds a new-epoch write to both the operations and the recorded events.
 func withRecorded(h *History, o Op) *History {
 	h.Ops = append(h.Ops, o)
 	for _, recorded := range h.Recorded {
@@ -42,10 +42,10 @@ func withRecorded(h *History, o Op) *History {
 func TestCheckersAcceptRestore(t *testing.T) {
 	tests := map[string]*History{
 		"what the backup holds is there, and what came later isn't": restored(
-			check(Full, 80, 81, 7, false), // of the old state
-			// began before the restore was acknowledged
+			check(Full, 80, 81, 7, false), // reads the old state
+			// This check started before the restore was acknowledged.
 			check(Fast, 119, 121, 7, false),
-			inEpoch(2, check(Full, 130, 131, 22, true)),   // of the new state
+			inEpoch(2, check(Full, 130, 131, 22, true)),   // reads the new state
 			inEpoch(2, check(Fast, 9000, 9001, 22, true)), // long after the lost withdrawal
 			with(write(Withdraw, 90, 91, 0), func(o *Op) {
 				o.Outcome, o.Reference = Unknown, "lost"
@@ -65,7 +65,7 @@ func TestCheckersAcceptRestore(t *testing.T) {
 			h := withRecorded(
 				restored(late, check(Full, 91, 92, 9, true)), inEpoch(2, write(Grant, 80, 90, 25)),
 			)
-			h.Ops = h.Ops[:len(h.Ops)-1] // the caller only has the first acknowledgement
+			h.Ops = h.Ops[:len(h.Ops)-1] // the caller only saw the first acknowledgement
 			for _, recorded := range h.Recorded {
 				recorded["anna"][1].Reference = late.Reference
 			}
@@ -165,7 +165,7 @@ func TestCheckersFindFaultsOfARestore(t *testing.T) {
 		t.Run(tt.name, func(t *testing.T) {
 			err := CheckHistory(tt.history)
 			if err == nil || !strings.Contains(err.Error(), tt.want) {
-				t.Errorf("got %v, want an error with %q", err, tt.want)
+				t.Errorf("CheckHistory() = %v, want an error containing %q", err, tt.want)
 			}
 		})
 	}

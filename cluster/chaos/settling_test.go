@@ -7,8 +7,8 @@ import (
 	"github.com/consentd/consentd/consent"
 )
 
-// settled returns a history in which a replica sends its state from index 20 to 22. It has a grant
-// before that, a grant that is repeated across it, and a withdrawal meanwhile.
+// settled returns a history with a state transfer from index 20 to 22. It includes a grant before
+// the transfer, a grant retried across it, and a concurrent withdrawal.
 func settled(more ...Op) *History {
 	repeated := with(write(Grant, 0, 140, 20), func(o *Op) { o.Stamp = 4 })
 	h := historyOf(
@@ -60,7 +60,7 @@ func TestCheckersFindFaultsOfSettling(t *testing.T) {
 		t.Run(tt.name, func(t *testing.T) {
 			err := CheckHistory(tt.history)
 			if err == nil || !strings.Contains(err.Error(), tt.want) {
-				t.Errorf("got %v, want an error with %q", err, tt.want)
+				t.Errorf("CheckHistory() = %v, want an error containing %q", err, tt.want)
 			}
 		})
 	}

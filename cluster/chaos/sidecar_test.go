@@ -24,8 +24,8 @@ type sidecar struct {
 	starts  int // number of starts
 }
 
-// incarnation is a sidecar between a start and an end. The next incarnation may answer from an
-// older state, so each has its own name in the load.
+// incarnation is a single lifetime of a sidecar process. A restarted sidecar may serve older state,
+// so the workload gives each incarnation a distinct name.
 type incarnation struct {
 	*replica
 	name string
@@ -34,12 +34,12 @@ type incarnation struct {
 
 var errEnded = errors.New("it has ended meanwhile")
 
-// Check implements Replica. A sidecar's answer belongs exactly to its revision.
+// Check implements Replica. A sidecar's response reflects exactly the revision it reports.
 func (i *incarnation) Check(ctx context.Context, q Question) (Reply, error) {
 	reply, err := i.replica.Check(ctx, q)
 	reply.Upto = reply.Revision.Index
 	if err == nil && i.over.Load() {
-		return Reply{}, errEnded // the next incarnation may have answered
+		return Reply{}, errEnded // the response may be from the next incarnation
 	}
 	return reply, err
 }
@@ -65,7 +65,7 @@ func newSidecar(t *testing.T, p *realCluster, id string) *sidecar {
 	return &sidecar{replica: r}
 }
 
-// addSidecars starts the sidecars, and adds them to the load.
+// addSidecars starts the sidecars and adds them to the workload.
 func (r *run) addSidecars() {
 	r.t.Helper()
 	for i := range sidecarCount {
@@ -112,7 +112,7 @@ func (r *run) endSidecarFaults() {
 
 func (r *run) anySidecar(d *rand.Rand) *sidecar { return r.sidecars[d.IntN(len(r.sidecars))] }
 
-// pauseSidecar suspends a sidecar, mostly for longer than the staleness bound.
+// pauseSidecar suspends a sidecar, usually for longer than the staleness bound.
 func (r *run) pauseSidecar(d *rand.Rand) func() {
 	s := r.anySidecar(d)
 	if s.process == nil {
@@ -121,7 +121,7 @@ func (r *run) pauseSidecar(d *rand.Rand) func() {
 	return r.pause(s.replica)
 }
 
-// killSidecar kills a sidecar, and starts it when the fault ends.
+// killSidecar kills a sidecar and restarts it when the fault ends.
 func (r *run) killSidecar(d *rand.Rand) func() {
 	s := r.anySidecar(d)
 	if s.process == nil {
@@ -141,8 +141,8 @@ func (r *run) restartSidecar(s *sidecar) func() {
 	}
 }
 
-// degradeSidecarLinks sets the condition of a sidecar's links, in both directions or only from the
-// replicas.
+// degradeSidecarLinks applies a network condition to a sidecar's links, either in both directions
+// or inbound only.
 func (r *run) degradeSidecarLinks(d *rand.Rand, is Condition) func() {
 	s, both := r.anySidecar(d), d.IntN(2) == 0
 	for _, o := range r.replicas {
@@ -154,8 +154,8 @@ func (r *run) degradeSidecarLinks(d *rand.Rand, is Condition) func() {
 	return r.countLinkEffect(r.links.Heal)
 }
 
-// breakSidecars repeatedly breaks connections of all sidecars, so that their streams continue at
-// other replicas.
+// breakSidecars repeatedly breaks the connections of all sidecars, forcing their streams to fail
+// over to other replicas.
 func (r *run) breakSidecars(*rand.Rand) func() {
 	ctx, cancel := context.WithCancel(context.Background())
 	done := make(chan struct{})

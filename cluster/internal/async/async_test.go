@@ -19,14 +19,14 @@ func TestMapRunsInParallel(t *testing.T) {
 		})
 		took := time.Since(began)
 		if !slices.Equal(got, []int{3, 1, 2}) || took != 3*time.Second {
-			t.Errorf("got %d after %s, want the order of the targets after 3s", got, took)
+			t.Errorf("Map() = %d after %s, want [3 1 2] after 3s", got, took)
 		}
 	})
 }
 
 func TestWaitEndsWithTheContext(t *testing.T) {
 	if err := Wait(t.Context(), func() error { return io.EOF }); !errors.Is(err, io.EOF) {
-		t.Errorf("got %v, want the result of the function", err)
+		t.Errorf("Wait() = %v, want io.EOF", err)
 	}
 
 	ctx, cancel := context.WithCancel(t.Context())
@@ -36,7 +36,7 @@ func TestWaitEndsWithTheContext(t *testing.T) {
 		return nil
 	})
 	if !errors.Is(err, context.Canceled) {
-		t.Errorf("got %v, want the error of the context", err)
+		t.Errorf("Wait() with a canceled context = %v, want context.Canceled", err)
 	}
 }
 
@@ -47,13 +47,14 @@ func TestPeriodCancelsItsCalls(t *testing.T) {
 		defer cancel()
 		synctest.Wait()
 		if ctx.Err() != nil {
-			t.Fatal("the call is canceled before the end of the period")
+			t.Fatalf("ctx.Err() before End() = %v, want nil", ctx.Err())
 		}
 
 		period.End()
 		synctest.Wait()
 		if ctx.Err() == nil || period.Ended().Err() == nil {
-			t.Error("the call outlives the period")
+			t.Errorf("after End(): ctx.Err() = %v, Ended().Err() = %v, want both non-nil",
+				ctx.Err(), period.Ended().Err())
 		}
 	})
 }

@@ -25,12 +25,12 @@ func TestBackupHeadRoundTrip(t *testing.T) {
 	got, err := readHeader(bytes.NewReader(someHead.encode()))
 	if diff := cmp.Diff(someHead, got, cmp.AllowUnexported(header{})); diff != "" ||
 		err != nil {
-		t.Errorf("%v (-want +got):\n%s", err, diff)
+		t.Errorf("readHeader() error = %v, want nil; mismatch (-want +got):\n%s", err, diff)
 	}
 }
 
-// FuzzReadBackupHead decodes any input, also with a valid checksum. It must not panic, and an
-// accepted header must encode to the same bytes.
+// FuzzReadBackupHead decodes arbitrary input, with and without a valid checksum. The decoder must
+// not panic, and an accepted header must re-encode to the same bytes.
 func FuzzReadBackupHead(f *testing.F) {
 	f.Add(someHead.encode())
 	f.Add([]byte(magic))
@@ -42,10 +42,11 @@ func FuzzReadBackupHead(f *testing.F) {
 		for _, file := range [][]byte{text, sealed} {
 			head, err := readHeader(bytes.NewReader(file))
 			if err != nil && !errors.Is(err, consent.ErrBackup) {
-				t.Fatalf("%v, want %v", err, consent.ErrBackup)
+				t.Fatalf("readHeader() = %v, want nil or %v", err, consent.ErrBackup)
 			}
 			if err == nil && !bytes.HasPrefix(file, head.encode()) {
-				t.Fatalf("%x was read as %+v", file, head)
+				t.Fatalf("readHeader(%x) = %+v, want a header that re-encodes to the input",
+					file, head)
 			}
 		}
 	})
@@ -57,16 +58,17 @@ func FuzzUncompressBackup(f *testing.F) {
 	f.Add([]byte(magic))
 	f.Add(zstdMagic)
 	f.Fuzz(func(t *testing.T, file []byte) {
-		const enough = 1 << 20 // a few bytes can encode an endless sequence of zeros
+		const enough = 1 << 20 // guard against decompression bombs
 		plain := io.LimitReader(Uncompress(bytes.NewReader(file)), enough)
 		_, err := io.Copy(io.Discard, plain)
 		if err != nil && !errors.Is(err, consent.ErrBackup) {
-			t.Errorf("%v, want %v", err, consent.ErrBackup)
+			t.Errorf("Uncompress() error = %v, want nil or %v", err, consent.ErrBackup)
 		}
 	})
 }
 
-// TestFailedBackupLeavesNoFile also keeps the file that it would have replaced.
+// TestFailedBackupLeavesNoFile checks that a failed backup leaves no partial file and preserves the
+// existing file.
 func TestFailedBackupLeavesNoFile(t *testing.T) {
 	dir := t.TempDir()
 	path := filepath.Join(dir, "new.backup")
@@ -85,11 +87,12 @@ func TestFailedBackupLeavesNoFile(t *testing.T) {
 		},
 	} {
 		if _, err := WriteFile(t.Context(), nil, path, path+".part", write); err == nil {
-			t.Errorf("%s: no error", name)
+			t.Errorf("WriteFile(%s backup) succeeded, want an error", name)
 		}
 		text, err := os.ReadFile(path)
 		if names := fileNames(t, dir); len(names) != 1 || string(text) != "before" || err != nil {
-			t.Errorf("%s: the directory has %q, with %q: %v", name, names, text, err)
+			t.Errorf("after an %s backup: files = %q, contents = %q, %v, want only the unchanged "+
+				"original", name, names, text, err)
 		}
 	}
 }
@@ -122,7 +125,8 @@ func fileNames(t *testing.T, dir string) (names []string) {
 	return names
 }
 
-// TestHeaderBelongsToItsStream: each part has a valid checksum of its own.
+// TestHeaderBelongsToItsStream checks that a mismatched header and stream are rejected, even if
+// both have valid checksums.
 func TestHeaderBelongsToItsStream(t *testing.T) {
 	stream := bytes.NewBuffer(makeBackup(t, 3))
 	head, err := readHeader(stream)
@@ -139,6 +143,6 @@ func TestHeaderBelongsToItsStream(t *testing.T) {
 	}
 	head.index++
 	if err := inspect(); !errors.Is(err, consent.ErrBackup) {
-		t.Errorf("with another index: %v, want %v", err, consent.ErrBackup)
+		t.Errorf("Inspect(mismatched header index) = %v, want %v", err, consent.ErrBackup)
 	}
 }

@@ -27,13 +27,15 @@ func TestBytesAndErrorArriveInOrder(t *testing.T) {
 			r.Close()
 
 			if !bytes.Equal(got, want) || !errors.Is(err, end) {
-				t.Errorf("%d bytes and %v, want %d bytes and %v", len(got), err, size, end)
+				t.Errorf("Read() returned %d bytes and %v, want the %d source bytes and %v",
+					len(got), err, size, end)
 			}
 		}
 	}
 }
 
-// The bubble fails the test if the goroutine outlives Close.
+// TestReadingAheadIsBounded checks the read-ahead limit. The synctest bubble also fails the test if
+// the reader goroutine outlives Close.
 func TestReadingAheadIsBounded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const size = 100 * readAheadBytes

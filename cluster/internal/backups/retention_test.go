@@ -20,21 +20,21 @@ import (
 	"github.com/consentd/consentd/store"
 )
 
-// backupDir is a directory with hourly backups of a cluster, the oldest first. It is also the
-// replica of their schedulers.
+// backupDir is a directory of hourly backups, with names sorted oldest first. It also serves as the
+// fake Replica for schedulers.
 type backupDir struct {
 	Replica
 	t     *testing.T
 	path  string
 	names []string
-	file  []byte // the content of each
+	file  []byte // contents of every backup
 }
 
 func (*backupDir) ClusterID() string { return testClusterID }
 
 const testClusterID = "7c9e6679-7425-40de-944b-e07fc1f90ae7"
 
-// makeBackup returns an uncompressed backup of a store with some subjects.
+// makeBackup returns an uncompressed backup of a store with the given number of subjects.
 func makeBackup(t *testing.T, subjects int) []byte {
 	t.Helper()
 	s, err := store.Open(store.Options{Logger: slog.New(slog.DiscardHandler)})
@@ -62,7 +62,7 @@ func makeBackup(t *testing.T, subjects int) []byte {
 		{Write: write, Rules: consent.NewestRules},
 	})
 	if results, err := s.Apply(1, entry); err != nil || results[1].Err != nil {
-		t.Fatal(results, err)
+		t.Fatalf("Apply() = %v, %v, want no errors", results, err)
 	}
 
 	var file bytes.Buffer
@@ -72,7 +72,7 @@ func makeBackup(t *testing.T, subjects int) []byte {
 	return file.Bytes()
 }
 
-// newBackupDir creates backups without a mark, as 0.5.0 does.
+// newBackupDir creates backups that aren't marked as verified, like those written by 0.5.0.
 func newBackupDir(t *testing.T, count int) *backupDir {
 	t.Helper()
 	d := &backupDir{t: t, path: t.TempDir(), file: compress(t, makeBackup(t, 500))}
@@ -86,7 +86,7 @@ func newBackupDir(t *testing.T, count int) *backupDir {
 	return d
 }
 
-// scheduler returns the scheduler of a new process.
+// scheduler returns a fresh Scheduler, as after a process restart.
 func (d *backupDir) scheduler(keep int) *Scheduler {
 	return NewScheduler(SchedulerOptions{
 		Dir: d.path, Keep: keep, Replica: d, Warnings: new(health.Warnings),
@@ -105,12 +105,13 @@ func (d *backupDir) verifyAll() {
 	d.t.Helper()
 	for _, name := range d.names {
 		if state, err := d.scheduler(0).verify(d.t.Context(), name); state != backupVerified {
-			d.t.Fatalf("%s has the state %d: %v", name, state, err)
+			d.t.Fatalf("verify(%s) = %d, %v, want backupVerified", name, state, err)
 		}
 	}
 }
 
-// deleteOld runs after the newest backup was made. It returns the number of reads from files.
+// deleteOld prunes the directory as if the newest backup had just been taken, and returns the
+// number of file reads.
 func (d *backupDir) deleteOld(s *Scheduler) (reads int) {
 	d.t.Helper()
 	ctx := &countingContext{Context: d.t.Context()}
@@ -118,10 +119,10 @@ func (d *backupDir) deleteOld(s *Scheduler) (reads int) {
 	if _, err := s.deleteOld(ctx, d.names[len(d.names)-1]); err != nil {
 		d.t.Fatal(err)
 	}
-	return ctx.calls - (files - 1) // the context is also asked once for each other file
+	return ctx.calls - (files - 1) // Err is also called once per older file
 }
 
-// wantLeft compares the directory with some of d.names.
+// wantLeft checks that the directory contains exactly the backups at the given indexes of d.names.
 func (d *backupDir) wantLeft(indexes ...int) {
 	d.t.Helper()
 	var want []string
@@ -129,11 +130,11 @@ func (d *backupDir) wantLeft(indexes ...int) {
 		want = append(want, d.names[i])
 	}
 	if got := fileNames(d.t, d.path); !slices.Equal(got, want) {
-		d.t.Errorf("the files %q are left, want %q", got, want)
+		d.t.Errorf("remaining files = %q, want %q", got, want)
 	}
 }
 
-// countingContext counts the calls of Err, one of which precedes each read from a backup.
+// countingContext counts calls to Err, which is called before each read from a backup.
 type countingContext struct {
 	context.Context
 	calls int
@@ -149,24 +150,25 @@ func TestVerifiedBackupsAreNotReadAgain(t *testing.T) {
 	d := newBackupDir(t, 5)
 	d.verifyAll()
 	if reads := d.deleteOld(d.scheduler(3)); reads != 0 {
-		t.Errorf("%d reads after a restart", reads)
+		t.Errorf("deleteOld() after a restart made %d reads, want 0", reads)
 	}
 	d.wantLeft(2, 3, 4)
 }
 
-// TestUnmarkedBackups: of the files of 0.5.0, most are judged by one read of the header.
+// TestUnmarkedBackups checks that pruning reads only the header of most backups written by 0.5.0.
 func TestUnmarkedBackups(t *testing.T) {
 	t.Parallel()
 	d := newBackupDir(t, 30)
 	const readsOfFile = 3
 	if reads := d.deleteOld(d.scheduler(3)); reads > 29+readsPerBackup*readsOfFile {
-		t.Errorf("%d reads of 29 files", reads)
+		t.Errorf("deleteOld() made %d reads for 29 files, want at most %d",
+			reads, 29+readsPerBackup*readsOfFile)
 	}
 	d.wantLeft(27, 28, 29)
 }
 
-// TestChangedBackupsDoNotCount damages more verified backups than are read at once, behind their
-// headers. None of them takes the place of an intact backup.
+// TestChangedBackupsDoNotCount corrupts the bodies of more verified backups than a single pass
+// rereads. No corrupt backup may displace an intact backup.
 func TestChangedBackupsDoNotCount(t *testing.T) {
 	t.Parallel()
 	d := newBackupDir(t, 9)
@@ -184,7 +186,7 @@ func TestChangedBackupsDoNotCount(t *testing.T) {
 	}
 }
 
-// TestFullVolume writes backups to a volume with room for some files.
+// TestFullVolume writes backups to a volume that only fits a limited number of files.
 func TestFullVolume(t *testing.T) {
 	t.Parallel()
 	for name, tt := range map[string]struct {
@@ -214,15 +216,16 @@ func TestFullVolume(t *testing.T) {
 				return nil
 			})
 			if errors.Is(err, syscall.ENOSPC) != tt.isFull {
-				t.Errorf("the backup has returned %v", err)
+				t.Errorf("writeFreeingSpace() = %v, want ENOSPC: %t", err, tt.isFull)
 			}
 			d.wantLeft(tt.left...)
 		})
 	}
 }
 
-// TestUnfinishedFileMakesRoomFirst: a former leader has left it in a shared directory.
-func TestUnfinishedFileMakesRoomFirst(t *testing.T) {
+// TestPartialFileIsDeletedFirst checks that a partial file left in a shared directory by a
+// former leader is deleted before any complete backup.
+func TestPartialFileIsDeletedFirst(t *testing.T) {
 	t.Parallel()
 	d := newBackupDir(t, 2)
 	s := d.scheduler(2)
@@ -244,11 +247,12 @@ func TestShortageWarning(t *testing.T) {
 	s.isShortOfSpace = true
 	s.reportShortage(10, huge)
 	wantWarning(t, s, "keeps only 10 of 72 backups", "--backup-keep")
-	s.reportShortage(10, small) // the volume has room again
+	s.reportShortage(10, small) // the volume has free space again
 	wantWarning(t, s)
 }
 
-// TestBackupFileKeepsTheWritersError: a full volume isn't mistaken for a damaged backup.
+// TestBackupFileKeepsTheWritersError checks that a full volume isn't misreported as a corrupt
+// backup.
 func TestBackupFileKeepsTheWritersError(t *testing.T) {
 	d := newBackupDir(t, 0)
 	path := filepath.Join(d.path, "backup")
@@ -257,7 +261,7 @@ func TestBackupFileKeepsTheWritersError(t *testing.T) {
 		return errors.Join(err, syscall.ENOSPC)
 	})
 	if !isVolumeFull(err) {
-		t.Errorf("%v, want %v", err, syscall.ENOSPC)
+		t.Errorf("WriteFile() = %v, want %v", err, syscall.ENOSPC)
 	}
 }
 
@@ -274,8 +278,8 @@ func (c deletingContext) Err() error {
 	return c.Context.Err()
 }
 
-// TestOldBackupVanishes deletes a backup after the directory was listed, as another leader or an
-// operator may. That is no failure, and the file isn't among those that are kept.
+// TestOldBackupVanishes deletes a backup after the directory is listed, as another leader or an
+// operator might. Pruning must succeed and must not count the missing file as retained.
 func TestOldBackupVanishes(t *testing.T) {
 	t.Parallel()
 	d := newBackupDir(t, 5)

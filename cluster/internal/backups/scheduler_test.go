@@ -16,8 +16,8 @@ import (
 	"github.com/consentd/consentd/cluster/internal/membership/health"
 )
 
-// TestHangingBackup has a check in a system call that doesn't return. It is one failure, and a slow
-// check is none.
+// TestHangingBackup simulates a backup check that hangs in a system call. The hang must be reported
+// exactly once, and a slow check must not be reported.
 func TestHangingBackup(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -26,7 +26,7 @@ func TestHangingBackup(t *testing.T) {
 			Dir: "/backup", Warnings: new(health.Warnings),
 			Logger: slog.New(slog.NewTextHandler(&log, nil)),
 		})
-		hangTimer := time.AfterFunc(backupPoll, s.warnHang) // a check begins
+		hangTimer := time.AfterFunc(backupPoll, s.warnHang) // simulate the start of a check
 		slow := ctxWriter{progressContext{t.Context(), hangTimer}, io.Discard}
 		for range 5 {
 			time.Sleep(backupPoll - time.Second)
@@ -38,29 +38,30 @@ func TestHangingBackup(t *testing.T) {
 		time.Sleep(5 * backupPoll)
 		wantWarning(t, s, "backup to /backup failed", "no progress for a minute")
 		if lines := strings.Count(log.String(), "scheduled backup failed"); lines != 1 {
-			t.Errorf("%d lines about it, want one:\n%s", lines, log.String())
+			t.Errorf("got %d backup failure log lines, want 1:\n%s", lines, log.String())
 		}
 	})
 }
 
 func TestIsSameDisk(t *testing.T) {
 	if dir := t.TempDir(); !isSameDisk(dir, filepath.Dir(dir)) {
-		t.Error("a directory and its parent are on different disks")
+		t.Error("isSameDisk(dir, parent) = false, want true")
 	} else if runtime.GOOS == "linux" && isSameDisk(dir, "/proc") {
-		t.Error("a directory is on the disk of /proc")
+		t.Error("isSameDisk(dir, /proc) = true, want false")
 	}
 }
 
-// wantWarning checks that a scheduler shows one warning with these texts, or none without texts.
+// wantWarning checks that the scheduler has exactly one warning, containing all of texts. If texts
+// is empty, it expects no warnings.
 func wantWarning(t *testing.T, s *Scheduler, texts ...string) {
 	t.Helper()
 	got := slices.Collect(maps.Values(maps.Collect(s.warnings.All())))
 	if len(got) != min(len(texts), 1) {
-		t.Fatalf("the warnings are %q, want one with %q", got, texts)
+		t.Fatalf("warnings = %q, want %d containing %q", got, min(len(texts), 1), texts)
 	}
 	for _, text := range texts {
 		if !strings.Contains(got[0], text) {
-			t.Errorf("the warning is %q, want one with %q", got[0], text)
+			t.Errorf("warning = %q, want it to contain %q", got[0], text)
 		}
 	}
 }

@@ -10,8 +10,8 @@ import (
 	peerv1 "github.com/consentd/consentd/proto/peer/v1"
 )
 
-// exactReadings returns exact readings of clocks with these offsets from n1's, which compares them.
-// A nil offset is unknown.
+// exactReadings returns exact clock readings with the given offsets from the local replica, n1. A
+// nil offset means that the clock is unknown.
 func exactReadings(now time.Time, ahead ...any) (readings map[string]reading, voters []string) {
 	readings = map[string]reading{}
 	for i, a := range ahead {
@@ -32,10 +32,10 @@ func TestCompareClocks(t *testing.T) {
 	}
 	tests := []struct {
 		name      string
-		ahead     []any // of n1's clock, in order: n1's own, n2's, and so on
+		ahead     []any // offsets of n1, n2, ... from n1's clock
 		most      time.Duration
 		plausible span
-		off       string // replicas with a wrong clock
+		off       string // replicas expected to be skewed
 	}{
 		{"alone", []any{right}, 0, span{}, ""},
 		{"all agree", []any{right, right, right}, 0, span{0, 0, true}, ""},
@@ -66,15 +66,15 @@ func TestCompareClocks(t *testing.T) {
 			readings, voters := exactReadings(now, tt.ahead...)
 			c := compareClocks(now, "n1", readings, voters)
 			if c.majority.lower != tt.most || c.majority.upper != tt.most {
-				t.Errorf("most clocks are %s to %s ahead, want %s", c.majority.lower,
-					c.majority.upper, tt.most)
+				t.Errorf("compareClocks().majority = [%s, %s], want exactly %s",
+					c.majority.lower, c.majority.upper, tt.most)
 			}
 			var got span
 			if p := c.plausible; p != nil {
 				got = span{p.Earliest, p.Latest, p.Agreed}
 			}
 			if got != tt.plausible {
-				t.Errorf("plausible are %v, want %v", got, tt.plausible)
+				t.Errorf("compareClocks().plausible = %v, want %v", got, tt.plausible)
 			}
 			var off []string
 			for _, id := range voters {
@@ -83,17 +83,18 @@ func TestCompareClocks(t *testing.T) {
 				}
 			}
 			if got := strings.Join(off, " "); got != tt.off {
-				t.Errorf("%q are off, want %q", got, tt.off)
+				t.Errorf("skewed replicas = %q, want %q", got, tt.off)
 			}
 		})
 	}
 }
 
-// If too few clocks are known, the time is only known from this replica's own.
+// TestCompareClocksWithoutMajority checks that without readings from a quorum there is no
+// comparison, so the replica relies on its local clock.
 func TestCompareClocksWithoutMajority(t *testing.T) {
 	readings, voters := exactReadings(time.Now(), time.Duration(0), nil, nil)
 	if c := compareClocks(time.Now(), "n1", readings, voters); c != nil {
-		t.Errorf("compared %+v", c)
+		t.Errorf("compareClocks() without a quorum = %+v, want nil", c)
 	}
 }
 
@@ -104,44 +105,48 @@ func TestReadingOf(t *testing.T) {
 	r, hasClock := readingOf(report, asked, answered)
 	if !hasClock || r.lower.Round(time.Millisecond) != time.Hour-100*time.Millisecond ||
 		r.upper-r.lower != 100*time.Millisecond {
-		t.Errorf("read %s to %s ahead, %t", r.lower, r.upper, hasClock)
+		t.Errorf("readingOf() = [%s, %s], %t, want [59m59.9s, 1h], true",
+			r.lower, r.upper, hasClock)
 	}
 	if _, hasClock := readingOf(&peerv1.ReportResponse{}, asked, answered); hasClock {
-		t.Error("a version that doesn't tell its clock told it")
+		t.Error("readingOf(report without ClockUs): hasClock = true, want false")
 	}
 	for _, year := range []int{1, 1970, 2300, 9999} {
 		wrong := time.Date(year, 1, 1, 0, 0, 0, 1000, time.UTC)
 		r, _ := readingOf(&peerv1.ReportResponse{ClockUs: wrong.UnixMicro()}, asked, answered)
 		r = r.extrapolate(answered.Add(time.Hour))
 		if r.upper < r.lower || (r.lower > 0) != (year > 2200) {
-			t.Errorf("a clock in the year %d is read as %s to %s ahead", year, r.lower, r.upper)
+			t.Errorf("offset of a clock in year %d = [%s, %s], want an ordered interval with the "+
+				"correct sign", year, r.lower, r.upper)
 		}
 	}
 }
 
-// A quick response is still used after a slow one, until it can't be right any more.
+// TestIntersectReadings checks that a precise reading narrows a later, less precise reading, unless
+// the two are inconsistent.
 func TestIntersectReadings(t *testing.T) {
 	at := time.Now()
 	quick := reading{at, time.Minute, time.Minute + time.Millisecond}
 	slow := reading{at.Add(time.Second), time.Minute - time.Second, time.Minute + time.Second}
 	if r := slow.intersect(quick); r.upper-r.lower > 10*time.Millisecond {
-		t.Errorf("narrowed to %s to %s", r.lower, r.upper)
+		t.Errorf("intersect() = [%s, %s], want a width of at most 10ms", r.lower, r.upper)
 	}
 	set := reading{at.Add(time.Second), time.Hour, time.Hour + time.Second}
 	if r := set.intersect(quick); r != set {
-		t.Errorf("a clock that was set is read as %s to %s ahead, want %s to %s",
+		t.Errorf("intersect() after a clock step = [%s, %s], want [%s, %s]",
 			r.lower, r.upper, set.lower, set.upper)
 	}
 }
 
-// Setting this replica's clock between two comparisons changes nothing.
-func TestTimeOfMostClocks(t *testing.T) {
+// TestMajorityTime checks that stepping the local clock between comparisons doesn't affect
+// majorityTime.
+func TestMajorityTime(t *testing.T) {
 	now := time.Now()
 	for _, tt := range []struct {
 		name        string
-		ahead, most time.Duration // of this replica's clock
+		ahead, most time.Duration // peer offsets from the local clock
 		set         time.Duration
-		want        time.Duration // of this replica's clock before it was set
+		want        time.Duration // offset from the local clock before the step
 	}{
 		{"right", 0, 0, 0, 0},
 		{"behind", time.Hour, time.Hour, 0, time.Hour},
@@ -156,7 +161,7 @@ func TestTimeOfMostClocks(t *testing.T) {
 			later := now.Add(time.Second)
 			got := consent.TimeOf(c.majorityTime(clocktest.MonotonicStoodStill(later, tt.set)))
 			if want := consent.TimeOf(later.Add(tt.want)); got < want-2 || got > want+2 {
-				t.Errorf("%s, want %s", got, want)
+				t.Errorf("majorityTime() = %s, want %s within 2ms", got, want)
 			}
 		})
 	}

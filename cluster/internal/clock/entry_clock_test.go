@@ -9,11 +9,11 @@ import (
 	"github.com/consentd/consentd/consent"
 )
 
-// testTimes are the clocks of a cluster, and the times of the last entry.
+// testTimes fakes the cluster's clocks and the timestamps of the last entry.
 type testTimes struct {
 	now      func() time.Time
 	isAgreed bool
-	behind   time.Duration // of the slowest clock
+	behind   time.Duration // lag of the slowest clock
 	head     consent.Head
 }
 
@@ -22,7 +22,7 @@ func (t *testTimes) Agreed() bool        { return t.isAgreed }
 func (t *testTimes) Slowest() time.Time  { return t.now().Add(-t.behind) }
 func (t *testTimes) Head() *consent.Head { return &t.head }
 
-// newTestEntryClock returns an EntryClock that has applied nothing.
+// newTestEntryClock returns an EntryClock with no applied entries.
 func newTestEntryClock(tb testing.TB, now func() time.Time) (*EntryClock, *testTimes) {
 	tb.Helper()
 	times := &testTimes{now: now}
@@ -35,15 +35,15 @@ func TestStampsGrow(t *testing.T) {
 	want := func(stamp consent.Time) {
 		t.Helper()
 		if peeked, err := s.Peek(); peeked.Stamp != stamp || err != nil {
-			t.Errorf("Peek returned %d, %v, want %d", peeked.Stamp, err, stamp)
+			t.Errorf("Peek() = %d, %v, want %d", peeked.Stamp, err, stamp)
 		}
 		if got, err := s.Next(); got.Stamp != stamp || err != nil {
-			t.Errorf("Next returned %d, %v, want %d", got.Stamp, err, stamp)
+			t.Errorf("Next() = %d, %v, want %d", got.Stamp, err, stamp)
 		}
 	}
 	want(1000)
 	want(1001)
-	now = time.UnixMilli(500) // set back
+	now = time.UnixMilli(500) // step the clock backward
 	want(1002)
 	times.head.Stamp = 7000 // an earlier leader's clock was ahead
 	want(7001)
@@ -51,7 +51,7 @@ func TestStampsGrow(t *testing.T) {
 	want(9000)
 }
 
-// Entries that follow each other quickly must not move the stamps into the future.
+// TestStampsDontRunAhead checks that a burst of entries doesn't push timestamps into the future.
 func TestStampsDontRunAhead(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, _ := newTestEntryClock(t, time.Now)
@@ -59,26 +59,27 @@ func TestStampsDontRunAhead(t *testing.T) {
 			s.WaitForClock()
 			if at, err := s.Next(); err != nil || at.Stamp > consent.TimeOf(time.Now()) ||
 				at.clocked {
-				t.Fatalf("stamp %d, %v, and the clock says %d", at.Stamp, err,
-					consent.TimeOf(time.Now()))
+				t.Fatalf("Next() = %+v, %v, want Stamp <= %d and clocked = false",
+					at, err, consent.TimeOf(time.Now()))
 			}
 		}
 	})
 }
 
-// Entries contain a time beside their stamp only if clocks disagree.
+// TestTimesOfEntries checks that an entry carries a separate wall time in addition to its stamp
+// only when clocks disagree.
 func TestTimesOfEntries(t *testing.T) {
 	const day, h = 24 * time.Hour, time.Hour
 	type want struct {
-		stamp, now, dueBy time.Duration // since the start
+		stamp, now, dueBy time.Duration // offsets from start
 		clocked           bool
 	}
 	tests := []struct {
 		name    string
-		wall    time.Duration // since the start, of which an hour has passed
+		wall    time.Duration // wall clock offset after one real hour
 		agreed  bool
-		slowest time.Duration // behind wall
-		applied time.Duration // the last stamp
+		slowest time.Duration // lag of the slowest clock
+		applied time.Duration // stamp of the last applied entry
 		want    want
 	}{
 		{"right", h, false, 0, 0, want{h, h, h, false}},
@@ -121,15 +122,15 @@ func TestTimesOfEntries(t *testing.T) {
 				since := func(t consent.Time) time.Duration { return t.Std().Sub(start) }
 				got := want{since(at.Stamp), since(at.Now), since(at.DueBy), at.clocked}
 				if got != tt.want {
-					t.Errorf("%v, want %v", got, tt.want)
+					t.Errorf("Next() = %v, want %v", got, tt.want)
 				}
 			})
 		})
 	}
 }
 
-// The time that entries contain beside their stamp grows too, as long as leaders' clocks are about
-// the same.
+// TestTimesGrow checks that the separate wall time in entries is also monotonic, provided that the
+// leaders' clocks roughly agree.
 func TestTimesGrow(t *testing.T) {
 	now := time.UnixMilli(1_800_000_000_000)
 	s, times := newTestEntryClock(t, func() time.Time { return now })
@@ -137,13 +138,14 @@ func TestTimesGrow(t *testing.T) {
 	want := func(ahead consent.Time) {
 		t.Helper()
 		if at, err := s.Next(); err != nil || at.Now != consent.TimeOf(now)+ahead || !at.clocked {
-			t.Errorf("%+v, %v, want it %d ms ahead of the clock", at, err, ahead)
+			t.Errorf("Next() = %+v, %v, want a clocked entry with Now %d ms ahead of the clock",
+				at, err, ahead)
 		}
 	}
 	want(0)
 	want(1)
-	times.head.Now = consent.TimeOf(now) + 300 // another leader's
+	times.head.Now = consent.TimeOf(now) + 300 // written by a previous leader
 	want(301)
-	times.head.Now = consent.TimeOf(now) + maxAhead + 400 // which was wrong
+	times.head.Now = consent.TimeOf(now) + maxAhead + 400 // written by a leader with a skewed clock
 	want(302)
 }

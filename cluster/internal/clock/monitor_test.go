@@ -8,21 +8,22 @@ import (
 	"time"
 )
 
-// A starting replica waits for the other clocks, but not for ever.
+// TestMonitorWait checks that a starting replica waits for the first clock comparison, up to a
+// timeout.
 func TestMonitorWait(t *testing.T) {
 	c := NewMonitor(nil, "n1", time.Second, slog.New(slog.DiscardHandler))
 	ctx, cancel := context.WithTimeout(t.Context(), time.Millisecond)
 	defer cancel()
 	if err := c.Wait(ctx); !errors.Is(err, context.DeadlineExceeded) {
-		t.Errorf("before any comparison: %v", err)
+		t.Errorf("Wait() before any comparison = %v, want DeadlineExceeded", err)
 	}
 	c.waitStart = time.Now().Add(-waitTimeout)
 	if err := c.Wait(t.Context()); err != nil {
-		t.Errorf("after its patience: %v", err)
+		t.Errorf("Wait() after waitTimeout = %v, want nil", err)
 	}
 	close(c.compared)
 	c.waitStart = time.Now()
 	if err := c.Wait(t.Context()); err != nil {
-		t.Errorf("after a comparison: %v", err)
+		t.Errorf("Wait() after a comparison = %v, want nil", err)
 	}
 }

@@ -14,7 +14,8 @@ import (
 	"github.com/consentd/consentd/internal/test/testcrash"
 )
 
-// TestFileSystemWithoutLocks names the file system, because there is no other process to stop.
+// TestFileSystemWithoutLocks checks that ENOLCK is reported as a file system limitation rather than
+// as a lock held by another process.
 func TestFileSystemWithoutLocks(t *testing.T) {
 	disk := errorfs.Wrap(vfs.NewMem(), errorfs.InjectorFunc(func(op errorfs.Op) error {
 		if op.Kind == errorfs.OpLock {
@@ -24,12 +25,12 @@ func TestFileSystemWithoutLocks(t *testing.T) {
 	}))
 	_, err := Open(disk, "data", "n1")
 	if !errors.Is(err, ErrUnusable) || !strings.Contains(err.Error(), "can't lock files") {
-		t.Errorf("the error is %v", err)
+		t.Errorf("Open() = %v, want ErrUnusable containing \"can't lock files\"", err)
 	}
 }
 
-// TestDiskErrorAdvice checks the advice for each kind of error. Only some of them mean that the
-// disk has failed.
+// TestDiskErrorAdvice checks the suggested remedy for each errno. Only some errors indicate a
+// failed disk.
 func TestDiskErrorAdvice(t *testing.T) {
 	for cause, words := range map[syscall.Errno][2]string{
 		syscall.EIO:     {"disk I/O error", "check the disk"},
@@ -44,7 +45,7 @@ func TestDiskErrorAdvice(t *testing.T) {
 			&os.PathError{Op: "read", Path: "data/log/000001.log", Err: cause}).Error()
 		for _, want := range append(words[:], "reading data/log/000001.log", cause.Error()) {
 			if !strings.Contains(got, want) {
-				t.Errorf("%v: no %q in %q", cause, want, got)
+				t.Errorf("ExplainIO(%v) = %q, want it to contain %q", cause, got, want)
 			}
 		}
 	}
@@ -52,7 +53,7 @@ func TestDiskErrorAdvice(t *testing.T) {
 
 const clusterID = "7c9e6679-7425-40de-944b-e07fc1f90ae7"
 
-// openTestDir opens the directory of a replica n1.
+// openTestDir opens a data directory for replica n1.
 func openTestDir(t *testing.T, fs vfs.FS) *Dir {
 	t.Helper()
 	d, err := Open(fs, "data", "n1")
@@ -65,7 +66,8 @@ func openTestDir(t *testing.T, fs vfs.FS) *Dir {
 	return d
 }
 
-// TestBindingSurvivesPowerLoss: a replica belongs to one cluster for ever.
+// TestBindingSurvivesPowerLoss checks that a replica's binding to a cluster is durable and can't be
+// changed.
 func TestBindingSurvivesPowerLoss(t *testing.T) {
 	disk := testcrash.NewDisk()
 	if err := openTestDir(t, disk).Bind(clusterID, "n2"); err != nil {
@@ -74,17 +76,18 @@ func TestBindingSurvivesPowerLoss(t *testing.T) {
 
 	d := openTestDir(t, disk.CrashClone(vfs.CrashCloneCfg{}))
 	if want := (Binding{StateJoining, clusterID, "n2"}); d.Binding() != want {
-		t.Errorf("the binding is %+v, want %+v", d.Binding(), want)
+		t.Errorf("Binding() after a power loss = %+v, want %+v", d.Binding(), want)
 	}
 	if err := d.Bind(clusterID, "n2"); err != nil {
-		t.Errorf("the founder's retry: %v", err)
+		t.Errorf("Bind(same cluster) = %v, want nil", err)
 	}
 	if err := d.Bind("another", ""); !errors.Is(err, consent.ErrMembership) {
-		t.Errorf("another cluster: %v, want %v", err, consent.ErrMembership)
+		t.Errorf("Bind(different cluster) = %v, want %v", err, consent.ErrMembership)
 	}
 }
 
-// TestCopyLacksLaterStarts compares starts with an old copy of their directory.
+// TestCopyLacksLaterStarts checks that a stale copy of a data directory is detected by its missing
+// start records.
 func TestCopyLacksLaterStarts(t *testing.T) {
 	addStart := func(d *Dir, number byte) []byte {
 		t.Helper()
@@ -101,9 +104,9 @@ func TestCopyLacksLaterStarts(t *testing.T) {
 	foreign := addStart(openTestDir(t, vfs.NewMem()), 3)
 
 	if !old.Lacks(later) {
-		t.Error("the copy isn't detected")
+		t.Error("old.Lacks(later) = false, want true")
 	}
 	if old.Lacks(shared) || original.Lacks(shared) || old.Lacks(foreign) {
-		t.Error("an earlier start, or a start of another directory, is taken for a missing start")
+		t.Error("Lacks(shared or foreign start) = true, want false")
 	}
 }

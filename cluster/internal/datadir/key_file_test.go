@@ -11,8 +11,8 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 )
 
-// TestFailedKeyFileLeavesNothing fails each step of writeKey. A leftover would be a copy of the
-// secret, or an empty key file that refuses the next attempt.
+// TestFailedKeyFileLeavesNothing injects an error into each step of writeKey. A leftover file would
+// either leak the secret or, if empty, block the next attempt.
 func TestFailedKeyFileLeavesNothing(t *testing.T) {
 	t.Parallel()
 	for name, step := range map[string]errorfs.OpKind{
@@ -30,10 +30,10 @@ func TestFailedKeyFileLeavesNothing(t *testing.T) {
 			dir := t.TempDir()
 			err := writeKey(linklessFS{disk}, filepath.Join(dir, "key"), [16]byte{1})
 			if !errors.Is(err, errorfs.ErrInjected) {
-				t.Errorf("the error is %v", err)
+				t.Errorf("writeKey() = %v, want ErrInjected", err)
 			}
 			if files, err := os.ReadDir(dir); err != nil || len(files) > 0 {
-				t.Errorf("the directory has %v (%v)", files, err)
+				t.Errorf("ReadDir() after a failed writeKey = %v, %v, want no files", files, err)
 			}
 		})
 	}
@@ -47,18 +47,18 @@ func TestKeyFileWithoutHardLinks(t *testing.T) {
 		t.Fatal(err)
 	}
 	if err := writeKey(linklessFS{vfs.Default}, path, [16]byte{2}); !errors.Is(err, os.ErrExist) {
-		t.Errorf("a second key returned %v", err)
+		t.Errorf("second writeKey() = %v, want ErrExist", err)
 	}
 	text, _ := os.ReadFile(path)
 	if got, err := ParseKey(path, string(text)); err != nil || got != key {
-		t.Errorf("the file has %x, %v", got, err)
+		t.Errorf("ParseKey() = %x, %v, want %x", got, err, key)
 	}
 	if files, _ := os.ReadDir(dir); len(files) != 1 {
-		t.Errorf("the directory has %v", files)
+		t.Errorf("ReadDir() = %v, want only the key file", files)
 	}
 }
 
-// linklessFS refuses hard links, as Linux does on FAT and on many network file systems.
+// linklessFS rejects hard links, as Linux does on FAT and many network file systems.
 type linklessFS struct{ vfs.FS }
 
 func (linklessFS) Link(from, to string) error {

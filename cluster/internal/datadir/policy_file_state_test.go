@@ -10,12 +10,13 @@ import (
 	"github.com/consentd/consentd/internal/test/testcrash"
 )
 
-// TestPolicyNotes records policy files by tenant, and reads them after a power loss.
+// TestPolicyNotes checks that the per-tenant policy file state survives a power loss.
 func TestPolicyNotes(t *testing.T) {
 	disk := testcrash.NewDisk()
 	d := openTestDir(t, disk)
 	if _, found, err := d.PolicyNote("shop"); found || err != nil {
-		t.Errorf("a new directory has a note: %t, %v", found, err)
+		t.Errorf("PolicyNote() in a new directory: found = %t, err = %v, want false, nil",
+			found, err)
 	}
 	want := map[string]PolicyNote{
 		"shop":                    {Sum: [32]byte{1}, Version: 7},
@@ -31,20 +32,21 @@ func TestPolicyNotes(t *testing.T) {
 	after := openTestDir(t, disk.CrashClone(vfs.CrashCloneCfg{}))
 	for tenant, note := range want {
 		if got, found, err := after.PolicyNote(tenant); got != note || !found || err != nil {
-			t.Errorf("%q after a loss of power: %v, %t, %v, want %v", tenant, got, found, err, note)
+			t.Errorf("PolicyNote(%q) after a power loss = %v, %t, %v, want %v, true, nil",
+				tenant, got, found, err, note)
 		}
 	}
 }
 
-// TestDamagedPolicyNotes: damage is an error, not a missing or a wrong record. The next write
-// replaces the file.
+// TestDamagedPolicyNotes checks that corruption causes an error rather than a missing or incorrect
+// record, and that the next write replaces the file.
 func TestDamagedPolicyNotes(t *testing.T) {
 	whole := formatPolicyNotes(map[string]PolicyNote{"shop": {Version: 7}})
 	for at := range whole {
 		damaged := bytes.Clone(whole)
 		damaged[at] ^= 1
 		if notes, ok := parsePolicyNotes(string(damaged)); ok {
-			t.Fatalf("byte %d is damaged, and the notes are %v", at, notes)
+			t.Fatalf("parsePolicyNotes() with byte %d corrupted = %v, true, want false", at, notes)
 		}
 	}
 	d := openTestDir(t, vfs.NewMem())
@@ -52,13 +54,15 @@ func TestDamagedPolicyNotes(t *testing.T) {
 		t.Fatal(err)
 	}
 	if _, found, err := d.PolicyNote("shop"); found || err == nil {
-		t.Errorf("damaged notes are read: %t, %v", found, err)
+		t.Errorf("PolicyNote() on a truncated file: found = %t, err = %v, want false and an error",
+			found, err)
 	}
 	if err := d.NotePolicy("shop", PolicyNote{Version: 8}); err != nil {
 		t.Fatal(err)
 	}
 	if note, found, err := d.PolicyNote("shop"); note.Version != 8 || !found || err != nil {
-		t.Errorf("the note written over damaged ones is %v, %t, %v", note, found, err)
+		t.Errorf("PolicyNote() after overwriting a corrupt file = %v, %t, %v, want version 8, "+
+			"true, nil", note, found, err)
 	}
 }
 
@@ -75,7 +79,7 @@ func FuzzParsePolicyNotes(f *testing.F) {
 			}
 			if again, ok := parsePolicyNotes(string(formatPolicyNotes(notes))); !ok ||
 				!maps.Equal(again, notes) {
-				t.Errorf("%q says %v, and %v when written anew", text, notes, again)
+				t.Errorf("round trip of %q = %v, want %v", text, again, notes)
 			}
 		}
 	})

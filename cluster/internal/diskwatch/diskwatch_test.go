@@ -11,7 +11,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 )
 
-// TestBallastRemovalIsRetried fails the first removal of the ballast.
+// TestBallastRemovalIsRetried checks that a failed deletion of the ballast file is retried.
 func TestBallastRemovalIsRetried(t *testing.T) {
 	memory := vfs.NewMem()
 	busy := false
@@ -29,16 +29,16 @@ func TestBallastRemovalIsRetried(t *testing.T) {
 		memory.TestingSetDiskUsage(vfs.DiskUsage{AvailBytes: step.free, TotalBytes: 100 << 20})
 		busy = step.busy
 		if err := d.Check(); (err != nil) != busy {
-			t.Errorf("%+v: %v", step, err)
+			t.Errorf("step %+v: Check() = %v, want error: %t", step, err, busy)
 		}
 		if _, err := memory.Stat(ballastFile); (err == nil) != step.ballast {
-			t.Errorf("%+v: the ballast: %v", step, err)
+			t.Errorf("step %+v: Stat(ballast) = %v, want exists = %t", step, err, step.ballast)
 		}
 	}
 }
 
-// TestSuspendedDuringASync: an operation during which the process was suspended doesn't hang, even
-// if it happens again. One that goes on does.
+// TestSuspendedDuringASync checks that suspending the process during a sync isn't reported as a
+// disk stall, even repeatedly. An operation that remains blocked is reported.
 func TestSuspendedDuringASync(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := hangingDisk{operations: map[string]hangingOperation{}}
@@ -46,7 +46,7 @@ func TestSuspendedDuringASync(t *testing.T) {
 			t.Helper()
 			slow := vfs.DiskSlowInfo{Path: "data/log/000002.log", Duration: duration}
 			if got := h.confirm(slow); got != want {
-				t.Errorf("an operation of %s hangs: %t, want %t", duration, got, want)
+				t.Errorf("confirm(operation blocked for %s) = %t, want %t", duration, got, want)
 			}
 		}
 		for range 3 {

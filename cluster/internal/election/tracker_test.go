@@ -16,11 +16,12 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// testCandidate is the replica of a Tracker. The test answers its term starts.
+// testCandidate is a fake replica for a Tracker. The test supplies the result of each StartTerm
+// call.
 type testCandidate struct {
 	starts  chan chan<- error
-	there   atomic.Pointer[raftconf.Peer] // another leader
-	onLeave func() error                  // is called by resign
+	there   atomic.Pointer[raftconf.Peer] // returned by OtherLeader
+	onLeave func() error                  // called by Resign
 }
 
 func (c *testCandidate) OtherLeader() raftconf.Peer { return *c.there.Load() }
@@ -49,9 +50,9 @@ func startLeaderTracker(t *testing.T) (*Tracker, *testCandidate) {
 	return l, c
 }
 
-// Raft sends no second notification when a leadership transfer fails that was requested before the
-// term had started.
-func TestTermStartIsTriedAgainAfterAFailedTransfer(t *testing.T) {
+// TestTermStartIsRetriedAfterFailedTransfer checks that StartTerm is retried. Raft doesn't
+// notify again if a leadership transfer that was requested before the term start fails.
+func TestTermStartIsRetriedAfterFailedTransfer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l, c := startLeaderTracker(t)
 		l.notifications <- true
@@ -59,19 +60,19 @@ func TestTermStartIsTriedAgainAfterAFailedTransfer(t *testing.T) {
 			(<-c.starts) <- raft.ErrLeadershipTransferInProgress
 			synctest.Wait()
 			if !l.Current().NoLeader() {
-				t.Fatal("leads without having begun its term")
+				t.Fatal("NoLeader() before StartTerm succeeded = false, want true")
 			}
 		}
 		(<-c.starts) <- nil
 		synctest.Wait()
 		if lead := l.Current().local; lead == nil || lead.Term != 7 {
-			t.Errorf("leadership %+v, want term 7", lead)
+			t.Errorf("Current().local = %+v, want term 7", lead)
 		}
 	})
 }
 
-// TestLeaderResigns: a replica that is elected and can't start its term makes another one the
-// leader, whether its term start is refused or never answered.
+// TestLeaderResigns checks that a new leader transfers leadership if StartTerm keeps failing or
+// hangs.
 func TestLeaderResigns(t *testing.T) {
 	for name, answer := range map[string]func(chan<- error){
 		"refused": func(f chan<- error) {
@@ -93,7 +94,8 @@ func TestLeaderResigns(t *testing.T) {
 						answer(last)
 					case at := <-resigned:
 						if at.Sub(elected) != termStartTimeout {
-							t.Errorf("it has another one lead after %s", at.Sub(elected))
+							t.Errorf("Resign() was called after %s, want %s",
+								at.Sub(elected), termStartTimeout)
 						}
 						waiting = false
 					}
@@ -106,15 +108,15 @@ func TestLeaderResigns(t *testing.T) {
 				}
 				time.Sleep(2 * termStartTimeout)
 				if len(resigned) > 0 {
-					t.Error("it goes on after another one leads")
+					t.Error("Resign() was called again after losing leadership, want no more calls")
 				}
 			})
 		})
 	}
 }
 
-// A term start that is older than the newest notification has no effect: leadership was lost
-// meanwhile, or won in a later term.
+// TestOutdatedTermStartIsIgnored checks that a StartTerm result is ignored if leadership has since
+// been lost, or regained in a later term.
 func TestOutdatedTermStartIsIgnored(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l, c := startLeaderTracker(t)
@@ -124,7 +126,7 @@ func TestOutdatedTermStartIsIgnored(t *testing.T) {
 		first <- nil
 		synctest.Wait()
 		if !l.Current().NoLeader() {
-			t.Error("leads after it was told that it doesn't")
+			t.Error("NoLeader() after losing leadership = false, want true")
 		}
 		l.notifications <- true
 		first = <-c.starts
@@ -134,18 +136,18 @@ func TestOutdatedTermStartIsIgnored(t *testing.T) {
 		first <- nil
 		synctest.Wait()
 		if !l.Current().NoLeader() {
-			t.Error("leads by the start of an earlier leadership")
+			t.Error("NoLeader() after a stale StartTerm result = false, want true")
 		}
 		second <- nil
 		synctest.Wait()
 		if l.Current().local == nil {
-			t.Error("doesn't lead")
+			t.Error("Current().local after StartTerm succeeded = nil, want non-nil")
 		}
 	})
 }
 
-// Each Epoch ends with the next one, and so do the calls made in it. Another leader counts
-// even before Raft's notification of the lost leadership.
+// TestLeaderEpochs checks that a new Epoch ends the previous Epoch and cancels its calls. A newly
+// observed leader takes effect even before Raft reports the loss of leadership.
 func TestLeaderEpochs(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l, c := startLeaderTracker(t)
@@ -160,30 +162,31 @@ func TestLeaderEpochs(t *testing.T) {
 		(<-c.starts) <- nil
 		synctest.Wait()
 		if asked.Err() == nil {
-			t.Error("what was asked while nobody led goes on")
+			t.Error("leaderless epoch: ctx.Err() after the election = nil, want canceled")
 		}
 		own := l.Current()
 		hear(raftconf.Peer{ID: "n2", Address: "a"})
 		if r := l.Current(); r.local != nil || r.remote.ID != "n2" {
-			t.Errorf("epoch %+v, want n2's", r)
+			t.Errorf("Current() = %+v, want remote leader n2", r)
 		}
 		if own.Ended().Err() == nil {
-			t.Error("the own epoch goes on")
+			t.Error("local epoch: Ended().Err() after a leader change = nil, want canceled")
 		}
 		hear(raftconf.Peer{})
 		if !l.Current().NoLeader() {
-			t.Error("the own leadership is back without a notice")
+			t.Error("NoLeader() after losing the remote leader = false, want true")
 		}
 		hear(raftconf.Peer{ID: "n2", Address: "a"})
 		same := l.Current()
 		hear(raftconf.Peer{ID: "n2", Address: "a"})
 		if l.Current() != same || same.Ended().Err() != nil {
-			t.Error("the epoch of the same leader ended")
+			t.Error("Recheck() with the same leader ended the epoch, want it unchanged")
 		}
 	})
 }
 
-// TestLeaderChangesAreLogged follows three epochs: each is logged, and the end of the node isn't.
+// TestLeaderChangesAreLogged checks that each of three leader changes is logged, and that shutdown
+// isn't.
 func TestLeaderChangesAreLogged(t *testing.T) {
 	var book logtest.Recorder
 	l := NewTracker(nil, nil, freshness.NewRounds(), book.Logger())
@@ -201,7 +204,7 @@ func TestLeaderChangesAreLogged(t *testing.T) {
 		`level=INFO msg="following a new leader"`,
 	} {
 		if len(lines) != 3 || !strings.Contains(lines[i], want) {
-			t.Errorf("%q, want %q in line %d of 3", lines, want, i+1)
+			t.Errorf("log = %q, want 3 lines with %q in line %d", lines, want, i+1)
 		}
 	}
 }

@@ -22,15 +22,15 @@ func TestRepeatedFatalErrorIsLoggedOnce(t *testing.T) {
 	g.Report(errors.New("another"))
 
 	if n := strings.Count(log.String(), "\n"); n != 2 {
-		t.Errorf("two errors, one of them a thousand times, were logged %d times", n)
+		t.Errorf("got %d log lines, want 2 (one per distinct error)", n)
 	}
 	if err := <-g.Fatal(); stops != 1 || err.Error() != "no space" {
-		t.Errorf("got %v and %d stops, want the first error and one stop", err, stops)
+		t.Errorf("Fatal() = %v with %d stop calls, want the first error and 1 call", err, stops)
 	}
 }
 
-// TestFailedWriteStopsBeforeExit: a failed read only stops the replica, and a failed write also
-// ends the process.
+// TestFailedWriteStopsBeforeExit checks that a read error only stops the replica, while a write
+// error also exits the process.
 func TestFailedWriteStopsBeforeExit(t *testing.T) {
 	var steps []string
 	g := New(slog.New(slog.DiscardHandler), func(error) { steps = append(steps, "stop") })
@@ -38,11 +38,11 @@ func TestFailedWriteStopsBeforeExit(t *testing.T) {
 	fs := g.Wrap(broken, FSOptions{Exit: func() { steps = append(steps, "exit") }})
 
 	if _, err := fs.List(""); err == nil || !slices.Equal(steps, []string{"stop"}) {
-		t.Errorf("a failed read returned %v after the steps %q", err, steps)
+		t.Errorf("List() = %v with steps %q, want an error and [stop]", err, steps)
 	}
 	err := fs.MkdirAll("dir", 0o750)
 	if err == nil || !slices.Equal(steps, []string{"stop", "exit"}) {
-		t.Errorf("a failed write returned %v after the steps %q", err, steps)
+		t.Errorf("MkdirAll() = %v with steps %q, want an error and [stop exit]", err, steps)
 	}
 }
 
@@ -50,7 +50,7 @@ type fakeSpace struct{ isFull bool }
 
 func (s *fakeSpace) IsFull() bool { return s.isFull }
 
-// reservingFS notes how much space was last reserved for a file.
+// reservingFS records the size of the most recent Preallocate call.
 type reservingFS struct {
 	vfs.FS
 	reserved *int64
@@ -71,7 +71,7 @@ func (f reservingFile) Preallocate(_, length int64) error {
 	return nil
 }
 
-// TestFullDiskReservesLess: the databases get little space in advance on a nearly full disk.
+// TestFullDiskReservesLess checks that preallocation is capped on a nearly full disk.
 func TestFullDiskReservesLess(t *testing.T) {
 	reserved, space := int64(0), new(fakeSpace)
 	fs := new(Guard).Wrap(reservingFS{vfs.NewMem(), &reserved}, FSOptions{Space: space})
@@ -83,8 +83,8 @@ func TestFullDiskReservesLess(t *testing.T) {
 	const log = 18 << 20
 	for _, want := range []int64{log, fullReserve} {
 		if err := f.Preallocate(0, log); err != nil || reserved != want {
-			t.Errorf("with a full disk %t, %d bytes are reserved, want %d: %v",
-				space.isFull, reserved, want, err)
+			t.Errorf("Preallocate() with full=%t: reserved %d bytes, error %v, want %d and nil",
+				space.isFull, reserved, err, want)
 		}
 		space.isFull = true
 	}

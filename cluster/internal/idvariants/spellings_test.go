@@ -9,7 +9,7 @@ import (
 	"github.com/consentd/consentd/store"
 )
 
-// TestCopiesToOtherSpellings writes to an empty store, and lists the ids that get each event.
+// TestCopiesToOtherSpellings checks which id variants receive each event in an empty store.
 func TestCopiesToOtherSpellings(t *testing.T) {
 	s, err := store.Open(store.Options{Logger: slog.New(slog.DiscardHandler)})
 	if err != nil {
@@ -46,13 +46,13 @@ func TestOnlyRestrictingAttributesAreCopied(t *testing.T) {
 	event := consent.Event{Kind: consent.AttributesSet}
 	event.Attributes.ContractActive = new(true)
 	if part, found := restrictingPart(event, nil); found {
-		t.Errorf("an attribute that may allow is copied: %+v", part.Attributes)
+		t.Errorf("restrictingPart(ContractActive=true) = %+v, true, want false", part.Attributes)
 	}
 
 	event.Attributes.Business = new(false)
 	part, found := restrictingPart(event, nil)
 	if !found || part.Attributes.Business == nil || part.Attributes.ContractActive != nil {
-		t.Errorf("got %+v, want only the attribute that restricts", part.Attributes)
+		t.Errorf("restrictingPart() = %+v, want only Business set", part.Attributes)
 	}
 }
 

@@ -25,7 +25,7 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// testTimeout is the election timeout, and the interval of promotions.
+// testTimeout is both the election timeout and the promotion interval.
 const testTimeout = 20 * time.Millisecond
 
 func newTestChanger(tb testing.TB, id string, replica Replica, r *raft.Raft) *Changer {
@@ -36,9 +36,9 @@ func newTestChanger(tb testing.TB, id string, replica Replica, r *raft.Raft) *Ch
 	})
 }
 
-// raftCluster is a cluster of in-memory Raft nodes without stores, for tests of membership changes.
-// It keeps the learner preferences itself. The health reports are derived from Raft, unless a test
-// alters them.
+// raftCluster is a cluster of in-memory Raft nodes without stores, for testing membership changes.
+// It tracks the StaysLearner flags itself. Health reports are derived from Raft unless a test
+// overrides them.
 type raftCluster struct {
 	tb       testing.TB
 	nodes    map[string]*raftClusterNode
@@ -53,7 +53,7 @@ type raftClusterNode struct {
 	transport *raft.InmemTransport
 }
 
-// raftMemberNode is the Replica of a raftClusterNode.
+// raftMemberNode implements Replica for a raftClusterNode.
 type raftMemberNode struct {
 	*raftCluster
 	raft *raft.Raft
@@ -87,7 +87,7 @@ func (noopFSM) Snapshot() (raft.FSMSnapshot, error) { return nil, errors.New("no
 
 func (noopFSM) Restore(io.ReadCloser) error { return errors.New("no snapshots here") }
 
-// newRaftCluster starts voters, and waits until one leads and the others follow.
+// newRaftCluster starts the given voters and waits until the cluster has a leader and is healthy.
 func newRaftCluster(tb testing.TB, voters ...string) *raftCluster {
 	tb.Helper()
 	c := &raftCluster{
@@ -136,7 +136,7 @@ func (c *raftCluster) start(id string) {
 	c.nodes[id] = n
 }
 
-// leader waits for a leader that a majority confirms, and returns it.
+// leader waits for a leader that is confirmed by a quorum, and returns it.
 func (c *raftCluster) leader() *raftClusterNode {
 	c.tb.Helper()
 	var leads *raftClusterNode
@@ -171,7 +171,7 @@ func (c *raftCluster) report(_ context.Context, of raftconf.Peer) (*peerv1.Repor
 	return r, nil
 }
 
-// alter modifies the reports of a member from now on.
+// alter applies f to all future health reports from a member.
 func (c *raftCluster) alter(id string, f func(*peerv1.ReportResponse) error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -200,7 +200,7 @@ func (c *raftCluster) waitHealthy() {
 	})
 }
 
-// change makes a change through the leader.
+// change submits a membership change to the leader.
 func (c *raftCluster) change(what string, id string) error {
 	c.tb.Helper()
 	kind := peerv1.MembershipChange(peerv1.MembershipChange_value["MEMBERSHIP_CHANGE_"+what])
@@ -213,21 +213,21 @@ func (c *raftCluster) change(what string, id string) error {
 	return c.leader().Change(c.tb.Context(), change)
 }
 
-// must makes allowed changes, and retries after elections.
+// must applies a membership change to each id, retrying if an election interrupts it.
 func (c *raftCluster) must(what string, ids ...string) {
 	c.tb.Helper()
 	for _, id := range ids {
 		testwait.For(c.tb, what+" "+id, func() bool {
 			err := c.change(what, id)
 			if err != nil {
-				c.tb.Logf("%s %s: %v", what, id, err)
+				c.tb.Logf("Change(%s %s) failed: %v", what, id, err)
 			}
 			return err == nil || what == "REMOVE" && errors.Is(err, consent.ErrUnknownMember)
 		})
 	}
 }
 
-// members returns the leader's list of members; a question mark follows a learner's id.
+// members returns the leader's member list, with learner ids suffixed by "?".
 func (c *raftCluster) members() string {
 	c.tb.Helper()
 	var ids []string
@@ -241,7 +241,7 @@ func (c *raftCluster) members() string {
 	return strings.Join(ids, " ")
 }
 
-// followers returns the sorted ids of the voters that don't lead.
+// followers returns the sorted ids of all voters except the leader.
 func (c *raftCluster) followers() []string {
 	c.tb.Helper()
 	var ids []string
@@ -255,7 +255,7 @@ func (c *raftCluster) followers() []string {
 func (c *raftCluster) expect(want string) {
 	c.tb.Helper()
 	if got := c.members(); got != want {
-		c.tb.Errorf("the members are %s, want %s", got, want)
+		c.tb.Errorf("members() = %q, want %q", got, want)
 	}
 }
 
@@ -265,26 +265,27 @@ func TestMembershipChanges(t *testing.T) {
 		c := newRaftCluster(t, "n1")
 		c.start("n2")
 		c.start("n3")
-		c.must("ADD", "n2", "n3?", "n2") // repeating a change has no effect
+		c.must("ADD", "n2", "n3?", "n2") // changes are idempotent
 		c.expect("n1 n2? n3?")
 		if c.StaysLearner("n2") || !c.StaysLearner("n3") {
-			t.Error("n3 alone was to stay a learner")
+			t.Errorf("StaysLearner(n2), StaysLearner(n3) = %t, %t, want false, true",
+				c.StaysLearner("n2"), c.StaysLearner("n3"))
 		}
 		c.waitHealthy()
 		c.must("PROMOTE", "n2", "n3", "n3")
 		c.expect("n1 n2 n3")
 		if c.StaysLearner("n3") {
-			t.Error("n3 still is to stay a learner")
+			t.Error("StaysLearner(n3) after promotion = true, want false")
 		}
 		gone, demoted := c.followers()[0], c.followers()[1]
 		c.must("DEMOTE", demoted, demoted)
 		if !c.StaysLearner(demoted) {
-			t.Errorf("%s isn't to stay a learner", demoted)
+			t.Errorf("StaysLearner(%s) after demotion = false, want true", demoted)
 		}
 		c.must("REMOVE", gone, demoted)
 		c.expect(c.leader().self)
 		if c.StaysLearner(demoted) {
-			t.Errorf("something is still wished of %s", demoted)
+			t.Errorf("StaysLearner(%s) after removal = true, want false", demoted)
 		}
 	})
 }
@@ -304,10 +305,10 @@ func TestMemberAddressChange(t *testing.T) {
 		c.expect("n1 n2 n3")
 		r := c.leader().replica.Health(t.Context())
 		if got := r.Find(moved).Address; got != "elsewhere:7444" {
-			t.Errorf("%s is at %s", moved, got)
+			t.Errorf("address of %s = %s, want elsewhere:7444", moved, got)
 		}
 		if c.StaysLearner(moved) {
-			t.Error("a change of address changed what is wished of a voter")
+			t.Error("StaysLearner() after a voter's address change = true, want false")
 		}
 	})
 }
@@ -376,11 +377,11 @@ func TestMembershipRefusals(t *testing.T) {
 				err := c.change(test.change, whom)
 				if words := strings.ReplaceAll(test.words, "X", ill); !errors.Is(err, test.want) ||
 					!strings.Contains(err.Error(), words) {
-					t.Errorf("got %v, want %v with the words %q", err, test.want, words)
+					t.Errorf("Change() = %v, want %v containing %q", err, test.want, words)
 				}
 				c.expect(before)
 				if now := c.leader(); now != leader {
-					t.Errorf("%s leads, and %s did before the refusal", now.self, led)
+					t.Errorf("leader after a rejected change = %s, want %s", now.self, led)
 				}
 			})
 		})
@@ -396,13 +397,13 @@ func TestDuplicateAddressIsRefused(t *testing.T) {
 		})
 		if !errors.Is(err, consent.ErrMembership) ||
 			!strings.Contains(err.Error(), "n1:7444 is already used by n1") {
-			t.Errorf("got %v, want a refusal that names whose address it is", err)
+			t.Errorf("Change(duplicate address) = %v, want ErrMembership naming the owner n1", err)
 		}
 	})
 }
 
-// TestLeaderTransfersBeforeLosingVote: a change that takes the leader's own vote transfers
-// leadership first, and is left to the next leader.
+// TestLeaderTransfersBeforeLosingVote checks that removing or demoting the leader first transfers
+// leadership, leaving the change to the new leader.
 func TestLeaderTransfersBeforeLosingVote(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -410,13 +411,13 @@ func TestLeaderTransfersBeforeLosingVote(t *testing.T) {
 			c := newRaftCluster(t, "n1", "n2", "n3")
 			old := c.leader().self
 			if err := c.change(what, old); !errors.Is(err, ErrTransferred) {
-				t.Fatalf("%s: %v, want %v", what, err, ErrTransferred)
+				t.Fatalf("Change(%s leader) = %v, want %v", what, err, ErrTransferred)
 			}
 			testwait.For(t, "another leader", func() bool { return c.leader().self != old })
 			c.expect("n1 n2 n3")
 			c.must(what, old)
 			if got := c.members(); strings.Contains(got+" ", old+" ") {
-				t.Errorf("after %s of %s the members are %s", what, old, got)
+				t.Errorf("members() after %s = %q, want no voter %s", what, got, old)
 			}
 		}
 	})
@@ -428,7 +429,7 @@ func TestTransferToNamedMember(t *testing.T) {
 		c := newRaftCluster(t, "n1", "n2", "n3")
 		next := c.followers()[1]
 		testwait.For(t, next+" to lead", func() bool {
-			c.must("TRANSFER", next) // it may lead already
+			c.must("TRANSFER", next) // next may already be the leader
 			return c.leader().self == next
 		})
 		c.must("TRANSFER", "")
@@ -436,7 +437,8 @@ func TestTransferToNamedMember(t *testing.T) {
 	})
 }
 
-// TestOneChangeAtATime: a change waits for the previous one, and is refused when its context ends.
+// TestOneChangeAtATime checks that membership changes are serialized, and that a waiting change is
+// rejected when its context expires.
 func TestOneChangeAtATime(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -450,7 +452,8 @@ func TestOneChangeAtATime(t *testing.T) {
 		}
 		if err := leader.Change(ctx, add); !errors.Is(err, consent.ErrMembership) ||
 			!strings.Contains(err.Error(), "another membership change") {
-			t.Errorf("got %v, want a refusal because of another change", err)
+			t.Errorf("concurrent Change() = %v, want ErrMembership containing \"another "+
+				"membership change\"", err)
 		}
 		<-leader.changing
 		if err := leader.Change(t.Context(), add); err != nil {
@@ -468,12 +471,13 @@ func TestFollowerRefusesChanges(t *testing.T) {
 			Change: peerv1.MembershipChange_MEMBERSHIP_CHANGE_ADD, NodeId: "n3", Address: "n3:7444",
 		})
 		if !errors.Is(err, consent.ErrNoLeader) {
-			t.Errorf("got %v, want %v", err, consent.ErrNoLeader)
+			t.Errorf("Change() on a follower = %v, want %v", err, consent.ErrNoLeader)
 		}
 	})
 }
 
-// runPromoters runs a promoter on every node, as package cluster does while a node leads.
+// runPromoters runs a promoter on every node. As in package cluster, it is only active on the
+// leader.
 func (c *raftCluster) runPromoters() {
 	for _, n := range c.nodes {
 		ctx, cancel := context.WithCancel(context.Background())
@@ -512,8 +516,8 @@ func TestPromotesHealthyLearners(t *testing.T) {
 	})
 }
 
-// TestAutoPromoteChecksAgain: the member's state may have changed when the promoter requests the
-// promotion.
+// TestAutoPromoteChecksAgain verifies that autoPromote rechecks eligibility, because a member's
+// state may have changed since the promoter selected it.
 func TestAutoPromoteChecksAgain(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -526,18 +530,18 @@ func TestAutoPromoteChecksAgain(t *testing.T) {
 		c.alter("ill", func(r *peerv1.ReportResponse) error { r.Ready = false; return nil })
 		for _, id := range []string{"gone", "n2", "wished", "ill"} {
 			if err := c.leader().autoPromote(t.Context(), id); err != nil {
-				t.Errorf("%s: %v", id, err)
+				t.Errorf("autoPromote(%s) = %v, want nil", id, err)
 			}
 		}
 		c.expect("fit? ill? n1 n2 n3 wished?")
 		testwait.For(t, "the promotion", func() bool {
-			err := c.leader().autoPromote(t.Context(), "fit") // an election may interrupt it
+			err := c.leader().autoPromote(t.Context(), "fit") // may fail during an election
 			return err == nil && c.members() == "fit ill? n1 n2 n3 wished?"
 		})
 	})
 }
 
-// newTestNotes returns the notes of a replica that hasn't heard of others.
+// newTestNotes returns empty peer state for a replica.
 func newTestNotes(tb testing.TB, nodeID string) *peerstate.Notes {
 	tb.Helper()
 	d, err := datadir.Open(vfs.NewMem(), "data", nodeID)
@@ -547,7 +551,7 @@ func newTestNotes(tb testing.TB, nodeID string) *peerstate.Notes {
 	return peerstate.Open(d, slog.New(slog.DiscardHandler))
 }
 
-// serversOf returns a configuration of voters, and of learners with a trailing question mark.
+// serversOf returns a Raft configuration for the given ids. A trailing "?" marks a learner.
 func serversOf(ids ...string) []raft.Server {
 	var servers []raft.Server
 	for _, id := range ids {

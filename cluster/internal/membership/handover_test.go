@@ -15,7 +15,8 @@ import (
 	peerv1 "github.com/consentd/consentd/proto/peer/v1"
 )
 
-// slowDiskNode counts transfers, which fail, and probes.
+// slowDiskNode is a fake Replica with hooks for disk probes and leadership transfers. Transfers
+// always fail.
 type slowDiskNode struct {
 	Replica
 	onTransfer, onProbe func()
@@ -30,14 +31,14 @@ func (n *slowDiskNode) TransferTo(raftconf.Peer) error {
 	return errors.New("injected")
 }
 
-// TestSlowDiskHandoverWaits: leadership is handed over only if the disk stays slow, and less and
-// less often.
+// TestSlowDiskHandoverWaits checks that leadership is transferred only if the disk stays slow, and
+// that repeated attempts back off.
 func TestSlowDiskHandoverWaits(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		slow := leaderWithDisk(time.Second)
 		fast := leaderWithDisk(time.Millisecond)
 		var probes int
-		var transfers []time.Duration // since the beginning
+		var transfers []time.Duration // elapsed time at each transfer
 		began := time.Now()
 		node := &slowDiskNode{
 			onTransfer: func() { transfers = append(transfers, time.Since(began)) },
@@ -53,8 +54,8 @@ func TestSlowDiskHandoverWaits(t *testing.T) {
 			}
 		}
 		if len(transfers) > 0 || probes != 300 {
-			t.Errorf("with a disk that is slow now and then: %d transfers, %d probes; want none "+
-				"and 300", len(transfers), probes)
+			t.Errorf("intermittently slow disk: got %d transfers and %d probes, want 0 and 300",
+				len(transfers), probes)
 		}
 		began = time.Now()
 		for time.Since(began) < 10*time.Minute {
@@ -62,14 +63,13 @@ func TestSlowDiskHandoverWaits(t *testing.T) {
 			time.Sleep(time.Second)
 		}
 		if len(transfers) < 10 || len(transfers) > 15 || transfers[0] != 3*time.Second {
-			t.Errorf("in ten minutes, leadership was transferred at %v; want 10 to 15 times, first "+
-				"after 3s", transfers)
+			t.Errorf("transfer times over 10 minutes = %v, want 10 to 15 transfers starting at 3s",
+				transfers)
 		}
 	})
 }
 
-// TestSpaceHandoverCooldown: a replica that has just transferred its leadership waits before the
-// next transfer, each time longer.
+// TestSpaceHandoverCooldown checks that consecutive leadership transfers use exponential backoff.
 func TestSpaceHandoverCooldown(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -80,24 +80,25 @@ func TestSpaceHandoverCooldown(t *testing.T) {
 		h.cooldown = cooldown{time.Now(), maxCooldown}
 		h.handOver(t.Context())
 		if now := c.leader(); now != leader {
-			t.Fatalf("%s leads, and %s had handed over a moment before", now.self, leader.self)
+			t.Fatalf("leader after handOver() during the cooldown = %s, want %s",
+				now.self, leader.self)
 		}
 		if stuck := space.NoSuccessor(); stuck == nil || !strings.Contains(*stuck, "was "+
 			"reelected") {
-			t.Errorf("writes are refused because %v", stuck)
+			t.Errorf("NoSuccessor() = %v, want a reason containing \"was reelected\"", stuck)
 		}
 
 		h.cooldown = cooldown{time.Now().Add(-maxCooldown / 2), minCooldown}
 		h.handOver(t.Context())
 		testwait.For(t, "another leader", func() bool { return c.leader() != leader })
 		if h.cooldown.wait != 2*minCooldown {
-			t.Errorf("the next handover waits for %s", h.cooldown.wait)
+			t.Errorf("cooldown.wait = %s, want %s", h.cooldown.wait, 2*minCooldown)
 		}
 	})
 }
 
-// leaderWithDisk returns the health of three voters. The leader n1 takes some time to store an
-// entry, and the others a millisecond.
+// leaderWithDisk returns the health of a three-voter cluster. The leader, n1, has the given log
+// sync latency, and the followers have 1 ms.
 func leaderWithDisk(sync time.Duration) *health.Cluster {
 	all := &health.Cluster{Leader: "n1"}
 	for i, took := range []time.Duration{sync, time.Millisecond, time.Millisecond} {

@@ -17,12 +17,12 @@ import (
 
 const nextRules = consent.NewestRules + 1
 
-// memberList is the configuration of a cluster.
+// memberList is a fixed cluster configuration.
 type memberList []raft.Server
 
 func (l memberList) Servers() []raft.Server { return l }
 
-// newTestRulesGate returns the RulesGate of a replica n1.
+// newTestRulesGate returns a RulesGate for replica n1.
 func newTestRulesGate(tb testing.TB, members ...raft.Server) *RulesGate {
 	tb.Helper()
 	dir, err := datadir.Open(vfs.NewMem(), "data", "n1")
@@ -46,9 +46,9 @@ func TestRulesGate(t *testing.T) {
 	servers := []raft.Server{{ID: "n1"}, {ID: "n2"}, {ID: "n3", Suffrage: raft.Nonvoter}}
 	tests := []struct {
 		name     string
-		reports  [][]health.Member // one after the other
+		reports  [][]health.Member // recorded in order
 		needs    consent.Rules
-		messages []string // none: it is allowed
+		messages []string // error substrings; nil means success
 	}{
 		{"the last release, and nothing is known", nil, consent.OldestRules, nil},
 		{
@@ -84,11 +84,12 @@ func TestRulesGate(t *testing.T) {
 			err := g.Allow(tt.needs)
 			if (err != nil) != (tt.messages != nil) ||
 				err != nil && !errors.Is(err, consent.ErrUpgrade) {
-				t.Fatalf("error %v, want one that says %q", err, tt.messages)
+				t.Fatalf("Allow() = %v, want ErrUpgrade containing %q (nil if the list is empty)",
+					err, tt.messages)
 			}
 			for _, part := range tt.messages {
 				if !strings.Contains(err.Error(), part) {
-					t.Errorf("error %v, want one that says %q", err, part)
+					t.Errorf("Allow() = %v, want an error containing %q", err, part)
 				}
 			}
 		})

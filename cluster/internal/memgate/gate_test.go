@@ -12,8 +12,8 @@ import (
 
 const mib = 1 << 20
 
-// With a limit of 1,024 MiB, the reserve is 192 MiB. Data is rejected from 832 MiB until 784 MiB,
-// and blocking events from 960 MiB.
+// With a 1,024 MiB limit, the reserve is 192 MiB. Regular writes are rejected at 832 MiB and resume
+// below 784 MiB. Blocking events are rejected at 960 MiB.
 const limit = 1024 * mib
 
 var (
@@ -21,7 +21,7 @@ var (
 	withdrawal = Write{Events: 1, OnlyBlocking: true}
 )
 
-// cluster is a gate with the voters n1, n2 and n3, and the learner l1. All have ample memory.
+// cluster is a Gate with voters n1, n2 and n3 and learner l1. All start with ample free memory.
 type cluster struct {
 	Gate
 	t       *testing.T
@@ -43,14 +43,14 @@ func newCluster(t *testing.T) *cluster {
 
 func (c *cluster) update() { c.Update(c.members, c.records) }
 
-// report has members that are up to date report a usage in MiB.
+// report records a memory usage, in MiB, for the given members at the current index.
 func (c *cluster) report(used int64, ids ...string) {
 	for _, id := range ids {
 		c.Observe(id, Usage{Used: used * mib, Limit: limit, Applied: c.records.At.Index})
 	}
 }
 
-// grow applies an entry that adds some MiB of records.
+// grow simulates an entry that adds the given number of MiB to the records.
 func (c *cluster) grow(by int64) {
 	c.records.Bytes += by * mib
 	c.records.At.Index++
@@ -59,7 +59,7 @@ func (c *cluster) grow(by int64) {
 func (c *cluster) wantAdmitted(write Write) {
 	c.t.Helper()
 	if _, err := c.Admit(write, c.records); err != nil {
-		c.t.Errorf("%+v: %v", write, err)
+		c.t.Errorf("Admit(%+v) = %v, want nil", write, err)
 	}
 }
 
@@ -67,7 +67,7 @@ func (c *cluster) wantRejected(write Write, text string) {
 	c.t.Helper()
 	_, err := c.Admit(write, c.records)
 	if !errors.Is(err, consent.ErrStorageFull) || !strings.Contains(err.Error(), text) {
-		c.t.Errorf("%+v: %v, want a rejection with %q", write, err, text)
+		c.t.Errorf("Admit(%+v) = %v, want ErrStorageFull containing %q", write, err, text)
 	}
 }
 
@@ -126,7 +126,7 @@ func TestGrowthSinceAReportCounts(t *testing.T) {
 	c.grow(28)
 	c.wantAdmitted(grant)
 
-	// The member has caught up, so the growth is in its report and mustn't count twice.
+	// The member has caught up, so its report includes the growth, which must not be counted twice.
 	c.report(828, "l1")
 	c.wantAdmitted(grant)
 
@@ -143,8 +143,9 @@ func TestLaggingMemberNeedsRoomForItsBacklog(t *testing.T) {
 	c.wantRejected(grant, "850 MiB of 1024 MiB")
 }
 
-// TestRestoreIsNoGrowth finishes the restore of a large backup, which the reports include already.
-func TestRestoreIsNoGrowth(t *testing.T) {
+// TestRestoreIsNotCountedAsGrowth checks that finishing a large restore isn't counted as growth, because the
+// usage reports already include the restored data.
+func TestRestoreIsNotCountedAsGrowth(t *testing.T) {
 	c := newCluster(t)
 	c.report(700, "n1", "n2", "n3")
 	c.records.At.Epoch++
@@ -152,7 +153,7 @@ func TestRestoreIsNoGrowth(t *testing.T) {
 	c.wantAdmitted(grant)
 }
 
-func TestLateCallerKeepsTheGrowth(t *testing.T) {
+func TestStaleUpdateKeepsGrowthEstimate(t *testing.T) {
 	c := newCluster(t)
 	c.report(800, "l1")
 	outdated := c.records
@@ -184,7 +185,7 @@ func TestSilentMemberIsForgotten(t *testing.T) {
 func TestBlockingEventsNeedAQuorum(t *testing.T) {
 	tests := []struct {
 		name              string
-		exhausted, others []string // the remaining members are silent
+		exhausted, others []string // unlisted members don't report
 		isAdmitted        bool
 	}{
 		{"a minority", []string{"n1", "l1"}, []string{"n2", "n3"}, true},
@@ -200,7 +201,8 @@ func TestBlockingEventsNeedAQuorum(t *testing.T) {
 				c.report(100, tt.others...)
 				c.report(960, tt.exhausted...)
 
-				// The records haven't grown, so they still have room.
+				// The records haven't grown since the reports, so blocking events are still
+				// admitted.
 				c.wantAdmitted(withdrawal)
 
 				c.grow(4)
@@ -223,19 +225,20 @@ func TestBulkWritesInFlightAreCharged(t *testing.T) {
 	c.report(828, "l1")
 	batch := Write{Events: 1000}
 
-	// The charge exceeds the room of 4 MiB, but the first batch has to make progress.
+	// The batch's estimated size exceeds the 4 MiB of headroom, but the first batch is admitted to
+	// guarantee progress.
 	release, err := c.Admit(batch, c.records)
 	if err != nil {
 		t.Fatal(err)
 	}
 	if _, err := c.Admit(batch, c.records); !errors.Is(err, ErrBusy) {
-		t.Errorf("the second batch: %v, want ErrBusy", err)
+		t.Errorf("Admit(second batch) = %v, want ErrBusy", err)
 	}
 	c.wantAdmitted(grant)
 
 	releaseOptOuts, err := c.Admit(Write{Events: 1000, OnlyBlocking: true}, c.records)
 	if err != nil {
-		t.Fatalf("a batch of opt-outs: %v", err)
+		t.Fatalf("Admit(opt-out batch) = %v, want nil", err)
 	}
 	releaseOptOuts()
 
@@ -248,7 +251,7 @@ func TestAdmitDoesntAllocate(t *testing.T) {
 	var err error
 	allocations := testing.AllocsPerRun(100, func() { _, err = c.Admit(grant, c.records) })
 	if allocations != 0 || err != nil {
-		t.Errorf("%v allocations, error %v", allocations, err)
+		t.Errorf("Admit() = %v with %v allocations, want nil and 0", err, allocations)
 	}
 }
 
@@ -269,11 +272,13 @@ func TestForecast(t *testing.T) {
 	} {
 		forecast.Update(Usage{Used: step.used * mib, Limit: limit}, step.records*mib)
 		if (forecast.NoRestore != "") != step.noRestore || (forecast.Low != "") != step.low {
-			t.Errorf("%+v: %+v", step, forecast)
+			t.Errorf("forecast after Update(%d MiB used, %d MiB records) = %+v, want NoRestore "+
+				"set = %t, Low set = %t",
+				step.used, step.records, forecast, step.noRestore, step.low)
 		}
 	}
 
 	if forecast.Update(Usage{Used: limit}, limit); forecast != (Forecast{}) {
-		t.Errorf("without a limit: %+v", forecast)
+		t.Errorf("forecast without a memory limit = %+v, want the zero value", forecast)
 	}
 }

@@ -23,7 +23,7 @@ func validFor(d time.Duration) func(*x509.Certificate) {
 	return func(c *x509.Certificate) { c.NotAfter = time.Now().Add(d) }
 }
 
-// muxPair is two muxes with TLS, and a connection of each kind between them.
+// muxPair holds two TLS muxes with one gRPC connection and one Raft connection between them.
 type muxPair struct {
 	clock        fakeClock
 	a, b         *Mux
@@ -50,7 +50,7 @@ func newMuxPair(t *testing.T, ca *testCA, lifeA, lifeB time.Duration) *muxPair {
 	return p
 }
 
-// connect returns a connection from a to b after a first round trip.
+// connect dials from a to b and verifies the connection with a round trip.
 func (p *muxPair) connect(
 	t *testing.T, dial func(context.Context, string, string) (net.Conn, error),
 ) net.Conn {
@@ -66,19 +66,20 @@ func (p *muxPair) connect(
 	return conn
 }
 
-// wantAlive makes one mux verify its connections, and checks whether they are still open.
+// wantAlive triggers certificate reverification on one mux, and checks whether the connections are
+// still open.
 func (p *muxPair) wantAlive(t *testing.T, by *Mux, alive bool) {
 	t.Helper()
 	by.reverify()
 	for kind, conn := range map[string]net.Conn{"gRPC": p.peers, "Raft": p.rafts} {
 		if err := roundTrip(conn, "still there"); (err == nil) != alive {
-			t.Errorf("%s: %v, want a connection that goes on: %t", kind, err, alive)
+			t.Errorf("roundTrip(%s) = %v, want success = %t", kind, err, alive)
 		}
 	}
 }
 
-// TestExpiredCertificateClosesConnections lets the certificate of either side expire, and checks
-// both sides.
+// TestExpiredCertificateClosesConnections checks that each side closes its connections when either
+// side's certificate expires.
 func TestExpiredCertificateClosesConnections(t *testing.T) {
 	short, long := 20*time.Minute, 50*time.Minute
 	tests := []struct {
@@ -102,14 +103,14 @@ func TestExpiredCertificateClosesConnections(t *testing.T) {
 			p.wantAlive(t, tt.by(p), false)
 			if conn, err := p.a.DialPeer(t.Context(), "b", p.b.Address()); err == nil {
 				conn.Close()
-				t.Error("a connection begins on a certificate that has expired")
+				t.Error("DialPeer() with an expired certificate succeeded, want an error")
 			}
 		})
 	}
 }
 
-// TestCertificateRotation replaces the certificates, and then the CA in the two steps of the
-// manual, without a restart.
+// TestCertificateRotation rotates the certificates and then the CA without a restart, following the
+// two-step procedure in the manual.
 func TestCertificateRotation(t *testing.T) {
 	ca, next := newCA(t), newCA(t)
 	p := newMuxPair(t, ca, 20*time.Minute, 20*time.Minute)
@@ -120,7 +121,7 @@ func TestCertificateRotation(t *testing.T) {
 		p.b.reverify()
 	}
 	both(func(files *TLSFiles, id string) { ca.issueInto(t, files, id, validFor(50*time.Minute)) })
-	p.wantAlive(t, p.a, true) // with its old certificate
+	p.wantAlive(t, p.a, true) // still using the old certificate
 	p.clock.advance(30 * time.Minute)
 	p.wantAlive(t, p.a, false)
 	p.peers, p.rafts = p.connect(t, p.a.DialPeer), p.connect(t, p.a.dialRaft)
@@ -135,7 +136,7 @@ func TestCertificateRotation(t *testing.T) {
 	both(func(files *TLSFiles, _ string) {
 		next.WriteCertificate(t, files.CA)
 	})
-	p.wantAlive(t, p.a, false) // connections established with the removed CA
+	p.wantAlive(t, p.a, false) // these connections used the removed CA
 	p.peers, p.rafts = p.connect(t, p.a.DialPeer), p.connect(t, p.a.dialRaft)
 	p.wantAlive(t, p.b, true)
 }
@@ -157,10 +158,10 @@ func writeCAs(t *testing.T, files *TLSFiles, cas ...*testCA) {
 	}
 }
 
-// TestWarnsOfExpiry lets a certificate approach its end, expire, and be replaced.
+// TestWarnsOfExpiry checks the log output as a certificate nears expiry, expires and is renewed.
 func TestWarnsOfExpiry(t *testing.T) {
 	ca := newCA(t, validFor(24*time.Hour))
-	// valid for 100 minutes in total, so that the warning starts in the last 25
+	// The certificate's total lifetime is 100 minutes, so warnings start 25 minutes before expiry.
 	p := newMuxPair(t, ca, 40*time.Minute, 50*time.Minute)
 	count := func(level string) int { return len(p.bookA.Lines(level)) }
 	wantLogged := func(when string, warnings, complaints int) {
@@ -168,11 +169,11 @@ func TestWarnsOfExpiry(t *testing.T) {
 		p.a.reverify()
 		p.a.reverify()
 		if w, e := count("expires soon"), count("level=ERROR"); w != warnings || e != complaints {
-			t.Errorf("%s: %d warnings and %d errors, want %d and %d", when, w, e, warnings,
-				complaints)
+			t.Errorf("%s: logged %d warnings and %d errors, want %d and %d",
+				when, w, e, warnings, complaints)
 		}
 	}
-	p.clock.advance(10 * time.Minute) // just after cert-manager would renew it
+	p.clock.advance(10 * time.Minute) // just past cert-manager's renewal time
 	wantLogged("before it is due", 0, 0)
 	p.clock.advance(10 * time.Minute)
 	wantLogged("due", 1, 0)
@@ -181,16 +182,16 @@ func TestWarnsOfExpiry(t *testing.T) {
 	ca.issueInto(t, p.filesA, "a", validFor(23*time.Hour))
 	wantLogged("exchanged", 1, 1)
 	if got := p.a.CertificateExpires(); time.Until(got) < 22*time.Hour {
-		t.Errorf("it expires %s", got)
+		t.Errorf("CertificateExpires() after renewal = %s, want at least 22h from now", got)
 	}
 }
 
-// TestExpiryOfChain: a certificate is useless once its CA has expired.
+// TestExpiryOfChain checks that a certificate's effective expiry is capped by its CA's expiry.
 func TestExpiryOfChain(t *testing.T) {
 	m := openMuxAs(t, "a", Options{
 		TLS: newCA(t).issue(t, "a", validFor(30*24*time.Hour)),
 	})
 	if left := time.Until(m.CertificateExpires()); left < 50*time.Minute || left > time.Hour {
-		t.Errorf("it expires in %s, want the hour of its CA", left)
+		t.Errorf("time until CertificateExpires() = %s, want about 1h (the CA's expiry)", left)
 	}
 }

@@ -10,7 +10,7 @@ import (
 
 const testClusterID = "018f3c1e-0000-7000-8000-000000000001"
 
-// openMux opens a Mux on a free port of the loopback address, and closes it with the test.
+// openMux opens a Mux on a free loopback port. It is closed when the test ends.
 func openMux(tb testing.TB, o Options) *Mux {
 	tb.Helper()
 	if o.Listen == "" {
@@ -22,7 +22,7 @@ func openMux(tb testing.TB, o Options) *Mux {
 	}
 	tb.Cleanup(func() {
 		if err := w.Close(); err != nil {
-			tb.Errorf("closing the wire: %v", err)
+			tb.Errorf("failed to close the mux: %v", err)
 		}
 	})
 	return w
@@ -40,7 +40,7 @@ func openMuxAs(tb testing.TB, nodeID string, o Options) *Mux {
 
 func expired(c *x509.Certificate) { c.NotAfter = time.Now().Add(-time.Minute) }
 
-// testCA is a CA whose certificates are TLSFiles.
+// testCA is a CA that issues certificates as TLSFiles.
 type testCA struct{ *testca.CA }
 
 func newCA(tb testing.TB, edits ...func(*x509.Certificate)) *testCA {

@@ -14,11 +14,11 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// stallingLog is a log with a disk in memory that can stall.
+// stallingLog is an in-memory log store whose writes can be stalled.
 type stallingLog struct {
 	*raftlog.Store
-	stalled atomic.Pointer[chan struct{}] // closed when the disk continues
-	writes  atomic.Int64                  // calls of StoreLogs
+	stalled atomic.Pointer[chan struct{}] // closed when the stall ends
+	writes  atomic.Int64                  // number of StoreLogs calls
 }
 
 func openStallingLog(t *testing.T) *stallingLog {
@@ -53,9 +53,9 @@ func (s *stallingLog) StoreLogs(logs []*raft.Log) error {
 	return s.Store.StoreLogs(logs)
 }
 
-// TestTransferOverWires is TestTransferToAStalledVoter with real connections, over which Raft sends
-// entries without waiting for responses.
-func TestTransferOverWires(t *testing.T) {
+// TestTransferOverMux is like TestTransferToAStalledVoter, but uses real connections, on which
+// Raft pipelines its requests.
+func TestTransferOverMux(t *testing.T) {
 	testlong.Skip(t)
 	t.Parallel()
 	wires := map[string]*Mux{}
@@ -82,20 +82,20 @@ func TestTransferOverWires(t *testing.T) {
 		if err := from.transfer.Apply(
 			fmt.Appendf(nil, "%d that the heir lacks", i),
 		).Error(); err != nil {
-			t.Fatalf("a write after %d transfers have failed: %v", i, err)
+			t.Fatalf("Apply() after %d failed transfers = %v, want nil", i, err)
 		}
 		if err := from.transfer.To(successor.id, address); err == nil {
-			t.Fatal("leadership went to who takes no entries")
+			t.Fatal("transfer.To(stalled voter) succeeded, want an error")
 		}
 	}
 	if !from.network.Unresponsive(successor.id, 0) {
-		t.Error("the voter that takes no entries isn't known to be silent")
+		t.Error("Unresponsive(stalled voter) = false, want true")
 	}
 	goOn()
 	testwait.For(t, "the heir to lead", func() bool {
-		for _, r := range rafts { // an election may have moved the leadership meanwhile
+		for _, r := range rafts { // the leader may have changed
 			if r.id != successor.id && r.State() == raft.Leader {
-				_ = r.transfer.To(successor.id, address) // the next round tries again
+				_ = r.transfer.To(successor.id, address) // retried on the next poll
 			}
 		}
 		return successor.State() == raft.Leader

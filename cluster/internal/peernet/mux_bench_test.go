@@ -6,8 +6,8 @@ import (
 	"testing"
 )
 
-// BenchmarkWire measures the setup of a connection between replicas, and the round trip of a
-// message of 256 bytes. "bare" is TCP without TLS and preface.
+// BenchmarkWire measures connection setup between replicas and the round trip of a 256-byte
+// message. The "bare" mode is plain TCP without TLS or a preface.
 func BenchmarkWire(b *testing.B) {
 	ca := newCA(b)
 	for _, mode := range []string{"bare", "plaintext", "TLS"} {

@@ -21,7 +21,7 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// echo sends back all data on a listener's connections until the listener is closed.
+// echo runs an echo server on l until l is closed.
 func echo(t *testing.T, l net.Listener) {
 	t.Helper()
 	var serving sync.WaitGroup
@@ -45,7 +45,7 @@ func serveEcho(l net.Listener) {
 	}
 }
 
-// roundTrip sends a message and returns an error unless the same one comes back.
+// roundTrip sends a message and returns an error unless it is echoed back.
 func roundTrip(conn net.Conn, message string) error {
 	if _, err := io.WriteString(conn, message); err != nil {
 		return err
@@ -55,12 +55,12 @@ func roundTrip(conn net.Conn, message string) error {
 		return err
 	}
 	if string(answer) != message {
-		return fmt.Errorf("got %q back, want %q", answer, message)
+		return fmt.Errorf("echo response = %q, want %q", answer, message)
 	}
 	return nil
 }
 
-// withAndWithoutTLS returns the options of nodes without TLS and with it.
+// withAndWithoutTLS returns Options constructors for plaintext and TLS nodes.
 func withAndWithoutTLS(t *testing.T) map[string]func(nodeID string) Options {
 	t.Helper()
 	ca := newCA(t)
@@ -122,7 +122,8 @@ func dialEcho(
 	}
 }
 
-// TestMuxRefusals checks the refusals of connections, and the messages on both sides.
+// TestMuxRefusals checks that invalid connections are rejected, and verifies the error messages on
+// both sides.
 func TestMuxRefusals(t *testing.T) {
 	ca, otherCA := newCA(t), newCA(t)
 	secured := func(nodeID string, edits ...func(*x509.Certificate)) Options {
@@ -131,9 +132,9 @@ func TestMuxRefusals(t *testing.T) {
 	tests := []struct {
 		name           string
 		caller, called Options // options of nodes a and b
-		// expected by the dialing side; the test's cluster and node b unless set
+		// The dialer's cluster id and target node. They default to testClusterID and "b".
 		cluster, wants string
-		// parts of the error of DialPeer, and of the warning on the accepting side
+		// Expected substrings of the DialPeer error and of the listener's warning.
 		told, warned string
 	}{
 		{name: "another cluster", cluster: "other", told: "belongs to cluster other",
@@ -172,16 +173,16 @@ func TestMuxRefusals(t *testing.T) {
 			book := &logtest.Recorder{}
 			tt.called.Logger = book.Logger()
 			a, b := openMux(t, tt.caller), openMux(t, tt.called)
-			// skips the check of its certificate
+			// Bypass SetIdentity, which would validate the local certificate.
 			a.identity.Store(&identity{clusterID: cmp.Or(tt.cluster, testClusterID), nodeID: "a"})
 			b.identity.Store(&identity{clusterID: testClusterID, nodeID: "b"})
 			conn, err := a.DialPeer(t.Context(), cmp.Or(tt.wants, "b"), b.Address())
 			if err == nil {
 				conn.Close()
-				t.Fatal("connected")
+				t.Fatal("DialPeer() succeeded, want an error")
 			}
 			if !strings.Contains(err.Error(), tt.told) {
-				t.Errorf("the caller is told %q, want %q in it", err, tt.told)
+				t.Errorf("DialPeer() error = %q, want it to contain %q", err, tt.told)
 			}
 			if tt.warned != "" {
 				book.WaitWarning(t, tt.warned)
@@ -225,7 +226,8 @@ func TestSetIdentityChecksCertificate(t *testing.T) {
 		t.Run(tt.name, func(t *testing.T) {
 			err := openMux(t, Options{TLS: tt.files}).SetIdentity(testClusterID, "a")
 			if err == nil || strings.Count(err.Error(), tt.want) != 1 {
-				t.Errorf("identify: %v, want an error with %q, once", err, tt.want)
+				t.Errorf("SetIdentity() = %v, want an error containing %q exactly once",
+					err, tt.want)
 			}
 		})
 	}
@@ -251,7 +253,7 @@ func TestMuxReloadsCertificates(t *testing.T) {
 	if _, err := a.certs.Current().Certificate.Leaf.Verify(
 		x509.VerifyOptions{Roots: poolOf(successor)},
 	); err != nil {
-		t.Errorf("the new certificate isn't in use: %v", err)
+		t.Errorf("Verify(current certificate) against the new CA = %v, want nil", err)
 	}
 
 	if err := os.WriteFile(filesOfA.Key, []byte("half of a key"), 0o600); err != nil {
@@ -293,7 +295,7 @@ func TestOpenRefusals(t *testing.T) {
 				m.Close()
 			}
 			if err == nil || !strings.Contains(err.Error(), tt.want) {
-				t.Errorf("Open: %v, want an error with %q", err, tt.want)
+				t.Errorf("Open() = %v, want an error containing %q", err, tt.want)
 			}
 		})
 	}
@@ -311,30 +313,31 @@ func TestPlaintextStaysOnThisMachine(t *testing.T) {
 		{"TLS", Options{TLS: newCA(t).issue(t, "a")}, true},
 	} {
 		if got := openMux(t, tt.options).mayConnect(other); got != tt.want {
-			t.Errorf("%s to another machine: %t, want %t", tt.name, got, tt.want)
+			t.Errorf("%s: mayConnect(remote address) = %t, want %t", tt.name, got, tt.want)
 		}
 	}
 }
 
-// TestMuxWithoutCluster: before a mux has an identity, it refuses connections without a
-// warning, because this is normal during the bootstrap.
+// TestMuxWithoutCluster checks that a mux with no identity rejects connections without logging a
+// warning, because this is normal during bootstrap.
 func TestMuxWithoutCluster(t *testing.T) {
 	book := &logtest.Recorder{}
 	a, b := openMuxAs(t, "a", Options{}),
 		openMux(t, Options{Logger: book.Logger()})
 	if _, err := a.DialPeer(t.Context(), "b", b.Address()); err == nil ||
 		!strings.Contains(err.Error(), "not ready") {
-		t.Errorf("dialing one without a cluster: %v", err)
+		t.Errorf("DialPeer() to a mux without an identity = %v, want a \"not ready\" error", err)
 	}
 	if _, err := b.DialPeer(t.Context(), "a", a.Address()); !errors.Is(err, errNotReady) {
-		t.Errorf("dialing without a cluster: %v", err)
+		t.Errorf("DialPeer() from a mux without an identity = %v, want errNotReady", err)
 	}
 	if lines := book.Warnings(); len(lines) > 0 {
-		t.Errorf("warned %q", lines)
+		t.Errorf("logged warnings %q, want none", lines)
 	}
 }
 
-// A stopping replica closes its listeners before its mux, and peers reconnect in between.
+// TestConnectionDuringShutdownLogsNoWarning covers a peer that reconnects during shutdown, after
+// the listeners are closed but before the mux is.
 func TestConnectionDuringShutdownLogsNoWarning(t *testing.T) {
 	book := &logtest.Recorder{}
 	a, b := openMuxAs(t, "a", Options{}), openMuxAs(t, "b", Options{Logger: book.Logger()})
@@ -354,7 +357,8 @@ func TestConnectionDuringShutdownLogsNoWarning(t *testing.T) {
 	}
 }
 
-// TestMuxInvalidInput sends invalid data, while a valid replica still connects.
+// TestMuxInvalidInput checks that connections with invalid data are closed while a valid replica
+// can still connect.
 func TestMuxInvalidInput(t *testing.T) {
 	t.Parallel()
 	for way, options := range withAndWithoutTLS(t) {
@@ -381,18 +385,18 @@ func TestMuxInvalidInput(t *testing.T) {
 				dialEcho(t, "meanwhile", "b", b.Address(), a.DialPeer)
 				conn.SetReadDeadline(time.Now().Add(5 * time.Second))
 				if _, err := io.Copy(io.Discard, conn); errors.Is(err, os.ErrDeadlineExceeded) {
-					t.Errorf("%q wasn't ended", text)
+					t.Errorf("connection stayed open after invalid input %q, want it closed", text)
 				}
 			}
 			if lines := book.Warnings(); len(lines) != 1 {
-				t.Errorf("%d warnings about one address, want 1: %q", len(lines), lines)
+				t.Errorf("got %d warnings for one remote address, want 1: %q", len(lines), lines)
 			}
 		})
 	}
 }
 
-// TestMuxManyConnections opens more connections than the limit of handshakes. A replica still
-// connects, because the oldest silent connections are closed.
+// TestMuxManyConnections exceeds the limit on pending handshakes. A replica can still connect,
+// because the oldest idle connections are evicted.
 func TestMuxManyConnections(t *testing.T) {
 	a, b := openMuxAs(t, "a", Options{}), openMuxAs(t, "b", Options{})
 	echo(t, b.PeerListener())
@@ -410,11 +414,11 @@ func TestMuxManyConnections(t *testing.T) {
 	crowd[0].SetReadDeadline(time.Now().Add(defaultHandshakeTimeout / 2))
 	if _, err := crowd[0].Read(make([]byte, 1)); err == nil ||
 		errors.Is(err, os.ErrDeadlineExceeded) {
-		t.Errorf("the oldest of the crowd is still there: %v", err)
+		t.Errorf("Read() on the oldest idle connection = %v, want a closed-connection error", err)
 	}
 }
 
-// TestMuxCloseDuringHandshakes: Close ends incoming and outgoing handshakes.
+// TestMuxCloseDuringHandshakes checks that Close aborts inbound and outbound handshakes.
 func TestMuxCloseDuringHandshakes(t *testing.T) {
 	for way, options := range withAndWithoutTLS(t) {
 		t.Run(way, func(t *testing.T) {
@@ -438,7 +442,7 @@ func TestMuxCloseDuringHandshakes(t *testing.T) {
 						t.Context(), "b", silent.Addr().String(),
 					); err == nil {
 						conn.Close()
-						t.Error("connected to one that says nothing")
+						t.Error("DialPeer(unresponsive listener) succeeded, want an error")
 					}
 				})
 			}
@@ -455,16 +459,16 @@ func TestMuxCloseDuringHandshakes(t *testing.T) {
 				}
 				dialing.Wait()
 			}()
-			<-ended // handshakes don't hold it up for their hour
+			<-ended // must not wait for the handshake timeout
 			if conn, err := m.DialPeer(t.Context(), "b", silent.Addr().String()); err == nil {
 				conn.Close()
-				t.Error("a closed wire connects")
+				t.Error("DialPeer() after Close succeeded, want an error")
 			}
 		})
 	}
 }
 
-// TestDialPeerCancel: DialPeer returns when its context ends.
+// TestDialPeerCancel checks that DialPeer returns when its context is canceled.
 func TestDialPeerCancel(t *testing.T) {
 	for way, options := range withAndWithoutTLS(t) {
 		t.Run(way, func(t *testing.T) {
@@ -478,7 +482,7 @@ func TestDialPeerCancel(t *testing.T) {
 			if _, err := openMuxAs(t, "a", options("a")).DialPeer(
 				ctx, "b", silent.Addr().String(),
 			); !errors.Is(err, context.Canceled) {
-				t.Errorf("DialPeer: %v, want context.Canceled", err)
+				t.Errorf("DialPeer() = %v, want context.Canceled", err)
 			}
 		})
 	}
@@ -497,7 +501,7 @@ func FuzzReadPreface(f *testing.F) {
 			return
 		}
 		if again := p.encode(); !bytes.Equal(again, data[:len(data)-r.Len()]) {
-			t.Errorf("%q was read as %q", data, again)
+			t.Errorf("readPreface(%q).encode() = %q, want the consumed input", data, again)
 		}
 	})
 }
@@ -505,16 +509,16 @@ func FuzzReadPreface(f *testing.F) {
 func TestPrefaceReplies(t *testing.T) {
 	var b bytes.Buffer
 	if err := errors.Join(writeResponse(&b, ""), readResponse(&b)); err != nil {
-		t.Errorf("a welcome is read as %v", err)
+		t.Errorf("round trip of a success response = %v, want nil", err)
 	}
 	long := strings.Repeat("ü", 200)
 	if err := writeResponse(&b, long); err != nil {
 		t.Fatal(err)
 	}
 	if err := readResponse(&b); err == nil || !strings.Contains(err.Error(), long[:254]) {
-		t.Errorf("a long refusal is read as %v", err)
+		t.Errorf("readResponse(long rejection) = %v, want an error with the first 254 bytes", err)
 	}
 	if b.Len() != 0 {
-		t.Errorf("%d bytes are left", b.Len())
+		t.Errorf("readResponse() left %d unread bytes, want 0", b.Len())
 	}
 }

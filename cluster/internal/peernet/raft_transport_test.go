@@ -77,7 +77,7 @@ func openMuxRaft(t *testing.T, m *Mux, id raft.ServerID, servers []raft.Server) 
 	}
 	t.Cleanup(func() {
 		if err := r.Shutdown().Error(); err != nil {
-			t.Errorf("shutting Raft down: %v", err)
+			t.Errorf("failed to shut down Raft: %v", err)
 		}
 	})
 	transfer := transport.LeaderTransfer(config.ElectionTimeout)
@@ -126,8 +126,8 @@ func TestRaftOverMux(t *testing.T) {
 					return distinct(r.fsm.Logs()) == 101
 				})
 				if address, id := r.LeaderWithID(); string(address) != muxes[string(id)].Address() {
-					t.Errorf("the leader %s is said to be at %q, want %q", id, address,
-						muxes[string(id)].Address())
+					t.Errorf("LeaderWithID(): address of %s = %q, want %q",
+						id, address, muxes[string(id)].Address())
 				}
 			}
 		})
@@ -165,7 +165,8 @@ func wantVisible(t *testing.T, rafts []muxRaft) {
 			return
 		}
 	}
-	t.Errorf("none of %d entries was applied everywhere within %s", tries, muxCommitTimeout)
+	t.Errorf("entry wasn't applied on all replicas within %s in any of %d attempts",
+		muxCommitTimeout, tries)
 }
 
 func distinct(entries [][]byte) int {
@@ -227,8 +228,9 @@ func TestLargeEntriesOverMux(t *testing.T) {
 	})
 }
 
-// TestDistantLearner counts the requests in which a learner gets a backlog of small entries. Raft
-// sends one request in each round trip while the learner catches up, and two in its pipeline.
+// TestDistantLearner counts the requests needed to replicate a backlog of small entries to a
+// high-latency learner. Raft sends one request per round trip during catch-up, and two when
+// pipelining.
 func TestDistantLearner(t *testing.T) {
 	t.Parallel()
 	const backlog, roundTrip = 2000, 50 * time.Millisecond
@@ -262,22 +264,25 @@ func TestDistantLearner(t *testing.T) {
 	if err := leader.AddNonvoter("b", raft.ServerAddress(proxy.Address), 0, 0).Error(); err != nil {
 		t.Fatal(err)
 	}
-	// The requests grow, and more slowly on a busy machine. Raft's own would number 32.
+	// Batch sizes ramp up, more slowly on a loaded machine. Raft's default batching would need 32
+	// requests.
 	const maxRequests = 8
 	if requests := requestsUntilCaughtUp(); requests > maxRequests {
-		t.Errorf("catching up: %d entries took %d requests", backlog, requests)
+		t.Errorf("catch-up replication of %d entries took %d requests, want at most %d",
+			backlog, requests, maxRequests)
 	}
 
 	// Raft sends the next entry through its pipeline.
 	write(1)
 	requestsUntilCaughtUp()
 
-	// The frozen proxy puts all writes into one round trip, however slow the machine is.
+	// Freeze the proxy so that all writes fall within one round trip, even on a slow machine.
 	thaw := proxy.Freeze()
 	write(backlog)
 	thaw()
 	if requests := requestsUntilCaughtUp(); requests > maxRequests {
-		t.Errorf("keeping up: %d entries took %d requests", backlog, requests)
+		t.Errorf("pipelined replication of %d entries took %d requests, want at most %d",
+			backlog, requests, maxRequests)
 	}
 }
 
@@ -312,13 +317,13 @@ func openTransport(t *testing.T, m *Mux) *RaftTransport {
 	return transport
 }
 
-// emptyLedger returns a ledger to which nothing is applied.
+// emptyLedger returns a ledger with no applied entries.
 func emptyLedger() raftfix.Ledger {
 	return raftfix.Ledger{Applied: func() uint64 { return 0 }}
 }
 
-// TestPipelineWithoutConsumer sends more requests than Raft does after it has stopped reading
-// responses.
+// TestPipelineWithoutConsumer checks that the pipeline doesn't block when Raft keeps sending
+// requests after it has stopped reading responses.
 func TestPipelineWithoutConsumer(t *testing.T) {
 	a, b := openMuxAs(t, "a", Options{}), openMuxAs(t, "b", Options{})
 	openTransport(t, b)
@@ -333,7 +338,7 @@ func TestPipelineWithoutConsumer(t *testing.T) {
 	sent := make(chan error, 1)
 	go func() {
 		var err error
-		for range 32 { // as many as Raft may still send
+		for range 32 { // upper bound on Raft's remaining sends
 			if err == nil {
 				_, err = p.AppendEntries(&raft.AppendEntriesRequest{Term: 1},
 					&raft.AppendEntriesResponse{})
@@ -347,7 +352,7 @@ func TestPipelineWithoutConsumer(t *testing.T) {
 			t.Error(err)
 		}
 	case <-time.After(5 * time.Second):
-		t.Error("the pipeline hangs")
+		t.Error("AppendEntries() blocked for 5s without a response consumer")
 	}
 	if err := p.Close(); err != nil {
 		t.Error(err)
@@ -361,7 +366,7 @@ func TestVotesOnStaleConnections(t *testing.T) {
 	transport, answers := openTransport(t, a), openTransport(t, b)
 	address := raft.ServerAddress(b.Address())
 	var asking sync.WaitGroup
-	for range 3 * pooledConns { // so that some connections are pooled
+	for range 3 * pooledConns { // fill the connection pool
 		asking.Go(func() {
 			if err := transport.RequestVote(
 				"b", address, &raft.RequestVoteRequest{}, &raft.RequestVoteResponse{},
@@ -379,6 +384,7 @@ func TestVotesOnStaleConnections(t *testing.T) {
 	var vote raft.RequestVoteResponse
 	if err := transport.RequestVote("b", address, &raft.RequestVoteRequest{}, &vote); err != nil ||
 		!vote.Granted {
-		t.Errorf("the vote of a restarted replica: %v, %v", vote.Granted, err)
+		t.Errorf("RequestVote() to a restarted replica: granted = %v, err = %v, want true, nil",
+			vote.Granted, err)
 	}
 }

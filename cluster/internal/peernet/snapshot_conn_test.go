@@ -11,8 +11,8 @@ import (
 	"github.com/consentd/consentd/cluster/internal/raftfix"
 )
 
-// TestSlowSnapshotOutlivesRaftsDeadline sends a snapshot that advances for much longer than Raft
-// allows, and then one whose receiver is frozen.
+// TestSlowSnapshotOutlivesRaftsDeadline checks that a snapshot transfer can exceed Raft's deadline
+// while it makes progress, but times out if the receiver stalls.
 func TestSlowSnapshotOutlivesRaftsDeadline(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		near, far := net.Pipe()
@@ -35,15 +35,15 @@ func TestSlowSnapshotOutlivesRaftsDeadline(t *testing.T) {
 		}
 		for range size {
 			if _, err := conn.Write([]byte("x")); err != nil {
-				t.Fatalf("sending: %v", err)
+				t.Fatalf("Write() to a slow receiver = %v, want nil", err)
 			}
 		}
 		if _, err := conn.Read(make([]byte, 10)); err != nil {
-			t.Errorf("waiting for the installation: %v", err)
+			t.Errorf("Read() of the install response = %v, want nil", err)
 		}
 
 		if _, err := conn.Write([]byte("x")); !errors.Is(err, os.ErrDeadlineExceeded) {
-			t.Errorf("sending to a frozen receiver: %v", err)
+			t.Errorf("Write() to a stalled receiver = %v, want ErrDeadlineExceeded", err)
 		}
 	})
 }

@@ -16,7 +16,7 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// entryFuture is the future of an entry that the test answers.
+// entryFuture is a raft.ApplyFuture that the test resolves.
 type entryFuture struct {
 	entry    []byte
 	answered chan struct{}
@@ -42,7 +42,7 @@ func (f *entryFuture) answer(response any, err error) {
 	close(f.answered)
 }
 
-// startProposer runs a proposer. The test answers its entries.
+// startProposer starts a proposer and returns a channel of futures for the test to resolve.
 func startProposer(t *testing.T, maxWaiting int) (*proposer, <-chan *entryFuture) {
 	t.Helper()
 	futures := make(chan *entryFuture, 100)
@@ -59,14 +59,14 @@ func startProposer(t *testing.T, maxWaiting int) (*proposer, <-chan *entryFuture
 	return p, futures
 }
 
-// policyCommand returns a command of about this many bytes.
+// policyCommand returns an encoded command of roughly the given size.
 func policyCommand(bytes int) []byte {
 	return store.EncodeCommand(store.Command{
 		Policy: &store.PolicyCommand{Tenant: "shop", Document: make([]byte, bytes)},
 	})
 }
 
-// waitIdle gives the proposer time to wait for its clock, and waits until all goroutines are
+// waitIdle advances time past the proposer's clock wait, and then waits until all goroutines are
 // blocked.
 func waitIdle() {
 	<-time.After(10 * time.Millisecond)
@@ -81,12 +81,12 @@ func TestQueuedCommandsShareTheNextEntry(t *testing.T) {
 			go propose()
 			waitIdle()
 		}
-		for range 100 { // while the disk is busy with the earlier writes
+		for range 100 { // queued behind the in-flight entries
 			go propose()
 		}
 		waitIdle()
 		if got := p.batches.Load(); got != maxInflightEntries {
-			t.Fatalf("%d entries are on their way, want %d", got, maxInflightEntries)
+			t.Fatalf("got %d entries in flight, want %d", got, maxInflightEntries)
 		}
 		for range maxInflightEntries {
 			(<-futures).answer(make([]store.Result, 1), nil)
@@ -96,8 +96,8 @@ func TestQueuedCommandsShareTheNextEntry(t *testing.T) {
 		waitIdle()
 		entries, commands := p.batches.Load(), p.commands.Load()
 		if entries != maxInflightEntries+1 || commands != maxInflightEntries+100 {
-			t.Errorf("%d commands went in %d entries, want %d in %d", commands, entries,
-				maxInflightEntries+100, maxInflightEntries+1)
+			t.Errorf("proposed %d commands in %d entries, want %d in %d",
+				commands, entries, maxInflightEntries+100, maxInflightEntries+1)
 		}
 	})
 }
@@ -123,11 +123,10 @@ func TestEntriesAreBounded(t *testing.T) {
 		}
 		waiting.Wait()
 		if entries := p.batches.Load(); entries < 20/4 {
-			t.Errorf("20 commands of 300 kB went in %d entries, but no entry may be much over "+
-				"1 MiB", entries)
+			t.Errorf("got %d entries for 20 commands of 300 kB, want at least 5", entries)
 		}
 		if left := p.queuedBytes.Load(); left != 0 {
-			t.Errorf("%d bytes are accounted as waiting, and nothing waits", left)
+			t.Errorf("queuedBytes with an empty queue = %d, want 0", left)
 		}
 	})
 }
@@ -140,7 +139,7 @@ func TestOverload(t *testing.T) {
 			_, err := p.do(t.Context(), policyCommand(bytes), nil)
 			outcomes <- err
 		}
-		// the last one is taken from the queue, and waits for a slot
+		// The last command is dequeued and blocks waiting for an in-flight slot.
 		for range maxInflightEntries + 1 {
 			go propose(1)
 			waitIdle()
@@ -151,18 +150,18 @@ func TestOverload(t *testing.T) {
 		waitIdle()
 		propose(1)
 		if err := <-outcomes; !errors.Is(err, consent.ErrOverloaded) {
-			t.Errorf("with a full queue: %v", err)
+			t.Errorf("do() with a full queue = %v, want ErrOverloaded", err)
 		}
 		for range maxInflightEntries {
 			(<-futures).answer(make([]store.Result, 1), nil)
 		}
 		waitIdle()
 		propose(maxQueuedBytes)
-		for range maxInflightEntries { // of the writes that were answered
+		for range maxInflightEntries { // drain the completed writes
 			<-outcomes
 		}
 		if err := <-outcomes; !errors.Is(err, consent.ErrOverloaded) {
-			t.Errorf("with too many bytes: %v", err)
+			t.Errorf("do() exceeding maxQueuedBytes = %v, want ErrOverloaded", err)
 		}
 		(<-futures).answer(make([]store.Result, 6), nil)
 	})
@@ -179,7 +178,7 @@ func TestContextOfAProposal(t *testing.T) {
 		want := func(when string, wanted, cause error) {
 			t.Helper()
 			if err := <-outcomes; !errors.Is(err, wanted) || !errors.Is(err, cause) {
-				t.Errorf("%s: %v, want %v because of %v", when, err, wanted, cause)
+				t.Errorf("%s: do() = %v, want %v wrapping %v", when, err, wanted, cause)
 			}
 		}
 		gone, leave := context.WithCancel(t.Context())
@@ -198,7 +197,7 @@ func TestContextOfAProposal(t *testing.T) {
 			go propose(t.Context())
 			waitIdle()
 		}
-		go propose(t.Context()) // taken from the queue, and waiting for a slot
+		go propose(t.Context()) // dequeued, waiting for an in-flight slot
 		waitIdle()
 		ctx, cancel = context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
@@ -211,7 +210,7 @@ func TestContextOfAProposal(t *testing.T) {
 		}
 		waitIdle()
 		if got := p.commands.Load(); got != maxInflightEntries+1 {
-			t.Errorf("%d commands were proposed, want %d without the one that gave up",
+			t.Errorf("proposed %d commands, want %d (excluding the timed-out command)",
 				got, maxInflightEntries+1)
 		}
 		(<-futures).answer(make([]store.Result, 1), nil)
@@ -247,13 +246,14 @@ func TestOutcomes(t *testing.T) {
 			f.answer(tt.response, tt.err)
 			results, err := waitResults(f, 1)
 			if !errors.Is(err, tt.want) {
-				t.Errorf("%v, want %v", err, tt.want)
+				t.Errorf("waitResults() error = %v, want %v", err, tt.want)
 			}
 			if err == nil && results[0].Stamp != 5 {
-				t.Errorf("results %+v", results)
+				t.Errorf("waitResults() = %+v, want Stamp 5", results)
 			}
 			if errors.Is(err, consent.ErrNotWritten) && errors.Is(err, consent.ErrOutcomeUnknown) {
-				t.Errorf("%v is both certain and unknown", err)
+				t.Errorf("waitResults() error = %v, want at most one of ErrNotWritten and "+
+					"ErrOutcomeUnknown", err)
 			}
 		})
 	}
@@ -276,15 +276,15 @@ func TestProposerCloses(t *testing.T) {
 	testwait.For(t, "the command to wait", func() bool { return len(p.queue) == 1 })
 	p.close()
 	if _, err := p.do(t.Context(), policyCommand(1), nil); !errors.Is(err, consent.ErrNotWritten) {
-		t.Errorf("after close: %v", err)
+		t.Errorf("do() after close = %v, want ErrNotWritten", err)
 	}
-	p.run() // the rest of the queue is still submitted
+	p.run() // drains the queue
 	if err := <-outcome; err != nil {
-		t.Errorf("what waited: %v", err)
+		t.Errorf("do() queued before close = %v, want nil", err)
 	}
 }
 
-// loneClock is the clock of a single replica that has applied nothing.
+// loneClock is the clock of a single-node cluster with no applied entries.
 type loneClock struct{}
 
 func (loneClock) Time() time.Time { return time.Now() }

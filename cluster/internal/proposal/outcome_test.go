@@ -63,7 +63,7 @@ func TestOutcomeRoundTrip(t *testing.T) {
 // sentErrors returns the errors that replicas send each other.
 func sentErrors() (all []error) {
 	for _, known := range apierrors.Table {
-		// An error that arrives did reach the other replica.
+		// ErrUnreached is never sent, because any response implies that the peer was reached.
 		if known.Err != nil && !errors.Is(known.Err, consent.ErrUnreached) {
 			all = append(all, known.Err)
 		}
@@ -77,12 +77,12 @@ func TestErrorRoundTrip(t *testing.T) {
 		err := fmt.Errorf("%w (%w)", consent.ErrNotWritten, sentinel)
 		_, got := DecodeOutcome(EncodeOutcome(store.Result{}, err), &aWrite)
 		if got == nil || got.Error() != err.Error() {
-			t.Errorf("%v arrived as %v", err, got)
+			t.Errorf("error after a round trip = %v, want %v", got, err)
 		}
 		for _, other := range all {
 			if errors.Is(got, other) != errors.Is(err, other) {
-				t.Errorf("%v arrived as %v: is it %v? %t, and it was %t", err, got, other,
-					errors.Is(got, other), errors.Is(err, other))
+				t.Errorf("round trip of %v: errors.Is(%v, %v) = %t, want %t",
+					err, got, other, errors.Is(got, other), errors.Is(err, other))
 			}
 		}
 	}
@@ -94,12 +94,12 @@ func TestErrorRoundTrip(t *testing.T) {
 	_, err := DecodeOutcome(EncodeOutcome(store.Result{}, faulty), &aPut)
 	var got *consent.PolicyError
 	if !errors.As(err, &got) || !cmp.Equal(got, faulty) {
-		t.Errorf("the faults of a policy arrived as %v", err)
+		t.Errorf("PolicyError after a round trip = %v, want %v", err, faulty)
 	}
 }
 
-// A response without an error that determines the outcome, such as one of another version, leaves
-// the outcome unknown.
+// TestInconclusiveOutcomes checks that a response without a conclusive result or error code, such
+// as a response from a different version, decodes to ErrOutcomeUnknown.
 func TestInconclusiveOutcomes(t *testing.T) {
 	at := consent.Revision{Epoch: 300, Index: 300}
 	write := EncodeOutcome(store.Result{Revision: at, Stamp: 300}, nil)
@@ -116,7 +116,8 @@ func TestInconclusiveOutcomes(t *testing.T) {
 	} {
 		if _, err := DecodeOutcome(text, &aWrite); !errors.Is(err, consent.ErrOutcomeUnknown) ||
 			errors.Is(err, consent.ErrNotWritten) {
-			t.Errorf("%s: %v", name, err)
+			t.Errorf("%s: DecodeOutcome() = %v, want ErrOutcomeUnknown and not ErrNotWritten",
+				name, err)
 		}
 	}
 }
@@ -139,21 +140,22 @@ func FuzzDecodeOutcome(f *testing.F) {
 		result, err := DecodeOutcome(text, &command)
 		if err != nil {
 			if result.Policy != nil || result.Effects != nil {
-				t.Errorf("an error with a result: %+v, %v", result, err)
+				t.Errorf("DecodeOutcome() = %+v, %v, want an empty result on error", result, err)
 			}
 			return
 		}
 		again, err := DecodeOutcome(EncodeOutcome(result, nil), &command)
 		if err != nil || !cmp.Equal(result, again) {
-			t.Errorf("%+v became %+v, %v", result, again, err)
+			t.Errorf("result after a round trip = %+v, %v, want %+v", again, err, result)
 		}
 		if policy != (result.Policy != nil) {
-			t.Errorf("an answer to something else: %+v", result)
+			t.Errorf("DecodeOutcome() = %+v, want Policy set = %t", result, policy)
 		}
 	})
 }
 
-// Error codes never change: replicas of two versions talk to each other during an upgrade.
+// TestErrorCodesAreStable pins the wire error codes, which replicas of different versions exchange
+// during a rolling upgrade.
 func TestErrorCodesAreStable(t *testing.T) {
 	for number, want := range map[uint64]error{
 		1: consent.ErrNotWritten, 2: consent.ErrOutcomeUnknown, 3: consent.ErrOverloaded,
@@ -168,7 +170,7 @@ func TestErrorCodesAreStable(t *testing.T) {
 		37: context.DeadlineExceeded, 38: context.Canceled,
 	} {
 		if got := errorByCode(number); !errors.Is(got, want) {
-			t.Errorf("number %d is %v, and was %v", number, got, want)
+			t.Errorf("errorByCode(%d) = %v, want %v", number, got, want)
 		}
 	}
 }

@@ -23,8 +23,8 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// scriptedPeers answers each call with the next response, for all of its commands, and repeats the
-// last one for further calls.
+// scriptedPeers returns the next scripted response for every command in a call. It repeats the last
+// response once the script is exhausted.
 type scriptedPeers struct {
 	responses []func(context.Context) ([]byte, error)
 	calls     atomic.Int64
@@ -41,13 +41,13 @@ func (p *scriptedPeers) Propose(
 	return slices.Repeat([][]byte{outcome}, len(commands)), nil
 }
 
-// testFollower is the pipeline of a replica that never leads.
+// testFollower is the pipeline of a replica that never becomes leader.
 type testFollower struct {
 	*Pipeline
 	followed atomic.Pointer[raftconf.Peer]
 }
 
-// newFollower returns a follower of a leader that responds by a script.
+// newFollower returns a follower whose leader returns the scripted responses.
 func newFollower(
 	t *testing.T, answers ...func(context.Context) ([]byte, error),
 ) (*testFollower, *scriptedPeers) {
@@ -56,7 +56,7 @@ func newFollower(
 	return newFollowerWith(t, p), p
 }
 
-// newFollowerWith returns a follower of a leader that p reaches.
+// newFollowerWith returns a follower that forwards commands to its leader through p.
 func newFollowerWith(t *testing.T, p Peers) *testFollower {
 	t.Helper()
 	log := slog.New(slog.DiscardHandler)
@@ -81,7 +81,7 @@ func newFollowerWith(t *testing.T, p Peers) *testFollower {
 	return f
 }
 
-// follow ends the current epoch. An empty id stands for no leader.
+// follow switches to the given leader, which ends the current epoch. An empty id means no leader.
 func (f *testFollower) follow(id string) {
 	previous := f.leader.Current()
 	f.followed.Store(&raftconf.Peer{ID: id})
@@ -106,7 +106,7 @@ func (*testFollower) WaitRetry(ctx context.Context, _ *election.Epoch, backoff t
 	return ctxsleep.For(ctx, backoff) == nil
 }
 
-// newWrite returns a write with a request id of its own.
+// newWrite returns a write command with a unique request id.
 func newWrite(t *testing.T) store.Command {
 	t.Helper()
 	id, err := NewRequestID(consent.TimeOf(time.Now()))
@@ -127,7 +127,7 @@ func failWith(err error) func(context.Context) ([]byte, error) {
 	return func(context.Context) ([]byte, error) { return nil, err }
 }
 
-// An uncertain outcome of a command is never reported as certain.
+// A command with an unknown outcome is never reported as a definite success or failure.
 func TestOutcomesOfForwardedCommands(t *testing.T) {
 	at := consent.Revision{Epoch: 1, Index: 7}
 	done, lost := respond(store.Result{Revision: at}, nil), failWith(errors.New("connection reset"))
@@ -137,7 +137,7 @@ func TestOutcomesOfForwardedCommands(t *testing.T) {
 		name    string
 		answers []func(context.Context) ([]byte, error)
 		want    error
-		asked   int64 // 0: often, until the deadline
+		asked   int64 // 0 means retries until the deadline
 	}{
 		{"at once", []func(context.Context) ([]byte, error){done}, nil, 1},
 		{"after one that got lost", []func(context.Context) ([]byte, error){lost, done}, nil, 2},
@@ -199,29 +199,33 @@ func TestOutcomesOfForwardedCommands(t *testing.T) {
 				defer cancel()
 				result, err := n.Commit(ctx, newWrite(t))
 				if !errors.Is(err, tt.want) || err == nil && result.Revision != at {
-					t.Errorf("%+v, %v, want %v", result, err, tt.want)
+					t.Errorf("Commit() = %+v, %v, want error %v (revision %v on success)",
+						result, err, tt.want, at)
 				}
 				if ctx.Err() != nil {
-					t.Error("the answer comes after the caller's deadline")
+					t.Error("Commit() returned after the caller's deadline")
 				}
 				if errors.Is(err, consent.ErrNotWritten) &&
 					errors.Is(err, consent.ErrOutcomeUnknown) {
-					t.Errorf("%v is both certain and unknown", err)
+					t.Errorf("Commit() = %v, want at most one of ErrNotWritten and "+
+						"ErrOutcomeUnknown", err)
 				}
 				if asked := p.calls.Load(); asked != tt.asked && (tt.asked != 0 || asked < 3) {
-					t.Errorf("asked %d times, want %d", asked, tt.asked)
+					t.Errorf("got %d Propose() calls, want %d (0 means at least 3)",
+						asked, tt.asked)
 				}
 			})
 		})
 	}
 }
 
-// A call without a response ends when another replica leads, and has the caller's deadline.
+// A forwarded call inherits the caller's deadline, and is canceled when the leader changes.
 func TestForwardedCallEndsWithTheLeader(t *testing.T) {
 	silent := func(ctx context.Context) ([]byte, error) {
 		if deadline, limited := ctx.Deadline(); !limited ||
 			time.Until(deadline) > DefaultTimeout {
-			t.Errorf("the leader has until %s, limited: %t", deadline, limited)
+			t.Errorf("ctx.Deadline() = %s, %t, want a deadline within DefaultTimeout",
+				deadline, limited)
 		}
 		<-ctx.Done()
 		return nil, ctx.Err()
@@ -234,12 +238,12 @@ func TestForwardedCallEndsWithTheLeader(t *testing.T) {
 		n.follow("a third")
 	}()
 	if r, err := n.Commit(t.Context(), newWrite(t)); err != nil || r.Stamp != 5 {
-		t.Errorf("%+v, %v", r, err)
+		t.Errorf("Commit() across a leader change = %+v, %v, want stamp 5", r, err)
 	}
 }
 
-// Commands that arrive while calls are in flight share the next call, and each gets its own
-// outcome. A caller that gives up waiting learns that its command wasn't sent.
+// Commands that arrive while calls are in flight are batched into the next call, and each gets its
+// own outcome. A caller that cancels while its command is queued gets ErrNotWritten.
 func TestForwardedCommandsShareCalls(t *testing.T) {
 	p := &heldPeers{calls: make(chan heldCall)}
 	n := newFollowerWith(t, p)
@@ -250,7 +254,7 @@ func TestForwardedCommandsShareCalls(t *testing.T) {
 			w := newWrite(t)
 			if r, err := n.Commit(t.Context(), w); err != nil ||
 				r.Stamp != derivedStamp(w.Write.RequestID) {
-				t.Errorf("%+v, %v", r, err)
+				t.Errorf("Commit() = %+v, %v, want the stamp derived from the request id", r, err)
 			}
 		})
 	}
@@ -259,7 +263,7 @@ func TestForwardedCommandsShareCalls(t *testing.T) {
 		write()
 		inflight = append(inflight, <-p.calls)
 	}
-	write() // taken from the queue, waiting for a call to end
+	write() // dequeued, but blocked until an in-flight call returns
 	testwait.For(t, "it to be taken", func() bool { return len(n.forwarder.queue) == 0 })
 	for range writers {
 		write()
@@ -274,25 +278,26 @@ func TestForwardedCommandsShareCalls(t *testing.T) {
 	testwait.For(t, "the last to wait", func() bool { return len(n.forwarder.queue) == writers+1 })
 	cancel()
 	if err := <-left; !errors.Is(err, consent.ErrNotWritten) {
-		t.Errorf("who gave up is told %v", err)
+		t.Errorf("Commit() canceled while queued = %v, want ErrNotWritten", err)
 	}
 	for _, call := range inflight {
 		call.answer()
 	}
 	call := <-p.calls
 	if len(call.commands) != 1+writers {
-		t.Errorf("%d commands in the call, want %d", len(call.commands), 1+writers)
+		t.Errorf("got %d commands in the batch, want %d", len(call.commands), 1+writers)
 	}
 	call.answer()
 	writing.Wait()
 	calls, commands := n.forwarder.batches.Load(), n.Stats().Forwarded
 	if calls != maxInflightCalls+1 || commands != maxInflightCalls+1+writers {
-		t.Errorf("%d commands went in %d calls", commands, calls)
+		t.Errorf("forwarded %d commands in %d calls, want %d in %d",
+			commands, calls, maxInflightCalls+1+writers, maxInflightCalls+1)
 	}
 }
 
-// A call without a response blocks no caller longer than its own deadline, and ends with the last
-// caller.
+// A hung batch call doesn't block any caller past that caller's deadline. The call is canceled when
+// its last caller stops waiting.
 func TestDeadlinesOfASharedCall(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := &heldPeers{calls: make(chan heldCall)}
@@ -304,7 +309,7 @@ func TestDeadlinesOfASharedCall(t *testing.T) {
 			go func() {
 				_, err := n.Commit(ctx, newWrite(t))
 				if ctx.Err() != nil {
-					t.Errorf("the answer comes after the deadline of %s", within)
+					t.Errorf("Commit() returned after its %s deadline", within)
 				}
 				result <- err
 			}()
@@ -316,7 +321,7 @@ func TestDeadlinesOfASharedCall(t *testing.T) {
 			waiting = append(waiting, outcome(time.Minute))
 			blockers = append(blockers, <-p.calls)
 		}
-		// taken from the queue, waiting for a call to end
+		// This command is dequeued, but blocks until an in-flight call returns.
 		waiting = append(waiting, outcome(time.Minute))
 		testwait.For(t, "it to be taken", func() bool { return len(n.forwarder.queue) == 0 })
 		short, long := outcome(400*time.Millisecond), outcome(time.Second)
@@ -324,18 +329,18 @@ func TestDeadlinesOfASharedCall(t *testing.T) {
 		blockers[0].answer()
 		shared := <-p.calls
 		if len(shared.commands) != 3 {
-			t.Fatalf("%d commands in the call, want 3", len(shared.commands))
+			t.Fatalf("got %d commands in the batch, want 3", len(shared.commands))
 		}
 		for name, result := range map[string]<-chan error{"short": short, "long": long} {
 			if err := <-result; !errors.Is(err, consent.ErrOutcomeUnknown) {
-				t.Errorf("%s: %v", name, err)
+				t.Errorf("Commit() with the %s timeout = %v, want ErrOutcomeUnknown", name, err)
 			}
 		}
 		n.follow("")
 		<-shared.ctx.Done()
 		<-blockers[1].ctx.Done()
 		n.follow("a third")
-		for _, result := range waiting { // sent again, or for the first time
+		for _, result := range waiting { // Pending commands go to the new leader.
 			for answered := false; !answered; {
 				select {
 				case call := <-p.calls:
@@ -390,9 +395,9 @@ func derivedStamp(id consent.RequestID) consent.Time {
 	return consent.Time(id[14])<<8 | consent.Time(id[15])
 }
 
-// TestCallerBesideAnUnknownMember encodes a write before a member has said which version it runs.
-// The name must not change the command for the next attempt.
-func TestCallerBesideAnUnknownMember(t *testing.T) {
+// TestEncodeCallerWithUnknownMemberVersion encodes a write before a member has reported its version. Adding
+// the caller name must not modify the command, which is reused on retry.
+func TestEncodeCallerWithUnknownMemberVersion(t *testing.T) {
 	n, _ := newFollower(t)
 	ctx := consent.WithCaller(t.Context(), "crm")
 	command := newWrite(t)
@@ -401,14 +406,14 @@ func TestCallerBesideAnUnknownMember(t *testing.T) {
 	encoded := n.encodeForMembers(ctx, command, nil)
 	got, err := store.DecodeCommand(encoded)
 	if err != nil || got.Rules != consent.OldestRules || got.Write.Caller != "crm" {
-		t.Errorf("got %+v, %v, want the oldest rules and the caller", got, err)
+		t.Errorf("DecodeCommand() = %+v, %v, want OldestRules and caller crm", got, err)
 	}
 	if command.Write.Caller != "" {
-		t.Error("the command was changed")
+		t.Error("encodeForMembers() modified its input command")
 	}
 
 	forwarded := n.encodeForMembers(ctx, command, store.EncodeCommand(command))
 	if !bytes.Equal(encoded, forwarded) {
-		t.Errorf("forwarded, it is %x, want %x", forwarded, encoded)
+		t.Errorf("encodeForMembers(forwarded command) = %x, want %x", forwarded, encoded)
 	}
 }

@@ -6,8 +6,8 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// TestMissingMemberIsNoVoter: the zero entry has the suffrage of a voter.
-func TestMissingMemberIsNoVoter(t *testing.T) {
+// A missing member must not count as a voter, even though the zero raft.Server has Voter suffrage.
+func TestMissingMemberIsNotAVoter(t *testing.T) {
 	servers := []raft.Server{Voter("n1", "a"), {ID: "l1", Suffrage: raft.Nonvoter}}
 	for id, want := range map[string]struct {
 		isVoter bool
@@ -15,7 +15,7 @@ func TestMissingMemberIsNoVoter(t *testing.T) {
 	}{"n1": {true, 1}, "l1": {false, 1}, "n9": {false, 2}} {
 		entry, others := Split(servers, id)
 		if IsVoter(entry) != want.isVoter || len(others) != want.others {
-			t.Errorf("%s: got %v and %v, want %+v", id, entry, others, want)
+			t.Errorf("Split(%q) = %v, %v, want %+v", id, entry, others, want)
 		}
 	}
 }
@@ -23,7 +23,7 @@ func TestMissingMemberIsNoVoter(t *testing.T) {
 func TestQuorumsOverlap(t *testing.T) {
 	for voters := 1; voters < 10; voters++ {
 		if size := QuorumSize(voters); 2*size <= voters || 2*(size-1) > voters {
-			t.Errorf("%d isn't the smallest majority of %d", size, voters)
+			t.Errorf("QuorumSize(%d) = %d, want the smallest majority", voters, size)
 		}
 	}
 }

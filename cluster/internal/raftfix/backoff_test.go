@@ -12,8 +12,8 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// TestReplicationBackoff cuts a follower off for so long that Raft alone would wait for ten seconds
-// before its next attempt.
+// TestReplicationBackoff partitions a follower long enough for Raft's built-in backoff to reach ten
+// seconds.
 func TestReplicationBackoff(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := openMemCluster(t, 3, testCommitTimeout)
@@ -25,20 +25,20 @@ func TestReplicationBackoff(t *testing.T) {
 		m.apply(leader, "meanwhile")
 		time.Sleep(time.Minute)
 		m.setCut(false, away, leader, others[1])
-		time.Sleep(memTimeout + time.Second) // a heartbeat may have been lost just before
+		time.Sleep(memTimeout + time.Second) // allow for one lost heartbeat
 		if got := away.entries(); !slices.Contains(got, "meanwhile") {
-			t.Errorf("a follower that came back has only %q", got)
+			t.Errorf("reconnected follower applied %q, want it to include %q", got, "meanwhile")
 		}
 		if leader.backoff.isBlocked(raft.ServerID(away.id)) {
-			t.Error("the leader goes on waiting for it")
+			t.Error("isBlocked(reconnected follower) = true, want false")
 		}
 		if leader.State() != raft.Leader {
-			t.Error("the leader was deposed")
+			t.Errorf("leader.State() = %v, want Leader", leader.State())
 		}
 	})
 }
 
-// TestReplicationBackoffOfADeposedLeader cuts a leader off until another one leads.
+// TestReplicationBackoffOfADeposedLeader partitions the leader until a new leader is elected.
 func TestReplicationBackoffOfADeposedLeader(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := openMemCluster(t, 3, testCommitTimeout)
@@ -51,18 +51,18 @@ func TestReplicationBackoffOfADeposedLeader(t *testing.T) {
 		m.apply(leader, "after")
 		time.Sleep(time.Minute)
 		if lost.Error() == nil {
-			t.Error("an entry was committed by a leader without followers")
+			t.Error("Apply() on a partitioned leader succeeded, want an error")
 		}
 		m.setCut(false, old, others...)
 		time.Sleep(memTimeout + time.Second)
 		if got := old.entries(); !slices.Equal(got, []string{"before", "after"}) {
-			t.Errorf("the old leader has applied %q", got)
+			t.Errorf("old leader applied %q, want [before after]", got)
 		}
 	})
 }
 
-// TestWaitForHeartbeatEnds: a call stops waiting for a follower as soon as that is of no use any
-// more.
+// TestWaitForHeartbeatEnds verifies that waitForHeartbeat returns as soon as the follower responds
+// or the leader stops replicating to it.
 func TestWaitForHeartbeatEnds(t *testing.T) {
 	for name, end := range map[string]func(m *memCluster, leader, away *memRaft){
 		"the member is removed": func(_ *memCluster, leader, away *memRaft) {
@@ -111,11 +111,11 @@ func TestWaitForHeartbeatEnds(t *testing.T) {
 				time.Sleep(time.Minute)
 				select {
 				case <-ended:
-					t.Fatal("it didn't wait")
+					t.Fatal("waitForHeartbeat(unreachable follower) returned, want it to block")
 				default:
 				}
 				if !leader.backoff.isBlocked(raft.ServerID(away.id)) {
-					t.Error("nobody seems to be away")
+					t.Error("isBlocked(unreachable follower) = false, want true")
 				}
 				end(m, leader, away)
 				time.Sleep(backoffPoll)
@@ -123,7 +123,7 @@ func TestWaitForHeartbeatEnds(t *testing.T) {
 				select {
 				case <-ended:
 				default:
-					t.Error("it goes on waiting")
+					t.Error("waitForHeartbeat() is still blocked, want it to return")
 				}
 			})
 		})
@@ -138,8 +138,7 @@ type closingStream struct {
 
 func (s *closingStream) Close() error { close(s.closed); return nil }
 
-// TestReplicationBackoffClosesTheSnapshot: a snapshot takes no disk space while its receiver is
-// unreachable.
+// A snapshot is closed while its receiver is unreachable, so that it doesn't hold disk space.
 func TestReplicationBackoffClosesTheSnapshot(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := openMemCluster(t, 3, testCommitTimeout)
@@ -159,17 +158,17 @@ func TestReplicationBackoffClosesTheSnapshot(t *testing.T) {
 		time.Sleep(time.Minute)
 		select {
 		case err := <-ended:
-			t.Fatalf("it didn't wait: %v", err)
+			t.Fatalf("InstallSnapshot(unreachable follower) = %v, want it to block", err)
 		default:
 		}
 		leader.backoff.release(raft.ServerID(away.id))
 		if err := <-ended; err == nil {
-			t.Error("no error for a snapshot that never arrived")
+			t.Error("InstallSnapshot(unreachable follower) succeeded, want an error")
 		}
 	})
 }
 
-// installingFollower is a network on which a snapshot gets no answer until installed is closed.
+// installingFollower is a Network whose InstallSnapshot blocks until installed is closed.
 type installingFollower struct {
 	Network
 	installed chan struct{}
@@ -184,8 +183,8 @@ func (f *installingFollower) InstallSnapshot(
 	return nil
 }
 
-// TestShutdownEndsASnapshotTransfer: a leader waits for an installation however long it takes, but
-// its shutdown doesn't.
+// A leader waits indefinitely for a follower to install a snapshot, but shutdown interrupts the
+// wait.
 func TestShutdownEndsASnapshotTransfer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := openMemCluster(t, 3, testCommitTimeout)
@@ -205,7 +204,7 @@ func TestShutdownEndsASnapshotTransfer(t *testing.T) {
 		}()
 		time.Sleep(2 * SnapshotStall)
 		if len(ended) > 0 {
-			t.Fatalf("it didn't wait: %v", <-ended)
+			t.Fatalf("InstallSnapshot() = %v, want it to block until shutdown", <-ended)
 		}
 
 		leader.Shutdown()

@@ -9,8 +9,8 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// TestVoteBelongsToAReplica has c take over the address of b, which has the vote of a term. The
-// requests contain the candidate's id and its address, as in all versions.
+// In TestVoteBelongsToAReplica, replica c takes over the address of replica b after b was granted a
+// vote. As in all versions, vote requests carry both the candidate's id and its address.
 func TestVoteBelongsToAReplica(t *testing.T) {
 	const term = 50
 	ask := func(p *scriptedRaft, id string, term uint64) bool {
@@ -35,14 +35,15 @@ func TestVoteBelongsToAReplica(t *testing.T) {
 		played(t, func(p *scriptedRaft) {
 			for range 2 {
 				if !ask(p, "b", term) {
-					t.Error("b doesn't get the vote, or not when it asks again")
+					t.Error("RequestVote(b) or its retry was rejected, want both granted")
 				}
 			}
 			if ask(p, "c", term) {
-				t.Error("c gets the vote that b has")
+				t.Error("RequestVote(c) was granted after a vote for b in the same term, want it " +
+					"rejected")
 			}
 			if !ask(p, "c", term+1) {
-				t.Error("c doesn't get the vote of the next term")
+				t.Error("RequestVote(c) in the next term was rejected, want it granted")
 			}
 		})
 	})
@@ -57,17 +58,18 @@ func TestVoteBelongsToAReplica(t *testing.T) {
 				t.Fatal(err)
 			}
 			if ask(p, "c", term) {
-				t.Error("c gets a vote that may be b's")
+				t.Error("RequestVote(c) was granted, want it rejected because the stored vote may " +
+					"be for b")
 			}
 			if !ask(p, "b", term+1) {
-				t.Error("b doesn't get the vote of the next term")
+				t.Error("RequestVote(b) in the next term was rejected, want it granted")
 			}
 		})
 	})
 }
 
-// TestRequestsNameAddresses: a replica's requests contain its id and its plain address, as earlier
-// versions expect, and it knows its leader by the plain address.
+// Requests carry the sender's id and plain address, as earlier versions expect. The leader is also
+// reported with its plain address.
 func TestRequestsNameAddresses(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := openScripted(t, newMemLog(0))
@@ -83,42 +85,44 @@ func TestRequestsNameAddresses(t *testing.T) {
 				candidate := request.Candidate //nolint:staticcheck // earlier versions read it
 				if string(request.ID) != "a" || string(request.Addr) != "a" ||
 					string(candidate) != "a" {
-					t.Errorf("a asks for votes as %q at %q, candidate %q",
-						request.ID, request.Addr, candidate)
+					t.Errorf("vote request has ID %q, Addr %q, Candidate %q, want %q for all",
+						request.ID, request.Addr, candidate, "a")
 				}
 				rpc.Respond(&raft.RequestVoteResponse{Term: request.Term}, nil)
 			}
 		}
 		if !p.votesFor("b", 100, 1, 1) {
-			t.Fatal("b doesn't get the vote")
+			t.Fatal("votesFor(b) = false, want true")
 		}
 		p.deliver(&raft.AppendEntriesRequest{RPCHeader: rpcHeader("b"), Term: 100}, nil)
 		if address, id := p.LeaderWithID(); address != "b" || id != "b" {
-			t.Errorf("the leader is %q at %q, want b at b", id, address)
+			t.Errorf("LeaderWithID() = %q, %q, want b, b", address, id)
 		}
 		time.Sleep(time.Second)
 	})
 }
 
-// TestVoteForAnUnknownVoter: a has missed that d became a voter. If d has the newest log, and the
-// two are needed for a majority, only d can be elected.
+// Replica a has missed the configuration change that made d a voter. If d has the newest log and a
+// quorum requires both replicas, only d can be elected.
 func TestVoteForAnUnknownVoter(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := openScripted(t, newMemLog(0))
 		defer p.close()
 		if !p.preVotesFor("d", 2, 5, 1) || !p.votesFor("d", 2, 5, 1) {
-			t.Error("d isn't elected, although its log is newer")
+			t.Error("pre-vote or vote for an unknown voter with a newer log was rejected, want " +
+				"both granted")
 		}
 		if p.votesFor("b", 2, 5, 1) || p.votesFor("e", 2, 5, 1) {
-			t.Error("another candidate gets the vote that d has")
+			t.Error("vote was granted to a second candidate in the same term, want it rejected")
 		}
 		if p.preVotesFor("e", 3, 0, 0) || p.votesFor("e", 3, 0, 0) {
-			t.Error("e is elected, although its log is older")
+			t.Error("pre-vote or vote for a candidate with a stale log was granted, want both " +
+				"rejected")
 		}
 	})
 }
 
-// TestElectionsAreHeldBack: a replica that may not vote can't be made to depose the leader either.
+// A replica that isn't allowed to vote also rejects requests that would make it depose the leader.
 func TestElectionsAreHeldBack(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p, snapshots := newScripted(t, newMemLog(0)), raftnet.NewSnapshots()
@@ -137,11 +141,12 @@ func TestElectionsAreHeldBack(t *testing.T) {
 			_, err := p.transport.Handle(request, nil, time.Minute)
 			synctest.Wait()
 			if err == nil || p.CurrentTerm() != 1 {
-				t.Errorf("%T: %v, and the term is %d", request, err, p.CurrentTerm())
+				t.Errorf("Handle(%T) = %v with term %d, want an error and term 1",
+					request, err, p.CurrentTerm())
 			}
 		}
 		if !p.votesFor("c", 2, 1, 1) {
-			t.Error("c doesn't get the vote")
+			t.Error("votesFor(c) = false, want true")
 		}
 	})
 }

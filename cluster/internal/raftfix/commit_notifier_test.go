@@ -10,12 +10,12 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// longCommitTimeout is a CommitTimeout that no test waits for: a follower that learns of a commit
-// before has it from a commitNotifier, or from the next entries.
+// longCommitTimeout is a CommitTimeout that never expires in a test, so followers learn the commit
+// index only from the commitNotifier or from later entries.
 const longCommitTimeout = time.Hour
 
-// TestCommitNotifier: followers apply an entry as soon as the leader has, and get no more messages
-// than that takes.
+// TestCommitNotifier verifies that followers apply an entry immediately after the leader does,
+// without redundant messages.
 func TestCommitNotifier(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := openMemCluster(t, 3, longCommitTimeout)
@@ -28,19 +28,19 @@ func TestCommitNotifier(t *testing.T) {
 			synctest.Wait()
 			for _, r := range others {
 				if got := r.entries(); len(got) != i+1 {
-					t.Errorf("%s has applied %q", r.id, got)
+					t.Errorf("%s applied %q, want %d entries", r.id, got, i+1)
 				}
 			}
 			if sent := m.requestsSince(leader, began); len(sent) > 4 {
-				t.Errorf("%d requests for an entry and two followers, want one with it and at "+
-					"most one about its commit to each", len(sent))
+				t.Errorf("got %d requests, want at most 4 (one append and one commit message per "+
+					"follower)", len(sent))
 			}
 		}
 	})
 }
 
-// TestCommitNotifierUnderLoad: while a leader has uncommitted entries, these carry the commit index
-// of earlier ones.
+// While the leader has uncommitted entries, the commit index is piggybacked on the requests that
+// replicate them.
 func TestCommitNotifierUnderLoad(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := openMemCluster(t, 3, longCommitTimeout)
@@ -58,12 +58,12 @@ func TestCommitNotifierUnderLoad(t *testing.T) {
 		synctest.Wait()
 		for _, r := range others {
 			if got := r.entries(); len(got) != entries {
-				t.Errorf("%s has applied %d of %d entries", r.id, len(got), entries)
+				t.Errorf("%s applied %d entries, want %d", r.id, len(got), entries)
 			}
 		}
 
-		// An extended request counts as the requests that it replaces. Raft may still send some of
-		// those, without entries.
+		// Count an enlarged request as the number of regular requests it replaces, because Raft may
+		// still send some of them as empty requests.
 		with, without := 0, 0
 		for _, sent := range m.requestsSince(leader, began) {
 			if n := len(sent.request.Entries); n > 0 {
@@ -73,13 +73,14 @@ func TestCommitNotifierUnderLoad(t *testing.T) {
 			}
 		}
 		if without > with {
-			t.Errorf("%d messages about commits beside %d with entries", without, with)
+			t.Errorf("got %d commit-only requests, want at most %d (the number of requests with "+
+				"entries)", without, with)
 		}
 	})
 }
 
-// TestCommitNotifierWithAnUnreachableFollower: one follower answers nothing, and the other is still
-// notified of every commit. When the first one is back, it gets the newest commit index.
+// While one follower is unreachable, the other is still notified of every commit. The unreachable
+// follower receives the latest commit index after it reconnects.
 func TestCommitNotifierWithAnUnreachableFollower(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := openMemCluster(t, 3, longCommitTimeout)
@@ -94,7 +95,7 @@ func TestCommitNotifierWithAnUnreachableFollower(t *testing.T) {
 			m.apply(leader, fmt.Sprint(i))
 			synctest.Wait()
 			if got := near.entries(); len(got) != i+2 {
-				t.Errorf("the follower that is there has applied %q", got)
+				t.Errorf("reachable follower applied %q, want %d entries", got, i+2)
 			}
 		}
 		time.Sleep(time.Minute)
@@ -105,20 +106,20 @@ func TestCommitNotifierWithAnUnreachableFollower(t *testing.T) {
 			}
 		}
 		if toAway > 1 {
-			t.Errorf("%d requests to a follower that is away, want one that waits for it", toAway)
+			t.Errorf("got %d requests to the unreachable follower, want at most 1", toAway)
 		}
 		m.setCut(false, away, leader, near)
 		time.Sleep(2 * time.Second)
 		m.apply(leader, "after")
 		time.Sleep(time.Second)
 		if got := away.entries(); len(got) != 102 {
-			t.Errorf("the follower that is back has applied %d entries: %q", len(got), got)
+			t.Errorf("reconnected follower applied %d entries, want 102: %q", len(got), got)
 		}
 	})
 }
 
-// TestCommitNotifierEndsWithItsTerm has a leader propose an entry that only its successor commits.
-// The old leader applies it too, but notifies no follower.
+// A leader proposes an entry that is only committed by its successor. The old leader applies the
+// entry too, but must not notify any followers.
 func TestCommitNotifierEndsWithItsTerm(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := openMemCluster(t, 3, longCommitTimeout)
@@ -133,7 +134,7 @@ func TestCommitNotifierEndsWithItsTerm(t *testing.T) {
 		leader, _ := m.leader(others[0].id, others[1].id)
 		m.apply(leader, "after")
 		if err := outcome.Error(); err == nil {
-			t.Fatal("the old leader has committed it itself")
+			t.Fatal("Apply() on the old leader succeeded, want an error")
 		}
 		m.setDropResponses(false, old, others...)
 		began := time.Now()
@@ -150,17 +151,17 @@ func TestCommitNotifierEndsWithItsTerm(t *testing.T) {
 		for _, s := range m.requestsSince(old, began) {
 			if s.request.Term < leader.CurrentTerm() && len(s.request.Entries) == 0 &&
 				s.request.PrevLogEntry == s.request.LeaderCommitIndex {
-				t.Errorf("who leads no more tells of a commit: %+v", s.request)
+				t.Errorf("deposed leader sent commit message %+v, want none", s.request)
 			}
 		}
 	})
 }
 
-// TestCommitNotifierSkips reports entries to a commitNotifier that needn't be sent, or that this
-// replica can't send as the leader.
+// TestCommitNotifierSkips verifies that no commit message is sent if it is redundant, or if the
+// replica is no longer the leader of the entry's term.
 func TestCommitNotifierSkips(t *testing.T) {
 	for name, c := range map[string]struct {
-		// how much older the term is, and how far the index is before the last one
+		// older is subtracted from the current term, and before from the last index.
 		older, before uint64
 		end           func(m *memCluster, leader *memRaft)
 		want          int // messages to each follower
@@ -181,7 +182,7 @@ func TestCommitNotifierSkips(t *testing.T) {
 				t.Error(err)
 			}
 		}},
-		// and the follower doesn't answer
+		// A commit message is already in flight to an unresponsive follower.
 		"already on its way": {want: 1, end: func(m *memCluster, leader *memRaft) {
 			for _, other := range m.rafts {
 				if other != leader {
@@ -212,7 +213,7 @@ func TestCommitNotifierSkips(t *testing.T) {
 				leader.notifier.onCommit(&entry)
 				synctest.Wait()
 				if sent := m.requestsSince(leader, began); len(sent) != c.want*len(others) {
-					t.Errorf("%d messages, want %d to each of %d followers: %+v",
+					t.Errorf("got %d messages, want %d for each of %d followers: %+v",
 						len(sent), c.want, len(others), sent)
 				}
 			})
@@ -229,7 +230,7 @@ func (r *memRaft) forgetSentCommits() {
 	}
 }
 
-// passiveRaft is one Raft of three that elects no leader, because a test leads it.
+// passiveRaft is an isolated follower in a three-node cluster. The test acts as its leader.
 type passiveRaft struct {
 	*memRaft
 	t *testing.T
@@ -271,7 +272,8 @@ func (f *passiveRaft) send(request raft.AppendEntriesRequest) *raft.AppendEntrie
 	return response
 }
 
-// append has the follower append entries "INDEX/TERM" after another one.
+// append sends the follower count entries that follow the given index and term. The data of each
+// entry is "INDEX/TERM".
 func (f *passiveRaft) append(leader raft.AppendEntriesRequest, index, term uint64, count int) {
 	f.t.Helper()
 	leader.PrevLogEntry, leader.PrevLogTerm = index, term
@@ -281,7 +283,7 @@ func (f *passiveRaft) append(leader raft.AppendEntriesRequest, index, term uint6
 		leader.Entries = append(leader.Entries, entry)
 	}
 	if answer := f.send(leader); !answer.Success {
-		f.t.Fatalf("entries behind %d/%d were refused: %+v", index, term, answer)
+		f.t.Fatalf("AppendEntries(after %d/%d) = %+v, want success", index, term, answer)
 	}
 }
 
@@ -289,12 +291,12 @@ func (f *passiveRaft) append(leader raft.AppendEntriesRequest, index, term uint6
 func (f *passiveRaft) wantApplied(when string, want ...string) {
 	f.t.Helper()
 	if got := f.entries(); !slices.Equal(got, want) {
-		f.t.Errorf("%s the follower has applied %q, want %q", when, got, want)
+		f.t.Errorf("%s applied entries = %q, want %q", when, got, want)
 	}
 }
 
-// TestCommitMessages sends a follower the notifier's messages as a network may deliver them. Entry
-// 1 is the configuration, of term 1.
+// TestCommitMessages sends duplicated, reordered and delayed commit messages to a follower. Entry 1
+// is the configuration entry from term 1.
 func TestCommitMessages(t *testing.T) {
 	of := func(index, term uint64) raft.Log { return raft.Log{Index: index, Term: term} }
 	for name, run := range map[string]func(*passiveRaft){
@@ -303,7 +305,7 @@ func TestCommitMessages(t *testing.T) {
 			f.append(second, 1, 1, 2)
 			for range 2 {
 				if !f.send(commitMessage(second, of(2, 2))).Success {
-					f.t.Error("refused")
+					f.t.Error("commit message for entry 2 was rejected, want success")
 				}
 				f.wantApplied("told of 2,", "2/2")
 			}
@@ -319,34 +321,35 @@ func TestCommitMessages(t *testing.T) {
 			second := requestFrom("n2", 2)
 			f.append(second, 1, 1, 1)
 			if f.send(commitMessage(second, of(3, 2))).Success {
-				f.t.Error("a follower took note of an entry that it lacks")
+				f.t.Error("commit message for a missing entry succeeded, want it rejected")
 			}
 			f.wantApplied("told of 3 that it lacks,")
 		},
 		"where it has another entry": func(f *passiveRaft) {
-			f.append(requestFrom("n2", 2), 1, 1, 2) // which no other replica has
+			f.append(requestFrom("n2", 2), 1, 1, 2) // only on this replica
 			if f.send(commitMessage(requestFrom("n3", 3), of(3, 3))).Success {
-				f.t.Error("a follower took note of another entry than its own")
+				f.t.Error("commit message for a conflicting entry succeeded, want it rejected")
 			}
 			f.wantApplied("told of 3 in another term,")
 		},
 		"after another leader": func(f *passiveRaft) {
 			second, third := requestFrom("n2", 2), requestFrom("n3", 3)
 			f.append(second, 1, 1, 3)
-			f.append(third, 2, 2, 1) // in place of 3 and 4
+			f.append(third, 2, 2, 1) // replaces entries 3 and 4
 			if answer := f.send(commitMessage(second, of(3, 2))); answer.Success ||
 				answer.Term != 3 {
-				f.t.Errorf("of a message of an older term it was said %+v", answer)
+				f.t.Errorf("send(commit message with a stale term) = %+v, want a rejection "+
+					"with term 3", answer)
 			}
 			f.wantApplied("told of an entry that was taken back,")
 			if _, id := f.LeaderWithID(); id != "n3" {
-				f.t.Errorf("%s leads", id)
+				f.t.Errorf("leader = %s, want n3", id)
 			}
 			f.send(commitMessage(third, of(3, 3)))
 			f.wantApplied("told of the one in its place,", "2/2", "3/3")
 		},
 		"and nothing behind it": func(f *passiveRaft) {
-			f.append(requestFrom("n2", 2), 1, 1, 3) // the next leader has only 2 of these
+			f.append(requestFrom("n2", 2), 1, 1, 3) // the next leader's log ends at index 2
 			third := requestFrom("n3", 3)
 			f.append(third, 2, 2, 0)
 			f.send(commitMessage(third, of(2, 2)))

@@ -11,13 +11,14 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// The log goes from 5 to 10 in term 2. Its entries up to 7 are applied, and a snapshot covers 6.
+// The log holds entries 5 to 10, all in term 2. The applied index is 7, and the snapshot index is
+// 6.
 func TestAppliedEntriesAreNeverReplaced(t *testing.T) {
 	for _, test := range []struct {
 		name        string
-		first, term uint64 // of two entries
-		leads       uint64 // term of the leader
-		data        string // of both
+		first, term uint64 // first index and term of the two entries sent
+		leads       uint64 // leader's term
+		data        string // payload of both entries
 		lost        bool
 	}{
 		{"new ones", 11, 3, 3, "", false},
@@ -50,20 +51,21 @@ func TestAppliedEntriesAreNeverReplaced(t *testing.T) {
 			select {
 			case <-f.Consumer():
 				if test.lost {
-					t.Error("Raft got the request")
+					t.Error("request was forwarded to Raft, want ErrCommittedLost")
 				}
 			case answer := <-answers:
 				if err := <-reported; !test.lost || !errors.Is(err, ErrCommittedLost) ||
 					!errors.Is(answer.Error, err) {
-					t.Errorf("answered %v, and reported %v", answer.Error, err)
+					t.Errorf("response error = %v, reported error = %v, want ErrCommittedLost: %t",
+						answer.Error, err, test.lost)
 				}
 			}
 		})
 	}
 }
 
-// TestQueuedEntryIsNotReplaced has the ledger trail Raft, as while it applies a long entry. The
-// entries in its queue are committed too.
+// The ledger lags behind Raft, as it does while applying a slow entry. Queued entries are already
+// committed and must not be replaced.
 func TestQueuedEntryIsNotReplaced(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p, snapshots := newScripted(t, newMemLog(0)), raftnet.NewSnapshots()
@@ -80,13 +82,14 @@ func TestQueuedEntryIsNotReplaced(t *testing.T) {
 			Entries: []*raft.Log{{Index: 2, Term: 3}},
 		}, nil, time.Minute)
 		if err == nil || !errors.Is(lost, ErrCommittedLost) {
-			t.Errorf("the request returned %v, and the report is %v", err, lost)
+			t.Errorf("Handle(conflicting entry) = %v and reported %v, want an error and "+
+				"ErrCommittedLost", err, lost)
 		}
 	})
 }
 
-// TestFormerLeaderSendsNoSnapshot: the stream of a snapshot is built after Raft has chosen the term
-// of its request. If the term has ended meanwhile, the stream may have entries of the next leader.
+// A snapshot stream is built after Raft sets the term of the request. If that term has since ended,
+// the stream may contain entries from the next leader and must not be sent.
 func TestFormerLeaderSendsNoSnapshot(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p, snapshots := newScripted(t, newMemLog(0)), raftnet.NewSnapshots()
@@ -98,7 +101,7 @@ func TestFormerLeaderSendsNoSnapshot(t *testing.T) {
 		err := transport.InstallSnapshot("c", "c", installRequest(1, 1, 2, 0),
 			new(raft.InstallSnapshotResponse), strings.NewReader(""))
 		if !errors.Is(err, raft.ErrLeadershipLost) {
-			t.Errorf("sending a snapshot of term 2 in term 3 returned %v", err)
+			t.Errorf("InstallSnapshot(term 2) in term 3 = %v, want ErrLeadershipLost", err)
 		}
 	})
 }

@@ -8,8 +8,8 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// TestQuietClusterKeepsItsLeader: round trips of up to half the election timeout cause no election,
-// as the help of serve promises. If they are longer than the whole timeout, no leader lasts.
+// Round-trip times of up to half the election timeout don't trigger an election, as documented in
+// the help for serve. Round-trip times above the timeout make leadership unstable.
 func TestQuietClusterKeepsItsLeader(t *testing.T) {
 	for _, tt := range []struct {
 		trip time.Duration
@@ -35,15 +35,16 @@ func TestQuietClusterKeepsItsLeader(t *testing.T) {
 				before := highest()
 				time.Sleep(2 * time.Minute)
 				if after := highest(); (after == before) != tt.kept {
-					t.Errorf("in two quiet minutes the term went from %d to %d", before, after)
+					t.Errorf("term went from %d to %d in two idle minutes, want unchanged: %t",
+						before, after, tt.kept)
 				}
 			})
 		})
 	}
 }
 
-// TestSlowVote has the leader of three voters die while the disk of another one is slow. The other
-// two have to elect a leader that stays, whatever a write takes.
+// In TestSlowVote, the leader of three voters fails while one follower has a slow disk. The
+// remaining voters must elect a stable leader regardless of the write latency.
 func TestSlowVote(t *testing.T) {
 	t.Parallel()
 	for _, sync := range []time.Duration{
@@ -54,25 +55,25 @@ func TestSlowVote(t *testing.T) {
 				m, leader, other := electSlowly(t, sync, false)
 				defer m.close()
 				if leader == nil {
-					t.Fatal("there is no leader after ten minutes")
+					t.Fatal("no leader was elected within ten minutes")
 				}
-				time.Sleep(5 * time.Minute) // the other voter may have been about to be elected too
+				time.Sleep(5 * time.Minute) // let a competing election finish
 				leader, _ = m.leader(leader.id, other.id)
 				term := leader.CurrentTerm()
 				m.apply(leader, "an entry")
 				time.Sleep(time.Minute)
 				if now := leader.CurrentTerm(); leader.State() != raft.Leader || now != term {
-					t.Errorf("%s led in term %d, and is %s in term %d a minute later",
-						leader.id, term, leader.State(), now)
+					t.Errorf("%s was leader in term %d and is %s in term %d a minute later, want "+
+						"no change", leader.id, term, leader.State(), now)
 				}
 			})
 		})
 	}
 }
 
-// electSlowly starts three voters and cuts the leader off while each write takes some time on the
-// disk of another voter. It returns the next leader and the third voter, or nil if nobody is
-// elected within ten minutes.
+// electSlowly starts three voters, slows down the disk of one follower, and partitions the leader.
+// It returns the new leader and the remaining voter, or nil if no leader is elected within ten
+// minutes.
 func electSlowly(
 	t *testing.T, sync time.Duration, plain bool,
 ) (m *memCluster, leader, other *memRaft) {

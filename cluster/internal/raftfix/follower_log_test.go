@@ -9,14 +9,14 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// notedFollowers is a followerLog that keeps the newest index of each follower.
+// notedFollowers is a followerLog that records the latest match index of each follower.
 type notedFollowers struct{ matches sync.Map }
 
 func (f *notedFollowers) NoteReplicated(follower string, match, _ uint64) {
 	f.matches.Store(follower, match)
 }
 
-func TestLogLearnsHowFarFollowersAre(t *testing.T) {
+func TestLogTracksFollowerMatchIndex(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := openMemCluster(t, 3, testCommitTimeout)
 		defer m.close()
@@ -27,7 +27,7 @@ func TestLogLearnsHowFarFollowersAre(t *testing.T) {
 		m.apply(leader, "entry")
 		time.Sleep(time.Second)
 		if match, _ := noted.matches.Load(follower); match != leader.LastIndex() {
-			t.Errorf("after an entry, the follower is at %v, want %d", match, leader.LastIndex())
+			t.Errorf("match index after an append = %v, want %d", match, leader.LastIndex())
 		}
 
 		installing := &installingFollower{installed: make(chan struct{})}
@@ -36,7 +36,7 @@ func TestLogLearnsHowFarFollowersAre(t *testing.T) {
 		err := sender.InstallSnapshot(raft.ServerID(follower), "",
 			&raft.InstallSnapshotRequest{LastLogIndex: 99}, new(raft.InstallSnapshotResponse), nil)
 		if match, _ := noted.matches.Load(follower); match != uint64(99) || err != nil {
-			t.Errorf("after a snapshot, the follower is at %v, want 99: %v", match, err)
+			t.Errorf("match index after InstallSnapshot() = %v, err = %v, want 99, nil", match, err)
 		}
 	})
 }

@@ -9,22 +9,22 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// TestHeartbeatDuringAVote has a heartbeat of term 50 arrive while a vote in term 51 is being
-// written. The replica has to stay in term 51, and to refuse entries from the leader of term 50.
+// A heartbeat for term 50 arrives while a vote in term 51 is being persisted. The replica must stay
+// in term 51 and reject entries from the leader of term 50.
 func TestHeartbeatDuringAVote(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := openScripted(t, newMemLog(60*time.Millisecond))
 		defer p.close()
 		voted := make(chan bool, 1)
 		go func() { voted <- p.votesFor("c", 51, 1, 1) }()
-		time.Sleep(10 * time.Millisecond) // the disk is writing term 51
+		time.Sleep(10 * time.Millisecond) // term 51 is being persisted
 		p.deliver(&raft.AppendEntriesRequest{RPCHeader: rpcHeader("b"), Term: 50}, nil)
 		if !<-voted {
-			t.Fatal("the vote of term 51 wasn't granted, so there is nothing to see")
+			t.Fatal("test setup: vote in term 51 was rejected, want it granted")
 		}
 		if term, err := p.logs.GetUint64(raftlog.CurrentTermKey); err != nil || term != 51 ||
 			p.CurrentTerm() != 51 {
-			t.Errorf("after a vote in term 51, the term is %d on disk and %d in memory, %v",
+			t.Errorf("term after the vote = %d on disk, %d in memory (err = %v), want 51",
 				term, p.CurrentTerm(), err)
 		}
 		answer := p.deliver(&raft.AppendEntriesRequest{
@@ -32,14 +32,13 @@ func TestHeartbeatDuringAVote(t *testing.T) {
 			Entries: []*raft.Log{{Index: 2, Term: 50, Type: raft.LogNoop}},
 		}, nil)
 		if answer.(*raft.AppendEntriesResponse).Success {
-			t.Error("after a vote in term 51, an entry of the leader of term 50 is acknowledged")
+			t.Error("AppendEntries(term 50) after a vote in term 51 succeeded, want it rejected")
 		}
 	})
 }
 
-// TestHeartbeatToADeposedLeader: a leader gets a heartbeat from its successor while commands
-// arrive. No command may be stored under the successor's term, where the successor has another
-// entry.
+// A leader receives a heartbeat from its successor while commands are being proposed. It must not
+// store a command under the new term, because the successor has a different entry at that index.
 func TestHeartbeatToADeposedLeader(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := openScripted(t, newMemLog(0))
@@ -56,7 +55,7 @@ func TestHeartbeatToADeposedLeader(t *testing.T) {
 		close(stop)
 		last, old := p.LastIndex(), p.CurrentTerm()
 
-		// elected by c
+		// Replica b has been elected with c's vote.
 		p.deliver(&raft.AppendEntriesRequest{RPCHeader: rpcHeader("b"), Term: old + 1}, nil)
 		command := p.Apply([]byte("told to nobody"), 0)
 		synctest.Wait()
@@ -68,27 +67,27 @@ func TestHeartbeatToADeposedLeader(t *testing.T) {
 			},
 		}, nil)
 		if !answer.(*raft.AppendEntriesResponse).Success {
-			t.Fatalf("the successor's entry was answered %+v", answer)
+			t.Fatalf("AppendEntries() from the new leader = %+v, want success", answer)
 		}
 		if command.Error() == nil {
-			t.Error("a deposed leader's command succeeds")
+			t.Error("Apply() on a deposed leader succeeded, want an error")
 		}
 		var entry raft.Log
 		if err := p.logs.GetLog(last+1, &entry); err != nil || string(entry.Data) != "after" {
-			t.Errorf("in place of the successor's entry the log has %q of term %d, %v",
+			t.Errorf("GetLog() = %q (term %d), %v, want the new leader's entry",
 				entry.Data, entry.Term, err)
 		}
 		synctest.Wait()
 		for _, applied := range p.fsm.Logs() {
 			if string(applied) == "told to nobody" {
-				t.Error("a deposed leader's command is applied, which no other replica has")
+				t.Error("deposed leader applied an uncommitted command")
 			}
 		}
 	})
 }
 
-// TestHeartbeatsPassABusyDisk: a follower answers its leader's heartbeats while its main loop waits
-// for the disk. Otherwise a slow disk would end a leadership.
+// A follower responds to heartbeats while its main loop is blocked on disk I/O. Otherwise a slow
+// disk would force the leader to step down.
 func TestHeartbeatsPassABusyDisk(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := openScripted(t, newMemLog(time.Second))
@@ -103,14 +102,15 @@ func TestHeartbeatsPassABusyDisk(t *testing.T) {
 			}, nil)
 			vote <- answer.(*raft.RequestVoteResponse).Granted
 		}()
-		synctest.Wait() // the disk is writing the vote
+		synctest.Wait() // the vote is being persisted
 		began := time.Now()
 		if !p.deliver(heartbeat, nil).(*raft.AppendEntriesResponse).Success ||
 			time.Since(began) > 0 {
-			t.Errorf("a heartbeat was answered after %s", time.Since(began))
+			t.Errorf("heartbeat failed or was delayed (took %s), want immediate success",
+				time.Since(began))
 		}
 		if !<-vote {
-			t.Error("there was no vote to write, so there is nothing to see")
+			t.Error("test setup: vote was rejected, want it granted")
 		}
 	})
 }

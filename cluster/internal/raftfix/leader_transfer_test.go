@@ -12,10 +12,9 @@ import (
 	"github.com/consentd/consentd/internal/test/testlong"
 )
 
-// TestTransferToAStalledVoter tries again and again to transfer leadership to a voter that accepts
-// no entries. Each attempt ends soon, writes succeed after each, and once the voter is back it gets
-// the leadership. The same holds after the leader has lost its leadership and got it back in
-// between.
+// TestTransferToAStalledVoter repeatedly tries to transfer leadership to a voter that accepts no
+// entries. Each attempt fails fast, and later writes succeed. The transfer succeeds once the voter
+// recovers. The same holds after the leader has lost and regained leadership.
 func TestTransferToAStalledVoter(t *testing.T) {
 	for name, stall := range map[string]func(
 		m *memCluster, stalled bool, leader, successor, other *memRaft,
@@ -43,11 +42,11 @@ func TestTransferToAStalledVoter(t *testing.T) {
 						err := leader.transfer.To(successor.id, successor.id)
 						if took := time.Since(began); err == nil ||
 							took > 2*testElectionTimeout+transferPoll {
-							t.Fatalf("round %d: a transfer to who takes no entries ended after %s "+
-								"with %v", round, took, err)
+							t.Fatalf("round %d: To(stalled voter) = %v after %s, want an error "+
+								"within two election timeouts", round, err, took)
 						}
 						if err := leader.transfer.Apply([]byte("after")).Error(); err != nil {
-							t.Fatalf("round %d: after a transfer has failed, a write fails: %v",
+							t.Fatalf("round %d: Apply() after a failed transfer = %v, want nil",
 								round, err)
 						}
 					}
@@ -56,11 +55,11 @@ func TestTransferToAStalledVoter(t *testing.T) {
 					for _, to := range []*memRaft{successor, leader} {
 						from, _ := m.leader()
 						if err := from.transfer.To(to.id, to.id); err != nil {
-							t.Fatalf("round %d: a transfer to %s, which is back: %v",
+							t.Fatalf("round %d: To(%s) after the voter recovered = %v, want nil",
 								round, to.id, err)
 						}
 						if now, _ := m.leader(); now != to {
-							t.Fatalf("round %d: %s leads instead of %s", round, now.id, to.id)
+							t.Fatalf("round %d: leader = %s, want %s", round, now.id, to.id)
 						}
 						time.Sleep(time.Second)
 					}
@@ -70,8 +69,8 @@ func TestTransferToAStalledVoter(t *testing.T) {
 	}
 }
 
-// TestTransferFromASlowDisk transfers leadership while the leader's disk takes long for each entry
-// and writers wait for it. The entry that the disk is storing isn't waited for.
+// TestTransferFromASlowDisk transfers leadership while writers are blocked on the leader's slow
+// disk. The transfer doesn't wait for the disk write in progress.
 func TestTransferFromASlowDisk(t *testing.T) {
 	testlong.Skip(t)
 	t.Parallel()
@@ -101,7 +100,7 @@ func TestTransferFromASlowDisk(t *testing.T) {
 						}
 					})
 				}
-				defer func() { // Raft doesn't answer the entries that wait when it is shut down
+				defer func() { // Raft doesn't resolve pending futures on shutdown.
 					close(stop)
 					writers.Wait()
 				}()
@@ -110,22 +109,21 @@ func TestTransferFromASlowDisk(t *testing.T) {
 				go func() { given <- leader.transfer.To(others[0].id, others[0].id) }()
 				time.Sleep(3 * testElectionTimeout)
 				if others[0].State() != raft.Leader {
-					t.Error("the successor doesn't lead after three election timeouts")
+					t.Error("transfer target did not become leader within three election timeouts")
 				}
 				if err := <-given; err != nil {
-					t.Errorf("the transfer returned %v", err)
+					t.Errorf("transfer.To() = %v, want nil", err)
 				}
 				time.Sleep(10 * takes)
 				if now, _ := m.leader(); now != others[0] {
-					t.Errorf("%s leads later, want %s", now.id, others[0].id)
+					t.Errorf("leader after the transfer = %s, want %s", now.id, others[0].id)
 				}
 			})
 		})
 	}
 }
 
-// TestTransferTakesNoEntries: while leadership is being transferred, an entry is refused and in no
-// log.
+// During a leadership transfer, new entries are rejected and never reach the log.
 func TestTransferTakesNoEntries(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := openMemCluster(t, 3, testCommitTimeout)
@@ -141,17 +139,17 @@ func TestTransferTakesNoEntries(t *testing.T) {
 		last := leader.LastIndex()
 		err := leader.transfer.Apply([]byte("meanwhile")).Error()
 		if !errors.Is(err, raft.ErrLeadershipTransferInProgress) {
-			t.Errorf("an entry during a transfer: %v", err)
+			t.Errorf("Apply() during a transfer = %v, want ErrLeadershipTransferInProgress", err)
 		}
 		err = leader.transfer.To(others[1].id, "")
 		if !errors.Is(err, raft.ErrLeadershipTransferInProgress) {
-			t.Errorf("a second transfer at a time: %v", err)
+			t.Errorf("To() during another transfer = %v, want ErrLeadershipTransferInProgress", err)
 		}
 		if leader.LastIndex() != last {
-			t.Error("the entry is in the log")
+			t.Errorf("LastIndex() after a rejected entry = %d, want %d", leader.LastIndex(), last)
 		}
 		if err := <-given; err == nil {
-			t.Error("leadership went to who takes no entries")
+			t.Error("transfer.To(stalled voter) succeeded, want an error")
 		}
 		m.setStalled(false, others[0])
 	})

@@ -14,11 +14,11 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// TestResetLastEntry: the leader may have changed by the time a snapshot is installed, and Raft
-// refuses requests of the previous one. So the reset is tried for each leader that sends entries,
+// The leader may change while a snapshot is being installed, and Raft rejects requests from the old
+// leader. The reset of the last entry is therefore retried for each leader that sends entries,
 // until it succeeds.
 func TestResetLastEntry(t *testing.T) {
-	l, transport, _ := newTestRequestFilter(t) // a log from 5 to 10
+	l, transport, _ := newTestRequestFilter(t) // The log holds entries 5 to 10.
 	request := func(command any) <-chan raft.RPCResponse {
 		answers := make(chan raft.RPCResponse, 1)
 		transport.Inject() <- raft.RPC{
@@ -32,7 +32,8 @@ func TestResetLastEntry(t *testing.T) {
 		got, is := passed.Command.(*raft.AppendEntriesRequest)
 		if !is || string(got.ID) != id || got.Term != term || len(got.Entries) != 1 ||
 			got.Entries[0].Index != 8 || got.Entries[0].Term != 3 {
-			t.Fatalf("Raft was given %+v", passed.Command)
+			t.Fatalf("Raft received %+v, want a reset to index 8, term 3 from %s",
+				passed.Command, id)
 		}
 		passed.Respond(&raft.AppendEntriesResponse{Success: success}, nil)
 	}
@@ -57,7 +58,8 @@ func TestResetLastEntry(t *testing.T) {
 		passed := <-l.Consumer()
 		if got, is := passed.Command.(*raft.AppendEntriesRequest); !is || string(got.ID) != id ||
 			len(got.Entries) != 0 {
-			t.Fatalf("Raft was given %+v", passed.Command)
+			t.Fatalf("Raft received %+v, want an empty AppendEntries request from %s",
+				passed.Command, id)
 		}
 		passed.Respond(&raft.AppendEntriesResponse{}, nil)
 		<-answers
@@ -74,7 +76,7 @@ func TestResetLastEntry(t *testing.T) {
 }
 
 func TestAdjustAppend(t *testing.T) {
-	l, _, _ := newTestRequestFilter(t) // a log from 5 to 10, and a snapshot at 6 of term 2
+	l, _, _ := newTestRequestFilter(t) // log entries 5 to 10; snapshot at index 6, term 2
 	three := []*raft.Log{{Term: 2}, {Term: 2}, {Term: 2}}
 	for _, tt := range []struct{ given, want raft.AppendEntriesRequest }{
 		{raft.AppendEntriesRequest{}, raft.AppendEntriesRequest{}},
@@ -129,16 +131,17 @@ func TestAdjustAppend(t *testing.T) {
 	} {
 		given := tt.given
 		if diff := cmp.Diff(&tt.want, l.adjustAppend(&given)); diff != "" {
-			t.Errorf("%s (-want +got):\n%s", fmt.Sprint(tt.given.PrevLogEntry), diff)
+			t.Errorf("adjustAppend(PrevLogEntry %s) mismatch (-want +got):\n%s",
+				fmt.Sprint(tt.given.PrevLogEntry), diff)
 		}
 		if diff := cmp.Diff(tt.given, given); diff != "" {
-			t.Errorf("the request itself was changed (-want +got):\n%s", diff)
+			t.Errorf("adjustAppend() modified its input (-want +got):\n%s", diff)
 		}
 	}
 }
 
-// TestEntriesThatASnapshotCovers: a leader that has missed responses sends entries again. The
-// follower may have truncated them since, and the leader's own snapshot may be an older one.
+// A leader resends entries if responses are lost. The follower may have truncated those entries in
+// the meantime, and the leader's snapshot may be older than the follower's.
 func TestEntriesThatASnapshotCovers(t *testing.T) {
 	for previous := uint64(1); previous <= 6; previous++ {
 		synctest.Test(t, func(t *testing.T) {
@@ -150,14 +153,14 @@ func TestEntriesThatASnapshotCovers(t *testing.T) {
 			}
 			want := max(6, previous+3)
 			if !p.append(2, previous, min(previous, 2), 9, 2, 2, 2) || p.AppliedIndex() != want {
-				t.Errorf("three entries after %d were refused, or applied up to %d instead of %d",
-					previous, p.AppliedIndex(), want)
+				t.Errorf("append(3 entries after %d): applied index = %d, want success and "+
+					"index %d", previous, p.AppliedIndex(), want)
 			}
 		})
 	}
 }
 
-// failingOpen is a snapshot store. Its Open always fails.
+// failingOpen is a snapshot store whose Open method always fails.
 type failingOpen struct{ raft.SnapshotStore }
 
 var errOpen = errors.New("too many open files")
@@ -166,8 +169,8 @@ func (failingOpen) Open(string) (*raft.SnapshotMeta, io.ReadCloser, error) {
 	return nil, nil, errOpen
 }
 
-// TestSnapshotThatWasNotRestored: a snapshot is stored before it is restored. If that fails, the
-// entries after it would leave a gap in the log, and Raft would panic when it applies them.
+// A snapshot is stored before it is restored. If the restore fails, accepting later entries would
+// leave a gap in the log, and Raft would panic when applying them.
 func TestSnapshotThatWasNotRestored(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p, store := newScripted(t, newMemLog(0)), failingOpen{raftnet.NewSnapshots()}
@@ -181,22 +184,23 @@ func TestSnapshotThatWasNotRestored(t *testing.T) {
 		_, err := p.transport.Handle(
 			installRequest(9, 2, 2, len(noEntries)), strings.NewReader(noEntries), time.Minute)
 		if err == nil {
-			t.Fatal("the snapshot was restored")
+			t.Fatal("InstallSnapshot with a failing store succeeded, want an error")
 		}
 		if answer, err := p.transport.Handle(&raft.AppendEntriesRequest{
 			RPCHeader: rpcHeader("b"), Term: 2, PrevLogEntry: 9, PrevLogTerm: 2,
 			Entries: []*raft.Log{{Index: 10, Term: 2}}, LeaderCommitIndex: 10,
 		}, nil, time.Minute); err == nil {
-			t.Errorf("an entry after the snapshot was answered with %+v", answer)
+			t.Errorf("AppendEntries after a failed restore = %+v, want an error", answer)
 		}
 		if err := <-failed; !strings.Contains(err.Error(), errOpen.Error()) {
-			t.Errorf("the replica stops with %q, want %q in it", err, errOpen)
+			t.Errorf("fatal error = %q, want it to contain %q", err, errOpen)
 		}
 	})
 }
 
-// TestLateFirstEntries delivers the leader's first request to a new member after the snapshot that
-// the leader sent later. With a gap, the next start would delete the log, and entry 10 with it.
+// TestLateFirstEntries delays the leader's first request to a new member until after a later
+// snapshot. If this left a gap in the log, the next restart would delete the log, including entry
+// 10.
 func TestLateFirstEntries(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := newScripted(t, newMemLog(0))
@@ -211,16 +215,16 @@ func TestLateFirstEntries(t *testing.T) {
 		defer p.close()
 
 		p.install(2, 9, 2)
-		_, _ = p.transport.Handle(&raft.AppendEntriesRequest{ // it may be refused
+		_, _ = p.transport.Handle(&raft.AppendEntriesRequest{ // The request may be rejected.
 			RPCHeader: rpcHeader("b"), Term: 2, LeaderCommitIndex: 2,
 			Entries: []*raft.Log{{Index: 1, Term: 1}, {Index: 2, Term: 2}},
 		}, nil, time.Minute)
 		if !p.append(2, 9, 2, 10, 2) {
-			t.Fatal("entry 10 is refused")
+			t.Fatal("append(entry 10) = false, want true")
 		}
 
 		if first, _ := p.logs.FirstIndex(); first != 10 {
-			t.Errorf("the log begins at %d, and lacks the entries up to the snapshot at 9", first)
+			t.Errorf("FirstIndex() after a snapshot at 9 = %d, want 10", first)
 		}
 	})
 }

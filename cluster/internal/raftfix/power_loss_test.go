@@ -18,7 +18,7 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// diskVoter is the voter a, with its log in the real database. It never starts an election.
+// diskVoter is voter "a", backed by the real log store. It never starts an election.
 type diskVoter struct {
 	*scriptedRaft
 	log *raftlog.Store
@@ -57,8 +57,8 @@ func (v *diskVoter) close() {
 	v.net.Close()
 }
 
-// accepts reports whether the voter takes an entry of a leader's term after a log, which is given
-// as the terms of its entries.
+// accepts reports whether the voter accepts a new entry from the leader. log lists the terms of the
+// preceding entries.
 func (v *diskVoter) accepts(leader string, term uint64, log []uint64) bool {
 	v.t.Helper()
 	last := uint64(len(log))
@@ -68,8 +68,8 @@ func (v *diskVoter) accepts(leader string, term uint64, log []uint64) bool {
 	}, nil).(*raft.AppendEntriesResponse).Success
 }
 
-// elects reports whether the voter votes for a candidate with a log. The request is one after a
-// transfer of leadership, so that a known leader is no reason to refuse it.
+// elects reports whether the voter grants its vote to a candidate with the given log. The request
+// sets LeadershipTransfer, so that it isn't rejected just because the voter has a leader.
 func (v *diskVoter) elects(candidate string, term uint64, log []uint64) bool {
 	v.t.Helper()
 	return v.deliver(&raft.RequestVoteRequest{
@@ -78,8 +78,8 @@ func (v *diskVoter) elects(candidate string, term uint64, log []uint64) bool {
 	}, nil).(*raft.RequestVoteResponse).Granted
 }
 
-// TestCrashWithinAVote cuts the power after Raft has stored the term of a vote, and before it has
-// stored the candidate. The candidate of an earlier vote must not get that vote.
+// TestCrashWithinAVote simulates a power loss after Raft has persisted the term of a vote, but
+// before it has persisted the candidate. The vote must not be attributed to the previous candidate.
 func TestCrashWithinAVote(t *testing.T) {
 	disk := testcrash.NewDisk()
 	var beforeLastWrite *testcrash.Disk
@@ -88,7 +88,7 @@ func TestCrashWithinAVote(t *testing.T) {
 	}))
 	short, withWithdrawal := []uint64{1}, []uint64{1, 3}
 	if !a.elects("b", 2, short) || !a.accepts("c", 3, short) || !a.elects("c", 4, withWithdrawal) {
-		t.Fatal("a refuses a correct request")
+		t.Fatal("test setup: voter rejected a valid request")
 	}
 	torn := beforeLastWrite
 	a.close()
@@ -96,23 +96,24 @@ func TestCrashWithinAVote(t *testing.T) {
 	a = openDiskVoter(t, torn)
 	defer a.close()
 	if term, err := a.log.GetUint64([]byte("LastVoteTerm")); err != nil || term != 4 {
-		t.Fatalf("the power wasn't cut within the vote: its term is %d, %v", term, err)
+		t.Fatalf("LastVoteTerm after the power loss = %d, %v, want 4", term, err)
 	}
 	if a.elects("b", 4, short) {
-		t.Error("b gets the vote, although it lacks an entry that a has acknowledged")
+		t.Error("elects(candidate missing an acknowledged entry) = true, want false")
 	}
 }
 
-// promises are what a voter has told the other replicas.
+// promises is the state that a voter has acknowledged to other replicas.
 type promises struct {
 	term      uint64
-	votes     map[uint64]string // the candidates, by term
-	committed []uint64          // the terms of the entries that a leader has committed with it
-	asking    string            // the candidate whose request may be on disk, but isn't answered
+	votes     map[uint64]string // candidate voted for, by term
+	committed []uint64          // terms of the acknowledged, committed entries
+	asking    string            // candidate of the in-flight vote, which may be on disk
 }
 
-// TestVoterSurvivesPowerLoss takes a voter through random elections, and cuts its power between any
-// two writes to the log's database. After each loss, the voter has to keep its promises.
+// TestVoterSurvivesPowerLoss runs a voter through random elections and simulates a power loss
+// before every write to the log store. The voter must recover every term, vote and committed entry
+// that it acknowledged.
 func TestVoterSurvivesPowerLoss(t *testing.T) {
 	type powerLoss struct {
 		disk *testcrash.Disk
@@ -135,44 +136,45 @@ func TestVoterSurvivesPowerLoss(t *testing.T) {
 		if needsVote := random.IntN(4) > 0; needsVote {
 			promised.asking = leader
 			if !a.elects(leader, term, append(slices.Clone(log), term-1)) {
-				t.Fatalf("%s isn't elected in term %d", leader, term)
+				t.Fatalf("elects(%s, term %d) = false, want true", leader, term)
 			}
 			promised.term, promised.votes[term], promised.asking = term, leader, ""
 		}
 
 		if !a.accepts(leader, term, log) {
-			t.Fatalf("the entry of term %d is refused", term)
+			t.Fatalf("accepts(entry in term %d) = false, want true", term)
 		}
 		promised.term = term
-		if commits := random.IntN(3) > 0; commits { // otherwise the next leader replaces the entry
+		if commits := random.IntN(3) > 0; commits { // or the next leader overwrites the entry
 			promised.committed = append(slices.Clone(log), term)
 		}
 	}
 	a.close()
 
 	if len(losses) < 2*terms {
-		t.Fatalf("%d terms took only %d writes", terms, len(losses))
+		t.Fatalf("%d terms caused %d writes, want at least 2 per term", terms, len(losses))
 	}
 	for i, loss := range losses {
 		restarted := openDiskVoter(t, loss.disk)
 		if err := loss.verify(restarted); err != nil {
-			t.Errorf("after a power loss before write %d of %d: %v", i+1, len(losses), err)
+			t.Errorf("verify() after a power loss before write %d of %d = %v, want nil",
+				i+1, len(losses), err)
 		}
 		restarted.close()
 	}
 }
 
-// verify returns the first promise that a restarted voter breaks.
+// verify returns an error if the restarted voter has lost any acknowledged state.
 func (p promises) verify(v *diskVoter) error {
 	term := v.CurrentTerm()
 	if term < p.term {
-		return fmt.Errorf("the term went back from %d to %d", p.term, term)
+		return fmt.Errorf("term decreased from %d to %d", p.term, term)
 	}
 
 	for i, want := range p.committed {
 		var entry raft.Log
 		if err := v.log.GetLog(uint64(i+1), &entry); err != nil || entry.Term != want {
-			return fmt.Errorf("entry %d of term %d has term %d, %w", i+1, want, entry.Term, err)
+			return fmt.Errorf("GetLog(%d) = term %d, %w, want term %d", i+1, entry.Term, err, want)
 		}
 	}
 
@@ -181,11 +183,13 @@ func (p promises) verify(v *diskVoter) error {
 	for _, candidate := range []string{"b", "c"} {
 		elected, hasVoted := p.votes[term]
 		switch {
-		case candidate == p.asking: // its log was compared
+		case candidate == p.asking: // This candidate already passed the log check.
 		case !hasVoted && len(outdated) > 0 && v.elects(candidate, term, outdated):
-			return fmt.Errorf("%s is elected in term %d without a committed entry", candidate, term)
+			return fmt.Errorf("%s was granted a vote in term %d despite missing a committed entry",
+				candidate, term)
 		case hasVoted && candidate != elected && v.elects(candidate, term, newest):
-			return fmt.Errorf("%s and %s both have the vote of term %d", elected, candidate, term)
+			return fmt.Errorf("both %s and %s were granted a vote in term %d",
+				elected, candidate, term)
 		}
 	}
 	return nil

@@ -18,9 +18,9 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// TestRandomFollower gives a new member requests that correct leaders could have sent, in any order
-// and repeatedly, while it takes snapshots. Its log never has a gap, it applies only committed
-// entries, it reports no loss, and in the end it catches up.
+// TestRandomFollower sends valid leader requests to a new member, reordered and duplicated, while
+// the member takes snapshots. The member must keep its log contiguous, apply only committed
+// entries, report no data loss, and eventually catch up.
 func TestRandomFollower(t *testing.T) {
 	histories := uint64(1000)
 	if !testlong.Full() {
@@ -32,19 +32,21 @@ func TestRandomFollower(t *testing.T) {
 			h := newRandomHistory(t, rand.New(rand.NewPCG(seed, i)))
 			defer h.follower.close()
 			if err := h.play(); err != nil {
-				t.Errorf("history %d: %v, after:\n%s", i, err, strings.Join(h.steps, "\n"))
+				t.Errorf("history %d: play() = %v, want nil; steps:\n%s",
+					i, err, strings.Join(h.steps, "\n"))
 			}
 		})
 	}
 }
 
-// modelLeader is a leader of one term. It goes on sending after another one was elected.
+// modelLeader models the leader of one term. It keeps sending requests after a new leader is
+// elected.
 type modelLeader struct {
 	term, commit uint64
 	log          []byte // the term of each entry
 }
 
-// entriesAfter returns the request with up to count entries after an index.
+// entriesAfter returns a request with up to count entries following index previous.
 func (l *modelLeader) entriesAfter(previous, count uint64) *raft.AppendEntriesRequest {
 	request := &raft.AppendEntriesRequest{
 		RPCHeader: rpcHeader("b"), Term: l.term, PrevLogEntry: previous, LeaderCommitIndex: l.commit,
@@ -60,19 +62,19 @@ func (l *modelLeader) entriesAfter(previous, count uint64) *raft.AppendEntriesRe
 
 func (l *modelLeader) last() uint64 { return uint64(len(l.log)) }
 
-// randomHistory is a real follower, and a model of the rest of its cluster.
+// randomHistory combines a real follower with a model of the rest of the cluster.
 type randomHistory struct {
 	random *rand.Rand
-	steps  []string // what the follower has got
+	steps  []string // trace of the follower's inputs
 
 	follower *scriptedRaft
 	log      *sparseLog
 	machine  *termsFSM
-	stopped  error // why the follower would have stopped
+	stopped  error // fatal error reported by the follower
 
-	leaders   []*modelLeader // by term
+	leaders   []*modelLeader // ordered by term
 	committed []byte         // the term of each committed entry
-	sent      []func()       // each delivers a request, the oldest first
+	sent      []func()       // functions that deliver the sent requests, oldest first
 }
 
 func newRandomHistory(t *testing.T, random *rand.Rand) *randomHistory {
@@ -98,12 +100,12 @@ func newRandomHistory(t *testing.T, random *rand.Rand) *randomHistory {
 	return h
 }
 
-// upTo returns a random number from 0 to most.
+// upTo returns a random number in [0, most].
 func (h *randomHistory) upTo(most uint64) uint64 { return h.random.Uint64N(most + 1) }
 
 func (h *randomHistory) newest() *modelLeader { return h.leaders[len(h.leaders)-1] }
 
-// play takes random steps, and returns the follower's first fault.
+// play runs random steps and returns the first invariant violation.
 func (h *randomHistory) play() error {
 	for range 80 {
 		sender := h.newest()
@@ -135,7 +137,7 @@ func (h *randomHistory) play() error {
 	return h.catchUp()
 }
 
-// elect adds a leader that has all committed entries, though it may not know that they are.
+// elect adds a leader that has all committed entries, although its commit index may lag.
 func (h *randomHistory) elect() {
 	log := h.leaders[h.random.IntN(len(h.leaders))].log
 	if !strings.HasPrefix(string(log), string(h.committed)) {
@@ -148,7 +150,8 @@ func (h *randomHistory) elect() {
 	})
 }
 
-// commit has the newest leader commit an entry of its own term with the other voters.
+// commit makes the latest leader commit an entry from its own term, using the other voters as the
+// quorum.
 func (h *randomHistory) commit() {
 	l := h.newest()
 	index := 1 + h.upTo(l.last()-1)
@@ -162,7 +165,8 @@ func (h *randomHistory) sendEntries(l *modelLeader) {
 	h.sent = append(h.sent, func() { h.deliverEntries(request) })
 }
 
-// sendSnapshot sends a snapshot whose stream may cover more than its index, as real ones do.
+// sendSnapshot sends a snapshot. As in production, the stream may include entries beyond the
+// snapshot index.
 func (h *randomHistory) sendSnapshot(l *modelLeader) {
 	if l.commit == 0 {
 		return
@@ -182,7 +186,7 @@ func (h *randomHistory) takeSnapshot() {
 	}
 }
 
-// deliverAny delivers a request, perhaps once more. Recent ones are more likely.
+// deliverAny delivers a random request, which may be a duplicate. It favors recent requests.
 func (h *randomHistory) deliverAny() {
 	if newest := len(h.sent) - 1; newest >= 0 {
 		age := h.upTo(h.upTo(uint64(newest)))
@@ -208,16 +212,16 @@ func (h *randomHistory) fault() error {
 	first, last, count := h.log.bounds()
 	switch {
 	case h.stopped != nil:
-		return fmt.Errorf("the follower stops: %w", h.stopped)
+		return fmt.Errorf("follower stopped: %w", h.stopped)
 	case count > 0 && last-first+1 != count:
-		return fmt.Errorf("the log has only %d entries from %d to %d", count, first, last)
+		return fmt.Errorf("log has a gap: %d entries between indexes %d and %d", count, first, last)
 	case !h.machine.isPrefixOf(h.committed):
 		return errors.New("the follower applies other entries than are committed")
 	}
 	return nil
 }
 
-// catchUp has the newest leader look for the end of the follower's log, as Raft does.
+// catchUp makes the latest leader probe for the end of the follower's log, as Raft does.
 func (h *randomHistory) catchUp() error {
 	l := h.newest()
 	for next := l.last(); next > 0; {
@@ -233,9 +237,9 @@ func (h *randomHistory) catchUp() error {
 	return errors.New("the follower doesn't catch up")
 }
 
-// sparseLog is a log in memory that behaves like raftlog.Store, and shows its gaps.
+// sparseLog is an in-memory log that behaves like raftlog.Store and lets tests detect gaps.
 type sparseLog struct {
-	*memLog // for term and vote
+	*memLog // stores the term and vote
 
 	mu      sync.Mutex
 	entries map[uint64]raft.Log
@@ -305,11 +309,12 @@ func (l *sparseLog) DeleteRange(lowest, highest uint64) error {
 	return nil
 }
 
-// termsFSM is a ledger whose state is the term of each applied entry. It is its own snapshot.
+// termsFSM is a state machine that records the term of each applied entry. It also implements
+// raft.FSMSnapshot.
 type termsFSM struct {
 	mu      sync.Mutex
 	terms   []byte
-	skipped bool // an entry came before its predecessor
+	skipped bool // set if an entry was applied before its predecessor
 }
 
 func (f *termsFSM) applied() uint64 {

@@ -10,8 +10,8 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// newTestRequestFilter returns a filter for a log of term 2 from 5 to 10, with a snapshot of this
-// replica at 6.
+// newTestRequestFilter returns a filter whose log holds entries 5 to 10 in term 2, with a local
+// snapshot at index 6.
 func newTestRequestFilter(
 	t *testing.T,
 ) (l *requestFilter, transport *raftnet.Transport, logs *raft.InmemStore) {
@@ -37,7 +37,7 @@ func newTestRequestFilter(
 	l = New(transport, &memLog{InmemStore: logs}, snapshots, Ledger{
 		Applied: func() uint64 { return 7 }, Lost: func(error) {},
 	}).requestFilter
-	t.Cleanup(func() { _ = l.Close() }) // it returns no errors
+	t.Cleanup(func() { _ = l.Close() }) // Close never fails.
 	return l, transport, logs
 }
 
@@ -68,24 +68,27 @@ func TestLateSnapshotIsAnsweredWithoutRaft(t *testing.T) {
 			case passed := <-l.Consumer():
 				got, is := passed.Command.(*raft.InstallSnapshotRequest)
 				if !tt.passed || !is || got.LastLogIndex != tt.index || got.Size != 0 {
-					t.Errorf("Raft was given %+v", passed.Command)
+					t.Errorf("Raft received %+v, want forwarded = %t (index %d, size 0)",
+						passed.Command, tt.passed, tt.index)
 				}
 			case answer := <-answers:
 				got, _ := answer.Response.(*raft.InstallSnapshotResponse)
 				if tt.passed || answer.Error != nil || got.Success != tt.wantSuccess ||
 					got.Term != tt.wantTerm {
-					t.Errorf("answered %+v, %v", answer.Response, answer.Error)
+					t.Errorf("filter responded %+v, %v, want forwarded = %t, Success = %t, "+
+						"Term = %d",
+						answer.Response, answer.Error, tt.passed, tt.wantSuccess, tt.wantTerm)
 				}
 				if stream.Len() != 0 {
-					t.Error("the stream was left on the connection")
+					t.Errorf("snapshot stream has %d unread bytes, want 0", stream.Len())
 				}
 			}
 		})
 	}
 }
 
-// A snapshot isn't checked while Raft is still handling the request before, which may write the
-// same entries.
+// The filter doesn't check a snapshot until Raft has finished the previous request, which may
+// append the same entries.
 func TestLateSnapshotAfterAnotherRequest(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l, transport, logs := newTestRequestFilter(t)
@@ -107,21 +110,21 @@ func TestLateSnapshotAfterAnotherRequest(t *testing.T) {
 		}
 		writing.Respond(&raft.AppendEntriesResponse{Success: true}, nil)
 		if answer := <-before; !answer.Response.(*raft.AppendEntriesResponse).Success {
-			t.Errorf("the request before was answered %+v", answer)
+			t.Errorf("AppendEntries response = %+v, want success", answer)
 		}
 		select {
 		case answer := <-answers:
 			if got, _ := answer.Response.(*raft.InstallSnapshotResponse); !got.Success {
-				t.Errorf("answered %+v", answer)
+				t.Errorf("InstallSnapshot response = %+v, want success", answer)
 			}
 		case <-l.Consumer():
-			t.Error("Raft was given the snapshot")
+			t.Error("redundant snapshot was forwarded to Raft, want the filter to respond")
 		}
 	})
 }
 
-// truncatingStore is the log and the snapshot store of a replica that finishes its own snapshot,
-// and truncates the log, right after the first read from either.
+// truncatingStore is a log and snapshot store that simulates a concurrent local snapshot. The
+// snapshot completes and truncates the log right after the first read.
 type truncatingStore struct {
 	Log
 	raft.SnapshotStore
@@ -145,15 +148,15 @@ func (s *truncatingStore) List() ([]*raft.SnapshotMeta, error) {
 	return []*raft.SnapshotMeta{{Index: 200, Term: 2}}, nil
 }
 
-// TestSnapshotBesideAnOwnOne: a replica that has applied a snapshot's contents mustn't go back to
-// it, whenever its own snapshot truncates the log.
-func TestSnapshotBesideAnOwnOne(t *testing.T) {
+// A replica must not roll back to a snapshot whose entries it has already applied, even if a local
+// snapshot truncates the log concurrently.
+func TestInstallSnapshotDuringLocalSnapshot(t *testing.T) {
 	c := &truncatingStore{}
 	l := &requestFilter{logs: c, snapshots: &receivedSnapshots{SnapshotStore: c}}
 	for _, when := range []string{"between the looks", "before both"} {
 		held, err := l.covered(&raft.InstallSnapshotRequest{LastLogIndex: 282, LastLogTerm: 2})
 		if err != nil || !held {
-			t.Errorf("cut %s: held %t, %v", when, held, err)
+			t.Errorf("log truncated %s: covered() = %t, %v, want true", when, held, err)
 		}
 	}
 }

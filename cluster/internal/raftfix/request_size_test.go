@@ -32,8 +32,8 @@ func TestLimitEntries(t *testing.T) {
 			t.Fatal(err)
 		}
 		if len(request.Entries) != tt.want {
-			t.Errorf("of entries of %v bytes, %d are sent, want %d", tt.sizes, len(request.Entries),
-				tt.want)
+			t.Errorf("recordRequest(entry sizes %v) kept %d entries, want %d",
+				tt.sizes, len(request.Entries), tt.want)
 		}
 	}
 }
@@ -51,19 +51,19 @@ func (l hookedLog) GetLog(index uint64, entry *raft.Log) error {
 	return l.LogStore.GetLog(index, entry)
 }
 
-// TestExtendEntries resizes requests of term 2 that begin at entry 2.
+// TestExtendEntries resizes term 2 requests that start at index 2.
 func TestExtendEntries(t *testing.T) {
 	const (
 		stored  = 200
 		full    = MaxAppendEntries
-		fitting = 100 // entries of the size medium in an extended request
-		trouble = 150 // the index at whose read something happens
+		fitting = 100 // medium-sized entries that fit in an extended request
+		trouble = 150 // reading this index triggers the hook
 	)
 	medium := maxExtendedBytes/fitting - raftlog.EntryBytes(new(raft.Log))
 
 	for _, test := range []struct {
 		name        string
-		size        int // of each entry's data
+		size        int // payload bytes per entry
 		given, want int // entries in the request
 		happens     func(*scriptedRaft) error
 	}{
@@ -111,15 +111,15 @@ func TestExtendEntries(t *testing.T) {
 			sizer.resize(request, maxExtendedBytes)
 			isSame := func(a, b *raft.Log) bool { return a.Index == b.Index && a.Term == b.Term }
 			if !slices.EqualFunc(request.Entries, entries[:test.want], isSame) {
-				t.Errorf("%s: %d entries, want the first %d of the log", test.name,
-					len(request.Entries), test.want)
+				t.Errorf("%s: resize() produced %d entries, want the first %d log entries",
+					test.name, len(request.Entries), test.want)
 			}
 		})
 	}
 }
 
-// TestExtendedRequestIsResent loses the response to an extended request. The follower gets the
-// entries again, after it has applied them and has removed most of them from its log.
+// TestExtendedRequestIsResent drops the response to an extended request. The follower receives the
+// entries again after it has applied them and truncated most of them.
 func TestExtendedRequestIsResent(t *testing.T) {
 	const first, second = 20 * MaxAppendEntries, 30 * MaxAppendEntries
 	synctest.Test(t, func(t *testing.T) {
@@ -131,10 +131,11 @@ func TestExtendedRequestIsResent(t *testing.T) {
 			t.Fatal(err)
 		}
 
-		// The leader has committed more than it sends.
+		// The leader's commit index is beyond the last entry in the request.
 		accepted := p.append(2, 1, 1, 2*second, slices.Repeat([]uint64{2}, second)...)
 		if applied := len(p.fsm.Logs()); !accepted || applied != second {
-			t.Errorf("accepted is %t, %d entries are applied, want %d", accepted, applied, second)
+			t.Errorf("append() = %t with %d entries applied, want true with %d",
+				accepted, applied, second)
 		}
 	})
 }
@@ -142,13 +143,13 @@ func TestExtendedRequestIsResent(t *testing.T) {
 func TestDistantFollowerCatchesUp(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		if fallsBehind(t, false) {
-			t.Error("the follower hasn't caught up")
+			t.Error("high-latency follower did not catch up")
 		}
 	})
 }
 
-// fallsBehind reports whether a follower at 150 ms lags by more than three round trips, 3 s after
-// an outage of 1 s. The leader writes 3,000 entries/s all the time.
+// fallsBehind reports whether a follower with a 150ms round-trip time still lags by more than three
+// round trips 3s after a 1s outage. The leader writes 3,000 entries/s throughout.
 func fallsBehind(t *testing.T, plain bool) bool {
 	t.Helper()
 	const roundTrip, tick, perTick = 150 * time.Millisecond, 10 * time.Millisecond, 30
@@ -164,7 +165,7 @@ func fallsBehind(t *testing.T, plain bool) bool {
 			for range perTick {
 				leader.Apply(nil, 0)
 			}
-			time.Sleep(tick) // virtual
+			time.Sleep(tick) // virtual time
 		}
 	}
 	m.setStalled(true, distant)
@@ -173,13 +174,13 @@ func fallsBehind(t *testing.T, plain bool) bool {
 	write(3 * time.Second)
 
 	if leader.State() != raft.Leader {
-		t.Fatal("the leader has changed")
+		t.Fatalf("leader.State() = %v, want Leader", leader.State())
 	}
 	return leader.LastIndex()-distant.LastIndex() > uint64(3*perTick*roundTrip/tick)
 }
 
-// TestFollowerOnSlowLinkCatchesUp has a link that can't carry the largest request within the
-// transport's timeout. It may have been fast before.
+// TestFollowerOnSlowLinkCatchesUp throttles a fast link so that a maximum-size request can't be
+// sent within the transport timeout.
 func TestFollowerOnSlowLinkCatchesUp(t *testing.T) {
 	for _, bandwidth := range []int{20 << 10, 250 << 10} {
 		synctest.Test(t, func(t *testing.T) {
@@ -196,7 +197,7 @@ func TestFollowerOnSlowLinkCatchesUp(t *testing.T) {
 				}
 			}
 			write()
-			time.Sleep(10 * time.Second) // virtual
+			time.Sleep(10 * time.Second) // virtual time
 
 			m.mu.Lock()
 			m.bandwidth = bandwidth
@@ -204,7 +205,7 @@ func TestFollowerOnSlowLinkCatchesUp(t *testing.T) {
 			write()
 			time.Sleep(5*time.Second + 2*backlog*time.Second/time.Duration(bandwidth))
 			if lag := leader.LastIndex() - distant.LastIndex(); lag > 0 {
-				t.Errorf("at %d bytes/s, the follower lags by %d entries", bandwidth, lag)
+				t.Errorf("follower lag at %d bytes/s = %d entries, want 0", bandwidth, lag)
 			}
 		})
 	}

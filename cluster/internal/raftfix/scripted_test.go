@@ -11,12 +11,12 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// memLog is a log in memory. Its disk takes some time to write terms and votes.
+// memLog is an in-memory log that simulates disk latency for term and vote writes.
 type memLog struct {
 	*raft.InmemStore
 	raftlog.TermGuard
-	sync time.Duration // virtual time of a write
-	disk chan struct{} // holds a value while the disk is busy
+	sync time.Duration // write latency, in virtual time
+	disk chan struct{} // semaphore that serializes writes
 }
 
 func newMemLog(sync time.Duration) *memLog {
@@ -44,7 +44,7 @@ func (m *memLog) Set(key, value []byte) error {
 	return m.write(func() error { return m.InmemStore.Set(key, value) })
 }
 
-// SetUint64 implements raft.StableStore, as raftlog.Store does.
+// SetUint64 implements raft.StableStore with the same term guard as raftlog.Store.
 func (m *memLog) SetUint64(key []byte, value uint64) error {
 	if bytes.Equal(key, raftlog.CurrentTermKey) {
 		if known, err := m.Advance(value); known || err != nil {
@@ -58,7 +58,7 @@ var testMembers = raft.Configuration{Servers: []raft.Server{
 	{ID: "a", Address: "a"}, {ID: "b", Address: "b"}, {ID: "c", Address: "c"},
 }}
 
-// installRequest returns the request by which b sends a snapshot in a term.
+// installRequest returns an InstallSnapshot request from replica b in the given term.
 func installRequest(index, lastTerm, term uint64, size int) *raft.InstallSnapshotRequest {
 	return &raft.InstallSnapshotRequest{
 		RPCHeader: rpcHeader("b"), SnapshotVersion: raft.SnapshotVersionMax, Term: term,
@@ -68,19 +68,19 @@ func installRequest(index, lastTerm, term uint64, size int) *raft.InstallSnapsho
 	}
 }
 
-// scriptedRaft is Raft on replica a, with all data in memory and in virtual time. The test acts as
-// the other voters, b and c.
+// scriptedRaft runs Raft for replica "a" in memory and in virtual time. The test acts as the other
+// voters, "b" and "c".
 type scriptedRaft struct {
 	*raft.Raft
 	t         *testing.T
 	net       *raftnet.Net
-	transport *raftnet.Transport // of a
+	transport *raftnet.Transport // replica a's transport
 	logs      *memLog
 	fsm       *raft.MockFSM
 	snapshots *receivedSnapshots
 }
 
-// openScripted starts Raft with the same layers around it as in a node. The caller has to close it.
+// openScripted starts Raft with the same wrappers as a real node. The caller must close it.
 func openScripted(t *testing.T, logs *memLog) *scriptedRaft {
 	t.Helper()
 	p := newScripted(t, logs)
@@ -99,7 +99,7 @@ func newScripted(t *testing.T, logs *memLog) *scriptedRaft {
 	}
 }
 
-// start starts the Raft that newRaft returns.
+// start bootstraps the cluster and starts Raft using newRaft.
 func (s *scriptedRaft) start(
 	logs interface {
 		raft.LogStore
@@ -123,11 +123,11 @@ func (s *scriptedRaft) close() {
 	if err := s.Shutdown().Error(); err != nil {
 		s.t.Error(err)
 	}
-	time.Sleep(time.Minute) // virtual, for goroutines that still wait
+	time.Sleep(time.Minute) // virtual time; lets blocked goroutines exit
 	s.net.Close()
 }
 
-// rpcHeader returns the header of a message.
+// rpcHeader returns the RPC header for a message from the given replica.
 func rpcHeader(id string) raft.RPCHeader {
 	return raft.RPCHeader{
 		ProtocolVersion: raft.ProtocolVersionMax, ID: []byte(id), Addr: []byte(id),
@@ -139,7 +139,7 @@ func (s *scriptedRaft) deliver(command any, stream io.Reader) any {
 	s.t.Helper()
 	answer, err := s.transport.Handle(command, stream, time.Minute)
 	if err != nil {
-		s.t.Fatalf("%T: %v", command, err)
+		s.t.Fatalf("Handle(%T): %v", command, err)
 	}
 	return answer
 }
@@ -152,7 +152,7 @@ func (s *scriptedRaft) votesFor(candidate string, term, lastIndex, lastTerm uint
 	}, nil).(*raft.RequestVoteResponse).Granted
 }
 
-// follow makes a replica of the test grant all votes and accept all entries until stop is closed.
+// follow runs a fake replica that grants all votes and accepts all entries until stop is closed.
 func (s *scriptedRaft) follow(id string, stop <-chan struct{}) {
 	transport := s.net.Transport(id)
 	for {
@@ -176,7 +176,7 @@ func (s *scriptedRaft) follow(id string, stop <-chan struct{}) {
 	}
 }
 
-// preVotesFor is votesFor for the question before an election.
+// preVotesFor is like votesFor, but sends a pre-vote request.
 func (s *scriptedRaft) preVotesFor(candidate string, term, lastIndex, lastTerm uint64) bool {
 	s.t.Helper()
 	return s.deliver(&raft.RequestPreVoteRequest{

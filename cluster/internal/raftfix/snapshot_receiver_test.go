@@ -10,12 +10,11 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// noEntries is the state of a raft.MockFSM that has applied nothing, and four bytes that it doesn't
-// read.
+// noEntries is the snapshot of an empty raft.MockFSM, followed by four bytes of padding.
 const noEntries = "\x90    "
 
-// frozenSender starts to send a snapshot and stops in the middle of it, as a frozen process does:
-// its connection stays open. The response comes once end closes the connection.
+// frozenSender simulates a process that freezes while sending a snapshot, leaving its connection
+// open. The response arrives once end closes the connection.
 func (s *scriptedRaft) frozenSender(term uint64) (answer <-chan error, end func() error) {
 	s.t.Helper()
 	stream, sender := io.Pipe()
@@ -30,8 +29,8 @@ func (s *scriptedRaft) frozenSender(term uint64) (answer <-chan error, end func(
 	return answers, sender.Close
 }
 
-// TestVoteDuringAFrozenSnapshot: a replica elects another leader while the old one is frozen in the
-// middle of sending it a snapshot, and gets its snapshot from the new one.
+// If the leader freezes while sending a snapshot, the receiver can still vote for a new leader and
+// install that leader's snapshot.
 func TestVoteDuringAFrozenSnapshot(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := openScripted(t, newMemLog(0))
@@ -45,25 +44,25 @@ func TestVoteDuringAFrozenSnapshot(t *testing.T) {
 			term++
 		}
 		if took := time.Since(frozen); took > 2*testElectionTimeout {
-			t.Errorf("the vote was given after %s", took)
+			t.Errorf("vote was granted after %s, want at most two election timeouts", took)
 		}
 		installed := p.deliver(installRequest(101, 2, term, len(noEntries)),
 			strings.NewReader(noEntries))
 		if !installed.(*raft.InstallSnapshotResponse).Success || p.LastIndex() != 101 {
-			t.Errorf("the new leader's snapshot was answered %+v, and the log ends at %d",
-				installed, p.LastIndex())
+			t.Errorf("InstallSnapshot from the new leader = %+v with last index %d, want success "+
+				"and 101", installed, p.LastIndex())
 		}
 		if err := end(); err != nil {
 			t.Fatal(err)
 		}
 		if err := <-answer; err == nil {
-			t.Error("a snapshot that never came to its end was taken")
+			t.Error("InstallSnapshot with a truncated stream succeeded, want an error")
 		}
 	})
 }
 
-// TestFrozenSnapshotIsGivenUp: a partly received snapshot doesn't take disk space for as long as
-// its sender is frozen.
+// A partially received snapshot is discarded after a timeout, so that a frozen sender can't hold
+// disk space indefinitely.
 func TestFrozenSnapshotIsGivenUp(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := openScripted(t, newMemLog(0))
@@ -79,11 +78,11 @@ func TestFrozenSnapshotIsGivenUp(t *testing.T) {
 		}
 		time.Sleep(SnapshotStall - time.Second)
 		if err := canceled(); err != nil {
-			t.Errorf("given up before it has stalled: %v", err)
+			t.Errorf("transfer error before the stall timeout = %v, want nil", err)
 		}
 		time.Sleep(2 * time.Second)
 		if canceled() == nil {
-			t.Error("it is still kept")
+			t.Error("transfer is still active after the stall timeout, want it canceled")
 		}
 		if err := end(); err != nil {
 			t.Fatal(err)
@@ -92,7 +91,7 @@ func TestFrozenSnapshotIsGivenUp(t *testing.T) {
 	})
 }
 
-// TestShortSnapshotIsRefused has a stream end early, and continue for too long.
+// TestShortSnapshotIsRefused sends streams that are shorter or longer than their declared size.
 func TestShortSnapshotIsRefused(t *testing.T) {
 	for _, size := range []int{4, 6} {
 		synctest.Test(t, func(t *testing.T) {
@@ -101,12 +100,13 @@ func TestShortSnapshotIsRefused(t *testing.T) {
 			if _, err := p.transport.Handle(
 				installRequest(100, 2, 2, size), strings.NewReader(noEntries), time.Minute,
 			); err == nil {
-				t.Errorf("a stream of 5 bytes is taken for one of %d", size)
+				t.Errorf("InstallSnapshot(5-byte stream, declared size %d) succeeded, want "+
+					"an error", size)
 			}
 			if got := p.deliver(
 				installRequest(100, 2, 2, 5), strings.NewReader(noEntries),
 			); !got.(*raft.InstallSnapshotResponse).Success {
-				t.Errorf("the whole one was answered %+v", got)
+				t.Errorf("InstallSnapshot(correct size) = %+v, want success", got)
 			}
 		})
 	}

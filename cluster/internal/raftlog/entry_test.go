@@ -13,7 +13,7 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// entryWith returns an entry with a command, behind a small one.
+// entryWith returns an entry that contains a small command followed by the given command.
 func entryWith(index uint64, command store.Command) *raft.Log {
 	small := store.Command{Member: &store.MemberCommand{ID: "n1"}}
 	times := store.EntryTimes{Stamp: consent.MinTime, Now: consent.MinTime, DueBy: consent.MinTime}
@@ -50,16 +50,18 @@ func TestOnlyPiecesAreCompressed(t *testing.T) {
 		isSmall := len(stored) < len(want.Data)/10
 		isPlain := bytes.Equal(stored, appendEntry(nil, want))
 		if isSmall != tt.isCompressed || isPlain == tt.isCompressed {
-			t.Errorf("%s: %d bytes are stored as %d", name, len(want.Data), len(stored))
+			t.Errorf("%s: %d bytes were stored as %d bytes, want compressed = %t",
+				name, len(want.Data), len(stored), tt.isCompressed)
 		}
 		got := new(raft.Log)
 		if err := decodeEntry(1, stored, got); err != nil || !cmp.Equal(want, got) {
-			t.Errorf("%s: decoded as another entry: %v", name, err)
+			t.Errorf("%s: decodeEntry() did not return the original entry (err = %v)", name, err)
 		}
 	}
 }
 
-// FuzzCompressedEntry encodes any data, and decodes it as a compressed entry too.
+// FuzzCompressedEntry round-trips arbitrary data through the encoder. It also decodes the raw data
+// as a compressed entry.
 func FuzzCompressedEntry(f *testing.F) {
 	f.Add(entryWith(1, largePiece()).Data)
 	f.Add(bytes.Repeat([]byte{3, 0xff}, 20_000))
@@ -71,13 +73,14 @@ func FuzzCompressedEntry(f *testing.F) {
 		encoded, err := encoder.append(nil, entry)
 		if err := errors.Join(err, decodeEntry(1, encoded, &got)); err != nil ||
 			!bytes.Equal(got.Data, data) {
-			t.Errorf("%d bytes are decoded as %d: %v", len(data), len(got.Data), err)
+			t.Errorf("round trip of %d bytes = %d bytes, %v, want the original data",
+				len(data), len(got.Data), err)
 		}
 
 		framed := append(appendEntryHeader(nil, compressedVersion, entry), data...)
 		err = decodeEntry(1, codec.AppendChecksum(framed, 0, 1), &got)
 		if err != nil && !errors.Is(err, ErrDamaged) {
-			t.Errorf("%v, want %v", err, ErrDamaged)
+			t.Errorf("decodeEntry(arbitrary compressed data) = %v, want nil or %v", err, ErrDamaged)
 		}
 	})
 }
@@ -96,7 +99,8 @@ func TestReclaim(t *testing.T) {
 			t.Fatal(err)
 		}
 		if first, last := s.Bounds(); first != tt.first || last != 10 {
-			t.Errorf("before %d: entries %d to %d, want %d to 10", tt.before, first, last, tt.first)
+			t.Errorf("Bounds() after Reclaim(%d) = %d, %d, want %d, 10",
+				tt.before, first, last, tt.first)
 		}
 	}
 }

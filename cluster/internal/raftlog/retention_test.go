@@ -13,8 +13,8 @@ import (
 	"github.com/consentd/consentd/internal/test/testrapid"
 )
 
-// TestTruncationGuard truncates a log while snapshots are sent: never the entries after one that is
-// being sent, or was a moment ago.
+// TestTruncationGuard verifies that truncation keeps the entries following a snapshot while the
+// snapshot is being sent, and for a grace period afterwards.
 func TestTruncationGuard(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var h truncationGuard
@@ -22,7 +22,7 @@ func TestTruncationGuard(t *testing.T) {
 		check := func(when string, want uint64) {
 			t.Helper()
 			if got := h.truncateLimit(100); got != want {
-				t.Errorf("%s: cut up to %d, want %d", when, got, want)
+				t.Errorf("%s: truncateLimit(100) = %d, want %d", when, got, want)
 			}
 		}
 		check("while both are sent", 10)
@@ -31,7 +31,7 @@ func TestTruncationGuard(t *testing.T) {
 		time.Sleep(holdGrace + 1)
 		check("long after the first", 20)
 		if got := h.truncateLimit(15); got != 15 {
-			t.Errorf("cut up to %d, where nothing is in the way of 15", got)
+			t.Errorf("truncateLimit(15) = %d, want 15", got)
 		}
 		second()
 		time.Sleep(holdGrace + 1)
@@ -39,8 +39,8 @@ func TestTruncationGuard(t *testing.T) {
 	})
 }
 
-// TestTruncationGuardInLogStore: Raft's truncations stop at held entries. Removing the end of the
-// log, or all of it, isn't a truncation.
+// Prefix truncation stops at retained entries. The guard doesn't apply when Raft deletes a suffix
+// or the entire log.
 func TestTruncationGuardInLogStore(t *testing.T) {
 	s := openTestLog(t, vfs.NewMem())
 	for index := uint64(1); index <= 30; index++ {
@@ -63,8 +63,8 @@ func TestTruncationGuardInLogStore(t *testing.T) {
 	}
 }
 
-// TestLogRetention truncates a log of 60 incompressible entries with 100 KiB each, as Raft does
-// after a snapshot at 50. The first ten are old.
+// TestLogRetention truncates a log of 60 incompressible 100 KiB entries, as Raft does after a
+// snapshot at index 50. The first ten entries are older than the retention period.
 func TestLogRetention(t *testing.T) {
 	const entry = 100 << 10
 	little := func(uint64) uint64 { return 20 * entry }
@@ -73,7 +73,7 @@ func TestLogRetention(t *testing.T) {
 		most          uint64
 		limit         func(uint64) uint64
 		full          bool
-		least, newest uint64 // limits for the first index that is left
+		least, newest uint64 // expected range of the first remaining index
 	}{
 		{"nothing is retained", 0, nil, false, 51, 51},
 		{"all fits, and some is old", 100 * entry, nil, false, 11, 11},
@@ -101,32 +101,32 @@ func TestLogRetention(t *testing.T) {
 				MaxBytes: tt.most, DiskLimit: tt.limit, DiskFull: func() bool { return tt.full },
 			}
 			if first := s.truncateAt(1, 50) + 1; first < tt.least || first > tt.newest {
-				t.Errorf("%s, entries in %s: the log begins at %d, want %d to %d", tt.name, place,
-					first, tt.least, tt.newest)
+				t.Errorf("%s, entries in %s: first index = %d, want %d to %d",
+					tt.name, place, first, tt.least, tt.newest)
 			}
 		}
 		if err := s.Close(); err != nil {
 			t.Fatal(err)
 		}
-		s = openTestLog(t, fs) // moves all entries to tables
+		s = openTestLog(t, fs) // Reopening flushes all entries to sstables.
 	}
 	s.options.Retention = Retention{MaxBytes: 20 * entry}
 	if err := s.DeleteRange(1, 50); err != nil {
 		t.Fatal(err)
 	}
 	if s.first < 35 || s.first > 45 || s.last != 60 {
-		t.Errorf("the log holds %d to %d, want about 40 to 60", s.first, s.last)
+		t.Errorf("log bounds = [%d, %d], want about [40, 60]", s.first, s.last)
 	}
 	s.RetainAfter(45)
 	s.options.Retention.DiskFull = func() bool { return true }
 	if at := s.truncateAt(s.first, 50); at != 50 {
-		t.Errorf("on a full disk the log is cut up to %d for a snapshot's receiver, want 50", at)
+		t.Errorf("truncateAt() with retained entries on a full disk = %d, want 50", at)
 	}
 }
 
-// TestRecentEntriesAreTheLogs compares them with a log that is appended to, truncated at either
-// end, and replaced after a snapshot.
-func TestRecentEntriesAreTheLogs(t *testing.T) {
+// TestRecentEntriesMatchLog compares the cache of recent entries with a model log that is
+// appended to, truncated at both ends, and replaced after a snapshot.
+func TestRecentEntriesMatchLog(t *testing.T) {
 	space := make([]byte, recentBytes/3)
 	testrapid.Check(t, func(t *rapid.T) {
 		var recent recentEntries
@@ -172,13 +172,13 @@ func TestRecentEntriesAreTheLogs(t *testing.T) {
 					continue
 				}
 				if want := log[index]; want == nil || got.Index != index || got.Term != want.Term {
-					t.Fatalf("entry %d is %v, want %v", index, got, want)
+					t.Fatalf("get(%d) = %v, want %v", index, got, want)
 				}
 				bytes += EntryBytes(&got)
 			}
 			if bytes != recent.bytes || bytes > recentBytes {
-				t.Fatalf("%d bytes are kept, %d are counted, and %d are allowed", bytes,
-					recent.bytes, recentBytes)
+				t.Fatalf("cache holds %d bytes and reports %d, want them equal and at most %d",
+					bytes, recent.bytes, recentBytes)
 			}
 			limit := rapid.IntRange(0, recentBytes).Draw(t, "limit")
 			fits := func(from uint64) bool {
@@ -191,13 +191,14 @@ func TestRecentEntriesAreTheLogs(t *testing.T) {
 				return bytes <= limit
 			}
 			if at := recent.firstWithin(uint64(limit)); !fits(at) || at > 0 && fits(at-1) {
-				t.Fatalf("%d isn't the lowest index from which on %d bytes are enough", at, limit)
+				t.Fatalf("firstWithin(%d) = %d, want the start of the longest suffix that fits",
+					limit, at)
 			}
 		}
 	})
 }
 
-// TestBacklogIsKeptWhileAFollowerAdvances: the time that a follower needs to catch up is unlimited.
+// A follower's backlog is retained for as long as the follower makes progress.
 func TestBacklogIsKeptWhileAFollowerAdvances(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const committed = 10_000
@@ -205,7 +206,7 @@ func TestBacklogIsKeptWhileAFollowerAdvances(t *testing.T) {
 		check := func(when string, want uint64) {
 			t.Helper()
 			if got := g.truncateLimit(committed); got != want {
-				t.Errorf("%s: cut up to %d, want %d", when, got, want)
+				t.Errorf("%s: truncateLimit() = %d, want %d", when, got, want)
 			}
 		}
 
@@ -223,7 +224,7 @@ func TestBacklogIsKeptWhileAFollowerAdvances(t *testing.T) {
 	})
 }
 
-// TestBacklogIsLimitedByTheDisk: a backlog is kept beyond the age and the size of the retention.
+// A follower's backlog may exceed the retention age and size limits, but not the disk limit.
 func TestBacklogIsLimitedByTheDisk(t *testing.T) {
 	const entry = 10 << 10
 	s := openTestLog(t, vfs.NewMem())
@@ -241,7 +242,7 @@ func TestBacklogIsLimitedByTheDisk(t *testing.T) {
 			MaxBytes: entry, DiskLimit: func(most uint64) uint64 { return min(most, disk) },
 		}
 		if got := s.truncateAt(1, 50); got != want {
-			t.Errorf("with %d bytes of disk, the log is cut up to %d, want %d", disk, got, want)
+			t.Errorf("truncateAt() with a disk limit of %d bytes = %d, want %d", disk, got, want)
 		}
 	}
 }

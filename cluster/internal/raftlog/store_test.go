@@ -23,8 +23,8 @@ import (
 	"pgregory.net/rapid"
 )
 
-// quietLogger is a Pebble logger without output. Fatalf panics, so that it doesn't end the test
-// process.
+// quietLogger is a Pebble logger that discards its output. Fatalf panics instead of exiting the
+// test process.
 type quietLogger struct{}
 
 func (quietLogger) Infof(string, ...any)  {}
@@ -78,7 +78,7 @@ func TestLogStoreKeepsEntries(t *testing.T) {
 	}
 	for _, index := range []uint64{0, 6, 10} {
 		if err := s.GetLog(index, new(raft.Log)); !errors.Is(err, raft.ErrLogNotFound) {
-			t.Errorf("entry %d: %v, want %v", index, err, raft.ErrLogNotFound)
+			t.Errorf("GetLog(%d) = %v, want %v", index, err, raft.ErrLogNotFound)
 		}
 	}
 }
@@ -109,11 +109,11 @@ func TestLogStoreDeletesRanges(t *testing.T) {
 			}
 			wantBounds(t, s, tt.first, tt.last)
 			if err := s.GetLog(tt.gone, new(raft.Log)); !errors.Is(err, raft.ErrLogNotFound) {
-				t.Errorf("entry %d: %v, want %v", tt.gone, err, raft.ErrLogNotFound)
+				t.Errorf("GetLog(%d) = %v, want %v", tt.gone, err, raft.ErrLogNotFound)
 			}
 			if tt.left != 0 {
 				if err := s.GetLog(tt.left, new(raft.Log)); err != nil {
-					t.Errorf("entry %d: %v", tt.left, err)
+					t.Errorf("GetLog(%d) = %v, want nil", tt.left, err)
 				}
 			}
 		})
@@ -127,10 +127,10 @@ func TestStableStore(t *testing.T) {
 		t.Fatal(err)
 	}
 	if value, err := s.Get([]byte("vote")); err != nil || len(value) != 0 {
-		t.Errorf("Get before Set: %q, %v; Raft wants neither value nor error", value, err)
+		t.Errorf("Get(missing key) = %q, %v, want an empty value and no error", value, err)
 	}
 	if value, err := s.GetUint64([]byte("term")); err != nil || value != 0 {
-		t.Errorf("GetUint64 before Set: %d, %v; Raft wants neither value nor error", value, err)
+		t.Errorf("GetUint64(missing key) = %d, %v, want 0, nil", value, err)
 	}
 	if err := errors.Join(
 		s.Set([]byte("vote"), []byte("a")), s.SetUint64([]byte("term"), 5), s.Close(),
@@ -139,20 +139,21 @@ func TestStableStore(t *testing.T) {
 	}
 	s = openTestLog(t, fs)
 	if value, err := s.Get([]byte("vote")); err != nil || string(value) != "a" {
-		t.Errorf("Get: %q, %v", value, err)
+		t.Errorf("Get(vote) after reopening = %q, %v, want %q", value, err, "a")
 	}
 	if value, err := s.GetUint64([]byte("term")); err != nil || value != 5 {
-		t.Errorf("GetUint64: %d, %v", value, err)
+		t.Errorf("GetUint64(term) after reopening = %d, %v, want 5", value, err)
 	}
 	if _, err := s.GetUint64([]byte("vote")); !errors.Is(err, ErrDamaged) {
-		t.Errorf("a number of one byte: %v, want %v", err, ErrDamaged)
+		t.Errorf("GetUint64(1-byte value) = %v, want %v", err, ErrDamaged)
 	}
 }
 
-// Raft doesn't wait for the goroutine that measures the log's age when it shuts down.
+// The store may be called after Close, because Raft's shutdown doesn't wait for the goroutine that
+// measures the log's age.
 func TestLogStoreAfterClose(t *testing.T) {
 	s, err := openLog(vfs.NewMem(), func(err error) {
-		t.Errorf("reported as damage: %v", err)
+		t.Errorf("unexpected call to OnDamage(%v)", err)
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -161,16 +162,16 @@ func TestLogStoreAfterClose(t *testing.T) {
 		t.Fatal(err)
 	}
 	if err := s.GetLog(1, new(raft.Log)); !errors.Is(err, errLogClosed) {
-		t.Errorf("GetLog: %v", err)
+		t.Errorf("GetLog() after Close = %v, want errLogClosed", err)
 	}
 	if err := s.StoreLog(&raft.Log{Index: 1}); !errors.Is(err, errLogClosed) {
-		t.Errorf("StoreLog: %v", err)
+		t.Errorf("StoreLog() after Close = %v, want errLogClosed", err)
 	}
 	if err := s.DeleteRange(1, 2); !errors.Is(err, errLogClosed) {
-		t.Errorf("DeleteRange: %v", err)
+		t.Errorf("DeleteRange() after Close = %v, want errLogClosed", err)
 	}
-	if err := s.loadBounds(); !errors.Is(err, errLogClosed) { // closed while DeleteRange runs
-		t.Errorf("loadBounds: %v", err)
+	if err := s.loadBounds(); !errors.Is(err, errLogClosed) { // Close can race with DeleteRange.
+		t.Errorf("loadBounds() after Close = %v, want errLogClosed", err)
 	}
 }
 
@@ -194,22 +195,23 @@ func TestFlippedBits(t *testing.T) {
 		reported = nil
 		err := s.GetLog(41, new(raft.Log))
 		if !errors.Is(err, ErrDamaged) || !strings.Contains(err.Error(), "entry 41") {
-			t.Fatalf("bit %d: %v, want %v with the index", bit, err, ErrDamaged)
+			t.Fatalf("GetLog(41) with bit %d flipped = %v, want %v mentioning entry 41",
+				bit, err, ErrDamaged)
 		}
 		if !errors.Is(reported, ErrDamaged) {
-			t.Fatalf("bit %d: reported %v", bit, reported)
+			t.Fatalf("OnDamage error with bit %d flipped = %v, want ErrDamaged", bit, reported)
 		}
 	}
-	// An intact entry under another index is an error too.
+	// A valid entry stored under the wrong index is also reported as corrupt.
 	if err := s.db.Set(entryKey(42), entry, pebble.NoSync); err != nil {
 		t.Fatal(err)
 	}
 	if err := s.GetLog(42, new(raft.Log)); !errors.Is(err, ErrDamaged) {
-		t.Errorf("entry 41 as entry 42: %v, want %v", err, ErrDamaged)
+		t.Errorf("GetLog(entry stored under the wrong index) = %v, want %v", err, ErrDamaged)
 	}
 }
 
-// TestFlippedFiles flips bits in the database's own tables.
+// TestFlippedFiles flips bits in Pebble's sstables.
 func TestFlippedFiles(t *testing.T) {
 	for seed := range uint64(20) {
 		rng := rand.New(rand.NewPCG(seed, 2))
@@ -230,16 +232,16 @@ func TestFlippedFiles(t *testing.T) {
 		}
 		flipTable(t, fs, rng)
 		if s, err = openLog(fs, func(error) {}); err != nil {
-			continue // found at once
+			continue // Open detected the corruption.
 		}
 		if err := s.Verify(1, func(*raft.Log) error { return nil }); err == nil {
-			t.Errorf("seed %d: a flipped bit in a table wasn't found", seed)
+			t.Errorf("seed %d: Verify() with a corrupt sstable succeeded, want an error", seed)
 		}
 		s.Close()
 	}
 }
 
-// flipTable flips a bit in the first half of a table, where the entries are.
+// flipTable flips a bit in the first half of an sstable, which holds the entries.
 func flipTable(t *testing.T, fs *vfs.MemFS, rng *rand.Rand) {
 	t.Helper()
 	names, err := fs.List("log")
@@ -257,7 +259,7 @@ func flipTable(t *testing.T, fs *vfs.MemFS, rng *rand.Rand) {
 		data[rng.IntN(len(data)/2)] ^= 1 << rng.IntN(8)
 		return
 	}
-	t.Fatal("the log has no table")
+	t.Fatal("no sstable found in the log directory")
 }
 
 func TestVerifyFindsHoles(t *testing.T) {
@@ -268,16 +270,16 @@ func TestVerifyFindsHoles(t *testing.T) {
 		}
 	}
 	if err := s.Verify(6, func(*raft.Log) error { return nil }); err != nil {
-		t.Errorf("behind the hole: %v", err)
+		t.Errorf("Verify(6) with a gap at index 5 = %v, want nil", err)
 	}
 	if err := s.Verify(1, func(*raft.Log) error { return nil }); !errors.Is(err, ErrDamaged) ||
 		!strings.Contains(err.Error(), "entry 5") {
-		t.Errorf("a hole at 5: %v", err)
+		t.Errorf("Verify(1) = %v, want ErrDamaged mentioning entry 5", err)
 	}
 }
 
-// TestLogStoreSurvivesPowerLoss cuts the power many times, also in the middle of writes, and
-// continues with the contents of the disk.
+// TestLogStoreSurvivesPowerLoss simulates repeated power losses, some of them during writes, and
+// reopens the store from the surviving data each time.
 func TestLogStoreSurvivesPowerLoss(t *testing.T) {
 	const cycles = 50
 	seed := testcrash.Seed(t)
@@ -285,10 +287,10 @@ func TestLogStoreSurvivesPowerLoss(t *testing.T) {
 	w := &logWriter{fs: testcrash.NewDisk()}
 	for cycle := range cycles {
 		s, err := openLog(w.fs, func(err error) {
-			t.Errorf("cycle %d: %v", cycle, err)
+			t.Errorf("cycle %d: unexpected call to OnDamage(%v)", cycle, err)
 		})
 		if err != nil {
-			t.Fatalf("cycle %d: %v", cycle, err)
+			t.Fatalf("cycle %d: openLog(): %v", cycle, err)
 		}
 		w.check(t, s, cycle)
 		w.writeUntilCrash(t, s, rng)
@@ -299,14 +301,14 @@ func TestLogStoreSurvivesPowerLoss(t *testing.T) {
 	t.Logf("%d power losses, %d entries kept, seed %d", cycles, w.kept.last, seed)
 }
 
-// logWriter writes a log with contents derived from each index, and knows which part has to
-// survive.
+// logWriter writes entries whose contents are derived from their index, and tracks which entries
+// must survive a crash.
 type logWriter struct {
 	fs *testcrash.Disk
 
 	mu        sync.Mutex
-	kept      logState // acknowledged
-	truncated uint64   // entries up to here may be gone
+	kept      logState // last acknowledged state
+	truncated uint64   // entries up to this index may have been deleted
 }
 
 type logState struct{ last, term uint64 }
@@ -315,26 +317,28 @@ func (w *logWriter) check(t *testing.T, s *Store, cycle int) {
 	t.Helper()
 	first, last := s.first, s.last
 	if last < w.kept.last || first > w.truncated+1 {
-		t.Fatalf("cycle %d: entries %d to %d are left, and %d to %d were promised", cycle, first,
-			last, w.truncated+1, w.kept.last)
+		t.Fatalf("cycle %d: log bounds = [%d, %d], want them to cover [%d, %d]",
+			cycle, first, last, w.truncated+1, w.kept.last)
 	}
 	if term, err := s.GetUint64([]byte("term")); err != nil || term < w.kept.term {
-		t.Fatalf("cycle %d: term %d, %v, and %d was promised", cycle, term, err, w.kept.term)
+		t.Fatalf("cycle %d: GetUint64(term) = %d, %v, want at least %d",
+			cycle, term, err, w.kept.term)
 	}
 	if err := s.Verify(first, func(*raft.Log) error { return nil }); err != nil {
-		t.Fatalf("cycle %d: %v", cycle, err)
+		t.Fatalf("cycle %d: Verify() = %v, want nil", cycle, err)
 	}
 	for index := first; index != 0 && index <= last; index++ {
 		var l raft.Log
 		if err := s.GetLog(index, &l); err != nil || !bytes.Equal(l.Data, dataOf(index)) {
-			t.Fatalf("cycle %d: entry %d holds %d bytes, %v", cycle, index, len(l.Data), err)
+			t.Fatalf("cycle %d: GetLog(%d) = %d bytes, %v, want the data that was written",
+				cycle, index, len(l.Data), err)
 		}
 	}
 	w.kept.last, w.truncated = last, max(first, 1)-1
 }
 
-// writeUntilCrash writes until a power loss at a random moment, and replaces the file system by the
-// remaining one.
+// writeUntilCrash writes until a simulated power loss at a random point, then replaces the file
+// system with its post-crash state.
 func (w *logWriter) writeUntilCrash(t *testing.T, s *Store, rng *rand.Rand) {
 	t.Helper()
 	steps := make([]int, 1+rng.IntN(12))
@@ -359,7 +363,7 @@ func (w *logWriter) writeUntilCrash(t *testing.T, s *Store, rng *rand.Rand) {
 	w.mu.Lock()
 	kept := w.kept
 	w.mu.Unlock()
-	crashed := w.fs.CrashClone(cfg) // while the writer goes on
+	crashed := w.fs.CrashClone(cfg) // runs concurrently with the writer
 	<-done
 	if err := s.Close(); err != nil {
 		t.Fatal(err)
@@ -388,7 +392,7 @@ func (w *logWriter) step(t *testing.T, s *Store, step int) {
 			next.last++
 			logs[i] = &raft.Log{Index: next.last, Term: 1, Data: dataOf(next.last)}
 		}
-		w.mu.Unlock() // the power may fail meanwhile
+		w.mu.Unlock() // Allow a power loss during the write.
 		err = s.StoreLogs(logs)
 		w.mu.Lock()
 	}
@@ -421,7 +425,7 @@ func wantBounds(t *testing.T, s *Store, first, last uint64) {
 		t.Fatal(err)
 	}
 	if gotFirst != first || gotLast != last {
-		t.Errorf("the log holds %d to %d, want %d to %d", gotFirst, gotLast, first, last)
+		t.Errorf("log bounds = [%d, %d], want [%d, %d]", gotFirst, gotLast, first, last)
 	}
 }
 
@@ -458,19 +462,19 @@ func FuzzDecodeEntry(f *testing.F) {
 	f.Add(uint64(3), []byte{})
 	f.Fuzz(func(t *testing.T, index uint64, entry []byte) {
 		var l raft.Log
-		// With a valid checksum, any input reaches the rest of the decoder.
+		// Append a valid checksum, so that the input reaches the rest of the decoder.
 		sealed := codec.AppendChecksum(bytes.Clone(entry), 0, index)
 		if err := decodeEntry(index, sealed, &l); err == nil && l.Index != index {
-			t.Errorf("entry %d decoded as %d", index, l.Index)
+			t.Errorf("decodeEntry() returned index %d, want %d", l.Index, index)
 		}
 		if err := decodeEntry(index, entry, &l); err == nil &&
 			!bytes.Equal(appendEntry(nil, &l), entry) {
-			t.Log("another encoding of the same entry")
+			t.Log("input is a non-canonical encoding of a valid entry")
 		}
 	})
 }
 
-// Raft's own benchmarks of a log store, on the real file system.
+// BenchmarkRaftLogStore runs hashicorp/raft's log store benchmarks on the real file system.
 func BenchmarkRaftLogStore(b *testing.B) {
 	for _, log := range []struct {
 		name string
@@ -507,16 +511,17 @@ func benchLog(b *testing.B) *Store {
 	return s
 }
 
-// TestNewerEntryIsNamed: another version may have other fields after the version.
-func TestNewerEntryIsNamed(t *testing.T) {
+// An entry with a newer format version returns ErrFormat, regardless of which fields follow the
+// version byte.
+func TestNewerEntryVersionReturnsErrFormat(t *testing.T) {
 	const index = 7
 	entry := codec.AppendChecksum([]byte{entryVersion + 1}, 0, index)
 	if err := decodeEntry(index, entry, nil); !errors.Is(err, store.ErrFormat) {
-		t.Errorf("an entry of another version: %v, want %v", err, store.ErrFormat)
+		t.Errorf("decodeEntry(newer version) = %v, want %v", err, store.ErrFormat)
 	}
 }
 
-// TestPhantomEntry: Raft reuses one entry for several reads, so nothing of the last one may remain.
+// Raft reuses one raft.Log across reads, so reading the phantom entry must reset every field.
 func TestPhantomEntry(t *testing.T) {
 	s := openTestLog(t, vfs.NewMem())
 	if err := s.StoreLog(&raft.Log{Index: 9, Term: 2, Data: []byte("x")}); err != nil {
@@ -529,12 +534,12 @@ func TestPhantomEntry(t *testing.T) {
 			t.Fatal(err)
 		}
 		if diff := cmp.Diff(want, entry); diff != "" {
-			t.Errorf("entry %d (-want +got):\n%s", want.Index, diff)
+			t.Errorf("GetLog(%d) mismatch (-want +got):\n%s", want.Index, diff)
 		}
 	}
 	s.SetPhantomEntry(0)
 	if err := s.GetLog(8, &entry); !errors.Is(err, raft.ErrLogNotFound) {
-		t.Errorf("without a phantom entry: %v, want %v", err, raft.ErrLogNotFound)
+		t.Errorf("GetLog(8) after SetPhantomEntry(0) = %v, want %v", err, raft.ErrLogNotFound)
 	}
 }
 
@@ -544,7 +549,7 @@ func TestSyncTime(t *testing.T) {
 		want := func(when string, want time.Duration) {
 			t.Helper()
 			if got := s.SyncTime(); got != want {
-				t.Errorf("%s: %s, want %s", when, got, want)
+				t.Errorf("SyncTime() %s = %s, want %s", when, got, want)
 			}
 		}
 		commit := func(took time.Duration) {

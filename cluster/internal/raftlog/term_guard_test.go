@@ -7,12 +7,12 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// TestTermWaitsForHeartbeats: no other term is written while a heartbeat is handled, and a
-// heartbeat isn't handled once another term is being written.
+// The term can't advance while a heartbeat is being handled. Once it advances, heartbeats for the
+// old term are no longer handled.
 func TestTermWaitsForHeartbeats(t *testing.T) {
 	var g TermGuard
 	if known, err := g.Advance(5); known || err != nil {
-		t.Fatalf("raising a term from 0 to 5: %t, %v", known, err)
+		t.Fatalf("Advance(5) = %t, %v, want false, nil", known, err)
 	}
 	raised := make(chan error, 1)
 	if !g.RunInTerm(5, func() bool {
@@ -23,28 +23,28 @@ func TestTermWaitsForHeartbeats(t *testing.T) {
 			raised <- err
 		}()
 		<-raising
-		for range 1000 { // enough for the other goroutine to run
+		for range 1000 { // Give the other goroutine time to run.
 			runtime.Gosched()
 		}
 		if len(raised) > 0 {
-			t.Error("a term is written while a heartbeat of the one before is handled")
+			t.Error("Advance(6) returned during RunInTerm(5), want it to block")
 		}
-		if known, err := g.Advance(5); !known || err != nil { // as the heartbeat may
-			t.Errorf("writing the term that is held: %t, %v", known, err)
+		if known, err := g.Advance(5); !known || err != nil { // A heartbeat may do this.
+			t.Errorf("Advance(5) during RunInTerm(5) = %t, %v, want true, nil", known, err)
 		}
 		return true
 	}) {
-		t.Error("a heartbeat of term 5 isn't handled in term 5")
+		t.Error("RunInTerm(5) in term 5 = false, want true")
 	}
 	if err := <-raised; err != nil {
 		t.Error(err)
 	}
 	if g.RunInTerm(5, func() bool { return true }) {
-		t.Error("a heartbeat of term 5 is handled in term 6")
+		t.Error("RunInTerm(5) in term 6 = true, want false")
 	}
 }
 
-// TestTermNeverGoesBackOnDisk also opens the log again in between.
+// The persisted term never decreases, even after the log is reopened.
 func TestTermNeverGoesBackOnDisk(t *testing.T) {
 	fs := vfs.NewMem()
 	open := func() *Store {
@@ -62,14 +62,14 @@ func TestTermNeverGoesBackOnDisk(t *testing.T) {
 	for _, when := range []string{"at once", "after a restart"} {
 		for _, lower := range []uint64{6, 0} {
 			if err := s.SetUint64(CurrentTermKey, lower); err == nil {
-				t.Errorf("%s, term %d is taken after 7", when, lower)
+				t.Errorf("%s: SetUint64(term %d) in term 7 succeeded, want an error", when, lower)
 			}
 		}
 		if err := s.SetUint64(CurrentTermKey, 7); err != nil {
-			t.Errorf("%s, the same term is refused: %v", when, err)
+			t.Errorf("%s: SetUint64(term 7) in term 7 = %v, want nil", when, err)
 		}
 		if term, err := s.GetUint64(CurrentTermKey); err != nil || term != 7 {
-			t.Errorf("%s, the term is %d, %v", when, term, err)
+			t.Errorf("%s: GetUint64(term) = %d, %v, want 7", when, term, err)
 		}
 		if err := s.Close(); err != nil {
 			t.Fatal(err)
@@ -77,7 +77,7 @@ func TestTermNeverGoesBackOnDisk(t *testing.T) {
 		s = open()
 	}
 	if err := s.SetUint64(CurrentTermKey, 8); err != nil {
-		t.Errorf("the next term is refused: %v", err)
+		t.Errorf("SetUint64(term 8) in term 7 = %v, want nil", err)
 	}
 	if err := s.Close(); err != nil {
 		t.Fatal(err)

@@ -14,8 +14,8 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// crashedLog returns a file system with a log of some entries after a crash, in Pebble's older
-// chunk format or its newer one, and the path of its newest file.
+// crashedLog writes entries of the given sizes and simulates a crash. It returns the file system
+// and the path of the newest WAL file. newer selects Pebble's newer chunk format.
 func crashedLog(t *testing.T, newer bool, sizes ...int) (fs *testcrash.Disk, path string) {
 	t.Helper()
 	mem := testcrash.NewDisk()
@@ -27,7 +27,7 @@ func crashedLog(t *testing.T, newer bool, sizes ...int) (fs *testcrash.Disk, pat
 		return s
 	}
 	s := open()
-	if newer { // the first file of a database has the older format
+	if newer { // A database's first WAL file uses the older format.
 		if err := s.Close(); err != nil {
 			t.Fatal(err)
 		}
@@ -55,8 +55,8 @@ func crashedLog(t *testing.T, newer bool, sizes ...int) (fs *testcrash.Disk, pat
 	return crashed, "log/" + newest
 }
 
-// walPositions returns the positions in a file at which damage or an end may count differently: all
-// of each chunk's header, its first and last byte of data, and some in between.
+// walPositions returns the offsets at which to corrupt or truncate a WAL file: every chunk header
+// byte, the first and last payload byte of each chunk, and a sample in between.
 func walPositions(t *testing.T, file []byte, number uint32) (all []int) {
 	t.Helper()
 	const step = 2003
@@ -75,8 +75,7 @@ func walPositions(t *testing.T, file []byte, number uint32) (all []int) {
 	return all
 }
 
-// lastAfter damages a byte of a file in a copy of the log, opens the log, and returns the last
-// index, or the error.
+// lastAfter corrupts one byte in a copy of the log, opens the copy, and returns its last index.
 func lastAfter(t *testing.T, fs *testcrash.Disk, path string, at int) (last uint64, err error) {
 	t.Helper()
 	damaged := fs.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: 0})
@@ -103,8 +102,8 @@ func lastAfter(t *testing.T, fs *testcrash.Disk, path string, at int) (last uint
 	return last, s.Close()
 }
 
-// Pebble alone takes most of this damage for the end of its log, and starts without the
-// acknowledged entries after it.
+// Pebble treats most WAL corruption as the end of the log. Without the extra check, it would
+// silently drop the acknowledged entries that follow.
 func TestDamagedWALIsRefused(t *testing.T) {
 	for _, newer := range []bool{false, true} {
 		t.Run(fmt.Sprintf("newer form %t", newer), func(t *testing.T) {
@@ -122,14 +121,16 @@ func TestDamagedWALIsRefused(t *testing.T) {
 				case errors.Is(err, errDamagedWAL):
 					refused++
 				case err != nil:
-					t.Errorf("byte %d: %v", at, err)
-				case last < 5: // damage to the very last entry looks like a torn end
-					t.Errorf("byte %d damaged: the log starts, and ends at %d instead of 6",
-						at, last)
+					t.Errorf("Open() with byte %d corrupted = %v, want nil or errDamagedWAL",
+						at, err)
+				case last < 5: // A corrupt final entry looks like a torn write.
+					t.Errorf("Open() with byte %d corrupted succeeded with last index %d, want at "+
+						"least 5", at, last)
 				}
 			}
 			if refused < len(positions)/4 {
-				t.Errorf("refused %d times of %d", refused, len(positions)/3)
+				t.Errorf("Open() rejected %d of %d corrupt files, want at least three quarters",
+					refused, len(positions)/3)
 			}
 		})
 	}
@@ -143,18 +144,18 @@ func TestWALEnds(t *testing.T) {
 	}
 	number, _ := walNumber(path)
 	if at, damaged := walDamage(contents, number); damaged {
-		t.Errorf("a whole file is damaged at %d", at)
+		t.Errorf("walDamage(intact file) = %d, true, want false", at)
 	}
-	for _, cut := range walPositions(t, contents, number) { // a crash ends a file anywhere
+	for _, cut := range walPositions(t, contents, number) { // A crash can truncate at any offset.
 		if at, damaged := walDamage(contents[:cut], number); damaged {
-			t.Fatalf("cut at %d, the file is damaged at %d", cut, at)
+			t.Fatalf("walDamage(file truncated at %d) = %d, true, want false", cut, at)
 		}
 	}
 }
 
-// TestCrashBeforeNewWALIsNoDamage opens a log after a crash, and crashes again when Pebble has
-// flushed its old WAL and hasn't yet created a new one.
-func TestCrashBeforeNewWALIsNoDamage(t *testing.T) {
+// TestCrashBeforeNewWALIsNotCorruption crashes during recovery, after Pebble has flushed the old WAL but
+// before it creates a new one.
+func TestCrashBeforeNewWALIsNotCorruption(t *testing.T) {
 	fs, _ := crashedLog(t, true, 100, 300)
 	crash := errors.New("crash")
 	crashing := errorfs.Wrap(fs, errorfs.InjectorFunc(func(op errorfs.Op) error {
@@ -164,14 +165,14 @@ func TestCrashBeforeNewWALIsNoDamage(t *testing.T) {
 		return nil
 	}))
 	if _, err := openLog(crashing, func(error) {}); !errors.Is(err, crash) {
-		t.Fatalf("got %v", err)
+		t.Fatalf("openLog() = %v, want the injected error", err)
 	}
 	s, err := openLog(fs, func(error) {})
 	if err != nil {
 		t.Fatal(err)
 	}
 	wantBounds(t, s, 1, 2)
-	if err := s.Close(); err != nil { // waits for Pebble's deletions
+	if err := s.Close(); err != nil { // Close waits for obsolete files to be deleted.
 		t.Fatal(err)
 	}
 	names, err := fs.List("log")
@@ -183,7 +184,7 @@ func TestCrashBeforeNewWALIsNoDamage(t *testing.T) {
 		return !isWAL
 	})
 	if len(logs) != 1 {
-		t.Errorf("got the files %v, want one", logs)
+		t.Errorf("WAL files = %v, want exactly one", logs)
 	}
 }
 
@@ -200,7 +201,7 @@ func TestMissingWALIsRefused(t *testing.T) {
 	}
 	if err := checkWAL(fs, "log"); !errors.Is(err, errDamagedWAL) ||
 		!strings.Contains(err.Error(), ".log file is missing") {
-		t.Errorf("got %v", err)
+		t.Errorf("checkWAL() = %v, want errDamagedWAL reporting a missing .log file", err)
 	}
 }
 
@@ -209,7 +210,8 @@ func FuzzWALDamage(f *testing.F) {
 	f.Add(make([]byte, 70_000), uint32(2))
 	f.Fuzz(func(t *testing.T, file []byte, number uint32) {
 		if at, _ := walDamage(file, number); at < 0 {
-			t.Errorf("damaged at %d of %d", at, len(file))
+			t.Errorf("walDamage() = %d for a %d-byte file, want a non-negative offset",
+				at, len(file))
 		}
 	})
 }

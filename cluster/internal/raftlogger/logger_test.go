@@ -12,8 +12,7 @@ import (
 
 var errRefused = errors.New("refused")
 
-// TestRaftErrorsAreLimited logs Raft's errors about two unreachable members, which come several
-// times a second.
+// Raft logs several errors per second for an unreachable member. They are rate-limited per member.
 func TestRaftErrorsAreLimited(t *testing.T) {
 	var book logtest.Recorder
 	log := New(book.Logger(), errRefused)
@@ -24,11 +23,11 @@ func TestRaftErrorsAreLimited(t *testing.T) {
 	log.Error("failed to make requestVote RPC", "target", raft.Server{ID: "n1", Address: "a"},
 		"error", "no route")
 	if lines := book.Lines("level=INFO msg=\"failed to reach a replica\""); len(lines) != 2 {
-		t.Errorf("%d complaints about two members, want 2: %q", len(lines), lines)
+		t.Errorf("got %d log lines for two unreachable members, want 2: %q", len(lines), lines)
 	}
 }
 
-// codecError resembles the error of Raft's codec after a lost connection.
+// codecError mimics the error that Raft's codec returns after a lost connection.
 type codecError struct{ cause error }
 
 func (e codecError) Error() string { return "msgpack decode error [pos 1615]: " + e.cause.Error() }
@@ -42,11 +41,11 @@ func TestDecodeErrorMessage(t *testing.T) {
 	if lines := book.Lines("level="); len(lines) != 1 ||
 		!strings.Contains(lines[0],
 			`error="incomplete message: use of closed network connection"`) {
-		t.Errorf("%q", lines)
+		t.Errorf("log lines = %q, want one line reporting an incomplete message", lines)
 	}
 }
 
-// TestRoutineRaftMessages: Raft's messages about a leadership transfer aren't logged as warnings.
+// Routine Raft messages, such as those during a leadership transfer, aren't logged as warnings.
 func TestRoutineRaftMessages(t *testing.T) {
 	var book logtest.Recorder
 	log := New(book.Logger(), errRefused)
@@ -57,13 +56,13 @@ func TestRoutineRaftMessages(t *testing.T) {
 		raft.Server{ID: "n1", Address: "a"})
 	for _, level := range []string{"INFO", "WARN", "ERROR"} {
 		if lines := book.Lines("level=" + level); len(lines) > 0 {
-			t.Errorf("%q", lines)
+			t.Errorf("%s log lines = %q, want none", level, lines)
 		}
 	}
 	log.Error("failed to take snapshot", "error", "of the disk")
 	log.Error("failed to send snapshot to", "peer", raft.Server{ID: "n1", Address: "a"})
 	if lines := book.Lines("level=ERROR"); len(lines) != 2 ||
 		!strings.Contains(lines[1], `peer="n1 at a"`) {
-		t.Errorf("%q", lines)
+		t.Errorf("ERROR log lines = %q, want 2, with the peer named in the second", lines)
 	}
 }

@@ -15,13 +15,13 @@ import (
 	"github.com/consentd/consentd/internal/test/logtest"
 )
 
-// indexQuery is a query for a read index that the test answers.
+// indexQuery is a pending ReadIndex query. The test supplies its result.
 type indexQuery struct {
 	at     time.Time
 	answer chan error
 }
 
-// proofReplica is the replica of a Loop. Its functions may be replaced.
+// proofReplica is a fake replica for a Loop. Tests can override its function fields.
 type proofReplica struct {
 	clock func() time.Time
 	bound time.Duration
@@ -50,7 +50,8 @@ func newTestLoop(bound time.Duration) (*Loop, *proofReplica) {
 	return NewLoop(r, slog.New(slog.DiscardHandler)), r
 }
 
-// startLoop runs a Loop. The test answers the query of every round.
+// startLoop runs a Loop and returns a channel of its queries, one per round, for the test to
+// answer.
 func startLoop(
 	t *testing.T, bound time.Duration,
 ) (*Loop, *proofReplica, <-chan indexQuery) {
@@ -83,23 +84,22 @@ func TestRequestsJoinOnlyARoundThatHasNotBegun(t *testing.T) {
 		first := <-rounds
 		began := time.Now()
 		<-time.After(time.Second)
-		go prove() // after the first round began
+		go prove() // arrives after the first round started
 		go prove()
 		synctest.Wait()
 		first.answer <- nil
 		synctest.Wait()
 		if len(proven) != 1 {
-			t.Fatalf("%d requests were satisfied by the first round, want only the one it was for",
-				len(proven))
+			t.Fatalf("%d WaitForProof() calls returned after the first round, want 1", len(proven))
 		}
 		if got := f.proof.Load().asOf; !got.Equal(began) {
-			t.Errorf("fresh as of %s, want when the round began, %s", got, began)
+			t.Errorf("proof.asOf = %s, want %s (the start of the round)", got, began)
 		}
 		second := <-rounds
 		second.answer <- nil
 		synctest.Wait()
 		if len(proven) != 3 {
-			t.Errorf("%d requests are satisfied after the second round, want all 3", len(proven))
+			t.Errorf("%d WaitForProof() calls returned after the second round, want 3", len(proven))
 		}
 	})
 }
@@ -109,7 +109,7 @@ func TestProofsAreRenewed(t *testing.T) {
 		const bound = 800 * time.Millisecond
 		f, _, rounds := startLoop(t, bound)
 		if err := f.Ready(); !errors.Is(err, consent.ErrNotReady) {
-			t.Errorf("before the first proof: %v", err)
+			t.Errorf("Ready() before the first proof = %v, want ErrNotReady", err)
 		}
 		for range 20 {
 			(<-rounds).answer <- nil
@@ -118,30 +118,30 @@ func TestProofsAreRenewed(t *testing.T) {
 				t.Fatal(err)
 			}
 			if age := time.Since(f.proof.Load().asOf); age > bound/roundsPerBound {
-				t.Fatalf("the proof is %s old", age)
+				t.Fatalf("proof age = %s, want at most %s", age, bound/roundsPerBound)
 			}
 		}
-		// While no round succeeds, the last proof is valid until the staleness bound and no longer.
+		// If every round fails, the last freshness proof expires exactly at the staleness bound.
 		last := f.proof.Load().asOf
 		for time.Since(last) < bound {
 			if err := f.Ready(); err != nil {
-				t.Fatalf("%s after the proof: %v", time.Since(last), err)
+				t.Fatalf("Ready() %s after the last proof = %v, want nil", time.Since(last), err)
 			}
 			(<-rounds).answer <- errors.New("no majority")
 			synctest.Wait()
 		}
 		if err := f.Ready(); !errors.Is(err, consent.ErrStale) {
-			t.Errorf("at the bound: %v", err)
+			t.Errorf("Ready() at the staleness bound = %v, want ErrStale", err)
 		}
 		(<-rounds).answer <- nil
 		synctest.Wait()
 		if err := f.Ready(); err != nil {
-			t.Errorf("after the next proof: %v", err)
+			t.Errorf("Ready() after a successful round = %v, want nil", err)
 		}
 	})
 }
 
-// A query without a response affects neither the proof before it nor the next one.
+// A lost ReadIndex query affects neither the current freshness proof nor the next one.
 func TestLostQueryMakesNothingStale(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f, replica := newTestLoop(2 * time.Second)
@@ -163,17 +163,18 @@ func TestLostQueryMakesNothingStale(t *testing.T) {
 		}
 		for began := time.Now(); time.Since(began) < time.Minute; {
 			if err := f.Ready(); err != nil {
-				t.Fatalf("%s after the first proof: %v", time.Since(began), err)
+				t.Fatalf("Ready() %s after the first proof = %v, want nil", time.Since(began), err)
 			}
 			<-time.After(10 * time.Millisecond)
 		}
 		if n := asked.Load(); n < 60 {
-			t.Errorf("%d questions in a minute", n)
+			t.Errorf("got %d queries in a minute, want at least 60", n)
 		}
 	})
 }
 
-// A round waits for an index that is applied slowly: a new query would only return a later index.
+// A round keeps waiting when the read index is slow to apply, because a retry would only return a
+// later index.
 func TestRoundWaitsForSlowApply(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const bound = 2 * time.Second
@@ -214,24 +215,27 @@ func TestWaitingForARoundEnds(t *testing.T) {
 			}
 		}
 		if err := fail(); !errors.Is(err, consent.ErrNotReady) || !errors.Is(err, noMajority) {
-			t.Errorf("only failed rounds: %v", err)
+			t.Errorf("WaitForProof() with all rounds failing = %v, want ErrNotReady wrapping "+
+				"the cause", err)
 		}
 		f.publish(Proof{asOf: time.Now()})
 		if err := fail(); !errors.Is(err, consent.ErrStale) || !errors.Is(err, noMajority) {
-			t.Errorf("only failed rounds after a proof: %v", err)
+			t.Errorf("WaitForProof() failing after an earlier proof = %v, want ErrStale wrapping "+
+				"the cause", err)
 		}
 
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		if err := f.WaitForProof(ctx); !errors.Is(err, consent.ErrStale) {
-			t.Errorf("at the deadline: %v", err)
+			t.Errorf("WaitForProof() at the deadline = %v, want ErrStale", err)
 		}
-		(<-rounds).answer <- nil // the round that it had waited for
+		(<-rounds).answer <- nil // Complete the abandoned round.
 		ctx, cancel = context.WithCancel(t.Context())
 		cancel()
 		if err := f.WaitForProof(ctx); !errors.Is(err, context.Canceled) ||
 			errors.Is(err, consent.ErrStale) {
-			t.Errorf("after the caller left: %v", err)
+			t.Errorf("WaitForProof(canceled context) = %v, want context.Canceled and not ErrStale",
+				err)
 		}
 		(<-rounds).answer <- nil
 
@@ -241,19 +245,18 @@ func TestWaitingForARoundEnds(t *testing.T) {
 		f.Close()
 		running.answer <- nil
 		if err := <-proven; !errors.Is(err, consent.ErrNotReady) {
-			t.Errorf("a round after the end: %v", err)
+			t.Errorf("WaitForProof() interrupted by Close = %v, want ErrNotReady", err)
 		}
 		if f.proof.Load() != nil {
-			t.Error("a round that was under way brought the proof back")
+			t.Error("in-flight round published a proof after Close, want none")
 		}
 		if err := f.WaitForProof(t.Context()); !errors.Is(err, consent.ErrNotReady) {
-			t.Errorf("after the end: %v", err)
+			t.Errorf("WaitForProof() after Close = %v, want ErrNotReady", err)
 		}
 	})
 }
 
-// staleLoggerTest is a Loop with rounds that fail with an error set by the test, and its
-// log.
+// staleLoggerTest is a Loop that records its log output and lets the test inject query errors.
 type staleLoggerTest struct {
 	*Loop
 	replica *proofReplica
@@ -272,7 +275,7 @@ func newStaleLoggerTest() *staleLoggerTest {
 
 func (s *staleLoggerTest) fail(err error) { s.failed.Store(&err) }
 
-// logged returns the number of lines of each kind in the log.
+// logged returns the number of staleness warnings and recovery messages in the log.
 func (s *staleLoggerTest) logged() (stale, again int) {
 	return len(s.book.Lines("level=WARN msg=\"can't confirm that data is fresh")),
 		len(s.book.Lines("level=INFO msg=\"answering checks again\""))
@@ -284,23 +287,27 @@ func TestStalenessIsLoggedOnce(t *testing.T) {
 		go s.Run(t.Context())
 		time.Sleep(time.Minute)
 		if stale, again := s.logged(); stale+again != 0 {
-			t.Errorf("while all is well: %s", s.book.String())
+			t.Errorf("log while healthy = %q, want no staleness or recovery messages",
+				s.book.String())
 		}
 		s.fail(errors.New("no majority"))
 		time.Sleep(time.Minute)
 		if stale, again := s.logged(); stale != 1 || again != 0 ||
 			!strings.Contains(s.book.Warnings()[0], `error="no majority"`) {
-			t.Errorf("after a minute without a proof: %s", s.book.String())
+			t.Errorf("log after a minute of failures = %q, want one staleness warning with "+
+				"the cause", s.book.String())
 		}
 		s.fail(nil)
 		time.Sleep(time.Minute)
 		if stale, again := s.logged(); stale != 1 || again != 1 {
-			t.Errorf("a minute after the next proof: %s", s.book.String())
+			t.Errorf("log after recovery = %q, want one staleness warning and one recovery message",
+				s.book.String())
 		}
 	})
 }
 
-// State changes every other second are logged rarely, and a lasting one is always logged.
+// Log messages are rate-limited while the state is flapping, but a lasting state change is always
+// logged.
 func TestFlappingStalenessIsLoggedRarely(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newStaleLoggerTest()
@@ -312,19 +319,19 @@ func TestFlappingStalenessIsLoggedRarely(t *testing.T) {
 			time.Sleep(2 * time.Second)
 		}
 		if stale, again := s.logged(); stale < 2 || stale > 4 || again > stale {
-			t.Errorf("%d and %d lines in half a minute, want about three of each: %s",
-				stale, again, s.book.String())
+			t.Errorf("got %d staleness warnings and %d recovery messages in 30s, want about 3 of "+
+				"each:\n%s", stale, again, s.book.String())
 		}
 		time.Sleep(logs.ErrorInterval)
 		before, _ := s.logged()
 		time.Sleep(time.Minute)
 		if stale, again := s.logged(); stale != before || again != stale-1 {
-			t.Errorf("want one line more about STALE than about answers: %s", s.book.String())
+			t.Errorf("log = %q, want it to end with a single staleness warning", s.book.String())
 		}
 	})
 }
 
-// A process that was suspended finds its proof too old without a failed round.
+// After the process is suspended, its freshness proof is stale even though no round has failed.
 func TestSuspensionIsLogged(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newStaleLoggerTest()
@@ -337,7 +344,8 @@ func TestSuspensionIsLogged(t *testing.T) {
 		time.Sleep(time.Second)
 		if stale, again := s.logged(); stale != 1 || again != 1 ||
 			!strings.Contains(s.book.Warnings()[0], "suspended") {
-			t.Errorf("got %s", s.book.String())
+			t.Errorf("log = %q, want one warning about the suspension and one recovery message",
+				s.book.String())
 		}
 	})
 }
@@ -353,7 +361,7 @@ func TestBoundOfAProof(t *testing.T) {
 		"migrating":     {Proof{bound: 2, migrating: true}, 2, 0},
 	} {
 		if got := tt.proof.Bound(tt.current); got != tt.want {
-			t.Errorf("%s: the bound is %d, want %d", name, got, tt.want)
+			t.Errorf("%s: Bound() = %d, want %d", name, got, tt.want)
 		}
 	}
 }

@@ -18,7 +18,7 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// peerTerms are the terms of peers. A peer without a term can't be reached.
+// peerTerms maps peer ids to terms. Peers missing from the map are unreachable.
 type peerTerms map[string]uint64
 
 func (p peerTerms) Term(ctx context.Context, voter raftconf.Peer) (uint64, error) {
@@ -58,13 +58,13 @@ func TestConfirmTerm(t *testing.T) {
 		t.Run(tt.name, func(t *testing.T) {
 			err := confirmTerm(t.Context(), 5, "self", tt.servers, tt.peers.Term)
 			if got := err == nil; got != tt.want {
-				t.Errorf("proven: %t (%v), want %t", got, err, tt.want)
+				t.Errorf("confirmTerm() succeeded = %t (err = %v), want %t", got, err, tt.want)
 			}
 		})
 	}
 }
 
-// Evidence gathered while leading counts only if the same leadership still exists afterwards.
+// A quorum confirmation is valid only if the replica has remained leader throughout.
 func TestLeadershipIsCheckedAgain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		q, voter := startLeader(t)
@@ -75,37 +75,37 @@ func TestLeadershipIsCheckedAgain(t *testing.T) {
 
 		another := &election.Leadership{Term: lead.Term}
 		if err := q.stillLeads(another); !errors.Is(err, election.ErrNotLeading) {
-			t.Errorf("after another leadership in the same term: %v", err)
+			t.Errorf("stillLeads(different Leadership, same term) = %v, want ErrNotLeading", err)
 		}
 		voter.state = raft.Follower
 		if err := q.stillLeads(lead); !errors.Is(err, election.ErrNotLeading) {
-			t.Errorf("with a Raft that doesn't lead: %v", err)
+			t.Errorf("stillLeads() on a follower = %v, want ErrNotLeading", err)
 		}
 	})
 }
 
-// TestReadIndexNeedsRecentNotes: a quorum in the leader's term doesn't show that no writes are
-// lost.
+// ReadIndex also requires recent member reports, because a quorum in the leader's term doesn't rule
+// out lost writes.
 func TestReadIndexNeedsRecentNotes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		q, voter := startLeader(t)
 		if index, err := q.Query(t.Context()); index != 9 || err != nil {
-			t.Fatalf("got %d, %v, want the commit index", index, err)
+			t.Fatalf("Query() = %d, %v, want commit index 9", index, err)
 		}
 
 		synctest.Wait()
 		voter.reportErr = errors.New("no report")
 		if _, err := q.Query(t.Context()); err != nil {
-			t.Errorf("with recent notes: %v", err)
+			t.Errorf("Query() with recent member reports = %v, want nil", err)
 		}
 		time.Sleep(voter.StalenessBound() / 2)
 		if _, err := q.Query(t.Context()); !errors.Is(err, consent.ErrUnreached) {
-			t.Errorf("with old notes: %v, want %v", err, consent.ErrUnreached)
+			t.Errorf("Query() with stale member reports = %v, want %v", err, consent.ErrUnreached)
 		}
 	})
 }
 
-// testVoter is the voter n1 of two, which are both in term 5.
+// testVoter is voter n1 in a two-voter cluster. Both voters are in term 5.
 type testVoter struct {
 	peerTerms
 	state     raft.RaftState

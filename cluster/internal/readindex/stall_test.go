@@ -19,12 +19,12 @@ func TestStallCancelsWaitingReads(t *testing.T) {
 		c.Set(true)
 		time.AfterFunc(time.Second, func() { c.Set(false) })
 		if err := c.WhilePossible(t.Context(), wait); !errors.Is(err, consent.ErrStale) {
-			t.Errorf("during a stall: %v, want %v", err, consent.ErrStale)
+			t.Errorf("WhilePossible() during a stall = %v, want %v", err, consent.ErrStale)
 		}
 
 		c.Set(true)
 		if err := c.WhilePossible(t.Context(), wait); err != nil {
-			t.Errorf("after the stall: %v", err)
+			t.Errorf("WhilePossible() after the stall = %v, want nil", err)
 		}
 	})
 }

@@ -11,14 +11,13 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// TestDropReplaced starts with logs that end in different ways relative to a snapshot, which ends
-// at 8 of term 4.
+// TestDropReplaced covers the ways in which a log can overlap a snapshot at index 8, term 4.
 func TestDropReplaced(t *testing.T) {
 	for _, tt := range []struct {
 		name        string
 		first, last uint64
 		term        uint64
-		own         bool // taken by this replica
+		own         bool // the snapshot was taken locally
 		kept        bool
 	}{
 		{"the same entry, and others behind it", 5, 12, 4, false, true},
@@ -46,14 +45,14 @@ func TestDropReplaced(t *testing.T) {
 				want = []uint64{0, 0}
 			}
 			if first, last := logs.Bounds(); first != want[0] || last != want[1] {
-				t.Errorf("the log is left from %d to %d, want %d to %d",
+				t.Errorf("Bounds() after dropReplaced() = %d, %d, want %d, %d",
 					first, last, want[0], want[1])
 			}
 		})
 	}
 }
 
-// openTestLog opens Raft's log, and closes it with the test.
+// openTestLog opens a Raft log that is closed when the test ends.
 func openTestLog(tb testing.TB, fs vfs.FS, dir string) *raftlog.Store {
 	tb.Helper()
 	s, err := raftlog.Open(raftlog.Options{

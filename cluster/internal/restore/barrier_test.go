@@ -19,10 +19,12 @@ const (
 
 type report = peerv1.ReportResponse
 
-// script returns a member's report at a time since the start, or nil if the member doesn't answer.
+// script returns a member's report for the given elapsed time, or nil if the member is
+// unresponsive.
 type script func(time.Duration) *report
 
-// scriptedCluster has the member "fast", which is always done, and the member "other".
+// scriptedCluster has two members: "fast" has always finished its build, and "other" follows a
+// script.
 type scriptedCluster struct {
 	began time.Time
 	other script
@@ -54,7 +56,8 @@ func built() *report {
 	return &report{Applied: index, Restore: &peerv1.RestoreState{BuiltEpoch: epoch}}
 }
 
-// building returns the report of a member that goes on applying entries while it builds.
+// building returns the report of a member that keeps applying entries while it builds the restored
+// state.
 func building(at time.Duration, percent uint32) *report {
 	return &report{
 		Applied: index + uint64(at.Seconds()),
@@ -62,7 +65,7 @@ func building(at time.Duration, percent uint32) *report {
 	}
 }
 
-// until returns a script that follows first until a time, and then another script.
+// until returns a script that switches from the first script to the second at time end.
 func until(end time.Duration, first, then script) script {
 	return func(at time.Duration) *report {
 		if at < end {
@@ -136,7 +139,8 @@ func TestWaitBuilt(t *testing.T) {
 				build := Build{Epoch: epoch, Index: index}
 				got, err := newBarrier(t, tt.other).WaitBuilt(t.Context(), build)
 				if diff := cmp.Diff(tt.stragglers, got); diff != "" || err != nil {
-					t.Errorf("%v (-want +got):\n%s", err, diff)
+					t.Errorf("WaitBuilt() error = %v, stragglers mismatch (-want +got):\n%s",
+						err, diff)
 				}
 				wantDuration(t, began, tt.takes)
 			})
@@ -144,7 +148,7 @@ func TestWaitBuilt(t *testing.T) {
 	}
 }
 
-// TestWaitBuiltIgnoresEarlierReports: the member loses its state between two waits.
+// WaitBuilt must not reuse old reports, because a member can lose its state between two calls.
 func TestWaitBuiltIgnoresEarlierReports(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		began := time.Now()
@@ -164,7 +168,8 @@ func TestWaitBuiltIgnoresEarlierReports(t *testing.T) {
 	})
 }
 
-// TestWaitApplied waits for each index in turn. A member that is down or stalled delays one wait.
+// TestWaitApplied waits for each index in turn. A member that is down or stalled delays only one of
+// the calls.
 func TestWaitApplied(t *testing.T) {
 	slow := func(at time.Duration) *report { return &report{Applied: uint64(at.Seconds())} }
 	for name, tt := range map[string]struct {
@@ -196,7 +201,7 @@ func TestWaitEndsWithItsContext(t *testing.T) {
 		defer cancel()
 		b := newBarrier(t, func(time.Duration) *report { return &report{} })
 		if err := b.WaitApplied(ctx, index); !errors.Is(err, context.DeadlineExceeded) {
-			t.Errorf("%v, want %v", err, context.DeadlineExceeded)
+			t.Errorf("WaitApplied() = %v, want %v", err, context.DeadlineExceeded)
 		}
 	})
 }

@@ -18,7 +18,7 @@ import (
 const mib = 1 << 20
 
 func TestCheck(t *testing.T) {
-	// It needs 292 MiB of memory, and 300 + 210 + 96 MiB of disk space.
+	// This restore needs 292 MiB of memory and 300 + 210 + 96 MiB of disk space.
 	restore := Size{Stream: 400 * mib, Records: 100 * mib, Ledger: 300 * mib}
 	memory := func(id string, used int64) Resources {
 		return Resources{ID: id, MemoryUsed: used * mib, MemoryLimit: 1024 * mib}
@@ -47,18 +47,18 @@ func TestCheck(t *testing.T) {
 	} {
 		err := CheckCapacity(restore, tt.members)
 		if errors.Is(err, consent.ErrStorageFull) != (tt.want != nil) {
-			t.Errorf("%s: %v", name, err)
+			t.Errorf("%s: CheckCapacity() = %v, want ErrStorageFull: %t", name, err, tt.want != nil)
 			continue
 		}
 		for _, text := range tt.want {
 			if !strings.Contains(err.Error(), text) {
-				t.Errorf("%s: %q lacks %q", name, err, text)
+				t.Errorf("%s: CheckCapacity() = %q, want it to contain %q", name, err, text)
 			}
 		}
 	}
 }
 
-// TestRemedySuffices raises the memory limit to the figure in the error.
+// TestRemedySuffices verifies that the memory limit suggested in the error is sufficient.
 func TestRemedySuffices(t *testing.T) {
 	remedy := regexp.MustCompile(`limit to (\d+) MiB`)
 	testrapid.Check(t, func(t *rapid.T) {
@@ -81,8 +81,8 @@ func TestRemedySuffices(t *testing.T) {
 	})
 }
 
-// TestFullClusterFitsEmptyOne: the data that a replica has admitted can be restored into an empty
-// replica of the same size.
+// A backup of a replica at full capacity can be restored into an empty replica with the same memory
+// limit.
 func TestFullClusterFitsEmptyOne(t *testing.T) {
 	const limit, idle, caches = 2048 * mib, 40 * mib, 100 * mib
 	records := limit - memlimit.Reserve(limit) - idle - caches
@@ -93,7 +93,7 @@ func TestFullClusterFitsEmptyOne(t *testing.T) {
 	}
 }
 
-// TestMeter writes a stream whose first half is incompressible, in pieces of several sizes.
+// TestMeter writes a stream whose first half is incompressible, using several chunk sizes.
 func TestMeter(t *testing.T) {
 	stream := make([]byte, 4*mib)
 	if _, err := rand.NewChaCha8([32]byte{}).Read(stream[:2*mib]); err != nil {
@@ -108,7 +108,8 @@ func TestMeter(t *testing.T) {
 			}
 		}
 		if got := meter.Ledger(); meter.Stream() != 4*mib || got < 2*mib || got > 5*mib/2 {
-			t.Errorf("pieces of %d: a ledger of %d for %d bytes", size, got, meter.Stream())
+			t.Errorf("chunk size %d: Ledger() = %d, Stream() = %d, want 2 to 2.5 MiB and 4 MiB",
+				size, got, meter.Stream())
 		}
 	}
 }

@@ -12,7 +12,8 @@ import (
 	"pgregory.net/rapid"
 )
 
-// bytesOnDisk returns the size of all files, which a start must recognize as temporary.
+// bytesOnDisk returns the total size of all files. It also checks that each file is recognizable as
+// temporary at startup.
 func bytesOnDisk(t *rapid.T, fs vfs.FS) (total int) {
 	names, err := fs.List("")
 	if err != nil {
@@ -21,14 +22,16 @@ func bytesOnDisk(t *rapid.T, fs vfs.FS) (total int) {
 	for _, name := range names {
 		info, err := fs.Stat(name)
 		if err != nil || !strings.HasSuffix(name, durable.TemporarySuffix) {
-			t.Fatalf("the file %s: %v", name, err)
+			t.Fatalf("Stat(%q) error = %v, want an existing file with the temporary suffix",
+				name, err)
 		}
 		total += int(info.Size())
 	}
 	return total
 }
 
-// TestSpool reads what was written, and has at most one segment on disk beyond the unread bytes.
+// TestSpool verifies that reads return the written data, and that disk usage exceeds the unread
+// bytes by at most one segment.
 func TestSpool(t *testing.T) {
 	testrapid.Check(t, func(t *rapid.T) {
 		fs := vfs.NewMem()
@@ -38,29 +41,30 @@ func TestSpool(t *testing.T) {
 		var written []byte
 		for _, p := range rapid.SliceOf(rapid.SliceOf(rapid.Byte())).Draw(t, "writes") {
 			if n, err := s.Write(p); n != len(p) || err != nil {
-				t.Fatalf("wrote %d of %d bytes: %v", n, len(p), err)
+				t.Fatalf("Write() = %d, %v, want %d, nil", n, err, len(p))
 			}
 			written = append(written, p...)
 		}
 		if s.Size() != int64(len(written)) {
-			t.Errorf("size %d, want %d", s.Size(), len(written))
+			t.Errorf("Size() = %d, want %d", s.Size(), len(written))
 		}
 
 		limit := rapid.IntRange(0, len(written)+1).Draw(t, "read")
 		read, err := io.ReadAll(io.LimitReader(s, int64(limit)))
 		if want := written[:min(limit, len(written))]; err != nil || !bytes.Equal(read, want) {
-			t.Fatalf("read %x, want %x: %v", read, want, err)
+			t.Fatalf("ReadAll() = %x, %v, want %x", read, err, want)
 		}
 		unread := len(written) - len(read)
 		if got := bytesOnDisk(t, fs); got > unread+int(s.segmentBytes) {
-			t.Errorf("%d bytes on disk for %d unread bytes", got, unread)
+			t.Errorf("disk usage = %d bytes, want at most %d unread bytes plus one segment",
+				got, unread)
 		}
 
 		if err := s.Close(); err != nil {
 			t.Fatal(err)
 		}
 		if names, err := fs.List(""); len(names) > 0 || err != nil {
-			t.Errorf("left behind: %q, %v", names, err)
+			t.Errorf("List() after Close = %q, %v, want no files", names, err)
 		}
 	})
 }

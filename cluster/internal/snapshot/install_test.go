@@ -17,7 +17,7 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// streamHookFS calls a function when a received stream has got its final name.
+// streamHookFS calls a hook after a received snapshot stream is renamed to its final name.
 type streamHookFS struct {
 	vfs.FS
 	afterRename func()
@@ -31,14 +31,14 @@ func (f *streamHookFS) Rename(from, to string) error {
 	return err
 }
 
-// statelessFSM takes any snapshot.
+// statelessFSM accepts any snapshot without reading it.
 type statelessFSM struct{ raftnet.BatchingFSM }
 
 func (statelessFSM) Restore(io.ReadCloser) error { return nil }
 
-// TestOwnSnapshotWhileOneIsInstalled has a follower finish a snapshot of its own while it stores a
-// received one. If that removed the stream, the restore would fail, the next entries would leave a
-// gap, and Raft would panic with "log not found".
+// A follower completes a local snapshot while it is storing one from the leader. If that deleted
+// the received stream, the restore would fail, later entries would leave a gap, and Raft would
+// panic with "log not found".
 func TestOwnSnapshotWhileOneIsInstalled(t *testing.T) {
 	must := func(err error) {
 		t.Helper()
@@ -60,7 +60,8 @@ func TestOwnSnapshotWhileOneIsInstalled(t *testing.T) {
 	snapshots, err := OpenStore(Options{FS: disk, Dir: "snapshots"})
 	must(err)
 
-	// The own snapshot is finished on the spot if no lock prevents that, and otherwise right after.
+	// Publish the local snapshot immediately if the lock is free, or else as soon as the lock is
+	// released.
 	var own sync.WaitGroup
 	defer own.Wait()
 	publishOwn := func() { _ = snapshots.Publish(&Info{Meta: raft.SnapshotMeta{Index: 1, Term: 1}}) }
@@ -101,6 +102,6 @@ func TestOwnSnapshotWhileOneIsInstalled(t *testing.T) {
 	must(err)
 
 	if r.AppliedIndex() != 10 {
-		t.Errorf("applied up to %d instead of 10", r.AppliedIndex())
+		t.Errorf("AppliedIndex() = %d, want 10", r.AppliedIndex())
 	}
 }

@@ -34,8 +34,8 @@ func TestSnapshotMarkerRoundTrip(t *testing.T) {
 	}
 }
 
-// FuzzDecodeSnapshot also cuts a marker, appends other data, and adds a valid checksum, or only the
-// checksum would be tested.
+// FuzzDecodeSnapshot round-trips a snapshot marker, then truncates it and appends arbitrary data.
+// It recomputes the checksum so that the input reaches the decoder.
 func FuzzDecodeSnapshot(f *testing.F) {
 	f.Add(uint64(1), uint64(1), uint64(2), uint64(0), uint64(1), "a", uint(7), "\x81")
 	f.Add(uint64(1)<<63, uint64(1)<<40, uint64(0), uint64(1)<<62, uint64(127), "", uint(0), "")
@@ -51,32 +51,34 @@ func FuzzDecodeSnapshot(f *testing.F) {
 		sealed := want.encode()
 		got, err := decodeSnapshot(sealed)
 		if diff := cmp.Diff(want, got); err != nil || diff != "" {
-			t.Errorf("decoded: %v\n%s", err, diff)
+			t.Errorf("decodeSnapshot() error = %v, mismatch (-want +got):\n%s", err, diff)
 		}
 		cut %= uint(len(sealed) - 4)
 		body := append(bytes.Clone(sealed[:cut]), tail...)
 		if got, err := decodeSnapshot(
 			codec.AppendChecksum(body, 0, 0),
 		); err == nil && tail == "" {
-			t.Errorf("%d of %d bytes were taken for %+v", cut, len(sealed)-4, got)
+			t.Errorf("decodeSnapshot(first %d of %d bytes) = %+v, want an error",
+				cut, len(sealed)-4, got)
 		}
 	})
 }
 
-// TestNewerStreamIsNamed: a start after a crash reads the stream of a received snapshot.
-func TestNewerStreamIsNamed(t *testing.T) {
+// Crash recovery reads the stream of a received snapshot, so a newer format must be distinguishable
+// from corruption.
+func TestNewerStreamVersionReturnsErrFormat(t *testing.T) {
 	newer := encodeStreamHeader(streamMagicPrefix+"\x02", 5)
 	if _, err := ReadStreamHeader(bytes.NewReader(newer)); !errors.Is(err, store.ErrFormat) {
-		t.Errorf("the head of a newer stream: %v, want %v", err, store.ErrFormat)
+		t.Errorf("ReadStreamHeader(newer version) = %v, want %v", err, store.ErrFormat)
 	}
 	newer[len(streamMagic)+3] ^= 1
 	if _, err := ReadStreamHeader(bytes.NewReader(newer)); !errors.Is(err, ErrStream) {
-		t.Errorf("a damaged head: %v, want %v", err, ErrStream)
+		t.Errorf("ReadStreamHeader(corrupt header) = %v, want %v", err, ErrStream)
 	}
 }
 
-// TestOlderThan: a crash may leave the markers of two snapshots. At the same index, the one that
-// covers more is newer.
+// A crash may leave two snapshot markers on disk. If their indexes are equal, the snapshot that
+// covers more entries is newer.
 func TestOlderThan(t *testing.T) {
 	marker := func(index, covers uint64) *Info {
 		return &Info{Meta: raft.SnapshotMeta{Index: index}, Covers: covers}
@@ -93,13 +95,13 @@ func TestOlderThan(t *testing.T) {
 		{marker(9, 9), marker(9, 9), false},
 	} {
 		if got := tt.a.olderThan(tt.b); got != tt.want {
-			t.Errorf("%d, covering %d, is older than %d, covering %d: %t, want %t", tt.a.Meta.Index,
-				tt.a.Covers, tt.b.Meta.Index, tt.b.Covers, got, tt.want)
+			t.Errorf("marker(%d, %d).olderThan(marker(%d, %d)) = %t, want %t",
+				tt.a.Meta.Index, tt.a.Covers, tt.b.Meta.Index, tt.b.Covers, got, tt.want)
 		}
 	}
 }
 
-// TestFailedOpenReleasesLog: the log isn't kept for a snapshot that isn't sent.
+// A failed Open must release its hold on the log, because the snapshot won't be sent.
 func TestFailedOpenReleasesLog(t *testing.T) {
 	held := 0
 	s, err := OpenStore(Options{
@@ -113,9 +115,8 @@ func TestFailedOpenReleasesLog(t *testing.T) {
 		t.Fatal(err)
 	}
 	if _, _, err := s.Open("9-1-1"); err == nil || held != 0 {
-		t.Errorf(
-			"opening a snapshot that doesn't exist: %v, and the log is kept %d times", err, held,
-		)
+		t.Errorf("Open(missing snapshot) = %v with %d holds on the log, want an error and none",
+			err, held)
 	}
 }
 
@@ -125,26 +126,26 @@ func TestDamagedMarker(t *testing.T) {
 	for at := range contents {
 		contents[at] ^= 0x20
 		if _, err := decodeSnapshot(contents); err == nil {
-			t.Errorf("byte %d: the damage isn't noticed", at)
+			t.Errorf("decodeSnapshot() with byte %d corrupted succeeded, want an error", at)
 		}
 		contents[at] ^= 0x20
 	}
 }
 
-// TestOwnSnapshotBesideAReceivedOne publishes a snapshot of this replica at each operation on the
-// disk by which a received one is stored. That mustn't remove the stream.
-func TestOwnSnapshotBesideAReceivedOne(t *testing.T) {
+// TestLocalSnapshotDuringReceive publishes a local snapshot at each file operation involved in
+// storing a received snapshot. The received stream must never be deleted.
+func TestLocalSnapshotDuringReceive(t *testing.T) {
 	source, err := store.Open(store.Options{})
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = source.Close() })
-	left := 0 // operations until the own snapshot
+	left := 0 // file operations left before the local snapshot
 	for at := 1; left <= 0; at++ {
 		var s *Store
 		disk := vfs.NewMem()
 		fs := errorfs.Wrap(disk, errorfs.InjectorFunc(func(errorfs.Op) error {
-			if left--; left != 0 || !s.publishMu.TryLock() { // it would wait for the lock
+			if left--; left != 0 || !s.publishMu.TryLock() { // Publish would block on the lock.
 				return nil
 			}
 			s.publishMu.Unlock()
@@ -159,15 +160,17 @@ func TestOwnSnapshotBesideAReceivedOne(t *testing.T) {
 		}
 		left = at
 		if err := errors.Join(err, received.Close()); err != nil {
-			t.Errorf("at operation %d: %v", at, err)
+			t.Errorf("local snapshot at operation %d: failed to store the received snapshot: %v",
+				at, err)
 		} else if _, err := disk.Stat(s.path(received.ID() + StreamSuffix)); err != nil {
-			t.Errorf("at operation %d, the snapshot has lost its stream: %v", at, err)
+			t.Errorf("local snapshot at operation %d: Stat(received stream) = %v, want nil",
+				at, err)
 		}
 	}
 }
 
-// TestSecondStreamCoversLess: the ledger stays at the index of the first stream. If the marker
-// named the second one's, a start would take the entries in between for lost.
+// If a second snapshot covers fewer entries than the first, the ledger stays at the higher index.
+// The marker must keep that index, or a restart would treat the entries in between as lost.
 func TestSecondStreamCoversLess(t *testing.T) {
 	fs := vfs.NewMem()
 	s, err := OpenStore(Options{FS: fs, Dir: "snapshots"})
@@ -182,6 +185,6 @@ func TestSecondStreamCoversLess(t *testing.T) {
 		err = errors.Join(durable.WriteFile(fs, "snapshots", stream, nil), s.Publish(info))
 	}
 	if got := s.Latest(); err != nil || got.Meta.Index != 12 || got.Covers != 18 {
-		t.Errorf("the newest snapshot is %+v, want 12, covering 18: %v", got, err)
+		t.Errorf("Latest() = %+v (err = %v), want Index 12 and Covers 18", got, err)
 	}
 }

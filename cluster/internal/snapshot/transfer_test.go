@@ -25,13 +25,13 @@ func must[T any](value T, err error) T {
 	return value
 }
 
-// advance makes a store's state reach an index.
+// advance moves the store's applied index to index and syncs the store.
 func advance(s *store.Store, index uint64) {
 	s.Advance(index)
 	must(s.Sync())
 }
 
-// openAt opens the snapshots of a replica whose state is at an index.
+// openAt opens a snapshot store for a replica with the given applied index.
 func openAt(t *testing.T, index uint64, o Options) *Store {
 	t.Helper()
 	o.Dir = "snapshots"
@@ -41,7 +41,7 @@ func openAt(t *testing.T, index uint64, o Options) *Store {
 	return must(OpenStore(o))
 }
 
-// streamAt returns the stream of a state at an index.
+// streamAt returns the snapshot stream of a store with the given applied index.
 func streamAt(t *testing.T, index uint64) []byte {
 	t.Helper()
 	var stream bytes.Buffer
@@ -60,7 +60,7 @@ func receive(t *testing.T, ss *Store, stream []byte) string {
 	return sink.ID()
 }
 
-// install does what Raft does with a received snapshot.
+// install opens and restores a received snapshot, as Raft does.
 func install(t *testing.T, ss *Store, id string) {
 	t.Helper()
 	_, stream, err := ss.Open(id)
@@ -85,18 +85,19 @@ func TestSendingNeedsNoFile(t *testing.T) {
 	}
 	defer stream.Close()
 	if names := files(ss); len(names) != 1 {
-		t.Errorf("the directory has %q, want only the marker", names)
+		t.Errorf("snapshot files = %q, want only the marker", names)
 	}
 
-	// The stream is the state from when it was measured.
+	// The stream reflects the state at the time its size was computed.
 	advance(ss.options.Source, 1<<20)
 	sent := must(io.ReadAll(stream))
 	if !bytes.Equal(sent, streamAt(t, 9)) || meta.Size != int64(len(sent)) {
-		t.Errorf("announced %d bytes, and sent %x", meta.Size, sent)
+		t.Errorf("got size %d and stream %x, want the state at index 9 with a matching size",
+			meta.Size, sent)
 	}
 }
 
-// TestSendingUnpinsTheState closes the store, which waits for pinned states. A leak is a deadlock.
+// Closing the store waits for all pinned states, so a leaked pin makes this test deadlock.
 func TestSendingUnpinsTheState(t *testing.T) {
 	for name, send := range map[string]func(*Store) error{
 		"the follower installs the stream": func(ss *Store) error {
@@ -133,21 +134,21 @@ func TestInstalledStreamIsRemoved(t *testing.T) {
 	ss := openAt(t, 1, Options{FS: vfs.NewMem()})
 	id := receive(t, ss, streamAt(t, 9))
 
-	// An installation that fails or is interrupted needs the stream again.
+	// The stream is kept so that a failed or interrupted install can be retried.
 	_, stream, err := ss.Open(id)
 	if err := errors.Join(err, stream.Close()); err != nil {
 		t.Fatal(err)
 	}
 	if ss = must(OpenStore(ss.options)); !ss.HasStream(ss.Latest()) {
-		t.Fatal("the stream is gone before its installation")
+		t.Fatal("HasStream() before the install = false, want true")
 	}
 
 	install(t, ss, id)
 	if names := files(ss); len(names) != 1 {
-		t.Errorf("the directory has %q, want only the marker", names)
+		t.Errorf("snapshot files after the install = %q, want only the marker", names)
 	}
 
-	// As a leader, this replica sends its current state.
+	// If this replica becomes leader, it sends its current state.
 	advance(ss.options.Source, 12)
 	_, stream, err = ss.Open(id)
 	if err != nil {
@@ -155,11 +156,11 @@ func TestInstalledStreamIsRemoved(t *testing.T) {
 	}
 	defer stream.Close()
 	if covers := must(ReadStreamHeader(stream)); covers != 12 {
-		t.Errorf("the stream for a follower covers %d, want 12", covers)
+		t.Errorf("ReadStreamHeader() = %d, want 12", covers)
 	}
 }
 
-// TestPlainStream starts with the plain stream that release 0.5.0 has received.
+// TestPlainStream opens a store that contains an uncompressed stream, as written by release 0.5.0.
 func TestPlainStream(t *testing.T) {
 	for name, applied := range map[string]uint64{"not installed": 1, "installed": 9} {
 		t.Run(name, func(t *testing.T) {
@@ -175,13 +176,14 @@ func TestPlainStream(t *testing.T) {
 				install(t, ss, id)
 			}
 			if names := files(ss); len(names) != 1 || ss.options.Source.Applied() != 9 {
-				t.Errorf("the state is at %d, with %q", ss.options.Source.Applied(), names)
+				t.Errorf("Applied() = %d with files %q, want 9 and only the marker",
+					ss.options.Source.Applied(), names)
 			}
 		})
 	}
 }
 
-// smallDisk has a capacity for the files in the directory of the snapshots.
+// smallDisk simulates a disk with limited capacity for the snapshot directory.
 type smallDisk struct {
 	vfs.FS
 	capacity int64
@@ -206,7 +208,7 @@ func TestReceiverChecksItsDisk(t *testing.T) {
 		name    string
 		part    []byte
 		reserve uint64
-		want    string // a part of the error; empty for none
+		want    string // error substring; empty for success
 	}{
 		{"incompressible", noise, 0, "needs about 54 MiB in snapshots, and 16 MiB are free"},
 		{"compressible", make([]byte, len(noise)), 0, ""},
@@ -233,10 +235,11 @@ func TestReceiverChecksItsDisk(t *testing.T) {
 			isRefused := errors.Is(err, ErrNoSpace) && errors.Is(reported, ErrNoSpace) &&
 				strings.Contains(err.Error(), tt.want)
 			if tt.want == "" && err != nil || tt.want != "" && !isRefused {
-				t.Errorf("got %v, reported %v; want %q", err, reported, tt.want)
+				t.Errorf("write error = %v, OnReceive error = %v, want %q", err, reported, tt.want)
 			}
 			if err := s.Cancel(); err != nil || len(files(ss)) != 0 || disk.peak >= disk.capacity {
-				t.Errorf("%d bytes were used, and %q are left: %v", disk.peak, files(ss), err)
+				t.Errorf("Cancel() = %v, files = %q, peak usage = %d, want nil, no files and "+
+					"usage below %d", err, files(ss), disk.peak, disk.capacity)
 			}
 		})
 	}
@@ -253,7 +256,7 @@ func TestProgressIsLoggedAtIntervals(t *testing.T) {
 
 		text := logged.String()
 		if strings.Count(text, "\n") != 2 || !strings.Contains(text, "percent=50") {
-			t.Errorf("logged:\n%s", text)
+			t.Errorf("log = %q, want 2 lines, one with percent=50", text)
 		}
 	})
 }

@@ -17,9 +17,10 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// TestBoundReplicaFoundsNothing has a replica join a cluster, or promise to, during the discovery
-// that makes it a founder. It must not found a second cluster with the id of the first.
-func TestBoundReplicaFoundsNothing(t *testing.T) {
+// TestBoundReplicaDoesNotBootstrap covers a replica that joins a cluster, or promises to join, while
+// discovery is selecting it as the founder. It must not bootstrap a second cluster with the same
+// cluster id.
+func TestBoundReplicaDoesNotBootstrap(t *testing.T) {
 	t.Parallel()
 	for name, founder := range map[string]string{"joined": "", "promised": "c"} {
 		t.Run(name, func(t *testing.T) {
@@ -31,16 +32,17 @@ func TestBoundReplicaFoundsNothing(t *testing.T) {
 
 			others := []peerInfo{{api: "b", IntroduceResponse: b.Introduce()}, {api: "c"}}
 			if wait, err := a.bootstrapWith(t.Context(), others); wait != "" || err != nil {
-				t.Errorf("bootstrapWith returned %q, %v", wait, err)
+				t.Errorf("bootstrapWith() = %q, %v, want \"\", nil", wait, err)
 			}
 			if got := b.dir.Binding(); got.State != datadir.StateNew {
-				t.Errorf("b is bound: %+v", got)
+				t.Errorf("b.dir.Binding() = %+v, want StateNew", got)
 			}
 		})
 	}
 }
 
-// TestFounderWaitsForAllPromises: the first entry is written only after every replica has promised.
+// TestFounderWaitsForAllPromises checks that the first log entry is written only after every
+// replica has promised to join.
 func TestFounderWaitsForAllPromises(t *testing.T) {
 	t.Parallel()
 	all := newTestNetwork(t, "a", "b", "c")
@@ -48,24 +50,25 @@ func TestFounderWaitsForAllPromises(t *testing.T) {
 
 	c.options.KeyCheck[0]++
 	if done, err := a.next(t.Context()); done || err != nil || all.HasEntries() {
-		t.Fatalf("without the promise of c: done %t, %v, members %v", done, err, all.firstEntry)
+		t.Fatalf("next() with a missing promise = %t, %v with members %v, want false, nil and no "+
+			"members", done, err, all.firstEntry)
 	}
 	if reason := a.WaitReason(); !strings.Contains(reason, "pseudonym key mismatch between c and") {
-		t.Errorf("a waits because %q", reason)
+		t.Errorf("WaitReason() = %q, want a pseudonym key mismatch for replica c", reason)
 	}
 
 	c.options.KeyCheck[0]--
 	if err := a.Run(t.Context()); err != nil || len(all.firstEntry) != 3 {
-		t.Fatalf("with all promises: %v, members %v", err, all.firstEntry)
+		t.Fatalf("Run() = %v with members %v, want nil and 3 members", err, all.firstEntry)
 	}
 	for id, replica := range all.replicas {
 		if got, want := replica.dir.Binding(), a.dir.Binding(); got.ClusterID != want.ClusterID {
-			t.Errorf("%s has the binding %+v, and a has %+v", id, got, want)
+			t.Errorf("Binding() of %s = %+v, want the same ClusterID as %+v", id, got, want)
 		}
 	}
 }
 
-// testNetwork connects new replicas, whose ids are their addresses. They share one Raft log.
+// testNetwork connects new replicas that use their ids as addresses and share one Raft log.
 type testNetwork struct {
 	Peers
 	Replica
@@ -106,7 +109,8 @@ func (n *testNetwork) Promise(_ context.Context, id string, p *peerv1.PromiseReq
 	return n.replicas[id].Promise(p)
 }
 
-// TestWaitLogger: a long wait becomes a warning, and the next wait starts again at level info.
+// TestWaitLogger checks that a long wait escalates to WARN, and that the next wait starts at INFO
+// again.
 func TestWaitLogger(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var log bytes.Buffer
@@ -117,11 +121,11 @@ func TestWaitLogger(t *testing.T) {
 		}
 		if lines := strings.Count(log.String(), "level=INFO"); lines < 5 || lines > 7 ||
 			strings.Contains(log.String(), "WARN") {
-			t.Errorf("in 20 s:\n%s", log.String())
+			t.Errorf("log after 20s = %q, want 5 to 7 INFO lines and no WARN", log.String())
 		}
 		time.Sleep(waitWarnAfter)
 		if l.waiting("waiting"); !strings.Contains(log.String(), "level=WARN msg=waiting waited=50s") {
-			t.Errorf("after long:\n%s", log.String())
+			t.Errorf("log after waitWarnAfter = %q, want a WARN line with waited=50s", log.String())
 		}
 		l.endWait()
 		l.endWait()
@@ -131,17 +135,18 @@ func TestWaitLogger(t *testing.T) {
 		log.Reset()
 		time.Sleep(waitLogInterval)
 		if l.waiting("waiting"); !strings.Contains(log.String(), "level=INFO msg=waiting\n") {
-			t.Errorf("the next time:\n%s", log.String())
+			t.Errorf("log for a new wait = %q, want an INFO line", log.String())
 		}
 	})
 }
 
-// TestDiscoveryOfOwnAddressOnly: the log names the likely cause if a replica finds only itself.
+// TestDiscoveryOfOwnAddressOnly checks that the log gives the likely cause when a replica discovers
+// only itself.
 func TestDiscoveryOfOwnAddressOnly(t *testing.T) {
 	self := &peerv1.IntroduceResponse{NodeId: "a", Instance: []byte("a")}
 	seen, err := newDiscovery(self, []peerInfo{{api: "api-a", IntroduceResponse: self}})
 	if got := fmt.Sprint(seen.logFields()...); err != nil ||
 		!strings.Contains(got, "addresses of the other replicas to --join") {
-		t.Errorf("%s, %v", got, err)
+		t.Errorf("newDiscovery(): log fields = %q, err = %v, want a --join hint and nil", got, err)
 	}
 }

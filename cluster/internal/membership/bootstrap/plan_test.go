@@ -39,7 +39,7 @@ func TestNextAction(t *testing.T) {
 		name    string
 		self    *peerv1.IntroduceResponse
 		answers []peerInfo
-		// action ("found", "join" or "wait") and its argument, or a part of the error
+		// want is the action ("found", "join" or "wait") with its argument, or an error substring.
 		want string
 	}{
 		{"one id for a replica that has promised and a new one",
@@ -107,7 +107,7 @@ func TestNextAction(t *testing.T) {
 			}
 			if got != tt.want && (err == nil || !strings.Contains(got, tt.want)) &&
 				!strings.HasPrefix(got, tt.want) {
-				t.Errorf("%s, want %s", got, tt.want)
+				t.Errorf("nextAction() = %q, want %q", got, tt.want)
 			}
 		})
 	}

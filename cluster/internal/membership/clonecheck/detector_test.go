@@ -15,13 +15,13 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// TestReplacedVoterReportsNoLoss: a member that has missed the replacement of a voter remembers a
-// higher index of the former data directory.
+// TestReplacedVoterReportsNoLoss checks that no data loss is reported when a peer that missed a
+// voter's replacement still has a higher index recorded for the old data directory.
 func TestReplacedVoterReportsNoLoss(t *testing.T) {
 	t.Parallel()
 	d, _ := newTestDetector(t)
 	if err := d.Confirm(t.Context(), bothVoters); err != nil || !d.IsConfirmed() {
-		t.Fatalf("the start isn't confirmed: %v", err)
+		t.Fatalf("Confirm() = %v, IsConfirmed() = %t, want nil, true", err, d.IsConfirmed())
 	}
 
 	for start, want := range map[string]bool{"another": false, string(d.dir.Start()): true} {
@@ -30,7 +30,7 @@ func TestReplacedVoterReportsNoLoss(t *testing.T) {
 			OthersApplied: map[string]uint64{"n1": 1 << 20},
 		})
 		if lacks != want {
-			t.Errorf("with the start %q, the index is taken as missing: %t", start, lacks)
+			t.Errorf("isBehindPeerRecord(start %q) = %t, want %t", start, lacks, want)
 		}
 	}
 }
@@ -39,7 +39,7 @@ func TestKindsOfCopies(t *testing.T) {
 	t.Parallel()
 	for name, tt := range map[string]struct {
 		wasConfirmed bool
-		applied      uint64 // of n1, as the witness remembers it
+		applied      uint64 // n1's applied index according to the witness
 		refusal      error
 		want         error
 	}{
@@ -59,17 +59,17 @@ func TestKindsOfCopies(t *testing.T) {
 		}
 
 		if err := d.Confirm(t.Context(), bothVoters); !errors.Is(err, tt.want) {
-			t.Errorf("%s: got %v, want %v", name, err, tt.want)
+			t.Errorf("%s: Confirm() = %v, want %v", name, err, tt.want)
 		}
 	}
 }
 
 var bothVoters = []raft.Server{{ID: "n1"}, {ID: "n2"}}
 
-// lastIndex is the end of the log of n1.
+// lastIndex is the last index in n1's log.
 const lastIndex = 10
 
-// testWitness is the voter n2, as n1 sees it.
+// testWitness fakes the responses that n1 receives from voter n2.
 type testWitness struct {
 	Replica
 	Peers
@@ -77,7 +77,7 @@ type testWitness struct {
 	refusal error
 }
 
-// newTestDetector returns the Detector of n1, after its first start.
+// newTestDetector returns a Detector for n1 with one recorded start.
 func newTestDetector(t *testing.T) (*Detector, *testWitness) {
 	t.Helper()
 	dir, err := datadir.Open(vfs.NewMem(), "data", "n1")

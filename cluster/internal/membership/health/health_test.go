@@ -17,7 +17,7 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// reports are the reports of members by id. Other members are unreachable.
+// reports maps member ids to status reports. Members without a report are unreachable.
 type reports map[string]*peerv1.ReportResponse
 
 func (r reports) report(_ context.Context, of raftconf.Peer) (*peerv1.ReportResponse, error) {
@@ -27,14 +27,14 @@ func (r reports) report(_ context.Context, of raftconf.Peer) (*peerv1.ReportResp
 	return nil, fmt.Errorf("%w: connection refused", consent.ErrUnreached)
 }
 
-// healthyReport returns the report of a healthy member at term 4 that has applied some entries.
+// healthyReport returns the report of a healthy member at term 4 with the given applied index.
 func healthyReport(applied uint64) *peerv1.ReportResponse {
 	return &peerv1.ReportResponse{
 		Term: 4, LastIndex: applied, Applied: applied, Ready: true, LastContactMs: 10,
 	}
 }
 
-// serversOf returns a configuration of voters, and of learners with a trailing question mark.
+// serversOf returns a Raft configuration for the given ids. A trailing "?" marks a learner.
 func serversOf(ids ...string) []raft.Server {
 	var servers []raft.Server
 	for _, id := range ids {
@@ -80,10 +80,10 @@ func TestMemberHealth(t *testing.T) {
 			t.Parallel()
 			r := collect(t, reports{"n1": healthyReport(1000), "n2": test.report}, "n2", "n1")
 			if got := r.Find("n2").Unhealthy; got != test.ill {
-				t.Errorf("n2 %q, want %q", got, test.ill)
+				t.Errorf("Find(n2).Unhealthy = %q, want %q", got, test.ill)
 			}
 			if r.Members[0].ID != "n1" || r.Term != 4 {
-				t.Errorf("got %v at term %d, want n1 first and term 4", r.Members, r.Term)
+				t.Errorf("Collect() = %v at term %d, want n1 first and term 4", r.Members, r.Term)
 			}
 		})
 	}
@@ -96,12 +96,13 @@ func TestHealthWithoutLeader(t *testing.T) {
 	r := Collect(t.Context(), serversOf("n1", "n2"), "", time.Second,
 		reports{"n1": healthyReport(1000), "n2": late}.report)
 	if r.Term != 4 || r.Find("n2").Lag != 700 {
-		t.Errorf("got term %d, n2 trailing by %d; want the newest term and the longest state, 4 "+
-			"and 700", r.Term, r.Find("n2").Lag)
+		t.Errorf("Collect() without a leader: term = %d, n2 lag = %d, want 4, 700",
+			r.Term, r.Find("n2").Lag)
 	}
 }
 
-// TestHealthTimeout: unreachable members delay the collection by the timeout of a single report.
+// TestHealthTimeout checks that Collect takes only one ReportTimeout, however many members are
+// unresponsive.
 func TestHealthTimeout(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -115,10 +116,10 @@ func TestHealthTimeout(t *testing.T) {
 				return nil, ctx.Err()
 			})
 		if took := time.Since(began); took != ReportTimeout {
-			t.Errorf("it took %s, want %s", took, ReportTimeout)
+			t.Errorf("Collect() took %s, want %s", took, ReportTimeout)
 		}
 		if CountHealthy(r.Members) != 1 || r.Find("n3").Unhealthy != "doesn't answer" {
-			t.Errorf("got %v, want n1 alone healthy, and the others not answering", r.Members)
+			t.Errorf("Collect() members = %v, want n1 healthy and the rest unresponsive", r.Members)
 		}
 	})
 }
@@ -146,15 +147,16 @@ func TestFailuresTolerated(t *testing.T) {
 	} {
 		r := collect(t, without(all, test.dead), test.ids...)
 		if got := r.FailuresTolerated(); got != test.want {
-			t.Errorf("%v without %v tolerate %d failures, want %d", test.ids, test.dead, got,
-				test.want)
+			t.Errorf("FailuresTolerated(%v with %v down) = %d, want %d",
+				test.ids, test.dead, got, test.want)
 		}
 	}
 }
 
-// TestFullDiskToleratesLess: a leader with a full disk takes only denials, however many other
-// voters are healthy. A follower with a full disk counts as failed.
-func TestFullDiskToleratesLess(t *testing.T) {
+// TestFullDiskReducesFaultTolerance checks how full disks reduce fault tolerance. A leader with a full disk
+// accepts only blocking events, regardless of the other voters. A follower with a full disk counts
+// as failed.
+func TestFullDiskReducesFaultTolerance(t *testing.T) {
 	t.Parallel()
 	full := healthyReport(1)
 	full.StorageFull = true
@@ -166,17 +168,17 @@ func TestFullDiskToleratesLess(t *testing.T) {
 		all[id] = full
 		r := collect(t, all, "n1", "n2", "n3", "n4", "n5")
 		if got := r.FailuresTolerated(); got != want {
-			t.Errorf("with the disk of %s full %d failures are tolerated, want %d", id, got, want)
+			t.Errorf("FailuresTolerated() with a full disk on %s = %d, want %d", id, got, want)
 		}
 	}
 }
 
-func TestSpaceless(t *testing.T) {
+func TestWhyNoSpace(t *testing.T) {
 	t.Parallel()
 	for _, test := range []struct {
 		name       string
 		full, dead []string
-		want       string // part of the reason
+		want       string // expected substring of the reason
 	}{
 		{"all have space", nil, nil, ""},
 		{"the leader's disk is checked elsewhere", []string{"n1"}, nil, ""},
@@ -195,7 +197,7 @@ func TestSpaceless(t *testing.T) {
 		r := collect(t, without(all, test.dead), "n1", "n2", "n3", "n4", "n5", "n6?")
 		got := r.WhyNoSpace()
 		if (got != nil) != (test.want != "") || got != nil && !strings.Contains(*got, test.want) {
-			t.Errorf("%s: got %v, want %q", test.name, got, test.want)
+			t.Errorf("%s: WhyNoSpace() = %v, want %q", test.name, got, test.want)
 		}
 	}
 }
@@ -234,8 +236,8 @@ func TestCheckVoters(t *testing.T) {
 		r := collect(t, without(all, test.dead), test.ids...)
 		err := CheckVoters(r.Voters(test.removed))
 		if (err == nil) != test.fit || err != nil && !errors.Is(err, consent.ErrMembership) {
-			t.Errorf("%v with %v dead, without %s: %v, want it fit: %t", test.ids, test.dead,
-				test.removed, err, test.fit)
+			t.Errorf("CheckVoters(%v with %v down, removing %s) = %v, want success = %t (else "+
+				"ErrMembership)", test.ids, test.dead, test.removed, err, test.fit)
 		}
 	}
 }
@@ -246,7 +248,7 @@ func TestCheckVotersMessage(t *testing.T) {
 	want := "membership change rejected: of the remaining 2 voters, 1 would be healthy, but " +
 		"quorum requires 2 (n3 can't be reached): repair or remove the unhealthy ones first"
 	if diff := cmp.Diff(want, CheckVoters(r.Voters("n2")).Error()); diff != "" {
-		t.Errorf("the refusal (-want +got):\n%s", diff)
+		t.Errorf("CheckVoters() error mismatch (-want +got):\n%s", diff)
 	}
 }
 
@@ -262,13 +264,14 @@ func TestSuccessor(t *testing.T) {
 		"n1", "n2", "n3", "n4", "n5?")
 	next, err := r.Successor()
 	if err != nil || next.ID != "n3" {
-		t.Errorf("got %v, %v; want n3, which is healthy, votes, and has the newest log", next, err)
+		t.Errorf("Successor() = %v, %v, want n3 (the most up-to-date healthy voter)", next, err)
 	}
 	r = collect(t, reports{"n1": healthyReport(1000), "n2": healthyReport(1000), "n4": idle}, "n1",
 		"n2?", "n4")
 	if next, err := r.Successor(); !errors.Is(err, consent.ErrMembership) ||
 		!strings.Contains(err.Error(), "n4 doesn't answer checks") {
-		t.Errorf("got %v, %v; want a refusal that says why it can't be n4", next, err)
+		t.Errorf("Successor() = %v, %v, want ErrMembership explaining that n4 isn't ready",
+			next, err)
 	}
 }
 
@@ -282,13 +285,13 @@ func TestCertificateFault(t *testing.T) {
 			"certificate has expired or is not yet valid",
 	} {
 		if got := certificateProblem(errors.New(text)); got != want {
-			t.Errorf("%s\ngot %q, want %q", text, got, want)
+			t.Errorf("certificateProblem(%q) = %q, want %q", text, got, want)
 		}
 	}
 }
 
-// membersWithDisks returns the health of voters n1, n2 and so on, of which n1 leads. Their disks
-// take the given times to store entries.
+// membersWithDisks returns the health of voters n1, n2, ... with the given log sync latencies. The
+// leader is n1.
 func membersWithDisks(tb testing.TB, syncs ...time.Duration) *Cluster {
 	tb.Helper()
 	answers, ids := reports{}, []string{}
@@ -308,10 +311,10 @@ func TestFasterDisk(t *testing.T) {
 	for _, test := range []struct {
 		name   string
 		syncs  []time.Duration
-		faster string // than the disk of n1
+		faster string // member with a faster disk than n1
 		next   string // successor of n1
-		gives  bool   // n1 gives up its leadership
-		named  string // the slow disk of n1 in the status
+		gives  bool   // whether n1 should step down
+		named  string // slow-disk status text for n1
 	}{
 		{"all fast", []time.Duration{ms, ms, ms}, "", "n2", false, ""},
 		{"not slow yet", []time.Duration{99 * ms, ms, ms}, "", "n2", false, ""},
@@ -334,28 +337,28 @@ func TestFasterDisk(t *testing.T) {
 				return m.ID
 			}
 			if got := idOf(h.FasterDisk(h.Find("n1"))); got != test.faster {
-				t.Errorf("%q has a faster disk, want %q", got, test.faster)
+				t.Errorf("FasterDisk(n1) = %q, want %q", got, test.faster)
 			}
 			if next, _ := h.Successor(); idOf(next) != test.next {
-				t.Errorf("the successor is %q, want %q", idOf(next), test.next)
+				t.Errorf("Successor() = %q, want %q", idOf(next), test.next)
 			}
 			if gives := h.MajorityFaster(h.Find("n1")); gives != test.gives {
-				t.Errorf("n1 gives up its leadership: %t, want %t", gives, test.gives)
+				t.Errorf("MajorityFaster(n1) = %t, want %t", gives, test.gives)
 			}
-			for i := range h.Members { // as without a leader
+			for i := range h.Members { // simulate a leaderless cluster
 				h.Members[i].Unhealthy = "doesn't answer checks"
 			}
 			named, _ := strings.CutPrefix(h.SlowDisk(h.Find("n1")),
 				"has a slow disk: a log sync takes ")
 			if named != test.named {
-				t.Errorf("the status says %q, want %q", named, test.named)
+				t.Errorf("SlowDisk(n1) = %q, want %q", named, test.named)
 			}
 		})
 	}
 }
 
-// sumReport returns the report of a healthy member with checksums after the entries 10, 20 and so
-// on. Zero stands for none.
+// sumReport returns a healthy member's report with state checksums at indexes 10, 20 and so on.
+// Zero checksums are omitted.
 func sumReport(version string, sums ...uint64) *peerv1.ReportResponse {
 	report := healthyReport(1000)
 	report.Version = version
@@ -373,7 +376,7 @@ func TestDifferentStates(t *testing.T) {
 	for _, test := range []struct {
 		name    string
 		members []*peerv1.ReportResponse
-		want    string // descriptions of all members
+		want    string // joined DifferentState results
 	}{
 		{"equal", []*peerv1.ReportResponse{
 			sumReport("1", 5, 6), sumReport("1", 5, 6), sumReport("1", 5, 6),
@@ -411,13 +414,14 @@ func TestDifferentStates(t *testing.T) {
 				}
 			}
 			if text := strings.Join(got, "; "); text != test.want {
-				t.Errorf("got %q, want %q", text, test.want)
+				t.Errorf("DifferentState() = %q, want %q", text, test.want)
 			}
 		})
 	}
 }
 
-// TestOnlyAQuorumOutvotesAMember: a learner has no say in which records are right.
+// TestOnlyAQuorumOutvotesAMember checks that learners don't count toward the majority when replica
+// states diverge.
 func TestOnlyAQuorumOutvotesAMember(t *testing.T) {
 	t.Parallel()
 	answers := reports{"n1": sumReport("1", 7), "n2": sumReport("1", 5), "n3": sumReport("1", 5)}
@@ -425,7 +429,8 @@ func TestOnlyAQuorumOutvotesAMember(t *testing.T) {
 		all := collect(t, answers, "n1", "n2", third)
 		got := all.CompareStates(all.Find("n1"))
 		if len(got.Differing) != 2 || got.Index != 10 || JoinIDs(got.Majority, " ") != want {
-			t.Errorf("with %s: got %+v, want the majority %q", third, got, want)
+			t.Errorf("CompareStates(n1) with %s = %+v, want 2 differing members at index 10 and "+
+				"majority %q", third, got, want)
 		}
 	}
 }

@@ -19,7 +19,7 @@ import (
 	"google.golang.org/protobuf/testing/protocmp"
 )
 
-// newTestNotes returns the notes of a replica that hasn't heard of others.
+// newTestNotes returns empty peer state for a replica.
 func newTestNotes(tb testing.TB, nodeID string) *Notes {
 	tb.Helper()
 	d, err := datadir.Open(vfs.NewMem(), "data", nodeID)
@@ -29,7 +29,7 @@ func newTestNotes(tb testing.TB, nodeID string) *Notes {
 	return Open(d, slog.New(slog.DiscardHandler))
 }
 
-// readByRelease reads the notes as the releases up to d1179e6f do.
+// readByRelease parses the peer state file as releases up to commit d1179e6f do.
 func readByRelease(lines string) (read string) {
 	for line := range strings.Lines(lines) {
 		var id, version string
@@ -44,7 +44,8 @@ func readByRelease(lines string) (read string) {
 func TestMemberNotes(t *testing.T) {
 	notes := newTestNotes(t, "n9")
 	if len(notes.reported) != 0 || len(notes.stopped) != 0 {
-		t.Errorf("without a file, %v and %v are noted", notes.reported, notes.stopped)
+		t.Errorf("Open() without a file: reported = %v, stopped = %v, want both empty",
+			notes.reported, notes.stopped)
 	}
 	for id, version := range map[string]string{"n1": "v0.2.0", "n-2": `devel "x" (a b)`, "stopped": ""} {
 		notes.Record(raftconf.Peer{ID: id, Address: id + ":7435"}, &peerv1.ReportResponse{
@@ -57,13 +58,13 @@ func TestMemberNotes(t *testing.T) {
 	d := notes.dir
 	again := Open(d, notes.log)
 	if diff := cmp.Diff(notes.reported, again.reported, cmp.AllowUnexported(memberFacts{})); diff != "" {
-		t.Errorf("reports before and after a restart: %s", diff)
+		t.Errorf("reports after a restart mismatch (-want +got):\n%s", diff)
 	}
 	if diff := cmp.Diff(notes.stopped, again.stopped, protocmp.Transform()); diff != "" {
-		t.Errorf("stops before and after a restart: %s", diff)
+		t.Errorf("stop notices after a restart mismatch (-want +got):\n%s", diff)
 	}
 	if again.StopOf("n1") == nil {
-		t.Error("the stop of n1 is forgotten")
+		t.Error("StopOf(n1) after a restart = nil, want the stop notice")
 	}
 
 	text, err := durable.ReadFile(d.FS(), d.Join(datadir.NotesFile))
@@ -72,26 +73,27 @@ func TestMemberNotes(t *testing.T) {
 	}
 	lines, _ := d.ReadChecked(datadir.NotesFile)
 	if got := readByRelease(lines); got != `n-2 1 "devel \"x\" (a b)";n1 1 "v0.2.0";stopped 1 "";` {
-		t.Errorf("released versions read %s", got)
+		t.Errorf("readByRelease() = %s, want the id, rules and version of all 3 members", got)
 	}
 	text[3] ^= 1
 	if err := durable.WriteFile(d.FS(), d.Path(), datadir.NotesFile, text); err != nil {
 		t.Fatal(err)
 	}
 	if again := Open(d, notes.log); len(again.reported)+len(again.stopped) != 0 {
-		t.Errorf("of a damaged file, %v and %v are taken", again.reported, again.stopped)
+		t.Errorf("Open() with a corrupt file: reported = %v, stopped = %v, want both empty",
+			again.reported, again.stopped)
 	}
 }
 
-// remembered returns what a replica's reports say about the data of the voter n1.
+// remembered returns the applied index and start id that FillReport reports for voter n1.
 func remembered(notes *Notes) (applied uint64, start string) {
 	report := new(peerv1.ReportResponse)
 	notes.FillReport(report, []raft.Server{raftconf.Voter("n1", "n1")})
 	return report.GetOthersApplied()["n1"], string(report.GetOthersStarted()["n1"])
 }
 
-// TestWitnessKeepsTheHighestIndex: a voter reports 0 after a crash. Only another data directory
-// lowers the index.
+// TestWitnessKeepsTheHighestIndex checks that a peer's recorded index doesn't regress when the peer
+// reports 0 after a crash. Only a different data directory resets the index.
 func TestWitnessKeepsTheHighestIndex(t *testing.T) {
 	notes := newTestNotes(t, "n9")
 	for _, step := range []struct {
@@ -102,13 +104,14 @@ func TestWitnessKeepsTheHighestIndex(t *testing.T) {
 			FirstStart: []byte(step.dir), Applied: step.applied,
 		})
 		if got, _ := remembered(notes); got != step.want {
-			t.Errorf("after %+v, the index is %d", step, got)
+			t.Errorf("recorded index after %+v = %d, want %d", step, got, step.want)
 		}
 	}
 }
 
-// TestStartIsRememberedOnDiskFirst: a voter takes its start in a report for a durable one.
-func TestStartIsRememberedOnDiskFirst(t *testing.T) {
+// TestStartIsPersistedBeforeReporting checks that a peer's start id is reported only after it is
+// persisted, because the peer assumes that a reported id is durable.
+func TestStartIsPersistedBeforeReporting(t *testing.T) {
 	notes := newTestNotes(t, "n9")
 	if err := notes.NoteStart("n1", "first"); err != nil {
 		t.Fatal(err)
@@ -117,15 +120,15 @@ func TestStartIsRememberedOnDiskFirst(t *testing.T) {
 		t.Fatal(err)
 	}
 	if err := notes.NoteStart("n1", "second"); err == nil {
-		t.Fatal("a closed directory is written")
+		t.Fatal("NoteStart() on a closed directory succeeded, want an error")
 	}
 	if _, start := remembered(notes); start != "first" {
-		t.Errorf("reports have the start %q", start)
+		t.Errorf("reported start after a failed NoteStart = %q, want \"first\"", start)
 	}
 }
 
-// TestLossesOfTheFifthRelease has the errors that 0.4.0 sends at its stop, and at later starts. A
-// ready replica with the same id doesn't end the loss.
+// TestLossesOfTheFifthRelease checks that the lost-write errors that 0.4.0 sends on shutdown and on
+// later starts are recognized. A ready replica with the same id must not clear the loss.
 func TestLossesOfTheFifthRelease(t *testing.T) {
 	for _, text := range []string{
 		"the cluster has lost acknowledged writes: n2 remembers newer data of n1",
@@ -137,12 +140,13 @@ func TestLossesOfTheFifthRelease(t *testing.T) {
 		})
 		notes.Record(raftconf.Peer{ID: "n1"}, &peerv1.ReportResponse{Ready: true, Applied: 100})
 		if Open(notes.dir, notes.log).Loss() == nil {
-			t.Errorf("%q isn't taken for a loss", text)
+			t.Errorf("Loss() after stop notice %q = nil, want non-nil", text)
 		}
 	}
 }
 
-// TestLossUnderOwnID: other data with this replica's id has stopped with the lost writes.
+// TestLossUnderOwnID checks that a lost-write notice is honored even if it comes from another data
+// directory with this replica's id.
 func TestLossUnderOwnID(t *testing.T) {
 	notes := newTestNotes(t, "n1")
 	notes.Record(raftconf.Peer{ID: "n2"}, &peerv1.ReportResponse{Stopped: []*peerv1.StoppedMember{{
@@ -150,6 +154,6 @@ func TestLossUnderOwnID(t *testing.T) {
 		Stop: &consentv1.MemberStop{Error: raftfix.ErrCommittedLost.Error(), HasLastCopy: true},
 	}}})
 	if notes.Loss() == nil {
-		t.Error("the loss is ignored")
+		t.Error("Loss() after a notice with the local id = nil, want non-nil")
 	}
 }

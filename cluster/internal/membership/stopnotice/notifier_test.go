@@ -36,15 +36,15 @@ func TestCommandsWorkElsewhere(t *testing.T) {
 		t.Run(fmt.Sprint(i), func(t *testing.T) {
 			n := New(Options{Listen: test.listen, Join: test.join, Address: "127.0.0.1:7435"})
 			if got := n.command("remove n1"); got != test.want {
-				t.Errorf("got %q, want %q", got, test.want)
+				t.Errorf("command(\"remove n1\") = %q, want %q", got, test.want)
 			}
 		})
 	}
 }
 
-// TestNextStartRebuildsTheStop: a replica that has stopped for good returns the same error, with
-// the position of its last copy.
-func TestNextStartRebuildsTheStop(t *testing.T) {
+// TestStopErrorSurvivesRestart checks that a permanently stopped replica returns the same error on
+// its next start, along with the applied index of its data.
+func TestStopErrorSurvivesRestart(t *testing.T) {
 	for name, tt := range map[string]struct {
 		stop    func(*Notifier, *raftlog.Store) error
 		want    error
@@ -63,16 +63,17 @@ func TestNextStartRebuildsTheStop(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			n, log := newTestNotifier(t)
 			if err := n.CheckLastCopy(); err != nil {
-				t.Fatalf("before the stop: %v", err)
+				t.Fatalf("CheckLastCopy() before the stop = %v, want nil", err)
 			}
 			first := tt.stop(n, log)
 
 			again := n.CheckLastCopy()
 			if !errors.Is(again, tt.want) || !strings.HasSuffix(again.Error(), first.Error()) {
-				t.Errorf("the stop returned %q, and the next start %q", first, again)
+				t.Errorf("CheckLastCopy() after the stop = %q, want %v ending in %q",
+					again, tt.want, first)
 			}
 			if applied := n.stopNote(again).GetApplied(); applied != tt.applied {
-				t.Errorf("the notice has the index %d, want %d", applied, tt.applied)
+				t.Errorf("stopNote().Applied = %d, want %d", applied, tt.applied)
 			}
 		})
 	}
