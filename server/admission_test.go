@@ -38,27 +38,28 @@ func TestLimits(t *testing.T) {
 		status.FromProto(must[*consentv1.StreamCheckResponse](t)(stream.Recv()).GetStatus()),
 		codes.ResourceExhausted, "MESSAGE_TOO_LARGE")
 
-	// gRPC itself refuses messages over 4 MiB, without an ErrorInfo.
+	// gRPC itself rejects messages over 4 MiB, without an ErrorInfo.
 	_, err = segmentOnce(t, r, &consentv1.Segment{Permission: "crm_storage"},
 		packed(strings.Repeat("x", 4<<20)))
 	if status.Code(err) != codes.ResourceExhausted {
-		t.Errorf("a chunk over 4 MiB: %v", err)
+		t.Errorf("CheckSegment(chunk over 4 MiB) = %v, want ResourceExhausted", err)
 	}
 	_, err = r.permissions.BatchCheck(background(t), &consentv1.BatchCheckRequest{
 		Permissions: []string{strings.Repeat("x", 4<<20)},
 	})
 	if status.Code(err) != codes.ResourceExhausted {
-		t.Errorf("a batch over 4 MiB: %v", err)
+		t.Errorf("BatchCheck(request over 4 MiB) = %v, want ResourceExhausted", err)
 	}
 	ctx := metadata.AppendToOutgoingContext(background(t), "x", strings.Repeat("y", 9<<10))
 	if _, err = r.permissions.Check(ctx, &consentv1.CheckRequest{
 		Subject: anna, Permissions: []string{"crm_storage"},
 	}); err == nil {
-		t.Error("9 KiB of headers are taken")
+		t.Error("Check() with 9 KiB of headers succeeded, want an error")
 	}
 }
 
-// TestStreamsOfAConnectionAreBounded: a further stream waits until another one ends.
+// TestStreamsOfAConnectionAreBounded checks that a stream beyond the per-connection limit blocks
+// until another stream ends.
 func TestStreamsOfAConnectionAreBounded(t *testing.T) {
 	r := newRig(t)
 	good := ask(1, &consentv1.CheckRequest{Subject: anna, Permissions: []string{"crm_storage"}})
@@ -79,17 +80,18 @@ func TestStreamsOfAConnectionAreBounded(t *testing.T) {
 	if _, err := r.permissions.Check(
 		ctx, good.GetCheck(),
 	); status.Code(err) != codes.DeadlineExceeded {
-		t.Errorf("one stream too many: %v", err)
+		t.Errorf("Check() at the stream limit = %v, want DeadlineExceeded", err)
 	}
 	if err := last.CloseSend(); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := r.permissions.Check(background(t), good.GetCheck()); err != nil {
-		t.Errorf("after one has ended: %v", err)
+		t.Errorf("Check() after closing a stream = %v, want nil", err)
 	}
 }
 
-// TestShedding: large calls are refused at half of the capacity, and single checks at all of it.
+// TestShedding checks that large requests are rejected at half capacity, and single checks at full
+// capacity.
 func TestShedding(t *testing.T) {
 	r := newRig(t, func(o *Options) { o.MaxInFlight = 4 })
 	check := func() error {
@@ -111,7 +113,7 @@ func TestShedding(t *testing.T) {
 	gate := r.server.shared.gate
 	releaseHalf := occupy(t, gate, 2)
 	if err := check(); err != nil {
-		t.Errorf("a check while half is taken: %v", err)
+		t.Errorf("Check() at half capacity = %v, want nil", err)
 	}
 	wantError(t, batch(), codes.ResourceExhausted, "OVERLOADED")
 	releaseRest := occupy(t, gate, 2)
@@ -119,28 +121,28 @@ func TestShedding(t *testing.T) {
 	if _, err := healthpb.NewHealthClient(r.conn).Check(
 		background(t), &healthpb.HealthCheckRequest{},
 	); err != nil {
-		t.Errorf("health while all is taken: %v", err)
+		t.Errorf("health check at full capacity = %v, want nil", err)
 	}
 	releaseHalf()
 	releaseRest()
 	if err := errors.Join(check(), batch()); err != nil {
-		t.Errorf("after all have left: %v", err)
+		t.Errorf("Check() and BatchCheck() after releasing all capacity = %v, want nil", err)
 	}
 	testwait.For(t, "all places to be free", func() bool { return isIdle(gate) })
 }
 
-// TestBusyCallerCrowdsOutNobody: its further calls are refused, those of others are answered, and
-// an opt-out is written whatever runs.
-func TestBusyCallerCrowdsOutNobody(t *testing.T) {
+// TestBusyCallerDoesNotStarveOthers checks that a caller at its concurrency limit is rejected while
+// other callers are still served, and that opt-outs are accepted under any load.
+func TestBusyCallerDoesNotStarveOthers(t *testing.T) {
 	r := newRig(t, withCallers(t), func(o *Options) { o.MaxInFlight = 8 })
 	busy := r.callAs(t, "check")
 	defer occupyBy(t, 5, func() (auth.Reservation, error) { return busy.Acquire(nil) })()
 	wantError(t, r.checkAs(as(background(t), "check")), codes.ResourceExhausted, "OVERLOADED")
 	if err := r.checkAs(as(background(t), "sidecar")); err != nil {
-		t.Errorf("another caller: %v", err)
+		t.Errorf("Check() by another caller = %v, want nil", err)
 	}
 	if !strings.Contains(r.metrics(t), `consentd_caller_overloads_total{caller="check"} 1`) {
-		t.Error("no metric names the caller")
+		t.Error("consentd_caller_overloads_total for the busy caller is missing or wrong, want 1")
 	}
 	defer occupy(t, r.server.shared.gate, 3)()
 	write := func(kind consentv1.EventKind) error {
@@ -152,11 +154,11 @@ func TestBusyCallerCrowdsOutNobody(t *testing.T) {
 	wantError(t, write(consentv1.EventKind_EVENT_KIND_GRANTED), codes.ResourceExhausted,
 		"OVERLOADED")
 	if err := write(consentv1.EventKind_EVENT_KIND_WITHDRAWN); err != nil {
-		t.Errorf("a withdrawal without any capacity left: %v", err)
+		t.Errorf("WriteEvents(withdrawal) at full capacity = %v, want nil", err)
 	}
 }
 
-// occupy takes so much of a server's capacity, as running calls do.
+// occupy reserves weight units of the server's capacity, simulating in-flight calls.
 func occupy(t *testing.T, gate *auth.Gate, weight int) (release func()) {
 	t.Helper()
 	acquire := func() (auth.Reservation, error) { return gate.Acquire(t.Context()) }
@@ -177,7 +179,7 @@ func occupyBy(t *testing.T, weight int, acquire func() (auth.Reservation, error)
 	}
 }
 
-// callAs returns an authorized call of Check by the owner of a token.
+// callAs returns a Check call that is authorized with the given token.
 func (r *rig) callAs(tb testing.TB, token string) *auth.Call {
 	tb.Helper()
 	ctx := peer.NewContext(tb.Context(), &peer.Peer{Addr: new(net.UnixAddr)})
@@ -187,7 +189,7 @@ func (r *rig) callAs(tb testing.TB, token string) *auth.Call {
 	return new(must[auth.Call](tb)(r.server.shared.gate.Authorize(ctx, method)))
 }
 
-// exhaustRate makes a caller with a limit of one check per second exceed it for an hour.
+// exhaustRate uses up an hour of quota for a caller that is limited to one check per second.
 func (r *rig) exhaustRate(tb testing.TB, token string) {
 	tb.Helper()
 	hour := &wire.Chunk{Lengths: make([]uint32, 3600)}
@@ -196,7 +198,8 @@ func (r *rig) exhaustRate(tb testing.TB, token string) {
 	}
 }
 
-// isIdle reports whether no call holds capacity. Only then the largest batch is admitted.
+// isIdle reports whether no call holds any capacity. A maximum-size batch is admitted only in that
+// state.
 func isIdle(gate *auth.Gate) bool { return admitsBatch(gate, math.MaxInt32) }
 
 func admitsBatch(gate *auth.Gate, checks int) bool {

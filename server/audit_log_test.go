@@ -13,7 +13,8 @@ import (
 	"google.golang.org/grpc/codes"
 )
 
-// TestReadsAreLogged reads a person in every way, and checks and writes, which the log leaves out.
+// TestReadsAreLogged checks that the audit log records reads of a person's data, but not checks or
+// writes.
 func TestReadsAreLogged(t *testing.T) {
 	r := newRig(t, withCallers(t))
 	calls := everyGuardedCall(r, "")
@@ -22,7 +23,7 @@ func TestReadsAreLogged(t *testing.T) {
 		"BatchCheck": "check", "WriteEvents": "record",
 	} {
 		if err := calls[name](as(background(t), caller)); err != nil {
-			t.Errorf("%s: %v", name, err)
+			t.Errorf("%s() = %v, want nil", name, err)
 		}
 	}
 	reply := must[*consentv1.GetRecordResponse](t)(r.records.GetRecord(
@@ -32,15 +33,15 @@ func TestReadsAreLogged(t *testing.T) {
 		line := `msg="read a person's record" caller=` + caller + " tenant=default pseudonym=" +
 			reply.GetPseudonym()
 		if got := strings.Count(log, line); got != want {
-			t.Errorf("the log has %d times %s, want %d:\n%s", got, line, want, log)
+			t.Errorf("got %d log lines containing %q, want %d:\n%s", got, line, want, log)
 		}
 	}
 	if strings.Contains(log, "anna") {
-		t.Errorf("the log has an id:\n%s", log)
+		t.Errorf("log contains a raw id, want only pseudonyms:\n%s", log)
 	}
 }
 
-// fullLog is the handler of a log that takes no lines while full is set.
+// fullLog is a slog.Handler that returns an error while full is set.
 type fullLog struct {
 	slog.Handler
 	full *atomic.Bool
@@ -53,8 +54,8 @@ func (f fullLog) Handle(ctx context.Context, line slog.Record) error {
 	return f.Handler.Handle(ctx, line)
 }
 
-// TestUnloggedReadsAreRefused has a log without room: records can't be read, and all other calls go
-// on.
+// TestUnloggedReadsAreRefused checks that record reads are rejected while the audit log is full,
+// and that other calls still succeed.
 func TestUnloggedReadsAreRefused(t *testing.T) {
 	var full atomic.Bool
 	r := newRig(t, withCallers(t), func(o *Options) {
@@ -72,13 +73,13 @@ func TestUnloggedReadsAreRefused(t *testing.T) {
 		"Check": "check", "BatchCheck": "check", "WriteEvents": "record",
 	} {
 		if err := calls[name](as(background(t), caller)); err != nil {
-			t.Errorf("%s without a log: %v", name, err)
+			t.Errorf("%s() with a full audit log = %v, want nil", name, err)
 		}
 	}
 	full.Store(false)
 	for name, caller := range reads {
 		if err := calls[name](as(background(t), caller)); err != nil {
-			t.Errorf("%s with a log again: %v", name, err)
+			t.Errorf("%s() after the audit log recovered = %v, want nil", name, err)
 		}
 	}
 }
@@ -92,18 +93,18 @@ func TestGetCaller(t *testing.T) {
 			r.callers.GetCaller(as(background(t), name), &consentv1.GetCallerRequest{}))
 		if reply.GetName() != name ||
 			strings.Join(reply.GetRoles(), " ") != strings.Join(want, " ") {
-			t.Errorf("the caller is %v, want %s with %v", reply, name, want)
+			t.Errorf("GetCaller() = %v, want name %s and roles %v", reply, name, want)
 		}
 	}
 	reply := must[*consentv1.GetCallerResponse](t)(
 		newRig(t).callers.GetCaller(background(t), &consentv1.GetCallerRequest{}))
 	if reply.GetName() != "" || len(reply.GetRoles()) != 11 {
-		t.Errorf("without a callers file, the caller is %v", reply)
+		t.Errorf("GetCaller() without authentication = %v, want no name and all 11 roles", reply)
 	}
 }
 
-// TestRefuseOnlyDenies: the role refuse covers a kind of event exactly if it can only deny, which
-// consent.TestDenialNeverAllows tests, and erases nothing.
+// TestRefuseOnlyDenies checks that the "refuse" role can write only blocking events, excluding
+// erasures. consent.TestDenialNeverAllows checks that those events can only deny.
 func TestRefuseOnlyDenies(t *testing.T) {
 	r := newRig(t, withCallers(t))
 	write := func(ctx context.Context, e *consentv1.Event) error {
@@ -118,12 +119,14 @@ func TestRefuseOnlyDenies(t *testing.T) {
 		may := consent.EventKind(kind).IsDenial() && kind != consentv1.EventKind_EVENT_KIND_ERASED
 		got := !isRefusal(write(as(background(t), "refuse"), &consentv1.Event{Kind: kind}))
 		if got != may {
-			t.Errorf("%s: covered = %t, want %t", kind, got, may)
+			t.Errorf("WriteEvents(%s) with the refuse role: authorized = %t, want %t",
+				kind, got, may)
 		}
 	}
-	// a number that would be a denial if it were cut to a byte
+	// This kind would be a withdrawal if it were truncated to a byte.
 	beyond := consentv1.EventKind(consent.Withdrawn) + 256
 	if err := write(as(background(t), "refuse"), &consentv1.Event{Kind: beyond}); !isRefusal(err) {
-		t.Errorf("an unknown kind: %v", err)
+		t.Errorf("WriteEvents(unknown kind) with the refuse role = %v, want an authorization error",
+			err)
 	}
 }

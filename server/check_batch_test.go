@@ -28,7 +28,7 @@ func TestBatchCheck(t *testing.T) {
 			},
 		}))
 	if len(reply.GetItems()) != 7 || reply.GetRevision() == "" || reply.GetPolicyVersion() != 1 {
-		t.Fatalf("reply %v", reply)
+		t.Fatalf("BatchCheck() = %v, want 7 items, a revision and policy version 1", reply)
 	}
 	reason := func(item, result int) consentv1.Reason {
 		return reply.GetItems()[item].GetResults()[result].GetAnswer().GetReason()
@@ -37,31 +37,34 @@ func TestBatchCheck(t *testing.T) {
 		reason(0, 1) != consentv1.Reason_REASON_NO_CONTRACT ||
 		reason(2, 0) != consentv1.Reason_REASON_NO_CONSENT ||
 		reason(6, 0) != consentv1.Reason_REASON_CONSENT {
-		t.Errorf("items %v", reply.GetItems())
+		t.Errorf("BatchCheck() items = %v, want CONSENT and NO_CONTRACT for anna, NO_CONSENT for b",
+			reply.GetItems())
 	}
 	if reply.GetItems()[6].GetResults()[0].GetAnswer().GetCacheFor() == nil {
-		t.Error("an answer of a batch without cache_for")
+		t.Error("BatchCheck() cache_for = nil, want it set")
 	}
 	for i, asked := range map[int]int{1: 2, 4: 2, 5: 65} {
 		item := reply.GetItems()[i]
 		wantStatus(t, status.FromProto(item.GetStatus()), codes.InvalidArgument, "INVALID_ARGUMENT")
 		if len(item.GetResults()) != asked {
-			t.Fatalf("item %d has %d results for %d permissions", i, len(item.GetResults()), asked)
+			t.Fatalf("item %d: got %d results, want %d", i, len(item.GetResults()), asked)
 		}
 		for _, result := range item.GetResults() {
 			if !proto.Equal(result.GetStatus(), item.GetStatus()) {
-				t.Errorf("item %d has the status %v, and a result %v", i, item.GetStatus(), result)
+				t.Errorf("item %d: result = %v, want the item's status %v",
+					i, result, item.GetStatus())
 			}
 		}
 	}
 	if got := reply.GetItems()[1].GetResults()[1].GetPermission(); got != "crm_storage" {
-		t.Errorf("the second result of an unusable subject is for %q", got)
+		t.Errorf("permission of an invalid subject's second result = %q, want crm_storage", got)
 	}
 	wantStatus(t, status.FromProto(reply.GetItems()[3].GetResults()[0].GetStatus()), codes.NotFound,
 		"UNKNOWN_PERMISSION")
 }
 
-// TestBatchNeedsPermissions: an item without results would look as if all of them were ALLOW.
+// TestBatchNeedsPermissions checks that a batch item without permissions is rejected, because an
+// empty result list could be mistaken for all ALLOW.
 func TestBatchNeedsPermissions(t *testing.T) {
 	r := newRig(t)
 	with := &consentv1.CheckQuestion{Subject: anna, Permissions: []string{"crm_storage"}}
@@ -81,7 +84,7 @@ func TestBatchNeedsPermissions(t *testing.T) {
 	}
 }
 
-// TestBatchSimilarGoods sets SimilarGoods for one question, for all, and for none.
+// TestBatchSimilarGoods sets SimilarGoods on one item, on the whole batch, and on neither.
 func TestBatchSimilarGoods(t *testing.T) {
 	r := newRig(t)
 	yes := true
@@ -100,7 +103,8 @@ func TestBatchSimilarGoods(t *testing.T) {
 		answer := reply.GetItems()[0].GetResults()[0].GetAnswer()
 		got := answer.GetDecision() == consentv1.Decision_DECISION_ALLOW
 		if got != (asserted.one || asserted.all) {
-			t.Errorf("%+v: %v", asserted, reply.GetItems())
+			t.Errorf("BatchCheck(SimilarGoods: %+v) = %v, want allowed = %t",
+				asserted, reply.GetItems(), !got)
 		}
 	}
 }
@@ -139,7 +143,7 @@ func TestBatchLimits(t *testing.T) {
 	}), "permissions")
 }
 
-// oneHitCache finds each record only once.
+// oneHitCache is a cache that returns each record only once.
 type oneHitCache struct{ *memoryCache }
 
 func (oneHitCache) Record(
@@ -154,8 +158,8 @@ func (oneHitCache) Look(
 	return consent.View{}, nil, consent.ErrStale
 }
 
-// TestBatchLooksUpOnce: batches and chunks look up each record once, so each is also one hit in the
-// metrics.
+// TestBatchLooksUpOnce checks that batches and segment chunks look up each record once, so that
+// each record counts as one cache hit in the metrics.
 func TestBatchLooksUpOnce(t *testing.T) {
 	p := newSidecar(t, nil)
 	looks := map[string]int{}
@@ -169,12 +173,12 @@ func TestBatchLooksUpOnce(t *testing.T) {
 		batchRequest("a", "b")))
 	for _, item := range batch.GetItems() {
 		if len(item.GetResults()) != 1 {
-			t.Errorf("item %v, want an answer", item)
+			t.Errorf("BatchCheck() item = %v, want 1 result", item)
 		}
 	}
 	must[*consentv1.CheckSegmentResponse](t)(segmentOnce(t, r,
 		&consentv1.Segment{Permission: "crm_storage"}, packed("c", "d")))
 	if want := map[string]int{"a": 1, "b": 1, "c": 1, "d": 1}; !maps.Equal(looks, want) {
-		t.Errorf("looked up %v, want %v", looks, want)
+		t.Errorf("lookup counts = %v, want %v", looks, want)
 	}
 }

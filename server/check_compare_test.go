@@ -12,7 +12,7 @@ import (
 	"google.golang.org/protobuf/testing/protocmp"
 )
 
-// TestCompare has each kind of difference, in the reply and in the metrics.
+// TestCompare checks that each kind of difference is reported in the response and in the metrics.
 func TestCompare(t *testing.T) {
 	const allow, deny = consentv1.Decision_DECISION_ALLOW, consentv1.Decision_DECISION_DENY
 	r := newRig(t)
@@ -40,12 +40,12 @@ func TestCompare(t *testing.T) {
 	}
 	if diff := cmp.Diff(want, reply.GetDifferences(), protocmp.Transform(),
 		protocmp.IgnoreFields(new(consentv1.Difference), "status")); diff != "" {
-		t.Errorf("differences (-want +got):\n%s", diff)
+		t.Errorf("Compare() differences mismatch (-want +got):\n%s", diff)
 	}
 	for i, reason := range map[int]string{3: "UNKNOWN_PERMISSION", 4: "INVALID_ARGUMENT"} {
 		got := rpcerror.Reason(status.FromProto(reply.GetDifferences()[i].GetStatus()))
 		if got != reason {
-			t.Errorf("difference %d has the reason %q, want %s", i, got, reason)
+			t.Errorf("difference %d: error reason = %q, want %s", i, got, reason)
 		}
 	}
 	ops := httptest.NewServer(OpsHandler(OpsOptions{
@@ -61,12 +61,13 @@ func TestCompare(t *testing.T) {
 		`{decision="DENY",own="ALLOW",permission="recommendations/web",reason="SIGNAL_OBJECTED"} 1`,
 	} {
 		if !strings.Contains(text, "consentd_comparisons_total"+line) {
-			t.Errorf("/metrics lacks %s", line)
+			t.Errorf("/metrics doesn't contain consentd_comparisons_total%s", line)
 		}
 	}
-	if !strings.Contains(text, "consentd_comparisons_unanswered_total 5\n") || // 3 and 2
+	if !strings.Contains(text, "consentd_comparisons_unanswered_total 5\n") || // 3 reported, 2 failed
 		strings.Count(text, "\nconsentd_comparisons_total") != 5 {
-		t.Errorf("/metrics has other comparisons too:\n%s", text)
+		t.Errorf("want 5 comparison series and 5 unanswered comparisons in /metrics, got:\n%s",
+			text)
 	}
 }
 

@@ -11,8 +11,8 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 )
 
-// TestOldReplicaIgnoresTheTime: a sidecar has to ask a replica that answers for now instead of the
-// past.
+// TestOldReplicaIgnoresTheTime checks that a sidecar returns an error if an old replica ignores the
+// requested past time and answers for the present.
 func TestOldReplicaIgnoresTheTime(t *testing.T) {
 	p := newSidecar(t, nothingCached)
 	question := &consentv1.ExplainRequest{Subject: anna, At: ago(time.Hour)}
@@ -25,7 +25,7 @@ func TestOldReplicaIgnoresTheTime(t *testing.T) {
 	permissions := consentv1.NewPermissionServiceClient(conn)
 	_, err := permissions.Explain(background(t), question)
 	wantError(t, err, codes.FailedPrecondition, "UPGRADE_REPLICAS")
-	reply.At, reply.Age = question.GetAt(), nil // a past answer doesn't age
+	reply.At, reply.Age = question.GetAt(), nil // historical responses have no age
 	if _, err := permissions.Explain(background(t), question); err != nil {
 		t.Error(err)
 	}

@@ -45,12 +45,14 @@ func TestUnmatchedRowsHaveNoDecision(t *testing.T) {
 		}
 		for i := range present {
 			if shown[present[i]] == nil || shown[absent[i]] != nil {
-				t.Errorf("a row with matched %t is shown as %s", step.GetMatched(), text)
+				t.Errorf("JSON of a step with matched = %t is %s, want fields %q and not %q",
+					step.GetMatched(), text, present, absent)
 			}
 		}
 	}
 	if matched == 0 || passed == 0 {
-		t.Errorf("%d rows matched, %d didn't: want both", matched, passed)
+		t.Errorf("got %d matched and %d unmatched steps, want at least one of each",
+			matched, passed)
 	}
 }
 
@@ -63,7 +65,7 @@ func TestExplain(t *testing.T) {
 	}
 	all := must[*consentv1.ExplainResponse](t)(ask(&consentv1.ExplainRequest{}))
 	if len(all.GetExplanations()) != 4 {
-		t.Fatalf("%d explanations, want one for each permission of the policy",
+		t.Fatalf("got %d explanations, want 4, one per permission in the policy",
 			len(all.GetExplanations()))
 	}
 	one := must[*consentv1.ExplainResponse](t)(ask(&consentv1.ExplainRequest{
@@ -72,7 +74,8 @@ func TestExplain(t *testing.T) {
 	email := one.GetExplanations()[0]
 	if email.GetAnswer().GetReason() != consentv1.Reason_REASON_UNCONFIRMED ||
 		len(email.GetSteps()) == 0 || len(email.GetFailed()) == 0 {
-		t.Errorf("explanation %v", email)
+		t.Errorf("Explain(newsletter/email) = %v, want UNCONFIRMED with steps and failed "+
+			"conditions", email)
 	}
 	wantStatus(t, status.FromProto(one.GetExplanations()[1].GetStatus()), codes.NotFound,
 		"UNKNOWN_PERMISSION")
@@ -85,12 +88,13 @@ func TestExplain(t *testing.T) {
 	}))
 	answer := supposed.GetExplanations()[0].GetAnswer()
 	if answer.GetReason() != consentv1.Reason_REASON_CONSENT || answer.GetCacheFor() != nil {
-		t.Errorf("supposed answer %v, want ALLOW that mustn't be kept", answer)
+		t.Errorf("Explain() with a hypothetical confirmation = %v, want CONSENT without cache_for",
+			answer)
 	}
 	if got := reasonOf(
 		t, r.check(t, anna, "newsletter/email"),
 	); got != consentv1.Reason_REASON_UNCONFIRMED {
-		t.Errorf("what was supposed was written: %v", got)
+		t.Errorf("Check() after a hypothetical confirmation = %v, want UNCONFIRMED", got)
 	}
 
 	_, err := ask(&consentv1.ExplainRequest{
@@ -111,7 +115,8 @@ func TestExplain(t *testing.T) {
 			wantViolation(t, err, "suppose[0].occurred_at")
 		case err != nil ||
 			reply.GetExplanations()[0].GetAnswer().GetReason() != consentv1.Reason_REASON_WITHDRAWN:
-			t.Errorf("%v in the future: %v, error %v", kind, reply, err)
+			t.Errorf("Explain() with a hypothetical future %v = %v, %v, want WITHDRAWN",
+				kind, reply, err)
 		}
 	}
 	_, err = ask(&consentv1.ExplainRequest{
@@ -127,7 +132,8 @@ func TestExplain(t *testing.T) {
 	testFurtherQuestions(t, r)
 }
 
-// testFurtherQuestions compares the answers of one call with those of a call for each question.
+// testFurtherQuestions checks that Explain requests batched in the Also field get the same
+// responses as separate calls.
 func testFurtherQuestions(t *testing.T, r *rig) {
 	t.Helper()
 	at := ago(30 * time.Minute)
@@ -155,8 +161,8 @@ func testFurtherQuestions(t *testing.T, r *rig) {
 		}
 		reply := must[*consentv1.ExplainResponse](t)(r.permissions.Explain(background(t), request))
 		if len(reply.GetAlso()) != len(request.GetAlso()) || reply.GetAge() == nil {
-			t.Fatalf("%d answers to %d further questions", len(reply.GetAlso()),
-				len(request.GetAlso()))
+			t.Fatalf("Explain() returned %d Also responses, want %d and a non-nil Age",
+				len(reply.GetAlso()), len(request.GetAlso()))
 		}
 		for i, got := range append([]*consentv1.ExplainResponse{reply}, reply.GetAlso()...) {
 			q := questions[(first+i)%len(questions)]
@@ -174,7 +180,8 @@ func testFurtherQuestions(t *testing.T, r *rig) {
 				}
 			}
 			if diff := cmp.Diff(answersOf(alone), answersOf(got)); diff != "" {
-				t.Errorf("question %d after %d others is answered otherwise:\n%s", first, i, diff)
+				t.Errorf("batch %d, position %d: Explain() mismatch (-separate +batched):\n%s",
+					first, i, diff)
 			}
 		}
 	}
@@ -199,7 +206,8 @@ func testFurtherQuestions(t *testing.T, r *rig) {
 
 var nowFact = regexp.MustCompile(`now = [^",)]*`)
 
-// answersOf returns the explanations and what they consider, without the time of the call.
+// answersOf formats a response's Explanations and Considered fields, omitting values that depend on
+// the current time.
 func answersOf(r *consentv1.ExplainResponse) string {
 	for _, e := range r.GetExplanations() {
 		if e.GetAnswer() != nil {
@@ -211,7 +219,8 @@ func answersOf(r *consentv1.ExplainResponse) string {
 	}), "")
 }
 
-// TestExplainWithoutPolicy asks for all permissions of a tenant without a policy.
+// TestExplainWithoutPolicy checks that explaining all permissions fails for a tenant without a
+// policy.
 func TestExplainWithoutPolicy(t *testing.T) {
 	r := newRig(t)
 	_, err := r.records.WriteEvents(background(t), &consentv1.WriteEventsRequest{
@@ -227,8 +236,8 @@ func TestExplainWithoutPolicy(t *testing.T) {
 	wantError(t, err, codes.NotFound, "UNKNOWN_VERSION")
 }
 
-// TestSupposedEventsFoldLikeWrittenOnes has hypothetical events out of order, and a history of more
-// than a page.
+// TestSupposedEventsFoldLikeWrittenOnes applies an out-of-order hypothetical event to a history
+// that spans several pages.
 func TestSupposedEventsFoldLikeWrittenOnes(t *testing.T) {
 	r := newRig(t)
 	r.memory.use(t, anna, "recommendations/web", 2*convert.MaxPageSize+1)
@@ -240,6 +249,6 @@ func TestSupposedEventsFoldLikeWrittenOnes(t *testing.T) {
 		}))
 	if got :=
 		reply.GetExplanations()[0].GetAnswer().GetReason(); got != consentv1.Reason_REASON_CONSENT {
-		t.Errorf("reason %v", got)
+		t.Errorf("Explain() reason = %v, want CONSENT", got)
 	}
 }

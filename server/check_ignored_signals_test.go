@@ -10,8 +10,8 @@ import (
 	"github.com/consentd/consentd/proto/wire"
 )
 
-// TestIgnoredSignals: each answer names the signals that its permission has no key for. The server
-// counts each, and logs the first.
+// TestIgnoredSignals checks that each answer lists the signals that its permission isn't configured
+// for. The server counts every occurrence and logs only the first.
 func TestIgnoredSignals(t *testing.T) {
 	r := newRig(t)
 	const phone = "newsletter/phone"
@@ -35,29 +35,30 @@ func TestIgnoredSignals(t *testing.T) {
 			"Explain":    explained.GetExplanations()[i].GetAnswer(),
 		} {
 			if got := answer.GetIgnoredSignals(); !slices.Equal(got, want) {
-				t.Errorf("%s ignores %v for %s, want %v", call, got, permissions[i], want)
+				t.Errorf("%s(%s) ignored signals = %v, want %v", call, permissions[i], got, want)
 			}
 		}
 	}
 	if considered := checked.GetConsidered(); !considered.GetTcString() || !considered.GetGpc() {
-		t.Errorf("considered %v: released clients refuse such an answer", considered)
+		t.Errorf("Considered = %v, want tc_string and gpc set, as released clients require",
+			considered)
 	}
 
 	metrics := r.metrics(t)
 	for _, signal := range []string{"tc_string", "gpc"} {
 		line := `consentd_ignored_signals_total{permission="` + phone + `",signal="` + signal +
-			`",tenant="default"} 2` // an explanation is no decision
+			`",tenant="default"} 2` // Explain calls aren't counted
 		if !strings.Contains(metrics, line) {
-			t.Errorf("the metrics lack %s", line)
+			t.Errorf("metrics don't contain %q", line)
 		}
 		if n := strings.Count(r.log.String(), "permission="+phone+" signal="+signal); n != 1 {
-			t.Errorf("%d log lines about %s, want 1:\n%s", n, signal, r.log)
+			t.Errorf("got %d log lines about %s, want 1:\n%s", n, signal, r.log)
 		}
 	}
 }
 
-// TestHiddenDeviceIsSkipped: the zeros don't fail a check, an opt-out under them is nobody's, and
-// the ids beside them still apply.
+// TestHiddenDeviceIsSkipped checks that an all-zero device id is ignored as an alias. It doesn't
+// fail the check, opt-outs recorded under it have no effect, and the other aliases still apply.
 func TestHiddenDeviceIsSkipped(t *testing.T) {
 	const zeros = "00000000-0000-0000-0000-000000000000"
 	const md5OfZeros = "9F89C84A559F573636A47FF8DAED0D33"
@@ -73,13 +74,16 @@ func TestHiddenDeviceIsSkipped(t *testing.T) {
 		}
 		got := ask(anna, zeros, "idfa:"+zeros, strings.Repeat("0", 32), md5OfZeros)
 		if got.reason != consentv1.Reason_REASON_CONSENT || got.considered.GetAlsoKnownAs() != 4 {
-			t.Errorf("%s with zeros: %+v", call, got)
+			t.Errorf("%s() with all-zero aliases = %+v, want CONSENT with 4 aliases considered",
+				call, got)
 		}
 		if got := ask(anna, zeros, cookie); got.reason != consentv1.Reason_REASON_WITHDRAWN {
-			t.Errorf("%s with zeros and a cookie: %+v", call, got)
+			t.Errorf("%s() with an all-zero alias and an opted-out cookie = %+v, want WITHDRAWN",
+				call, got)
 		}
 		if ask(zeros).err == nil || ask(anna, zeros, "0").err == nil {
-			t.Errorf("%s accepts zeros as the person's id, or another placeholder", call)
+			t.Errorf("%s() with an all-zero subject or the alias \"0\" succeeded, want an error",
+				call)
 		}
 	}
 
@@ -88,12 +92,13 @@ func TestHiddenDeviceIsSkipped(t *testing.T) {
 			Subject: anna, Permissions: []string{web}, AlsoKnownAs: []string{zeros, cookie},
 		}))
 	if got := reply.GetExplanations()[0].GetDeniedBy(); !slices.Equal(got, []string{cookie}) {
-		t.Errorf("denied by %v, want the cookie", got)
+		t.Errorf("DeniedBy = %v, want [%s]", got, cookie)
 	}
 }
 
-// TestRepliesNameTheBound asks for an answer with a next change, whose cache_for doesn't show it.
-func TestRepliesNameTheBound(t *testing.T) {
+// TestResponsesIncludeStalenessBound checks that responses include the staleness bound. It uses an answer with
+// next_change, for which the bound can't be derived from cache_for.
+func TestResponsesIncludeStalenessBound(t *testing.T) {
 	r := newRig(t)
 	r.write(t, grant(anna, web))
 	permissions := []string{web}
@@ -127,7 +132,7 @@ func TestRepliesNameTheBound(t *testing.T) {
 			&consentv1.ExplainRequest{Subject: anna, Permissions: permissions})),
 	} {
 		if got := wire.FromMillis(reply.GetStalenessBoundMs()); got != time.Hour {
-			t.Errorf("%T has the bound %v, want the replica's hour", reply, got)
+			t.Errorf("%T staleness bound = %v, want 1h", reply, got)
 		}
 	}
 }

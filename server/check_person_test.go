@@ -20,19 +20,19 @@ import (
 
 const cookie = "cookie-17"
 
-// personAnswer is the answer of any endpoint to one permission.
+// personAnswer is the result of checking one permission, independent of the endpoint.
 type personAnswer struct {
 	reason     consentv1.Reason
 	considered *consentv1.Considered
 	err        error
-	vendors    []uint32 // allowed
+	vendors    []uint32 // allowed vendors
 }
 
 func answerOf(
 	results []*consentv1.CheckResult, considered *consentv1.Considered, err error,
 ) personAnswer {
 	if err == nil && len(results) != 1 {
-		err = fmt.Errorf("%d results", len(results))
+		err = fmt.Errorf("got %d results, want 1", len(results))
 	}
 	if err == nil {
 		err = status.FromProto(results[0].GetStatus()).Err()
@@ -44,7 +44,7 @@ func answerOf(
 	return personAnswer{answer.GetReason(), considered, nil, answer.GetAllowedVendors()}
 }
 
-// everyCheck has each way to ask a question over gRPC.
+// everyCheck returns a function for each gRPC method that can run a check, keyed by method name.
 func everyCheck(t *testing.T, r *rig) map[string]func(*consentv1.CheckRequest) personAnswer {
 	t.Helper()
 	return map[string]func(*consentv1.CheckRequest) personAnswer{
@@ -96,8 +96,8 @@ func everyCheck(t *testing.T, r *rig) map[string]func(*consentv1.CheckRequest) p
 	}
 }
 
-// TestFurtherIDs asks every endpoint with further ids.
-func TestFurtherIDs(t *testing.T) {
+// TestCheckWithAliases sends requests with aliases to every check endpoint.
+func TestCheckWithAliases(t *testing.T) {
 	r := newRig(t)
 	r.write(t, grant(anna, web), grant("bought", web),
 		event(cookie, consentv1.EventKind_EVENT_KIND_WITHDRAWN, web))
@@ -124,7 +124,8 @@ func TestFurtherIDs(t *testing.T) {
 				if got.err != nil || got.reason != tt.want ||
 					int(got.considered.GetAlsoKnownAs()) != len(tt.further) ||
 					(got.considered == nil) != (tt.further == nil) {
-					t.Errorf("%+v, want %v", got, tt.want)
+					t.Errorf("%s() = %+v, want %v with %d aliases considered",
+						endpoint, got, tt.want, len(tt.further))
 				}
 			})
 		}
@@ -139,8 +140,9 @@ func TestFurtherIDs(t *testing.T) {
 	}
 }
 
-// TestFurtherIDsOverHTTP compares the denial with that of gRPC.
-func TestFurtherIDsOverHTTP(t *testing.T) {
+// TestAliasesOverHTTP checks that an alias's opt-out causes the same denial over HTTP as over
+// gRPC.
+func TestAliasesOverHTTP(t *testing.T) {
 	r := newHTTPRig(t)
 	r.write(t, grant(anna, "recommendations/web"),
 		event(cookie, consentv1.EventKind_EVENT_KIND_WITHDRAWN))
@@ -159,13 +161,12 @@ func TestFurtherIDsOverHTTP(t *testing.T) {
 		if !strings.Contains(text, `"REASON_WITHDRAWN"`) ||
 			!strings.Contains(text, `"considered"`) ||
 			!strings.Contains(strings.ReplaceAll(text, " ", ""), `"also_known_as":1`) {
-			t.Errorf("%s: %s", path, text)
+			t.Errorf("POST %s = %s, want REASON_WITHDRAWN with 1 alias considered", path, text)
 		}
 	}
 }
 
-// moveDenial writes the denial of one id under another one, once the records of a question have
-// been read so many times.
+// moveDenial moves a suppression from one id to another after the given number of record reads.
 func (m *memoryBackend) moveDenial(t *testing.T, from, to string, afterReads int) {
 	t.Helper()
 	reads := 0
@@ -187,13 +188,13 @@ func (m *memoryBackend) moveDenial(t *testing.T, from, to string, afterReads int
 	})
 }
 
-// TestDenialMovesToAnotherID: a write moves a denial from one id to another while the records are
-// read. No answer may come from the old record of one and the new record of the other.
+// TestDenialMovesToAnotherID moves a suppression between two ids while a check is reading their
+// records. The check must not combine one id's old record with the other's new record.
 func TestDenialMovesToAnotherID(t *testing.T) {
 	for _, endpoint := range []string{"Check", "BatchCheck", "StreamCheck", "Explain"} {
 		for _, cached := range []bool{false, true} {
 			if cached && endpoint == "Explain" {
-				continue // a sidecar asks a replica
+				continue // sidecars forward Explain to a replica
 			}
 			for reads := range 4 {
 				for from, to := range map[string]string{anna: cookie, cookie: anna} {
@@ -215,10 +216,10 @@ func TestDenialMovesToAnotherID(t *testing.T) {
 							Subject: anna, Permissions: []string{"newsletter/phone"},
 							AlsoKnownAs: []string{cookie},
 						})
-						// after the write, a sidecar leaves the whole batch to a replica
+						// After the write, a sidecar forwards the whole batch to a replica.
 						if got.reason != consentv1.Reason_REASON_SUPPRESSED &&
 							(got.err == nil || !cached || endpoint != "BatchCheck") {
-							t.Errorf("%+v", got)
+							t.Errorf("%s() = %+v, want SUPPRESSED", endpoint, got)
 						}
 					})
 				}
@@ -229,7 +230,7 @@ func TestDenialMovesToAnotherID(t *testing.T) {
 
 func noAnswer(context.Context, proto.Message, proto.Message) error { return consent.ErrStale }
 
-// suppress gives anna a consent, and suppresses one of her ids.
+// suppress records a consent for anna and a suppression for the given id.
 func (m *memoryBackend) suppress(t *testing.T, subject string) {
 	t.Helper()
 	if _, err := m.Write(t.Context(), consent.Write{
@@ -248,9 +249,9 @@ func (m *memoryBackend) suppress(t *testing.T, subject string) {
 	}
 }
 
-// TestOldReplicaIsNoAnswer: a sidecar has to ask a replica of the first release, which ignores
-// further ids and signals. Its answer may miss a denial.
-func TestOldReplicaIsNoAnswer(t *testing.T) {
+// TestOldReplicaResponseIsRejected checks that a sidecar rejects the response of a first-release replica,
+// which ignores aliases and signals and so may miss an opt-out.
+func TestOldReplicaResponseIsRejected(t *testing.T) {
 	p := newSidecar(t, nothingCached)
 	answer := func() []*consentv1.CheckResult {
 		return []*consentv1.CheckResult{{Result: &consentv1.CheckResult_Answer{
@@ -330,22 +331,23 @@ func TestOldReplicaIsNoAnswer(t *testing.T) {
 				case tt.refused:
 					s := wantError(t, err, codes.FailedPrecondition, "UPGRADE_REPLICAS")
 					if !strings.Contains(s.Message(), "upgrade the replicas") {
-						t.Errorf("%s: %v", name, s)
+						t.Errorf("%s: status = %v, want it to contain \"upgrade the replicas\"",
+							name, s)
 					}
 				case err != nil:
-					t.Errorf("%s: %v", name, err)
+					t.Errorf("%s: error = %v, want nil", name, err)
 				}
 			}
 			if other := batch.GetItems()[1]; other.GetResults()[0].GetAnswer() == nil {
-				t.Errorf("the other item is %v", other)
+				t.Errorf("batch item without aliases or signals = %v, want an answer", other)
 			}
 		})
 	}
 }
 
-// TestMissingFurtherRecord: on a sidecar, a stream fetches a further id's missing record, and a
-// replica answers the batch.
-func TestMissingFurtherRecord(t *testing.T) {
+// TestUncachedAliasRecord checks a sidecar cache miss for an alias. StreamCheck fetches the
+// record, and BatchCheck is forwarded to a replica.
+func TestUncachedAliasRecord(t *testing.T) {
 	p := newSidecar(t, func(subject string) bool { return subject != cookie })
 	if _, err := p.memory.Write(t.Context(), consent.Write{
 		Tenant: defaultTenant, Events: []consent.SubjectEvent{
@@ -366,24 +368,25 @@ func TestMissingFurtherRecord(t *testing.T) {
 	reply := must[*consentv1.StreamCheckResponse](t)(stream.Recv())
 	if got := reasonOf(t, reply.GetCheck()); got != consentv1.Reason_REASON_RESTRICTED ||
 		fetched == 0 {
-		t.Errorf("%v after %d fetches", got, fetched)
+		t.Errorf("StreamCheck() = %v after %d fetches, want RESTRICTED after at least 1",
+			got, fetched)
 	}
 	asked := errors.New("asked")
 	p.upstream.answer = func(_ context.Context, request, _ proto.Message) error {
 		batch, _ := request.(*consentv1.BatchCheckRequest)
 		if got := batch.GetQuestions()[0].GetAlsoKnownAs(); !slices.Equal(got, []string{cookie}) {
-			t.Errorf("the replica is asked with the further ids %v", got)
+			t.Errorf("forwarded aliases = %v, want [%s]", got, cookie)
 		}
 		return asked
 	}
 	request := batchRequest(anna)
 	request.Questions[0].AlsoKnownAs = []string{cookie}
 	if _, err := p.service.batchCheckProto(background(t), t, request); err == nil {
-		t.Error("the batch is answered without a replica")
+		t.Error("BatchCheck() with an uncached alias succeeded, want the replica's error")
 	}
 }
 
-// TestDeniedBy lists the further ids that an answer is due to.
+// TestDeniedBy checks that DeniedBy lists the aliases that caused a denial.
 func TestDeniedBy(t *testing.T) {
 
 	r := newRig(t)
@@ -407,7 +410,7 @@ func TestDeniedBy(t *testing.T) {
 					Subject: tt.subject, Permissions: []string{web}, AlsoKnownAs: tt.further,
 				}))
 			if got := reply.GetExplanations()[0].GetDeniedBy(); !slices.Equal(got, tt.want) {
-				t.Errorf("denied by %v, want %v: %v", got, tt.want, reply)
+				t.Errorf("DeniedBy = %v, want %v; response: %v", got, tt.want, reply)
 			}
 		})
 	}
@@ -419,8 +422,9 @@ func TestDeniedBy(t *testing.T) {
 	wantViolation(t, err, "suppose[0].kind")
 }
 
-// TestSupposedEventsKeepLinkedDenials: the record of a linked subject has denials that its history
-// lacks. A supposed event in the past folds the history again.
+// TestSupposedEventsKeepLinkedDenials checks that opt-outs from linked ids survive when a
+// hypothetical past event refolds the history. Those opt-outs are in the subject's record but not
+// in its history.
 func TestSupposedEventsKeepLinkedDenials(t *testing.T) {
 	r := newRig(t)
 	link := event(anna, consentv1.EventKind_EVENT_KIND_LINKED)
@@ -443,7 +447,7 @@ func TestSupposedEventsKeepLinkedDenials(t *testing.T) {
 		}))
 	answer := reply.GetExplanations()[0].GetAnswer()
 	if answer.GetReason() != consentv1.Reason_REASON_WITHDRAWN {
-		t.Errorf("%v", answer)
+		t.Errorf("Explain() answer = %v, want WITHDRAWN", answer)
 	}
 }
 
@@ -459,7 +463,7 @@ func TestKeepCase(t *testing.T) {
 		}
 		reply := r.checkTenant(t, tenant, anna, "recommendations/web")
 		if got := strings.TrimPrefix(reasonOf(t, reply).String(), "REASON_"); got != want {
-			t.Errorf("%s: %s, want %s", tenant, got, want)
+			t.Errorf("Check() reason for tenant %s = %s, want %s", tenant, got, want)
 		}
 	}
 }

@@ -19,7 +19,7 @@ import (
 	"google.golang.org/grpc/codes"
 )
 
-// segmentOnce sends one chunk, and returns the reply.
+// segmentOnce calls CheckSegment with a single chunk, and returns the response.
 func segmentOnce(
 	t *testing.T, r *rig, s *consentv1.Segment, list *consentv1.SubjectList,
 ) (*consentv1.CheckSegmentResponse, error) {
@@ -65,13 +65,14 @@ func TestCheckSegment(t *testing.T) {
 			bits := must[*consentv1.CheckSegmentResponse](t)(segmentOnce(t, r,
 				&consentv1.Segment{Permission: "recommendations/web"}, list))
 			if want := []byte{1<<1 | 1<<4, 1 << 1}; !slices.Equal(bits.GetAnswers(), want) {
-				t.Errorf("bits %08b, want %08b", bits.GetAnswers(), want)
+				t.Errorf("CheckSegment() bitmap = %08b, want %08b", bits.GetAnswers(), want)
 			}
 			if bits.GetSubjects() != 10 || !slices.Equal(bits.GetUnusable(), []uint32{2, 5}) ||
 				bits.GetRevision() == "" ||
 				bits.GetPolicyVersion() != 1 || bits.GetNextChange() == nil ||
 				bits.GetCacheFor() == nil || bits.GetAge() == nil {
-				t.Errorf("reply %v", bits)
+				t.Errorf("CheckSegment() = %v, want 10 subjects, unusable [2 5] and all "+
+					"metadata set", bits)
 			}
 			counts := map[consentv1.Reason]int64{}
 			for _, c := range bits.GetCounts() {
@@ -80,7 +81,8 @@ func TestCheckSegment(t *testing.T) {
 			if len(counts) != 3 || counts[consentv1.Reason_REASON_CONSENT] != 3 ||
 				counts[consentv1.Reason_REASON_WITHDRAWN] != 1 ||
 				counts[consentv1.Reason_REASON_NO_CONSENT] != 4 {
-				t.Errorf("counts %v", counts)
+				t.Errorf("counts by reason = %v, want 3 CONSENT, 1 WITHDRAWN and 4 NO_CONSENT",
+					counts)
 			}
 			reasons := must[*consentv1.CheckSegmentResponse](t)(segmentOnce(
 				t, r, &consentv1.Segment{
@@ -93,37 +95,42 @@ func TestCheckSegment(t *testing.T) {
 			if want := []byte{
 				withdrawn, given, 0, never, given, 0, never, never, never, given,
 			}; !slices.Equal(reasons.GetAnswers(), want) {
-				t.Errorf("reasons %v, want %v", reasons.GetAnswers(), want)
+				t.Errorf("CheckSegment(FORM_REASONS) = %v, want %v", reasons.GetAnswers(), want)
 			}
 			listed, err := segmentOnce(t, r, &consentv1.Segment{
 				Permission: "recommendations/web", Form: consentv1.SegmentForm_SEGMENT_FORM_ALLOWED,
 			}, list)
 			if want := []uint32{1, 4, 9}; err != nil || !slices.Equal(listed.GetAllowed(), want) {
-				t.Errorf("%v, error %v, want the indexes %v", listed, err, want)
+				t.Errorf("CheckSegment(FORM_ALLOWED) = %v, %v, want allowed indexes %v",
+					listed, err, want)
 			}
 			if len(listed.GetAnswers()) > 0 || !slices.Equal(listed.GetUnusable(), []uint32{2, 5}) {
-				t.Errorf("%v, want no answers, and two unusable ids", listed)
+				t.Errorf("CheckSegment(FORM_ALLOWED) = %v, want no answers and unusable [2 5]",
+					listed)
 			}
 			if len(bits.GetAllowed())+len(reasons.GetAllowed())+len(bits.GetBuckets()) > 0 {
-				t.Error("indexes or buckets that weren't asked for")
+				t.Error("CheckSegment() returned allowed indexes or buckets, want neither unless " +
+					"requested")
 			}
 			located := must[*consentv1.CheckSegmentResponse](t)(segmentOnce(t, r,
 				&consentv1.Segment{Permission: "recommendations/web", Buckets: true}, list))
 			buckets, bucket := located.GetBuckets(), bucketOf(memoryKey{defaultTenant, anna})
 			if len(buckets) != 10 || buckets[1] != bucket || buckets[4] != bucket ||
 				buckets[5] != 0 {
-				t.Errorf("buckets %v, want %d for %s", buckets, bucket, anna)
+				t.Errorf("CheckSegment() buckets = %v, want 10 entries with bucket %d for %s",
+					buckets, bucket, anna)
 			}
 		})
 	}
 }
 
-// TestSegmentsInPython runs the lines in docs/grpc.md on a response of each form.
+// TestSegmentsInPython runs the Python snippets in docs/grpc.md against a response in each segment
+// form.
 func TestSegmentsInPython(t *testing.T) {
 	testlong.Skip(t)
 	python, err := exec.LookPath("python3")
 	if err != nil {
-		t.Skip("there is no Python")
+		t.Skip("python3 not found in PATH")
 	}
 	docs, err := os.ReadFile("../docs/grpc.md")
 	if err != nil {
@@ -131,7 +138,7 @@ func TestSegmentsInPython(t *testing.T) {
 	}
 	found := regexp.MustCompile("(?s)```python\n(.*?)\n```").FindSubmatch(docs)
 	if found == nil {
-		t.Fatal("docs/grpc.md has no Python")
+		t.Fatal("no Python code block found in docs/grpc.md")
 	}
 	r := newRig(t)
 	var ids []string
@@ -162,7 +169,7 @@ func TestSegmentsInPython(t *testing.T) {
 		strings.Join(program, "\n")).CombinedOutput()
 	want := strings.Repeat("s1 s2 s12 s16\n", len(lines))
 	if err != nil || string(out) != want {
-		t.Errorf("the lines print\n%s, error %v, want\n%s", out, err, want)
+		t.Errorf("Python snippet output = %q, %v, want %q", out, err, want)
 	}
 }
 
@@ -175,7 +182,7 @@ func TestPackedIDsNeedNotBeText(t *testing.T) {
 	reply := must[*consentv1.CheckSegmentResponse](t)(segmentOnce(t, r,
 		&consentv1.Segment{Permission: "crm_storage"}, packed("a", "\xff\xfe", "b")))
 	if !slices.Equal(reply.GetUnusable(), []uint32{1}) {
-		t.Errorf("unusable %v, want the one that isn't UTF-8", reply.GetUnusable())
+		t.Errorf("unusable indexes = %v, want [1] for the invalid UTF-8 id", reply.GetUnusable())
 	}
 }
 
@@ -229,7 +236,7 @@ func TestCheckSegmentRefuses(t *testing.T) {
 	wantError(t, err, codes.NotFound, "UNKNOWN_TENANT")
 }
 
-// TestSegmentAllocations: the allocations for a chunk don't grow with its subjects.
+// TestSegmentAllocations checks that allocations per chunk don't grow with the number of subjects.
 func TestSegmentAllocations(t *testing.T) {
 	memory := newMemory()
 	memory.put(t, defaultTenant, testPolicy)
@@ -263,7 +270,8 @@ func TestSegmentAllocations(t *testing.T) {
 			}
 		})
 		if got > 12 {
-			t.Errorf("a chunk of %d subjects allocates %v times, want 12 at most", subjects, got)
+			t.Errorf("decide() with %d subjects made %v allocations, want at most 12",
+				subjects, got)
 		}
 	}
 }

@@ -9,7 +9,7 @@ import (
 	"google.golang.org/protobuf/testing/protocmp"
 )
 
-// TestCheckSignals asks every endpoint with signals.
+// TestCheckSignals sends requests with privacy signals to every check endpoint.
 func TestCheckSignals(t *testing.T) {
 	r := newRig(t)
 	withdrawn := event("withdrawn", consentv1.EventKind_EVENT_KIND_WITHDRAWN, web)
@@ -63,15 +63,16 @@ func TestCheckSignals(t *testing.T) {
 				})
 				diff := cmp.Diff(tt.considered, got.considered, protocmp.Transform())
 				if got.err != nil || got.reason != tt.want || diff != "" {
-					t.Errorf("%v, error %v, want %v. Considered (-want): %s", got.reason, got.err,
-						tt.want, diff)
+					t.Errorf("%s() = %v, %v, want %v; Considered diff (-want +got):\n%s",
+						endpoint, got.reason, got.err, tt.want, diff)
 				}
 			})
 		}
 	}
 }
 
-// TestOtherPermissionsIgnoreSignals has permissions without tcf and gpc beside one with both.
+// TestOtherPermissionsIgnoreSignals checks that signals affect only the permissions that are
+// configured with tcf or gpc.
 func TestOtherPermissionsIgnoreSignals(t *testing.T) {
 	r := newRig(t)
 	r.write(t, grant(anna, "newsletter/phone"))
@@ -84,11 +85,11 @@ func TestOtherPermissionsIgnoreSignals(t *testing.T) {
 	if results[0].GetAnswer().GetReason() != consentv1.Reason_REASON_CONSENT ||
 		results[1].GetAnswer().GetReason() != consentv1.Reason_REASON_SIGNAL_REFUSED ||
 		results[2].GetStatus() == nil {
-		t.Errorf("results %v", results)
+		t.Errorf("Check() results = %v, want CONSENT, SIGNAL_REFUSED and an error status", results)
 	}
 }
 
-// TestExplainSignals: the explanation says why a string denies.
+// TestExplainSignals checks that Explain reports why a TC string caused a denial.
 func TestExplainSignals(t *testing.T) {
 	r := newRig(t)
 	r.write(t, grant(anna, web))
@@ -106,7 +107,8 @@ func TestExplainSignals(t *testing.T) {
 				step.GetMatched() && strings.Contains(strings.Join(step.GetFacts(), ", "), why)
 		}
 		if !found {
-			t.Errorf("no matching step says %q: %v", why, reply.GetExplanations()[0])
+			t.Errorf("Explain() = %v, want a matched step containing %q",
+				reply.GetExplanations()[0], why)
 		}
 	}
 }

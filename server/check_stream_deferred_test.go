@@ -12,8 +12,8 @@ import (
 	"github.com/consentd/consentd/server/callers"
 )
 
-// batchingCache is a cache that holds only the subject "hit". Its batches get the record of every
-// subject but "late".
+// batchingCache is a cache that holds only the subject "hit". A batch fetch loads every subject
+// except "late".
 type batchingCache struct{ *memoryCache }
 
 func newBatchingCache(t *testing.T) batchingCache {
@@ -48,8 +48,8 @@ func (b *memoryBatch) Add(_ *consent.Tenant, subjects []string) bool {
 func (b *memoryBatch) Fetch(context.Context) { b.fetched = b.added }
 func (b *memoryBatch) Reset()                { b.added, b.fetched = nil, nil }
 
-// askTogether sends one message with a check of each subject, whose correlation id is its index. It
-// returns the ids in each of the server's messages.
+// askTogether sends one message with a check for each subject, using the subject's index as the
+// correlation id. It returns the correlation ids grouped by response message.
 func askTogether(
 	t *testing.T, stream consentv1.PermissionService_StreamCheckClient, subjects ...string,
 ) (messages [][]uint64) {
@@ -70,7 +70,8 @@ func askTogether(
 		var ids []uint64
 		for _, answer := range append([]*consentv1.StreamCheckResponse{first}, first.GetAlso()...) {
 			if answer.GetCheck() == nil {
-				t.Errorf("%s: %v", subjects[answer.GetCorrelationId()], answer.GetStatus())
+				t.Errorf("StreamCheck(%s) status = %v, want a result",
+					subjects[answer.GetCorrelationId()], answer.GetStatus())
 			}
 			ids = append(ids, answer.GetCorrelationId())
 		}
@@ -85,20 +86,21 @@ func TestMissesShareAMessage(t *testing.T) {
 	stream := must[consentv1.PermissionService_StreamCheckClient](t)(
 		consentv1.NewPermissionServiceClient(conn).StreamCheck(background(t)))
 
-	// More checks than the stream has slots show that each frees its slot.
+	// Send more checks than the stream has slots, to verify that each check releases its slot.
 	for range maxDeferredQuestions/3 + 1 {
 		got := askTogether(t, stream, "anna", "hit", "late", "ben", "hit")
-		slices.SortFunc(got[1:], slices.Compare) // their goroutines race
+		slices.SortFunc(got[1:], slices.Compare) // the order of deferred responses varies
 		if want := [][]uint64{{1, 4}, {0, 3}, {2}}; !slices.EqualFunc(got, want, slices.Equal) {
-			t.Fatalf("the messages have the answers %v, want %v", got, want)
+			t.Fatalf("correlation ids per message = %v, want %v", got, want)
 		}
 	}
 	if !isIdle(server.shared.gate) {
-		t.Error("an answered check still holds capacity")
+		t.Error("isIdle() after all checks completed = false, want true")
 	}
 }
 
-// TestMissCountsOnceForRateLimit asks for as many checks as the caller may make at once.
+// TestMissCountsOnceForRateLimit sends exactly as many uncached checks as the caller's rate limit
+// allows in one burst.
 func TestMissCountsOnceForRateLimit(t *testing.T) {
 	list := parseCallers(t, "callers:\n  shop: {token_sha256: "+callers.HashToken("shop")+
 		", roles: [check], max_checks_per_second: 4}\n")

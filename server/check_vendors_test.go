@@ -11,8 +11,8 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// TestCheckVendors asks every endpoint about vendors. The string agreed allows 2, 32, 52 and 755,
-// which is the policy's own.
+// TestCheckVendors sends vendor lists to every check endpoint. The TC string in agreed allows
+// vendors 2, 32 and 52, and the policy's own vendor 755.
 func TestCheckVendors(t *testing.T) {
 	r := newRig(t)
 	withdrawn := event("withdrawn", consentv1.EventKind_EVENT_KIND_WITHDRAWN, web)
@@ -32,7 +32,7 @@ func TestCheckVendors(t *testing.T) {
 			consentv1.Reason_REASON_WITHDRAWN,
 		},
 		{"refused", anna, refused, []uint32{2, 755}, nil, consentv1.Reason_REASON_SIGNAL_REFUSED},
-		// the records answer for the policy's own vendor alone
+		// Recorded consent covers only the policy's own vendor.
 		{"without a string", anna, "", []uint32{2, 755}, []uint32{755}, invalid},
 		{"an unreadable string", anna, "C", []uint32{2, 755}, nil, invalid},
 	}
@@ -46,9 +46,8 @@ func TestCheckVendors(t *testing.T) {
 				if diff := cmp.Diff(tt.allowed, got.vendors); got.err != nil ||
 					got.reason != tt.want ||
 					diff != "" || int(got.considered.GetVendors()) != len(tt.vendors) {
-					t.Errorf("%v, considered %v, error %v, want %v. "+
-						"Allowed vendors (-want +got):\n%s",
-						got.reason, got.considered, got.err, tt.want, diff)
+					t.Errorf("%s() = %v (considered %v), %v, want %v; allowed vendors diff (-want "+
+						"+got):\n%s", endpoint, got.reason, got.considered, got.err, tt.want, diff)
 				}
 			})
 		}
@@ -60,15 +59,16 @@ func TestCheckVendors(t *testing.T) {
 				Signals: &consentv1.Signals{TcString: agreed, Vendors: vendors},
 			})
 			if status.Code(got.err) != codes.InvalidArgument {
-				t.Errorf("%s, %s: %v, error %v", endpoint, name, got.reason, got.err)
+				t.Errorf("%s() with invalid vendors (%s) = %v, %v, want InvalidArgument",
+					endpoint, name, got.reason, got.err)
 			}
 		}
 	}
 }
 
-// TestVendorsInOneQuestion compares one question about 1,000 vendors with 1,000 questions about
-// one.
-func TestVendorsInOneQuestion(t *testing.T) {
+// TestVendorsInOneRequest checks that one request with 1,000 vendors gives the same result as
+// 1,000 single-vendor requests.
+func TestVendorsInOneRequest(t *testing.T) {
 	r := newRig(t)
 	single := &consentv1.BatchCheckRequest{Permissions: []string{web}}
 	list := &consentv1.CheckRequest{
@@ -90,11 +90,13 @@ func TestVendorsInOneQuestion(t *testing.T) {
 	reply := must[*consentv1.CheckResponse](t)(r.permissions.Check(background(t), list))
 	got := reply.GetResults()[0].GetAnswer().GetAllowedVendors()
 	if len(want) == 0 || !slices.Equal(got, want) {
-		t.Errorf("allowed vendors %d, one by one %d", got, want)
+		t.Errorf("Check() allowed vendors = %d, want the non-empty single-vendor result %d",
+			got, want)
 	}
 }
 
-// TestVendorsWithoutRegistrationsWarnOnce asks each endpoint of a fresh server.
+// TestVendorsWithoutRegistrationsWarnOnce checks that missing vendor registrations are logged only
+// once. It uses a fresh server for each endpoint.
 func TestVendorsWithoutRegistrationsWarnOnce(t *testing.T) {
 	for endpoint := range everyCheck(t, newRig(t)) {
 		r := newRig(t)
@@ -106,13 +108,15 @@ func TestVendorsWithoutRegistrationsWarnOnce(t *testing.T) {
 			})
 			n := strings.Count(r.log.String(), "key=tcf.vendors")
 			if got.err != nil || n != min(i, 1) {
-				t.Errorf("%s, vendors %v: %d warnings, error %v", endpoint, vendors, n, got.err)
+				t.Errorf("%s(vendors %v): got %d warnings and error %v, want %d and nil",
+					endpoint, vendors, n, got.err, min(i, 1))
 			}
 		}
 	}
 }
 
-// TestExplainDeniedVendor: the string is valid, so the explanation must not blame it.
+// TestExplainDeniedVendor checks that the explanation cites the vendor's registration rather than
+// the TC string, which is valid.
 func TestExplainDeniedVendor(t *testing.T) {
 	r := newRig(t)
 	r.memory.put(t, defaultTenant, `
@@ -136,7 +140,8 @@ purposes: {ads: {bases: [consent], tcf: [1, 3, 4]}}`)
 		}
 		failed := reply.GetExplanations()[0].GetFailed()
 		if !slices.ContainsFunc(failed, isExplained) {
-			t.Errorf("vendor %d: %v", vendor, failed)
+			t.Errorf("Explain(vendor %d) failed conditions = %v, want summary and advice %q",
+				vendor, failed, want)
 		}
 	}
 }

@@ -31,7 +31,7 @@ func downloadBackup(ctx context.Context, r *rig) ([]byte, error) {
 			return file, err
 		}
 		if n := len(message.GetChunk()); n == 0 || n > 256<<10 {
-			return file, fmt.Errorf("a chunk of %d bytes", n)
+			return file, fmt.Errorf("got a chunk of %d bytes, want 1 byte to 256 KiB", n)
 		}
 		file = append(file, message.GetChunk()...)
 	}
@@ -55,7 +55,7 @@ func uploadBackup(
 	return stream.CloseAndRecv()
 }
 
-// TestBackupRoundTrip writes chunks of different sizes.
+// TestBackupRoundTrip downloads and restores a backup that is written in chunks of varying size.
 func TestBackupRoundTrip(t *testing.T) {
 	r := newRig(t)
 	file := bytes.Repeat([]byte("0123456789"), 30_000)
@@ -71,19 +71,22 @@ func TestBackupRoundTrip(t *testing.T) {
 	}
 	got := must[[]byte](t)(downloadBackup(background(t), r))
 	if !bytes.Equal(got, file) {
-		t.Fatalf("%d bytes of %d", len(got), len(file))
+		t.Fatalf("downloaded backup (%d bytes) differs from the original (%d bytes)",
+			len(got), len(file))
 	}
 	reply := must[*consentv1.RestoreResponse](t)(uploadBackup(background(t), r, false,
 		string(got[:7]), "", string(got[7:])))
 	if !bytes.Equal(*r.replica.restored.Load(), file) || reply.GetSubjects() != uint64(len(file)) {
-		t.Errorf("%d bytes were restored", len(*r.replica.restored.Load()))
+		t.Errorf("Restore() received %d bytes, want the original %d-byte backup",
+			len(*r.replica.restored.Load()), len(file))
 	}
 	testwait.For(t, "all places to be free", func() bool {
 		return isIdle(r.server.shared.gate)
 	})
 }
 
-// sizeRecorder is a Cluster whose restores report the announced size of the backup.
+// sizeRecorder is a Cluster whose Restore method returns the backup's declared size as the
+// revision.
 type sizeRecorder struct{ Cluster }
 
 func (sizeRecorder) Restore(
@@ -105,11 +108,11 @@ func TestRestoreAnnouncesSize(t *testing.T) {
 	}
 	reply := must[*consentv1.RestoreResponse](t)(stream.CloseAndRecv())
 	if got := reply.GetRevision(); got != "77" {
-		t.Errorf("the cluster got the size %s, want 77", got)
+		t.Errorf("backup size passed to Restore() = %s, want 77", got)
 	}
 }
 
-// TestInterruptedBackup: an incomplete backup always ends with an error.
+// TestInterruptedBackup checks that an incomplete backup stream always ends with an error.
 func TestInterruptedBackup(t *testing.T) {
 	r := newRig(t)
 	block := make([]byte, chunkBytes)
@@ -141,7 +144,7 @@ func TestInterruptedBackup(t *testing.T) {
 		must[*consentv1.BackUpResponse](t)(stream.Recv())
 		cancel()
 		if err := <-ended; err == nil {
-			t.Error("the backup goes on for nobody")
+			t.Error("BackUp() after the client canceled = nil, want an error")
 		}
 	})
 	t.Run("the server stops", func(t *testing.T) {
@@ -158,7 +161,7 @@ func TestInterruptedBackup(t *testing.T) {
 	})
 }
 
-// TestDrainEndsIncompleteRestore drains while the backup is still being sent.
+// TestDrainEndsIncompleteRestore drains the server while a backup is still being uploaded.
 func TestDrainEndsIncompleteRestore(t *testing.T) {
 	r := newRig(t)
 	stream := must[consentv1.ClusterService_RestoreClient](t)(r.cluster.Restore(background(t)))
@@ -174,7 +177,7 @@ func TestDrainEndsIncompleteRestore(t *testing.T) {
 	err := stream.RecvMsg(&consentv1.RestoreResponse{})
 	wantError(t, err, codes.Unavailable, "NOT_READY")
 	if r.replica.restored.Load() != nil {
-		t.Error("half a backup was restored")
+		t.Error("a partial backup was restored, want no restore")
 	}
 }
 
@@ -203,11 +206,11 @@ func TestDrainFinishesRestore(t *testing.T) {
 		t.Error(err)
 	}
 	if file := r.replica.restored.Load(); file == nil || string(*file) != "a whole backup" {
-		t.Error("it wasn't restored")
+		t.Error("backup wasn't fully restored, want Drain() to wait for the restore")
 	}
 }
 
-// TestRestoreCancelled: a cancelled call isn't reported as a damaged backup.
+// TestRestoreCancelled checks that a canceled restore isn't reported as a corrupt backup.
 func TestRestoreCancelled(t *testing.T) {
 	r := newRig(t)
 	ctx, cancel := context.WithCancel(background(t))
@@ -220,12 +223,12 @@ func TestRestoreCancelled(t *testing.T) {
 	})
 	cancel()
 	if err := stream.RecvMsg(new(consentv1.RestoreResponse)); status.Code(err) != codes.Canceled {
-		t.Errorf("error %v", err)
+		t.Errorf("RecvMsg() after cancellation = %v, want Canceled", err)
 	}
 	testwait.For(t, "the restore to end", func() bool {
 		return isIdle(r.server.shared.gate)
 	})
 	if r.replica.restored.Load() != nil {
-		t.Error("half a backup was restored")
+		t.Error("a partial backup was restored, want no restore")
 	}
 }

@@ -24,7 +24,7 @@ type replica struct {
 	started chan error
 }
 
-// startReplica starts a replica with its API on the listener, and closes it with the test.
+// startReplica starts a replica that serves its API on listener, and stops it when the test ends.
 func startReplica(t *testing.T, listener net.Listener, o cluster.Options) *replica {
 	t.Helper()
 	wire, err := cluster.OpenPeerMux(t.Context(), cluster.PeerMuxOptions{Listen: "127.0.0.1:0"})
@@ -63,7 +63,7 @@ func startReplica(t *testing.T, listener net.Listener, o cluster.Options) *repli
 			api.Drain(ctx), forPeers.Stop(ctx), node.Close(), peers.Close(), wire.Close(), <-served,
 			<-served,
 		); err != nil {
-			t.Errorf("closing a replica: %v", err)
+			t.Errorf("failed to stop the replica: %v", err)
 		}
 	})
 	return r
@@ -126,7 +126,7 @@ func TestClusterFormsOverTheNetwork(t *testing.T) {
 		if _, err := r.node.View(t.Context(), consent.Consistency{
 			AtLeast: written.Revision, Full: true,
 		}); err != nil {
-			t.Errorf("replica %d: %v", i, err)
+			t.Errorf("replica %d: View(written revision) = %v, want nil", i, err)
 		}
 	}
 	testwait.For(t, "all members to be healthy", func() bool {
@@ -134,8 +134,8 @@ func TestClusterFormsOverTheNetwork(t *testing.T) {
 	})
 }
 
-// allHealthy reports whether a replica knows three healthy voters and a healthy learner, each with
-// its API address.
+// allHealthy reports whether n's cluster status shows three healthy voters and one healthy learner,
+// each with an API address.
 func allHealthy(t *testing.T, n *cluster.Node) bool {
 	t.Helper()
 	status, err := n.Status(t.Context())

@@ -23,7 +23,7 @@ type memoryCluster struct {
 	*memoryBackend
 	calls    []string
 	backup   []byte
-	backUp   func(ctx context.Context, w io.Writer) error // replaces writing backup
+	backUp   func(ctx context.Context, w io.Writer) error // if set, overrides backup
 	join     func(ctx context.Context) error              // called before joining
 	restored atomic.Pointer[[]byte]
 	restore  func() // called before the backup is restored
@@ -113,7 +113,7 @@ func (m *memoryCluster) Restore(
 ) (*consentv1.RestoreResponse, error) {
 	file, err := io.ReadAll(r)
 	if err != nil {
-		// as a backend might report an error of its reader
+		// a real backend may report a read error as ErrBackup
 		return nil, fmt.Errorf("%w: it ends too early", consent.ErrBackup)
 	}
 	if err := m.called("Restore", replace); err != nil {
@@ -160,7 +160,7 @@ func TestClusterCallsReachTheBackend(t *testing.T) {
 	defer r.memory.mu.Unlock()
 	slices.Sort(r.replica.calls)
 	if !slices.Equal(r.replica.calls, want) {
-		t.Errorf("calls %q", r.replica.calls)
+		t.Errorf("backend calls = %q, want %q", r.replica.calls, want)
 	}
 }
 
@@ -189,7 +189,7 @@ func TestClusterCallsRefuse(t *testing.T) {
 			wantViolation(t, err, tt.field)
 			if strings.HasSuffix(tt.field, "id") &&
 				!strings.Contains(err.Error(), "1 to 255 bytes") {
-				t.Errorf("%v doesn't name the limit", err)
+				t.Errorf("%s() = %v, want an error containing \"1 to 255 bytes\"", tt.call, err)
 			}
 		})
 	}
@@ -198,7 +198,7 @@ func TestClusterCallsRefuse(t *testing.T) {
 	_, err = uploadBackup(background(t), r, false)
 	wantViolation(t, err, "chunk")
 	if len(r.replica.calls) != 0 {
-		t.Errorf("the backend was asked: %q", r.replica.calls)
+		t.Errorf("backend calls = %q, want none", r.replica.calls)
 	}
 }
 
@@ -209,17 +209,18 @@ func TestRemoveGoneMember(t *testing.T) {
 			Id: "b", GoneForGood: gone,
 		})
 		if err != nil || (reply.GetLost().GetError() == "lost") != gone {
-			t.Errorf("gone for good: %t: %v, %v", gone, reply, err)
+			t.Errorf("RemoveMember(GoneForGood: %t) = %v, %v, want Lost set only with GoneForGood",
+				gone, reply, err)
 		}
 	}
 	want := []string{"RemoveMember b", "RemoveGoneMember b"}
 	if !slices.Equal(r.replica.calls, want) {
-		t.Errorf("the backend was asked %q, want %q", r.replica.calls, want)
+		t.Errorf("backend calls = %q, want %q", r.replica.calls, want)
 	}
 }
 
-// TestClusterErrorMessages: errors about the cluster keep the backend's message, because it has no
-// subject in it.
+// TestClusterErrorMessages checks that cluster errors keep the backend's message, which is safe
+// because it contains no subject ids.
 func TestClusterErrorMessages(t *testing.T) {
 	r := newRig(t)
 	tests := []struct {
@@ -242,14 +243,14 @@ func TestClusterErrorMessages(t *testing.T) {
 			if s := wantError(
 				t, call(background(t)), tt.code, tt.reason,
 			); s.Message() != tt.err.Error() {
-				t.Errorf("%s says %q, want %q", name, s.Message(), tt.err)
+				t.Errorf("%s() error message = %q, want %q", name, s.Message(), tt.err)
 			}
 		}
 	}
 	r.memory.failWith(func(string) error { return errors.New("the rot of anna") })
 	_, err := r.cluster.GetClusterStatus(background(t), &consentv1.GetClusterStatusRequest{})
 	if s := wantError(t, err, codes.Internal, "INTERNAL"); strings.Contains(s.Message(), "rot") {
-		t.Errorf("what nobody foresaw is told: %s", s.Message())
+		t.Errorf("GetClusterStatus() error = %q, want internal details hidden", s.Message())
 	}
 }
 
@@ -266,7 +267,8 @@ func TestStaleReportsReachedRevision(t *testing.T) {
 	info, ok := s.Details()[0].(*errdetails.ErrorInfo)
 	if !ok || info.GetMetadata()["reached"] != reached.String() ||
 		!strings.Contains(s.Message(), reached.String()) {
-		t.Errorf("status %v", s.Proto())
+		t.Errorf("Check() status = %v, want revision %v in the message and metadata",
+			s.Proto(), reached)
 	}
 }
 
@@ -283,7 +285,7 @@ func TestStatusWhenOverloaded(t *testing.T) {
 	release()
 }
 
-// TestDrainEndsJoin drains while a replica waits for a cluster.
+// TestDrainEndsJoin drains the server while a replica is waiting to join a cluster.
 func TestDrainEndsJoin(t *testing.T) {
 	r := newRig(t)
 	begun := make(chan struct{})

@@ -88,7 +88,7 @@ func TestStatusOf(t *testing.T) {
 	}
 }
 
-// TestErrorsReachCallers: the reason in a status stands for the same error in other processes.
+// TestErrorsReachCallers checks that every known error survives a round trip through a gRPC status.
 func TestErrorsReachCallers(t *testing.T) {
 	for _, known := range apierrors.Table {
 		if known.Err == nil {
@@ -96,11 +96,11 @@ func TestErrorsReachCallers(t *testing.T) {
 		}
 		s := rpcerror.Status(fmt.Errorf("asking: %w", known.Err))
 		got, want := apierrors.Named(rpcerror.Reason(s)), known.Err
-		if errors.Is(want, consent.ErrUnreached) { // of a forwarded call
+		if errors.Is(want, consent.ErrUnreached) { // returned when forwarding a call fails
 			want = consent.ErrNoLeader
 		}
 		if got == nil || !errors.Is(got.Err, want) || s.Code() != codes.Code(known.Code) {
-			t.Errorf("%v is sent as %v", known.Err, s)
+			t.Errorf("Status(%v) = %v, want a status that maps back to %v", known.Err, s, want)
 		}
 	}
 }
@@ -112,12 +112,12 @@ func TestPolicyFaultsHaveLines(t *testing.T) {
 	for _, detail := range rpcerror.Status(err).Details() {
 		if bad, ok := detail.(*errdetails.BadRequest); ok {
 			if len(bad.GetFieldViolations()) != 2 {
-				t.Errorf("violations %v, want two", bad.GetFieldViolations())
+				t.Errorf("field violations = %v, want 2", bad.GetFieldViolations())
 			}
 			for i, v := range bad.GetFieldViolations() {
 				if v.GetField() != "document" ||
 					!strings.Contains(v.GetDescription(), fmt.Sprintf("line %d", i+3)) {
-					t.Errorf("violation %v", v)
+					t.Errorf("violation = %v, want field \"document\" and line %d", v, i+3)
 				}
 			}
 		}
@@ -134,22 +134,24 @@ func violationsOf(s *status.Status) []*errdetails.BadRequest_FieldViolation {
 	return nil
 }
 
-// wantFaults fails unless the status has the first violations of a longer list, and the last one
-// has the number of the omitted ones.
+// wantFaults checks that s has a truncated list of violations, whose last entry reports how many
+// were omitted.
 func wantFaults(t *testing.T, s *status.Status, field string, faults int) {
 	t.Helper()
 	all := violationsOf(s)
 	if len(all) < 10 {
-		t.Fatalf("%d violations are told", len(all))
+		t.Fatalf("got %d violations, want at least 10", len(all))
 	}
 	last := all[len(all)-1]
 	want := fmt.Sprintf("%d more errors not shown", faults-len(all)+1)
 	if last.GetField() != field || !strings.Contains(last.GetDescription(), want) {
-		t.Errorf("the last of %d violations is %v, want %s: %s", len(all), last, field, want)
+		t.Errorf("last of %d violations = %v, want field %q and a description containing %q",
+			len(all), last, field, want)
 	}
 }
 
-// TestRequestsWithManyFaults has clients that accept 8 KiB of headers, like all of these tests.
+// TestRequestsWithManyFaults checks that an error with many violations fits in the test clients' 8
+// KiB header limit.
 func TestRequestsWithManyFaults(t *testing.T) {
 	r := newRig(t)
 	withoutSubject := make([]*consentv1.Event, maxEvents)

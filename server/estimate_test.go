@@ -13,7 +13,7 @@ import (
 	"google.golang.org/protobuf/testing/protocmp"
 )
 
-// quarterSampler takes the records of a backend for a quarter of all.
+// quarterSampler reports a backend's records as a 25% sample.
 type quarterSampler struct{ *memoryBackend }
 
 func (s quarterSampler) SampleRecords(
@@ -54,16 +54,19 @@ func TestSampleEnd(t *testing.T) {
 
 		time.Sleep(6*time.Second - 1)
 		if allowed.isReached() {
-			t.Error("the sample ends before three quarters of the time")
+			t.Error("isReached() before 3/4 of the timeout = true, want false")
 		}
 		time.Sleep(time.Nanosecond)
 		if !allowed.isReached() || notAllowed.isReached() || unlimited.isReached() {
-			t.Error("only the sample of a caller with a deadline who allows it has to end now")
+			t.Errorf("isReached() at 3/4 of the timeout = %t (estimate allowed), %t (not "+
+				"allowed), %t (no deadline), want true, false, false",
+				allowed.isReached(), notAllowed.isReached(), unlimited.isReached())
 		}
 	})
 }
 
-// TestPolicyEstimates: an estimate never is where a client without the label would show it.
+// TestPolicyEstimates checks that estimates are never returned in fields that an older client would
+// display as exact counts.
 func TestPolicyEstimates(t *testing.T) {
 	wantEstimate := &consentv1.Estimate{SampledSubjects: 2, SampledFraction: 0.25, MayMiss: 11}
 	for _, allows := range []bool{true, false} {
@@ -80,20 +83,23 @@ func TestPolicyEstimates(t *testing.T) {
 
 		if allows {
 			if diff := cmp.Diff(wantEstimate, put.GetEstimate(), protocmp.Transform()); diff != "" {
-				t.Errorf("the estimate (-want +got):\n%s", diff)
+				t.Errorf("PutPolicy() estimate mismatch (-want +got):\n%s", diff)
 			}
 			if put.GetSubjects() != 8 || put.GetOpened().GetPeople() != 8 ||
 				got.GetOpened().GetPeople() != 8 || got.GetEstimate() == nil {
-				t.Errorf("want 8 people:\n%v\n%v", put, got)
+				t.Errorf("PutPolicy() = %v, GetPolicy() = %v, want an estimate of 8 people in both",
+					put, got)
 			}
 		} else if put.GetOpened() != nil || put.GetFlips() != nil || got.GetOpened() != nil {
-			t.Errorf("a released client gets estimates:\n%v\n%v", put, got)
+			t.Errorf("without AllowEstimate: PutPolicy() = %v, GetPolicy() = %v, want no "+
+				"estimated counts", put, got)
 		}
 
 		stored := got.GetPolicy()
 		if e := stored.GetEstimated(); stored.GetOpened() != nil || stored.GetFlips() != nil ||
 			e.GetOpened().GetPeople() != 8 || len(e.GetFlips()) != 1 || e.GetEstimate() == nil {
-			t.Errorf("stored as %v", stored)
+			t.Errorf("stored policy = %v, want 8 people and 1 flip, in the Estimated field only",
+				stored)
 		}
 	}
 }
@@ -107,6 +113,7 @@ func TestUndoEstimate(t *testing.T) {
 	listed, flips := got.GetImports()[0], got.GetFlips()
 	if listed.GetSubjects() != 80_004 || listed.GetMoreSubjects() || len(flips) != 1 ||
 		flips[0].GetSubjects() != 4 || got.GetEstimate().GetSampledSubjects() != 20_001 {
-		t.Errorf("got %v", got)
+		t.Errorf("ListImports() = %v, want 80004 subjects (20001 sampled) and one flip of 4 "+
+			"subjects", got)
 	}
 }

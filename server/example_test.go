@@ -14,7 +14,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 )
 
-// unreadyState is a State that isn't ready. A replica has its cluster's node instead.
+// unreadyState is a State that is never ready. A real replica uses its cluster.Node instead.
 type unreadyState struct{}
 
 func (unreadyState) View(context.Context, consent.Consistency) (consent.View, error) {
@@ -27,7 +27,7 @@ func (unreadyState) Record(
 	return nil, consent.ErrNotReady
 }
 
-// A server answers calls on its listeners until it is drained.
+// A server handles calls on its listeners until it is drained.
 func Example() {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
@@ -50,7 +50,8 @@ func Example() {
 	// served: <nil>
 }
 
-// Addresses that other machines could reach are refused unless they are explicitly allowed.
+// Listen rejects addresses that are reachable from other machines, unless they are explicitly
+// allowed.
 func ExampleListen() {
 	_, err := server.Listen(context.Background(), "0.0.0.0:0", server.ListenOptions{})
 	fmt.Println(err)
@@ -70,18 +71,18 @@ func ExampleOpsHandler() {
 	// Output: 503 not ready yet: try again
 }
 
-// exampleReplica answers other replicas. A replica has its cluster's node instead.
+// exampleReplica is a stub PeerBackend. A real replica uses its cluster.Node instead.
 type exampleReplica struct{ server.PeerBackend }
 
 func (exampleReplica) Term(context.Context) (uint64, error) { return 7, nil }
 
-// Propose refuses commands, because this replica isn't the leader.
+// Propose rejects commands, because this replica isn't the leader.
 func (exampleReplica) Propose(context.Context, [][]byte) ([][]byte, error) {
 	return nil, fmt.Errorf("%w: a new one is being elected", consent.ErrNoLeader)
 }
 
-// Replicas call each other over connections that package cluster dials. errors.Is recognizes the
-// errors of another replica.
+// Replicas call each other over connections dialed by package cluster. Errors from a remote replica
+// can be matched with errors.Is.
 func ExampleNewPeers() {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()

@@ -16,8 +16,8 @@ import (
 	"github.com/consentd/consentd/consent"
 )
 
-// memoryBackend implements State, Records and Policies in memory. It folds events by package
-// consent, and has one mutex.
+// memoryBackend implements State, Records and Policies in memory. It uses package consent to fold
+// events, and is guarded by a single mutex.
 type memoryBackend struct {
 	mu       sync.Mutex
 	epoch    uint64
@@ -28,9 +28,9 @@ type memoryBackend struct {
 	policies map[string][]consent.PolicyVersion
 	results  map[consent.RequestID]consent.WriteResult
 
-	changes       []memoryChange // in the order of the changes
+	changes       []memoryChange // in index order
 	tenantChanges []memoryTenantChange
-	forgottenUpTo uint64          // changes up to this index are forgotten
+	forgottenUpTo uint64          // changes up to this index were discarded
 	overrunUpTo   uint64          // a connected reader at or below this index has been overrun
 	waiters       []chan struct{} // closed at the next change
 
@@ -41,8 +41,8 @@ type memoryBackend struct {
 	writes    []int // number of events in each write
 	fail      func(call string) error
 
-	lastCaller atomic.Value // the name of the caller of the last write
-	// the error of all writes but those of nothing but denials; nil accepts all
+	lastCaller atomic.Value // caller name of the last write
+	// onlyDenials, if set, is returned for any write that contains a non-blocking event.
 	onlyDenials atomic.Pointer[error]
 
 	undone []consent.UndoneSubject // the result of UndoImport
@@ -53,7 +53,7 @@ type memoryKey struct{ tenant, subject string }
 type memorySubject struct {
 	record  consent.Record
 	history []consent.RecordedEvent
-	linked  []string // ids whose denials count for the subject
+	linked  []string // ids whose opt-outs apply to the subject
 }
 
 const memoryEpoch = 7
@@ -399,7 +399,7 @@ func (m *memoryBackend) writeSizes() []int {
 	return slices.Clone(m.writes)
 }
 
-// put stores a policy without a server.
+// put stores a policy directly, bypassing the server.
 func (m *memoryBackend) put(tb testing.TB, tenant, document string) {
 	tb.Helper()
 	if _, _, err := m.PutPolicy(context.Background(), consent.PolicyPut{
@@ -409,7 +409,7 @@ func (m *memoryBackend) put(tb testing.TB, tenant, document string) {
 	}
 }
 
-// use gives a subject of the default tenant a history of uses.
+// use replaces the history of a subject in the default tenant with the given number of Used events.
 func (m *memoryBackend) use(t *testing.T, subject, permission string, times int) {
 	t.Helper()
 	m.mu.Lock()
@@ -434,8 +434,8 @@ func (m *memoryBackend) use(t *testing.T, subject, permission string, times int)
 	m.subjects[memoryKey{defaultTenant, subject}] = s
 }
 
-// memoryChange is a changed subject, and memoryTenantChange a new tenant or one with another
-// policy.
+// memoryChange records a change to a subject. memoryTenantChange records a new tenant or a policy
+// change.
 type memoryChange struct {
 	index   uint64
 	subject consent.ChangedSubject

@@ -44,8 +44,8 @@ func TestHealthFollowsReady(t *testing.T) {
 	}
 }
 
-// TestUnchangedHealthIsNotSetAgain: setting a status wakes the health stream of every client. The
-// test plants a marker, which any such call would overwrite.
+// TestUnchangedHealthIsNotSetAgain checks that UpdateHealth doesn't set an unchanged status, which
+// would wake every client's health stream. A sentinel status detects the redundant call.
 func TestUnchangedHealthIsNotSetAgain(t *testing.T) {
 	const marker = healthpb.HealthCheckResponse_UNKNOWN
 	r := newRig(t)
@@ -57,6 +57,7 @@ func TestUnchangedHealthIsNotSetAgain(t *testing.T) {
 		r.server.health.Check(t.Context(), new(healthpb.HealthCheckRequest)),
 	)
 	if reply.GetStatus() != marker {
-		t.Errorf("the status was set to %v again", reply.GetStatus())
+		t.Errorf("health status after UpdateHealth() = %v, want the sentinel UNKNOWN",
+			reply.GetStatus())
 	}
 }

@@ -47,7 +47,8 @@ func TestErrorNamesCompression(t *testing.T) {
 				s := wantHTTPError(t, reply, body, http.StatusUnsupportedMediaType,
 					codes.InvalidArgument, "NOT_JSON")
 				if !strings.Contains(s.Message(), "compressed with "+test.want+",") {
-					t.Errorf("the message is %q", s.Message())
+					t.Errorf("error message = %q, want it to mention %s compression",
+						s.Message(), test.want)
 				}
 			})
 		}
@@ -62,7 +63,8 @@ func TestPlainBodyWithContentEncoding(t *testing.T) {
 		request := r.request(t, http.MethodPost, "/v1/check", body)
 		request.Header.Set("Content-Encoding", "gzip")
 		if reply, text := r.do(t, request); reply.StatusCode != want {
-			t.Errorf("%s: %s %s, want %d", body, reply.Status, text, want)
+			t.Errorf("POST /v1/check with body %s = %s %s, want status %d",
+				body, reply.Status, text, want)
 		}
 	}
 }

@@ -24,13 +24,13 @@ import (
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
-// proxyExample is a file of examples/proxies, with the program that runs it.
+// proxyExample describes a config file in examples/proxies and the program that runs it.
 type proxyExample struct {
 	file    string
-	around  string   // the whole configuration, with EXAMPLE in place of the file
-	command []string // the path of the configuration follows
+	around  string   // config template; EXAMPLE is replaced by the file
+	command []string // the config path is appended
 
-	// local returns pairs of texts to replace, so that the proxy listens on these two addresses.
+	// local returns old/new replacement pairs that make the proxy listen on the given addresses.
 	local func(address, fallback string) []string
 }
 
@@ -72,11 +72,11 @@ func TestProxies(t *testing.T) {
 	}
 }
 
-// test runs an example with headers that a visitor has forged, with its lines for a replica on
-// another machine, and while consentd is dead or frozen.
+// test runs the example proxy with forged client headers, with its TLS settings for a remote
+// replica, and while consentd is down or unresponsive.
 func (p proxyExample) test(t *testing.T) {
 	t.Helper()
-	patient := []string{"200ms", "1m", "500ms", "1m"} // tests may run slowly
+	patient := []string{"200ms", "1m", "500ms", "1m"} // longer timeouts for slow test machines
 	enforce := []string{"&cookie=visitor", "&cookie=visitor&enforce=true"}
 
 	t.Run("on this machine", func(t *testing.T) {
@@ -106,7 +106,8 @@ func (p proxyExample) test(t *testing.T) {
 		checkEnforced(t, r, p.start(t, r.url, patient, enforce))
 	})
 
-	// The kernel accepts connections for a frozen process. Its health check may have just passed.
+	// The kernel still accepts connections for a frozen process, and the last health check may have
+	// just passed.
 	for name, isHealthy := range map[string]bool{"frozen": false, "just frozen": true} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -119,18 +120,18 @@ func (p proxyExample) test(t *testing.T) {
 			t.Cleanup(frozen.Close)
 
 			if got := visitorStatus(t, p.start(t, frozen.URL)); got != http.StatusOK {
-				t.Errorf("the visitor gets %d, want 200", got)
+				t.Errorf("proxy status with consentd frozen = %d, want 200", got)
 			}
 			got := visitorStatus(t, p.start(t, frozen.URL, enforce))
 			if got != http.StatusServiceUnavailable {
-				t.Errorf("with enforce=true, the visitor gets %d, want 503", got)
+				t.Errorf("proxy status with consentd frozen and enforce=true = %d, want 503", got)
 			}
 		})
 	}
 }
 
-// start runs an example in front of showConsent, and returns the proxy's address. Each edit has
-// pairs of texts to replace.
+// start runs the example proxy in front of showConsent, and returns the proxy's address. Each edit
+// is a list of old/new replacement pairs for the config.
 func (p proxyExample) start(t *testing.T, consentdURL string, edits ...[]string) (address string) {
 	t.Helper()
 	application := httptest.NewServer(http.HandlerFunc(showConsent))
@@ -159,8 +160,8 @@ func (p proxyExample) start(t *testing.T, consentdURL string, edits ...[]string)
 	return address
 }
 
-// awaitFallback waits for the proxy's own route to consentd, if it has one. Caddy may open that
-// port later than the first, and Traefik answers 404 until it has loaded its routes.
+// awaitFallback waits until the proxy's internal route to consentd, if any, is ready. Caddy may
+// open that port after the main one, and Traefik returns 404 until it has loaded its routes.
 func (p proxyExample) awaitFallback(t *testing.T, config, fallback string) {
 	t.Helper()
 	_, port, _ := strings.Cut(fallback, ":")
@@ -183,7 +184,7 @@ func (p proxyExample) awaitFallback(t *testing.T, config, fallback string) {
 	})
 }
 
-// visitorStatus returns the status that a visitor gets from a proxy.
+// visitorStatus sends a visitor's request through the proxy, and returns the HTTP status code.
 func visitorStatus(t *testing.T, address string) int {
 	t.Helper()
 	request := must[*http.Request](t)(http.NewRequestWithContext(background(t), http.MethodGet,
@@ -199,8 +200,8 @@ func visitorStatus(t *testing.T, address string) int {
 	return reply.StatusCode
 }
 
-// showConsent is an application that shows the headers of consentd, in any spelling that a CGI
-// script would read.
+// showConsent is a backend handler that echoes consentd's headers, including spellings that a CGI
+// script would treat as the same header.
 func showConsent(w http.ResponseWriter, r *http.Request) {
 	for name, values := range r.Header {
 		name := strings.ReplaceAll(strings.ToLower(name), "_", "-")
@@ -223,7 +224,7 @@ func startProxy(t *testing.T, address string, proxy *exec.Cmd) {
 	ended := make(chan struct{})
 	go func() {
 		defer close(ended)
-		_ = proxy.Wait() // the log has the cause
+		_ = proxy.Wait() // the proxy's log shows why it exited
 	}()
 	t.Cleanup(func() {
 		_ = proxy.Process.Signal(syscall.SIGTERM)
@@ -235,7 +236,7 @@ func startProxy(t *testing.T, address string, proxy *exec.Cmd) {
 	testwait.For(t, "the proxy to listen", func() bool {
 		select {
 		case <-ended:
-			t.Fatal("the proxy has ended")
+			t.Fatal("proxy exited before accepting connections")
 		default:
 		}
 		conn, err := new(net.Dialer).DialContext(context.Background(), "tcp", address)
@@ -246,7 +247,7 @@ func startProxy(t *testing.T, address string, proxy *exec.Cmd) {
 	})
 }
 
-// checkProxy visits the application through a proxy.
+// checkProxy checks the consent headers that the application receives through the proxy.
 func checkProxy(t *testing.T, r *httpRig, address string) {
 	t.Helper()
 	visit := func(visitor string) (allowed, reason []string) {
@@ -260,7 +261,7 @@ func checkProxy(t *testing.T, r *httpRig, address string) {
 		}
 		reply, body := r.do(t, request)
 		if reply.StatusCode != http.StatusOK {
-			t.Errorf("%s %s", reply.Status, body)
+			t.Errorf("POST /cart through the proxy = %s %s, want 200", reply.Status, body)
 		}
 		return reply.Header["Got-Consent-Allowed"], reply.Header["Got-Consent-Reason"]
 	}
@@ -268,12 +269,11 @@ func checkProxy(t *testing.T, r *httpRig, address string) {
 		t.Helper()
 		allowed, reason := visit("customer-1")
 		if strings.Join(allowed, "|") != wantAllowed || strings.Join(reason, "|") != wantReason {
-			t.Errorf("%s: the application gets %q %q, want %q %q",
-				what, allowed, reason, wantAllowed,
-				wantReason)
+			t.Errorf("%s: Consent-Allowed, Consent-Reason = %q, %q, want %q, %q",
+				what, allowed, reason, wantAllowed, wantReason)
 		}
 	}
-	// After an error, the proxy leaves a server out for 1 s.
+	// After an error, the proxy marks the upstream as down for 1s.
 	testwait.For(t, "the proxy to ask consentd", func() bool {
 		_, reason := visit("customer-1")
 		return strings.Join(reason, "") != ""
@@ -289,7 +289,7 @@ func checkProxy(t *testing.T, r *httpRig, address string) {
 	want("consentd is down", "", "")
 }
 
-// checkEnforced visits an application that is only for visitors who have agreed.
+// checkEnforced checks that a proxy with enforce=true lets only consenting visitors through.
 func checkEnforced(t *testing.T, r *httpRig, address string) {
 	t.Helper()
 	visit := func() int { return visitorStatus(t, address) }
@@ -297,12 +297,12 @@ func checkEnforced(t *testing.T, r *httpRig, address string) {
 		func() bool { return visit() == http.StatusForbidden })
 	r.write(t, grant("customer-1", "recommendations/web"))
 	if status := visit(); status != http.StatusOK {
-		t.Errorf("consented: the visitor gets %d", status)
+		t.Errorf("proxy status after consent = %d, want 200", status)
 	}
 	if err := r.server.Drain(background(t)); err != nil {
 		t.Fatal(err)
 	}
 	if status := visit(); status != http.StatusServiceUnavailable {
-		t.Errorf("consentd is down: the visitor gets %d", status)
+		t.Errorf("proxy status with consentd down = %d, want 503", status)
 	}
 }

@@ -13,7 +13,7 @@ import (
 	"github.com/consentd/consentd/server/internal/gateway"
 )
 
-// TestForwardAuth asks as proxies do, with the headers of visitors.
+// TestForwardAuth sends forward-auth requests with visitors' headers, as a reverse proxy does.
 func TestForwardAuth(t *testing.T) {
 	r := newHTTPRig(t)
 	const ben = "ben@example.org"
@@ -75,25 +75,25 @@ func TestForwardAuth(t *testing.T) {
 					request.Host = request.Header.Get("Host")
 					reply, body := r.do(t, request)
 					want := denied
-					if tt.reason == "CONSENT" { // for all permissions
+					if tt.reason == "CONSENT" { // all permissions are allowed
 						want = http.StatusOK
 					}
 					got := reply.Header
 					if reply.StatusCode != want || got.Get(gateway.AllowedHeader) != tt.allowed ||
 						got.Get(gateway.ReasonHeader) != tt.reason || body != "" {
-						t.Errorf("%s: %s, allowed %q, reason %q, want %d, %q, %q",
-							method, reply.Status,
-							got.Get(gateway.AllowedHeader), got.Get(gateway.ReasonHeader),
-							want, tt.allowed, tt.reason)
+						t.Errorf("%s: status, allowed, reason = %s, %q, %q, want %d, %q, %q and "+
+							"no body",
+							method, reply.Status, got.Get(gateway.AllowedHeader),
+							got.Get(gateway.ReasonHeader), want, tt.allowed, tt.reason)
 					}
 				}
 			}
 		})
 	}
-	wantLog(t, r.rig) // no subject
+	wantLog(t, r.rig) // no subject id may be logged
 }
 
-// headersOf returns the headers of a text with one a line.
+// headersOf parses HTTP headers, one per line.
 func headersOf(text string) http.Header {
 	header := http.Header{}
 	for line := range strings.Lines(text) {
@@ -103,8 +103,8 @@ func headersOf(text string) http.Header {
 	return header
 }
 
-// TestForwardAuthConfiguration: a proxy with a wrong address passes no request on, whether it
-// should enforce or not.
+// TestForwardAuthConfiguration checks that a misconfigured forward-auth URL returns 400, so the
+// proxy blocks requests with or without enforce.
 func TestForwardAuthConfiguration(t *testing.T) {
 	r := newHTTPRig(t)
 	for _, query := range []string{
@@ -120,12 +120,13 @@ func TestForwardAuthConfiguration(t *testing.T) {
 		if reply.StatusCode != http.StatusBadRequest ||
 			reply.Header[gateway.AllowedHeader] != nil ||
 			strings.Contains(body, "anna") {
-			t.Errorf("%s: %s %v %s", query, reply.Status, reply.Header, body)
+			t.Errorf("GET ?%s = %s %v %s, want 400 without Consent-Allowed or the subject id",
+				query, reply.Status, reply.Header, body)
 		}
 	}
 }
 
-// TestForwardAuthIsAuthenticated: a proxy is a caller like any other.
+// TestForwardAuthIsAuthenticated checks that a proxy must authenticate like any other caller.
 func TestForwardAuthIsAuthenticated(t *testing.T) {
 	const token, other = "cd_of_the_proxy", "cd_of_the_crm"
 	list := must[*callers.List](t)(callers.Parse(fmt.Appendf(nil, `callers:
@@ -142,7 +143,8 @@ func TestForwardAuthIsAuthenticated(t *testing.T) {
 			"Authorization": {authorization}}
 		if reply, _ := r.do(t, request); reply.Header.Get(gateway.ReasonHeader) != want ||
 			reply.Header.Get(gateway.AllowedHeader) != "" || reply.StatusCode != http.StatusOK {
-			t.Errorf("%q: %s %v, want %s", authorization, reply.Status, reply.Header, want)
+			t.Errorf("GET with Authorization %q = %s %v, want 200, nothing allowed and reason %s",
+				authorization, reply.Status, reply.Header, want)
 		}
 	}
 }

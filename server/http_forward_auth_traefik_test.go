@@ -8,10 +8,11 @@ import (
 	"testing"
 )
 
-// TestTraefik runs the example for Traefik, with the static configuration that its comment names.
+// TestTraefik runs the Traefik example with the static configuration documented in the example
+// file.
 func TestTraefik(t *testing.T) {
 	if _, err := exec.LookPath("traefik"); err != nil {
-		t.Fatal("traefik is missing: install it from conda-forge, as .ci/run extra does")
+		t.Fatal("traefik not found in PATH: install it from conda-forge, as \".ci/run extra\" does")
 	}
 
 	proxyExample{
@@ -23,7 +24,7 @@ func TestTraefik(t *testing.T) {
 			"--ping.manualrouting=true", "--providers.file.filename",
 		},
 		local: func(address, fallback string) []string {
-			// The example reaches its fallback as localhost, so only that port changes.
+			// The example connects to its fallback on localhost, so only the port is replaced.
 			host, port, _ := strings.Cut(fallback, ":")
 			return []string{"=:80", "=" + address, ":7439", ":" + port, "shop.example", host}
 		},

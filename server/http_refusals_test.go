@@ -28,7 +28,7 @@ import (
 
 const question = `{"subject": "` + anna + `", "permissions": ["crm_storage"]}`
 
-// TestHTTPErrors sends what the HTTP API itself refuses.
+// TestHTTPErrors covers requests that the HTTP layer itself rejects.
 func TestHTTPErrors(t *testing.T) {
 	testlong.Skip(t)
 	t.Parallel()
@@ -120,21 +120,23 @@ func TestHTTPErrors(t *testing.T) {
 			wantHTTPError(t, reply, body, must[int](t)(strconv.Atoi(code)),
 				grpcCodes[reason], reason)
 			if strings.Contains(body, "anna") {
-				t.Errorf("the error repeats an id: %s", body)
+				t.Errorf("error body = %s, want no subject id", body)
 			}
 			if reply.Header.Get("Access-Control-Allow-Origin") != "" {
-				t.Error("a foreign page may read the reply")
+				t.Error("Access-Control-Allow-Origin is set, want no CORS header")
 			}
 			if reason == "WRONG_METHOD" && !slices.Contains([]string{"POST", "GET, PUT"},
 				reply.Header.Get("Allow")) {
-				t.Errorf("the method %s isn't allowed", reply.Header.Get("Allow"))
+				t.Errorf("Allow header = %q, want \"POST\" or \"GET, PUT\"",
+					reply.Header.Get("Allow"))
 			}
 		})
 	}
-	wantLog(t, r.rig) // no subject
+	wantLog(t, r.rig) // no subject id may be logged
 }
 
-// TestGrpcTimeout: a deadline of 0 is none, and one of centuries doesn't overflow.
+// TestGrpcTimeout checks that a Grpc-Timeout of 0 means no deadline, and that a very large timeout
+// doesn't overflow.
 func TestGrpcTimeout(t *testing.T) {
 	r := newHTTPRig(t)
 	for timeout, want := range map[string]int{
@@ -148,13 +150,14 @@ func TestGrpcTimeout(t *testing.T) {
 			request := r.request(t, "POST", path, body)
 			request.Header.Set("Grpc-Timeout", timeout)
 			if reply, text := r.do(t, request); reply.StatusCode != want {
-				t.Errorf("%s with %s: %s %s, want %d", path, timeout, reply.Status, text, want)
+				t.Errorf("POST %s with Grpc-Timeout %s = %s %s, want status %d",
+					path, timeout, reply.Status, text, want)
 			}
 		}
 	}
 }
 
-// TestUnavailableOverHTTP: clients learn when to try again.
+// TestUnavailableOverHTTP checks that 429 and 503 responses have a Retry-After header.
 func TestUnavailableOverHTTP(t *testing.T) {
 	r := newHTTPRig(t, func(o *Options) { o.MaxInFlight = 1 })
 	release := occupy(t, r.server.shared.gate, 1)
@@ -162,13 +165,13 @@ func TestUnavailableOverHTTP(t *testing.T) {
 	release()
 	wantHTTPError(t, reply, body, 429, codes.ResourceExhausted, "OVERLOADED")
 	if reply.Header.Get("Retry-After") != "1" {
-		t.Errorf("headers %v", reply.Header)
+		t.Errorf("429 response headers = %v, want Retry-After: 1", reply.Header)
 	}
 	r.server.health.Shutdown()
 	reply, body = r.do(t, r.request(t, "GET", "/healthz", ""))
 	wantHTTPError(t, reply, body, 503, codes.Unavailable, "NOT_READY")
 	if reply.Header.Get("Retry-After") != "1" {
-		t.Errorf("headers %v", reply.Header)
+		t.Errorf("503 response headers = %v, want Retry-After: 1", reply.Header)
 	}
 }
 
@@ -187,15 +190,15 @@ func TestProbesOnAPIPort(t *testing.T) {
 func TestPages(t *testing.T) {
 	r := newHTTPRig(t)
 	if _, body := r.do(t, r.request(t, "GET", "/healthz", "")); body != `{"status":"SERVING"}` {
-		t.Errorf("/healthz says %s", body)
+		t.Errorf("GET /healthz = %s, want status SERVING", body)
 	}
 	if _, body := r.do(t, r.request(t, "GET", "/openapi.yaml", "")); !strings.Contains(body,
 		"openapi: 3.") {
-		t.Errorf("/openapi.yaml is %.100s", body)
+		t.Errorf("GET /openapi.yaml = %.100q, want an OpenAPI 3 document", body)
 	}
 }
 
-// TestAllowedSite: pages of a site that the operator names may use the API.
+// TestAllowedSite checks that cross-origin requests are accepted only from origins in AllowOrigins.
 func TestAllowedSite(t *testing.T) {
 	r := newHTTPRig(t, func(o *Options) {
 		o.HTTP.AllowOrigins = []string{"https://Shop.example:443/"}
@@ -207,23 +210,25 @@ func TestAllowedSite(t *testing.T) {
 	if reply.StatusCode != http.StatusNoContent ||
 		reply.Header.Get("Access-Control-Allow-Origin") != site ||
 		!strings.Contains(reply.Header.Get("Access-Control-Allow-Headers"), "Authorization") {
-		t.Errorf("the preflight is answered with %s %v", reply.Status, reply.Header)
+		t.Errorf("preflight response = %s %v, want 204 allowing the origin and the "+
+			"Authorization header", reply.Status, reply.Header)
 	}
 	request := r.request(t, "POST", "/v1/check", question)
 	request.Header.Set("Origin", site)
-	request.Host = "shop.example" // of a proxy
+	request.Host = "shop.example" // as set by a reverse proxy
 	if reply, body := r.do(t, request); reply.StatusCode != http.StatusOK ||
 		reply.Header.Get("Access-Control-Allow-Origin") != site {
-		t.Errorf("%s %v %s", reply.Status, reply.Header, body)
+		t.Errorf("POST from an allowed origin = %s %v %s, want 200 with "+
+			"Access-Control-Allow-Origin", reply.Status, reply.Header, body)
 	}
 	request = r.request(t, "POST", "/v1/check", question)
 	request.Header.Set("Origin", "https://shop.example.evil.example")
 	if reply, _ := r.do(t, request); reply.StatusCode != http.StatusForbidden {
-		t.Errorf("another site gets %s", reply.Status)
+		t.Errorf("POST from another origin = %s, want 403", reply.Status)
 	}
 }
 
-// metadataProbe sends the metadata of each call.
+// metadataProbe is a stats.Handler that sends each call's metadata to a channel.
 type metadataProbe struct{ seen chan<- metadata.MD }
 
 func (metadataProbe) TagRPC(ctx context.Context, _ *stats.RPCTagInfo) context.Context { return ctx }
@@ -243,7 +248,8 @@ func (metadataProbe) TagConn(ctx context.Context, _ *stats.ConnTagInfo) context.
 
 func (metadataProbe) HandleConn(context.Context, stats.ConnStats) {}
 
-// TestCallersOverTLS sends a certificate, and headers that pretend to be metadata.
+// TestCallersOverTLS checks that the client certificate reaches the handler, and that HTTP headers
+// can't spoof gRPC metadata.
 func TestCallersOverTLS(t *testing.T) {
 	ca := testca.New(t)
 	files := ca.Issue(t, "shop.example")
@@ -283,14 +289,16 @@ func TestCallersOverTLS(t *testing.T) {
 		reply, body := r.do(t, request)
 		transport.CloseIdleConnections()
 		if reply.StatusCode != http.StatusOK || reply.Proto != protocol {
-			t.Fatalf("%s %s %s", reply.Proto, reply.Status, body)
+			t.Fatalf("POST /v1/check = %s %s %s, want %s 200",
+				reply.Proto, reply.Status, body, protocol)
 		}
 		md := <-seen
 		if !slices.Equal(md.Get("certificate"), []string{"shop.example"}) ||
 			!slices.Equal(md.Get("authorization"), []string{"Bearer token"}) ||
 			!slices.Equal(md.Get("traceparent"), []string{"00-1-2-01"}) ||
 			md.Get(forwardedHeader) != nil {
-			t.Errorf("the call has the metadata %v", md)
+			t.Errorf("call metadata = %v, want the certificate name, authorization and "+
+				"traceparent, and no forged values", md)
 		}
 	}
 	for name, want := range map[string]int{
@@ -306,7 +314,7 @@ func TestCallersOverTLS(t *testing.T) {
 			reply, _ := r.do(t, request)
 			transport.CloseIdleConnections()
 			if reply.StatusCode != want {
-				t.Errorf("%s with the host %s: %s", scheme, name, reply.Status)
+				t.Errorf("POST %s://%s/v1/check = %s, want %d", scheme, name, reply.Status, want)
 			}
 			if want == http.StatusOK {
 				<-seen
@@ -315,7 +323,8 @@ func TestCallersOverTLS(t *testing.T) {
 	}
 }
 
-// TestHTTPOnUnixSocket: any host name is right where no browser can connect.
+// TestHTTPOnUnixSocket checks that any Host header is accepted on a Unix socket, which browsers
+// can't connect to.
 func TestHTTPOnUnixSocket(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "s")
 	listener := must[net.Listener](t)(Listen(background(t), "unix://"+path, ListenOptions{}))
@@ -332,7 +341,7 @@ func TestHTTPOnUnixSocket(t *testing.T) {
 	r.post(t, "/v1/check", question)
 }
 
-// TestRolesOverHTTP: a caller may do by HTTP what it may do by gRPC.
+// TestRolesOverHTTP checks that roles are enforced over HTTP in the same way as over gRPC.
 func TestRolesOverHTTP(t *testing.T) {
 	const token = "cd_of_the_shop"
 	hash := sha256.Sum256([]byte(token))
@@ -357,7 +366,7 @@ func TestRolesOverHTTP(t *testing.T) {
 		},
 	} {
 		request := r.request(t, "POST", tt.path, tt.body)
-		request.Host = "service-name:7436" // allowed, because the call needs a token
+		request.Host = "service-name:7436" // any host is allowed when authentication is on
 		request.Header.Set("Authorization", tt.header)
 		if tt.header == "" {
 			request.Header.Del("Authorization")
@@ -365,17 +374,19 @@ func TestRolesOverHTTP(t *testing.T) {
 		reply, body := r.do(t, request)
 		if tt.httpCode == http.StatusOK {
 			if reply.StatusCode != http.StatusOK {
-				t.Errorf("%s with %q: %s %s", tt.path, tt.header, reply.Status, body)
+				t.Errorf("POST %s with Authorization %q = %s %s, want 200",
+					tt.path, tt.header, reply.Status, body)
 			}
 			continue
 		}
 		wantHTTPError(t, reply, body, tt.httpCode, tt.code, tt.reason)
 		challenge := reply.Header.Get("Www-Authenticate")
 		if (challenge != "") != (tt.httpCode == http.StatusUnauthorized) {
-			t.Errorf("%s is challenged by %q", tt.path, challenge)
+			t.Errorf("POST %s: WWW-Authenticate = %q, want it set only on a 401 response",
+				tt.path, challenge)
 		}
 	}
 	if reply, _ := r.do(t, r.request(t, "GET", "/healthz", "")); reply.StatusCode != http.StatusOK {
-		t.Errorf("/healthz needs a role: %s", reply.Status)
+		t.Errorf("GET /healthz without a token = %s, want 200", reply.Status)
 	}
 }

@@ -16,7 +16,8 @@ import (
 const segmentLine = `{"segment": {"permission": "crm_storage", "form": "SEGMENT_FORM_ALLOWED"}}` +
 	"\n"
 
-// idsLine returns a line of a segment, without a line break. format makes an id of a number.
+// idsLine returns a segment request line with count ids and no trailing newline. Each id is a
+// number formatted with format.
 func idsLine(format string, count int) string {
 	ids := make([]string, count)
 	for i := range ids {
@@ -25,7 +26,7 @@ func idsLine(format string, count int) string {
 	return `{"subjects": {"ids": ["` + strings.Join(ids, `", "`) + `"]}}`
 }
 
-// httpConn is one connection of HTTP/1.1. Unlike http.Client, it never opens another one.
+// httpConn is a single HTTP/1.1 connection. Unlike http.Client, it never reconnects.
 type httpConn struct {
 	t       *testing.T
 	conn    net.Conn
@@ -40,7 +41,7 @@ func (r *httpRig) connect(t *testing.T) *httpConn {
 	return &httpConn{t: t, conn: conn, replies: bufio.NewReader(conn)}
 }
 
-// requestHead returns the head of a request. Each further header ends with its line break.
+// requestHead returns the request line and headers of a POST. Each extra header must end in CRLF.
 func requestHead(path string, length int, headers string) string {
 	return fmt.Sprintf("POST %s HTTP/1.1\r\nHost: localhost\r\nContent-Type: application/json\r\n"+
 		"Content-Length: %d\r\n%s\r\n", path, length, headers)
@@ -51,8 +52,7 @@ func (c *httpConn) send(text string) {
 	must[int](c.t)(io.WriteString(c.conn, text))
 }
 
-// receive returns the body of the next reply, and whether the reply announces the end of the
-// connection.
+// receive returns the body of the next response, and whether the response has "Connection: close".
 func (c *httpConn) receive() (body string, closes bool) {
 	c.t.Helper()
 	reply, err := http.ReadResponse(c.replies, nil)
@@ -63,16 +63,17 @@ func (c *httpConn) receive() (body string, closes bool) {
 	return string(must[[]byte](c.t)(io.ReadAll(reply.Body))), reply.Close
 }
 
-// wantUsable fails unless the next reply on the connection is that of a new check.
+// wantUsable checks that the connection can be reused for another check request.
 func (c *httpConn) wantUsable() {
 	c.t.Helper()
 	c.send(requestHead("/v1/check", len(question), "") + question)
 	if body, _ := c.receive(); !strings.HasPrefix(body, `{"results":[`) {
-		c.t.Errorf("the next check is answered with %s", body)
+		c.t.Errorf("response on the reused connection = %s, want check results", body)
 	}
 }
 
-// TestListKeepsItsConnection sends lists as the client packages do: all ids in one line.
+// TestListKeepsItsConnection checks that a connection is reusable after a segment request with all
+// ids on one line, as the client libraries send it.
 func TestListKeepsItsConnection(t *testing.T) {
 	r := newHTTPRig(t)
 	for _, tt := range []struct {
@@ -94,15 +95,16 @@ func TestListKeepsItsConnection(t *testing.T) {
 			body, closes := c.receive()
 			results, end := streamLines(t, body)
 			if closes || len(results) != 1 || end == nil || end.GetCode() != int32(codes.OK) {
-				t.Fatalf("the connection closes: %t, after %.200s", closes, body)
+				t.Fatalf("got Connection: close = %t and body %.200s, want false and one result "+
+					"with status OK", closes, body)
 			}
 			c.wantUsable()
 		})
 	}
 }
 
-// TestFailedListKeepsItsConnection: a request that was read to its end leaves nothing behind, also
-// if the handler hasn't taken all of its lines.
+// TestFailedListKeepsItsConnection checks that a connection is reusable after a failed request
+// whose body was fully read, even if the handler didn't consume every line.
 func TestFailedListKeepsItsConnection(t *testing.T) {
 	r := newHTTPRig(t)
 	ids := idsLine("user-%d", 3) + "\n"
@@ -116,15 +118,16 @@ func TestFailedListKeepsItsConnection(t *testing.T) {
 			c.send(requestHead("/v1/segments", len(tt.text), "") + tt.text)
 
 			if body, closes := c.receive(); closes || !strings.Contains(body, tt.want) {
-				t.Fatalf("the connection closes: %t, after %s", closes, body)
+				t.Fatalf("got Connection: close = %t and body %s, want false and a body "+
+					"containing %q", closes, body, tt.want)
 			}
 			c.wantUsable()
 		})
 	}
 }
 
-// TestUnreadRequestEndsItsConnection: the rest of a request that arrives after the reply is never
-// taken for the next request.
+// TestUnreadRequestEndsItsConnection checks that body bytes that arrive after the response are
+// never parsed as the next request.
 func TestUnreadRequestEndsItsConnection(t *testing.T) {
 	r := newHTTPRig(t)
 	rest := requestHead("/v1/check", len(question), "") + question
@@ -141,16 +144,18 @@ func TestUnreadRequestEndsItsConnection(t *testing.T) {
 			c.send(rest)
 
 			if body, closes := c.receive(); !closes || !strings.Contains(body, tt.want) {
-				t.Fatalf("the connection closes: %t, after %s", closes, body)
+				t.Fatalf("got Connection: close = %t and body %s, want true and a body "+
+					"containing %q", closes, body, tt.want)
 			}
 			if more, _ := io.ReadAll(c.replies); len(more) > 0 {
-				t.Errorf("the reply is followed by %s", more)
+				t.Errorf("data after the response = %q, want EOF", more)
 			}
 		})
 	}
 }
 
-// TestListOfKnownLengthIsAStream: a result doesn't wait for the rest of the request.
+// TestListOfKnownLengthIsAStream checks that results are streamed before the request body is
+// complete, even with a Content-Length.
 func TestListOfKnownLengthIsAStream(t *testing.T) {
 	c := newHTTPRig(t).connect(t)
 	ids := idsLine("user-%d", 3) + "\n"
@@ -160,17 +165,18 @@ func TestListOfKnownLengthIsAStream(t *testing.T) {
 
 	body, _ := c.receive()
 	if results, end := streamLines(t, body); len(results) != 2 || end == nil || end.GetCode() != 0 {
-		t.Errorf("the reply is %s", body)
+		t.Errorf("response body = %s, want 2 results and status OK", body)
 	}
 }
 
-// TestShortListIsOnePacket: each further write of the reply would wake the client once more. A
-// reply has a length only if nothing was flushed before its end.
+// TestShortListIsOnePacket checks that a short response is sent in a single write, because each
+// extra write wakes the client. Content-Length is set only if the response wasn't flushed early.
 func TestShortListIsOnePacket(t *testing.T) {
 	r := newHTTPRig(t)
 	text := segmentLine + idsLine("user-%d", 100)
 	reply, body := r.do(t, r.request(t, http.MethodPost, "/v1/segments", text))
 	if reply.StatusCode != http.StatusOK || reply.Header.Get("Content-Length") == "" {
-		t.Errorf("%s with %v: %s", reply.Status, reply.Header, body)
+		t.Errorf("POST /v1/segments = %s %v %s, want 200 with Content-Length",
+			reply.Status, reply.Header, body)
 	}
 }

@@ -12,7 +12,7 @@ import (
 	"google.golang.org/protobuf/testing/protocmp"
 )
 
-const memoryImport = 7 // the number of every import
+const memoryImport = 7 // memoryBackend assigns this number to every import
 
 func (m *memoryBackend) BeginImport(context.Context, string, uint64) (uint64, error) {
 	return memoryImport, m.injectedError("BeginImport")
@@ -48,7 +48,8 @@ func (m *memoryBackend) PreviewUndo(
 	return m.injectedError("PreviewUndo")
 }
 
-// TestUndoImport counts the answers that an undo changes, and names the rows with later events.
+// TestUndoImport checks that the response counts the changed decisions and lists the rows that have
+// later events.
 func TestUndoImport(t *testing.T) {
 	r := newRig(t)
 	r.write(t, grant(anna, "recommendations/web"))
@@ -73,16 +74,16 @@ func TestUndoImport(t *testing.T) {
 		Revision: got.GetRevision(),
 	}
 	if diff := cmp.Diff(want, got, protocmp.Transform()); diff != "" {
-		t.Errorf("the reply (-want +got):\n%s", diff)
+		t.Errorf("UndoImport() mismatch (-want +got):\n%s", diff)
 	}
 	if !strings.Contains(r.log.String(), "undoing an import") {
-		t.Errorf("the log doesn't have the undo:\n%s", r.log.String())
+		t.Errorf("log does not contain \"undoing an import\":\n%s", r.log.String())
 	}
 	for _, number := range []uint64{0, 8} {
 		if _, err := r.records.UndoImport(background(t), &consentv1.UndoImportRequest{
 			Number: number,
 		}); err == nil {
-			t.Errorf("the import %d was undone", number)
+			t.Errorf("UndoImport(%d) succeeded, want an error", number)
 		}
 	}
 }

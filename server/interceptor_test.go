@@ -23,7 +23,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 )
 
-// everyCall returns a call of every method with a tenant. Each call returns its error.
+// everyCall returns, for each tenant-scoped RPC, a function that calls it and returns the error.
 func everyCall(
 	r *rig, tenant, subject, permission string, c *consentv1.Consistency,
 ) map[string]func(context.Context) error {
@@ -188,8 +188,8 @@ func everyCall(
 	}
 }
 
-// everyClusterCall returns a call of every method for operating replicas. Each call returns its
-// error.
+// everyClusterCall returns, for each cluster management RPC, a function that calls it and returns
+// the error.
 func everyClusterCall(r *rig, name, address, file string) map[string]func(context.Context) error {
 	return map[string]func(context.Context) error{
 		"GetClusterStatus": func(ctx context.Context) error {
@@ -273,13 +273,13 @@ func everyClusterCall(r *rig, name, address, file string) map[string]func(contex
 	}
 }
 
-// TestEveryMethodIsCalled: the tests below cover every method.
+// TestEveryMethodIsCalled checks that the tests below cover every RPC.
 func TestEveryMethodIsCalled(t *testing.T) {
 	r := newRig(t)
 	called := everyCall(r, "", "", "", nil)
 	for name := range called {
 		if backendCalls[name] == nil {
-			t.Errorf("the errors of the backend aren't tried with %s", name)
+			t.Errorf("backendCalls has no entry for %s", name)
 		}
 	}
 	maps.Copy(called, everyClusterCall(r, "", "", ""))
@@ -288,16 +288,17 @@ func TestEveryMethodIsCalled(t *testing.T) {
 			continue
 		}
 		for _, method := range info.Methods {
-			// the errors of the one are in its items, and the other asks no backend
+			// StreamCheck reports errors per item, and GetCaller doesn't use the backend.
 			if called[method.Name] == nil && method.Name != "StreamCheck" &&
 				method.Name != "GetCaller" {
-				t.Errorf("%s/%s is swept nowhere", service, method.Name)
+				t.Errorf("%s/%s is missing from everyCall and everyClusterCall",
+					service, method.Name)
 			}
 		}
 	}
 }
 
-// exchange sends messages and reads answers until the stream ends.
+// exchange sends the messages and reads responses until the stream ends.
 func exchange[Q, A any](
 	send func(Q) error, recv func() (A, error), closeSend func() error, messages ...Q,
 ) error {
@@ -318,8 +319,8 @@ func exchange[Q, A any](
 	}
 }
 
-// wantOneInfo fails unless an error has exactly one ErrorInfo of consentd, and no subject in it. A
-// nil error passes.
+// wantOneInfo fails the test unless err has exactly one ErrorInfo in consentd's domain and doesn't
+// leak the subject id. A nil error passes.
 func wantOneInfo(t *testing.T, err error) {
 	t.Helper()
 	if err == nil {
@@ -333,14 +334,14 @@ func wantOneInfo(t *testing.T, err error) {
 		}
 	}
 	if infos != 1 {
-		t.Errorf("%d ErrorInfos in %v", infos, s.Proto())
+		t.Errorf("got %d ErrorInfo details in %v, want 1", infos, s.Proto())
 	}
 	if strings.Contains(strings.ToLower(s.Proto().String()), "anna") {
-		t.Errorf("%v names the subject", s.Proto())
+		t.Errorf("status = %v, want it not to contain the subject id", s.Proto())
 	}
 }
 
-// backendCalls are the calls of the backend on which each method of everyCall depends.
+// backendCalls maps each method in everyCall to the backend calls that it depends on.
 var backendCalls = map[string][]string{
 	"Check":              {"View", "Record"},
 	"BatchCheck":         {"View", "Record"},
@@ -366,22 +367,22 @@ var backendCalls = map[string][]string{
 	"ListPolicies":       {"PolicyVersions"},
 }
 
-// succeedsWithout reports whether a method may succeed although a call of the backend fails.
+// succeedsWithout reports whether method may succeed even though backendCall fails.
 func succeedsWithout(method, backendCall string, failure error) bool {
 	switch method + " " + backendCall {
-	case "BatchCheck Record", "Compare Record", "ImportEvents Write": // the errors are in the items
+	case "BatchCheck Record", "Compare Record", "ImportEvents Write": // errors are per item
 		return true
 	case "Watch Changes", "Watch Policy": // the caller may close the stream first
 		return true
-	case "PutPolicy to try Policy": // the policy is the tenant's first
+	case "PutPolicy to try Policy": // the tenant has no policy yet
 		return errors.Is(failure, consent.ErrUnknownTenant) ||
 			errors.Is(failure, consent.ErrUnknownVersion)
 	}
 	return false
 }
 
-// TestEveryErrorHasOneInfo calls every method with different kinds of invalid input, and with every
-// error of the backend.
+// TestEveryErrorHasOneInfo calls every method with several kinds of invalid input and with every
+// backend error.
 func TestEveryErrorHasOneInfo(t *testing.T) {
 	testlong.Skip(t)
 	r := newRig(t)
@@ -430,7 +431,7 @@ func TestEveryErrorHasOneInfo(t *testing.T) {
 		for name, call := range everyClusterCall(r, "b", "127.0.0.1:1", "file") {
 			err := call(background(t))
 			if err == nil {
-				t.Errorf("%s doesn't fail with %v", name, failure)
+				t.Errorf("%s() succeeded despite backend error %v, want an error", name, failure)
 			}
 			wantOneInfo(t, err)
 		}
@@ -448,40 +449,41 @@ func TestEveryErrorHasOneInfo(t *testing.T) {
 				err := calls[name](background(t))
 				wantOneInfo(t, err)
 				if err == nil && !succeedsWithout(name, backendCall, failure) {
-					t.Errorf("%s succeeds although %s fails with %v", name, backendCall, failure)
+					t.Errorf("%s() succeeded although %s failed with %v, want an error",
+						name, backendCall, failure)
 				}
 			}
 		}
 	}
 }
 
-// TestEveryCallNormalizesSubjects writes with one spelling of an id and reads with another, by
-// every method.
+// TestEveryCallNormalizesSubjects calls every method with an unnormalized id, then reads the record
+// back using a different spelling.
 func TestEveryCallNormalizesSubjects(t *testing.T) {
 	r := newRig(t)
 	const written, asked = " ANNA@Example.org", "anna@EXAMPLE.org\t"
 	for name, call := range everyCall(r, "", written, "recommendations/web", nil) {
 		if err := call(background(t)); err != nil {
-			t.Errorf("%s: %v", name, err)
+			t.Errorf("%s(unnormalized id) = %v, want nil", name, err)
 		}
 	}
 	r.memory.mu.Lock()
 	for key := range r.memory.subjects {
 		if key.subject != anna {
-			t.Errorf("a subject is kept as %q", key.subject)
+			t.Errorf("stored subject = %q, want %q", key.subject, anna)
 		}
 	}
 	r.memory.mu.Unlock()
 	if got := reasonOf(
 		t, r.check(t, asked, "recommendations/web"),
 	); got != consentv1.Reason_REASON_CONSENT {
-		t.Errorf("reason %v", got)
+		t.Errorf("Check(%q) reason = %v, want CONSENT", asked, got)
 	}
 }
 
 func requireTenant(o *Options) { o.RequireTenant = true }
 
-// TestRequireTenant calls every method that has a tenant, without one and with one.
+// TestRequireTenant calls every tenant-scoped method with and without a tenant.
 func TestRequireTenant(t *testing.T) {
 	r := newRig(t, requireTenant)
 	for name, call := range everyCall(r, "", anna, "recommendations/web", nil) {
@@ -489,25 +491,26 @@ func TestRequireTenant(t *testing.T) {
 		wantViolation(t, err, "tenant")
 		for _, remedy := range []string{"--tenant", "client.WithTenant"} {
 			if text := status.Convert(err).Message(); !strings.Contains(text, remedy) {
-				t.Errorf("%s: %q doesn't name %s", name, text, remedy)
+				t.Errorf("%s() error = %q, want it to mention %s", name, text, remedy)
 			}
 		}
 	}
 	if len(r.memory.writeSizes()) > 0 {
-		t.Error("something was written")
+		t.Error("calls without a tenant wrote events, want no writes")
 	}
 	for name, call := range everyCall(r, defaultTenant, anna, "recommendations/web", nil) {
 		if err := call(background(t)); err != nil {
-			t.Errorf("%s of a tenant that is named: %v", name, err)
+			t.Errorf("%s(explicit tenant) = %v, want nil", name, err)
 		}
 	}
 	_, err := r.cluster.GetClusterStatus(background(t), &consentv1.GetClusterStatusRequest{})
 	if err != nil {
-		t.Errorf("a call that is about no tenant: %v", err)
+		t.Errorf("GetClusterStatus() without a tenant = %v, want nil", err)
 	}
 }
 
-// TestRequireTenantOfOneQuestion: a question without a tenant doesn't end the stream of the others.
+// TestRequireTenantOfOneQuestion checks that a request without a tenant fails without closing the
+// stream.
 func TestRequireTenantOfOneQuestion(t *testing.T) {
 	r := newRig(t, requireTenant)
 	stream, err := r.permissions.StreamCheck(background(t))
@@ -528,12 +531,13 @@ func TestRequireTenantOfOneQuestion(t *testing.T) {
 			refused := status.FromProto(answer.GetStatus())
 			wantStatus(t, refused, codes.InvalidArgument, "INVALID_ARGUMENT")
 		case answer.GetCheck() == nil:
-			t.Errorf("%v, want an answer", answer)
+			t.Errorf("StreamCheck(explicit tenant) = %v, want a check result", answer)
 		}
 	}
 }
 
-// TestRequireTenantOfNearCaches: a near cache that follows all tenants may leave the list empty.
+// TestRequireTenantOfNearCaches checks that a near cache can still watch all tenants by sending an
+// empty tenant list.
 func TestRequireTenantOfNearCaches(t *testing.T) {
 	r := newRig(t, requireTenant)
 	ctx, cancel := context.WithCancel(background(t))
@@ -551,7 +555,7 @@ func TestRequireTenantOfNearCaches(t *testing.T) {
 	}
 }
 
-// TestInterceptorAllocations passes a check through all stages, with a handler that does nothing.
+// TestInterceptorAllocations runs a check through all interceptor stages with a no-op handler.
 func TestInterceptorAllocations(t *testing.T) {
 	service, question := newCheck(t, 1)
 	service.calls.Resolve(nil)
@@ -566,6 +570,6 @@ func TestInterceptorAllocations(t *testing.T) {
 		}
 	})
 	if got > 0 {
-		t.Errorf("the interceptor allocates %v times, want none", got)
+		t.Errorf("unary interceptor allocations = %v, want 0", got)
 	}
 }

@@ -31,12 +31,12 @@ import (
 	"google.golang.org/protobuf/reflect/protoregistry"
 )
 
-// listPath leads from a request to one of its lists.
+// listPath is the field path from a request to one of its repeated fields.
 type listPath []protoreflect.FieldDescriptor
 
 func (p listPath) list() protoreflect.FieldDescriptor { return p[len(p)-1] }
 
-// String returns the path as errors name it.
+// String formats the path as it appears in error messages.
 func (p listPath) String() string {
 	var path strings.Builder
 	for _, parent := range p[:len(p)-1] {
@@ -49,7 +49,7 @@ func (p listPath) String() string {
 	return path.String() + p.list().TextName()
 }
 
-// json returns a request whose list has so many empty elements.
+// json returns a JSON request whose list has the given number of empty elements.
 func (p listPath) json(elements int) string {
 	element := "0"
 	switch p.list().Kind() {
@@ -69,7 +69,7 @@ func (p listPath) json(elements int) string {
 	return text
 }
 
-// binary is json for gRPC's encoding.
+// binary is like json, but uses the protobuf wire format.
 func (p listPath) binary(elements int) []byte {
 	wrap := func(field protoreflect.FieldDescriptor, content []byte) []byte {
 		tag := protowire.AppendTag(nil, field.Number(), protowire.BytesType)
@@ -86,7 +86,8 @@ func (p listPath) binary(elements int) []byte {
 	return data
 }
 
-// listsIn returns the paths of all lists in a message. No path has a field twice.
+// listsIn returns the paths of all repeated fields in a message. It follows recursive fields only
+// once.
 func listsIn(message protoreflect.MessageDescriptor, parents listPath) (all []listPath) {
 	for i := range message.Fields().Len() {
 		field := message.Fields().Get(i)
@@ -104,7 +105,7 @@ func listsIn(message protoreflect.MessageDescriptor, parents listPath) (all []li
 	return all
 }
 
-// listsOfCalls returns the lists in the requests of the API, by the full name of the method.
+// listsOfCalls returns the repeated fields of every API request, keyed by full method name.
 func listsOfCalls(t *testing.T) map[string][]listPath {
 	t.Helper()
 	lists := map[string][]listPath{}
@@ -134,7 +135,7 @@ func TestEveryListHasALimit(t *testing.T) {
 		}
 	}
 	for name := range unused {
-		t.Errorf("no request has the list %s", name)
+		t.Errorf("listLimits has an unused entry for %s", name)
 	}
 }
 
@@ -151,15 +152,15 @@ func TestEveryMethodHasASchema(t *testing.T) {
 	}
 }
 
-// encodedCodec sends bytes without a copy, so that the client allocates little.
+// encodedCodec sends pre-encoded bytes without copying them, to minimize client-side allocations.
 type encodedCodec struct{ wire.Codec }
 
 func (encodedCodec) Marshal(v any) (mem.BufferSlice, error) {
 	return mem.BufferSlice{mem.SliceBuffer(v.([]byte))}, nil
 }
 
-// sendBinary calls a method with one encoded request that has to fail. It returns the status of the
-// call, or of the last question in a StreamCheck.
+// sendBinary sends one encoded request that is expected to fail. It returns the call's status or,
+// for StreamCheck, the status of the last check.
 func (r *rig) sendBinary(t *testing.T, method string, request []byte) *status.Status {
 	t.Helper()
 	stream := must[grpc.ClientStream](t)(r.conn.NewStream(background(t),
@@ -182,20 +183,21 @@ func (r *rig) sendBinary(t *testing.T, method string, request []byte) *status.St
 	return status.FromProto(reply.GetStatus())
 }
 
-// sendJSON posts a request that has to fail, and returns the status.
+// sendJSON posts a request that is expected to fail and returns the status.
 func (r *httpRig) sendJSON(t *testing.T, path, request string) *status.Status {
 	t.Helper()
 	reply, body := r.do(t, r.request(t, http.MethodPost, path, request))
 	s := new(statuspb.Status)
 	if err := protojson.Unmarshal([]byte(body), s); err != nil {
-		t.Fatalf("%s: %v: %.300s", reply.Status, err, body)
+		t.Fatalf("failed to parse the %s response as a Status: %v; body: %.300s",
+			reply.Status, err, body)
 	}
 	return status.FromProto(s)
 }
 
-// wantCheap fails if the process allocates over five times a request's size during a call.
-// With the race detector, io.ReadAll alone allocates about twice as much, so make test runs these
-// tests once more without it.
+// wantCheap fails the test if call allocates more than five times the request size. It skips the
+// check under the race detector, where io.ReadAll alone allocates about twice as much, so "make
+// test" reruns these tests without -race.
 func wantCheap(t *testing.T, size int, call func() *status.Status) *status.Status {
 	t.Helper()
 	if racing {
@@ -210,12 +212,13 @@ func wantCheap(t *testing.T, size int, call func() *status.Status) *status.Statu
 	times := float64(after.TotalAlloc-before.TotalAlloc) / float64(size)
 	t.Logf("allocated %.1f times the request's %d bytes", times, size)
 	if times > 5 {
-		t.Errorf("over five times the size was allocated, for %v", s)
+		t.Errorf("allocated %.1fx the request size, want at most 5x (status: %v)", times, s)
 	}
 	return s
 }
 
-// atReplicaAndSidecar runs a test at both. It isn't parallel, so that it can count allocations.
+// atReplicaAndSidecar runs test against a replica and a sidecar. The subtests run sequentially so
+// that they can measure allocations.
 func atReplicaAndSidecar(t *testing.T, test func(*testing.T, *httpRig)) {
 	t.Helper()
 	t.Run("replica", func(t *testing.T) { test(t, newHTTPRig(t)) })
@@ -227,13 +230,13 @@ func atReplicaAndSidecar(t *testing.T, test func(*testing.T, *httpRig)) {
 func TestLongListsAreRefusedCheaply(t *testing.T) {
 	testlong.Skip(t)
 	if racing {
-		t.Skip("takes minutes with the race detector, so make test runs it without")
+		t.Skip("too slow with -race; 'make test' runs this test without it")
 	}
 
 	const elements = 400_000
 	atReplicaAndSidecar(t, func(t *testing.T, r *httpRig) {
 		t.Helper()
-		r.check(t, anna, "crm_storage") // the buffers of the connection aren't counted
+		r.check(t, anna, "crm_storage") // warm up the connection's buffers
 		for method, paths := range listsOfCalls(t) {
 			for _, path := range paths {
 				limit := listLimitOf(method, path.list())
@@ -242,7 +245,7 @@ func TestLongListsAreRefusedCheaply(t *testing.T) {
 				wantRefusal := func(t *testing.T, s *status.Status) {
 					t.Helper()
 					if s.Message() != want {
-						t.Errorf("got %v, want %s", s, want)
+						t.Errorf("status = %v, want message %q", s, want)
 					}
 					if method == consentv1.PermissionService_Check_FullMethodName {
 						wantStatus(t, s, codes.ResourceExhausted, "MESSAGE_TOO_LARGE")
@@ -257,7 +260,7 @@ func TestLongListsAreRefusedCheaply(t *testing.T) {
 						return r.sendBinary(t, method, request)
 					})
 					if strings.HasPrefix(strings.TrimPrefix(want, "also[0]."), "check.") {
-						// A check on a shared stream fails alone.
+						// On a shared stream, only the oversized check fails.
 						wantStatus(t, s, codes.ResourceExhausted, "MESSAGE_TOO_LARGE")
 					} else {
 						wantRefusal(t, s)
@@ -277,7 +280,7 @@ func TestLongListsAreRefusedCheaply(t *testing.T) {
 	})
 }
 
-// jsonList returns a list with an element so many times.
+// jsonList returns a JSON array that repeats element the given number of times.
 func jsonList(element string, times int) string {
 	return "[" + strings.Repeat(element+",", times-1) + element + "]"
 }
@@ -348,16 +351,17 @@ func TestLargeJSONIsRefusedCheaply(t *testing.T) {
 				return r.sendJSON(t, pathOf(test.method), test.request)
 			})
 			if !strings.Contains(s.String(), test.want) {
-				t.Errorf("got %v, want %s", s, test.want)
+				t.Errorf("status = %v, want it to contain %q", s, test.want)
 			}
 		})
 	}
 }
 
-// TestRepeatedTenantIsCheap: only questions reserve memory for questions.
+// TestRepeatedTenantIsCheap checks that repeating the tenant field doesn't make the decoder
+// preallocate memory for batch items.
 func TestRepeatedTenantIsCheap(t *testing.T) {
 	r := newRig(t)
-	r.check(t, anna, "crm_storage") // the buffers of the connection aren't counted
+	r.check(t, anna, "crm_storage") // warm up the connection's buffers
 	request := bytes.Repeat([]byte{1<<3 | 2, 0}, 1_000_000)
 	s := wantCheap(t, len(request), func() *status.Status {
 		return r.sendBinary(t, consentv1.PermissionService_BatchCheck_FullMethodName, request)
@@ -365,7 +369,8 @@ func TestRepeatedTenantIsCheap(t *testing.T) {
 	wantViolation(t, s.Err(), "questions")
 }
 
-// TestSlightExcessReachesHandler has requests that are large enough to be counted.
+// TestSlightExcessReachesHandler checks that lists slightly over their limit are left to the
+// handler, even in requests large enough for the limiter to inspect.
 func TestSlightExcessReachesHandler(t *testing.T) {
 	r := newRig(t)
 	batch := &consentv1.BatchCheckRequest{Permissions: []string{"crm_storage"}}
@@ -378,41 +383,43 @@ func TestSlightExcessReachesHandler(t *testing.T) {
 	items := must[*consentv1.BatchCheckResponse](t)(
 		r.permissions.BatchCheck(background(t), batch)).GetItems()
 	if items[0].GetStatus() == nil || items[9999].GetStatus() != nil {
-		t.Errorf("want a status only for too many ids, got %v and %v", items[0], items[9999])
+		t.Errorf("BatchCheck() items = %v and %v, want an error only for the first (too many "+
+			"aliases)", items[0], items[9999])
 	}
 
 	batch.Questions = append(batch.Questions, new(consentv1.CheckQuestion))
 	_, err := r.permissions.BatchCheck(background(t), batch)
 	const want = "questions: expected 1 to 10000, got 10001"
 	if got := status.Convert(err).Message(); got != want {
-		t.Errorf("one question too many: %v", err)
+		t.Errorf("BatchCheck(10001 items) = %v, want %q", err, want)
 	}
 }
 
 func TestLimitsOfOtherPackages(t *testing.T) {
 	vendors := slices.Repeat([]uint32{1}, maxVendors+1)
 	if checkVendors(vendors[1:]) != nil || checkVendors(vendors) == nil {
-		t.Errorf("the limit of vendors isn't %d", maxVendors)
+		t.Errorf("checkVendors() limit does not match maxVendors (%d)", maxVendors)
 	}
 
 	withdrawal := event(anna, consentv1.EventKind_EVENT_KIND_WITHDRAWN, "p")
 	for i := range maxScopeNames + 1 {
 		withdrawal.Scope.Purposes = append(withdrawal.Scope.Purposes, fmt.Sprint("p", i))
 		if _, err := convert.Event(withdrawal); (err == nil) != (i < maxScopeNames) {
-			t.Errorf("%d names: %v", i+1, err)
+			t.Errorf("Event(scope with %d names) = %v, want an error only above %d names",
+				i+1, err, maxScopeNames)
 		}
 	}
 }
 
-// TestIgnoredListsAreAccepted: a list that a call ignores doesn't keep an opt-out from being
-// recorded, within the slack of its limit.
+// TestIgnoredListsAreAccepted checks that an opt-out is still recorded if a list that the RPC
+// ignores exceeds its limit but stays within the slack.
 func TestIgnoredListsAreAccepted(t *testing.T) {
 	r := newRig(t)
 	_, err := r.records.RecordSignal(background(t), &consentv1.RecordSignalRequest{
 		Subject: anna, Signals: &consentv1.Signals{Gpc: true, Vendors: make([]uint32, 60_000)},
 	})
 	if err != nil {
-		t.Errorf("vendors: %v", err)
+		t.Errorf("RecordSignal(60,000 vendors) = %v, want nil", err)
 	}
 
 	_, err = r.records.WriteEvents(background(t), &consentv1.WriteEventsRequest{
@@ -420,7 +427,7 @@ func TestIgnoredListsAreAccepted(t *testing.T) {
 		Compared: make([]string, 60_000),
 	})
 	if err != nil {
-		t.Errorf("compared: %v", err)
+		t.Errorf("WriteEvents(60,000 compared entries) = %v, want nil", err)
 	}
 }
 
@@ -440,11 +447,11 @@ func TestGzipOverGRPC(t *testing.T) {
 	}
 	wantViolation(t, ask(100_000), "questions")
 	if err := ask(1_000_000); status.Code(err) != codes.ResourceExhausted {
-		t.Errorf("7 MB after decompression: %v", err)
+		t.Errorf("BatchCheck(7 MB uncompressed) = %v, want ResourceExhausted", err)
 	}
 }
 
-// payloadRecorder is a stats handler that keeps the type of the last request.
+// payloadRecorder is a stats handler that records the type of the last request.
 type payloadRecorder struct{ last atomic.Value }
 
 func (*payloadRecorder) TagRPC(ctx context.Context, _ *stats.RPCTagInfo) context.Context {
@@ -468,11 +475,11 @@ func TestStatsHandlerGetsTheRequest(t *testing.T) {
 	r := newRig(t, func(o *Options) { o.StatsHandler = recorder })
 	r.write(t, grant(anna, "recommendations/web"))
 	if got := recorder.last.Load(); got != "*consentv1.WriteEventsRequest" {
-		t.Errorf("the payload is a %v", got)
+		t.Errorf("payload type = %v, want *consentv1.WriteEventsRequest", got)
 	}
 }
 
-// pathOf returns the path under which the HTTP API takes a method by POST, or an empty string.
+// pathOf returns the HTTP POST path of a gRPC method, or "" if it has none.
 func pathOf(method string) string {
 	name := strings.ReplaceAll(strings.TrimPrefix(method, "/"), "/", ".")
 	found, err := protoregistry.GlobalFiles.FindDescriptorByName(protoreflect.FullName(name))
@@ -505,7 +512,7 @@ func TestLargeCheckFailsAlone(t *testing.T) {
 	}
 	reply := must[*consentv1.StreamCheckResponse](t)(stream.Recv())
 	if len(reply.GetAlso()) != 2 || reply.GetAlso()[0].GetCheck() == nil {
-		t.Fatalf("the valid question has no answer: %v", reply)
+		t.Fatalf("StreamCheck() = %v, want 3 responses with a result for the valid check", reply)
 	}
 	for _, large := range []*consentv1.StreamCheckResponse{reply, reply.GetAlso()[1]} {
 		wantStatus(t, status.FromProto(large.GetStatus()), codes.ResourceExhausted,

@@ -13,7 +13,7 @@ import (
 
 const migrationText = "the replicas were upgraded"
 
-// migratingState is the state of a replica that answers no check after an upgrade.
+// migratingState simulates a replica that can't serve checks while it migrates after an upgrade.
 type migratingState struct{ State }
 
 func (s migratingState) View(ctx context.Context, c consent.Consistency) (consent.View, error) {
@@ -32,18 +32,20 @@ func TestCheckNamesMigration(t *testing.T) {
 	check := &consentv1.CheckRequest{Subject: anna, Permissions: []string{"crm_storage"}}
 	_, err := newRig(t, whileMigrating).permissions.Check(background(t), check)
 	if rpcerror.ReasonOf(err) != "STALE" || status.Convert(err).Message() != migrationText {
-		t.Errorf("a check: %v", err)
+		t.Errorf("Check() during a migration = %v, want STALE with %q", err, migrationText)
 	}
 
-	// A server that is cut off doesn't know whether the migration goes on.
+	// A partitioned server can't know whether the migration is still running.
 	cutOff := func(o *Options) { o.Ready = func() error { return consent.ErrStale } }
 	_, err = newRig(t, whileMigrating, cutOff).permissions.Check(background(t), check)
 	if rpcerror.ReasonOf(err) != "STALE" || status.Convert(err).Message() == migrationText {
-		t.Errorf("a check at a server that is cut off: %v", err)
+		t.Errorf("Check() on a partitioned server = %v, want STALE without the migration message",
+			err)
 	}
 }
 
-// TestPongDuringMigration expects a proof only in the field that released near caches don't read.
+// TestPongDuringMigration checks that the freshness proof appears only in the migration field,
+// which released near caches ignore.
 func TestPongDuringMigration(t *testing.T) {
 	w := newRig(t, whileMigrating).watchFrom(t, &consentv1.WatchStart{})
 	w.reset(t, consentv1.WatchResetReason_WATCH_RESET_REASON_START)
@@ -55,6 +57,7 @@ func TestPongDuringMigration(t *testing.T) {
 	pong := w.pong(t, 1)
 	migration := pong.GetMigration()
 	if pong.GetAge() != nil || migration.GetAge() == nil || migration.GetError() != migrationText {
-		t.Errorf("the pong is %v", pong)
+		t.Errorf("pong = %v, want no top-level age, and a migration with an age and the error text",
+			pong)
 	}
 }

@@ -20,7 +20,7 @@ import (
 	"google.golang.org/protobuf/types/known/wrapperspb"
 )
 
-// counted has the series of consentd_checks_total that aren't 0, by their labels, as in
+// counted holds the nonzero series of consentd_checks_total, keyed by their labels, for example
 // "forwarded batch failed STALE".
 type counted map[string]int
 
@@ -49,7 +49,8 @@ func checksCounted(t *testing.T, registry *prometheus.Registry) counted {
 	return got
 }
 
-// wantCounted compares the counts once a server has at least as many checks, and no running call.
+// wantCounted waits until the server is idle and has counted at least the expected number of
+// checks, then compares the counts.
 func wantCounted(t *testing.T, server *Server, registry *prometheus.Registry, want counted) {
 	t.Helper()
 	total := func(c counted) (sum int) {
@@ -63,11 +64,11 @@ func wantCounted(t *testing.T, server *Server, registry *prometheus.Registry, wa
 			total(checksCounted(t, registry)) >= total(want)
 	})
 	if diff := cmp.Diff(want, checksCounted(t, registry)); diff != "" {
-		t.Errorf("counted checks (-want +got):\n%s", diff)
+		t.Errorf("consentd_checks_total mismatch (-want +got):\n%s", diff)
 	}
 }
 
-// streamAll sends messages on a new stream of a method, and reads the responses to their end.
+// streamAll opens a stream for method, sends the messages and drains the responses.
 func streamAll(ctx context.Context, r *rig, method string, messages ...any) {
 	stream, err := r.conn.NewStream(ctx,
 		&grpc.StreamDesc{ClientStreams: true, ServerStreams: true}, method)
@@ -83,7 +84,8 @@ func streamAll(ctx context.Context, r *rig, method string, messages ...any) {
 	}
 }
 
-// checkCalls ask for a permission's name through each kind of call. They ignore the responses.
+// checkCalls has a function for each kind of RPC that checks the named permission. The responses
+// are ignored.
 var checkCalls = map[string]struct {
 	label string
 	send  func(ctx context.Context, r *rig, permission string, ids ...string)
@@ -104,7 +106,7 @@ var checkCalls = map[string]struct {
 		}
 	}},
 	"StreamCheck": {"check", func(ctx context.Context, r *rig, name string, ids ...string) {
-		// All questions have the same correlation id.
+		// All requests use the same correlation id.
 		var questions []*consentv1.StreamCheckRequest
 		for _, id := range ids {
 			questions = append(questions,
@@ -149,7 +151,7 @@ var checkCalls = map[string]struct {
 	}},
 }
 
-// TestChecksAreCounted sends three checks through each kind of call, with each kind of fault.
+// TestChecksAreCounted sends three checks through each kind of RPC, for each kind of failure.
 func TestChecksAreCounted(t *testing.T) {
 	failing := func(err error) func(*memoryBackend) {
 		return func(m *memoryBackend) { m.failWith(func(string) error { return err }) }
@@ -185,7 +187,7 @@ func TestChecksAreCounted(t *testing.T) {
 	}
 }
 
-// TestRefusedChecksAreCounted covers the checks that reach no handler.
+// TestRefusedChecksAreCounted covers checks that are rejected before they reach a handler.
 func TestRefusedChecksAreCounted(t *testing.T) {
 	const (
 		check       = consentv1.PermissionService_Check_FullMethodName
@@ -247,35 +249,36 @@ func TestRefusedChecksAreCounted(t *testing.T) {
 	}
 }
 
-// TestAbandonedChecksAreCounted cancels calls while the server waits for their state. The checks
-// are timed too.
+// TestAbandonedChecksAreCounted cancels calls while the server is waiting for a view. The checks
+// must still be counted, and single checks must still be timed.
 func TestAbandonedChecksAreCounted(t *testing.T) {
 	for name, call := range checkCalls {
 		t.Run(name, func(t *testing.T) {
 			ctx, cancel := context.WithCancel(background(t))
 			defer cancel()
 			r := newRig(t, func(o *Options) { o.State = hangingState{o.State, cancel} })
-			// On a slow machine, the server's background sampler runs before the call.
+			// Simulate a slow machine, where the background sampler runs before the call.
 			r.server.shared.propagation.NoteRevision()
 
 			call.send(ctx, r, "crm_storage", "a")
 			wantCounted(t, r.server, r.registry, counted{call.label + " failed CANCELLED": 1})
 			isTimed := strings.Contains(r.metrics(t), "\nconsentd_check_seconds_count 1\n")
 			if isTimed != (call.label == "check") {
-				t.Errorf("the check is timed: %t", isTimed)
+				t.Errorf("latency recorded in consentd_check_seconds = %t, want %t",
+					isTimed, !isTimed)
 			}
 		})
 	}
 }
 
-// hangingState has the caller give up, and returns a view only after that.
+// hangingState cancels the client's call and blocks View until the server sees the cancellation.
 type hangingState struct {
 	State
 	giveUp func()
 }
 
 func (s hangingState) View(ctx context.Context, c consent.Consistency) (consent.View, error) {
-	// Background reads have no caller, and would block forever.
+	// Skip background reads, which are never canceled and would block forever.
 	if isCall := ctx.Done() != nil; isCall {
 		s.giveUp()
 		<-ctx.Done()
@@ -345,8 +348,8 @@ func TestHTTPChecksAreCounted(t *testing.T) {
 	}
 }
 
-// TestForwardedChecksAreMarked has a sidecar that follows no tenant. Both processes count each
-// check, and the replica marks it.
+// TestForwardedChecksAreMarked uses a sidecar that caches no tenants. Both servers count each
+// check, and the replica labels it as forwarded.
 func TestForwardedChecksAreMarked(t *testing.T) {
 	for name, call := range checkCalls {
 		t.Run(name, func(t *testing.T) {
@@ -365,7 +368,7 @@ func TestForwardedChecksAreMarked(t *testing.T) {
 			}
 			wantCounted(t, sidecar.server, sidecar.registry, want)
 
-			// A sidecar forwards the questions of a comparison as single checks.
+			// A sidecar forwards the items of a Compare request as single checks.
 			label := "forwarded " + strings.Replace(call.label, "compare", "check", 1)
 			wantCounted(t, replica.server, replica.registry,
 				counted{label + " answered": 2, label + " rejected UNKNOWN_PERMISSION": 1})
@@ -373,18 +376,19 @@ func TestForwardedChecksAreMarked(t *testing.T) {
 	}
 }
 
-// newMemoryAt returns a state with the revision of another state, and without tenants.
+// newMemoryAt returns a backend with no tenants at the same revision as other.
 func newMemoryAt(other *memoryBackend) *memoryBackend {
 	m := newMemory()
 	m.index = other.index
 	return m
 }
 
-// TestMethodSeriesBeginWithFirstCall keeps the series of a fleet of sidecars few.
+// TestMethodSeriesBeginWithFirstCall checks that per-method series are created lazily, which keeps
+// cardinality low for large sidecar fleets.
 func TestMethodSeriesBeginWithFirstCall(t *testing.T) {
 	r := newRig(t)
 	if text := r.metrics(t); strings.Contains(text, "grpc_server_") {
-		t.Errorf("an idle server has series of calls:\n%s", text)
+		t.Errorf("idle server exports grpc_server_ series, want none:\n%s", text)
 	}
 
 	r.check(t, anna, "crm_storage")
@@ -395,7 +399,7 @@ func TestMethodSeriesBeginWithFirstCall(t *testing.T) {
 		want := "grpc_server_" + name + `{grpc_method="Check",` +
 			`grpc_service="consent.v1.PermissionService",grpc_type="unary"} 1`
 		if !strings.Contains(text, want) {
-			t.Errorf("the metrics lack %s", want)
+			t.Errorf("metrics output does not contain %s", want)
 		}
 	}
 }

@@ -48,17 +48,18 @@ func TestMetrics(t *testing.T) {
 			`grpc_service="consent.v1.PermissionService",grpc_type="unary",le="1e-05"}`,
 	} {
 		if !strings.Contains(text, line) {
-			t.Errorf("/metrics lacks %s", line)
+			t.Errorf("/metrics does not contain %s", line)
 		}
 	}
 	for _, secret := range []string{"anna", "no/such"} {
 		if strings.Contains(text, secret) {
-			t.Errorf("/metrics has a label from a caller: %s", secret)
+			t.Errorf("/metrics contains %q, want no client input in labels", secret)
 		}
 	}
 }
 
-// TestChecksAreTimed makes a single check, and three on a stream, of which one may block.
+// TestChecksAreTimed checks that latency is recorded for one unary check and three streamed checks,
+// one of which may block.
 func TestChecksAreTimed(t *testing.T) {
 	r := newRig(t)
 	r.check(t, anna, "crm_storage")
@@ -83,14 +84,14 @@ func TestChecksAreTimed(t *testing.T) {
 		t.Fatal(err)
 	}
 	if _, err := stream.Recv(); err == nil {
-		t.Error("the stream goes on")
+		t.Error("Recv() after CloseSend succeeded, want the end of the stream")
 	}
 	if text := r.metrics(t); !strings.Contains(text, "\nconsentd_check_seconds_count 4\n") {
-		t.Errorf("the metrics don't count four checks:\n%s", text)
+		t.Errorf("want consentd_check_seconds_count 4, got metrics:\n%s", text)
 	}
 }
 
-// TestStatusHasLoad calls as a known caller.
+// TestStatusHasLoad checks that the cluster status reports the load from an authenticated caller.
 func TestStatusHasLoad(t *testing.T) {
 	r := newRig(t, withCallers(t))
 	r.server.shared.load.Sample(time.Now())
@@ -102,7 +103,8 @@ func TestStatusHasLoad(t *testing.T) {
 	))
 	if status.GetCheckP99().AsDuration() <= 0 ||
 		status.GetCallerLoads()[0].GetName() != "check" {
-		t.Errorf("status %v, want the load by check", status)
+		t.Errorf("GetClusterStatus() = %v, want a positive p99 and load for the caller \"check\"",
+			status)
 	}
 }
 

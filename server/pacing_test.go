@@ -19,7 +19,7 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// TestOnlyJobsWaitForSlots calls while all slots of the pacer are taken.
+// TestOnlyJobsWaitForSlots checks that only bulk jobs block while all pacer slots are in use.
 func TestOnlyJobsWaitForSlots(t *testing.T) {
 	r := newRig(t)
 	defer takeAllSlots(t, r.server.shared.pacer)()
@@ -34,33 +34,33 @@ func TestOnlyJobsWaitForSlots(t *testing.T) {
 	soon, cancel := context.WithTimeout(background(t), 50*time.Millisecond)
 	defer cancel()
 	if err := batchOf(soon, checkcore.MaxListIDs+1); status.Code(err) != codes.DeadlineExceeded {
-		t.Errorf("a large batch: %v", err)
+		t.Errorf("BatchCheck(large batch) = %v, want DeadlineExceeded", err)
 	}
 	if err := batchOf(background(t), checkcore.MaxListIDs); err != nil {
-		t.Errorf("a small batch: %v", err)
+		t.Errorf("BatchCheck(small batch) = %v, want nil", err)
 	}
 	long := &consentv1.CheckQuestion{Subject: strings.Repeat("a", 200)}
 	if _, err := r.permissions.BatchCheck(background(t), &consentv1.BatchCheckRequest{
 		Permissions: []string{"crm_storage"},
 		Questions:   slices.Repeat([]*consentv1.CheckQuestion{long}, checkcore.MaxPermissions),
 	}); err != nil {
-		t.Errorf("a small batch with long ids: %v", err)
+		t.Errorf("BatchCheck(small batch with long ids) = %v, want nil", err)
 	}
 	ids := slices.Repeat([]string{anna}, checkcore.MaxListIDs)
 	for _, list := range []*consentv1.SubjectList{packed(ids...), {Ids: ids}} {
 		if _, err := filterChunks(background(t), r.permissions, list); err != nil {
-			t.Errorf("a small segment: %v", err)
+			t.Errorf("CheckSegment(small segment) = %v, want nil", err)
 		}
 	}
 	soon, cancel = context.WithTimeout(background(t), 50*time.Millisecond)
 	defer cancel()
 	_, err := filterChunks(soon, r.permissions, packed(ids...), packed(anna))
 	if status.Code(err) != codes.DeadlineExceeded {
-		t.Errorf("a large segment with small chunks: %v", err)
+		t.Errorf("CheckSegment(large segment in small chunks) = %v, want DeadlineExceeded", err)
 	}
 	check := &consentv1.CheckRequest{Subject: anna, Permissions: []string{"crm_storage"}}
 	if _, err := r.permissions.Check(background(t), check); err != nil {
-		t.Errorf("a check: %v", err)
+		t.Errorf("Check() with all slots in use = %v, want nil", err)
 	}
 	r.write(t,
 		slices.Repeat(withdrawal(consentv1.WaitFor_WAIT_FOR_UNSPECIFIED).GetEvents(), 900)...)
@@ -91,14 +91,15 @@ func checkOften(t *testing.T, r *rig) {
 	}
 }
 
-// TestChecksThrottleOnlyImports checks on two processors, where imports always compete with checks.
+// TestChecksThrottleOnlyImports runs with GOMAXPROCS=2, where imports always compete with checks
+// for CPU.
 func TestChecksThrottleOnlyImports(t *testing.T) {
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(2))
 	r := newRig(t)
 	p := r.server.shared.pacer
 
-	// The pacer forgets a check 100 ms after it has reserved a slot for checks. A slow machine
-	// needs longer to begin an import. While all slots are taken, that time doesn't begin.
+	// The pacer stops throttling 100 ms after it reserves a slot for checks, and a slow machine can
+	// take longer than that to start the import. Holding all slots keeps that timer from starting.
 	defer takeAllSlots(t, p)()
 	checkOften(t, r)
 
@@ -111,10 +112,11 @@ func TestChecksThrottleOnlyImports(t *testing.T) {
 	var sizes []int
 	r.memory.locked(func() { sizes = slices.Clone(r.memory.writes) })
 	if len(sizes) < 2 || slices.Max(sizes) > p.WriteSize(rowCount) {
-		t.Errorf("an import beside checks wrote %d events at a time", sizes)
+		t.Errorf("import batch sizes during checks = %v, want several batches within the "+
+			"pacer's limit", sizes)
 	}
 
-	// Another import is writing. An import waits for it, and an opt-out doesn't.
+	// Simulate another import's write, which must block imports but not opt-outs.
 	endWrite, err := p.BeginWrite(t.Context())
 	if err != nil {
 		t.Fatal(err)
@@ -124,19 +126,20 @@ func TestChecksThrottleOnlyImports(t *testing.T) {
 	soon, cancel := context.WithTimeout(background(t), 200*time.Millisecond)
 	defer cancel()
 	if err := importOneRow(soon, r); status.Code(err) != codes.DeadlineExceeded {
-		t.Errorf("an import beside another import: %v", err)
+		t.Errorf("ImportEvents() during another import's write = %v, want DeadlineExceeded", err)
 	}
 	r.write(t, withdrawal(consentv1.WaitFor_WAIT_FOR_UNSPECIFIED).GetEvents()...)
 }
 
-// TestDistantImportsOverlap imports while the write of another import waits for a distant leader.
+// TestDistantImportsOverlap checks that an import can proceed while another import's write is
+// waiting for a high-latency leader.
 func TestDistantImportsOverlap(t *testing.T) {
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(2))
 	r := newRig(t)
 	p := r.server.shared.pacer
 	p.NoteRoundTrip(150 * time.Millisecond)
 
-	// While all slots are taken, the pacer doesn't forget the checks.
+	// Holding all slots keeps the pacer's record of recent checks from expiring.
 	defer takeAllSlots(t, p)()
 	checkOften(t, r)
 
@@ -150,16 +153,16 @@ func TestDistantImportsOverlap(t *testing.T) {
 	ctx, cancel := context.WithTimeout(background(t), 20*time.Second)
 	defer cancel()
 	if err := importOneRow(ctx, r); !errors.Is(err, io.EOF) {
-		t.Fatalf("an import during a write: %v", err)
+		t.Fatalf("ImportEvents() during another write = %v, want io.EOF", err)
 	}
 
-	// So does an undo.
+	// An undo can also overlap with the write.
 	undo := &consentv1.UndoImportRequest{Number: memoryImport}
 	if _, err := r.records.UndoImport(ctx, undo); err != nil {
-		t.Fatalf("an undo during a write: %v", err)
+		t.Fatalf("UndoImport() during another write = %v, want nil", err)
 	}
 
-	// A preview waits for no network, so it keeps its turn until it ends.
+	// A preview doesn't wait on the network, so it blocks other imports until it finishes.
 	session.validateOnly = true
 	endPreview, err := session.beginWrite(t.Context(), 1)
 	if err != nil {
@@ -170,11 +173,12 @@ func TestDistantImportsOverlap(t *testing.T) {
 	soon, cancel := context.WithTimeout(background(t), 100*time.Millisecond)
 	defer cancel()
 	if err := importOneRow(soon, r); status.Code(err) != codes.DeadlineExceeded {
-		t.Errorf("an import during a preview: %v", err)
+		t.Errorf("ImportEvents() during a preview = %v, want DeadlineExceeded", err)
 	}
 }
 
-// TestDistantImportsHaveARateLimit checks that the events of a write delay the next write.
+// TestDistantImportsHaveARateLimit checks that each write delays the next one according to its
+// event count.
 func TestDistantImportsHaveARateLimit(t *testing.T) {
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(2))
 	synctest.Test(t, func(t *testing.T) {
@@ -195,7 +199,7 @@ func TestDistantImportsHaveARateLimit(t *testing.T) {
 			}
 		}
 		if rested := p.Rested(); rested != 50*time.Millisecond {
-			t.Errorf("rested for %v after 320 events, want 50 ms", rested)
+			t.Errorf("Rested() after 320 events = %v, want 50ms", rested)
 		}
 	})
 }
@@ -207,7 +211,7 @@ func importOneRow(ctx context.Context, r *rig) error {
 		return err
 	}
 
-	// Recv returns the cause of a failure to send.
+	// Send errors are reported by Recv.
 	_ = stream.Send(importStart(&consentv1.Import{}))
 	_ = stream.Send(importRows(1, 1, subjectGrant))
 	_ = stream.CloseSend()

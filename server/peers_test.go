@@ -18,11 +18,11 @@ var _ cluster.Peers = (*Peers)(nil)
 
 func TestPeerServerNeedsABackend(t *testing.T) {
 	if _, err := NewPeerServer(PeerServerOptions{}); err == nil {
-		t.Error("no error without a backend")
+		t.Error("NewPeerServer() without a backend succeeded, want an error")
 	}
 }
 
-// TestDiscoveryRoundTrip calls an API address on TCP and on a unix socket.
+// TestDiscoveryRoundTrip calls the discovery RPCs over TCP and over a unix socket.
 func TestDiscoveryRoundTrip(t *testing.T) {
 	r := newRig(t)
 	tcp := must[net.Listener](t)(Listen(background(t), "127.0.0.1:0", ListenOptions{}))
@@ -37,7 +37,7 @@ func TestDiscoveryRoundTrip(t *testing.T) {
 		if reply := must[*peerv1.IntroduceResponse](t)(peers.Introduce(
 			background(t), address,
 		)); reply.GetNodeId() != "b" {
-			t.Errorf("%s introduces %v", address, reply)
+			t.Errorf("Introduce(%s) = %v, want node id b", address, reply)
 		}
 		if err := peers.Promise(background(t), address, &peerv1.PromiseRequest{
 			FounderId: "a", ClusterId: "one", KeyCheck: []byte{1},
@@ -49,7 +49,7 @@ func TestDiscoveryRoundTrip(t *testing.T) {
 				NodeId: "a", Address: "localhost:1", KeyCheck: []byte{1},
 			}))
 		if reply.GetClusterId() != "one" {
-			t.Errorf("enrolled in %v", reply)
+			t.Errorf("Enrol() = %v, want cluster id \"one\"", reply)
 		}
 	}
 	r.memory.failWith(func(string) error {
@@ -60,18 +60,19 @@ func TestDiscoveryRoundTrip(t *testing.T) {
 	})
 	if !errors.Is(err, consent.ErrMembership) ||
 		!strings.Contains(err.Error(), "it is bound to c") {
-		t.Errorf("error %v", err)
+		t.Errorf("Promise() = %v, want ErrMembership with the backend's message", err)
 	}
 	if err := errors.Join(server.Drain(background(t)), <-served, peers.Close()); err != nil {
 		t.Error(err)
 	}
 	if _, err := peers.Introduce(background(t), addresses[0]); err == nil ||
 		!strings.Contains(err.Error(), addresses[0]) {
-		t.Errorf("nobody is there, but the error is %v", err)
+		t.Errorf("Introduce(stopped server) = %v, want an error containing the address", err)
 	}
 }
 
-// TestDiscoveryIsAnsweredBeforeReady covers the cluster status too.
+// TestDiscoveryIsAnsweredBeforeReady checks that the discovery, status and join RPCs work before
+// the server is ready.
 func TestDiscoveryIsAnsweredBeforeReady(t *testing.T) {
 	r := newRig(t, func(o *Options) { o.Ready = func() error { return consent.ErrNotReady } })
 	for _, name := range []string{
@@ -80,7 +81,7 @@ func TestDiscoveryIsAnsweredBeforeReady(t *testing.T) {
 		if err := everyClusterCall(
 			r, "b", "localhost:1", "check",
 		)[name](background(t)); err != nil {
-			t.Errorf("%s: %v", name, err)
+			t.Errorf("%s() before the server is ready = %v, want nil", name, err)
 		}
 	}
 }
@@ -95,8 +96,8 @@ func peerTLS(t *testing.T, ca *testca.CA, id string) PeerTLS {
 	return mux
 }
 
-// TestProvenDiscovery calls the API address of a replica as another replica does.
-func TestProvenDiscovery(t *testing.T) {
+// TestDiscoveryAuthentication tests mutual TLS authentication of discovery calls between replicas.
+func TestDiscoveryAuthentication(t *testing.T) {
 	ca, foreign := testca.New(t), testca.New(t)
 	api := testca.New(t).Issue(t, "api")
 	tests := []struct {
@@ -104,7 +105,7 @@ func TestProvenDiscovery(t *testing.T) {
 		server *TLSOptions // nil: no TLS
 		far    bool
 		client PeersOptions
-		want   string // part of the error; empty if the call succeeds
+		want   string // error substring; empty if the call succeeds
 	}{
 		{name: "both prove themselves", far: true,
 			server: &TLSOptions{Cert: api.Cert, Key: api.Key, Replicas: peerTLS(t, ca, "b")},
@@ -150,9 +151,9 @@ func TestProvenDiscovery(t *testing.T) {
 			reply, err := peers.Introduce(background(t), address)
 			switch {
 			case tt.want == "" && (err != nil || reply.GetNodeId() != "b"):
-				t.Errorf("%v: %v", reply, err)
+				t.Errorf("Introduce() = %v, %v, want node id b", reply, err)
 			case tt.want != "" && (err == nil || !strings.Contains(err.Error(), tt.want)):
-				t.Errorf("%v, want an error with %q", err, tt.want)
+				t.Errorf("Introduce() = %v, want an error containing %q", err, tt.want)
 			}
 			peers.Close()
 			if err := server.Drain(background(t)); err != nil {

@@ -14,7 +14,8 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// filterChunks sends chunks on one segment, and returns the allowed positions in the last chunk.
+// filterChunks sends chunks on one CheckSegment stream and returns the allowed positions in the
+// last chunk.
 func filterChunks(
 	ctx context.Context, c consentv1.PermissionServiceClient, chunks ...*consentv1.SubjectList,
 ) (allowed []uint32, _ error) {
@@ -24,7 +25,7 @@ func filterChunks(
 	}
 	defer stream.CloseSend()
 
-	// Recv returns the cause of a failure to send.
+	// Send errors are reported by Recv.
 	_ = stream.Send(&consentv1.CheckSegmentRequest{Message: &consentv1.CheckSegmentRequest_Segment{
 		Segment: &consentv1.Segment{
 			Permission: "recommendations/web", Form: consentv1.SegmentForm_SEGMENT_FORM_ALLOWED,
@@ -63,8 +64,8 @@ func (b recordedBatch) Fetch(ctx context.Context) {
 	b.memoryBatch.Fetch(ctx)
 }
 
-// TestSmallListsFetchTheirMisses uses a sidecar that caches only "hit", and never gets the record
-// of "late". Its replica refuses every call, so an error shows that a list was proxied.
+// TestSmallListsFetchTheirMisses uses a sidecar that caches only "hit" and never receives the
+// record for "late". Its replica rejects every call, so an error shows that a list was proxied.
 func TestSmallListsFetchTheirMisses(t *testing.T) {
 	memory := newRig(t)
 	memory.write(t, grant("hit", "recommendations/web"), grant(anna, "recommendations/web"),
@@ -81,7 +82,7 @@ func TestSmallListsFetchTheirMisses(t *testing.T) {
 		t.Helper()
 		wasProxied := strings.Contains(status.Convert(err).Message(), "proxied")
 		if wasProxied != isProxied || !isProxied && err != nil {
-			t.Errorf("%s: error %v, want proxied: %t", name, err, isProxied)
+			t.Errorf("%s: error = %v, want proxied = %t", name, err, isProxied)
 		}
 
 		var got []string
@@ -89,8 +90,8 @@ func TestSmallListsFetchTheirMisses(t *testing.T) {
 			got = <-cache.fetches
 		}
 		if !slices.Equal(got, want) || len(cache.fetches) > 0 {
-			t.Errorf("%s: fetched %q and %d more lists, want only %q", name, got,
-				len(cache.fetches), want)
+			t.Errorf("%s: fetched %q with %d extra fetches, want only %q",
+				name, got, len(cache.fetches), want)
 		}
 	}
 
@@ -118,7 +119,7 @@ func TestSmallListsFetchTheirMisses(t *testing.T) {
 		got, want := item.GetResults()[0], wantBatch.GetItems()[i].GetResults()[0]
 		if got.GetAnswer().GetReason() != want.GetAnswer().GetReason() ||
 			!proto.Equal(got.GetStatus(), want.GetStatus()) {
-			t.Errorf("question %d: %v, want %v", i, got, want)
+			t.Errorf("BatchCheck() item %d = %v, want %v", i, got, want)
 		}
 	}
 
@@ -134,7 +135,7 @@ func TestSmallListsFetchTheirMisses(t *testing.T) {
 	wantFetch("a large batch", err, true)
 }
 
-// refusingUpstream is a replica that refuses every call.
+// refusingUpstream is a fake replica that rejects every call.
 type refusingUpstream struct{}
 
 func (refusingUpstream) Invoke(context.Context, string, any, any, ...grpc.CallOption) error {

@@ -27,8 +27,8 @@ const sitePolicy = bannerPolicy + `
 
 var gpc = &consentv1.Signals{Gpc: true}
 
-// hookedNode runs a function once, before or after its next preview. RecordSignal has read the
-// history by then.
+// hookedNode runs a one-shot hook before or after the next Preview call. At that point RecordSignal
+// has already read the history.
 type hookedNode struct {
 	*cluster.Node
 	before, after atomic.Pointer[func()]
@@ -45,7 +45,7 @@ func (n *hookedNode) Preview(ctx context.Context, w consent.Write) (consent.Writ
 	return result, err
 }
 
-// site is a cluster with the sitePolicy.
+// site is a test cluster that uses sitePolicy.
 type site struct {
 	leader    *replica
 	followers []*replica
@@ -55,7 +55,7 @@ func optionsOf(node *cluster.Node) Options {
 	return Options{State: node, Records: node, Policies: node, Cluster: node, Watching: node}
 }
 
-// serverWith returns another server in front of a replica's node.
+// serverWith starts an additional server backed by the replica's node.
 func serverWith(t *testing.T, r *replica, o Options) banner {
 	t.Helper()
 	front := &replica{id: r.id, node: r.node}
@@ -78,8 +78,8 @@ func (s site) index(t *testing.T) uint64 {
 	return must[consent.View](t)(view, err).Revision.Index
 }
 
-// writes reports whether a call adds a log entry each time. One attempt without an entry is enough,
-// because the leader also writes entries of its own.
+// writes reports whether call appends a log entry. It requires an entry on all three attempts,
+// because the leader also appends entries in the background.
 func (s site) writes(t *testing.T, prepare, call func()) bool {
 	t.Helper()
 	for range 3 {
@@ -93,7 +93,7 @@ func (s site) writes(t *testing.T, prepare, call func()) bool {
 	return true
 }
 
-// denies asks the leader for a linearizable answer.
+// denies reports whether a linearizable check of "ads" on the leader is denied.
 func (s site) denies(t *testing.T, subject string, also ...string) bool {
 	t.Helper()
 	reply := must[*consentv1.CheckResponse](t)(s.leader.permissions.Check(background(t),
@@ -104,7 +104,8 @@ func (s site) denies(t *testing.T, subject string, also ...string) bool {
 	return !reply.GetResults()[0].GetAnswer().GetAllowed()
 }
 
-// newGrant returns a consent from a new form, which is dated by its arrival.
+// newGrant returns a consent with a unique proof reference and no timestamp, so the server uses the
+// arrival time.
 func newGrant(subject, permission string) *consentv1.Event {
 	return grant(subject, permission, func(e *consentv1.Event) {
 		e.OccurredAt = nil
@@ -174,17 +175,19 @@ func (s site) repeatsWriteNothing(t *testing.T) {
 
 			var repeat *consentv1.RecordSignalResponse
 			if s.writes(t, func() {}, func() { repeat = b.signal(subject, tt.signals, tt.at) }) {
-				t.Errorf("%s: the repeat wrote an entry", subject)
+				t.Errorf("%s: replayed signal appended a log entry, want none", subject)
 			}
 
 			recorded := repeat.GetRecorded()
 			if len(recorded) != 1 || recorded[0].GetEffect() != consentv1.Effect_EFFECT_UNCHANGED {
-				t.Errorf("%s: the repeat recorded %v", subject, recorded)
+				t.Errorf("%s: replayed signal recorded %v, want one EFFECT_UNCHANGED",
+					subject, recorded)
 			}
 			written := must[consent.Revision](t)(consent.ParseRevision(first.GetRevision()))
 			token := must[consent.Revision](t)(consent.ParseRevision(repeat.GetRevision()))
 			if token.Epoch != written.Epoch || token.Index < written.Index {
-				t.Errorf("%s: the token %v doesn't cover the write at %v", subject, token, written)
+				t.Errorf("%s: revision of the replay = %v, want at least %v",
+					subject, token, written)
 			}
 		}
 	}
@@ -213,22 +216,23 @@ func (s site) unrelatedEventsRenewNothing(t *testing.T) {
 	view := func() { b.signal("regular", gpc, never) }
 	view()
 	if s.writes(t, ordinaryTraffic, view) {
-		t.Error("the repeat wrote an entry")
+		t.Error("replayed signal appended a log entry after unrelated writes, want none")
 	}
 
-	// The stranger may be the same person, so that consent is ended once.
+	// The other id may belong to the same person, so the signal is recorded once more to override
+	// that consent.
 	b.send(newGrant("stranger", "ads"))
 	view()
 	if !s.denies(t, "stranger", "regular") {
-		t.Error("the opt-out is lost")
+		t.Error("Check() after a consent and a repeated GPC signal = ALLOW, want DENY")
 	}
 	if s.writes(t, func() {}, view) {
-		t.Error("the repeat after the renewal wrote an entry")
+		t.Error("replayed signal appended a log entry after the opt-out was renewed, want none")
 	}
 }
 
-// interleavings commits a write between the history read of a repeated signal and its response. The
-// signal may take effect before that write. The next signal follows it in any case.
+// interleavings commits a write after a repeated signal has read the history but before it returns.
+// That signal may be ordered before the write, but the next signal must be ordered after it.
 func (s site) interleavings(t *testing.T) {
 	var never time.Time
 	node := &hookedNode{Node: s.followers[0].node}
@@ -263,7 +267,7 @@ func (s site) interleavings(t *testing.T) {
 			b.signal(cookie, gpc, never)
 			b.write(t, linkOf(cookie, cookie+"-device"))
 
-			// Only a repeated signal ends this consent.
+			// This consent applies until the signal is repeated.
 			banner{s.leader, t}.send(newGrant(customer, "ads"))
 			b.signal(cookie, gpc, never)
 
@@ -277,22 +281,22 @@ func (s site) interleavings(t *testing.T) {
 			}))
 			b.signal(cookie, gpc, never)
 			if hook.Load() != nil {
-				t.Fatalf("%s: the repeat had no preview", cookie)
+				t.Fatalf("%s: repeated RecordSignal() did not call Preview", cookie)
 			}
 			if !tt.mayAllow && !s.denies(t, customer, cookie) {
-				t.Errorf("%s: the concurrent signal is lost", cookie)
+				t.Errorf("%s: Check() after the concurrent signal = ALLOW, want DENY", cookie)
 			}
 
 			b.signal(cookie, gpc, never)
 			if !s.denies(t, customer, cookie) {
-				t.Errorf("%s: the next signal is lost", cookie)
+				t.Errorf("%s: Check() after the next signal = ALLOW, want DENY", cookie)
 			}
 		}
 	}
 }
 
-// nextOwnerOptsOut reassigns an id. Its history still has the former owner's signal, and its record
-// doesn't.
+// nextOwnerOptsOut repeats a signal on a reassigned id. The former owner's signal is still in the
+// id's history, but no longer in its record.
 func (s site) nextOwnerOptsOut(t *testing.T) {
 	b := banner{s.leader, t}
 	var never time.Time
@@ -303,17 +307,17 @@ func (s site) nextOwnerOptsOut(t *testing.T) {
 	b.send(aboutEverything("tablet", consentv1.EventKind_EVENT_KIND_INVALIDATED))
 	b.send(unlinkOf("tablet"))
 	if s.denies(t, "next-owner", "tablet") {
-		t.Fatal("the id wasn't reassigned")
+		t.Fatal("Check() after reassigning the id = DENY, want ALLOW")
 	}
 
 	b.signal("tablet", gpc, never)
 	if !s.denies(t, "next-owner", "tablet") {
-		t.Error("the next owner's opt-out is lost")
+		t.Error("Check() after the new owner's GPC signal = ALLOW, want DENY")
 	}
 }
 
-// importedOptOutLasts repeats a signal that only an import has recorded. The import is undone
-// afterwards, or between the history read and the preview.
+// importedOptOutLasts checks that a signal survives the undo of an import that contained the same
+// opt-out. The undo runs either after the signal or between its history read and its preview.
 func (s site) importedOptOutLasts(t *testing.T) {
 	node := &hookedNode{Node: s.leader.node}
 	o := optionsOf(node.Node)
@@ -325,7 +329,7 @@ func (s site) importedOptOutLasts(t *testing.T) {
 		b.send(newGrant(subject, "ads"))
 		undo := importObjections(t, s.leader.node, subject)
 		if !s.denies(t, subject) {
-			t.Fatal("the import has no effect")
+			t.Fatal("Check() after importing objections = ALLOW, want DENY")
 		}
 
 		if isConcurrent {
@@ -333,19 +337,21 @@ func (s site) importedOptOutLasts(t *testing.T) {
 		}
 		b.signal(subject, gpc, time.Time{})
 		if node.before.Load() != nil {
-			t.Fatal("the repeat had no preview")
+			t.Fatal("repeated RecordSignal() did not call Preview")
 		}
 		if !isConcurrent {
 			undo()
 		}
 
 		if !s.denies(t, subject) {
-			t.Errorf("%s: the undo has removed the signal", subject)
+			t.Errorf("Check(%s) after undoing the import = ALLOW, want DENY from the signal",
+				subject)
 		}
 	}
 }
 
-// importObjections imports the events of Global Privacy Control, and returns the import's undo.
+// importObjections imports the objections that a Global Privacy Control signal would record. It
+// returns a function that undoes the import.
 func importObjections(t *testing.T, node *cluster.Node, subject string) (undo func()) {
 	t.Helper()
 	number := must[uint64](t)(node.BeginImport(background(t), defaultTenant, 0))
@@ -390,7 +396,7 @@ func (s site) retryGetsFirstResult(t *testing.T) {
 	retry := record(s.followers[0])
 	if retry.GetRevision() != first.GetRevision() ||
 		retry.GetRecorded()[0].GetEffect() != consentv1.Effect_EFFECT_APPLIED {
-		t.Errorf("the retry got %v, and the first attempt %v", retry, first)
+		t.Errorf("retried RecordSignal() = %v, want the first attempt's result %v", retry, first)
 	}
 }
 
@@ -401,7 +407,8 @@ type shortBoundNode struct{ *cluster.Node }
 
 func (shortBoundNode) EverywhereWithin() time.Duration { return shortBound }
 
-// waitsEverywhere repeats an opt-out that sidecars may not have yet.
+// waitsEverywhere checks that a repeated opt-out honors WAIT_FOR_EVERYWHERE, because the original
+// may not have reached all sidecars yet.
 func (s site) waitsEverywhere(t *testing.T) {
 	o := optionsOf(s.leader.node)
 	o.Records = shortBoundNode{s.leader.node}
@@ -414,12 +421,13 @@ func (s site) waitsEverywhere(t *testing.T) {
 			Subject: "awaited", Signals: gpc, WaitFor: consentv1.WaitFor_WAIT_FOR_EVERYWHERE,
 		}))
 	if took := time.Since(began); took < shortBound {
-		t.Errorf("acknowledged %v after the first signal", took)
+		t.Errorf("RecordSignal() returned %v after the first signal, want at least %v",
+			took, shortBound)
 	}
 }
 
-// lastWordModel is a register: a check allows if the last write was a consent. The input is the
-// name of the operation, and the output of a check is whether it allows.
+// lastWordModel models a register: a check is allowed if the last write was a consent. The input is
+// the operation name, and a check's output is whether it was allowed.
 var lastWordModel = porcupine.Model{
 	Init: func() any { return false },
 	Step: func(allows, operation, output any) (bool, any) {
@@ -430,14 +438,14 @@ var lastWordModel = porcupine.Model{
 			return true, false
 		case "check":
 			return output == allows, allows
-		default: // a link changes no check that names both ids
+		default: // a link doesn't affect a check that passes both ids
 			return true, allows
 		}
 	},
 }
 
-// isLinearizable sends signals under a cookie to all replicas, while the customer consents. The two
-// ids are linked half-way.
+// isLinearizable sends signals for a cookie id to all replicas while the customer concurrently
+// gives consent. The two ids are linked halfway through.
 func (s site) isLinearizable(t *testing.T) {
 	const rounds, cookie, customer = 30, "racing-cookie", "racing-customer"
 	var (
@@ -449,10 +457,11 @@ func (s site) isLinearizable(t *testing.T) {
 		from := time.Since(began)
 		allows, err := call()
 		if err != nil {
-			t.Errorf("%s: %v", operation, err)
+			t.Errorf("%s operation failed: %v", operation, err)
 		}
 
-		// Events of one millisecond have no order, so an operation lasts a whole further one.
+		// Events in the same millisecond are unordered, so extend each operation by a full
+		// millisecond.
 		stamped := consent.TimeOf(time.Now()) + 1
 		testwait.For(t, "the clock to pass the event", func() bool {
 			return consent.TimeOf(time.Now()) > stamped
@@ -500,12 +509,12 @@ func (s site) isLinearizable(t *testing.T) {
 	}
 
 	if !porcupine.CheckOperations(lastWordModel, history) {
-		t.Errorf("no order explains %v", history)
+		t.Errorf("history is not linearizable: %v", history)
 	}
 }
 
-// needsQuorum stops the followers. The leader still has the opt-out, but can't know of a consent
-// that another leader may have committed.
+// needsQuorum checks that a repeated signal fails without a quorum. The leader has the opt-out, but
+// a newer leader may have committed a consent since.
 func (s site) needsQuorum(t *testing.T) {
 	banner{s.leader, t}.signal("isolated", gpc, time.Time{})
 	for _, follower := range s.followers {
@@ -517,6 +526,7 @@ func (s site) needsQuorum(t *testing.T) {
 	reply, err := s.leader.records.RecordSignal(ctx,
 		&consentv1.RecordSignalRequest{Subject: "isolated", Signals: gpc})
 	if code := status.Code(err); code != codes.Unavailable && code != codes.DeadlineExceeded {
-		t.Errorf("a leader without a quorum answered %v, %v", reply, err)
+		t.Errorf("RecordSignal() without a quorum = %v, %v, want Unavailable or DeadlineExceeded",
+			reply, err)
 	}
 }

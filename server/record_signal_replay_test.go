@@ -17,7 +17,7 @@ purposes:
   ads: {profiling_for_marketing: true, gpc: objection, bases: [consent], tcf: [1, 3, 4]}
 `
 
-// banner is a cluster with the bannerPolicy.
+// banner wraps a replica of a test cluster that uses bannerPolicy.
 type banner struct {
 	*replica
 	t *testing.T
@@ -32,7 +32,7 @@ func (b banner) signal(
 		request.OccurredAt = timestamppb.New(at)
 	}
 
-	// The next event needs a later millisecond.
+	// Wait after the call, so that the next event gets a later millisecond timestamp.
 	reply := must[*consentv1.RecordSignalResponse](b.t)(b.records.RecordSignal(background(b.t), request))
 	b.waitPast(reply.GetStamp())
 	return reply
@@ -77,7 +77,7 @@ func TestReplayedSignals(t *testing.T) {
 	must[*consentv1.PutPolicyResponse](t)(leader.policies.PutPolicy(background(t),
 		&consentv1.PutPolicyRequest{Document: bannerPolicy}))
 
-	// A string of tomorrow is valid too, and its day can't end during the test.
+	// Use a consent string dated tomorrow. It is valid, and its date can't pass during the test.
 	var never time.Time
 	tomorrow := time.Now().UTC().Truncate(24*time.Hour).AddDate(0, 0, 1)
 	withdrawal := func(subject string) *consentv1.Event {
@@ -95,26 +95,28 @@ func TestReplayedSignals(t *testing.T) {
 			first := b.historyLength(cookie)
 			b.signal(cookie, optOut, never)
 			if got := b.historyLength(cookie); got != first {
-				t.Errorf("%d events although nobody has consented, want %d", got, first)
+				t.Errorf("history length after a replay with no consent in between = %d, want %d",
+					got, first)
 			}
 
 			b.send(occurred(grant(customer, "ads"), time.Now()))
 			if !b.allows(customer, cookie) {
-				t.Fatal("the later consent is denied")
+				t.Fatal("Check() after a newer consent = DENY, want ALLOW")
 			}
 
 			for range 10 {
 				b.send(occurred(grant(customer, "ads"), time.Now()))
 				reply := b.signal(cookie, optOut, never)
 				if got := reply.GetRecorded()[0].GetEffect(); got != consentv1.Effect_EFFECT_UNCHANGED {
-					t.Errorf("a renewal is %v", got)
+					t.Errorf("effect of a renewed opt-out = %v, want EFFECT_UNCHANGED", got)
 				}
 			}
 			if b.allows(customer, cookie) {
-				t.Error("the opt-out is lost")
+				t.Error("Check() after a renewed opt-out = ALLOW, want DENY")
 			}
 			if got := b.historyLength(cookie); got != 2*first {
-				t.Errorf("%d events, want the first and the newest %d", got, first)
+				t.Errorf("history length = %d, want %d (only the first and the latest signal)",
+					got, 2*first)
 			}
 		})
 	}
@@ -125,7 +127,7 @@ func TestReplayedSignals(t *testing.T) {
 		b.send(withdrawal("ben"))
 		b.signal("ben", stringOf(agreed, tomorrow), time.Now())
 		if b.allows("ben") {
-			t.Error("the withdrawal is lost")
+			t.Error("Check() after a withdrawal and a replayed consent = ALLOW, want DENY")
 		}
 	})
 
@@ -140,7 +142,7 @@ func TestReplayedSignals(t *testing.T) {
 
 		b.signal("dora", stringOf(agreed, agreedAt), click.Add(2*time.Hour))
 		if b.allows("dora") {
-			t.Error("the withdrawal is lost")
+			t.Error("Check() after a withdrawal and a replay under a linked id = ALLOW, want DENY")
 		}
 	})
 
@@ -161,7 +163,7 @@ func TestReplayedSignals(t *testing.T) {
 			b.write(t, tt.before...)
 			b.signal(tt.name, stringOf(agreed, agreedAt), never)
 			if got := b.allows(tt.name); got != tt.want {
-				t.Errorf("allowed %t", got)
+				t.Errorf("allows(%q) = %t, want %t", tt.name, got, tt.want)
 			}
 		})
 	}
@@ -172,7 +174,7 @@ func TestReplayedSignals(t *testing.T) {
 		reply := b.write(t, occurred(withdrawal("cleo"), agreedAt),
 			occurred(withdrawal("cleo"), time.Now().Add(-time.Minute)))
 		if got := reply.GetRedated(); len(got) != 1 || got[0] != 1 {
-			t.Errorf("redated are %v, want only the opt-out from the slow clock", got)
+			t.Errorf("Redated = %v, want [1] (only the opt-out from the slow clock)", got)
 		}
 	})
 }

@@ -19,7 +19,7 @@ func TestGetRecord(t *testing.T) {
 	}
 	if reply := get(); reply.GetRecord() != nil || reply.GetRevision() == "" ||
 		reply.GetAge() == nil {
-		t.Errorf("nothing is known, but %v", reply)
+		t.Errorf("GetRecord(unknown subject) = %v, want a revision and an age but no record", reply)
 	}
 	born := attributes(&consentv1.Attributes{
 		BirthDate: text("1990-02-03"), Country: text("DE"),
@@ -35,21 +35,23 @@ func TestGetRecord(t *testing.T) {
 		record.GetPermissions()[0].GetState() != consentv1.PermissionState_PERMISSION_STATE_GIVEN ||
 		!record.GetPermissions()[0].GetProven() ||
 		record.GetPermissions()[0].GetPermission() != "recommendations/web" {
-		t.Errorf("permissions %v", record.GetPermissions())
+		t.Errorf("record permissions = %v, want only recommendations/web, given and proven",
+			record.GetPermissions())
 	}
 	if a := record.GetAttributes(); a.GetBirthDate() != "1990-02-03" || a.GetCountry() != "DE" ||
 		record.GetNewestEventAt() == nil {
-		t.Errorf("record %v", record)
+		t.Errorf("record = %v, want birth date 1990-02-03, country DE and NewestEventAt set",
+			record)
 	}
 	if len(record.GetMarks()) != 1 ||
 		record.GetMarks()[0].GetKind() != consentv1.EventKind_EVENT_KIND_OBJECTED ||
 		!slices.Equal(record.GetMarks()[0].GetScope().GetPurposes(), []string{"newsletter"}) {
-		t.Errorf("marks %v", record.GetMarks())
+		t.Errorf("record marks = %v, want one objection to newsletter", record.GetMarks())
 	}
 }
 
-// TestGetRecordOfLinkedSubject erases an id that a customer number is linked with. The customer's
-// own data is still stored.
+// TestGetRecordOfLinkedSubject erases an id that is linked to a customer number. The customer
+// number's own record must be kept.
 func TestGetRecordOfLinkedSubject(t *testing.T) {
 	r := newRig(t)
 	linked := event("1001", consentv1.EventKind_EVENT_KIND_LINKED)
@@ -64,23 +66,25 @@ func TestGetRecordOfLinkedSubject(t *testing.T) {
 		p[0].GetState() != consentv1.PermissionState_PERMISSION_STATE_GIVEN ||
 		len(record.GetMarks()) != 0 || record.GetErasedAt() != nil ||
 		record.GetSuppressedAt() != nil || record.GetLinkedAt() == nil {
-		t.Errorf("the own record is %v", record)
+		t.Errorf("GetRecord(1001) = %v, want one consent and a link, with no opt-outs or erasure",
+			record)
 	}
 	denials := record.GetLinkedDenials()
 	if len(denials) != 2 || denials[0].GetKind() != consentv1.EventKind_EVENT_KIND_ERASED ||
 		denials[1].GetKind() != consentv1.EventKind_EVENT_KIND_WITHDRAWN ||
 		!slices.Equal(denials[1].GetScope().GetPermissions(), []string{"newsletter/phone"}) ||
 		denials[1].GetAt() == nil {
-		t.Errorf("the denials of the other id are %v", denials)
+		t.Errorf("LinkedDenials = %v, want an erasure and a withdrawal of newsletter/phone",
+			denials)
 	}
 	explained := must[*consentv1.ExplainResponse](t)(r.permissions.Explain(background(t),
 		&consentv1.ExplainRequest{Subject: "1001", Permissions: []string{"recommendations/web"}}))
 	if e := explained.GetExplanations()[0]; !e.GetDeniedByLinked() {
-		t.Errorf("the erasure of the other id doesn't explain %v", e.GetAnswer())
+		t.Errorf("Explain() = %v with DeniedByLinked = false, want true", e.GetAnswer())
 	}
 }
 
-// TestObjectionKindsInRecord lists an objection of each kind as it was made.
+// TestObjectionKindsInRecord checks that GetRecord preserves the kind of every objection.
 func TestObjectionKindsInRecord(t *testing.T) {
 	r := newRig(t)
 	var want []consentv1.ObjectionKind
@@ -96,17 +100,17 @@ func TestObjectionKindsInRecord(t *testing.T) {
 	for _, mark := range must[*consentv1.GetRecordResponse](t)(r.records.GetRecord(background(t),
 		&consentv1.GetRecordRequest{Subject: anna})).GetRecord().GetMarks() {
 		if mark.GetKind() != consentv1.EventKind_EVENT_KIND_OBJECTED {
-			t.Errorf("the mark %v isn't an objection", mark)
+			t.Errorf("mark = %v, want kind OBJECTED", mark)
 		}
 		got = append(got, mark.GetObjection())
 	}
 	slices.Sort(got)
 	if slices.Sort(want); !slices.Equal(got, want) {
-		t.Errorf("objections to %v, want %v", got, want)
+		t.Errorf("objection kinds = %v, want %v", got, want)
 	}
 }
 
-// TestEachEvent reads a history of several pages.
+// TestEachEvent reads a history that spans several pages.
 func TestEachEvent(t *testing.T) {
 	r := newRig(t)
 	r.memory.use(t, anna, "recommendations/web", 2*convert.MaxPageSize+1)
@@ -118,11 +122,11 @@ func TestEachEvent(t *testing.T) {
 	}
 	for i, ordinal := range got {
 		if ordinal != uint32(i) {
-			t.Fatalf("event %d was visited as number %d", ordinal, i)
+			t.Fatalf("eachEvent() visited ordinal %d, want %d", ordinal, i)
 		}
 	}
 	if len(got) != 2*convert.MaxPageSize+1 {
-		t.Errorf("%d events were visited", len(got))
+		t.Errorf("eachEvent() visited %d events, want %d", len(got), 2*convert.MaxPageSize+1)
 	}
 }
 
@@ -142,7 +146,7 @@ func TestListEvents(t *testing.T) {
 		for _, e := range reply.GetEvents() {
 			sources = append(sources, e.GetEvent().GetEvidence().GetSource())
 			if e.GetEvent().GetSubject() != "" || e.GetRevision() == "" || e.GetStamp() == nil {
-				t.Errorf("event %v", e)
+				t.Errorf("listed event = %v, want a revision and a stamp but no subject", e)
 			}
 		}
 		if request.PageToken = reply.GetNextPageToken(); request.PageToken == "" {
@@ -150,7 +154,7 @@ func TestListEvents(t *testing.T) {
 		}
 	}
 	if want := []string{"0", "1", "2", "3", "4"}; !slices.Equal(sources, want) {
-		t.Errorf("events %v, want %v", sources, want)
+		t.Errorf("ListEvents() sources = %v, want %v", sources, want)
 	}
 	for field, q := range map[string]*consentv1.ListEventsRequest{
 		"page_size":  {Subject: anna, PageSize: -1},
@@ -176,34 +180,36 @@ func TestHistoryNamesCallers(t *testing.T) {
 	reply := must[*consentv1.ListEventsResponse](t)(r.records.ListEvents(
 		as(background(t), "read"), &consentv1.ListEventsRequest{Subject: anna}))
 	if events := reply.GetEvents(); len(events) != 1 || events[0].GetCaller() != "record" {
-		t.Errorf("the history has %v, want one event of the caller named record", events)
+		t.Errorf("ListEvents() = %v, want one event from the caller \"record\"", events)
 	}
 }
 
-// TestMaxPageSize requests more than the maximum, and gets a full page.
+// TestMaxPageSize checks that a page size above the maximum is clamped.
 func TestMaxPageSize(t *testing.T) {
 	r := newRig(t)
 	r.memory.use(t, anna, "recommendations/web", convert.MaxPageSize+1)
 	reply := must[*consentv1.ListEventsResponse](t)(r.records.ListEvents(background(t),
 		&consentv1.ListEventsRequest{Subject: anna, PageSize: 5 * convert.MaxPageSize}))
 	if n := len(reply.GetEvents()); n != convert.MaxPageSize || reply.GetNextPageToken() == "" {
-		t.Errorf("%d events, followed by %q", n, reply.GetNextPageToken())
+		t.Errorf("ListEvents() = %d events with next page token %q, want MaxPageSize events and "+
+			"a token", n, reply.GetNextPageToken())
 	}
 }
 
-// TestHistoryCountsLinkedIDs: the store has the pseudonyms of all ids, the subject's included.
+// TestHistoryCountsLinkedIDs checks that LinkedIds excludes the subject, although the stored event
+// includes the subject's pseudonym.
 func TestHistoryCountsLinkedIDs(t *testing.T) {
 	for linked, want := range map[int]uint32{0: 0, 2: 1, 8: 7} {
 		e := &consent.RecordedEvent{
 			Event: consent.Event{Kind: consent.Linked, Linked: make([]consent.Pseudonym, linked)},
 		}
 		if got := new(pageRetractions).protoRecordedEvent(e, 1).GetLinkedIds(); got != want {
-			t.Errorf("%d linked ids of %d, want %d", got, linked, want)
+			t.Errorf("LinkedIds = %d for %d pseudonyms, want %d", got, linked, want)
 		}
 	}
 }
 
-// TestLinkName checks that each set of ids has a name of its own.
+// TestLinkName checks that each set of linked ids gets a stable, distinct name.
 func TestLinkName(t *testing.T) {
 	nameOf := func(ids ...consent.Pseudonym) string {
 		e := &consent.RecordedEvent{Event: consent.Event{Kind: consent.Linked, Linked: ids}}
@@ -211,10 +217,12 @@ func TestLinkName(t *testing.T) {
 	}
 	a, b, c := consent.Pseudonym{1, 2}, consent.Pseudonym{1, 3}, consent.Pseudonym{2, 2}
 	if again := nameOf(a, b); again == "" || again != nameOf(a, b) {
-		t.Errorf("the same ids have the names %q and %q", again, nameOf(a, b))
+		t.Errorf("link names for the same ids = %q and %q, want them equal and non-empty",
+			again, nameOf(a, b))
 	}
 	names := map[string]bool{nameOf(a, b): true, nameOf(a, c): true, nameOf(a, b, c): true}
 	if len(names) != 3 || nameOf() != "" {
-		t.Errorf("3 links have the names %v, and another event %q", names, nameOf())
+		t.Errorf("link names = %v, name without ids = %q, want 3 distinct names and \"\"",
+			names, nameOf())
 	}
 }

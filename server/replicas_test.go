@@ -24,16 +24,16 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 )
 
-// replica is a complete replica in the test's process: wire, peers, node and both servers, on
-// loopback.
+// replica is a complete in-process replica on loopback: peer mux, peer client, node, API server and
+// peer server.
 type replica struct {
 	id   string
 	node *cluster.Node
 	stop func()
-	rig  // clients of this replica
+	rig  // clients connected to this replica
 }
 
-// startReplica starts a replica that bootstraps a cluster with the replicas at the addresses.
+// startReplica starts a replica that bootstraps a cluster with the replicas at the given addresses.
 func startReplica(
 	t *testing.T, id, key string, listener net.Listener, addresses []string,
 ) (r *replica, started <-chan error) {
@@ -47,7 +47,7 @@ func startReplica(
 		Peers:           peers,
 		BootstrapExpect: len(addresses), Join: addresses,
 		Listen: []string{listener.Addr().String()},
-		// A busy machine delays heartbeats and proofs of freshness.
+		// Use generous timeouts, because a busy machine delays heartbeats and freshness proofs.
 		ElectionTimeout: time.Second, MaxStaleness: 4 * time.Second,
 	}))
 	r = &replica{id: id, node: node}
@@ -70,7 +70,7 @@ func startReplica(
 		err := errors.Join(r.conn.Close(), r.server.Drain(soon), among.Stop(soon), node.Close(),
 			peers.Close(), wire.Close(), <-served, <-served)
 		if err != nil {
-			t.Errorf("%s: %v", id, err)
+			t.Errorf("failed to stop replica %s: %v", id, err)
 		}
 	})
 	t.Cleanup(r.stop)
@@ -153,7 +153,7 @@ func (r *replica) put(t *testing.T, document string) {
 	if _, err := r.policies.PutPolicy(background(t), &consentv1.PutPolicyRequest{
 		Document: document,
 	}); err != nil {
-		t.Fatalf("putting a policy at %s: %v", r.id, err)
+		t.Fatalf("PutPolicy() on %s: %v", r.id, err)
 	}
 }
 
@@ -166,7 +166,7 @@ func (r *replica) decides(
 		Subject: subject, Permissions: []string{permission}, Consistency: c,
 	})
 	if err != nil {
-		t.Errorf("a check at %s: %v", r.id, err)
+		t.Errorf("Check() on %s: %v", r.id, err)
 		return consentv1.Decision_DECISION_UNSPECIFIED
 	}
 	return reply.GetResults()[0].GetAnswer().GetDecision()
@@ -210,7 +210,8 @@ func statusAgrees(t *testing.T, all []*replica) {
 	})
 	if first.GetClusterId() == "" || first.GetLeader() != all[0].id ||
 		first.GetFailuresTolerated() != 1 {
-		t.Errorf("status %v", first)
+		t.Errorf("GetClusterStatus() = %v, want a cluster id, leader %s and 1 failure tolerated",
+			first, all[0].id)
 	}
 	for _, r := range all {
 		status := must[*consentv1.GetClusterStatusResponse](t)(r.cluster.GetClusterStatus(
@@ -218,7 +219,8 @@ func statusAgrees(t *testing.T, all []*replica) {
 		))
 		if status.GetNodeId() != r.id || status.GetClusterId() != first.GetClusterId() ||
 			status.GetLeader() != first.GetLeader() {
-			t.Errorf("%s says %v", r.id, status)
+			t.Errorf("GetClusterStatus() on %s = %v, want its own node id and the same cluster id "+
+				"and leader", r.id, status)
 		}
 		_, err := r.cluster.RemoveMember(background(t), &consentv1.RemoveMemberRequest{
 			Id: "nobody",
@@ -227,8 +229,8 @@ func statusAgrees(t *testing.T, all []*replica) {
 	}
 }
 
-// newPoliciesApply stores policies at one replica, and writes under them at another before it can
-// have received them.
+// newPoliciesApply puts a policy on one replica and immediately writes an event that depends on it
+// to another replica, before the policy can have replicated there.
 func newPoliciesApply(t *testing.T, all []*replica) {
 	t.Helper()
 	document := testPolicy
@@ -249,18 +251,19 @@ func writesAreRead(t *testing.T, all []*replica) {
 		granted := r.write(t, grant(subject, permission)).GetRevision()
 		for _, other := range all {
 			if got := other.decides(t, subject, permission, atLeast(granted)); got != allow {
-				t.Errorf("%s wrote a grant, and %s decides %v", r.id, other.id, got)
+				t.Errorf("after a grant on %s, Check() on %s = %v, want ALLOW", r.id, other.id, got)
 			}
 		}
 		r.write(t, event(subject, consentv1.EventKind_EVENT_KIND_WITHDRAWN, permission))
 		for _, other := range all {
 			if got := other.decides(t, subject, permission, fullyConsistent); got != deny {
-				t.Errorf("%s wrote a withdrawal, and %s decides %v", r.id, other.id, got)
+				t.Errorf("after a withdrawal on %s, Check() on %s = %v, want DENY",
+					r.id, other.id, got)
 			}
 		}
 	}
-	// Without a deadline, a replica waits for the bound. With one, its answer would have to arrive
-	// within the last 20 ms.
+	// Set no deadline, so that the replica waits for the staleness bound. With a deadline, the
+	// response would have only the last 20 ms to arrive.
 	current := must[consent.Revision](t)(consent.ParseRevision(
 		all[1].check(t, anna, permission).GetRevision(),
 	))
@@ -271,7 +274,8 @@ func writesAreRead(t *testing.T, all []*replica) {
 	if s := wantError(
 		t, err, codes.Unavailable, "STALE",
 	); !strings.Contains(s.Message(), "only at") {
-		t.Errorf("the revision reached isn't told: %s", s.Message())
+		t.Errorf("STALE message = %q, want it to include the replica's current revision",
+			s.Message())
 	}
 }
 
@@ -287,7 +291,8 @@ func repeatsWriteOnce(t *testing.T, all []*replica) {
 				},
 			}))
 		if again.GetRevision() != first.GetRevision() {
-			t.Errorf("%s wrote it again", r.id)
+			t.Errorf("retried WriteEvents() on %s: revision = %s, want the original %s",
+				r.id, again.GetRevision(), first.GetRevision())
 		}
 	}
 }
@@ -302,7 +307,7 @@ func backupsRestore(t *testing.T, leader *replica, followers []*replica) {
 	_, err := uploadBackup(background(t), &leader.rig, true, string(file[:len(file)-1]))
 	wantError(t, err, codes.FailedPrecondition, "BACKUP_UNUSABLE")
 	if got := leader.decides(t, "lost", permission, fullyConsistent); got != allow {
-		t.Errorf("after half a backup: %v", got)
+		t.Errorf("Check() after a failed restore of a truncated backup = %v, want ALLOW", got)
 	}
 	_, err = uploadBackup(background(t), &leader.rig, false, string(file))
 	wantError(t, err, codes.FailedPrecondition, "BACKUP_UNUSABLE")
@@ -311,13 +316,14 @@ func backupsRestore(t *testing.T, leader *replica, followers []*replica) {
 	reply := must[*consentv1.RestoreResponse](t)(uploadBackup(background(t), &followers[0].rig,
 		true, string(file[:half]), string(file[half:])))
 	if reply.GetSubjects() == 0 || reply.GetTenants() != 1 || reply.GetBackedUpAt() == nil {
-		t.Errorf("reply %v", reply)
+		t.Errorf("Restore() = %v, want some subjects, 1 tenant and a backup time", reply)
 	}
 	for _, r := range append(followers, leader) {
 		if kept, lost := r.decides(
 			t, "kept", permission, atLeast(reply.GetRevision()),
 		), r.decides(t, "lost", permission, fullyConsistent); kept != allow || lost != deny {
-			t.Errorf("%s decides %v and %v", r.id, kept, lost)
+			t.Errorf("after the restore on %s: Check(kept) = %v, Check(lost) = %v, want ALLOW "+
+				"and DENY", r.id, kept, lost)
 		}
 		_, err := r.permissions.Check(background(t), &consentv1.CheckRequest{
 			Subject: "kept", Permissions: []string{permission}, Consistency: atLeast(before),
@@ -333,15 +339,15 @@ func leadershipTransfers(t *testing.T, leader *replica, followers []*replica) {
 		background(t), &consentv1.TransferLeadershipRequest{Id: to},
 	))
 	if reply.GetLeader() != to {
-		t.Errorf("%s leads, want %s", reply.GetLeader(), to)
+		t.Errorf("TransferLeadership() leader = %s, want %s", reply.GetLeader(), to)
 	}
 	for _, r := range append(followers, leader) {
 		r.write(t, event("after", consentv1.EventKind_EVENT_KIND_ERASED))
 	}
 }
 
-// leaderStops while others write. Each write succeeds under the next leader, and none is executed
-// twice.
+// leaderStops stops the leader while clients write through the other replicas. Every write must
+// succeed after the failover, and none may be applied twice.
 func leaderStops(t *testing.T, leader *replica, others []*replica) {
 	t.Helper()
 	const permission = "recommendations/web"
@@ -354,13 +360,13 @@ func leaderStops(t *testing.T, leader *replica, others []*replica) {
 				reply, err := r.records.WriteEvents(background(t),
 					events(grant(subject, permission)))
 				if err != nil {
-					t.Errorf("%s writes: %v", r.id, err)
+					t.Errorf("WriteEvents() on %s during failover = %v, want nil", r.id, err)
 					return
 				}
 				if got := r.decides(
 					t, subject, permission, atLeast(reply.GetRevision()),
 				); got != allow {
-					t.Errorf("%s wrote a grant and decides %v", r.id, got)
+					t.Errorf("Check() on %s after a grant = %v, want ALLOW", r.id, got)
 				}
 				select {
 				case <-gone:
@@ -376,23 +382,24 @@ func leaderStops(t *testing.T, leader *replica, others []*replica) {
 	status := others[0].statusWhen(t, "a new leader", func(
 		s *consentv1.GetClusterStatusResponse,
 	) bool {
-		// the old leader stays in the status a moment longer
+		// The status may briefly still report the old leader.
 		return s.GetLeader() != "" && s.GetLeader() != leader.id
 	})
 	if status.GetFailuresTolerated() != 0 {
-		t.Errorf("status %v", status)
+		t.Errorf("GetClusterStatus() after losing a replica = %v, want 0 failures tolerated",
+			status)
 	}
 }
 
-// writeLog has the writes of a test by index.
+// writeLog records a test's writes by log index.
 type writeLog struct {
 	mu       sync.Mutex
 	newest   uint64
 	subjects map[uint64][]string
-	versions map[uint64]int64 // of the policy
+	versions map[uint64]int64 // policy versions
 }
 
-// changeLog has the positions that a near cache was at, and the changes of each step.
+// changeLog records the positions that a near cache passed through, and the changes in each step.
 type changeLog struct {
 	epoch    uint64
 	position uint64
@@ -405,8 +412,8 @@ type changeStep struct {
 	versions []int64
 }
 
-// follow reads changes from a replica, starting at the last position. It ends after a number of
-// fully consistent pongs, each of which has to cover all writes acknowledged before its ping.
+// follow reads changes from the replica, resuming at the last position. It returns after the given
+// number of fully consistent pongs. Each pong must cover all writes acknowledged before its ping.
 func (r *replica) follow(t *testing.T, seen *changeLog, all *writeLog, pongs uint64) {
 	t.Helper()
 	w := r.watchFrom(t, &consentv1.WatchStart{Epoch: seen.epoch, Position: seen.position})
@@ -415,7 +422,7 @@ func (r *replica) follow(t *testing.T, seen *changeLog, all *writeLog, pongs uin
 		switch {
 		case m.GetReset_() != nil:
 			if seen.epoch != 0 {
-				t.Errorf("%s: %v", r.id, m)
+				t.Errorf("Watch() on %s sent %v, want it to resume without a reset", r.id, m)
 			}
 			seen.epoch, seen.position = m.GetReset_().GetEpoch(), m.GetReset_().GetPosition()
 		case m.GetChanges() != nil:
@@ -424,8 +431,8 @@ func (r *replica) follow(t *testing.T, seen *changeLog, all *writeLog, pongs uin
 		case m.GetPong() != nil &&
 			(m.GetPong().GetPosition() != seen.position || seen.position < acknowledged ||
 				m.GetPong().GetAge() == nil):
-			t.Errorf("%s: %v came at %d, and %d was acknowledged before its ping", r.id, m,
-				seen.position, acknowledged)
+			t.Errorf("%s: pong = %v, want an age and position %d, covering the acknowledged "+
+				"index %d", r.id, m, seen.position, acknowledged)
 		}
 		if m.GetReset_() == nil {
 			ping++
@@ -444,13 +451,13 @@ func (seen *changeLog) add(t *testing.T, c *consentv1.WatchChanges) {
 		step.versions = append(step.versions, tenant.GetPolicyVersion())
 	}
 	if step.to <= step.from {
-		t.Errorf("from %d the changes led to %d", step.from, step.to)
+		t.Errorf("position moved from %d to %d, want it to increase", step.from, step.to)
 	}
 	seen.position = step.to
 	seen.steps = append(seen.steps, step)
 }
 
-// check compares each step with the writes at its indexes.
+// check verifies each step against the writes in its index range.
 func (seen *changeLog) check(t *testing.T, all *writeLog, bucket map[string]uint32) {
 	t.Helper()
 	for _, step := range seen.steps {
@@ -467,15 +474,14 @@ func (seen *changeLog) check(t *testing.T, all *writeLog, bucket map[string]uint
 		slices.Sort(buckets)
 		if buckets = slices.Compact(buckets); !slices.Equal(buckets, step.buckets) ||
 			!slices.Equal(versions, step.versions) {
-			t.Errorf("from %d to %d the buckets %d and policies %d were told, want %d and %d",
-				step.from, step.to, step.buckets, step.versions,
-				buckets, versions)
+			t.Errorf("changes in (%d, %d] = buckets %v, policy versions %v, want %v, %v",
+				step.from, step.to, step.buckets, step.versions, buckets, versions)
 		}
 	}
 }
 
-// changesAgree writes at all replicas, and reads the changes from one replica after the other. Each
-// step has exactly the writes at its indexes, and a pong arrives after all writes that were
+// changesAgree writes to all replicas while reading the change feed from each replica in turn. Each
+// step must contain exactly the writes in its index range, and a pong must follow all writes
 // acknowledged before its ping.
 func changesAgree(t *testing.T, replicas []*replica) {
 	t.Helper()
@@ -491,7 +497,7 @@ func changesAgree(t *testing.T, replicas []*replica) {
 	var following sync.WaitGroup
 	for i := range readers {
 		following.Go(func() {
-			for turn := 0; turn < 4 || len(readers[i].steps) == 0; turn++ { // writes may be slower
+			for turn := 0; turn < 4 || len(readers[i].steps) == 0; turn++ { // the writer may lag
 				replicas[(i+turn)%3].follow(t, &readers[i], all, 6)
 			}
 		})
@@ -510,7 +516,7 @@ func changesAgree(t *testing.T, replicas []*replica) {
 	}
 	for i := range readers {
 		if len(readers[i].steps) == 0 {
-			t.Errorf("reader %d was told nothing", i)
+			t.Errorf("reader %d received no changes, want at least one", i)
 		}
 		readers[i].check(t, all, bucket)
 	}
@@ -518,7 +524,7 @@ func changesAgree(t *testing.T, replicas []*replica) {
 
 const watchedSubjects = 20
 
-// writeOn writes at the replicas in turn until stop is closed.
+// writeOn writes to the replicas round-robin until stop is closed.
 func writeOn(t *testing.T, replicas []*replica, all *writeLog, stop chan struct{}) {
 	t.Helper()
 	random := rand.New(rand.NewPCG(testcrash.Seed(t), 0))
@@ -551,7 +557,7 @@ func writeOn(t *testing.T, replicas []*replica, all *writeLog, stop chan struct{
 	}
 }
 
-// put stores a policy at a replica.
+// put stores a policy through r and records the write.
 func (all *writeLog) put(t *testing.T, r *replica, document string) {
 	t.Helper()
 	reply, err := r.policies.PutPolicy(background(t), &consentv1.PutPolicyRequest{

@@ -13,13 +13,13 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 )
 
-// forgettingPolicy returns testPolicy with forget_after for the permission web.
+// forgettingPolicy returns testPolicy with forget_after set for recommendations/web.
 func forgettingPolicy() string {
 	const expiry = "        expires_after: 30d\n"
 	return strings.Replace(testPolicy, expiry, expiry+"        forget_after: 40d\n", 1)
 }
 
-// startSingleReplica returns a complete replica that is alone, and has testPolicy.
+// startSingleReplica starts a single-node cluster with testPolicy.
 func startSingleReplica(t *testing.T) *replica {
 	t.Helper()
 	node := must[*cluster.Node](t)(cluster.Open(background(t), cluster.Options{
@@ -61,7 +61,7 @@ func consentsNeedNoTime(t *testing.T, r *replica) {
 	} {
 		r.write(t, grant(id, web, change))
 		if r.decides(t, id, web, fullyConsistent) != allow {
-			t.Errorf("the %s consent doesn't allow", id)
+			t.Errorf("Check() after the %s consent did not return ALLOW", id)
 		}
 	}
 }
@@ -80,14 +80,15 @@ func stringsNeedNoTime(t *testing.T, r *replica) {
 			}
 			_, err := r.records.RecordSignal(background(t), request)
 			if got := r.decides(t, subject, web, fullyConsistent); err != nil || got != step.want {
-				t.Errorf("%s: %v, %v; want %v", subject, got, err, step.want)
+				t.Errorf("RecordSignal(%s) = %v, then Check() = %v, want nil and %v",
+					subject, err, got, step.want)
 			}
 		}
 	}
 }
 
-// watchResumesAcrossPurge has a cache that was disconnected while a tenant got a policy and was
-// purged. It must catch up, because it also serves other tenants.
+// watchResumesAcrossPurge simulates a cache that was disconnected while a tenant was created and
+// purged. The cache must still catch up, because it also serves other tenants.
 func watchResumesAcrossPurge(t *testing.T, r *replica) {
 	t.Helper()
 	position := must[consent.View](t)(r.node.View(background(t), consent.Consistency{Full: true}))
@@ -114,11 +115,13 @@ func watchResumesAcrossPurge(t *testing.T, r *replica) {
 	}
 	hasPolicy := func(tenant *consentv1.WatchTenant) bool { return tenant.GetPolicyVersion() != 0 }
 	if len(tenants) == 0 || slices.ContainsFunc(tenants, hasPolicy) {
-		t.Errorf("the cache got %v, want the tenant without a policy", tenants)
+		t.Errorf("tenants in the change feed = %v, want the purged tenant without a policy",
+			tenants)
 	}
 }
 
-// TestPurgeNeedsTenant guards against a forgotten field, which other calls take for "default".
+// TestPurgeNeedsTenant checks that PurgeTenant rejects an empty tenant, which other RPCs treat as
+// "default".
 func TestPurgeNeedsTenant(t *testing.T) {
 	r := newRig(t)
 	for _, name := range []string{"", "No Name"} {

@@ -51,7 +51,8 @@ purposes:
     necessary_for_contract: true
 `
 
-// withoutSignals returns testPolicy with recommendations that ignore the signals of requests.
+// withoutSignals returns testPolicy without the tcf and gpc settings of the recommendations
+// purpose.
 func withoutSignals() string {
 	return strings.Replace(testPolicy, "    tcf: [1, 3, 4]\n    gpc: objection\n", "", 1)
 }
@@ -74,7 +75,7 @@ type rig struct {
 	log         *safeText
 }
 
-// safeText is a log for concurrent writers.
+// safeText is a log buffer that is safe for concurrent use.
 type safeText struct {
 	mu   sync.Mutex
 	text strings.Builder
@@ -116,14 +117,14 @@ func newRig(tb testing.TB, change ...func(*Options)) *rig {
 	if r.replicaConn == nil {
 		r.replicaConn = r.conn
 	}
-	// a sidecar has no DiscoveryService
+	// A sidecar doesn't serve DiscoveryService.
 	r.discovery = peerv1.NewDiscoveryServiceClient(r.replicaConn)
 	r.connect(r.conn)
 	return r
 }
 
-// behindSidecar serves a replica, and changes its options into those of a sidecar. It returns a
-// connection to the replica.
+// behindSidecar starts a replica with o, then rewrites o to configure a sidecar in front of that
+// replica. It returns a connection to the replica.
 func behindSidecar(tb testing.TB, o *Options) *grpc.ClientConn {
 	tb.Helper()
 	replica := *o
@@ -139,7 +140,7 @@ func behindSidecar(tb testing.TB, o *Options) *grpc.ClientConn {
 	return conn
 }
 
-// connect creates the clients of the services that a sidecar has too.
+// connect creates clients for the services that both replicas and sidecars provide.
 func (r *rig) connect(conn *grpc.ClientConn) {
 	r.permissions = consentv1.NewPermissionServiceClient(conn)
 	r.records = consentv1.NewRecordServiceClient(conn)
@@ -161,7 +162,7 @@ func serve(tb testing.TB, o Options) (*Server, *grpc.ClientConn) {
 		grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) {
 			return listener.DialContext(ctx)
 		}),
-		grpc.WithMaxHeaderListSize(8<<10), // like clients in other languages
+		grpc.WithMaxHeaderListSize(8<<10), // the limit of non-Go clients
 		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(64<<20))))
 	tb.Cleanup(func() {
 		conn.Close()
@@ -208,16 +209,17 @@ func must[T any](tb testing.TB) func(T, error) T {
 	}
 }
 
-// wantError fails unless the error is a status with the code and exactly one ErrorInfo with the
-// reason. It also requires a BadRequest where the reason implies one, and no subject in the status.
+// wantError fails the test unless err is a status with the given code and exactly one ErrorInfo
+// with the given reason. The status must have a BadRequest detail if the reason requires one, and
+// must not leak the subject id.
 func wantError(t *testing.T, err error, code codes.Code, reason string) *status.Status {
 	t.Helper()
 	if err == nil {
-		t.Fatalf("no error, want %s", reason)
+		t.Fatalf("error = nil, want %s", reason)
 	}
 	var given interface{ GRPCStatus() *status.Status }
 	if !errors.As(err, &given) {
-		t.Fatalf("error %v is no status, want %s", err, reason)
+		t.Fatalf("error = %v, want a gRPC status with reason %s", err, reason)
 	}
 	s := given.GRPCStatus()
 	wantStatus(t, s, code, reason)
@@ -241,22 +243,23 @@ func wantStatus(t *testing.T, s *status.Status, code codes.Code, reason string) 
 	}
 	if s.Code() != code || len(infos) != 1 || infos[0].GetReason() != reason ||
 		infos[0].GetDomain() != "consentd" {
-		t.Errorf("status %v with %v, want %v and one ErrorInfo %s", s, infos, code, reason)
+		t.Errorf("status = %v with details %v, want code %v and one ErrorInfo with reason %s",
+			s, infos, code, reason)
 	}
 	if wants := reason == "INVALID_ARGUMENT" ||
 		reason == "INVALID_POLICY"; wants != (len(bad.GetFieldViolations()) > 0) {
-		t.Errorf("%s: violations %v", reason, bad)
+		t.Errorf("BadRequest for %s = %v, want field violations: %t", reason, bad, wants)
 	}
 	wants := reason == "OVERLOADED" || reason == "RESTORING"
 	if wants != (retry.GetRetryDelay() != nil) {
-		t.Errorf("%s: RetryInfo %v", reason, retry)
+		t.Errorf("RetryInfo for %s = %v, want a retry delay: %t", reason, retry, wants)
 	}
 	if strings.Contains(strings.ToLower(s.Proto().String()), "anna") {
-		t.Errorf("%v names the subject", s)
+		t.Errorf("status = %v, want it not to contain the subject id", s)
 	}
 }
 
-// wantViolation fails unless the request was refused because of a field.
+// wantViolation fails the test unless err is InvalidArgument with a violation for field.
 func wantViolation(t *testing.T, err error, field string) {
 	t.Helper()
 	s := wantError(t, err, codes.InvalidArgument, "INVALID_ARGUMENT")
@@ -269,14 +272,14 @@ func wantViolation(t *testing.T, err error, field string) {
 			}
 		}
 	}
-	t.Errorf("%v has no violation of %s", s.Proto(), field)
+	t.Errorf("status = %v, want a field violation for %s", s.Proto(), field)
 }
 
 const anna = "anna@example.org"
 
 func ago(d time.Duration) *timestamppb.Timestamp { return timestamppb.New(time.Now().Add(-d)) }
 
-// grant returns a proven grant, with optional changes.
+// grant returns a GRANTED event with full proof, after applying any modifiers.
 func grant(subject, permission string, change ...func(*consentv1.Event)) *consentv1.Event {
 	e := &consentv1.Event{
 		Subject: subject, Kind: consentv1.EventKind_EVENT_KIND_GRANTED, OccurredAt: ago(time.Hour),
@@ -316,7 +319,7 @@ func (r *rig) check(t *testing.T, subject string, permissions ...string) *consen
 func reasonOf(t *testing.T, r *consentv1.CheckResponse) consentv1.Reason {
 	t.Helper()
 	if len(r.GetResults()) != 1 || r.GetResults()[0].GetAnswer() == nil {
-		t.Fatalf("results %v, want one answer", r.GetResults())
+		t.Fatalf("Check() results = %v, want exactly one answer", r.GetResults())
 	}
 	return r.GetResults()[0].GetAnswer().GetReason()
 }

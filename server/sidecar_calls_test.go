@@ -27,7 +27,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 )
 
-// fakeUpstream is a connection to replicas with a scripted reply.
+// fakeUpstream is a fake replica connection that returns scripted responses.
 type fakeUpstream struct {
 	grpc.ClientConnInterface
 	calls  atomic.Int32
@@ -41,7 +41,7 @@ func (u *fakeUpstream) Invoke(
 	return u.answer(ctx, request.(proto.Message), reply.(proto.Message))
 }
 
-// sidecar is the service of a sidecar with scripted replicas.
+// sidecar is a sidecar's permission service backed by a fakeUpstream.
 type sidecar struct {
 	memory   *memoryBackend
 	cache    *memoryCache
@@ -49,7 +49,7 @@ type sidecar struct {
 	service  *permissionService
 }
 
-// newSidecar returns a sidecar with the cached subjects that isCached selects.
+// newSidecar returns a sidecar whose cache holds the subjects for which isCached returns true.
 func newSidecar(t *testing.T, isCached func(string) bool) *sidecar {
 	t.Helper()
 	p := &sidecar{memory: newMemory(), upstream: &fakeUpstream{}}
@@ -59,7 +59,7 @@ func newSidecar(t *testing.T, isCached func(string) bool) *sidecar {
 	return p
 }
 
-// withState returns the shared state of a sidecar with the same replicas, but another cache.
+// withState returns a sharedState with the same upstream but a different cache.
 func (p *sidecar) withState(t *testing.T, cache CacheState) *sharedState {
 	t.Helper()
 	o := Options{State: cache, Upstream: p.upstream}
@@ -80,8 +80,8 @@ func batchRequest(subjects ...string) *consentv1.BatchCheckRequest {
 	return r
 }
 
-// TestBatchIsNotSplit: a batch is answered from the cache if all records are in it. Otherwise a
-// replica answers all of it, at the local revision or a newer one.
+// TestBatchIsNotSplit checks that a batch is served locally only if all its records are cached.
+// Otherwise the whole batch is proxied to a replica, at the sidecar's revision or later.
 func TestBatchIsNotSplit(t *testing.T) {
 	tests := []struct {
 		name     string
@@ -102,7 +102,7 @@ func TestBatchIsNotSplit(t *testing.T) {
 			p.upstream.answer = func(_ context.Context, request, reply proto.Message) error {
 				got := request.(*consentv1.BatchCheckRequest).GetConsistency().GetAtLeast()
 				if got != reached {
-					t.Errorf("asked at %q, want %q", got, reached)
+					t.Errorf("upstream at_least revision = %q, want %q", got, reached)
 				}
 				proto.Merge(reply, &consentv1.BatchCheckResponse{
 					PolicyVersion: 42, Age: durationpb.New(0),
@@ -114,14 +114,14 @@ func TestBatchIsNotSplit(t *testing.T) {
 				t.Fatal(err)
 			}
 			if passed := reply.GetPolicyVersion() == 42; passed != tt.passed {
-				t.Errorf("passed on: %t, want %t", passed, tt.passed)
+				t.Errorf("BatchCheck() proxied = %t, want %t", passed, tt.passed)
 			}
 		})
 	}
 }
 
-// TestRefusedItemsHaveResults has a replica of the first release, which returns refused items
-// without results.
+// TestRefusedItemsHaveResults checks that the sidecar fills in results for rejected items, which
+// replicas running the first release omit.
 func TestRefusedItemsHaveResults(t *testing.T) {
 	p := newSidecar(t, nothingCached)
 	refused := rpcerror.Status(rpcerror.Invalid("subject", "so it is")).Proto()
@@ -143,7 +143,7 @@ func TestRefusedItemsHaveResults(t *testing.T) {
 		for _, result := range reply.GetItems()[i].GetResults() {
 			got = append(got, result.GetPermission())
 			if !proto.Equal(result.GetStatus(), refused) {
-				t.Errorf("item %d has the result %v", i, result)
+				t.Errorf("item %d: result = %v, want status %v", i, result, refused)
 			}
 		}
 		if !slices.Equal(got, want) {
@@ -152,15 +152,15 @@ func TestRefusedItemsHaveResults(t *testing.T) {
 	}
 }
 
-// TestProxiedAnswerAge: the age counts from before the request was sent, and cache_for ends with
-// the local bound.
+// TestProxiedAnswerAge checks that a proxied response's age includes the round trip, and that
+// cache_for is capped by the sidecar's staleness bound.
 func TestProxiedAnswerAge(t *testing.T) {
 	const second = time.Second
 	tests := []struct {
 		name string
-		// the age in the replica's reply, and the duration of the call
+		// told is the age that the replica reports, and took is the call's latency.
 		told, took      time.Duration
-		kept            time.Duration // cache_for in the replica's reply
+		kept            time.Duration // cache_for in the replica's response
 		age, keeps      time.Duration
 		stale, unproven bool
 	}{
@@ -206,7 +206,8 @@ func TestProxiedAnswerAge(t *testing.T) {
 				reply, err := p.service.batchCheckProto(t.Context(), t, batchRequest("anyone"))
 				if tt.stale {
 					if !errors.Is(err, consent.ErrStale) {
-						t.Errorf("%v, error %v, want %v", reply, err, consent.ErrStale)
+						t.Errorf("BatchCheck() = %v, %v, want error %v",
+							reply, err, consent.ErrStale)
 					}
 					return
 				}
@@ -215,16 +216,16 @@ func TestProxiedAnswerAge(t *testing.T) {
 				}
 				keeps := reply.GetItems()[0].GetResults()[0].GetAnswer().GetCacheFor().AsDuration()
 				if age := reply.GetAge().AsDuration(); age != tt.age || keeps != tt.keeps {
-					t.Errorf("age %s, to be kept for %s, want %s and %s", age, keeps, tt.age,
-						tt.keeps)
+					t.Errorf("BatchCheck() age = %s, cache_for = %s, want %s and %s",
+						age, keeps, tt.age, tt.keeps)
 				}
 			})
 		})
 	}
 }
 
-// TestStaleSidecarProxiesNothing: a proxied answer must not be older than earlier ones, and a stale
-// sidecar can't guarantee that.
+// TestStaleSidecarProxiesNothing checks that a stale sidecar fails instead of proxying, because it
+// can't guarantee monotonic reads.
 func TestStaleSidecarProxiesNothing(t *testing.T) {
 	p := newSidecar(t, nothingCached)
 	p.memory.freshAsOf = func() time.Time { return time.Now().Add(-2 * time.Hour) }
@@ -246,15 +247,16 @@ func TestStaleSidecarProxiesNothing(t *testing.T) {
 	}
 	for name, call := range calls {
 		if err := call(); !errors.Is(err, consent.ErrStale) {
-			t.Errorf("%s: error %v, want %v", name, err, consent.ErrStale)
+			t.Errorf("%s on a stale sidecar = %v, want %v", name, err, consent.ErrStale)
 		}
 	}
 	if n := p.upstream.calls.Load(); n != 0 {
-		t.Errorf("replicas were asked %d times", n)
+		t.Errorf("got %d upstream calls, want 0", n)
 	}
 }
 
-// TestOwnRevisionIsHidden: a revision that the caller didn't name can't cause EPOCH_CHANGED.
+// TestOwnRevisionIsHidden checks that EPOCH_CHANGED is returned only if the client supplied the
+// revision, not if the sidecar added it.
 func TestOwnRevisionIsHidden(t *testing.T) {
 	p := newSidecar(t, nothingCached)
 	p.upstream.answer = func(
@@ -272,7 +274,8 @@ func TestOwnRevisionIsHidden(t *testing.T) {
 	wantStatus(t, rpcerror.Status(err), codes.FailedPrecondition, "EPOCH_CHANGED")
 }
 
-// TestUnknownTenantIsProxied: a sidecar may follow only some tenants.
+// TestUnknownTenantIsProxied checks that requests for an unknown tenant go to a replica, because a
+// sidecar may cache only some tenants.
 func TestUnknownTenantIsProxied(t *testing.T) {
 	p := newSidecar(t, nothingCached)
 	p.upstream.answer = func(_ context.Context, _, reply proto.Message) error {
@@ -283,7 +286,8 @@ func TestUnknownTenantIsProxied(t *testing.T) {
 		Tenant: "other", Subject: "a", Permissions: []string{"crm_storage"},
 	})
 	if err != nil || reply.GetPolicyVersion() != 42 {
-		t.Errorf("%v, error %v", reply, err)
+		t.Errorf("Check(unknown tenant) = %v, %v, want the replica's response (policy version 42)",
+			reply, err)
 	}
 }
 
@@ -308,12 +312,12 @@ func (s *slowState) View(ctx context.Context, c consent.Consistency) (consent.Vi
 	return s.State.View(context.Background(), consent.Consistency{})
 }
 
-// TestUpstreamFailures: a call that can't have arrived is reported as not executed, and any other
-// as unknown.
+// TestUpstreamFailures checks that a write fails with NOT_WRITTEN if it can't have reached a
+// replica, and with OUTCOME_UNKNOWN otherwise.
 func TestUpstreamFailures(t *testing.T) {
 	tests := []struct {
 		name                 string
-		cut                  bool // after the call has arrived
+		cut                  bool // drop the connection after the call arrives
 		read, write          string
 		readWords, saidTwice string
 	}{
@@ -347,7 +351,8 @@ func TestUpstreamFailures(t *testing.T) {
 				s := wantError(t, call(background(t)), codes.Unavailable, want)
 				if want == tt.read && !strings.Contains(s.Message(), tt.readWords) ||
 					!strings.Contains(s.Message(), tt.saidTwice) {
-					t.Errorf("%s says %q", method, s.Message())
+					t.Errorf("%s() error = %q, want it to contain %q and, for reads, %q",
+						method, s.Message(), tt.saidTwice, tt.readWords)
 				}
 			}
 		})
@@ -415,8 +420,8 @@ func (l *cuttingListener) cut() {
 	l.conns = nil
 }
 
-// TestCacheMissDoesntBlockStream: on a shared stream, questions with cached records overtake one
-// with a missing record.
+// TestCacheMissDoesntBlockStream checks that a cache miss causes no head-of-line blocking for cache
+// hits on the same stream.
 func TestCacheMissDoesntBlockStream(t *testing.T) {
 	memory := newMemory()
 	memory.put(t, defaultTenant, testPolicy)
@@ -444,7 +449,7 @@ func TestCacheMissDoesntBlockStream(t *testing.T) {
 		if got := must[*consentv1.StreamCheckResponse](t)(
 			stream.Recv(),
 		); got.GetCorrelationId() != want || got.GetCheck() == nil {
-			t.Errorf("%v, want the answer to question %d", got, want)
+			t.Errorf("Recv() = %v, want a check result with correlation id %d", got, want)
 		}
 		if want == 2 {
 			close(fetch)
@@ -455,8 +460,8 @@ func TestCacheMissDoesntBlockStream(t *testing.T) {
 	}
 }
 
-// TestSidecarTimesOnlyChecks: replicas log slow writes, and waiting until a write is in effect
-// everywhere isn't slow.
+// TestSidecarTimesOnlyChecks checks that a sidecar logs slow calls only for checks. Replicas
+// already log slow writes, and WAIT_FOR_EVERYWHERE is expected to take time.
 func TestSidecarTimesOnlyChecks(t *testing.T) {
 	log := new(logtest.Recorder)
 	s, _ := serve(t, Options{
@@ -472,7 +477,7 @@ func TestSidecarTimesOnlyChecks(t *testing.T) {
 
 		want := service == "consent.v1.PermissionService" || service == "grpc.health.v1.Health"
 		if isTimed := len(log.Lines("method="+service+"/")) > 0; isTimed != want {
-			t.Errorf("%s is timed: %t, want %t", service, isTimed, want)
+			t.Errorf("slow calls to %s logged = %t, want %t", service, isTimed, want)
 		}
 	}
 }
@@ -489,14 +494,14 @@ func TestSidecarOptions(t *testing.T) {
 		},
 	} {
 		if _, err := New(o); err == nil {
-			t.Errorf("%s: no error", name)
+			t.Errorf("New(sidecar with %s) succeeded, want an error", name)
 		}
 	}
 }
 
-// TestWaitingWritesAreNoLoad: a sidecar answers checks while writes wait until they are in effect
-// everywhere.
-func TestWaitingWritesAreNoLoad(t *testing.T) {
+// TestWaitingWritesDoNotCountAsInFlight checks that pending WAIT_FOR_EVERYWHERE writes don't count toward a
+// sidecar's MaxInFlight.
+func TestWaitingWritesDoNotCountAsInFlight(t *testing.T) {
 	p := newSidecar(t, func(string) bool { return true })
 	begun, release := make(chan struct{}), make(chan struct{})
 	p.upstream.answer = func(context.Context, proto.Message, proto.Message) error {
@@ -517,7 +522,7 @@ func TestWaitingWritesAreNoLoad(t *testing.T) {
 			Subject: anna, Permissions: []string{"crm_storage"},
 		})
 	if err != nil {
-		t.Errorf("a check while a write waits: %v", err)
+		t.Errorf("Check() during a pending write = %v, want nil", err)
 	}
 	close(release)
 	if err := <-written; err != nil {

@@ -20,8 +20,8 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 )
 
-// TestAnswersWaitForTheirRevision: a reply with a newer revision than the sidecar's is held back
-// until the sidecar has reached it. Otherwise the next answer from the cache could be older.
+// TestAnswersWaitForTheirRevision checks that a proxied response is held until the sidecar has
+// caught up with its revision. Otherwise the next cached response could be older.
 func TestAnswersWaitForTheirRevision(t *testing.T) {
 	at := func(epoch, index uint64) string {
 		return consent.Revision{Epoch: epoch, Index: index}.String()
@@ -67,8 +67,8 @@ func TestAnswersWaitForTheirRevision(t *testing.T) {
 				} {
 					began := time.Now()
 					if err := ask(); !errors.Is(err, tt.want) || time.Since(began) != tt.takes {
-						t.Errorf("%s: error %v after %s, want %v after %s", call, err,
-							time.Since(began), tt.want, tt.takes)
+						t.Errorf("%s = %v after %s, want %v after %s",
+							call, err, time.Since(began), tt.want, tt.takes)
 					}
 				}
 			})
@@ -76,8 +76,8 @@ func TestAnswersWaitForTheirRevision(t *testing.T) {
 	}
 }
 
-// TestUnknownFieldsAreProxied: a request with fields of a later version goes to a replica
-// unchanged, even if the known fields could be answered locally.
+// TestUnknownFieldsAreProxied checks that a request with fields from a newer API version is
+// forwarded unchanged, even if it could otherwise be served locally.
 func TestUnknownFieldsAreProxied(t *testing.T) {
 	beyond := protowire.AppendString(protowire.AppendTag(nil, 999, protowire.BytesType),
 		"a later version's")
@@ -124,16 +124,16 @@ func TestUnknownFieldsAreProxied(t *testing.T) {
 				t.Fatal(err)
 			}
 			if asked == nil {
-				t.Fatal("it was answered here")
+				t.Fatal("request with unknown fields was served locally, want it proxied")
 			}
 			if text := must[[]byte](t)(proto.Marshal(asked)); !bytes.Contains(text, beyond) {
-				t.Errorf("it was passed on as %v", asked)
+				t.Errorf("proxied request = %v, want the unknown field preserved", asked)
 			}
 		})
 	}
 }
 
-// invoke calls the method that a request belongs to.
+// invoke calls the RPC that matches the request's type.
 func invoke(ctx context.Context, conn *grpc.ClientConn, question proto.Message) error {
 	switch question.(type) {
 	case *consentv1.CheckRequest:
@@ -151,8 +151,8 @@ func invoke(ctx context.Context, conn *grpc.ClientConn, question proto.Message) 
 	}
 }
 
-// TestSidecarWaitsForWrites: a sidecar itself waits until a write is in effect everywhere, so that
-// the call doesn't occupy a stream of the replica.
+// TestSidecarWaitsForWrites checks that the sidecar does the WAIT_FOR_EVERYWHERE wait itself, so
+// that the call doesn't tie up a stream on the replica.
 func TestSidecarWaitsForWrites(t *testing.T) {
 	for name, tt := range map[string]struct {
 		bound time.Duration
@@ -193,15 +193,15 @@ func TestSidecarWaitsForWrites(t *testing.T) {
 				began := time.Now()
 				if err := write(t.Context()); err != nil || asked != tt.asked ||
 					time.Since(began) != tt.takes {
-					t.Errorf("error %v after %s, and the replica was asked to wait for %s", err,
-						time.Since(began), asked)
+					t.Errorf("WriteEvents() = %v after %s with upstream wait_for %s, want nil "+
+						"after %s with %s", err, time.Since(began), asked, tt.takes, tt.asked)
 				}
 				asked = -1
 				ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 				defer cancel()
 				if err := write(ctx); tt.bound > 0 && (err == nil || asked != -1) {
-					t.Errorf("with too short a deadline: error %v, and the replica was asked: %t",
-						err, asked != -1)
+					t.Errorf("WriteEvents(short deadline) = %v, proxied = %t, want an error "+
+						"without proxying", err, asked != -1)
 				}
 			})
 		})
@@ -215,8 +215,8 @@ type boundedCache struct {
 
 func (n boundedCache) ClusterBound() time.Duration { return n.bound }
 
-// TestLostReadsAreRetried: when a replica's connection is closed, pending reads are repeated on
-// another one.
+// TestLostReadsAreRetried checks that in-flight reads are retried on a new connection when the
+// connection to a replica drops.
 func TestLostReadsAreRetried(t *testing.T) {
 	memory := newMemory()
 	memory.put(t, defaultTenant, testPolicy)
@@ -249,7 +249,7 @@ func TestLostReadsAreRetried(t *testing.T) {
 	} {
 		cut.Store(true)
 		if err := invoke(background(t), conn, question); err != nil {
-			t.Errorf("%T: %v", question, err)
+			t.Errorf("invoke(%T) with a dropped connection = %v, want nil", question, err)
 		}
 	}
 }

@@ -21,8 +21,8 @@ import (
 	"google.golang.org/grpc/metadata"
 )
 
-// TestSegmentSurvivesLostConnection cuts a real connection with several chunks in flight. Each
-// chunk has an opt-out at another position, so a reply that belongs to another chunk is noticed.
+// TestSegmentSurvivesLostConnection drops a real connection with several chunks in flight. Each
+// chunk has an opt-out at a different position, so that mismatched responses are detected.
 func TestSegmentSurvivesLostConnection(t *testing.T) {
 	const chunks, cutAt = 12, 3
 	const chunkIDs = checkcore.MaxListIDs + 1
@@ -80,15 +80,15 @@ func TestSegmentSurvivesLostConnection(t *testing.T) {
 	for i := range chunks {
 		reply := must[*consentv1.CheckSegmentResponse](t)(stream.Recv())
 		if at := slices.Index(reply.GetAnswers(), byte(consent.ReasonWithdrawn)); at != i {
-			t.Errorf("reply %d has the opt-out at position %d", i, at)
+			t.Errorf("response %d: opt-out position = %d, want %d", i, at, i)
 		}
 	}
 	if records.Load() < chunks*chunkIDs {
-		t.Errorf("the replica has read only %d records", records.Load())
+		t.Errorf("replica read %d records, want at least %d", records.Load(), chunks*chunkIDs)
 	}
 }
 
-// oneChunkStream is the stream of a segment with a single chunk.
+// oneChunkStream is a fake CheckSegment stream with a single chunk.
 type oneChunkStream struct {
 	grpc.ServerStream
 	ctx      context.Context
@@ -109,7 +109,7 @@ func (s *oneChunkStream) RecvMsg(into any) error {
 			},
 		}
 	case 2:
-		const ids = checkcore.MaxListIDs + 1 // a small list would count as a check itself
+		const ids = checkcore.MaxListIDs + 1 // the pacer treats smaller lists as checks
 		chunk.Packed, chunk.Lengths = strings.Repeat("a", ids), slices.Repeat([]uint32{1}, ids)
 	default:
 		return io.EOF
@@ -117,7 +117,8 @@ func (s *oneChunkStream) RecvMsg(into any) error {
 	return nil
 }
 
-// TestReplicaPacesSegmentForSidecarsChecks sends the header of a sidecar that is answering checks.
+// TestReplicaPacesSegmentForSidecarsChecks checks that a replica throttles a segment if the request
+// header shows that the sidecar is serving checks.
 func TestReplicaPacesSegmentForSidecarsChecks(t *testing.T) {
 	for hasChecks, header := range map[bool]metadata.MD{
 		false: {}, true: {"consentd-during-checks": {"1"}},
@@ -130,9 +131,9 @@ func TestReplicaPacesSegmentForSidecarsChecks(t *testing.T) {
 			}
 
 			if got := service.pacer.HasChecks(); got != hasChecks {
-				t.Errorf("the replica paces: %t, want %t", got, hasChecks)
+				t.Errorf("pacer.HasChecks() = %t, want %t", got, hasChecks)
 			}
-			synctest.Wait() // for the goroutine of the pacer
+			synctest.Wait() // wait for the pacer's goroutine
 		})
 	}
 }

@@ -9,7 +9,7 @@ import (
 	"github.com/consentd/consentd/consent"
 )
 
-// sidecarTest is the test with a sidecar in its subtests.
+// sidecarTest is the name of the test whose subtests run through a sidecar.
 const sidecarTest = "TestThroughASidecar"
 
 // usesSidecar reports whether newRig has to put a sidecar in front of the server.
@@ -18,11 +18,11 @@ func usesSidecar(tb testing.TB) bool {
 	return strings.HasPrefix(tb.Name(), sidecarTest+"/")
 }
 
-// memoryCache is a CacheState with a part of the state.
+// memoryCache is a CacheState that caches only some subjects.
 type memoryCache struct {
 	State
 	mu          sync.Mutex
-	isCached    func(subject string) bool // nil selects every subject that was looked up before
+	isCached    func(subject string) bool // if nil, subjects are cached on first lookup
 	seen        map[string]bool
 	beforeFetch func() // called before a missing record is fetched
 }
@@ -65,7 +65,7 @@ func (n *memoryCache) Held(t *consent.Tenant, subject string) (consent.View, con
 	return view, record, err == nil
 }
 
-// TestThroughASidecar runs tests of a server on a sidecar, which has to behave the same.
+// TestThroughASidecar reruns server tests through a sidecar, which must behave like a replica.
 func TestThroughASidecar(t *testing.T) {
 	t.Parallel()
 	for name, test := range map[string]func(*testing.T){
@@ -76,10 +76,10 @@ func TestThroughASidecar(t *testing.T) {
 		"BackendErrors":                     TestBackendErrors,
 		"BatchCheck":                        TestBatchCheck,
 		"Compare":                           TestCompare,
-		"FurtherIDs":                        TestFurtherIDs,
+		"FurtherIDs":                        TestCheckWithAliases,
 		"CheckSignals":                      TestCheckSignals,
 		"HiddenDeviceIsSkipped":             TestHiddenDeviceIsSkipped,
-		"RepliesNameTheBound":               TestRepliesNameTheBound,
+		"RepliesNameTheBound":               TestResponsesIncludeStalenessBound,
 		"RecordSignal":                      TestRecordSignal,
 		"RecordSignalWaits":                 TestRecordSignalWaits,
 		"DeniedBy":                          TestDeniedBy,
@@ -87,7 +87,7 @@ func TestThroughASidecar(t *testing.T) {
 		"BatchLimits":                       TestBatchLimits,
 		"Explain":                           TestExplain,
 		"EveryCallWithEveryRole":            TestEveryCallWithEveryRole,
-		"CallersNameTheirTenants":           TestCallersNameTheirTenants,
+		"CallersNameTheirTenants":           TestCallersAreRestrictedToTheirTenants,
 		"ExplainWithoutPolicy":              TestExplainWithoutPolicy,
 		"SupposedEventsFoldLikeWrittenOnes": TestSupposedEventsFoldLikeWrittenOnes,
 		"DrainEndsStreamsAndFinishesCalls":  TestDrainEndsStreamsAndFinishesCalls,

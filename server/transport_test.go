@@ -18,7 +18,7 @@ import (
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
 )
 
-// farListener accepts connections that seem to come from another machine.
+// farListener makes accepted connections appear to come from a remote host.
 type farListener struct{ net.Listener }
 
 type farConn struct{ net.Conn }
@@ -30,7 +30,7 @@ func (l farListener) Accept() (net.Conn, error) {
 
 func (farConn) RemoteAddr() net.Addr { return &net.TCPAddr{IP: net.IPv4(192, 0, 2, 1), Port: 1} }
 
-// TestRemovedSocket: somebody removes the file of a unix socket. The server makes it again.
+// TestRemovedSocket checks that the server recreates its unix socket if the file is deleted.
 func TestRemovedSocket(t *testing.T) {
 	testlong.Skip(t)
 	t.Parallel()
@@ -54,11 +54,11 @@ func TestRemovedSocket(t *testing.T) {
 		t.Error(err)
 	}
 	if err := <-served; err != nil {
-		t.Errorf("the server ended with %v", err)
+		t.Errorf("Serve() = %v, want nil", err)
 	}
 }
 
-// TestUnixSocketWithTLS: a server with TLS takes both on a unix socket.
+// TestUnixSocketWithTLS checks that a TLS server accepts both plaintext and TLS on a unix socket.
 func TestUnixSocketWithTLS(t *testing.T) {
 	r := newRig(t)
 	ca := testca.New(t)
@@ -84,7 +84,7 @@ func TestUnixSocketWithTLS(t *testing.T) {
 			grpc.WithTransportCredentials(by)))
 		if _, err := healthpb.NewHealthClient(conn).Check(background(t),
 			&healthpb.HealthCheckRequest{}); err != nil {
-			t.Errorf("%s: %v", name, err)
+			t.Errorf("health Check() over %s = %v, want nil", name, err)
 		}
 		conn.Close()
 	}

@@ -11,7 +11,7 @@ import (
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
-// manyStreams is a number of streams whose rounds are 15 ms apart.
+// manyStreams is the stream count at which the fan-out interval is 15 ms.
 const manyStreams = 200
 
 // watchMany opens manyStreams streams, and returns them once the server is idle.
@@ -28,8 +28,8 @@ func (r *rig) watchMany(t *testing.T) []*watchClient {
 	return streams
 }
 
-// writeSubject writes an entry that changes one subject, and waits until the streams have reacted.
-// It returns the subject's bucket.
+// writeSubject writes an entry that changes one subject and waits until the streams are idle. It
+// returns the subject's bucket.
 func (r *rig) writeSubject(t *testing.T, subject string) uint32 {
 	t.Helper()
 	r.write(t, grant(subject, "newsletter/email"))
@@ -60,7 +60,8 @@ func TestManyStreamsGetCoalescedChanges(t *testing.T) {
 			wantReceived := func(what string, buckets []uint32) {
 				for n, bucket := range buckets {
 					if !received[bucket] {
-						t.Fatalf("stream %d: %s came without write %d", i, what, n)
+						t.Fatalf("stream %d: received %s before write %d, want the write first",
+							i, what, n)
 					}
 				}
 			}
@@ -84,13 +85,14 @@ func TestManyStreamsGetCoalescedChanges(t *testing.T) {
 			}
 
 			if messages > maxMessages {
-				t.Fatalf("stream %d: %d messages, want at most %d", i, messages, maxMessages)
+				t.Fatalf("stream %d: got %d messages, want at most %d", i, messages, maxMessages)
 			}
 		}
 	})
 }
 
-// TestRequestsFlushHeldChanges: the clock of synctest advances only if a stream waits for a timer.
+// TestRequestsFlushHeldChanges checks that a ping or fill request flushes pending changes
+// immediately. The synctest clock would advance only if the stream waited for a timer.
 func TestRequestsFlushHeldChanges(t *testing.T) {
 	fills := &consentv1.WatchRequest{
 		Message: &consentv1.WatchRequest_Fills{Fills: new(consentv1.WatchFills)},
@@ -108,14 +110,16 @@ func TestRequestsFlushHeldChanges(t *testing.T) {
 			w.changes(t)
 			w.send(t, request)
 			if position := w.changes(t).GetPosition(); position != 3 || time.Since(began) != 0 {
-				t.Errorf("%v: position %d after %s", request, position, time.Since(began))
+				t.Errorf("after sending %v: got position %d in %s, want position 3 immediately",
+					request, position, time.Since(began))
 			}
 		}
 	})
 }
 
-// TestSidecarWithLowBoundReadsItsWrite: a released sidecar waits for its write for one period of
-// its pings. The write comes just after a round and a ping, which is the worst case.
+// TestSidecarWithLowBoundReadsItsWrite checks that a write reaches a sidecar within one ping
+// period, which is how long released sidecars wait for their own writes. It tests the worst case: a
+// write just after a fan-out round and a ping.
 func TestSidecarWithLowBoundReadsItsWrite(t *testing.T) {
 	const period = 10 * time.Millisecond
 
@@ -139,7 +143,7 @@ func TestSidecarWithLowBoundReadsItsWrite(t *testing.T) {
 	})
 }
 
-// writingFills is a log with a write just before each fill.
+// writingFills wraps Watching to perform a write just before each Fill.
 type writingFills struct {
 	Watching
 	write func()
@@ -152,7 +156,8 @@ func (w writingFills) Fill(
 	return w.Watching.Fill(ctx, tenant, subject, atLeast)
 }
 
-// TestRecordsFollowTheirChanges: a near cache can use a record only at the record's position.
+// TestRecordsFollowTheirChanges checks that changes are sent before a filled record, because a near
+// cache can use a record only once it has reached the record's position.
 func TestRecordsFollowTheirChanges(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var r *rig
@@ -170,7 +175,7 @@ func TestRecordsFollowTheirChanges(t *testing.T) {
 			Fills: &consentv1.WatchFills{Requests: []*consentv1.FillRequest{request}},
 		}})
 		if m := w.next(t); m.GetChanges().GetPosition() != 3 {
-			t.Errorf("got %v, want the changes up to the record", m)
+			t.Errorf("first message after the fill request = %v, want changes up to position 3", m)
 		}
 	})
 }

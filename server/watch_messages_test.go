@@ -52,12 +52,12 @@ func (w *watchClient) send(t *testing.T, m *consentv1.WatchRequest) {
 	}
 }
 
-// next returns the next message, and fails if its sequence number isn't the next one.
+// next returns the next message and fails the test if it is out of sequence.
 func (w *watchClient) next(t *testing.T) *consentv1.WatchResponse {
 	t.Helper()
 	m := must[*consentv1.WatchResponse](t)(w.stream.Recv())
 	if w.sequence++; m.GetSequence() != w.sequence {
-		t.Fatalf("message %d came after %d", m.GetSequence(), w.sequence-1)
+		t.Fatalf("message sequence = %d, want %d", m.GetSequence(), w.sequence)
 	}
 	return m
 }
@@ -66,7 +66,7 @@ func (w *watchClient) reset(t *testing.T, reason consentv1.WatchResetReason) *co
 	t.Helper()
 	m := w.next(t)
 	if m.GetReset_() == nil || m.GetReset_().GetReason() != reason {
-		t.Fatalf("%v came, want a reset for %v", m, reason)
+		t.Fatalf("Recv() = %v, want a reset with reason %v", m, reason)
 	}
 	return m.GetReset_()
 }
@@ -74,7 +74,7 @@ func (w *watchClient) reset(t *testing.T, reason consentv1.WatchResetReason) *co
 func (w *watchClient) caughtUp(t *testing.T) {
 	t.Helper()
 	if m := w.next(t); m.GetCaughtUp() == nil {
-		t.Fatalf("%v came, want to be caught up", m)
+		t.Fatalf("Recv() = %v, want a CaughtUp message", m)
 	}
 }
 
@@ -82,7 +82,7 @@ func (w *watchClient) changes(t *testing.T) *consentv1.WatchChanges {
 	t.Helper()
 	m := w.next(t)
 	if m.GetChanges() == nil {
-		t.Fatalf("%v came, want changes", m)
+		t.Fatalf("Recv() = %v, want a Changes message", m)
 	}
 	return m.GetChanges()
 }
@@ -91,19 +91,20 @@ func (w *watchClient) pong(t *testing.T, id uint64) *consentv1.WatchPong {
 	t.Helper()
 	m := w.next(t)
 	if m.GetPong() == nil || m.GetPong().GetId() != id {
-		t.Fatalf("%v came, want pong %d", m, id)
+		t.Fatalf("Recv() = %v, want pong %d", m, id)
 	}
 	return m.GetPong()
 }
 
-// decodeBuckets returns the buckets of changes.
+// decodeBuckets decodes the delta-encoded buckets in c.
 func decodeBuckets(t *testing.T, c *consentv1.WatchChanges) (buckets []uint32) {
 	t.Helper()
 	rest, bucket := c.GetBuckets(), uint64(0)
 	for len(rest) > 0 {
 		difference, n := binary.Uvarint(rest)
 		if n <= 0 || difference == 0 && len(buckets) > 0 || bucket+difference >= consent.Buckets {
-			t.Fatalf("buckets %x", c.GetBuckets())
+			t.Fatalf("encoded buckets = %x, want varint deltas of increasing, in-range buckets",
+				c.GetBuckets())
 		}
 		rest, bucket = rest[n:], bucket+difference
 		buckets = append(buckets, uint32(bucket))
@@ -117,13 +118,15 @@ func TestWatch(t *testing.T) {
 	reset := w.reset(t, consentv1.WatchResetReason_WATCH_RESET_REASON_START)
 	if reset.GetEpoch() != memoryEpoch || reset.GetPosition() != 1 || reset.GetMore() ||
 		len(reset.GetTenants()) != 1 {
-		t.Errorf("%v", reset)
+		t.Errorf("reset = %v, want a single part at position 1 of the current epoch, with 1 tenant",
+			reset)
 	}
 	tenant := reset.GetTenants()[0]
 	if tenant.GetName() != defaultTenant || tenant.GetNumber() != 1 ||
 		tenant.GetPolicyVersion() != 1 ||
 		string(tenant.GetPolicyDocument()) != testPolicy || len(tenant.GetPermissions()) != 4 {
-		t.Errorf("%v", tenant)
+		t.Errorf("tenant in the reset = %v, want the default tenant with version 1 of testPolicy",
+			tenant)
 	}
 	w.caughtUp(t)
 
@@ -136,21 +139,23 @@ func TestWatch(t *testing.T) {
 	slices.Sort(want)
 	if got := decodeBuckets(t, changes); changes.GetPosition() != 2 || !slices.Equal(got, want) ||
 		len(changes.GetTenants()) != 0 {
-		t.Errorf("%v with %v, want %v", changes, got, want)
+		t.Errorf("changes = %v with buckets %v, want position 2, buckets %v and no tenants",
+			changes, got, want)
 	}
 
 	r.memory.put(t, defaultTenant, testPolicy+"# new")
 	changes = w.changes(t)
 	if len(changes.GetBuckets()) != 0 || len(changes.GetTenants()) != 1 ||
 		changes.GetTenants()[0].GetPolicyVersion() != 2 {
-		t.Errorf("%v", changes)
+		t.Errorf("changes after PutPolicy = %v, want no buckets and one tenant at policy version 2",
+			changes)
 	}
 
 	w.send(t, pingMessage(7, false))
 	pong := w.pong(t, 7)
 	if pong.GetPosition() != 3 || pong.GetAge() == nil ||
 		pong.GetBound().AsDuration() != time.Hour {
-		t.Errorf("%v", pong)
+		t.Errorf("pong = %v, want position 3, an age and a 1h bound", pong)
 	}
 	if err := w.stream.CloseSend(); err != nil {
 		t.Fatal(err)
@@ -166,17 +171,18 @@ func TestFill(t *testing.T) {
 	key := memoryKey{defaultTenant, "anna"}
 	if got.GetEpoch() != memoryEpoch || got.GetPosition() != 2 ||
 		got.GetBucket() != bucketOf(key) || got.GetFormat() != consent.RecordFormat {
-		t.Errorf("%v", got)
+		t.Errorf("Fill(anna) = %v, want position 2, anna's bucket, and the current epoch "+
+			"and format", got)
 	}
 	if record := consent.Record(got.GetRecord()); record.Validate() != nil ||
 		!slices.Equal(record, r.memory.subjects[key].record.ForDecisions(nil)) {
-		t.Errorf("record %x", record)
+		t.Errorf("Fill(anna) record = %x, want the stored record's valid ForDecisions form", record)
 	}
 	got = must[*consentv1.FillResponse](t)(r.watch.Fill(background(t), &consentv1.FillRequest{
 		Subject: "bert", Epoch: memoryEpoch,
 	}))
 	if len(got.GetRecord()) != 0 || got.GetPosition() != 2 {
-		t.Errorf("%v", got)
+		t.Errorf("Fill(unknown subject) = %v, want an empty record at position 2", got)
 	}
 	_, err := r.watch.Fill(background(t), &consentv1.FillRequest{Subject: "anna"})
 	wantViolation(t, err, "epoch")
@@ -184,14 +190,14 @@ func TestFill(t *testing.T) {
 	wantError(t, err, codes.FailedPrecondition, "EPOCH_CHANGED")
 }
 
-// TestWatchFills requests records on the change stream. Those that need another position, tenant or
-// epoch are left to Fill.
+// TestWatchFills requests records over the change stream. Requests for a different position, tenant
+// or epoch get an empty response and must fall back to Fill.
 func TestWatchFills(t *testing.T) {
 	r := newRig(t)
 	w := r.watchFrom(t, &consentv1.WatchStart{Tenants: []string{defaultTenant}})
 	w.reset(t, consentv1.WatchResetReason_WATCH_RESET_REASON_START)
 	if m := w.next(t); !m.GetCaughtUp().GetAcceptsFills() {
-		t.Fatalf("%v came, want that it accepts fills", m)
+		t.Fatalf("Recv() = %v, want CaughtUp with AcceptsFills set", m)
 	}
 	r.write(t, grant("anna", "newsletter/phone"))
 	w.changes(t)
@@ -215,7 +221,7 @@ func TestWatchFills(t *testing.T) {
 	w.send(t, fills(requests...))
 	filled := w.next(t).GetFilled()
 	if filled.GetId() != 5 || len(filled.GetResponses()) != len(requests) {
-		t.Fatalf("%v", filled)
+		t.Fatalf("Filled = %v, want id 5 with %d responses", filled, len(requests))
 	}
 	for i, got := range filled.GetResponses() {
 		want := new(consentv1.FillResponse)
@@ -223,7 +229,7 @@ func TestWatchFills(t *testing.T) {
 			want = must[*consentv1.FillResponse](t)(r.watch.Fill(background(t), requests[i]))
 		}
 		if !proto.Equal(got, want) {
-			t.Errorf("request %d: %v, want %v", i, got, want)
+			t.Errorf("fill response %d = %v, want %v", i, got, want)
 		}
 	}
 	w.send(t, fills(make([]*consentv1.FillRequest, changefeed.MaxFills+1)...))
@@ -231,8 +237,8 @@ func TestWatchFills(t *testing.T) {
 	wantViolation(t, err, "fills")
 }
 
-// TestFilledFollowsChanges: a record comes after all changes up to its position, so that the near
-// cache can use it at once.
+// TestFilledFollowsChanges checks that a record is sent after all changes up to its position, so
+// that the near cache can use it immediately.
 func TestFilledFollowsChanges(t *testing.T) {
 	r := newRig(t)
 	w := r.watchFrom(t, &consentv1.WatchStart{})
@@ -251,13 +257,14 @@ func TestFilledFollowsChanges(t *testing.T) {
 			position = m.GetChanges().GetPosition()
 		}
 		if at := m.GetFilled().GetResponses()[0].GetPosition(); at != i+2 || position != at {
-			t.Fatalf("a record of %d came after changes up to %d", at, position)
+			t.Fatalf("record position = %d, last change position = %d, want both %d",
+				at, position, i+2)
 		}
 	}
 }
 
-// TestWatchResumedAhead: a near cache comes from a replica that was ahead, where a tenant that it
-// follows was new. When this replica has caught up, it sends the tenant's changes.
+// TestWatchResumedAhead resumes a near cache on a lagging replica that doesn't yet have the watched
+// tenant. Once the replica catches up, it must send that tenant's changes.
 func TestWatchResumedAhead(t *testing.T) {
 	r := newRig(t)
 	w := r.watchFrom(t, &consentv1.WatchStart{
@@ -266,9 +273,9 @@ func TestWatchResumedAhead(t *testing.T) {
 	w.caughtUp(t)
 	w.send(t, pingMessage(1, false))
 	if pong := w.pong(t, 1); pong.GetPosition() != 2 || pong.GetAge() == nil {
-		t.Errorf("%v, want a proof at the reader's own position", pong)
+		t.Errorf("pong = %v, want an age at the client's position 2", pong)
 	}
-	r.memory.put(t, "brand", testPolicy) // at 2
+	r.memory.put(t, "brand", testPolicy) // index 2
 	_, err := r.memory.Write(background(t), consent.Write{
 		Tenant: "brand", Events: []consent.SubjectEvent{{Subject: "anna"}},
 	})
@@ -279,7 +286,8 @@ func TestWatchResumedAhead(t *testing.T) {
 	want := []uint32{bucketOf(memoryKey{"brand", "anna"})}
 	if got := decodeBuckets(t, changes); changes.GetPosition() != 3 || !slices.Equal(got, want) ||
 		len(changes.GetTenants()) != 0 {
-		t.Errorf("%v with %v, want %v at 3", changes, got, want)
+		t.Errorf("changes = %v with buckets %v, want position 3, buckets %v and no tenants",
+			changes, got, want)
 	}
 }
 
@@ -289,7 +297,7 @@ func TestWatchOfSomeTenants(t *testing.T) {
 	if reset := w.reset(
 		t, consentv1.WatchResetReason_WATCH_RESET_REASON_START,
 	); len(reset.GetTenants()) != 1 {
-		t.Errorf("%v", reset)
+		t.Errorf("reset = %v, want 1 tenant", reset)
 	}
 	w.caughtUp(t)
 	write := func(tenant string) (bucket uint32) {
@@ -314,23 +322,25 @@ func TestWatchOfSomeTenants(t *testing.T) {
 		}
 		if got := decodeBuckets(t, changes); changes.GetPosition() != tt.position ||
 			!slices.Equal(got, want) {
-			t.Errorf("%s: %v with %v, want %v at %d", tt.tenant, changes, got, want, tt.position)
+			t.Errorf("changes after a write to %s = %v with buckets %v, want buckets %v at "+
+				"position %d", tt.tenant, changes, got, want, tt.position)
 		}
 		if isNew := tt.tenant == "brand"; isNew != (len(changes.GetTenants()) == 1) {
-			t.Errorf("%s: tenants %v", tt.tenant, changes.GetTenants())
+			t.Errorf("changed tenants after a write to %s = %v, want one only for the new tenant "+
+				"\"brand\"", tt.tenant, changes.GetTenants())
 		}
 	}
 }
 
-// TestWatchingIsNoLoad: a change stream doesn't block the admission of calls.
+// TestWatchingIsNoLoad checks that an open change stream doesn't count toward MaxInFlight.
 func TestWatchingIsNoLoad(t *testing.T) {
 	r := newRig(t, func(o *Options) { o.MaxInFlight = 1 })
 	r.watchFrom(t, &consentv1.WatchStart{}).next(t)
 	r.check(t, anna, "crm_storage")
 }
 
-// TestOlderReadersCanReadEveryPolicy has near caches of the first release and of the next version.
-// They watch a tenant with a policy key that only the next version knows.
+// TestOlderReadersCanReadEveryPolicy watches a tenant whose policy has a key from a future version,
+// once as a near cache of that version and once as a first-release near cache.
 func TestOlderReadersCanReadEveryPolicy(t *testing.T) {
 	r := newRig(t)
 	r.write(t, grant("anna", "newsletter/phone"), grant("anna", "recommendations/web"))
@@ -347,12 +357,14 @@ func TestOlderReadersCanReadEveryPolicy(t *testing.T) {
 	got := tenantFor(newest.Rules)
 	if !bytes.Equal(got.GetPolicyDocument(), newest.Document) ||
 		got.GetPolicyRules() != uint32(newest.Rules) {
-		t.Errorf("a reader that knows the key gets %v", got)
+		t.Errorf("tenant sent to a newer client = %v, want the unmodified policy and rules version",
+			got)
 	}
 	tenant := tenantFor(consent.FirstRules)
 	read, err := consent.ParsePolicyBy(tenant.GetPolicyDocument(), consent.FirstRules)
 	if err != nil || tenant.GetPolicyRules() != 0 {
-		t.Fatalf("a reader of the first release gets %v: %v", tenant, err)
+		t.Fatalf("tenant sent to a first-release client = %v (parse error: %v), want a "+
+			"FirstRules policy", tenant, err)
 	}
 	bindings := map[string]consent.Binding{}
 	for _, p := range tenant.GetPermissions() {
@@ -372,11 +384,12 @@ func TestOlderReadersCanReadEveryPolicy(t *testing.T) {
 		own := r.memory.tenants[defaultTenant].Policy.Permission(permission)
 		now := record.Newest() + 1
 		if !consent.Decide(own, record, consent.Question{}, now).Allowed {
-			t.Errorf("%s is denied by the replica itself", permission)
+			t.Errorf("Decide(%s) with the replica's policy = DENY, want ALLOW", permission)
 		}
 		got := consent.Decide(bound.Permission(permission), record, consent.Question{}, now)
 		if got.Allowed != want {
-			t.Errorf("%s: the reader decides %+v, want allowed %t", permission, got, want)
+			t.Errorf("Decide(%s) with the downgraded policy = %+v, want Allowed = %t",
+				permission, got, want)
 		}
 	}
 }

@@ -28,7 +28,7 @@ func TestReaderOverrun(t *testing.T) {
 	if reset := w.reset(
 		t, consentv1.WatchResetReason_WATCH_RESET_REASON_POSITION_GONE,
 	); reset.GetPosition() != 2 {
-		t.Errorf("one that comes back begins at %v", reset)
+		t.Errorf("reset after reconnecting = %v, want position 2", reset)
 	}
 	w.caughtUp(t)
 }
@@ -65,13 +65,13 @@ func TestWatchResumes(t *testing.T) {
 			case tt.reset != 0:
 				if reset := w.reset(t, tt.reset); reset.GetPosition() != 3 ||
 					reset.GetEpoch() != memoryEpoch {
-					t.Errorf("%v", reset)
+					t.Errorf("reset = %v, want position 3 in the current epoch", reset)
 				}
 			case tt.start.GetPosition() < 3:
 				want := []uint32{bucketOf(memoryKey{defaultTenant, "bert"})}
 				if changes := w.changes(t); changes.GetPosition() != 3 ||
 					!slices.Equal(decodeBuckets(t, changes), want) {
-					t.Errorf("%v", changes)
+					t.Errorf("changes = %v, want position 3 with buckets %v", changes, want)
 				}
 			}
 			w.caughtUp(t)
@@ -79,8 +79,8 @@ func TestWatchResumes(t *testing.T) {
 	}
 }
 
-// TestWatchAcrossARestore: a connected near cache starts again when a backup is restored, or a
-// snapshot replaces the state.
+// TestWatchAcrossARestore checks that a connected near cache gets a reset when a backup is restored
+// or a snapshot is installed.
 func TestWatchAcrossARestore(t *testing.T) {
 	r := newRig(t)
 	w := r.watchFrom(t, &consentv1.WatchStart{})
@@ -94,20 +94,20 @@ func TestWatchAcrossARestore(t *testing.T) {
 	if reset := w.reset(
 		t, consentv1.WatchResetReason_WATCH_RESET_REASON_EPOCH,
 	); reset.GetEpoch() != memoryEpoch+1 || reset.GetPosition() != 2 {
-		t.Errorf("after a backup was restored: %v", reset)
+		t.Errorf("reset after a restore = %v, want position 2 in the next epoch", reset)
 	}
 	r.memory.locked(func() { r.memory.forgottenUpTo = 3; r.memory.advance() })
 	if reset := w.reset(
 		t, consentv1.WatchResetReason_WATCH_RESET_REASON_POSITION_GONE,
 	); reset.GetPosition() != 3 {
-		t.Errorf("after a snapshot: %v", reset)
+		t.Errorf("reset after a snapshot = %v, want position 3", reset)
 	}
 	for _, reason := range []string{"start", "epoch", "position_gone"} {
 		r.wantMetric(t, `consentd_change_resets_total{reason="`+reason+`"}`, 1)
 	}
 	w.send(t, pingMessage(1, false))
 	if pong := w.pong(t, 1); pong.GetAge() == nil || pong.GetPosition() != 3 {
-		t.Errorf("%v", pong)
+		t.Errorf("pong = %v, want position 3 and an age", pong)
 	}
 }
 
@@ -125,8 +125,9 @@ func (w *hookedChanges) Changes(
 	return changes, err
 }
 
-// TestRestoreDuringChanges: in another epoch, tenants have other numbers. A near cache that comes
-// from a replica that was ahead must not filter changes of the old epoch by the new numbers.
+// TestRestoreDuringChanges restores a backup while changes are being read for a near cache that
+// resumed ahead of the replica. A restore renumbers tenants, so changes from the old epoch must not
+// be filtered by the new numbers.
 func TestRestoreDuringChanges(t *testing.T) {
 	r := newRig(t, func(o *Options) {
 		memory := o.Watching.(*memoryBackend)
@@ -148,12 +149,12 @@ func TestRestoreDuringChanges(t *testing.T) {
 	if reset := w.reset(
 		t, consentv1.WatchResetReason_WATCH_RESET_REASON_EPOCH,
 	); reset.GetEpoch() != memoryEpoch+1 {
-		t.Errorf("%v", reset)
+		t.Errorf("reset = %v, want epoch %d", reset, memoryEpoch+1)
 	}
 }
 
-// TestPolicyIsNeverNewerThanTheRecords stores another policy just before a policy is sent. The near
-// cache still gets the version at its position.
+// TestPolicyIsNeverNewerThanTheRecords stores a newer policy just before each policy is sent. The
+// near cache must still get the version that matches its position.
 func TestPolicyIsNeverNewerThanTheRecords(t *testing.T) {
 	const versions = 4
 	r := newRig(t)
@@ -177,7 +178,8 @@ func TestPolicyIsNeverNewerThanTheRecords(t *testing.T) {
 	for version := int64(1); ; version++ {
 		if len(told) != 1 || told[0].GetPolicyVersion() != version ||
 			string(told[0].GetPolicyDocument()) != document(version) {
-			t.Fatalf("at version %d: %v", version, told)
+			t.Fatalf("tenants = %v, want one tenant with policy version %d and its document",
+				told, version)
 		}
 		if version == versions {
 			return
@@ -186,8 +188,8 @@ func TestPolicyIsNeverNewerThanTheRecords(t *testing.T) {
 	}
 }
 
-// TestPolicyAfterRestore: after a restore, the version that is about to be sent may be another
-// document.
+// TestPolicyAfterRestore checks that Watch fails with NOT_READY if a restore removed or replaced
+// the policy version that it was about to send.
 func TestPolicyAfterRestore(t *testing.T) {
 	r := newRig(t)
 	for _, gone := range []error{consent.ErrUnknownTenant, consent.ErrUnknownVersion} {
@@ -218,7 +220,8 @@ func TestResetInParts(t *testing.T) {
 	for more := true; more; parts++ {
 		reset := w.reset(t, consentv1.WatchResetReason_WATCH_RESET_REASON_START)
 		if reset.GetPosition() != 4 || reset.GetEpoch() != memoryEpoch {
-			t.Errorf("part %d is at %d", parts, reset.GetPosition())
+			t.Errorf("reset part %d: position = %d, want 4 in the current epoch",
+				parts, reset.GetPosition())
 		}
 		for _, tenant := range reset.GetTenants() {
 			seen[tenant.GetName()] = true
@@ -226,13 +229,13 @@ func TestResetInParts(t *testing.T) {
 		more = reset.GetMore()
 	}
 	if len(seen) != 4 || parts != 2 {
-		t.Errorf("%d parts with the tenants %v", parts, seen)
+		t.Errorf("got %d reset parts with tenants %v, want 2 parts with 4 tenants", parts, seen)
 	}
 	w.caughtUp(t)
 }
 
-// writingState writes something in View, before it loads the view. It doesn't for the server,
-// which itself loads a view at intervals, without a context that ends.
+// writingState performs a write at the start of each View call. It skips the server's periodic
+// background calls, whose context can't be canceled.
 type writingState struct {
 	*memoryBackend
 	write func()
@@ -245,7 +248,7 @@ func (s *writingState) View(ctx context.Context, c consent.Consistency) (consent
 	return s.memoryBackend.View(ctx, c)
 }
 
-// TestPongFollowsChanges: all changes in the view of a pong are sent before the pong.
+// TestPongFollowsChanges checks that all changes up to a pong's position are sent before the pong.
 func TestPongFollowsChanges(t *testing.T) {
 	var state *writingState
 	r := newRig(t, func(o *Options) {
@@ -259,10 +262,10 @@ func TestPongFollowsChanges(t *testing.T) {
 	for id := range uint64(50) {
 		w.send(t, pingMessage(id, id%2 == 0))
 		if changes := w.changes(t); changes.GetPosition() != id+2 {
-			t.Errorf("ping %d: %v", id, changes)
+			t.Errorf("changes after ping %d = %v, want position %d", id, changes, id+2)
 		}
 		if pong := w.pong(t, id); pong.GetPosition() != id+2 {
-			t.Errorf("%v", pong)
+			t.Errorf("pong = %v, want position %d", pong, id+2)
 		}
 	}
 }
@@ -292,8 +295,8 @@ func TestPongCoversAcknowledgedWrites(t *testing.T) {
 			case m.GetPong() != nil:
 				ponged = true
 				if position != m.GetPong().GetPosition() || position < acknowledged {
-					t.Fatalf("the reader is at %d, the pong at %d, and %d was acknowledged",
-						position, m.GetPong().GetPosition(), acknowledged)
+					t.Fatalf("stream position = %d, pong position = %d, want them equal and at "+
+						"least %d", position, m.GetPong().GetPosition(), acknowledged)
 				}
 			}
 		}
@@ -302,7 +305,7 @@ func TestPongCoversAcknowledgedWrites(t *testing.T) {
 	<-written
 }
 
-// unprovenState blocks fully consistent views until proven receives an element.
+// unprovenState blocks fully consistent views until a value is sent on proven.
 type unprovenState struct {
 	*memoryBackend
 	proven chan struct{}
@@ -319,8 +322,8 @@ func (s *unprovenState) View(ctx context.Context, c consent.Consistency) (consen
 	return s.memoryBackend.View(ctx, c)
 }
 
-// TestFullPings: they wait for a new proof of freshness without delaying other messages. Too many
-// of them are refused.
+// TestFullPings checks that fully consistent pings wait for a new freshness proof without delaying
+// other messages, and that the number of pending pings is limited.
 func TestFullPings(t *testing.T) {
 	state := &unprovenState{proven: make(chan struct{})}
 	r := newRig(t, func(o *Options) {
@@ -338,7 +341,7 @@ func TestFullPings(t *testing.T) {
 	state.proven <- struct{}{}
 	if pong := w.pong(t, 1); pong.GetAge() == nil || pong.GetAge().AsDuration() != 0 ||
 		pong.GetPosition() != 2 {
-		t.Errorf("%v, want one that is as fresh as its ping", pong)
+		t.Errorf("pong = %v, want age 0 at position 2", pong)
 	}
 	const maxPings = 16
 	for id := range uint64(maxPings + 1) {
@@ -362,13 +365,13 @@ func TestPongWithoutAProof(t *testing.T) {
 	for _, full := range []bool{false, true} {
 		w.send(t, pingMessage(1, full))
 		if pong := w.pong(t, 1); pong.Age != nil || pong.GetPosition() != 1 {
-			t.Errorf("%v", pong)
+			t.Errorf("pong without a freshness proof = %v, want position 1 and no age", pong)
 		}
 	}
 }
 
-// TestPongAge: the age ends when the ping arrived, by the clock on which more time has passed. A
-// proof that began after the ping has the age 0.
+// TestPongAge checks that a pong's age runs from the freshness proof to the ping's arrival, using
+// the larger of the wall and monotonic durations. The age is 0 if the proof is newer than the ping.
 func TestPongAge(t *testing.T) {
 	proof := time.Now()
 	for _, tt := range []struct {
@@ -395,7 +398,7 @@ func TestPongAge(t *testing.T) {
 			w.caughtUp(t)
 			w.send(t, pingMessage(1, false))
 			if got := w.pong(t, 1).GetAge(); got == nil || got.AsDuration() != tt.want {
-				t.Errorf("%v, want %s", got, tt.want)
+				t.Errorf("pong age = %v, want %s", got, tt.want)
 			}
 		})
 	}
@@ -442,10 +445,10 @@ func TestWatchEndsWithTheServer(t *testing.T) {
 	r.wantMetric(t, "consentd_change_readers", 0)
 }
 
-// wantMetric fails unless a server has a series with a value.
+// wantMetric fails the test unless the server exports the series with the given value.
 func (r *rig) wantMetric(t *testing.T, series string, value int) {
 	t.Helper()
 	if text := r.metrics(t); !strings.Contains(text, fmt.Sprintf("\n%s %d\n", series, value)) {
-		t.Errorf("%s isn't %d in:\n%s", series, value, text)
+		t.Errorf("want %s = %d, got metrics:\n%s", series, value, text)
 	}
 }

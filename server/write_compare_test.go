@@ -9,15 +9,15 @@ import (
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
-// TestWriteComparison compares the answers before and after a withdrawal. What can't be compared is
-// written all the same.
+// TestWriteComparison checks the before and after decisions reported for a withdrawal. The write
+// must succeed even if the comparison fails.
 func TestWriteComparison(t *testing.T) {
 	r := newRig(t)
 	r.write(t, grant(anna, "recommendations/web"))
 	withdrawal := func(subject string) *consentv1.Event {
 		e := event(subject, consentv1.EventKind_EVENT_KIND_WITHDRAWN)
 		e.Scope = &consentv1.Scope{Permissions: []string{"recommendations/web"}}
-		e.OccurredAt = ago(30 * time.Minute) // between both consents
+		e.OccurredAt = ago(30 * time.Minute) // between the two consents
 		return e
 	}
 	write := func(validateOnly bool, events ...*consentv1.Event) *consentv1.WriteEventsResponse {
@@ -29,17 +29,20 @@ func TestWriteComparison(t *testing.T) {
 	for _, validateOnly := range []bool{true, false} {
 		compared := write(validateOnly, withdrawal(strings.ToUpper(anna))).GetComparison()
 		if len(compared.GetSubjects()) != 1 || compared.GetOpened().GetPeople() != 0 {
-			t.Fatalf("validate_only %t: %v", validateOnly, compared)
+			t.Fatalf("validate_only=%t: comparison = %v, want 1 subject and 0 people newly allowed",
+				validateOnly, compared)
 		}
 		subject := compared.GetSubjects()[0]
 		if subject.GetSubject() != strings.ToUpper(anna) || subject.GetIsNew() ||
 			len(subject.GetAnswers()) != 4 {
-			t.Errorf("validate_only %t: %v", validateOnly, subject)
+			t.Errorf("validate_only=%t: subject = %v, want the id as sent, IsNew = false and 4 "+
+				"answers", validateOnly, subject)
 		}
 		for _, a := range subject.GetAnswers() {
 			isWithdrawn := a.GetPermission() == "recommendations/web"
 			if a.GetBefore().GetAllowed() != isWithdrawn || a.GetAfter().GetAllowed() {
-				t.Errorf("validate_only %t: %v", validateOnly, a)
+				t.Errorf("validate_only=%t: answer = %v, want DENY after, and ALLOW before only "+
+					"for recommendations/web", validateOnly, a)
 			}
 		}
 	}
@@ -48,11 +51,12 @@ func TestWriteComparison(t *testing.T) {
 	opened := write(false, again, withdrawal("new")).GetComparison()
 	if opened.GetOpened().GetPeople() != 1 || opened.GetOpened().GetRefused() != 1 ||
 		!opened.GetSubjects()[1].GetIsNew() {
-		t.Errorf("a new consent: %v", opened)
+		t.Errorf("comparison after a new consent = %v, want people = 1, refused = 1 and a new "+
+			"second subject", opened)
 	}
 
 	if reply := write(false, withdrawal("undefined")); reply.GetComparison() != nil {
-		t.Errorf("an id that checks refuse: %v", reply)
+		t.Errorf("WriteEvents(placeholder id) = %v, want no comparison", reply)
 	}
 	r.memory.failWith(func(call string) error {
 		if call == "Preview" {
@@ -62,6 +66,7 @@ func TestWriteComparison(t *testing.T) {
 	})
 	reply := write(false, withdrawal("another"))
 	if reply.GetComparison() != nil || reply.GetEffects()[0] != consentv1.Effect_EFFECT_APPLIED {
-		t.Errorf("without a preview: %v", reply)
+		t.Errorf("WriteEvents() with Preview failing = %v, want EFFECT_APPLIED and no comparison",
+			reply)
 	}
 }

@@ -13,8 +13,8 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 )
 
-// TestEmptyScope: a page that sends the boxes that were just ticked sends an empty list if nobody
-// ticked any. That lifts no objection, and withdraws from everything.
+// TestEmptyScope covers the empty permission list that a form sends when no box is checked. An
+// empty list must not lift any objection, but in a withdrawal it covers everything.
 func TestEmptyScope(t *testing.T) {
 	const lifted, withdrawn = "EVENT_KIND_OBJECTION_LIFTED", "EVENT_KIND_WITHDRAWN"
 	for _, tt := range []struct {
@@ -40,11 +40,11 @@ func TestEmptyScope(t *testing.T) {
 				`{"events": [`+event+`]}`))
 			if !tt.refused {
 				if reply.StatusCode != http.StatusOK {
-					t.Fatalf("%s: %s", reply.Status, body)
+					t.Fatalf("POST /v1/events = %s, want 200 OK; body: %s", reply.Status, body)
 				}
 				h := r.history(t, anna, 0)
 				if len(h) != 1 || h[0].GetEvent().GetScope() != nil {
-					t.Errorf("recorded %v, want one event that covers everything", h)
+					t.Errorf("history = %v, want one event that covers everything", h)
 				}
 				return
 			}
@@ -55,7 +55,8 @@ func TestEmptyScope(t *testing.T) {
 	}
 }
 
-// TestEmptyScopeElsewhere sends an empty list with a hypothetical event and in an import.
+// TestEmptyScopeElsewhere checks that Explain and ImportEvents also reject a lifted objection with
+// an empty scope.
 func TestEmptyScopeElsewhere(t *testing.T) {
 	r := newRig(t)
 	lifted := event(anna, consentv1.EventKind_EVENT_KIND_OBJECTION_LIFTED)
@@ -73,14 +74,15 @@ func TestEmptyScopeElsewhere(t *testing.T) {
 	wantViolation(t, refusal.Err(), "events[0].scope.everything")
 }
 
-// impossibleTimes are times that programs send for a denial without one.
+// impossibleTimes are bogus timestamps that clients send for an opt-out whose time is unknown.
 var impossibleTimes = map[string]*timestamppb.Timestamp{
 	"Go's zero time":                 timestamppb.New(time.Time{}),
 	"an empty message":               {},
 	"seconds taken for milliseconds": timestamppb.New(time.UnixMilli(time.Now().Unix())),
 }
 
-// TestDenialWithImpossibleTime: a withdrawal that is older than every consent counts from now.
+// TestDenialWithImpossibleTime checks that a withdrawal with an implausibly old timestamp takes
+// effect as of the current time.
 func TestDenialWithImpossibleTime(t *testing.T) {
 	for name, at := range impossibleTimes {
 		t.Run(name, func(t *testing.T) {
@@ -95,25 +97,25 @@ func TestDenialWithImpossibleTime(t *testing.T) {
 				}))
 			const want = consentv1.Reason_REASON_WITHDRAWN
 			if got := supposed.GetExplanations()[0].GetAnswer().GetReason(); got != want {
-				t.Errorf("supposed: %v, want %v", got, want)
+				t.Errorf("Explain(hypothetical withdrawal) reason = %v, want %v", got, want)
 			}
 			r.write(t, withdrawn)
 			if got := reasonOf(t, r.check(t, anna, web)); got != want {
-				t.Errorf("written: %v, want %v", got, want)
+				t.Errorf("Check() reason after the withdrawal = %v, want %v", got, want)
 			}
 		})
 	}
 }
 
-// TestConfirmationsFitTheChannel: a click in an e-mail proves nothing about whose phone number was
-// entered beside the address.
+// TestConfirmationsFitTheChannel checks that the double opt-in method must match the channel.
+// Clicking an email link doesn't prove ownership of a phone number entered on the same form.
 func TestConfirmationsFitTheChannel(t *testing.T) {
 	const email, phone = "newsletter/email", "newsletter/phone"
 	for _, tt := range []struct {
 		name              string
 		method            consentv1.Method
-		confirmed, others []string // of the permissions in the event
-		says              string   // if the event is refused
+		confirmed, others []string // the event's permissions, by expected outcome
+		says              string   // error substring, if the event is rejected
 	}{
 		{"a click for mail", consentv1.Method_METHOD_EMAIL, []string{email}, nil, ""},
 		{"a click for calls", consentv1.Method_METHOD_EMAIL, nil, []string{phone},
@@ -145,7 +147,7 @@ func TestConfirmationsFitTheChannel(t *testing.T) {
 				_, err := r.records.WriteEvents(background(t), events(confirmation(anna)))
 				wantViolation(t, err, "events[0].evidence.method")
 				if !strings.Contains(err.Error(), tt.says) {
-					t.Errorf("%v, want %q", err, tt.says)
+					t.Errorf("WriteEvents() = %v, want an error containing %q", err, tt.says)
 				}
 				return
 			}
@@ -153,12 +155,13 @@ func TestConfirmationsFitTheChannel(t *testing.T) {
 			imported, importErr := importAll(t, r, importStart(&consentv1.Import{}),
 				importRows(1, 1, func(int) *consentv1.Event { return confirmation("imported") }))
 			if err != nil || importErr != nil {
-				t.Fatal(err, importErr)
+				t.Fatalf("Explain() = %v, ImportEvents() = %v, want no errors", err, importErr)
 			}
 			wrote, read := listed(written), listed(imported[0].GetUncovered())
 			if want := len(tt.others); len(wrote) != want || len(read) != want ||
 				want > 0 && (wrote[0] != "permission "+phone || read[0] != wrote[0]) {
-				t.Errorf("uncovered: %q and %q, want %q", wrote, read, tt.others)
+				t.Errorf("uncovered names = %q from WriteEvents and %q from ImportEvents, want %q",
+					wrote, read, tt.others)
 			}
 			for i, name := range []string{email, phone} {
 				want := consentv1.Reason_REASON_UNCONFIRMED
@@ -171,7 +174,8 @@ func TestConfirmationsFitTheChannel(t *testing.T) {
 					"imported": reasonOf(t, r.check(t, "imported", name)),
 				} {
 					if got != want {
-						t.Errorf("%s, %s: %v, want %v", how, name, got, want)
+						t.Errorf("%s confirmation: reason for %s = %v, want %v",
+							how, name, got, want)
 					}
 				}
 			}

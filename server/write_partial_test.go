@@ -18,11 +18,11 @@ import (
 	"github.com/consentd/consentd/internal/test/testwait"
 )
 
-// fullReplica is a real replica with a simulated shortage.
+// fullReplica is a real replica that can simulate full storage.
 type fullReplica struct {
 	*cluster.Node
-	isFull      bool // it takes only blocking events
-	isExhausted bool // it takes nothing
+	isFull      bool // accepts only blocking events
+	isExhausted bool // rejects all writes
 }
 
 func (r *fullReplica) Write(ctx context.Context, w consent.Write) (consent.WriteResult, error) {
@@ -52,7 +52,7 @@ func newFullReplica(t *testing.T) *fullReplica {
 
 func newWriteID() consent.RequestID { return consent.RequestID(uuid.Must(uuid.NewV7())) }
 
-// agedEvent returns an event that is dated some time ago, or has no time for the age 0.
+// agedEvent returns an event dated age ago. If age is 0, the event has no timestamp.
 func agedEvent(kind consent.EventKind, permission string, age time.Duration) consent.Event {
 	e := consent.Event{
 		Kind: kind, Scope: consent.Scope{Permissions: []string{permission}},
@@ -74,12 +74,13 @@ func writeFor(subject string, events ...consent.Event) consent.Write {
 	return w
 }
 
-// mustWrite returns once the clock has passed the write, so that the next one gets a later stamp.
+// mustWrite writes w and waits for the clock to advance, so that the next write gets a later
+// timestamp.
 func (r *fullReplica) mustWrite(t *testing.T, w consent.Write) consent.WriteResult {
 	t.Helper()
 	result, err := writeKeepingOptOuts(t.Context(), r, w)
 	if err != nil {
-		t.Fatalf("Write(%v) = %v", w.Events, err)
+		t.Fatalf("Write(%v) = %v, want nil", w.Events, err)
 	}
 	r.waitForNextStamp(t)
 	return result
@@ -91,7 +92,8 @@ func (r *fullReplica) waitForNextStamp(t *testing.T) {
 	testwait.For(t, "the clock", func() bool { return consent.TimeOf(time.Now()) > now+1 })
 }
 
-// mustReject sends a write during a shortage, which then ends.
+// mustReject sends w while storage is temporarily full, and expects ErrStorageFull with the given
+// message.
 func (r *fullReplica) mustReject(t *testing.T, w consent.Write, message string) {
 	t.Helper()
 	r.isFull = true
@@ -119,8 +121,9 @@ func (r *fullReplica) allows(t *testing.T, subject, permission string) bool {
 		Allowed
 }
 
-// TestRetryEqualsSingleWrite sends a consent and a withdrawal in both orders, with all kinds of
-// times. The retry after a shortage has to give the answer of a write without a shortage.
+// TestRetryEqualsSingleWrite writes a consent and a withdrawal in both orders, with various
+// timestamps. Retrying after ErrStorageFull must give the same decision as a single successful
+// write.
 func TestRetryEqualsSingleWrite(t *testing.T) {
 	testlong.Skip(t)
 	r := newFullReplica(t)
@@ -150,7 +153,8 @@ func TestRetryEqualsSingleWrite(t *testing.T) {
 	}
 }
 
-// TestRetryKeepsLaterChoices lets Anna change her mind between two attempts of a request.
+// TestRetryKeepsLaterChoices checks that a retry doesn't override choices made since the first
+// attempt.
 func TestRetryKeepsLaterChoices(t *testing.T) {
 	r := newFullReplica(t)
 	banner := writeFor("anna",
@@ -167,7 +171,8 @@ func TestRetryKeepsLaterChoices(t *testing.T) {
 		}
 	}
 	if ads, stats := r.allows(t, "anna", "ads"), r.allows(t, "anna", "stats"); !ads || stats {
-		t.Errorf("allowed: ads %v and stats %v, want true and false", ads, stats)
+		t.Errorf("after the retry: allows(ads) = %v, allows(stats) = %v, want true and false",
+			ads, stats)
 	}
 
 	banner.Events[0].Event = agedEvent(consent.Granted, "ads", 0)

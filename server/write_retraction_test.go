@@ -51,20 +51,21 @@ func TestRetraction(t *testing.T) {
 	wantReason := func(want consentv1.Reason) {
 		t.Helper()
 		if reason := reasonOf(t, r.check(t, anna, "newsletter/phone")); reason != want {
-			t.Errorf("the answer is %v, want %v", reason, want)
+			t.Errorf("Check() reason = %v, want %v", reason, want)
 		}
 	}
 	wantReason(consentv1.Reason_REASON_WITHDRAWN)
 	mistake := r.history(t, anna, 0)[1]
 	if mistake.GetEvent().GetKind() != withdrawn.GetKind() || mistake.GetPosition() != 2 {
-		t.Fatalf("the history has %v", mistake)
+		t.Fatalf("history[1] = %v, want the withdrawal at position 2", mistake)
 	}
 
 	request := events(retraction(anna, mistake))
 	request.ValidateOnly = true
 	would := must[*consentv1.WriteEventsResponse](t)(r.records.WriteEvents(background(t), request))
 	if would.GetEffects()[0] != consentv1.Effect_EFFECT_APPLIED || len(r.history(t, anna, 0)) != 2 {
-		t.Errorf("a validation says %v", would)
+		t.Errorf("WriteEvents(retraction, ValidateOnly) = %v, want EFFECT_APPLIED and no "+
+			"new events", would)
 	}
 	supposed := retraction("", mistake, func(e *consentv1.Event) {
 		e.OccurredAt = timestamppb.Now()
@@ -76,37 +77,41 @@ func TestRetraction(t *testing.T) {
 	explained := must[*consentv1.ExplainResponse](t)(r.permissions.Explain(background(t), question))
 	answer := explained.GetExplanations()[0].GetAnswer()
 	if answer.GetReason() != consentv1.Reason_REASON_CONSENT {
-		t.Errorf("supposed that it is retracted, the answer is %v", answer)
+		t.Errorf("Explain(hypothetical retraction) = %v, want reason CONSENT", answer)
 	}
 
 	written := r.write(t, retraction(anna, mistake))
 	if written.GetEffects()[0] != consentv1.Effect_EFFECT_APPLIED {
-		t.Errorf("the retraction came to %v", written)
+		t.Errorf("WriteEvents(retraction) = %v, want EFFECT_APPLIED", written)
 	}
 	wantReason(consentv1.Reason_REASON_CONSENT)
 	for _, pageSize := range []int32{0, 1} {
 		events := r.history(t, anna, pageSize)
 		if len(events) != 3 || events[0].GetRetractedAt() != nil {
-			t.Fatalf("in pages of %d, the history is %v", pageSize, events)
+			t.Fatalf("page size %d: history = %v, want 3 events with the grant not retracted",
+				pageSize, events)
 		}
 		gone, by := events[1], events[2].GetEvent()
 		if gone.GetRetractedBy() != "service desk" ||
 			!proto.Equal(gone.GetRetractedAt(), by.GetOccurredAt()) {
-			t.Errorf("in pages of %d, what was retracted is %v", pageSize, gone)
+			t.Errorf("page size %d: retracted event = %v, want the retraction's author and time",
+				pageSize, gone)
 		}
 		named := by.GetRetraction()
 		if named.GetRevision() != gone.GetRevision() || named.GetPosition() != gone.GetPosition() ||
 			named.GetReason() != "another person" || named.GetAuthor() != "service desk" {
-			t.Errorf("in pages of %d, the retraction is %v", pageSize, by)
+			t.Errorf("page size %d: retraction = %v, want the target's revision and position, a "+
+				"reason and an author", pageSize, by)
 		}
 	}
 	written = r.write(t, retraction(anna, mistake))
 	if written.GetEffects()[0] != consentv1.Effect_EFFECT_UNCHANGED {
-		t.Errorf("a second retraction came to %v", written)
+		t.Errorf("WriteEvents(duplicate retraction) = %v, want EFFECT_UNCHANGED", written)
 	}
 }
 
-// TestInvalidRetractions name no event or several.
+// TestInvalidRetractions checks that a retraction is rejected if it is malformed or doesn't
+// identify exactly one event.
 func TestInvalidRetractions(t *testing.T) {
 	r := newRig(t)
 	revision := r.write(t,
@@ -157,14 +162,16 @@ func TestInvalidRetractions(t *testing.T) {
 
 	alone := retraction("berta", &consentv1.RecordedEvent{Revision: revision})
 	if written := r.write(t, alone); written.GetEffects()[0] != consentv1.Effect_EFFECT_APPLIED {
-		t.Errorf("without the position of a single event, it came to %v", written)
+		t.Errorf("WriteEvents(unambiguous retraction without a position) = %v, want EFFECT_APPLIED",
+			written)
 	}
 	for _, e := range r.history(t, "carla", 0) {
-		t.Errorf("something was written beside what was refused: %v", e)
+		t.Errorf("history has event %v from a rejected request, want no events", e)
 	}
 }
 
-// TestSameRevisionAndPosition: events restored by an older version are distinguished by their time.
+// TestSameRevisionAndPosition checks that events with the same revision and position, as restored
+// by an older version, are distinguished by timestamp.
 func TestSameRevisionAndPosition(t *testing.T) {
 	at := consent.TimeOf(time.Now())
 	candidates := []consent.RecordedEvent{
@@ -178,19 +185,20 @@ func TestSameRevisionAndPosition(t *testing.T) {
 		t.Helper()
 		if _, err := findRetracted(candidates, named); err == nil ||
 			!strings.Contains(err.Error(), says) {
-			t.Errorf("%v, want %q", err, says)
+			t.Errorf("findRetracted() = %v, want an error containing %q", err, says)
 		}
 	}
 	wantError("send the time of the event")
 	named.EventOccurredAt = protoevent.Timestamp(at - 1)
 	if e, err := findRetracted(candidates, named); err != nil || e.Kind != consent.Suppressed {
-		t.Errorf("with its time: %v, %v", e, err)
+		t.Errorf("findRetracted(with EventOccurredAt) = %v, %v, want the Suppressed event", e, err)
 	}
 	named.EventOccurredAt = protoevent.Timestamp(at)
 	wantError("retained only as proof")
 }
 
-// TestRetractionsAreNotImported: a list from another system can't name recorded events.
+// TestRetractionsAreNotImported checks that imports reject retractions, because data from another
+// system can't refer to recorded events.
 func TestRetractionsAreNotImported(t *testing.T) {
 	r := newRig(t)
 	r.write(t, event(anna, consentv1.EventKind_EVENT_KIND_WITHDRAWN))
@@ -199,6 +207,6 @@ func TestRetractionsAreNotImported(t *testing.T) {
 	row := &consentv1.ImportRow{Row: 1, Events: []*consentv1.Event{listed}}
 	_, err := rowEvents(row, nil, consent.TimeOf(time.Now()))
 	if err == nil || !strings.Contains(err.Error(), "write them with WriteEvents") {
-		t.Errorf("%v", err)
+		t.Errorf("rowEvents(retraction) = %v, want an error suggesting WriteEvents", err)
 	}
 }

@@ -15,7 +15,7 @@ import (
 	"google.golang.org/grpc/codes"
 )
 
-// writeCall executes writes with the interceptor, but without a connection.
+// writeCall runs writes through the interceptor without a gRPC connection.
 type writeCall struct {
 	shared *sharedState
 	memory *memoryBackend
@@ -38,7 +38,7 @@ func newWriteCall(t *testing.T, bound time.Duration) *writeCall {
 	return &writeCall{c, memory, newInterceptor(c).unary, func() {}}
 }
 
-// write returns the time until the write was acknowledged.
+// write sends r and returns how long the call took.
 func (w *writeCall) write(
 	ctx context.Context, r *consentv1.WriteEventsRequest,
 ) (time.Duration, error) {
@@ -86,38 +86,38 @@ func TestWaitFor(t *testing.T) {
 				defer cancel()
 				took, err := newWriteCall(t, tt.bound).write(ctx, tt.request)
 				if err != nil || took != tt.took {
-					t.Errorf("acknowledged after %s (%v), want %s", took, err, tt.took)
+					t.Errorf("WriteEvents() = %v after %s, want nil after %s", err, took, tt.took)
 				}
 			})
 		})
 	}
 }
 
-// TestWaitForRaisedBound raises the staleness bound while a write is being made: the bound counts
-// that is in force once the write is applied.
+// TestWaitForRaisedBound raises the staleness bound during a write. The wait must use the bound in
+// effect after the write is applied.
 func TestWaitForRaisedBound(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWriteCall(t, 2*time.Second)
 		w.written = func() { w.memory.bound = time.Minute }
 		took, err := w.write(t.Context(), withdrawal(consentv1.WaitFor_WAIT_FOR_EVERYWHERE))
 		if err != nil || took != time.Minute+600*time.Millisecond {
-			t.Errorf("acknowledged after %s (%v)", took, err)
+			t.Errorf("WriteEvents() = %v after %s, want nil after 1m0.6s", err, took)
 		}
 	})
 }
 
-// TestWaitForWithoutDeadline: without a deadline, the call waits as long as necessary.
+// TestWaitForWithoutDeadline checks that a call without a deadline waits as long as necessary.
 func TestWaitForWithoutDeadline(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		took, err := newWriteCall(t, time.Minute).write(t.Context(),
 			withdrawal(consentv1.WaitFor_WAIT_FOR_EVERYWHERE))
 		if err != nil || took != time.Minute+600*time.Millisecond {
-			t.Errorf("acknowledged after %s (%v)", took, err)
+			t.Errorf("WriteEvents() = %v after %s, want nil after 1m0.6s", err, took)
 		}
 	})
 }
 
-// TestWaitForRefuses: nothing is written if the acknowledgement would fail.
+// TestWaitForRefuses checks that nothing is written if the requested wait can't succeed.
 func TestWaitForRefuses(t *testing.T) {
 	everywhere := consentv1.WaitFor_WAIT_FOR_EVERYWHERE
 	tests := []struct {
@@ -145,20 +145,22 @@ func TestWaitForRefuses(t *testing.T) {
 				took, err := w.write(ctx, tt.request)
 				s := wantError(t, err, tt.code, tt.reason)
 				if n := len(w.memory.writeSizes()); n != 0 || took != 0 {
-					t.Errorf("%d writes, after %s", n, took)
+					t.Errorf("rejected call made %d writes and took %s, want no writes and "+
+						"no delay", n, took)
 				}
 				if info, ok :=
 					s.Details()[0].(*errdetails.ErrorInfo); tt.reason == "DEADLINE_TOO_SHORT" &&
 					(!ok || info.GetMetadata()["takes"] != (tt.bound+tt.bound/100).String()) {
-					t.Errorf("details %v don't say how long it takes", s.Details())
+					t.Errorf("error details = %v, want the required wait in the \"takes\" metadata",
+						s.Details())
 				}
 			})
 		})
 	}
 }
 
-// TestWaitIsNoLoad: waiting calls don't block the admission of others.
-func TestWaitIsNoLoad(t *testing.T) {
+// TestWaitHoldsNoAdmissionSlot checks that writes waiting to propagate don't hold admission slots.
+func TestWaitHoldsNoAdmissionSlot(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWriteCall(t, 2*time.Second)
 		occupy(t, w.shared.gate, DefaultInFlight-1)
@@ -175,14 +177,14 @@ func TestWaitIsNoLoad(t *testing.T) {
 			synctest.Wait()
 		}
 		if n := len(w.memory.writeSizes()); n != 10 {
-			t.Errorf("%d of 10 were written", n)
+			t.Errorf("got %d writes, want 10", n)
 		}
-		occupy(t, w.shared.gate, 1) // it fails if a waiting write holds the last place
+		occupy(t, w.shared.gate, 1) // fails if a waiting write holds the last slot
 	})
 }
 
-// TestWaitDeadline: a slow write isn't acknowledged if the deadline ends during the wait. A repeat
-// waits for the whole time if the time of the commit is unknown.
+// TestWaitDeadline checks that a slow write isn't acknowledged if its deadline expires during the
+// wait. A retry waits for the full duration if the commit time is unknown.
 func TestWaitDeadline(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWriteCall(t, 2*time.Second)
@@ -201,16 +203,16 @@ func TestWaitDeadline(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), 2500*time.Millisecond)
 		defer cancel()
 		if took, err := w.write(ctx, request); took != 2500*time.Millisecond {
-			t.Errorf("ended after %s", took)
+			t.Errorf("WriteEvents() took %s, want 2.5s (the deadline)", took)
 		} else {
 			wantError(t, err, codes.DeadlineExceeded, "DEADLINE_EXCEEDED")
 		}
 		w.memory.failWith(func(string) error { return nil })
 		if took, err := w.write(t.Context(), request); err != nil || took != 2020*time.Millisecond {
-			t.Errorf("the repeat was acknowledged after %s (%v)", took, err)
+			t.Errorf("retried WriteEvents() = %v after %s, want nil after 2.02s", err, took)
 		}
 		if n := len(w.memory.writeSizes()); n != 1 {
-			t.Errorf("%d writes", n)
+			t.Errorf("got %d writes after the retry, want 1", n)
 		}
 		ctx, cancelled := context.WithCancel(t.Context())
 		time.AfterFunc(time.Second, cancelled)
@@ -219,13 +221,14 @@ func TestWaitDeadline(t *testing.T) {
 	})
 }
 
-// TestRepeatWaitsForRemainder: the wait of a repeat counts from the time at which the commit was
-// first known locally. Only revisions of the same epoch that include the write prove it.
-func TestRepeatWaitsForRemainder(t *testing.T) {
+// TestRetryWaitsForRemainder checks that a retry's wait is measured from when the commit was first
+// observed locally. Only a revision in the same epoch that includes the write counts as an
+// observation.
+func TestRetryWaitsForRemainder(t *testing.T) {
 	const bound, takes = 2 * time.Second, 2020 * time.Millisecond
 	tests := []struct {
 		name   string
-		passes time.Duration // between the write and its repeat
+		passes time.Duration // time between the write and its retry
 		change func(*writeCall)
 		took   time.Duration
 	}{
@@ -253,14 +256,15 @@ func TestRepeatWaitsForRemainder(t *testing.T) {
 				}
 				request.WaitFor = consentv1.WaitFor_WAIT_FOR_EVERYWHERE
 				if took, err := w.write(t.Context(), request); err != nil || took != tt.took {
-					t.Errorf("acknowledged after %s (%v), want %s", took, err, tt.took)
+					t.Errorf("retried WriteEvents() = %v after %s, want nil after %s",
+						err, took, tt.took)
 				}
 			})
 		})
 	}
 }
 
-// TestFailedWriteDoesntWait: a failed write returns at once.
+// TestFailedWriteDoesntWait checks that a failed write returns immediately.
 func TestFailedWriteDoesntWait(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWriteCall(t, 2*time.Second)
@@ -273,7 +277,7 @@ func TestFailedWriteDoesntWait(t *testing.T) {
 		took, err := w.write(t.Context(), withdrawal(consentv1.WaitFor_WAIT_FOR_EVERYWHERE))
 		wantError(t, err, codes.Unavailable, "NOT_WRITTEN")
 		if took != 0 {
-			t.Errorf("ended after %s", took)
+			t.Errorf("failed WriteEvents() took %s, want 0", took)
 		}
 	})
 }

@@ -13,7 +13,8 @@ import (
 	"github.com/google/uuid"
 )
 
-// eachCall sends a request with validate_only, then writes it, and repeats that.
+// eachCall sends the events as a dry run, a real write and a retry, and calls check on each
+// response.
 func (r *rig) eachCall(
 	t *testing.T, list []*consentv1.Event,
 	check func(call string, reply *consentv1.WriteEventsResponse),
@@ -29,14 +30,15 @@ func (r *rig) eachCall(
 	}
 }
 
-// dated returns an event of the kind with a time.
+// dated returns an event of the given kind that occurred age ago.
 func dated(kind consentv1.EventKind, age time.Duration, permissions ...string) *consentv1.Event {
 	e := event(anna, kind, permissions...)
 	e.OccurredAt = ago(age)
 	return e
 }
 
-// TestLaterConsents has consents that were given an hour and a minute ago.
+// TestLaterConsents checks that the response lists the consents that are newer than an opt-out. One
+// consent is an hour old and the other a minute old.
 func TestLaterConsents(t *testing.T) {
 	const (
 		withdrawn, objected = consentv1.EventKind_EVENT_KIND_WITHDRAWN,
@@ -46,7 +48,7 @@ func TestLaterConsents(t *testing.T) {
 	for _, tt := range []struct {
 		name   string
 		events []*consentv1.Event
-		want   []string // index and permission
+		want   []string // "<event index> <permission>"
 	}{
 		{"before both", []*consentv1.Event{dated(withdrawn, 2*time.Hour)},
 			[]string{"0 " + hourAgo, "0 " + minuteAgo}},
@@ -82,18 +84,19 @@ func TestLaterConsents(t *testing.T) {
 				for _, later := range reply.GetLaterConsents() {
 					got = append(got, fmt.Sprint(later.GetEvent(), " ", later.GetPermission()))
 					if age := time.Since(later.GetGivenAt().AsTime()); age > 61*time.Minute {
-						t.Errorf("%s: %v was given %s ago", call, later, age)
+						t.Errorf("%s: age of consent %v = %s, want at most 61m", call, later, age)
 					}
 				}
 				if !slices.Equal(got, tt.want) {
-					t.Errorf("%s: later consents %q, want %q", call, got, tt.want)
+					t.Errorf("%s: LaterConsents = %q, want %q", call, got, tt.want)
 				}
 			})
 		})
 	}
 }
 
-// TestUnknownSubjects has one subject with a record.
+// TestUnknownSubjects checks that the response flags opt-outs for subjects without a record. Only
+// anna starts with a record.
 func TestUnknownSubjects(t *testing.T) {
 	const withdrawn = consentv1.EventKind_EVENT_KIND_WITHDRAWN
 	linked := event("carl", consentv1.EventKind_EVENT_KIND_LINKED)
@@ -121,9 +124,9 @@ func TestUnknownSubjects(t *testing.T) {
 			r.write(t, grant(anna, web))
 			r.eachCall(t, tt.events, func(call string, reply *consentv1.WriteEventsResponse) {
 				if got := reply.GetUnknownSubjects(); !slices.Equal(got, tt.want) {
-					t.Errorf("%s: unknown subjects %v, want %v", call, got, tt.want)
+					t.Errorf("%s: UnknownSubjects = %v, want %v", call, got, tt.want)
 				}
-				if call == "first" { // changes the records before the repeat
+				if call == "first" { // modify the records before the retry
 					r.write(t, event("bob", withdrawn, web), event(anna, withdrawn, web))
 				}
 			})
@@ -131,7 +134,7 @@ func TestUnknownSubjects(t *testing.T) {
 	}
 }
 
-// emptyState lacks every record, as the state of a replica that lags behind.
+// emptyState returns no records, like a lagging replica.
 type emptyState struct{ *memoryBackend }
 
 func (emptyState) Record(
@@ -140,19 +143,20 @@ func (emptyState) Record(
 	return nil, nil
 }
 
-// TestUnknownSubjectsAreCertain: the local state may lack a record that another replica wrote.
-func TestUnknownSubjectsAreCertain(t *testing.T) {
+// TestUnknownSubjectsOnLaggingReplica checks that a subject isn't reported as unknown merely because its
+// record hasn't replicated to this replica yet.
+func TestUnknownSubjectsOnLaggingReplica(t *testing.T) {
 	r := newRig(t, func(o *Options) { o.State = emptyState{o.Records.(*memoryBackend)} })
 	r.write(t, grant(anna, web))
 	withdrawn := consentv1.EventKind_EVENT_KIND_WITHDRAWN
 	got := r.write(t, event(anna, withdrawn), event("bob", withdrawn)).GetUnknownSubjects()
 	if !slices.Equal(got, []uint32{1}) {
-		t.Errorf("unknown subjects %v, want the second", got)
+		t.Errorf("UnknownSubjects = %v, want [1]", got)
 	}
 }
 
-// TestKnownSubjectsNeedNoHistory: the record from before the write is enough, without a read from
-// the disk.
+// TestKnownSubjectsNeedNoHistory checks that an opt-out for a subject with an existing record
+// doesn't read the history from disk.
 func TestKnownSubjectsNeedNoHistory(t *testing.T) {
 	r := newRig(t)
 	r.write(t, grant(anna, web))
@@ -165,12 +169,12 @@ func TestKnownSubjectsNeedNoHistory(t *testing.T) {
 	})
 	r.write(t, event(anna, consentv1.EventKind_EVENT_KIND_WITHDRAWN))
 	if n := reads.Load(); n > 0 {
-		t.Errorf("%d histories were read", n)
+		t.Errorf("got %d History() calls, want 0", n)
 	}
 }
 
-// TestReportsAreBounded writes denials of more unknown subjects, and against more later consents,
-// than a reply lists. A fault of the state affects neither the write nor its other results.
+// TestReportsAreBounded checks that a response lists at most maxReported unknown subjects and later
+// consents. A read error while building these lists must not affect the write or its other results.
 func TestReportsAreBounded(t *testing.T) {
 	r := newRig(t)
 	var grants, denials []*consentv1.Event
@@ -182,11 +186,11 @@ func TestReportsAreBounded(t *testing.T) {
 		denials = append(denials, denied)
 	}
 	if got := len(r.write(t, denials...).GetUnknownSubjects()); got != maxReported {
-		t.Errorf("%d unknown subjects, want %d", got, maxReported)
+		t.Errorf("got %d unknown subjects, want %d", got, maxReported)
 	}
 	r.write(t, grants...)
 	if got := len(r.write(t, denials...).GetLaterConsents()); got != maxReported {
-		t.Errorf("%d later consents, want %d", got, maxReported)
+		t.Errorf("got %d later consents, want %d", got, maxReported)
 	}
 	r.memory.failWith(func(call string) error {
 		if call == "Record" || call == "History" {
@@ -195,6 +199,7 @@ func TestReportsAreBounded(t *testing.T) {
 		return nil
 	})
 	if reply := r.write(t, denials...); len(reply.GetEffects()) != len(denials) {
-		t.Errorf("%d effects of %d denials", len(reply.GetEffects()), len(denials))
+		t.Errorf("WriteEvents() with failing reads returned %d effects, want %d",
+			len(reply.GetEffects()), len(denials))
 	}
 }

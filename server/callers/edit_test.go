@@ -24,7 +24,7 @@ const (
 	newToken = "cd_new"
 )
 
-// sample is a callers file as a person writes it. HASH(x) stands for the hash of a token.
+// sample is a hand-written callers file. HASH(x) is a placeholder for the hash of token x.
 const sample = `# Callers of the shop. Ask Dora before a change.
 
 callers:
@@ -48,7 +48,7 @@ callers:
 # the end
 `
 
-// expand replaces each HASH(token).
+// expand replaces each HASH(token) placeholder with the token's hash.
 func expand(text string) string {
 	for _, token := range []string{webToken, appToken, newToken} {
 		text = strings.ReplaceAll(text, "HASH("+token+")", HashToken(token))
@@ -56,12 +56,12 @@ func expand(text string) string {
 	return text
 }
 
-// TestEdits changes the sample: everything but the caller's own lines stays.
+// TestEdits checks that an edit changes only the lines of the affected caller.
 func TestEdits(t *testing.T) {
 	tests := []struct {
 		name     string
 		edit     func(text []byte) ([]byte, error)
-		old, new string // the only difference
+		old, new string // the expected replacement in sample
 	}{
 		{
 			"add",
@@ -132,7 +132,7 @@ func TestEdits(t *testing.T) {
 		for _, windows := range []bool{false, true} {
 			t.Run(fmt.Sprintf("%s/CRLF %t", tt.name, windows), func(t *testing.T) {
 				if strings.Count(sample, tt.old) != 1 {
-					t.Fatalf("%q isn't in the sample once", tt.old)
+					t.Fatalf("invalid test case: sample must contain %q exactly once", tt.old)
 				}
 				text := expand(sample)
 				want := expand(strings.Replace(sample, tt.old, tt.new, 1))
@@ -152,7 +152,7 @@ func TestEdits(t *testing.T) {
 	}
 }
 
-// TestRotation changes over to a new token: both are valid until the old one is revoked.
+// TestRotation checks that both the old and the new token are valid until the old one is revoked.
 func TestRotation(t *testing.T) {
 	for _, name := range []string{"shop-web", "dpo"} {
 		text, err := AddToken([]byte(expand(sample)), name, newToken, testNow)
@@ -162,19 +162,22 @@ func TestRotation(t *testing.T) {
 		old := map[string]string{"shop-web": webToken, "dpo": appToken}[name]
 		list := parse(t, string(text))
 		if list.ByToken(old) == nil || list.ByToken(old) != list.ByToken(newToken) {
-			t.Errorf("%s: one of the tokens isn't its own", name)
+			t.Errorf("ByToken() after AddToken(%s) doesn't return the same caller for the old and "+
+				"new token", name)
 		}
 		if text, err = RevokeOldTokens(text, name, testNow); err != nil {
 			t.Fatal(err)
 		}
 		list = parse(t, string(text))
 		if list.ByToken(old) != nil || list.ByToken(newToken) == nil {
-			t.Errorf("%s: revoked the wrong token:\n%s", name, text)
+			t.Errorf("RevokeOldTokens(%s): want only the new token to be valid, got:\n%s",
+				name, text)
 		}
 	}
 }
 
-// TestEditOtherLayouts edits files that are written in other ways, or refuses them.
+// TestEditOtherLayouts checks that files with other YAML layouts are either edited correctly or
+// rejected with ErrLayout.
 func TestEditOtherLayouts(t *testing.T) {
 	entry := func(roles string) string { return "{roles: " + roles + ", certificate: a.example}" }
 	add := func(text string) ([]byte, error) {
@@ -199,7 +202,8 @@ func TestEditOtherLayouts(t *testing.T) {
 			if list.ByToken(newToken) == nil ||
 				strings.Contains(text, "a.example") != (list.ByName("a") != nil) ||
 				strings.Contains(text, "# mine") != strings.Contains(string(got), "# mine") {
-				t.Errorf("it became:\n%s", got)
+				t.Errorf("Add() = %q, want the new caller added and existing content preserved",
+					got)
 			}
 		})
 	}
@@ -215,7 +219,7 @@ func TestEditOtherLayouts(t *testing.T) {
 		},
 	} {
 		if text, err := edit(); !errors.Is(err, ErrLayout) {
-			t.Errorf("%s: error %v, want ErrLayout:\n%s", name, err, text)
+			t.Errorf("%s: edit error = %v, want ErrLayout; output:\n%s", name, err, text)
 		}
 	}
 }
@@ -256,12 +260,12 @@ func TestRefusedEdits(t *testing.T) {
 		},
 	} {
 		if tt.err == nil || !strings.Contains(tt.err.Error(), tt.want) {
-			t.Errorf("%s: error %v, want %q", name, tt.err, tt.want)
+			t.Errorf("%s: edit error = %v, want it to contain %q", name, tt.err, tt.want)
 		}
 	}
 }
 
-// TestAddedCallersAreParsed: what Add writes, Parse reads.
+// TestAddedCallersAreParsed checks that callers written by Add round-trip through Parse.
 func TestAddedCallersAreParsed(t *testing.T) {
 	names := rapid.StringMatching(`[A-Za-z0-9][A-Za-z0-9._@-]{0,9}`)
 	roles := rapid.SliceOfNDistinct(rapid.SampledFrom(roleNames[:5]), 1, 5, rapid.ID)
@@ -289,14 +293,15 @@ func TestAddedCallersAreParsed(t *testing.T) {
 		}
 		list, err := Parse(text, testNow)
 		if err != nil || len(list.All()) != len(added) {
-			t.Fatalf("error %v in:\n%s", err, text)
+			t.Fatalf("Parse() error = %v, want nil and %d callers; file:\n%s",
+				err, len(added), text)
 		}
 		for _, e := range added {
 			c := list.ByToken(e.Token)
 			if c == nil || c.Name != e.Name || len(c.Roles.Names()) != len(e.Roles) ||
 				strings.Join(c.Tenants, "\n") != strings.Join(e.Tenants, "\n") ||
 				c.Expires.IsZero() != (e.Expires == "") {
-				t.Errorf("%+v was read as %+v:\n%s", e, c, text)
+				t.Errorf("ByToken() = %+v, want it to match %+v; file:\n%s", c, e, text)
 			}
 		}
 	})
@@ -316,7 +321,7 @@ func TestEditFile(t *testing.T) {
 		return info.Mode()
 	}
 	if err := EditFile(path, write("new")); err != nil || mode() != 0o640 {
-		t.Errorf("a new file: error %v, mode %s", err, mode())
+		t.Errorf("EditFile(new file) = %v with mode %s, want nil and 0640", err, mode())
 	}
 	if err := os.Chmod(path, 0o604); err != nil {
 		t.Fatal(err)
@@ -327,21 +332,21 @@ func TestEditFile(t *testing.T) {
 	}
 	err := EditFile(link, func(text []byte) ([]byte, error) { return append(text, "er"...), nil })
 	if err != nil || mode() != 0o604 {
-		t.Errorf("an old file: error %v, mode %s", err, mode())
+		t.Errorf("EditFile(existing file) = %v with mode %s, want nil and 0604", err, mode())
 	}
 	failure := errors.New("refused")
 	if err := EditFile(path, func([]byte) ([]byte, error) { return nil, failure }); !errors.Is(
 		err, failure,
 	) {
-		t.Errorf("error %v, want that of the change", err)
+		t.Errorf("EditFile() = %v, want the callback's error", err)
 	}
 	if text, err := os.ReadFile(path); err != nil || string(text) != "newer" {
-		t.Errorf("the file has %q, error %v", text, err)
+		t.Errorf("ReadFile() = %q, %v, want \"newer\"", text, err)
 	}
 	err = EditFile(path, func(text []byte) ([]byte, error) {
 		if err := EditFile(path, write("")); err == nil ||
 			!strings.Contains(err.Error(), "is locked") {
-			t.Errorf("a second edit at the same time: error %v", err)
+			t.Errorf("concurrent EditFile() = %v, want an \"is locked\" error", err)
 		}
 		return text, nil
 	})
@@ -350,9 +355,9 @@ func TestEditFile(t *testing.T) {
 	}
 	left, err := filepath.Glob(filepath.Join(dir, "*"+lockSuffix))
 	if err != nil || len(left) > 0 {
-		t.Errorf("left: %q, error %v", left, err)
+		t.Errorf("Glob(lock files) = %q, %v, want none", left, err)
 	}
 	if err := EditFile(dir, write("")); err == nil {
-		t.Error("a directory was replaced")
+		t.Error("EditFile(directory) succeeded, want an error")
 	}
 }

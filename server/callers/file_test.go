@@ -17,7 +17,7 @@ import (
 
 const oneCaller = "callers:\n  a: {roles: [check], certificate: a, expires: 2027-01-01}\n"
 
-// openFile writes a callers file and opens it with a clock.
+// openFile writes a callers file and opens it with a fake clock.
 func openFile(t *testing.T, text string) (f *File, path string, now *atomic.Pointer[time.Time],
 	log *logtest.Recorder) {
 	t.Helper()
@@ -52,22 +52,23 @@ func isClosed(c <-chan struct{}) bool {
 	}
 }
 
-// TestFileIsFollowed adds a caller to the file, which is admitted without a call of Reload.
+// TestFileIsFollowed checks that a caller added to the file is picked up without an explicit
+// Reload.
 func TestFileIsFollowed(t *testing.T) {
 	t.Parallel()
 	f, path, _, _ := openFile(t, oneCaller)
 	changed := f.Changed()
 	f.Reload()
 	if isClosed(changed) {
-		t.Error("nothing changed, and it says so")
+		t.Error("Changed() fired after reloading an unchanged file, want no notification")
 	}
 	replaceFile(t, path, oneCaller+"  b: {roles: [read], certificate: b}\n")
 	testwait.For(t, "the new caller", func() bool { return f.List().ByName("b") != nil })
 	testwait.For(t, "the signal", func() bool { return isClosed(changed) })
 }
 
-// TestBrokenFileKeepsTheCallers breaks the file in several ways: the last good content stays in
-// force, and the log has each fault once.
+// TestBrokenFileKeepsTheCallers checks that the last valid content stays in effect while the file
+// is invalid or missing, and that each error is logged once.
 func TestBrokenFileKeepsTheCallers(t *testing.T) {
 	t.Parallel()
 	f, path, _, log := openFile(t, oneCaller)
@@ -76,7 +77,8 @@ func TestBrokenFileKeepsTheCallers(t *testing.T) {
 		f.Reload()
 		f.Reload()
 		if f.List().ByName("a") == nil || f.Err() == nil {
-			t.Errorf("%q: callers %v, error %v", text, f.List().All(), f.Err())
+			t.Errorf("after reloading %q: callers = %v, Err() = %v, want caller a and an error",
+				text, f.List().All(), f.Err())
 		}
 	}
 	if err := os.Remove(path); err != nil {
@@ -85,17 +87,18 @@ func TestBrokenFileKeepsTheCallers(t *testing.T) {
 	f.Reload()
 	if lines := log.Lines("level=ERROR"); len(lines) != 3 ||
 		!strings.Contains(lines[1], "did you mean check?") {
-		t.Errorf("logged %q", lines)
+		t.Errorf("error log = %q, want 3 lines, the second suggesting the role check", lines)
 	}
 	replaceFile(t, path, "callers: {}\n")
 	f.Reload()
 	if f.List().ByName("a") != nil || f.Err() != nil {
-		t.Errorf("mended: callers %v, error %v", f.List().All(), f.Err())
+		t.Errorf("after fixing the file: callers = %v, Err() = %v, want no callers and nil",
+			f.List().All(), f.Err())
 	}
 }
 
-// TestUnchangedFileIsNotParsed reads a file with many callers again, a good one and one with a
-// mistake in its last line. Parsing it takes several allocations for each caller.
+// TestUnchangedFileIsNotParsed reloads a large unchanged file, both valid and with an error in its
+// last line. It counts allocations, because parsing allocates several times per caller.
 func TestUnchangedFileIsNotParsed(t *testing.T) {
 	const callers = 1000
 	var all strings.Builder
@@ -108,12 +111,14 @@ func TestUnchangedFileIsNotParsed(t *testing.T) {
 		replaceFile(t, path, text)
 		f.Reload()
 		if n := testing.AllocsPerRun(3, f.Reload); n > callers {
-			t.Errorf("error %v: %.0f allocations to read %d callers again", f.Err(), n, callers)
+			t.Errorf("Reload() of an unchanged file (Err: %v) made %.0f allocations, want at "+
+				"most %d", f.Err(), n, callers)
 		}
 	}
 }
 
-// TestFileOfTheSameSizeAndTime overwrites the file as a tool does that keeps times.
+// TestFileOfTheSameSizeAndTime checks that Reload detects a change that preserves the file's size
+// and modification time.
 func TestFileOfTheSameSizeAndTime(t *testing.T) {
 	t.Parallel()
 	f, path, _, _ := openFile(t, oneCaller)
@@ -129,11 +134,11 @@ func TestFileOfTheSameSizeAndTime(t *testing.T) {
 	}
 	f.Reload()
 	if f.List().ByName("a") != nil {
-		t.Error("the removed caller is still in force")
+		t.Error("ByName(a) after removing the caller is non-nil, want nil")
 	}
 }
 
-// TestExpiry lets the caller's time pass, with a good file and with a broken one.
+// TestExpiry checks that a caller expires on time, even while the file is invalid.
 func TestExpiry(t *testing.T) {
 	t.Parallel()
 	for _, broken := range []bool{false, true} {
@@ -144,25 +149,27 @@ func TestExpiry(t *testing.T) {
 		}
 		changed := f.Changed()
 		if f.List().HasExpired(f.List().ByName("a")) {
-			t.Error("expired too early")
+			t.Error("HasExpired() before the expiry time = true, want false")
 		}
 		end := time.Date(2027, 1, 1, 0, 0, 0, 0, time.UTC)
 		now.Store(&end)
 		f.Reload()
 		if !f.List().HasExpired(f.List().ByName("a")) || !isClosed(changed) {
-			t.Errorf("broken file %t: the caller is still admitted", broken)
+			t.Errorf("invalid file = %t: at the expiry time, want HasExpired() = true and "+
+				"Changed() to fire", broken)
 		}
 	}
 }
 
-// TestExpiryIsAnnounced moves the clock to the end of a caller, and past it.
+// TestExpiryIsAnnounced checks that warnings are logged before a caller expires, and errors
+// afterwards.
 func TestExpiryIsAnnounced(t *testing.T) {
 	t.Parallel()
 	f, path, now, log := openFile(t, oneCaller)
 	end := time.Date(2027, 1, 1, 0, 0, 0, 0, time.UTC)
 	for _, tt := range []struct {
 		left             time.Duration
-		warnings, errors int // all up to then
+		warnings, errors int // cumulative counts
 	}{
 		{15 * 24 * time.Hour, 0, 0}, {14 * 24 * time.Hour, 1, 0}, {13*24*time.Hour + 1, 1, 0},
 		{13 * 24 * time.Hour, 2, 0}, {0, 2, 1}, {-time.Hour, 2, 1}, {-24 * time.Hour, 2, 2},
@@ -172,7 +179,8 @@ func TestExpiryIsAnnounced(t *testing.T) {
 		f.Reload()
 		warnings, errors := log.Warnings(), log.Lines("level=ERROR")
 		if len(warnings) != tt.warnings || len(errors) != tt.errors {
-			t.Errorf("%s before the end: warnings %q, errors %q", tt.left, warnings, errors)
+			t.Errorf("%s before expiry: got warnings %q and errors %q, want %d and %d",
+				tt.left, warnings, errors, tt.warnings, tt.errors)
 		}
 	}
 	replaceFile(t, path, "callers: {}\n")
@@ -180,11 +188,12 @@ func TestExpiryIsAnnounced(t *testing.T) {
 	now.Store(&later)
 	f.Reload()
 	if lines := log.Lines("caller=a"); len(lines) != 4 {
-		t.Errorf("of four warnings about the caller, and none after its removal: %q", lines)
+		t.Errorf("log lines about the caller = %q, want 4 and none after its removal", lines)
 	}
 }
 
-// TestHalfWrittenFile writes the file in two steps: the first never counts.
+// TestHalfWrittenFile writes the file in two steps, and checks that the partial content is never
+// applied.
 func TestHalfWrittenFile(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "callers.yaml")
 	write := func(text string) {
@@ -205,12 +214,12 @@ func TestHalfWrittenFile(t *testing.T) {
 		write(half)
 		time.Sleep(reloadInterval)
 		if f.List().ByName("a") == nil {
-			t.Error("content that only one look has found is in force")
+			t.Error("partial content was applied after one poll, want the old callers")
 		}
 		write(half + "  c: {roles: [check], certificate: c}\n")
 		time.Sleep(2 * reloadInterval)
 		if f.List().ByName("c") == nil {
-			t.Error("the whole file isn't in force after two looks")
+			t.Error("ByName(c) after two polls = nil, want the new caller")
 		}
 	})
 }
@@ -218,18 +227,19 @@ func TestHalfWrittenFile(t *testing.T) {
 func TestOpenRefusesUnusableFiles(t *testing.T) {
 	missing := filepath.Join(t.TempDir(), "callers.yaml")
 	if _, err := Open(missing, Options{}); err == nil || !strings.Contains(err.Error(), missing) {
-		t.Errorf("a missing file: error %v", err)
+		t.Errorf("Open(missing file) = %v, want an error containing the path", err)
 	}
 	replaceFile(t, missing, "callers:\n  a: {}\n")
 	if _, err := Open(missing, Options{}); err == nil ||
 		!strings.Contains(err.Error(),
 			"invalid callers file "+missing+":\nline 2: a has no roles") {
-		t.Errorf("a broken file: error %v", err)
+		t.Errorf("Open(invalid file) = %v, want a \"has no roles\" error with the path and line",
+			err)
 	}
 	replaceFile(t, missing, "callers:\n")
 	if _, err := Open(missing, Options{}); err == nil ||
 		!strings.Contains(err.Error(), "no value") {
-		t.Errorf("a cut file: error %v", err)
+		t.Errorf("Open(truncated file) = %v, want a \"no value\" error", err)
 	}
 	replaceFile(t, missing, oneCaller)
 	if err := os.Chmod(missing, 0o666); err != nil {
@@ -237,6 +247,6 @@ func TestOpenRefusesUnusableFiles(t *testing.T) {
 	}
 	if _, err := Open(missing, Options{}); err == nil ||
 		!strings.Contains(err.Error(), "chmod o-w") {
-		t.Errorf("a file that everybody can write: error %v", err)
+		t.Errorf("Open(world-writable file) = %v, want an error suggesting chmod o-w", err)
 	}
 }

@@ -16,8 +16,8 @@ import (
 	"github.com/consentd/consentd/internal/test/testwait"
 )
 
-// makeHang replaces a file by a pipe. Reads of it hang, as on a dead mount, until the returned end
-// is closed.
+// makeHang replaces path with a named pipe. Reads block, as on an unresponsive mount, until the
+// returned file is closed.
 func makeHang(t *testing.T, path string) *os.File {
 	t.Helper()
 	pipe := path + ".pipe"
@@ -29,8 +29,9 @@ func makeHang(t *testing.T, path string) *os.File {
 	return end
 }
 
-// TestHangingFile has a mount that hangs while the file is followed. The log names the file,
-// callers stay and expire, and the next content applies once the mount is back.
+// TestHangingFile simulates a mount that hangs while the file is being watched. The path is logged,
+// existing callers remain valid until they expire, and new content is applied once the mount
+// recovers.
 func TestHangingFile(t *testing.T) {
 	testlong.Skip(t)
 	t.Parallel()
@@ -39,11 +40,12 @@ func TestHangingFile(t *testing.T) {
 	testwait.For(t, "the error", func() bool { return len(log.Lines("level=ERROR")) > 0 })
 	if lines := log.Lines("level=ERROR"); len(lines) != 1 || !strings.Contains(lines[0], path) ||
 		!strings.Contains(lines[0], "mount") {
-		t.Errorf("logged %q", lines)
+		t.Errorf("error log = %q, want one line that mentions the path and the mount", lines)
 	}
 	changed := f.Changed()
 	if f.List().ByName("a") == nil || f.Err() != nil {
-		t.Errorf("callers %v, error %v", f.List().All(), f.Err())
+		t.Errorf("while the read is blocked: callers = %v, Err() = %v, want caller a and nil",
+			f.List().All(), f.Err())
 	}
 	expiry := time.Date(2027, 1, 1, 0, 0, 0, 0, time.UTC)
 	now.Store(&expiry)
@@ -58,7 +60,8 @@ func TestHangingFile(t *testing.T) {
 	testwait.For(t, "the new caller", func() bool { return f.List().ByName("b") != nil })
 }
 
-// TestHangAtTheStart says why the start takes so long, and goes on once the mount is back.
+// TestHangAtTheStart checks that Open logs why it is blocked, and completes once the mount
+// recovers.
 func TestHangAtTheStart(t *testing.T) {
 	t.Parallel()
 	path := filepath.Join(t.TempDir(), "callers.yaml")

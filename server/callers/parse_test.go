@@ -15,12 +15,12 @@ func parse(t *testing.T, text string) *List {
 	t.Helper()
 	list, err := Parse([]byte(text), testNow)
 	if err != nil {
-		t.Fatalf("%v in:\n%s", err, text)
+		t.Fatalf("Parse(): %v; input:\n%s", err, text)
 	}
 	return list
 }
 
-// TestParse reads the sample as people and systems save it.
+// TestParse parses the sample with different line endings and with a byte order mark.
 func TestParse(t *testing.T) {
 	for name, text := range map[string]string{
 		"as written":      sample,
@@ -41,27 +41,28 @@ func TestParse(t *testing.T) {
 			dpo := list.ByToken(appToken)
 			if dpo != list.ByName("dpo") || dpo.Tokens() != 1 || list.HasExpired(dpo) ||
 				!dpo.Expires.Equal(time.Date(2027, 6, 30, 0, 0, 0, 0, time.UTC)) {
-				t.Errorf("the officer is %+v", dpo)
+				t.Errorf("ByToken(appToken) = %+v, want caller dpo with one token, expiring on "+
+					"2027-06-30", dpo)
 			}
 			if list.ByToken("cd_other") != nil || list.ByToken("") != nil {
-				t.Error("an unknown token belongs to somebody")
+				t.Error("ByToken(unknown or empty token) returned a caller, want nil")
 			}
 			crm := list.ByCertificate([]string{"other.example", "spiffe://shop.example/crm"})
 			if crm == nil || crm != list.ByName("crm") {
-				t.Errorf("the certificate belongs to %+v", crm)
+				t.Errorf("ByCertificate() = %+v, want caller crm", crm)
 			}
 		})
 	}
 }
 
-// TestParseUTF16 reads the sample as PowerShell saves it.
+// TestParseUTF16 parses the sample encoded as UTF-16, as PowerShell saves it.
 func TestParseUTF16(t *testing.T) {
 	text := []byte{0xff, 0xfe}
 	for _, unit := range utf16.Encode([]rune(expand(sample))) {
 		text = binary.LittleEndian.AppendUint16(text, unit)
 	}
 	if list := parse(t, string(text)); len(list.All()) != 3 {
-		t.Errorf("%d callers", len(list.All()))
+		t.Errorf("got %d callers, want 3", len(list.All()))
 	}
 }
 
@@ -73,12 +74,13 @@ func TestTenants(t *testing.T) {
 		want           bool
 	}{{"a", "shop", true}, {"a", "default", false}, {"a", "", false}, {"b", "any", true}} {
 		if got := list.ByName(tt.caller).MayName(tt.tenant); got != tt.want {
-			t.Errorf("%s may name %q: %t", tt.caller, tt.tenant, got)
+			t.Errorf("caller %s: MayName(%q) = %t, want %t", tt.caller, tt.tenant, got, tt.want)
 		}
 	}
 }
 
-// TestRefusedFiles checks the messages for a file that can't be used: line, cause and remedy.
+// TestRefusedFiles checks that the error for an invalid file includes the line, the cause and the
+// fix.
 func TestRefusedFiles(t *testing.T) {
 	hash := HashToken(webToken)
 	tests := []struct{ name, text, want string }{
@@ -152,26 +154,26 @@ func TestRefusedFiles(t *testing.T) {
 			list, err := Parse([]byte(tt.text), testNow)
 			var faults *FileError
 			if !errors.As(err, &faults) || list != nil || !strings.Contains(err.Error(), tt.want) {
-				t.Fatalf("error %v, want %q", err, tt.want)
+				t.Fatalf("Parse() = %v, want a *FileError containing %q", err, tt.want)
 			}
 			if strings.Contains(err.Error(), "cd_secret") {
-				t.Errorf("%v has the token", err)
+				t.Errorf("Parse() = %v, want an error that doesn't leak the token", err)
 			}
 		})
 	}
 }
 
-// TestAllFaultsAreReported checks that one reading finds all mistakes.
+// TestAllFaultsAreReported checks that a single call to Parse reports all errors.
 func TestAllFaultsAreReported(t *testing.T) {
 	_, err := Parse([]byte("callers:\n  a: {roles: chck, certificate: a}\n  b: {roles: read}\n"),
 		testNow)
 	if err == nil || strings.Count(err.Error(), "\n") != 1 {
-		t.Errorf("error %v, want two lines", err)
+		t.Errorf("Parse() = %v, want two errors, one per line", err)
 	}
 }
 
-// FuzzParse checks that no text makes Parse fail in another way than by a *FileError, and that an
-// edit of a file that it accepts changes nothing else.
+// FuzzParse checks that Parse fails only with a *FileError, and that adding or removing a caller in
+// a valid file preserves the other callers.
 func FuzzParse(f *testing.F) {
 	f.Add([]byte(expand(sample)))
 	f.Add([]byte("callers: {}"))
@@ -183,7 +185,7 @@ func FuzzParse(f *testing.F) {
 		var faults *FileError
 		if err != nil {
 			if !errors.As(err, &faults) || len(faults.Faults) == 0 || list != nil {
-				t.Fatalf("error %#v", err)
+				t.Fatalf("Parse() error = %#v, want a non-empty *FileError and a nil list", err)
 			}
 			return
 		}
@@ -193,12 +195,12 @@ func FuzzParse(f *testing.F) {
 			return
 		}
 		if got := parse(t, string(edited)); len(got.callers) != len(list.callers)+1 {
-			t.Errorf("%d callers became %d", len(list.callers), len(got.callers))
+			t.Errorf("got %d callers after Add(), want %d", len(got.callers), len(list.callers)+1)
 		}
 		for _, c := range list.callers {
 			if edited, err := Remove(text, c.Name, testNow); err == nil &&
 				len(parse(t, string(edited)).callers) != len(list.callers)-1 {
-				t.Errorf("removing %s left:\n%s", c.Name, edited)
+				t.Errorf("Remove(%s) = %q, want exactly one caller fewer", c.Name, edited)
 			}
 		}
 	})
@@ -207,10 +209,10 @@ func FuzzParse(f *testing.F) {
 func TestRoleNames(t *testing.T) {
 	for _, name := range RoleNames() {
 		if role := RoleOf(name); role == 0 || role.String() != name {
-			t.Errorf("%s stands for %s", name, role)
+			t.Errorf("RoleOf(%q) = %s, want the role with that name", name, role)
 		}
 	}
 	if RoleOf("") != 0 || RoleOf("Check") != 0 || Roles(0).String() != "none" {
-		t.Error("there are more roles than names")
+		t.Error("want RoleOf() = 0 for invalid names, and Roles(0).String() = \"none\"")
 	}
 }

@@ -1,9 +1,9 @@
 package simulate
 
-// syncDays is the time between two syncs of a person who isn't synced nightly.
+// syncDays is the sync interval, in days, for people who aren't synced nightly.
 const syncDays = 90
 
-// crmPermissions are the permissions that the CRM knows.
+// crmPermissions are the permissions that the CRM tracks.
 var crmPermissions = []string{newsletter, partners, ads}
 
 // crmEntry is the CRM's data about one person. A sync replays all of it, including consents that
@@ -11,15 +11,15 @@ var crmPermissions = []string{newsletter, partners, ads}
 type crmEntry struct {
 	link     *statement
 	order    *statement
-	consents map[string]statement // the last consent to each permission
-	optOuts  map[string]statement // the last opt-out of each permission
+	consents map[string]statement // latest consent per permission
+	optOuts  map[string]statement // latest opt-out per permission
 }
 
 func newCRMEntry() *crmEntry {
 	return &crmEntry{consents: map[string]statement{}, optOuts: map[string]statement{}}
 }
 
-// observe files a statement. The CRM doesn't see TC strings.
+// observe records a statement in the CRM. TC strings never reach the CRM.
 func (c *crmEntry) observe(s statement) {
 	if s.banner != ownBanner {
 		return
@@ -48,8 +48,8 @@ func fileByPermission(file map[string]statement, s statement) {
 	}
 }
 
-// export returns the statements that a sync replays. The CRM links the customer number with the
-// current address, and files the consent to partners under both.
+// export returns the statements that a sync replays. The CRM links the customer number to the
+// current address, and sends the partners consent under both ids.
 func (c *crmEntry) export(customer, address string, m mode) (all []statement) {
 	if c.link != nil {
 		link := statement{at: c.link.at, id: customer, kind: linked, linked: []string{address}}
@@ -68,7 +68,7 @@ func (c *crmEntry) export(customer, address string, m mode) (all []statement) {
 			}
 		}
 
-		// An old opt-out without its time would end a newer consent.
+		// Replaying an old opt-out without a timestamp would override a newer consent.
 		if optOut, found := c.optOuts[permission]; found && m != noTimes {
 			all = append(all, optOut)
 		}

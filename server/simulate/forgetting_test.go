@@ -25,19 +25,19 @@ const (
 )
 
 const (
-	// keyDay is the day from which the policy has forget_after.
+	// keyDay is the day on which forget_after is added to the policy.
 	keyDay = 40
-	// checkDays is the time between two checks of all visitors. A visitor is also checked after
-	// each call.
+	// checkDays is the interval, in days, between checks of all visitors. A visitor is also checked
+	// after each call.
 	checkDays = 15
 )
 
-// TestPublisherForgets shows that records are deleted, and that this changes no answer beyond two
-// limits: see publisher.isBeyondLimits.
+// TestPublisherForgets checks that retention deletes records without changing any decision, apart
+// from the two known limitations in publisher.isBeyondLimits.
 func TestPublisherForgets(t *testing.T) {
 	testlong.Skip(t)
-	// The seed is fixed, because the short hashes of two references may collide. The tenant that
-	// keeps the older one then denies a new TC string by mistake.
+	// The seed is fixed because the short hashes of two references can collide. The tenant that
+	// retains the older reference would then wrongly deny a new TC string.
 	seed := uint64(1)
 	if os.Getenv("CONSENTD_SEED") != "0" {
 		seed = testcrash.Seed(t)
@@ -60,11 +60,12 @@ func TestPublisherForgets(t *testing.T) {
 		}
 
 		deleted := p.deleted()
-		t.Logf("%d ids deleted, %d policies refused, %d equal answers of which %d allow, "+
-			"%d answers beyond the limits",
+		t.Logf("%d ids deleted, %d policies rejected, %d matching decisions (%d ALLOW), %d "+
+			"mismatches due to known limitations",
 			deleted, p.refusedPolicies, p.answers, p.allowed, p.excused)
 		if deleted == 0 || p.refusedPolicies == 0 || p.allowed == 0 {
-			t.Error("the promise wasn't tested")
+			t.Errorf("got %d deletions, %d rejected policies and %d ALLOW decisions, want all "+
+				"nonzero", deleted, p.refusedPolicies, p.allowed)
 		}
 
 		p.jumpAhead(days)
@@ -73,15 +74,15 @@ func TestPublisherForgets(t *testing.T) {
 
 // publisherSettings is a version of the publisher's policy.
 type publisherSettings struct {
-	analytics string // its bases, and further keys
-	days      int    // its expires_after; 0 for none, and for no forget_after either
-	lacksKey  bool   // it has no forget_after
+	analytics string // YAML for the analytics purpose: bases and other keys
+	days      int    // expires_after; 0 omits it and forget_after
+	lacksKey  bool   // omits forget_after
 }
 
 var firstSettings = publisherSettings{"bases: [consent]", 45, false}
 
-// riskySettings are proposed in turn, once the first ids may be deleted. Some would allow people
-// whose records are gone, so the tenant that forgets has to refuse them.
+// riskySettings are proposed in turn once deletions have started. Some would allow people whose
+// records were deleted, so the forgetting tenant must reject them.
 var riskySettings = []publisherSettings{
 	{analytics: "bases: [consent, legitimate_interest], assessment: LIA-1, " +
 		"notice_at_collection: true"},
@@ -94,8 +95,8 @@ var riskySettings = []publisherSettings{
 	firstSettings,
 }
 
-// document returns a tenant's policy of a day. A comment makes it a new version every day, because
-// that starts a pass of retention.
+// document returns a tenant's policy for a day. A comment with the day number forces a new version
+// every day, which triggers a retention pass.
 func (s publisherSettings) document(tenant string, day int) string {
 	periods := func(days int, lacksKey bool) string {
 		keys := fmt.Sprintf(", expires_after: %dd", days)
@@ -116,7 +117,7 @@ func (s publisherSettings) document(tenant string, day int) string {
 		day, analytics, s.analytics, periods(s.days, s.lacksKey), profiles, periods(60, false))
 }
 
-// publisher drives the simulation of retention.
+// publisher drives the retention simulation.
 type publisher struct {
 	t        *testing.T
 	replica  *replica
@@ -128,29 +129,29 @@ type publisher struct {
 	answers, allowed, excused  int
 }
 
-// idFacts is what the two limits depend on.
+// idFacts is the per-id state that isBeyondLimits needs.
 type idFacts struct {
-	isRecorded      bool // the tenant that forgets has a history for it
-	hasUntimed      bool // it got a consent without a time of its own
-	mustBeKept      bool // its history has an undated consent that isn't from a TC string
+	isRecorded      bool // has a history in the forgetting tenant
+	hasUntimed      bool // received a consent without a true timestamp
+	mustBeKept      bool // has an undated consent that isn't from a TC string
 	wasDeleted      bool
-	mayMissOriginal bool // it got a consent without a time of its own after its deletion
+	mayMissOriginal bool // received an untimed consent after being deleted
 }
 
-// isBeyondLimits reports whether a deletion may turn the answer to a question into an ALLOW.
+// isBeyondLimits reports whether a known limitation lets a deletion change q's decision to ALLOW.
 func (p *publisher) isBeyondLimits(q *consentv1.CheckQuestion) bool {
 	id := p.ids[q.GetSubject()]
 
-	// Limit 1: an id's replays are recognized only as long as the id is kept.
+	// Limitation 1: replays are detected only while the id's record is retained.
 	isLateReplay := id.mayMissOriginal
-	// Limit 2: a deleted alias no longer cancels a consent that has no time of its own.
+	// Limitation 2: a deleted alias no longer overrides a consent without a true timestamp.
 	lacksAlias := id.hasUntimed && slices.ContainsFunc(q.GetAlsoKnownAs(), func(alias string) bool {
 		return p.ids[alias].wasDeleted
 	})
 	return isLateReplay || lacksAlias
 }
 
-// noteHistory reads an id's history in the tenant that forgets, and notes whether it was deleted.
+// noteHistory reads an id's history from the forgetting tenant and records whether it was deleted.
 func (p *publisher) noteHistory(day int, subject string) {
 	history, err := p.replica.records.ListEvents(p.t.Context(), &consentv1.ListEventsRequest{
 		Tenant: forgetting, Subject: subject,
@@ -162,7 +163,8 @@ func (p *publisher) noteHistory(day int, subject string) {
 	id := p.ids[subject]
 	isDeleted := id.isRecorded && len(history.GetEvents()) == 0
 	if isDeleted && id.mustBeKept {
-		p.t.Errorf("day %d: %s was deleted with an undated consent", day, subject)
+		p.t.Errorf("day %d: %s was deleted, want it retained because it has an undated consent",
+			day, subject)
 	}
 	id.isRecorded = len(history.GetEvents()) > 0
 	id.mustBeKept = slices.ContainsFunc(history.GetEvents(), isUndatedConsent)
@@ -176,9 +178,9 @@ func isUndatedConsent(recorded *consentv1.RecordedEvent) bool {
 	return e.GetKind() == granted && e.GetUndated() && !isFromString
 }
 
-// noteSent updates the facts of an id after a call.
+// noteSent updates idFacts for the id in m.
 func (p *publisher) noteSent(m message) {
-	// The time of a TC string is that of its arrival, or a bare date.
+	// A TC string counts as untimed: it has only its arrival time or a date.
 	isUntimed := m.event.GetOccurredAt() == nil || m.event.GetStamped() || m.event.GetUndated()
 	if m.kind != granted || !isUntimed {
 		return
@@ -220,7 +222,8 @@ func (p *publisher) play(day int) {
 	}
 }
 
-// jumpAhead gives a new consent, and sets the clock a year ahead. No pass may delete that consent.
+// jumpAhead records a new consent and then sets the clock a year ahead. Retention must not delete
+// that consent.
 func (p *publisher) jumpAhead(day int) {
 	now := timeOn(day, openingTime)
 	p.replica.advanceTo(now)
@@ -238,7 +241,7 @@ func (p *publisher) jumpAhead(day int) {
 	question := []*consentv1.CheckQuestion{{Subject: said.id}}
 	answer := p.check(forgetting, question, said.permissions)[0]
 	if answer.GetReason() == consentv1.Reason_REASON_NO_CONSENT {
-		p.t.Error("a clock that is a year ahead has deleted a valid consent")
+		p.t.Error("reason after a one-year clock jump = NO_CONSENT, want the consent retained")
 	}
 }
 
@@ -249,7 +252,7 @@ func (p *publisher) putPolicy(tenant string, day int, s publisherSettings) error
 	return err
 }
 
-// propose changes the settings of both tenants, unless the tenant that forgets refuses them.
+// propose changes the settings of both tenants, unless the forgetting tenant rejects them.
 func (p *publisher) propose(day int, s publisherSettings) {
 	switch err := p.putPolicy(forgetting, day, s); {
 	case err == nil:
@@ -257,31 +260,31 @@ func (p *publisher) propose(day int, s publisherSettings) {
 	case strings.Contains(fmt.Sprint(status.Convert(err).Details()), "forget_after has deleted"):
 		p.refusedPolicies++
 	default:
-		p.t.Fatalf("day %d: %v", day, err)
+		p.t.Fatalf("day %d: PutPolicy() = %v, want nil or a forget_after error", day, err)
 	}
 }
 
-// makePass puts the policies of a day, and waits for the pass of retention that this starts.
+// makePass puts the day's policies and waits for the retention pass that this triggers.
 func (p *publisher) makePass(day int) {
 	before := p.replica.node.Stats().LastRetentionPass
 	for _, tenant := range []string{keeping, forgetting} {
 		if err := p.putPolicy(tenant, day, p.settings); err != nil {
-			p.t.Fatalf("day %d: %v", day, err)
+			p.t.Fatalf("day %d: PutPolicy(%s): %v", day, tenant, err)
 		}
 	}
 
-	// The sleep advances the bubble's clock, by which the leader schedules its passes.
+	// Sleeping advances the synctest clock, which the leader uses to schedule retention passes.
 	deadline := time.Now().Add(time.Minute)
 	for day >= keyDay && p.replica.node.Stats().LastRetentionPass.Equal(before) {
 		if time.Now().After(deadline) {
-			p.t.Fatalf("day %d: no pass of retention", day)
+			p.t.Fatalf("day %d: timed out waiting for a retention pass", day)
 		}
 		time.Sleep(time.Second)
 		synctest.Wait()
 	}
 }
 
-// send makes a call to both tenants. They refuse expired TC strings.
+// send delivers m to both tenants. Expired TC strings may be rejected.
 func (p *publisher) send(day int, m message) {
 	p.noteHistory(day, m.id)
 	defer p.noteHistory(day, m.id)
@@ -301,17 +304,18 @@ func (p *publisher) send(day int, m message) {
 
 		mayHaveExpired := m.signal != nil && m.route != prompt
 		if err != nil && (!mayHaveExpired || status.Code(err) != codes.InvalidArgument) {
-			p.t.Fatalf("day %d: %v: %v", day, m, err)
+			p.t.Fatalf("day %d: failed to send %v: %v", day, m, err)
 		}
 		results = append(results, status.Code(err))
 	}
 
 	if results[0] != results[1] {
-		p.t.Errorf("day %d: %v has the results %v", day, m, results)
+		p.t.Errorf("day %d: status codes for %v = %v, want the same for both tenants",
+			day, m, results)
 	}
 }
 
-// compare asks both tenants about a visitor.
+// compare checks that both tenants return the same decisions for a visitor.
 func (p *publisher) compare(day int, v *visitor) {
 	for _, id := range v.ids {
 		p.noteHistory(day, id)
@@ -329,8 +333,9 @@ func (p *publisher) compare(day int, v *visitor) {
 		}
 
 		if got[i].GetAllowed() != want[i].GetAllowed() {
-			p.t.Errorf("day %d, %s, {%v}: %s %s after forgetting, and %s %s without", day,
-				permissions[i%len(permissions)], questions[i/len(permissions)],
+			p.t.Errorf("day %d: Check(%s, {%v}) = %s %s with deletion, want %s %s as without "+
+				"deletion",
+				day, permissions[i%len(permissions)], questions[i/len(permissions)],
 				decision(got[i].GetAllowed()), shortName(got[i].GetReason()),
 				decision(want[i].GetAllowed()), shortName(want[i].GetReason()))
 			return
@@ -343,7 +348,7 @@ func (p *publisher) compare(day int, v *visitor) {
 	}
 }
 
-// check returns the answers to each question about each permission.
+// check returns one answer for each combination of request and permission.
 func (p *publisher) check(
 	tenant string, questions []*consentv1.CheckQuestion, permissions []string,
 ) (answers []*consentv1.Answer) {
@@ -360,7 +365,7 @@ func (p *publisher) check(
 		}
 	}
 	if len(answers) != len(questions)*len(permissions) || slices.Contains(answers, nil) {
-		p.t.Fatalf("check failed: %v", response)
+		p.t.Fatalf("BatchCheck() = %v, want %d answers", response, len(questions)*len(permissions))
 	}
 	return answers
 }

@@ -2,16 +2,17 @@ package simulate
 
 import "time"
 
-// oracle knows what one person really said, and when. It knows nothing of delivery, records or
-// links. A consent applies to its own id, and an opt-out to all ids of the person.
+// oracle is the reference model for one person. It tracks their actual statements and times, and
+// ignores delivery, records and links. A consent applies only to its own id, and an opt-out to all
+// of the person's ids.
 type oracle struct {
 	consentedAt map[question]time.Time
-	optedOutAt  map[string]time.Time // by permission
-	hasOrdered  map[string]bool      // by address
-	bounces     map[string]bool      // by address
+	optedOutAt  map[string]time.Time // keyed by permission
+	hasOrdered  map[string]bool      // keyed by address
+	bounces     map[string]bool      // keyed by address
 }
 
-// question asks for one permission under one id.
+// question identifies a check of one permission for one id.
 type question struct{ id, permission string }
 
 func newOracle() *oracle {
@@ -23,7 +24,7 @@ func newOracle() *oracle {
 	}
 }
 
-// observe takes note of a statement.
+// observe applies a statement to the model.
 func (o *oracle) observe(s statement) {
 	switch s.kind {
 	case granted:
@@ -49,7 +50,7 @@ func (o *oracle) consents(q question) bool {
 	return o.consentedAt[q].After(o.optedOutAt[q.permission])
 }
 
-// allows reports whether a check has to allow at a time.
+// allows reports whether a check at the given time must return ALLOW.
 func (o *oracle) allows(q question, now time.Time) bool {
 	switch q.permission {
 	case orders:

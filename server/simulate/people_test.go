@@ -9,15 +9,15 @@ import (
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
-// statement is something that a person really said or did, or that the shop learned about them.
+// statement is a real-world event: a person's action, or a fact that the shop learned about them.
 type statement struct {
 	at          time.Time
 	id          string
 	kind        consentv1.EventKind
 	permissions []string
-	reference   string   // the form or the order
-	linked      []string // the other ids of a link
-	banner      banner   // the banner that was answered; ownBanner for all other statements
+	reference   string   // form or order id
+	linked      []string // the other ids, for a link
+	banner      banner   // banner type; ownBanner if not a banner choice
 }
 
 // The kinds of statements.
@@ -40,14 +40,14 @@ type banner int
 const (
 	ownBanner        banner = iota // the shop's own form, recorded as events
 	tcfBanner                      // a TC string, recorded with the time of the click
-	untimedTCFBanner               // a TC string, recorded without that time
+	untimedTCFBanner               // a TC string, recorded without a timestamp
 )
 
-// habit is how often a person comes, and how much they do at a visit.
+// habit describes how often a person visits and how active they are per visit.
 type habit struct {
 	name         string
 	visitsPerDay float64
-	activity     float64 // scales the probabilities of an order and of saving preferences
+	activity     float64 // scales the probability of ordering and of saving preferences
 }
 
 var (
@@ -55,7 +55,7 @@ var (
 	daily       = habit{"daily visitor", 1, 0.2}
 	weekly      = habit{"weekly visitor", 1.0 / 7, 0.5}
 	monthly     = habit{"monthly visitor", 1.0 / 30, 1}
-	yearly      = habit{"yearly visitor", 1.0 / 365, 1} // stays away until consents expire
+	yearly      = habit{"yearly visitor", 1.0 / 365, 1} // absent long enough for consents to expire
 )
 
 // traits are the constant properties of a person.
@@ -68,8 +68,8 @@ type traits struct {
 	erasureDay    int // 0 for never
 }
 
-// traitsOf returns the traits of a person. Traits that are rare or expensive depend on the number
-// alone, so that the first ten people have all of them, and all seeds take about the same time.
+// traitsOf returns a person's traits. Rare or expensive traits depend only on the person's number,
+// so that the first ten people cover all of them and run time is similar for all seeds.
 func traitsOf(number int, random dice) traits {
 	t := traits{
 		habit:         monthly,
@@ -104,7 +104,7 @@ func traitsOf(number int, random dice) traits {
 // dice is a source of random decisions.
 type dice struct{ *rand.Rand }
 
-// The random streams of a person. They are separate, so that delivery doesn't change a life.
+// Each person has separate random streams, so that delivery faults don't affect their behavior.
 const (
 	lifeStream = iota
 	deliveryStream
@@ -115,14 +115,14 @@ func newDice(seed uint64, person, stream int) dice {
 	return dice{rand.New(rand.NewPCG(seed, uint64(person*streamCount+stream)))}
 }
 
-// chance returns true with a probability.
+// chance returns true with the given probability.
 func (d dice) chance(probability float64) bool { return d.Float64() < probability }
 
-// between returns a number from low to high, both included.
+// between returns a random number in [low, high].
 func (d dice) between(low, high int) int { return low + d.IntN(high-low+1) }
 
-// statementInterval is the time between two statements of a person on one day. It is the same for
-// everybody, so the n-th statements of all people share a write.
+// statementInterval is the gap between a person's consecutive statements on one day. It is the same
+// for everyone, so everyone's nth statement goes into the same write batch.
 const statementInterval = 400 * time.Second
 
 // person is a customer of the shop.
@@ -130,11 +130,11 @@ type person struct {
 	traits
 	number int
 	dice   dice
-	oracle *oracle // also the person's own memory
+	oracle *oracle // also tracks the person's earlier choices
 
 	customer string
 	address  string
-	token    string   // of the app's newest installation; empty before the first
+	token    string   // token of the latest app install, if any
 	ids      []string // all ids that the person ever had
 
 	acceptsBanner bool
@@ -161,7 +161,7 @@ func newPerson(seed uint64, number int) *person {
 	return p
 }
 
-// live plays one day, and returns the person's statements in their true order.
+// live simulates one day and returns the person's statements in chronological order.
 func (p *person) live(day int) []statement {
 	if day < p.awayUntil {
 		return nil
@@ -171,7 +171,7 @@ func (p *person) live(day int) []statement {
 	p.said = nil
 
 	if day == 0 {
-		p.visit() // to sign up
+		p.visit() // sign-up visit
 	}
 	if p.hasApp && p.dice.chance(1.0/120) {
 		p.installApp()
@@ -238,7 +238,7 @@ func (p *person) logIn() {
 	p.link(p.customer, p.address, p.token)
 }
 
-// answerBanner mostly repeats the answer of the last visit.
+// answerBanner answers the consent banner, usually with the same choice as on the last visit.
 func (p *person) answerBanner() {
 	if p.acceptsBanner {
 		p.acceptsBanner = !p.dice.chance(0.03)
@@ -266,7 +266,8 @@ func (p *person) savePreferences() {
 	}
 }
 
-// saveSwitches toggles some switches of a page. The page saves all switches, changed or not.
+// saveSwitches toggles random switches on a preferences page. The page submits all switches,
+// changed or not.
 func (p *person) saveSwitches(id string, permissions ...string) {
 	var on, off []string
 	for _, permission := range permissions {
@@ -287,8 +288,8 @@ func (p *person) saveSwitches(id string, permissions ...string) {
 	}
 }
 
-// receiveMail plays the outcomes of a mailing: the person unsubscribes, or their mailbox begins or
-// ceases to bounce.
+// receiveMail simulates the outcome of a mailing: the person may unsubscribe, or their mailbox may
+// start or stop bouncing.
 func (p *person) receiveMail() {
 	if p.oracle.consents(question{p.address, newsletter}) && p.dice.chance(1.0/400) {
 		p.say(statement{id: p.address, kind: withdrawn, permissions: []string{newsletter}})
@@ -311,7 +312,7 @@ func (p *person) requestErasure() {
 	p.awayUntil = p.today + p.dice.between(20, 200)
 }
 
-// agree submits a new form, and confirms a subscription to the newsletter.
+// agree submits a new consent form and, for the newsletter, confirms the double opt-in.
 func (p *person) agree(id string, permissions ...string) {
 	form := p.newReference("forms")
 	p.say(statement{id: id, kind: granted, permissions: permissions, reference: form})
@@ -328,7 +329,7 @@ func (p *person) newReference(folder string) string {
 	return fmt.Sprintf("%s/%012x", folder, p.dice.Uint64()>>16)
 }
 
-// say dates a statement, and adds it to those of today.
+// say timestamps a statement and appends it to today's statements.
 func (p *person) say(s statement) {
 	p.now = p.now.Add(statementInterval)
 	s.at = p.now
@@ -337,7 +338,7 @@ func (p *person) say(s statement) {
 	p.said = append(p.said, s)
 }
 
-// questions returns the checks that the shop makes about the person on a day.
+// questions returns the checks that the shop runs for the person on the given day.
 func (p *person) questions(day int) []question {
 	all := []question{
 		{p.customer, ads}, {p.customer, recommendations}, {p.customer, partners},

@@ -19,9 +19,9 @@ const (
 var bannerPermissions = []string{ads, recommendations}
 
 const (
-	// bannerLifetime is the banner's expires_after. A month of a policy has 30 days.
+	// bannerLifetime is the banner's expires_after. Policies count a month as 30 days.
 	bannerLifetime = 13 * 30 * oneDay
-	// policyDays is the time between two versions of the policy.
+	// policyDays is the number of days between policy versions.
 	policyDays = 30
 )
 
@@ -60,14 +60,14 @@ purposes:
     bases: [consent]
 `
 
-// topicPrefix begins the name of a topic. Topics are permissions that come and go: each version of
-// the policy adds a topic, and removes the oldest.
+// topicPrefix is the prefix of topic names. Topics are short-lived permissions: each policy version
+// adds one and removes the oldest.
 const topicPrefix = "topic"
 
-// offeredTopics is the number of topics on the page of preferences.
+// offeredTopics is the number of topics on the preferences page.
 const offeredTopics = 4
 
-// newestTopics returns up to count topics of a day, oldest first.
+// newestTopics returns up to count of the most recent topics as of day, oldest first.
 func newestTopics(day, count int) (names []string) {
 	newest := day / policyDays
 	for number := max(0, newest-count+1); number <= newest; number++ {
@@ -76,8 +76,8 @@ func newestTopics(day, count int) (names []string) {
 	return names
 }
 
-// policyOf returns the policy of a day. It keeps a topic that is no longer offered for one more
-// version, because late events may still name it.
+// policyOf returns the policy for the given day. A retired topic is kept for one more version,
+// because delayed events may still refer to it.
 func policyOf(day int) string {
 	var document strings.Builder
 	document.WriteString(permanentPolicy)

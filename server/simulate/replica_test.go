@@ -17,10 +17,11 @@ import (
 	"google.golang.org/grpc/test/bufconn"
 )
 
-// replica is a server on a cluster of one, with its data in memory, and the clients of its API.
+// replica is an in-memory single-node cluster with its API server and clients.
 //
-// It runs in a synctest bubble, so no timeout fires because the machine is busy. The bubble's clock
-// isn't the simulated clock, though: in three years, Raft's timers would fire billions of times.
+// It runs in a synctest bubble, so a busy machine can't cause timeouts. The simulated clock is
+// separate from the bubble's clock, because Raft's timers would fire billions of times in three
+// years.
 type replica struct {
 	t     *testing.T
 	node  *cluster.Node
@@ -31,15 +32,15 @@ type replica struct {
 	permissions consentv1.PermissionServiceClient
 }
 
-// startReplica runs a replica until the test ends. Its clock stands still between calls of
-// advanceTo. With trustsClock, it deletes what is due by that clock.
+// startReplica runs a replica until the test ends. Its clock moves only when advanceTo is called.
+// If trustsClock is set, retention deletes records according to that clock.
 func startReplica(t *testing.T, now time.Time, trustsClock bool) *replica {
 	t.Helper()
 	r := &replica{t: t}
 	r.clock.Store(now.UnixMilli())
 
-	// A single replica deletes nothing by a time that is later than its first reading of the clock,
-	// plus the bubble's time since. So that reading is later than the whole simulation.
+	// A single replica caps the time used for retention at its first clock reading plus the elapsed
+	// synctest time. To lift that cap, make the first reading later than the end of the simulation.
 	var wasRead atomic.Bool
 	readClock := func() time.Time {
 		if trustsClock && !wasRead.Swap(true) {
@@ -101,14 +102,14 @@ func serve(t *testing.T, options server.Options) *grpc.ClientConn {
 
 func (r *replica) now() time.Time { return time.UnixMilli(r.clock.Load()).UTC() }
 
-// advanceTo sets the clock. It first lets background work finish, as the skipped time would have:
-// the cost of a write depends on the summaries that are ready.
+// advanceTo sets the clock. It first lets background work finish, as it would have in the skipped
+// time, because the cost of a write depends on which summaries are ready.
 func (r *replica) advanceTo(now time.Time) {
 	r.t.Helper()
 	synctest.Wait()
 	r.clock.Store(now.UnixMilli())
 
-	// The jump has outdated the proof of freshness. A fully consistent view renews it.
+	// The clock jump made the freshness proof stale. A fully consistent view renews it.
 	if _, err := r.node.View(r.t.Context(), consent.Consistency{Full: true}); err != nil {
 		r.t.Fatal(err)
 	}
@@ -122,7 +123,7 @@ func (r *replica) putPolicy(document string) {
 	}
 }
 
-// write sends the events of some messages in one call, and returns the effect of each.
+// write sends the messages' events in one call and returns the effect of each.
 func (r *replica) write(messages []message) ([]consentv1.Effect, error) {
 	request := new(consentv1.WriteEventsRequest)
 	for _, m := range messages {
@@ -133,7 +134,7 @@ func (r *replica) write(messages []message) ([]consentv1.Effect, error) {
 	return response.GetEffects(), err
 }
 
-// recordSignal sends the signal of a message, and returns the effect on each permission.
+// recordSignal sends the message's signal and returns the effect on each permission.
 func (r *replica) recordSignal(m message) (effects []consentv1.Effect, err error) {
 	response, err := r.records.RecordSignal(r.t.Context(), m.signal)
 	for _, recorded := range response.GetRecorded() {
@@ -142,7 +143,7 @@ func (r *replica) recordSignal(m message) (effects []consentv1.Effect, err error
 	return effects, err
 }
 
-// check returns the answer to each question.
+// check runs the given checks in one batch and returns the answers in order.
 func (r *replica) check(questions []question) (answers []*consentv1.Answer) {
 	r.t.Helper()
 	request := new(consentv1.BatchCheckRequest)
@@ -162,17 +163,17 @@ func (r *replica) check(questions []question) (answers []*consentv1.Answer) {
 
 	for _, item := range response.GetItems() {
 		if item.GetStatus() != nil {
-			r.t.Fatalf("check failed: %v", item.GetStatus())
+			r.t.Fatalf("BatchCheck() item status = %v, want nil", item.GetStatus())
 		}
 		for _, result := range item.GetResults() {
 			if result.GetAnswer() == nil {
-				r.t.Fatalf("check failed: %v", result)
+				r.t.Fatalf("BatchCheck() result = %v, want an answer", result)
 			}
 			answers = append(answers, result.GetAnswer())
 		}
 	}
 	if len(answers) != len(questions) {
-		r.t.Fatalf("%d answers to %d questions", len(answers), len(questions))
+		r.t.Fatalf("BatchCheck() returned %d answers, want %d", len(answers), len(questions))
 	}
 	return answers
 }

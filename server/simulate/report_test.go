@@ -13,7 +13,7 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// shownDeliveries is the number of a person's last deliveries that a failure prints.
+// shownDeliveries is how many of a person's most recent deliveries a failure prints.
 const shownDeliveries = 10
 
 // report collects the failures of a run. One bug causes thousands of wrong answers, so the report
@@ -22,7 +22,7 @@ type report struct {
 	t    *testing.T
 	plan plan
 
-	deliveries map[int][]delivery // by person
+	deliveries map[int][]delivery // keyed by person
 	reasons    map[consentv1.Reason]int
 	failures   []*failure // in the order of their first occurrence
 }
@@ -33,12 +33,12 @@ type delivery struct {
 	effects []consentv1.Effect
 }
 
-// failure is one kind of wrong answer or refused write.
+// failure aggregates one kind of wrong answer or rejected write.
 type failure struct {
 	kind    string
 	count   int
 	people  map[int]bool
-	details string // of the first occurrence
+	details string // describes the first occurrence
 }
 
 func newReport(t *testing.T, p plan) *report {
@@ -54,7 +54,7 @@ func (r *report) addDelivery(m message, effects ...consentv1.Effect) {
 	r.tracef("%v", d)
 }
 
-// addRefusal reports a message that the server refused by itself.
+// addRefusal records that the server rejected a single message.
 func (r *report) addRefusal(m message, err error) {
 	r.tracef("%v: %v", m, err)
 
@@ -65,7 +65,7 @@ func (r *report) addRefusal(m message, err error) {
 	}
 }
 
-// addRefusedBatch reports a write of several events that the server refused.
+// addRefusedBatch records that the server rejected a batch of events.
 func (r *report) addRefusedBatch(batch []message, err error) {
 	day := dayOf(batch[0].arrival)
 	r.tracef("day %d: %d events: %v", day, len(batch), err)
@@ -82,7 +82,7 @@ func (r *report) addRefusedBatch(batch []message, err error) {
 	}
 }
 
-// addAnswer compares an answer of the server with the oracle's.
+// addAnswer compares the server's answer with the oracle's.
 func (r *report) addAnswer(day int, p *person, q question, answer *consentv1.Answer, want bool) {
 	r.reasons[answer.GetReason()]++
 	if answer.GetAllowed() == want {
@@ -93,7 +93,7 @@ func (r *report) addAnswer(day int, p *person, q question, answer *consentv1.Ans
 	mismatch := fmt.Sprintf("%s %s is %s, want %s", q.id, q.permission, got, decision(want))
 	r.tracef("day %d: WRONG: %s", day, mismatch)
 
-	// All topics are one kind.
+	// Group all topics under one failure kind.
 	kind := fmt.Sprintf("wrong %s for %s", got, strings.TrimRight(q.permission, "0123456789"))
 	if p.wasErased {
 		kind += " after an erasure"
@@ -111,7 +111,7 @@ func (r *report) addAnswer(day int, p *person, q question, answer *consentv1.Ans
 	}
 }
 
-// addFailure counts an occurrence of a kind of failure, which concerns some people.
+// addFailure counts one failure of the given kind and records the affected people.
 func (r *report) addFailure(kind string, people ...int) *failure {
 	i := slices.IndexFunc(r.failures, func(f *failure) bool { return f.kind == kind })
 	if i < 0 {
@@ -127,8 +127,8 @@ func (r *report) addFailure(kind string, people ...int) *failure {
 	return f
 }
 
-// lastDeliveries returns a person's last deliveries that concern a permission, one a line. It skips
-// the CRM's replays that repeat an earlier sync and change nothing.
+// lastDeliveries returns a person's most recent deliveries for a permission, one per line. It skips
+// CRM replays that repeat an earlier sync and have no effect.
 func (r *report) lastDeliveries(person int, permission string) string {
 	var lines []string
 	replayed := map[string]bool{}
@@ -163,7 +163,8 @@ func (s statement) concerns(permission string) bool {
 	}
 }
 
-// replayCommand returns the command that plays some people until the end of a day.
+// replayCommand returns the command that reruns the simulation for the selected people through the
+// given day.
 func (r *report) replayCommand(peopleFlags string, day int) string {
 	return fmt.Sprintf("replay: LONG=1 CONSENTD_SEED=%d go test ./server/simulate -v "+
 		"-run TestShop/%s %s -days %d", r.plan.seed, r.plan.mode, peopleFlags, day+1)
@@ -172,7 +173,7 @@ func (r *report) replayCommand(peopleFlags string, day int) string {
 // personFlags returns the flags that select one person.
 func personFlags(number int) string { return fmt.Sprint("-person ", number) }
 
-// peopleFlags returns the flags that select the people of a plan.
+// peopleFlags returns the flags that select the plan's people.
 func (p plan) peopleFlags() string {
 	last := p.people[len(p.people)-1]
 	switch {
@@ -191,7 +192,7 @@ func (r *report) tracef(format string, args ...any) {
 	}
 }
 
-// finish logs the extent of the run, and fails the test for each kind of failure.
+// finish logs a summary of the run and reports one test error per failure kind.
 func (r *report) finish() {
 	delivered := 0
 	for _, ofPerson := range r.deliveries {
@@ -206,7 +207,7 @@ func (r *report) finish() {
 		len(r.plan.people), r.plan.days, delivered, strings.Join(answers, ", "))
 
 	for _, f := range r.failures {
-		r.t.Errorf("%s: %d times, people %v\n%s",
+		r.t.Errorf("%s: %d occurrences for people %v, want none; first occurrence:\n%s",
 			f.kind, f.count, slices.Sorted(maps.Keys(f.people)), f.details)
 	}
 }
@@ -219,7 +220,7 @@ func (d delivery) String() string {
 	return strings.Join(words, " ")
 }
 
-// String returns the time of arrival, the content, and the time in the request.
+// String formats the message's arrival time, content and request timestamp.
 func (m message) String() string {
 	words := []string{formatTime(m.arrival), m.id, shortName(m.kind)}
 	words = append(words, m.permissions...)
@@ -263,7 +264,7 @@ func formatTime(at time.Time) string {
 	return fmt.Sprintf("day %d %s", dayOf(at), at.Format("15:04"))
 }
 
-// shortName returns the name of a kind, an effect or a reason without the prefix of its enum.
+// shortName returns the name of a kind, effect or reason without its enum prefix.
 func shortName(value fmt.Stringer) string {
 	name := value.String()
 	for _, prefix := range []string{"EVENT_KIND_", "EFFECT_", "REASON_"} {

@@ -19,7 +19,7 @@ var (
 	personFlag = flag.Int("person", -1, "play only the person with this number, and log each call")
 )
 
-// plan is the extent of a run.
+// plan holds the parameters of a simulation run.
 type plan struct {
 	seed   uint64
 	mode   mode
@@ -28,11 +28,11 @@ type plan struct {
 	traces bool
 }
 
-// newPlan returns the plan that the flags ask for.
+// newPlan builds a plan from the command-line flags.
 func newPlan(seed uint64, m mode) plan {
 	first, end, days := 0, 40, 1095
 	if !testlong.Full() {
-		// Person 0, the test account, would take longer than all others together.
+		// Skip person 0, the test account, which takes longer than all the others combined.
 		first, end, days = 1, 11, 400
 	}
 	end = cmp.Or(*peopleFlag, end)
@@ -65,10 +65,10 @@ func TestShop(t *testing.T) {
 	}
 }
 
-// The schedule of a day, in UTC.
+// The daily schedule, in UTC.
 const (
 	policyTime  = 1 * time.Hour
-	retryTime   = 2 * time.Hour // late messages and duplicates arrive from then on
+	retryTime   = 2 * time.Hour // delayed and duplicate messages start arriving
 	openingTime = 8*time.Hour + 7*time.Second
 	syncTime    = 23 * time.Hour
 	checkTime   = 23*time.Hour + 30*time.Minute
@@ -77,18 +77,18 @@ const (
 
 var firstDay = time.Date(2027, time.January, 1, 0, 0, 0, 0, time.UTC)
 
-// timeOn returns a time of a simulated day. The first day is 0.
+// timeOn returns the time at the given offset into a simulated day. The first day is 0.
 func timeOn(day int, sinceMidnight time.Duration) time.Time {
 	return firstDay.AddDate(0, 0, day).Add(sinceMidnight)
 }
 
-// dayOf returns the simulated day of a time.
+// dayOf returns the simulated day that contains the given time.
 func dayOf(at time.Time) int { return int(at.Sub(firstDay) / oneDay) }
 
 const (
-	// eventsPerWrite is the size of the batches of a sync.
+	// eventsPerWrite is the batch size of a CRM sync.
 	eventsPerWrite = 500
-	// peoplePerCheck keeps a batch of checks within the limits of a call.
+	// peoplePerCheck keeps each BatchCheck within the request limits.
 	peoplePerCheck = 100
 )
 
@@ -97,7 +97,7 @@ type shop struct {
 	mode     mode
 	replica  *replica
 	accounts []*account
-	inFlight map[time.Time][]message // by arrival
+	inFlight map[time.Time][]message // keyed by arrival time
 	report   *report
 }
 
@@ -132,7 +132,7 @@ func newShop(t *testing.T, p plan) *shop {
 	return s
 }
 
-// play plays one day.
+// play simulates one day.
 func (s *shop) play(day int) {
 	if day%policyDays == 0 {
 		s.replica.advanceTo(timeOn(day, policyTime))
@@ -145,7 +145,7 @@ func (s *shop) play(day int) {
 	s.checkEverybody(day)
 }
 
-// collectStatements lets everybody live a day, and queues the resulting messages.
+// collectStatements simulates a day for each person and queues the resulting messages.
 func (s *shop) collectStatements(day int) {
 	for _, a := range s.accounts {
 		for _, said := range a.live(day) {
@@ -157,7 +157,7 @@ func (s *shop) collectStatements(day int) {
 	}
 }
 
-// deliverUntil delivers the messages that arrive before a time, each at its time of arrival.
+// deliverUntil delivers all messages due before end, each at its arrival time.
 func (s *shop) deliverUntil(end time.Time) {
 	for _, arrival := range slices.SortedFunc(maps.Keys(s.inFlight), time.Time.Compare) {
 		if !arrival.Before(end) {
@@ -168,7 +168,7 @@ func (s *shop) deliverUntil(end time.Time) {
 	}
 }
 
-// syncCRM replays the CRM's data of the people whose sync is due.
+// syncCRM replays the CRM data of everyone who is due for a sync.
 func (s *shop) syncCRM(day int) {
 	now := timeOn(day, syncTime)
 
@@ -180,7 +180,7 @@ func (s *shop) syncCRM(day int) {
 		}
 
 		for _, said := range a.crm.export(a.customer, a.address, s.mode) {
-			// The copy of a consent under another id applies there too, from its true time.
+			// A consent copied to another id also applies to that id, as of its original time.
 			if said.kind == granted && said.id == a.address {
 				a.oracle.observe(said)
 			}
@@ -193,7 +193,7 @@ func (s *shop) syncCRM(day int) {
 	}
 }
 
-// deliver sends messages at a time: each signal in its own call, and the events in batches.
+// deliver sends messages at the given time: one call per signal, and events in batches.
 func (s *shop) deliver(now time.Time, messages []message) {
 	s.replica.advanceTo(now)
 
@@ -217,7 +217,7 @@ func (s *shop) deliver(now time.Time, messages []message) {
 	}
 }
 
-// write sends a batch of events. A refusal fails the test. The batch is then sent again in halves,
+// write sends a batch of events. If the batch is rejected, the test fails and each half is retried,
 // so that lost events don't also show up as wrong answers.
 func (s *shop) write(batch []message) {
 	effects, err := s.replica.write(batch)
@@ -247,7 +247,7 @@ func (s *shop) checkEverybody(day int) {
 
 	for accounts := range slices.Chunk(complete, peoplePerCheck) {
 		var questions []question
-		var about []*person // the person of each question
+		var about []*person // about[i] is the person for questions[i]
 		for _, a := range accounts {
 			for _, q := range a.questions(day) {
 				questions = append(questions, q)

@@ -14,14 +14,14 @@ const (
 	profiles  = "profiles"  // has forget_after and tcf
 )
 
-// visitor is somebody with two ids that are never linked. Checks name each as the other's alias.
+// visitor is a person with two ids that are never linked. Checks pass each id as the other's alias.
 type visitor struct {
 	dice      dice
 	ids       [2]string
 	banner    banner
 	nextVisit int
 
-	consents []statement // all that the visitor ever gave
+	consents []statement // every consent given so far
 }
 
 func newVisitor(seed uint64, number int) *visitor {
@@ -34,12 +34,12 @@ func newVisitor(seed uint64, number int) *visitor {
 	}
 }
 
-// live plays one day, and returns the calls about the visitor.
+// live simulates one day and returns the visitor's messages.
 func (v *visitor) live(day int, now time.Time) (calls []message) {
 	if day == v.nextVisit {
 		calls = append(calls, v.visit(now))
 
-		// Most visitors return soon, or after their records are deleted.
+		// Most visitors return either soon or after their records have been deleted.
 		v.nextVisit += v.dice.between(1, 20)
 		if v.dice.chance(0.5) {
 			v.nextVisit += v.dice.between(60, 500)
@@ -52,7 +52,7 @@ func (v *visitor) live(day int, now time.Time) (calls []message) {
 	return calls
 }
 
-// visit answers a banner under either id.
+// visit simulates a banner choice under one of the two ids.
 func (v *visitor) visit(now time.Time) message {
 	said := statement{
 		at: now.Add(-time.Minute), id: v.ids[v.dice.IntN(2)], kind: refused,
@@ -74,7 +74,7 @@ func (v *visitor) visit(now time.Time) message {
 	if said.banner != ownBanner {
 		return message{statement: said, route: prompt, signal: stampedTimes.signalOf(said)}
 	}
-	// The SDKs stamp a consent by default.
+	// By default, the SDKs timestamp a consent when they send it.
 	times := trueTimes
 	if v.dice.chance(0.5) {
 		times = stampedTimes
@@ -84,7 +84,7 @@ func (v *visitor) visit(now time.Time) message {
 	return message{statement: said, route: prompt, event: event}
 }
 
-// replay sends an old consent again, under either id, and dated in any way.
+// replay resends an old consent under either id, with a random timestamp mode.
 func (v *visitor) replay(now time.Time) message {
 	said := v.consents[v.dice.IntN(len(v.consents))]
 	said.id = v.ids[v.dice.IntN(2)]
@@ -98,14 +98,14 @@ func (v *visitor) replay(now time.Time) message {
 		stampedTimes.date(event, said.at, now)
 	case 1:
 		event.OccurredAt, event.Undated = timestamppb.New(now), true
-	case 2: // without a time
+	case 2: // no timestamp
 	default:
 		trueTimes.date(event, said.at, now)
 	}
 	return message{statement: said, route: crmSync, event: event}
 }
 
-// questions returns the checks of both ids: alone and with the alias, each also with a TC string.
+// questions returns checks for both ids, with and without the alias and the TC string.
 func (v *visitor) questions(tcString string) (all []*consentv1.CheckQuestion) {
 	for i, id := range v.ids {
 		for _, aliases := range [][]string{nil, {v.ids[1-i]}} {

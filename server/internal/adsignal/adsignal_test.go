@@ -47,12 +47,12 @@ func newVisitor(t *testing.T) *visitor {
 	return &visitor{t: t, tenant: tenant, now: consent.TimeOf(monday.AddDate(0, 0, 7))}
 }
 
-// Last implements consent.Overrides: nobody else has an event.
+// Last implements consent.Overrides. It returns 0 because no other person has events.
 func (*visitor) Last(*consent.Tenant, consent.EventKind, *consent.Permission) consent.Time {
 	return 0
 }
 
-// send records signals a minute after the last ones, and returns the number of new events.
+// send advances the clock by a minute, records the signals and returns the number of new events.
 func (v *visitor) send(sent *consentv1.Signals) (added int) {
 	v.t.Helper()
 	v.now += consent.Time(time.Minute.Milliseconds())
@@ -89,7 +89,8 @@ func (v *visitor) isAllowed() bool {
 	return consent.Decide(ads, record, consent.Question{}, v.now).Allowed
 }
 
-// TestOrderOfSignals also replays the last signals, which must add no event.
+// TestOrderOfSignals checks the decision after each sequence of signals, and that replaying the
+// last signal adds no events.
 func TestOrderOfSignals(t *testing.T) {
 	type signals = []*consentv1.Signals
 	tcString := func(c testtcf.Choice) *consentv1.Signals {
@@ -117,10 +118,10 @@ func TestOrderOfSignals(t *testing.T) {
 				anna.send(sent)
 			}
 			if got := anna.isAllowed(); got != tt.allowed {
-				t.Errorf("allowed: %t, want %t", got, tt.allowed)
+				t.Errorf("isAllowed() = %t, want %t", got, tt.allowed)
 			}
 			if added := anna.send(tt.sent[len(tt.sent)-1]); added > 0 {
-				t.Errorf("a replay adds %d events", added)
+				t.Errorf("replay added %d events, want 0", added)
 			}
 		})
 	}
@@ -130,15 +131,16 @@ func TestInvalidStringKeepsObjection(t *testing.T) {
 	anna := newVisitor(t)
 	request := &consentv1.RecordSignalRequest{Signals: &consentv1.Signals{TcString: "?"}}
 	if _, err := Read(request, anna.tenant.Policy, anna.now); err == nil {
-		t.Error("an invalid string alone is accepted")
+		t.Error("Read(invalid TC string) succeeded, want an error")
 	}
 
 	request.Signals.Gpc = true
 	statement, err := Read(request, anna.tenant.Policy, anna.now)
 	if err != nil || statement.Ignored() != wire.SignalTCString {
-		t.Fatalf("error %v, want only the string to be ignored", err)
+		t.Fatalf("Read(invalid TC string and GPC) error = %v, want nil with only the string "+
+			"ignored", err)
 	}
 	if anna.send(request.GetSignals()) == 0 {
-		t.Error("the objection isn't recorded")
+		t.Error("send(invalid TC string and GPC) added no events, want an objection")
 	}
 }

@@ -13,33 +13,34 @@ import (
 	"github.com/consentd/consentd/server/callers"
 )
 
-// TestCallersShareCapacity: each of several busy callers gets an equal share, and another one finds
-// room.
+// TestCallersShareCapacity checks that busy callers get equal shares of the capacity, and that a
+// new caller is still admitted.
 func TestCallersShareCapacity(t *testing.T) {
 	for busy, least := range map[int]int64{1: 500, 2: 333, 9: 100} {
 		loads, admitted := newCallerLoads(), admission{capacity: 1000}
 		for range 1000 {
 			for i := range busy {
 				by := loads.of(&callers.Caller{Name: strings.Repeat("x", i+1)})
-				_, _ = admitted.acquire(by) // until it is refused
+				_, _ = admitted.acquire(by) // fails once the share is used up
 			}
 		}
 		for name, load := range loads.byName.Range {
 			if n := load.(*callerLoad).running.Load(); n < least || n > least+1 {
-				t.Errorf("of %d callers, %s holds %d of 1000", busy, name, n)
+				t.Errorf("with %d callers, %s holds %d of 1000 slots, want about %d",
+					busy, name, n, least)
 			}
 		}
 		held, err := admitted.acquire(loads.of(&callers.Caller{Name: "shop"}))
 		if err != nil {
-			t.Errorf("beside %d callers, another one gets %v", busy, err)
+			t.Errorf("acquire(new caller) with %d busy callers = %v, want nil", busy, err)
 		}
 		held.Release()
 	}
 }
 
-// TestCallersAreCountedWithoutCopies counts the memory for the loads of many callers, which is that
-// for a few times the number. Each check looks its caller up without an allocation.
-func TestCallersAreCountedWithoutCopies(t *testing.T) {
+// TestCallerLoadAllocations checks that the memory allocated for load tracking grows
+// linearly with the number of callers, and that looking up a caller doesn't allocate.
+func TestCallerLoadAllocations(t *testing.T) {
 	bytesFor := func(n int) uint64 {
 		loads := newCallerLoads()
 		var before, after runtime.MemStats
@@ -51,15 +52,17 @@ func TestCallersAreCountedWithoutCopies(t *testing.T) {
 		return after.TotalAlloc - before.TotalAlloc
 	}
 	if few, many := bytesFor(500), bytesFor(5000); many > 20*few {
-		t.Errorf("%d bytes for 500 callers, %d for 5000", few, many)
+		t.Errorf("allocated %d bytes for 500 callers and %d for 5000, want at most 20x growth",
+			few, many)
 	}
 	loads, caller := newCallerLoads(), &callers.Caller{Name: "shop"}
 	if n := testing.AllocsPerRun(100, func() { loads.of(caller) }); n > 0 {
-		t.Errorf("%.0f allocations to look a caller up", n)
+		t.Errorf("caller lookup allocations = %.0f, want 0", n)
 	}
 }
 
-// TestCheckRate: a caller with a limit has single checks refused, and its jobs take longer.
+// TestCheckRate checks that a caller's rate limit rejects excess single checks and throttles bulk
+// jobs.
 func TestCheckRate(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		gate := newGate(Options{})
@@ -74,7 +77,7 @@ func TestCheckRate(t *testing.T) {
 			time.Sleep(time.Millisecond)
 		}
 		if answered < 1000 || answered > 1101 {
-			t.Errorf("%d checks in ten seconds, want 100 a second", answered)
+			t.Errorf("admitted %d checks in 10s, want 1000 to 1101", answered)
 		}
 		time.Sleep(time.Minute)
 		began = time.Now()
@@ -88,15 +91,15 @@ func TestCheckRate(t *testing.T) {
 		if took := time.Since(began); took < 85*time.Second || took > 95*time.Second {
 			t.Errorf("a segment of 10,000 people took %s, want 89 s", took)
 		}
-		for load.delay(time.Now(), 100_000) == 0 { // until it may make none for long
+		for load.delay(time.Now(), 100_000) == 0 { // exhaust the rate limit
 		}
 		limited.MaxChecksPerSecond = 200
 		if wait := loads.of(limited).delay(time.Now(), 1); wait > 0 {
-			t.Errorf("a raised limit applies only in %s", wait)
+			t.Errorf("delay() after raising the limit = %s, want 0", wait)
 		}
 		limited.MaxChecksPerSecond = 0
 		if wait := loads.of(limited).delay(time.Now(), 1); wait != 0 {
-			t.Errorf("without the limit, a check waits for %s", wait)
+			t.Errorf("delay() after removing the limit = %s, want 0", wait)
 		}
 	})
 }
@@ -114,7 +117,7 @@ func TestListsFitBetweenJobsAndChecks(t *testing.T) {
 		{"checks", func() (Reservation, error) { return admitted.acquire(nil) }, 1000},
 	} {
 		for range 1000 {
-			_, _ = tt.acquire() // until it is refused
+			_, _ = tt.acquire() // fails once the limit is reached
 		}
 		if got := admitted.running.Load(); got != tt.want {
 			t.Errorf("weight after the %s = %d, want %d", tt.name, got, tt.want)

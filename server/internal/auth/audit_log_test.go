@@ -14,7 +14,7 @@ import (
 	"github.com/consentd/consentd/internal/test/logtest"
 )
 
-// fullLog is the handler of a log that takes no lines while full is set.
+// fullLog is a log handler that fails while full is set.
 type fullLog struct {
 	slog.Handler
 	full *atomic.Bool
@@ -27,8 +27,8 @@ func (f fullLog) Handle(ctx context.Context, line slog.Record) error {
 	return f.Handler.Handle(ctx, line)
 }
 
-// TestFurtherReadsAreLoggedLater ends a caller's period while the log has no room for the number of
-// further reads.
+// TestFurtherReadsAreLoggedLater checks that if the log is full when a caller's period ends, the
+// count of unlogged reads is written later.
 func TestFurtherReadsAreLoggedLater(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		log, full := new(logtest.Recorder), new(atomic.Bool)
@@ -44,7 +44,7 @@ func TestFurtherReadsAreLoggedLater(t *testing.T) {
 		full.Store(true)
 		time.Sleep(readPeriod + time.Second)
 		if err := read(0); !errors.Is(err, consent.ErrNotReady) {
-			t.Errorf("a read while the log lacks earlier ones: %v", err)
+			t.Errorf("Read() while the log is full = %v, want ErrNotReady", err)
 		}
 		full.Store(false)
 		if err := read(0); err != nil {
@@ -53,15 +53,16 @@ func TestFurtherReadsAreLoggedLater(t *testing.T) {
 		l.Close()
 		if got := log.Lines("further people"); len(got) != 1 ||
 			!strings.Contains(got[0], "reads=5") {
-			t.Errorf("the other reads aren't counted: %q", got)
+			t.Errorf("summary lines = %q, want one line with reads=5", got)
 		}
 		if got := len(log.Lines("read a person's record")); got != maxLoggedPeople+1 {
-			t.Errorf("%d lines, want one more than %d", got, maxLoggedPeople)
+			t.Errorf("got %d audit lines, want %d", got, maxLoggedPeople+1)
 		}
 	})
 }
 
-// TestReadLogIsBounded reads many people, each of them twice, and some again in the next period.
+// TestReadLogIsBounded reads more records than the per-period logging limit, twice each, and then
+// reads again in the next period.
 func TestReadLogIsBounded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		log := new(logtest.Recorder)
@@ -77,19 +78,20 @@ func TestReadLogIsBounded(t *testing.T) {
 		l.Read("ben", "shop", consent.Pseudonym{people})
 		count := func(text string) int { return strings.Count(log.String(), text) }
 		if got := count("read a person's record"); got != maxLoggedPeople+1 {
-			t.Errorf("%d lines, want %d of one caller and one of the other", got, maxLoggedPeople)
+			t.Errorf("got %d audit lines, want %d for mara plus 1 for ben", got, maxLoggedPeople)
 		}
 		time.Sleep(readPeriod + time.Second)
 		if count("further people") != 1 || count("reads=14") != 1 {
-			t.Errorf("the other reads aren't counted:\n%s", log)
+			t.Errorf("want one summary line with reads=14, got log:\n%s", log)
 		}
 		l.Read("mara", "shop", consent.Pseudonym{people})
 		if got := count("read a person's record"); got != maxLoggedPeople+2 {
-			t.Errorf("%d lines after a new period, want one more", got)
+			t.Errorf("got %d audit lines after a read in the next period, want %d",
+				got, maxLoggedPeople+2)
 		}
 		l.Close()
 		if len(l.callers) > 0 {
-			t.Error("a timer is left")
+			t.Errorf("got %d caller timers after Close, want 0", len(l.callers))
 		}
 	})
 }

@@ -40,7 +40,8 @@ func must[T any](tb testing.TB) func(T, error) T {
 	}
 }
 
-// testCallers has the caller check with the token "check", and the caller crm with a certificate.
+// testCallers returns two callers: check, which uses the token "check", and crm, which uses a
+// certificate.
 func testCallers(tb testing.TB) *callers.List {
 	tb.Helper()
 	text := "callers:\n" +
@@ -49,7 +50,7 @@ func testCallers(tb testing.TB) *callers.List {
 	return must[*callers.List](tb)(callers.Parse([]byte(text), time.Now()))
 }
 
-// newGate returns a gate without a log.
+// newGate returns a Gate that discards its log output.
 func newGate(o Options) *Gate {
 	o.Logger = slog.New(slog.DiscardHandler)
 	o.Now = time.Now
@@ -64,7 +65,8 @@ func certificateNamed(t *testing.T, uri string) *x509.Certificate {
 	return &x509.Certificate{URIs: []*url.URL{must[*url.URL](t)(url.Parse(uri))}}
 }
 
-// overTLS describes a TLS connection with a verified client certificate, which may be nil.
+// overTLS returns the AuthInfo of a TLS connection with a verified client certificate, which may be
+// nil.
 func overTLS(certificate *x509.Certificate) credentials.AuthInfo {
 	state := new(tls.ConnectionState)
 	if certificate != nil {
@@ -74,7 +76,7 @@ func overTLS(certificate *x509.Certificate) credentials.AuthInfo {
 	return transport.HTTPIdentity{}.AuthInfo(state)
 }
 
-// TestIdentify has the connections that a test server on loopback can't have.
+// TestIdentify covers connection types that can't be tested with a loopback server.
 func TestIdentify(t *testing.T) {
 	list := testCallers(t)
 	crm := certificateNamed(t, "spiffe://shop.example/crm")
@@ -107,15 +109,16 @@ func TestIdentify(t *testing.T) {
 		t.Run(tt.name, func(t *testing.T) {
 			from := &peer.Peer{Addr: tt.from, AuthInfo: tt.conn}
 			ctx := metadata.NewIncomingContext(peer.NewContext(t.Context(), from), tt.md)
-			for range 2 { // the second time, the connection remembers its caller
+			for range 2 { // the second call uses the connection's cached caller
 				caller, err := identify(ctx, list)
 				if got := caller; (got == nil) != (tt.want == "") ||
 					got != nil && got.Name != tt.want {
-					t.Errorf("caller %+v, error %v; want %q", caller, err, tt.want)
+					t.Errorf("identify() = %+v, %v, want caller %q", caller, err, tt.want)
 				}
 				if (err == nil) != (tt.want != "") || err != nil &&
 					!errors.Is(err, errUnauthenticated) {
-					t.Errorf("error %v", err)
+					t.Errorf("identify() error = %v, want errUnauthenticated: %t",
+						err, tt.want == "")
 				}
 			}
 		})
@@ -133,7 +136,8 @@ func TestMissingRoleError(t *testing.T) {
 	}
 }
 
-// plaintextAtReplica describes a local plaintext connection to a server with peer certificates.
+// plaintextAtReplica returns the AuthInfo of a local plaintext connection to a server that uses
+// peer certificates.
 func plaintextAtReplica(t *testing.T) credentials.AuthInfo {
 	t.Helper()
 	unused := struct{ transport.PeerTLS }{}
@@ -147,14 +151,14 @@ func plaintextAtReplica(t *testing.T) credentials.AuthInfo {
 	return info
 }
 
-// plaintextConn is a connection on a unix socket that begins like HTTP/2.
+// plaintextConn is a fake unix socket connection that sends the start of the HTTP/2 preface.
 type plaintextConn struct{ net.Conn }
 
 func (plaintextConn) Read(p []byte) (int, error) { return copy(p, "PRI"), nil }
 
 func (plaintextConn) RemoteAddr() net.Addr { return new(net.UnixAddr) }
 
-// TestDiscoveryAllowed covers the connections that a replica never makes.
+// TestDiscoveryAllowed checks that discovery rejects connections that can't come from a replica.
 func TestDiscoveryAllowed(t *testing.T) {
 	far := &net.TCPAddr{IP: net.IPv4(192, 0, 2, 1)}
 	for name, from := range map[string]*peer.Peer{
@@ -167,7 +171,7 @@ func TestDiscoveryAllowed(t *testing.T) {
 			ctx = peer.NewContext(ctx, from)
 		}
 		if authenticateReplica(ctx) == nil {
-			t.Errorf("%s may look for a cluster", name)
+			t.Errorf("authenticateReplica(%s) = nil, want an error", name)
 		}
 	}
 }
@@ -187,7 +191,7 @@ func TestForwardedCredentials(t *testing.T) {
 		gate        *Gate
 		ctx         context.Context
 		isPlaintext bool
-		want        metadata.MD // nil for a refusal
+		want        metadata.MD // nil if the call is rejected
 	}{
 		{"a token", guarded, token, false, withToken},
 		{"a token, and no callers file", open, token, false, withToken},
@@ -200,14 +204,14 @@ func TestForwardedCredentials(t *testing.T) {
 			got, err := tt.gate.ForwardedCredentials(tt.ctx, tt.isPlaintext)
 			if errors.Is(err, errPermission) != (tt.want == nil) ||
 				!maps.EqualFunc(got, tt.want, slices.Equal) {
-				t.Errorf("metadata %v, error %v; want %v", got, err, tt.want)
+				t.Errorf("ForwardedCredentials() = %v, %v, want %v", got, err, tt.want)
 			}
 		})
 	}
 }
 
-// TestRequireTenantOfEveryRequest finds the tenant in each request of the API, including methods
-// that are added later.
+// TestRequireTenantOfEveryRequest checks that RequireTenant applies to every request type with a
+// tenant field. It uses reflection, so new methods are covered automatically.
 func TestRequireTenantOfEveryRequest(t *testing.T) {
 	call := must[Call](t)(newGate(Options{RequireTenant: true}).Authorize(t.Context(), ""))
 	found := 0
@@ -217,13 +221,13 @@ func TestRequireTenantOfEveryRequest(t *testing.T) {
 			t.Fatal(err)
 		}
 		request := of.New()
-		// its questions are checked one by one
+		// StreamCheck validates each of its requests separately.
 		if method.Name() == "StreamCheck" || !addTenant(request) {
 			return
 		}
 		found++
 		if call.Check(t.Context(), request.Interface()) == nil {
-			t.Errorf("%s without a tenant isn't refused", method.Name())
+			t.Errorf("Check(%s request without a tenant) = nil, want an error", method.Name())
 		}
 	}
 	protoregistry.GlobalFiles.RangeFilesByPackage("consent.v1", func(
@@ -237,12 +241,12 @@ func TestRequireTenantOfEveryRequest(t *testing.T) {
 		return true
 	})
 	if found < 15 {
-		t.Errorf("%d requests have a tenant, which can't be all", found)
+		t.Errorf("found %d request types with a tenant, want at least 15", found)
 	}
 }
 
-// addTenant fills in the part of a request that has a tenant, without its name. It returns false if
-// no part has one.
+// addTenant populates the part of m that has a tenant field, leaving the tenant name empty. It
+// returns false if m has no such field.
 func addTenant(m protoreflect.Message) bool {
 	fields := m.Descriptor().Fields()
 	if fields.ByName("tenant") != nil {
@@ -267,8 +271,8 @@ func addTenant(m protoreflect.Message) bool {
 
 var update = flag.Bool("update", false, "write the roles of docs/security.md")
 
-// TestRolesAreDocumented checks that docs/security.md has the methods that a role allows, and
-// writes them with -update.
+// TestRolesAreDocumented checks that docs/security.md lists the methods that each role allows. With
+// -update, it regenerates the lists.
 func TestRolesAreDocumented(t *testing.T) {
 	const page = "../../../docs/security.md"
 	text := string(must[[]byte](t)(os.ReadFile(page)))
@@ -290,7 +294,7 @@ func TestRolesAreDocumented(t *testing.T) {
 		lines = append(lines, line)
 	}
 	if documented != len(byRole) {
-		t.Errorf("%d roles are documented, and there are %d", documented, len(byRole))
+		t.Errorf("got %d documented roles, want %d", documented, len(byRole))
 	}
 	want := strings.Join(lines, "\n")
 	if *update {
@@ -298,26 +302,26 @@ func TestRolesAreDocumented(t *testing.T) {
 			t.Fatal(err)
 		}
 	} else if diff := cmp.Diff(want, text); diff != "" {
-		t.Errorf("docs/security.md (-want +got), which this test writes with -update:\n%s", diff)
+		t.Errorf("docs/security.md mismatch, rerun with -update (-want +got):\n%s", diff)
 	}
 }
 
-// TestReadMethodsExist: a new or renamed method is treated as a write until methodAccess says
-// otherwise.
+// TestReadMethodsExist checks that every method marked read-only in methodAccess exists, and that a
+// new or renamed method is treated as a write by default.
 func TestReadMethodsExist(t *testing.T) {
 	for method, access := range methodAccess {
 		name := protoreflect.FullName(strings.ReplaceAll(method[1:], "/", "."))
 		_, err := protoregistry.GlobalFiles.FindDescriptorByName(name)
 		if access.reads && err != nil {
-			t.Errorf("%s is said to read, and there is no such method", method)
+			t.Errorf("methodAccess marks %s as read-only, but the method does not exist", method)
 		}
 	}
 	if IsReadOnly("/consent.v1.RecordService/Unknown") {
-		t.Error("an unknown method may be retried")
+		t.Error("IsReadOnly(unknown method) = true, want false")
 	}
 }
 
-// BenchmarkAuthenticate measures what callers add to a call.
+// BenchmarkAuthenticate measures the per-call overhead of authentication.
 func BenchmarkAuthenticate(b *testing.B) {
 	gate := newGate(Options{Callers: callers.Fixed(testCallers(b))})
 	local := peer.NewContext(b.Context(), &peer.Peer{Addr: &net.UnixAddr{}})

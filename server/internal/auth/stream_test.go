@@ -29,8 +29,8 @@ func (s tokenStream) Context() context.Context {
 	return metadata.NewIncomingContext(ctx, metadata.Pairs(tokenHeader, bearerScheme+s.token))
 }
 
-// TestTokenRotationLogsNoWarning revokes the token of an open stream. Only a client that then
-// reconnects with the old token has made a mistake.
+// TestTokenRotationLogsNoWarning revokes the token of an open stream. A warning is logged only if
+// the client reconnects with the old token.
 func TestTokenRotationLogsNoWarning(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "callers.yaml")
 	setToken := func(token string) {

@@ -30,16 +30,16 @@ const (
 	testBound = 3 * time.Second
 )
 
-// fakeReplica is a replica without tenants, whose entries change no record.
+// fakeReplica is a replica with no tenants. Its log entries don't change any records.
 type fakeReplica struct {
-	Log // for Fill, which isn't called
+	Log // provides Fill, which is never called
 
 	mu      sync.Mutex
 	index   uint64
 	waiters []chan struct{}
 }
 
-// advance adds an entry.
+// advance appends a log entry and wakes all waiters.
 func (r *fakeReplica) advance() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -94,7 +94,7 @@ var startRequest = &consentv1.WatchRequest{
 	Message: &consentv1.WatchRequest_Start{Start: &consentv1.WatchStart{}},
 }
 
-// memoryStream is a change stream without a connection. Its near cache receives messages by send.
+// memoryStream is an in-memory Watch stream that passes responses to the send callback.
 type memoryStream struct {
 	grpc.ServerStream
 	ctx   context.Context
@@ -128,8 +128,8 @@ func metricValue(t *testing.T, m prometheus.Metric) float64 {
 	return out.GetGauge().GetValue() + out.GetCounter().GetValue()
 }
 
-// TestBlockedReader: a near cache is disconnected once a message has waited for two bounds, and the
-// blocked goroutines end with the stream.
+// TestBlockedReader checks that a near cache is disconnected once a send has blocked for twice the
+// staleness bound, and that the blocked goroutines exit with the stream.
 func TestBlockedReader(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		replica := new(fakeReplica)
@@ -146,18 +146,18 @@ func TestBlockedReader(t *testing.T) {
 		}}
 		stream.asked <- startRequest
 		go func() {
-			time.Sleep(time.Minute) // a near cache isn't slow while there are no changes
+			time.Sleep(time.Minute) // idle time doesn't count toward the timeout
 			replica.advance()
 		}()
 		began := time.Now()
 		if err := service.Watch(stream); !errors.Is(err, apierrors.ErrSlowReader) {
-			t.Errorf("%v, want it cut off", err)
+			t.Errorf("Watch() = %v, want ErrSlowReader", err)
 		}
 		if took := time.Since(began); took != time.Minute+2*testBound {
-			t.Errorf("it was cut off after %s", took)
+			t.Errorf("Watch() returned after %s, want %s", took, time.Minute+2*testBound)
 		}
 		if cut := metricValue(t, service.metrics.cutOff); cut != 1 {
-			t.Errorf("%v are counted as cut off", cut)
+			t.Errorf("cutOff metric = %v, want 1", cut)
 		}
 		cancel()
 		service.tasks.Wait()
@@ -173,7 +173,7 @@ func TestBlockedStreamDelaysNoOtherStream(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
 
-		// Every second stream blocks in its first message of changes.
+		// Half of the streams block on their first Changes message.
 		var delivered atomic.Int64
 		for i := range streams {
 			stream := &memoryStream{ctx: ctx, asked: make(chan *consentv1.WatchRequest, 1)}
@@ -202,7 +202,8 @@ func TestBlockedStreamDelaysNoOtherStream(t *testing.T) {
 	})
 }
 
-// TestPongFollowsUnsentChanges has an entry for which the stream hasn't been woken yet.
+// TestPongFollowsUnsentChanges sends a ping before the stream has been notified of a new entry. The
+// changes must be sent before the pong.
 func TestPongFollowsUnsentChanges(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		replica := new(fakeReplica)
@@ -214,7 +215,7 @@ func TestPongFollowsUnsentChanges(t *testing.T) {
 		}
 		go func() { _ = newService(replica).Watch(stream) }()
 		stream.asked <- startRequest
-		<-sent // the reset
+		<-sent // the initial reset message
 		<-sent // the stream has caught up
 		synctest.Wait()
 
@@ -226,19 +227,19 @@ func TestPongFollowsUnsentChanges(t *testing.T) {
 		}
 
 		if first := <-sent; first.GetChanges().GetPosition() != 1 {
-			t.Fatalf("the first message after the ping is %v, want the changes", first)
+			t.Fatalf("first message after the ping = %v, want changes at position 1", first)
 		}
 		if pong := (<-sent).GetPong(); pong.GetPosition() != 1 || pong.GetAge() == nil {
-			t.Errorf("pong %v, want an age for position 1", pong)
+			t.Errorf("pong = %v, want position 1 and an age", pong)
 		}
 	})
 }
 
-// TestBytesPerChange: at 10,000 changes a second an entry has at least ten, because there is no
-// more than one entry per millisecond. With a message for each entry, and the framing of gRPC, a
-// change takes less than 16 bytes.
+// TestBytesPerChange checks that a change costs at most 16 bytes on the wire, with one message per
+// entry and including gRPC framing. There is at most one entry per millisecond, so at 10,000
+// changes/s an entry holds at least ten changes.
 func TestBytesPerChange(t *testing.T) {
-	const entry, framing, most = 10, 9 + 5, 16 // frame header of HTTP/2 plus message header of gRPC
+	const entry, framing, most = 10, 9 + 5, 16 // framing: HTTP/2 frame header + gRPC header
 	sent := 0
 	r := &reader{
 		service:  newService(new(fakeReplica)),
@@ -265,8 +266,8 @@ func TestBytesPerChange(t *testing.T) {
 		}
 	}
 	if each := float64(sent) / entries / entry; each > most {
-		t.Errorf("a change takes %.1f bytes, want %d at most", each, most)
+		t.Errorf("got %.1f bytes per change, want at most %d", each, most)
 	} else {
-		t.Logf("a change takes %.1f bytes", each)
+		t.Logf("%.1f bytes per change", each)
 	}
 }

@@ -24,7 +24,7 @@ const (
 	streamCheck = consentv1.PermissionService_StreamCheck_FullMethodName
 )
 
-// singles returns the counts of direct single checks that aren't 0, by reason or as "answered".
+// singles returns the nonzero counts of direct single checks, keyed by error reason or "answered".
 func singles(c *Counter) map[string]int64 {
 	s := &c.direct[callCheck]
 	counts := map[string]int64{}
@@ -83,7 +83,8 @@ func TestEndOfStream(t *testing.T) {
 	}
 }
 
-// TestUnknownReasonsShareALabel passes on the error of a newer replica.
+// TestUnknownReasonsShareALabel checks that an unknown error reason from a newer replica is counted
+// as OTHER.
 func TestUnknownReasonsShareALabel(t *testing.T) {
 	newer, err := status.New(codes.Unavailable, "later").WithDetails(
 		&errdetails.ErrorInfo{Domain: apierrors.Domain, Reason: "LATER"})
@@ -98,7 +99,7 @@ func TestUnknownReasonsShareALabel(t *testing.T) {
 	}
 }
 
-// TestOutcomes pins the reasons that use up the error budget, and those that don't.
+// TestOutcomes pins which error reasons count against the error budget.
 func TestOutcomes(t *testing.T) {
 	for outcome, reasons := range map[string][]string{
 		"failed": {
@@ -113,7 +114,7 @@ func TestOutcomes(t *testing.T) {
 	} {
 		for _, reason := range reasons {
 			if got := outcomeOf(reason); got != outcome {
-				t.Errorf("%s is %s, want %s", reason, got, outcome)
+				t.Errorf("outcomeOf(%s) = %s, want %s", reason, got, outcome)
 			}
 		}
 	}
@@ -143,7 +144,7 @@ func TestConcurrentChecksAddUp(t *testing.T) {
 	}
 }
 
-// answeredChecks returns functions that count an answered check, with a usual call's metadata.
+// answeredChecks returns functions that each count one answered check, using typical call metadata.
 func answeredChecks(ctx context.Context) map[string]func() {
 	ctx = metadata.NewIncomingContext(ctx, metadata.Pairs(
 		":authority", "localhost", "content-type", "application/grpc", "user-agent", "grpc-go"))
@@ -165,7 +166,7 @@ func answeredChecks(ctx context.Context) map[string]func() {
 func TestAnsweredCheckAllocatesNothing(t *testing.T) {
 	for name, count := range answeredChecks(t.Context()) {
 		if n := testing.AllocsPerRun(100, count); n != 0 {
-			t.Errorf("%s: %v allocations", name, n)
+			t.Errorf("%s: got %v allocations, want 0", name, n)
 		}
 	}
 }

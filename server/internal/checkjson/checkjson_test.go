@@ -24,8 +24,8 @@ import (
 	"pgregory.net/rapid"
 )
 
-// clientQuestions are what the packages in clients send: Python escapes letters beyond ASCII, PHP
-// slashes too, and JavaScript nothing.
+// clientQuestions are requests as the client libraries encode them. Python escapes non-ASCII
+// characters, PHP also escapes slashes, and JavaScript escapes neither.
 var clientQuestions = []string{
 	`{"subject": "anna@example.org", "permissions": ["newsletter/email"], "also_known_as": [],` +
 		` "signals": {}, "similar_goods": false, "tenant": "", "consistency": {"at_least": ""}}`,
@@ -42,7 +42,7 @@ const batch = `{"questions": [{"subject": "a", "permissions": ["p"], "similar_go
 	{"subject": "c"}], "permissions": ["q"], "subject_type": "SUBJECT_TYPE_BUSINESS",
 	"similar_goods": true, "tenant": "t", "consistency": {"minimize_latency": true}}`
 
-// streamLines are messages of a stream that Read knows.
+// streamLines are stream messages that Read can parse.
 var streamLines = []string{
 	`{}`, `{"correlation_id": 0}`, `{"check": {}, "also": []}`,
 	`{"correlation_id": "18446744073709551615", "check": ` + clientQuestions[0] + "}\n",
@@ -51,7 +51,7 @@ var streamLines = []string{
 	`{"also": [` + strings.Repeat(`{"check": {"subject": "a"}}, `, 64) + `{}]}`,
 }
 
-// unusualStreamLines are left to protojson.
+// unusualStreamLines are stream messages that fall back to protojson.
 var unusualStreamLines = []string{
 	`{"correlation_id": 1, "correlation_id": 1}`, `{"check": {}, "check": {}}`,
 	`{"also": [], "also": []}`, `{"also": [{"check": {}, "check": {}}]}`,
@@ -74,16 +74,16 @@ func TestReadOfStreamLines(t *testing.T) {
 func TestReadKnowsWhatClientsSend(t *testing.T) {
 	for _, text := range clientQuestions {
 		if !Read(text, new(wire.Question)) {
-			t.Errorf("not read: %s", text)
+			t.Errorf("Read(%s) = false, want true", text)
 		}
 	}
 	if !Read(batch, new(wire.BatchQuestions)) {
-		t.Error("the batch isn't read")
+		t.Error("Read(batch) = false, want true")
 	}
 }
 
-// TestReadStepsAside: protojson reads, or refuses, what is unusual.
-func TestReadStepsAside(t *testing.T) {
+// TestReadFallsBackToProtojson checks that unusual or invalid input falls back to protojson.
+func TestReadFallsBackToProtojson(t *testing.T) {
 	for _, text := range []string{
 		``, `null`, `[]`, `{`, `{}}`, `{} {}`, `{"subject": "a",}`, `{"subject": null}`,
 		`{"subject" "a"}`, `{"subject": "a", "subject": "a"}`, `{"Subject": "a"}`,
@@ -98,13 +98,14 @@ func TestReadStepsAside(t *testing.T) {
 		`{"consistency": {"at_least": "", "fully_consistent": true}}`,
 	} {
 		if Read(text, new(wire.Question)) {
-			t.Errorf("read: %s", text)
+			t.Errorf("Read(%s) = true, want false", text)
 		}
 	}
 }
 
-// FuzzRead compares with protojson: each question that Read reads is the same one there. It also
-// requires that JSON isn't shorter than gRPC's encoding, because the limits are those of gRPC.
+// FuzzRead checks that Read and protojson agree on every request that Read accepts. It also checks
+// that the JSON is never shorter than the protobuf encoding, because the size limits are defined
+// for gRPC.
 func FuzzRead(f *testing.F) {
 	for _, text := range slices.Concat(clientQuestions, streamLines, unusualStreamLines) {
 		f.Add(text)
@@ -128,11 +129,12 @@ func compare(t *testing.T, text string, got, want any, message proto.Message) {
 		return
 	}
 	if err := protojson.Unmarshal([]byte(text), message); err != nil {
-		t.Fatalf("protojson refuses %q: %v", text, err)
+		t.Fatalf("Read accepted %q, but protojson.Unmarshal failed: %v", text, err)
 	}
 	encoded, err := proto.Marshal(message)
 	if err != nil || len(encoded) > len(text) {
-		t.Fatalf("%q has %d bytes in gRPC, and the error %v", text, len(encoded), err)
+		t.Fatalf("proto.Marshal(%q) = %d bytes, %v, want at most %d bytes",
+			text, len(encoded), err, len(text))
 	}
 	err = wire.NewCodec().Unmarshal(mem.BufferSlice{mem.SliceBuffer(encoded)}, want)
 	if err != nil {
@@ -141,13 +143,14 @@ func compare(t *testing.T, text string, got, want any, message proto.Message) {
 	diff := cmp.Diff(want, got, protocmp.Transform(), cmpopts.EquateEmpty(),
 		cmpopts.IgnoreUnexported(wire.Question{}, wire.Questions{}, wire.BatchQuestions{}))
 	if diff != "" {
-		t.Errorf("%q is read differently (-protojson):\n%s", text, diff)
+		t.Errorf("Read(%q) mismatch (-protojson +got):\n%s", text, diff)
 	}
 }
 
 func TestMarshal(t *testing.T) { testrapid.Check(t, compareReplies) }
 
-// compareReplies compares a reply with the JSON of the message that gRPC's encoding has.
+// compareReplies checks that Marshal encodes random responses exactly as protojson encodes the
+// equivalent protobuf messages.
 func compareReplies(t *rapid.T) {
 	reply := &wire.Reply{
 		Results: results(t), Revision: drawText(t), PolicyVersion: rapid.Int64().Draw(t, "version"),
@@ -173,8 +176,8 @@ func compareReplies(t *rapid.T) {
 		Revision: reply.Revision, PolicyVersion: reply.PolicyVersion, Age: reply.Age,
 		Written: func() { written++ },
 	}, new(consentv1.BatchCheckResponse))
-	if written != 2 { // by gRPC's codec, and here
-		t.Errorf("the memory of the batch was released %d times", written)
+	if written != 2 { // once by the gRPC codec and once by Marshal
+		t.Errorf("batch memory was released %d times, want 2", written)
 	}
 }
 
@@ -187,25 +190,25 @@ func compareJSON(t *rapid.T, reply any, message proto.Message) {
 		t.Fatal(err)
 	}
 	if diff := differenceOf(t, reply, message); diff != "" {
-		t.Errorf("the JSON differs (-protojson):\n%s", diff)
+		t.Errorf("Marshal() mismatch (-protojson +got):\n%s", diff)
 	}
 }
 
-// differenceOf compares the JSON of a reply with that of the generated message.
+// differenceOf returns the diff between the JSON encodings of reply and the generated message.
 func differenceOf(t rapid.TB, reply any, message proto.Message) string {
 	want, err := Options.Marshal(message)
 	got, gotErr := Marshal(reply)
 	if err != nil || gotErr != nil {
-		t.Fatal(err, gotErr)
+		t.Fatalf("failed to marshal: protojson error = %v, Marshal error = %v", err, gotErr)
 	}
 	return cmp.Diff(compacted(t, want), compacted(t, got))
 }
 
-// compacted removes the spaces, which protojson adds at random.
+// compacted strips the whitespace that protojson adds at random.
 func compacted(t rapid.TB, text []byte) string {
 	var b bytes.Buffer
 	if err := json.Compact(&b, text); err != nil {
-		t.Fatalf("%v: %s", err, text)
+		t.Fatalf("json.Compact(%s): %v", text, err)
 	}
 	return b.String()
 }
@@ -259,7 +262,7 @@ func drawText(t *rapid.T) string {
 	return rapid.OneOf(rapid.Just("newsletter/email"), rapid.String()).Draw(t, "text")
 }
 
-// drawDuration returns a duration with 0, 3, 6 or 9 digits after the point.
+// drawDuration returns a duration whose seconds have 0, 3, 6 or 9 decimal places.
 func drawDuration(t *rapid.T) time.Duration {
 	unit := rapid.SampledFrom([]time.Duration{1, 1e3, 1e6, 1e9}).Draw(t, "unit")
 	return unit * time.Duration(rapid.Int64Range(0, 1e9).Draw(t, "units"))
@@ -272,7 +275,8 @@ func drawTime(t *rapid.T) time.Time {
 	return time.Unix(rapid.Int64Range(0, 1e10).Draw(t, "seconds"), 0).Add(drawDuration(t) % 1e9)
 }
 
-// TestMarshalKnowsEveryField fills in every field of the replies, also those of later versions.
+// TestMarshalKnowsEveryField sets every response field by reflection, so new fields are covered
+// automatically.
 func TestMarshalKnowsEveryField(t *testing.T) {
 	for _, tt := range []struct {
 		message proto.Message
@@ -291,12 +295,13 @@ func TestMarshalKnowsEveryField(t *testing.T) {
 			t.Fatal(err)
 		}
 		if diff := differenceOf(t, tt.reply, tt.message); diff != "" {
-			t.Errorf("the JSON differs (-protojson):\n%s", diff)
+			t.Errorf("Marshal() mismatch (-protojson +got):\n%s", diff)
 		}
 	}
 }
 
-// fill sets each field of a message to a value other than its default. An answer has no status.
+// fill sets every field of m to a non-default value. It skips Status fields, which a successful
+// result doesn't have.
 func fill(m protoreflect.Message) {
 	fields := m.Descriptor().Fields()
 	for i := range fields.Len() {

@@ -19,7 +19,7 @@ import (
 	"pgregory.net/rapid"
 )
 
-// clientChunks are the lines of segments as Python, JavaScript and PHP send them.
+// clientChunks are segment request lines as sent by the Python, JavaScript and PHP clients.
 var clientChunks = []string{
 	`{"segment": {"permission": "news/email", "similar_goods": false, "form": ` +
 		`"SEGMENT_FORM_REASONS", "tenant": "", "consistency": {"fully_consistent": true}}}` + "\n",
@@ -29,7 +29,7 @@ var clientChunks = []string{
 	`{"subjects":{"ids":["jürgen","a\/b","\"c\\"]}}` + "\r\n",
 }
 
-// unusualChunks are left to protojson, which refuses most of them.
+// unusualChunks fall back to protojson, which rejects most of them.
 var unusualChunks = []string{
 	`{}`, `{"segment": null}`, `{"subjects": null}`, `{"subjects": {}}`,
 	`{"subjects": {"ids": []}}`, `{"subjects": {"ids": ["a", 1]}}`, `{"subjects": {"ids": [null]}}`,
@@ -38,14 +38,14 @@ var unusualChunks = []string{
 	`{"segment": {}, "subjects": {"ids": ["a"]}}`, `{"subjects": {"ids": ["a"]}, "segment": {}}`,
 	`{"subjects": {"ids": ["\ud83d"]}}`, `{"segment": {"form": "allowed"}}`,
 	`{"segment": {"form": 3}}`, `{"segment": {"similarGoods": true}}`, `{"segment": {"vendor": 1}}`,
-	// Each id has half of a letter, which packing would join.
+	// Each id is half of a UTF-8 sequence, so the packed ids would be valid UTF-8.
 	"{\"subjects\": {\"ids\": [\"\xc3\", \"\xbc\"]}}",
 }
 
 func TestReadKnowsTheChunksOfClients(t *testing.T) {
 	for _, text := range clientChunks {
 		if !compareChunk(t, text) {
-			t.Errorf("not read: %s", text)
+			t.Errorf("Read(%s) = false, want true", text)
 		}
 	}
 }
@@ -53,21 +53,22 @@ func TestReadKnowsTheChunksOfClients(t *testing.T) {
 func TestReadLeavesUnusualChunks(t *testing.T) {
 	for _, text := range unusualChunks {
 		if Read(text, new(wire.Chunk)) {
-			t.Errorf("read: %s", text)
+			t.Errorf("Read(%s) = true, want false", text)
 		}
 	}
 }
 
-// TestReadKnowsEveryFieldOfASegment fills in every field, also those of later versions.
+// TestReadKnowsEveryFieldOfASegment sets every Segment field by reflection, so new fields are
+// covered automatically.
 func TestReadKnowsEveryFieldOfASegment(t *testing.T) {
 	segment := new(consentv1.Segment)
 	fill(segment.ProtoReflect())
 	if text := `{"segment": ` + Options.Format(segment) + `}`; !compareChunk(t, text) {
-		t.Errorf("not read: %s", text)
+		t.Errorf("Read(%s) = false, want true", text)
 	}
 }
 
-// TestReadChunk reads valid lines, and the same lines with a byte range replaced.
+// TestReadChunk compares Read with protojson on valid lines and on random mutations of them.
 func TestReadChunk(t *testing.T) {
 	testrapid.Check(t, func(t *rapid.T) {
 		ids := rapid.SliceOfN(rapid.String(), 1, 8).Draw(t, "ids")
@@ -77,9 +78,9 @@ func TestReadChunk(t *testing.T) {
 		}
 		line := `{"subjects": {"ids": ` + string(list) + `}}`
 
-		// U+FFFD beside an escape is left to protojson: see unescape.
+		// A string with both U+FFFD and an escape sequence falls back to protojson. See unescape.
 		if !compareChunk(t, line) && !strings.ContainsRune(line, '\ufffd') {
-			t.Errorf("not read: %s", line)
+			t.Errorf("Read(%s) = false, want true", line)
 		}
 
 		text := rapid.SampledFrom(append([]string{line}, clientChunks...)).Draw(t, "text")
@@ -92,7 +93,7 @@ func TestReadChunk(t *testing.T) {
 	})
 }
 
-// FuzzReadChunk requires that Read agrees with protojson, or declines.
+// FuzzReadChunk checks that Read either agrees with protojson or returns false.
 func FuzzReadChunk(f *testing.F) {
 	for _, text := range slices.Concat(clientChunks, unusualChunks) {
 		f.Add(text)
@@ -100,11 +101,11 @@ func FuzzReadChunk(f *testing.F) {
 	f.Fuzz(func(t *testing.T, text string) { compareChunk(t, text) })
 }
 
-// compareChunk reports whether Read accepts a text, and then compares the result with protojson's.
+// compareChunk reports whether Read accepts text. If so, it checks the result against protojson.
 func compareChunk(t rapid.TB, text string) bool {
 	t.Helper()
 
-	// The handler reuses its chunk, so an earlier message must leave no trace.
+	// The handler reuses its chunk, so Read must clear the previous message's fields.
 	chunk := &wire.Chunk{
 		Packed: "a", Lengths: []uint32{1}, Other: new(consentv1.CheckSegmentRequest),
 	}
@@ -114,7 +115,7 @@ func compareChunk(t rapid.TB, text string) bool {
 
 	want := new(consentv1.CheckSegmentRequest)
 	if err := protojson.Unmarshal([]byte(text), want); err != nil {
-		t.Fatalf("protojson refuses %q: %v", text, err)
+		t.Fatalf("Read accepted %q, but protojson.Unmarshal failed: %v", text, err)
 	}
 	if list := want.GetSubjects(); list != nil {
 		for _, id := range list.GetIds() {
@@ -127,26 +128,27 @@ func compareChunk(t rapid.TB, text string) bool {
 	got := chunk.Message()
 	if !proto.Equal(want, got) {
 		diff := cmp.Diff(want, got, protocmp.Transform())
-		t.Errorf("%q is read differently (-protojson):\n%s", text, diff)
+		t.Errorf("Read(%q) mismatch (-protojson +got):\n%s", text, diff)
 	}
 	if size := proto.Size(got); size > len(text) {
-		t.Errorf("%q has %d bytes in gRPC, whose limits apply", text, size)
+		t.Errorf("proto.Size(%q) = %d, want at most the JSON size of %d", text, size, len(text))
 	}
 	return true
 }
 
-// TestMarshalSegment compares with protojson, also for times that it refuses.
+// TestMarshalSegment checks that Marshal matches protojson, including in rejecting invalid
+// timestamps and durations.
 func TestMarshalSegment(t *testing.T) {
 	testrapid.Check(t, func(t *rapid.T) {
 		reply := drawSegmentReply(t)
 		if _, err := Options.Marshal(reply); err != nil {
 			if text, err := Marshal(reply); err == nil {
-				t.Errorf("an invalid reply is written as %s", text)
+				t.Errorf("Marshal(invalid response) = %s, want an error", text)
 			}
 			return
 		}
 		if diff := differenceOf(t, reply, reply); diff != "" {
-			t.Errorf("the JSON differs (-protojson):\n%s", diff)
+			t.Errorf("Marshal() mismatch (-protojson +got):\n%s", diff)
 		}
 	})
 }
@@ -178,7 +180,7 @@ func drawSegmentReply(t *rapid.T) *consentv1.CheckSegmentResponse {
 	return reply
 }
 
-// drawAnyDuration returns nil, a usual duration, or one that may be negative, long or invalid.
+// drawAnyDuration returns nil, a typical duration, or an edge case (negative, huge or invalid).
 func drawAnyDuration(t *rapid.T) *durationpb.Duration {
 	switch rapid.IntRange(0, 5).Draw(t, "kind") {
 	case 0:

@@ -34,24 +34,25 @@ func attributes(a *consentv1.Attributes) *consentv1.Event {
 	}
 }
 
-// wantViolation fails unless an error is about a field, and doesn't quote Anna's id.
+// wantViolation fails the test unless err is a validation error for field that doesn't leak the
+// subject id.
 func wantViolation(t *testing.T, err error, field string) {
 	t.Helper()
 	invalid, ok := errors.AsType[*rpcerror.InvalidError](err)
 	if !ok || !strings.HasPrefix(invalid.Error(), field+": ") {
-		t.Fatalf("error %v, want a violation of %s", err, field)
+		t.Fatalf("error = %v, want a validation error for %s", err, field)
 	}
 	if strings.Contains(strings.ToLower(invalid.Error()), "anna") {
-		t.Errorf("%v quotes the id", err)
+		t.Errorf("error = %v, want it not to contain the subject id", err)
 	}
 }
 
-// TestEnumsMatchContract compares every number and name of the types in package consent with the
-// API's enums, in both directions. The conversions are casts.
+// TestEnumsMatchContract checks that the enums in package consent and in the API have the same
+// numbers and names, because the conversions between them are plain casts.
 func TestEnumsMatchContract(t *testing.T) {
 	tests := []struct {
 		enum protoreflect.Enum
-		// the name in package consent in capitals, or an empty string for an unknown number
+		// law returns the uppercase name in package consent, or "" for an unknown number.
 		law func(number int) string
 	}{
 		{consentv1.Reason(0),
@@ -115,14 +116,14 @@ func TestEnumsMatchContract(t *testing.T) {
 				want = strings.TrimPrefix(string(value.Name()), prefix)
 			}
 			if got := tt.law(n); got != want {
-				t.Errorf("%s %d is %q in the law, %q in the contract", descriptor.Name(), n, got,
-					want)
+				t.Errorf("%s(%d) = %q in package consent, want %q as in the API",
+					descriptor.Name(), n, got, want)
 			}
 		}
 	}
 }
 
-// enumName returns a name in capitals, or an empty string for the name of unknown numbers.
+// enumName returns name in uppercase, or "" if name is the placeholder for unknown values.
 func enumName(name, unknown string, n int) string {
 	switch {
 	case n == 0:
@@ -146,7 +147,8 @@ func bit(o consent.Obligations) int {
 	return -1
 }
 
-// TestMethodsMatchContract compares the valid methods of package consent with the API's.
+// TestMethodsMatchContract checks that package consent accepts exactly the values of the API's
+// Method enum.
 func TestMethodsMatchContract(t *testing.T) {
 	for n := range 256 {
 		e := consent.Event{
@@ -155,7 +157,7 @@ func TestMethodsMatchContract(t *testing.T) {
 		}
 		_, inContract := consentv1.Method_name[int32(n)]
 		if err := consent.ValidateEvent(e); (err == nil) != inContract {
-			t.Errorf("method %d: %v, in the contract: %t", n, err, inContract)
+			t.Errorf("ValidateEvent(method %d) = %v, want valid = %t", n, err, inContract)
 		}
 	}
 }
@@ -200,7 +202,7 @@ func TestEventRoundTrip(t *testing.T) {
 			t.Fatal(err)
 		}
 		if diff := cmp.Diff(want, protoevent.Message(&event), protocmp.Transform()); diff != "" {
-			t.Errorf("came back otherwise (-want +got):\n%s", diff)
+			t.Errorf("event round trip mismatch (-want +got):\n%s", diff)
 		}
 	}
 }
@@ -209,19 +211,21 @@ func TestTimes(t *testing.T) {
 	for _, at := range []consent.Time{1, 999, 1000, 1_700_000_000_123, consent.MaxTime, -1, -1001} {
 		if got := consent.TimeOf(protoevent.Timestamp(at).AsTime()); got != at ||
 			protoevent.Timestamp(at).CheckValid() != nil {
-			t.Errorf("%d comes back as %d", at, got)
+			t.Errorf("Timestamp(%d) round trip = %d, want a valid timestamp with the same value",
+				at, got)
 		}
 	}
 	if protoevent.Timestamp(0) != nil || protoevent.Time(nil) != 0 {
-		t.Error("no time is some time")
+		t.Errorf("Timestamp(0) = %v, Time(nil) = %v, want nil and 0",
+			protoevent.Timestamp(0), protoevent.Time(nil))
 	}
 	if protoevent.Time(timestamppb.New(time.UnixMilli(0))) == 0 {
-		t.Error("1970 is no time")
+		t.Error("Time(Unix epoch) = 0, want nonzero")
 	}
 }
 
-// TestImplausibleTimes sends attributes from devices with wrong clocks. No opt-out may be older
-// than these.
+// TestImplausibleTimes checks that attributes from devices with wrong clocks are treated as
+// undated, so that they can't appear newer than an opt-out.
 func TestImplausibleTimes(t *testing.T) {
 	t.Parallel()
 	const now = consent.Time(1_800_000_000_000)
@@ -239,18 +243,19 @@ func TestImplausibleTimes(t *testing.T) {
 		got, err := subjectEvent(e, &consent.Tenant{}, now)
 		if err != nil || got.Event.Undated != tt.undated ||
 			(got.Event.OccurredAt == 0) != tt.undated {
-			t.Errorf("%s: the time is %d, undated: %t, %v", tt.name, got.Event.OccurredAt,
-				got.Event.Undated, err)
+			t.Errorf("subjectEvent(%s) = time %d, undated %t, error %v, want undated %t",
+				tt.name, got.Event.OccurredAt, got.Event.Undated, err, tt.undated)
 		}
 	}
 }
 
-// reasonComment matches the reasons in the proto file, with the first word of their comments.
+// reasonComment matches each reason in the proto file and captures the first word of its comment.
 var reasonComment = regexp.MustCompile(
 	`  // (Allowed|Denied): (?:.*\n  //)*.*\n  (REASON_\w+) =`)
 
-// TestReasonsAllowByNumber: clients decode segments by the rule that the reasons 1 to 19 allow, and
-// no others do. The required comment extends the test to reasons that are added later.
+// TestReasonsAllowByNumber checks that exactly the reasons 1 to 19 mean ALLOW, which clients rely
+// on to decode segments. Each reason needs an "Allowed" or "Denied" comment in the proto file, so
+// new reasons are covered too.
 func TestReasonsAllowByNumber(t *testing.T) {
 	contract, err := os.ReadFile("../../../proto/consent/v1/decision.proto")
 	if err != nil {
@@ -267,11 +272,11 @@ func TestReasonsAllowByNumber(t *testing.T) {
 		}
 		name, known := consentv1.Reason_name[int32(number)]
 		if known && number != 0 && said[name] != want {
-			t.Errorf("the comment of %s = %d says %q, and its number %s", name, number, said[name],
-				want)
+			t.Errorf("proto comment for %s (%d) starts with %q, want %q",
+				name, number, said[name], want)
 		}
 		if got := consent.Reason(number).Allows(); got != allows {
-			t.Errorf("reason %d allows: %t, want %t", number, got, allows)
+			t.Errorf("Reason(%d).Allows() = %t, want %t", number, got, allows)
 		}
 	}
 }
@@ -281,22 +286,22 @@ func TestPageTokens(t *testing.T) {
 	var place HistoryPosition
 	err := HistoryPages.Parse(HistoryPages.Token(last), &place)
 	if err != nil || place != last {
-		t.Errorf("place %v, error %v", place, err)
+		t.Errorf("HistoryPages.Parse() = %v, %v, want %v", place, err, last)
 	}
 	if got, want := HistoryPages.Token(last), "AQAAAYvP5Wh7AAABAAAAAAAAAAAH"; got != want {
-		t.Errorf("token %s, want %s as in earlier versions", got, want)
+		t.Errorf("HistoryPages.Token() = %s, want %s for backward compatibility", got, want)
 	}
 	var version int64
 	err = PolicyPages.Parse(PolicyPages.Token(int64(12)), &version)
 	if err != nil || version != 12 {
-		t.Errorf("version %d, error %v", version, err)
+		t.Errorf("PolicyPages.Parse() = %d, %v, want 12", version, err)
 	}
 	if HistoryPages.Parse(PolicyPages.Token(int64(12)), &place) == nil {
-		t.Error("a token of policies pages through a history")
+		t.Error("HistoryPages.Parse(policy token) = nil, want an error")
 	}
 }
 
-// FuzzPageTokens: every accepted token is one that the server could have returned.
+// FuzzPageTokens checks that every accepted page token round-trips unchanged.
 func FuzzPageTokens(f *testing.F) {
 	f.Add(PolicyPages.Token(int64(3)))
 	f.Add(HistoryPages.Token(HistoryPosition{Index: 1}))
@@ -306,12 +311,14 @@ func FuzzPageTokens(f *testing.F) {
 		var place HistoryPosition
 		if HistoryPages.Parse(token, &place) == nil && token != "" &&
 			HistoryPages.Token(place) != token {
-			t.Errorf("%q is read as another token", token)
+			t.Errorf("history token %q round trip = %q, want it unchanged",
+				token, HistoryPages.Token(place))
 		}
 		var version int64
 		if PolicyPages.Parse(token, &version) == nil && token != "" &&
 			PolicyPages.Token(version) != token {
-			t.Errorf("%q is read as another token", token)
+			t.Errorf("policy token %q round trip = %q, want it unchanged",
+				token, PolicyPages.Token(version))
 		}
 	})
 }
@@ -350,14 +357,14 @@ func TestLinkedIDs(t *testing.T) {
 				return
 			}
 			if err != nil || !slices.Equal(events[0].Linked, tt.want) {
-				t.Errorf("%+v, error %v, want %q", events, err, tt.want)
+				t.Errorf("SubjectEvents() = %+v, %v, want linked ids %q", events, err, tt.want)
 			}
 		})
 	}
 }
 
-// TestLinksOfNobody: a subject of nobody can't be linked, but its link can still be ended.
-func TestLinksOfNobody(t *testing.T) {
+// TestPlaceholderIDCannotBeLinked checks that a placeholder id such as "0" can be unlinked but not linked.
+func TestPlaceholderIDCannotBeLinked(t *testing.T) {
 	e := &consentv1.Event{
 		Subject: "0", Kind: consentv1.EventKind_EVENT_KIND_LINKED, Linked: []string{"customer-50"},
 	}

@@ -27,10 +27,11 @@ func TestIDs(t *testing.T) {
 			}
 
 			if err != nil || ids.Len() != 2 || ids.Bytes() != 3 {
-				t.Fatalf("%d ids of %d bytes, error %v", ids.Len(), ids.Bytes(), err)
+				t.Fatalf("IDs() = %d ids, %d bytes, %v, want 2 ids, 3 bytes",
+					ids.Len(), ids.Bytes(), err)
 			}
 			if first, second := ids.Next(0), ids.Next(1); first != "a" || second != "bc" {
-				t.Errorf("the ids are %q and %q", first, second)
+				t.Errorf("ids = %q, %q, want \"a\", \"bc\"", first, second)
 			}
 		})
 	}

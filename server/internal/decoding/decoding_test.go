@@ -19,7 +19,7 @@ import (
 
 const anna = "anna@example.org"
 
-// newLimiter returns a limiter for lists of ten elements, with a slack of five.
+// newLimiter returns a Limiter that allows ten elements per list, with a slack of five.
 func newLimiter() *Limiter {
 	limitOf := func(string, protoreflect.FieldDescriptor) listlimit.Limit {
 		return listlimit.Limit{Each: 10, Slack: 5, Remedy: "send fewer"}
@@ -41,7 +41,7 @@ func TestOnlyLargeRequestsAreCounted(t *testing.T) {
 
 		err := newLimiter().CheckJSON(consentv1.RecordService_CountRecords_FullMethodName, request)
 		if IsRefusal(err) != tt.refused || (err != nil) != tt.refused {
-			t.Errorf("%s: error %v, want a refusal: %t", name, err, tt.refused)
+			t.Errorf("CheckJSON(%s) = %v, want rejected = %t", name, err, tt.refused)
 		}
 	}
 }
@@ -63,9 +63,9 @@ func takeAllSlots(t *testing.T, p *pacer.Pacer) (release func()) {
 	}
 }
 
-// TestDecodingWaitsForASlot decodes requests while all slots of the pacer are taken.
+// TestDecodingWaitsForASlot decodes requests while all pacer slots are in use.
 func TestDecodingWaitsForASlot(t *testing.T) {
-	const overload = 1000 // waiting jobs
+	const overload = 1000 // number of queued jobs
 	batch := &consentv1.BatchCheckRequest{
 		Questions: slices.Repeat([]*consentv1.CheckQuestion{{Subject: anna}},
 			checkcore.MaxListIDs+1),
@@ -123,14 +123,16 @@ func TestDecodingWaitsForASlot(t *testing.T) {
 			go func() { decoded <- codec.Unmarshal(request, r) }()
 			synctest.Wait()
 			if waits := len(decoded) == 0; waits != test.waits {
-				t.Errorf("%s waits for a slot: %t", test.name, waits)
+				t.Errorf("Unmarshal(%s) blocked on a slot = %t, want %t",
+					test.name, waits, test.waits)
 			}
 
 			releaseSlots()
 			if err := <-decoded; err != nil || r.refusal != nil {
-				t.Errorf("%s: %v, %v", test.name, err, r.refusal)
+				t.Errorf("Unmarshal(%s) = %v with refusal %v, want both nil",
+					test.name, err, r.refusal)
 			}
-			takeAllSlots(t, codec.pacer) // it blocks forever if the decoder kept its slot
+			takeAllSlots(t, codec.pacer) // deadlocks if the decoder leaked its slot
 		})
 	}
 }

@@ -21,8 +21,8 @@ func must[T any](tb testing.TB) func(T, error) T {
 	}
 }
 
-// FuzzBlankLargeChecks puts a large check between arbitrary bytes. Afterwards the request is as
-// before, or its check can't be answered.
+// FuzzBlankLargeChecks embeds an oversized check in arbitrary bytes. blankLargeChecks must either
+// leave the check unchanged or invalidate it by clearing its permissions.
 func FuzzBlankLargeChecks(f *testing.F) {
 	encode := func(r *consentv1.StreamCheckRequest) []byte {
 		return must[[]byte](f)(proto.Marshal(r))
@@ -51,10 +51,11 @@ func FuzzBlankLargeChecks(f *testing.F) {
 		}
 		check := blanked.GetCheck()
 		if !proto.Equal(check, sent.GetCheck()) && len(check.GetPermissions()) > 0 {
-			t.Error("a changed check still has permissions")
+			t.Errorf("modified check has %d permissions, want 0", len(check.GetPermissions()))
 		}
 		if check.GetTenant() != sent.GetCheck().GetTenant() {
-			t.Errorf("the tenant has become %q", check.GetTenant())
+			t.Errorf("tenant after blankLargeChecks() = %q, want %q",
+				check.GetTenant(), sent.GetCheck().GetTenant())
 		}
 	})
 }

@@ -13,20 +13,20 @@ import (
 
 const ms = time.Millisecond
 
-// fakeLog is a change log whose entries have only a number of subjects.
+// fakeLog is a change log that stores only a subject count for each entry.
 type fakeLog struct {
 	bound time.Duration
 
 	mu      sync.Mutex
 	epoch   uint64
-	entries []int // the entry with the index i is at i-1
+	entries []int // log index i is at entries[i-1]
 	grown   chan struct{}
 	closed  bool
 }
 
 func (l *fakeLog) ClusterBound() time.Duration { return l.bound }
 
-// update changes the log, and waits until all goroutines have reacted.
+// update applies change to the log and waits until all goroutines are idle.
 func (l *fakeLog) update(change func()) {
 	l.mu.Lock()
 	change()
@@ -75,7 +75,7 @@ func (l *fakeLog) Changes(
 	return consent.Changes{To: after, Subjects: subjects}, nil
 }
 
-// fleet is a group whose log has one entry, and has been quiet for longer than any interval.
+// fleet is a Group whose log has one entry and has been idle for longer than the maximum interval.
 type fleet struct {
 	log       *fakeLog
 	group     *Group
@@ -104,14 +104,14 @@ func (f *fleet) resize(followers int) {
 	synctest.Wait()
 }
 
-// beyond returns the channel of a follower at an index.
+// beyond returns the first follower's notification channel for entries after index.
 func (f *fleet) beyond(index uint64) <-chan struct{} {
 	due, _ := f.followers[0].Beyond(index)
 	return due
 }
 
-// holdEntry writes the entry 2, which begins a round, and the entry 3. It returns the channel of a
-// follower that lacks the entry 3.
+// holdEntry writes entry 2, which starts a round, and then entry 3. It returns the channel of a
+// follower that is waiting for entry 3.
 func (f *fleet) holdEntry() <-chan struct{} {
 	f.log.write(1)
 	due := f.beyond(2)
@@ -202,7 +202,7 @@ func TestSteadyWritesHaveOneRoundPerInterval(t *testing.T) {
 		follower.Wait()
 
 		if want := []time.Duration{0, 75 * ms, 150 * ms, 225 * ms}; !slices.Equal(rounds, want) {
-			t.Errorf("rounds at %v, want %v", rounds, want)
+			t.Errorf("round start times = %v, want %v", rounds, want)
 		}
 	})
 }
@@ -244,7 +244,8 @@ func TestRestoreBeginsARound(t *testing.T) {
 	})
 }
 
-// TestClosedLogWakesFollowers also detects a busy loop, during which synctest.Wait never returns.
+// TestClosedLogWakesFollowers checks that closing the log wakes the followers. It also catches a
+// busy loop, which would make synctest.Wait hang.
 func TestClosedLogWakesFollowers(t *testing.T) {
 	for _, bound := range []time.Duration{time.Minute, 0} {
 		synctest.Test(t, func(t *testing.T) {

@@ -30,9 +30,10 @@ func randomBuckets(n int) []uint32 {
 	return buckets
 }
 
-// TestPackReturnsItsOwnList changes one bucket at a time, so most lists share a slot. Like a
-// stream, it reuses the memory of the list.
-func TestPackReturnsItsOwnList(t *testing.T) {
+// TestPackCacheCollisions checks that Pack never returns another list's cached encoding. It
+// changes one bucket at a time, so most lists collide in one cache slot, and it reuses the input
+// slice as a stream does.
+func TestPackCacheCollisions(t *testing.T) {
 	testrapid.Check(t, func(t *rapid.T) {
 		bucket := rapid.Uint32Range(0, consent.Buckets-1)
 		length := rapid.IntRange(1, 4*minCachedBuckets).Draw(t, "length")
@@ -47,7 +48,7 @@ func TestPackReturnsItsOwnList(t *testing.T) {
 			copy(reused, list)
 			packed := packer.Pack(reused)
 			if got := unpack(packed.Bytes); !slices.Equal(got, want) || packed.Count != len(want) {
-				t.Fatalf("got %v with the count %d, want %v", got, packed.Count, want)
+				t.Fatalf("Pack() = %v with count %d, want %v", got, packed.Count, want)
 			}
 		}
 	})
@@ -60,11 +61,11 @@ func TestPackEncodesAListOnce(t *testing.T) {
 	first := packer.Pack(slices.Clone(list))
 	second := packer.Pack(slices.Clone(list))
 	if &first.Bytes[0] != &second.Bytes[0] {
-		t.Error("the same list was encoded twice")
+		t.Error("second Pack() re-encoded the same list, want a cache hit")
 	}
 }
 
-// BenchmarkPack compares a cache hit with encoding, for an entry of an import.
+// BenchmarkPack compares cached and uncached encoding of an import-sized log entry.
 func BenchmarkPack(b *testing.B) {
 	list := randomBuckets(1000)
 	reused := slices.Clone(list)

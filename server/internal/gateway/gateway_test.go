@@ -37,7 +37,7 @@ func routesOfAPI(t *testing.T) routeTable {
 	return routes
 }
 
-// noLimits takes requests of any size, and has no methods to call.
+// noLimits is a Services stub that accepts requests of any size and implements no RPCs.
 type noLimits struct{ Services }
 
 func (noLimits) CheckSize(string, []byte) error { return nil }
@@ -46,8 +46,9 @@ type loopbackIsLocal struct{ Identity }
 
 func (loopbackIsLocal) IsLocal(addr net.Addr) bool { return addr.(*net.TCPAddr).IP.IsLoopback() }
 
-// TestFaultStays: a restore never takes what follows a fault for the end of its file.
-func TestFaultStays(t *testing.T) {
+// TestBodyErrorIsSticky checks that a body parse error is sticky, so that a restore can't mistake the
+// remaining input for the end of the backup.
+func TestBodyErrorIsSticky(t *testing.T) {
 	routes := routesOfAPI(t)
 	c := &call{
 		method: routes["/v1/cluster:restore"]["POST"].method, ctx: t.Context(),
@@ -56,12 +57,12 @@ func TestFaultStays(t *testing.T) {
 	for range 2 {
 		err := c.RecvMsg(new(consentv1.RestoreRequest))
 		if err == nil || !strings.HasPrefix(err.Error(), "body: ") {
-			t.Errorf("error %v, want a fault in the body", err)
+			t.Errorf("RecvMsg(malformed body) = %v, want an error starting with \"body: \"", err)
 		}
 	}
 }
 
-// deadlineRecorder counts the deadlines that are set for its connection.
+// deadlineRecorder counts calls to SetWriteDeadline.
 type deadlineRecorder struct {
 	httptest.ResponseRecorder
 	deadlines int
@@ -72,8 +73,8 @@ func (r *deadlineRecorder) SetWriteDeadline(time.Time) error {
 	return nil
 }
 
-// TestMessageAfterTheEnd: a handler that sends after the end of its call leaves the connection
-// alone, which may have the next request already.
+// TestMessageAfterTheEnd checks that SendMsg doesn't touch the connection after the call has ended,
+// because the connection may already be serving the next request.
 func TestMessageAfterTheEnd(t *testing.T) {
 	routes := routesOfAPI(t)
 	w := &deadlineRecorder{}
@@ -84,7 +85,8 @@ func TestMessageAfterTheEnd(t *testing.T) {
 	c.end(context.DeadlineExceeded)
 	w.deadlines = 0
 	if err := c.SendMsg(new(consentv1.BackUpResponse)); err == nil || w.deadlines > 0 {
-		t.Errorf("%v, after %d deadlines", err, w.deadlines)
+		t.Errorf("SendMsg() after the call ended = %v and set %d deadlines, want an error and 0 "+
+			"deadlines", err, w.deadlines)
 	}
 }
 
@@ -93,12 +95,12 @@ func TestInvalidOrigins(t *testing.T) {
 		"*", "null", "shop.example", "https://", "ftp://a", "https://a/b", "https://a?b", "https://a@b",
 	} {
 		if _, err := newSiteGuard([]string{origin}); err == nil {
-			t.Errorf("%s is accepted", origin)
+			t.Errorf("newSiteGuard(%q) succeeded, want an error", origin)
 		}
 	}
 }
 
-// TestTokenWithoutTLS: a token from another machine that came in the clear is refused.
+// TestTokenWithoutTLS checks that a token sent in plaintext from a remote host is rejected.
 func TestTokenWithoutTLS(t *testing.T) {
 	for _, tt := range []struct {
 		name    string
@@ -117,7 +119,7 @@ func TestTokenWithoutTLS(t *testing.T) {
 		request = request.WithContext(withPeer(context.Background(), addressedConn{from: tt.from}))
 		md, err := (&Gateway{identity: loopbackIsLocal{}}).callMetadata(request)
 		if (err != nil) != tt.refused || !tt.refused && md.Get("authorization")[0] != "Bearer a" {
-			t.Errorf("%s: metadata %v, error %v", tt.name, md, err)
+			t.Errorf("callMetadata(%s) = %v, %v, want rejected = %t", tt.name, md, err, tt.refused)
 		}
 	}
 }
@@ -148,19 +150,21 @@ func TestDocumentHasEveryRoute(t *testing.T) {
 	for path, methods := range routes {
 		for method := range methods {
 			if document.Paths[path][strings.ToLower(method)] == nil {
-				t.Errorf("%s %s isn't in the document", method, path)
+				t.Errorf("%s %s is missing from the OpenAPI document", method, path)
 			}
 		}
 	}
 	if len(document.Paths) != len(routes) {
-		t.Errorf("the document has %d paths, and %d are served", len(document.Paths), len(routes))
+		t.Errorf("OpenAPI document has %d paths, want %d", len(document.Paths), len(routes))
 	}
 	if document.Components.Schemas["Answer"].Properties["cache_for"] == nil {
-		t.Error("the document has other names than the replies")
+		t.Error("OpenAPI schema Answer has no cache_for property, want snake_case names as in " +
+			"responses")
 	}
 }
 
-// TestHTTPIsDocumented compares docs/errors.md with the errors. The OpenAPI document has the paths.
+// TestHTTPIsDocumented checks that docs/errors.md lists every gateway error. The paths are
+// documented in the OpenAPI document.
 func TestHTTPIsDocumented(t *testing.T) {
 	docs, err := os.ReadFile("../../../docs/errors.md")
 	if err != nil {
@@ -175,7 +179,8 @@ func TestHTTPIsDocumented(t *testing.T) {
 		row := regexp.MustCompile(
 			fmt.Sprintf(`(?m)^\| .%s. \|[^|]+\|[^|]*\b%d\b`, reason, httpStatus(err)))
 		if !row.Match(docs) {
-			t.Errorf("the docs lack %s or its status", reason)
+			t.Errorf("docs/errors.md has no row for %s with HTTP status %d",
+				reason, httpStatus(err))
 		}
 	}
 }
@@ -193,7 +198,7 @@ func TestSlowHeaders(t *testing.T) {
 
 	timeout := &g.server.ReadHeaderTimeout
 	if *timeout <= 0 || *timeout > transport.HandshakeTimeout {
-		t.Errorf("clients get %s for their headers", *timeout)
+		t.Errorf("ReadHeaderTimeout = %s, want positive and at most HandshakeTimeout", *timeout)
 	}
 	*timeout = time.Millisecond
 	served := make(chan error, 1)
@@ -205,7 +210,7 @@ func TestSlowHeaders(t *testing.T) {
 	}
 	defer conn.Close()
 	if _, err := bufio.NewReader(conn).ReadByte(); err == nil {
-		t.Error("the connection has an answer")
+		t.Error("ReadByte() succeeded, want the server to close the idle connection")
 	}
 
 	g.Close()
@@ -214,7 +219,8 @@ func TestSlowHeaders(t *testing.T) {
 	}
 }
 
-// TestUnknownDetailOnStream encodes an error that a sidecar passes on from a newer replica.
+// TestUnknownDetailOnStream encodes an error with an unknown detail type, as a sidecar may receive
+// from a newer replica.
 func TestUnknownDetailOnStream(t *testing.T) {
 	c := call{method: transport.Method{ServerStreams: true}}
 	failure := &statuspb.Status{Code: 14, Details: []*anypb.Any{{TypeUrl: "example.org/Future"}}}
@@ -227,12 +233,12 @@ func TestUnknownDetailOnStream(t *testing.T) {
 	}
 }
 
-// brokenConnection is the response to a client that has left.
+// brokenConnection is a ResponseWriter whose client has disconnected.
 type brokenConnection struct{ httptest.ResponseRecorder }
 
 func (*brokenConnection) Write([]byte) (int, error) { return 0, syscall.EPIPE }
 
-// A client that closes a stream with a pending check must not look like a bug of the server.
+// A client closing a stream with a check in flight must not be reported as a server error.
 func TestFailedWriteMeansCanceled(t *testing.T) {
 	w := new(brokenConnection)
 	c := &call{
@@ -241,6 +247,6 @@ func TestFailedWriteMeansCanceled(t *testing.T) {
 	}
 
 	if err := c.SendMsg(new(consentv1.StreamCheckResponse)); status.Code(err) != codes.Canceled {
-		t.Errorf("error %v, want the code Canceled", err)
+		t.Errorf("SendMsg() on a broken connection = %v, want code Canceled", err)
 	}
 }

@@ -12,7 +12,7 @@ import (
 	"google.golang.org/protobuf/types/known/structpb"
 )
 
-// requests have lists of each kind, nested and recursive messages, oneofs and bytes.
+// requests cover every kind of list, nested and recursive messages, oneofs and bytes fields.
 var requests = []proto.Message{
 	new(consentv1.ExplainRequest), new(consentv1.BatchCheckRequest),
 	new(consentv1.CheckSegmentRequest), new(consentv1.ImportEventsRequest),
@@ -58,32 +58,33 @@ func TestExcess(t *testing.T) {
 		t.Run(test.name, func(t *testing.T) {
 			got := schema.CountJSON([]byte(test.request)).Violation
 			if diff := cmp.Diff(test.want, got); diff != "" {
-				t.Errorf("JSON (-want +got):\n%s", diff)
+				t.Errorf("CountJSON() violation mismatch (-want +got):\n%s", diff)
 			}
 
 			encoded := encode(t, new(consentv1.ExplainRequest), test.request)
 			got = schema.CountBinary(encoded).Violation
 			if diff := cmp.Diff(test.want, got); diff != "" {
-				t.Errorf("binary (-want +got):\n%s", diff)
+				t.Errorf("CountBinary() violation mismatch (-want +got):\n%s", diff)
 			}
 		})
 	}
 }
 
-// TestMergedMessagesShareTheirLists: a decoder joins the lists of a message that occurs again.
+// TestMergedMessagesShareTheirLists checks that the lists in duplicate occurrences of a message
+// field share one limit, because the decoder concatenates them.
 func TestMergedMessagesShareTheirLists(t *testing.T) {
 	request := new(consentv1.ExplainRequest)
 	once := encode(t, request, `{"signals": {"vendors": [1, 2]}}`)
 	result := schemaOf(t, request, Limit{Each: 3}).CountBinary(append(once, once...))
 	if result.Violation == nil || result.Violation.Field != "signals.vendors" {
-		t.Errorf("got %+v, want signals.vendors", result.Violation)
+		t.Errorf("CountBinary() violation = %+v, want field signals.vendors", result.Violation)
 	}
 }
 
 func TestMapIsRefused(t *testing.T) {
 	_, err := New(new(structpb.Struct).ProtoReflect().Descriptor(), nil)
 	if err == nil || !strings.Contains(err.Error(), "google.protobuf.Struct.fields") {
-		t.Errorf("got %v, want an error that names the map", err)
+		t.Errorf("New(message with a map) = %v, want an error that names the map field", err)
 	}
 }
 
@@ -100,7 +101,7 @@ func encode(tb testing.TB, request proto.Message, text string) []byte {
 	return data
 }
 
-// seeds are valid requests, by their index in requests.
+// seeds[i] holds valid JSON requests of the same type as requests[i].
 var seeds = [][]string{
 	{
 		`{"permissions": ["a", ""], "also": [{"suppose": [{"scope": {"purposes": ["b"]}}]}]}`,
@@ -112,7 +113,7 @@ var seeds = [][]string{
 	{`{"rows": {"rows": [{"events": [{"kind": "EVENT_KIND_LINKED", "linked": ["a", "b"]}]}]}}`},
 }
 
-// longestList returns the length of the longest list in a message, and the depth of its nesting.
+// longestList returns the length of the longest list in m, and m's nesting depth.
 func longestList(m protoreflect.Message) (longest, depth int) {
 	visit := func(nested protoreflect.Message) {
 		length, levels := longestList(nested)
@@ -133,8 +134,9 @@ func longestList(m protoreflect.Message) (longest, depth int) {
 	return longest, depth
 }
 
-// FuzzCountJSON compares with protojson. No element that it builds is missed, even before an
-// error. A valid request has exactly the counted elements, and at least the counted size.
+// FuzzCountJSON checks that CountJSON counts every list element that protojson decodes, even if
+// decoding then fails. For a valid request, the count must be exact and MinSize must be a lower
+// bound.
 func FuzzCountJSON(f *testing.F) {
 	for kind, texts := range seeds {
 		for _, text := range texts {
@@ -149,7 +151,8 @@ func FuzzCountJSON(f *testing.F) {
 
 		below := schemaOf(t, request, Limit{Each: longest - 1}).CountJSON(text)
 		if longest > 1 && below.Violation == nil {
-			t.Errorf("a list of %d elements was missed", longest)
+			t.Errorf("CountJSON(%d-element list) with limit %d found no violation, want one",
+				longest, longest-1)
 		}
 		if err != nil || depth > maxDepth {
 			return
@@ -157,14 +160,14 @@ func FuzzCountJSON(f *testing.F) {
 
 		exact := schemaOf(t, request, Limit{Each: max(longest, 1)}).CountJSON(text)
 		if exact.Violation != nil || exact.MinSize > proto.Size(request) {
-			t.Errorf("got %+v and %d bytes, want no excess and up to %d bytes", exact.Violation,
-				exact.MinSize, proto.Size(request))
+			t.Errorf("CountJSON() = %+v with MinSize %d, want no violation and MinSize at most %d",
+				exact.Violation, exact.MinSize, proto.Size(request))
 		}
 	})
 }
 
-// FuzzCountBinary is the same for the binary encoding. The exact count is that of the request as
-// an encoder writes it, because a oneof drops its earlier values.
+// FuzzCountBinary is like FuzzCountJSON for the binary encoding. It checks the exact count on the
+// re-encoded request, because decoding a oneof discards earlier values.
 func FuzzCountBinary(f *testing.F) {
 	for kind, texts := range seeds {
 		for _, text := range texts {
@@ -173,7 +176,7 @@ func FuzzCountBinary(f *testing.F) {
 			f.Add(uint8(kind), append(data, data[:len(data)/2]...))
 		}
 	}
-	f.Add(uint8(2), []byte{2<<3 | 2, 6, 3 << 3, 1, 3 << 3, 1, 3 << 3, 1}) // lengths, not packed
+	f.Add(uint8(2), []byte{2<<3 | 2, 6, 3 << 3, 1, 3 << 3, 1, 3 << 3, 1}) // unpacked lengths
 	f.Fuzz(func(t *testing.T, kind uint8, data []byte) {
 		request := requests[int(kind)%len(requests)].ProtoReflect().New().Interface()
 		err := proto.Unmarshal(data, request)
@@ -181,7 +184,8 @@ func FuzzCountBinary(f *testing.F) {
 
 		below := schemaOf(t, request, Limit{Each: longest - 1}).CountBinary(data)
 		if longest > 1 && below.Violation == nil {
-			t.Errorf("a list of %d elements was missed", longest)
+			t.Errorf("CountBinary(%d-element list) with limit %d found no violation, want one",
+				longest, longest-1)
 		}
 		if err != nil || depth > maxDepth {
 			return
@@ -192,7 +196,7 @@ func FuzzCountBinary(f *testing.F) {
 		}
 		exact := schemaOf(t, request, Limit{Each: max(longest, 1)}).CountBinary(data)
 		if exact.Violation != nil {
-			t.Errorf("got %+v, want no excess", exact.Violation)
+			t.Errorf("CountBinary() violation = %+v, want nil", exact.Violation)
 		}
 	})
 }

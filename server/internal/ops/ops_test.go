@@ -52,7 +52,8 @@ func TestOps(t *testing.T) {
 	want := func(s *httptest.Server, path string, code int, text string) {
 		t.Helper()
 		if got, body := fetch(t, s, path); got != code || !strings.Contains(body, text) {
-			t.Errorf("%s: %d %s, want %d and %q", path, got, body, code, text)
+			t.Errorf("GET %s = %d %q, want %d with a body containing %q",
+				path, got, body, code, text)
 		}
 	}
 	want(server, "/livez", http.StatusOK, "ok")
@@ -66,7 +67,7 @@ func TestOps(t *testing.T) {
 	want(server, "/livez", http.StatusOK, "ok")
 }
 
-// TestStartupProbe asks a process that isn't ready before and after the time for its start.
+// TestStartupProbe probes an unready process before and after the startup timeout.
 func TestStartupProbe(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		handler := NewHandler(Options{
@@ -76,14 +77,14 @@ func TestStartupProbe(t *testing.T) {
 			reply := httptest.NewRecorder()
 			handler.ServeHTTP(reply, httptest.NewRequest(http.MethodGet, "/startupz", nil))
 			if reply.Code != want {
-				t.Errorf("status %d, want %d", reply.Code, want)
+				t.Errorf("GET /startupz = %d, want %d", reply.Code, want)
 			}
 			time.Sleep(startupTimeout)
 		}
 	})
 }
 
-// TestOpsRoles asks for metrics and profiles as callers with one role each.
+// TestOpsRoles checks which roles can access metrics, profiles and settings.
 func TestOpsRoles(t *testing.T) {
 	text := "callers:\n"
 	for _, role := range callers.RoleNames() {
@@ -112,15 +113,16 @@ func TestOpsRoles(t *testing.T) {
 			reply.Body.Close()
 			admitted := reply.StatusCode == http.StatusOK
 			if admitted != (callers.RoleOf(role)&may != 0) {
-				t.Errorf("%s with the role %s: status %d", path, role, reply.StatusCode)
+				t.Errorf("GET %s with role %s = %d, want allowed = %t",
+					path, role, reply.StatusCode, !admitted)
 			}
 		}
 	}
 }
 
-// TestSettingsChangeForAWhile changes the log level and turns profiles on. Each setting returns
-// after its own time, whatever happens to the other one.
-func TestSettingsChangeForAWhile(t *testing.T) {
+// TestTemporarySettingsExpire temporarily changes the log level and enables profiling. Each setting
+// must revert independently when its duration expires.
+func TestTemporarySettingsExpire(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		level, log := new(slog.LevelVar), new(logtest.Recorder)
 		handler := NewHandler(Options{
@@ -149,7 +151,7 @@ func TestSettingsChangeForAWhile(t *testing.T) {
 		checkLevel := func(want slog.Level) {
 			t.Helper()
 			if level.Level() != want {
-				t.Errorf("the level is %s, want %s", level.Level(), want)
+				t.Errorf("log level = %s, want %s", level.Level(), want)
 			}
 		}
 		time.Sleep(time.Second)
@@ -165,7 +167,7 @@ func TestSettingsChangeForAWhile(t *testing.T) {
 		time.Sleep(2 * time.Minute)
 		checkLevel(slog.LevelInfo)
 		if lines := log.Lines("setting"); len(lines) != 6 {
-			t.Errorf("the changes are logged as %q", lines)
+			t.Errorf("log lines for setting changes = %q, want 6 lines", lines)
 		}
 	})
 }

@@ -46,7 +46,7 @@ func must[T any](tb testing.TB) func(T, error) T {
 	}
 }
 
-// clientWith returns a client that connects to members by dial.
+// clientWith returns a Client that uses dial to connect to peers.
 func clientWith(dial func(ctx context.Context, id, address string) (net.Conn, error)) *Client {
 	return NewClient(ClientOptions{Dial: dial})
 }
@@ -64,7 +64,7 @@ func deadAddress(t *testing.T) string {
 	return conn.LocalAddr().String()
 }
 
-// fakeReplica answers other replicas with scripted replies.
+// fakeReplica is a peer RPC backend that returns canned responses.
 type fakeReplica struct {
 	propose func(ctx context.Context, commands [][]byte) ([][]byte, error)
 	report  *peerv1.ReportResponse
@@ -96,13 +96,14 @@ func (f *fakeReplica) ChangeMembership(
 
 func echo(_ context.Context, commands [][]byte) ([][]byte, error) { return commands, nil }
 
-// peerRig is a replica on loopback with Peers that call it. The test can close their connections.
+// peerRig is a loopback peer server and a Client that calls it. Tests can close the connections
+// between them.
 type peerRig struct {
 	peers   *Client
 	to      Peer
 	replica *fakeReplica
 	log     *logtest.Recorder
-	metrics *prometheus.Registry // of the latest server
+	metrics *prometheus.Registry // registry of the last server started
 
 	mu    sync.Mutex
 	conns []*trackedConn
@@ -197,17 +198,18 @@ func TestPeers(t *testing.T) {
 	r := newPeerRig(t, &fakeReplica{propose: echo, report: report})
 	ctx := t.Context()
 	if term := must[uint64](t)(r.peers.Term(ctx, r.to)); term != 7 {
-		t.Errorf("term %d", term)
+		t.Errorf("Term() = %d, want 7", term)
 	}
 	if index := must[uint64](t)(r.peers.Cover(ctx, r.to)); index != 42 {
-		t.Errorf("covering index %d", index)
+		t.Errorf("Cover() = %d, want 42", index)
 	}
 	large := bytes.Repeat([]byte("x"), 5<<20)
 	commands := [][]byte{[]byte("small"), {}, large}
 	if back := must[[][]byte](t)(r.peers.Propose(
 		ctx, r.to, commands,
 	)); !slices.EqualFunc(back, commands, bytes.Equal) {
-		t.Errorf("%d outcomes came back, and differ", len(back))
+		t.Errorf("Propose() returned %d mismatched results, want the 3 commands echoed back",
+			len(back))
 	}
 	if diff := cmp.Diff(
 		report, must[*peerv1.ReportResponse](t)(r.peers.Report(ctx, r.to)), protocmp.Transform(),
@@ -224,15 +226,15 @@ func TestPeers(t *testing.T) {
 		t.Error(diff)
 	}
 	if n := r.dialed(); n != 1 {
-		t.Errorf("%d connections for one replica", n)
+		t.Errorf("dialed %d connections to one replica, want 1", n)
 	}
 	if _, err := r.peers.Propose(ctx, r.to, [][]byte{make([]byte, maxPeerBytes)}); err == nil ||
 		errors.Is(err, consent.ErrUnreached) {
-		t.Errorf("a command that is too large: %v", err)
+		t.Errorf("Propose(oversized command) = %v, want an error other than ErrUnreached", err)
 	}
 }
 
-// TestPeersNameCallers sends the callers of commands to the leader.
+// TestPeersNameCallers checks that Propose forwards each command's caller name to the leader.
 func TestPeersNameCallers(t *testing.T) {
 	var got []string
 	r := newPeerRig(t, &fakeReplica{
@@ -249,12 +251,12 @@ func TestPeersNameCallers(t *testing.T) {
 		}
 		must[[][]byte](t)(r.peers.Propose(ctx, r.to, commands))
 		if !slices.Equal(got, want) {
-			t.Errorf("the leader got the callers %q, want %q", got, want)
+			t.Errorf("callers received by the leader = %q, want %q", got, want)
 		}
 	}
 }
 
-// TestPeerErrorRoundTrip sends every error of the API to another replica.
+// TestPeerErrorRoundTrip checks that every API error is preserved across a peer RPC.
 func TestPeerErrorRoundTrip(t *testing.T) {
 	var failure error
 	r := newPeerRig(t, &fakeReplica{
@@ -262,7 +264,7 @@ func TestPeerErrorRoundTrip(t *testing.T) {
 	})
 	sentinels := []error{}
 	for _, known := range apierrors.Table {
-		// An error that arrives did reach the other replica.
+		// Skip ErrUnreached: an error response proves that the peer was reached.
 		if known.Err != nil && !errors.Is(known.Err, consent.ErrUnreached) {
 			sentinels = append(sentinels, known.Err)
 		}
@@ -273,37 +275,39 @@ func TestPeerErrorRoundTrip(t *testing.T) {
 			_, err := r.peers.Propose(t.Context(), r.to, nil)
 			for _, other := range append(sentinels, consent.ErrUnreached) {
 				if is := errors.Is(err, other); is != errors.Is(failure, other) {
-					t.Errorf("%v is %v: %v", err, other, is)
+					t.Errorf("errors.Is(%v, %v) = %t, want %t", err, other, is, !is)
 				}
 			}
 			if err == nil || !strings.Contains(err.Error(), "the reason is this") ||
 				!strings.Contains(err.Error(), "b at 127.0.0.1") {
-				t.Errorf("%v lacks the words, or who said them", err)
+				t.Errorf("Propose() = %v, want an error with the original message and the peer's "+
+					"address", err)
 			}
 		})
 	}
 	failure = consent.ErrUnreached
 	if _, err := r.peers.Propose(t.Context(), r.to, nil); errors.Is(err, consent.ErrUnreached) {
-		t.Errorf("%v is taken for a call that never arrived", err)
+		t.Errorf("Propose() = %v, want an error from the peer not to match ErrUnreached", err)
 	}
 	first := errors.Join(consent.ErrNotReady, consent.ErrOutcomeUnknown)
 	failure = first
 	if _, err := r.peers.Propose(t.Context(), r.to, nil); !errors.Is(
 		err, consent.ErrOutcomeUnknown,
 	) {
-		t.Errorf("of two meanings: %v", err)
+		t.Errorf("Propose() with joined backend errors = %v, want ErrOutcomeUnknown", err)
 	}
 	failure = errors.New(strings.Repeat("ä", 1<<20))
 	if _, err := r.peers.Propose(t.Context(), r.to, nil); err == nil ||
 		len(err.Error()) > 2*rpcerror.MaxMessageBytes {
-		t.Errorf("an endless error has %d bytes", len(err.Error()))
+		t.Errorf("Propose() error has %d bytes, want it truncated to at most %d",
+			len(err.Error()), 2*rpcerror.MaxMessageBytes)
 	}
 	if log := r.log.String(); log != "" {
-		t.Errorf("refusals are logged: %s", log)
+		t.Errorf("server log = %q, want it empty", log)
 	}
 }
 
-// TestUnreachedIsCertain: only a call without a connection returns ErrUnreached.
+// TestUnreachedIsCertain checks that a call returns ErrUnreached only if it never had a connection.
 func TestUnreachedIsCertain(t *testing.T) {
 	arrived := make(chan struct{})
 	var r *peerRig
@@ -358,11 +362,11 @@ func TestUnreachedIsCertain(t *testing.T) {
 			_, err := tt.peers.Propose(ctx, tt.to, [][]byte{[]byte(tt.command)})
 			if err == nil || errors.Is(err, consent.ErrUnreached) == tt.reached ||
 				!strings.Contains(err.Error(), tt.words) {
-				t.Errorf("error %v, want one that says unreached: %v, and %q", err, !tt.reached,
-					tt.words)
+				t.Errorf("Propose() = %v, want an error containing %q (ErrUnreached: %t)",
+					err, tt.words, !tt.reached)
 			}
 			if late := tt.within < time.Minute; late && !errors.Is(err, context.DeadlineExceeded) {
-				t.Errorf("error %v, want one of the deadline", err)
+				t.Errorf("Propose() = %v, want DeadlineExceeded", err)
 			}
 			if tt.reached {
 				<-arrived
@@ -371,7 +375,8 @@ func TestUnreachedIsCertain(t *testing.T) {
 	}
 }
 
-// TestPeersReconnect: a replica that was down for a minute is called again soon after its restart.
+// TestPeersReconnect checks that the client reconnects promptly when a replica restarts after a
+// minute of downtime.
 func TestPeersReconnect(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var running atomic.Pointer[bufconn.Listener]
@@ -403,7 +408,7 @@ func TestPeersReconnect(t *testing.T) {
 		stop()
 		for down := time.Now(); time.Since(down) < time.Minute; time.Sleep(100 * time.Millisecond) {
 			if _, err := peers.Term(t.Context(), to); !errors.Is(err, consent.ErrUnreached) {
-				t.Fatalf("error %v of a replica that is down", err)
+				t.Fatalf("Term() on a stopped replica = %v, want ErrUnreached", err)
 			}
 		}
 		defer start()()
@@ -412,7 +417,7 @@ func TestPeersReconnect(t *testing.T) {
 			_, err = peers.Term(t.Context(), to)
 		}
 		if took := time.Since(back); took > 2*lastPeerBackoff {
-			t.Errorf("it was found only after %v", took)
+			t.Errorf("reconnect took %v, want at most %v", took, 2*lastPeerBackoff)
 		}
 	})
 }
@@ -424,18 +429,18 @@ func TestKeepClosesOthers(t *testing.T) {
 		must[uint64](t)(r.peers.Term(t.Context(), to))
 	}
 	if n := r.dialed(); n != 2 {
-		t.Fatalf("%d connections for two replicas", n)
+		t.Fatalf("dialed %d connections to two replicas, want 2", n)
 	}
 	r.peers.Keep([]Peer{r.to, {"d", "127.0.0.1:1"}})
 	<-r.conns[1].closed
 	select {
 	case <-r.conns[0].closed:
-		t.Error("a connection to keep was closed")
+		t.Error("Keep() closed the connection to a listed peer, want it open")
 	default:
 	}
 	must[uint64](t)(r.peers.Term(t.Context(), other))
 	if n := r.dialed(); n != 3 {
-		t.Errorf("%d connections after a closed one is needed again", n)
+		t.Errorf("dialed %d connections after reconnecting to the dropped peer, want 3", n)
 	}
 }
 
@@ -445,15 +450,17 @@ func TestPeerServerPanic(t *testing.T) {
 	})
 	if _, err := r.peers.Propose(t.Context(), r.to, nil); err == nil ||
 		errors.Is(err, consent.ErrUnreached) {
-		t.Errorf("error %v", err)
+		t.Errorf("Propose() with a panicking handler = %v, want an error other than ErrUnreached",
+			err)
 	}
 	must[uint64](t)(r.peers.Term(t.Context(), r.to))
 	if !strings.Contains(r.log.String(), "at the disco") {
-		t.Error("the panic isn't logged")
+		t.Errorf("server log = %q, want it to contain the panic message", r.log.String())
 	}
 }
 
-// TestPeerCallsAreCounted has the metrics of peers and of the API in one registry.
+// TestPeerCallsAreCounted checks that peer RPC metrics are exported and can share a registry with
+// the API metrics.
 func TestPeerCallsAreCounted(t *testing.T) {
 	r := newPeerRig(t, &fakeReplica{propose: func(context.Context, [][]byte) ([][]byte, error) {
 		return nil, consent.ErrNoLeader
@@ -475,12 +482,13 @@ func TestPeerCallsAreCounted(t *testing.T) {
 		`consentd_peers_grpc_server_handling_seconds_count{grpc_method="Propose"`,
 	} {
 		if !strings.Contains(scraped.Body.String(), want) {
-			t.Errorf("%s isn't there in\n%s", want, scraped.Body)
+			t.Errorf("metrics output does not contain %s:\n%s", want, scraped.Body)
 		}
 	}
 }
 
-// TestPeerServerStops: running calls finish, unless the context ends first.
+// TestPeerServerStops checks that Stop waits for in-flight calls unless its context is canceled
+// first.
 func TestPeerServerStops(t *testing.T) {
 	for name, patient := range map[string]bool{"patiently": true, "at once": false} {
 		t.Run(name, func(t *testing.T) {
@@ -517,16 +525,17 @@ func TestPeerServerStops(t *testing.T) {
 				cancel()
 			}
 			if err := <-stopped; (err == nil) != patient {
-				t.Errorf("stopping: %v", err)
+				t.Errorf("Stop() = %v, want success = %t", err, patient)
 			}
 			if err := <-asked; (err == nil) != patient || errors.Is(err, consent.ErrUnreached) {
-				t.Errorf("the call that ran: %v", err)
+				t.Errorf("in-flight Propose() = %v, want success = %t and no ErrUnreached",
+					err, patient)
 			}
 		})
 	}
 }
 
-// tappedConn keeps a copy of the bytes of both directions.
+// tappedConn records all bytes sent and received.
 type tappedConn struct {
 	net.Conn
 	sent, received *logtest.Recorder
@@ -543,8 +552,8 @@ func (c tappedConn) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// TestPeerWindowsAreStatic reads the frames of a connection. Neither side pings to size its window,
-// and the largest message needs no window update.
+// TestPeerWindowsAreStatic inspects a connection's HTTP/2 frames. Neither side may send pings to
+// size its flow-control window, and the largest message must fit without a window update.
 func TestPeerWindowsAreStatic(t *testing.T) {
 	r := newPeerRig(t, &fakeReplica{})
 	sent, received := new(logtest.Recorder), new(logtest.Recorder)
@@ -578,8 +587,8 @@ func TestPeerWindowsAreStatic(t *testing.T) {
 		}
 
 		if pings > 0 || min(ofStream, ofConnection) < maxPeerBytes {
-			t.Errorf("the %s sent %d pings, and has windows of %d and %d bytes",
-				side, pings, ofStream, ofConnection)
+			t.Errorf("%s: %d pings, stream window %d, connection window %d, want 0 pings and "+
+				"windows >= %d", side, pings, ofStream, ofConnection, maxPeerBytes)
 		}
 	}
 }

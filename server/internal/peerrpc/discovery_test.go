@@ -8,7 +8,7 @@ import (
 	"testing"
 )
 
-// TestWrongPort calls a port with another protocol, for example the peer port.
+// TestWrongPort dials a port that speaks a different protocol, such as the peer port.
 func TestWrongPort(t *testing.T) {
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -28,16 +28,16 @@ func TestWrongPort(t *testing.T) {
 	}()
 	_, err = clientWith(nil).Introduce(t.Context(), listener.Addr().String())
 	if err == nil || !strings.Contains(err.Error(), "use a --listen address") {
-		t.Errorf("%v", err)
+		t.Errorf("Introduce(non-gRPC port) = %v, want an error suggesting a --listen address", err)
 	}
 }
 
-// TestConnectionRefused expects the operating system's reason.
+// TestConnectionRefused checks that the error includes the cause reported by the OS.
 func TestConnectionRefused(t *testing.T) {
 	address := deadAddress(t)
 	want := fmt.Sprintf("%s: connection refused by %s", address, address)
 	_, err := clientWith(nil).Introduce(t.Context(), address)
 	if err == nil || err.Error() != want {
-		t.Errorf("%v, want %s", err, want)
+		t.Errorf("Introduce(closed port) = %v, want %s", err, want)
 	}
 }

@@ -18,7 +18,7 @@ const (
 	takes = bound + bound/100
 )
 
-// fakeState is at a fixed revision, and records the consistency of the last view.
+// fakeState serves a fixed revision and records the consistency of the last View call.
 type fakeState struct {
 	revision  consent.Revision
 	bound     time.Duration
@@ -38,7 +38,8 @@ func newWaiter(isSidecar bool) (*Waiter, *fakeState) {
 	return NewWaiter(Options{State: state, Views: loader, IsSidecar: isSidecar}), state
 }
 
-// TestWaitTakesTheBound: only a sidecar needs a new proof to learn of a raised bound.
+// TestWaitTakesTheBound checks that Wait blocks for the staleness bound. Only a sidecar needs a new
+// freshness proof to detect that the bound was raised.
 func TestWaitTakesTheBound(t *testing.T) {
 	for _, isSidecar := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
@@ -49,31 +50,33 @@ func TestWaitTakesTheBound(t *testing.T) {
 			began := time.Now()
 			written := &consentv1.WriteEventsResponse{Revision: state.revision.String()}
 			if err := w.Wait(t.Context(), written); err != nil || time.Since(began) != takes {
-				t.Errorf("error %v after %s, want none after %s", err, time.Since(began), takes)
+				t.Errorf("Wait() = %v after %s, want nil after %s", err, time.Since(began), takes)
 			}
 			if waiting.Load() != 1 || w.Waiting() != 0 {
-				t.Errorf("%d writes were waiting, and %d still are", waiting.Load(), w.Waiting())
+				t.Errorf("Waiting() = %d during Wait and %d afterwards, want 1 and 0",
+					waiting.Load(), w.Waiting())
 			}
 			want := consent.Consistency{AtLeast: state.revision, Full: isSidecar}
 			if state.requested != want {
-				t.Errorf("the bound is of a view with %+v, want %+v", state.requested, want)
+				t.Errorf("View() consistency = %+v, want %+v", state.requested, want)
 			}
 		})
 	}
 }
 
-// TestUnknownBound: before the write that is an error, and afterwards an unknown outcome.
+// TestUnknownBound checks that an unknown staleness bound causes ErrNotReady before the write and
+// ErrOutcomeUnknown after it.
 func TestUnknownBound(t *testing.T) {
 	w, state := newWaiter(false)
 	state.bound = 0
 
 	write := &consentv1.WriteEventsRequest{WaitFor: consentv1.WaitFor_WAIT_FOR_EVERYWHERE}
 	if err := w.Check(t.Context(), write); !errors.Is(err, consent.ErrNotReady) {
-		t.Errorf("before the write: %v", err)
+		t.Errorf("Check() with an unknown bound = %v, want ErrNotReady", err)
 	}
 	err := w.Wait(t.Context(), new(consentv1.WriteEventsResponse))
 	if !errors.Is(err, consent.ErrOutcomeUnknown) {
-		t.Errorf("after the write: %v", err)
+		t.Errorf("Wait() with an unknown bound = %v, want ErrOutcomeUnknown", err)
 	}
 }
 
@@ -87,10 +90,10 @@ func TestRevisionTimesAreBounded(t *testing.T) {
 		}
 
 		if n := len(w.reached.list); n > samplesPerPeriod+2 {
-			t.Errorf("%d revisions are remembered", n)
+			t.Errorf("got %d revision samples, want at most %d", n, samplesPerPeriod+2)
 		}
 		if age := w.reached.since(consent.Revision{Epoch: 1, Index: 1}, time.Now()); age < takes {
-			t.Errorf("the first revision seems %s old, want at least %s", age, takes)
+			t.Errorf("since(first revision) = %s, want at least %s", age, takes)
 		}
 	})
 }

@@ -40,8 +40,7 @@ func (s hungStream) hang() error {
 	return s.ctx.Err()
 }
 
-// TestHungReplicaBlocksNobody relies on synctest, which fails on a deadlock and on a goroutine that
-// is left behind.
+// TestHungReplicaBlocksNobody relies on synctest to detect deadlocks and leaked goroutines.
 func TestHungReplicaBlocksNobody(t *testing.T) {
 	cancelFull := func(s *chunkStream) {
 		for range pipelineDepth {
@@ -61,7 +60,7 @@ func TestHungReplicaBlocksNobody(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				// The end of the caller's context doesn't end the stream.
+				// Canceling the caller's context doesn't close the stream.
 				ctx, cancel := context.WithCancel(t.Context())
 				s := newChunkStream(ctx)
 				cancel()
@@ -72,8 +71,8 @@ func TestHungReplicaBlocksNobody(t *testing.T) {
 				began := time.Now()
 				tt.end(s)
 				if _, isOpen := <-s.Replies(); isOpen || time.Since(began) != tt.takes {
-					t.Errorf("a reply: %t after %s, want the end after %s", isOpen,
-						time.Since(began), tt.takes)
+					t.Errorf("Replies() open = %t after %s, want it closed after %s",
+						isOpen, time.Since(began), tt.takes)
 				}
 			})
 		})

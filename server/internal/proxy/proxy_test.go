@@ -36,7 +36,7 @@ const (
 // fakeState is the state of a sidecar without tenants. It doesn't wait for later revisions.
 type fakeState struct {
 	index  atomic.Uint64
-	lostAt atomic.Pointer[time.Time] // the last proof of freshness; nil while proofs arrive
+	lostAt atomic.Pointer[time.Time] // time of the last freshness proof; nil while connected
 }
 
 func (s *fakeState) View(_ context.Context, c consent.Consistency) (consent.View, error) {
@@ -58,7 +58,7 @@ func (s *fakeState) revision(offset uint64) string {
 // advance moves the sidecar to the next revision.
 func (s *fakeState) advance() { s.index.Add(1) }
 
-// loseReplicas stops the sidecar's proofs of freshness.
+// loseReplicas simulates losing all replicas, so that no more freshness proofs arrive.
 func (s *fakeState) loseReplicas() { s.lostAt.Store(new(time.Now())) }
 
 func newProxy(state readview.State, upstream grpc.ClientConnInterface) *Proxy {
@@ -88,13 +88,13 @@ func TestOnlyChecksUseTheSidecarsCredential(t *testing.T) {
 			t.Fatal(err)
 		}
 		if got, _ := metadata.FromOutgoingContext(ctx); !maps.EqualFunc(got, want, slices.Equal) {
-			t.Errorf("%s has the metadata %v, want %v", method, got, want)
+			t.Errorf("withCredentials(%s) metadata = %v, want %v", method, got, want)
 		}
 	}
 }
 
-// TestSidecarsOwnCredentialIsRefused: a caller with the role check isn't blamed for the sidecar's
-// credential.
+// TestSidecarsOwnCredentialIsRefused checks that a check fails with NOT_READY rather than
+// PERMISSION_DENIED if the replica rejects the sidecar's own credential.
 func TestSidecarsOwnCredentialIsRefused(t *testing.T) {
 	refused := rpcerror.Status(apierrors.ErrPermissionDenied).Err()
 	for method, reason := range map[string]string{
@@ -103,7 +103,7 @@ func TestSidecarsOwnCredentialIsRefused(t *testing.T) {
 	} {
 		err := convertError(t.Context(), method, refused, new(peer.Peer))
 		if got := rpcerror.ReasonOf(rpcerror.Status(err).Err()); got != reason {
-			t.Errorf("%s ends with %s, want %s", method, got, reason)
+			t.Errorf("convertError(%s) reason = %s, want %s", method, got, reason)
 		}
 	}
 }
@@ -111,11 +111,12 @@ func TestSidecarsOwnCredentialIsRefused(t *testing.T) {
 func TestUnknownServiceIsNotProxied(t *testing.T) {
 	p := newProxy(new(fakeState), nil)
 	if _, err := p.proxiedService(&grpc.ServiceDesc{ServiceName: "no.such.Service"}); err == nil {
-		t.Error("a service without a description is proxied")
+		t.Error("proxiedService(unknown service) succeeded, want an error")
 	}
 }
 
-// TestWaitForWrite: the reply to a proxied write waits for the local state, for a limited time.
+// TestWaitForWrite checks that the response to a proxied write is held until the local state
+// catches up or a timeout expires.
 func TestWaitForWrite(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := newProxy(new(slowState), nil)
@@ -145,7 +146,7 @@ func TestWaitForWrite(t *testing.T) {
 			began := time.Now()
 			p.waitForWrite(ctx, tt.reply)
 			if took := time.Since(began); took != tt.takes {
-				t.Errorf("%s: %s, want %s", name, took, tt.takes)
+				t.Errorf("%s: waitForWrite() took %s, want %s", name, took, tt.takes)
 			}
 			cancel()
 		}

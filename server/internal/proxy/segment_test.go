@@ -28,17 +28,18 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 )
 
-// replicaPolicy is the policy version of scripted replies, and tells them from the cache's.
+// replicaPolicy is the policy version in scripted replica responses. It distinguishes them from
+// responses served from the cache.
 const replicaPolicy = 42
 
-// The contents of a sidecar's cache.
+// Values for the isCached argument of newSegmentRig.
 const (
 	everythingCached = true
 	nothingCached    = false
 )
 
-// segmentRig runs a segment on a sidecar in a synctest bubble. The test is both the caller and the
-// replicas.
+// segmentRig runs a segment check on a sidecar in a synctest bubble. The test acts as both the
+// client and the replicas.
 type segmentRig struct {
 	*fakeState
 	grpc.ServerStream
@@ -109,7 +110,7 @@ func (r *segmentRig) SendMsg(reply any) error {
 	}
 }
 
-// send sends chunks with so many ids each, and waits until the sidecar is idle.
+// send sends one chunk for each size and waits until the sidecar is idle.
 func (r *segmentRig) send(sizes ...int) {
 	for _, size := range sizes {
 		r.requests <- chunkOf(size, "a")
@@ -123,17 +124,17 @@ func chunkOf(size int, id string) wire.Chunk {
 	}
 }
 
-// want waits for the next reply, and compares its size and its source: "replica" or "cache".
+// want waits for the next response and checks its size and its source ("replica" or "cache").
 func (r *segmentRig) want(size int, source string) *consentv1.CheckSegmentResponse {
 	r.t.Helper()
 	select {
 	case err := <-r.result:
-		r.t.Fatalf("the segment has ended with %v, want %d answers of the %s", err, size, source)
+		r.t.Fatalf("Segment() returned %v, want %d more results from the %s", err, size, source)
 		return nil
 	case reply := <-r.replies:
 		isFromReplica := reply.GetPolicyVersion() == replicaPolicy
 		if int(reply.GetSubjects()) != size || isFromReplica != (source == "replica") {
-			r.t.Fatalf("%d answers, from a replica: %t, want %d of the %s",
+			r.t.Fatalf("got %d results (from replica: %t), want %d from the %s",
 				reply.GetSubjects(), isFromReplica, size, source)
 		}
 		synctest.Wait()
@@ -141,26 +142,26 @@ func (r *segmentRig) want(size int, source string) *consentv1.CheckSegmentRespon
 	}
 }
 
-// wantEnd waits for the end of the segment without a further reply, and returns its error.
+// wantEnd waits for Segment to return and returns its error. Any further response fails the test.
 func (r *segmentRig) wantEnd() error {
 	r.t.Helper()
 	select {
 	case reply := <-r.replies:
-		r.t.Fatalf("%d further answers", reply.GetSubjects())
+		r.t.Fatalf("got %d more results, want the end of the stream", reply.GetSubjects())
 		return nil
 	case err := <-r.result:
 		return err
 	}
 }
 
-// stream returns the sidecar's stream with a number from 0, which has to be its newest stream.
+// stream returns the upstream stream with the given zero-based index, which must be the latest one.
 func (r *segmentRig) stream(number int) *scriptedStream {
 	r.t.Helper()
 	synctest.Wait()
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if len(r.streams) != number+1 {
-		r.t.Fatalf("the sidecar has opened %d streams, want %d", len(r.streams), number+1)
+		r.t.Fatalf("sidecar opened %d streams, want %d", len(r.streams), number+1)
 	}
 	return r.streams[number]
 }
@@ -184,15 +185,15 @@ func (s scriptedReplicas) NewStream(
 	return stream, nil
 }
 
-// scriptedStream is a stream to a replica that answers when the test says so.
+// scriptedStream is a fake stream to a replica. The test controls its responses.
 type scriptedStream struct {
 	grpc.ClientStream
 	ctx        context.Context
 	atLeast    string
-	sizes      chan int // of the unanswered chunks
-	outcomes   chan any // replies or an error
+	sizes      chan int // sizes of the pending chunks
+	outcomes   chan any // responses or an error
 	halfClosed chan struct{}
-	succeeded  atomic.Bool // the sidecar has read the stream to its end
+	succeeded  atomic.Bool // set once the sidecar has read to EOF
 }
 
 func (s *scriptedStream) SendMsg(message any) error {
@@ -237,7 +238,7 @@ func (s *scriptedStream) RecvMsg(into any) error {
 
 func (s *scriptedStream) isAnswered() bool { return len(s.sizes)+len(s.outcomes) == 0 }
 
-// answer replies to the oldest unanswered chunk.
+// answer responds to the oldest pending chunk.
 func (s *scriptedStream) answer(revision string) {
 	s.outcomes <- &consentv1.CheckSegmentResponse{
 		Subjects: uint32(<-s.sizes), Revision: revision, PolicyVersion: replicaPolicy,
@@ -260,24 +261,24 @@ func TestLargeChunksArePipelined(t *testing.T) {
 
 		replica := r.stream(0)
 		if replica.atLeast != r.revision(0) {
-			t.Errorf("the stream asks for revision %q, want %q", replica.atLeast, r.revision(0))
+			t.Errorf("upstream at_least revision = %q, want %q", replica.atLeast, r.revision(0))
 		}
 		for i, size := range sizes {
 			if got, want := len(replica.sizes), min(pipelineDepth, len(sizes)-i); got != want {
-				t.Fatalf("%d chunks are in flight after %d replies, want %d", got, i, want)
+				t.Fatalf("got %d chunks in flight after %d responses, want %d", got, i, want)
 			}
 			replica.answer(r.revision(0))
 			r.want(size, "replica")
 		}
 
 		if err := r.wantEnd(); err != nil || !r.stream(0).succeeded.Load() {
-			t.Errorf("error %v, and the replica's call has succeeded: %t", err,
-				replica.succeeded.Load())
+			t.Errorf("Segment() = %v, upstream call succeeded = %t, want nil and true",
+				err, replica.succeeded.Load())
 		}
 	})
 }
 
-func TestSmallChunksKeepTheirPlace(t *testing.T) {
+func TestSmallChunksPreserveOrder(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newSegmentRig(t, everythingCached)
 		r.send(3000, 999, 3001, 0)
@@ -288,7 +289,7 @@ func TestSmallChunksKeepTheirPlace(t *testing.T) {
 		r.stream(1).answer(r.revision(0))
 		r.want(3001, "replica")
 		if err := r.wantEnd(); err == nil || !strings.HasPrefix(err.Error(), "subjects: ") {
-			t.Errorf("an empty chunk ends with %v, want an invalid field", err)
+			t.Errorf("Segment(empty chunk) = %v, want a validation error for subjects", err)
 		}
 	})
 }
@@ -300,8 +301,8 @@ func TestPipelineIsBoundedInBytes(t *testing.T) {
 			r.requests <- chunkOf(maxPipelineBytes/2/64, strings.Repeat("a", 64))
 		}
 		if inFlight := len(r.stream(0).sizes); inFlight != 2 || len(r.requests) != 2 {
-			t.Errorf("%d chunks are in flight and %d unread, want 2 and 2", inFlight,
-				len(r.requests))
+			t.Errorf("got %d chunks in flight and %d unread, want 2 and 2",
+				inFlight, len(r.requests))
 		}
 	})
 }
@@ -314,7 +315,8 @@ func TestOverloadedSidecarForwardsNothing(t *testing.T) {
 		}
 		r.send(3000)
 		if err := r.wantEnd(); !errors.Is(err, consent.ErrOverloaded) || len(r.streams) > 0 {
-			t.Errorf("error %v after %d streams, want an overload and none", err, len(r.streams))
+			t.Errorf("Segment() = %v with %d upstream streams, want ErrOverloaded and 0 streams",
+				err, len(r.streams))
 		}
 	})
 }
@@ -326,13 +328,14 @@ func TestStaleSidecarForwardsNothing(t *testing.T) {
 		time.Sleep(testBound)
 		r.send(3000)
 		if err := r.wantEnd(); !errors.Is(err, consent.ErrStale) || len(r.streams) > 0 {
-			t.Errorf("error %v after %d streams, want STALE and none", err, len(r.streams))
+			t.Errorf("Segment() = %v with %d upstream streams, want ErrStale and 0 streams",
+				err, len(r.streams))
 		}
 	})
 }
 
-// TestLaggingReplyIsDropped: the sidecar learns of an opt-out between two chunks, and the stream's
-// replica doesn't.
+// TestLaggingReplyIsDropped checks that a chunk is retried if the replica's response is older than
+// the sidecar's revision, since the response could miss an opt-out.
 func TestLaggingReplyIsDropped(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newSegmentRig(t, nothingCached)
@@ -348,17 +351,18 @@ func TestLaggingReplyIsDropped(t *testing.T) {
 
 		again := r.stream(1)
 		if again.atLeast != r.revision(0) || lagging.ctx.Err() == nil {
-			t.Errorf("the chunk is retried at %q, want %q and the end of the first stream",
-				again.atLeast, r.revision(0))
+			t.Errorf("retry revision = %q, first stream error = %v, want %q and a canceled stream",
+				again.atLeast, lagging.ctx.Err(), r.revision(0))
 		}
 		again.answer(r.revision(0))
 		if got := r.want(3001, "replica").GetRevision(); got != r.revision(0) {
-			t.Errorf("revision %s, want %s", got, r.revision(0))
+			t.Errorf("response revision = %s, want %s", got, r.revision(0))
 		}
 	})
 }
 
-// TestReplyAheadOfTheSidecarIsHeldBack: the next answer from the cache would be older.
+// TestReplyAheadOfTheSidecarIsHeldBack checks that a replica response newer than the sidecar's
+// revision isn't returned. Otherwise the next cached response would break monotonic reads.
 func TestReplyAheadOfTheSidecarIsHeldBack(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newSegmentRig(t, everythingCached)
@@ -368,7 +372,8 @@ func TestReplyAheadOfTheSidecarIsHeldBack(t *testing.T) {
 	})
 }
 
-// TestRepliesAgeInThePipeline: the caller is slow to take the first reply.
+// TestRepliesAgeInThePipeline checks that the time a response spends queued behind a slow client
+// counts toward its age.
 func TestRepliesAgeInThePipeline(t *testing.T) {
 	for _, pause := range []time.Duration{testBound / 4, testBound} {
 		synctest.Test(t, func(t *testing.T) {
@@ -387,8 +392,8 @@ func TestRepliesAgeInThePipeline(t *testing.T) {
 			reply := r.want(3001, "replica")
 			age, cacheFor := reply.GetAge().AsDuration(), reply.GetCacheFor().AsDuration()
 			if age != wantAge || cacheFor > testBound-wantAge {
-				t.Errorf("after %s: age %s and cache_for %s, want the age %s", pause, age, cacheFor,
-					wantAge)
+				t.Errorf("after a %s pause: age = %s, cache_for = %s, want %s and at most %s",
+					pause, age, cacheFor, wantAge, testBound-wantAge)
 			}
 		})
 	}
@@ -416,7 +421,7 @@ func TestCacheAnswersLargeChunksInAnOutage(t *testing.T) {
 					r.want(3000+i, "cache")
 				}
 				if took := time.Since(began); took != tt.takes {
-					t.Errorf("the answers took %s, want %s", took, tt.takes)
+					t.Errorf("fallback to the cache took %s, want %s", took, tt.takes)
 				}
 			})
 		})
@@ -449,7 +454,7 @@ func TestSlowReplicaIsAwaitedUntilTheBound(t *testing.T) {
 
 		err := r.wantEnd()
 		if took := time.Since(began); !errors.Is(err, consent.ErrStale) || took != testBound {
-			t.Errorf("error %v after %s, want STALE after %s", err, took, testBound)
+			t.Errorf("Segment() = %v after %s, want ErrStale after %s", err, took, testBound)
 		}
 	})
 }
@@ -463,7 +468,7 @@ func TestReplicaStatusEndsTheSegment(t *testing.T) {
 		r.stream(0).fail(refusal)
 		r.stream(1).fail(refusal)
 		if err := r.wantEnd(); !errors.Is(err, refusal) {
-			t.Errorf("error %v, want the replica's status", err)
+			t.Errorf("Segment() = %v, want %v", err, refusal)
 		}
 	})
 }
@@ -480,13 +485,14 @@ func TestSegmentIsMarkedDuringChecks(t *testing.T) {
 			header, _ := metadata.FromOutgoingContext(r.stream(0).ctx)
 			atReplica := metadata.NewIncomingContext(t.Context(), header)
 			if got := IsDuringChecks(atReplica); got != hasChecks {
-				t.Errorf("the segment is marked: %t, want %t", got, hasChecks)
+				t.Errorf("IsDuringChecks() = %t, want %t", got, hasChecks)
 			}
 		})
 	}
 }
 
-// TestSmallListsStayLocal sends chunks that are forwarded only once the segment is a job.
+// TestSmallListsStayLocal checks that chunks are forwarded only once the segment is large enough to
+// count as a bulk job.
 func TestSmallListsStayLocal(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newSegmentRig(t, everythingCached)

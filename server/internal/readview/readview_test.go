@@ -9,7 +9,7 @@ import (
 	"github.com/consentd/consentd/consent"
 )
 
-// fakeState has one view, and records the consistencies that are requested.
+// fakeState returns a fixed view and records the consistency of each View call.
 type fakeState struct {
 	view      consent.View
 	requested []consent.Consistency
@@ -55,23 +55,25 @@ func TestLocalViewNeverWaits(t *testing.T) {
 	} {
 		l, state := newLoader()
 		if _, err := l.LocalView(t.Context(), tt.required); !errors.Is(err, tt.want) {
-			t.Errorf("%s: error %v, want %v", name, err, tt.want)
+			t.Errorf("LocalView(%s) = %v, want %v", name, err, tt.want)
 		}
 		for _, requested := range state.requested {
 			if requested != (consent.Consistency{}) {
-				t.Errorf("%s: the state was asked for %+v, which may block", name, requested)
+				t.Errorf("LocalView(%s) called View(%+v), want the non-blocking zero Consistency",
+					name, requested)
 			}
 		}
 	}
 }
 
-// TestOnlyFreshViewsLackTenants: a stale view may have missed the creation of a tenant.
-func TestOnlyFreshViewsLackTenants(t *testing.T) {
+// TestUnknownTenantRequiresFreshView checks that only a fresh view returns ErrUnknownTenant, because a
+// stale view may have missed the tenant's creation.
+func TestUnknownTenantRequiresFreshView(t *testing.T) {
 	l, state := newLoader()
 	want := func(tenant string, want error) {
 		t.Helper()
 		if _, _, err := l.Tenant(t.Context(), tenant, nil, Blocking); !errors.Is(err, want) {
-			t.Errorf("tenant %s: error %v, want %v", tenant, err, want)
+			t.Errorf("Tenant(%q) = %v, want %v", tenant, err, want)
 		}
 	}
 	want("shop", nil)
@@ -99,7 +101,7 @@ func TestRefreshKeepsTenantAndEpoch(t *testing.T) {
 	} {
 		state.view.Head = tt.head
 		if got := l.Refresh(t.Context(), old, shop).Revision.Index; got != tt.want {
-			t.Errorf("after %s, the view has index %d, want %d", name, got, tt.want)
+			t.Errorf("Refresh() index after %s = %d, want %d", name, got, tt.want)
 		}
 	}
 }
@@ -107,12 +109,12 @@ func TestRefreshKeepsTenantAndEpoch(t *testing.T) {
 func TestReadsContinueAfterLostWrites(t *testing.T) {
 	l, state := newLoader()
 	if got := l.DespiteLoss(state.view).Bound; got != time.Second {
-		t.Errorf("without a loss, the bound is %s, want the view's", got)
+		t.Errorf("DespiteLoss().Bound without lost writes = %s, want the view's bound of 1s", got)
 	}
 
 	state.view.Bound = 0
 	if got := l.DespiteLoss(state.view).Bound; got != time.Minute {
-		t.Errorf("after a loss, the bound is %s, want the cluster's", got)
+		t.Errorf("DespiteLoss().Bound after lost writes = %s, want the cluster's bound of 1m", got)
 	}
 }
 
@@ -121,7 +123,7 @@ func TestTokensFollowTheRevision(t *testing.T) {
 	for _, index := range []uint64{1, 1, 2, 1} {
 		revision := consent.Revision{Epoch: 1, Index: index}
 		if got := l.Token(revision); got != revision.String() {
-			t.Errorf("token %s, want %s", got, revision)
+			t.Errorf("Token() = %s, want %s", got, revision)
 		}
 	}
 }

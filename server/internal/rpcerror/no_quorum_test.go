@@ -8,7 +8,7 @@ import (
 	"github.com/consentd/consentd/consent"
 )
 
-func TestWriteWithoutQuorumSaysSo(t *testing.T) {
+func TestWriteErrorMentionsQuorum(t *testing.T) {
 	private := errors.New("anna@example.com")
 	for reason, outcome := range map[string]error{
 		"NOT_WRITTEN": consent.ErrNotWritten, "OUTCOME_UNKNOWN": consent.ErrOutcomeUnknown,
@@ -21,7 +21,7 @@ func TestWriteWithoutQuorumSaysSo(t *testing.T) {
 		}
 
 		if got := Status(errors.Join(outcome, private)).Message(); got != outcome.Error() {
-			t.Errorf("message with a leader = %q, want %q", got, outcome)
+			t.Errorf("Status().Message() without ErrNoLeader = %q, want %q", got, outcome)
 		}
 	}
 }

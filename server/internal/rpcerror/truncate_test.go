@@ -13,7 +13,7 @@ import (
 	"pgregory.net/rapid"
 )
 
-// TestTruncate: a shortened text has no half characters.
+// TestTruncate checks that truncation never splits a UTF-8 character.
 func TestTruncate(t *testing.T) {
 	const limit = 10
 	for text, want := range map[string]string{
@@ -23,12 +23,13 @@ func TestTruncate(t *testing.T) {
 		"a" + strings.Repeat("ä", limit): "a" + strings.Repeat("ä", limit/2-1) + "...",
 	} {
 		if got := truncateTo(limit, text); got != want {
-			t.Errorf("%q is shortened to %q, want %q", text, got, want)
+			t.Errorf("truncateTo(%d, %q) = %q, want %q", limit, text, got, want)
 		}
 	}
 }
 
-// TestEveryErrorFitsIntoHeaders includes errors of replicas with another version.
+// TestEveryErrorFitsIntoHeaders checks that any error is truncated to the header size limit,
+// including errors from replicas running a different version.
 func TestEveryErrorFitsIntoHeaders(t *testing.T) {
 	testrapid.Check(t, func(t *rapid.T) {
 		words := func(name string, most int) string {
@@ -47,24 +48,26 @@ func TestEveryErrorFitsIntoHeaders(t *testing.T) {
 		s := FitHeaders(NewStatus(consentv1.ErrorReason_INVALID_ARGUMENT,
 			words("message", 10_000), bad))
 		if n := HeaderBytes(s.Proto()); n > MaxHeaderBytes {
-			t.Fatalf("%d bytes of headers", n)
+			t.Fatalf("HeaderBytes() = %d, want at most %d", n, MaxHeaderBytes)
 		}
 		if s.Code() != codes.InvalidArgument || Reason(s) != "INVALID_ARGUMENT" {
-			t.Fatalf("%v lost its reason", s)
+			t.Fatalf("FitHeaders() = %v, want code and reason INVALID_ARGUMENT", s)
 		}
 		told := violationsOf(s)
 		if faults > 0 && len(told) == 0 {
-			t.Fatal("no fault is told")
+			t.Fatalf("FitHeaders() kept 0 of %d violations, want at least 1", faults)
 		}
 		if n := len(told); n < faults &&
 			!strings.HasPrefix(told[n-1].GetDescription(), fmt.Sprint(faults-n+1, " more")) {
-			t.Fatalf("the last of %d faults is %v", n, told[n-1])
+			t.Fatalf("last of %d violations = %v, want a count of the omitted violations",
+				n, told[n-1])
 		}
 	})
 }
 
-// TestOmittedFaultsAreCountedOnce shortens a list that was shortened before.
-func TestOmittedFaultsAreCountedOnce(t *testing.T) {
+// TestOmittedViolationsAreCountedOnce checks the count of omitted violations when a list is truncated
+// twice.
+func TestOmittedViolationsAreCountedOnce(t *testing.T) {
 	all := make([]*errdetails.BadRequest_FieldViolation, 0, MaxViolations)
 	for i := range MaxViolations {
 		all = append(all, &errdetails.BadRequest_FieldViolation{
@@ -75,7 +78,8 @@ func TestOmittedFaultsAreCountedOnce(t *testing.T) {
 	twice := omitLast(once, 11)
 	if n, last := len(twice), twice[len(twice)-1]; n != 41 || last.GetField() != "events" ||
 		!strings.HasPrefix(last.GetDescription(), "60 more errors not shown") {
-		t.Errorf("%d violations, the last of which is %v", n, last)
+		t.Errorf("omitLast() = %d violations ending in %v, want 41 ending in \"60 more errors not "+
+			"shown\"", n, last)
 	}
 }
 

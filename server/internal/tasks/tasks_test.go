@@ -23,20 +23,20 @@ func TestDrainEndsBlockedHandlers(t *testing.T) {
 
 		g.Drain()
 		if err := <-result; !errors.Is(err, rpcerror.ErrDraining) || g.Draining().Err() == nil {
-			t.Errorf("error %v, want ErrDraining", err)
+			t.Errorf("UntilDrained() after Drain = %v, want ErrDraining", err)
 		}
 
 		go func() { g.Wait(); result <- nil }()
 		synctest.Wait()
 		if len(result) > 0 {
-			t.Error("Wait has returned while a goroutine is blocked")
+			t.Error("Wait() returned while a handler was still running, want it to block")
 		}
 		close(unblock)
 		<-result
 	})
 }
 
-// revocableGuard has an error from its second check on.
+// revocableGuard is a guard whose Recheck succeeds once and then returns errRevoked.
 type revocableGuard struct {
 	changed chan struct{}
 	checks  int
@@ -63,7 +63,7 @@ func TestGuardEndsHandlerAfterChange(t *testing.T) {
 		time.AfterFunc(time.Minute, func() { close(guard.changed) })
 		err := g.WhileAllowed(guard, func() error { return <-unblock })
 		if took := time.Since(began); !errors.Is(err, errRevoked) || took != time.Minute {
-			t.Errorf("error %v after %s, want the guard's error after a minute", err, took)
+			t.Errorf("WhileAllowed() = %v after %s, want errRevoked after 1m", err, took)
 		}
 	})
 }
@@ -73,10 +73,10 @@ func TestPanicBecomesError(t *testing.T) {
 	err := NewGroup(log.Logger()).Try(t.Context(), func() error { panic("out of range") })
 
 	if !errors.Is(err, apierrors.ErrInternal) {
-		t.Errorf("error %v, want ErrInternal", err)
+		t.Errorf("Try(panicking func) = %v, want ErrInternal", err)
 	}
 	lines := log.Lines("out of range")
 	if len(lines) != 1 || !strings.Contains(lines[0], t.Name()) {
-		t.Errorf("the log lacks the panic with its stack: %s", log)
+		t.Errorf("want the panic logged once with its stack trace, got log:\n%s", log)
 	}
 }

@@ -12,7 +12,8 @@ import (
 	"google.golang.org/grpc"
 )
 
-// newTestCalls returns the metrics of the services "timed" and "untimed", each with a method Get.
+// newTestCalls returns call metrics for two services, "timed" and "untimed", each with a Get
+// method.
 func newTestCalls(log *slog.Logger) *Calls {
 	calls := NewCalls(log, "untimed")
 	service := grpc.ServiceInfo{Methods: []grpc.MethodInfo{{Name: "Get"}}}
@@ -36,23 +37,24 @@ func TestSlowCallsAreLogged(t *testing.T) {
 
 	got := log.Warnings()
 	if len(got) != 1 || !strings.Contains(got[0], "method=timed/Get took=1m0s") {
-		t.Errorf("warnings %q, want only the slow call of the timed service", got)
+		t.Errorf("warnings = %q, want one warning for the slow timed/Get call", got)
 	}
 }
 
-// TestRunningCalls includes a call of an unknown method, for which Drain has to wait too.
+// TestRunningCalls checks that Running also counts calls to unknown methods, because Drain must
+// wait for them too.
 func TestRunningCalls(t *testing.T) {
 	calls := newTestCalls(nil)
 	running := []interceptors.Reporter{begin(t, calls, "timed"), begin(t, calls, "invented")}
 
 	for len(running) > 0 {
 		if got := calls.Running(); got != int64(len(running)) {
-			t.Errorf("%d calls are running, want %d", got, len(running))
+			t.Errorf("Running() = %d, want %d", got, len(running))
 		}
 		running[0].PostCall(context.Canceled, 0)
 		running = running[1:]
 	}
 	if got := calls.Running(); got != 0 {
-		t.Errorf("%d calls are running at the end", got)
+		t.Errorf("Running() after all calls finished = %d, want 0", got)
 	}
 }

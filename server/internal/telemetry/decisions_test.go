@@ -9,7 +9,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 )
 
-// TestDecisionLabelsAreBounded counts more permissions than have their own series.
+// TestDecisionLabelsAreBounded checks that the cardinality of the permission label is capped.
 func TestDecisionLabelsAreBounded(t *testing.T) {
 	var d Decisions
 	for i := range maxCountedPermissions + 10 {
@@ -18,11 +18,12 @@ func TestDecisionLabelsAreBounded(t *testing.T) {
 	collected := make(chan prometheus.Metric, 2*maxCountedPermissions)
 	d.Collect(collected)
 	if n := len(collected); n != maxCountedPermissions+1 {
-		t.Errorf("%d series, want %d", n, maxCountedPermissions+1)
+		t.Errorf("Collect() returned %d series, want %d", n, maxCountedPermissions+1)
 	}
 }
 
-// TestDecisionsOfAllGoroutinesAreCounted: the stripes add up.
+// TestDecisionsOfAllGoroutinesAreCounted checks that the striped counters lose no concurrent
+// updates.
 func TestDecisionsOfAllGoroutinesAreCounted(t *testing.T) {
 	var d Decisions
 	var all sync.WaitGroup
@@ -35,6 +36,6 @@ func TestDecisionsOfAllGoroutinesAreCounted(t *testing.T) {
 	all.Wait()
 	if got := d.snapshot()["newsletter/email"].byReason(); got[consent.ReasonConsent] != 300 ||
 		d.total() != 300 {
-		t.Errorf("%v, %d in total, want 300 consents", got, d.total())
+		t.Errorf("byReason() = %v, total() = %d, want 300 CONSENT decisions", got, d.total())
 	}
 }

@@ -14,7 +14,8 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 )
 
-// TestStreamedChecksAreTimedFromTheirArrival answers a question after those of the next message.
+// TestStreamedChecksAreTimedFromTheirArrival checks the latency of a streamed check that is
+// answered out of order, after checks from a later message.
 func TestStreamedChecksAreTimedFromTheirArrival(t *testing.T) {
 	times := new(checkTimes)
 	metrics := NewCalls(nil)
@@ -35,17 +36,18 @@ func TestStreamedChecksAreTimedFromTheirArrival(t *testing.T) {
 	}
 	receive(1, 2, 3)
 	send(1, 3)
-	s.received = s.received.Add(-time.Minute) // question 2 has waited for a minute
+	s.received = s.received.Add(-time.Minute) // check 2 has now waited for a minute
 	receive(4)
 	send(4)
 	send(2)
 	counts, sum := times.read()
 	if counts[len(counts)-1] != 1 || counts.percentile(99) != 5*time.Second ||
 		sum < time.Minute || sum > 2*time.Minute {
-		t.Errorf("counts %v, in all %s, want one of a minute and three short ones", counts, sum)
+		t.Errorf("histogram = %v with sum %s, want one 1m sample and three short samples",
+			counts, sum)
 	}
 	if len(s.newest)+len(s.earlier) != 0 {
-		t.Errorf("questions %v and %v seem to wait", s.newest, s.earlier)
+		t.Errorf("pending checks = %v and %v, want none", s.newest, s.earlier)
 	}
 }
 
@@ -53,7 +55,7 @@ type fixedRequests map[string]float64
 
 func (r fixedRequests) RequestCounts() map[string]float64 { return maps.Clone(r) }
 
-// TestRecentLoad: the load of more than a minute ago is ignored.
+// TestRecentLoad checks that Recent ignores load that is more than a minute old.
 func TestRecentLoad(t *testing.T) {
 	requests := fixedRequests{"shop": 1_000_000, "idle": 7}
 	decisions := new(Decisions)
@@ -63,9 +65,10 @@ func TestRecentLoad(t *testing.T) {
 	now := time.Now()
 	l.checks.observe(1_000_000, time.Second)
 	if all, callers := l.Recent(now); !proto.Equal(all, &consentv1.MemberLoad{}) || callers != nil {
-		t.Errorf("before the first sample: %v, %v", all, callers)
+		t.Errorf("Recent() before the first sample = %v, %v, want zero load and no callers",
+			all, callers)
 	}
-	for range 180 { // seconds
+	for range 180 { // one sample per second
 		l.Sample(now)
 		now = now.Add(time.Second)
 	}

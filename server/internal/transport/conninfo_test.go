@@ -24,8 +24,8 @@ func must[T any](tb testing.TB) func(T, error) T {
 	}
 }
 
-// TestCertificateFollowsTheFile checks that a connection's caller is looked up again after a
-// change.
+// TestCertificateFollowsTheFile checks that a connection's caller is looked up again when the
+// callers file changes.
 func TestCertificateFollowsTheFile(t *testing.T) {
 	const name = "spiffe://shop.example/crm"
 	parse := func(text string) *callers.List {
@@ -36,14 +36,15 @@ func TestCertificateFollowsTheFile(t *testing.T) {
 	}
 
 	if conn.CallerIn(parse(`callers: {crm: {certificate: "`+name+`", roles: [check]}}`)) == nil {
-		t.Fatal("the caller isn't known")
+		t.Fatal("CallerIn(list with crm) = nil, want crm")
 	}
 	if caller := conn.CallerIn(parse("callers: {}")); caller != nil {
-		t.Errorf("%s is known after its removal", caller.Name)
+		t.Errorf("CallerIn(empty list) = %s, want nil", caller.Name)
 	}
 }
 
-// TestLocalAddresses: a token without TLS is accepted only from these.
+// TestLocalAddresses checks which addresses count as local and may therefore send a token without
+// TLS.
 func TestLocalAddresses(t *testing.T) {
 	for addr, want := range map[net.Addr]bool{
 		&net.TCPAddr{IP: net.IPv4(127, 0, 0, 1)}: true,
@@ -51,7 +52,7 @@ func TestLocalAddresses(t *testing.T) {
 		&net.TCPAddr{IP: net.IPv4(192, 0, 2, 1)}: false,
 	} {
 		if got := (HTTPIdentity{}).IsLocal(addr); got != want {
-			t.Errorf("%s %s is local: %t, want %t", addr.Network(), addr, got, want)
+			t.Errorf("IsLocal(%s %s) = %t, want %t", addr.Network(), addr, got, want)
 		}
 	}
 }

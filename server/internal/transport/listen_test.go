@@ -29,7 +29,7 @@ func TestListen(t *testing.T) {
 	for _, tt := range tests {
 		l, err := Listen(t.Context(), tt.address, ListenOptions{})
 		if !errors.Is(err, tt.want) || (err == nil) != (tt.want == nil) {
-			t.Errorf("%s: %v, want %v", tt.address, err, tt.want)
+			t.Errorf("Listen(%q) = %v, want %v", tt.address, err, tt.want)
 		}
 		if l != nil {
 			l.Close()
@@ -44,7 +44,7 @@ func TestListen(t *testing.T) {
 	} {
 		if _, err := Listen(t.Context(), address, ListenOptions{}); err == nil ||
 			!strings.Contains(err.Error(), want) {
-			t.Errorf("%s: error %v, want %q", address, err, want)
+			t.Errorf("Listen(%q) = %v, want an error containing %q", address, err, want)
 		}
 	}
 	danger := must[net.Listener](t)(Listen(t.Context(), ":0", ListenOptions{
@@ -54,11 +54,11 @@ func TestListen(t *testing.T) {
 		t.Error(err)
 	}
 	if info, err := os.Stat(live); err != nil || info.Mode().Perm() != 0o660 {
-		t.Errorf("mode of the socket %v, error %v", info.Mode(), err)
+		t.Errorf("Stat(socket) = mode %v, %v, want mode 0660", info.Mode(), err)
 	}
 }
 
-// TestListenReplacesAStaleSocket has the socket file of a killed process.
+// TestListenReplacesAStaleSocket listens on a socket file left behind by a killed process.
 func TestListenReplacesAStaleSocket(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "s")
 	dead := must[*net.UnixListener](t)(net.ListenUnix("unix", &net.UnixAddr{Name: path}))

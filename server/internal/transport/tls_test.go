@@ -23,19 +23,19 @@ import (
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
 )
 
-// tlsRig is a gRPC server with a TLS. It records what connections tell about their other ends.
+// tlsRig is a gRPC server with TLS that records the ConnInfo of each call.
 type tlsRig struct {
 	*TLS
 	t            *testing.T
 	ca, clientCA *testca.CA
-	files        *testca.Files // of the server; CA is that of the callers
+	files        *testca.Files // the server's files; CA is the client CA
 	log          *logtest.Recorder
 	clock        atomic.Int64 // the offset of the server's clock
 	seen         chan *ConnInfo
-	near, far    string // the address for callers on this machine, and for others
+	near, far    string // addresses for local and remote clients
 }
 
-// serverCredentials are the credentials of a gRPC server, which uses only the handshake.
+// serverCredentials adapts TLS to gRPC credentials. The server only needs ServerHandshake.
 type serverCredentials struct {
 	credentials.TransportCredentials
 	tls *TLS
@@ -45,7 +45,7 @@ func (c serverCredentials) ServerHandshake(raw net.Conn) (net.Conn, credentials.
 	return c.tls.Handshake(raw)
 }
 
-// farListener accepts connections that seem to come from another machine.
+// farListener makes accepted connections appear to come from a remote host.
 type farListener struct{ net.Listener }
 
 type farConn struct{ net.Conn }
@@ -88,7 +88,7 @@ func newTLSRig(t *testing.T) *tlsRig {
 	return r
 }
 
-// clientTLS returns the configuration of a caller, with a certificate if files are given.
+// clientTLS returns a client TLS config, with a client certificate if files is not nil.
 func (r *tlsRig) clientTLS(files *testca.Files) *tls.Config {
 	r.t.Helper()
 	trusted := x509.NewCertPool()
@@ -96,7 +96,7 @@ func (r *tlsRig) clientTLS(files *testca.Files) *tls.Config {
 	config := &tls.Config{RootCAs: trusted, ServerName: "api.example.org"}
 	if files != nil {
 		pair := must[tls.Certificate](r.t)(tls.LoadX509KeyPair(files.Cert, files.Key))
-		// sent even if the server names other CAs
+		// Send the certificate even if the server requests a different CA.
 		config.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
 			return &pair, nil
 		}
@@ -104,7 +104,7 @@ func (r *tlsRig) clientTLS(files *testca.Files) *tls.Config {
 	return config
 }
 
-// connectHealth returns a client; without TLS if the configuration is nil.
+// connectHealth returns a health check client. It uses plaintext if config is nil.
 func connectHealth(t *testing.T, address string, config *tls.Config) healthpb.HealthClient {
 	t.Helper()
 	by := insecure.NewCredentials()
@@ -117,7 +117,7 @@ func connectHealth(t *testing.T, address string, config *tls.Config) healthpb.He
 	return healthpb.NewHealthClient(conn)
 }
 
-// TestTLSConnections connects in every way, from this machine and from another.
+// TestTLSConnections tests plaintext, TLS and mutual TLS connections from local and remote clients.
 func TestTLSConnections(t *testing.T) {
 	plain := func(*tlsRig) *tls.Config { return nil }
 	nameless := func(r *tlsRig) *tls.Config { return r.clientTLS(nil) }
@@ -128,7 +128,7 @@ func TestTLSConnections(t *testing.T) {
 		name    string
 		far     bool
 		config  func(*tlsRig) *tls.Config
-		refused string // the reason in the log; empty if the call succeeds
+		refused string // logged reason; empty if the call succeeds
 		caller  string // the name in the certificate
 	}{
 		{name: "plaintext of this machine", config: plain},
@@ -175,7 +175,7 @@ func TestTLSConnections(t *testing.T) {
 				&healthpb.HealthCheckRequest{})
 			if tt.refused != "" {
 				if err == nil {
-					t.Error("the connection isn't refused")
+					t.Error("Check() succeeded, want the connection to be rejected")
 				}
 				r.log.WaitWarning(t, tt.refused)
 				return
@@ -186,15 +186,15 @@ func TestTLSConnections(t *testing.T) {
 			info := <-r.seen
 			caller := strings.Join(info.CertificateNames(), " ")
 			if info.IsEncrypted() != (config != nil) || info.IsReplica() || caller != tt.caller {
-				t.Errorf("the connection tells %+v of the caller %q, want %q", info, caller,
-					tt.caller)
+				t.Errorf("ConnInfo = %+v with caller %q, want caller %q, encrypted = %t, not a "+
+					"replica", info, caller, tt.caller, config != nil)
 			}
 		})
 	}
 }
 
-// TestCertificateEndsConnection: a connection ends once its certificate couldn't begin another one.
-// Connections without a certificate continue.
+// TestCertificateEndsConnection checks that a connection is closed once its client certificate is
+// no longer valid. Connections without a certificate stay open.
 func TestCertificateEndsConnection(t *testing.T) {
 	tests := []struct {
 		name   string
@@ -206,7 +206,7 @@ func TestCertificateEndsConnection(t *testing.T) {
 		}},
 		{"of a removed CA", func(r *tlsRig) error {
 			testca.New(r.t).WriteCertificate(r.t, r.files.CA)
-			later := time.Now().Add(time.Minute) // the clock of the file system may be coarse
+			later := time.Now().Add(time.Minute) // mtime resolution may be coarse
 			return os.Chtimes(r.files.CA, later, later)
 		}},
 	}
@@ -218,7 +218,7 @@ func TestCertificateEndsConnection(t *testing.T) {
 				config.NextProtos = []string{"h2"}
 				conn := must[*tls.Conn](t)(tls.Dial("tcp", r.far, config))
 				t.Cleanup(func() { conn.Close() })
-				// the server's first frame proves that it has accepted the certificate
+				// The server's first frame shows that it has accepted the certificate.
 				if _, err := conn.Write([]byte("PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\x00\x00\x00" +
 					"\x04\x00\x00\x00\x00\x00")); err != nil {
 					t.Fatal(err)
@@ -234,7 +234,7 @@ func TestCertificateEndsConnection(t *testing.T) {
 			named, nameless := dial(short), dial(nil)
 			r.refresh()
 			if got := r.log.Warnings(); len(got) != 0 {
-				t.Errorf("a valid certificate ends its connection: %s", got)
+				t.Errorf("refresh() with a valid certificate logged %s, want no warnings", got)
 			}
 			if err := tt.change(r); err != nil {
 				t.Fatal(err)
@@ -244,22 +244,23 @@ func TestCertificateEndsConnection(t *testing.T) {
 				t.Fatal(err)
 			}
 			if _, err := io.Copy(io.Discard, named); os.IsTimeout(err) {
-				t.Error("the connection outlives its certificate")
+				t.Error("connection is still open after its certificate became invalid, want " +
+					"it closed")
 			}
 			r.log.WaitWarning(t, "caller's certificate is no longer valid")
 			r.mu.Lock()
 			if len(r.conns) != 0 {
-				t.Errorf("%d ended connections are remembered", len(r.conns))
+				t.Errorf("got %d tracked connections after the close, want 0", len(r.conns))
 			}
 			r.mu.Unlock()
 			if _, err := nameless.Write([]byte{0}); err != nil {
-				t.Errorf("a connection without a certificate ended: %v", err)
+				t.Errorf("Write() on the connection without a certificate = %v, want nil", err)
 			}
 		})
 	}
 }
 
-// TestTLSRenewal: new connections get the newest certificate.
+// TestTLSRenewal checks that new connections use the renewed certificate.
 func TestTLSRenewal(t *testing.T) {
 	r := newTLSRig(t)
 	before := r.CertificateExpires()
@@ -268,17 +269,19 @@ func TestTLSRenewal(t *testing.T) {
 	})
 	r.refresh()
 	if r.Err() != nil || !r.CertificateExpires().Before(before) {
-		t.Errorf("expires at %s, before at %s: %v", r.CertificateExpires(), before, r.Err())
+		t.Errorf("after renewal: CertificateExpires() = %s, Err() = %v, want before %s and nil",
+			r.CertificateExpires(), r.Err(), before)
 	}
 	conn := must[*tls.Conn](t)(tls.Dial("tcp", r.far, r.clientTLS(nil)))
 	defer conn.Close()
 	served := conn.ConnectionState().PeerCertificates[0].NotAfter
 	if !served.Equal(r.CertificateExpires()) {
-		t.Errorf("a new connection gets a certificate until %s", served)
+		t.Errorf("served certificate NotAfter = %s, want %s", served, r.CertificateExpires())
 	}
 }
 
-// TestNewTLSRefuses names file, cause and remedy.
+// TestNewTLSRefuses checks that the error for an expired certificate includes the file, the cause
+// and the fix.
 func TestNewTLSRefuses(t *testing.T) {
 	files := testca.New(t).Issue(t, "api", func(c *x509.Certificate) {
 		c.NotAfter = time.Now().Add(-time.Minute)
@@ -286,11 +289,12 @@ func TestNewTLSRefuses(t *testing.T) {
 	_, err := NewTLS(TLSOptions{Cert: files.Cert, Key: files.Key})
 	if err == nil || !strings.Contains(err.Error(), files.Cert+" expired at") ||
 		!strings.Contains(err.Error(), "renew it") {
-		t.Errorf("an expired certificate: %v", err)
+		t.Errorf("NewTLS(expired certificate) = %v, want an error with the file, expiry time "+
+			"and fix", err)
 	}
 }
 
-// TestTLSListener serves HTTP over TLS, with the same certificates.
+// TestTLSListener serves HTTPS with the same certificates as the gRPC server.
 func TestTLSListener(t *testing.T) {
 	r := newTLSRig(t)
 	caller := make(chan []*x509.Certificate, 1)
@@ -308,7 +312,7 @@ func TestTLSListener(t *testing.T) {
 	go web.Serve(r.Listener(listener))
 	defer web.Close()
 	silent := must[net.Conn](t)(net.Dial("tcp", listener.Addr().String()))
-	defer silent.Close() // others don't wait for it
+	defer silent.Close() // an idle connection must not block others
 	transport := &http.Transport{
 		TLSClientConfig:   r.clientTLS(r.clientCA.Issue(t, "crm")),
 		ForceAttemptHTTP2: true,
@@ -321,7 +325,8 @@ func TestTLSListener(t *testing.T) {
 	}
 	reply.Body.Close()
 	if got := <-caller; len(got) != 1 || got[0].DNSNames[0] != "crm" || reply.ProtoMajor != 2 {
-		t.Errorf("HTTP/%d, certificates %v", reply.ProtoMajor, got)
+		t.Errorf("got HTTP/%d with client certificates %v, want HTTP/2 with crm's certificate",
+			reply.ProtoMajor, got)
 	}
 	reply, err = http.Get("http://" + listener.Addr().String())
 	if err != nil {
@@ -329,7 +334,8 @@ func TestTLSListener(t *testing.T) {
 	}
 	reply.Body.Close()
 	if got := <-caller; reply.StatusCode != http.StatusOK || got != nil {
-		t.Errorf("plaintext of this machine gets status %d, certificates %v", reply.StatusCode, got)
+		t.Errorf("local plaintext GET = %d with certificates %v, want 200 and no certificates",
+			reply.StatusCode, got)
 	}
 	http.DefaultClient.CloseIdleConnections()
 }
