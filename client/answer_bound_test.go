@@ -11,7 +11,7 @@ import (
 	"github.com/consentd/consentd/server"
 )
 
-// olderState is the state of a replica with a bound of an hour, whose data is a minute old.
+// olderState simulates a replica with a one-hour staleness bound and one-minute-old data.
 type olderState struct{ server.State }
 
 func (s olderState) View(ctx context.Context, c consent.Consistency) (consent.View, error) {
@@ -20,9 +20,10 @@ func (s olderState) View(ctx context.Context, c consent.Consistency) (consent.Vi
 	return view, err
 }
 
-// TestFirstAnswerHasNextChange: a new client learns the bound from its first reply, also if no
-// cache_for shows it. Otherwise it would assume 2 s, and return STALE.
-func TestFirstAnswerHasNextChange(t *testing.T) {
+// TestClientLearnsBoundFromFirstResponse checks that a new client learns the staleness bound from its first
+// response, even if the bound can't be derived from cache_for. Otherwise the client would assume 2s
+// and return STALE.
+func TestClientLearnsBoundFromFirstResponse(t *testing.T) {
 	r := newFixture(t, 1, func(o *server.Options) { o.State = olderState{o.State} })
 	r.putPolicy(t, "ads",
 		"purposes: {ads: {bases: [consent], proof_required: false, expires_after: 1y}}")
@@ -61,7 +62,7 @@ func TestFirstAnswerHasNextChange(t *testing.T) {
 		},
 	} {
 		if err := ask(r.dial(t, WithTenant("ads"))); err != nil {
-			t.Errorf("%s: %v", call, err)
+			t.Errorf("%s() on a new client = %v, want nil", call, err)
 		}
 	}
 }

@@ -20,12 +20,12 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 )
 
-// jumpingClock stands still except for jumps made by a test, so that no answer ages on a busy
-// machine.
+// jumpingClock is a fake clock that advances only when a test calls jump, so that responses don't
+// go stale on a busy machine.
 type jumpingClock struct {
 	mu              sync.Mutex
 	began           time.Time
-	monotonic, wall time.Duration // since then
+	monotonic, wall time.Duration // offsets from began
 }
 
 func (c *jumpingClock) now() time.Time {
@@ -51,7 +51,7 @@ func (c *jumpingClock) jump(d time.Duration, which [2]bool) {
 
 func withClock(c *jumpingClock) Option { return func(o *options) { o.now = c.now } }
 
-// ages holds the age fields of any kind of answer.
+// ages holds the Age and CacheFor fields of any response type.
 type ages struct{ age, cacheFor time.Duration }
 
 func firstAge(results []Result, err error) (ages, error) {
@@ -61,7 +61,7 @@ func firstAge(results []Result, err error) (ages, error) {
 	return ages{results[0].Age, results[0].CacheFor}, results[0].Err
 }
 
-// queryKinds are all methods that ask a replica.
+// queryKinds lists all client methods that query a replica.
 var queryKinds = map[string]func(context.Context, *Client) (ages, error){
 	"check": func(ctx context.Context, c *Client) (ages, error) {
 		a, err := c.Check(ctx, Question{Subject: anna, Permission: newsletter})
@@ -92,8 +92,8 @@ var queryKinds = map[string]func(context.Context, *Client) (ages, error){
 	},
 }
 
-// TestAnswersIncludeTransitTime checks that the age of an answer includes the duration of its call,
-// by whichever clock moved, and that no answer is older than the bound.
+// TestAnswersIncludeTransitTime checks that an answer's age includes the duration of the call,
+// whichever clock advanced, and that no answer exceeds the staleness bound.
 func TestAnswersIncludeTransitTime(t *testing.T) {
 	const bound, took = 2 * time.Second, 800 * time.Millisecond
 	for name, ask := range queryKinds {
@@ -104,9 +104,9 @@ func TestAnswersIncludeTransitTime(t *testing.T) {
 				"both": {true, true}, "monotonic": {true, false}, "wall": {false, true},
 			} {
 				t.Run(name+"/"+transport+"/"+clock, func(t *testing.T) {
-					r := readOnlyFixture(t, 1) // no call of another row reaches this server
+					r := readOnlyFixture(t, 1) // dedicated server for this subtest
 					var clock jumpingClock
-					passes := func(d time.Duration) { // jumps only once
+					passes := func(d time.Duration) { // the clock jumps only once
 						var looked atomic.Bool
 						r.servers[0].state.failWith(func(context.Context) error {
 							if looked.CompareAndSwap(false, true) {
@@ -119,17 +119,19 @@ func TestAnswersIncludeTransitTime(t *testing.T) {
 					passes(took)
 					if got, err := ask(t.Context(), c); err != nil || got.age < took ||
 						got.cacheFor > bound-took {
-						t.Errorf("it says %+v, %v", got, err)
+						t.Errorf("slow call = %+v, %v, want age >= %v and cacheFor <= %v",
+							got, err, took, bound-took)
 					}
 					passes(bound)
 					if got, err := ask(t.Context(), c); err != nil || got.age >= bound {
-						t.Errorf("past the bound it isn't asked again: %+v, %v", got, err)
+						t.Errorf("call slower than the staleness bound = %+v, %v, want a retry "+
+							"with age < %v", got, err, bound)
 					}
 					strict := r.dial(t, append(more, withClock(&clock), WithMaxStaleness(took))...)
 					passes(took)
 					if got, err := ask(t.Context(), strict); err != nil || got.age >= took {
-						t.Errorf("older than the client takes, it isn't asked again: %+v, %v", got,
-							err)
+						t.Errorf("call slower than WithMaxStaleness = %+v, %v, want a retry with "+
+							"age < %v", got, err, took)
 					}
 				})
 			}
@@ -144,8 +146,8 @@ func contextFor(t *testing.T, d time.Duration) context.Context {
 	return ctx
 }
 
-// An ALLOW with an obligation of a later version permits nothing, because the client couldn't meet
-// it.
+// An ALLOW with an unknown obligation from a newer version fails closed, because the client can't
+// fulfill the obligation.
 func TestUnknownObligationsPermitNothing(t *testing.T) {
 	allow := &wire.Result{
 		Answered: true, Decision: consentv1.Decision_DECISION_ALLOW,
@@ -154,17 +156,17 @@ func TestUnknownObligationsPermitNothing(t *testing.T) {
 	g := dataState{maxAge: time.Hour}
 	got := g.result(allow)
 	if got.Allowed || !errors.Is(got.Err, ErrInternal) {
-		t.Errorf("%+v", got)
+		t.Errorf("result(unknown obligation) = %+v, want a denial with ErrInternal", got)
 	}
 	allow.Obligations = 1 << 1
 	got = g.result(allow)
 	if !got.Allowed || got.Err != nil || got.Obligations != consent.LogUse {
-		t.Errorf("%+v", got)
+		t.Errorf("result(known obligation) = %+v, want ALLOW with LogUse", got)
 	}
 }
 
-// TestAnswersInLogs checks that logs in JSON have the names in an answer, and the error of a result
-// without one.
+// TestAnswersInLogs checks that JSON logs show an answer's enum values by name, and show the error
+// of a failed result.
 func TestAnswersInLogs(t *testing.T) {
 	answer := Answer{
 		Decision: consent.Decision{Reason: consent.ReasonWithdrawn, Basis: consent.BasisConsent},
@@ -188,24 +190,24 @@ func TestAnswersInLogs(t *testing.T) {
 			var log bytes.Buffer
 			slog.New(slog.NewJSONHandler(&log, nil)).Info("", "value", tt.value)
 			if !strings.HasSuffix(log.String(), `,"value":`+tt.want+"}\n") {
-				t.Errorf("logged %s, want the value %s", &log, tt.want)
+				t.Errorf("log output = %s, want value %s", &log, tt.want)
 			}
 		})
 	}
 }
 
-// TestExplanationsSayAllowed checks that an explanation has allowed, although a server that doesn't
-// know the field answered.
-func TestExplanationsSayAllowed(t *testing.T) {
+// TestExplainSetsAllowedField checks that Explain sets the allowed field even if the server is too
+// old to send it.
+func TestExplainSetsAllowedField(t *testing.T) {
 	c, _ := dialMemory(t, oneAddress)
 	explained, err := c.Explain(t.Context(), &consentv1.ExplainRequest{Subject: anna})
 	if err != nil || !explained.GetExplanations()[0].GetAnswer().GetAllowed() {
-		t.Errorf("%v, error %v", explained, err)
+		t.Errorf("Explain() = %v, %v, want allowed = true", explained, err)
 	}
 }
 
-// TestBoundOfAnExplanation: without the field for it, only an answer that doesn't change before the
-// bound shows when that passes.
+// TestBoundOfAnExplanation checks how the staleness bound is read from an Explain response. If an
+// older server omits the field, the bound is inferred from an answer without an upcoming change.
 func TestBoundOfAnExplanation(t *testing.T) {
 	explained := func(a *consentv1.Answer) *consentv1.Explanation {
 		return &consentv1.Explanation{Answer: a}
@@ -218,11 +220,11 @@ func TestBoundOfAnExplanation(t *testing.T) {
 		explained(&consentv1.Answer{CacheFor: durationpb.New(time.Second)}),
 	}}
 	if got := explainedState(reply).bound; got != time.Second {
-		t.Errorf("the bound of an older server is %s, want 1s", got)
+		t.Errorf("bound without staleness_bound_ms = %s, want 1s", got)
 	}
 
 	reply.StalenessBoundMs = wire.ToMillis(30 * time.Second)
 	if got := explainedState(reply).bound; got != 30*time.Second {
-		t.Errorf("the bound is %s, want 30s", got)
+		t.Errorf("bound with staleness_bound_ms = %s, want 30s", got)
 	}
 }

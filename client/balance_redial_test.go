@@ -23,7 +23,7 @@ type countedResets int
 
 func (c *countedResets) ResetConnectBackoff() { *c++ }
 
-// gRPC's reset of the backoff isn't safe during the removal of a connection.
+// gRPC's ResetConnectBackoff isn't safe to call while a connection is being removed.
 func TestNoBackoffResetDuringShutdown(t *testing.T) {
 	var resets countedResets
 	policy := &lbPolicy{}
@@ -34,17 +34,17 @@ func TestNoBackoffResetDuringShutdown(t *testing.T) {
 
 	closing.Shutdown()
 	if resets != 0 {
-		t.Error("the backoff was reset during a shutdown")
+		t.Errorf("got %d backoff resets during Shutdown, want 0", resets)
 	}
 
 	policy.resetBackoff(&resets)
 	if resets != 1 {
-		t.Errorf("%d resets after the shutdown, want 1", resets)
+		t.Errorf("got %d backoff resets after Shutdown, want 1", resets)
 	}
 }
 
-// TestLeavesDrainingReplicaBehindBalancer has a replica that fails its health check, but keeps its
-// connections open, as during --shutdown-delay.
+// TestLeavesDrainingReplicaBehindBalancer checks that the client reconnects when a replica fails
+// its health check but keeps its connections open, as it does during --shutdown-delay.
 func TestLeavesDrainingReplicaBehindBalancer(t *testing.T) {
 	testlong.Skip(t)
 	t.Parallel()

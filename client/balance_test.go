@@ -12,30 +12,30 @@ import (
 	"github.com/consentd/consentd/internal/test/testlong"
 )
 
-// wantImmediately fails if a question takes longer than two short retries, or doesn't end with the
-// wanted error.
+// wantImmediately fails the test if a request takes longer than two short retries or doesn't return
+// the expected error.
 func wantImmediately(
 	t *testing.T, when string, ask func(context.Context, *Client) error, c *Client, want error,
 ) {
 	t.Helper()
 	began := time.Now()
 	if err := ask(t.Context(), c); !errors.Is(err, want) {
-		t.Errorf("%s: error %v, want %v", when, err, want)
+		t.Errorf("%s: got error %v, want %v", when, err, want)
 	}
 	if took := time.Since(began); took > 50*time.Millisecond {
-		t.Errorf("%s: it took %s", when, took)
+		t.Errorf("%s: call took %s, want at most 50ms", when, took)
 	}
 }
 
-// TestQuestionsFailFastWithoutReplicas checks that questions fail at once while no replica is up,
-// and succeed again as soon as one is back.
+// TestQuestionsFailFastWithoutReplicas checks that requests fail immediately while all replicas are
+// down, and succeed again as soon as one recovers.
 func TestQuestionsFailFastWithoutReplicas(t *testing.T) {
 	testlong.Skip(t)
 	everyWay := map[string][]Option{
 		"stream": nil, "unary": {WithUnaryCalls()}, "near cache": {WithNearCache(nearBytes)},
 	}
 	for name, ask := range allCalls {
-		if name == "write" || name == "segment" { // they wait for a replica
+		if name == "write" || name == "segment" { // these calls wait for a replica
 			continue
 		}
 		for way, opts := range everyWay {
@@ -46,7 +46,7 @@ func TestQuestionsFailFastWithoutReplicas(t *testing.T) {
 						c, n := dialNetwork(t, target, opts...)
 						wantImmediately(t, "before", ask, c, nil)
 						n.setDown(true, 0, 1, 2)
-						time.Sleep(defaultBound) // until the near cache is stale
+						time.Sleep(defaultBound) // let the near cache go stale
 						for i := range 20 {
 							wantImmediately(t, fmt.Sprint("question ", i), ask, c, ErrUnreachable)
 							time.Sleep(time.Duration(i) * 50 * time.Millisecond)
@@ -54,7 +54,8 @@ func TestQuestionsFailFastWithoutReplicas(t *testing.T) {
 						n.setDown(false, 0)
 						if longest := longestWait(t, time.Second,
 							func() error { return ask(t.Context(), c) }); longest > time.Second/2 {
-							t.Errorf("a replica was back for %s before it was asked", longest)
+							t.Errorf("client took %s to use a recovered replica, want at "+
+								"most 500ms", longest)
 						}
 					})
 				})
@@ -63,8 +64,8 @@ func TestQuestionsFailFastWithoutReplicas(t *testing.T) {
 	}
 }
 
-// TestTheFirstQuestionAfterAnOutage checks that the first question fails fast too.
-func TestTheFirstQuestionAfterAnOutage(t *testing.T) {
+// TestFirstCheckInOutageFailsFast checks that even the first request of an outage fails fast.
+func TestFirstCheckInOutageFailsFast(t *testing.T) {
 	resetCallPool(t)
 	synctest.Test(t, func(t *testing.T) {
 		c, n := dialNetwork(t, eachReplica)
@@ -74,8 +75,8 @@ func TestTheFirstQuestionAfterAnOutage(t *testing.T) {
 	})
 }
 
-// TestNearCacheFailsFastWithoutReplicas checks that without replicas a cached subject is answered,
-// and any other fails at once.
+// TestNearCacheFailsFastWithoutReplicas checks that cache hits succeed and cache misses fail
+// immediately while all replicas are down.
 func TestNearCacheFailsFastWithoutReplicas(t *testing.T) {
 	resetCallPool(t)
 	synctest.Test(t, func(t *testing.T) {
@@ -99,8 +100,8 @@ func TestNearCacheFailsFastWithoutReplicas(t *testing.T) {
 	})
 }
 
-// TestRollingRestart checks that a replica that just came back replaces the last one that stops at
-// once, although gRPC would still wait to dial it.
+// TestRollingRestart checks that when the last connected replica stops, the client immediately
+// fails over to a restarted replica, even though gRPC is still in reconnect backoff.
 func TestRollingRestart(t *testing.T) {
 	testlong.Skip(t)
 	resetCallPool(t)
@@ -119,8 +120,8 @@ func TestRollingRestart(t *testing.T) {
 	})
 }
 
-// TestUnreadyReplicas checks that a question waits for a replica that is starting, but not for one
-// that has been unready for long, like a sidecar without upstream.
+// TestUnreadyReplicas checks that a request waits for a replica that is starting. It fails fast if
+// the replica has been unready for a long time, like a sidecar without an upstream.
 func TestUnreadyReplicas(t *testing.T) {
 	for way, opts := range map[string][]Option{"stream": nil, "unary": {WithUnaryCalls()}} {
 		t.Run(way, func(t *testing.T) {
@@ -132,7 +133,7 @@ func TestUnreadyReplicas(t *testing.T) {
 				n.setReady(t, false)
 				time.AfterFunc(300*time.Millisecond, func() { n.setReady(t, true) })
 				if err := check(t.Context(), c); err != nil {
-					t.Errorf("a replica was ready soon: %v", err)
+					t.Errorf("Check() with briefly unready replicas = %v, want nil", err)
 				}
 				n.setReady(t, false)
 				time.Sleep(2 * time.Second)
@@ -148,8 +149,8 @@ func TestUnreadyReplicas(t *testing.T) {
 	}
 }
 
-// TestDialRateDuringOutage checks that replicas are dialed only a few times a second, whatever the
-// number of questions.
+// TestDialRateDuringOutage checks that replicas are dialed only a few times per second, regardless
+// of the request rate.
 func TestDialRateDuringOutage(t *testing.T) {
 	resetCallPool(t)
 	synctest.Test(t, func(t *testing.T) {
@@ -167,7 +168,7 @@ func TestDialRateDuringOutage(t *testing.T) {
 		n.mu.Lock()
 		defer n.mu.Unlock()
 		if got := n.dials - before; got > 10*seconds {
-			t.Errorf("dialed %d times in %d seconds", got, seconds)
+			t.Errorf("got %d dials in %d seconds, want at most 10 per second", got, seconds)
 		}
 	})
 }

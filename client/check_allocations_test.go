@@ -13,9 +13,9 @@ import (
 	"github.com/consentd/consentd/internal/test/testlong"
 )
 
-// fewestAllocations returns the allocations and bytes for each of the calls that a function makes,
-// in the best of several rounds. In the others, background work may have allocated, or a garbage
-// collection may have emptied the pools.
+// fewestAllocations runs f several times and returns the lowest allocations and bytes per call.
+// Taking the minimum filters out runs in which background work allocated or a garbage collection
+// emptied the pools.
 func fewestAllocations(calls uint64, f func()) (allocations, bytes uint64) {
 	var before, after runtime.MemStats
 	for round := range 10 {
@@ -30,8 +30,8 @@ func fewestAllocations(calls uint64, f func()) (allocations, bytes uint64) {
 	return allocations, bytes
 }
 
-// TestNearHitAllocatesNothing allows for ristretto's own allocations, fewer than one in a hundred
-// hits.
+// TestNearHitAllocatesNothing tolerates ristretto's internal allocations, which are fewer than one
+// per 100 hits.
 func TestNearHitAllocatesNothing(t *testing.T) {
 	r := newFixture(t, 1)
 	r.putPolicy(t, "people", signalPolicy)
@@ -64,19 +64,20 @@ func TestNearHitAllocatesNothing(t *testing.T) {
 				for range hits {
 					answer, err := c.Check(t.Context(), tt.ask)
 					if err != nil || answer.Reason != tt.want {
-						t.Fatalf("%+v, %v", answer, err)
+						t.Fatalf("Check() = %+v, %v, want reason %v", answer, err, tt.want)
 					}
 				}
 			})
 			if allocations > 0 || bytes > 16 {
-				t.Errorf("%d allocations, %d bytes a hit", allocations, bytes)
+				t.Errorf("got %d allocations and %d bytes per hit, want 0 and at most 16",
+					allocations, bytes)
 			}
 		})
 	}
 }
 
-// TestAdRequestAllocatesNothingButResults allows the results, and for each permission the list of
-// allowed vendors and the pointer to it.
+// TestAdRequestAllocatesNothingButResults permits one allocation for the results and two per
+// permission: the slice of allowed vendors and the pointer to it.
 func TestAdRequestAllocatesNothingButResults(t *testing.T) {
 	r := newFixture(t, 1)
 	r.putPolicy(t, "ads", testads.Policy)
@@ -93,18 +94,18 @@ func TestAdRequestAllocatesNothingButResults(t *testing.T) {
 			for range hits {
 				results, err := c.CheckAll(t.Context(), q, testads.Permissions...)
 				if err != nil || results[0].AllowedVendors == nil {
-					t.Fatalf("%+v, %v", results, err)
+					t.Fatalf("CheckAll() = %+v, %v, want results with AllowedVendors", results, err)
 				}
 			}
 		})
 		if want := uint64(1 + 2*len(testads.Permissions)); allocations > want {
-			t.Errorf("%s: %d allocations, want %d", shape.Name, allocations, want)
+			t.Errorf("%s: got %d allocations, want at most %d", shape.Name, allocations, want)
 		}
 	}
 }
 
-// TestSharedStreamAllocatesNothing counts the allocations of both ends. Those of a message are
-// divided among the callers that share it.
+// TestSharedStreamAllocatesNothing counts allocations in both client and server. Per-message
+// allocations are amortized over the callers that share the message.
 func TestSharedStreamAllocatesNothing(t *testing.T) {
 	testlong.Skip(t)
 	const callers, checks = 64, 200
@@ -115,7 +116,7 @@ func TestSharedStreamAllocatesNothing(t *testing.T) {
 			all.Go(func() {
 				for range checks {
 					if !c.Allowed(t.Context(), anna, newsletter) {
-						t.Error("denied")
+						t.Error("Allowed() = false, want true")
 					}
 				}
 			})
@@ -123,6 +124,6 @@ func TestSharedStreamAllocatesNothing(t *testing.T) {
 		all.Wait()
 	})
 	if allocations > 0 {
-		t.Errorf("%d allocations a check", allocations)
+		t.Errorf("got %d allocations per check, want 0", allocations)
 	}
 }

@@ -13,13 +13,14 @@ import (
 	"github.com/consentd/consentd/consent"
 )
 
-// TestLateAnswersAreOverload checks that a replica that is slower than the bound is tried three
-// times, with pauses as long as its calls, and that it stops working on useless answers.
+// TestLateAnswersAreOverload checks that the client makes three attempts when a replica is slower
+// than the staleness bound, backing off for as long as each call took. The replica must stop
+// working on responses that would be too stale to use.
 func TestLateAnswersAreOverload(t *testing.T) {
 	resetCallPool(t)
 	synctest.Test(t, func(t *testing.T) {
 		c, replicas := dialMemory(t, oneAddress)
-		if err := allCalls["check"](t.Context(), c); err != nil { // includes the bound
+		if err := allCalls["check"](t.Context(), c); err != nil { // learns the staleness bound
 			t.Fatal(err)
 		}
 		before := callCount(replicas)
@@ -27,21 +28,21 @@ func TestLateAnswersAreOverload(t *testing.T) {
 		began := time.Now()
 		err := allCalls["batch"](t.Context(), c)
 		if !errors.Is(err, consent.ErrOverloaded) || !errors.Is(err, consent.ErrStale) {
-			t.Errorf("error %v, want that it is overloaded, and nothing new enough was had", err)
+			t.Errorf("BatchCheck() = %v, want both ErrOverloaded and ErrStale", err)
 		}
 		if n := callCount(replicas) - before; n != maxOverloadedAttempts {
-			t.Errorf("asked %d times, want %d", n, maxOverloadedAttempts)
+			t.Errorf("got %d attempts, want %d", n, maxOverloadedAttempts)
 		}
 		least := (2*maxOverloadedAttempts - 1) * defaultBound
 		if took := time.Since(began); took < least {
-			t.Errorf("gave up after %s, want %s at least: attempts, and pauses as long", took,
-				least)
+			t.Errorf("BatchCheck() gave up after %s, want at least %s including backoff",
+				took, least)
 		}
 	})
 }
 
-// TestManyBatchesAtOnce sends five times as many large batches as a replica can answer within the
-// bound. Nearly all are answered in the end, with little wasted work.
+// TestManyBatchesAtOnce sends five times as many large batches as a replica can process within the
+// staleness bound. Nearly all must eventually succeed, with little wasted work.
 func TestManyBatchesAtOnce(t *testing.T) {
 	resetCallPool(t)
 	synctest.Test(t, func(t *testing.T) {
@@ -68,15 +69,16 @@ func TestManyBatchesAtOnce(t *testing.T) {
 		}
 		callers.Wait()
 		if n := answered.Load(); n < batches*95/100 {
-			t.Errorf("%d of %d were answered", n, batches)
+			t.Errorf("%d of %d batches succeeded, want at least 95%%", n, batches)
 		}
 		if n := callCount(replicas) - before; n > 2*batches {
-			t.Errorf("asked %d times for %d answers", n, batches)
+			t.Errorf("got %d attempts for %d batches, want at most 2 per batch", n, batches)
 		}
 	})
 }
 
-// TestBatchHonorsStrictestRevision tries all orders of revisions from both sides of a restore.
+// TestBatchHonorsStrictestRevision tries every ordering of revisions from before and after a
+// restore.
 func TestBatchHonorsStrictestRevision(t *testing.T) {
 	revisions := []consent.Revision{
 		{}, {Epoch: 1, Index: 7}, {Epoch: 2, Index: 5}, {Epoch: 2, Index: 9},

@@ -27,7 +27,7 @@ func BenchmarkCheck(b *testing.B) {
 				b.RunParallel(func(pb *testing.PB) {
 					for pb.Next() {
 						if !c.Allowed(b.Context(), anna, newsletter) {
-							b.Error("denied")
+							b.Error("Allowed() = false, want true")
 							return
 						}
 					}
@@ -43,20 +43,20 @@ func BenchmarkNearHit(b *testing.B) {
 	b.ReportAllocs()
 	for b.Loop() {
 		if !c.Allowed(b.Context(), anna, newsletter) {
-			b.Fatal("denied")
+			b.Fatal("Allowed() = false, want true")
 		}
 	}
 }
 
-// BenchmarkParallelNearHit measures how much CPUs disturb each other whose checks the near
-// cache answers.
+// BenchmarkParallelNearHit measures contention between CPUs on near cache hits.
 func BenchmarkParallelNearHit(b *testing.B) {
 	c := newFixture(b, 1).dial(b, WithNearCache(nearBytes))
 	if !c.Allowed(b.Context(), anna, newsletter) {
-		b.Fatal("denied")
+		b.Fatal("Allowed() = false, want true")
 	}
 	testparallel.Contention(b, func() func(int) {
-		// A pause of the machine may deny some, which then take too long to count.
+		// Ignore the result. A machine stall can cause denials, but those calls are too slow to be
+		// counted.
 		return func(int) { c.Allowed(context.Background(), anna, newsletter) }
 	})
 }

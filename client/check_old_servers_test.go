@@ -13,7 +13,7 @@ import (
 	"google.golang.org/grpc/codes"
 )
 
-// personQuestions are questions that servers of the first release answer only in part.
+// personQuestions are requests with fields that servers from the first release ignore.
 var personQuestions = map[string]Question{
 	"an alias": {AlsoKnownAs: NewIDs("cookie-1")},
 	"seven aliases": {AlsoKnownAs: NewIDs("cookie-1", "cookie-2", "cookie-3", "cookie-4",
@@ -24,8 +24,8 @@ var personQuestions = map[string]Question{
 	"vendors":                {Signals: &Signals{Vendors: []uint32{12, 755}}},
 }
 
-// waysToAsk are the methods that accept such questions. Each reports whether the newsletter is
-// allowed.
+// waysToAsk lists the client methods that accept aliases and signals. Each function reports whether
+// the newsletter is allowed.
 var waysToAsk = map[string]func(context.Context, *Client, Question) (bool, error){
 	"Check": func(ctx context.Context, c *Client, q Question) (bool, error) {
 		answer, err := c.Check(ctx, q)
@@ -72,8 +72,8 @@ func firstError(results []Result) error {
 	return nil
 }
 
-// TestOutdatedServers checks that an answer that ignores aliases or signals is an error, and
-// that a newer replica is found if there is one.
+// TestOutdatedServers checks that the client rejects a response that ignored aliases or signals,
+// and fails over to a newer replica if one exists.
 func TestOutdatedServers(t *testing.T) {
 	for transport, opts := range map[string][]Option{"stream": nil, "unary": {WithUnaryCalls()}} {
 		for _, isNew := range []bool{false, true} {
@@ -82,13 +82,14 @@ func TestOutdatedServers(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) {
 					c, replicas := dialMemory(t, eachReplica, opts...)
 					replicas[1].considers.Store(isNew)
-					synctest.Wait() // until all are connected
+					synctest.Wait() // wait for all replicas to connect
 					for way, ask := range waysToAsk {
 						for name, q := range personQuestions {
 							q.Subject, q.Permission = anna, newsletter
 							allowed, err := ask(t.Context(), c, q)
 							if allowed != isNew || (err == nil) != isNew {
-								t.Fatalf("%s with %s: allowed %t, error %v", way, name, allowed, err)
+								t.Fatalf("%s with %s = %t, %v, want allowed = %t and an error "+
+									"otherwise", way, name, allowed, err, isNew)
 							}
 							if err != nil {
 								wantError(t, err, "UPGRADE_REPLICAS", codes.FailedPrecondition,
@@ -97,7 +98,7 @@ func TestOutdatedServers(t *testing.T) {
 						}
 					}
 					if !c.Allowed(t.Context(), anna, newsletter) {
-						t.Error("a question without aliases and signals is denied")
+						t.Error("Allowed() without aliases or signals = false, want true")
 					}
 				})
 			})
@@ -105,14 +106,14 @@ func TestOutdatedServers(t *testing.T) {
 	}
 }
 
-// TestNewerReplicaIsFoundUnderLoad checks that concurrent questions find the only replica that
-// knows aliases.
+// TestNewerReplicaIsFoundUnderLoad checks that concurrent requests find the only replica that
+// supports aliases.
 func TestNewerReplicaIsFoundUnderLoad(t *testing.T) {
 	c, replicas := dialMemory(t, eachReplica)
 	replicas[2].considers.Store(true)
 	awaitNil(t, func() error {
 		if n := c.servers().connected; n < 3 {
-			return fmt.Errorf("%d replicas are connected", n)
+			return fmt.Errorf("got %d connected replicas, want 3", n)
 		}
 		return nil
 	})
@@ -122,7 +123,7 @@ func TestNewerReplicaIsFoundUnderLoad(t *testing.T) {
 			for range 10 {
 				q := Question{Subject: anna, Permission: newsletter, AlsoKnownAs: NewIDs("cookie-1")}
 				if answer, err := c.Check(t.Context(), q); err != nil || !answer.Allowed {
-					t.Errorf("%+v, %v", answer, err)
+					t.Errorf("Check() with an alias = %+v, %v, want ALLOW", answer, err)
 				}
 			}
 		})

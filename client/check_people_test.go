@@ -21,7 +21,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 )
 
-// peopleOf returns people whose ids are given as "SUBJECT ID ID".
+// peopleOf returns an iterator over people, each given as a string "SUBJECT ALIAS ALIAS ...".
 func peopleOf(people ...string) iter.Seq2[string, []string] {
 	return func(yield func(string, []string) bool) {
 		for _, ids := range people {
@@ -33,7 +33,8 @@ func peopleOf(people ...string) iter.Seq2[string, []string] {
 	}
 }
 
-// TestCheckPeople: a "no" under any id of a person counts, in whichever entry the id is.
+// TestCheckPeople checks that an opt-out under any of a person's ids applies, regardless of which
+// input entry lists that id.
 func TestCheckPeople(t *testing.T) {
 	c := newFixture(t, 1).dial(t)
 	if _, err := c.Write(t.Context(), withdrawal("cookie-9")); err != nil {
@@ -81,8 +82,8 @@ func TestCheckPeople(t *testing.T) {
 	}
 }
 
-// TestPeopleWithCase: if the policy keeps the case of addresses, two spellings are two subjects.
-// The consent of one isn't the other's, and a "no" under one counts for both.
+// TestPeopleWithCase checks that with keep_case, addresses that differ only in case are separate
+// subjects. A consent applies only to its own subject, but an opt-out applies to both.
 func TestPeopleWithCase(t *testing.T) {
 	r := newFixture(t, 1)
 	if _, _, err := r.node.PutPolicy(t.Context(), consent.PolicyPut{
@@ -115,23 +116,23 @@ func TestPeopleWithCase(t *testing.T) {
 		return all
 	}
 	if diff := cmp.Diff([]bool{true, false}, allowed()); diff != "" {
-		t.Errorf("one has consented: %s", diff)
+		t.Errorf("CheckPeople() after a consent mismatch (-want +got):\n%s", diff)
 	}
 	_, err = c.Write(t.Context(), &consentv1.WriteEventsRequest{Events: []*consentv1.Event{{
 		Subject: "anna@example.com", Kind: consentv1.EventKind_EVENT_KIND_OBJECTED,
 	}}})
 	if diff := cmp.Diff([]bool{false, false}, allowed()); err != nil || diff != "" {
-		t.Errorf("the other has objected: %v%s", err, diff)
+		t.Errorf("Write(objection) = %v, want nil; CheckPeople() diff (-want +got):\n%s", err, diff)
 	}
 }
 
-// busyServer allows everybody, in batches of a limited size.
+// busyServer allows every check, but returns ErrOverloaded for batches above a size limit.
 type busyServer struct {
 	consentv1.UnimplementedPermissionServiceServer
 	most int
 
 	mu      sync.Mutex
-	batches []int // their sizes
+	batches []int // sizes of the accepted batches
 }
 
 func (s *busyServer) BatchCheck(
@@ -159,8 +160,8 @@ func (s *busyServer) BatchCheck(
 	return reply, nil
 }
 
-// TestCheckPeopleOnBusyServer: a server that is too busy gets fewer questions at a time. After an
-// error, everybody without an answer is denied.
+// TestCheckPeopleOnBusyServer checks that the client sends smaller batches to an overloaded server.
+// After an error, all remaining people are denied.
 func TestCheckPeopleOnBusyServer(t *testing.T) {
 	resetCallPool(t)
 	synctest.Test(t, func(t *testing.T) {
@@ -183,7 +184,8 @@ func TestCheckPeopleOnBusyServer(t *testing.T) {
 		}
 		chunks, s, err := ask(2)
 		if err != nil || slices.Contains(slices.Concat(chunks...), false) {
-			t.Errorf("%v, %v", chunks, err)
+			t.Errorf("CheckPeople() with a batch limit of 2 = %v, %v, want all allowed",
+				chunks, err)
 		}
 		if diff := cmp.Diff([]int{2, 1, 2}, s.batches); diff != "" {
 			t.Error(diff)
@@ -191,7 +193,8 @@ func TestCheckPeopleOnBusyServer(t *testing.T) {
 		chunks, _, err = ask(0)
 		if !errors.Is(err, consent.ErrOverloaded) || len(chunks) != 1 || len(chunks[0]) != 5 ||
 			slices.Contains(chunks[0], true) {
-			t.Errorf("%v, %v", chunks, err)
+			t.Errorf("CheckPeople() on an overloaded server = %v, %v, want 5 denials and "+
+				"ErrOverloaded", chunks, err)
 		}
 	})
 }

@@ -16,7 +16,7 @@ import (
 	"github.com/consentd/consentd/internal/test/logtest"
 )
 
-// TestSegmentsOutliveReplicas checks that a segment continues after its stream broke, without gaps
+// TestSegmentsOutliveReplicas checks that a segment resumes after its stream breaks, without gaps
 // or duplicates.
 func TestSegmentsOutliveReplicas(t *testing.T) {
 	r := readOnlyFixture(t, 2)
@@ -34,11 +34,13 @@ func TestSegmentsOutliveReplicas(t *testing.T) {
 			t.Fatal(err)
 		}
 		if len(chunk.Buckets) != len(chunk.Subjects) || chunk.Buckets[0] == chunk.Buckets[1] {
-			t.Fatalf("%d buckets for %d subjects", len(chunk.Buckets), len(chunk.Subjects))
+			t.Fatalf("got %d buckets for %d subjects, want one per subject and the first two "+
+				"to differ", len(chunk.Buckets), len(chunk.Subjects))
 		}
 		for i := range chunk.Subjects {
 			if chunk.Allowed(i) != (seen%2 == 0) {
-				t.Fatalf("subject %d: %v", seen, chunk.Reason(i))
+				t.Fatalf("subject %d: got reason %v, want allowed = %t",
+					seen, chunk.Reason(i), seen%2 == 0)
 			}
 			seen++
 		}
@@ -49,11 +51,12 @@ func TestSegmentsOutliveReplicas(t *testing.T) {
 		}
 	}
 	if seen != subjects || read != subjects {
-		t.Errorf("%d subjects were read, %d answered, want %d", read, seen, subjects)
+		t.Errorf("CheckSegment() read %d subjects and returned %d, want %d for both",
+			read, seen, subjects)
 	}
 }
 
-// TestLongSegments checks a segment of several chunks, which are answered in order.
+// TestLongSegments checks that a multi-chunk segment returns its results in order.
 func TestLongSegments(t *testing.T) {
 	c := readOnlyFixture(t, 1).dial(t)
 	const subjects = 6*chunkSubjects + 1
@@ -75,32 +78,34 @@ func TestLongSegments(t *testing.T) {
 		}
 		for i := range chunk.Subjects {
 			if chunk.Allowed(i) != (seen%2 == 0) {
-				t.Fatalf("subject %d: %v", seen, chunk.Reason(i))
+				t.Fatalf("subject %d: got reason %v, want allowed = %t",
+					seen, chunk.Reason(i), seen%2 == 0)
 			}
 			seen++
 		}
 	}
 	if seen != subjects {
-		t.Errorf("%d subjects answered, want %d", seen, subjects)
+		t.Errorf("got results for %d subjects, want %d", seen, subjects)
 	}
 	read := 0
 	counted := func(yield func(string) bool) {
 		ids(func(id string) bool { read++; return yield(id) })
 	}
 	for range c.CheckSegment(t.Context(), Segment{Permission: newsletter}, counted) {
-		break // with unanswered chunks
+		break // leaves chunks in flight
 	}
 	if want := chunksAhead * chunkSubjects; read != want {
-		t.Errorf("%d subjects were read before the first answers, want %d", read, want)
+		t.Errorf("CheckSegment() read %d subjects before yielding the first chunk, want %d",
+			read, want)
 	}
 }
 
-// TestSegmentsWithLongAnswers checks that the longest possible answers can wait unread while the
-// largest chunk is sent. It can't show the deadlock that larger answers would cause, because gRPC's
-// buffers are too large.
+// TestSegmentsWithLongAnswers checks that maximum-size responses can stay unread while the client
+// sends a maximum-size chunk. It can't reproduce the deadlock that larger responses would cause,
+// because gRPC's buffers are too large.
 func TestSegmentsWithLongAnswers(t *testing.T) {
 	c := readOnlyFixture(t, 1).dial(t)
-	// The answer lists each invalid id.
+	// Invalid ids make the response large, because it lists each of them.
 	short := slices.Repeat([]string{"\xff"}, (chunksAhead-1)*chunkSubjects)
 	long := slices.Repeat([]string{strings.Repeat("\xff", consent.MaxSubjectBytes)},
 		chunkBytes/consent.MaxSubjectBytes)
@@ -108,13 +113,14 @@ func TestSegmentsWithLongAnswers(t *testing.T) {
 	question := Segment{Permission: newsletter, Buckets: true}
 	for chunk, err := range c.CheckSegment(t.Context(), question, slices.Values(ids)) {
 		if err != nil || chunk.Reason(0) != 0 {
-			t.Fatal(chunk.Age, err)
+			t.Fatalf("CheckSegment(invalid ids) = chunk of age %v, %v, want no error and a "+
+				"zero reason", chunk.Age, err)
 		}
 	}
 }
 
-// TestSubjectsWithoutID checks that bad rows don't end a job. They are never allowed, and are
-// counted. The log has one line, without the rows.
+// TestSubjectsWithoutID checks that rows with invalid ids don't abort a job. They are denied and
+// counted, and the client logs one line that omits their contents.
 func TestSubjectsWithoutID(t *testing.T) {
 	ids := []string{"", anna, "row\xff", nobody, strings.Repeat("row", 100)}
 	people := func(yield func(string, []string) bool) {
@@ -132,28 +138,30 @@ func TestSubjectsWithoutID(t *testing.T) {
 		without := 0
 		for chunk, err := range job {
 			if err != nil {
-				t.Fatalf("%s: %v", name, err)
+				t.Fatalf("%s() failed: %v", name, err)
 			}
 			allowed = slices.AppendSeq(allowed, chunk.AllowedSubjects())
 			without += chunk.WithoutID()
 		}
 		if !slices.Equal(allowed, []string{anna}) || without != 3 {
-			t.Errorf("%s allows %q, and counts %d without an id, want 3", name, allowed, without)
+			t.Errorf("%s() allowed %q and counted %d invalid ids, want only anna and 3",
+				name, allowed, without)
 		}
 	}
 	if lines := log.Lines("usable id"); len(lines) != 1 || strings.Contains(lines[0], "rowrow") {
-		t.Errorf("the log has %q, want one line without ids", lines)
+		t.Errorf("log lines = %q, want one line without ids", lines)
 	}
 	if failed := deniedChunk(ids); failed.WithoutID() != 0 {
-		t.Errorf("the chunk beside an error counts %d", failed.WithoutID())
+		t.Errorf("deniedChunk().WithoutID() = %d, want 0", failed.WithoutID())
 	}
 }
 
-// TestUnansweredSubjectsAreDenied checks the chunk beside an error. Earlier chunks were answered.
+// TestUnansweredSubjectsAreDenied checks that the chunk returned with an error denies all of its
+// subjects. Earlier chunks are unaffected.
 func TestUnansweredSubjectsAreDenied(t *testing.T) {
 	r := newFixture(t, 1)
 	c := r.dial(t, WithoutWaiting())
-	// more than are answered before the first chunk is read
+	// Use more ids than the client prefetches before yielding the first chunk.
 	ids := slices.Repeat([]string{anna}, 2*chunksAhead*chunkSubjects)
 	seen := 0
 	var failed error
@@ -161,7 +169,8 @@ func TestUnansweredSubjectsAreDenied(t *testing.T) {
 		slices.Values(ids)) {
 		allowed := len(slices.Collect(chunk.AllowedSubjects()))
 		if err != nil && allowed > 0 || err == nil && allowed != len(chunk.Subjects) {
-			t.Errorf("%d of %d subjects are allowed, error %v", allowed, len(chunk.Subjects), err)
+			t.Errorf("chunk allows %d of %d subjects with error %v, want all on success and none "+
+				"on error", allowed, len(chunk.Subjects), err)
 		}
 		if seen += len(chunk.Subjects); seen == chunkSubjects {
 			r.servers[0].kill()
@@ -170,13 +179,13 @@ func TestUnansweredSubjectsAreDenied(t *testing.T) {
 		failed = err
 	}
 	if seen <= chunkSubjects || !errors.Is(failed, ErrClosed) {
-		t.Errorf("%d subjects, error %v, want more than %d and %v", seen, failed, chunkSubjects,
-			ErrClosed)
+		t.Errorf("got %d subjects and error %v, want more than %d and %v",
+			seen, failed, chunkSubjects, ErrClosed)
 	}
 }
 
-// TestSegmentsReadSlowly checks that answers received early aren't returned after a withdrawal
-// might have changed them.
+// TestSegmentsReadSlowly checks that prefetched results aren't returned once a withdrawal may have
+// invalidated them.
 func TestSegmentsReadSlowly(t *testing.T) {
 	for name, meanwhile := range map[string]func(*testing.T, *Client, *jumpingClock){
 		"the client withdraws": func(t *testing.T, c *Client, _ *jumpingClock) {
@@ -214,15 +223,16 @@ func TestSegmentsReadSlowly(t *testing.T) {
 				}
 				if last := len(chunk.Subjects) - 1; chunk.Subjects[last] == anna &&
 					chunk.Allowed(last) {
-					t.Errorf("allowed after the withdrawal: %+v", chunk.Age)
+					t.Errorf("CheckSegment() after a withdrawal = ALLOW (age %v), want DENY",
+						chunk.Age)
 				}
 				if chunk.Age+chunk.CacheFor > defaultBound {
-					t.Errorf("chunk %d: age %v, to be kept for %v", chunks, chunk.Age,
-						chunk.CacheFor)
+					t.Errorf("chunk %d: Age + CacheFor = %v + %v, want at most %v",
+						chunks, chunk.Age, chunk.CacheFor, defaultBound)
 				}
 			}
 			if chunks != chunksAhead {
-				t.Errorf("%d chunks", chunks)
+				t.Errorf("got %d chunks, want %d", chunks, chunksAhead)
 			}
 		})
 	}
@@ -235,8 +245,8 @@ func write(t *testing.T, c *Client) {
 	}
 }
 
-// TestSegmentsOfOldData checks that answers from before the required revision don't count.
-func TestSegmentsOfOldData(t *testing.T) {
+// TestSegmentRejectsStaleResponses checks that responses older than the required revision are rejected.
+func TestSegmentRejectsStaleResponses(t *testing.T) {
 	resetCallPool(t)
 	synctest.Test(t, func(t *testing.T) {
 		c, _ := dialMemory(t, oneAddress)
@@ -244,15 +254,15 @@ func TestSegmentsOfOldData(t *testing.T) {
 		s.Consistency.AtLeast = consent.Revision{Epoch: 1, Index: 2}
 		for chunk, err := range c.CheckSegment(t.Context(), s, slices.Values([]string{anna})) {
 			if !errors.Is(err, consent.ErrStale) {
-				t.Errorf("%+v, %v", chunk, err)
+				t.Errorf("CheckSegment(future revision) = %+v, %v, want ErrStale", chunk, err)
 			}
 		}
 	})
 }
 
-// TestJobsAskAgain checks that AllowedSubjects yields nobody who has withdrawn while the caller was
-// busy with others.
-func TestJobsAskAgain(t *testing.T) {
+// TestAllowedSubjectsRechecks checks that AllowedSubjects skips subjects who withdrew while the caller was
+// processing earlier subjects.
+func TestAllowedSubjectsRechecks(t *testing.T) {
 	s := Segment{Permission: newsletter}
 	for name, check := range map[string]func(*Client, ...string) iter.Seq2[Chunk, error]{
 		"segment": func(c *Client, subjects ...string) iter.Seq2[Chunk, error] {
@@ -300,21 +310,21 @@ func TestJobsAskAgain(t *testing.T) {
 					}
 					for subject := range chunk.AllowedSubjects() {
 						if got++; subject != anna {
-							t.Errorf("%s is allowed", subject)
+							t.Errorf("AllowedSubjects() yielded %q, want only anna", subject)
 						}
 						tt.meanwhile(t, c, &clock)
 					}
 				}
 				if got != tt.want {
-					t.Errorf("%d subjects, want %d", got, tt.want)
+					t.Errorf("AllowedSubjects() yielded %d subjects, want %d", got, tt.want)
 				}
 			})
 		}
 	}
 }
 
-// TestJobsReportMissingAnswers checks that CheckSegment returns an error for the subjects that an
-// AllowedSubjects left out because it got no new answers.
+// TestJobsReportMissingAnswers checks that CheckSegment returns an error for subjects that
+// AllowedSubjects skipped because their recheck failed.
 func TestJobsReportMissingAnswers(t *testing.T) {
 	c := newFixture(t, 1).dial(t)
 	ids := slices.Repeat([]string{anna}, chunkSubjects+1)
@@ -327,17 +337,19 @@ func TestJobsReportMissingAnswers(t *testing.T) {
 		}
 		for range chunk.AllowedSubjects() {
 			if seen++; seen == 2 {
-				write(t, c) // so that the next answer is from before it
+				write(t, c) // makes the remaining results stale
 				c.Close()
 			}
 		}
 	}
 	if seen != 2 || denied != len(ids)-2 || !errors.Is(failed, ErrClosed) {
-		t.Errorf("%d allowed, then %d without an answer: %v", seen, denied, failed)
+		t.Errorf("got %d allowed, %d failed, error %v, want 2, %d, ErrClosed",
+			seen, denied, failed, len(ids)-2)
 	}
 }
 
-// TestJobsOutlastRestarts checks that a segment waits for its server, much longer than a question.
+// TestJobsOutlastRestarts checks that a segment waits much longer for an unavailable server than a
+// single check does.
 func TestJobsOutlastRestarts(t *testing.T) {
 	for away, want := range map[time.Duration]error{
 		jobTimeout / 2: nil, 2 * jobTimeout: ErrUnreachable,
@@ -352,11 +364,13 @@ func TestJobsOutlastRestarts(t *testing.T) {
 				for chunk, err := range c.CheckSegment(t.Context(), Segment{Permission: newsletter},
 					slices.Values([]string{anna})) {
 					if !errors.Is(err, want) || chunk.Allowed(0) != (want == nil) {
-						t.Errorf("error %v, want %v", err, want)
+						t.Errorf("CheckSegment() error = %v, want %v and ALLOW only on success",
+							err, want)
 					}
 				}
 				if took := time.Since(began); took > jobTimeout+time.Second {
-					t.Errorf("it took %s", took)
+					t.Errorf("CheckSegment() took %s, want at most %s",
+						took, jobTimeout+time.Second)
 				}
 			})
 		})

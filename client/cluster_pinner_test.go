@@ -18,7 +18,7 @@ import (
 	"google.golang.org/grpc/stats"
 )
 
-// checkCounter counts the questions that a server gets.
+// checkCounter counts the check requests that a server receives.
 type checkCounter struct {
 	stats.Handler
 
@@ -42,8 +42,8 @@ func (*checkCounter) TagConn(ctx context.Context, _ *stats.ConnTagInfo) context.
 
 func (*checkCounter) HandleConn(context.Context, stats.ConnStats) {}
 
-// TestOneCluster has an address of another cluster in a client's list. That one is never asked,
-// whether the client's cluster is ready, stale or gone.
+// TestOneCluster puts a server from a different cluster in the client's address list. That server
+// must get no checks, whether the client's cluster is ready, stale or down.
 func TestOneCluster(t *testing.T) {
 	testlong.Skip(t)
 	t.Parallel()
@@ -101,7 +101,7 @@ func TestOneCluster(t *testing.T) {
 	}
 }
 
-// namedClusters returns how many connected servers have named their cluster to a client.
+// namedClusters returns the number of connected servers that have reported their cluster ID to c.
 func namedClusters(c *Client) int {
 	pinner := c.lbPolicy.Load().cluster
 	pinner.mu.Lock()
@@ -110,8 +110,8 @@ func namedClusters(c *Client) int {
 	return answered
 }
 
-// TestReplacedCluster restarts a client's only server with another cluster, and then with the
-// original one.
+// TestReplacedCluster restarts a client's only server with a different cluster ID, and then with
+// the original ID.
 func TestReplacedCluster(t *testing.T) {
 	testlong.Skip(t)
 	t.Parallel()
@@ -172,7 +172,7 @@ func TestReplacedCluster(t *testing.T) {
 				return apierrors.IsOtherCluster(c.Withdraw(t.Context(), "ben", newsletter))
 			})
 			if !strings.Contains(log.String(), apierrors.OtherClusterRemedy) {
-				t.Errorf("the log lacks the remedy:\n%s", log)
+				t.Errorf("log does not contain OtherClusterRemedy:\n%s", log)
 			}
 
 			second.stop(t)
@@ -211,9 +211,10 @@ func TestStartingReplicaOfAnotherCluster(t *testing.T) {
 	})
 }
 
-// TestCopyOfAReplica has two processes with one node id in a client's list. Only the first is
-// asked, at both of its addresses. The second takes over afterwards, as a moved replica has to.
-func TestCopyOfAReplica(t *testing.T) {
+// TestClonedReplica gives a client two processes with the same node ID. Only the first gets
+// requests, at either of its addresses. The second takes over when the first stops, which is
+// required to support moving a replica.
+func TestClonedReplica(t *testing.T) {
 	t.Parallel()
 	r := readOnlyFixture(t, 0)
 	serve := func() (*testServer, *checkCounter) {
@@ -239,10 +240,10 @@ func TestCopyOfAReplica(t *testing.T) {
 		check()
 	}
 	if got := askedClone.asked.Load() - before; got > 0 {
-		t.Errorf("the copy was asked %d times", got)
+		t.Errorf("cloned replica got %d checks, want 0", got)
 	}
 	if strings.Contains(log.String(), alias+" and "+own.address) {
-		t.Errorf("one process at two addresses was refused:\n%s", log)
+		t.Errorf("client rejected one process at two addresses as a clone; log:\n%s", log)
 	}
 	own.stop(t)
 	testwait.For(t, "the change", func() bool { return check() && askedClone.asked.Load() > before })

@@ -18,7 +18,7 @@ import (
 	"google.golang.org/grpc"
 )
 
-// counted returns the values of the metrics about comparisons.
+// counted returns the values of the comparison metrics, keyed by their labels.
 func counted(t *testing.T, from prometheus.Gatherer) map[string]float64 {
 	t.Helper()
 	families, err := from.Gather()
@@ -41,7 +41,7 @@ func counted(t *testing.T, from prometheus.Gatherer) map[string]float64 {
 	return values
 }
 
-// TestCompare compares during an outage, and after it. The server then learns of both.
+// TestCompare calls Compare during and after an outage. The server's metrics must include both.
 func TestCompare(t *testing.T) {
 	t.Parallel() // the first comparison times out after a second
 	registry := prometheus.NewRegistry()
@@ -97,35 +97,37 @@ func TestCompare(t *testing.T) {
 		got = append(got, d)
 	}
 	if diff := cmp.Diff(want, got); diff != "" {
-		t.Errorf("differences (-want +got):\n%s", diff)
+		t.Errorf("reported differences mismatch (-want +got):\n%s", diff)
 	}
 	if diff := cmp.Diff(map[string]float64{
-		// During the outage, with a misspelt permission, and with an id that is no text.
+		// Three comparisons fail: one during the outage, one with an unknown permission, and one
+		// with an id that isn't valid UTF-8.
 		"":                                     3,
 		"ALLOW ALLOW newsletter/email CONSENT": 1, "ALLOW DENY newsletter/email CONSENT": 1,
 		"DENY ALLOW newsletter/email NO_CONSENT": 1, "DENY DENY newsletter/email NO_CONSENT": 1,
 		"DENY ALLOW ads NO_CONSENT": 1,
 	}, counted(t, registry)); diff != "" {
-		t.Errorf("metrics (-want +got):\n%s", diff)
+		t.Errorf("comparison metrics mismatch (-want +got):\n%s", diff)
 	}
 	if diff := cmp.Diff(map[Comparison]uint64{
 		{newsletter, true, 0}: 1, {newsletter, false, consent.ReasonConsent}: 1,
 		{newsletter, true, consent.ReasonNoConsent}: 1, {newsletter, false, 0}: 1,
 		{"ads", true, consent.ReasonNoConsent}: 1,
 	}, c.Compared()); diff != "" {
-		t.Errorf("counts of the client (-want +got):\n%s", diff)
+		t.Errorf("Compared() mismatch (-want +got):\n%s", diff)
 	}
 	if text := log.String(); strings.Contains(text, nobody) ||
 		!strings.Contains(text, "WithDifferences callback panicked") ||
 		!strings.Contains(text, "comparisons failed") {
-		t.Errorf("log:\n%s", text)
+		t.Errorf("log = %q, want the callback panic and the failed comparisons, but no subject ids",
+			text)
 	}
 	if c.Unanswered() != 0 {
-		t.Error("comparisons count as unanswered checks, which deny somebody")
+		t.Errorf("Unanswered() after failed comparisons = %d, want 0", c.Unanswered())
 	}
 }
 
-// slowComparer agrees with every decision after some time.
+// slowComparer is a fake server whose Compare reports no differences after a delay.
 type slowComparer struct {
 	consentv1.UnimplementedPermissionServiceServer
 	takes time.Duration
@@ -137,7 +139,7 @@ func (s slowComparer) Compare(
 	return &consentv1.CompareResponse{}, ctxsleep.For(ctx, s.takes)
 }
 
-// compareSlowly runs a test after one comparison was sent to a slowComparer.
+// compareSlowly sends one comparison to a slowComparer and then runs test.
 func compareSlowly(t *testing.T, takes time.Duration, test func(*testing.T, *Client)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
@@ -150,7 +152,8 @@ func compareSlowly(t *testing.T, takes time.Duration, test func(*testing.T, *Cli
 	})
 }
 
-// TestCompareNeverWaits compares one more than fits, while a server doesn't answer.
+// TestCompareNeverWaits checks that Compare doesn't block when the queue overflows while the server
+// is unresponsive.
 func TestCompareNeverWaits(t *testing.T) {
 	compareSlowly(t, time.Hour, func(t *testing.T, c *Client) {
 		t.Helper()
@@ -162,12 +165,13 @@ func TestCompareNeverWaits(t *testing.T) {
 		waiting, unanswered := len(c.comparisons.waiting), c.comparisons.unanswered
 		c.comparisons.mu.Unlock()
 		if took := time.Since(began); waiting != maxWaitingComparisons || unanswered != 1 || took > 0 {
-			t.Errorf("%d wait, %d are unanswered after %s", waiting, unanswered, took)
+			t.Errorf("got %d queued and %d dropped comparisons in %s, want %d and 1 without "+
+				"blocking", waiting, unanswered, took, maxWaitingComparisons)
 		}
 	})
 }
 
-// TestCloseSendsComparisons checks that Close waits for comparisons, but not for long.
+// TestCloseSendsComparisons checks that Close flushes pending comparisons, subject to a timeout.
 func TestCloseSendsComparisons(t *testing.T) {
 	for takes, want := range map[time.Duration]uint64{comparisonFlushTimeout / 2: 1, time.Hour: 0} {
 		compareSlowly(t, takes, func(t *testing.T, c *Client) {
@@ -177,7 +181,8 @@ func TestCloseSendsComparisons(t *testing.T) {
 			got := c.Compared()[Comparison{newsletter, true, 0}]
 			took := time.Since(began)
 			if got != want || took != min(takes, comparisonFlushTimeout) {
-				t.Errorf("%d of 1 is compared, and Close took %s", got, took)
+				t.Errorf("Close() flushed %d comparisons in %s, want %d in %s",
+					got, took, want, min(takes, comparisonFlushTimeout))
 			}
 		})
 	}

@@ -52,7 +52,7 @@ func TestTargets(t *testing.T) {
 			parsed, err := parseTarget(tt.target)
 			if tt.name == "" {
 				if !errors.Is(err, ErrTarget) {
-					t.Errorf("error %v, want ErrTarget", err)
+					t.Errorf("parseTarget(%q) = %v, want ErrTarget", tt.target, err)
 				}
 				return
 			}
@@ -60,15 +60,15 @@ func TestTargets(t *testing.T) {
 				t.Fatal(err)
 			}
 			if _, remote := parsed.remote(); parsed.name() != tt.name || remote == tt.local {
-				t.Errorf("name %q, on another machine %t; want %q, %t", parsed.name(), remote,
-					tt.name, !tt.local)
+				t.Errorf("parseTarget() = name %q, remote %t, want %q, %t",
+					parsed.name(), remote, tt.name, !tt.local)
 			}
 		})
 	}
 }
 
-// TestPlaintextOnlyLocally checks that connections to other machines need TLS or an explicit
-// exception.
+// TestPlaintextOnlyLocally checks that remote connections require TLS unless plaintext is
+// explicitly enabled.
 func TestPlaintextOnlyLocally(t *testing.T) {
 	const far = "127.0.0.1:7433,consentd.example:7433"
 	tests := []struct {
@@ -91,17 +91,17 @@ func TestPlaintextOnlyLocally(t *testing.T) {
 		t.Run(tt.name, func(t *testing.T) {
 			conn, err := Connect(tt.target, tt.o)
 			if !errors.Is(err, tt.want) {
-				t.Fatalf("error %v, want %v", err, tt.want)
+				t.Fatalf("Connect() = %v, want %v", err, tt.want)
 			}
 			if err == nil && conn.Close() != nil {
-				t.Error("the connection can't be closed")
+				t.Error("failed to close the connection")
 			}
 		})
 	}
 }
 
-// TestRedialInterval checks how often a disconnected replica is dialed, which is more often on the
-// local machine.
+// TestRedialInterval checks how often the client redials a disconnected replica. Local replicas are
+// redialed more often.
 func TestRedialInterval(t *testing.T) {
 	for target, most := range map[string]time.Duration{
 		"unix:///run/a.sock":             maxLocalDialBackoff,
@@ -127,19 +127,20 @@ func TestRedialInterval(t *testing.T) {
 				time.Sleep(time.Minute)
 				before := tries.Load()
 				time.Sleep(time.Minute)
-				// gRPC's jitter adds up to a fifth
+				// Allow for gRPC's backoff jitter of up to 20%.
 				if got, want := tries.Load()-before, int64(time.Minute*10/(most*12)); got < want {
-					t.Errorf("tried %d times in a minute, want %d at least", got, want)
+					t.Errorf("got %d dial attempts per minute, want at least %d", got, want)
 				}
 			})
 		})
 	}
 }
 
-// TestSocketBesideTLS asks a server without TLS on a socket, in a list with one that has TLS.
-func TestSocketBesideTLS(t *testing.T) {
+// TestUnixSocketSkipsTLS checks that a Unix socket uses plaintext even if another address in the
+// target list uses TLS.
+func TestUnixSocketSkipsTLS(t *testing.T) {
 	t.Parallel()
-	dir, err := os.MkdirTemp("", "consentd") // a short path, as sockets need
+	dir, err := os.MkdirTemp("", "consentd") // socket paths must be short
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -165,7 +166,7 @@ func TestSocketBesideTLS(t *testing.T) {
 	}
 }
 
-// TestDialHasItsOwnTimeout checks that WithTimeout limits questions, and neither Dial nor Ready.
+// TestDialHasItsOwnTimeout checks that WithTimeout applies to requests, but not to Dial or Ready.
 func TestDialHasItsOwnTimeout(t *testing.T) {
 	resetCallPool(t)
 	synctest.Test(t, func(t *testing.T) {
@@ -178,28 +179,30 @@ func TestDialHasItsOwnTimeout(t *testing.T) {
 			began := time.Now()
 			err := c.Ready(t.Context())
 			if (err == nil) != isReady || time.Since(began) > defaultTimeout {
-				t.Errorf("down for %s: error %v after %s", away, err, time.Since(began))
+				t.Errorf("Ready() during a %s outage = %v after %s, want ready = %t within %s",
+					away, err, time.Since(began), isReady, defaultTimeout)
 			}
 			time.Sleep(time.Minute)
 		}
 	})
 }
 
-// TestPortOfHTTP checks that Dial names the mistake if somebody takes the address of the HTTP API.
-func TestPortOfHTTP(t *testing.T) {
+// TestDialHTTPPort checks that Dial returns a specific error when given the HTTP API's address.
+func TestDialHTTPPort(t *testing.T) {
 	t.Parallel()
-	web := httptest.NewUnstartedServer(http.NotFoundHandler()) // as servers of older versions
+	web := httptest.NewUnstartedServer(http.NotFoundHandler()) // mimics older servers
 	web.Config.Protocols = new(http.Protocols)
 	web.Config.Protocols.SetUnencryptedHTTP2(true)
 	web.Start()
 	defer web.Close()
 	address := web.Listener.Addr().String()
 	if _, err := Dial(t.Context(), address); !errors.Is(err, errHTTPPort) {
-		t.Errorf("Dial returned %v", err)
+		t.Errorf("Dial(HTTP address) = %v, want errHTTPPort", err)
 	}
 	log := new(logtest.Recorder)
 	c := dial(t, address, WithoutWaiting(), WithLogger(log.Logger()))
 	if c.Allowed(t.Context(), anna, newsletter) || len(log.Lines("not gRPC")) != 1 {
-		t.Errorf("logged %s", log)
+		t.Errorf("Allowed() on an HTTP address logged %q, want a denial and one \"not gRPC\" line",
+			log)
 	}
 }

@@ -20,8 +20,8 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// TestErrorsHaveTheSameTypesEverywhere checks that type, reason and status of an error don't depend
-// on the kind of call or on the near cache.
+// TestErrorsHaveTheSameTypesEverywhere checks that an error's type, reason and status are the same
+// for streams, unary calls and the near cache.
 func TestErrorsHaveTheSameTypesEverywhere(t *testing.T) {
 	const missing = "missing"
 	r, stale := readOnlyFixture(t, 2), readOnlyFixture(t, 1)
@@ -86,7 +86,7 @@ func TestErrorsHaveTheSameTypesEverywhere(t *testing.T) {
 		for _, tt := range tests {
 			t.Run(tt.name+"/"+way, func(t *testing.T) {
 				c, ctx := c, tt.ctx
-				if tt.stale { // the lower bound makes the near cache stale too
+				if tt.stale { // a tiny staleness bound makes the near cache stale too
 					t.Parallel()
 					c = stale.dial(t,
 						append([]Option{WithoutWaiting(), WithMaxStaleness(time.Nanosecond)},
@@ -107,14 +107,14 @@ func wantError(t *testing.T, err error, reason string, code codes.Code, kind err
 	t.Helper()
 	var e *Error
 	if !errors.As(err, &e) || e.Reason != reason || !errors.Is(err, kind) {
-		t.Fatalf("error %v of reason %+v, want %s and %v", err, e, reason, kind)
+		t.Fatalf("got error %v (as *Error: %+v), want reason %s wrapping %v", err, e, reason, kind)
 	}
 	if strings.Contains(err.Error(), anna) {
-		t.Errorf("%v quotes a subject's id", err)
+		t.Errorf("error %q leaks the subject id", err)
 	}
 	s, ok := status.FromError(err)
 	if !ok || s.Code() != code {
-		t.Fatalf("status %v, want %v", s, code)
+		t.Fatalf("status.FromError() = %v, want code %v", s, code)
 	}
 	infos := 0
 	for _, detail := range s.Details() {
@@ -123,14 +123,15 @@ func wantError(t *testing.T, err error, reason string, code codes.Code, kind err
 			infos++
 		}
 	}
-	// gRPC may have created the error
+	// Deadline and cancellation errors may come from gRPC itself, without an ErrorInfo.
 	if infos != 1 && code != codes.DeadlineExceeded && code != codes.Canceled {
-		t.Errorf("%d details with the reason %s: %v", infos, reason, s.Details())
+		t.Errorf("got %d ErrorInfo details with reason %s, want 1; details: %v",
+			infos, reason, s.Details())
 	}
 }
 
-// TestResultsHaveTheSameErrors checks that a question among several has the same error as a single
-// one.
+// TestResultsHaveTheSameErrors checks that an item in CheckAll or BatchCheck fails with the same
+// error as a single Check.
 func TestResultsHaveTheSameErrors(t *testing.T) {
 	r := readOnlyFixture(t, 1)
 	for way, opts := range map[string][]Option{
@@ -138,8 +139,8 @@ func TestResultsHaveTheSameErrors(t *testing.T) {
 	} {
 		t.Run(way, func(t *testing.T) {
 			c := r.dial(t, opts...)
-			if !c.Allowed(t.Context(), anna, newsletter) { // and fills the near cache
-				t.Fatal("denied")
+			if !c.Allowed(t.Context(), anna, newsletter) { // also warms the near cache
+				t.Fatal("Allowed() = false, want true")
 			}
 			all, err := c.CheckAll(t.Context(), Question{Subject: anna}, newsletter, "no/such")
 			if err != nil {
@@ -162,14 +163,15 @@ func TestResultsHaveTheSameErrors(t *testing.T) {
 				})
 			wantError(t, err, "INVALID_ARGUMENT", codes.InvalidArgument, ErrInvalid)
 			if !strings.Contains(err.Error(), "questions[1].subject_type") {
-				t.Errorf("%v doesn't name the field", err)
+				t.Errorf("BatchCheck() error = %q, want it to mention questions[1].subject_type",
+					err)
 			}
 		})
 	}
 }
 
-// TestMistakesAreLogged checks that Allowed logs an error that only a developer can fix, once and
-// not for each call. No line contains a subject's id.
+// TestMistakesAreLogged checks that Allowed logs a programming error once, not on every call, and
+// never logs a subject id.
 func TestMistakesAreLogged(t *testing.T) {
 	r := readOnlyFixture(t, 1)
 	const customer = "customer-4711" // also a valid permission name
@@ -202,15 +204,16 @@ func TestMistakesAreLogged(t *testing.T) {
 				for range 100 {
 					c.Allowed(t.Context(), tt.subject, tt.permission)
 				}
-				c.Close() // ends all writes to the log
+				c.Close() // stops concurrent writes to the log
 				lines := strings.Count(log.String(), "check failed, denying")
 				if tt.want == "" && lines > 0 ||
 					tt.want != "" && (lines != 1 || !strings.Contains(log.String(), tt.want)) {
-					t.Errorf("logged %d times, want %q:\n%s", lines, tt.want, log.String())
+					t.Errorf("got %d failure log lines, want one containing %q (none if that is "+
+						"empty):\n%s", lines, tt.want, log.String())
 				}
 				for _, id := range []string{customer, anna} {
 					if strings.Contains(log.String(), id) {
-						t.Errorf("the log holds %s:\n%s", id, log.String())
+						t.Errorf("log leaks subject id %s:\n%s", id, log.String())
 					}
 				}
 			})
@@ -218,7 +221,7 @@ func TestMistakesAreLogged(t *testing.T) {
 	}
 }
 
-// TestMistakesAreLoggedByDefault checks that slog.Default() is used without a logger.
+// TestMistakesAreLoggedByDefault checks that the client uses slog.Default() if no logger is set.
 func TestMistakesAreLoggedByDefault(t *testing.T) {
 	var log bytes.Buffer
 	before := slog.Default()
@@ -226,11 +229,11 @@ func TestMistakesAreLoggedByDefault(t *testing.T) {
 	slog.SetDefault(slog.New(slog.NewTextHandler(&log, nil)))
 	readOnlyFixture(t, 1).dial(t).Allowed(t.Context(), anna, "no/such")
 	if !strings.Contains(log.String(), "no/such") {
-		t.Errorf("logged %q", log.String())
+		t.Errorf("default log output = %q, want it to contain \"no/such\"", log.String())
 	}
 }
 
-// TestGRPCErrorsAreExplained checks that gRPC's own errors get an explanation.
+// TestGRPCErrorsAreExplained checks that errors generated by gRPC itself get a descriptive message.
 func TestGRPCErrorsAreExplained(t *testing.T) {
 	for text, err := range map[string]error{
 		"context deadline exceeded": status.Error(codes.DeadlineExceeded,
@@ -241,19 +244,19 @@ func TestGRPCErrorsAreExplained(t *testing.T) {
 	} {
 		e := errorOf(err)
 		if e.Error() != text {
-			t.Errorf("%q, want %q", e, text)
+			t.Errorf("errorOf(%v) = %q, want %q", err, e, text)
 		}
 		wantError(t, e, "DEADLINE_EXCEEDED", codes.DeadlineExceeded, context.DeadlineExceeded)
 	}
 }
 
-// TestWritesHaveReasons checks the errors of writes.
+// TestWritesHaveReasons checks that Write errors have the expected reason and status code.
 func TestWritesHaveReasons(t *testing.T) {
 	c := readOnlyFixture(t, 1).dial(t)
 	past, cancel := context.WithDeadline(t.Context(), time.Now().Add(-time.Second))
 	defer cancel()
 	tried := withdrawal(anna)
-	tried.ValidateOnly = true // a real one would go on in the background
+	tried.ValidateOnly = true // a real write would continue in the background
 	_, err := c.Write(past, tried)
 	wantError(t, err, "DEADLINE_EXCEEDED", codes.DeadlineExceeded, context.DeadlineExceeded)
 	_, err = c.Write(t.Context(), withdrawal("J\xfcrgen"))
@@ -264,7 +267,7 @@ func TestWritesHaveReasons(t *testing.T) {
 type statusServer struct {
 	consentv1.UnimplementedPermissionServiceServer
 	status *status.Status
-	// Whether the status is the answer to a question on the stream, and not the end of the stream.
+	// item makes StreamCheck return the status per request instead of closing the stream with it.
 	item  bool
 	asked atomic.Int64
 }
@@ -295,9 +298,9 @@ func (s *statusServer) StreamCheck(
 	}
 }
 
-// TestNoErrorAllows checks for each reason and code that the client returns an error for errors.Is,
-// and that Allowed is false.
-func TestNoErrorAllows(t *testing.T) {
+// TestEveryErrorFailsClosed checks that the client fails closed for every error reason and status code:
+// Allowed returns false, and Check returns an error that works with errors.Is.
+func TestEveryErrorFailsClosed(t *testing.T) {
 	resetCallPool(t)
 	synctest.Test(t, func(t *testing.T) {
 		for _, known := range apierrors.Table {
@@ -324,20 +327,20 @@ func wantDenied(t *testing.T, name string, s *status.Status, want error) {
 		for _, opts := range [][]Option{{server}, {server, WithUnaryCalls()}} {
 			c := dial(t, oneAddress, opts...)
 			if c.Allowed(t.Context(), anna, newsletter) {
-				t.Errorf("%s: allowed", name)
+				t.Errorf("Allowed() with server error %s = true, want false", name)
 			}
 			answer, err := c.Check(t.Context(), Question{Subject: anna, Permission: newsletter})
 			if err == nil || answer != (Answer{}) || want != nil && item && !errors.Is(err, want) {
-				t.Errorf("%s, of the question %t: answer %+v, error %v, want %v", name, item,
-					answer, err, want)
+				t.Errorf("%s (per-item status: %t): Check() = %+v, %v, want a zero Answer and an "+
+					"error (sentinel: %v)", name, item, answer, err, want)
 			}
 			c.Close()
 		}
 	}
 }
 
-// TestExhaustedResources checks that an oversized message is told apart from a proxy's rate limit,
-// which has the same code.
+// TestExhaustedResources checks that the client distinguishes an oversized message from a proxy's
+// rate limit, although both use ResourceExhausted.
 func TestExhaustedResources(t *testing.T) {
 	for message, want := range map[string]error{
 		"grpc: received message larger than max (5000000 vs. 4194304)":       ErrTooLarge,
@@ -347,10 +350,10 @@ func TestExhaustedResources(t *testing.T) {
 	} {
 		err := errorOf(status.Error(codes.ResourceExhausted, message))
 		if !errors.Is(err, want) {
-			t.Errorf("%s: %v, want %v", message, err, want)
+			t.Errorf("errorOf(%q) = %v, want %v", message, err, want)
 		}
 		if again := apierrors.Question.After(err); again != errors.Is(want, consent.ErrOverloaded) {
-			t.Errorf("%s: asked again: %t", message, again)
+			t.Errorf("error %q: retryable = %t, want %t", message, again, !again)
 		}
 	}
 }

@@ -32,8 +32,8 @@ purposes:
 tcf: {vendor: 755, consent: [1, 3, 4]}
 `
 
-// A denial is an answer with a reason. An error means that there is no answer, and is never a
-// permission.
+// A denial is a successful response with a reason. An error means that no decision is available,
+// and must never be treated as permission.
 func ExampleClient_Check() {
 	ctx, target, stop := replica()
 	defer stop()
@@ -60,8 +60,8 @@ func ExampleClient_Check() {
 	// ben@example.com false NO_CONSENT
 }
 
-// A shop still decides by a table of its own, and compares. The server's metrics count the
-// comparisons, and the shop gets each difference.
+// In shadow mode, a shop still decides from its own table and calls Compare for each decision. The
+// server's metrics count the comparisons, and a callback receives each mismatch.
 func ExampleClient_Compare() {
 	ctx, target, stop := replica()
 	defer stop()
@@ -80,15 +80,15 @@ func ExampleClient_Compare() {
 			fmt.Println("mail for", subject)
 		}
 	}
-	c.Close() // sends the last comparisons
+	c.Close() // flushes pending comparisons
 	// Unordered output:
 	// mail for anna@example.com
 	// mail for ben@example.com
 	// ben@example.com is true in the table, but NO_CONSENT
 }
 
-// A request may know a person by several ids, and carry a consent string. The answer takes all of
-// them into account.
+// A request can include a person's aliases and a consent string. The decision takes all of them
+// into account.
 func ExampleQuestion() {
 	ctx, target, stop := ownReplica()
 	defer stop()
@@ -98,7 +98,7 @@ func ExampleQuestion() {
 		return
 	}
 	defer c.Close()
-	// somebody refused the newsletter without being logged in
+	// A logged-out visitor refused the newsletter.
 	_, err = c.Write(ctx, &consentv1.WriteEventsRequest{Events: []*consentv1.Event{{
 		Subject: "cookie-8813", Kind: consentv1.EventKind_EVENT_KIND_REFUSED,
 		Scope: &consentv1.Scope{Permissions: []string{"newsletter/email"}},
@@ -125,7 +125,7 @@ func ExampleQuestion() {
 
 // An ad exchange lists its bidders in Signals.Vendors, and looks each one up in the answer.
 func ExampleAnswer_AllowsVendor() {
-	answer := client.Answer{AllowedVendors: &client.Vendors{2, 755}} // of a Check
+	answer := client.Answer{AllowedVendors: &client.Vendors{2, 755}} // as returned by Check
 	for _, bidder := range []uint32{12, 755} {
 		fmt.Println(bidder, answer.AllowsVendor(bidder))
 	}
@@ -134,7 +134,7 @@ func ExampleAnswer_AllowsVendor() {
 	// 755 true
 }
 
-// Allowed is enough for callers that only branch. It is false on every error.
+// Use Allowed if you only need a boolean. It returns false on any error.
 func ExampleClient_Allowed() {
 	ctx, target, stop := replica()
 	defer stop()
@@ -151,7 +151,7 @@ func ExampleClient_Allowed() {
 	// false
 }
 
-// Calls continue the trace of their context. WithUnaryCalls gives each check a span.
+// Calls propagate the trace in their context. With WithUnaryCalls, each check gets its own span.
 func ExampleWithDialOptions() {
 	ctx, target, stop := replica()
 	defer stop()
@@ -166,7 +166,7 @@ func ExampleWithDialOptions() {
 	// Output: true
 }
 
-// Several permissions of one subject cost one lookup.
+// CheckAll checks several permissions for one subject with a single lookup.
 func ExampleClient_CheckAll() {
 	ctx, target, stop := replica()
 	defer stop()
@@ -195,7 +195,7 @@ func ExampleClient_CheckAll() {
 	// newsletter/fax unknown: true
 }
 
-// A batch is answered from one view of the data.
+// All checks in a batch use the same view of the data.
 func ExampleClient_BatchCheck() {
 	ctx, target, stop := replica()
 	defer stop()
@@ -221,8 +221,8 @@ func ExampleClient_BatchCheck() {
 	// false
 }
 
-// An audience of any size is read lazily, and answered chunk by chunk. AllowedSubjects rechecks if
-// the answers expire while the loop is running.
+// CheckSegment reads an audience of any size lazily and returns the results in chunks.
+// AllowedSubjects rechecks results that expire while the loop is running.
 func ExampleClient_CheckSegment() {
 	ctx, target, stop := replica()
 	defer stop()
@@ -247,7 +247,8 @@ func ExampleClient_CheckSegment() {
 	// a mail to anna@example.com
 }
 
-// A "no" under any id of a person counts: here the cookie's objection for Anna.
+// An opt-out under any of a person's ids applies. Here, the objection recorded for a cookie applies
+// to Anna.
 func ExampleClient_CheckPeople() {
 	ctx, target, stop := ownReplica()
 	defer stop()
@@ -273,7 +274,7 @@ func ExampleClient_CheckPeople() {
 	// anna@example.com false OBJECTED_MARKETING
 }
 
-// RPCs without a method of Client are called over Conn.
+// Use Conn and Retry to call RPCs that have no Client method.
 func ExampleClient_Retry() {
 	ctx, target, stop := replica()
 	defer stop()
@@ -294,7 +295,7 @@ func ExampleClient_Retry() {
 	// [newsletter/email newsletter/post ads] <nil>
 }
 
-// A misspelled permission is an error, so that no withdrawal gets lost.
+// A misspelled permission returns an error, so that a withdrawal is never silently lost.
 func ExampleClient_Withdraw() {
 	ctx, target, stop := ownReplica()
 	defer stop()
@@ -313,7 +314,7 @@ func ExampleClient_Withdraw() {
 	// false
 }
 
-// A consent counts with its proof.
+// Grant records a consent together with the proof that makes it valid.
 func ExampleClient_Grant() {
 	ctx, target, stop := ownReplica()
 	defer stop()
@@ -334,7 +335,7 @@ func ExampleClient_Grant() {
 	// true
 }
 
-// All later answers to a client include its writes, from any replica.
+// A client always reads its own writes, whichever replica responds.
 func ExampleClient_Write() {
 	ctx, target, stop := ownReplica()
 	defer stop()
@@ -390,7 +391,7 @@ func ExampleClient_Explain() {
 	// REASON_NO_CONSENT REMEDY_USE_ANOTHER_CHANNEL
 }
 
-// A near cache answers checks from the process's own memory, never staler than promised.
+// A near cache serves checks from process memory, within the staleness bound.
 func ExampleWithNearCache() {
 	ctx, target, stop := replica()
 	defer stop()
@@ -408,7 +409,7 @@ func ExampleWithNearCache() {
 	// true true <nil>
 }
 
-// A replica answers while the sidecar on this machine restarts.
+// The client falls back to a replica while the local sidecar restarts.
 func ExampleWithFallback() {
 	ctx, target, stop := replica()
 	defer stop()
@@ -423,11 +424,11 @@ func ExampleWithFallback() {
 	// true
 }
 
-// Clients of several tenants share everything but the tenant.
+// The client authenticates with a token that it reads from a file.
 func ExampleWithTokenFile() {
 	ctx, target, stop := replica()
 	defer stop()
-	// an operator made the token by 'consentd caller add'
+	// An operator creates the token with 'consentd caller add'.
 	file := filepath.Join(os.TempDir(), fmt.Sprintf("consentd-example-%d.token", os.Getpid()))
 	if err := os.WriteFile(file, []byte("cd_example"), 0o600); err != nil {
 		fmt.Println(err)
@@ -444,7 +445,7 @@ func ExampleWithTokenFile() {
 	// Output: true
 }
 
-// The server has a certificate of the company's own CA.
+// The server's certificate is signed by a private CA.
 func ExampleTLSFiles() {
 	secured, err := client.TLSFiles{CA: "/etc/consentd/ca.pem"}.Config()
 	if err != nil {
@@ -477,7 +478,7 @@ func ExampleClient_ForTenant() {
 	// true
 }
 
-// Connections to other machines need TLS or an explicit exception.
+// Remote connections require TLS unless plaintext is explicitly enabled.
 func ExampleConnect() {
 	_, err := client.Connect("10.0.0.1:7433,10.0.0.2:7433", client.ConnOptions{})
 	fmt.Println(errors.Is(err, client.ErrPlaintext))
@@ -491,9 +492,9 @@ func ExampleConnect() {
 	// <nil>
 }
 
-// replica returns the address of a replica with a newsletter subscription of Anna. Examples that
-// write use ownReplica. A program dials the address that "consentd serve" or "consentd sidecar"
-// prints.
+// replica returns the address of a shared replica where Anna is subscribed to the newsletter.
+// Examples that write use ownReplica. A real program dials the address that "consentd serve" or
+// "consentd sidecar" prints.
 func replica() (ctx context.Context, target string, stop func()) {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	return ctx, sharedReplica(), cancel

@@ -17,20 +17,21 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 )
 
-// moment returns the current time, once everything that follows has a later one.
+// moment returns the current time, after waiting long enough that subsequent events get a later
+// timestamp.
 func moment(t *testing.T) *timestamppb.Timestamp {
 	t.Helper()
 	now := time.Now().Truncate(time.Millisecond)
 	awaitNil(t, func() error {
 		if time.Since(now) < 2*time.Millisecond {
-			return fmt.Errorf("it is still %s", now)
+			return fmt.Errorf("clock has not advanced past %s", now)
 		}
 		return nil
 	})
 	return timestamppb.New(now)
 }
 
-// pastAnswer returns the explanation of the newsletter at a time.
+// pastAnswer returns the explanation for the newsletter permission as of the given time.
 func pastAnswer(
 	t *testing.T, c *Client, q *consentv1.ExplainRequest, at *timestamppb.Timestamp,
 ) *consentv1.Explanation {
@@ -45,12 +46,13 @@ func pastAnswer(
 	answer := explanation.GetAnswer()
 	if !proto.Equal(reply.GetAt(), at) || reply.GetRelease() != "1.2.3" ||
 		answer.GetCacheFor() != nil || answer.GetNextChange() != nil {
-		t.Errorf("a past answer looks like one of now: %v", reply)
+		t.Errorf("Explain(past time) = %v, want at and release set, and no cache_for or "+
+			"next_change", reply)
 	}
 	return explanation
 }
 
-// TestPastAnswer asks about the times before and after a withdrawal that was entered late, and
+// TestPastAnswer checks point-in-time explanations before and after a backdated withdrawal, and
 // after an erasure.
 func TestPastAnswer(t *testing.T) {
 	r := newFixture(t, 1, func(o *server.Options) { o.Release = "1.2.3" })
@@ -66,8 +68,8 @@ func TestPastAnswer(t *testing.T) {
 	check := func(what string, e *consentv1.Explanation, reason, hindsight consentv1.Reason) {
 		t.Helper()
 		if e.GetAnswer().GetReason() != reason || e.GetInHindsight().GetReason() != hindsight {
-			t.Errorf("%s: %v, in hindsight %v; want %s and %s", what, e.GetAnswer(),
-				e.GetInHindsight(), reason, hindsight)
+			t.Errorf("%s: got Answer %v and InHindsight %v, want reasons %s and %s",
+				what, e.GetAnswer(), e.GetInHindsight(), reason, hindsight)
 		}
 	}
 	const allowed, withdrawn, same = consentv1.Reason_REASON_CONSENT,
@@ -83,7 +85,8 @@ func TestPastAnswer(t *testing.T) {
 	also := &consentv1.ExplainRequest{Subject: nobody, AlsoKnownAs: []string{anna}}
 	if e := pastAnswer(t, c, also, after); e.GetAnswer().GetReason() != withdrawn ||
 		len(e.GetDeniedBy()) != 1 {
-		t.Errorf("with the no under another id: %v", e)
+		t.Errorf("Explain() with a withdrawal under an alias = %v, want WITHDRAWN and one "+
+			"DeniedBy entry", e)
 	}
 
 	write(&consentv1.Event{Subject: anna, Kind: consentv1.EventKind_EVENT_KIND_ERASED})
@@ -91,14 +94,16 @@ func TestPastAnswer(t *testing.T) {
 		unknown := status.FromProto(pastAnswer(t, c, q, after).GetStatus())
 		if unknown.Code() != codes.FailedPrecondition ||
 			!strings.Contains(unknown.Message(), "was erased at "+time.Now().UTC().Format("2006")) {
-			t.Errorf("after an erasure: %v", unknown)
+			t.Errorf("Explain(past time) after an erasure = %v, want FailedPrecondition with the "+
+				"erasure time", unknown)
 		}
 	}
 	check("after the erasure", pastAnswer(t, c, asked, moment(t)), consentv1.Reason_REASON_ERASED,
 		same)
 }
 
-// TestAnswerBeforeFirstPolicy expects the answer in both fields in which released callers read it.
+// TestAnswerBeforeFirstPolicy expects the decision in both Answer and InHindsight, because released
+// clients read it from either field.
 func TestAnswerBeforeFirstPolicy(t *testing.T) {
 	c := newFixture(t, 1, func(o *server.Options) { o.Release = "1.2.3" }).dial(t)
 	late := withdrawal(anna)
@@ -124,19 +129,21 @@ func TestAnswerBeforeFirstPolicy(t *testing.T) {
 		if e.GetAnswer().GetReason() != tt.answer ||
 			e.GetInHindsight().GetReason() != tt.hindsight ||
 			len(e.GetOtherEventsInHindsight()) != len(tt.also) {
-			t.Errorf("%s: %v, want %s and in hindsight %s", tt.name, e, tt.answer, tt.hindsight)
+			t.Errorf("%s: Explain() = %v, want Answer %s and InHindsight %s",
+				tt.name, e, tt.answer, tt.hindsight)
 		}
 	}
 }
 
-// TestOldServersIgnoreTheTime checks that an answer of now is an error if a past one was requested.
+// TestOldServersIgnoreTheTime checks that Explain fails if an old server ignores the requested time
+// and returns the current decision.
 func TestOldServersIgnoreTheTime(t *testing.T) {
 	for _, isNew := range []bool{false, true} {
 		resetCallPool(t)
 		synctest.Test(t, func(t *testing.T) {
 			c, replicas := dialMemory(t, eachReplica)
 			replicas[1].considers.Store(isNew)
-			synctest.Wait() // until all are connected
+			synctest.Wait() // wait for all replicas to connect
 			reply, err := c.Explain(t.Context(), &consentv1.ExplainRequest{
 				Subject: anna, At: timestamppb.New(time.Now().Add(-time.Hour)),
 			})
@@ -144,13 +151,14 @@ func TestOldServersIgnoreTheTime(t *testing.T) {
 				t.Error(err)
 			}
 			if !isNew && (reply != nil || !errors.Is(err, consent.ErrUpgrade)) {
-				t.Errorf("%v, %v; want %v", reply, err, consent.ErrUpgrade)
+				t.Errorf("Explain(past time) on old servers = %v, %v, want error %v",
+					reply, err, consent.ErrUpgrade)
 			}
 		})
 	}
 }
 
-func TestPastQuestions(t *testing.T) {
+func TestExplainRejectsInvalidAt(t *testing.T) {
 	c := readOnlyFixture(t, 1).dial(t)
 	now, hour := time.Now(), time.Hour
 	for name, q := range map[string]*consentv1.ExplainRequest{
@@ -161,7 +169,7 @@ func TestPastQuestions(t *testing.T) {
 	} {
 		q.Subject = anna
 		if _, err := c.Explain(t.Context(), q); err == nil || !strings.Contains(err.Error(), name) {
-			t.Errorf("%s: %v", name, err)
+			t.Errorf("Explain() = %v, want an error containing %q", err, name)
 		}
 	}
 }

@@ -16,7 +16,7 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// shortCheck makes a check with the deadline of a request for ads, and returns how long it took.
+// shortCheck runs a check with a short deadline, as an ad server would, and returns its duration.
 func shortCheck(t *testing.T, c *Client, deadline time.Duration) (took time.Duration, err error) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), deadline)
@@ -26,9 +26,9 @@ func shortCheck(t *testing.T, c *Client, deadline time.Duration) (took time.Dura
 	return time.Since(began), err
 }
 
-// TestSidecarWithoutReplicas checks that a sidecar's STALE ends questions with a short deadline at
-// once, and so does its health, which follows a moment later. The clock is synctest's: only waiting
-// takes time.
+// TestSidecarWithoutReplicas checks that requests with a short deadline fail immediately when a
+// sidecar returns STALE, and also once its health check fails shortly afterwards. Under synctest,
+// time advances only while waiting.
 func TestSidecarWithoutReplicas(t *testing.T) {
 	for way, opts := range map[string][]Option{"stream": nil, "unary": {WithUnaryCalls()}} {
 		t.Run(way, func(t *testing.T) {
@@ -40,7 +40,8 @@ func TestSidecarWithoutReplicas(t *testing.T) {
 					for range 100 {
 						took, err := shortCheck(t, c, 20*time.Millisecond)
 						if took > 0 || (err == nil) != answers {
-							t.Fatalf("%s: error %v after %s", when, err, took)
+							t.Fatalf("%s: Check() = %v after %s, want an immediate return with "+
+								"success = %t", when, err, took, answers)
 						}
 						time.Sleep(10 * time.Millisecond)
 					}
@@ -60,9 +61,9 @@ func TestSidecarWithoutReplicas(t *testing.T) {
 	}
 }
 
-// TestHiccups checks that questions outlast an interruption that ends before their deadline, if
-// that has a chance: a tenth of the interruption so far is left. With a low staleness bound, a
-// change of leader is one.
+// TestHiccups checks that a request survives a brief outage that ends before its deadline. The
+// client waits as long as the remaining time is at least a tenth of the outage so far. With a low
+// staleness bound, a leader change causes such an outage.
 func TestHiccups(t *testing.T) {
 	for _, target := range []string{oneAddress, eachReplica} {
 		t.Run(target, func(t *testing.T) {
@@ -79,7 +80,7 @@ func TestHiccups(t *testing.T) {
 					time.Sleep(tt.since)
 					time.AfterFunc(tt.deadline/4, func() { n.setReady(t, true) })
 					if _, err := shortCheck(t, c, tt.deadline); err != nil {
-						t.Errorf("%s after the replicas became unready, with %s left: %v",
+						t.Errorf("Check() %s into a brief outage with a %s deadline = %v, want nil",
 							tt.since, tt.deadline, err)
 					}
 					time.Sleep(10 * time.Second)
@@ -89,9 +90,9 @@ func TestHiccups(t *testing.T) {
 	}
 }
 
-// TestFrozenReplicas checks that questions with a short deadline fail at once while all replicas
-// are frozen and can't be connected to, except for one in a second. So does a near cache that has
-// become stale. On one CPU, a question is sent while gRPC loses the connection of its stream.
+// TestFrozenReplicas checks that requests with a short deadline fail fast while all replicas are
+// frozen and unreachable, except for one request per second. The same applies with a stale near
+// cache. With GOMAXPROCS=1, a request is sent just as gRPC loses the stream's connection.
 func TestFrozenReplicas(t *testing.T) {
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
 	for way, opts := range map[string][]Option{
@@ -107,7 +108,8 @@ func TestFrozenReplicas(t *testing.T) {
 				for _, r := range replicas {
 					r.freeze(true)
 				}
-				// Until the connections are closed as silent, and the near cache is stale.
+				// Keep checking until the unresponsive connections are closed and the near cache is
+				// stale.
 				for range 50 {
 					_, _ = shortCheck(t, c, 20*time.Millisecond)
 					time.Sleep(40 * time.Millisecond)
@@ -116,7 +118,7 @@ func TestFrozenReplicas(t *testing.T) {
 				for time.Since(began) < 10*time.Second {
 					took, err := shortCheck(t, c, 20*time.Millisecond)
 					if err == nil {
-						t.Fatal("a frozen replica answered")
+						t.Fatal("Check() with all replicas frozen succeeded, want an error")
 					}
 					if took > 0 {
 						slow++
@@ -124,7 +126,7 @@ func TestFrozenReplicas(t *testing.T) {
 					time.Sleep(10 * time.Millisecond)
 				}
 				if slow > 10 {
-					t.Errorf("%d questions waited within ten seconds", slow)
+					t.Errorf("%d checks blocked in 10s, want at most 10", slow)
 				}
 				for _, r := range replicas {
 					r.freeze(false)
@@ -133,20 +135,21 @@ func TestFrozenReplicas(t *testing.T) {
 					_, err := shortCheck(t, c, 20*time.Millisecond)
 					return err
 				}); longest > time.Second {
-					t.Errorf("the replicas were back for %s before they were asked", longest)
+					t.Errorf("client took %s to use the recovered replicas, want at most 1s",
+						longest)
 				}
 			})
 		})
 	}
 }
 
-// TestHangingQuestions covers a server that answers health checks, but no questions.
+// TestHangingQuestions covers a server that passes health checks but hangs on requests.
 func TestHangingQuestions(t *testing.T) {
 	for _, tt := range []struct {
 		name           string
 		timeout        time.Duration
-		unanswered     int           // questions in a row
-		pause, patient time.Duration // before the next question, and its time if that is another
+		unanswered     int           // consecutive timeouts
+		pause, patient time.Duration // next request's delay and timeout override
 		failsAtOnce    bool
 	}{
 		{name: "three questions", timeout: 200 * time.Millisecond, unanswered: 3, failsAtOnce: true},
@@ -169,11 +172,12 @@ func TestHangingQuestions(t *testing.T) {
 				replicas[0].question = func(context.Context) error { <-back; return nil }
 				for range tt.unanswered {
 					if _, err := shortCheck(t, c, tt.timeout); err == nil {
-						t.Fatal("a hanging server answered")
+						t.Fatal("Check() on a hung server succeeded, want an error")
 					}
 				}
 
-				// The late answers close the circuit breaker, so a failure must come before them.
+				// Late responses close the circuit breaker, so hold them back if the check should
+				// fail fast.
 				if !tt.failsAtOnce {
 					close(back)
 				}
@@ -181,7 +185,8 @@ func TestHangingQuestions(t *testing.T) {
 				took, err := shortCheck(t, c, cmp.Or(tt.patient, tt.timeout))
 				if took > 0 || errors.Is(err, ErrUnreachable) != tt.failsAtOnce ||
 					!tt.failsAtOnce && err != nil {
-					t.Fatalf("%v after %s, want a failure at once: %t", err, took, tt.failsAtOnce)
+					t.Fatalf("Check() = %v after %s, want an immediate return with "+
+						"ErrUnreachable = %t", err, took, tt.failsAtOnce)
 				}
 
 				if tt.failsAtOnce {
@@ -190,7 +195,7 @@ func TestHangingQuestions(t *testing.T) {
 				}
 				for range 2 {
 					if _, err := shortCheck(t, c, tt.timeout); err != nil {
-						t.Errorf("after the outage: %v", err)
+						t.Errorf("Check() after the outage = %v, want nil", err)
 					}
 				}
 			})
@@ -198,8 +203,8 @@ func TestHangingQuestions(t *testing.T) {
 	}
 }
 
-// TestUnansweredQuestions checks that they are counted and logged, so that a silent denial of
-// everybody is seen.
+// TestUnansweredQuestions checks that failed checks are counted and logged, so that an outage
+// doesn't silently deny everyone.
 func TestUnansweredQuestions(t *testing.T) {
 	resetCallPool(t)
 	synctest.Test(t, func(t *testing.T) {
@@ -214,30 +219,30 @@ func TestUnansweredQuestions(t *testing.T) {
 			_, err := c.Check(t.Context(), Question{Subject: anna, Permission: newsletter})
 			_, allErr := c.CheckAll(t.Context(), Question{Subject: anna}, newsletter)
 			if err == nil || allErr == nil || c.Allowed(t.Context(), anna, newsletter) {
-				t.Fatal("a server that is down answered")
+				t.Fatal("a check succeeded while the server was down, want an error")
 			}
-			c.Allowed(cancelled, anna, newsletter) // nobody needs the answer
+			c.Allowed(cancelled, anna, newsletter) // canceled checks aren't counted
 		}
 		ask()
 		if got := c.Unanswered(); got != 3 {
-			t.Errorf("%d unanswered questions, want 3", got)
+			t.Errorf("Unanswered() = %d, want 3", got)
 		}
 		ask()
 		if c.Allowed(t.Context(), "", newsletter) || c.Unanswered() != 6 {
-			t.Error("a visitor without an id is allowed, or an outage")
+			t.Error("Allowed(empty id) returned true or was counted in Unanswered(), want neither")
 		}
 		time.Sleep(unansweredInterval)
 		ask()
 		lines := log.Warnings()
 		if len(lines) != 2 || !strings.Contains(lines[0], "count=1 ") ||
 			!strings.Contains(lines[1], "count=6 ") {
-			t.Errorf("logged %q, want lines for 1 and 6 questions", lines)
+			t.Errorf("warnings = %q, want two lines with count=1 and count=6", lines)
 		}
 	})
 }
 
-// TestNearCacheKeepsTimeout checks that questions of which the near cache knows nothing end in time
-// while the replicas are frozen.
+// TestNearCacheKeepsTimeout checks that near cache misses honor the timeout while the replicas are
+// frozen.
 func TestNearCacheKeepsTimeout(t *testing.T) {
 	resetCallPool(t)
 	synctest.Test(t, func(t *testing.T) {
@@ -260,13 +265,15 @@ func TestNearCacheKeepsTimeout(t *testing.T) {
 		} {
 			began := time.Now()
 			if err := ask(); err == nil || time.Since(began) > timeout {
-				t.Errorf("%s: error %v after %s", name, err, time.Since(began))
+				t.Errorf("%s returned %v after %s, want an error within %s",
+					name, err, time.Since(began), timeout)
 			}
 		}
 	})
 }
 
-// TestLateAnswersKeepTheBreakerClosed has a server whose answers all come after their deadlines.
+// TestLateAnswersKeepTheBreakerClosed checks that the circuit breaker stays closed if the server
+// responds, even though every response misses its deadline.
 func TestLateAnswersKeepTheBreakerClosed(t *testing.T) {
 	resetCallPool(t)
 	synctest.Test(t, func(t *testing.T) {
@@ -276,14 +283,15 @@ func TestLateAnswersKeepTheBreakerClosed(t *testing.T) {
 		}
 		for range 50 {
 			if _, err := shortCheck(t, c, 20*time.Millisecond); !isTimeout(err) {
-				t.Fatalf("%v, want a timeout", err)
+				t.Fatalf("Check() = %v, want a timeout", err)
 			}
 			time.Sleep(80 * time.Millisecond)
 		}
 	})
 }
 
-// TestStalledServersAreAvoided has one of three servers hang in each check.
+// TestStalledServersAreAvoided checks that the client fails over when one of three servers hangs on
+// every check.
 func TestStalledServersAreAvoided(t *testing.T) {
 	resetCallPool(t)
 	synctest.Test(t, func(t *testing.T) {
@@ -294,7 +302,7 @@ func TestStalledServersAreAvoided(t *testing.T) {
 			_, err := shortCheck(t, c, 20*time.Millisecond)
 			return err
 		}); longest > time.Second {
-			t.Errorf("no answer for %v", longest)
+			t.Errorf("checks failed for %v, want recovery within 1s", longest)
 		}
 	})
 }

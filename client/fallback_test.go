@@ -28,16 +28,16 @@ const (
 	itsReplicas = "127.0.0.1:2,127.0.0.1:3"
 )
 
-// dialSidecar returns a client of a sidecar with two replicas behind it.
+// dialSidecar returns a client connected to a sidecar, with two replicas as the fallback.
 func dialSidecar(t *testing.T, opts ...Option) (*Client, *testNetwork) {
 	t.Helper()
 	c, n := dialNetwork(t, sidecar, append(opts, WithFallback(itsReplicas))...)
-	synctest.Wait() // until all are connected
+	synctest.Wait() // wait for all servers to connect
 	return c, n
 }
 
-// TestFallbackWhileSidecarIsAway checks that all calls go to a replica at once while the sidecar is
-// down or frozen, and back when it has returned.
+// TestFallbackWhileSidecarIsAway checks that all calls immediately fail over to a replica while the
+// sidecar is down or frozen, and fail back once it recovers.
 func TestFallbackWhileSidecarIsAway(t *testing.T) {
 	for name, setAway := range map[string]func(*testNetwork, bool){
 		"down":   func(n *testNetwork, away bool) { n.setDown(away, 0) },
@@ -51,12 +51,13 @@ func TestFallbackWhileSidecarIsAway(t *testing.T) {
 					askAll := func() {
 						t.Helper()
 						if !c.Allowed(t.Context(), anna, newsletter) {
-							t.Error("Allowed got no answer")
+							t.Error("Allowed() = false, want true")
 						}
 						for chunk, err := range c.CheckSegment(t.Context(),
 							Segment{Permission: newsletter}, slices.Values([]string{anna})) {
 							if err != nil || !chunk.Allowed(0) {
-								t.Errorf("CheckSegment: %v", err)
+								t.Errorf("CheckSegment() denied the subject (error %v), want ALLOW",
+									err)
 							}
 						}
 						if err := c.Withdraw(t.Context(), anna, newsletter); err != nil {
@@ -71,13 +72,15 @@ func TestFallbackWhileSidecarIsAway(t *testing.T) {
 						time.Sleep(time.Minute)
 						askAll()
 						if callCount(n.replicas[1:]) == direct {
-							t.Error("no replica was asked")
+							t.Error("fallback replicas got no calls while the sidecar was " +
+								"unavailable")
 						}
 						setAway(n, false)
 						time.Sleep(5 * time.Second)
 						c.Allowed(t.Context(), anna, newsletter)
 						if s := c.streams.current.Load(); s != nil && s.replica.order > 0 {
-							t.Error("checks still go to a replica")
+							t.Error("check stream still uses a fallback replica after the sidecar " +
+								"recovered")
 						}
 						direct = callCount(n.replicas[1:])
 						for range 50 {
@@ -85,7 +88,8 @@ func TestFallbackWhileSidecarIsAway(t *testing.T) {
 							time.Sleep(4 * time.Second)
 						}
 						if more := callCount(n.replicas[1:]) - direct; more > 0 {
-							t.Errorf("%d calls to the replicas while the sidecar is there", more)
+							t.Errorf("fallback replicas got %d calls while the sidecar was "+
+								"healthy, want 0", more)
 						}
 					}
 				})
@@ -94,14 +98,15 @@ func TestFallbackWhileSidecarIsAway(t *testing.T) {
 	}
 }
 
-// TestFallbackIsAsNew checks that another server has to know what the last answer knew.
-func TestFallbackIsAsNew(t *testing.T) {
+// TestFallbackKeepsMonotonicReads checks monotonic reads: after a failover, the client requires at least the
+// revision of its last response.
+func TestFallbackKeepsMonotonicReads(t *testing.T) {
 	resetCallPool(t)
 	synctest.Test(t, func(t *testing.T) {
 		c, n := dialSidecar(t, WithUnaryCalls())
-		for range 2 { // the second question is for another server
+		for range 2 { // the second check goes to a fallback
 			if !c.Allowed(t.Context(), anna, newsletter) {
-				t.Fatal("no answer")
+				t.Fatal("Allowed() = false, want true")
 			}
 			n.setDown(true, 0)
 		}
@@ -110,12 +115,13 @@ func TestFallbackIsAsNew(t *testing.T) {
 				return
 			}
 		}
-		t.Errorf("no replica had to know %s", memoryRevision)
+		t.Errorf("no fallback request required revision %s", memoryRevision)
 	})
 }
 
-// TestFallbackCannotHelp checks that an error which every server would return ends the question.
-func TestFallbackCannotHelp(t *testing.T) {
+// TestNoFallbackOnPermanentError checks that the client doesn't fail over on an error that every server
+// would return.
+func TestNoFallbackOnPermanentError(t *testing.T) {
 	resetCallPool(t)
 	synctest.Test(t, func(t *testing.T) {
 		c, n := dialSidecar(t, WithUnaryCalls())
@@ -123,13 +129,13 @@ func TestFallbackCannotHelp(t *testing.T) {
 			status.Convert(statusWithReason(t, codes.NotFound, "UNKNOWN_TENANT")))
 		_, err := c.Check(t.Context(), Question{Subject: anna, Permission: newsletter})
 		if asked := callCount(n.replicas); !errors.Is(err, consent.ErrUnknownTenant) || asked != 1 {
-			t.Errorf("%d servers were asked: %v", asked, err)
+			t.Errorf("Check() = %v after %d attempts, want ErrUnknownTenant after 1", err, asked)
 		}
 	})
 }
 
-// TestFallbackAdmitsRefusedCaller checks that every call goes to the next server if one refuses the
-// caller, and that the error names the refusal if all do.
+// TestFallbackAdmitsRefusedCaller checks that every call fails over when a server rejects the
+// caller's credentials, and returns the auth error if all servers reject them.
 func TestFallbackAdmitsRefusedCaller(t *testing.T) {
 	known, r := callers.NewToken(), newFixture(t, 0)
 	serve := func(roles ...string) (address string) {
@@ -165,20 +171,23 @@ func TestFallbackAdmitsRefusedCaller(t *testing.T) {
 			}
 			for call, do := range calls(admitted) {
 				if err := do(t.Context()); err != nil {
-					t.Errorf("%s, %s, %s: %v", name, way, call, err)
+					t.Errorf("token %q, %s: %s() with an authorized fallback = %v, want nil",
+						name, way, call, err)
 				}
 			}
 			for call, do := range calls(refused) {
 				err := do(t.Context())
 				if !isAuthError(err) || errors.Is(err, ErrUnreachable) {
-					t.Errorf("%s, %s, %s, all refuse: %v", name, way, call, err)
+					t.Errorf("token %q, %s: %s() rejected by all servers = %v, want an auth error",
+						name, way, call, err)
 				}
 			}
 		}
 	}
 }
 
-// TestFallbackOfHTTPPort checks that a mistaken address is logged although the fallback answers.
+// TestFallbackOfHTTPPort checks that dialing the HTTP port by mistake is logged even if the
+// fallback works.
 func TestFallbackOfHTTPPort(t *testing.T) {
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -193,12 +202,13 @@ func TestFallbackOfHTTPPort(t *testing.T) {
 	if !c.Allowed(t.Context(), anna, newsletter) ||
 		len(log.Lines(listener.Addr().String())) != 1 ||
 		len(log.Lines("use the --listen address")) != 1 {
-		t.Errorf("logged %s", log)
+		t.Errorf("Allowed() logged %q, want ALLOW from the fallback and one line about the HTTP "+
+			"address", log)
 	}
 }
 
-// TestFallbackHasItsOwnCredentials checks that a sidecar and a replica with TLS each get the token
-// that is theirs.
+// TestFallbackHasItsOwnCredentials checks that a plaintext sidecar and a TLS replica each receive
+// the token configured for them.
 func TestFallbackHasItsOwnCredentials(t *testing.T) {
 	t.Parallel()
 	server := testca.New(t).Issue(t, "consentd.example")
@@ -225,12 +235,13 @@ func TestFallbackHasItsOwnCredentials(t *testing.T) {
 	} {
 		if _, err := c.Check(t.Context(),
 			Question{Subject: anna, Permission: newsletter}); err != nil {
-			t.Errorf("%s: %v", name, err)
+			t.Errorf("Check() via %s = %v, want nil", name, err)
 		}
 	}
 }
 
-// TestInvalidFallbacks checks that a mistake in a fallback shows at the start, not in an outage.
+// TestInvalidFallbacks checks that a misconfigured fallback fails in Dial, not later during an
+// outage.
 func TestInvalidFallbacks(t *testing.T) {
 	for name, tt := range map[string]struct {
 		option Option
@@ -248,7 +259,7 @@ func TestInvalidFallbacks(t *testing.T) {
 	} {
 		_, err := Dial(t.Context(), sidecar, tt.option)
 		if err == nil || !strings.Contains(err.Error(), tt.want) {
-			t.Errorf("%s: error %v, want %q", name, err, tt.want)
+			t.Errorf("%s: Dial() = %v, want an error containing %q", name, err, tt.want)
 		}
 	}
 }

@@ -6,7 +6,7 @@ import (
 	"github.com/consentd/consentd/client"
 )
 
-// A ranking service keeps the allowed candidates. After an error it keeps nobody.
+// A ranking service keeps only the allowed candidates. On error, Filter returns no ids.
 func ExampleClient_Filter() {
 	ctx, target, stop := ownReplica()
 	defer stop()

@@ -19,7 +19,7 @@ import (
 	"github.com/consentd/consentd/server"
 )
 
-// cachingClients are the ways in which a client has a cache.
+// cachingClients holds a client constructor for each caching mode.
 var cachingClients = map[string]func(*testing.T, *fixture) (*Client, *NearCache){
 	"in-process cache": func(t *testing.T, r *fixture) (*Client, *NearCache) {
 		t.Helper()
@@ -39,7 +39,7 @@ var cachingClients = map[string]func(*testing.T, *fixture) (*Client, *NearCache)
 	},
 }
 
-// strangers returns ids without a record.
+// strangers returns n ids that have no record.
 func strangers(prefix string, n int) (ids []string) {
 	for i := range n {
 		ids = append(ids, prefix+strconv.Itoa(i))
@@ -72,7 +72,7 @@ func TestFilter(t *testing.T) {
 			wantFiltered(t, c, mixed, upper, anna, anna)
 			wantFiltered(t, c, long, upper, anna, anna, upper, anna, anna)
 			wantFiltered(t, c, []string{""})
-			wantFiltered(t, c, []string{"16.0", anna}, anna) // no cache keeps such an id
+			wantFiltered(t, c, []string{"16.0", anna}, anna) // "16.0" is never cached
 
 			got, err := c.Filter(t.Context(), "no/such", mixed)
 			if got != nil || !errors.Is(err, ErrUnknownPermission) {
@@ -91,7 +91,8 @@ func TestFilter(t *testing.T) {
 func TestFilterFetchesOnlyNewIDs(t *testing.T) {
 	for name, dialCaching := range cachingClients {
 		t.Run(name, func(t *testing.T) {
-			// With so long a bound, a slow machine neither ends a fetch nor makes the cache stale.
+			// The long staleness bound keeps fetches from timing out and the cache from going stale
+			// on a slow machine.
 			r := &fixture{node: openNodeWith(t, cluster.Options{MaxStaleness: time.Minute})}
 			r.fill(t)
 			r.serveAll(t, 1)
@@ -100,11 +101,12 @@ func TestFilterFetchesOnlyNewIDs(t *testing.T) {
 				t.Helper()
 				wantFiltered(t, c, ids)
 				if got := near.Stats().Fills; got != uint64(want) {
-					t.Fatalf("%d fills after %d ids, want %d", got, len(ids), want)
+					t.Fatalf("Stats().Fills = %d after filtering %d ids, want %d",
+						got, len(ids), want)
 				}
 				awaitNil(t, func() error { // records are added in the background
 					if got := near.Stats().Entries; got != int64(want) {
-						return fmt.Errorf("%d entries, want %d", got, want)
+						return fmt.Errorf("Stats().Entries = %d, want %d", got, want)
 					}
 					return nil
 				})
@@ -135,7 +137,7 @@ func TestFilterHasTheTimeoutOfACheck(t *testing.T) {
 			t.Errorf("Filter() = %q, %v after %v, want a timeout after %v", got, err, took, timeout)
 		}
 		if lines := log.Warnings(); len(lines) != 1 {
-			t.Errorf("logged %q, want one line", lines)
+			t.Errorf("warnings = %q, want one line", lines)
 		}
 	})
 }
@@ -157,7 +159,8 @@ func TestFilterFailsOver(t *testing.T) {
 	}
 }
 
-// TestFilterRejectsStaleCache lets the bound pass for a list that the in-process cache holds.
+// TestFilterRejectsStaleCache checks that Filter fails for cached ids once the in-process cache
+// exceeds the staleness bound.
 func TestFilterRejectsStaleCache(t *testing.T) {
 	var clock jumpingClock
 	r := newFixture(t, 1)
@@ -174,7 +177,7 @@ func TestFilterRejectsStaleCache(t *testing.T) {
 	clock.jump(time.Minute, [2]bool{true, true})
 	got, err := c.Filter(t.Context(), newsletter, []string{anna})
 	if got != nil || !isAny(err, consent.ErrStale, consent.ErrNotReady) {
-		t.Errorf("Filter() = %q, %v, want no answer", got, err)
+		t.Errorf("Filter() = %q, %v, want ErrStale or ErrNotReady", got, err)
 	}
 }
 

@@ -25,19 +25,19 @@ import (
 )
 
 const (
-	anna       = "anna@example.com" // has a consent for the newsletter
+	anna       = "anna@example.com" // has consented to the newsletter
 	nobody     = "nobody@example.com"
 	newsletter = "newsletter/email"
 )
 
-// fixture is a node with a policy and a subject, and several servers for it. To clients, each
-// server looks like a separate replica without lag.
+// fixture is a single node, preloaded with a policy and a subject, behind several servers. To
+// clients, each server looks like a separate replica with no replication lag.
 type fixture struct {
 	node    *cluster.Node
 	servers []*testServer
 }
 
-// testServer is a server with its own address.
+// testServer is one of a fixture's servers, listening on its own address.
 type testServer struct {
 	address string
 	server  *server.Server
@@ -46,14 +46,14 @@ type testServer struct {
 	stopped sync.Once
 }
 
-// faultyState is the node's state with injected errors.
+// faultyState wraps the node's state to inject errors.
 type faultyState struct {
 	server.State
 	mu   sync.Mutex
 	fail func(ctx context.Context) error
 }
 
-// failWith makes every call of View call f first.
+// failWith installs f as a hook that runs before every View call and can make the call fail.
 func (s *faultyState) failWith(f func(context.Context) error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -72,7 +72,7 @@ func (s *faultyState) View(ctx context.Context, c consent.Consistency) (consent.
 	return s.State.View(ctx, c)
 }
 
-// newFixture returns a fixture with a node of its own.
+// newFixture returns a fixture with a dedicated node.
 func newFixture(tb testing.TB, servers int, change ...func(*server.Options)) *fixture {
 	tb.Helper()
 	r := &fixture{node: openNodeWith(tb, cluster.Options{})}
@@ -97,7 +97,8 @@ func openNodeWith(tb testing.TB, o cluster.Options) *cluster.Node {
 	return node
 }
 
-// sharedNode is the node of all readOnlyFixtures, because a start takes longer than most tests.
+// sharedNode is shared by all read-only fixtures, because starting a node takes longer than most
+// tests.
 var sharedNode struct {
 	sync.Mutex
 	*cluster.Node
@@ -129,7 +130,7 @@ func openNode() (*cluster.Node, error) {
 // AtExit holds functions that run after all tests and examples.
 var AtExit []func() error
 
-// suite runs the tests, and then AtExit.
+// suite runs the tests and then the AtExit functions.
 type suite struct{ *testing.M }
 
 func (s suite) Run() int {
@@ -201,12 +202,12 @@ func (s *testServer) stop(tb testing.TB) {
 	})
 }
 
-// kill closes all connections at once.
+// kill closes all connections immediately.
 func (s *testServer) kill() {
 	s.stopped.Do(func() {
 		ctx, cancel := context.WithCancel(context.Background())
 		cancel()
-		_ = s.server.Drain(ctx) // returns an error for the unfinished calls
+		_ = s.server.Drain(ctx) // fails if calls are still in flight
 		<-s.served
 	})
 }
@@ -220,7 +221,7 @@ func (r *fixture) target() string {
 	return strings.Join(addresses, ",")
 }
 
-// dial returns a client of all servers.
+// dial returns a client connected to all servers.
 func (r *fixture) dial(tb testing.TB, opts ...Option) *Client {
 	tb.Helper()
 	return dial(tb, r.target(), opts...)
@@ -303,7 +304,7 @@ func withdrawal(subject string) *consentv1.WriteEventsRequest {
 	}}}
 }
 
-// fakeServer starts a server with services of the test.
+// fakeServer starts a gRPC server with the services that register adds.
 func fakeServer(tb testing.TB, register func(*grpc.Server)) (address string) {
 	tb.Helper()
 	listener, err := (&net.ListenConfig{}).Listen(tb.Context(), "tcp", "127.0.0.1:0")
@@ -314,8 +315,8 @@ func fakeServer(tb testing.TB, register func(*grpc.Server)) (address string) {
 	return listener.Addr().String()
 }
 
-// fakeMemoryServer is fakeServer without a network, for synctest bubbles. It returns the option to
-// reach it.
+// fakeMemoryServer is like fakeServer, but uses an in-memory listener so that it works in synctest
+// bubbles. It returns the client option that dials the server.
 func fakeMemoryServer(tb testing.TB, register func(*grpc.Server)) Option {
 	tb.Helper()
 	listener := bufconn.Listen(1 << 20)

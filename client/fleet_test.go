@@ -20,10 +20,10 @@ import (
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
 )
 
-// These tests have real servers behind delaying proxies. They wait for conditions, and assert no
-// durations.
+// These tests run real servers behind proxies that add latency. They wait for conditions and make
+// no timing assertions.
 
-// asReplica makes a server name its cluster and node, as the command serve does.
+// asReplica makes a server report a cluster ID and a node ID, as "consentd serve" does.
 func asReplica(o *server.Options) {
 	o.ClusterID = func() string { return "cluster" }
 	o.NodeID = fmt.Sprint("n", replicaCount.Add(1))
@@ -36,10 +36,10 @@ type follower struct {
 	*NearCache
 	conn         *grpc.ClientConn
 	unaryFills   atomic.Int64
-	healthChecks atomic.Int64 // on behalf of the sidecar's clients
+	healthChecks atomic.Int64 // sent on behalf of the sidecar's clients
 }
 
-// follow returns a follower that is ready.
+// follow starts a follower and waits until it is ready.
 func follow(t *testing.T, target string) *follower {
 	t.Helper()
 	f := new(follower)
@@ -78,8 +78,8 @@ func (f *follower) look(ctx context.Context, subject string) error {
 	return err
 }
 
-// fleetFixture returns a fixture of replicas with a staleness bound of a minute, so that a slow
-// machine makes no cache stale.
+// fleetFixture returns a fixture whose replicas have a one-minute staleness bound, so that caches
+// don't go stale on a slow machine.
 func fleetFixture(t *testing.T, servers int, change ...func(*server.Options)) *fixture {
 	t.Helper()
 	r := &fixture{node: openNodeWith(t, cluster.Options{MaxStaleness: time.Minute})}
@@ -88,7 +88,7 @@ func fleetFixture(t *testing.T, servers int, change ...func(*server.Options)) *f
 	return r
 }
 
-// startSidecar returns the address of a sidecar that answers from a follower.
+// startSidecar starts a sidecar backed by f and returns its address.
 func (r *fixture) startSidecar(t *testing.T, f *follower) string {
 	t.Helper()
 	return r.serve(t, "127.0.0.1:0", func(o *server.Options) {
@@ -96,8 +96,8 @@ func (r *fixture) startSidecar(t *testing.T, f *follower) string {
 	}).address
 }
 
-// TestBurstOfMisses has a fleet miss ids at once. Each record is requested once, although the
-// replies are slow.
+// TestBurstOfMisses triggers concurrent misses in a fleet of caches. Each cache must request each
+// record only once, even though responses are slow.
 func TestBurstOfMisses(t *testing.T) {
 	testlong.Skip(t)
 	const caches, misses = 20, 10
@@ -125,7 +125,7 @@ func TestBurstOfMisses(t *testing.T) {
 	next := dial(t, proxy.Address)
 	awaitNil(t, func() error {
 		if clients := next.servers().replicas[0].clients.Load(); clients <= caches {
-			return fmt.Errorf("the replica has reported %d clients", clients)
+			return fmt.Errorf("replica reported %d clients, want more than %d", clients, caches)
 		}
 		return nil
 	})
@@ -133,12 +133,14 @@ func TestBurstOfMisses(t *testing.T) {
 	for _, f := range fleet {
 		stats := f.Stats()
 		if f.unaryFills.Load() != 0 || stats.Fills != misses {
-			t.Fatalf("%d unary fills, %+v", f.unaryFills.Load(), stats)
+			t.Fatalf("got %d unary fills and stats %+v, want 0 unary fills and Fills = %d",
+				f.unaryFills.Load(), stats, misses)
 		}
 	}
 }
 
-// TestDistantSidecar has a sidecar whose replica is farther away than the deadline of its checks.
+// TestDistantSidecar covers a sidecar whose round-trip time to its replica exceeds the check
+// deadline.
 func TestDistantSidecar(t *testing.T) {
 	testlong.Skip(t)
 	r := fleetFixture(t, 1)
@@ -150,10 +152,10 @@ func TestDistantSidecar(t *testing.T) {
 		return err
 	}
 
-	// A late record answers a later check.
+	// A record that arrives after the deadline is cached and serves a later check.
 	awaitNil(t, func() error { return check(anna) })
 
-	// A client with fallbacks uses a sidecar only once that has named its cluster.
+	// A client with fallbacks uses a sidecar only after the sidecar has reported its cluster ID.
 	awaitNil(t, func() error {
 		pinner := c.lbPolicy.Load().cluster
 		pinner.mu.Lock()
@@ -164,24 +166,24 @@ func TestDistantSidecar(t *testing.T) {
 		return nil
 	})
 
-	// Misses that never return don't open the circuit breaker for cached ids.
+	// Cache misses that hang must not open the circuit breaker, which would also block cached ids.
 	healthChecks := upstream.healthChecks.Load()
 	defer proxy.Freeze()()
 	for i := range 40 {
 		if err := check(fmt.Sprint("visitor-", i)); errors.Is(err, errBreakerOpen) || err == nil {
-			t.Fatalf("miss %d: %v", i, err)
+			t.Fatalf("Check(uncached id %d) = %v, want an error other than errBreakerOpen", i, err)
 		}
 	}
 	if state := c.servers().states[0].State(); state == serverstate.Stalled {
-		t.Errorf("the sidecar is %v", state)
+		t.Errorf("sidecar state = %v, want any state but Stalled", state)
 	}
 	if more := upstream.healthChecks.Load() - healthChecks; more > 0 {
-		t.Errorf("the client's probes have caused %d calls to the replica", more)
+		t.Errorf("client probes caused %d upstream health checks, want 0", more)
 	}
 }
 
-// TestFollowersLeaveDrainingConnections checks that a stream doesn't outlive the server's
-// --max-connection-age, and keeps its cache.
+// TestFollowersLeaveDrainingConnections checks that a follower moves its stream to a new connection
+// after the server's --max-connection-age, without losing its cache.
 func TestFollowersLeaveDrainingConnections(t *testing.T) {
 	testlong.Skip(t)
 	r := fleetFixture(t, 1, func(o *server.Options) { o.MaxConnectionAge = 500 * time.Millisecond })
@@ -200,6 +202,6 @@ func TestFollowersLeaveDrainingConnections(t *testing.T) {
 		t.Fatal(err)
 	}
 	if stats := f.Stats(); stats.Fills != 1 || stats.Resets != 1 {
-		t.Errorf("%+v", stats)
+		t.Errorf("Stats() = %+v, want 1 fill and 1 reset", stats)
 	}
 }

@@ -9,7 +9,7 @@ import (
 	"github.com/consentd/consentd/client/consenttest"
 )
 
-// A user says yes, and then no. A late retry of the first form doesn't undo the second.
+// A user consents and later opts out. A late retry of the first form doesn't undo the opt-out.
 func ExampleClient_RecordForm() {
 	ctx := context.Background()
 	c, err := consenttest.New("purposes: {recommendations: {bases: [consent]}}")

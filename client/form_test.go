@@ -29,8 +29,8 @@ purposes:
 type formRecords struct {
 	server.Records
 	writes       atomic.Int32
-	consentError error // for each write that has a consent
-	noPreview    bool  // responses have no comparison
+	consentError error // returned for writes that contain a consent
+	noPreview    bool  // makes Preview fail
 }
 
 func (r *formRecords) Write(ctx context.Context, w consent.Write) (consent.WriteResult, error) {
@@ -70,7 +70,7 @@ func (r *fixture) dialForms(t *testing.T, records *formRecords, options ...Optio
 	return dial(t, s.address, append(options, WithTenant("forms"))...)
 }
 
-// formAt returns a form that was submitted the given time after a moment an hour ago.
+// formAt returns a form submitted at the given offset from anHourAgo.
 func formAt(subject string, after time.Duration, choices map[string]bool) Form {
 	return Form{
 		Subject: subject, Choices: choices, Reference: "forms/" + after.String(),
@@ -103,8 +103,8 @@ func TestRecordForm(t *testing.T) {
 		name         string
 		choices      choices
 		change       func(*Form)
-		earlier      choices // a form from a minute before, which is recorded first
-		later        choices // a form from a minute after, which is recorded first
+		earlier      choices // recorded first, dated a minute earlier
+		later        choices // recorded first, dated a minute later
 		consentError error
 		noPreview    bool
 
@@ -295,7 +295,7 @@ func TestRecordFormOutlivesItsCaller(t *testing.T) {
 	wantReasons(t, c, "42", map[string]string{"ads": "REFUSED"})
 }
 
-// A yes that is recorded can still be powerless against an opt-out of another kind.
+// A consent can be recorded and still have no effect, because a later suppression overrides it.
 func TestRecordFormAfterLaterSuppression(t *testing.T) {
 	t.Parallel()
 	c := formFixture(t).dialForms(t, new(formRecords))

@@ -19,8 +19,8 @@ import (
 	"google.golang.org/grpc/resolver"
 )
 
-// startProxy starts a CONNECT proxy with basic authentication, and sets HTTPS_PROXY. The proxy has
-// the only addresses of the hosts in routes, and reaches no others.
+// startProxy starts a CONNECT proxy with basic authentication, and sets HTTPS_PROXY. Only the proxy
+// can resolve the hosts in routes, and it rejects all other hosts.
 func startProxy(t *testing.T, routes map[string]string) {
 	t.Helper()
 	listener, err := (&net.ListenConfig{}).Listen(t.Context(), "tcp", "127.0.0.1:0")
@@ -72,14 +72,14 @@ func tunnel(client net.Conn, routes map[string]string) {
 	_, _ = io.Copy(client, server)
 }
 
-// TestHTTPSProxy runs in a process of its own, because net/http reads the environment only once.
+// TestHTTPSProxy runs in a subprocess, because net/http reads the environment only once.
 func TestHTTPSProxy(t *testing.T) {
 	const isChild = "CONSENTD_TEST_PROXY"
 	if os.Getenv(isChild) == "" {
 		child := testexec.CommandContext(t.Context(), os.Args[0], "-test.run=^TestHTTPSProxy$")
 		child.Env = append(os.Environ(), isChild+"=1", "NO_PROXY=", "no_proxy=")
 		if output, err := child.CombinedOutput(); err != nil {
-			t.Fatalf("%v\n%s", err, output)
+			t.Fatalf("test subprocess failed: %v\n%s", err, output)
 		}
 		return
 	}
@@ -142,7 +142,8 @@ func hasDirectConnection(c *Client) bool {
 	return len(s.direct.idle) > 0
 }
 
-// TestProxyWithoutAddress passes the endpoints that gRPC makes if the proxy's name is unknown.
+// TestProxyWithoutAddress uses the empty endpoints that gRPC produces when the proxy's hostname
+// doesn't resolve.
 func TestProxyWithoutAddress(t *testing.T) {
 	socket := resolver.Address{Addr: "unix:///s", ServerName: "localhost"}
 	listed := []resolver.Address{socket, {Addr: "n1.test:7433", ServerName: "n1.test:7433"}}

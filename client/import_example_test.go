@@ -11,7 +11,7 @@ import (
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
-// Rows that can't be used have to be looked at, because they may hold a "no".
+// Always review rejected rows, because they may contain an opt-out.
 func ExampleClient_Import() {
 	ctx, target, stop := ownReplica()
 	defer stop()

@@ -18,16 +18,17 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// importingServer writes rows until a message fails. It counts the messages of all streams from 1.
+// importingServer is a fake import server with fault injection. It numbers messages from 1, across
+// all streams.
 type importingServer struct {
 	consentv1.UnimplementedRecordServiceServer
 	fail   func(message int) error                                  // may be nil; io.EOF ends the stream
-	change func(message int, reply *consentv1.ImportEventsResponse) // nil: none is changed
-	end    error                                                    // of a stream after its last reply
+	change func(message int, reply *consentv1.ImportEventsResponse) // optional; edits responses
+	end    error                                                    // returned after the last response
 
 	mu       sync.Mutex
 	messages int
-	written  []uint64 // the rows in the order of their first arrival
+	written  []uint64 // row numbers in order of first arrival
 }
 
 const importNumber = 42
@@ -41,7 +42,7 @@ func (*importingServer) BeginImport(
 func (s *importingServer) ImportEvents(stream consentv1.RecordService_ImportEventsServer) error {
 	first, err := stream.Recv()
 	if o := first.GetImport(); err != nil || !o.GetValidateOnly() && o.GetNumber() != importNumber {
-		return fmt.Errorf("the first message is %v (%w)", first, err)
+		return fmt.Errorf("unexpected first message %v: %w", first, err)
 	}
 	for {
 		message, err := stream.Recv()
@@ -93,7 +94,7 @@ func (s *importingServer) write(
 	return reply, nil
 }
 
-// importFrom runs a test with a client of a server, in a synctest bubble.
+// importFrom runs test in a synctest bubble, with a client connected to s.
 func importFrom(t *testing.T, s *importingServer, test func(*testing.T, *Client)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
@@ -103,7 +104,7 @@ func importFrom(t *testing.T, s *importingServer, test func(*testing.T, *Client)
 	})
 }
 
-// withdrawals returns n rows without numbers, and then the error if it isn't nil.
+// withdrawals yields n unnumbered withdrawal rows, followed by err if it is non-nil.
 func withdrawals(n int, err error) iter.Seq2[*consentv1.ImportRow, error] {
 	return func(yield func(*consentv1.ImportRow, error) bool) {
 		for i := range n {
@@ -120,7 +121,7 @@ func withdrawals(n int, err error) iter.Seq2[*consentv1.ImportRow, error] {
 	}
 }
 
-// importAll returns the numbers of the rows with a result, and the error of the import.
+// importAll runs an import and returns the acknowledged row numbers and any error.
 func importAll(
 	ctx context.Context, c *Client, rows iter.Seq2[*consentv1.ImportRow, error], o ImportOptions,
 ) (numbers []uint64, err error) {
@@ -142,8 +143,8 @@ func numbersTo(n int) (numbers []uint64) {
 	return numbers
 }
 
-// TestImportSurvivesFailures lets messages fail in different ways: every row is written, and has
-// one result.
+// TestImportSurvivesFailures injects several kinds of transient failure. Every row must be written
+// and get exactly one result.
 func TestImportSurvivesFailures(t *testing.T) {
 	const rows = 7*importRows + 3
 	notReady := statusWithReason(t, codes.Unavailable, "NOT_READY")
@@ -185,20 +186,21 @@ func TestImportSurvivesFailures(t *testing.T) {
 				t.Helper()
 				numbers, err := importAll(t.Context(), c, withdrawals(rows, nil), ImportOptions{})
 				if err != nil || !slices.Equal(numbers, numbersTo(rows)) {
-					t.Errorf("%d results and the error %v", len(numbers), err)
+					t.Errorf("Import() = %d results, %v, want %d results in order",
+						len(numbers), err, rows)
 				}
 				if !slices.Equal(tt.server.written, numbersTo(rows)) {
-					t.Errorf("%d rows are written", len(tt.server.written))
+					t.Errorf("server wrote %d rows, want %d in order", len(tt.server.written), rows)
 				}
 				if got := c.session.revision(); got.Index != 7 {
-					t.Errorf("later questions require %v", got)
+					t.Errorf("session revision after Import = %v, want index 7", got)
 				}
 			})
 		})
 	}
 }
 
-// TestImportEndsEarly checks what the error says of the rows without a result.
+// TestImportEndsEarly checks how the error from a failed import reports the unacknowledged rows.
 func TestImportEndsEarly(t *testing.T) {
 	refused := statusWithReason(t, codes.NotFound, "UNKNOWN_TENANT")
 	third := func(err error) func(int) error {
@@ -244,23 +246,28 @@ func TestImportEndsEarly(t *testing.T) {
 				rows := withdrawals(4*importRows, tt.readErr)
 				numbers, err := importAll(t.Context(), c, rows, ImportOptions{})
 				if !errors.Is(err, tt.want) || len(numbers) != int(tt.acknowledged) {
-					t.Fatalf("%d results and the error %v, want %v", len(numbers), err, tt.want)
+					t.Fatalf("Import() = %d results, %v, want %d, %v",
+						len(numbers), err, tt.acknowledged, tt.want)
 				}
 				if errors.Is(err, consent.ErrOutcomeUnknown) != tt.unknown {
-					t.Errorf("the outcome of the others is unknown: %v, want %v", !tt.unknown, tt.unknown)
+					t.Errorf("errors.Is(err, ErrOutcomeUnknown) = %v, want %v",
+						!tt.unknown, tt.unknown)
 				}
 				var ended *ImportError
 				if errors.As(err, &ended) == (tt.readErr != nil) ||
 					ended != nil &&
 						(ended.Acknowledged != tt.acknowledged || ended.Number != importNumber) {
-					t.Errorf("%#v", err)
+					t.Errorf("Import() error = %#v, want the plain read error or an *ImportError "+
+						"for import %d with %d acknowledged rows",
+						err, importNumber, tt.acknowledged)
 				}
 			})
 		})
 	}
 }
 
-// TestImportStops leaves the loop, cancels the context, and closes the client.
+// TestImportStops checks that an import stops when the caller breaks out of the loop, cancels the
+// context or closes the client.
 func TestImportStops(t *testing.T) {
 	importFrom(t, &importingServer{}, func(t *testing.T, c *Client) {
 		t.Helper()
@@ -278,13 +285,15 @@ func TestImportStops(t *testing.T) {
 			cancel()
 		}
 		if !errors.Is(err, context.Canceled) || errors.Is(err, consent.ErrOutcomeUnknown) {
-			t.Errorf("after the context: %v", err)
+			t.Errorf("canceled dry-run Import() = %v, want context.Canceled and not "+
+				"ErrOutcomeUnknown", err)
 		}
 		for _, err = range c.Import(t.Context(), endless, ImportOptions{}) {
 			c.Close()
 		}
 		if !errors.Is(err, ErrClosed) || !errors.Is(err, consent.ErrOutcomeUnknown) {
-			t.Errorf("after Close: %v", err)
+			t.Errorf("Import() interrupted by Close = %v, want ErrClosed and ErrOutcomeUnknown",
+				err)
 		}
 	})
 }

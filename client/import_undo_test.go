@@ -28,7 +28,7 @@ func TestUndoImport(t *testing.T) {
 	}
 	reply, err := stream.Recv()
 	if err != nil || reply.GetNumber() == 0 {
-		t.Fatalf("%v, %v", reply, err)
+		t.Fatalf("ImportEvents Recv() = %v, %v, want a nonzero import number", reply, err)
 	}
 	if err := stream.CloseSend(); err != nil {
 		t.Fatal(err)
@@ -37,17 +37,18 @@ func TestUndoImport(t *testing.T) {
 		t.Fatal(err)
 	}
 	if c.Allowed(t.Context(), anna, newsletter) {
-		t.Fatal("allowed after the withdrawal")
+		t.Fatal("Allowed() after importing a withdrawal = true, want false")
 	}
 	pages := 0
 	undone, err := c.UndoImport(t.Context(), reply.GetNumber(), func(UndoneImport) { pages++ })
 	if err != nil || undone.Subjects != 1 || undone.NowAllowed == 0 || pages != 1 {
-		t.Errorf("%+v in %d pages, %v", undone, pages, err)
+		t.Errorf("UndoImport() = %+v, %v in %d pages, want 1 subject allowed again in 1 page",
+			undone, err, pages)
 	}
 	if !c.Allowed(t.Context(), anna, newsletter) {
-		t.Error("denied after the undo")
+		t.Error("Allowed() after UndoImport = false, want true")
 	}
 	if _, err := c.UndoImport(t.Context(), 7, nil); !errors.Is(err, consent.ErrUnknownImport) {
-		t.Errorf("an unknown import: %v", err)
+		t.Errorf("UndoImport(unknown import) = %v, want ErrUnknownImport", err)
 	}
 }

@@ -20,7 +20,7 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// allCalls are all methods that query or write.
+// allCalls holds a wrapper for each client method that reads or writes.
 var allCalls = map[string]func(context.Context, *Client) error{
 	"check": func(ctx context.Context, c *Client) error {
 		_, err := c.Check(ctx, Question{Subject: anna, Permission: newsletter})
@@ -48,9 +48,9 @@ var allCalls = map[string]func(context.Context, *Client) error{
 	},
 }
 
-// TestSilentReplicas checks that a frozen replica delays no call by a second, even if each caller
-// has a short deadline. The first replica freezes twice, because its connection was opened again
-// while it was frozen, and answered late.
+// TestSilentReplicas checks that a frozen replica delays calls by less than a second, even if each
+// caller has a short deadline. The first replica is frozen twice, to cover a connection that was
+// reopened during the first freeze and responded late.
 func TestSilentReplicas(t *testing.T) {
 	testlong.Skip(t)
 	for name, ask := range allCalls {
@@ -73,22 +73,22 @@ func TestSilentReplicas(t *testing.T) {
 	}
 }
 
-// freezeInTurn freezes one replica after another while it runs calls.
+// freezeInTurn freezes each replica in turn while calling ask repeatedly.
 func freezeInTurn(t *testing.T, replicas []*memoryReplica, ask func() error) {
 	t.Helper()
 	for i, r := range replicas {
 		r.freeze(true)
 		if longest := longestWait(t, 5*time.Second, ask); longest >= time.Second {
-			t.Errorf("replica %d is frozen, and no answer came for %s", i, longest)
+			t.Errorf("with replica %d frozen, no call succeeded for %s, want under 1s", i, longest)
 		}
 		r.freeze(false)
 		time.Sleep(10 * time.Second)
 	}
 }
 
-// TestDialBesideASilentReplica checks that an already silent replica delays a new client by less
-// than a second.
-func TestDialBesideASilentReplica(t *testing.T) {
+// TestDialWithUnresponsiveReplica checks that a replica that is already unresponsive delays Dial by
+// less than a second.
+func TestDialWithUnresponsiveReplica(t *testing.T) {
 	resetCallPool(t)
 	synctest.Test(t, func(t *testing.T) {
 		c, replicas := dialMemory(t, oneAddress)
@@ -98,12 +98,13 @@ func TestDialBesideASilentReplica(t *testing.T) {
 		began := time.Now()
 		dial(t, oneAddress, sameDialer)
 		if took := time.Since(began); took >= time.Second {
-			t.Errorf("it took %s", took)
+			t.Errorf("Dial() with a frozen replica took %s, want under 1s", took)
 		}
 	})
 }
 
-// longestWait repeats a call for a while, and returns the longest time without an answer.
+// longestWait calls ask repeatedly for the given duration, and returns the longest gap between
+// successes.
 func longestWait(t *testing.T, during time.Duration, ask func() error) (longest time.Duration) {
 	t.Helper()
 	began := time.Now()
@@ -118,8 +119,8 @@ func longestWait(t *testing.T, during time.Duration, ask func() error) (longest 
 	return longest
 }
 
-// TestSlowReplicasArentSilent checks that connections aren't closed if a replica is busy but
-// answers probes, or is distant.
+// TestSlowReplicasArentSilent checks that the client keeps its connection to a high-latency
+// replica, and to a busy replica that still responds to probes.
 func TestSlowReplicasArentSilent(t *testing.T) {
 	for name, way := range map[string]time.Duration{"busy": 0, "far away": 700 * time.Millisecond} {
 		t.Run(name, func(t *testing.T) {
@@ -132,7 +133,7 @@ func TestSlowReplicasArentSilent(t *testing.T) {
 					return replica.DialContext(ctx)
 				}
 				c := dial(t, oneAddress, WithDialOptions(grpc.WithContextDialer(to)))
-				time.Sleep(10 * time.Second) // until no more connections are opened
+				time.Sleep(10 * time.Second) // let the connections settle
 				before := replica.conns.Load()
 				generated := consentv1.NewPermissionServiceClient(c.Conn())
 				if _, err := generated.BatchCheck(t.Context(),
@@ -140,14 +141,14 @@ func TestSlowReplicasArentSilent(t *testing.T) {
 					t.Error(err)
 				}
 				if n := replica.conns.Load() - before; n != 0 {
-					t.Errorf("its connection was cut %d times", n)
+					t.Errorf("got %d reconnects to a slow replica, want 0", n)
 				}
 			})
 		})
 	}
 }
 
-// TestImportsOutlastAPause checks that a server with an import may be silent for a second.
+// TestImportsOutlastAPause checks that an import stream survives a one-second server pause.
 func TestImportsOutlastAPause(t *testing.T) {
 	resetCallPool(t)
 	synctest.Test(t, func(t *testing.T) {
@@ -161,7 +162,7 @@ func TestImportsOutlastAPause(t *testing.T) {
 				t.Fatal(err)
 			}
 			if _, err := stream.Recv(); err != nil {
-				t.Fatalf("the import was cut: %v", err)
+				t.Fatalf("import stream Recv() = %v, want nil", err)
 			}
 			for _, r := range replicas {
 				r.freeze(true)
@@ -175,9 +176,9 @@ func TestImportsOutlastAPause(t *testing.T) {
 	})
 }
 
-// TestSilentReplicaDuringEverywhereWrite checks that a write that waits for EVERYWHERE is
-// acknowledged in time by another replica if the first one falls silent. Like real servers, that
-// replica refuses deadlines shorter than the wait.
+// TestSilentReplicaDuringEverywhereWrite checks that a WAIT_FOR_EVERYWHERE write fails over and
+// completes in time if the first replica hangs. Like a real server, the second replica rejects
+// deadlines shorter than the wait.
 func TestSilentReplicaDuringEverywhereWrite(t *testing.T) {
 	const takes = 2 * time.Second
 	for deadline, want := range map[time.Duration]error{
@@ -207,14 +208,14 @@ func TestSilentReplicaDuringEverywhereWrite(t *testing.T) {
 				_, err := c.Write(ctx, request)
 				if !errors.Is(err, want) ||
 					want != nil && !errors.Is(err, consent.ErrOutcomeUnknown) {
-					t.Errorf("%v, want %v", err, want)
+					t.Errorf("Write() = %v, want %v (and ErrOutcomeUnknown on failure)", err, want)
 				}
 			})
 		})
 	}
 }
 
-// counts returns a counter of each replica.
+// counts returns the value of the selected counter for each replica.
 func counts(replicas []*memoryReplica, of func(*memoryReplica) *atomic.Int64) (all []int64) {
 	for _, r := range replicas {
 		all = append(all, of(r).Load())
@@ -225,8 +226,9 @@ func counts(replicas []*memoryReplica, of func(*memoryReplica) *atomic.Int64) (a
 func watchesOf(r *memoryReplica) *atomic.Int64 { return &r.watches }
 func connsOf(r *memoryReplica) *atomic.Int64   { return &r.conns }
 
-// TestHungReplicasAreAbandoned freezes the replica of a change stream, at each phase of the
-// heartbeat. The stream moves within a second without any check, and no connection is replaced.
+// TestHungReplicasAreAbandoned freezes the replica that serves the change stream, at several points
+// in the heartbeat interval. The stream must fail over within a second, with no check traffic and
+// without replacing any connection.
 func TestHungReplicasAreAbandoned(t *testing.T) {
 	for _, bound := range []time.Duration{2 * time.Second, 30 * time.Second, time.Hour} {
 		t.Run(bound.String(), func(t *testing.T) {
@@ -246,7 +248,8 @@ func TestHungReplicasAreAbandoned(t *testing.T) {
 
 					after := counts(replicas, watchesOf)
 					if slices.Equal(before, after) || c.near.Ready() != nil {
-						t.Fatalf("streams %v after a second, %v", after, c.near.Ready())
+						t.Fatalf("1s after the freeze: streams per replica = %v, Ready() = %v, "+
+							"want a new stream and nil", after, c.near.Ready())
 					}
 					frozen.freeze(false)
 					for i := range after {
@@ -256,14 +259,14 @@ func TestHungReplicasAreAbandoned(t *testing.T) {
 					}
 				}
 				if conns := counts(replicas, connsOf); slices.Max(conns) != 1 {
-					t.Errorf("connections: %v", conns)
+					t.Errorf("connections per replica = %v, want at most 1 each", conns)
 				}
 			})
 		})
 	}
 }
 
-// TestPausedReplicasKeepTheirStreams pauses all replicas, as an overload does.
+// TestPausedReplicasKeepTheirStreams pauses all replicas to simulate an overload.
 func TestPausedReplicasKeepTheirStreams(t *testing.T) {
 	for _, target := range []string{oneAddress, eachReplica} {
 		t.Run(target, func(t *testing.T) {
@@ -279,27 +282,31 @@ func TestPausedReplicasKeepTheirStreams(t *testing.T) {
 					r.freeze(true)
 				}
 				time.Sleep(4 * time.Second)
-				// The followed replica is the first to recover, or the stream would rightly move.
+				// Unfreeze the stream's replica first. Otherwise the stream would correctly fail
+				// over.
 				followed := n.replicas[slices.Index(counts(n.replicas, watchesOf), 1)]
-				followed.latency.Store(int64(time.Millisecond)) // a handshake takes several
+				followed.latency.Store(int64(time.Millisecond)) // a handshake takes several ms
 				followed.freeze(false)
 				time.Sleep(time.Second)
 
 				if streams := c.near.Stats().Streams; streams != 1 || c.near.Ready() != nil {
-					t.Errorf("%d streams, %v", streams, c.near.Ready())
+					t.Errorf("got %d streams and Ready() = %v, want 1 and nil",
+						streams, c.near.Ready())
 				}
 
-				// A hedged connection to a single address is ready after one reply, and may win.
+				// With a single address, a hedged connection is ready after one response and may
+				// replace the original, so skip that case.
 				if target == eachReplica && !slices.Equal(c.servers().replicas, first) {
-					t.Error("the connections were replaced")
+					t.Error("client replaced its connections during the pause, want them kept")
 				}
 			})
 		})
 	}
 }
 
-// TestForgottenConnectionsAreReplaced has a firewall drop all packets of the open connections.
-func TestForgottenConnectionsAreReplaced(t *testing.T) {
+// TestBlackholedConnectionsAreReplaced simulates a firewall that drops all packets on established
+// connections.
+func TestBlackholedConnectionsAreReplaced(t *testing.T) {
 	resetCallPool(t)
 	synctest.Test(t, func(t *testing.T) {
 		before, after := newMemoryReplica(t), newMemoryReplica(t)
@@ -314,12 +321,13 @@ func TestForgottenConnectionsAreReplaced(t *testing.T) {
 		before.freeze(true)
 		current.Store(after)
 		if took, err := shortCheck(t, c, 3*time.Second); err != nil {
-			t.Errorf("%v after %v", err, took)
+			t.Errorf("Check() with blackholed connections = %v after %v, want nil", err, took)
 		}
 	})
 }
 
-// TestLargeFleetsHedgeLate pauses the only replica of 1,000 clients, as a burst of misses does.
+// TestLargeFleetsHedgeLate checks that clients in a large fleet wait longer before opening a hedged
+// connection. It pauses a replica with 1,000 clients, as a burst of cache misses would.
 func TestLargeFleetsHedgeLate(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n, reach := newRegions(t, 0)
@@ -331,11 +339,11 @@ func TestLargeFleetsHedgeLate(t *testing.T) {
 		replica.freeze(true)
 		time.Sleep(2 * time.Second)
 		if conns := replica.conns.Load(); conns != 1 {
-			t.Errorf("%d connections after a pause of 2 s", conns)
+			t.Errorf("got %d connections after a 2s pause, want 1", conns)
 		}
 		time.Sleep(2 * time.Second)
 		if conns := replica.conns.Load(); conns != 2 {
-			t.Errorf("%d connections after a pause of 4 s, want 2", conns)
+			t.Errorf("got %d connections after a 4s pause, want 2", conns)
 		}
 	})
 }

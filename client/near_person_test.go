@@ -15,8 +15,8 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 )
 
-// signalPolicy has permissions that depend on signals in each possible way, and one that depends on
-// the country.
+// signalPolicy covers every way in which a permission can depend on privacy signals. It also has a
+// country-dependent permission.
 const signalPolicy = `
 marketing_without_consent:
   by_country: {DE: {post: {consumers: legitimate_interest, source: Art. 6(1)(f) GDPR}}}
@@ -48,7 +48,7 @@ var (
 	gppWithUSOptOut = "DBACMMA~" + tcAgreed + "~CVQVAAAAAACA.YA" // opted out in the US
 )
 
-// putPolicy puts a policy of a tenant.
+// putPolicy stores a policy for the given tenant.
 func (r *fixture) putPolicy(tb testing.TB, tenant, document string) {
 	tb.Helper()
 	put := consent.PolicyPut{
@@ -60,7 +60,7 @@ func (r *fixture) putPolicy(tb testing.TB, tenant, document string) {
 	}
 }
 
-// randomEvent returns an event of one of the subjects, which may change a decision.
+// randomEvent returns a random event for subject, of a kind that can change a decision.
 func randomEvent(random *rand.Rand, subject string) *consentv1.Event {
 	type kind = consentv1.EventKind
 	permission := []string{"newsletter/email", "newsletter/post", "ads", "reports"}[random.IntN(4)]
@@ -92,8 +92,8 @@ func randomEvent(random *rand.Rand, subject string) *consentv1.Event {
 	return e
 }
 
-// randomQuestion returns a question about one of the subjects, with up to three others as
-// aliases, and with random signals.
+// randomQuestion returns a check request for a random subject, with up to three other subjects as
+// aliases and with random signals.
 func randomQuestion(random *rand.Rand, subjects []string) Question {
 	ids := random.Perm(len(subjects))
 	q := Question{
@@ -134,7 +134,7 @@ func TestNearAgreesWithReplicaAboutPeople(t *testing.T) {
 	reasons, vendors, askable := map[consent.Reason]int{}, 0, 0
 	for step := range 300 {
 		var subjects []string
-		for i := range 5 { // new people from time to time, because most end up erased
+		for i := range 5 { // rotate subjects, because most end up erased
 			subjects = append(subjects, fmt.Sprintf("Id%d@person-%d.example", i, step/10))
 		}
 		written, err := far.Write(t.Context(), &consentv1.WriteEventsRequest{
@@ -198,8 +198,9 @@ func TestNearAgreesWithReplicaAboutPeople(t *testing.T) {
 	}
 	if len(reasons) < 10 || vendors == 0 || askable == 0 ||
 		reasons[consent.ReasonChannelConsentRequired] == 0 {
-		t.Errorf("only the reasons %v occurred, %d vendors were allowed, and %d people may be asked "+
-			"again", reasons, vendors, askable)
+		t.Errorf("insufficient coverage: got reasons %v, %d allowed vendors, %d results with "+
+			"MayAskFrom; want at least 10 reasons including CHANNEL_CONSENT_REQUIRED, and "+
+			"nonzero counts", reasons, vendors, askable)
 	}
 	t.Log(reasons)
 }

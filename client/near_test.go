@@ -24,8 +24,8 @@ import (
 
 const nearBytes = 16 << 20
 
-// diffAnswers compares all fields, including future ones. The durations and the revision's index
-// depend on the moment of the check, so they only have to be set in both answers.
+// diffAnswers compares all fields of two answers, including any added later. The durations and the
+// revision index depend on timing, so it only compares whether they are set.
 func diffAnswers(want, got Answer) string {
 	for _, a := range []*Answer{&want, &got} {
 		a.Age = min(a.Age, 1)
@@ -35,7 +35,7 @@ func diffAnswers(want, got Answer) string {
 	return cmp.Diff(want, got)
 }
 
-// TestNearAgreesWithReplica checks that the near cache answers like a replica.
+// TestNearAgreesWithReplica checks that the near cache returns the same results as a replica.
 func TestNearAgreesWithReplica(t *testing.T) {
 	r := readOnlyFixture(t, 2)
 	far, near := r.dial(t), r.dial(t, WithNearCache(nearBytes))
@@ -51,33 +51,36 @@ func TestNearAgreesWithReplica(t *testing.T) {
 		{Subject: anna, Permission: newsletter, Consistency: consent.Consistency{Full: true}},
 	} {
 		want, wantErr := far.Check(t.Context(), q)
-		for range 2 { // first requested, then cached
+		for range 2 { // a cache miss, then a hit
 			got, err := near.Check(t.Context(), q)
 			if diffAnswers(want, got) != "" || (err == nil) != (wantErr == nil) {
-				t.Errorf("%+v: %+v, %v; a replica says %+v, %v", q, got, err, want, wantErr)
+				t.Errorf("near cache Check(%+v) = %+v, %v, want the replica's result %+v, %v",
+					q, got, err, want, wantErr)
 			}
 			for _, kind := range []error{ErrInvalid, ErrUnknownPermission} {
 				if errors.Is(err, kind) != errors.Is(wantErr, kind) {
-					t.Errorf("%+v: %v; a replica says %v", q, err, wantErr)
+					t.Errorf("near cache Check(%+v) error = %v, want the replica's error %v",
+						q, err, wantErr)
 				}
 			}
 			if err == nil &&
 				(got.CacheFor <= 0 || got.CacheFor > 2*time.Second ||
 					got.Revision.Epoch != want.Revision.Epoch) {
-				t.Errorf("%+v: %+v", q, got)
+				t.Errorf("near cache Check(%+v) = %+v, want CacheFor in (0, 2s] and the "+
+					"replica's epoch", q, got)
 			}
 		}
 	}
 	awaitNil(t, func() error { // records are added to the cache in the background
 		near.Allowed(t.Context(), anna, newsletter)
 		if s := near.near.Stats(); s.Hits == 0 || s.Fills == 0 {
-			return fmt.Errorf("nothing was answered from memory: %+v", s)
+			return fmt.Errorf("Stats() = %+v, want nonzero hits and fills", s)
 		}
 		return nil
 	})
 	if near.ForTenant("other").Allowed(t.Context(), anna, newsletter) ||
 		!near.Allowed(t.Context(), anna, newsletter) {
-		t.Error("tenants are mixed up")
+		t.Error("near cache does not isolate tenants: want anna allowed only in the default tenant")
 	}
 	results, err := near.BatchCheck(t.Context(),
 		[]Question{
@@ -85,15 +88,15 @@ func TestNearAgreesWithReplica(t *testing.T) {
 		})
 	if err != nil || len(results) != 2 || !results[0].Allowed || results[1].Allowed ||
 		results[1].Err != nil {
-		t.Errorf("%+v, %v", results, err)
+		t.Errorf("BatchCheck() = %+v, %v, want ALLOW, DENY", results, err)
 	}
 	results, err = near.CheckAll(t.Context(), Question{Subject: anna}, newsletter, "no/such")
 	if err != nil || !results[0].Allowed || !errors.Is(results[1].Err, ErrUnknownPermission) {
-		t.Errorf("%+v, %v", results, err)
+		t.Errorf("CheckAll() = %+v, %v, want ALLOW, ErrUnknownPermission", results, err)
 	}
 	if _, err := near.CheckAll(t.Context(), Question{Subject: anna},
 		make([]string, 65)...); !errors.Is(err, ErrInvalid) {
-		t.Errorf("65 permissions: %v", err)
+		t.Errorf("CheckAll(65 permissions) = %v, want ErrInvalid", err)
 	}
 }
 
@@ -102,7 +105,7 @@ func TestNearReadsItsWrites(t *testing.T) {
 	r := newFixture(t, 2)
 	c := r.dial(t, WithNearCache(nearBytes))
 	if !c.Allowed(t.Context(), anna, newsletter) {
-		t.Fatal("denied")
+		t.Fatal("Allowed() before the withdrawal = false, want true")
 	}
 	written, err := c.Write(t.Context(), withdrawal(anna))
 	if err != nil {
@@ -115,21 +118,22 @@ func TestNearReadsItsWrites(t *testing.T) {
 	answer, err := c.Check(t.Context(), Question{Subject: anna, Permission: newsletter})
 	if err != nil || answer.Allowed || answer.Reason != consent.ReasonWithdrawn ||
 		!includes(answer.Revision, at) {
-		t.Errorf("%+v, %v", answer, err)
+		t.Errorf("Check() after a withdrawal = %+v, %v, want WITHDRAWN at revision %v or later",
+			answer, err, at)
 	}
-	// Questions to a replica require the same state.
+	// Requests to a replica must require at least the same revision.
 	for _, asked := range []consent.Consistency{
 		{}, {AtLeast: consent.Revision{Epoch: at.Epoch, Index: 1}},
 	} {
 		if demand, _ := c.required(asked); !includes(demand.AtLeast, answer.Revision) {
-			t.Errorf("a replica is asked for %+v, after an answer from %v", demand, answer.Revision)
+			t.Errorf("required() = %+v, want at least revision %v", demand, answer.Revision)
 		}
 	}
 }
 
-// TestNearNeverGoesBack checks that alternating answers from the cache and from a replica never go
-// back in time.
-func TestNearNeverGoesBack(t *testing.T) {
+// TestNearReadsAreMonotonic checks that reads are monotonic when they alternate between the cache and a
+// replica.
+func TestNearReadsAreMonotonic(t *testing.T) {
 	r := newFixture(t, 2)
 	writer, c := r.dial(t), r.dial(t, WithNearCache(nearBytes))
 	done := make(chan struct{})
@@ -164,14 +168,15 @@ func TestNearNeverGoesBack(t *testing.T) {
 			t.Fatal(err)
 		}
 		if !includes(answer.Revision, newest) {
-			t.Fatalf("turn %d was answered from %+v, after %+v", turn, answer.Revision, newest)
+			t.Fatalf("iteration %d: got revision %+v, want at least %+v",
+				turn, answer.Revision, newest)
 		}
 		newest = answer.Revision
 	}
-	awaitNil(t, func() error { // during the writes, a busy machine may never have a current record
+	awaitNil(t, func() error { // a busy machine may get no hits during the writes
 		c.Allowed(t.Context(), anna, newsletter)
 		if s := c.near.Stats(); s.Hits == 0 {
-			return fmt.Errorf("nothing was answered from memory: %+v", s)
+			return fmt.Errorf("Stats() = %+v, want at least one hit", s)
 		}
 		return nil
 	})
@@ -182,7 +187,7 @@ func TestNearAppliesPolicies(t *testing.T) {
 	r := newFixture(t, 1)
 	c := r.dial(t, WithNearCache(nearBytes))
 	if !c.Allowed(t.Context(), anna, newsletter) {
-		t.Fatal("denied")
+		t.Fatal("Allowed() before the policy change = false, want true")
 	}
 	put := consent.PolicyPut{
 		Tenant: defaultTenant, RequestID: consent.RequestID(uuid.Must(uuid.NewV7())),
@@ -197,12 +202,12 @@ func TestNearAppliesPolicies(t *testing.T) {
 		Consistency: consent.Consistency{AtLeast: version.Revision},
 	}
 	if _, err := c.Check(t.Context(), q); !errors.Is(err, ErrUnknownPermission) {
-		t.Errorf("error %v", err)
+		t.Errorf("Check(removed permission) = %v, want ErrUnknownPermission", err)
 	}
 }
 
-// TestNearOutlivesReplicas checks that the cache answers without a replica until the bound has
-// passed, and not after.
+// TestNearOutlivesReplicas checks that the cache keeps serving checks without a replica, but only
+// until the staleness bound expires.
 func TestNearOutlivesReplicas(t *testing.T) {
 	var clock jumpingClock
 	r := readOnlyFixture(t, 1)
@@ -216,12 +221,12 @@ func TestNearOutlivesReplicas(t *testing.T) {
 	r.servers[0].kill()
 	if answer, err := c.Check(t.Context(),
 		Question{Subject: anna, Permission: newsletter}); err != nil {
-		t.Errorf("within the bound: %+v, %v", answer, err)
+		t.Errorf("Check() within the staleness bound = %+v, %v, want no error", answer, err)
 	}
 	clock.jump(defaultBound, [2]bool{true, true})
 	if _, err := c.Check(t.Context(),
 		Question{Subject: anna, Permission: newsletter}); !errors.Is(err, consent.ErrNotReady) {
-		t.Errorf("past the bound: %v", err)
+		t.Errorf("Check() past the staleness bound = %v, want ErrNotReady", err)
 	}
 	again := r.serve(t, r.servers[0].address)
 	defer again.stop(t)
@@ -231,7 +236,8 @@ func TestNearOutlivesReplicas(t *testing.T) {
 	})
 }
 
-// TestMaxStaleness checks that answers above the client's own limit are rejected, from any source.
+// TestMaxStaleness checks that responses older than the client's WithMaxStaleness limit are
+// rejected, regardless of their source.
 func TestMaxStaleness(t *testing.T) {
 	r := readOnlyFixture(t, 1)
 	for name, opts := range map[string][]Option{"stream": nil, "unary": {WithUnaryCalls()}} {
@@ -239,20 +245,21 @@ func TestMaxStaleness(t *testing.T) {
 		q := Question{Subject: anna, Permission: newsletter}
 		if answer, err := c.Check(t.Context(), q); !errors.Is(err, consent.ErrStale) ||
 			answer.Allowed {
-			t.Errorf("%s: %+v, %v", name, answer, err)
+			t.Errorf("%s: Check() = %+v, %v, want ErrStale", name, answer, err)
 		}
 		if _, err := c.BatchCheck(t.Context(), []Question{q}); !errors.Is(err, consent.ErrStale) {
-			t.Errorf("%s, a batch: %v", name, err)
+			t.Errorf("%s: BatchCheck() = %v, want ErrStale", name, err)
 		}
 	}
 	c := r.dial(t, WithNearCache(nearBytes), WithMaxStaleness(time.Minute))
 	answer, err := c.Check(t.Context(), Question{Subject: anna, Permission: newsletter})
 	if err != nil || answer.CacheFor > 2*time.Second {
-		t.Errorf("the cluster's bound was raised: %+v, %v", answer, err)
+		t.Errorf("Check() with WithMaxStaleness(1m) = %+v, %v, want CacheFor capped at the "+
+			"cluster's 2s bound", answer, err)
 	}
 }
 
-// checkerFixture is the near cache of a client for the tenant shop, with a fake replica.
+// checkerFixture is a client's near cache for tenant "shop", backed by a fake replica.
 type checkerFixture struct {
 	*nearChecker
 	t       *testing.T
@@ -284,12 +291,12 @@ func inBubbleWithReplica(t *testing.T, test func(*checkerFixture)) {
 	})
 }
 
-// check has the near cache answer a valid question.
+// check runs a check against the near cache. The request must be valid.
 func (r *checkerFixture) check(ctx context.Context, c *Client, q *Question) (Answer, error) {
 	return r.nearChecker.check(ctx, c, q, append([]string{q.Subject}, q.alsoKnownAs()...))
 }
 
-// batch has the near cache answer a batch.
+// batch runs a batch check against the near cache.
 func (r *checkerFixture) batch(
 	ctx context.Context, c *Client, questions []Question, strictest consent.Consistency,
 ) ([]Result, bool) {
@@ -300,7 +307,8 @@ func (r *checkerFixture) batch(
 	return r.nearChecker.batch(ctx, c, questions, ids, strictest)
 }
 
-// limited returns a context with a deadline, without which a near cache requests no records.
+// limited returns a context with a deadline. The near cache fetches records only if a deadline is
+// set.
 func limited(t *testing.T) context.Context {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), defaultTimeout)
@@ -308,8 +316,8 @@ func limited(t *testing.T) context.Context {
 	return ctx
 }
 
-// If a policy takes effect while a record is being requested, the answer uses a policy and a record
-// of the same revision.
+// If the policy changes while a record is being fetched, the decision must use a policy and a
+// record from the same revision.
 func TestNearRepeatsLookupAfterPolicy(t *testing.T) {
 	inBubbleWithReplica(t, func(r *checkerFixture) {
 		t := r.t
@@ -325,13 +333,13 @@ func TestNearRepeatsLookupAfterPolicy(t *testing.T) {
 			&Question{Subject: "anna", Permission: "newsletter"})
 		if want := (consent.Revision{Epoch: 7, Index: 11}); err != nil || answer.Revision != want ||
 			answer.PolicyVersion != 2 {
-			t.Errorf("%+v, %v; want version 2 at %+v", answer, err, want)
+			t.Errorf("check() = %+v, %v, want policy version 2 at revision %+v", answer, err, want)
 		}
 	})
 }
 
-// Such a policy may also normalize ids differently. Then the received record is another subject's,
-// and the lookup is retried with the new id.
+// A policy change during a fetch may also change id normalization. The fetched record then belongs
+// to a different subject, so the lookup is retried with the new id.
 func TestNearRepeatsNormalization(t *testing.T) {
 	inBubbleWithReplica(t, func(r *checkerFixture) {
 		t := r.t
@@ -351,16 +359,16 @@ func TestNearRepeatsNormalization(t *testing.T) {
 		answer, err := r.check(limited(t), r.client,
 			&Question{Subject: "Anna@Example.org", Permission: "newsletter"})
 		if err != nil || answer.PolicyVersion != 2 {
-			t.Errorf("%+v, %v; want version 2", answer, err)
+			t.Errorf("check() = %+v, %v, want policy version 2", answer, err)
 		}
 		if want := []string{"anna@example.org", "Anna@Example.org"}; !slices.Equal(asked, want) {
-			t.Errorf("asked for the records of %q, want %q", asked, want)
+			t.Errorf("fetched subjects = %q, want %q", asked, want)
 		}
 	})
 }
 
-// All answers of a batch use the same policy. If it changes in between, a replica answers the
-// batch.
+// All results in a batch use the same policy. If the policy changes mid-batch, the client falls
+// back to a replica.
 func TestNearBatchUsesOnePolicy(t *testing.T) {
 	inBubbleWithReplica(t, func(r *checkerFixture) {
 		t := r.t
@@ -372,7 +380,7 @@ func TestNearBatchUsesOnePolicy(t *testing.T) {
 			}, nil
 		}
 		changes := false
-		// Called after the first record is read and before the second.
+		// This hook runs between the reads of the first and second records.
 		r.client.o.now = func() time.Time {
 			if changes {
 				changes = false
@@ -391,23 +399,24 @@ func TestNearBatchUsesOnePolicy(t *testing.T) {
 			t.Context(), r.client, questions, consent.Consistency{},
 		); !here ||
 			results[0].PolicyVersion != 1 {
-			t.Fatalf("%+v, here %t", results, here)
+			t.Fatalf("batch() = %+v, %t, want a cache hit with policy version 1", results, here)
 		}
 		changes = true
 		if results, here := r.batch(t.Context(), r.client, questions, consent.Consistency{}); here {
-			t.Errorf("%+v, while another policy took effect", results)
+			t.Errorf("batch() during a policy change = %+v, true, want a fallback to a replica",
+				results)
 		}
 		if results, here := r.batch(
 			t.Context(), r.client, questions, consent.Consistency{},
 		); !here ||
 			results[0].PolicyVersion != 2 {
-			t.Errorf("%+v, here %t", results, here)
+			t.Errorf("batch() = %+v, %t, want a cache hit with policy version 2", results, here)
 		}
 	})
 }
 
-// TestNearBatches checks that the near cache answers a batch only if it holds all of its subjects
-// and meets its consistency.
+// TestNearBatches checks that the near cache serves a batch only if all subjects are cached and the
+// cache satisfies the requested consistency.
 func TestNearBatches(t *testing.T) {
 	inBubbleWithReplica(t, func(r *checkerFixture) {
 		r.replica.OnFill = unknownSubject
@@ -433,7 +442,8 @@ func TestNearBatches(t *testing.T) {
 		} {
 			_, answered := r.batch(r.t.Context(), r.client, tt.questions, tt.consistency)
 			if answered != tt.want {
-				r.t.Errorf("%s: answered %t", tt.name, answered)
+				r.t.Errorf("%s: batch() served from cache = %t, want %t",
+					tt.name, answered, tt.want)
 			}
 		}
 	})
@@ -447,8 +457,8 @@ func unknownSubject(
 	}, nil
 }
 
-// TestFullyConsistentNeedsAProof checks that a fully consistent question isn't answered from an
-// earlier proof.
+// TestFullyConsistentNeedsAProof checks that a fully consistent check doesn't reuse an earlier
+// freshness proof.
 func TestFullyConsistentNeedsAProof(t *testing.T) {
 	inBubbleWithReplica(t, func(r *checkerFixture) {
 		r.replica.OnFill = unknownSubject
@@ -457,13 +467,14 @@ func TestFullyConsistentNeedsAProof(t *testing.T) {
 		}
 		answer, err := r.check(contextFor(r.t, 100*time.Millisecond), r.client, &q)
 		if !errors.Is(err, consent.ErrStale) {
-			r.t.Errorf("%+v, %v, without a new proof", answer, err)
+			r.t.Errorf("check(Full) without a new freshness proof = %+v, %v, want ErrStale",
+				answer, err)
 		}
 	})
 }
 
-// TestReplicasAreAskedForNewestState checks that replicas are asked for the state of the near cache
-// or of the last write, whichever is later.
+// TestReplicasAreAskedForNewestState checks that requests to replicas require the near cache's
+// revision or the last write's revision, whichever is later.
 func TestReplicasAreAskedForNewestState(t *testing.T) {
 	at := func(epoch, index uint64) consent.Revision {
 		return consent.Revision{Epoch: epoch, Index: index}
@@ -476,14 +487,15 @@ func TestReplicasAreAskedForNewestState(t *testing.T) {
 			c := &Client{shared: &shared{near: r.nearChecker}, tenant: "shop"}
 			c.session.update(tt.written, 0)
 			if got, own := c.required(consent.Consistency{}); got.AtLeast != tt.want || !own {
-				r.t.Errorf("after a write at %v: %v, want %v", tt.written, got.AtLeast, tt.want)
+				r.t.Errorf("required() after a write at %v = %v, %t, want %v, true",
+					tt.written, got.AtLeast, own, tt.want)
 			}
 		}
 	})
 }
 
-// TestNearCacheAfterARestore covers a write of an epoch that is over. The retry still requires the
-// state of the near cache, so that the answer doesn't go back.
+// TestNearCacheAfterARestore covers a session token from an obsolete epoch. The retry must still
+// require the near cache's revision, so that reads stay monotonic.
 func TestNearCacheAfterARestore(t *testing.T) {
 	r := readOnlyFixture(t, 1)
 	var asked []string
@@ -502,29 +514,30 @@ func TestNearCacheAfterARestore(t *testing.T) {
 	reached, _ := c.near.Reached()
 	if want := []string{ended.String(), reached.String()}; err != nil || !answer.Allowed ||
 		!slices.Equal(asked, want) {
-		t.Errorf("%+v, %v; replicas were asked for %q, want %q", answer, err, asked, want)
+		t.Errorf("Check() = %+v, %v with required revisions %q, want ALLOW with %q",
+			answer, err, asked, want)
 	}
 }
 
-// TestReplicasAnswerForTheNearCache checks that replicas answer while the near cache is behind
-// them.
+// TestReplicasAnswerForTheNearCache checks that requests fall back to the replicas while the near
+// cache lags behind them.
 func TestReplicasAnswerForTheNearCache(t *testing.T) {
 	c := readOnlyFixture(t, 1).dial(t, WithNearCache(nearBytes))
 	for name, ask := range queryKinds {
 		c.near.observe(defaultTenant, consent.Revision{Epoch: 99, Index: 1})
 		if _, err := ask(t.Context(), c); err != nil {
-			t.Errorf("%s: %v", name, err)
+			t.Errorf("%s call with a lagging near cache = %v, want nil", name, err)
 		}
 	}
 }
 
-// TestFullyConsistentSeesWritesOfOthers queries a near cache right after another client's write was
-// acknowledged, by single checks and batches.
+// TestFullyConsistentSeesWritesOfOthers checks that a fully consistent Check or BatchCheck through
+// a near cache sees another client's acknowledged write.
 func TestFullyConsistentSeesWritesOfOthers(t *testing.T) {
 	r := newFixture(t, 1)
 	writer, c := r.dial(t), r.dial(t, WithNearCache(nearBytes))
 	if !c.Allowed(t.Context(), anna, newsletter) {
-		t.Fatal("denied")
+		t.Fatal("Allowed() before the withdrawal = false, want true")
 	}
 	q := Question{
 		Subject: anna, Permission: newsletter, Consistency: consent.Consistency{Full: true},
@@ -546,13 +559,14 @@ func TestFullyConsistentSeesWritesOfOthers(t *testing.T) {
 			}
 		}
 		if err != nil || answer.Allowed || !includes(answer.Revision, at) {
-			t.Fatalf("turn %d, after a write at %+v: %+v, %v", turn, at, answer, err)
+			t.Fatalf("iteration %d: check after a withdrawal at %+v = %+v, %v, want DENY at that "+
+				"revision or later", turn, at, answer, err)
 		}
 	}
 }
 
-// TestNearMissesInBulk checks that overlapping misses are left to replicas, and that the cache
-// warms up nevertheless.
+// TestNearMissesInBulk checks that concurrent cache misses are forwarded to replicas, and that the
+// cache still warms up.
 func TestNearMissesInBulk(t *testing.T) {
 	for name, others := range map[string]*IDs{"one id": nil, "aliases": NewIDs("cookie")} {
 		t.Run(name, func(t *testing.T) {
@@ -565,7 +579,8 @@ func TestNearMissesInBulk(t *testing.T) {
 					return unknownSubject(ctx, q)
 				}
 				var remote atomic.Int64
-				// ask starts a check of some people at once, and counts those for replicas.
+				// ask starts concurrent checks for a range of subjects, and returns how many fall
+				// back to a replica.
 				ask := func(first, people int) int {
 					remote.Store(0)
 					for i := range people {
@@ -585,23 +600,26 @@ func TestNearMissesInBulk(t *testing.T) {
 					return int(remote.Load())
 				}
 				if n := ask(0, 20); n != 19 {
-					r.t.Errorf("%d of 20 overlapping first questions go to replicas, want 19", n)
+					r.t.Errorf("%d of 20 concurrent first-time checks fell back to a replica, "+
+						"want 19", n)
 				}
 				if n := ask(1, 19); n < 10 || n == 19 {
-					r.t.Errorf("%d of 19 overlapping second questions go to replicas, want most", n)
+					r.t.Errorf("%d of 19 concurrent repeated checks fell back to a replica, want "+
+						"10 to 18", n)
 				}
 				close(answered)
 				synctest.Wait()
 				if first, second := ask(100, 1), ask(100, 1); first != 1 || second != 0 {
-					r.t.Errorf("%d first and %d second questions go to replicas", first, second)
+					r.t.Errorf("replica fallbacks for a subject's first and second check = %d, "+
+						"%d, want 1, 0", first, second)
 				}
 				ask(1000, 300)
 				if n := ask(2000, 20); n != 0 {
-					r.t.Errorf("%d questions of a lone caller go to replicas", n)
+					r.t.Errorf("%d sequential checks fell back to a replica, want 0", n)
 				}
 				fills := r.Stats().Fills
 				if n := ask(100, 1); n != 0 || r.Stats().Fills != fills {
-					r.t.Error("a loaded record isn't held")
+					r.t.Error("check of a previously fetched subject missed the cache, want a hit")
 				}
 			})
 		})

@@ -14,8 +14,8 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// TestTextHasToBeUTF8 checks that invalid text is refused before anything is sent, with the name of
-// its field.
+// TestTextHasToBeUTF8 checks that invalid UTF-8 is rejected before anything is sent, with an error
+// that names the field.
 func TestTextHasToBeUTF8(t *testing.T) {
 	const latin1 = "J\xfcrgen"
 	c, replicas := dialMemory(t, oneAddress)
@@ -30,7 +30,7 @@ func TestTextHasToBeUTF8(t *testing.T) {
 	check := func(c *Client, subject, permission string) func(context.Context) error {
 		return func(ctx context.Context) error {
 			if c.Allowed(ctx, subject, permission) {
-				t.Error("allowed")
+				t.Errorf("Allowed(%q, %q) = true, want false", subject, permission)
 			}
 			_, err := c.Check(ctx, Question{Subject: subject, Permission: permission})
 			return err
@@ -100,24 +100,24 @@ func TestTextHasToBeUTF8(t *testing.T) {
 			err := tt.call(t.Context())
 			if !errors.Is(err, ErrInvalid) ||
 				!strings.Contains(err.Error(), tt.field+" isn't valid UTF-8") {
-				t.Fatalf("error %v, want an ErrInvalid that names %s", err, tt.field)
+				t.Fatalf("got error %v, want ErrInvalid naming field %s", err, tt.field)
 			}
 			if strings.Contains(err.Error(), "rgen") {
-				t.Errorf("%v quotes what may be personal", err)
+				t.Errorf("error %q leaks the invalid value, which may be personal data", err)
 			}
 			var failed *WriteError
 			if errors.As(err, &failed) && failed.Unknown {
-				t.Errorf("%v: nothing was sent", err)
+				t.Errorf("WriteError.Unknown = true for an unsent write, want false: %v", err)
 			}
 		})
 	}
 	if n := callCount(replicas) - before; n != 0 {
-		t.Errorf("%d calls were sent", n)
+		t.Errorf("replicas received %d calls, want 0", n)
 	}
 }
 
-// TestOneBadTextInABatch checks that only the invalid questions fail.
-func TestOneBadTextInABatch(t *testing.T) {
+// TestInvalidUTF8InBatch checks that invalid UTF-8 fails only the affected items in a batch.
+func TestInvalidUTF8InBatch(t *testing.T) {
 	c, _ := dialMemory(t, oneAddress)
 	results, err := c.BatchCheck(t.Context(), []Question{
 		{Subject: anna, Permission: newsletter},
@@ -125,20 +125,20 @@ func TestOneBadTextInABatch(t *testing.T) {
 		{Subject: anna, Permission: "\xff"},
 	})
 	if err != nil || len(results) != 3 {
-		t.Fatal(results, err)
+		t.Fatalf("BatchCheck() = %v, %v, want 3 results", results, err)
 	}
 	if results[0].Err != nil || !results[0].Allowed {
-		t.Errorf("the good one: %+v", results[0])
+		t.Errorf("result for the valid item = %+v, want ALLOW", results[0])
 	}
 	for _, bad := range results[1:] {
 		if !errors.Is(bad.Err, ErrInvalid) || bad.Answer != (Answer{}) {
-			t.Errorf("a bad one: %+v", bad)
+			t.Errorf("result for an invalid item = %+v, want a zero Answer and ErrInvalid", bad)
 		}
 	}
 }
 
-// TestInvalidIDs checks that placeholders and unusable aliases are refused like by a replica,
-// and before anything is sent.
+// TestInvalidIDs checks that the client rejects placeholder ids and invalid aliases before sending
+// anything, with the same errors as a replica.
 func TestInvalidIDs(t *testing.T) {
 	r, beside := readOnlyFixture(t, 1), readOnlyFixture(t, 1)
 	clients := map[string]*Client{
@@ -148,7 +148,7 @@ func TestInvalidIDs(t *testing.T) {
 	var sent atomic.Int64
 	count := func(withBatches bool) func(context.Context) error {
 		return func(ctx context.Context) error {
-			method, isCall := grpc.Method(ctx) // a server looks at its data by itself too
+			method, isCall := grpc.Method(ctx) // the server also calls View outside of RPCs
 			isPing := strings.HasSuffix(method, "/Watch")
 			if isCall && !isPing && (withBatches || !strings.HasSuffix(method, "/BatchCheck")) {
 				sent.Add(1)
@@ -156,7 +156,7 @@ func TestInvalidIDs(t *testing.T) {
 			return nil
 		}
 	}
-	r.servers[0].state.failWith(count(false)) // batches are sent without the invalid questions
+	r.servers[0].state.failWith(count(false)) // batches are sent with invalid items removed
 	beside.servers[0].state.failWith(count(true))
 	for name, tt := range map[string]struct {
 		subject string
@@ -177,18 +177,21 @@ func TestInvalidIDs(t *testing.T) {
 			_, err := c.Check(t.Context(), q)
 			_, errOfAll := c.CheckAll(t.Context(), q, newsletter)
 			if sent.Load() > 0 {
-				t.Errorf("%s, %s: the question was sent", name, way)
+				t.Errorf("%s, %s: invalid check reached the server, want it rejected by the client",
+					name, way)
 			}
 			results, errOfBatch := c.BatchCheck(t.Context(), []Question{q, q})
 			if errOfBatch == nil {
 				errOfBatch = results[1].Err
 			}
 			if sent.Load() > 0 {
-				t.Errorf("%s, %s: the batch was sent", name, way)
+				t.Errorf("%s, %s: invalid batch reached the server, want it rejected by the client",
+					name, way)
 			}
 			for _, err := range []error{err, errOfAll, errOfBatch} {
 				if got := invalidField(err); !errors.Is(err, ErrInvalid) || got != tt.field {
-					t.Errorf("%s, %s: error %v names %q, want %q", name, way, err, got, tt.field)
+					t.Errorf("%s, %s: got error %v for field %q, want ErrInvalid for field %q",
+						name, way, err, got, tt.field)
 				}
 			}
 		}
@@ -197,12 +200,13 @@ func TestInvalidIDs(t *testing.T) {
 		sent.Store(0)
 		_, err := clients[way].Check(t.Context(), Question{Subject: anna, Permission: newsletter})
 		if err != nil || sent.Load() == 0 {
-			t.Errorf("%s: a valid question isn't counted: %v", way, err)
+			t.Errorf("%s: Check(valid id) = %v with %d server calls, want nil and at least 1",
+				way, err, sent.Load())
 		}
 	}
 }
 
-// invalidField returns the first invalid field that an error names.
+// invalidField returns the field of the first violation in an error's BadRequest details.
 func invalidField(err error) string {
 	for _, detail := range status.Convert(err).Details() {
 		if bad, ok := detail.(*errdetails.BadRequest); ok {

@@ -35,7 +35,7 @@ func (c *fakeResolverConn) state() (addresses []string, updates int, err error) 
 	return slices.Clone(c.addresses), c.updates, c.err
 }
 
-// fakeDNS holds the answer to lookups.
+// fakeDNS returns a configurable result for DNS lookups.
 type fakeDNS struct {
 	mu    sync.Mutex
 	found []string
@@ -73,7 +73,8 @@ func (c *fakeResolverConn) ReportError(err error) {
 func (c *fakeResolverConn) NewAddress([]resolver.Address)                        {}
 func (c *fakeResolverConn) ParseServiceConfig(string) *serviceconfig.ParseResult { return nil }
 
-// newTestResolver returns a resolver for an endpoint with a fake lookup, and its updates.
+// newTestResolver returns a resolver that uses a fake lookup, and a connection that records the
+// resolver's updates.
 func newTestResolver(
 	t *testing.T, endpoint string, lookup func() ([]string, error),
 ) (resolver.Resolver, *fakeResolverConn) {
@@ -89,8 +90,8 @@ func newTestResolver(
 	return r, conn
 }
 
-// TestNamesAreResolvedAgain checks the lookups after a failed connection and while all connections
-// are up.
+// TestNamesAreResolvedAgain checks that DNS names are re-resolved periodically and after a
+// connection failure.
 func TestNamesAreResolvedAgain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		names := &fakeDNS{found: []string{"10.0.0.1", "10.0.0.2"}}
@@ -99,7 +100,7 @@ func TestNamesAreResolvedAgain(t *testing.T) {
 			t.Helper()
 			synctest.Wait()
 			if addresses, _, _ := conn.state(); !slices.Equal(addresses, want) {
-				t.Errorf("%s: %v, want %v", when, addresses, want)
+				t.Errorf("%s: resolved addresses = %v, want %v", when, addresses, want)
 			}
 		}
 		wants("at first", "10.0.0.1:7433", "10.0.0.2:7433")
@@ -113,7 +114,7 @@ func TestNamesAreResolvedAgain(t *testing.T) {
 		r.ResolveNow(resolver.ResolveNowOptions{})
 		time.Sleep(minLookupInterval)
 		wants("after a connection has failed", "10.0.0.2:7433", "10.0.0.3:7433", "10.0.0.9:7433")
-		// The failed replica is back a little later.
+		// The failed replica comes back shortly afterwards.
 		names.set(nil, "10.0.0.9", "10.0.0.2", "10.0.0.8")
 		time.Sleep(3 * minLookupInterval)
 		wants("a little later", "10.0.0.2:7433", "10.0.0.8:7433", "10.0.0.9:7433")
@@ -123,14 +124,14 @@ func TestNamesAreResolvedAgain(t *testing.T) {
 			time.Sleep(minLookupInterval / 10)
 		}
 		if _, after, _ := conn.state(); after-before > 11 {
-			t.Errorf("looked up %d times in ten seconds in which connections fail all the time",
+			t.Errorf("got %d DNS lookups in 10s of constant connection failures, want at most 11",
 				after-before)
 		}
 	})
 }
 
-// TestFailedLookups checks that known addresses are kept, and that an error is reported only while
-// none are known.
+// TestFailedLookups checks that a failed lookup keeps the last known addresses, and reports an
+// error only if there are none.
 func TestFailedLookups(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		failure := errors.New("the server of names doesn't answer")
@@ -138,14 +139,16 @@ func TestFailedLookups(t *testing.T) {
 		_, conn := newTestResolver(t, "replicas.example:7433", names.lookup)
 		synctest.Wait()
 		if _, updates, err := conn.state(); !errors.Is(err, failure) || updates != 0 {
-			t.Errorf("error %v, %d updates", err, updates)
+			t.Errorf("got error %v and %d updates, want the lookup error and 0 updates",
+				err, updates)
 		}
 		names.set(nil)
 		time.Sleep(maxLookupInterval)
 		synctest.Wait()
 		if _, _, err := conn.state(); err == nil ||
 			err.Error() != "no addresses found for replicas.example" {
-			t.Errorf("of a name that leads nowhere, told %v", err)
+			t.Errorf("error after an empty DNS response = %v, want \"no addresses found for "+
+				"replicas.example\"", err)
 		}
 		names.set(nil, "10.0.0.1")
 		time.Sleep(maxLookupInterval)
@@ -153,7 +156,7 @@ func TestFailedLookups(t *testing.T) {
 		time.Sleep(maxLookupInterval)
 		synctest.Wait()
 		if addresses, _, _ := conn.state(); !slices.Equal(addresses, []string{"10.0.0.1:7433"}) {
-			t.Errorf("after it led nowhere for a moment: %v", addresses)
+			t.Errorf("addresses after a transient NXDOMAIN = %v, want [10.0.0.1:7433]", addresses)
 		}
 	})
 }
@@ -165,12 +168,12 @@ func TestAddressesNeedNoLookup(t *testing.T) {
 		_, conn := newTestResolver(t, endpoint,
 			func() ([]string, error) { return nil, errors.New("nobody should have asked") })
 		if addresses, _, _ := conn.state(); !slices.Equal(addresses, []string{want}) {
-			t.Errorf("%s: %v", endpoint, addresses)
+			t.Errorf("resolved addresses for %s = %v, want [%s]", endpoint, addresses, want)
 		}
 	}
 }
 
-// TestUnknownHost checks that a call names the error of the lookup.
+// TestUnknownHost checks that a call to an unknown host returns the DNS error.
 func TestUnknownHost(t *testing.T) {
 	t.Parallel()
 	unknown := dnsBuilder{func(_ context.Context, host string) ([]string, error) {
@@ -186,6 +189,6 @@ func TestUnknownHost(t *testing.T) {
 	_, err = healthpb.NewHealthClient(conn).Check(t.Context(), new(healthpb.HealthCheckRequest))
 	if s := status.Convert(err); s.Code() != codes.Unavailable ||
 		s.Message() != "lookup replicas.example: no such host" {
-		t.Errorf("the call returned %v", err)
+		t.Errorf("Check(unknown host) = %v, want Unavailable with the DNS error", err)
 	}
 }

@@ -18,7 +18,8 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// underLoad runs concurrent checks while the function runs, and counts them. None may fail.
+// underLoad runs and counts concurrent checks for the duration of the callback. Any failed check
+// fails the test.
 func underLoad(t *testing.T, c *Client, doing func(checks *atomic.Int64)) {
 	t.Helper()
 	var (
@@ -33,7 +34,8 @@ func underLoad(t *testing.T, c *Client, doing func(checks *atomic.Int64)) {
 				answer, err := c.Check(context.Background(),
 					Question{Subject: subject, Permission: newsletter})
 				if err != nil || answer.Allowed != (subject == anna) {
-					t.Errorf("%s: %+v, %v", subject, answer, err)
+					t.Errorf("Check(%s) = %+v, %v, want allowed = %t",
+						subject, answer, err, subject == anna)
 					return
 				}
 				checks.Add(1)
@@ -45,7 +47,7 @@ func underLoad(t *testing.T, c *Client, doing func(checks *atomic.Int64)) {
 	callers.Wait()
 }
 
-// waitForChecks waits until n more checks were answered.
+// waitForChecks waits until n more checks have completed.
 func waitForChecks(t *testing.T, checks *atomic.Int64, n int64) {
 	t.Helper()
 	until := checks.Load() + n
@@ -57,7 +59,7 @@ func waitForChecks(t *testing.T, checks *atomic.Int64, n int64) {
 	})
 }
 
-// TestReplicasDieUnderLoad kills two of three replicas in turn and restarts them. No check fails.
+// TestReplicasDieUnderLoad kills and restarts three replicas, one at a time. No check may fail.
 func TestReplicasDieUnderLoad(t *testing.T) {
 	for name, opts := range map[string][]Option{"stream": nil, "unary": {WithUnaryCalls()}} {
 		t.Run(name, func(t *testing.T) {
@@ -86,7 +88,7 @@ func TestReplicasDrainUnderLoad(t *testing.T) {
 			one.stop(t)
 			waitForChecks(t, checks, 100)
 			r.servers[i%2] = r.serve(t, one.address)
-			awaitNil(t, func() error { // wait until it is ready, or the other one would be the last
+			awaitNil(t, func() error { // wait for readiness before stopping the other replica
 				return dial(t, one.address).Ready(t.Context())
 			})
 		}
@@ -100,19 +102,19 @@ func TestStaleReplicasAreAvoided(t *testing.T) {
 	stale := statusWithReason(t, codes.Unavailable, "STALE")
 	synctest.Test(t, func(t *testing.T) {
 		c, replicas := dialMemory(t, eachReplica)
-		synctest.Wait() // until all are connected
+		synctest.Wait() // wait for all replicas to connect
 		q := Question{Subject: anna, Permission: newsletter}
 		for _, r := range replicas {
-			time.Sleep(minDrainInterval) // the stream may be replaced again
+			time.Sleep(minDrainInterval) // allow the stream to be replaced again
 			asked := 0
 			r.question = func(context.Context) error { asked++; return stale }
 			for range 50 {
 				if answer, err := c.Check(t.Context(), q); err != nil || !answer.Allowed {
-					t.Fatalf("a fresh replica isn't asked: %v", err)
+					t.Fatalf("Check() with one stale replica = %+v, %v, want ALLOW", answer, err)
 				}
 			}
 			if asked > 5 {
-				t.Errorf("the stale replica was asked %d times", asked)
+				t.Errorf("stale replica got %d requests, want at most 5", asked)
 			}
 			r.question = nil
 		}
@@ -120,13 +122,13 @@ func TestStaleReplicasAreAvoided(t *testing.T) {
 			r.stale.Store(status.Convert(stale))
 		}
 		if _, err := c.Check(t.Context(), q); !errors.Is(err, consent.ErrStale) {
-			t.Errorf("all are stale: %v", err)
+			t.Errorf("Check() with all replicas stale = %v, want ErrStale", err)
 		}
 	})
 }
 
-// TestDeadlineKeepsTheCause checks that every call says why it was retried if its deadline ends a
-// later attempt.
+// TestDeadlineKeepsTheCause checks that when a retry hits the deadline, the error includes the
+// previous attempt's error.
 func TestDeadlineKeepsTheCause(t *testing.T) {
 	refused := statusWithReason(t, codes.ResourceExhausted, "OVERLOADED")
 	synctest.Test(t, func(t *testing.T) {
@@ -172,16 +174,18 @@ func TestDeadlineKeepsTheCause(t *testing.T) {
 			err := call(contextFor(t, 20*time.Second))
 			if attempts < 2 || !errors.Is(err, context.DeadlineExceeded) ||
 				!errors.Is(err, consent.ErrOverloaded) {
-				t.Errorf("%s, after %d attempts: %v", name, attempts, err)
+				t.Errorf("%s() after %d attempts = %v, want a retry and both DeadlineExceeded and "+
+					"ErrOverloaded", name, attempts, err)
 			}
 			if strings.Count(err.Error(), "previous attempt:") != 1 {
-				t.Errorf("%s repeats the cause: %v", name, err)
+				t.Errorf("%s() error = %q, want it to mention the previous attempt exactly once",
+					name, err)
 			}
 		}
 	})
 }
 
-// TestRetriesHaveABudget has all replicas refuse all checks, and then recover.
+// TestRetriesHaveABudget checks that retries are limited when all replicas reject every check.
 func TestRetriesHaveABudget(t *testing.T) {
 	testlong.Skip(t)
 	for reason, code := range map[string]codes.Code{
@@ -202,10 +206,12 @@ func TestRetriesHaveABudget(t *testing.T) {
 				}
 				callers.Wait()
 				if calls := callCount(replicas); calls > checks*13/10 {
-					t.Errorf("%d calls for %d checks", calls, checks)
+					t.Errorf("got %d attempts for %d checks, want at most 1.3 per check",
+						calls, checks)
 				}
 
-				// A write isn't limited, because a lost opt-out is worse than load.
+				// Writes are exempt from the retry budget, because a lost opt-out is worse than
+				// extra load.
 				var attempts atomic.Int64
 				for _, r := range replicas {
 					r.write = func(context.Context, *consentv1.WriteEventsRequest) error {

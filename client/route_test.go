@@ -17,7 +17,8 @@ import (
 
 func askedOf(r *memoryReplica) *atomic.Int64 { return &r.asked }
 
-// newRegions returns a network whose replicas have the given latencies, and the option to reach it.
+// newRegions returns a network of replicas with the given latencies, and the client option that
+// dials them.
 func newRegions(t *testing.T, latencies ...time.Duration) (*testNetwork, Option) {
 	t.Helper()
 	n := new(testNetwork)
@@ -44,20 +45,21 @@ func TestCallsGoToTheNearestReplicas(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				n, reach := newRegions(t, tt.latencies...)
 				c := dial(t, eachReplica, reach, WithUnaryCalls())
-				time.Sleep(5 * time.Second) // until all are measured
+				time.Sleep(5 * time.Second) // wait for all RTT measurements
 				for range 60 {
 					c.Allowed(t.Context(), anna, newsletter)
 				}
 				if got := counts(n.replicas, askedOf); !slices.Equal(got, tt.want) {
-					t.Errorf("calls: %v, want %v", got, tt.want)
+					t.Errorf("calls per replica = %v, want %v", got, tt.want)
 				}
 			})
 		})
 	}
 }
 
-// TestStreamsReturnToTheNearReplica restarts the near replica. It is busy at first, so its first
-// round-trip times are longer than those of the distant replicas.
+// TestStreamsReturnToTheNearReplica checks that streams move back to the nearest replica after it
+// restarts. The replica is busy at first, so its initial round-trip times exceed those of the
+// distant replicas.
 func TestStreamsReturnToTheNearReplica(t *testing.T) {
 	resetCallPool(t)
 	synctest.Test(t, func(t *testing.T) {
@@ -73,7 +75,7 @@ func TestStreamsReturnToTheNearReplica(t *testing.T) {
 		}
 
 		if rtt := cached.near.Stats().RoundTrip; rtt != 40*time.Millisecond {
-			t.Errorf("without the near replica: a round trip of %v", rtt)
+			t.Errorf("RoundTrip with the nearest replica down = %v, want 40ms", rtt)
 		}
 
 		near.distance.Store(int64(100 * time.Millisecond))
@@ -86,16 +88,18 @@ func TestStreamsReturnToTheNearReplica(t *testing.T) {
 		near.denies.Store(true)
 		answer, err := checks.Check(t.Context(), Question{Subject: anna, Permission: newsletter})
 		if err != nil || answer.Allowed {
-			t.Errorf("a distant replica has answered: %v", err)
+			t.Errorf("Check() = %+v, %v, want DENY from the nearest replica", answer, err)
 		}
 		stats := cached.near.Stats()
 		if near.watches.Load() != watches+1 || stats.Resets != 1 || stats.RoundTrip != 0 {
-			t.Errorf("change streams: %v, %+v", counts(n.replicas, watchesOf), stats)
+			t.Errorf("got streams per replica %v and stats %+v, want one new stream on the "+
+				"nearest replica, 1 reset and RoundTrip 0", counts(n.replicas, watchesOf), stats)
 		}
 	})
 }
 
-// TestFollowersSpreadAfterARestart starts all caches while only one replica is up.
+// TestFollowersSpreadAfterARestart starts all caches while only one replica is up, and checks that
+// they rebalance once the others recover.
 func TestFollowersSpreadAfterARestart(t *testing.T) {
 	testlong.Skip(t)
 	synctest.Test(t, func(t *testing.T) {
@@ -107,22 +111,23 @@ func TestFollowersSpreadAfterARestart(t *testing.T) {
 			clients = append(clients, dial(t, eachReplica, reach, WithNearCache(nearBytes)))
 		}
 
-		// All caches choose the first replica again with a probability of 1 in 43 million.
+		// The chance that all caches pick the first replica again is 1 in 43 million.
 		n.setDown(false, 1, 2)
 		time.Sleep(2*time.Minute + time.Second)
 		if watches := counts(n.replicas, watchesOf); watches[1]+watches[2] == 0 {
-			t.Errorf("change streams: %v", watches)
+			t.Errorf("change streams per replica = %v, want some on the restarted replicas",
+				watches)
 		}
 		for _, c := range clients {
 			if stats := c.near.Stats(); stats.Moves == 0 || stats.Resets != 1 {
-				t.Errorf("%+v", stats)
+				t.Errorf("Stats() = %+v, want at least 1 move and exactly 1 reset", stats)
 			}
 		}
 	})
 }
 
-// TestRedialsHaveJitter has a fleet lose its replica at one moment. Its dials must not stay in
-// step, or they would all arrive together when the replica is back.
+// TestRedialsHaveJitter simulates many clients losing their replica simultaneously. Their redials
+// must spread out, to avoid a thundering herd when the replica recovers.
 func TestRedialsHaveJitter(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const clients, window = 100, 50 * time.Millisecond
@@ -142,13 +147,15 @@ func TestRedialsHaveJitter(t *testing.T) {
 		time.Sleep(time.Duration(len(windows)) * window)
 		for at := len(windows) / 3; at < len(windows); at++ {
 			if dials := windows[at].Load(); dials > clients/3 {
-				t.Errorf("%d of %d clients dialed within %v", dials, clients, window)
+				t.Errorf("%d of %d clients dialed within %v, want at most a third",
+					dials, clients, window)
 			}
 		}
 	})
 }
 
-// TestDetoursAvoidTheStreamsReplica covers a replica that lags, and so has no record for a stream.
+// TestDetoursAvoidTheStreamsReplica checks that Detour routes a call away from the stream's
+// replica, which may be lagging and unable to supply a record.
 func TestDetoursAvoidTheStreamsReplica(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, _ := dialMemory(t, eachReplica)
@@ -164,7 +171,7 @@ func TestDetoursAvoidTheStreamsReplica(t *testing.T) {
 		lagging := call(stream)
 		for range 6 {
 			if call(nearCalls{}.Detour(stream)) == lagging {
-				t.Fatal("a detour went to the stream's replica")
+				t.Fatal("Detour() picked the stream's replica, want a different replica")
 			}
 		}
 	})

@@ -18,7 +18,7 @@ func TestEndOfOutageIsLogged(t *testing.T) {
 		c.Allowed(t.Context(), anna, newsletter)
 		network.setDown(false, 0)
 
-		// The first success is too close to the failure to end the outage.
+		// The first success comes too soon after the failure to be logged as a recovery.
 		for i, want := range []int{0, 1, 1} {
 			time.Sleep(3 * time.Second)
 			q := Question{Subject: anna, Permission: newsletter}
@@ -26,7 +26,7 @@ func TestEndOfOutageIsLogged(t *testing.T) {
 				t.Fatal(err)
 			}
 			if got := len(log.Lines("checks are succeeding again")); got != want {
-				t.Errorf("check %d: got %d recoveries, want %d:\n%s", i, got, want, log)
+				t.Errorf("check %d: got %d recovery log lines, want %d:\n%s", i, got, want, log)
 			}
 		}
 	})

@@ -28,7 +28,7 @@ func TestExpiredWriteIsNotCancelled(t *testing.T) {
 			return false, ctx.Err()
 		})
 		if !errors.Is(err, context.DeadlineExceeded) {
-			t.Errorf("a write that ran out of time returns %v", err)
+			t.Errorf("writeDetached() past its deadline = %v, want DeadlineExceeded", err)
 		}
 	})
 }

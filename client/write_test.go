@@ -43,7 +43,7 @@ func (s *scriptedRecords) WriteEvents(
 	}
 	next := s.script[0]
 	s.script = s.script[1:]
-	if next == nil { // no answer
+	if next == nil { // a nil entry simulates a hang
 		<-ctx.Done()
 		return nil, ctx.Err()
 	}
@@ -67,8 +67,8 @@ func statusWithReason(t *testing.T, code codes.Code, reason string) error {
 	return s.Err()
 }
 
-// TestWritesAreRetried checks that a write is retried with the same request id while it isn't known
-// to have succeeded, and only then.
+// TestWritesAreRetried checks that a write is retried with the same request id after transient
+// errors, and isn't retried after success or a permanent error.
 func TestWritesAreRetried(t *testing.T) {
 	unavailable := func(reason string) error {
 		return statusWithReason(t, codes.Unavailable,
@@ -79,7 +79,7 @@ func TestWritesAreRetried(t *testing.T) {
 		script  []error
 		tries   int
 		unknown bool
-		want    error // nil if it is written
+		want    error // nil if the write succeeds
 	}{
 		{"at once", nil, 1, false, nil},
 		{"all that may pass", []error{
@@ -115,38 +115,43 @@ func TestWritesAreRetried(t *testing.T) {
 				}))
 				reply, err := c.Write(contextFor(t, 20*time.Second), withdrawal(anna))
 				if !errors.Is(err, tt.want) || (err == nil) != (tt.want == nil) {
-					t.Fatalf("error %v, want %v", err, tt.want)
+					t.Fatalf("Write() = %v, want %v", err, tt.want)
 				}
 				ids := server.requestIDs()
 				if len(ids) != tt.tries {
-					t.Fatalf("%d attempts, want %d", len(ids), tt.tries)
+					t.Fatalf("got %d attempts, want %d", len(ids), tt.tries)
 				}
 				for _, id := range ids {
 					if id == "" || id != ids[0] {
-						t.Errorf("request ids %q", ids)
+						t.Errorf("request ids = %q, want the same non-empty id on every attempt",
+							ids)
 					}
 				}
 				if err == nil {
 					if newest := c.session.revision(); newest.Index != 5 ||
 						reply.GetRequestId() != ids[0] {
-						t.Errorf("reply %v, remembered %v", reply, newest)
+						t.Errorf("Write() = %v with session revision %v, want request id %q and "+
+							"index 5", reply, newest, ids[0])
 					}
 					return
 				}
 				var failed *WriteError
 				if !errors.As(err, &failed) || failed.RequestID != ids[0] ||
 					failed.Unknown != tt.unknown {
-					t.Errorf("%+v, want unknown %t", failed, tt.unknown)
+					t.Errorf("WriteError = %+v, want RequestID %q and Unknown = %t",
+						failed, ids[0], tt.unknown)
 				}
 				if errors.Is(err, consent.ErrOutcomeUnknown) != tt.unknown {
-					t.Errorf("%v: an unknown outcome %t", err, tt.unknown)
+					t.Errorf("errors.Is(%v, ErrOutcomeUnknown) = %t, want %t",
+						err, !tt.unknown, tt.unknown)
 				}
 			})
 		})
 	}
 }
 
-// TestUnsentWritesAreKnown checks that a write without a connection certainly didn't happen.
+// TestUnsentWritesAreKnown checks that a write that was never sent is reported as a definite
+// failure, not an unknown outcome.
 func TestUnsentWritesAreKnown(t *testing.T) {
 	resetCallPool(t)
 	synctest.Test(t, func(t *testing.T) {
@@ -155,30 +160,33 @@ func TestUnsentWritesAreKnown(t *testing.T) {
 		synctest.Wait()
 		_, err := c.Write(t.Context(), withdrawal(anna))
 		if err == nil || errors.Is(err, consent.ErrOutcomeUnknown) {
-			t.Errorf("error %v", err)
+			t.Errorf("Write() without a connection = %v, want an error other than "+
+				"ErrOutcomeUnknown", err)
 		}
 	})
 }
 
-// TestValidateOnlyChangesNoRevision checks that later questions don't require a write that was only
-// validated.
+// TestValidateOnlyChangesNoRevision checks that a validate-only write doesn't advance the session
+// token.
 func TestValidateOnlyChangesNoRevision(t *testing.T) {
 	c := readOnlyFixture(t, 1).dial(t)
 	request := withdrawal(anna)
 	request.ValidateOnly = true
 	reply, err := c.Write(t.Context(), request)
 	if err != nil || len(reply.GetEffects()) != 1 || c.session.revision() != (consent.Revision{}) {
-		t.Errorf("%v, %v, remembered %v", reply, err, c.session.revision())
+		t.Errorf("Write(ValidateOnly) = %v, %v with session revision %v, want 1 effect and a zero "+
+			"revision", reply, err, c.session.revision())
 	}
 	if request.GetRequestId() != "" || request.GetTenant() != "" {
-		t.Errorf("the caller's own request was changed: %v", request)
+		t.Errorf("Write() modified the caller's request: %v", request)
 	}
 	if !c.Allowed(t.Context(), anna, newsletter) {
-		t.Error("denied")
+		t.Error("Allowed() after a validate-only withdrawal = false, want true")
 	}
 }
 
-// TestValidateOnlyWritesNothing: also without an answer, it is known that nothing was written.
+// TestValidateOnlyWritesNothing checks that a validate-only write never has an unknown outcome,
+// even if it times out.
 func TestValidateOnlyWritesNothing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := dial(t, oneAddress, fakeMemoryServer(t, func(g *grpc.Server) {
@@ -188,14 +196,15 @@ func TestValidateOnlyWritesNothing(t *testing.T) {
 		request.ValidateOnly = true
 		_, err := c.Write(contextFor(t, 20*time.Second), request)
 		if err == nil || errors.Is(err, consent.ErrOutcomeUnknown) {
-			t.Errorf("error %v", err)
+			t.Errorf("Write(ValidateOnly) on a hung server = %v, want an error other than "+
+				"ErrOutcomeUnknown", err)
 		}
 	})
 }
 
-// TestStuckWritesAreSentElsewhere covers a replica that answers probes but is partitioned from the
-// others. Another replica gets the write with the same request id, and the outcome is reported as
-// unknown unless one succeeds.
+// TestStuckWritesAreSentElsewhere covers a replica that responds to probes but is partitioned from
+// its peers. The client retries on another replica with the same request id, and reports an unknown
+// outcome if no attempt succeeds.
 func TestStuckWritesAreSentElsewhere(t *testing.T) {
 	const everywhere = consentv1.WaitFor_WAIT_FOR_EVERYWHERE
 	tests := []struct {
@@ -240,20 +249,22 @@ func TestStuckWritesAreSentElsewhere(t *testing.T) {
 				synctest.Wait()
 				if errors.Is(err, consent.ErrOutcomeUnknown) != tt.unknown ||
 					(err != nil) != tt.unknown {
-					t.Errorf("error %v, want an unknown outcome: %t", err, tt.unknown)
+					t.Errorf("Write() = %v, want ErrOutcomeUnknown = %t and no other error",
+						err, tt.unknown)
 				}
 				if len(ids) < 2 || len(slices.Compact(ids)) != 1 {
-					t.Errorf("request ids %q, want several times the same", ids)
+					t.Errorf("request ids = %q, want at least 2 attempts with the same id", ids)
 				}
 				if left[0] != tt.timeout {
-					t.Errorf("the first replica had %s, want %s", left[0], tt.timeout)
+					t.Errorf("first attempt timed out after %s, want %s", left[0], tt.timeout)
 				}
 			})
 		})
 	}
 }
 
-// TestWritesOutlastLongOutages writes once a leader is elected after some hundred attempts.
+// TestWritesOutlastLongOutages checks that a write succeeds once a leader is elected, even after
+// hundreds of failed attempts.
 func TestWritesOutlastLongOutages(t *testing.T) {
 	resetCallPool(t)
 	synctest.Test(t, func(t *testing.T) {
@@ -271,12 +282,13 @@ func TestWritesOutlastLongOutages(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), 4*time.Minute)
 		defer cancel()
 		if _, err := c.Write(ctx, withdrawal(anna)); err != nil {
-			t.Errorf("%s after the outage began: %v", time.Since(began), err)
+			t.Errorf("Write() during a 3m outage = %v after %s, want nil", err, time.Since(began))
 		}
 	})
 }
 
-// TestWritesThatAreTooLarge checks that an oversized write certainly didn't happen.
+// TestWritesThatAreTooLarge checks that an oversized write is reported as a definite failure, not
+// an unknown outcome.
 func TestWritesThatAreTooLarge(t *testing.T) {
 	const message = "grpc: received message larger than max (5000000 vs. 4194304)"
 	server := &scriptedRecords{script: []error{status.Error(codes.ResourceExhausted, message)}}
@@ -285,13 +297,13 @@ func TestWritesThatAreTooLarge(t *testing.T) {
 	}))
 	_, err := c.Write(t.Context(), withdrawal(anna))
 	if !errors.Is(err, ErrTooLarge) || errors.Is(err, consent.ErrOutcomeUnknown) {
-		t.Errorf("error %v", err)
+		t.Errorf("Write(oversized request) = %v, want ErrTooLarge and not ErrOutcomeUnknown", err)
 	}
 }
 
-// TestDoubtsAreLogged writes events that may change no decision. Each name is logged once, and
-// never with the subject's id.
-func TestDoubtsAreLogged(t *testing.T) {
+// TestWriteWarningsAreLogged checks that the client warns about events that may have no effect on
+// decisions. Each permission name is logged once, and the subject id is never logged.
+func TestWriteWarningsAreLogged(t *testing.T) {
 	const misspelt, calls = "newsleter/email", "newsletter/phone"
 	over := func(names ...string) *consentv1.Scope { return &consentv1.Scope{Permissions: names} }
 	withdrawn := func(subject string, s *consentv1.Scope) *consentv1.Event {
@@ -318,7 +330,7 @@ func TestDoubtsAreLogged(t *testing.T) {
 	for _, tt := range []struct {
 		name  string
 		event *consentv1.Event
-		want  []string // level, kind, name and a part of the text
+		want  []string // expected substrings of the log line
 	}{
 		{"a consent without its source", granted(nil, ""),
 			[]string{"level=WARN", "kind=permission name=" + newsletter, "without a proof"}},
@@ -351,15 +363,15 @@ func TestDoubtsAreLogged(t *testing.T) {
 			}
 			lines := log.Lines("tenant=default")
 			if len(lines) != min(len(tt.want), 1) {
-				t.Fatalf("%d lines: %q", len(lines), lines)
+				t.Fatalf("got %d log lines, want %d: %q", len(lines), min(len(tt.want), 1), lines)
 			}
 			for _, want := range tt.want {
 				if !strings.Contains(lines[0], want) {
-					t.Errorf("%s lacks %s", lines[0], want)
+					t.Errorf("log line = %q, want it to contain %q", lines[0], want)
 				}
 			}
 			if len(lines) > 0 && strings.Contains(lines[0], tt.event.GetSubject()) {
-				t.Errorf("%s has the subject's id", lines[0])
+				t.Errorf("log line %q leaks the subject id", lines[0])
 			}
 		})
 	}
@@ -375,8 +387,8 @@ func (s *scriptedRecords) RecordSignal(
 	}, err
 }
 
-// TestSignalsAreRecordedOnce checks that RecordSignal retries with the same request id, and that
-// later answers include what it wrote.
+// TestSignalsAreRecordedOnce checks that RecordSignal retries with the same request id and advances
+// the session token.
 func TestSignalsAreRecordedOnce(t *testing.T) {
 	unknown := statusWithReason(t, codes.Unavailable, "OUTCOME_UNKNOWN")
 	server := &scriptedRecords{script: []error{unknown, unknown}}
@@ -392,21 +404,23 @@ func TestSignalsAreRecordedOnce(t *testing.T) {
 	ids := server.requestIDs()
 	if len(ids) != 3 || ids[0] == "" || len(slices.Compact(ids)) != 1 ||
 		reply.GetRequestId() != ids[0] || request.GetRequestId() != "" {
-		t.Errorf("request ids %q, the reply has %q", server.requestIDs(), reply.GetRequestId())
+		t.Errorf("got request ids %q and response id %q, want one id for all 3 attempts and an "+
+			"unmodified request", server.requestIDs(), reply.GetRequestId())
 	}
 	if newest := c.session.revision(); newest.Index != 5 {
-		t.Errorf("later questions require %v", newest)
+		t.Errorf("session revision after RecordSignal = %v, want index 5", newest)
 	}
 	server.script = []error{statusWithReason(t, codes.InvalidArgument, "INVALID_ARGUMENT")}
 	var failed *WriteError
 	if _, err := c.RecordSignal(t.Context(), request); !errors.As(err, &failed) ||
 		failed.Unknown || !errors.Is(err, ErrInvalid) {
-		t.Errorf("a refused string: %v", err)
+		t.Errorf("rejected RecordSignal() = %v, want a WriteError with ErrInvalid and Unknown "+
+			"= false", err)
 	}
 }
 
-// TestWithdrawAndGrant checks that the short forms of Write return an error for a misspelt or
-// missing permission.
+// TestWithdrawAndGrant checks that Withdraw and Grant return an error for a misspelled or missing
+// permission.
 func TestWithdrawAndGrant(t *testing.T) {
 	c := newFixture(t, 1).dial(t, WithLogger(slog.New(slog.DiscardHandler)))
 	const misspelt = "newsleter/email"
@@ -431,17 +445,18 @@ func TestWithdrawAndGrant(t *testing.T) {
 	} {
 		var failed *Error
 		if !errors.Is(tt.err, tt.want) || !errors.As(tt.err, &failed) || failed.Reason != tt.reason {
-			t.Errorf("%s: %v, want %s", tt.name, tt.err, tt.reason)
+			t.Errorf("%s: got error %v, want reason %s", tt.name, tt.err, tt.reason)
 		}
 	}
 	if !c.Allowed(t.Context(), anna, newsletter) {
-		t.Error("a mistake has withdrawn everything")
+		t.Error("Allowed() after invalid withdrawals = false, want true")
 	}
 	if err := grant("crm_storage"); err != nil || !c.Allowed(t.Context(), anna, "crm_storage") {
-		t.Errorf("not granted: %v", err)
+		t.Errorf("Grant(crm_storage) = %v, want nil and the permission allowed", err)
 	}
 	if err := withdraw(newsletter, misspelt); !errors.Is(err, ErrUnknownPermission) ||
 		c.Allowed(t.Context(), anna, newsletter) {
-		t.Errorf("a misspelt name prevents the withdrawal of another one: %v", err)
+		t.Errorf("Withdraw(valid, misspelled) = %v, want ErrUnknownPermission and the valid "+
+			"permission withdrawn", err)
 	}
 }

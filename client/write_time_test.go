@@ -27,18 +27,18 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 )
 
-// tips needs a consent, and no confirmation.
+// tips is a permission that requires consent but no double opt-in.
 const tips = "recommendations/web"
 
-// hangingConn is a connection that hangs once a request with some text was sent. It delivers the
-// request later, and nothing that was sent after it.
+// hangingConn is a connection that hangs at the first write containing a given string. It holds
+// that write for later delivery and discards all subsequent writes.
 type hangingConn struct {
 	net.Conn
 	text []byte
 
 	mu    sync.Mutex
 	held  []byte
-	hangs chan struct{} // closed while the request is held
+	hangs chan struct{} // closed once a write is held
 }
 
 func (c *hangingConn) Write(b []byte) (int, error) {
@@ -55,7 +55,7 @@ func (c *hangingConn) Write(b []byte) (int, error) {
 	return len(b), nil
 }
 
-// Close does nothing to a connection that hangs: the server doesn't learn of it.
+// Close is a no-op on a hung connection, so the server doesn't see the disconnect.
 func (c *hangingConn) Close() error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -68,7 +68,7 @@ func (c *hangingConn) Close() error {
 // contracts is a tenant whose only permission needs an active contract.
 const contracts = "contracts"
 
-// dialContracts returns a client of that tenant.
+// dialContracts installs the contracts tenant's policy and returns a client for that tenant.
 func (r *fixture) dialContracts(t *testing.T, opts ...Option) *Client {
 	t.Helper()
 	r.putPolicy(t, contracts, `
@@ -78,15 +78,16 @@ purposes:
 	return r.dial(t, append(opts, WithTenant(contracts))...)
 }
 
-// attributesSet returns a request with one event.
+// attributesSet returns a request with one ATTRIBUTES_SET event.
 func attributesSet(subject string, a *consentv1.Attributes) *consentv1.WriteEventsRequest {
 	return &consentv1.WriteEventsRequest{Events: []*consentv1.Event{{
 		Subject: subject, Kind: consentv1.EventKind_EVENT_KIND_ATTRIBUTES_SET, Attributes: a,
 	}}}
 }
 
-// TestLateWriteOverridesNothing sends a write that allows something over a connection that hangs.
-// The caller gives up, the person says no elsewhere, and then the write arrives.
+// TestLateWriteOverridesNothing sends a permission-granting write over a connection that hangs. The
+// caller gives up, and a blocking event is written over another connection. The delayed write then
+// arrives and must not override that event.
 func TestLateWriteOverridesNothing(t *testing.T) {
 	const late = "late@example.com"
 	yes, no := true, false
@@ -137,7 +138,7 @@ func TestLateWriteOverridesNothing(t *testing.T) {
 				Consistency: consent.Consistency{Full: true},
 			})
 			if err != nil || answer.Reason != tt.want {
-				t.Errorf("%+v, %v, want %s", answer, err, tt.want)
+				t.Errorf("Check() after the delayed write = %+v, %v, want %s", answer, err, tt.want)
 			}
 		})
 	}
@@ -156,8 +157,8 @@ func (r *fixture) events(t *testing.T, c *Client, subject string) int {
 	return len(history.GetEvents())
 }
 
-// sendLate sends a write whose caller gives up, because its connection hangs. It returns a function
-// that delivers the write.
+// sendLate sends a write over a connection that hangs, and cancels the call. It returns a function
+// that delivers the delayed write to the server.
 func (r *fixture) sendLate(
 	t *testing.T, tenant, text string, w *consentv1.WriteEventsRequest,
 ) (deliver func()) {
@@ -187,9 +188,9 @@ func (r *fixture) sendLate(
 	<-conn.hangs
 	giveUp()
 	if err := <-failed; err == nil {
-		t.Fatal("a write was acknowledged that hasn't arrived")
+		t.Fatal("Write() on a hung connection succeeded, want an error")
 	}
-	// Ends the reads, for which gRPC would wait a second when the client is closed.
+	// Unblock pending reads. Otherwise gRPC waits a second for them when the client is closed.
 	if err := conn.SetReadDeadline(time.Now()); err != nil {
 		t.Fatal(err)
 	}
@@ -200,9 +201,9 @@ func (r *fixture) sendLate(
 	}
 }
 
-// TestNoBesideYesOfSlowClock checks that a "no" ends an earlier "yes" although it comes with
-// another "yes", and the client's clock is behind.
-func TestNoBesideYesOfSlowClock(t *testing.T) {
+// TestMixedAttributesWithSlowClock checks that ending a contract takes effect even if the same event also
+// sets a permission-granting attribute and the client's clock is behind.
+func TestMixedAttributesWithSlowClock(t *testing.T) {
 	testlong.Skip(t)
 	t.Parallel() // one write waits for the staleness bound
 	yes, no := true, false
@@ -210,20 +211,20 @@ func TestNoBesideYesOfSlowClock(t *testing.T) {
 	right := r.dialContracts(t)
 	slow := func(o *options) { o.now = func() time.Time { return time.Now().Add(-time.Minute) } }
 	for _, tt := range []struct {
-		events  int // more than half of the limit need a second request
+		events  int // over maxEvents/2 requires a second request
 		waitFor consentv1.WaitFor
 	}{
 		{1, consentv1.WaitFor_WAIT_FOR_COMMITTED},
 		{maxEvents, consentv1.WaitFor_WAIT_FOR_COMMITTED},
 		{maxEvents, consentv1.WaitFor_WAIT_FOR_EVERYWHERE},
 	} {
-		moment(t) // a contract that begins when the last one ends would have ended
+		moment(t) // start strictly after the previous contract ended
 		begun := attributesSet(anna, &consentv1.Attributes{ContractActive: &yes})
 		if _, err := right.Write(t.Context(), begun); err != nil {
 			t.Fatal(err)
 		}
 		if !right.Allowed(t.Context(), anna, "invoices") {
-			t.Fatal("denied with a contract")
+			t.Fatal("Allowed() with an active contract = false, want true")
 		}
 		c := r.dial(t, WithTenant(contracts), slow)
 		ended := attributesSet(anna,
@@ -231,19 +232,22 @@ func TestNoBesideYesOfSlowClock(t *testing.T) {
 		ended.Events, ended.WaitFor = slices.Repeat(ended.GetEvents(), tt.events), tt.waitFor
 		reply, err := c.Write(t.Context(), ended)
 		if err != nil || len(reply.GetEffects()) != tt.events || reply.GetEffects()[0] != applied[0] {
-			t.Fatalf("%d effects, %v, want %d", len(reply.GetEffects()), err, tt.events)
+			t.Fatalf("Write() = %d effects, %v, want %d effects starting with APPLIED",
+				len(reply.GetEffects()), err, tt.events)
 		}
 		if c.Allowed(t.Context(), anna, "invoices") {
-			t.Errorf("allowed after the end of the contract, by one of %d events", tt.events)
+			t.Errorf("Allowed() after ending the contract in a %d-event write = true, want false",
+				tt.events)
 		}
 	}
 }
 
 var applied = []consentv1.Effect{consentv1.Effect_EFFECT_APPLIED}
 
-// TestManyEventsOfYesAndNo writes up to 1,000 events, each with both answers. The reply is about
-// the caller's events, and a retry is the same request.
-func TestManyEventsOfYesAndNo(t *testing.T) {
+// TestManyMixedAttributeEvents writes up to 1,000 events that each mix granting and blocking
+// attributes. The response must correspond to the caller's original events, and a retry must be
+// idempotent.
+func TestManyMixedAttributeEvents(t *testing.T) {
 	c := newFixture(t, 1).dialContracts(t)
 	for _, n := range []int{1, maxEvents / 2, maxEvents/2 + 1, maxEvents} {
 		t.Run(strconv.Itoa(n), func(t *testing.T) { writeYesAndNo(t, c, n) })
@@ -260,22 +264,25 @@ func writeYesAndNo(t *testing.T, c *Client, n int) {
 	}
 	first, err := c.Write(t.Context(), request)
 	if err != nil || !slices.Equal(first.GetEffects(), slices.Repeat(applied, n)) {
-		t.Fatalf("%d effects, %v", len(first.GetEffects()), err)
+		t.Fatalf("Write() = %d effects, %v, want %d APPLIED effects",
+			len(first.GetEffects()), err, n)
 	}
 	subjects := first.GetComparison().GetSubjects()
 	if len(subjects) != n || subjects[0].GetSubject() != fmt.Sprintf("%d-0", n) ||
 		!subjects[0].GetIsNew() {
-		t.Errorf("the comparison of %d subjects begins with %v", len(subjects), subjects[:1])
+		t.Errorf("comparison has %d subjects starting with %v, want %d starting with new "+
+			"subject %d-0", len(subjects), subjects[:1], n, n)
 	}
 	request.RequestId = first.GetRequestId()
 	again, err := c.Write(t.Context(), request)
 	if err != nil || again.GetRevision() != first.GetRevision() {
-		t.Errorf("revision %s, %v, want %s", again.GetRevision(), err, first.GetRevision())
+		t.Errorf("retried Write() = revision %s, %v, want revision %s",
+			again.GetRevision(), err, first.GetRevision())
 	}
 }
 
-// TestConsentAfterOwnWithdrawal checks that a consent is later than the client's own withdrawal
-// before it, whatever its clock says.
+// TestConsentAfterOwnWithdrawal checks that a consent is ordered after the same client's preceding
+// withdrawal, regardless of clock skew.
 func TestConsentAfterOwnWithdrawal(t *testing.T) {
 	r := newFixture(t, 1)
 	for name, behind := range map[string]time.Duration{
@@ -290,26 +297,28 @@ func TestConsentAfterOwnWithdrawal(t *testing.T) {
 					t.Fatal(err)
 				}
 				if c.Allowed(t.Context(), anna, tips) {
-					t.Fatal("allowed after a withdrawal")
+					t.Fatal("Allowed() after a withdrawal = true, want false")
 				}
 				err := c.Grant(t.Context(), anna, &consentv1.Evidence{
 					NoticeVersion: 3, Method: consentv1.Method_METHOD_WEB_FORM, Source: "test",
 					Reference: fmt.Sprintf("forms/%s/%d", name, i),
 				}, tips)
-				if behind == time.Hour { // its request ids have expired
+				if behind == time.Hour { // with this skew, request ids have already expired
 					continue
 				}
 				if err != nil || !c.Allowed(t.Context(), anna, tips) {
-					t.Fatalf("denied after consent %d: %v", i, err)
+					t.Fatalf("iteration %d: Grant() = %v, want nil and the permission allowed",
+						i, err)
 				}
 			}
 		})
 	}
 }
 
-// TestDatesOfWrites checks which events get a time from the client: those that can allow something.
-// If an event also says no, that is written again without a time.
-func TestDatesOfWrites(t *testing.T) {
+// TestTimestampGrants checks that the client timestamps only events that can grant a permission. If
+// such an event also has blocking attributes, they are split into a separate event without a
+// timestamp.
+func TestTimestampGrants(t *testing.T) {
 	yes, no, date := true, false, "2001-07-24"
 	const former = consentv1.Relationship_RELATIONSHIP_FORMER_CUSTOMER
 	own := timestamppb.New(time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC))
@@ -366,7 +375,8 @@ func TestDatesOfWrites(t *testing.T) {
 		at := tt.event.GetOccurredAt()
 		if tt.event.GetStamped() != tt.dated || tt.dated && !at.AsTime().Equal(idTime) ||
 			!tt.dated && at != before {
-			t.Errorf("%s: stamped %t, %v", tt.name, tt.event.GetStamped(), at.AsTime())
+			t.Errorf("%s: got Stamped = %t at %v, want %t (at the request id's time if true, else "+
+				"unchanged)", tt.name, tt.event.GetStamped(), at.AsTime(), tt.dated)
 		}
 		var again *consentv1.Attributes
 		if len(split.events) > 0 {
@@ -374,12 +384,13 @@ func TestDatesOfWrites(t *testing.T) {
 		}
 		if !proto.Equal(again, tt.again) ||
 			again != nil && (split.events[0].GetOccurredAt() != nil || hasAny(tt.event, again)) {
-			t.Errorf("%s: split into %v and %v, want %v", tt.name, tt.event, split.events, tt.again)
+			t.Errorf("%s: timestampGrants() kept %v and split off %v, want split-off attributes %v",
+				tt.name, tt.event, split.events, tt.again)
 		}
 	}
 }
 
-// hasAny reports whether an event has one of the attributes.
+// hasAny reports whether e sets any of the attributes that are set in a.
 func hasAny(e *consentv1.Event, a *consentv1.Attributes) (found bool) {
 	a.ProtoReflect().Range(func(f protoreflect.FieldDescriptor, _ protoreflect.Value) bool {
 		found = found || e.GetAttributes().ProtoReflect().Has(f)
@@ -388,8 +399,9 @@ func hasAny(e *consentv1.Event, a *consentv1.Attributes) (found bool) {
 	return found
 }
 
-// TestFaultsOfSplitEvents checks that a refusal lists each fault once, with the caller's index.
-func TestFaultsOfSplitEvents(t *testing.T) {
+// TestSplitEventViolations checks that a validation error for a split event lists each violation
+// once, using the event's index in the caller's request.
+func TestSplitEventViolations(t *testing.T) {
 	yes, no, never := true, false, "2001-02-30"
 	c := readOnlyFixture(t, 1).dial(t)
 	for _, request := range []*consentv1.WriteEventsRequest{
@@ -399,20 +411,20 @@ func TestFaultsOfSplitEvents(t *testing.T) {
 		_, err := c.Write(t.Context(), request)
 		var fault *Error
 		if !errors.Is(err, ErrInvalid) || !errors.As(err, &fault) {
-			t.Fatalf("%v, want ErrInvalid", err)
+			t.Fatalf("Write(invalid event) = %v, want ErrInvalid", err)
 		}
 		for _, detail := range fault.GRPCStatus().Details() {
 			bad, found := detail.(*errdetails.BadRequest)
 			if found && (len(bad.GetFieldViolations()) != 1 ||
 				!strings.HasPrefix(bad.GetFieldViolations()[0].GetField(), "events[0].")) {
-				t.Errorf("the faults are %v", bad)
+				t.Errorf("field violations = %v, want exactly one, for events[0]", bad)
 			}
 		}
 	}
 }
 
-// TestRefusedSecondWrite checks the error if the second request of a large write is refused, and
-// that a retry sends the same requests.
+// TestRefusedSecondWrite checks the error returned when the second request of a split write is
+// rejected, and that a retry sends identical requests.
 func TestRefusedSecondWrite(t *testing.T) {
 	yes, no := true, false
 	resetCallPool(t)
@@ -436,7 +448,7 @@ func TestRefusedSecondWrite(t *testing.T) {
 		_, err := c.Write(t.Context(), request)
 		var failed *WriteError
 		if !errors.As(err, &failed) || !failed.Unknown || !errors.Is(err, ErrPermissionDenied) {
-			t.Fatalf("%v, want an unknown outcome", err)
+			t.Fatalf("Write() = %v, want ErrPermissionDenied with an unknown outcome", err)
 		}
 		request.RequestId = failed.RequestID
 		if _, err := c.Write(t.Context(), request); err != nil {
@@ -444,14 +456,15 @@ func TestRefusedSecondWrite(t *testing.T) {
 		}
 		if len(sent) != 4 || !proto.Equal(sent[0], sent[2]) || !proto.Equal(sent[1], sent[3]) ||
 			sent[0].GetRequestId() != failed.RequestID || sent[1].GetRequestId() == failed.RequestID {
-			t.Errorf("sent %d requests, which differ", len(sent))
+			t.Errorf("got %d requests, want 4: two with distinct ids, then identical retries "+
+				"of both", len(sent))
 		}
 	})
 }
 
-// TestRepeatedConsentIsTheSameRequest checks that a consent can be sent again with the request id
-// of a WriteError, and writes nothing twice.
-func TestRepeatedConsentIsTheSameRequest(t *testing.T) {
+// TestConsentRetryIsIdempotent checks that retrying a consent with the same request id, such
+// as the id from a WriteError, is idempotent.
+func TestConsentRetryIsIdempotent(t *testing.T) {
 	c := newFixture(t, 1).dial(t)
 	request := &consentv1.WriteEventsRequest{Events: []*consentv1.Event{{
 		Subject: nobody, Kind: consentv1.EventKind_EVENT_KIND_GRANTED,
@@ -467,6 +480,6 @@ func TestRepeatedConsentIsTheSameRequest(t *testing.T) {
 	request.RequestId = first.GetRequestId()
 	again, err := c.Write(t.Context(), request)
 	if err != nil || again.GetRevision() != first.GetRevision() {
-		t.Errorf("%v, %v, want revision %s", again, err, first.GetRevision())
+		t.Errorf("retried Write() = %v, %v, want revision %s", again, err, first.GetRevision())
 	}
 }

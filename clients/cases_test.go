@@ -1,5 +1,5 @@
-// Package clients_test plays the replies in cases.json, also of broken and old servers, to the
-// clients in other languages and to the Go SDK, and compares the results.
+// Package clients_test runs the Go SDK and the clients for other languages against the canned
+// responses in cases.json, including responses from broken and old servers, and checks the results.
 package clients_test
 
 import (
@@ -23,66 +23,64 @@ import (
 	"github.com/consentd/consentd/consent"
 )
 
-// testCase is a call, the replies to it, and the right result. Fields that aren't here are
-// arguments of the call, or for the runners of the languages:
-//
-//   - "options": further options of the client, by their names in Python
-//   - "times": how often it is asked, with "pause" seconds after each time, and after each subject
-//     that a segment yields
-//   - "copies": how often a segment has its "subjects"
+// testCase describes a call, its canned responses and the expected result. The remaining JSON
+// fields are call arguments or settings for the language runners:
+//   - "options": additional client options, by their Python names
+//   - "times": the number of calls, with a delay of "pause" seconds after each call and after each
+//     subject that a segment yields
+//   - "copies": how many times a segment repeats its "subjects"
 //   - "withdraw_during": the client withdraws ben's consent after the first subject of a segment
-//   - "counts_without_id": the result of a segment or filter has the number of subjects without
-//     an id
+//   - "counts_without_id": the result of a segment or filter includes the number of subjects
+//     without an id
 //   - "of": the call whose failures "unanswered" counts (default: "allowed")
 //   - "form": the arguments of record_form that differ from reference "forms/1", source "settings",
 //     method "web_form" and submitted_at "2026-01-10T09:00:00Z"
-//   - "fork": another process goes on after each call
+//   - "fork": the runner continues in a new process after each call
 type testCase struct {
 	exchange
 	Name string `json:"name"`
-	// Call is a method's name in Python, or "unanswered" for the number of failed checks. Without
-	// it, all methods that check permissions make the same check.
+	// Call is the Python name of a method, or "unanswered" for the number of failed checks. If Call
+	// is empty, the case runs once for each method that checks permissions.
 	Call     string          `json:"call"`
 	Subject  json.RawMessage `json:"subject"` // "anna" by default
 	Question json.RawMessage `json:"question"`
 	Kind     string          `json:"kind"`
 	Timeout  float64         `json:"timeout"`
 	Token    bool            `json:"token"`
-	// Want is the result of check, from which resultOf derives those of the others. "refused" means
-	// that the client sends nothing, and "reported" that it calls on_error. The ignored signals
-	// follow the reason, in alphabetical order. The error of a form is followed by ", opt-outs
-	// recorded" and ", must retry" if they apply.
+	// Want is the expected result of the check method, from which resultOf derives the results of
+	// the other methods. "refused" means that the client sends no request, and "reported" means
+	// that it calls on_error. Ignored signals follow the reason in alphabetical order. A form error
+	// is followed by ", opt-outs recorded" and ", must retry" where applicable.
 	Want          string `json:"want"`
 	HTTPOnly      string `json:"http_only"` // why the Go SDK skips the case
 	WithdrawFirst bool   `json:"withdraw_first"`
-	// Fallback is another server, which the client has as a fallback. Its URL is that of the first,
-	// with "-fallback" behind it.
+	// Fallback is the client's fallback server. Its URL is the primary URL with the suffix
+	// "-fallback".
 	Fallback *exchange `json:"fallback"`
 }
 
-// exchange is what a server gets, and what it replies.
+// exchange describes a server's expected requests and canned responses.
 type exchange struct {
 	Replies     []cannedReply   `json:"replies"`     // one for each request; the last is repeated
 	Request     json.RawMessage `json:"request"`     // the last request
-	Requests    *int            `json:"requests"`    // how many the server sees
-	Connections int             `json:"connections"` // likewise
+	Requests    *int            `json:"requests"`    // expected request count
+	Connections int             `json:"connections"` // expected connection count
 }
 
-// cannedReply is a reply of the mock server.
+// cannedReply is a response from the mock server.
 type cannedReply struct {
 	Status  int               `json:"status"`
 	Headers map[string]string `json:"headers"`
 	Body    json.RawMessage   `json:"body"`
 	Text    string            `json:"text"`
 	Delay   float64           `json:"delay"`
-	Cut     bool              `json:"cut"`     // the connection ends before the reply does
-	Drop    bool              `json:"drop"`    // it ends before the reply begins
-	HangUp  bool              `json:"hang_up"` // it ends after the reply, without a word
-	Stall   bool              `json:"stall"`   // the rest of the reply never comes
+	Cut     bool              `json:"cut"`     // disconnect in the middle of the response
+	Drop    bool              `json:"drop"`    // disconnect before responding
+	HangUp  bool              `json:"hang_up"` // disconnect silently after responding
+	Stall   bool              `json:"stall"`   // hang in the middle of the response
 }
 
-// readCases returns the cases of cases.json, and one for each kind of event. The second result is
-// the same as JSON.
+// readCases returns the cases in cases.json plus one case per event kind, both decoded and as JSON.
 func readCases(t *testing.T) ([]testCase, []byte) {
 	t.Helper()
 	text, err := os.ReadFile("cases.json")
@@ -104,13 +102,13 @@ func readCases(t *testing.T) ([]testCase, []byte) {
 	return cases, text
 }
 
-// kindCases returns a case for each kind of event. Events that may turn a "no" into a "yes" have
-// the time at which the client was called. Others get the time of their arrival, so that no wrong
-// clock dates a "no" before a consent.
+// kindCases returns one case per event kind. The client timestamps events that can grant a
+// permission. The server timestamps all other events on arrival, so that client clock skew can't
+// order an opt-out before a consent.
 func kindCases() (cases []json.RawMessage) {
 	for kind := consent.Granted; kind.String() != "unknown"; kind++ {
 		var timed string
-		if (consent.Event{Kind: kind}).MayAllow() && kind != consent.Retracted { // it names its event
+		if (consent.Event{Kind: kind}).MayAllow() && kind != consent.Retracted { // retractions target an event
 			timed = `, "occurred_at": "now", "stamped": true`
 		}
 		cases = append(cases, fmt.Appendf(nil, `{
@@ -127,8 +125,8 @@ func kindCases() (cases []json.RawMessage) {
 
 var update = flag.Bool("update", false, "write kinds of events and reasons into the clients")
 
-// reasonNames returns the names of the reasons that allow and of those that deny. Python takes
-// their numbers from their places, which begin at 1 and at 20.
+// reasonNames returns the names of the allow reasons and the deny reasons. The Python client
+// numbers them by position, starting at 1 and 20 respectively.
 func reasonNames(t *testing.T) (allowing, denying []string) {
 	t.Helper()
 	for number := range math.MaxUint8 {
@@ -140,14 +138,14 @@ func reasonNames(t *testing.T) (allowing, denying []string) {
 		case !reason.Allows() && number == 20+len(denying):
 			denying = append(denying, reason.String())
 		default:
-			t.Fatalf("the numbers of the reasons have a gap before %s", reason)
+			t.Fatalf("reason numbers have a gap before %s, want consecutive numbers", reason)
 		}
 	}
 	return allowing, denying
 }
 
-// TestKindsInClients checks that the clients know all kinds of events, those that may allow
-// something again, and the reasons. It writes these lists with -update.
+// TestKindsInClients checks that the clients have up-to-date lists of all event kinds, the kinds
+// that can grant a permission, and the reasons. The -update flag regenerates the lists.
 func TestKindsInClients(t *testing.T) {
 	allowing, denying := reasonNames(t)
 	var all, opening []string
@@ -191,7 +189,8 @@ func TestKindsInClients(t *testing.T) {
 			want += word
 		}
 		if !found || got != want && !*update {
-			t.Errorf("%s: go test ./clients -update writes\n%s", list.file, want)
+			t.Errorf("%s is out of date (run go test ./clients -update), want this list:\n%s",
+				list.file, want)
 		} else if got != want {
 			text = []byte(before + list.before + want + list.after + after)
 			if err := os.WriteFile(list.file, text, 0o644); err != nil {
@@ -201,14 +200,14 @@ func TestKindsInClients(t *testing.T) {
 	}
 }
 
-// mockServer plays the replies of the cases. Clients call it at /CASE/METHOD, so that each method
-// gets all replies of its case, and at /CASE/METHOD-fallback.
+// mockServer serves the canned responses at /CASE/METHOD and /CASE/METHOD-fallback. Each method has
+// a separate path so that it receives the full response sequence of its case.
 type mockServer struct {
 	cases []testCase
-	other string // the URL that redirects lead to
+	other string // redirect target URL
 
 	mu    sync.Mutex
-	calls map[string][]seenRequest // by the path that the client has
+	calls map[string][]seenRequest // keyed by the client's base path
 }
 
 type seenRequest struct {
@@ -287,8 +286,8 @@ func TestClients(t *testing.T) {
 			runner := install(t, language)
 			elsewhere := httptest.NewServer(http.HandlerFunc(
 				func(_ http.ResponseWriter, r *http.Request) {
-					t.Errorf("a redirect to %s was followed, with the token %q", r.URL,
-						r.Header.Get("Authorization"))
+					t.Errorf("client followed a redirect to %s with token %q, want no request",
+						r.URL, r.Header.Get("Authorization"))
 				}))
 			defer elsewhere.Close()
 			mock := &mockServer{
@@ -297,7 +296,7 @@ func TestClients(t *testing.T) {
 			mock.cases, _ = readCases(t)
 			plain, secured := httptest.NewServer(mock), httptest.NewUnstartedServer(mock)
 			defer plain.Close()
-			secured.Config.ErrorLog = log.New(io.Discard, "", 0) // of refused certificates
+			secured.Config.ErrorLog = log.New(io.Discard, "", 0) // silence certificate errors
 			secured.StartTLS()
 			defer secured.Close()
 
@@ -308,18 +307,18 @@ func TestClients(t *testing.T) {
 	}
 }
 
-// check compares the result of a call, and the requests that arrived, with the case.
+// check verifies a call's result and the requests it sent against the test case.
 func (m *mockServer) check(t *testing.T, call, got string) {
 	t.Helper()
 	var number int
 	var method string
 	_, err := fmt.Sscanf(strings.ReplaceAll(call, "/", " "), " %d %s", &number, &method)
 	if err != nil {
-		t.Fatalf("result of %s: %v", call, err)
+		t.Fatalf("failed to parse call path %q: %v", call, err)
 	}
 	c := &m.cases[number]
 	if reason, isSkipped := strings.CutPrefix(got, "skipped: "); isSkipped {
-		t.Logf("%s: %s is skipped: %s", c.Name, method, reason)
+		t.Logf("%s: skipping %s: %s", c.Name, method, reason)
 		return
 	}
 	if want := resultOf(method, c.Want); got != want {
@@ -331,7 +330,7 @@ func (m *mockServer) check(t *testing.T, call, got string) {
 	}
 }
 
-// checkRequests compares the requests that a server has got with those of the case.
+// checkRequests compares the requests that a server received with the expected requests.
 func (m *mockServer) checkRequests(t *testing.T, c *testCase, server *exchange, call string) {
 	t.Helper()
 	m.mu.Lock()
@@ -343,7 +342,8 @@ func (m *mockServer) checkRequests(t *testing.T, c *testCase, server *exchange, 
 	connections := map[string]bool{}
 	for _, request := range seen {
 		if !milliseconds.MatchString(request.timeout) {
-			t.Errorf("%s: %s sent the timeout %q", c.Name, call, request.timeout)
+			t.Errorf("%s: %s sent timeout %q, want a positive number of milliseconds",
+				c.Name, call, request.timeout)
 		}
 		connections[request.connection] = true
 		if want := map[bool]string{true: "Bearer cd_example"}[c.Token]; request.token != want {
@@ -358,13 +358,13 @@ func (m *mockServer) checkRequests(t *testing.T, c *testCase, server *exchange, 
 	if server.Request != nil && len(seen) > 0 {
 		want, got := decodeLines(t, string(server.Request)), decodeLines(t, seen[len(seen)-1].body)
 		if diff := cmp.Diff(want, got); diff != "" {
-			t.Errorf("%s: %s sent another request (-want +got):\n%s", c.Name, call, diff)
+			t.Errorf("%s: %s request mismatch (-want +got):\n%s", c.Name, call, diff)
 		}
 	}
 }
 
-// checkWrites checks that a retry is identical to its write. Only a form has a second write, which
-// needs a new request id.
+// checkWrites checks that retries are identical to the original write. Only a form submission makes
+// a second write, which must use a new request id.
 func checkWrites(t *testing.T, c *testCase, seen []seenRequest) {
 	t.Helper()
 	bodies, ids, contents := map[string]bool{}, map[string]bool{}, map[string]bool{}
@@ -378,17 +378,18 @@ func checkWrites(t *testing.T, c *testCase, seen []seenRequest) {
 	}
 
 	if len(ids) != len(bodies) || len(contents) != len(bodies) {
-		t.Errorf("%s: want one request id for each distinct write, got %v", c.Name, bodies)
+		t.Errorf("%s: got requests %v, want one request id per distinct write", c.Name, bodies)
 	}
 	if len(bodies) > 1 && c.Call != "record_form" && !c.WithdrawFirst {
-		t.Errorf("%s: a retried write differs: %v", c.Name, bodies)
+		t.Errorf("%s: got request bodies %v, want retries to be identical", c.Name, bodies)
 	}
 }
 
 var requestIDField = regexp.MustCompile(`"request_id":\s*"[^"]*"`)
 
-// resultOf returns what a method makes of the right result. Only check has the reason of a denial,
-// and only check and answer that of an allowed permission. Allowed reports an error and denies.
+// resultOf converts a case's expected result to the form that method returns. Only "check" returns
+// the reason for a denial, and only "check" and "answer" return the reason for an allow. On an
+// error, "allowed" reports the error and denies.
 func resultOf(method, want string) string {
 	word, _, _ := strings.Cut(want, " ")
 	isAnswer := word == "allowed" || word == "denied"
@@ -408,20 +409,21 @@ var milliseconds = regexp.MustCompile(`^[1-9]\d*m$`)
 var requestID = regexp.MustCompile(
 	`^[0-9a-f]{8}-[0-9a-f]{4}-7[0-9a-f]{3}-[89ab][0-9a-f]{3}-[0-9a-f]{12}$`)
 
-// decodeLines returns the messages of a request without request ids, which differ.
+// decodeLines decodes the messages in a request body and strips their request ids, which vary
+// between runs.
 func decodeLines(t *testing.T, text string) (messages []any) {
 	t.Helper()
 	for decoder := json.NewDecoder(strings.NewReader(text)); decoder.More(); {
 		var message any
 		if err := decoder.Decode(&message); err != nil {
-			t.Fatalf("%v in %s", err, text)
+			t.Fatalf("failed to decode request %s: %v", text, err)
 		}
 		if list, isList := message.([]any); isList {
 			return list
 		}
 		if fields, isObject := message.(map[string]any); isObject && fields["request_id"] != nil {
 			if id, _ := fields["request_id"].(string); !requestID.MatchString(id) {
-				t.Errorf("%q is no UUID of version 7", id)
+				t.Errorf("request_id = %q, want a UUIDv7", id)
 			}
 			delete(fields, "request_id")
 			events, _ := fields["events"].([]any)
@@ -434,8 +436,8 @@ func decodeLines(t *testing.T, text string) (messages []any) {
 	return messages
 }
 
-// roundTime replaces the time that a client gave an event by "now", or else by its hour. A
-// caller's time only gets a canonical format.
+// roundTime replaces a client-generated timestamp with "now" if it is recent, and otherwise
+// truncates it to the hour. A caller-supplied timestamp is only reformatted.
 func roundTime(event any) {
 	fields, _ := event.(map[string]any)
 	text, _ := fields["occurred_at"].(string)

@@ -16,20 +16,20 @@ import (
 	"github.com/consentd/consentd/internal/test/testlong"
 )
 
-// runners are the commands that run the cases, in the folder of a project.
+// runners maps each language to the command that runs the cases in a project directory.
 var runners = map[string][]string{
-	"python":     {"/usr/bin/python3", "cases.py"}, // with the packages of the system
+	"python":     {"/usr/bin/python3", "cases.py"}, // uses the system packages
 	"javascript": {"node", "cases.js"},
 	"php":        {"php", "cases.php"},
 }
 
-// runner runs the cases in a project with the package of a language.
+// runner runs the cases in a project where one language's client is installed.
 type runner struct {
 	command []string
 	project string
 }
 
-// install installs the package of a language from Git in an empty project, as its README says.
+// install installs a language's client from Git into an empty project, following its README.
 func install(t *testing.T, language string) runner {
 	t.Helper()
 	testlong.SkipUnlessFull(t)
@@ -41,17 +41,17 @@ func install(t *testing.T, language string) runner {
 	command := testexec.CommandContext(t.Context(), "./install.sh", language, project)
 	if out, err := command.CombinedOutput(); err != nil {
 		if os.Getenv("CI") == "true" || command.ProcessState.ExitCode() != missingTool {
-			t.Fatalf("%v\n%s", err, out)
+			t.Fatalf("install.sh %s failed: %v\n%s", language, err, out)
 		}
-		t.Skipf("%s", out)
+		t.Skipf("missing toolchain: %s", out)
 	}
 	return runner{runners[language], project}
 }
 
-// missingTool is the exit code of install.sh without the tools of a language.
+// missingTool is the exit code of install.sh when a language's toolchain isn't installed.
 const missingTool = 127
 
-// run returns the result of each call, by its path at the mock server.
+// run returns the result of each call, keyed by its path on the mock server.
 func (r runner) run(t *testing.T, plain, secured *httptest.Server) map[string]string {
 	t.Helper()
 	cases, text := readCases(t)
@@ -70,24 +70,24 @@ func (r runner) run(t *testing.T, plain, secured *httptest.Server) map[string]st
 	command.Stderr = &errs
 	out, err := command.Output()
 	if err != nil {
-		t.Fatalf("%v\n%s%s", err, out, errs.Bytes())
+		t.Fatalf("case runner failed: %v\n%s%s", err, out, errs.Bytes())
 	}
 	results := map[string]string{}
 	if err := json.Unmarshal(out, &results); err != nil {
-		t.Fatalf("%v in %s", err, out)
+		t.Fatalf("failed to decode runner output %s: %v", out, err)
 	}
 	if len(results) < len(cases) {
-		t.Fatalf("%d results of %d cases", len(results), len(cases))
+		t.Fatalf("got %d results, want at least %d", len(results), len(cases))
 	}
 	return results
 }
 
-// timedPolicy makes answers have their optional fields.
+// timedPolicy sets expiry and ask-again periods so that responses include their optional fields.
 const timedPolicy = `purposes:
   news: {bases: [consent], expires_after: 365d, ask_again_after: 90d}
   ads: {bases: [consent]}`
 
-// TestJavaScript runs the tests that other languages don't have.
+// TestJavaScript runs the JavaScript-specific tests.
 func TestJavaScript(t *testing.T) {
 	t.Parallel()
 	testlong.SkipUnlessFull(t)
@@ -102,6 +102,6 @@ func TestJavaScript(t *testing.T) {
 		"javascript/consentd.test.js", "javascript/stream.test.js")
 	command.Env = append(os.Environ(), "CONSENTD_URL="+consenttest.Start(t, timedPolicy).URL)
 	if out, err := command.CombinedOutput(); err != nil {
-		t.Errorf("%v\n%s", err, out)
+		t.Errorf("node --test failed: %v\n%s", err, out)
 	}
 }

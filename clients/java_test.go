@@ -89,7 +89,7 @@ var buildJava = sync.OnceValue(func() error {
 	copySources := exec.Command("cp", "-R",
 		"java/pom.xml", "java/debian.xml", "java/LICENSE", "java/src", javaProject)
 	if out, err := copySources.CombinedOutput(); err != nil {
-		return fmt.Errorf("%w\n%s", err, out)
+		return fmt.Errorf("failed to copy the Java sources: %w\n%s", err, out)
 	}
 	return maven("install", "-DskipTests")
 })
@@ -134,7 +134,7 @@ func serveTLS(t *testing.T, latency time.Duration, handler http.HandlerFunc) (st
 		time.Sleep(latency)
 		return &tls.Config{Certificates: []tls.Certificate{certificate}}, nil
 	}}
-	server.Config.ErrorLog = log.New(io.Discard, "", 0) // of failed handshakes
+	server.Config.ErrorLog = log.New(io.Discard, "", 0) // silence handshake errors
 	server.StartTLS()
 	t.Cleanup(server.Close)
 	return strings.Replace(server.URL, "127.0.0.1", "localhost", 1), files.CA
@@ -150,7 +150,7 @@ func TestJavaVirtualThreadsShareTLSStream(t *testing.T) {
 	url, ca := serveTLS(t, 0, func(w http.ResponseWriter, r *http.Request) {
 		requests.Add(1)
 		if r.URL.Path == "/v1/check" {
-			time.Sleep(100 * time.Millisecond) // a distant server, whose echo may be slow too
+			time.Sleep(100 * time.Millisecond) // simulate a high-latency server
 			_, _ = io.WriteString(w, yes)
 			return
 		}
@@ -177,8 +177,8 @@ func TestJavaVirtualThreadsShareTLSStream(t *testing.T) {
 	})
 }
 
-// TestJavaVerifiesHostName has a trusted certificate for another host. SSLEngine accepts that by
-// default.
+// TestJavaVerifiesHostName checks that the client rejects a trusted certificate issued for a
+// different host. SSLEngine accepts such certificates by default.
 func TestJavaVerifiesHostName(t *testing.T) {
 	t.Parallel()
 	installJava(t)
@@ -194,7 +194,7 @@ func TestJavaVerifiesHostName(t *testing.T) {
 		t.Error("a certificate for localhost was accepted for 127.0.0.1")
 	}
 	if got := requests.Load(); got != 0 {
-		t.Errorf("the wrong host got %d requests, want 0", got)
+		t.Errorf("server with a mismatched certificate got %d requests, want 0", got)
 	}
 
 	if allowed, _ := java.start(byName, "30", ca).ask(1, "alone"); allowed != 1 {
@@ -202,7 +202,8 @@ func TestJavaVerifiesHostName(t *testing.T) {
 	}
 }
 
-// TestJavaDeadlineIncludesDNS makes lookups hang: the JVM's hosts file is a pipe without a writer.
+// TestJavaDeadlineIncludesDNS checks that the timeout covers DNS lookups. Lookups hang because the
+// JVM's hosts file is a FIFO with no writer.
 func TestJavaDeadlineIncludesDNS(t *testing.T) {
 	t.Parallel()
 	installJava(t)
@@ -217,8 +218,8 @@ func TestJavaDeadlineIncludesDNS(t *testing.T) {
 	}
 }
 
-// TestJavaVirtualThreads has 400 virtual threads wait for each of three servers whose checks hang.
-// Other virtual threads must still run, and their withdrawals must get a connection.
+// TestJavaVirtualThreads blocks 400 virtual threads on each of three servers whose checks hang.
+// Other virtual threads must still be scheduled and get a connection for their withdrawals.
 func TestJavaVirtualThreads(t *testing.T) {
 	t.Parallel()
 	lookFor(t, "java", "java21")
@@ -246,7 +247,7 @@ func TestJavaVirtualThreads(t *testing.T) {
 
 	var descriptors, threads int
 	if _, err := fmt.Sscan(string(out), &descriptors, &threads); err != nil {
-		t.Fatalf("%v\n%s", err, out)
+		t.Fatalf("failed to parse HungServers output: %v\n%s", err, out)
 	}
 	if descriptors > 256*servers || threads > 64 {
 		t.Errorf("got %d descriptors and %d threads, want at most %d and 64",

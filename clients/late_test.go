@@ -68,8 +68,9 @@ try {
 }`},
 }
 
-// TestLateConsent records consents over connections that end without a reply. The people withdraw,
-// and then the consents arrive. They count from the time of the click.
+// TestLateConsent sends consents over connections that close without a response, and delivers them
+// only after the subjects have withdrawn. The withdrawals must win, because each consent carries
+// its original client timestamp.
 func TestLateConsent(t *testing.T) {
 	t.Parallel()
 	testlong.SkipUnlessFull(t)
@@ -88,7 +89,7 @@ func TestLateConsent(t *testing.T) {
 		}
 		request.Header.Set("Content-Type", r.Header.Get("Content-Type"))
 		if !bytes.Contains(body, []byte("stamped")) {
-			t.Errorf("without the time of the click: %s", body)
+			t.Errorf("request body = %s, want a client timestamp", body)
 		}
 		lock.Lock()
 		defer lock.Unlock()
@@ -107,7 +108,8 @@ func TestLateConsent(t *testing.T) {
 			program := testexec.CommandContext(t.Context(), command[0],
 				append(command[1:], network.URL)...)
 			if out, err := program.CombinedOutput(); program.ProcessState.ExitCode() != 3 {
-				t.Errorf("%s: recorded a consent without a reply: %v\n%s", subject, err, out)
+				t.Errorf("%s client with a dropped response: got %v, want exit status 3\n%s",
+					subject, err, out)
 			}
 		})
 	}
@@ -125,13 +127,14 @@ func TestLateConsent(t *testing.T) {
 		}
 		_ = reply.Body.Close()
 		if reply.StatusCode != http.StatusOK {
-			t.Errorf("a late consent got the status %s", reply.Status)
+			t.Errorf("delayed consent request: status = %s, want 200 OK", reply.Status)
 		}
 	}
 	for _, subject := range subjects {
 		answer, err := server.Check(t.Context(), client.Question{Subject: subject, Permission: "news"})
 		if err != nil || answer.Allowed || answer.Reason != consent.ReasonWithdrawn {
-			t.Errorf("%s: a consent that arrived after a withdrawal: %+v, %v", subject, answer, err)
+			t.Errorf("Check(%q) after a delayed consent = %+v, %v, want DENY WITHDRAWN",
+				subject, answer, err)
 		}
 	}
 }

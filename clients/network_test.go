@@ -27,9 +27,9 @@ import (
 	"github.com/consentd/consentd/internal/test/testwait"
 )
 
-// askers are programs that ask for a permission: the URL, the seconds for each question, and the
-// file of ca are arguments. Each line of the input has a number of questions, and whether they are
-// asked together. The program prints how many were allowed, and how many milliseconds that took.
+// askers are programs that run permission checks. Their arguments are the URL, the per-check
+// timeout in seconds and the CA file. Each input line specifies a number of checks and whether to
+// run them concurrently. The program prints the number allowed and the elapsed milliseconds.
 var askers = map[string][]string{
 	"threads": {runners["python"][0], "-B", "-c", pythonAsker, "threads"},
 	"gevent":  {runners["python"][0], "-B", "-c", pythonAsker, "gevent"},
@@ -108,20 +108,20 @@ else:
     client.close()
 `
 
-// asker is a running program of askers.
+// asker is a running instance of a program in askers.
 type asker struct {
 	t      *testing.T
 	input  io.Writer
 	output *bufio.Reader
 }
 
-// language is a test with a program of askers.
+// language pairs a test with the command for one client language.
 type language struct {
 	*testing.T
 	command []string
 }
 
-// eachLanguage runs a test with each program whose interpreter is there.
+// eachLanguage runs test for each program in askers whose interpreter is installed.
 func eachLanguage(t *testing.T, test func(language)) {
 	t.Helper()
 	testlong.SkipUnlessFull(t)
@@ -155,13 +155,13 @@ func (t language) start(url, timeout, ca string) asker {
 		_ = input.Close()
 		defer time.AfterFunc(10*time.Second, func() { _ = program.Process.Kill() }).Stop()
 		if err := program.Wait(); err != nil {
-			t.Error("at the end: ", err)
+			t.Errorf("client failed to exit cleanly: %v", err)
 		}
 	})
 	return asker{t.T, input, bufio.NewReader(output)}
 }
 
-// lookFor skips a test without an interpreter or a Python package, except in CI.
+// lookFor skips the test if the interpreter or Python package is missing, except in CI.
 func lookFor(t *testing.T, name, command string) {
 	t.Helper()
 	if name == "java" {
@@ -176,7 +176,7 @@ func lookFor(t *testing.T, name, command string) {
 	}
 }
 
-// ask returns how many of some questions were allowed, and how long all took.
+// ask runs the given number of checks and returns the number allowed and the total duration.
 func (a asker) ask(questions int, order string) (allowed int, took time.Duration) {
 	a.t.Helper()
 	fmt.Fprintln(a.input, questions, order)
@@ -190,7 +190,8 @@ func (a asker) ask(questions int, order string) (allowed int, took time.Duration
 const yes = `{"results": [{"permission": "news/email", "answer": {
 	"allowed": true, "decision": "DECISION_ALLOW", "reason": "REASON_CONSENT"}}]}`
 
-// TestSlowHeader: each byte of the reply arrives in time, and the reply doesn't.
+// TestSlowHeader checks that the timeout covers the whole response when the server sends its header
+// one byte at a time.
 func TestSlowHeader(t *testing.T) {
 	t.Parallel()
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
@@ -218,14 +219,14 @@ func TestSlowHeader(t *testing.T) {
 	eachLanguage(t, func(t language) {
 		client := t.start("http://"+listener.Addr().String(), "0.2", "")
 		if allowed, took := client.ask(1, "alone"); allowed > 0 || took > 2*time.Second {
-			t.Errorf("%d allowed after %s, want none after 0.2 s", allowed, took)
+			t.Errorf("got %d allowed checks after %s, want 0 after about 0.2s", allowed, took)
 		}
 	})
 }
 
-// TestForgottenConnections: a firewall drops everything on the idle connections of a client. No
-// question goes without an answer.
-func TestForgottenConnections(t *testing.T) {
+// TestBlackholedIdleConnections checks that every check succeeds after a firewall starts dropping all
+// packets on the client's idle connections.
+func TestBlackholedIdleConnections(t *testing.T) {
 	t.Parallel()
 	eachLanguage(t, func(t language) {
 		var forgotten atomic.Bool
@@ -234,7 +235,7 @@ func TestForgottenConnections(t *testing.T) {
 			_, _ = io.Copy(io.Discard, r.Body)
 			if !forgotten.Load() {
 				old.Store(r.RemoteAddr, true)
-				time.Sleep(50 * time.Millisecond) // so that each question needs a connection
+				time.Sleep(50 * time.Millisecond) // force one connection per check
 			} else if _, isOld := old.Load(r.RemoteAddr); isOld {
 				<-r.Context().Done()
 				return
@@ -244,10 +245,10 @@ func TestForgottenConnections(t *testing.T) {
 		t.Cleanup(server.CloseClientConnections)
 		client := t.start(server.URL, "6", "")
 
-		// The burst exceeds the clients' budgets for hedges, and opens no stream.
+		// The burst exceeds the clients' hedging budgets but doesn't make them open a stream.
 		const burst = 28
 		if allowed, _ := client.ask(burst, "together"); allowed != burst {
-			t.Fatalf("%d of %d checks were allowed at first, want all", allowed, burst)
+			t.Fatalf("initial burst: %d of %d checks were allowed, want all", allowed, burst)
 		}
 		forgotten.Store(true)
 		for _, order := range []string{"together", "in-turn"} {
@@ -258,8 +259,9 @@ func TestForgottenConnections(t *testing.T) {
 	})
 }
 
-// TestSlowFirstAttempt: the reply on an idle connection takes more than half of the time, so that
-// the client tries a new connection too. Whatever happens to that one, the reply is the answer.
+// TestSlowFirstAttempt delays the response on an idle connection for more than half the timeout, so
+// the client hedges on a new connection. The client must use the original response however the
+// hedged attempt fails.
 func TestSlowFirstAttempt(t *testing.T) {
 	t.Parallel()
 	for _, second := range []string{"hangs", "is closed", "has no handshake"} {
@@ -301,15 +303,15 @@ func TestSlowFirstAttempt(t *testing.T) {
 				client := t.start(server.URL, "6", file)
 				defer close(end)
 				if allowed, took := client.ask(2, "in-turn"); allowed != 2 {
-					t.Errorf("%d of 2 questions were allowed, within %s", allowed, took)
+					t.Errorf("got %d allowed checks in %s, want 2", allowed, took)
 				}
 			})
 		})
 	}
 }
 
-// TestCheckAfterTimeouts expects an answer to the first check after several timeouts. A client
-// can't tell whether the server or its own process has stalled, so it must not fail fast.
+// TestCheckAfterTimeouts verifies that the first check after several timeouts succeeds. A client
+// can't distinguish a server stall from a stall in its own process, so it must not fail fast.
 func TestCheckAfterTimeouts(t *testing.T) {
 	t.Parallel()
 	eachLanguage(t, func(t language) {
@@ -333,8 +335,8 @@ func TestCheckAfterTimeouts(t *testing.T) {
 	})
 }
 
-// TestBurst: each of 500 questions at once is answered, if the server takes 50 ms for one. Other
-// tests would take the processors.
+// TestBurst verifies that 500 concurrent checks all succeed when the server takes 50 ms per check.
+// It doesn't run in parallel, because other tests would compete for CPU.
 func TestBurst(t *testing.T) {
 	eachLanguage(t, func(t language) {
 		server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -344,7 +346,7 @@ func TestBurst(t *testing.T) {
 		}))
 		t.Cleanup(server.CloseClientConnections)
 		questions := 500
-		if t.Name() == "TestBurst/php" { // it asks one question at a time
+		if t.Name() == "TestBurst/php" { // PHP runs checks sequentially
 			questions = 20
 		}
 		client := t.start(server.URL, "2", "")
@@ -354,15 +356,16 @@ func TestBurst(t *testing.T) {
 				return
 			}
 			if tries == 5 {
-				t.Fatalf("%d of %d questions were allowed, within %s", allowed, questions, took)
+				t.Fatalf("%d of %d checks were allowed in %s, want all", allowed, questions, took)
 			}
-			time.Sleep(2 * time.Second) // programs outside of the test take the processors, too
+			time.Sleep(2 * time.Second) // other processes may be competing for CPU
 		}
 	})
 }
 
-// TestRenewedAuthority: the file of ca gets another authority, and the server a certificate of it.
-func TestRenewedAuthority(t *testing.T) {
+// TestCARotation checks that clients reconnect after the CA file and the server certificate
+// are rotated.
+func TestCARotation(t *testing.T) {
 	t.Parallel()
 	eachLanguage(t, func(t language) {
 		var certificate atomic.Pointer[tls.Certificate]
@@ -384,24 +387,25 @@ func TestRenewedAuthority(t *testing.T) {
 			func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, yes) }))
 		server.TLS = &tls.Config{GetConfigForClient: func(*tls.ClientHelloInfo) (*tls.Config, error) {
 			pair := []tls.Certificate{*certificate.Load()}
-			return &tls.Config{Certificates: pair, SessionTicketsDisabled: true}, nil // as after a restart
+			return &tls.Config{Certificates: pair, SessionTicketsDisabled: true}, nil // simulate a restart
 		}}
-		server.Config.ErrorLog = log.New(io.Discard, "", 0) // of refused certificates
+		server.Config.ErrorLog = log.New(io.Discard, "", 0) // silence certificate errors
 		server.StartTLS()
 		t.Cleanup(server.Close)
 		client := t.start(server.URL, "5", file)
 		if allowed, _ := client.ask(1, "alone"); allowed != 1 {
-			t.Fatal("no answer at first")
+			t.Fatal("check before CA rotation was denied, want allowed")
 		}
 		renew()
 		server.CloseClientConnections()
 		if allowed, _ := client.ask(1, "alone"); allowed != 1 {
-			t.Error("no answer after the authority was renewed")
+			t.Error("check after CA rotation was denied, want allowed")
 		}
 	})
 }
 
-// TestHandshakesAreLimited has a server that accepts connections, but finishes no TLS handshake.
+// TestHandshakesAreLimited checks that clients limit concurrent TLS handshakes when the server
+// accepts connections but never completes a handshake.
 func TestHandshakesAreLimited(t *testing.T) {
 	t.Parallel()
 	eachLanguage(t, func(t language) {
@@ -414,12 +418,12 @@ func TestHandshakesAreLimited(t *testing.T) {
 		server.TLS = &tls.Config{GetConfigForClient: func(c *tls.ClientHelloInfo) (*tls.Config, error) {
 			peak.Store(max(peak.Load(), open.Add(1)))
 			defer open.Add(-1)
-			_, err := c.Conn.Read(make([]byte, 1)) // until the client gives up
+			_, err := c.Conn.Read(make([]byte, 1)) // block until the client disconnects
 			return nil, err
 		}}
 		ca := startTLS(t.T, server)
 
-		// Beside stalled handshakes, clients start about 20 more per second.
+		// While handshakes are stalled, clients start about 20 new handshakes per second.
 		const checks, limit = 100, 60
 		t.start(server.URL, "1", ca).ask(checks, "together")
 		if got := peak.Load(); got > limit {
@@ -428,8 +432,8 @@ func TestHandshakesAreLimited(t *testing.T) {
 	})
 }
 
-// TestStalledHandshakesBlockNoOthers has a load balancer whose first connections reach a frozen
-// server.
+// TestStalledHandshakesBlockNoOthers simulates a load balancer that routes the first connections to
+// a frozen server.
 func TestStalledHandshakesBlockNoOthers(t *testing.T) {
 	t.Parallel()
 	eachLanguage(t, func(t language) {
@@ -452,7 +456,7 @@ func TestStalledHandshakesBlockNoOthers(t *testing.T) {
 
 		ca := startTLS(t.T, server)
 		if allowed, _ := t.start(server.URL, "8", ca).ask(12, "together"); allowed == 0 {
-			t.Error("0 of 12 checks were allowed, want those whose handshake didn't stall")
+			t.Error("0 of 12 checks were allowed, want at least 1 despite the stalled handshakes")
 		}
 	})
 }
@@ -477,10 +481,10 @@ func TestHandshakeOutlastsTimeout(t *testing.T) {
 	})
 }
 
-// startTLS starts a server, and returns the file with its certificate.
+// startTLS starts the server and returns the path of its certificate file.
 func startTLS(t *testing.T, server *httptest.Server) string {
 	t.Helper()
-	server.Config.ErrorLog = log.New(io.Discard, "", 0) // of abandoned handshakes
+	server.Config.ErrorLog = log.New(io.Discard, "", 0) // silence handshake errors
 	server.StartTLS()
 	t.Cleanup(server.Close)
 

@@ -21,7 +21,7 @@ import (
 	"github.com/consentd/consentd/internal/test/testlong"
 )
 
-// page asks a question.
+// page is a PHP page that runs one permission check.
 const page = `<?php require 'vendor/autoload.php';
 (new Consentd\Consentd(getenv('CONSENTD_URL')))->allowed('anna', 'news/email');`
 
@@ -30,8 +30,8 @@ var (
 	unanswered = regexp.MustCompile(`consentd: no reply .*server(?: \((\d+) failed checks|$)`)
 )
 
-// TestPHPLog checks that the log has one line a minute about questions without an answer, although
-// PHP forgets its clients after each page, and a line for each question if they can't be counted.
+// TestPHPLog verifies that failed checks are logged once per minute, even though PHP discards its
+// clients after each request. If the counter can't be stored, every failure is logged.
 func TestPHPLog(t *testing.T) {
 	t.Parallel()
 	project := install(t, "php-checkout").project
@@ -44,7 +44,7 @@ func TestPHPLog(t *testing.T) {
 	for _, tt := range []struct {
 		name, temporary string
 		lines           int
-		questions       string // in the last line
+		questions       string // failure count in the last log line
 	}{
 		{"first minute", temporary, 1, ""},
 		{"next minute", temporary, 1, "10"},
@@ -52,7 +52,7 @@ func TestPHPLog(t *testing.T) {
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			counts, _ := filepath.Glob(filepath.Join(temporary, "consentd-*", "*"))
-			for _, path := range counts { // as if the last line were an old one
+			for _, path := range counts { // backdate the last log line
 				if err := os.WriteFile(path, []byte("1766400000 000000009\n"), 0o600); err != nil {
 					t.Fatal(err)
 				}
@@ -86,14 +86,14 @@ func TestPHPLog(t *testing.T) {
 			}
 			_ = server.Wait()
 			if lines != tt.lines || questions != tt.questions {
-				t.Errorf("%d lines, the last one with %q questions, want %d with %q", lines,
-					questions, tt.lines, tt.questions)
+				t.Errorf("got %d log lines with final failure count %q, want %d with %q",
+					lines, questions, tt.lines, tt.questions)
 			}
 		})
 	}
 }
 
-// TestPHPTokenFile checks that errors name what is wrong with the file.
+// TestPHPTokenFile checks the error messages for a missing or malformed token file.
 func TestPHPTokenFile(t *testing.T) {
 	testlong.Skip(t)
 	t.Parallel()
@@ -115,12 +115,13 @@ func TestPHPTokenFile(t *testing.T) {
 			(new Consentd\Consentd('http://127.0.0.1:1', $argv[1], timeout: 0.01, onError: $report))
 				->allowed('anna', 'news');`, file).CombinedOutput()
 		if err != nil || !strings.Contains(string(out), want) {
-			t.Errorf("%v: %s, want %s", err, out, want)
+			t.Errorf("php output = %q, %v, want it to contain %q", out, err, want)
 		}
 	}
 }
 
-// TestPHPIds checks that only texts and numbers are ids. PHP turns a list into the text "Array".
+// TestPHPIds checks that only strings and numbers are accepted as ids. PHP would otherwise coerce
+// an array to the string "Array".
 func TestPHPIds(t *testing.T) {
 	testlong.Skip(t)
 	t.Parallel()
@@ -157,16 +158,16 @@ func TestPHPIds(t *testing.T) {
 			}
 		}`, server.URL)
 	if out, err := command.CombinedOutput(); err != nil || len(out) > 0 {
-		t.Errorf("%v\n%s", err, out)
+		t.Errorf("php output = %q, %v, want no output and no error", out, err)
 	}
 	server.Close()
 	want := []string{`["news"]`, `["81","cookie-82",""]`, `["1001","cookie-82"]`}
 	if diff := cmp.Diff(want, ids); diff != "" {
-		t.Errorf("the server got other ids (-want +got):\n%s", diff)
+		t.Errorf("ids sent to the server mismatch (-want +got):\n%s", diff)
 	}
 }
 
-// TestPHPBadRows checks that rows of a segment that are no ids are counted, and logged once.
+// TestPHPBadRows checks that segment rows with invalid ids are counted and logged once.
 func TestPHPBadRows(t *testing.T) {
 	testlong.Skip(t)
 	t.Parallel()
@@ -182,12 +183,12 @@ func TestPHPBadRows(t *testing.T) {
 	`).CombinedOutput()
 	if text := string(out); err != nil || strings.Count(text, "usable id") != 1 ||
 		!strings.Contains(text, "0 allowed, 8 left out") {
-		t.Errorf("%v\n%s", err, out)
+		t.Errorf("php output = %q, %v, want one warning, 0 rows allowed and 8 skipped", out, err)
 	}
 }
 
-// TestPHPDoubts checks that withdrawals of people without a record are logged once.
-func TestPHPDoubts(t *testing.T) {
+// TestPHPLogsUnknownSubjectsOnce checks that withdrawals for unknown subjects are logged once.
+func TestPHPLogsUnknownSubjectsOnce(t *testing.T) {
 	testlong.Skip(t)
 	t.Parallel()
 	if _, err := exec.LookPath("php"); err != nil && os.Getenv("CI") != "true" {
@@ -205,12 +206,13 @@ func TestPHPDoubts(t *testing.T) {
 		foreach (['anna', 'ben', 'cleo'] as $person) $consentd->withdraw($person, 'news');
 	`, server.URL).CombinedOutput()
 	if err != nil || strings.Count(string(out), "without a record") != 1 {
-		t.Errorf("%v\n%s", err, out)
+		t.Errorf("php output = %q, %v, want one unknown-subject warning", out, err)
 	}
 }
 
-// TestPHPNamesFromRequests swaps the arguments, so that each person is another unknown permission.
-// Each name with a line of its own in the log also has a file.
+// TestPHPNamesFromRequests simulates swapped arguments, which turn every subject into a distinct
+// unknown permission. Logging must stay bounded, because each separately logged name also creates a
+// file.
 func TestPHPNamesFromRequests(t *testing.T) {
 	testlong.Skip(t)
 	t.Parallel()
@@ -225,12 +227,13 @@ func TestPHPNamesFromRequests(t *testing.T) {
 	out, err := command.CombinedOutput()
 	kept := regexp.MustCompile(`(?s)id-0\n.*id-1\n.*outage\n`)
 	if lines := bytes.Count(out, []byte("\n")); err != nil || lines > 30 || !kept.Match(out) {
-		t.Errorf("%v, %d lines:\n%.300s", err, lines, out)
+		t.Errorf("php: got error %v and %d log lines, want nil and at most 30, including id-0, "+
+			"id-1 and outage:\n%.300s", err, lines, out)
 	}
 }
 
-// TestPHPHangingConnection checks that a withdrawal gets past a connection that hangs, like an idle
-// one that a firewall has forgotten.
+// TestPHPHangingConnection checks that a withdrawal succeeds despite a hung connection, such as an
+// idle connection dropped by a firewall.
 func TestPHPHangingConnection(t *testing.T) {
 	t.Parallel()
 	runner := install(t, "php")
@@ -250,11 +253,12 @@ func TestPHPHangingConnection(t *testing.T) {
 		$consentd->withdraw('ben', 'news/email');`, server.URL)
 	command.Dir = runner.project
 	if out, err := command.CombinedOutput(); err != nil {
-		t.Errorf("%v\n%s", err, out)
+		t.Errorf("withdraw() with a hung connection failed: %v\n%s", err, out)
 	}
 }
 
-// TestPHPComparesAtTheEnd checks that a page sends its comparisons together, after its output.
+// TestPHPComparesAtTheEnd checks that a page batches its comparisons and sends them after its
+// output.
 func TestPHPComparesAtTheEnd(t *testing.T) {
 	testlong.Skip(t)
 	t.Parallel()
@@ -285,15 +289,16 @@ func TestPHPComparesAtTheEnd(t *testing.T) {
 	server.Close()
 	if want := " customer-0 page customer-100"; err != nil || string(out) != want ||
 		!slices.Equal(sizes, []int{100, 2}) {
-		t.Errorf("%v: %q, want %q; requests with %d comparisons", err, out, want, sizes)
+		t.Errorf("php output = %q, %v with batch sizes %d, want %q with [100 2]",
+			out, err, sizes, want)
 	}
 	if !strings.Contains(last, `"unanswered":2`) {
-		t.Errorf("the last request doesn't report two ids that are no texts: %s", last)
+		t.Errorf("last request = %s, want the 2 invalid ids reported as unanswered", last)
 	}
 }
 
-// TestPHPListsWithGaps checks that arrays are sent as lists after array_unique or array_filter has
-// left gaps in their keys, for which PHP would write objects.
+// TestPHPListsWithGaps checks that sparse arrays from array_unique or array_filter are sent as JSON
+// arrays. By default, PHP encodes them as objects.
 func TestPHPListsWithGaps(t *testing.T) {
 	testlong.Skip(t)
 	t.Parallel()
@@ -315,13 +320,13 @@ func TestPHPListsWithGaps(t *testing.T) {
 		$consentd->allowed('anna', 'news', signals: $signals);
 		$consentd->compare('anna', 'news', true, signals: $signals);`, server.URL).CombinedOutput()
 	if err != nil {
-		t.Errorf("%v\n%s", err, out)
+		t.Errorf("php failed: %v\n%s", err, out)
 	}
 
 	server.Close()
 	const want = `"signals":{"vendors":[8,755],"gpp_sid":[2]}`
 	if diff := cmp.Diff([]string{want, want}, signals); diff != "" {
-		t.Errorf("the server got other signals (-want +got):\n%s", diff)
+		t.Errorf("signals sent to the server mismatch (-want +got):\n%s", diff)
 	}
 }
 
@@ -361,7 +366,7 @@ func TestPHPLogsEndOfOutage(t *testing.T) {
 			php.Env = append(os.Environ(), "TMPDIR="+temporary)
 			out, err := php.CombinedOutput()
 			if err != nil {
-				t.Fatalf("%v\n%s", err, out)
+				t.Fatalf("php failed: %v\n%s", err, out)
 			}
 			log = append(log, out...)
 		}

@@ -54,12 +54,12 @@ func runPython(t *testing.T, args ...string) {
 	command.Dir = "python"
 	out, err := command.CombinedOutput()
 	if err != nil || strings.Contains(string(out), "Warning") {
-		t.Errorf("%v\n%s", err, out)
+		t.Errorf("python: got error %v, want no error and no warnings; output:\n%s", err, out)
 	}
 }
 
-// TestPythonHangingConnections checks that a withdrawal gets past 20 idle connections that hang,
-// like those that a firewall has forgotten.
+// TestPythonHangingConnections checks that a withdrawal succeeds despite 20 hung idle connections,
+// such as connections dropped by a firewall.
 func TestPythonHangingConnections(t *testing.T) {
 	testlong.Skip(t)
 	t.Parallel()
@@ -91,7 +91,7 @@ asyncio.run(main())
 			t.Parallel()
 			var used sync.Map
 			var opened atomic.Int64
-			allOpen := make(chan struct{}) // the first answers wait for it
+			allOpen := make(chan struct{}) // closed once all 20 connections are open
 			server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 				_, _ = io.Copy(io.Discard, r.Body)
 				if _, again := used.LoadOrStore(r.RemoteAddr, true); again {
@@ -113,7 +113,8 @@ asyncio.run(main())
 	}
 }
 
-// TestPythonLicense: pip builds the package from its folder alone.
+// TestPythonLicense checks that the package has a copy of the license, because pip builds from the
+// package directory alone.
 func TestPythonLicense(t *testing.T) {
 	t.Parallel()
 	want, err := os.ReadFile("../LICENSE")

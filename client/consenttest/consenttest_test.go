@@ -30,7 +30,7 @@ func TestStart(t *testing.T) {
 		s: consent.ReasonWithdrawn, other: consent.ReasonNoConsent,
 	} {
 		if answer, err := s.Check(t.Context(), question); err != nil || answer.Reason != want {
-			t.Errorf("%v, %v; want %v", answer.Reason, err, want)
+			t.Errorf("Check() = %v, %v, want %v", answer.Reason, err, want)
 		}
 		reply, err := http.Post(s.URL+"/v1/check", "application/json", strings.NewReader(
 			`{"subject": "anna@example.com", "permissions": ["newsletter/email"]}`))
@@ -38,12 +38,12 @@ func TestStart(t *testing.T) {
 			t.Fatal(err)
 		}
 		if reply.Body.Close(); reply.StatusCode != http.StatusOK {
-			t.Errorf("HTTP: %s", reply.Status)
+			t.Errorf("POST /v1/check = %s, want 200 OK", reply.Status)
 		}
 	}
 }
 
-func TestNewNamesTheMistake(t *testing.T) {
+func TestNewReportsInvalidPolicy(t *testing.T) {
 	t.Parallel()
 	_, err := consenttest.New("purposes: {newsletter: {basis: consent}}")
 	if err == nil || !strings.Contains(err.Error(), "basis") {

@@ -19,7 +19,7 @@ func (m mailer) send(address string) string {
 	return "mail to " + address
 }
 
-// In a test, Start(t, policy) does the same, and stops the server when the test ends.
+// In tests, use Start(t, policy) instead of New. It stops the server when the test ends.
 func ExampleNew() {
 	s, err := consenttest.New(`
 purposes:

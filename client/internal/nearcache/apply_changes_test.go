@@ -20,7 +20,7 @@ import (
 
 var sentAt = time.Now()
 
-// newReader returns a reader at the beginning of a stream, with the unanswered pings 1 to 3.
+// newReader returns a reader at the start of a stream, with pings 1 to 3 outstanding.
 func newReader(t *testing.T, cache publisher, wanted ...string) *reader {
 	t.Helper()
 	r := &reader{
@@ -36,13 +36,14 @@ func newReader(t *testing.T, cache publisher, wanted ...string) *reader {
 	return r
 }
 
-// mustApply applies messages with the next sequence numbers, and fails on an error.
+// mustApply assigns consecutive sequence numbers to the messages and applies them. It fails the
+// test on any error.
 func (r *reader) mustApply(t *testing.T, messages ...*consentv1.WatchResponse) {
 	t.Helper()
 	for _, m := range messages {
 		m.Sequence = r.sequence + 1
 		if err := r.apply(m); err != nil {
-			t.Fatalf("message %d: %v", m.GetSequence(), err)
+			t.Fatalf("apply(message %d): %v", m.GetSequence(), err)
 		}
 	}
 }
@@ -61,48 +62,49 @@ func TestReaderPublishes(t *testing.T) {
 		watchtest.CaughtUp())
 	if want := (consent.Revision{Epoch: 7, Index: 10}); rec.at != want || len(rec.tenants) != 2 ||
 		!r.hasCaughtUp() {
-		t.Fatalf("after a reset, at %v with %d tenants, want %v and 2", rec.at, len(rec.tenants),
-			want)
+		t.Fatalf("after a reset: got revision %v and %d tenants, want %v, 2 tenants and a "+
+			"caught-up reader", rec.at, len(rec.tenants), want)
 	}
 	a, b := rec.tenants["a"], rec.tenants["b"]
 	if a.Number != 1 || a.Epoch != 7 || a.Policy.Version != 1 || b.Number != 2 || b.Policy != nil {
-		t.Errorf("tenants %+v and %+v", a, b)
+		t.Errorf("got tenants %+v and %+v, want tenant 1 with policy version 1 and tenant 2 "+
+			"without a policy", a, b)
 	}
 	if p := a.Policy.Permission("newsletter"); p == nil || p.ID != 1 || p.PurposeID != 2 ||
 		p.ChannelID != 0 {
-		t.Errorf("permission %+v", p)
+		t.Errorf("Permission(newsletter) = %+v, want ID 1, PurposeID 2, ChannelID 0", p)
 	}
 	r.mustApply(t, watchtest.Changes(12, []uint32{0, 5, consent.Buckets - 1}),
 		watchtest.Changes(15, nil, watchtest.Tenant("b", 2, 1)))
 	if want := []uint32{0, 5, consent.Buckets - 1}; rec.at.Index != 15 ||
 		!slices.Equal(rec.changedBuckets, want) || rec.tenants["b"].Policy == nil {
-		t.Errorf("after changes, at %d with the floors %v, and b has the policy %v", rec.at.Index,
-			rec.changedBuckets, rec.tenants["b"].Policy)
+		t.Errorf("got index %d, changed buckets %v, policy %v, want 15, %v, non-nil",
+			rec.at.Index, rec.changedBuckets, rec.tenants["b"].Policy, want)
 	}
 	r.mustApply(t, pongOf(1, 15, 100*time.Millisecond, 2*time.Second))
 	if want := sentAt.Add(-100 * time.Millisecond); !rec.asOf.Equal(want) ||
 		rec.bound != time.Second {
-		t.Errorf("proven as of %v for %v, want %v for the lower of both bounds", rec.asOf,
-			rec.bound, want)
+		t.Errorf("got proof time %v and staleness bound %v, want %v and the client's lower "+
+			"bound of 1s", rec.asOf, rec.bound, want)
 	}
 	r.mustApply(t, pongOf(2, 15, 0, 500*time.Millisecond))
 	if rec.bound != 500*time.Millisecond {
-		t.Errorf("proven for %v, want the cluster's bound", rec.bound)
+		t.Errorf("staleness bound = %v, want the cluster's 500ms", rec.bound)
 	}
 }
 
-// A replica that lags behind the previous one proves an earlier position. The proof also holds for
-// the published state, which includes that position.
+// A replica that lags behind the previous replica sends a freshness proof for an earlier position.
+// The proof also holds for the published state, which includes that position.
 func TestReaderAcceptsLaggingReplica(t *testing.T) {
 	rec := &recordingPublisher{at: consent.Revision{Epoch: 7, Index: 100}}
 	r := newReader(t, rec)
 	r.mustApply(t, pongOf(1, 90, 0, time.Second))
 	if !rec.asOf.Equal(sentAt) {
-		t.Error("what it has wasn't proven")
+		t.Errorf("proof time after a lagging replica's pong = %v, want %v", rec.asOf, sentAt)
 	}
 	r.mustApply(t, watchtest.Changes(101, []uint32{3}))
 	if rec.at.Index != 101 {
-		t.Errorf("at %d, want 101", rec.at.Index)
+		t.Errorf("published index = %d, want 101", rec.at.Index)
 	}
 }
 
@@ -114,25 +116,27 @@ func TestReaderAppliesResetInParts(t *testing.T) {
 		incomplete(watchtest.Reset(7, 105)),
 	)
 	if rec.at.Index != 100 || len(rec.tenants) > 0 {
-		t.Error("a part of a reset was published")
+		t.Error("reader published an incomplete reset")
 	}
 	r.mustApply(t, watchtest.Reset(7, 105, watchtest.Tenant("b", 2, 1)))
 	if rec.at != (consent.Revision{Epoch: 7, Index: 105}) || len(rec.tenants) != 2 {
-		t.Errorf("at %v with %d tenants", rec.at, len(rec.tenants))
+		t.Errorf("got revision %v and %d tenants, want index 105 and 2 tenants",
+			rec.at, len(rec.tenants))
 	}
-	// A second reset right after the first.
+	// Apply a second reset immediately after the first.
 	r.mustApply(t, incomplete(watchtest.Reset(7, 106)), watchtest.Reset(7, 106))
 	if rec.at.Index != 106 || len(rec.tenants) != 0 || r.resets.Load() != 2 {
-		t.Errorf("at %v with %d tenants after %d resets", rec.at, len(rec.tenants), r.resets.Load())
+		t.Errorf("got revision %v, %d tenants, %d resets, want index 106, 0 tenants, 2 resets",
+			rec.at, len(rec.tenants), r.resets.Load())
 	}
 }
 
-// TestReaderDelaysOtherEpoch checks that a reset to another epoch is published only after a proof
-// that it is later than the published state.
+// TestReaderDelaysOtherEpoch checks that a reset to a different epoch is published only after a
+// freshness proof shows that the epoch is newer than the published state.
 func TestReaderDelaysOtherEpoch(t *testing.T) {
 	was := consent.Revision{Epoch: 7, Index: 100}
 	for name, tt := range map[string]struct {
-		news time.Duration // when the last change was published, relative to the ping
+		news time.Duration // last publish time, relative to the ping
 		age  time.Duration
 		want consent.Revision
 	}{
@@ -151,27 +155,28 @@ func TestReaderDelaysOtherEpoch(t *testing.T) {
 				watchtest.Changes(6, []uint32{3}),
 				watchtest.Changes(7, nil, watchtest.Tenant("b", 2, 1)))
 			if rec.at != was {
-				t.Fatalf("at %v before any proof", rec.at)
+				t.Fatalf("revision before a freshness proof = %v, want %v", rec.at, was)
 			}
 			r.mustApply(t, watchtest.Pong(&consentv1.WatchPing{Id: 1}, 7, tt.age))
 			if rec.at != tt.want {
-				t.Errorf("at %v, want %v", rec.at, tt.want)
+				t.Errorf("revision after the pong = %v, want %v", rec.at, tt.want)
 			}
 			if rec.at != was && (len(rec.tenants) != 2 || !rec.asOf.Equal(sentAt.Add(-tt.age))) {
-				t.Errorf("with %d tenants, proven as of %v", len(rec.tenants), rec.asOf)
+				t.Errorf("got %d tenants and proof time %v, want 2 and %v",
+					len(rec.tenants), rec.asOf, sentAt.Add(-tt.age))
 			}
 		})
 	}
 }
 
-// TestReaderNeverGoesBack covers two restores, and all ways in which four streams can lag behind
-// them. The published state never goes back to an earlier epoch, and an up-to-date replica always
-// brings it to the newest one.
-func TestReaderNeverGoesBack(t *testing.T) {
-	epochs := []uint64{7, 9, 8} // each is the newest one for two seconds, and the last for longer
+// TestReaderEpochNeverRegresses simulates two restores and every combination of lag on four successive
+// streams. The published state must never regress to an earlier epoch, and an up-to-date replica
+// must always advance it to the latest epoch.
+func TestReaderEpochNeverRegresses(t *testing.T) {
+	epochs := []uint64{7, 9, 8} // a new epoch starts every two seconds
 	newest := func(second int) int { return min(second/2, len(epochs)-1) }
-	opened := []int{1, 3, 5, 7}                               // second in which each stream begins
-	for lags := range (1 + 1) * (3 + 1) * (5 + 1) * (7 + 1) { // of each stream, in seconds
+	opened := []int{1, 3, 5, 7}                               // stream start times, in seconds
+	for lags := range (1 + 1) * (3 + 1) * (5 + 1) * (7 + 1) { // encodes each stream's lag in seconds
 		var publishedAt time.Time
 		rec, rank, history := &recordingPublisher{}, 0, ""
 		for _, now := range opened {
@@ -189,17 +194,17 @@ func TestReaderNeverGoesBack(t *testing.T) {
 				pongOf(sent.id, position, time.Duration(lag)*time.Second, time.Minute),
 			) {
 				if m.Sequence = uint64(i + 1); r.apply(m) != nil {
-					break // an earlier position of the same epoch
+					break // rejected: older position in the same epoch
 				}
 			}
 			was := rank
 			if rank = slices.Index(epochs, rec.at.Epoch); rank < was {
-				t.Fatalf("%s it went back from epoch %d to %d", history, epochs[was], epochs[rank])
+				t.Fatalf("with streams%s the published epoch regressed from %d to %d",
+					history, epochs[was], epochs[rank])
 			}
 			if lag == 0 && rank != newest(now) {
-				t.Fatalf(
-					"%s it is in epoch %d, want %d", history, rec.at.Epoch, epochs[newest(now)],
-				)
+				t.Fatalf("with streams%s published epoch = %d, want %d",
+					history, rec.at.Epoch, epochs[newest(now)])
 			}
 		}
 	}
@@ -214,8 +219,8 @@ func TestReaderProvesNothingWithoutAnAge(t *testing.T) {
 	<-round.Done
 	if !errors.Is(round.Err, errNotProven) || !rec.asOf.IsZero() ||
 		r.bounds.clusterBound() != watchtest.Bound {
-		t.Errorf("the round ended with %v, proven as of %v, the cluster's bound is %v", round.Err,
-			rec.asOf, r.bounds.clusterBound())
+		t.Errorf("pong without an age: got error %v, proof time %v, bound %v, want errNotProven, "+
+			"zero, %v", round.Err, rec.asOf, r.bounds.clusterBound(), watchtest.Bound)
 	}
 }
 
@@ -416,12 +421,12 @@ func TestReaderRejectsInvalidMessages(t *testing.T) {
 				tt.bad.Sequence = r.sequence + 1
 			}
 			if err := r.apply(tt.bad); !errors.Is(err, tt.want) {
-				t.Errorf("error %v, want %v", err, tt.want)
+				t.Errorf("apply() = %v, want %v", err, tt.want)
 			}
 			same := cmp.Comparer(func(a, b *consent.Tenant) bool { return a == b })
 			if diff := cmp.Diff(before, *rec, cmp.AllowUnexported(recordingPublisher{}),
 				same); diff != "" {
-				t.Errorf("it was published all the same (-before +after):\n%s", diff)
+				t.Errorf("invalid message changed the published state (-before +after):\n%s", diff)
 			}
 		})
 	}
@@ -441,12 +446,13 @@ func FuzzBuckets(f *testing.F) {
 		}
 		for i, b := range buckets {
 			if b >= consent.Buckets || i > 0 && b <= buckets[i-1] {
-				t.Fatalf("%x has the buckets %v", text, buckets)
+				t.Fatalf("appendBuckets(%x) = %v, want strictly increasing buckets in range",
+					text, buckets)
 			}
 		}
 		again, err := appendBuckets(nil, watchtest.EncodeBuckets(buckets))
 		if err != nil || !slices.Equal(again, buckets) {
-			t.Errorf("%v came back as %v, %v", buckets, again, err)
+			t.Errorf("round trip of buckets %v = %v, %v, want them unchanged", buckets, again, err)
 		}
 	})
 }
@@ -481,8 +487,8 @@ func (r *recordingPublisher) Prove(asOf time.Time, bound time.Duration) {
 	r.asOf, r.bound = asOf, bound
 }
 
-// TestPongsSyncClocks checks that a near cache takes the cluster's time from pongs, and keeps it if
-// a pong has none, as from another version.
+// TestPongsSyncClocks checks that a near cache takes the cluster's time from pongs. It keeps the
+// previous value if a pong omits the time, as a different server version may.
 func TestPongsSyncClocks(t *testing.T) {
 	published := &recordingPublisher{}
 	r := newReader(t, published)
@@ -494,11 +500,12 @@ func TestPongsSyncClocks(t *testing.T) {
 	r.mustApply(t, pong, pongOf(2, 10, 0, time.Second))
 	want := consent.Interval{Earliest: consent.TimeOf(earliest), Latest: consent.TimeOf(latest)}
 	if published.times != want {
-		t.Errorf("told %+v, want %+v", published.times, want)
+		t.Errorf("SyncClock interval = %+v, want %+v", published.times, want)
 	}
 }
 
-// TestReaderStopsDecisionsAfterALoss: the state stays proven, for opt-outs, but is never fresh.
+// TestReaderStopsDecisionsAfterALoss checks that after the cluster loses writes, the state keeps
+// its proof, which opt-outs need, but is never fresh enough for decisions.
 func TestReaderStopsDecisionsAfterALoss(t *testing.T) {
 	rec := &recordingPublisher{at: consent.Revision{Epoch: 7, Index: 100}}
 	r := newReader(t, rec)
@@ -509,19 +516,22 @@ func TestReaderStopsDecisionsAfterALoss(t *testing.T) {
 	r.mustApply(t, lost)
 	loss := r.bounds.loss.Load()
 	if loss == nil || !errors.Is(*loss, consent.ErrLostWrites) || (*loss).Error() != "restore" {
-		t.Errorf("the loss is %v", loss)
+		t.Errorf("recorded loss = %v, want ErrLostWrites with the message \"restore\"", loss)
 	}
 	if rec.asOf.IsZero() || rec.bound != 0 {
-		t.Errorf("proven as of %v for %s, want a proof with a bound of zero", rec.asOf, rec.bound)
+		t.Errorf("got proof time %v and staleness bound %s, want a nonzero time and a zero bound",
+			rec.asOf, rec.bound)
 	}
 
 	r.mustApply(t, pongOf(2, 100, 0, time.Second))
 	if r.bounds.loss.Load() != nil || rec.bound != time.Second {
-		t.Errorf("after the repair, the loss is %v, and the bound %s", r.bounds.loss.Load(), rec.bound)
+		t.Errorf("after recovery: got loss %v and staleness bound %s, want nil and 1s",
+			r.bounds.loss.Load(), rec.bound)
 	}
 }
 
-// TestReaderStopsDecisionsDuringAMigration expects the same, but an error that is worth a retry.
+// TestReaderStopsDecisionsDuringAMigration checks that a migration stops decisions as lost writes
+// do, but with a retryable error.
 func TestReaderStopsDecisionsDuringAMigration(t *testing.T) {
 	rec := &recordingPublisher{at: consent.Revision{Epoch: 7, Index: 100}}
 	r := newReader(t, rec)
@@ -531,18 +541,20 @@ func TestReaderStopsDecisionsDuringAMigration(t *testing.T) {
 
 	r.mustApply(t, paused)
 	if rec.asOf.IsZero() || rec.bound != 0 {
-		t.Errorf("proven as of %v for %s, want a proof with a bound of zero", rec.asOf, rec.bound)
+		t.Errorf("got proof time %v and staleness bound %s, want a nonzero time and a zero bound",
+			rec.asOf, rec.bound)
 	}
 	if r.bounds.loss.Load() != nil {
-		t.Error("the migration is taken for a loss of writes")
+		t.Error("migration was incorrectly recorded as lost writes")
 	}
 	cause := r.bounds.migration.Load()
 	if cause == nil || !errors.Is(*cause, consent.ErrStale) || (*cause).Error() != "wait" {
-		t.Errorf("the cause is %v", cause)
+		t.Errorf("migration error = %v, want ErrStale with the message \"wait\"", cause)
 	}
 
 	r.mustApply(t, pongOf(2, 100, 0, time.Second))
 	if cause := r.bounds.migration.Load(); cause != nil || rec.bound != time.Second {
-		t.Errorf("after the migration, the cause is %v, and the bound %s", cause, rec.bound)
+		t.Errorf("after the migration: got error %v and staleness bound %s, want nil and 1s",
+			cause, rec.bound)
 	}
 }

@@ -20,7 +20,7 @@ func (r *fixture) startBatch(
 	b := r.NewBatch()
 	for _, subject := range subjects {
 		if !b.Add(r.shop(), []string{subject}) {
-			r.t.Fatalf("the batch rejects %q", subject)
+			r.t.Fatalf("Add(%q) = false, want true", subject)
 		}
 	}
 
@@ -42,7 +42,7 @@ func TestBatchSharesOneMessage(t *testing.T) {
 
 		b, fills, fetched := r.startBatch(append(subjects, "1")...)
 		if n := len(fills.GetRequests()); n != len(subjects) {
-			r.t.Fatalf("%d requests in the message, want %d", n, len(subjects))
+			r.t.Fatalf("got %d fill requests in the message, want %d", n, len(subjects))
 		}
 		r.stream.Send(filled(r.t, fills))
 		<-fetched
@@ -52,19 +52,22 @@ func TestBatchSharesOneMessage(t *testing.T) {
 			for _, cache := range []checkcore.Cache{b, r.Cache} {
 				_, record, isHeld := cache.Held(r.shop(), subject)
 				if !isHeld || record.Index() != uint64(i+1) {
-					r.t.Fatalf("%T holds %v for subject %s", cache, record, subject)
+					r.t.Fatalf("%T.Held(%q) = %v, want a cached record with index %d",
+						cache, subject, record, i+1)
 				}
 			}
 		}
 		if stats := r.Stats(); stats.Misses != maxStreamFills+1 {
-			r.t.Errorf("%d misses, want one for each check", stats.Misses)
+			r.t.Errorf("Stats().Misses = %d, want %d (one per check)",
+				stats.Misses, maxStreamFills+1)
 		}
 	})
 }
 
-// TestBatchDropsOutdatedRecords changes the state between the arrival of a record and its check.
+// TestBatchDropsOutdatedRecords checks that a fetched record is discarded if it is invalidated
+// before the check reads it.
 func TestBatchDropsOutdatedRecords(t *testing.T) {
-	const bucket = 5 // as in filled
+	const bucket = 5 // the bucket that filled() uses
 	shop := watchtest.Tenant("shop", 1, 1)
 	for name, tt := range map[string]struct {
 		change *consentv1.WatchResponse
@@ -86,15 +89,16 @@ func TestBatchDropsOutdatedRecords(t *testing.T) {
 				synctest.Wait()
 				view, _, isHeld := b.Held(tenant, "4")
 				if isHeld != tt.isHeld || (isHeld && view.Revision.Index != 1001) {
-					r.t.Errorf("held: %t, at %+v", isHeld, view.Head)
+					r.t.Errorf("Held() = %t at %+v, want %t (at index 1001 if true)",
+						isHeld, view.Head, tt.isHeld)
 				}
 			})
 		})
 	}
 }
 
-// TestLateRecordIsRequestedOnce lets a batch time out. The check's own lookup gets the record from
-// the request of the batch.
+// TestLateRecordIsRequestedOnce checks that after a batch times out, a lookup reuses the batch's
+// in-flight request.
 func TestLateRecordIsRequestedOnce(t *testing.T) {
 	inBubble(t, nil, func(r *fixture) {
 		r.beginWithFills(1000)
@@ -103,14 +107,16 @@ func TestLateRecordIsRequestedOnce(t *testing.T) {
 		b, fills, fetched := r.startBatch("4")
 		<-fetched
 		if _, _, isHeld := b.Held(r.shop(), "4"); isHeld || time.Since(began) != batchTimeout {
-			r.t.Fatalf("held: %t, after %s", isHeld, time.Since(began))
+			r.t.Fatalf("Held() = %t after %s, want false after %s",
+				isHeld, time.Since(began), batchTimeout)
 		}
 
 		reply := filled(r.t, fills)
 		time.AfterFunc(time.Millisecond, func() { r.stream.Send(reply) })
 		_, record, err := b.Look(r.t.Context(), r.shop(), "4")
 		if err != nil || record.Index() != 4 || len(r.stream.Fills) > 0 {
-			r.t.Errorf("record %v, %v, %d more requests", record, err, len(r.stream.Fills))
+			r.t.Errorf("Look() = %v, %v with %d extra requests, want record 4 and no extra "+
+				"requests", record, err, len(r.stream.Fills))
 		}
 	})
 }
@@ -119,12 +125,13 @@ func TestBatchLeavesChangedIDsToReplicas(t *testing.T) {
 	inBubble(t, nil, func(r *fixture) {
 		r.beginWithFills(1000)
 		if r.NewBatch().Add(r.shop(), []string{"anna", "16.0"}) {
-			r.t.Error("the batch accepts an id whose answer depends on two records")
+			r.t.Error("Add(id that depends on two records) = true, want false")
 		}
 	})
 }
 
-// TestBacklogStopsOnlyLists adds fills while the replica owes the records of a whole list.
+// TestBacklogStopsOnlyLists checks that a full backlog of pending fills blocks further list
+// fetches, but not single checks.
 func TestBacklogStopsOnlyLists(t *testing.T) {
 	inBubble(t, nil, func(r *fixture) {
 		r.beginWithFills(1000)
@@ -146,15 +153,15 @@ func TestBacklogStopsOnlyLists(t *testing.T) {
 
 		request("first", maxBacklog)
 		if got := request("list", maxStreamFills+1); got != maxBacklog {
-			r.t.Errorf("%d pending fills after a further list, want %d", got, maxBacklog)
+			r.t.Errorf("got %d pending fills after a second list, want %d", got, maxBacklog)
 		}
 		if got := request("check", 1); got != maxBacklog+1 {
-			r.t.Errorf("%d pending fills after a check, want %d", got, maxBacklog+1)
+			r.t.Errorf("got %d pending fills after a single check, want %d", got, maxBacklog+1)
 		}
 
-		for _, want := range []int{maxStreamFills, 100} { // during the backoff, and after it
+		for _, want := range []int{maxStreamFills, 100} { // during and after the backoff
 			if got := len(add("later", 100).misses); got != want {
-				r.t.Errorf("a batch accepts %d of 100 misses, want %d", got, want)
+				r.t.Errorf("batch accepted %d of 100 misses, want %d", got, want)
 			}
 			time.Sleep(listBackoff)
 		}

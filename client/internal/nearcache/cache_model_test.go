@@ -21,24 +21,24 @@ import (
 	"google.golang.org/grpc/codes"
 )
 
-// clusterModel is a model of a cluster: a history, and replicas that follow it at different speeds.
-// The replicas answer correctly, and then messages are lost, duplicated, swapped, delayed or cut
-// off.
+// clusterModel models a cluster as a history that replicas follow at different speeds. The replicas
+// respond correctly, but the network drops, duplicates, reorders and delays messages, or breaks the
+// stream.
 type clusterModel struct {
 	t         *testing.T
 	faultRate float64 // probability of a fault for each message
 
-	// questions chooses the subjects to ask about. Only the test's own goroutine uses it.
+	// questions picks the subjects to look up. Only the main test goroutine uses it.
 	questions *rand.Rand
 
 	mu       sync.Mutex
 	random   *rand.Rand
 	history  *testhistory.History
 	replicas []*replicaModel
-	seen     int // position in the history of the newest view so far
+	seen     int // history position of the latest view seen
 }
 
-// replicaModel is a replica: its position in the history, and when that was the newest.
+// replicaModel holds a replica's position in the history and the time it was last up to date.
 type replicaModel struct {
 	applied int
 	asOf    time.Time
@@ -48,8 +48,8 @@ const subjects = 6
 
 func subjectName(i int) string { return fmt.Sprint("subject-", i) }
 
-// bucketsOf returns the buckets of the subjects that changed at some states, in ascending order.
-// Two subjects are in each bucket.
+// bucketsOf returns the sorted buckets of the subjects that changed in the given states. Each
+// bucket holds two subjects.
 func bucketsOf(states []testhistory.State) []uint32 {
 	var buckets []uint32
 	for _, s := range states {
@@ -76,7 +76,7 @@ func newClusterModel(t *testing.T, seed uint64, faultRate float64) *clusterModel
 	return w
 }
 
-// chance returns true with a probability.
+// chance returns true with probability p.
 func (w *clusterModel) chance(p float64) bool { return w.random.Float64() < p }
 
 // step makes a random change, or lets a replica catch up.
@@ -92,7 +92,7 @@ func (w *clusterModel) step() {
 	f.applied = max(f.applied, w.random.IntN(len(w.history.States)))
 }
 
-// watch answers a change stream like a replica, with faults.
+// watch serves a change stream as a replica would, with injected faults.
 func (w *clusterModel) watch(s *watchtest.Stream) {
 	w.mu.Lock()
 	f := w.replicas[w.random.IntN(len(w.replicas))]
@@ -172,7 +172,7 @@ func (w *clusterModel) advance(
 	return states[from].At
 }
 
-// fill answers with the record at the replica's position.
+// fill returns the record at a random replica's position.
 func (w *clusterModel) fill(
 	ctx context.Context, q *consentv1.FillRequest,
 ) (*consentv1.FillResponse, error) {
@@ -207,11 +207,11 @@ func (w *clusterModel) fill(
 	}
 }
 
-// faultyLink passes messages to a stream, with faults.
+// faultyLink forwards messages to a stream and injects faults.
 type faultyLink struct {
 	cluster *clusterModel
 	out     *watchtest.Stream
-	held    *consentv1.WatchResponse // a message that the next one overtakes
+	held    *consentv1.WatchResponse // held back to reorder messages
 	delay   time.Duration
 	count   uint64
 }
@@ -259,7 +259,7 @@ func (w *clusterModel) verify(near *Cache, counts *answerCounts) {
 	exact, record, err := near.Look(w.t.Context(), shop, subjectName(subject))
 	if err != nil {
 		if !errors.Is(err, consent.ErrNotReady) && !errors.Is(err, consent.ErrStale) {
-			w.t.Errorf("a record: %v", err)
+			w.t.Errorf("Look() = %v, want nil, ErrNotReady or ErrStale", err)
 		}
 		counts.refused++
 		return
@@ -282,8 +282,8 @@ func (w *clusterModel) verify(near *Cache, counts *answerCounts) {
 	w.verifyBatch(near, exact.Tenants["shop"], counts)
 }
 
-// verifyBatch fetches records in a batch, and fails unless those that it holds a moment later are
-// exact.
+// verifyBatch fetches records in a batch, waits briefly, and checks that the records still in the
+// batch match the history.
 func (w *clusterModel) verifyBatch(near *Cache, shop *consent.Tenant, counts *answerCounts) {
 	w.t.Helper()
 	asked := w.questions.Perm(subjects)[:3]
@@ -303,7 +303,8 @@ func (w *clusterModel) verifyBatch(near *Cache, shop *consent.Tenant, counts *an
 	}
 }
 
-// verifyAll reads several records together, and fails unless all are those of one revision.
+// verifyAll reads several records with LookAll and checks that they all come from the same
+// revision.
 func (w *clusterModel) verifyAll(near *Cache, shop *consent.Tenant, counts *answerCounts) {
 	w.t.Helper()
 	asked := w.questions.Perm(subjects)[:2+w.questions.IntN(3)]
@@ -332,7 +333,7 @@ func (j *answerCounts) add(one answerCounts) {
 	j.refused, j.stale = j.refused+one.refused, j.stale+one.stale
 }
 
-// verifyView fails unless the view is right, and not older than the one before.
+// verifyView checks that the view matches the history and is no older than the previous view.
 func (w *clusterModel) verifyView(v consent.View) {
 	w.t.Helper()
 	w.mu.Lock()
@@ -342,7 +343,8 @@ func (w *clusterModel) verifyView(v consent.View) {
 	}
 	at, _ := w.history.Find(v.Revision)
 	if at < w.seen {
-		w.t.Errorf("at %+v, after %+v was seen", v.Revision, w.history.States[w.seen].At)
+		w.t.Errorf("view revision = %+v, want at least the previously seen %+v",
+			v.Revision, w.history.States[w.seen].At)
 	}
 	w.seen = at
 }
@@ -358,8 +360,8 @@ func (w *clusterModel) verifyRecord(
 	}
 }
 
-// TestCacheIsExact feeds random histories with faults to a near cache. It may fail to answer,
-// but each answer is correct.
+// TestCacheIsExact feeds random histories with injected faults to a near cache. Lookups may fail,
+// but must never return incorrect data.
 func TestCacheIsExact(t *testing.T) {
 	var sum answerCounts
 	seed := testcrash.Seed(t)
@@ -369,14 +371,15 @@ func TestCacheIsExact(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) {
 					one := runHistory(t, newClusterModel(t, seed+run, faultRate))
 					if faultRate == 0 && min(one.answered, one.together, one.batched) == 0 {
-						t.Errorf("nothing was answered: %+v", one)
+						t.Errorf("fault-free run: counts = %+v, want successful Look, LookAll and "+
+							"batch lookups", one)
 					}
 					sum.add(one)
 				})
 			})
 		}
 	}
-	t.Logf("%+v", sum)
+	t.Logf("total lookup counts: %+v", sum)
 }
 
 func runHistory(t *testing.T, w *clusterModel) (counts answerCounts) {

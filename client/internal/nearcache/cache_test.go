@@ -30,7 +30,7 @@ type fixture struct {
 	t       *testing.T
 	calls   *testCalls
 	replica *watchtest.Replica
-	stream  *watchtest.Stream // the newest
+	stream  *watchtest.Stream // most recently opened stream
 }
 
 // inBubble runs a test with a near cache that has just opened its first stream.
@@ -59,7 +59,8 @@ func inBubble(t *testing.T, change func(*Options), test func(*fixture)) {
 	})
 }
 
-// testCalls are rules without routing and probes. The zero value always has another replica.
+// testCalls is a stub with no routing or probing. Its zero value always reports that another
+// replica is available.
 type testCalls struct {
 	isOnlyReplica, isUnreachable atomic.Bool
 	placement                    atomic.Uint32
@@ -75,7 +76,7 @@ func (c *testCalls) Avoid(context.Context) bool                     { return !c.
 func (c *testCalls) IsUnreachable() bool                            { return c.isUnreachable.Load() }
 func (c *testCalls) Placement(context.Context) Placement            { return Placement(c.placement.Load()) }
 
-// testError adds the error of package consent or context that a status stands for.
+// testError joins a gRPC status error with the corresponding consent or context sentinel error.
 func testError(err error) error {
 	if err == nil {
 		return nil
@@ -94,7 +95,8 @@ func testError(err error) error {
 	return errors.Join(err, cause)
 }
 
-// waitReopened waits for another stream.
+// waitReopened waits for the current stream to close and a new one to open, and returns the new
+// stream's start message.
 func (r *fixture) waitReopened() *consentv1.WatchStart {
 	r.t.Helper()
 	r.waitClosed()
@@ -102,7 +104,7 @@ func (r *fixture) waitReopened() *consentv1.WatchStart {
 	return r.stream.Start
 }
 
-// wants fails unless the cache is at a position of epoch 7, and fresh or not.
+// wants checks that the cache is at the given position in epoch 7 and has the expected freshness.
 func (r *fixture) wants(position uint64, fresh bool) {
 	r.t.Helper()
 	v, err := r.View(r.t.Context(), consent.Consistency{})
@@ -111,11 +113,11 @@ func (r *fixture) wants(position uint64, fresh bool) {
 	}
 	age, got := v.Age(r.watcher.now())
 	if want := (consent.Revision{Epoch: 7, Index: position}); v.Revision != want || got != fresh {
-		r.t.Errorf("at %+v, proven %s ago, fresh %t; want %+v, %t", v.Revision, age, got, want,
-			fresh)
+		r.t.Errorf("View() = revision %+v, age %s, fresh %t; want revision %+v, fresh %t",
+			v.Revision, age, got, want, fresh)
 	}
 	if err := r.Ready(); (err == nil) != fresh {
-		r.t.Errorf("ready: %v", err)
+		r.t.Errorf("Ready() = %v, want ready = %t", err, fresh)
 	}
 }
 
@@ -123,14 +125,14 @@ func (r *fixture) wantsNothing() {
 	r.t.Helper()
 	if _, err := r.View(r.t.Context(), consent.Consistency{}); !errors.Is(err,
 		consent.ErrNotReady) {
-		r.t.Errorf("error %v, want ErrNotReady", err)
+		r.t.Errorf("View() = %v, want ErrNotReady", err)
 	}
 	if err := r.Ready(); !errors.Is(err, consent.ErrNotReady) {
-		r.t.Errorf("ready: %v, want ErrNotReady", err)
+		r.t.Errorf("Ready() = %v, want ErrNotReady", err)
 	}
 }
 
-// shop returns the tenant as the cache has it.
+// shop returns the "shop" tenant from the cache's current view.
 func (r *fixture) shop() *consent.Tenant {
 	r.t.Helper()
 	v, err := r.View(r.t.Context(), consent.Consistency{})
@@ -140,14 +142,14 @@ func (r *fixture) shop() *consent.Tenant {
 	return v.Tenants["shop"]
 }
 
-// TestSilentReplicaIsTheReason: a replica that hangs, or that a firewall hides, has said nothing
-// about its data.
-func TestSilentReplicaIsTheReason(t *testing.T) {
+// TestReadyReportsUnresponsiveReplica checks that Ready reports a hung or firewalled replica as
+// unresponsive, because nothing is known about that replica's data.
+func TestReadyReportsUnresponsiveReplica(t *testing.T) {
 	inBubble(t, nil, func(r *fixture) {
 		r.waitReopened()
 		if err := r.Ready(); !errors.Is(err, consent.ErrNotReady) ||
 			!strings.Contains(err.Error(), "the replica isn't responding") {
-			r.t.Errorf("ready: %v", err)
+			r.t.Errorf("Ready() = %v, want ErrNotReady reporting an unresponsive replica", err)
 		}
 	})
 }
@@ -157,11 +159,12 @@ func TestCacheAnswersOnceProven(t *testing.T) {
 		t := r.t
 		if start := r.stream.Start; start.GetEpoch() != 0 || start.GetPosition() != 0 ||
 			len(start.GetTenants()) != 1 {
-			t.Errorf("the first stream started with %v", start)
+			t.Errorf("first WatchStart = %v, want epoch 0, position 0 and one tenant", start)
 		}
 		r.wantsNothing()
 		if at, heard := r.Reached(); heard || r.ClusterBound() != 0 {
-			t.Errorf("reached %v, bound %v", at, r.ClusterBound())
+			t.Errorf("before the first message: Reached() = %v, ClusterBound() = %v, want "+
+				"both unset", at, r.ClusterBound())
 		}
 		r.stream.Send(watchtest.Reset(7, 10, watchtest.Tenant("shop", 1, 1)), watchtest.CaughtUp())
 		synctest.Wait()
@@ -170,7 +173,8 @@ func TestCacheAnswersOnceProven(t *testing.T) {
 		r.wants(10, true)
 		if at, heard := r.Reached(); !heard || at.Index != 10 ||
 			r.ClusterBound() != watchtest.Bound {
-			t.Errorf("reached %v, bound %v", at, r.ClusterBound())
+			t.Errorf("Reached() = %v, ClusterBound() = %v, want index 10 and %v",
+				at, r.ClusterBound(), watchtest.Bound)
 		}
 	})
 }
@@ -184,20 +188,20 @@ func TestCacheUsesLowerBound(t *testing.T) {
 			r.stream.Begin(10)
 			if v, err := r.View(t.Context(), consent.Consistency{}); err != nil ||
 				v.Bound != want || r.ClusterBound() != watchtest.Bound {
-				t.Errorf("for %v, the bound is %v (%v) and the cluster's %v, want %v and %v", own,
-					v.Bound, err, r.ClusterBound(), want, watchtest.Bound)
+				t.Errorf("MaxStaleness %v: got view bound %v (error %v) and cluster bound %v, "+
+					"want %v and %v", own, v.Bound, err, r.ClusterBound(), want, watchtest.Bound)
 			}
 			before := time.Now()
 			r.stream.Ping()
 			if got := time.Since(before); got != want/8 {
-				t.Errorf("for %v, a proof was renewed after %v, want %v", own, got, want/8)
+				t.Errorf("MaxStaleness %v: ping interval = %v, want %v", own, got, want/8)
 			}
 		})
 	}
 }
 
-// The freshness of a pong is measured from the sending of its ping, less the reported age. Its
-// latency doesn't make it newer.
+// A pong proves freshness as of the ping's send time minus the reported age. Response latency must
+// not make the data look newer.
 func TestCacheMeasuresAgeFromPing(t *testing.T) {
 	inBubble(t, nil, func(r *fixture) {
 		t := r.t
@@ -209,7 +213,7 @@ func TestCacheMeasuresAgeFromPing(t *testing.T) {
 		synctest.Wait()
 		if v, _ := r.View(t.Context(),
 			consent.Consistency{}); !v.FreshAsOf.Equal(sent.Add(-30 * time.Millisecond)) {
-			t.Errorf("proven as of %v, want 30 ms before the ping of %v", v.FreshAsOf, sent)
+			t.Errorf("FreshAsOf = %v, want 30ms before the ping at %v", v.FreshAsOf, sent)
 		}
 	})
 }
@@ -221,7 +225,7 @@ func TestCacheGetsStaleWithoutReplica(t *testing.T) {
 		r.stream.Over <- status.Error(codes.Unavailable, "gone")
 		for range 3 {
 			if start := r.waitReopened(); start.GetEpoch() != 7 || start.GetPosition() != 10 {
-				t.Errorf("the next stream started with %v", start)
+				t.Errorf("WatchStart after reconnecting = %v, want epoch 7, position 10", start)
 			}
 			r.wants(10, true)
 			r.stream.Over <- status.Error(codes.Unavailable, "gone")
@@ -231,8 +235,7 @@ func TestCacheGetsStaleWithoutReplica(t *testing.T) {
 	})
 }
 
-// If a message is lost, duplicated or reordered, another stream continues from the last complete
-// state.
+// If a message is lost, duplicated or reordered, a new stream resumes from the last complete state.
 func TestCacheResumesAfterFaults(t *testing.T) {
 	twist := map[string]func(*watchtest.Stream){
 		"lost":    func(s *watchtest.Stream) { s.Sequence++; s.Send(watchtest.Changes(12, nil)) },
@@ -266,25 +269,25 @@ func TestCacheResumesAfterFaults(t *testing.T) {
 				r.stream.Send(watchtest.Changes(11, []uint32{5}))
 				twist(r.stream)
 				if start := r.waitReopened(); start.GetEpoch() != 7 || start.GetPosition() != 11 {
-					t.Errorf("the next stream started with %v", start)
+					t.Errorf("WatchStart after reconnecting = %v, want epoch 7, position 11", start)
 				}
 				r.wants(11, true)
 				if r.shop().Policy.Version != 1 {
-					t.Error("the tenant is another")
+					t.Errorf("policy version after the fault = %d, want 1", r.shop().Policy.Version)
 				}
 				r.stream.Send(watchtest.CaughtUp(), watchtest.Changes(14, nil))
 				r.stream.Prove(14)
 				r.wants(14, true)
 				if got := r.Stats(); got.Streams != 2 || got.Resets != 1 {
-					t.Errorf("%d streams and %d resets", got.Streams, got.Resets)
+					t.Errorf("got %d streams and %d resets, want 2 and 1", got.Streams, got.Resets)
 				}
 			})
 		})
 	}
 }
 
-// The pong for a ping of the previous stream proves nothing, even if it arrives on the new stream
-// with the right sequence number.
+// A pong for a ping from the previous stream doesn't count as a freshness proof, even if it arrives
+// on the new stream with the right sequence number.
 func TestCacheDropsPingsWithStream(t *testing.T) {
 	inBubble(t, nil, func(r *fixture) {
 		t := r.t
@@ -298,7 +301,8 @@ func TestCacheDropsPingsWithStream(t *testing.T) {
 		r.waitClosed()
 		if after, _ := r.View(t.Context(),
 			consent.Consistency{}); after.FreshAsOf != before.FreshAsOf {
-			t.Error("it has proven something")
+			t.Errorf("FreshAsOf after a pong for the old stream = %v, want %v",
+				after.FreshAsOf, before.FreshAsOf)
 		}
 	})
 }
@@ -312,7 +316,8 @@ func TestCacheReplacesSilentReplica(t *testing.T) {
 		r.waitReopened()
 		if waited := time.Since(sent); waited < watchtest.Bound/4 ||
 			waited > watchtest.Bound/4+minReopenDelay {
-			t.Errorf("it was left after %v, want %v", waited, watchtest.Bound/4)
+			t.Errorf("unresponsive stream was replaced after %v, want about %v",
+				waited, watchtest.Bound/4)
 		}
 	})
 }
@@ -323,13 +328,13 @@ func TestCacheKeepsAStreamWithPongs(t *testing.T) {
 		go r.answerPings(10)
 		time.Sleep(10 * watchtest.Bound)
 		if n := r.Stats().Streams; n != 1 {
-			r.t.Errorf("%d streams", n)
+			r.t.Errorf("Stats().Streams = %d, want 1", n)
 		}
 	})
 }
 
-// A partitioned replica still answers, but its proofs get older and older. The near cache moves to
-// another one before it gets stale.
+// A partitioned replica still responds, but its freshness proofs keep getting older. The near cache
+// must fail over to another replica before going stale.
 func TestCacheReplacesPartitionedReplica(t *testing.T) {
 	for name, age := range map[string]func(time.Duration) time.Duration{
 		"it can prove nothing":          func(time.Duration) time.Duration { return -1 },
@@ -357,9 +362,9 @@ func TestCacheReplacesPartitionedReplica(t *testing.T) {
 	}
 }
 
-// TestCacheNeverGoesBackToAnEpoch covers two restores in a row: the cache misses the first one,
-// and then connects to a lagging replica whose proof is from before the second one. It continues
-// with the next replica that doesn't lag.
+// TestCacheNeverGoesBackToAnEpoch covers two consecutive restores. The cache misses the first
+// restore, and later connects to a lagging replica whose freshness proof predates the second. The
+// cache must keep its state until it reaches an up-to-date replica.
 func TestCacheNeverGoesBackToAnEpoch(t *testing.T) {
 	inBubble(t, nil, func(r *fixture) {
 		wants := func(epoch, position uint64) {
@@ -367,11 +372,11 @@ func TestCacheNeverGoesBackToAnEpoch(t *testing.T) {
 			v, err := r.View(r.t.Context(), consent.Consistency{})
 			if want := (consent.Revision{Epoch: epoch, Index: position}); err != nil ||
 				v.Revision != want || r.Ready() != nil {
-				r.t.Fatalf("at %+v (%v), ready: %v; want %+v", v.Revision, err, r.Ready(), want)
+				r.t.Fatalf("View() = revision %+v, %v and Ready() = %v, want revision %+v and "+
+					"no errors", v.Revision, err, r.Ready(), want)
 			}
 		}
-		// next opens the stream again at a replica in the given epoch, with a freshness proof of
-		// the given age.
+		// next reconnects to a replica in the given epoch whose freshness proof has the given age.
 		next := func(epoch, position uint64, ago time.Duration) {
 			t.Helper()
 			r.stream.Over <- status.Error(codes.Unavailable, "gone")
@@ -388,12 +393,12 @@ func TestCacheNeverGoesBackToAnEpoch(t *testing.T) {
 		wants(9, 30)
 		next(9, 40, 0)
 		wants(9, 40)
-		next(5, 3, 0) // a new cluster replaced the old one, and its log starts from the beginning
+		next(5, 3, 0) // a replacement cluster with a new log
 		wants(5, 3)
 	})
 }
 
-// A reset with many policies may take longer than the timeout for a silent replica.
+// A reset with many policies is allowed to take longer than the unresponsive-replica timeout.
 func TestCacheWaitsForLargeReset(t *testing.T) {
 	inBubble(t, nil, func(r *fixture) {
 		t := r.t
@@ -406,16 +411,16 @@ func TestCacheWaitsForLargeReset(t *testing.T) {
 			time.Sleep(watchtest.Bound / 3)
 		}
 		r.stream.Begin(10)
-		r.stream.Prove(10) // for the first ping, which was sent before the reset was complete
+		r.stream.Prove(10) // the first ping was sent before the reset completed
 		r.wants(10, true)
 		if got := r.Stats().Streams; got != 1 {
-			t.Errorf("%d streams", got)
+			t.Errorf("Stats().Streams = %d, want 1", got)
 		}
 	})
 }
 
-// TestCacheDetectsSuspend suspends the process between a ping and its pong, with one of its
-// clocks standing still.
+// TestCacheDetectsSuspend suspends the process between a ping and its pong. The cache must go stale
+// whether or not the monotonic clock advanced during the suspend.
 func TestCacheDetectsSuspend(t *testing.T) {
 	for name, still := range map[string]func(time.Time, time.Duration) time.Time{
 		"the monotonic clock stood still": clocktest.MonotonicStoodStill,
@@ -442,7 +447,7 @@ func TestCacheDetectsSuspend(t *testing.T) {
 
 // suspendableClock is the clock of a machine that can be suspended.
 type suspendableClock struct {
-	base, began time.Time // start of the real clock and of the bubble's
+	base, began time.Time // start times on the real and synctest clocks
 	still       func(time.Time, time.Duration) time.Time
 
 	mu    sync.Mutex
@@ -461,7 +466,7 @@ func (c *suspendableClock) sleep(d time.Duration) {
 	c.slept += d
 }
 
-// A policy takes effect together with its position.
+// A policy change becomes visible atomically with its position, and doesn't affect earlier views.
 func TestCacheAppliesPolicyAtPosition(t *testing.T) {
 	inBubble(t, nil, func(r *fixture) {
 		t := r.t
@@ -472,17 +477,17 @@ func TestCacheAppliesPolicyAtPosition(t *testing.T) {
 		synctest.Wait()
 		after, _ := r.View(t.Context(), consent.Consistency{})
 		if before.Tenants["shop"].Policy.Version != 1 || before.Tenants["new"] != nil {
-			t.Error("a view has changed")
+			t.Error("a policy change mutated a previously returned view")
 		}
 		if after.Revision.Index != 12 || after.Tenants["shop"].Policy.Version != 2 ||
 			after.Tenants["new"] == nil {
-			t.Errorf("after the change, at %d with version %d", after.Revision.Index,
-				after.Tenants["shop"].Policy.Version)
+			t.Errorf("View() = index %d, policy version %d, want 12, 2 and the new tenant",
+				after.Revision.Index, after.Tenants["shop"].Policy.Version)
 		}
 	})
 }
 
-// beginWithFills begins the stream of a replica that accepts requests for records on it.
+// beginWithFills initializes the stream as a replica that accepts fill requests on the stream.
 func (r *fixture) beginWithFills(position uint64) {
 	r.t.Helper()
 	caughtUp := watchtest.CaughtUp()
@@ -491,7 +496,8 @@ func (r *fixture) beginWithFills(position uint64) {
 	r.stream.Prove(position)
 }
 
-// pingFor returns the next ping for a round, or the next periodic ping.
+// pingFor returns the next full-consistency ping if round is true, and the next periodic ping
+// otherwise.
 func (r *fixture) pingFor(round bool) *consentv1.WatchPing {
 	r.t.Helper()
 	for {
@@ -501,13 +507,13 @@ func (r *fixture) pingFor(round bool) *consentv1.WatchPing {
 	}
 }
 
-// waitClosed waits until the client has left the stream.
+// waitClosed waits for the client to close the stream.
 func (r *fixture) waitClosed() {
 	r.t.Helper()
 	select {
 	case <-r.stream.Gone:
 	case <-time.After(time.Minute):
-		r.t.Fatal("waited for the reader to leave in vain")
+		r.t.Fatal("timed out waiting for the client to close the stream")
 	}
 }
 

@@ -13,14 +13,14 @@ import (
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
-// pendingView is a running call of View.
+// pendingView is an in-flight View call.
 type pendingView struct {
 	done chan struct{}
 	view consent.View
 	err  error
 }
 
-// requestView calls View, and returns once that has ended or waits.
+// requestView calls View in a goroutine, and returns once the call has finished or blocked.
 func (r *fixture) requestView(ctx context.Context, c consent.Consistency) *pendingView {
 	q := &pendingView{done: make(chan struct{})}
 	go func() {
@@ -41,17 +41,17 @@ func (q *pendingView) waits() bool {
 	}
 }
 
-// wants fails unless the call has ended, with the error or with a view at the position.
+// wants checks that the View call has returned err, or a view at the given position if err is nil.
 func (q *pendingView) wants(t *testing.T, position uint64, err error) {
 	t.Helper()
 	if q.waits() {
-		t.Fatal("it waits still")
+		t.Fatal("View() is still blocked, want it to have returned")
 	}
 	switch {
 	case !errors.Is(q.err, err):
-		t.Errorf("error %v, want %v", q.err, err)
+		t.Errorf("View() error = %v, want %v", q.err, err)
 	case err == nil && q.view.Revision.Index != position:
-		t.Errorf("at %d, want %d", q.view.Revision.Index, position)
+		t.Errorf("View() index = %d, want %d", q.view.Revision.Index, position)
 	}
 }
 
@@ -67,12 +67,12 @@ func TestFullWaitsForARoundOfItsOwn(t *testing.T) {
 		r.stream.Begin(10)
 		first := r.requestView(t.Context(), full)
 		ping := r.pingFor(true)
-		// The ping is already sent.
+		// These calls start after the ping was sent, so they need a new round.
 		second, third := r.requestView(t.Context(), full), r.requestView(t.Context(), full)
 		r.stream.Send(watchtest.Changes(12, nil), watchtest.Pong(ping, 12, 0))
 		first.wants(t, 12, nil)
 		if !second.waits() || !third.waits() {
-			t.Fatal("a question was answered by a proof of before it")
+			t.Fatal("View(Full) used a freshness proof from before the call, want it to block")
 		}
 		ping = r.pingFor(true)
 		r.stream.Send(watchtest.Changes(13, nil), watchtest.Pong(ping, 13, 0))
@@ -81,7 +81,7 @@ func TestFullWaitsForARoundOfItsOwn(t *testing.T) {
 	})
 }
 
-// A pong for a periodic ping doesn't answer a call that waits for a round.
+// The pong for a periodic ping doesn't unblock a fully consistent read.
 func TestFullIsNotAnsweredByAnotherPing(t *testing.T) {
 	inBubble(t, nil, func(r *fixture) {
 		t := r.t
@@ -90,7 +90,7 @@ func TestFullIsNotAnsweredByAnotherPing(t *testing.T) {
 		round := r.pingFor(true)
 		r.stream.Prove(10)
 		if !q.waits() {
-			t.Fatal("answered by an ordinary pong")
+			t.Fatal("View(Full) returned after a periodic pong, want it to block")
 		}
 		r.stream.Send(watchtest.Pong(round, 10, 0))
 		q.wants(t, 10, nil)
@@ -104,18 +104,19 @@ func TestFullRetriesAfterFailure(t *testing.T) {
 		q := r.requestView(t.Context(), full)
 		r.stream.Send(watchtest.Pong(r.pingFor(true), 10, -1))
 		if !q.waits() {
-			t.Fatal("answered without a proof")
+			t.Fatal("View(Full) returned without a freshness proof, want it to block")
 		}
 		again := time.Now()
 		ping := r.pingFor(true)
 		if rested := time.Since(again); rested < retryDelay {
-			t.Errorf("asked again after %v", rested)
+			t.Errorf("ping was retried after %v, want at least %v", rested, retryDelay)
 		}
-		r.stream.Over <- nil // together with its ping
+		r.stream.Over <- nil // also drops the outstanding ping
 		r.waitReopened()
 		r.stream.Send(watchtest.CaughtUp(), watchtest.Changes(11, nil))
 		if again := r.pingFor(true); again.GetId() <= ping.GetId() {
-			t.Errorf("ping %d came after %d", again.GetId(), ping.GetId())
+			t.Errorf("ping ID on the new stream = %d, want greater than %d",
+				again.GetId(), ping.GetId())
 		} else {
 			r.stream.Send(watchtest.Pong(again, 11, 0))
 		}
@@ -137,7 +138,7 @@ func TestFullTimesOut(t *testing.T) {
 		began := time.Now()
 		<-stale.done
 		if stale.wants(t, 0, consent.ErrStale); time.Since(began) != watchtest.Bound {
-			t.Errorf("it took %v, want the bound", time.Since(began))
+			t.Errorf("View(Full) timed out after %v, want %v", time.Since(began), watchtest.Bound)
 		}
 
 		hurried, cancel := context.WithTimeout(t.Context(), 300*time.Millisecond)
@@ -145,7 +146,8 @@ func TestFullTimesOut(t *testing.T) {
 		q := r.requestView(hurried, full)
 		<-q.done
 		if q.wants(t, 0, consent.ErrStale); hurried.Err() != nil {
-			t.Error("the answer comes too late for who asked")
+			t.Error("View(Full) returned after the caller's deadline, want ErrStale before the " +
+				"deadline")
 		}
 
 		gone, leave := context.WithCancel(t.Context())
@@ -155,7 +157,8 @@ func TestFullTimesOut(t *testing.T) {
 	})
 }
 
-// answerPeriodicPings answers all pings but those for rounds, until the stream ends.
+// answerPeriodicPings responds to periodic pings until the stream ends. It ignores full-consistency
+// pings.
 func (r *fixture) answerPeriodicPings(position uint64) {
 	s := r.stream
 	for {
@@ -178,7 +181,7 @@ func TestAtLeastWaits(t *testing.T) {
 		q := r.requestView(t.Context(), from(7, 13))
 		r.stream.Send(watchtest.Changes(12, nil))
 		if !q.waits() {
-			t.Fatal("answered too early")
+			t.Fatal("View(AtLeast 13) returned at index 12, want it to block")
 		}
 		r.stream.Send(watchtest.Changes(14, nil))
 		q.wants(t, 14, nil)
@@ -192,19 +195,22 @@ func TestAtLeastWaits(t *testing.T) {
 		if !errors.As(late.err, &stale) ||
 			stale.Reached != (consent.Revision{Epoch: 7, Index: 14}) ||
 			time.Since(began) != watchtest.Bound {
-			t.Errorf("error %v after %v", late.err, time.Since(began))
+			t.Errorf("View(AtLeast 99) = %v after %v, want a StaleError at index 14 after the "+
+				"staleness bound", late.err, time.Since(began))
 		}
 	})
 }
 
-// A revision of another epoch is refused only after a proof that the cache hasn't missed a restore.
+// A revision from a different epoch is rejected only after a freshness proof shows that the cache
+// hasn't missed a restore.
 func TestAtLeastOfAnotherEpoch(t *testing.T) {
 	inBubble(t, nil, func(r *fixture) {
 		t := r.t
 		early := r.requestView(t.Context(), from(8, 20)) // no epoch is known yet
 		r.stream.Begin(10)
 		if !early.waits() {
-			t.Fatal("it has ended before the epoch was proven")
+			t.Fatal("View(different epoch) returned before the current epoch was confirmed, want " +
+				"it to block")
 		}
 		r.stream.Send(watchtest.Pong(r.pingFor(true), 10, 0))
 		early.wants(t, 0, consent.ErrEpoch)
@@ -216,11 +222,11 @@ func TestAtLeastOfAnotherEpoch(t *testing.T) {
 			watchtest.Reset(8, 19, watchtest.Tenant("shop", 1, 1)), watchtest.Pong(ping, 19, 0),
 		)
 		if !q.waits() {
-			t.Fatal("it has ended, and the revision is of this epoch")
+			t.Fatal("View(AtLeast 20) returned at index 19 of the same epoch, want it to block")
 		}
 		r.stream.Send(watchtest.Changes(20, nil))
 		q.wants(t, 20, nil)
-		// The reset has requested a proof itself.
+		// The reset triggered its own ping, so answer that too.
 		r.stream.Send(watchtest.Pong(r.pingFor(true), 20, 0))
 
 		old := r.requestView(t.Context(), from(7, 10))
@@ -229,7 +235,7 @@ func TestAtLeastOfAnotherEpoch(t *testing.T) {
 	})
 }
 
-// The epoch ends while a caller waits for a revision of it.
+// View returns ErrEpoch if the epoch changes while the caller is waiting for a revision.
 func TestAtLeastWhenTheEpochEnds(t *testing.T) {
 	inBubble(t, nil, func(r *fixture) {
 		t := r.t
@@ -279,11 +285,11 @@ func TestCloseEndsWaiting(t *testing.T) {
 			q.wants(t, 0, consent.ErrNotReady)
 		}
 		if err := <-failed; !errors.Is(err, consent.ErrNotReady) {
-			t.Errorf("a record: %v, want ErrNotReady", err)
+			t.Errorf("Record() interrupted by Close = %v, want ErrNotReady", err)
 		}
 		if _, err := r.Record(t.Context(), shop, "anna", nil); !errors.Is(err,
 			consent.ErrNotReady) {
-			t.Errorf("a record after Close: %v, want ErrNotReady", err)
+			t.Errorf("Record() after Close = %v, want ErrNotReady", err)
 		}
 		r.requestView(t.Context(), full).wants(t, 0, consent.ErrNotReady)
 		r.waitClosed()
@@ -299,7 +305,7 @@ func TestOptions(t *testing.T) {
 	} {
 		if near, err := New(o, new(testCalls)); err == nil {
 			near.Close()
-			t.Errorf("%s: no error", name)
+			t.Errorf("New() with %s succeeded, want an error", name)
 		}
 	}
 }

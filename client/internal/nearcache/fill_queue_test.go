@@ -19,7 +19,8 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// filled returns a reply with a record of each subject, whose index is the number in its id.
+// filled returns a response with one record per requested subject. Each record's index is the
+// subject's numeric id.
 func filled(t *testing.T, fills *consentv1.WatchFills) *consentv1.WatchResponse {
 	t.Helper()
 	reply := &consentv1.WatchFilled{Id: fills.GetId()}
@@ -36,8 +37,8 @@ func filled(t *testing.T, fills *consentv1.WatchFills) *consentv1.WatchResponse 
 	return &consentv1.WatchResponse{Message: &consentv1.WatchResponse_Filled{Filled: reply}}
 }
 
-// TestStreamFills requests many records at once. None needs a call of its own, few messages carry
-// them, and each caller gets the record of its own subject.
+// TestStreamFills requests many records concurrently. The requests must be batched on the stream
+// without unary calls, and each caller must get its own subject's record.
 func TestStreamFills(t *testing.T) {
 	inBubble(t, nil, func(r *fixture) {
 		r.beginWithFills(1000)
@@ -48,7 +49,8 @@ func TestStreamFills(t *testing.T) {
 			waiting.Go(func() {
 				record, err := r.Record(r.t.Context(), shop, fmt.Sprint(i+1), nil)
 				if err != nil || record.Index() != uint64(i+1) {
-					r.t.Errorf("subject %d: record of index %d, %v", i+1, record.Index(), err)
+					r.t.Errorf("Record(%d) = index %d, %v, want index %d",
+						i+1, record.Index(), err, i+1)
 				}
 			})
 		}
@@ -56,7 +58,7 @@ func TestStreamFills(t *testing.T) {
 		for requested := 0; requested < subjects; {
 			fills := <-r.stream.Fills
 			if n := len(fills.GetRequests()); n == 0 || n > maxStreamFills {
-				r.t.Fatalf("%d requests in a message", n)
+				r.t.Fatalf("got %d fill requests in one message, want 1 to %d", n, maxStreamFills)
 			}
 			requested += len(fills.GetRequests())
 			r.stream.Send(filled(r.t, fills))
@@ -65,13 +67,13 @@ func TestStreamFills(t *testing.T) {
 	})
 }
 
-// giveUp looks a subject up with a deadline that passes before the test answers.
+// giveUp looks up a subject with a deadline that expires before the fake replica responds.
 func (r *fixture) giveUp(subject string) {
 	r.t.Helper()
 	ctx, cancel := context.WithTimeout(r.t.Context(), 20*time.Millisecond)
 	defer cancel()
 	if _, err := r.Record(ctx, r.shop(), subject, nil); !errors.Is(err, context.DeadlineExceeded) {
-		r.t.Fatalf("subject %s: %v, want a timeout", subject, err)
+		r.t.Fatalf("Record(%q) = %v, want DeadlineExceeded", subject, err)
 	}
 }
 
@@ -93,7 +95,7 @@ func (r *fixture) holds(subject string) bool {
 	return held
 }
 
-// resume begins the next stream at the position of the last one.
+// resume waits for a new stream and resumes it at the previous stream's position.
 func (r *fixture) resume() {
 	r.t.Helper()
 	r.waitReopened()
@@ -103,8 +105,8 @@ func (r *fixture) resume() {
 	synctest.Wait()
 }
 
-// TestSlowFillsAreSentOnce has many checks of one subject time out. The replica gets one request
-// and no unary call, and its late record answers the next check.
+// TestSlowFillsAreSentOnce lets many lookups of one subject time out. The replica must get one
+// stream request and no unary calls, and the late record must be cached.
 func TestSlowFillsAreSentOnce(t *testing.T) {
 	inBubble(t, nil, func(r *fixture) {
 		r.beginWithFills(1000)
@@ -115,17 +117,17 @@ func TestSlowFillsAreSentOnce(t *testing.T) {
 			r.giveUp("9")
 		}
 		if messages := len(r.stream.Fills); messages != 1 || *calls != 0 {
-			r.t.Fatalf("%d messages and %d unary calls, want 1 and 0", messages, *calls)
+			r.t.Fatalf("got %d fill messages and %d unary calls, want 1 and 0", messages, *calls)
 		}
 
 		r.stream.Send(filled(r.t, <-r.stream.Fills))
 		if !r.holds("9") {
-			r.t.Error("the late record isn't cached")
+			r.t.Error("record that arrived after the deadline was not cached")
 		}
 	})
 }
 
-func TestEndedContextsRequestNothing(t *testing.T) {
+func TestCanceledContextSendsNoFill(t *testing.T) {
 	inBubble(t, nil, func(r *fixture) {
 		r.beginWithFills(1000)
 		ctx, cancel := context.WithCancel(r.t.Context())
@@ -134,7 +136,8 @@ func TestEndedContextsRequestNothing(t *testing.T) {
 		_, err := r.Record(ctx, r.shop(), "9", nil)
 		synctest.Wait()
 		if !errors.Is(err, context.Canceled) || len(r.stream.Fills) > 0 {
-			r.t.Errorf("%v, and %d messages", err, len(r.stream.Fills))
+			r.t.Errorf("Record(canceled context) = %v with %d fill messages, want "+
+				"context.Canceled and 0", err, len(r.stream.Fills))
 		}
 	})
 }
@@ -155,13 +158,14 @@ func TestLateUnaryFillsAreCached(t *testing.T) {
 		r.giveUp("anna")
 		close(release)
 		if !r.holds("anna") || *calls != 1 {
-			r.t.Errorf("cached: %t, after %d calls", r.holds("anna"), *calls)
+			r.t.Errorf("got cached = %t after %d Fill calls, want true after 1",
+				r.holds("anna"), *calls)
 		}
 	})
 }
 
-// Anna's record is requested, and she withdraws her consent before it arrives. The late record
-// must not answer a check.
+// Anna withdraws her consent while a fill for her record is in flight. The outdated record must not
+// be used for checks.
 func TestLateRecordsDontOverrideChanges(t *testing.T) {
 	for name, change := range map[string]*consentv1.WatchResponse{
 		"its bucket changes": watchtest.Changes(1001, []uint32{5}),
@@ -173,14 +177,15 @@ func TestLateRecordsDontOverrideChanges(t *testing.T) {
 				r.giveUp("9")
 				r.stream.Send(change, filled(r.t, <-r.stream.Fills))
 				if r.holds("9") {
-					r.t.Error("the outdated record is used")
+					r.t.Error("Held() returned an outdated record, want a miss")
 				}
 			})
 		})
 	}
 }
 
-// A caller that joins the fill of an earlier position requests the record again if it's too old.
+// A caller that joins an in-flight fill for an earlier position refetches the record if the result
+// is too old.
 func TestJoinedFillsAreNewEnough(t *testing.T) {
 	inBubble(t, nil, func(r *fixture) {
 		r.beginWithFills(1000)
@@ -212,13 +217,13 @@ func TestEmptyRepliesGetAUnaryCall(t *testing.T) {
 			Message: &consentv1.WatchResponse_Filled{Filled: reply},
 		})
 		if err := wait(); err != nil || *calls != 1 {
-			r.t.Errorf("%v after %d calls", err, *calls)
+			r.t.Errorf("Record() = %v after %d unary calls, want nil after 1", err, *calls)
 		}
 	})
 }
 
-// TestFillsMoveToTheNextStream checks that the next stream gets the fills that callers wait for,
-// and no others.
+// TestFillsMoveToTheNextStream checks that only fills with waiting callers are resent on a new
+// stream.
 func TestFillsMoveToTheNextStream(t *testing.T) {
 	for name, end := range map[string]func(*fixture, *consentv1.WatchResponse){
 		"too few records": func(r *fixture, reply *consentv1.WatchResponse) {
@@ -243,7 +248,7 @@ func TestFillsMoveToTheNextStream(t *testing.T) {
 				r.resume()
 				fills := <-r.stream.Fills
 				if n := len(fills.GetRequests()); n != 1 {
-					r.t.Errorf("%d requests on the next stream, want 1", n)
+					r.t.Errorf("got %d fill requests on the new stream, want 1", n)
 				}
 				r.stream.Send(filled(r.t, fills))
 				if err := wait(); err != nil {
@@ -254,7 +259,8 @@ func TestFillsMoveToTheNextStream(t *testing.T) {
 	}
 }
 
-// TestFillsThatBreakStreamsGoElsewhere requests a subject that can't be encoded.
+// TestFillsThatBreakStreamsGoElsewhere checks that a subject that can't be encoded doesn't keep
+// breaking the stream for other fills.
 func TestFillsThatBreakStreamsGoElsewhere(t *testing.T) {
 	inBubble(t, nil, func(r *fixture) {
 		r.beginWithFills(1000)
@@ -288,14 +294,16 @@ func TestFillsFailWithoutAStreamToWaitFor(t *testing.T) {
 				r.calls.isUnreachable.Store(code == codes.Unavailable)
 				r.stream.Over <- status.Error(code, "no")
 				if err := wait(); !errors.Is(err, consent.ErrNotReady) || time.Since(began) > 0 {
-					r.t.Errorf("%v after %v", err, time.Since(began))
+					r.t.Errorf("Record() = %v after %v, want ErrNotReady immediately",
+						err, time.Since(began))
 				}
 			})
 		})
 	}
 }
 
-// TestAbandonedFillsAreLimited has callers with short deadlines ask a replica that sends no record.
+// TestAbandonedFillsAreLimited checks that pending fills are bounded when callers time out and the
+// replica never responds.
 func TestAbandonedFillsAreLimited(t *testing.T) {
 	q := newFillQueue(nil)
 	join := func(subject int) error {
@@ -309,14 +317,14 @@ func TestAbandonedFillsAreLimited(t *testing.T) {
 	}
 
 	if err := join(-1); !errors.Is(err, consent.ErrOverloaded) {
-		t.Errorf("one more subject: %v", err)
+		t.Errorf("join(new subject) on a full queue = %v, want ErrOverloaded", err)
 	}
 	if err := join(0); err != nil {
-		t.Errorf("a pending subject: %v", err)
+		t.Errorf("join(pending subject) on a full queue = %v, want nil", err)
 	}
 }
 
-// TestUnaryFillsHaveARetryBudget has a replica refuse all records.
+// TestUnaryFillsHaveARetryBudget checks that retries are limited when a replica rejects every fill.
 func TestUnaryFillsHaveARetryBudget(t *testing.T) {
 	inBubble(t, nil, func(r *fixture) {
 		r.stream.Begin(10)
@@ -341,7 +349,8 @@ func TestUnaryFillsHaveARetryBudget(t *testing.T) {
 			}
 		}
 		if n := calls.Load(); n > subjects*13/10 {
-			r.t.Errorf("%d calls for %d subjects", n, subjects)
+			r.t.Errorf("got %d Fill calls for %d subjects, want at most 1.3 per subject",
+				n, subjects)
 		}
 	})
 }

@@ -19,7 +19,8 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// answerFills answers each fill with a record that changed at the given index, and counts them.
+// answerFills responds to each fill with a record last modified at the given index. It returns a
+// counter of the fills.
 func (r *fixture) answerFills(revision consent.Revision, index uint64) (questions *int) {
 	questions = new(int)
 	var record consent.Record
@@ -31,7 +32,7 @@ func (r *fixture) answerFills(revision consent.Revision, index uint64) (question
 	) (*consentv1.FillResponse, error) {
 		*questions++
 		if q.GetTenant() != "shop" || q.GetSubject() != "anna" || q.GetEpoch() != 7 {
-			return nil, fmt.Errorf("question %v", q)
+			return nil, fmt.Errorf("unexpected fill request %v", q)
 		}
 		return &consentv1.FillResponse{
 			Epoch: revision.Epoch, Position: revision.Index, Bucket: 5,
@@ -41,7 +42,7 @@ func (r *fixture) answerFills(revision consent.Revision, index uint64) (question
 	return questions
 }
 
-// testRecord returns a record of a tenant that changed at an index.
+// testRecord returns a record for the given tenant, last modified at index.
 func testRecord(t *testing.T, tenant uint32, index uint64) consent.Record {
 	t.Helper()
 	at := consent.TimeOf(time.Date(2026, 1, 2, 0, 0, 0, 0, time.UTC))
@@ -64,37 +65,38 @@ func TestCacheHoldsRecords(t *testing.T) {
 		r.stream.Begin(10)
 		questions := r.answerFills(consent.Revision{Epoch: 7, Index: 10}, 4)
 		if _, _, here := r.Held(r.shop(), "anna"); here {
-			t.Error("a record is held that nobody asked for")
+			t.Error("Held() before any lookup = true, want false")
 		}
 		for range 3 {
 			if record, err := r.record(); err != nil || record.Index() != 4 {
-				t.Fatalf("record %v, %v", record, err)
+				t.Fatalf("Record() = %v, %v, want a record with index 4", record, err)
 			}
 			synctest.Wait()
 		}
 		if _, record, here := r.Held(r.shop(), "anna"); !here || record.Index() != 4 ||
 			*questions != 1 {
-			t.Errorf("held %v, %t; a replica was asked %d times", record, here, *questions)
+			t.Errorf("Held() = %v, %t after %d fills, want index 4, true after 1 fill",
+				record, here, *questions)
 		}
 		r.answerFills(consent.Revision{Epoch: 7, Index: 12}, 12)
 		r.stream.Send(watchtest.Changes(11, []uint32{4, 6}))
 		synctest.Wait()
 		if _, _, here := r.Held(r.shop(), "anna"); !here {
-			t.Error("a record isn't held any more, and others changed")
+			t.Error("Held() after changes to other buckets = false, want true")
 		}
 		r.stream.Send(watchtest.Changes(12, []uint32{4, 5, 6}))
 		synctest.Wait()
 		if _, _, here := r.Held(r.shop(), "anna"); here {
-			t.Error("a record is held that has changed")
+			t.Error("Held() after a change to the record's bucket = true, want false")
 		}
 		if record, err := r.record(); err != nil || record.Index() != 12 {
-			t.Errorf("record %v, %v", record, err)
+			t.Errorf("Record() = %v, %v, want a record with index 12", record, err)
 		}
 	})
 }
 
-// If the epoch changes while a record is being requested, its position means something else and the
-// record is dropped.
+// If the epoch changes during a fill, the record is dropped, because positions aren't comparable
+// across epochs.
 func TestCacheDropsARecordOfAnotherEpoch(t *testing.T) {
 	inBubble(t, nil, func(r *fixture) {
 		t := r.t
@@ -112,7 +114,7 @@ func TestCacheDropsARecordOfAnotherEpoch(t *testing.T) {
 		go func() {
 			record, err := r.Record(t.Context(), shop, "anna", nil)
 			if record != nil {
-				t.Errorf("record %v", record)
+				t.Errorf("Record() across an epoch change = %v, want nil", record)
 			}
 			failed <- err
 		}()
@@ -120,19 +122,19 @@ func TestCacheDropsARecordOfAnotherEpoch(t *testing.T) {
 		time.Sleep(time.Millisecond)
 		r.stream.Send(watchtest.Reset(8, 20, watchtest.Tenant("shop", 1, 1)))
 		synctest.Wait()
-		r.wants(10, true) // until the other epoch is proven
+		r.wants(10, true) // the new epoch isn't confirmed yet
 		r.stream.Prove(20)
 		close(answer)
 		if err := <-failed; !errors.Is(err, consent.ErrNotReady) {
-			t.Errorf("error %v, want ErrNotReady", err)
+			t.Errorf("Record() across an epoch change = %v, want ErrNotReady", err)
 		}
 		if _, _, here := r.Held(r.shop(), "anna"); here {
-			t.Error("it is held in the other epoch")
+			t.Error("Held() in the new epoch = true, want false")
 		}
 	})
 }
 
-func TestCacheRefusesARecord(t *testing.T) {
+func TestCacheRejectsInvalidRecords(t *testing.T) {
 	good := func() *consentv1.FillResponse {
 		return &consentv1.FillResponse{
 			Epoch: 7, Position: 10, Bucket: 5, Format: consent.RecordFormat,
@@ -160,17 +162,18 @@ func TestCacheRefusesARecord(t *testing.T) {
 					return m, nil
 				}
 				if record, err := r.record(); err == nil || record != nil {
-					t.Errorf("record %v, %v", record, err)
+					t.Errorf("Record() with an invalid fill response = %v, %v, want nil and "+
+						"an error", record, err)
 				}
 				if _, _, here := r.Held(r.shop(), "anna"); here {
-					t.Error("it is held")
+					t.Error("Held() after an invalid fill response = true, want false")
 				}
 			})
 		})
 	}
 }
 
-// statusFor returns an error as a replica sends it.
+// statusFor returns a gRPC status error in the format that replicas send.
 func statusFor(code codes.Code, reason string) error {
 	s, err := status.New(code,
 		"said by a replica").WithDetails(&errdetails.ErrorInfo{
@@ -182,7 +185,7 @@ func statusFor(code codes.Code, reason string) error {
 	return s.Err()
 }
 
-// If a replica can't provide a record, others are tried until the bound has passed.
+// A failed fill is retried on other replicas until the staleness bound elapses.
 func TestCacheRetriesFills(t *testing.T) {
 	tests := []struct {
 		name  string
@@ -225,18 +228,18 @@ func TestCacheRetriesFills(t *testing.T) {
 				began := time.Now()
 				record, err := r.record()
 				if !errors.Is(err, tt.want) || (record == nil) != (tt.want != nil) {
-					t.Errorf("record %v, %v, want %v", record, err, tt.want)
+					t.Errorf("Record() = %v, %v, want error %v", record, err, tt.want)
 				}
 				if waited := time.Since(began); waited > watchtest.Bound {
-					t.Errorf("it took %v", waited)
+					t.Errorf("Record() took %v, want at most %v", waited, watchtest.Bound)
 				}
 			})
 		})
 	}
 }
 
-// TestPendingFillsAreLimited checks that few callers wait for silent replicas, because each may
-// occupy a stream that others need.
+// TestPendingFillsAreLimited checks that only a limited number of callers can block on unresponsive
+// replicas, because each may tie up a stream that other callers need.
 func TestPendingFillsAreLimited(t *testing.T) {
 	inBubble(t, nil, func(r *fixture) {
 		t := r.t
@@ -252,7 +255,7 @@ func TestPendingFillsAreLimited(t *testing.T) {
 			_, err := r.Record(t.Context(), shop, fmt.Sprint(subject), nil)
 			return err
 		}
-		for i := range 2 * maxSilentWaiters { // while replicas answer, there is no limit
+		for i := range 2 * maxSilentWaiters { // no limit while replicas are responsive
 			waiting.Go(func() {
 				if err := ask(i); !errors.Is(err, consent.ErrNotReady) {
 					t.Error(err)
@@ -261,12 +264,13 @@ func TestPendingFillsAreLimited(t *testing.T) {
 		}
 		synctest.Wait()
 		if n := r.fills.waiting.Load(); n != 2*maxSilentWaiters {
-			t.Errorf("%d wait", n)
+			t.Errorf("got %d waiting callers, want %d", n, 2*maxSilentWaiters)
 		}
 		time.Sleep(watchtest.Bound / 2)
 		began := time.Now()
 		if err := ask(-1); !errors.Is(err, consent.ErrNotReady) || time.Since(began) > 0 {
-			t.Errorf("one more: %v after %s", err, time.Since(began))
+			t.Errorf("Record() over the waiter limit = %v after %s, want ErrNotReady immediately",
+				err, time.Since(began))
 		}
 		waiting.Wait()
 	})
@@ -285,7 +289,8 @@ func (r *fixture) answerPings(position uint64) {
 	}
 }
 
-// A caller waits for a silent replica no longer than the bound or its own deadline.
+// A caller waits for an unresponsive replica no longer than the staleness bound or its own
+// deadline.
 func TestCacheWaitsNoLongerThanTheBound(t *testing.T) {
 	inBubble(t, nil, func(r *fixture) {
 		t := r.t
@@ -299,14 +304,16 @@ func TestCacheWaitsNoLongerThanTheBound(t *testing.T) {
 		began := time.Now()
 		if _, err := r.record(); !errors.Is(err, consent.ErrStale) &&
 			!errors.Is(err, consent.ErrNotReady) || time.Since(began) > watchtest.Bound {
-			t.Errorf("error %v after %v", err, time.Since(began))
+			t.Errorf("Record() = %v after %v, want ErrStale or ErrNotReady within the "+
+				"staleness bound", err, time.Since(began))
 		}
 		ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
 		defer cancel()
 		began = time.Now()
 		_, err := r.Record(ctx, r.shop(), "anna", nil)
 		if !errors.Is(err, context.DeadlineExceeded) || time.Since(began) > 100*time.Millisecond {
-			t.Errorf("error %v after %v", err, time.Since(began))
+			t.Errorf("Record() = %v after %v, want DeadlineExceeded within 100ms",
+				err, time.Since(began))
 		}
 	})
 }

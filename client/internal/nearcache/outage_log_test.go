@@ -13,7 +13,7 @@ import (
 func TestOutageLog(t *testing.T) {
 	for name, tt := range map[string]struct {
 		duration time.Duration
-		want     int // warnings, and lines about the recovery
+		want     int // number of warnings and of recovery lines
 	}{
 		"failover":        {time.Nanosecond, 0},
 		"leader election": {time.Second, 0},

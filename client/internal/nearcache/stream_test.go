@@ -11,8 +11,8 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 )
 
-// beginWithBound starts a stream of a cluster with a staleness bound. It returns a function that
-// answers the next ping.
+// beginWithBound initializes the stream for a cluster with the given staleness bound. It returns a
+// function that answers the next ping.
 func (r *fixture) beginWithBound(bound time.Duration) (pong func()) {
 	pong = func() {
 		m := watchtest.Pong(r.stream.Ping(), 10, 0)
@@ -23,11 +23,12 @@ func (r *fixture) beginWithBound(bound time.Duration) (pong func()) {
 
 	r.stream.Send(watchtest.Reset(7, 10, watchtest.Tenant("shop", 1, 1)), watchtest.CaughtUp())
 	pong()
-	pong() // this ping was scheduled by the default bound
+	pong() // this ping was scheduled using the default bound
 	return pong
 }
 
-// TestQuietReplicasGetHeartbeats checks that failure detection doesn't slow down with the bound.
+// TestQuietReplicasGetHeartbeats checks that a large staleness bound doesn't slow down failure
+// detection.
 func TestQuietReplicasGetHeartbeats(t *testing.T) {
 	inBubble(t, nil, func(r *fixture) {
 		pong := r.beginWithBound(time.Hour)
@@ -35,7 +36,7 @@ func TestQuietReplicasGetHeartbeats(t *testing.T) {
 			began := time.Now()
 			pong()
 			if quiet := time.Since(began); quiet != heartbeatInterval {
-				r.t.Fatalf("a ping after %v, want %v", quiet, heartbeatInterval)
+				r.t.Fatalf("ping interval = %v, want %v", quiet, heartbeatInterval)
 			}
 		}
 	})
@@ -49,13 +50,13 @@ func TestChangesReplaceHeartbeats(t *testing.T) {
 			r.stream.Send(watchtest.Changes(11+i, nil))
 		}
 		if n := len(r.stream.Pings); n != 0 {
-			r.t.Errorf("%d pings", n)
+			r.t.Errorf("got %d pings while changes were arriving, want 0", n)
 		}
 	})
 }
 
-// TestWaitingCallersRequestAFlush has a replica that holds changes back until it gets a ping. The
-// replica doesn't have the revision yet at the first ping.
+// TestWaitingCallersRequestAFlush uses a replica that buffers changes until it gets a ping. The
+// requested revision is available only on the second ping.
 func TestWaitingCallersRequestAFlush(t *testing.T) {
 	inBubble(t, nil, func(r *fixture) {
 		pong := r.beginWithBound(time.Hour)
@@ -69,7 +70,7 @@ func TestWaitingCallersRequestAFlush(t *testing.T) {
 		wanted := consent.Consistency{AtLeast: consent.Revision{Epoch: 7, Index: 11}}
 		_, err := r.View(r.t.Context(), wanted)
 		if took := time.Since(began); err != nil || took > 5*time.Millisecond {
-			r.t.Errorf("%v after %v", err, took)
+			r.t.Errorf("View(AtLeast 11) = %v after %v, want nil within 5ms", err, took)
 		}
 	})
 }
@@ -82,21 +83,21 @@ func TestTheOnlyReplicaKeepsItsStream(t *testing.T) {
 
 		time.Sleep(2 * watchtest.Bound)
 		if err := r.Ready(); err == nil || !strings.Contains(err.Error(), errUnproven.Error()) {
-			r.t.Errorf("ready during the pause: %v", err)
+			r.t.Errorf("Ready() while the replica is paused = %v, want errUnproven", err)
 		}
 
-		r.stream.Prove(10) // the ping from before the pause
+		r.stream.Prove(10) // answers the ping sent before the pause
 		r.stream.Prove(10)
 		r.wants(10, true)
 		if n := r.Stats().Streams; n != 1 {
-			r.t.Errorf("%d streams", n)
+			r.t.Errorf("Stats().Streams = %d, want 1", n)
 		}
 
-		r.waitReopened() // a stream that stays stuck is replaced after all
+		r.waitReopened() // a stream that stays stuck is eventually replaced
 	})
 }
 
-func TestOverdueStreamsLeaveOnceTheyCan(t *testing.T) {
+func TestOverdueStreamFailsOverWhenPossible(t *testing.T) {
 	inBubble(t, nil, func(r *fixture) {
 		r.calls.isOnlyReplica.Store(true)
 		r.stream.Begin(10)
@@ -106,12 +107,14 @@ func TestOverdueStreamsLeaveOnceTheyCan(t *testing.T) {
 		began := time.Now()
 		r.waitReopened()
 		if took := time.Since(began); took > heartbeatInterval {
-			r.t.Errorf("left after %v", took)
+			r.t.Errorf("overdue stream was replaced after %v, want at most %v",
+				took, heartbeatInterval)
 		}
 	})
 }
 
-// TestMovesKeepTheCache checks when a working stream is replaced, and that the next one resumes.
+// TestMovesKeepTheCache checks the delay before a healthy stream is rebalanced, and that the new
+// stream resumes without losing the cache.
 func TestMovesKeepTheCache(t *testing.T) {
 	for name, tt := range map[string]struct {
 		placement Placement
@@ -131,16 +134,18 @@ func TestMovesKeepTheCache(t *testing.T) {
 				r.calls.placement.Store(uint32(tt.placement))
 				<-r.stream.Gone
 				if took := time.Since(began); took < tt.after || took > 2*tt.after+time.Second {
-					r.t.Errorf("moved after %v, want one to two times %v", took, tt.after)
+					r.t.Errorf("stream moved after %v, want between %v and %v",
+						took, tt.after, 2*tt.after+time.Second)
 				}
 
 				start := r.waitReopened()
 				stats := r.Stats()
 				if start.GetPosition() != 1000 || !r.holds("9") || r.Ready() != nil {
-					r.t.Errorf("resumed at %v, cached: %t, %v", start, r.holds("9"), r.Ready())
+					r.t.Errorf("after the move: WatchStart = %v, cached = %t, Ready() = %v, want "+
+						"position 1000, true, nil", start, r.holds("9"), r.Ready())
 				}
 				if stats.Moves != 1 || stats.Streams != 1 || stats.Resets != 1 {
-					r.t.Errorf("%+v", stats)
+					r.t.Errorf("Stats() = %+v, want 1 move, 1 stream and 1 reset", stats)
 				}
 			})
 		})
@@ -153,12 +158,13 @@ func TestTheBestStreamStays(t *testing.T) {
 		go r.answerPings(10)
 		time.Sleep(3 * streamLifetime)
 		if stats := r.Stats(); stats.Moves != 0 || stats.Streams != 1 {
-			r.t.Errorf("%+v", stats)
+			r.t.Errorf("Stats() = %+v, want 0 moves and 1 stream", stats)
 		}
 	})
 }
 
-// TestPartitionedReplicasAreLeftAtOnce moves to a replica that has long been without a proof.
+// TestPartitionedReplicasAreLeftAtOnce checks that the cache immediately disconnects from a new
+// replica whose freshness proof has almost expired.
 func TestPartitionedReplicasAreLeftAtOnce(t *testing.T) {
 	inBubble(t, nil, func(r *fixture) {
 		r.stream.Begin(10)
@@ -169,12 +175,13 @@ func TestPartitionedReplicasAreLeftAtOnce(t *testing.T) {
 		r.stream.Send(watchtest.Pong(r.stream.Ping(), 10, watchtest.Bound*7/8))
 		r.waitClosed()
 		if took := time.Since(began); took > 0 {
-			r.t.Errorf("left after %v", took)
+			r.t.Errorf("stream to a partitioned replica closed after %v, want immediately", took)
 		}
 	})
 }
 
-// TestMovedStreamsNeedANewProof moves to a replica that was partitioned a moment ago, or wasn't.
+// TestMovedStreamsNeedANewProof checks that a rebalanced stream is kept only if the new replica can
+// provide a new freshness proof. A recently partitioned replica can't.
 func TestMovedStreamsNeedANewProof(t *testing.T) {
 	for _, isPartitioned := range []bool{true, false} {
 		inBubble(t, nil, func(r *fixture) {
@@ -207,13 +214,13 @@ func TestMovedStreamsNeedANewProof(t *testing.T) {
 
 			time.Sleep(time.Second + minReopenDelay)
 			if hasLeft := r.Stats().Streams > 1; hasLeft != isPartitioned {
-				r.t.Errorf("partitioned: %t, left: %t", isPartitioned, hasLeft)
+				r.t.Errorf("stream replaced = %t, want %t", hasLeft, isPartitioned)
 			}
 		})
 	}
 }
 
-// TestFailedMovesAreRetried has a near replica that looks healthy, and fails each stream.
+// TestFailedMovesAreRetried simulates a nearby replica that looks healthy but fails every stream.
 func TestFailedMovesAreRetried(t *testing.T) {
 	var r rebalancer
 	now := time.Now()
@@ -232,7 +239,7 @@ func TestFailedMovesAreRetried(t *testing.T) {
 			want = moveDelay
 		}
 		if got := untilMove(); got < want || got > 2*want {
-			t.Fatalf("move %d after %v, want one to two times %v", i, got, want)
+			t.Fatalf("move %d was due after %v, want between %v and %v", i, got, want, 2*want)
 		}
 		r.begin(now, true)
 		r.begin(now, false)
@@ -240,6 +247,6 @@ func TestFailedMovesAreRetried(t *testing.T) {
 
 	now = now.Add(moveRetryDelay)
 	if got := untilMove(); got > 2*moveDelay {
-		t.Errorf("long after the last failure: a move after %v", got)
+		t.Errorf("move delay after the backoff expired = %v, want at most %v", got, 2*moveDelay)
 	}
 }

@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// request makes attempts until one succeeds, up to eight, and returns their number.
+// request simulates a request with up to eight attempts, and returns the number of attempts made.
 func request(b *Budget, succeeds func() bool) (attempts int) {
 	for attempts = 1; !succeeds(); attempts++ {
 		if attempts == 8 || !b.Failed(attempts) {
@@ -17,8 +17,8 @@ func request(b *Budget, succeeds func() bool) (attempts int) {
 	return attempts
 }
 
-func TestRetriesAddATenthToAnOverload(t *testing.T) {
-	for _, served := range []int{0, 1, 3, 5} { // of 10 attempts
+func TestRetryAmplificationIsBounded(t *testing.T) {
+	for _, served := range []int{0, 1, 3, 5} { // successes per 10 attempts
 		synctest.Test(t, func(t *testing.T) {
 			var b Budget
 			const requests = 100_000
@@ -27,7 +27,8 @@ func TestRetriesAddATenthToAnOverload(t *testing.T) {
 				attempts += request(&b, func() bool { n++; return n*7%10 < served })
 			}
 			if attempts > requests*12/10 {
-				t.Errorf("%d of 10 are served: %d attempts for %d requests", served, attempts, requests)
+				t.Errorf("success rate %d/10: got %d attempts for %d requests, want at most 1.2 "+
+					"per request", served, attempts, requests)
 			}
 		})
 	}
@@ -37,7 +38,7 @@ func TestFailoverIsFree(t *testing.T) {
 	var b Budget
 	for i := range 100 * maxFailures {
 		if !b.Failed(1) {
-			t.Fatalf("request %d may not fail over", i)
+			t.Fatalf("request %d: Failed(1) = false, want the first retry to be allowed", i)
 		}
 	}
 }
@@ -58,12 +59,12 @@ func TestBudgetRefills(t *testing.T) {
 					b.Failed(2)
 				}
 				if b.Failed(1) {
-					t.Fatal("an empty budget allows a retry")
+					t.Fatal("Failed(1) with an exhausted budget = true, want false")
 				}
 
 				refill(&b)
 				if !b.Failed(1) {
-					t.Error("no retry after the refill")
+					t.Error("Failed(1) after a refill = false, want true")
 				}
 			})
 		})

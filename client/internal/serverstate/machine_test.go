@@ -8,7 +8,7 @@ import (
 
 const ms = time.Millisecond
 
-// step is an event, and the state after it.
+// step is an event and the expected resulting state.
 type step struct {
 	event func(*Machine)
 	want  State
@@ -24,7 +24,7 @@ func unresponsive(since time.Duration) func(*Machine) {
 	return func(m *Machine) { m.Unresponsive(since, false) }
 }
 
-// timeouts lets checks time out one after another.
+// timeouts returns an event in which n consecutive checks time out.
 func timeouts(n int, limit time.Duration) func(*Machine) {
 	return func(m *Machine) {
 		for range n {
@@ -107,7 +107,7 @@ func TestTransitions(t *testing.T) {
 				m := healthy()
 				for i, s := range steps {
 					if s.event(m); m.State() != s.want {
-						t.Fatalf("step %d: %v, want %v", i, m.State(), s.want)
+						t.Fatalf("step %d: State() = %v, want %v", i, m.State(), s.want)
 					}
 				}
 			})
@@ -117,18 +117,19 @@ func TestTransitions(t *testing.T) {
 
 func TestRTTIsTheMinimumOfAConnection(t *testing.T) {
 	m := New(0)
-	m.Connected(ms) // a proxy accepts a connection sooner than its server answers
+	m.Connected(ms) // behind a proxy, connect time underestimates the RTT
 	for _, rtt := range []time.Duration{90 * ms, 80 * ms, 200 * ms} {
 		m.Measured(rtt)
 	}
 	if m.RTT() != 80*ms || m.IsCertainlyNear() {
-		t.Errorf("RTT %v, near: %t", m.RTT(), m.IsCertainlyNear())
+		t.Errorf("RTT() = %v, IsCertainlyNear() = %t, want 80ms, false",
+			m.RTT(), m.IsCertainlyNear())
 	}
 
 	m.Connected(ms)
 	m.Measured(150 * ms)
 	if m.RTT() != 150*ms {
-		t.Errorf("RTT of the next connection: %v", m.RTT())
+		t.Errorf("RTT() after reconnecting = %v, want 150ms", m.RTT())
 	}
 }
 
@@ -141,7 +142,7 @@ func TestOpenBreakersAdmitTrials(t *testing.T) {
 		want := func(when string, s Set, limit time.Duration, admitted bool) {
 			t.Helper()
 			if got := s.AdmitsCheck(limit); got != admitted {
-				t.Errorf("%s: admitted: %t", when, got)
+				t.Errorf("%s: AdmitsCheck() = %t, want %t", when, got, admitted)
 			}
 		}
 
@@ -168,7 +169,8 @@ func TestOutage(t *testing.T) {
 		want := func(when string, outage time.Duration, isHopeless bool) {
 			t.Helper()
 			if s.Outage() != outage || s.IsHopeless() != isHopeless {
-				t.Errorf("%s: outage of %v, hopeless: %t", when, s.Outage(), s.IsHopeless())
+				t.Errorf("%s: Outage() = %v, IsHopeless() = %t, want %v, %t",
+					when, s.Outage(), s.IsHopeless(), outage, isHopeless)
 			}
 		}
 
@@ -192,35 +194,37 @@ func TestRedials(t *testing.T) {
 		m := New(0)
 		s := Set{m}
 		if s.BeginRedial() {
-			t.Error("a server that is connecting is redialed")
+			t.Error("BeginRedial() while connecting = true, want false")
 		}
 
 		m.DialFailed()
 		if !s.BeginRedial() || s.BeginRedial() {
-			t.Error("want one redial")
+			t.Error("BeginRedial() after a failed dial did not return true exactly once")
 		}
 		time.Sleep(10 * ms)
 		if elapsed, isRunning := s.Redialing(); !isRunning || elapsed != 10*ms {
-			t.Errorf("running: %t, for %v", isRunning, elapsed)
+			t.Errorf("Redialing() = %v, %t, want 10ms, true", elapsed, isRunning)
 		}
 
 		m.DialFailed()
 		if _, isRunning := s.Redialing(); isRunning || s.BeginRedial() {
-			t.Error("a failed redial goes on, or is repeated at once")
+			t.Error("Redialing() or BeginRedial() = true right after a failed redial, want " +
+				"both false")
 		}
 		time.Sleep(2 * redialInterval)
 		if !s.BeginRedial() {
-			t.Error("no redial after the interval")
+			t.Error("BeginRedial() after redialInterval = false, want true")
 		}
 
 		s.EndOutage()
 		if !s.BeginRedial() {
-			t.Error("no redial in the next outage")
+			t.Error("BeginRedial() after EndOutage = false, want true")
 		}
 	})
 }
 
-// An answer may close the breaker between two steps of AdmitsCheck.
+// A concurrent response may close the circuit breaker in the middle of AdmitsCheck. That race must
+// not reject the check.
 func TestClosingBreakerRejectsNoCheck(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const limit = 900 * ms
@@ -231,7 +235,7 @@ func TestClosingBreakerRejectsNoCheck(t *testing.T) {
 
 			for i := 0; i < 1000 && m.State() == Stalled; i++ {
 				if !(Set{m}).AdmitsCheck(3 * limit) {
-					t.Fatal("the check is rejected, but it is admitted before and after the answer")
+					t.Fatal("AdmitsCheck() concurrent with Answered() = false, want true")
 				}
 			}
 			synctest.Wait()
