@@ -18,8 +18,8 @@ import (
 	"github.com/consentd/consentd/tcf"
 )
 
-// TestAdsPage runs each command of docs/ads.md. Its output has to have the words of the comment
-// behind it. The page's strings would grow old, so the test moves all dates to the last few days.
+// TestAdsPage runs each command in docs/ads.md and compares its output with the trailing comment.
+// All dates are shifted to the last few days, so that the example consent strings don't expire.
 func TestAdsPage(t *testing.T) {
 	testlong.Skip(t)
 	t.Parallel()
@@ -35,7 +35,7 @@ func TestAdsPage(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	// The page's own server would have fixed ports.
+	// Start a separate server, because the documented command uses fixed ports.
 	policy := regexp.MustCompile("(?s)```yaml\n(.*?)```").FindStringSubmatch(text)[1]
 	writeAdsFiles(t, folder, policy)
 	httpAddr := testnet.FreeAddress(t)
@@ -54,7 +54,7 @@ func TestAdsPage(t *testing.T) {
 			continue
 		}
 		if strings.HasSuffix(command, "/vendor-list.json") {
-			continue // the test has a list of its own
+			continue // The test provides its own vendor list.
 		}
 
 		shell := testexec.CommandContext(t.Context(), "bash", "-c", "PATH=$PWD:$PATH; "+command)
@@ -65,7 +65,7 @@ func TestAdsPage(t *testing.T) {
 
 		isDenial := strings.HasPrefix(want, "DENY") && shell.ProcessState.ExitCode() == cli.ExitDenied
 		if err != nil && !isDenial {
-			t.Fatalf("%s: %v:\n%s%s", command, err, out, &messages)
+			t.Fatalf("command %q failed: %v\n%s%s", command, err, out, &messages)
 		}
 		if want == "" {
 			continue
@@ -73,15 +73,16 @@ func TestAdsPage(t *testing.T) {
 		compared++
 		isJSON := strings.HasPrefix(command, "curl ") && strings.Contains(string(out), want)
 		if got := answerWords(string(out)); got != want && !isJSON {
-			t.Errorf("%s: %q, want %q in\n%s", command, got, want, out)
+			t.Errorf("result of %q = %q, want %q; full output:\n%s", command, got, want, out)
 		}
 	}
 	if compared < 10 {
-		t.Errorf("%d answers were compared, which can't be all", compared)
+		t.Errorf("checked the output of %d commands, want at least 10", compared)
 	}
 }
 
-// writeAdsFiles writes the page's policy, and a vendor list that changes one of its vendors.
+// writeAdsFiles writes the documented policy and a vendor list that updates one of the policy's
+// vendors.
 func writeAdsFiles(t *testing.T, folder, policy string) {
 	t.Helper()
 	const list = `{"vendorListVersion": 8, "vendors": {"9003": {"id": 9003, "purposes": [1, 3, 4, 7]}}}`
@@ -92,7 +93,8 @@ func writeAdsFiles(t *testing.T, folder, policy string) {
 	}
 }
 
-// answerWords returns decision, reason and allowed vendors of a check's table, or else all output.
+// answerWords extracts the decision, reason and allowed vendors from the table printed by check.
+// Any other output is returned in full.
 func answerWords(out string) string {
 	header, row, _ := strings.Cut(out, "\n")
 	if !strings.HasPrefix(header, "PERMISSION") {
@@ -106,7 +108,8 @@ func answerWords(out string) string {
 	return strings.Join(words, " ")
 }
 
-// moveDates moves the dates of a page by some days, also those within its TC strings.
+// moveDates shifts all dates in a page by the given duration, including the dates encoded in TC
+// strings.
 func moveDates(t *testing.T, page string, by time.Duration) string {
 	t.Helper()
 	page = regexp.MustCompile(`\d{4}-\d\d-\d\d`).ReplaceAllStringFunc(page, func(text string) string {
@@ -117,7 +120,7 @@ func moveDates(t *testing.T, page string, by time.Duration) string {
 		return date.Add(by).Format(time.DateOnly)
 	})
 
-	const dateEnd = 13 // a string begins with its version and two dates
+	const dateEnd = 13 // A TC string starts with a version and two dates.
 	return regexp.MustCompile(`C[\w.-]{60,}`).ReplaceAllStringFunc(page, func(text string) string {
 		answers, err := tcf.Parse(text)
 		if err != nil {

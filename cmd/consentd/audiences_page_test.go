@@ -16,12 +16,12 @@ import (
 	"github.com/consentd/consentd/internal/test/testnet"
 )
 
-// On legitimate interest, a stranger is allowed. So an id that a recipe changes shows as allowed.
+// Legitimate interest allows unknown ids, so an id that is mangled by a recipe shows up as allowed.
 const audiencePolicy = `purposes:
   recommendations: {bases: [legitimate_interest], assessment: LIA-1, notice_at_collection: true}`
 
-// audience has what makes tools lose people: an empty cell among integers, ids that are the same as
-// floats, an unusable id, and a person with two rows.
+// audience contains edge cases that data tools mishandle: an empty cell in an integer column, ids
+// that collide as floats, an invalid id, and a duplicate id.
 const audience = `name,customer_id
 anna,15
 nobody,
@@ -32,7 +32,8 @@ dora,9007199254740992
 ben again,16
 `
 
-// checkedAudience is name, allowed and reason of the rows, after Ben and Cara have objected.
+// checkedAudience holds the expected name, allowed and reason columns after Ben and Cara have
+// objected.
 const checkedAudience = `anna,true,LEGITIMATE_INTEREST
 ben,false,OBJECTED
 ben again,false,OBJECTED
@@ -42,8 +43,8 @@ nobody,false,
 zero,false,
 `
 
-// realValues passes the columns and nulls of pandas and NumPy, for which
-// clients/python/tables_test.py has only stand-ins.
+// realValues tests the Python client with real pandas and NumPy columns and null values.
+// clients/python/tables_test.py uses only fakes.
 const realValues = `
 import numpy as np, pandas as pd
 from consentd import Consentd
@@ -72,8 +73,8 @@ except TypeError as error:
     assert "pass one column" in str(error), error
 `
 
-// sparkWorker does with the page's function what a worker of Spark does: it has a copy of the
-// client, and passes batches of ids as text. Spark itself takes too long to start.
+// sparkWorker simulates a Spark worker, because Spark takes too long to start. It calls the
+// documented function with a pickled copy of the client and batches of string ids.
 const sparkWorker = `
 import pickle
 
@@ -90,8 +91,8 @@ table["allowed"] = table["reason"].isin(ALLOWING_REASONS)
 table.to_csv("spark.csv", index=False)
 `
 
-// TestAudiencesPage runs the recipes of docs/audiences.md for DuckDB and pandas, and the function
-// of the one for Spark.
+// TestAudiencesPage runs the DuckDB and pandas recipes in docs/audiences.md, and the worker
+// function from the Spark recipe.
 func TestAudiencesPage(t *testing.T) {
 	t.Parallel()
 	lookRuntime(t, "duckdb")
@@ -110,13 +111,13 @@ func TestAudiencesPage(t *testing.T) {
 	t.Run("pandas", func(t *testing.T) {
 		out := job.run(t, python, "-c", audienceRecipe(t, "## pandas"))
 		if want := "2 rows have no usable id\n"; !strings.HasSuffix(out, want) {
-			t.Errorf("printed %q, want %q", out, want)
+			t.Errorf("pandas recipe output = %q, want suffix %q", out, want)
 		}
 		job.wantChecked(t, "checked.csv")
 
 		allowed := job.run(t, "cut", "-d,", "-f1", "allowed.csv")
 		if want := "name\nanna\ndora\n"; allowed != want {
-			t.Errorf("allowed.csv has %q, want %q", allowed, want)
+			t.Errorf("names in allowed.csv = %q, want %q", allowed, want)
 		}
 	})
 
@@ -127,13 +128,13 @@ func TestAudiencesPage(t *testing.T) {
 
 	t.Run("values of pandas", func(t *testing.T) {
 		if out := job.run(t, python, "-c", realValues); out != "" {
-			t.Errorf("a whole DataFrame has the reasons %s", out)
+			t.Errorf("client.reasons(DataFrame) = %s, want a TypeError", out)
 		}
 	})
 }
 
-// TestAudiencesPageServer starts the server as docs/audiences.md does, and filters the page's first
-// audience there.
+// TestAudiencesPageServer starts a server as described in docs/audiences.md and runs the first
+// filtering example against it.
 func TestAudiencesPageServer(t *testing.T) {
 	testlong.Skip(t)
 	t.Parallel()
@@ -150,12 +151,12 @@ func TestAudiencesPageServer(t *testing.T) {
 
 	out, err := runScript(t, t.TempDir(), script, "CONSENTD_ADDR="+addr)
 	if err != nil {
-		t.Fatalf("%v\n%s", err, out)
+		t.Fatalf("script from docs/audiences.md failed: %v\n%s", err, out)
 	}
 	wantInOrder(t, out, "16,ALLOW,CONSENT", "17,DENY,NO_CONSENT")
 }
 
-// audienceRecipe returns the first program below a heading of the page.
+// audienceRecipe returns the first code block under the given heading in docs/audiences.md.
 func audienceRecipe(t *testing.T, heading string) string {
 	t.Helper()
 	page, err := os.ReadFile("../../docs/audiences.md")
@@ -166,12 +167,13 @@ func audienceRecipe(t *testing.T, heading string) string {
 	_, section, _ := strings.Cut(string(page), heading)
 	recipe := regexp.MustCompile("(?s)```[a-z]+\n(.*?)```").FindStringSubmatch(section)
 	if recipe == nil {
-		t.Fatalf("the page has no program below %q", heading)
+		t.Fatalf("docs/audiences.md has no code block under %q", heading)
 	}
 	return recipe[1]
 }
 
-// audienceJob is a folder with audience.csv and the Python package, and a server.
+// audienceJob is a test server and a working directory that contains audience.csv and the Python
+// client.
 type audienceJob struct {
 	folder string
 	api    string // the address of the HTTP API
@@ -200,7 +202,8 @@ func newAudienceJob(t *testing.T) audienceJob {
 	return audienceJob{folder: folder, api: api, env: env}
 }
 
-// run runs a program with the server's address in place of the page's, and returns its output.
+// run executes a command and returns its stdout. It replaces the documented server address with the
+// test server's address.
 func (j audienceJob) run(t *testing.T, name string, args ...string) string {
 	t.Helper()
 	cmd := testexec.CommandContext(t.Context(), name)
@@ -213,19 +216,19 @@ func (j audienceJob) run(t *testing.T, name string, args ...string) string {
 
 	out, err := cmd.Output()
 	if err != nil {
-		t.Fatalf("%s: %v\n%s%s", name, err, out, &messages)
+		t.Fatalf("command %s failed: %v\n%s%s", name, err, out, &messages)
 	}
 	return string(out)
 }
 
-// wantChecked compares a file with checkedAudience. The recipes differ in the reasons of rows
-// without a usable id, so those are left out.
+// wantChecked compares a file with checkedAudience. It ignores the reason for rows without a valid
+// id, because that differs between recipes.
 func (j audienceJob) wantChecked(t *testing.T, file string) {
 	t.Helper()
 	got := j.run(t, "duckdb", "-list", "-separator", ",", "-noheader", "-c", `
 		SELECT name, allowed, if(name IN ('nobody', 'zero'), '', reason)
 		FROM '`+file+`' ORDER BY name`)
 	if diff := cmp.Diff(checkedAudience, got); diff != "" {
-		t.Errorf("%s (-want +got):\n%s", file, diff)
+		t.Errorf("%s mismatch (-want +got):\n%s", file, diff)
 	}
 }

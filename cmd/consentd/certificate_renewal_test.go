@@ -19,8 +19,8 @@ import (
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
-// TestCertificateRenewalUnderLoad renews a cluster's certificate, and keeps writing and checking
-// until the old one has expired, which makes the replicas reconnect. The clients never retry.
+// TestCertificateRenewalUnderLoad renews a cluster's certificate and sends writes and checks while
+// the old certificate expires, which forces the replicas to reconnect. The clients don't retry.
 func TestCertificateRenewalUnderLoad(t *testing.T) {
 	testlong.Skip(t)
 	t.Parallel()
@@ -29,7 +29,7 @@ func TestCertificateRenewalUnderLoad(t *testing.T) {
 	expiry := time.Now().Add(40 * time.Second)
 	files := ca.Issue(t, "consentd", nodes, func(c *x509.Certificate) { c.NotAfter = expiry })
 
-	// The timeouts keep a busy machine from causing an election or a stale check.
+	// Long timeouts prevent spurious elections and stale checks on a busy machine.
 	cluster := clitest.Plain.Cluster(t, 3, "--election-timeout=3s", "--max-staleness=12s",
 		"--tls-cert", files.Cert, "--tls-key", files.Key,
 		"--peer-tls-cert", files.Cert, "--peer-tls-key", files.Key, "--peer-tls-ca", files.CA)
@@ -49,14 +49,14 @@ func TestCertificateRenewalUnderLoad(t *testing.T) {
 		clients.Go(func() {
 			for n := 0; !done.Load(); n++ {
 				if err := withdrawAndCheck(t, conn, fmt.Sprint("user-", client, "-", n)); err != nil {
-					t.Errorf("%s: %v", addr, err)
+					t.Errorf("withdrawAndCheck(%s) = %v, want nil", addr, err)
 					return
 				}
 			}
 		})
 	}
 
-	// Connections are verified once per interval, and then need a moment to be replaced.
+	// Connections are reverified once per refresh interval. Allow extra time to reconnect.
 	testwait.For(t, "the old connections to be replaced", func() bool {
 		return time.Since(expiry) > certs.RefreshInterval+2*time.Second
 	})

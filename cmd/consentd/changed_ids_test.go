@@ -21,10 +21,11 @@ purposes:
   ads: {bases: [consent]}
 `
 
-// spellings are formats in which tools write a whole number.
+// spellings lists the ways in which external tools reformat an integer id.
 var spellings = []string{"%d\n", "%d\r\n", " %d", "%d.0", "%d.00 "}
 
-// askers are the ways to a decision: each call, at a replica, a sidecar and a cache in a program.
+// askers holds a check function for each combination of API call and backend (replica, sidecar,
+// in-process cache).
 type askers map[string]func(id, permission string) (bool, error)
 
 func newAskers(t *testing.T, replica string) askers {
@@ -77,7 +78,7 @@ func (a askers) want(t *testing.T, id, permission string, want bool) {
 	t.Helper()
 	for name, ask := range a {
 		if got, err := ask(id, permission); got != want || err != nil {
-			t.Errorf("%s of %q for %s: allowed is %t (%v), want %t", name, id, permission, got, err, want)
+			t.Errorf("%s(%q, %s) = %t, %v, want %t", name, id, permission, got, err, want)
 		}
 	}
 }
@@ -98,14 +99,15 @@ func TestChangedIDs(t *testing.T) {
 			return fmt.Sprint(1000*n + i), fmt.Sprintf(spelling, 1000*n+i)
 		}
 
-		// The changed id is asked about first, so that a cache could keep its answer.
+		// Check the reformatted id first, to give caches a chance to store a result that becomes
+		// stale.
 		clean, changed := ids(1)
 		all.want(t, changed, "reco", true)
 		clitest.Must(t, addr, "record", "object", clean, "reco")
 		all.want(t, changed, "reco", false)
 		if got := clitest.Ask(t, addr, "check", "anna", "reco", "--also", changed); got.Code !=
 			cli.ExitDenied {
-			t.Errorf("%q as a further id: %+v", changed, got)
+			t.Errorf("check --also %q = %+v, want ExitDenied", changed, got)
 		}
 
 		clean, changed = ids(2)
@@ -115,7 +117,7 @@ func TestChangedIDs(t *testing.T) {
 		all.want(t, clean, "reco", true)
 		all.want(t, changed, "reco", true)
 
-		// The same consent is sent again after its withdrawal.
+		// Replay the same consent after it has been withdrawn.
 		clean, changed = ids(3)
 		grantAds(t, addr, changed)
 		all.want(t, clean, "ads", true)
@@ -141,11 +143,12 @@ func TestChangedIDs(t *testing.T) {
 
 	got := clitest.Ask(t, addr, "check", "9.06123E+17", "reco")
 	if got.Code == cli.ExitDone || !strings.Contains(got.Stderr, "rounded") {
-		t.Errorf("a rounded number: %+v", got)
+		t.Errorf("check with a rounded numeric id = %+v, want an error mentioning rounding", got)
 	}
 }
 
-// TestCopiesOfChangedIDs ends an event under one spelling. Its copy under the other ends too.
+// Retracting or erasing an event under one form of an id also applies to its copy under the other
+// form.
 func TestCopiesOfChangedIDs(t *testing.T) {
 	testlong.Skip(t)
 	t.Parallel()
@@ -165,10 +168,10 @@ func TestCopiesOfChangedIDs(t *testing.T) {
 
 	grantAds(t, addr, "200.0")
 	if shown := retract("200.0", "GRANTED"); !strings.Contains(shown, "DENY") {
-		t.Errorf("the retraction shows no denial:\n%s", shown)
+		t.Errorf("record retract output = %q, want it to contain DENY", shown)
 	}
 
-	// The record of the changed id doesn't have this event.
+	// This event isn't recorded under the reformatted id.
 	clitest.Must(t, addr, "record", "object", "200", "reco")
 	retract("200", "OBJECTED")
 	all.want(t, "200.0", "reco", true)
@@ -177,11 +180,12 @@ func TestCopiesOfChangedIDs(t *testing.T) {
 	clitest.Must(t, addr, "record", "erase", "300")
 	history := clitest.Must(t, addr, "subject", "history", "300.0")
 	if strings.Contains(history, "GRANTED") {
-		t.Errorf("the consent outlives the erasure:\n%s", history)
+		t.Errorf("history after the erasure = %q, want no GRANTED event", history)
 	}
 }
 
-// TestRetryWithChangedID repeats a request after an opt-out under the other spelling.
+// TestRetryWithChangedID retries a grant after an opt-out was recorded under another form of the
+// same id.
 func TestRetryWithChangedID(t *testing.T) {
 	testlong.Skip(t)
 	t.Parallel()
@@ -200,8 +204,8 @@ func TestRetryWithChangedID(t *testing.T) {
 	all.want(t, "16.0", "ads", false)
 }
 
-// TestChangedIDsOfFifthRelease opens what release 0.4.0 has recorded under floats, and asks its
-// sidecar, which reads one spelling alone.
+// TestChangedIDsOfFifthRelease upgrades data that release 0.4.0 recorded under float-formatted ids.
+// It also queries a 0.4.0 sidecar, which reads only one form of each id.
 func TestChangedIDsOfFifthRelease(t *testing.T) {
 	testlong.SkipUnlessFull(t)
 	t.Parallel()
@@ -219,7 +223,7 @@ func TestChangedIDsOfFifthRelease(t *testing.T) {
 	all.want(t, "15.0", "reco", false)
 	all.want(t, "15.0\n", "reco", false)
 	all.want(t, "16.0", "ads", true)
-	grantAds(t, addr, "17.0") // the nightly job
+	grantAds(t, addr, "17.0") // A nightly job replays the consent.
 	all.want(t, "17.0", "ads", false)
 	all.want(t, "17", "ads", false)
 
@@ -229,6 +233,6 @@ func TestChangedIDsOfFifthRelease(t *testing.T) {
 	clitest.Must(t, addr, "record", "withdraw", "18.0", "ads")
 	got := clitest.Ask(t, sidecar, "check", "18.0", "ads", "--fully-consistent")
 	if got.Code != cli.ExitDenied {
-		t.Errorf("the older sidecar after the withdrawal: %+v", got)
+		t.Errorf("check on the 0.4.0 sidecar after a withdrawal = %+v, want ExitDenied", got)
 	}
 }

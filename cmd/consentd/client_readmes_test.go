@@ -16,16 +16,17 @@ import (
 	"github.com/consentd/consentd/internal/test/testwait"
 )
 
-// readmeProgram matches the program in the README of a client, and the name of its file.
+// readmeProgram matches the file name and source of the example program in a client's README.
 var readmeProgram = regexp.MustCompile("(?s)Save this as `([a-z.]+)`.*?```[a-z]+\n(.*?)```\n")
 
 // readmePolicy matches the policy in the README of a client.
 var readmePolicy = regexp.MustCompile(`echo '(.*)' >policy\.yaml`)
 
-// clientProgram is a program for the package of a language, with the policy of its README.
+// clientProgram is an example program for a client library, along with the policy from the
+// library's README.
 type clientProgram struct{ language, name, text, policy string }
 
-// readReadme returns the README of a client, and its policy.
+// readReadme returns a client's README and the policy it contains.
 func readReadme(t *testing.T, language string) (readme, policy string) {
 	t.Helper()
 	readme = readCheckout(t, "clients/"+language+"/README.md")
@@ -36,7 +37,7 @@ func readReadme(t *testing.T, language string) (readme, policy string) {
 	return readme, found[1]
 }
 
-// firstProgram returns the program that the README of a client has in full.
+// firstProgram returns the example program that is inlined in a client's README.
 func firstProgram(t *testing.T, language string) clientProgram {
 	t.Helper()
 	readme, policy := readReadme(t, language)
@@ -47,7 +48,8 @@ func firstProgram(t *testing.T, language string) clientProgram {
 	return clientProgram{language: language, name: found[1], text: found[2], policy: policy}
 }
 
-// exampleProgram returns a program that the README of a client copies from the examples.
+// exampleProgram returns a program that a client's README tells users to copy from the examples
+// directory.
 func exampleProgram(t *testing.T, language, name string) clientProgram {
 	t.Helper()
 	readme, policy := readReadme(t, language)
@@ -60,26 +62,28 @@ func exampleProgram(t *testing.T, language, name string) clientProgram {
 	return clientProgram{language: language, name: name, text: text, policy: policy}
 }
 
-// install saves the program for a server's HTTP address, and returns its folder.
+// install writes the program to a temporary directory, configured for the given HTTP address, and
+// returns the directory.
 func (p clientProgram) install(t *testing.T, api string) (folder string) {
 	t.Helper()
 	folder = t.TempDir()
 	installClient(t, p.language, folder)
 
-	// A busy machine can exceed the 50 ms that the READMEs give a check.
+	// Raise the 50ms check timeout used in the READMEs, which a busy machine can exceed.
 	local := strings.NewReplacer("127.0.0.1:7436", api,
 		"timeout=0.05", "timeout=5", "timeout: 0.05", "timeout: 5", "timeout: 50 ", "timeout: 5000 ")
 	writeProgram(t, folder, p.name, local.Replace(p.text))
 	return folder
 }
 
-// installWithServer starts a server as the README describes it, and installs the program for it.
+// installWithServer starts a server as described in the README and installs the program against
+// that server.
 func (p clientProgram) installWithServer(t *testing.T) (folder string) {
 	t.Helper()
 	return p.install(t, p.startServer(t))
 }
 
-// installWithOutbox is installWithServer for a program that uses the outbox. It starts the worker.
+// installWithOutbox is like installWithServer, but also starts the outbox worker.
 func (p clientProgram) installWithOutbox(t *testing.T, runtime string) (folder string) {
 	t.Helper()
 	api := p.startServer(t)
@@ -105,7 +109,7 @@ func (p clientProgram) startServer(t *testing.T) (api string) {
 	return api
 }
 
-// installClient makes the package of a language available to the programs in a folder.
+// installClient makes a language's client library importable from the given directory.
 func installClient(t *testing.T, language, folder string) {
 	t.Helper()
 	source, err := filepath.Abs("../../clients/" + language)
@@ -130,8 +134,8 @@ func installClient(t *testing.T, language, folder string) {
 	}
 }
 
-// TestFirstProgramsOfReadmes runs the first program of each README. clients/cases_test.go tests the
-// packages themselves.
+// TestFirstProgramsOfReadmes runs the first example in each client README. The libraries themselves
+// are tested in clients/cases_test.go.
 func TestFirstProgramsOfReadmes(t *testing.T) {
 	t.Parallel()
 	for _, tt := range []struct{ language, command, want string }{
@@ -146,13 +150,14 @@ func TestFirstProgramsOfReadmes(t *testing.T) {
 			cmd.Dir = program.installWithServer(t)
 
 			if out, err := cmd.CombinedOutput(); err != nil || string(out) != tt.want {
-				t.Errorf("%v, and printed %q, want %q", err, out, tt.want)
+				t.Errorf("running %s = %q, %v, want %q", program.name, out, err, tt.want)
 			}
 		})
 	}
 }
 
-// TestServerForTests runs the program that starts a server for tests in other languages.
+// TestServerForTests runs start_server.py, which starts a server for test suites written in other
+// languages.
 func TestServerForTests(t *testing.T) {
 	t.Parallel()
 	lookRuntime(t, "python3")
@@ -166,7 +171,7 @@ func TestServerForTests(t *testing.T) {
 	const setup = "set -e; echo 'purposes: {ads: {bases: [consent]}}' >policy.yaml\n"
 	out, err = runScript(t, t.TempDir(), setup+command, "CONSENTD="+checkout(t))
 	if err != nil || !strings.Contains(out, "http://127.0.0.1:") {
-		t.Errorf("%s: %v\n%s", command, err, out)
+		t.Errorf("runScript(%q) = %q, %v, want the server's URL", command, out, err)
 	}
 }
 
@@ -190,16 +195,17 @@ func TestPreferencePageInJavaScript(t *testing.T) {
 	} {
 		postPage(t, home, save.form)
 
-		// The page shows a form at once, whether or not it is delivered.
+		// The page reflects a saved form immediately, even before the outbox delivers it.
 		if got := postPage(t, home, nil); !strings.Contains(got, "was_on value="+save.form.Get("on")) {
-			t.Errorf("after saving %v, the page is:\n%s", save.form, got)
+			t.Errorf("page after saving %v = %q, want the saved choice checked", save.form, got)
 		}
 		testwait.For(t, "/allowed to be "+save.want, func() bool {
 			return postPage(t, home+"allowed", nil) == save.want
 		})
 	}
 
-	// A reload resends a yes, and the Back button reuses its token for a no.
+	// Reloading the page resubmits a consent, and the Back button reuses the form token for an
+	// opt-out.
 	first, second := hiddenFields(t, home), hiddenFields(t, home)
 	for i, save := range []struct {
 		page url.Values
@@ -239,7 +245,7 @@ func TestSignUpFormInPHP(t *testing.T) {
 	home := servePage(t, program.installWithOutbox(t, php), page, php, "-S", page, program.name)
 
 	if got := postPage(t, home, nil); !strings.Contains(got, "bestsellers") {
-		t.Errorf("without a consent, the page is:\n%s", got)
+		t.Errorf("page without consent = %q, want it to contain bestsellers", got)
 	}
 	yes := hiddenFields(t, home)
 	yes.Set("recommendations", "on")
@@ -248,11 +254,11 @@ func TestSignUpFormInPHP(t *testing.T) {
 		return strings.Contains(postPage(t, home, nil), "Chosen for you")
 	})
 	if got := postPage(t, home, url.Values{}); !strings.Contains(got, "bestsellers") {
-		t.Errorf("after an unchecked box, the page is:\n%s", got)
+		t.Errorf("page after unchecking the box = %q, want it to contain bestsellers", got)
 	}
 }
 
-// servePage starts a program in a folder, and returns the URL of its page.
+// servePage starts a web server in the given directory and returns its URL.
 func servePage(t *testing.T, folder, page, command string, args ...string) string {
 	t.Helper()
 	cmd := testexec.Command(command, args...)
@@ -272,7 +278,7 @@ func servePage(t *testing.T, folder, page, command string, args ...string) strin
 	return home
 }
 
-// postPage sends a form, or opens the page without one, and returns the page.
+// postPage submits form, or sends a GET request if form is nil. It returns the response body.
 func postPage(t *testing.T, link string, form url.Values) string {
 	t.Helper()
 	send := func() (*http.Response, error) { return http.PostForm(link, form) }
@@ -286,7 +292,7 @@ func postPage(t *testing.T, link string, form url.Values) string {
 	defer reply.Body.Close()
 	text, err := io.ReadAll(reply.Body)
 	if err != nil || reply.StatusCode != http.StatusOK {
-		t.Fatalf("%s: %s, %v\n%s", link, reply.Status, err, text)
+		t.Fatalf("request to %s = %s, %v, want 200 OK; body:\n%s", link, reply.Status, err, text)
 	}
 	return string(text)
 }

@@ -27,7 +27,8 @@ func TestCommandsAreDocumented(t *testing.T) {
 		cmd.LocalFlags().VisitAll(func(flag *pflag.Flag) {
 			flags++
 			if len(strings.Fields(flag.Usage)) < 2 {
-				t.Errorf("--%s of %s has no help text: %q", flag.Name, cmd.CommandPath(), flag.Usage)
+				t.Errorf("usage of %s --%s = %q, want at least two words",
+					cmd.CommandPath(), flag.Name, flag.Usage)
 			}
 		})
 		for _, sub := range cmd.Commands() {
@@ -36,11 +37,11 @@ func TestCommandsAreDocumented(t *testing.T) {
 	}
 	walk(root.NewCommand(&cli.Context{}))
 	if commands < 30 || flags < 100 {
-		t.Errorf("%d commands and %d flags were looked at, which can't be all", commands, flags)
+		t.Errorf("found %d commands and %d flags, want at least 30 and 100", commands, flags)
 	}
 }
 
-// foreignFlags are mentioned flags of other programs.
+// foreignFlags lists flags of other programs that appear in the docs.
 var foreignFlags = []string{
 	"from-file", "now", "system", "local", "help", "subject", "unary", "near-cache", "python",
 	"pyi", "grpc", "plugin", "data-binary", "cacert", "java", "csharp", "php",
@@ -49,7 +50,7 @@ var foreignFlags = []string{
 	"rm", "wait", "volumes", "key", "profile", "no-deps", "batch", "uri", "collection", "fields",
 }
 
-// TestMentionedFlagsExist checks every flag that documents and examples mention.
+// TestMentionedFlagsExist verifies that every flag mentioned in the docs and examples exists.
 func TestMentionedFlagsExist(t *testing.T) {
 	known := slices.Clone(foreignFlags)
 	var walk func(*cobra.Command)
@@ -82,12 +83,12 @@ func TestMentionedFlagsExist(t *testing.T) {
 			for _, found := range mention.FindAllStringSubmatch(string(text), -1) {
 				mentions++
 				if !slices.Contains(known, found[1]) {
-					t.Errorf("%s mentions --%s, and no command has it", file, found[1])
+					t.Errorf("%s mentions unknown flag --%s", file, found[1])
 				}
 			}
 		}
 	}
 	if mentions < 100 {
-		t.Errorf("%d mentions were looked at, which can't be all", mentions)
+		t.Errorf("found %d flag mentions, want at least 100", mentions)
 	}
 }

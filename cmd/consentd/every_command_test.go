@@ -16,8 +16,8 @@ import (
 	"github.com/consentd/consentd/internal/test/clitest"
 )
 
-// TestEveryCommand runs each command once, against three replicas and a sidecar. It is the smoke
-// test of "make test", which leaves the commands' own packages to LONG=1.
+// TestEveryCommand runs each command once against three replicas and a sidecar. It is the smoke
+// test for "make test", which runs the per-command test packages only with LONG=1.
 func TestEveryCommand(t *testing.T) {
 	t.Parallel()
 	cluster := clitest.Plain.Cluster(t, 3, "--max-staleness=1m")
@@ -52,7 +52,8 @@ func (s *smokeTest) parse(line string) []string {
 	return args
 }
 
-// run expects output that matches a pattern, and exit code 0 or one of the given codes.
+// run runs a command line and verifies that its output matches the pattern want. The exit code must
+// be 0 or one of codes.
 func (s *smokeTest) run(line, want string, codes ...int) (stdout string) {
 	s.Helper()
 	env := []string{"CONSENTD_ADDR=" + s.addr, "CONSENTD_TIMEOUT=1m"}
@@ -65,7 +66,7 @@ func (s *smokeTest) run(line, want string, codes ...int) (stdout string) {
 	return got.Stdout
 }
 
-// runUntil runs a command that never exits, until it prints a string.
+// runUntil runs a long-running command until its output contains want.
 func (s *smokeTest) runUntil(line, want string) {
 	s.Helper()
 	cmd := clitest.Plain.Command(s.T, s.parse(line+" --addr "+s.addr)...)

@@ -15,7 +15,8 @@ import (
 	"github.com/consentd/consentd/internal/test/testnet"
 )
 
-// TestShopReadme runs the imports of examples/shop/README.md. Package lists tests its tables.
+// TestShopReadme runs the import commands in examples/shop/README.md. The README's tables are
+// tested in package lists.
 func TestShopReadme(t *testing.T) {
 	testlong.Skip(t)
 	t.Parallel()
@@ -25,26 +26,27 @@ func TestShopReadme(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	// An import exits with 1 if an unusable row may have an opt-out, and the lists have such rows.
+	// Tolerate exit code 1. The example lists have invalid rows that may contain opt-outs, which
+	// makes import exit with 1.
 	script := "trap '[ $? = 1 ] || exit' ERR\n" +
 		strings.Join(pageBlocks(t, "examples/shop/README.md", "consentd "), "") +
 		"consentd check helga.stein@example.org newsletter/phone\n" +
 		"consentd check gerd.pfeiffer@example.org newsletter/email --similar-goods\n"
 	out, err := runScript(t, folder, script, "CONSENTD_ADDR="+replica.Addr)
 	if err != nil {
-		t.Fatalf("%v\n%s", err, out)
+		t.Fatalf("commands from examples/shop/README.md failed: %v\n%s", err, out)
 	}
 	wantInOrder(t, out, "kunden.csv", "fair-2017.csv", "calls.ndjson", "ALLOW", "EXISTING_CUSTOMER")
 }
 
-// TestRecommenderReadme tries the shop by hand, as examples/recommender/README.md does.
+// TestRecommenderReadme runs the manual walkthrough in examples/recommender/README.md.
 func TestRecommenderReadme(t *testing.T) {
 	t.Parallel()
 	lookRuntime(t, "curl")
 	const page = "examples/recommender/README.md"
 	folder, replica, shop := t.TempDir(), testnet.FreeAddress(t), testnet.FreeAddress(t)
 
-	// The shop is built first, because the end of go run wouldn't end its program.
+	// Build the shop first, because killing "go run" wouldn't kill its child process.
 	script := "trap 'kill $(jobs -p); wait' EXIT\nset -e\n" +
 		"go build -C '" + checkout(t) + "' -o \"$PWD/shop\" ./examples/recommender\n" +
 		strings.ReplaceAll(pageBlocks(t, page, "go run")[0], "\n", " &\n") +
@@ -55,7 +57,7 @@ func TestRecommenderReadme(t *testing.T) {
 		"bin/consentd", "consentd", "go run ./examples/recommender", "./shop",
 		"examples/shop/", checkout(t)+"/examples/shop/",
 		"127.0.0.1:7433", replica, "127.0.0.1:8080", shop,
-		// A page waits 50 ms for consentd, which a busy machine may exceed.
+		// Retry the page, because a busy machine may exceed its 50ms timeout for consentd.
 		"curl -b visitor=anna 127.0.0.1:8080  ", "page  ",
 	).Replace(script)
 	const patientPage = "page() { for _ in {1..100}; do " +
@@ -63,13 +65,13 @@ func TestRecommenderReadme(t *testing.T) {
 
 	out, err := runScript(t, folder, fmt.Sprintf(patientPage, shop)+"\n"+script)
 	if err != nil {
-		t.Fatalf("%v\n%s", err, out)
+		t.Fatalf("commands from %s failed: %v\n%s", page, err, out)
 	}
 	wantInOrder(t, out, "bestsellers", `"NO_CONSENT"`, "recommended for you", `"CONSENT"`)
 }
 
-// TestClientsReadme records the consent of examples/clients/README.md, with which its programs
-// begin. TestJavaClient and TestNodeClient run these.
+// TestClientsReadme runs the setup command in examples/clients/README.md, which records the consent
+// that the example programs need. TestJavaClient and TestNodeClient run the programs.
 func TestClientsReadme(t *testing.T) {
 	testlong.Skip(t)
 	t.Parallel()
@@ -79,12 +81,12 @@ func TestClientsReadme(t *testing.T) {
 	out, err := runScript(t, t.TempDir(), "set -e\n"+strings.TrimPrefix(grant, "bin/")+
 		"consentd check anna@example.com recommendations/web", "CONSENTD_ADDR="+replica.Addr)
 	if err != nil {
-		t.Errorf("%v\n%s", err, out)
+		t.Errorf("commands from examples/clients/README.md failed: %v\n%s", err, out)
 	}
 }
 
-// TestDemoScripts runs the scripts of make demo-lists and make demo-cluster, which fail at an
-// unexpected answer.
+// TestDemoScripts runs the scripts behind "make demo-lists" and "make demo-cluster". The scripts
+// fail on any unexpected result.
 func TestDemoScripts(t *testing.T) {
 	testlong.SkipUnlessFull(t)
 	t.Parallel()
@@ -109,20 +111,20 @@ func TestDemoScripts(t *testing.T) {
 			shell := testexec.CommandContext(t.Context(), "bash", "-c", script, path)
 			shell.Env = append(slices.Clip(program.Env), "CONSENTD="+program.Path)
 			if out, err := shell.CombinedOutput(); err != nil {
-				t.Errorf("%v\n%s", err, out)
+				t.Errorf("%s failed: %v\n%s", path, err, out)
 			}
 		})
 	}
 }
 
-// wantInOrder fails unless an output has some texts, in this order.
+// wantInOrder fails the test unless output contains the given strings in order.
 func wantInOrder(t *testing.T, output string, wants ...string) {
 	t.Helper()
 	rest := output
 	for _, want := range wants {
 		var found bool
 		if _, rest, found = strings.Cut(rest, want); !found {
-			t.Fatalf("%q is missing in\n%s", want, output)
+			t.Fatalf("output does not contain %q in the expected order:\n%s", want, output)
 		}
 	}
 }

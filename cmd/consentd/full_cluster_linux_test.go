@@ -37,8 +37,8 @@ purposes:
   service: {bases: [contract], necessary_for_contract: true}
 `
 
-// In these inputs, the person WHO says "statistics yes, ads no", or ends a contract. NOW is a
-// time, and URL the address of the HTTP API.
+// These inputs either accept statistics and refuse ads, or end a contract. WHO, NOW and URL are
+// placeholders for the subject id, the current time and the HTTP API address.
 const (
 	statsYes = `{"subject": "WHO", "kind": "EVENT_KIND_GRANTED", "occurred_at": "NOW", ` +
 		`"scope": {"permissions": ["stats"]}, "evidence": {"method": "METHOD_BANNER", ` +
@@ -82,7 +82,7 @@ public class Banner {
 }`
 )
 
-// writePath sends an input, and returns the error message that its user sees.
+// writePath submits an input and returns the error message shown to the user.
 type writePath func(t *testing.T, input string) (message string)
 
 // TestFullClusterRecordsOptOuts fills the memory of one replica, and sends an opt-out together with
@@ -103,7 +103,7 @@ func TestFullClusterRecordsOptOuts(t *testing.T) {
 	tests := []struct {
 		name, input string
 		path        writePath
-		blocked     string // the permission that the input takes away
+		blocked     string // permission that the input revokes
 		message     string
 	}{
 		{"leader", bannerRequest, viaSDK(leader.Addr), "ads", recorded},
@@ -165,14 +165,14 @@ func TestFullClusterRecordsOptOuts(t *testing.T) {
 		tt := tests[i]
 		t.Run(tt.name, func(t *testing.T) {
 			if !allows(t, subject, tt.blocked) {
-				t.Fatalf("%s is denied before the opt-out", tt.blocked)
+				t.Fatalf("allows(%s) before the opt-out = false, want true", tt.blocked)
 			}
 			if got := tt.path(t, fill(tt.input, subject)); !strings.Contains(got, tt.message) {
-				t.Errorf("message = %q, want %q", got, tt.message)
+				t.Errorf("error message = %q, want it to contain %q", got, tt.message)
 			}
 			for _, permission := range []string{tt.blocked, "stats"} {
 				if allows(t, subject, permission) {
-					t.Errorf("%s is allowed, want denied", permission)
+					t.Errorf("allows(%s) = true, want false", permission)
 				}
 			}
 		})
@@ -180,7 +180,7 @@ func TestFullClusterRecordsOptOuts(t *testing.T) {
 
 	dryRun := strings.Replace(fill(bannerRequest, "validator"), "{", `{"validate_only": true, `, 1)
 	if got := viaSDK(leader.Addr)(t, dryRun); got != "" || !allows(t, "validator", "ads") {
-		t.Errorf("validate_only recorded the opt-out, or failed with %q", got)
+		t.Errorf("Write(validate_only) error = %q, want no error and ads still allowed", got)
 	}
 }
 
@@ -191,11 +191,12 @@ func namesOf(people int) (names []string) {
 	return names
 }
 
-// statsOnlyString returns a TC string of yesterday that accepts purpose 3 and refuses purpose 4.
+// statsOnlyString returns a TC string, dated yesterday, that accepts purpose 3 and refuses purpose
+// 4.
 func statsOnlyString() string {
 	day := time.Now().Truncate(24*time.Hour).AddDate(0, 0, -1)
 	deciseconds := binary.BigEndian.AppendUint64(nil, uint64(day.Unix()*10))
-	date := base64.RawURLEncoding.EncodeToString(deciseconds[2:])[2:] // 36 bits
+	date := base64.RawURLEncoding.EncodeToString(deciseconds[2:])[2:] // TCF timestamps are 36 bits.
 	return "C" + date + date + "EsACBENAHEsAO_gAEPgAAYgF5wBAABAAgABoAvMC84AgAAgAQAA0AXmAAAA" +
 		".IF5wBAABAAgABoAvMAAA"
 }
@@ -239,7 +240,7 @@ func viaForm(sdk *client.Client) writePath {
 	}
 }
 
-// post returns the body of the response to a POST request, and its URL after any redirects.
+// post sends a POST request and returns the response body and the final URL after redirects.
 func post(t *testing.T, c *http.Client, to, contentType, body string) (text, at string) {
 	t.Helper()
 	request, err := http.NewRequestWithContext(t.Context(), http.MethodPost, to, strings.NewReader(body))
@@ -247,7 +248,7 @@ func post(t *testing.T, c *http.Client, to, contentType, body string) (text, at 
 		t.Fatal(err)
 	}
 	request.Header.Set("Content-Type", contentType)
-	if c.Jar != nil { // a browser
+	if c.Jar != nil { // Act like a browser.
 		request.Header.Set("Sec-Fetch-Site", "same-origin")
 	}
 
@@ -279,7 +280,7 @@ func viaCommand(addr, args string) writePath {
 	}
 }
 
-// interrupter collects a command's messages, and interrupts the command at the first one.
+// interrupter captures a command's output and interrupts the command on the first write.
 type interrupter struct {
 	strings.Builder
 	interrupt context.CancelFunc
@@ -290,8 +291,8 @@ func (i *interrupter) Write(message []byte) (int, error) {
 	return i.Builder.Write(message)
 }
 
-// viaFollow interrupts the stream once it waits. The opt-out precedes the consent, so that it has
-// been read by then.
+// viaFollow runs "import --follow" and interrupts it once it blocks. The opt-out is sent before the
+// consent, so that it has been read by then.
 func viaFollow(addr string) writePath {
 	return func(t *testing.T, input string) string {
 		t.Helper()
@@ -310,7 +311,7 @@ func viaFollow(addr string) writePath {
 
 var hiddenField = regexp.MustCompile(`<input type="hidden" name="([^"]+)" value="([^"]*)">`)
 
-// viaConsole submits the form that corrects facts, and confirms its preview.
+// viaConsole submits the console form for editing attributes, then confirms the preview.
 func viaConsole(sdk *client.Client) writePath {
 	return func(t *testing.T, subject string) string {
 		t.Helper()
@@ -348,7 +349,7 @@ func viaConsole(sdk *client.Client) writePath {
 
 		page, _ := post(t, browser, person+"/record/fact", form, fields.Encode())
 		if strings.Contains(page, "Nothing was recorded") {
-			t.Error("the page says that nothing was recorded")
+			t.Error("console page contains \"Nothing was recorded\", want the opt-out recorded")
 		}
 		return page
 	}

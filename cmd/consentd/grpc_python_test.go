@@ -11,8 +11,8 @@ import (
 	"github.com/consentd/consentd/internal/test/testnet"
 )
 
-// TestGRPCPageWithGrpcioTools runs the command of docs/grpc.md, and uses its stubs in one program
-// with Google's client library.
+// TestGRPCPageWithGrpcioTools generates Python stubs with the command in docs/grpc.md, and verifies
+// that they work alongside Google's client library.
 func TestGRPCPageWithGrpcioTools(t *testing.T) {
 	t.Parallel()
 	if _, err := exec.LookPath("grpc-python"); err != nil {
@@ -26,7 +26,8 @@ func TestGRPCPageWithGrpcioTools(t *testing.T) {
 	clitest.Must(t, addr, "record", "grant", "anna@example.com", "newsletter/email",
 		"--method", "web_form", "--source", "sign-up", "--proof", "forms/1")
 
-	// The program lies beside the stubs, so that Python finds them before installed packages.
+	// Put the program in the same directory as the stubs, so that they take precedence over
+	// installed packages.
 	folder := t.TempDir()
 	writeProgram(t, folder, "stubs.py", readCheckout(t, "cmd/consentd/testdata/stubs.py"))
 	script := `set -e
@@ -37,6 +38,6 @@ func TestGRPCPageWithGrpcioTools(t *testing.T) {
 	out, err := runScript(t, folder, script, "CONSENTD="+checkout(t))
 	const want = "allowed: True\nconsentd: UNKNOWN_TENANT\nGoogle: ServiceUnavailable\n"
 	if err != nil || out != want {
-		t.Errorf("%v\n%s\nwant\n%s", err, out, want)
+		t.Errorf("stubs.py output = %q, %v, want %q", out, err, want)
 	}
 }

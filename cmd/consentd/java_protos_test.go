@@ -6,8 +6,9 @@ import (
 	"testing"
 )
 
-// TestGeneratedJavaUsesCommonProtos runs the command of examples/clients/README.md. Its code must
-// not define classes of proto-google-common-protos, and may only use those that the package has.
+// TestGeneratedJavaUsesCommonProtos runs the protoc command in examples/clients/README.md. The
+// generated code must not redefine classes from proto-google-common-protos, and may only reference
+// classes that the package provides.
 func TestGeneratedJavaUsesCommonProtos(t *testing.T) {
 	t.Parallel()
 	lookRuntime(t, "protoc")
@@ -17,7 +18,7 @@ func TestGeneratedJavaUsesCommonProtos(t *testing.T) {
 		`grep -rhoE 'com\.google\.(api|rpc)\.\w+' DIR | sort -u`
 	out, err := runScript(t, t.TempDir(), script, "CONSENTD="+checkout(t))
 	if err != nil || out == "" {
-		t.Fatalf("%v\n%s", err, out)
+		t.Fatalf("protoc script failed or printed nothing: %v\n%s", err, out)
 	}
 
 	common := []string{
@@ -26,7 +27,8 @@ func TestGeneratedJavaUsesCommonProtos(t *testing.T) {
 	}
 	for class := range strings.FieldsSeq(out) {
 		if !slices.Contains(common, class) {
-			t.Errorf("the code uses %s: set Google's java_outer_classname in proto/google", class)
+			t.Errorf("generated code uses unknown class %s: set Google's java_outer_classname in "+
+				"proto/google", class)
 		}
 	}
 }

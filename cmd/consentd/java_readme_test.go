@@ -29,18 +29,18 @@ func TestJavaReadme(t *testing.T) {
 		program += strings.TrimSuffix(block[1], end)
 	}
 
-	// A busy machine can exceed the 50 ms that the README gives a check.
+	// A busy machine can exceed the README's 50 ms check timeout.
 	local := strings.NewReplacer("127.0.0.1:7436", api, "ofMillis(50)", "ofSeconds(30)")
 	folder := t.TempDir()
 	source := writeProgram(t, folder, "First.java", local.Replace(program+end))
 	if out, err := exec.CommandContext(t.Context(), javac, "-J-XX:TieredStopAtLevel=1", "-d", folder,
 		"-sourcepath", "../../clients/java/src/main/java", source).CombinedOutput(); err != nil {
-		t.Fatalf("%v\n%s", err, out)
+		t.Fatalf("javac failed: %v\n%s", err, out)
 	}
 
 	const want = "Chosen for you\nNot counted: REFUSED\n[user-42]\nRanking for user-42\n"
 	out, err := testexec.CommandContext(t.Context(), java, "-cp", folder, "First").CombinedOutput()
 	if err != nil || string(out) != want {
-		t.Errorf("First.java = %v, and printed %q, want %q", err, out, want)
+		t.Errorf("First.java output = %q, %v, want %q", out, err, want)
 	}
 }

@@ -24,11 +24,12 @@ import (
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
-// interestPolicy allows everybody who hasn't objected, and so shows an id that was changed.
+// interestPolicy allows every subject who hasn't objected, so a mangled ID shows up as a wrong
+// ALLOW.
 const interestPolicy = "purposes: {offers: {bases: [legitimate_interest], assessment: LIA-1, " +
 	"notice_at_collection: true}}"
 
-// javaCalls is a running testdata/Calls.java.
+// javaCalls is a handle to a running testdata/Calls.java process.
 type javaCalls struct {
 	in  io.Writer
 	out *bufio.Scanner
@@ -50,7 +51,7 @@ func startJavaCalls(t *testing.T) *javaCalls {
 	if err := cmd.Start(); err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(func() { _ = cmd.Wait() }) // the test's context kills it
+	t.Cleanup(func() { _ = cmd.Wait() }) // killed by the test context
 	return &javaCalls{in: in, out: bufio.NewScanner(out)}
 }
 
@@ -58,7 +59,7 @@ func (j *javaCalls) call(t *testing.T, line string) string {
 	t.Helper()
 	fmt.Fprintln(j.in, line)
 	if !j.out.Scan() {
-		t.Fatalf("%s: the program has ended", line)
+		t.Fatalf("Calls.java exited before responding to %q", line)
 	}
 	return j.out.Text()
 }
@@ -66,7 +67,7 @@ func (j *javaCalls) call(t *testing.T, line string) string {
 func (j *javaCalls) expect(t *testing.T, line, want string) {
 	t.Helper()
 	if got := j.call(t, line); !strings.Contains(got, want) {
-		t.Errorf("%s: %s, want %s", line, got, want)
+		t.Errorf("call(%q) = %q, want it to contain %q", line, got, want)
 	}
 }
 
@@ -77,7 +78,7 @@ func startWithInterestPolicy(t *testing.T, flags ...string) *clitest.ServerProce
 		append(flags, "--policy", policy)...)
 }
 
-// staleServer allows everybody, from data that is older than its staleness bound.
+// staleServer allows every check, but reports a data age that exceeds the staleness bound.
 type staleServer struct {
 	consentv1.UnimplementedPermissionServiceServer
 }
@@ -132,7 +133,7 @@ func TestJavaExampleFailsClosed(t *testing.T) {
 		java.expect(t, "check anna offers", "the answer is stale")
 	})
 
-	// grpc-java by itself takes more than five minutes for twelve attempts.
+	// With its default backoff, grpc-java needs over five minutes for twelve connection attempts.
 	t.Run("attempts to connect don't become rare", func(t *testing.T) {
 		broken, attempts := startBrokenServer(t)
 		java.expect(t, "connect "+broken, "connected")
@@ -143,7 +144,7 @@ func TestJavaExampleFailsClosed(t *testing.T) {
 	})
 }
 
-// startBrokenServer closes each connection at once, and counts them.
+// startBrokenServer starts a server that counts incoming connections and closes them immediately.
 func startBrokenServer(t *testing.T) (addr string, connections *atomic.Int32) {
 	t.Helper()
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
@@ -166,8 +167,8 @@ func startBrokenServer(t *testing.T) (addr string, connections *atomic.Int32) {
 	return listener.Addr().String(), connections
 }
 
-// TestForwardAuthRecipe runs the function of docs/http.md. Java would send the id of Jürgen, who
-// has objected, as that of a stranger.
+// TestForwardAuthRecipe runs the Java function in docs/http.md. By default, Java would mangle the
+// non-ASCII ID of Jürgen, who has objected, into the ID of an unknown subject.
 func TestForwardAuthRecipe(t *testing.T) {
 	t.Parallel()
 	java := lookRuntime(t, "java")
@@ -196,7 +197,7 @@ func TestForwardAuthRecipe(t *testing.T) {
 		t.Helper()
 		out, err := testexec.CommandContext(t.Context(), java, program).Output()
 		if err != nil || string(out) != want {
-			t.Errorf("%v, and allowed %q, want %q", err, out, want)
+			t.Errorf("Recipe.java output = %q, %v, want %q", out, err, want)
 		}
 	}
 	expectAllowed("anna\n")

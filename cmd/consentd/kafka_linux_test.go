@@ -19,15 +19,15 @@ import (
 	"github.com/consentd/consentd/internal/test/testexec"
 )
 
-// These tests run the Kafka recipe against kfake. The broker that kcat imitates for the other tests
-// has no SASL, TLS or retention, and always creates topics.
+// These tests run the Kafka recipe against kfake. The other tests use kcat's mock broker, which has
+// no SASL, TLS or retention, and always auto-creates topics.
 
-// fakeKafka is a running testdata/kafka.
+// fakeKafka is a handle to a running testdata/kafka broker.
 type fakeKafka struct {
 	kafkaLog
 	commands io.Writer
 	replies  *bufio.Scanner
-	command  string // starts the recipe; empty for the page's first command
+	command  string // starts the recipe; defaults to the first command in the docs
 }
 
 // newKafkaShop starts a broker and a replica.
@@ -46,7 +46,7 @@ func newKafkaShop(t *testing.T, broker string, args ...string) (*movingShop, *fa
 	if err := cmd.Start(); err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(func() { _ = cmd.Wait() }) // the test's context kills it
+	t.Cleanup(func() { _ = cmd.Wait() }) // killed by the test context
 
 	k := &fakeKafka{commands: in, replies: bufio.NewScanner(out)}
 	k.addr = k.reply(t)
@@ -59,7 +59,7 @@ func newKafkaShop(t *testing.T, broker string, args ...string) (*movingShop, *fa
 func (k *fakeKafka) reply(t *testing.T) string {
 	t.Helper()
 	if !k.replies.Scan() {
-		t.Fatal("the broker has ended")
+		t.Fatal("broker exited unexpectedly")
 	}
 	return k.replies.Text()
 }
@@ -78,7 +78,7 @@ func (k *fakeKafka) recipe(t *testing.T) string {
 	return k.command
 }
 
-// send writes a message of a day ago for each person at example.com.
+// send produces a message, dated 24 hours ago, for each name@example.com.
 func (k *fakeKafka) send(t *testing.T, partition int, subscribed bool, names ...string) {
 	t.Helper()
 	for _, name := range names {
@@ -87,12 +87,12 @@ func (k *fakeKafka) send(t *testing.T, partition int, subscribed bool, names ...
 	}
 }
 
-// followAdvice runs the command in the recipe's last error.
+// followAdvice runs the command suggested by the recipe's last error message.
 func (s *movingShop) followAdvice() {
 	s.t.Helper()
 	_, command, found := strings.Cut(readText(s.t, s.errors), "then run: ")
 	if !found {
-		s.t.Fatal("the error has no command")
+		s.t.Fatal("recipe error is missing a \"then run: \" suggestion")
 	}
 	s.run(command)
 }
@@ -100,7 +100,7 @@ func (s *movingShop) followAdvice() {
 func TestKafkaRecipeWithKfake(t *testing.T) {
 	for _, name := range []string{"kcat", "jq"} {
 		if _, err := exec.LookPath(name); err != nil {
-			t.Fatalf("%s is missing: install it, as .ci/run does", name)
+			t.Fatalf("%s not found: see .ci/run for how to install it", name)
 		}
 	}
 	broker := filepath.Join(t.TempDir(), "kafka")
@@ -134,7 +134,7 @@ func testMisspelledTopic(t *testing.T, broker string) {
 		s.awaitFailure("Unknown topic or partition\nkafka.sh: can't read the topic newsleter")
 	}
 	if topics := s.run("kcat -L -b " + kafka.addr); strings.Contains(topics, "newsleter") {
-		t.Errorf("the topic was created:\n%s", topics)
+		t.Errorf("recipe auto-created the misspelled topic; topics:\n%s", topics)
 	}
 }
 
@@ -142,7 +142,7 @@ func testKafkaRetention(t *testing.T, broker string) {
 	t.Helper()
 	s, kafka := newKafkaShop(t, broker)
 
-	t.Log("the first start, after a part of one partition and all of another have expired")
+	t.Log("scenario: first start with one partly expired and one fully expired partition")
 	kafka.send(t, 0, true, "old", "older", "anna")
 	kafka.send(t, 1, true, "oldest")
 	kafka.execute(t, "expire 0 2")
@@ -150,17 +150,17 @@ func testKafkaRetention(t *testing.T, broker string) {
 	s.follow()
 	s.want("ALLOW", "anna")
 	if log := readText(t, s.errors); !strings.Contains(log, "partition 0 starts at offset 2") {
-		t.Errorf("the deleted messages aren't reported:\n%s", log)
+		t.Errorf("log is missing \"partition 0 starts at offset 2\":\n%s", log)
 	}
 
-	t.Log("messages expire after they were read")
+	t.Log("scenario: messages expire after being consumed")
 	s.kill()
 	kafka.execute(t, "expire 0 3")
 	kafka.send(t, 0, true, "ben")
 	s.follow()
 	s.want("ALLOW", "ben")
 
-	t.Log("unread messages expire, also in a partition that has had no message")
+	t.Log("scenario: unread messages expire, including in a previously empty partition")
 	s.kill()
 	kafka.send(t, 0, false, "anna", "ben", "cleo")
 	kafka.send(t, 2, false, "dora")
@@ -236,7 +236,7 @@ func testKafkaLag(t *testing.T, broker string) {
 		t.Helper()
 		s.run("set +e; export BROKERS=" + kafka.addr + "\n" + command)
 		if metrics := s.run("cat kafka.prom"); !regexp.MustCompile(pattern).MatchString(metrics) {
-			t.Errorf("want %s in\n%s", pattern, metrics)
+			t.Errorf("kafka.prom doesn't match %q:\n%s", pattern, metrics)
 		}
 	}
 
@@ -245,11 +245,11 @@ func testKafkaLag(t *testing.T, broker string) {
 	s.awaitRecorded()
 	want(`^(kafka_recipe_lag_\w+{topic="newsletter",partition="\d"} 0\n){8}$`)
 
-	t.Log("the running recipe still stores its positions")
+	t.Log("scenario: the running recipe keeps saving its offsets")
 	kafka.send(t, 1, true, "ben")
 	s.awaitRecorded()
 
-	t.Log("the recipe is stopped, and the clock is an hour ahead")
+	t.Log("scenario: the recipe is stopped and the clock advances by an hour")
 	s.kill()
 	kafka.send(t, 1, false, "anna", "ben")
 	s.run(`sed -i 's/inputs | now/inputs | now + 3600/' kafka.sh`)
@@ -269,13 +269,13 @@ func testKafkaLogin(t *testing.T, broker string) {
 	kafka.command = strings.Replace(pageBlocks(t, "docs/streams.md", "KCAT_CONFIG=")[0],
 		"kafka.example:9093", kafka.addr, 1)
 
-	t.Log("the broker's certificate is from another CA")
+	t.Log("scenario: the broker's certificate is signed by an untrusted CA")
 	writeProgram(t, s.folder, "kcat.conf", settings)
 	testca.New(t).WriteCertificate(t, filepath.Join(s.folder, "kafka-ca.pem"))
 	s.follow()
 	s.awaitFailure("certificate verify failed")
 
-	t.Log("a wrong password")
+	t.Log("scenario: the SASL password is wrong")
 	s.run("cp '" + files.CA + "' kafka-ca.pem")
 	writeProgram(t, s.folder, "kcat.conf", strings.Replace(settings, "PASSWORD", "wrong", 1))
 	s.follow()
@@ -288,6 +288,6 @@ func testKafkaLogin(t *testing.T, broker string) {
 	s.follow()
 	s.want("WITHDRAWN", "anna")
 	if log := readText(t, s.errors); strings.Contains(log, "kcat.conf") {
-		t.Errorf("a healthy recipe fills its log:\n%s", log)
+		t.Errorf("log of a healthy recipe unexpectedly mentions kcat.conf:\n%s", log)
 	}
 }

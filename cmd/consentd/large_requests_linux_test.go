@@ -18,7 +18,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// TestLargeRequestsUnderMemoryCap: the kernel ends a process that builds one of these requests.
+// TestLargeRequestsUnderMemoryCap checks that oversized requests are rejected before they are
+// decoded. Decoding them would exceed the memory limit and kill the process.
 func TestLargeRequestsUnderMemoryCap(t *testing.T) {
 	testlong.Skip(t)
 	t.Parallel()
@@ -46,19 +47,21 @@ func TestLargeRequestsUnderMemoryCap(t *testing.T) {
 		status, reply := postToSocket(t, test.api, test.path, body)
 		if status != http.StatusRequestEntityTooLarge ||
 			!strings.Contains(reply, test.list+": 5500001 elements") {
-			t.Errorf("%s, HTTP: %d %s", test.name, status, reply)
+			t.Errorf("%s: oversized HTTP request = %d %s, want 413 with the element count",
+				test.name, status, reply)
 		}
 
 		records := consentv1.NewRecordServiceClient(clitest.Dial(t, test.process.Addr))
 		_, err := records.WriteEvents(t.Context(), events)
 		if !strings.Contains(fmt.Sprint(err), "events: 2000000 elements") {
-			t.Errorf("%s, gRPC: %v", test.name, err)
+			t.Errorf("%s: WriteEvents(2000000 events) = %v, want an error with the element count",
+				test.name, err)
 		}
 	}
 }
 
-// capMemory lets a process map so many bytes more than it has now. The limit is that of its data,
-// because Go reserves far more address space than it uses.
+// capMemory limits a process to its current data size plus the given number of bytes. It uses
+// RLIMIT_DATA, because Go reserves far more address space than it uses.
 func capMemory(t *testing.T, pid, more int) {
 	t.Helper()
 	status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))

@@ -10,7 +10,8 @@ import (
 	"github.com/consentd/consentd/internal/test/testlong"
 )
 
-// TestListsPage runs the commands of docs/lists.md, and imports a list with the page's answers.
+// TestListsPage runs the commands in docs/lists.md, and imports a list using the answers file shown
+// there.
 func TestListsPage(t *testing.T) {
 	testlong.Skip(t)
 	t.Parallel()
@@ -34,15 +35,15 @@ func TestListsPage(t *testing.T) {
 		strings.Join(pageBlocks(t, "docs/lists.md", "consentd "), "") +
 		"consentd import kunden.csv --permission newsletter/email\ntest -s audited.csv\n"
 	if out, err := runScript(t, folder, script, "CONSENTD_ADDR="+addr); err != nil {
-		t.Fatalf("%v\n%s", err, out)
+		t.Fatalf("commands in docs/lists.md failed: %v\n%s", err, out)
 	}
 	for name, want := range map[string]string{
 		"anna": "ALLOW", "ben": "WITHDRAWN", "cleo": "UNPROVEN", "dora": "UNPROVEN", "emil": "WITHDRAWN",
 	} {
 		out, _ := runScript(t, folder, "consentd check "+name+"@example.com newsletter/email",
-			"CONSENTD_ADDR="+addr) // a denial has an exit code
+			"CONSENTD_ADDR="+addr) // a denial exits with a nonzero code
 		if !strings.Contains(out, want) {
-			t.Errorf("%s: want %s, got\n%s", name, want, out)
+			t.Errorf("check %s = %q, want it to contain %s", name, out, want)
 		}
 	}
 }

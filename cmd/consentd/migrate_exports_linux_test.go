@@ -14,7 +14,7 @@ import (
 	"github.com/consentd/consentd/internal/test/testwait"
 )
 
-// mysqlUsers and mongoUsers load the answers of the table users in migrateTables.
+// mysqlUsers and mongoUsers load the same consent data as the users table in migrateTables.
 const (
 	mysqlUsers = `mysql -e "CREATE DATABASE shop; USE shop;
 CREATE TABLE users (user_id bigint, personalization boolean, analytics bit(1), ads_ok boolean,
@@ -76,7 +76,8 @@ func TestMigrateExports(t *testing.T) {
 
 			got, err := runScript(t, dir, script, "CONSENTD_ADDR="+addr)
 			if want := fragments(t, page, "text")[0]; err != nil || !strings.Contains(got, want) {
-				t.Errorf("%s = %s, %v, want\n%s", script, got, err, want)
+				t.Errorf("runScript(%s) = %s, %v, want output containing:\n%s",
+					script, got, err, want)
 			}
 		})
 	}

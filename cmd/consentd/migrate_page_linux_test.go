@@ -15,7 +15,8 @@ const migratePolicy = `purposes:
   analytics: {bases: [consent]}
   ads: {bases: [consent]}`
 
-// migrateTables has a table in each layout of the page. The session's zone isn't a whole hour.
+// migrateTables creates one table for each layout in docs/migrate.md. The session time zone has a
+// fractional-hour UTC offset.
 const migrateTables = `
 ALTER DATABASE postgres SET timezone = 'Asia/Kolkata';
 
@@ -63,12 +64,13 @@ func TestMigratePage(t *testing.T) {
 
 	for _, want := range fragments(t, page, "text") {
 		if !strings.Contains(first, want) {
-			t.Errorf("the first run printed\n%s\nwant the page's output\n%s", first, want)
+			t.Errorf("output of the first run:\n%s\nwant it to contain the documented output:\n%s",
+				first, want)
 		}
 	}
 	const layouts = 3
 	if got := strings.Count(cli.OneLine(second), ": 0 written"); got != 2*layouts {
-		t.Errorf("the second import isn't idempotent:\n%s", second)
+		t.Errorf("second run reported \"0 written\" %d times, want %d:\n%s", got, 2*layouts, second)
 	}
 
 	for id, reasons := range map[string]string{

@@ -19,17 +19,18 @@ import (
 	"github.com/consentd/consentd/internal/test/testwait"
 )
 
-// movingShop decides by a table of its own, and writes a message for each change.
+// movingShop simulates a shop that is migrating to consentd. It keeps its own subscription table
+// and publishes a message for each change.
 type movingShop struct {
 	t        *testing.T
 	folder   string
-	table    map[string]subscription // by e-mail address
+	table    map[string]subscription // keyed by email address
 	changed  time.Time
 	log      changeLog
 	replica  *clitest.ServerProcess
 	consumer *exec.Cmd
 	group    *testexec.Group // the consumer and its children
-	errors   string          // the file with the consumer's standard error
+	errors   string          // path of the consumer's stderr file
 }
 
 type subscription struct {
@@ -41,18 +42,18 @@ func newMovingShop(t *testing.T) *movingShop {
 	t.Helper()
 	s := &movingShop{t: t, folder: clitest.ShortDir(t), table: map[string]subscription{}}
 	s.changed = time.Now().Add(-24 * time.Hour).UTC()
-	for n := range 20 { // from before the first message
+	for n := range 20 { // rows that predate the first message
 		s.table[customer(n)] = subscription{n%2 == 0, s.changed}
 	}
 	t.Cleanup(s.kill)
 	return s
 }
 
-// set changes the table, and writes the messages.
+// set updates the customers' subscriptions and publishes a message for each change.
 func (s *movingShop) set(subscribed bool, customers ...int) {
 	s.t.Helper()
 	for _, n := range customers {
-		s.changed = s.changed.Add(6 * time.Minute) // a repeated opt-out is stronger for five minutes
+		s.changed = s.changed.Add(6 * time.Minute) // a replayed opt-out wins for five minutes
 		s.table[customer(n)] = subscription{subscribed, s.changed}
 		s.log.write(s.t, customer(n), subscribed, s.changed)
 	}
@@ -60,7 +61,7 @@ func (s *movingShop) set(subscribed bool, customers ...int) {
 
 func customer(n int) string { return fmt.Sprintf("customer-%d@example.com", n) }
 
-// export writes the table as docs/streams.md describes it.
+// export writes the table to a CSV file in the format described in docs/streams.md.
 func (s *movingShop) export() {
 	s.t.Helper()
 	list := "Email,Newsletter since,Unsubscribed at\n"
@@ -76,7 +77,7 @@ func (s *movingShop) export() {
 	}
 }
 
-// follow starts the recipe.
+// follow starts the consumer script from docs/streams.md.
 func (s *movingShop) follow() {
 	s.t.Helper()
 	s.consumer = exec.Command("bash", "-c", "PATH=$PWD:$PATH\n"+s.log.recipe(s.t))
@@ -95,7 +96,7 @@ func (s *movingShop) follow() {
 	}
 }
 
-// kill ends the recipe with all of its programs, as a crash of the machine does.
+// kill simulates a machine crash by killing the consumer's whole process group.
 func (s *movingShop) kill() {
 	if s.consumer != nil {
 		s.group.Kill()
@@ -104,7 +105,7 @@ func (s *movingShop) kill() {
 	}
 }
 
-// awaitRecorded waits until the position of the last message is printed.
+// awaitRecorded waits until the consumer has saved the position of the last message.
 func (s *movingShop) awaitRecorded() {
 	s.t.Helper()
 	last := s.log.last(s.t)
@@ -116,19 +117,19 @@ func (s *movingShop) awaitRecorded() {
 	})
 }
 
-// awaitFailure waits until the recipe ends with an error that has a text.
+// awaitFailure waits until the consumer exits, and expects an error that contains text.
 func (s *movingShop) awaitFailure(text string) {
 	s.t.Helper()
 	late := time.AfterFunc(time.Minute, func() {
 		s.group.Kill()
 	})
 	defer late.Stop()
-	_ = s.consumer.Wait() // the exit code says it
+	_ = s.consumer.Wait() // the exit code is checked below
 	if code := s.consumer.ProcessState.ExitCode(); code != cli.ExitFailed ||
 		!strings.Contains(readText(s.t, s.errors), text) {
-		s.t.Errorf("exit code %d, want %d and %q", code, cli.ExitFailed, text)
+		s.t.Errorf("consumer exit code = %d, want %d and %q on stderr", code, cli.ExitFailed, text)
 	}
-	s.kill() // as a service manager does
+	s.kill() // kill leftover children, like a service manager
 }
 
 // compare returns the differences between the table and the decisions of consentd.
@@ -167,9 +168,9 @@ func compared(t *testing.T, replica *clitest.ServerProcess) (total int) {
 	return total
 }
 
-// TestMoveShop moves a shop to consentd by docs/streams.md and docs/comparing.md, with each source
-// of messages.
-func TestMoveShop(t *testing.T) {
+// TestMigrateShop migrates a shop to consentd following docs/streams.md and docs/comparing.md, once
+// for each message source.
+func TestMigrateShop(t *testing.T) {
 	t.Parallel()
 	lookRuntime(t, "jq")
 	t.Run("file", func(t *testing.T) {
@@ -198,19 +199,19 @@ func TestMoveShop(t *testing.T) {
 		s.awaitRecorded()
 		s.kill()
 		database.run(t, "psql -v ON_ERROR_STOP=1 -f backup.sql")
-		s.set(false, 30, 31, 32, 33) // with the same ids, and a further one
+		s.set(false, 30, 31, 32, 33) // the same IDs, plus a new one
 		s.follow()
 		s.awaitRecorded()
 		if found := s.compare(); len(found) > 0 {
-			t.Errorf("after a restore of the database, these decisions differ: %q", found)
+			t.Errorf("compare() after a database restore = %q, want no differences", found)
 		}
 		database.stop()
 		s.awaitFailure("the event producer reported an error")
 	})
 }
 
-// start starts a replica with the page's policy, copies the recipes, and returns the replica's
-// data directory.
+// start starts a replica with the documented policy, installs the recipe scripts, and returns the
+// replica's data directory.
 func (s *movingShop) start() (data string) {
 	s.t.Helper()
 	lookRuntime(s.t, "jq")
@@ -224,13 +225,13 @@ func (s *movingShop) run(script string) (output string) {
 	s.t.Helper()
 	output, err := runScript(s.t, s.folder, "set -e\n"+script, "CONSENTD_ADDR="+s.replica.Addr)
 	if err != nil {
-		s.t.Fatalf("%v\n%s", err, output)
+		s.t.Fatalf("script failed: %v\n%s", err, output)
 	}
 	return output
 }
 
-// move moves the shop while its customers go on changing their minds, and both the consumer of its
-// messages and the server crash.
+// move migrates the shop while customers keep changing their subscriptions. Both the message
+// consumer and the server crash during the migration.
 func (s *movingShop) move() {
 	t := s.t
 	t.Helper()
@@ -242,8 +243,8 @@ func (s *movingShop) move() {
 	s.set(false, 1, 4)
 	s.set(true, 0, 5, 20)
 	s.run(pageBlocks(t, "docs/streams.md", "customers.csv")[0])
-	if found := s.compare(); len(found) != 5 { // the changes since the export
-		t.Errorf("before the messages, these decisions differ: %q", found)
+	if found := s.compare(); len(found) != 5 { // five changes since the export
+		t.Errorf("compare() before consuming the messages = %q, want 5 differences", found)
 	}
 
 	s.follow()
@@ -259,7 +260,7 @@ func (s *movingShop) move() {
 	s.replica = clitest.Plain.ReplicaAt(t, addr, data)
 	s.awaitRecorded()
 	if found := s.compare(); len(found) > 0 {
-		t.Fatalf("these decisions differ: %q", found)
+		t.Fatalf("compare() after the consumer caught up = %q, want no differences", found)
 	}
 
 	c, err := client.Dial(t.Context(), addr)
@@ -267,7 +268,7 @@ func (s *movingShop) move() {
 		t.Fatal(err)
 	}
 	defer c.Close()
-	for round := range 4 { // consentd decides
+	for round := range 4 { // consentd now makes the decisions
 		s.set(round%2 == 0, 7, 12, 22+round)
 		if round == 2 {
 			s.kill()
@@ -280,14 +281,16 @@ func (s *movingShop) move() {
 				Subject: email, Permission: "newsletter/email",
 			})
 			if err != nil || answer.Allowed != row.subscribed {
-				t.Errorf("round %d: %s: %v (%v), want %t", round, email, answer, err, row.subscribed)
+				t.Errorf("round %d: Check(%s) = %v, %v, want Allowed=%t",
+					round, email, answer, err, row.subscribed)
 			}
 		}
 	}
 }
 
-// TestUnreadableMessages sends the recipes of docs/streams.md messages that jq can't take for a
-// change of a customer. Each may be an opt-out, and ends the command before its position.
+// TestUnreadableMessages feeds the recipes in docs/streams.md messages that jq can't parse as a
+// customer update. Any such message could be an opt-out, so the import must stop without advancing
+// past it.
 func TestUnreadableMessages(t *testing.T) {
 	t.Parallel()
 	lookRuntime(t, "jq")
@@ -299,7 +302,7 @@ func TestUnreadableMessages(t *testing.T) {
 		return runScript(t, folder, "set -o pipefail\n"+script, "CONSENTD_ADDR="+addr)
 	}
 	if out, err := run("set -e\n" + installRecipes(t)); err != nil {
-		t.Fatalf("%v\n%s", err, out)
+		t.Fatalf("failed to install the recipes: %v\n%s", err, out)
 	}
 	const no = `{"email":"anna@example.com","newsletter":false}`
 	for _, message := range []string{
@@ -315,7 +318,8 @@ func TestUnreadableMessages(t *testing.T) {
 			"jq -c -f events.jq | consentd import - --follow")
 		if err == nil || !strings.HasPrefix(out, "1\n") || strings.Contains(out, "\n2\n") ||
 			!strings.Contains(out, "restart after position 1") {
-			t.Errorf("%q: %v\n%s", message, err, out)
+			t.Errorf("import of message %q = %v, want it to fail after position 1:\n%s",
+				message, err, out)
 		}
 	}
 	for file, want := range map[string]string{
@@ -323,7 +327,7 @@ func TestUnreadableMessages(t *testing.T) {
 	} {
 		kept, err := run("printf '" + file + "' > position\n. ./from.sh\nsort position")
 		if err != nil || kept != want {
-			t.Errorf("%v: from a position that was cut off: %q, want %q", err, kept, want)
+			t.Errorf("positions recovered from a truncated file = %q, %v, want %q", kept, err, want)
 		}
 	}
 }

@@ -15,7 +15,7 @@ import (
 	"github.com/consentd/consentd/internal/test/testnet"
 )
 
-// pageBlocks returns the blocks of commands on a page that contain a word.
+// pageBlocks returns the command blocks in a documentation page that contain word.
 func pageBlocks(t *testing.T, page, word string) (blocks []string) {
 	t.Helper()
 	text, err := os.ReadFile("../../" + page)
@@ -29,7 +29,7 @@ func pageBlocks(t *testing.T, page, word string) (blocks []string) {
 		}
 	}
 	if len(blocks) == 0 {
-		t.Fatalf("%s has no commands with %s", page, word)
+		t.Fatalf("%s has no command block containing %q", page, word)
 	}
 	return blocks
 }
@@ -44,7 +44,7 @@ func checkout(t *testing.T) string {
 	return folder
 }
 
-// readCheckout returns a file of the repository, by its path from the root.
+// readCheckout returns the contents of a file, given its path relative to the repository root.
 func readCheckout(t *testing.T, path string) string {
 	t.Helper()
 	text, err := os.ReadFile(filepath.Join(checkout(t), path))
@@ -68,14 +68,14 @@ func runScript(t *testing.T, folder, script string, env ...string) (output strin
 	return string(out), err
 }
 
-// certificateRecipe returns the shell functions with which all pages create certificates.
+// certificateRecipe returns the shell functions that the docs use to create certificates.
 func certificateRecipe(t *testing.T) string {
 	t.Helper()
 	return pageBlocks(t, "docs/security.md", "openssl")[0]
 }
 
-// TestCertificatesOfPages creates the certificates as the pages say. Python 3.13 and other clients
-// verify as strictly as this test.
+// TestCertificatesOfPages creates certificates with the documented commands and verifies them in
+// strict mode, as Python 3.13 and other clients do.
 func TestCertificatesOfPages(t *testing.T) {
 	t.Parallel()
 	lookRuntime(t, "openssl")
@@ -100,14 +100,14 @@ func TestCertificatesOfPages(t *testing.T) {
 			script := "set -e\n" + certificateRecipe(t) + commands + verify
 			out, err := runScript(t, folder, script, "ns=privacy")
 			if err != nil {
-				t.Errorf("%s: %v\n%s", page, err, out)
+				t.Errorf("certificate commands in %s failed: %v\n%s", page, err, out)
 			}
 		}
 	}
 }
 
-// TestCommandsOfOperators runs the commands of the operations pages that need a single replica or
-// a sidecar.
+// TestCommandsOfOperators runs the commands in the operations docs that need only a single replica
+// or a sidecar.
 func TestCommandsOfOperators(t *testing.T) {
 	t.Parallel()
 	lookRuntime(t, "curl")
@@ -129,7 +129,8 @@ func TestCommandsOfOperators(t *testing.T) {
 		script = strings.ReplaceAll(script, "# DENY", "|| test $? = 3 #")
 		out, err := runScript(t, folder, script, "CONSENTD_ADDR="+replica.Addr)
 		if err != nil || !strings.Contains(out, c.want) {
-			t.Errorf("%s: %v, and %q is expected from\n%s\n%s", c.page, err, c.want, script, out)
+			t.Errorf("%s: script error = %v, want nil and output containing "+
+				"%q\nscript:\n%s\noutput:\n%s", c.page, err, c.want, script, out)
 		}
 	}
 }
@@ -157,13 +158,13 @@ until consentd cluster status 2>&1 | grep 'failures tolerated: *1'; do
 done`
 
 	if out, err := runScript(t, t.TempDir(), script, "CONSENTD_ADDR="+listen[0]); err != nil {
-		t.Errorf("no cluster has formed: %v\n%s", err, out)
+		t.Errorf("cluster failed to bootstrap: %v\n%s", err, out)
 	}
 }
 
-// TestMeasuringByThePage runs the commands of docs/benchmarking.md with little load, against a
-// replica with authentication and a sidecar. Both get only the page's token.
-func TestMeasuringByThePage(t *testing.T) {
+// TestBenchmarkingPage runs the commands in docs/benchmarking.md at low load against a sidecar
+// and a replica with authentication enabled. The commands use only the documented token.
+func TestBenchmarkingPage(t *testing.T) {
 	testlong.Skip(t)
 	t.Parallel()
 	const page = "docs/benchmarking.md"
@@ -172,7 +173,7 @@ func TestMeasuringByThePage(t *testing.T) {
 		"> sidecar.token"
 	addCallers := pageBlocks(t, page, "caller add")[0] + addSidecar
 	if out, err := runScript(t, folder, addCallers); err != nil {
-		t.Fatalf("%v\n%s", err, out)
+		t.Fatalf("failed to add the callers: %v\n%s", err, out)
 	}
 	replica := clitest.Plain.Replica(t, filepath.Join(t.TempDir(), "data"),
 		"--callers", filepath.Join(folder, "callers.yaml"))
@@ -200,11 +201,11 @@ func TestMeasuringByThePage(t *testing.T) {
 	const report = "requests answered"
 	wants := []string{
 		"PASS|FAIL|UNDECIDED",
-		report, report, // cluster
-		report, // sidecar
+		report, report, // against the cluster
+		report, // against the sidecar
 		"max-rate",
 		"(met|MET) +p99<5ms", "(met|MET) +last-allow<50ms",
-		"", "", "PASS|FAIL", // compare reads the output of the two commands before it
+		"", "", "PASS|FAIL", // compare reads the output of the previous two commands
 		`(?i)erased|removed`,
 	}
 	refusals := regexp.MustCompile(`(PermissionDenied|Unauthenticated)[A-Z_ ]* +\d`)
@@ -214,20 +215,20 @@ func TestMeasuringByThePage(t *testing.T) {
 	for i, command := range commands {
 		out, err := runScript(t, folder, command)
 		if !regexp.MustCompile(wants[i]).MatchString(out) {
-			t.Errorf("%s: %v, and %q is missing in\n%s", command, err, wants[i], out)
+			t.Errorf("output of %q (error %v) doesn't match %q:\n%s", command, err, wants[i], out)
 		}
 		if refusals.MatchString(out) {
-			t.Errorf("%s: the page's token is refused:\n%s", command, out)
+			t.Errorf("%s: the documented token was rejected:\n%s", command, out)
 		}
 	}
 
 	if _, err := os.Stat(filepath.Join(folder, "report.html")); err != nil {
-		t.Errorf("no HTML report: %v", err)
+		t.Errorf("Stat(report.html) = %v, want nil", err)
 	}
 }
 
-// TestBackupsInObjectStorage runs the scripts of docs/backup.md with a folder in place of a
-// provider. A failed backup never looks complete.
+// TestBackupsInObjectStorage runs the scripts in docs/backup.md with a local directory as the
+// object store. A failed backup must not leave a file that looks complete.
 func TestBackupsInObjectStorage(t *testing.T) {
 	t.Parallel()
 	lookRuntime(t, "rclone")
@@ -256,22 +257,23 @@ func TestBackupsInObjectStorage(t *testing.T) {
 		return names
 	}
 	if err := backUp(testnet.FreeAddress(t)); err == nil || len(stored()) != 0 {
-		t.Errorf("without a replica: %v, and %q", err, stored())
+		t.Errorf("backUp(unreachable replica) = %v and stored %q, want an error and no backups",
+			err, stored())
 	}
 	if err := backUp(replica.Addr); err != nil || len(stored()) != 1 {
-		t.Fatalf("%v, and %q", err, stored())
+		t.Fatalf("backUp() = %v and stored %q, want nil and one backup", err, stored())
 	}
 	out, err := runScript(t, folder, "set -o pipefail\n"+strings.ReplaceAll(scripts[1],
 		"consentd-20261124T120000Z.backup", filepath.Base(stored()[0])), "CONSENTD_ADDR="+empty.Addr,
 		"RCLONE_CONFIG_STORE_TYPE=alias", "RCLONE_CONFIG_STORE_REMOTE="+folder)
 	if err != nil {
-		t.Fatalf("%v\n%s", err, out)
+		t.Fatalf("restore script failed: %v\n%s", err, out)
 	}
 	clitest.CheckWithdrawn(t, empty.Addr, []string{clitest.Subject})
 }
 
-// TestMoveToNewKey follows docs/security.md after the theft of a pseudonym key: an opt-out that the
-// old cluster got after the first import arrives with the second.
+// TestMoveToNewKey follows the procedure in docs/security.md for a compromised pseudonym key. The
+// second import must carry over an opt-out that the old cluster received after the first import.
 func TestMoveToNewKey(t *testing.T) {
 	testlong.Skip(t)
 	t.Parallel()
@@ -290,14 +292,14 @@ func TestMoveToNewKey(t *testing.T) {
 	for _, withdrawn := range []string{"anna@example.com", "bert@example.com"} {
 		clitest.Must(t, old.Addr, "record", "withdraw", withdrawn, "newsletter/email")
 		if out, err := runScript(t, folder, "set -e\n"+move, "CONSENTD_ADDR="+old.Addr); err != nil {
-			t.Fatalf("%v\n%s", err, out)
+			t.Fatalf("migration script failed: %v\n%s", err, out)
 		}
 		clitest.CheckWithdrawn(t, fresh.Addr, []string{withdrawn})
 	}
 }
 
-// TestPrometheusAcceptsPages gives promtool the settings of deploy/monitoring/README.md, and the
-// queries of docs/comparing.md.
+// TestPrometheusAcceptsPages uses promtool to validate the configuration in
+// deploy/monitoring/README.md and the queries in docs/comparing.md.
 func TestPrometheusAcceptsPages(t *testing.T) {
 	t.Parallel()
 	lookRuntime(t, "promtool")
@@ -316,12 +318,12 @@ func TestPrometheusAcceptsPages(t *testing.T) {
 		}
 	}
 	if rules.Len() == 0 {
-		t.Fatal("docs/comparing.md has no queries")
+		t.Fatal("found no PromQL queries in docs/comparing.md")
 	}
 	writeProgram(t, folder, "queries.yml", "groups: [{name: page, rules: ["+rules.String()+"]}]")
 
 	const script = "promtool check config prometheus.yml && promtool check rules queries.yml"
 	if out, err := runScript(t, folder, script); err != nil {
-		t.Errorf("%v\n%s", err, out)
+		t.Errorf("promtool check failed: %v\n%s", err, out)
 	}
 }

@@ -26,16 +26,16 @@ import (
 	"github.com/consentd/consentd/server"
 )
 
-// outboxExample is the outbox of one language with an application around it, from testdata/outbox.
-// The application reads lines such as "anna NOTICE TOKEN ads=true stats=false", and stores the
-// choices, if there are any. It answers each line with the customer's pending choices, and adds
-// "rejected" for an invalid form.
+// outboxExample runs one language's example outbox inside a test application from testdata/outbox.
+// The application reads lines such as "anna NOTICE TOKEN ads=true stats=false" and stores any
+// choices. It responds to each line with the customer's pending choices, plus "rejected" if the
+// form is invalid.
 type outboxExample struct {
 	language   string
 	folder     string
 	env        []string
 	node       *cluster.Node
-	grpc, http string // the addresses of its server
+	grpc, http string // server addresses
 
 	appCommand []string
 	input      io.Writer
@@ -46,7 +46,7 @@ type outboxExample struct {
 	worker        *exec.Cmd
 }
 
-// newOutboxExample installs the programs of a language.
+// newOutboxExample installs the example programs for a language.
 func newOutboxExample(t *testing.T, language string) *outboxExample {
 	t.Helper()
 	o := &outboxExample{
@@ -83,7 +83,7 @@ func (o *outboxExample) start(t *testing.T) {
 	})
 }
 
-// install puts the programs into the folder, and returns their commands.
+// install copies the programs to the example's directory and returns their command lines.
 func (o *outboxExample) install(t *testing.T, language string) (app, worker []string) {
 	t.Helper()
 	add := func(example, application string) {
@@ -121,8 +121,8 @@ func (o *outboxExample) install(t *testing.T, language string) (app, worker []st
 	return []string{program}, []string{program, o.grpc}
 }
 
-// compileWithJavaClient compiles the Java files in a folder, and returns the command that runs
-// one of their classes.
+// compileWithJavaClient compiles the Java files in a directory and returns the command prefix for
+// running one of the classes.
 func compileWithJavaClient(t *testing.T, folder string) (java []string) {
 	t.Helper()
 	javac := lookRuntime(t, "javac")
@@ -136,7 +136,8 @@ func compileWithJavaClient(t *testing.T, folder string) (java []string) {
 	return []string{lookRuntime(t, "java"), "-cp", ".:" + driver}
 }
 
-// nodeWithSQLite returns a Node that is new enough for the outbox. The oldest supported one isn't.
+// nodeWithSQLite returns a Node binary with node:sqlite, which the outbox needs and the oldest
+// supported Node version lacks.
 func nodeWithSQLite(t *testing.T) string {
 	t.Helper()
 	for _, node := range []string{lookRuntime(t, "node"), "node24"} {
@@ -148,7 +149,7 @@ func nodeWithSQLite(t *testing.T) string {
 	return ""
 }
 
-// command returns a command that appends its errors to the log.
+// command returns a command whose stderr is appended to the log file.
 func (o *outboxExample) command(t *testing.T, words []string) *exec.Cmd {
 	t.Helper()
 	log, err := os.OpenFile(filepath.Join(o.folder, "log"), os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
@@ -178,7 +179,7 @@ func (o *outboxExample) submit(t *testing.T, customer string, choices ...string)
 	return o.post(t, postedForm{customer: customer, choices: choices})
 }
 
-// postedForm is a submission with the hidden fields of its page.
+// postedForm is a form submission, including its hidden fields.
 type postedForm struct {
 	customer string
 	notice   int
@@ -186,19 +187,19 @@ type postedForm struct {
 	choices  []string
 }
 
-// post is submit for a whole form.
+// post is like submit, but takes a complete form.
 func (o *outboxExample) post(t *testing.T, f postedForm) []string {
 	t.Helper()
 	words := append([]string{f.customer, fmt.Sprint(f.notice), f.token}, f.choices...)
 	fmt.Fprintln(o.input, strings.Join(words, " "))
 	line, err := o.output.ReadString('\n')
 	if err != nil {
-		t.Fatalf("storing %+v: %v", f, err)
+		t.Fatalf("failed to read the response to form %+v: %v", f, err)
 	}
 	return slices.Sorted(strings.FieldsSeq(line))
 }
 
-// waitUntilPending waits until the customer's pending choices are the given ones.
+// waitUntilPending waits until the customer's pending choices equal want.
 func (o *outboxExample) waitUntilPending(t *testing.T, customer string, want ...string) {
 	t.Helper()
 	o.waitFor(t, fmt.Sprintf("the pending choices of %s to be %v", customer, want), func() bool {
@@ -255,7 +256,7 @@ func kill(cmd *exec.Cmd) {
 	_ = cmd.Wait()
 }
 
-// writeFault decides what happens to a write: an error instead of the write, or after it.
+// writeFault injects an error before or after a write is applied.
 type writeFault interface {
 	before(w consent.Write) error
 	after() error
@@ -278,7 +279,7 @@ func (r faultyRecords) Write(ctx context.Context, w consent.Write) (consent.Writ
 	return result, r.fault.after()
 }
 
-// changedOutboxPolicy has a new notice for ads, and the new purpose offers.
+// changedOutboxPolicy bumps the notice version of "ads" and adds the purpose "offers".
 const changedOutboxPolicy = `purposes:
   ads: {bases: [consent], notice: {current: 2, min_material: 2}}
   stats: {bases: [consent]}

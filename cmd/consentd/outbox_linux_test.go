@@ -9,7 +9,7 @@ import (
 	"github.com/consentd/consentd/internal/test/testlong"
 )
 
-// TestOutboxOnPostgreSQL runs the property test with the manual's table and program.
+// TestOutboxOnPostgreSQL runs the property test with the schema and program from the docs.
 func TestOutboxOnPostgreSQL(t *testing.T) {
 	testlong.Skip(t)
 	t.Parallel()

@@ -54,7 +54,7 @@ type randomFaults struct {
 	crashes int
 }
 
-// errInjected is an error that no client retries by itself, so the outbox has to.
+// errInjected isn't retried by any client library, so the outbox must retry the write.
 var errInjected = errors.New("injected fault")
 
 func (f *randomFaults) before(w consent.Write) error {
@@ -74,7 +74,7 @@ func (f *randomFaults) before(w consent.Write) error {
 	return nil
 }
 
-// after loses acknowledgements, so that recorded forms are delivered again.
+// after drops acknowledgements, so that recorded forms are redelivered.
 func (f *randomFaults) after() error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -92,12 +92,13 @@ func (f *randomFaults) after() error {
 	return nil
 }
 
-// visitors generates random forms, and tracks the answers that their last clicks demand.
+// visitors generates random form submissions and tracks the decision expected after each customer's
+// last click.
 type visitors struct {
 	random *rand.Rand
 	posted []postedForm
-	spent  map[[2]string]bool   // by token and permission
-	want   map[[2]string]string // by customer and permission, under changedOutboxPolicy
+	spent  map[[2]string]bool   // keyed by token and permission
+	want   map[[2]string]string // keyed by customer and permission; assumes changedOutboxPolicy
 }
 
 // next returns a submission from a page with the given notice and permissions, or from an old page.
@@ -110,9 +111,9 @@ func (v *visitors) next(notice int, permissions []string) postedForm {
 
 	switch percent := v.random.IntN(100); {
 	case len(v.posted) == 0:
-	case percent < 20: // a reload
+	case percent < 20: // page reload
 		form = v.posted[v.random.IntN(len(v.posted))]
-	case percent < 30: // the Back button, and other choices
+	case percent < 30: // Back button, then different choices
 		form = v.posted[v.random.IntN(len(v.posted))]
 		form.choices = nil
 	case percent < 65:
@@ -145,7 +146,7 @@ func (v *visitors) track(form postedForm) {
 		case v.spent[click]:
 		case name != "ads" || form.notice == 2:
 			v.want[answer] = "CONSENT"
-		case v.want[answer] != "CONSENT": // a yes to the old notice doesn't end a valid consent
+		case v.want[answer] != "CONSENT": // consent to an old notice doesn't replace a valid consent
 			v.want[answer] = "NOTICE_OUTDATED"
 		}
 		v.spent[click] = true
@@ -201,7 +202,7 @@ func testLastClickWins(t *testing.T, o *outboxExample) {
 	}
 }
 
-// fullDisk rejects consents while it is true.
+// fullDisk rejects writes that contain a consent while its flag is set.
 type fullDisk struct{ atomic.Bool }
 
 func (f *fullDisk) before(w consent.Write) error {
@@ -213,7 +214,8 @@ func (f *fullDisk) before(w consent.Write) error {
 
 func (*fullDisk) after() error { return nil }
 
-// TestOutboxNeverDelaysOptOuts queues forms that can't be delivered, for a while or for ever.
+// TestOutboxNeverDelaysOptOuts checks that opt-outs aren't blocked by queued forms that are
+// temporarily or permanently undeliverable.
 func TestOutboxNeverDelaysOptOuts(t *testing.T) {
 	t.Parallel()
 	forEachOutbox(t, func(t *testing.T, o *outboxExample) {
@@ -268,7 +270,7 @@ func testInvalidForms(t *testing.T, o *outboxExample, sdk *client.Client) {
 		{customer: "eva", choices: []string{"ads=false", "Stats=true"}},
 		{customer: "eva", choices: []string{"ads/=false"}},
 	}
-	if o.language != "go" { // Go's types exclude these
+	if o.language != "go" { // Go's type system rules out these forms
 		forms = append(forms,
 			postedForm{customer: "eva", choices: []string{"ads=false", "stats=on"}},
 			postedForm{customer: "eva", choices: no, notice: -1})
@@ -279,7 +281,7 @@ func testInvalidForms(t *testing.T, o *outboxExample, sdk *client.Client) {
 		}
 	}
 
-	released := `{"ads": false, "stats": true}` // as the examples of 0.7.0 stored it
+	released := `{"ads": false, "stats": true}` // the format written by the 0.7.0 examples
 	if o.language == "java" {
 		released = "ads=false stats=true"
 	}
@@ -318,7 +320,8 @@ func (f *crashAfterConsent) after() error {
 	return nil
 }
 
-// TestOutboxCrashRepeatsNoOlderOptOut kills the worker before it can mark a yes as delivered.
+// TestOutboxCrashRepeatsNoOlderOptOut kills the worker before it can mark a consent as delivered.
+// The restarted worker must not replay an older opt-out.
 func TestOutboxCrashRepeatsNoOlderOptOut(t *testing.T) {
 	testlong.Skip(t)
 	t.Parallel()
@@ -333,7 +336,7 @@ func TestOutboxCrashRepeatsNoOlderOptOut(t *testing.T) {
 
 		wantAnswer(t, sdk, "anna", "ads", "CONSENT")
 		if got := fault.laterOptOuts.Load(); got != 0 {
-			t.Errorf("opt-outs sent after the yes = %d, want 0", got)
+			t.Errorf("got %d opt-outs after the consent, want 0", got)
 		}
 	})
 }

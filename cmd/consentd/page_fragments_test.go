@@ -1,7 +1,6 @@
 package main
 
-// These tests check the lines of code on the pages that aren't whole programs, and the examples
-// that the READMEs of the clients link.
+// These tests check the code snippets in the docs and the examples linked from the client READMEs.
 
 import (
 	"fmt"
@@ -20,7 +19,7 @@ import (
 	"github.com/consentd/consentd/internal/test/testexec"
 )
 
-// fragments returns the blocks of a page that are marked with a language.
+// fragments returns the fenced code blocks in a page that are tagged with language.
 func fragments(t *testing.T, page, language string) (blocks []string) {
 	t.Helper()
 	block := regexp.MustCompile("(?s)```" + language + "\n(.*?)```")
@@ -28,34 +27,34 @@ func fragments(t *testing.T, page, language string) (blocks []string) {
 		blocks = append(blocks, found[1])
 	}
 	if len(blocks) == 0 {
-		t.Fatalf("%s has no lines in %s", page, language)
+		t.Fatalf("%s has no %s code blocks", page, language)
 	}
 	return blocks
 }
 
-// examplePrograms returns the paths of the examples for the package of a language.
+// examplePrograms returns the paths of the example programs for a language's client package.
 func examplePrograms(t *testing.T, language string) []string {
 	t.Helper()
 	paths, err := filepath.Glob(filepath.Join(checkout(t), "examples", "packages", language, "*"))
 	if err != nil || len(paths) == 0 {
-		t.Fatalf("there are no examples in %s: %v", language, err)
+		t.Fatalf("found no %s examples: %v", language, err)
 	}
 	return paths
 }
 
-// mustRun runs a command in a folder, and returns its output.
+// mustRun runs a command in a directory and returns its output.
 func mustRun(t *testing.T, folder, command string, args ...string) string {
 	t.Helper()
 	cmd := testexec.CommandContext(t.Context(), command, args...)
 	cmd.Dir = folder
 	out, err := cmd.CombinedOutput()
 	if err != nil {
-		t.Fatalf("%s: %v:\n%s", cmd, err, out)
+		t.Fatalf("command %s failed: %v\n%s", cmd, err, out)
 	}
 	return string(out)
 }
 
-// TestTypesOfPythonExamples checks the programs that the pages link, and the README's lines.
+// TestTypesOfPythonExamples type-checks the Python examples and the README snippets.
 func TestTypesOfPythonExamples(t *testing.T) {
 	t.Parallel()
 	folder := t.TempDir()
@@ -65,8 +64,8 @@ func TestTypesOfPythonExamples(t *testing.T) {
 	checkPythonTypes(t, "../../examples/comparing", "../../examples/packages/python", folder)
 }
 
-// TestLinesOfPythonReadme runs the README's lines after its first program.
-func TestLinesOfPythonReadme(t *testing.T) {
+// TestPythonReadmeSnippets appends the README's snippets to its first program and runs the result.
+func TestPythonReadmeSnippets(t *testing.T) {
 	t.Parallel()
 	python, program := lookRuntime(t, "/usr/bin/python3"), firstProgram(t, "python")
 	for _, lines := range fragments(t, "clients/python/README.md", "python")[1:] {
@@ -79,15 +78,15 @@ func TestLinesOfPythonReadme(t *testing.T) {
 
 	got := mustRun(t, program.installWithServer(t), python, program.name)
 	const want = "Chosen for you\n" +
-		"Chosen for you, because of CONSENT\nNot counted: NO_CONSENT\n" + // checks
-		"user-42\n" + // the audience
-		"Chosen for you\nuser-42\n" // asyncio
+		"Chosen for you, because of CONSENT\nNot counted: NO_CONSENT\n" + // check snippet
+		"user-42\n" + // audience snippet
+		"Chosen for you\nuser-42\n" // asyncio snippet
 	if got != want {
-		t.Errorf("the program printed %q, want %q", got, want)
+		t.Errorf("README program output = %q, want %q", got, want)
 	}
 }
 
-// javaScriptNames declares what the lines in the README take from the application.
+// javaScriptNames declares the application identifiers that the README snippets use.
 const javaScriptNames = `
 declare const consentd: import('consentd').Consentd, Consentd: typeof import('consentd').Consentd;
 declare const customer: string, customers: string[], cookies: { visitor?: string };
@@ -96,13 +95,13 @@ declare function send(customer: string): Promise<void>;
 declare function showRecommendations(): void;
 `
 
-// TestTypesOfJavaScriptExamples checks the programs that the README links, and its own lines.
+// TestTypesOfJavaScriptExamples type-checks the JavaScript examples and the README snippets.
 func TestTypesOfJavaScriptExamples(t *testing.T) {
 	t.Parallel()
 	tsc, folder := lookRuntime(t, "tsc"), t.TempDir()
 	installClient(t, "javascript", folder)
 
-	// Each fragment is a function, so that it may use await and has names of its own.
+	// Wrap each snippet in an async function, so that it can use await and has its own scope.
 	var readme strings.Builder
 	for _, lines := range fragments(t, "clients/javascript/README.md", "javascript") {
 		fmt.Fprintf(&readme, "(async () => {\n%s})();\n", lines)
@@ -136,12 +135,13 @@ func TestTypesOfPHPExamples(t *testing.T) {
 
 		text := readCheckout(t, "examples/packages/php/"+filepath.Base(path))
 		if !strings.Contains(text, "declare(strict_types=1);") {
-			t.Errorf("%s lacks strict_types", path)
+			t.Errorf("%s is missing declare(strict_types=1)", path)
 		}
 	}
 }
 
-// phpNames defines what the lines in the README take from the application. A warning fails the run.
+// phpNames defines the application identifiers that the README snippets use. It also makes PHP
+// warnings fatal.
 const phpNames = `
 set_error_handler(fn (int $level, string $text): never => throw new ErrorException($text));
 $customer = 'user-42';
@@ -149,14 +149,14 @@ $customers = [$customer];
 function send(string $customer): void {}
 `
 
-// TestLinesOfPHPReadme runs the README's lines after its first program.
-func TestLinesOfPHPReadme(t *testing.T) {
+// TestPHPReadmeSnippets appends the README's snippets to its first program and runs the result.
+func TestPHPReadmeSnippets(t *testing.T) {
 	t.Parallel()
 	php, program := lookRuntime(t, "php"), firstProgram(t, "php")
 	program.text += phpNames
 	for _, lines := range fragments(t, "clients/php/README.md", "php")[1:] {
 		if strings.Contains(lines, "fallbacks:") {
-			// These lines name other machines, so PHP only compiles them.
+			// This snippet connects to remote hosts, so compile it without running it.
 			lines = "if (false) {\n" + lines + "}\n"
 		}
 		program.text += lines
@@ -164,11 +164,11 @@ func TestLinesOfPHPReadme(t *testing.T) {
 
 	out := mustRun(t, program.installWithServer(t), php, program.name)
 	if want := "Chosen for you, because of CONSENT"; !strings.Contains(out, want) {
-		t.Errorf("the program printed %q, want %q in it", out, want)
+		t.Errorf("README program output = %q, want it to contain %q", out, want)
 	}
 }
 
-// goNames declares what the lines in docs/sdk.md take from the application, or from each other.
+// goNames declares identifiers that the snippets in docs/sdk.md use without defining.
 const goNames = `
 import ("context"; "errors"; "net/http"; "slices"; "time")
 
@@ -187,12 +187,12 @@ func send(string) {}
 func personalize() {}
 `
 
-// TestTypesOfSDKPage checks the Go lines of docs/sdk.md against the SDK.
+// TestTypesOfSDKPage type-checks the Go snippets in docs/sdk.md against the SDK.
 func TestTypesOfSDKPage(t *testing.T) {
 	t.Parallel()
 	goTool := lookRuntime(t, "go")
 
-	// The first block has the imports. Each other one becomes a function.
+	// The first block contains the imports. Each remaining block is wrapped in a function.
 	blocks := pageBlocks(t, "docs/sdk.md", "(")
 	var source strings.Builder
 	source.WriteString("package page\n" + blocks[0] + goNames)
@@ -204,7 +204,7 @@ func TestTypesOfSDKPage(t *testing.T) {
 	positions := token.NewFileSet()
 	file, err := parser.ParseFile(positions, "sdk.go", source.String(), 0)
 	if err != nil {
-		t.Fatalf("%v in\n%s", err, &source)
+		t.Fatalf("failed to parse the snippets: %v\n%s", err, &source)
 	}
 
 	openExport := func(path string) (io.ReadCloser, error) {
@@ -214,16 +214,17 @@ func TestTypesOfSDKPage(t *testing.T) {
 	config := types.Config{
 		Importer: importer.ForCompiler(positions, "gc", openExport),
 		Error: func(err error) {
-			// A fragment may leave the use of a result to the reader.
+			// Snippets are allowed to have unused variables.
 			if !strings.Contains(err.Error(), "declared and not used") {
 				t.Error(err)
 			}
 		},
 	}
-	_, _ = config.Check("page", positions, []*ast.File{file}, nil) // Error gets each fault
+	_, _ = config.Check("page", positions, []*ast.File{file}, nil) // errors go to config.Error
 }
 
-// TestProxiesPageQuotesItsExamples checks that each line on the page is in a complete example.
+// TestProxiesPageQuotesItsExamples checks that every config line quoted in docs/proxies.md appears
+// in the corresponding example file.
 func TestProxiesPageQuotesItsExamples(t *testing.T) {
 	const page = "docs/proxies.md"
 	yaml := fragments(t, page, "yaml")
@@ -237,7 +238,7 @@ func TestProxiesPageQuotesItsExamples(t *testing.T) {
 		for line := range strings.Lines(lines) {
 			line, _, _ = strings.Cut(line, " # ")
 			if line = strings.TrimSpace(line); !strings.Contains(text, line+"\n") {
-				t.Errorf("%s lacks the line %q of %s", example, line, page)
+				t.Errorf("%s is missing the line %q quoted in %s", example, line, page)
 			}
 		}
 	}

@@ -12,13 +12,15 @@ import (
 	"github.com/consentd/consentd/internal/test/testnet"
 )
 
-// These tests run the commands that pages have for production. Loopback addresses take the place of
-// the machines, and a folder that of /etc/consentd.
+// These tests run the documented production commands, with loopback addresses in place of the hosts
+// and a temporary directory in place of /etc/consentd.
 
-// productionSite is a folder with the keys, certificates and callers of deploy/README.md.
+// productionSite is a directory with the keys, certificates and callers file described in
+// deploy/README.md.
 type productionSite struct{ folder string }
 
-// newProductionSite makes the files. The certificates are valid for all of the addresses.
+// newProductionSite creates the site's files. The certificates are valid for all addresses in
+// addrs.
 func newProductionSite(t *testing.T, addrs ...string) productionSite {
 	t.Helper()
 	lookRuntime(t, "openssl")
@@ -40,23 +42,24 @@ func newProductionSite(t *testing.T, addrs ...string) productionSite {
 	return site
 }
 
-// run runs a script in the folder, and returns its output. A denial is no failure.
+// run runs a script in the site's directory and returns its output. The exit code for a denial
+// isn't treated as a failure.
 func (s productionSite) run(t *testing.T, script string) string {
 	t.Helper()
 	out, err := runScript(t, s.folder, "trap '[ $? = 3 ] || exit 1' ERR\n"+script+"\ntrue")
 	if err != nil {
-		t.Fatalf("%s: %v\n%s", script, err, out)
+		t.Fatalf("script %q failed: %v\n%s", script, err, out)
 	}
 	return out
 }
 
-// start starts a command of serve or sidecar, without waiting. The further flags take the place of
-// the page's "…".
+// start launches a serve or sidecar command without waiting for readiness. The extra flags replace
+// the "…" in the documented command.
 func (s productionSite) start(t *testing.T, command string, more ...string) *clitest.ServerProcess {
 	t.Helper()
 	args := strings.Fields(strings.ReplaceAll(command, "…", ""))[1:]
 
-	// The process has another working directory, so the names of files become whole paths.
+	// The process runs in a different working directory, so make file paths absolute.
 	for i, arg := range args {
 		if _, err := os.Stat(filepath.Join(s.folder, arg)); err == nil {
 			args[i] = filepath.Join(s.folder, arg)
@@ -66,20 +69,20 @@ func (s productionSite) start(t *testing.T, command string, more ...string) *cli
 	return clitest.Plain.Start(t, "", append(args, more...)...)
 }
 
-// cutAtCommand cuts a block of commands into those before a command, the command with its further
-// lines, and those after it.
+// cutAtCommand splits a script around the named command. The returned command includes its
+// continuation lines.
 func cutAtCommand(t *testing.T, block, name string) (before, command, after string) {
 	t.Helper()
 	before, rest, found := strings.Cut(strings.ReplaceAll(block, "\\\n", ""), name)
 	if !found {
-		t.Fatalf("%s is missing in\n%s", name, block)
+		t.Fatalf("command %q not found in:\n%s", name, block)
 	}
 	flags, after, _ := strings.Cut(rest, "\n")
 	return before, name + flags, after
 }
 
-// TestClusterAndSidecarOfPages forms the cluster of docs/operating.md, and asks it through the
-// sidecar of docs/sidecar.md.
+// TestClusterAndSidecarOfPages bootstraps the cluster from docs/operating.md and queries it through
+// the sidecar from docs/sidecar.md.
 func TestClusterAndSidecarOfPages(t *testing.T) {
 	t.Parallel()
 	addrs := []string{testnet.FreeAddress(t), testnet.FreeAddress(t), testnet.FreeAddress(t)}
@@ -119,12 +122,12 @@ func TestClusterAndSidecarOfPages(t *testing.T) {
 
 	out := site.run(t, "consentd check anna@example.com newsletter/email --addr "+socket)
 	if !strings.Contains(out, "WITHDRAWN") {
-		t.Errorf("the sidecar answers:\n%s", out)
+		t.Errorf("check through the sidecar = %q, want WITHDRAWN", out)
 	}
 }
 
-// TestCallersOfSecurityPage starts the servers of docs/security.md, and asks them with the page's
-// token and with its certificate.
+// TestCallersOfSecurityPage starts a server as described in docs/security.md, and authenticates to
+// it with a token and with a client certificate.
 func TestCallersOfSecurityPage(t *testing.T) {
 	t.Parallel()
 	const page = "docs/security.md"
@@ -148,7 +151,7 @@ func TestCallersOfSecurityPage(t *testing.T) {
 
 	for _, check := range []string{checkByToken, checkByCertificate} {
 		if out := site.run(t, check); !strings.Contains(out, "NO_CONSENT") {
-			t.Errorf("%s answers:\n%s", check, out)
+			t.Errorf("output of %q = %q, want NO_CONSENT", check, out)
 		}
 	}
 }

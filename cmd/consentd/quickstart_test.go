@@ -15,7 +15,7 @@ import (
 	"github.com/consentd/consentd/internal/test/testnet"
 )
 
-// pageBlock matches the commands of a page, which are indented, and its programs with their names.
+// pageBlock matches either an indented command block or a program listing with its file name.
 var pageBlock = regexp.MustCompile(
 	"(?m)^(?:(?:    .*\n)+|.*(?i:save this as) `([A-Za-z.]+)`(?s:.*?)```[a-z]+\n(?s:(.*?\n))```\n)")
 
@@ -43,9 +43,9 @@ func TestReadmeProgram(t *testing.T) {
 		"Chosen for you")
 }
 
-// TestReadmeMeasures runs the README's benchmark for a moment. Any verdict will do, because other
+// TestReadmeBenchmark runs the README's benchmark briefly. Any verdict is accepted, because other
 // tests keep the machine busy.
-func TestReadmeMeasures(t *testing.T) {
+func TestReadmeBenchmark(t *testing.T) {
 	testlong.Skip(t)
 	t.Parallel()
 	command := pageBlocks(t, "README.md", "consentd bench")[0]
@@ -53,12 +53,13 @@ func TestReadmeMeasures(t *testing.T) {
 
 	out, err := runScript(t, clitest.ShortDir(t), command+" --duration 3s --subjects 100")
 	if !regexp.MustCompile(`\b(PASS|FAIL|UNDECIDED)\b`).MatchString(out) {
-		t.Errorf("%s has no verdict: %v\n%s", command, err, out)
+		t.Errorf("%s printed no verdict (error %v), want PASS, FAIL or UNDECIDED:\n%s",
+			command, err, out)
 	}
 }
 
-// TestGettingStarted runs the quickstart in each language. The commands of the next two pages
-// follow the one in Python.
+// TestGettingStarted runs the quickstart in each language. For Python, it continues with the
+// commands in docs/events.md and docs/checks.md.
 func TestGettingStarted(t *testing.T) {
 	t.Parallel()
 	quickstart := inlineExamples(t, readCheckout(t, "docs/quickstart.md"))
@@ -84,7 +85,8 @@ func TestGettingStarted(t *testing.T) {
 			if language == "Python" {
 				page += readCheckout(t, "docs/events.md") + readCheckout(t, "docs/checks.md")
 
-				// The copied worker needs the test's address too, which replaces the second one here.
+				// The copied worker needs the test's address too. runPageText substitutes that
+				// address into the replacement part of this sed command.
 				page = strings.Replace(page, "python3 outbox.py &",
 					"sed -i.old 's/127[.]0[.]0[.]1:7436/127.0.0.1:7436/' outbox.py; python3 outbox.py &", 1)
 				wants = append(wants, "NO_CONSENT", "ALLOW CONSENT", "WITHDRAWN", "user-7 is allowed")
@@ -99,7 +101,7 @@ func TestGettingStarted(t *testing.T) {
 	}
 }
 
-// TestPagesQuoteTheirPrograms checks that the lines on a page are those that the tests run.
+// TestPagesQuoteTheirPrograms checks that snippets in the docs match the tested example programs.
 func TestPagesQuoteTheirPrograms(t *testing.T) {
 	block := regexp.MustCompile("(?s)```[a-z]+\n(.*?)```")
 	indentation := regexp.MustCompile(`(?m)^[ \t]+`)
@@ -110,17 +112,17 @@ func TestPagesQuoteTheirPrograms(t *testing.T) {
 		_, section, _ := strings.Cut(readCheckout(t, tt.page), tt.heading)
 		quote := block.FindStringSubmatch(indentation.ReplaceAllString(section, ""))
 		if quote == nil {
-			t.Fatalf("%s has no lines of a program below %q", tt.page, tt.heading)
+			t.Fatalf("%s has no code block under the heading %q", tt.page, tt.heading)
 		}
 
 		program := indentation.ReplaceAllString(readCheckout(t, tt.program), "")
 		if !strings.Contains(program, quote[1]) {
-			t.Errorf("%s lacks the lines of %s:\n%s", tt.program, tt.page, quote[1])
+			t.Errorf("%s is missing the snippet quoted in %s:\n%s", tt.program, tt.page, quote[1])
 		}
 	}
 }
 
-// TestComparing runs docs/comparing.md.
+// TestComparing runs the commands in docs/comparing.md.
 func TestComparing(t *testing.T) {
 	t.Parallel()
 	runPage(t, "comparing.md", "", "\nOnly `visitor-1` gets",
@@ -133,9 +135,9 @@ func TestComparing(t *testing.T) {
 		"visitor-3 gets a contextual ad", "visitor-4 gets a contextual ad", "WITHDRAWN")
 }
 
-// runPage runs the commands and programs of a page in an empty folder, with other ports, and the
-// module of this checkout. It begins at one text of the page and stops before another, and runs the
-// last commands. The output has to contain the given texts, in this order.
+// runPage runs the commands and programs of a docs page in an empty directory, using free ports and
+// this checkout's module. It runs the part between the markers from and until, followed by the
+// script last. The output must contain the strings in wants, in order.
 func runPage(t *testing.T, name, from, until, last string, wants ...string) {
 	t.Helper()
 	text, err := os.ReadFile("../../docs/" + name)
@@ -145,18 +147,18 @@ func runPage(t *testing.T, name, from, until, last string, wants ...string) {
 	_, page, begins := strings.Cut(string(text), from)
 	page, _, ends := strings.Cut(page, until)
 	if !begins || !ends {
-		t.Fatalf("the page lacks %q or %q", from, until)
+		t.Fatalf("%s is missing the marker %q or %q", name, from, until)
 	}
 
 	runPageText(t, page, last, wants...)
 }
 
-// runPageText is runPage for a given text.
+// runPageText is like runPage, but takes the page's contents.
 func runPageText(t *testing.T, page, last string, wants ...string) {
 	t.Helper()
 	python := lookRuntime(t, "/usr/bin/python3")
 
-	// The reader starts this server in a separate terminal.
+	// The docs start this server in a separate terminal, so run it in the background.
 	page = regexp.MustCompile(`(?m)^    \S*consentd serve --dev .*`).ReplaceAllString(page,
 		"$0 >log 2>&1 &\n    until grep -qs 'is ready' log; do kill -0 $$! || exit; sleep 0.1; done")
 
@@ -168,7 +170,7 @@ func runPageText(t *testing.T, page, last string, wants ...string) {
 		"127.0.0.1:7446", testnet.FreeAddress(t),
 	).Replace(page)
 
-	// The programs give a check some milliseconds, which a busy machine may exceed.
+	// Raise the examples' 50 ms check timeouts, which a busy machine may exceed.
 	page = strings.NewReplacer(
 		"timeout=0.05", "timeout=30", "timeout: 0.05", "timeout: 30", "timeout: 50 ", "timeout: 30000 ",
 		"50*time.Millisecond", "30*time.Second", "ofMillis(50)", "ofSeconds(30)",
@@ -206,16 +208,16 @@ func runPageText(t *testing.T, page, last string, wants ...string) {
 		"CONSENTD_OPS_LISTEN=127.0.0.1:0", "PYTHONPATH="+module+"/clients/python",
 		"CONSENTD="+module, "CONSENTD_URL=http://"+api,
 	)
-	shell.WaitDelay = time.Minute // for output, if the servers go on
+	shell.WaitDelay = time.Minute // in case leftover servers keep the output pipe open
 	out, err := shell.CombinedOutput()
 	if err != nil {
-		t.Errorf("%v", err)
+		t.Errorf("documented commands failed: %v", err)
 	}
 	rest := string(out)
 	for _, want := range wants {
 		_, after, found := strings.Cut(rest, want)
 		if !found {
-			t.Fatalf("%q is missing in\n%s", want, out)
+			t.Fatalf("output is missing %q, or has it out of order:\n%s", want, out)
 		}
 		rest = after
 	}

@@ -17,7 +17,7 @@ import (
 	"github.com/consentd/consentd/internal/test/testnet"
 )
 
-// comparedReleases are the releases whose tests and outputs are compared with today's code.
+// comparedReleases lists the releases whose tests and outputs are compared with the current code.
 var comparedReleases = []string{released.Fifth, released.Sixth, released.Seventh, released.Last}
 
 func releasedSources(t *testing.T, commit string) (dir string) {
@@ -32,11 +32,12 @@ func releasedSources(t *testing.T, commit string) (dir string) {
 	return dir
 }
 
-// TestReleasedClientTests runs the tests of a release against today's client packages. The examples
-// of the Go SDK run against today's server too. The SDK's other tests use its unexported names.
+// TestReleasedClientTests runs each release's tests against the current client packages. The Go SDK
+// examples also run against the current server. The other SDK tests are excluded because they use
+// unexported names.
 //
-// It isn't parallel, because the released tests have timeouts of a second. Among this package's
-// compilers and JVMs, a process may get no CPU time for that long.
+// The test isn't parallel, because the released tests have one-second timeouts, and this package's
+// compilers and JVMs can starve a process of CPU time for that long.
 func TestReleasedClientTests(t *testing.T) {
 	for _, commit := range comparedReleases {
 		t.Run(commit, func(t *testing.T) {
@@ -55,12 +56,13 @@ func TestReleasedClientTests(t *testing.T) {
 	}
 }
 
-// releasedClientTests matches the tests of the API in the folder clients. The others there test the
-// timing on bad networks, or the checkout.
+// releasedClientTests matches the API tests in the clients directory. The other tests there cover
+// timing on unreliable networks, or the repository itself.
 const releasedClientTests = `^Test(Clients|SDK|Python|JavaScript|Java|` +
 	`PHP(Ids|BadRows|Doubts|NamesFromRequests|ListsWithGaps))$`
 
-// replaceClientPackages puts today's client packages among the tests of a release.
+// replaceClientPackages replaces the client packages in a release's sources with the current
+// versions, keeping the release's tests.
 func replaceClientPackages(t *testing.T, sources string) {
 	t.Helper()
 	today, old := filepath.Join("..", "..", "clients"), filepath.Join(sources, "clients")
@@ -73,11 +75,11 @@ func replaceClientPackages(t *testing.T, sources string) {
 		}
 	}
 
-	// The package for JavaScript shares its folder with its tests.
+	// The JavaScript package shares a directory with its tests.
 	manifest := readText(t, filepath.Join(today, "javascript", "package.json"))
 	files := clitest.Decode[struct{ Files []string }](t, manifest).Files
 	if len(files) == 0 {
-		t.Fatal("package.json names no files")
+		t.Fatal("package.json has an empty \"files\" list")
 	}
 	for _, name := range append(files, "package.json") {
 		writeText(t, filepath.Join(old, "javascript", name),
@@ -85,25 +87,26 @@ func replaceClientPackages(t *testing.T, sources string) {
 	}
 }
 
-// amendments change lines of released tests, such as those that expect an error for a call that
-// works today. An amendment must never hide that a working call fails, or has another result.
+// amendments are patches to released tests, for example where a test expects an error from a call
+// that now succeeds. An amendment must never hide a failure or a changed result of a call that used
+// to work.
 var amendments = []struct{ file, old, new string }{
-	// Since 0.5.0, a large integer is an id. Only a large float has lost digits.
+	// Since 0.5.0, large integers are valid IDs. Only large floats lose precision.
 	{"clients/python/consentd_test.py", "1.5, 1 << 53,", "1.5, 2.0 ** 53,"},
 	{"clients/python/consentd_test.py", "True, -1 << 53,", "True, -2.0 ** 53,"},
-	// 0.5.0 refused a segment of mappings and tables, which 0.4.0 took.
+	// 0.5.0 rejected mappings and tables as segment input, although 0.4.0 accepted them.
 	{
 		"clients/python/tables_test.py", "for call in self.client.segment, self.client.reasons:",
 		"for call in [self.client.reasons]:",
 	},
-	// Comparisons are dropped after a fixed second. On an overloaded machine, the test would then
-	// wait for them forever. From 0.7.0 on, the test begins with its own remedy.
+	// Comparisons are dropped after a fixed one-second timeout, so on an overloaded machine the
+	// test would wait for them forever. Since 0.7.0, the test includes its own workaround.
 	{
 		"clients/javascript/consentd.test.js", "by their results', async (t) => {\n  const",
 		"by their results', async (t) => { const wait = setTimeout; " +
 			"t.mock.method(globalThis, 'setTimeout', (f, ms) => wait(f, 30 * ms));\n  const",
 	},
-	// The test of bundles lists the files of the package, as a bundler would find them.
+	// The bundling test hardcodes the package files that a bundler would discover.
 	{
 		"clients/javascript/consentd.test.js", "'server.js'].map(wrap)",
 		"'server.js', 'form.js', 'stream.js', 'stream-lines.js'].map(wrap)",
@@ -113,7 +116,7 @@ var amendments = []struct{ file, old, new string }{
 		"clients/javascript/consentd.test.js", "Denied }, client)",
 		"Denied, FormError: client.FormError }, client)",
 	},
-	// The clients have no circuit breaker, so they send the checks that it failed.
+	// The current clients have no circuit breaker, so they send checks that used to fail fast.
 	{
 		"clients/cases.json", `the next ones fail at once",` + "\n" +
 			`    "call": "allowed", "times": 6`,
@@ -148,12 +151,12 @@ func amendReleasedTests(t *testing.T, sources string) {
 	}
 }
 
-// overlaidDir is the folder of today's module in which the Go files of a release appear. A module
-// of their own couldn't use today's packages from the build cache.
+// overlaidDir is the directory in the current module where a release's Go files are overlaid. A
+// separate module couldn't reuse the current packages from the build cache.
 const overlaidDir = "internal/released"
 
-// writeOverlay returns a file for go's flag -overlay. It adds the external tests of a release to
-// today's module, with the release's own test helpers.
+// writeOverlay writes a file for the go command's -overlay flag and returns its path. The overlay
+// adds a release's external tests and test helpers to the current module.
 func writeOverlay(t *testing.T, sources string) (path string) {
 	t.Helper()
 	root, err := filepath.Abs(filepath.Join("..", ".."))
@@ -169,7 +172,7 @@ func writeOverlay(t *testing.T, sources string) (path string) {
 	} {
 		names, err := fs.Glob(os.DirFS(sources), pattern)
 		if err != nil || len(names) == 0 {
-			t.Fatalf("the release has no %s (%v)", pattern, err)
+			t.Fatalf("no files in the release match %s: %v", pattern, err)
 		}
 		for _, name := range names {
 			file := filepath.Join(sources, name)
@@ -185,8 +188,8 @@ func writeOverlay(t *testing.T, sources string) (path string) {
 	return clitest.WriteFile(t, "overlay.json", string(text))
 }
 
-// runReleasedTests builds the tests in a folder of a release with today's packages, and runs those
-// that match a pattern in that folder.
+// runReleasedTests builds a release's tests in dir against the current packages, and runs the tests
+// that match pattern.
 func runReleasedTests(t *testing.T, sources, overlay, dir, pattern string) {
 	t.Helper()
 	program := filepath.Join(t.TempDir(), "released.test")
@@ -194,16 +197,17 @@ func runReleasedTests(t *testing.T, sources, overlay, dir, pattern string) {
 		"-vet=off", "-ldflags=-w", "-overlay", overlay, "-o", program,
 		"github.com/consentd/consentd/"+overlaidDir+"/"+dir)
 	if out, err := build.CombinedOutput(); err != nil {
-		t.Fatalf("the release's tests don't compile: %v\n%s", err, out)
+		t.Fatalf("failed to compile the release's tests: %v\n%s", err, out)
 	}
 
-	// Without a timeout of its own, a test that hangs would end this package without its output.
+	// Set an explicit timeout. Otherwise a hung test would time out this package, and its output
+	// would be lost.
 	run := testexec.CommandContext(t.Context(), program,
 		"-test.v", "-test.timeout=10m", "-test.run", pattern)
 	run.Dir = filepath.Join(sources, dir)
 	out, err := run.CombinedOutput()
 	if err != nil || !strings.Contains(string(out), "--- PASS") {
-		t.Fatalf("the release's tests fail: %v\n%s", err, out)
+		t.Fatalf("the release's tests did not pass: %v\n%s", err, out)
 	}
 	for line := range strings.Lines(string(out)) {
 		if strings.Contains(line, "--- SKIP") {
@@ -259,7 +263,7 @@ try {
 `},
 }
 
-// TestReleasedClientPackages runs the client packages of a release against today's server.
+// TestReleasedClientPackages runs each release's client packages against the current server.
 func TestReleasedClientPackages(t *testing.T) {
 	t.Parallel()
 	for _, commit := range comparedReleases {
@@ -281,7 +285,7 @@ func TestReleasedClientPackages(t *testing.T) {
 					out, err := cmd.Output()
 					want := "CONSENT\nanna-" + language + "\nWITHDRAWN\n"
 					if err != nil || string(out) != want {
-						t.Errorf("printed %q, want %q (%v)", out, want, err)
+						t.Errorf("program output = %q, %v, want %q", out, err, want)
 					}
 				})
 			}

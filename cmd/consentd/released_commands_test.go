@@ -15,9 +15,9 @@ import (
 	"github.com/consentd/consentd/internal/test/testwait"
 )
 
-// everydayCommands is a script whose piped output and exit codes must stay as released. SHOP is the
-// release's example shop, and TEMP a folder of the run. The answers are undisputed ones, because a
-// corrected answer is no break.
+// everydayCommands is a script whose piped output and exit codes must stay backward compatible.
+// SHOP is the release's example shop directory, and TEMP is a temporary directory. The script
+// covers only uncontroversial decisions, because fixing a wrong decision isn't a breaking change.
 const everydayCommands = `
 policy validate SHOP/policy.yaml
 policy apply TEMP/policy.yaml
@@ -58,14 +58,15 @@ check cara@example.com newsletter/email
 check dora@example.com newsletter/email
 `
 
-// backupCommands decode stored records and events. Command lines before 0.5.0 can't read today's
-// events.
+// backupCommands decode stored records and events. CLI versions before 0.5.0 can't read the current
+// event format.
 const backupCommands = `
 cluster backup TEMP/online.backup -o json
 cluster inspect TEMP/online.backup -o json
 `
 
-// offlineCommands run after the replica has stopped. Its key is outside of its data directory.
+// offlineCommands run after the replica has stopped. The replica's pseudonym key is stored outside
+// its data directory.
 const offlineCommands = `
 cluster backup TEMP/offline.backup --data-dir TEMP/data -o json
 cluster force-new --data-dir TEMP/data --yes -o json
@@ -77,8 +78,8 @@ purposes:
   statistics: {bases: [legitimate_interest], assessment: LIA-1, notice_at_collection: true}
 `
 
-// TestReleasedCommands runs a script with a release, and expects the same results from today's
-// server, with either command line.
+// TestReleasedCommands runs the scripts with each release, and expects the same results from the
+// current server with both the released CLI and the current CLI.
 func TestReleasedCommands(t *testing.T) {
 	t.Parallel()
 	for _, commit := range comparedReleases {
@@ -103,8 +104,8 @@ func TestReleasedCommands(t *testing.T) {
 				t.Run(name, func(t *testing.T) {
 					for i, got := range runEverydayCommands(t, with, shop) {
 						if err := want[i].checkKeptBy(got); err != nil {
-							t.Errorf("consentd %s: %v\nreleased: %+v\ntoday: %+v",
-								got.command, err, want[i].Result, got.Result)
+							t.Errorf("consentd %s differs from the release: %v\nwant: "+
+								"%+v\ngot:  %+v", got.command, err, want[i].Result, got.Result)
 						}
 					}
 				})
@@ -113,14 +114,14 @@ func TestReleasedCommands(t *testing.T) {
 	}
 }
 
-// programs are the versions that take part in a run of the scripts.
+// programs selects the consentd version that runs each script.
 type programs struct {
 	commandLine clitest.Program // runs everydayCommands
 	backup      clitest.Program // runs backupCommands
-	server      clitest.Program // serves, and runs offlineCommands
+	server      clitest.Program // runs the server and offlineCommands
 }
 
-// commandResult is the result of a line of a script.
+// commandResult is the result of one command in a script.
 type commandResult struct {
 	clitest.Result
 	command   string
@@ -150,7 +151,7 @@ func runEverydayCommands(t *testing.T, with programs, shop string) (results []co
 			var got clitest.Result
 			testwait.For(t, "a fresh answer to "+command, func() bool {
 				got = program.Run(t, env, strings.Fields(expand.Replace(command))...)
-				return !strings.Contains(got.Stderr, "(STALE)") // as on a busy machine
+				return !strings.Contains(got.Stderr, "(STALE)") // can happen on a busy machine
 			})
 			got.Stdout = shorten.Replace(got.Stdout)
 			results = append(results, commandResult{got, command, isOffline})
@@ -164,15 +165,15 @@ func runEverydayCommands(t *testing.T, with programs, shop string) (results []co
 	return results
 }
 
-// checkKeptBy returns an error if a script that reads a released result can't read today's. Today's
-// output may have further fields, and further columns behind the released ones.
+// checkKeptBy returns an error if got isn't backward compatible with the released result. The
+// current output may add fields and trailing columns.
 func (want commandResult) checkKeptBy(got commandResult) error {
 	switch {
 	case want.isOffline && want.Code != 0:
-		// 0.5.0 asks for the key, which 0.4.0 didn't need.
+		// 0.5.0 requires the pseudonym key for offline commands, whereas 0.4.0 didn't.
 		return nil
 	case got.Code != want.Code:
-		return fmt.Errorf("the exit code is %d, and was %d", got.Code, want.Code)
+		return fmt.Errorf("exit code = %d, want %d", got.Code, want.Code)
 	case strings.HasSuffix(want.command, "-o json"):
 		return checkJSONKept(want.Stdout, got.Stdout)
 	default:
@@ -180,7 +181,7 @@ func (want commandResult) checkKeptBy(got commandResult) error {
 	}
 }
 
-// withoutVolatile replaces the text that differs between runs, and the padding of columns.
+// withoutVolatile normalizes column padding and any text that differs between runs.
 func withoutVolatile(text string) string {
 	for _, p := range volatileText {
 		text = p.pattern.ReplaceAllString(text, p.shown)
@@ -194,13 +195,13 @@ func checkLinesKept(want, got string) error {
 	wantLines := strings.Split(withoutVolatile(want), "\n")
 	gotLines := strings.Split(withoutVolatile(got), "\n")
 	if len(gotLines) != len(wantLines) {
-		return fmt.Errorf("there are %d lines, and were %d", len(gotLines), len(wantLines))
+		return fmt.Errorf("got %d lines, want %d", len(gotLines), len(wantLines))
 	}
 
 	for i, line := range wantLines {
 		wantCells, gotCells := columnGap.Split(line, -1), columnGap.Split(gotLines[i], -1)
 		if !slices.Equal(wantCells, gotCells[:min(len(wantCells), len(gotCells))]) {
-			return fmt.Errorf("line %d is %q, and was %q", i+1, gotLines[i], line)
+			return fmt.Errorf("line %d = %q, want %q", i+1, gotLines[i], line)
 		}
 	}
 	return nil
@@ -216,17 +217,17 @@ func checkJSONKept(want, got string) error {
 	return checkValueKept("", wantValue, gotValue)
 }
 
-// unstableFields are the fields of which only the type stays. They describe the run or the
-// storage, or are prose.
+// unstableFields lists the fields that are compared by type only. Their values depend on the run or
+// the storage format, or are free text.
 var unstableFields = []string{
 	"bytes", "cluster_id", "epoch", "etag", "failed", "index", "link", "message", "number",
 	"old_cluster_id", "revision", "steps",
 }
 
-// checkValueKept compares two decoded values of JSON. The path has the names of their fields.
+// checkValueKept compares two decoded JSON values. The path argument is their dotted field path.
 func checkValueKept(path string, want, got any) (err error) {
 	if fmt.Sprintf("%T", got) != fmt.Sprintf("%T", want) {
-		return fmt.Errorf("%s is %#v, and was %#v", path, got, want)
+		return fmt.Errorf("field %s = %#v, want %#v", path, got, want)
 	}
 	if slices.Contains(unstableFields, strings.TrimPrefix(filepath.Ext(path), ".")) {
 		return nil
@@ -237,21 +238,21 @@ func checkValueKept(path string, want, got any) (err error) {
 		for name, value := range want {
 			field, isThere := got.(map[string]any)[name]
 			if !isThere {
-				return fmt.Errorf("%s.%s is missing", path, name)
+				return fmt.Errorf("field %s.%s is missing", path, name)
 			}
 			err = errors.Join(err, checkValueKept(path+"."+name, value, field))
 		}
 	case []any:
 		items := got.([]any)
 		if len(items) != len(want) {
-			return fmt.Errorf("%s has %d items, and had %d", path, len(items), len(want))
+			return fmt.Errorf("field %s has %d items, want %d", path, len(items), len(want))
 		}
 		for i := range want {
 			err = errors.Join(err, checkValueKept(path, want[i], items[i]))
 		}
 	default:
 		if withoutVolatile(fmt.Sprint(got)) != withoutVolatile(fmt.Sprint(want)) {
-			return fmt.Errorf("%s is %#v, and was %#v", path, got, want)
+			return fmt.Errorf("field %s = %#v, want %#v", path, got, want)
 		}
 	}
 	return err

@@ -19,9 +19,9 @@ import (
 	"github.com/consentd/consentd/internal/test/testnet"
 )
 
-// TestReleasedData opens the data directories and backups that each release has written. Every
-// replica must give the answers and events that a release gives for the same data. The script
-// testdata/releases/record.sh describes the data.
+// TestReleasedData opens data directories and backups written by each release. Every replica must
+// return the same decisions and events as a release does for that data. See
+// testdata/releases/record.sh for how the data is generated.
 func TestReleasedData(t *testing.T) {
 	testlong.Skip(t)
 	t.Parallel()
@@ -31,7 +31,7 @@ func TestReleasedData(t *testing.T) {
 			released.Fifth, released.Sixth, released.Seventh)
 	}
 
-	// The releases take turns, because each needs seven processes.
+	// The releases are tested sequentially, because each needs seven processes.
 	for _, release := range releases {
 		t.Run(release, func(t *testing.T) {
 			recorded := filepath.Join("testdata", "releases", release)
@@ -69,12 +69,13 @@ func unpackRecorded(t *testing.T, archive string) (dir string) {
 	t.Helper()
 	dir = t.TempDir()
 	if out, err := exec.Command("tar", "-xzf", archive, "-C", dir).CombinedOutput(); err != nil {
-		t.Fatalf("unpacking %s: %v: %s", archive, err, out)
+		t.Fatalf("failed to unpack %s: %v: %s", archive, err, out)
 	}
 	return dir
 }
 
-// launchRecorded starts replicas at new addresses, with the directories n1, n2 and so on in data.
+// launchRecorded starts replicas on new addresses, using the data directories data/n1, data/n2 and
+// so on.
 func launchRecorded(t *testing.T, data, key string, replicas int) *clitest.Cluster {
 	t.Helper()
 	c := clitest.Plain.NewCluster(t)
@@ -94,7 +95,7 @@ func launchRecorded(t *testing.T, data, key string, replicas int) *clitest.Clust
 	return c
 }
 
-// checkRecorded compares a replica's answers and events with a file.
+// checkRecorded compares a replica's decisions and events with a golden file.
 func checkRecorded(t *testing.T, m *clitest.Member, file string) {
 	t.Helper()
 	text, err := os.ReadFile(file)
@@ -111,12 +112,13 @@ func checkRecorded(t *testing.T, m *clitest.Member, file string) {
 	ids = slices.Compact(ids)
 	got := describePeople(t, m, ids)
 	if diff := cmp.Diff(want, got); diff != "" {
-		t.Errorf("replica %s (-released +got):\n%s\nits log:\n%s", m.ID, diff, m.Log.Text.String())
+		t.Errorf("replica %s: decisions and events mismatch (-want +got):\n%s\nreplica log:\n%s",
+			m.ID, diff, m.Log.Text.String())
 	}
 }
 
-// describePeople returns a sorted line for each answer and event. The lines have no revisions or
-// positions, because an upgrade may change them.
+// describePeople returns one line per decision and event, sorted. It omits revisions and positions,
+// because an upgrade may change them.
 func describePeople(t *testing.T, m *clitest.Member, ids []string) (lines []string) {
 	t.Helper()
 	type answers struct {
@@ -126,7 +128,7 @@ func describePeople(t *testing.T, m *clitest.Member, ids []string) (lines []stri
 		Events []struct{ Event map[string]any }
 	}
 
-	// After this answer, the replica has applied the whole log.
+	// A fully consistent check ensures that the replica has applied the whole log.
 	waitForReply[answers](t, m, "check", ids[0], "--fully-consistent")
 
 	for _, id := range ids {
@@ -150,10 +152,10 @@ func describePeople(t *testing.T, m *clitest.Member, ids []string) (lines []stri
 	return lines
 }
 
-// waitForReply repeats a command until the replica answers it, and returns the decoded output.
+// waitForReply retries a command until the replica responds, and returns the decoded output.
 func waitForReply[T any](t *testing.T, m *clitest.Member, args ...string) T {
 	t.Helper()
-	const denied = 3 // the exit code of a check with a denial
+	const denied = 3 // exit code of a denied check
 	args = append(args, "-o", "json")
 
 	for began := time.Now(); ; time.Sleep(clitest.PollInterval) {
@@ -162,7 +164,8 @@ func waitForReply[T any](t *testing.T, m *clitest.Member, args ...string) T {
 			return clitest.Decode[T](t, got.Stdout)
 		}
 		if time.Since(began) > clitest.Timeout {
-			t.Fatalf("%s doesn't answer %v: %s\n%s", m.ID, args, got.Stderr, m.Log.Text.String())
+			t.Fatalf("timed out waiting for %s to respond to %v: %s\n%s",
+				m.ID, args, got.Stderr, m.Log.Text.String())
 		}
 	}
 }

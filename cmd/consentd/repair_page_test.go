@@ -17,7 +17,7 @@ import (
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
-// repairTests has the test of each section of docs/repair.md that has commands.
+// repairTests maps each section of docs/repair.md that contains commands to its test.
 var repairTests = map[string]func(*repair){
 	"Replace a failed replica": (*repair).deadReplica,
 	"Loss of quorum":           (*repair).lostMajority,
@@ -26,7 +26,7 @@ var repairTests = map[string]func(*repair){
 	"Replica divergence":       (*repair).differentRecords,
 }
 
-// repairCommands returns the commands of docs/repair.md by section, in their order.
+// repairCommands returns the commands in docs/repair.md in order, keyed by section heading.
 func repairCommands(t *testing.T) map[string][]string {
 	t.Helper()
 	page, err := os.ReadFile("../../docs/repair.md")
@@ -53,15 +53,16 @@ func TestRepairPage(t *testing.T) {
 			t.Parallel()
 			test, found := repairTests[heading]
 			if !found {
-				t.Fatalf("no test runs %q", commands)
+				t.Fatalf("repairTests has no entry for the section with commands %q", commands)
 			}
 			test(newRepair(t, commands))
 		})
 	}
 }
 
-// TestGivingUpLostWrites runs the last command of its section, in place of the others.
-func TestGivingUpLostWrites(t *testing.T) {
+// TestDiscardLostWrites runs only the last command of the "Lost writes" section, which discards
+// the lost writes instead of recovering them.
+func TestDiscardLostWrites(t *testing.T) {
 	testlong.Skip(t)
 	t.Parallel()
 	commands := repairCommands(t)["Lost writes"]
@@ -71,10 +72,11 @@ func TestGivingUpLostWrites(t *testing.T) {
 	r.waitNoAnswer(r.n2.Addr)
 
 	r.run(r.n1, r.n2, r.commands...)
-	r.waitAnswer(r.n3.Addr, "anna", "ALLOW") // her withdrawal is given up
+	r.waitAnswer(r.n3.Addr, "anna", "ALLOW") // Anna's withdrawal is discarded
 }
 
-// TestLostWritesWithoutMajority has the voter with the withdrawal win the election. The others stop.
+// TestLostWritesWithoutMajority lets the only voter that has the withdrawal win the election. The
+// other two voters then shut down.
 func TestLostWritesWithoutMajority(t *testing.T) {
 	testlong.SkipUnlessFull(t)
 	t.Parallel()
@@ -107,7 +109,7 @@ func TestLostWritesWithoutMajority(t *testing.T) {
 // repairedPermission needs a consent, but no double opt-in.
 const repairedPermission = "newsletter/phone"
 
-// repair is a cluster of three in which Anna has consented, and the commands that repair it.
+// repair holds a three-node cluster in which Anna has consented, and the recovery commands to test.
 type repair struct {
 	*clitest.Cluster
 	t          *testing.T
@@ -118,7 +120,7 @@ type repair struct {
 
 func newRepair(t *testing.T, commands []string) *repair {
 	t.Helper()
-	c := clitest.Plain.Cluster(t, 3, "--election-timeout", "500ms") // for a busy machine
+	c := clitest.Plain.Cluster(t, 3, "--election-timeout", "500ms") // tolerate a busy machine
 	t.Cleanup(func() { logMembersIfFailed(t, c) })
 	r := &repair{
 		Cluster: c, t: t, n1: c.Members[0], n2: c.Members[1], n3: c.Members[2], commands: commands,
@@ -129,7 +131,7 @@ func newRepair(t *testing.T, commands []string) *repair {
 	return r
 }
 
-// logMembersIfFailed shows what the last process of each member has logged.
+// logMembersIfFailed prints the log of each member's most recent process if the test failed.
 func logMembersIfFailed(t *testing.T, c *clitest.Cluster) {
 	t.Helper()
 	if !t.Failed() {
@@ -137,7 +139,7 @@ func logMembersIfFailed(t *testing.T, c *clitest.Cluster) {
 	}
 	for _, m := range c.Members {
 		m.Kill(t)
-		t.Logf("the log of %s:\n%s", m.ID, m.Log.Text.String())
+		t.Logf("log of replica %s:\n%s", m.ID, m.Log.Text.String())
 	}
 }
 
@@ -149,7 +151,8 @@ func (r *repair) deadReplica() {
 	r.waitAnswer(r.n2.Addr, "anna", "WITHDRAWN")
 }
 
-// lostMajority gives two voters old copies. The removals that they advise would need a leader.
+// lostMajority restarts two voters from stale copies of their data. Their errors suggest removing
+// them, but that would require a leader.
 func (r *repair) lostMajority() {
 	copies := []string{r.copyData(r.n2), r.copyData(r.n3)}
 	r.withdraw(r.n1.Addr, "anna")
@@ -167,7 +170,8 @@ func (r *repair) lostMajority() {
 	}
 	status := r.waitStatus(r.n1, "force-new --data-dir "+r.n1.Data)
 	if strings.Contains(status, "cluster remove") {
-		r.t.Errorf("the status advises a removal, which needs a leader:\n%s", status)
+		r.t.Errorf("cluster status suggests \"cluster remove\" although there is no leader:\n%s",
+			status)
 	}
 
 	r.n1.Stop(r.t)
@@ -177,13 +181,13 @@ func (r *repair) lostMajority() {
 	r.waitAnswer(r.n3.Addr, "anna", "WITHDRAWN")
 }
 
-// lostWrites also has sidecars: one that runs at the loss, one that starts later, and one of
-// release 0.4.0.
+// lostWrites tests recovery from lost writes with three sidecars: one started before the loss is
+// detected, one started afterwards, and one from release 0.4.0.
 func (r *repair) lostWrites() {
 	r.forkWithOldCopy()
 	upstream := r.n2.Addr + "," + r.n3.Addr
 	older := clitest.FifthRelease
-	if _, err := older(); err != nil { // in short tests, and without the history
+	if _, err := older(); err != nil { // unavailable with -short or without git history
 		older = clitest.Plain
 	}
 	early, released := clitest.Plain.Sidecar(r.t, upstream), older.Sidecar(r.t, upstream)
@@ -228,8 +232,8 @@ func (r *repair) clone() {
 	r.waitAnswer(clone.Addr, "anna", "WITHDRAWN")
 }
 
-// differentRecords leaves the mark with which a replica stops after two comparisons, because these
-// take minutes.
+// differentRecords simulates divergence by writing the marker file directly. A replica normally
+// writes it and stops after two failed comparisons, which take minutes.
 func (r *repair) differentRecords() {
 	r.n1.Stop(r.t)
 	mark := []byte("the records of this replica differ from those of most voters")
@@ -249,15 +253,17 @@ func (r *repair) differentRecords() {
 	r.waitAnswer(r.n1.Addr, "anna", "WITHDRAWN")
 }
 
-// forkWithOldCopy has n1 and n3 acknowledge Anna's withdrawal while n2 is down. Then n1 stops, and
-// n3 gets an old copy of its data. n2 and n3 go on without that withdrawal, and record Bert's.
+// forkWithOldCopy makes n1 and n3 acknowledge Anna's withdrawal while n2 is down. It then stops n1
+// and rolls n3 back to an old copy of its data. n2 and n3 continue without that withdrawal, and
+// record Bert's.
 func (r *repair) forkWithOldCopy(beforeWithdrawal ...func()) {
 	r.n2.Stop(r.t)
 	old := r.copyData(r.n3)
 
-	// The others may use n1's terms again. If one log then ended with an index and a term that the
-	// other has too, they would seem to match, and only the comparison of records would find the loss,
-	// minutes later. So n1's log gets longer than theirs, before its term is raised.
+	// n2 and n3 may reuse n1's terms. If one log then ended at an index and term that the other log
+	// also contains, the logs would appear to match, and only the record comparison would detect
+	// the loss, minutes later. To avoid that, make n1's log longer than theirs before raising its
+	// term.
 	for i := range 40 {
 		r.withdraw(r.n1.Addr, fmt.Sprint("other-", i))
 	}
@@ -279,15 +285,15 @@ func (r *repair) forkWithOldCopy(beforeWithdrawal ...func()) {
 	r.waitAnswer(r.n2.Addr, "bert", "WITHDRAWN")
 }
 
-// outvote starts n1 after the others have passed its term. It finds their log without its writes,
-// and stops.
+// outvote starts n1 after the other voters have reached a higher term. n1 detects that their log
+// lacks its writes, and shuts down.
 func (r *repair) outvote() {
 	r.raiseTerm(r.n2, r.n3, r.forkTerm+1)
 	r.n1.Launch(r.t)
 	r.wantStop(r.n1, "lost acknowledged writes")
 }
 
-// raiseTerm has two voters lead by turns until they have reached a term.
+// raiseTerm transfers leadership back and forth between two voters until they reach term.
 func (r *repair) raiseTerm(a, b *clitest.Member, term uint64) {
 	testwait.For(r.t, "a higher term", func() bool {
 		a, b = b, a
@@ -300,7 +306,7 @@ func (r *repair) status(m *clitest.Member) clitest.ClusterState {
 	return r.WaitStatus(r.t, m, "a status", func(clitest.ClusterState) bool { return true })
 }
 
-// run runs commands of the page on the machine of one replica, with the address of another.
+// run runs documented commands using one replica's data directory and another replica's address.
 func (r *repair) run(on, asked *clitest.Member, commands ...string) {
 	r.t.Helper()
 	script := strings.NewReplacer(
@@ -308,11 +314,11 @@ func (r *repair) run(on, asked *clitest.Member, commands ...string) {
 		"/etc/consentd/pseudonym.key", r.Key,
 	).Replace("set -ex\n" + strings.Join(commands, "\n"))
 	if out, err := runScript(r.t, r.Dir, script, "CONSENTD_ADDR="+asked.Addr); err != nil {
-		r.t.Fatalf("%v\n%s", err, out)
+		r.t.Fatalf("repair commands failed: %v\n%s", err, out)
 	}
 }
 
-// copyData returns a copy of a replica's data, and starts the replica again.
+// copyData stops a replica, copies its data directory and restarts it. It returns the copy's path.
 func (r *repair) copyData(m *clitest.Member) (dir string) {
 	m.Stop(r.t)
 	dir = filepath.Join(r.t.TempDir(), "copy")
@@ -323,7 +329,7 @@ func (r *repair) copyData(m *clitest.Member) (dir string) {
 	return dir
 }
 
-// replace starts replicas with empty data directories, and waits until the cluster is whole again.
+// replace starts replicas with empty data directories and waits for three healthy voters.
 func (r *repair) replace(members ...*clitest.Member) {
 	for _, m := range members {
 		m.Data = r.t.TempDir()
@@ -343,7 +349,8 @@ func (r *repair) wantStop(m *clitest.Member, reason string) {
 		}
 	})
 	if code := m.Wait(r.t); code != 1 || !strings.Contains(m.Log.Text.String(), reason) {
-		r.t.Fatalf("%s ended with %d, and doesn't say %q:\n%s", m.ID, code, reason, m.Log.Text.String())
+		r.t.Fatalf("%s exited with code %d, want 1 and %q in the log:\n%s",
+			m.ID, code, reason, m.Log.Text.String())
 	}
 }
 
@@ -352,7 +359,7 @@ func (r *repair) withdraw(addr, subject string) {
 	clitest.Must(r.t, addr, "record", "withdraw", subject, repairedPermission)
 }
 
-// waitAnswer waits until the output of a check, or its error, has a text.
+// waitAnswer waits until the stdout or stderr of a check contains text.
 func (r *repair) waitAnswer(addr, subject, text string) {
 	r.t.Helper()
 	testwait.For(r.t, addr+" to say "+text+" about "+subject, func() bool {
@@ -366,7 +373,8 @@ func (r *repair) waitNoAnswer(addr string) {
 	r.waitAnswer(addr, "anna", "consentd cluster restore lost.backup --replace")
 }
 
-// wantNoDecisions asks about Anna in all other ways than by a plain check.
+// wantNoDecisions verifies that no variant of a check returns a decision for Anna. It doesn't cover
+// the plain check.
 func (r *repair) wantNoDecisions(addr string) {
 	r.t.Helper()
 	list := clitest.WriteFile(r.t, "ids.txt", "anna\n")
@@ -379,13 +387,15 @@ func (r *repair) wantNoDecisions(addr string) {
 	} {
 		got := clitest.Ask(r.t, addr, command...)
 		if !strings.Contains(got.Stderr, "answers no check") {
-			r.t.Errorf("%q at %s: %+v", command, addr, got)
+			r.t.Errorf("%q on %s = %+v, want an error containing \"answers no check\"",
+				command, addr, got)
 		}
 	}
 
 	preview := clitest.Ask(r.t, addr, "record", "withdraw", "anna", repairedPermission, "--dry-run")
 	if strings.Contains(preview.Stdout, "ALLOW") {
-		r.t.Errorf("a preview at %s shows an answer:\n%s", addr, preview.Stdout)
+		r.t.Errorf("record withdraw --dry-run on %s printed ALLOW, want no decision:\n%s",
+			addr, preview.Stdout)
 	}
 
 	checks := consentv1.NewPermissionServiceClient(clitest.Dial(r.t, addr))
@@ -394,11 +404,12 @@ func (r *repair) wantNoDecisions(addr string) {
 		Questions:   []*consentv1.CheckQuestion{{Subject: "anna"}},
 	})
 	if !strings.Contains(fmt.Sprint(err), "answers no check") {
-		r.t.Errorf("a batch at %s returns %v", addr, err)
+		r.t.Errorf("BatchCheck() on %s = %v, want an error containing \"answers no check\"",
+			addr, err)
 	}
 }
 
-// waitStatus returns the status once it has a text.
+// waitStatus waits until the output of "cluster status" contains text, and returns that output.
 func (r *repair) waitStatus(m *clitest.Member, text string) (status string) {
 	r.t.Helper()
 	testwait.For(r.t, "the status to say "+text, func() bool {

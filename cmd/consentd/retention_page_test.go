@@ -43,7 +43,7 @@ func TestRetentionPage(t *testing.T) {
 			"OLD="+time.Now().AddDate(-1, 0, 0).Format(time.RFC3339))
 		out, err := shell.CombinedOutput()
 		if err != nil {
-			t.Fatalf("%s: %v:\n%s", commands, err, out)
+			t.Fatalf("script %q failed: %v\n%s", commands, err, out)
 		}
 		return string(out)
 	}
@@ -59,7 +59,7 @@ func TestRetentionPage(t *testing.T) {
 	out := run(apply)
 	for _, want := range []string{want, "forget_after keeps 1 old id", "no longer covers"} {
 		if !strings.Contains(out, want) {
-			t.Errorf("%q is missing in:\n%s", want, out)
+			t.Errorf("policy apply output is missing %q:\n%s", want, out)
 		}
 	}
 
@@ -67,12 +67,12 @@ func TestRetentionPage(t *testing.T) {
 		return strings.Count(reasonOf("expired")+reasonOf("refused"), "NO_CONSENT") >= 2
 	})
 	if out := reasonOf("objected"); !strings.Contains(out, "OBJECTED") {
-		t.Errorf("the objection is gone:\n%s", out)
+		t.Errorf("check after the retention cleanup = %q, want OBJECTED", out)
 	}
 
 	run(pageBlocks(t, page, "--purge")[0])
 	out = run("consentd check anna ads --tenant staging || true")
 	if !strings.Contains(out, "UNKNOWN_TENANT") {
-		t.Errorf("the tenant isn't gone:\n%s", out)
+		t.Errorf("check after purging the tenant = %q, want UNKNOWN_TENANT", out)
 	}
 }

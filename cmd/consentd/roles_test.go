@@ -15,14 +15,14 @@ import (
 	"github.com/consentd/consentd/server/callers"
 )
 
-// The callers with the roles of a sidecar, and of a preference centre.
+// These callers have the roles that a sidecar and a preference centre need.
 const (
 	sidecarCaller = "sidecar"
 	centreCaller  = "centre"
 )
 
-// startWithCallers starts a replica whose callers have one role each, and that name. It returns its
-// address, and the files with their tokens.
+// startWithCallers starts a replica with one caller per role, named after that role. It returns the
+// replica's address and each caller's token file.
 func startWithCallers(t *testing.T) (addr string, tokens map[string]string) {
 	t.Helper()
 	dir := clitest.ShortDir(t)
@@ -65,8 +65,8 @@ func startWithCallers(t *testing.T) (addr string, tokens map[string]string) {
 	return "unix://" + listener.Addr().String(), tokens
 }
 
-// TestCommandsWithOneRole runs commands of callers that may do just that. What a command only adds
-// to its result is left out if the role doesn't cover it.
+// TestCommandsWithOneRole runs each command as a caller with a minimal role. A command omits
+// optional output that the role isn't authorized to read.
 func TestCommandsWithOneRole(t *testing.T) {
 	testlong.Skip(t)
 	t.Parallel()
@@ -77,7 +77,7 @@ func TestCommandsWithOneRole(t *testing.T) {
 	tests := []struct {
 		role, args string
 		code       int
-		stderr     string // part of it; empty for none at all
+		stderr     string // expected substring; empty means no output
 	}{
 		{"policy", "policy apply " + clitest.ShopPolicy, cli.ExitDone, ""},
 		{"policy", "policy apply " + clitest.ShopPolicy + " --etag none", cli.ExitFailed,
@@ -101,7 +101,7 @@ func TestCommandsWithOneRole(t *testing.T) {
 		{"erase", "record erase anna", cli.ExitDone, unseen},
 		{"refuse", "record object anna --all --marketing", cli.ExitDone, unseen},
 		{"refuse", "record grant anna newsletter/email", cli.ExitFailed, "requires record ("},
-		{"refuse", "import " + list + " --permission newsletter/email", cli.ExitDone, ""}, // a "no"
+		{"refuse", "import " + list + " --permission newsletter/email", cli.ExitDone, ""}, // the list contains an opt-out
 		{"check", "check anna newsletter/email -o json", cli.ExitDenied, ""},
 		{"check", "check anna newsletter/pigeon", cli.ExitFailed, "UNKNOWN_PERMISSION"},
 		{"check", "check anna", cli.ExitFailed, "no permissions specified"},
@@ -138,18 +138,20 @@ func TestCommandsWithOneRole(t *testing.T) {
 			}}.Run(t)
 			if got.Code != tt.code || !strings.Contains(got.Stderr, tt.stderr) ||
 				tt.stderr == "" && got.Stderr != "" {
-				t.Errorf("%+v, want exit code %d and %q", got, tt.code, tt.stderr)
+				t.Errorf("Run() = %+v, want exit code %d and stderr containing %q",
+					got, tt.code, tt.stderr)
 			}
 			if got.Code == cli.ExitDone && !strings.Contains(tt.args, "--consents-only") &&
 				strings.Contains(got.Stderr, "PERMISSION_DENIED") {
-				t.Errorf("it tells of what was left out:\n%s", got.Stderr)
+				t.Errorf("stderr of a successful command contains PERMISSION_DENIED:\n%s",
+					got.Stderr)
 			}
 		})
 	}
 }
 
-// TestSidecarWithToken runs a sidecar with a token of its own. It answers checks by that, and
-// passes on everything else with the token of its caller.
+// TestSidecarWithToken runs a sidecar with its own token. The sidecar uses that token to serve
+// checks, and forwards all other requests with the caller's token.
 func TestSidecarWithToken(t *testing.T) {
 	testlong.Skip(t)
 	t.Parallel()
@@ -161,7 +163,7 @@ func TestSidecarWithToken(t *testing.T) {
 	}
 	if got := asRole(addr, "policy", "policy", "apply",
 		clitest.ShopPolicy); got.Code != cli.ExitDone {
-		t.Fatalf("%+v", got)
+		t.Fatalf("policy apply = %+v, want success", got)
 	}
 	sidecar := clitest.Plain.Sidecar(t, addr, "--upstream-token-file", tokens[sidecarCaller])
 	for _, tt := range []struct {
@@ -174,7 +176,7 @@ func TestSidecarWithToken(t *testing.T) {
 		{"read", "subject show anna", cli.ExitDone},
 	} {
 		if got := asRole(sidecar.Addr, tt.role, strings.Fields(tt.args)...); got.Code != tt.code {
-			t.Errorf("%s with the role %q: %+v, want exit code %d", tt.args, tt.role, got, tt.code)
+			t.Errorf("%s with role %q = %+v, want exit code %d", tt.args, tt.role, got, tt.code)
 		}
 	}
 }

@@ -75,8 +75,8 @@ func runJourney(t *testing.T, addr string) {
 		t.Fatal(err)
 	}
 	if diff := cmp.Diff(string(want), text); diff != "" {
-		t.Errorf("the commands print something else (go test -run TestJourney$ -update writes it "+
-			"anew):\n%s", diff)
+		t.Errorf("output mismatch (-want +got); to update, run go test -run TestJourney$ "+
+			"-update:\n%s", diff)
 	}
 }
 
@@ -119,8 +119,8 @@ policy apply testdata/policy_stricter.yaml --dry-run -o json
 check anna@example.com newsletter/email --tenant other
 `
 
-// TestUsage runs invalid command lines: each ends with exit code 2 and a clear message, without any
-// call to a server.
+// TestUsage runs invalid command lines. Each must exit with code 2 and a clear message, without
+// contacting a server.
 func TestUsage(t *testing.T) {
 	tests := []struct {
 		name string
@@ -400,12 +400,11 @@ func TestUsage(t *testing.T) {
 			got := clitest.Run(t, tt.args...)
 			if got.Code != cli.ExitUsage || got.Stdout != "" ||
 				!strings.Contains(got.Stderr, tt.want) {
-				t.Errorf("exit code %d, standard output %q, standard error:\n%s\nwant exit code "+
-					"%d and %q", got.Code, got.Stdout, got.Stderr,
-					cli.ExitUsage, tt.want)
+				t.Errorf("got exit code %d, stdout %q, stderr:\n%s\nwant exit code %d and %q "+
+					"on stderr", got.Code, got.Stdout, got.Stderr, cli.ExitUsage, tt.want)
 			}
 			if !strings.Contains(got.Stderr, "--help'") {
-				t.Errorf("no hint at the help in:\n%s", got.Stderr)
+				t.Errorf("stderr = %q, want it to suggest --help", got.Stderr)
 			}
 		})
 	}
@@ -417,10 +416,8 @@ func TestHelpOfEveryCommand(t *testing.T) {
 	} {
 		got := clitest.Run(t, args...)
 		if got.Code != cli.ExitDone || got.Stdout == "" || got.Stderr != "" {
-			t.Errorf(
-				"consentd %s: exit code %d, standard error %q", strings.Join(args, " "), got.Code,
-				got.Stderr,
-			)
+			t.Errorf("consentd %s: got exit code %d and stderr %q, want 0 and output on "+
+				"stdout only", strings.Join(args, " "), got.Code, got.Stderr)
 		}
 	}
 }
@@ -436,12 +433,13 @@ func TestInterrupted(t *testing.T) {
 		})
 	if code != cli.ExitFailed || stdout.String() != "" ||
 		stderr.String() != "consentd: interrupted\n" {
-		t.Errorf("exit code %d, standard error %q", code, stderr.String())
+		t.Errorf("Run(canceled context) = %d with stderr %q, want ExitFailed and \"consentd: "+
+			"interrupted\"", code, stderr.String())
 	}
 }
 
-// TestCompletionAsksNoServer completes the arguments and flags of all commands: whoever presses Tab
-// doesn't want to wait for a server, or to send it an id.
+// TestCompletionAsksNoServer checks that shell completion of arguments and flags never contacts a
+// server. Pressing Tab must not block on the network or leak an ID.
 func TestCompletionAsksNoServer(t *testing.T) {
 	testlong.Skip(t)
 	listener, err := net.Listen("unix", filepath.Join(clitest.ShortDir(t), "server.sock"))
@@ -468,7 +466,8 @@ func TestCompletionAsksNoServer(t *testing.T) {
 		for _, typed := range []string{"", "a", "--", "--tenant="} {
 			got := clitest.Ask(t, addr, append(append([]string{"__complete"}, path...), typed)...)
 			if got.Code != cli.ExitDone || !completions.MatchString(got.Stdout) {
-				t.Errorf("%s %s: %+v", path, typed, got)
+				t.Errorf("__complete %s %q = %+v, want a valid completion response",
+					path, typed, got)
 			}
 			completed++
 		}
@@ -478,10 +477,10 @@ func TestCompletionAsksNoServer(t *testing.T) {
 	}
 	walk(root.NewCommand(&cli.Context{}), nil)
 	if made := connections.Load(); completed < 100 || made > 0 {
-		t.Errorf("%d completions made %d connections", completed, made)
+		t.Errorf("got %d completions and %d connections, want at least 100 and 0", completed, made)
 	}
 	if clitest.Ask(t, addr, "check", "anna@example.com"); connections.Load() == 0 {
-		t.Error("a check makes no connection that this test sees")
+		t.Error("check opened no connections to the test listener, want at least 1")
 	}
 }
 
@@ -490,23 +489,24 @@ func TestVersion(t *testing.T) {
 		got := clitest.Run(t, word)
 		if got.Code != cli.ExitDone ||
 			!strings.HasPrefix(got.Stdout, "consentd devel (commit unknown, go") {
-			t.Errorf("%s: %+v", word, got)
+			t.Errorf("consentd %s = %+v, want output starting with \"consentd devel (commit "+
+				"unknown\"", word, got)
 		}
 	}
 	if out := clitest.Decode[cli.Version](
 		t, clitest.Run(t, "version", "-o", "json").Stdout,
 	); out.Version != "devel" || out.Go == "" {
-		t.Errorf("%+v", out)
+		t.Errorf("version -o json = %+v, want version \"devel\" and a Go version", out)
 	}
 }
 
-// TestJourneyThroughSidecar uses the same golden file as a replica.
+// TestJourneyThroughSidecar repeats TestJourney through a sidecar, with the same golden file.
 func TestJourneyThroughSidecar(t *testing.T) {
 	t.Parallel()
 	runJourney(t, clitest.Checked.Sidecar(t, clitest.StartServer(t)).Addr)
 }
 
-// TestCommandsOfReleases checks that each command of a release exists, with all its flags.
+// TestCommandsOfReleases checks that every released command and flag still exists.
 func TestCommandsOfReleases(t *testing.T) {
 	t.Parallel()
 	for name, release := range map[string]clitest.Program{"first": clitest.FirstRelease,
@@ -529,7 +529,7 @@ func checkReleasedCommand(t *testing.T, release clitest.Program, cmd *cobra.Comm
 	output := func(args ...string) string {
 		out, err := release.Command(t, args...).Output()
 		if err != nil {
-			t.Fatal(args, err)
+			t.Fatalf("released consentd %v failed: %v", args, err)
 		}
 		return string(out)
 	}
@@ -538,7 +538,7 @@ func checkReleasedCommand(t *testing.T, release clitest.Program, cmd *cobra.Comm
 	_, flags, _ := strings.Cut(output(append(path, "--help")...), "\nFlags:")
 	for _, flag := range listedFlag.FindAllStringSubmatch(flags, -1) {
 		if cmd.Flag(flag[1]) == nil {
-			t.Errorf("%s has no --%s", cmd.CommandPath(), flag[1])
+			t.Errorf("%s is missing the released flag --%s", cmd.CommandPath(), flag[1])
 		}
 	}
 	if !cmd.HasSubCommands() {
@@ -549,7 +549,7 @@ func checkReleasedCommand(t *testing.T, release clitest.Program, cmd *cobra.Comm
 		if sub, _, err := cmd.Find([]string{name}); !isCommand {
 			continue
 		} else if err != nil || sub == cmd {
-			t.Errorf("%s has no command %s", cmd.CommandPath(), name)
+			t.Errorf("%s is missing the released subcommand %s", cmd.CommandPath(), name)
 		} else {
 			checkReleasedCommand(t, release, sub)
 		}

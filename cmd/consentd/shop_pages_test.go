@@ -23,16 +23,16 @@ import (
 
 const shopPages = "../../examples/shop-pages/"
 
-// shopVisitor uses the pages of examples/shop-pages and reads the shop's mails.
+// shopVisitor simulates a user who browses examples/shop-pages and reads the shop's emails.
 type shopVisitor struct {
 	t     *testing.T
-	home  string // the address of the sign-up form
-	mails string // the folder with the mails
-	api   string // consentd's URL for the shop
-	addr  string // that for commands
+	home  string // URL of the sign-up form
+	mails string // directory of sent emails
+	api   string // consentd URL used by the shop
+	addr  string // consentd address used by the CLI
 
 	server  *clitest.ServerProcess
-	restart func() // starts consentd again
+	restart func() // restarts consentd
 	shop    *exec.Cmd
 }
 
@@ -53,7 +53,7 @@ func visitShop(t *testing.T, policy string) *shopVisitor {
 	return v
 }
 
-// startShop starts the example, also once more after its end.
+// startShop starts or restarts the example shop.
 func (v *shopVisitor) startShop() {
 	v.t.Helper()
 	program, err := filepath.Abs(shopPages + "shop.py")
@@ -90,7 +90,7 @@ func (v *shopVisitor) startShop() {
 	})
 }
 
-// log returns what the shop has logged.
+// log returns the contents of the shop's log file.
 func (v *shopVisitor) log() string {
 	text, err := os.ReadFile(filepath.Join(v.mails, "shop.log"))
 	if err != nil {
@@ -99,14 +99,14 @@ func (v *shopVisitor) log() string {
 	return string(text)
 }
 
-// open returns a page.
+// open fetches a URL and returns the response body.
 func (v *shopVisitor) open(link string) string {
 	v.t.Helper()
 	reply, err := http.Get(link)
 	return v.read(reply, err, http.StatusOK)
 }
 
-// submit sends a form, and returns the page after it.
+// submit posts a form, checks the status code, and returns the response body.
 func (v *shopVisitor) submit(link string, status int, fields url.Values) string {
 	v.t.Helper()
 	patient := http.Client{Timeout: 30 * time.Second}
@@ -122,19 +122,20 @@ func (v *shopVisitor) read(reply *http.Response, err error, status int) string {
 	defer reply.Body.Close()
 	page, err := io.ReadAll(reply.Body)
 	if err != nil || reply.StatusCode != status {
-		v.t.Fatalf("%s: %s, want %d: %s", reply.Request.URL.Path, reply.Status, status, page)
+		v.t.Fatalf("status of %s = %s, want %d; body: %s",
+			reply.Request.URL.Path, reply.Status, status, page)
 	}
 	return string(page)
 }
 
-// newestMail returns the last mail of the shop, and the link in its text.
+// newestMail returns the shop's most recent email and the link in its body.
 func (v *shopVisitor) newestMail(to string) (m *mail.Message, link string) {
 	v.t.Helper()
 	names, err := filepath.Glob(filepath.Join(v.mails, "*.eml"))
 	if err != nil || len(names) == 0 {
-		v.t.Fatalf("no mail has arrived: %v", err)
+		v.t.Fatalf("found no sent emails: %v", err)
 	}
-	f, err := os.Open(names[len(names)-1]) // the names are times
+	f, err := os.Open(names[len(names)-1]) // file names are timestamps
 	if err != nil {
 		v.t.Fatal(err)
 	}
@@ -145,12 +146,13 @@ func (v *shopVisitor) newestMail(to string) (m *mail.Message, link string) {
 	text, err := io.ReadAll(m.Body)
 	link = regexp.MustCompile(`http\S+`).FindString(string(text))
 	if err != nil || m.Header.Get("To") != to || link == "" {
-		v.t.Fatalf("a mail to %s, want %s with a link: %s", m.Header.Get("To"), to, text)
+		v.t.Fatalf("got an email to %s, want an email to %s with a link; body: %s",
+			m.Header.Get("To"), to, text)
 	}
 	return m, link
 }
 
-// countMails returns the number of mails that the shop has sent.
+// countMails returns the number of emails that the shop has sent.
 func (v *shopVisitor) countMails() int {
 	v.t.Helper()
 	names, err := filepath.Glob(filepath.Join(v.mails, "*.eml"))
@@ -160,8 +162,8 @@ func (v *shopVisitor) countMails() int {
 	return len(names)
 }
 
-// want waits for a decision about a permission with its reason, because the shop delivers each "no"
-// after its answer.
+// want waits until a check returns the given decision and reason. It polls because the shop
+// delivers opt-outs asynchronously.
 func (v *shopVisitor) want(subject, permission, decision string) {
 	v.t.Helper()
 	testwait.For(v.t, permission+" of "+subject+" to be "+decision, func() bool {
@@ -171,8 +173,9 @@ func (v *shopVisitor) want(subject, permission, decision string) {
 	})
 }
 
-// TestShopPages signs up, confirms, changes preferences and unsubscribes, at last while consentd is
-// down. Opening a link records nothing, and a sale doesn't allow what was refused.
+// TestShopPages signs up, confirms, changes preferences and unsubscribes, the last time while
+// consentd is down. Merely opening a link must not record anything, and a purchase must not
+// override a refusal.
 func TestShopPages(t *testing.T) {
 	t.Parallel()
 	const (
@@ -181,7 +184,7 @@ func TestShopPages(t *testing.T) {
 		consented, refused = "ALLOW CONSENT", "DENY REFUSED"
 	)
 	v := visitShop(t, shopPages+"policy.yaml")
-	v.submit(v.home, http.StatusBadRequest, url.Values{"address": {anna}}) // without the box
+	v.submit(v.home, http.StatusBadRequest, url.Values{"address": {anna}}) // checkbox not ticked
 	v.submit(v.home, http.StatusOK, url.Values{"address": {anna}, "news": {"on"}})
 	_, confirm := v.newestMail(anna)
 	v.open(confirm)
@@ -192,7 +195,7 @@ func TestShopPages(t *testing.T) {
 
 	welcome, preferences := v.newestMail(anna)
 	if page := v.open(preferences); !strings.Contains(page, "anna+r&amp;d@example.com") {
-		t.Errorf("the address isn't there as text: %s", page)
+		t.Errorf("preferences page is missing the HTML-escaped address: %s", page)
 	}
 	v.submit(preferences, http.StatusOK, url.Values{"on": {news}, "was_on": {news}})
 	v.want(anna, news, consented)
@@ -204,26 +207,28 @@ func TestShopPages(t *testing.T) {
 	v.want(anna, invitations, refused)
 
 	if how := welcome.Header.Get("List-Unsubscribe-Post"); how != "List-Unsubscribe=One-Click" {
-		t.Errorf("List-Unsubscribe-Post: %s", how)
+		t.Errorf("List-Unsubscribe-Post header = %q, want \"List-Unsubscribe=One-Click\"", how)
 	}
 	unsubscribe := strings.Trim(welcome.Header.Get("List-Unsubscribe"), "<>")
 	v.open(unsubscribe)
 	if page := v.open(preferences); !strings.Contains(page, `value="`+news+`" checked`) {
-		t.Errorf("opening the link was taken for a withdrawal: %s", page)
+		t.Errorf("newsletter checkbox is unchecked after a GET of the unsubscribe link, want "+
+			"checked: %s", page)
 	}
-	for range 2 { // the second consent mustn't count as a repetition of the first
+	for range 2 { // the second consent must not be treated as a replay
 		v.submit(unsubscribe, http.StatusOK, url.Values{"List-Unsubscribe": {"One-Click"}})
 		v.want(anna, news, "DENY WITHDRAWN")
 		mails := v.countMails()
 		v.submit(confirm, http.StatusBadRequest, nil)
 		if n := v.countMails(); n != mails {
-			t.Errorf("%d mails after the withdrawal", n-mails)
+			t.Errorf("shop sent %d emails after the withdrawal, want 0", n-mails)
 		}
-		// The preferences were opened before, so that the page had ticked the box.
+		// Submit a preferences page that was loaded before the withdrawal, with the box still
+		// checked.
 		page := v.submit(preferences, http.StatusOK, url.Values{"on": {news}, "was_on": {news}})
 		v.want(anna, news, "DENY WITHDRAWN")
-		if !strings.Contains(page, `value="`+news+`">`) { // without "checked"
-			t.Errorf("the saved page doesn't show that the box is off: %s", page)
+		if !strings.Contains(page, `value="`+news+`">`) { // no "checked" attribute
+			t.Errorf("page after saving is missing the unchecked newsletter checkbox: %s", page)
 		}
 		v.submit(preferences, http.StatusOK, url.Values{"on": {news}})
 		v.want(anna, news, consented)
@@ -238,8 +243,8 @@ func TestShopPages(t *testing.T) {
 	v.want(anna, news, "DENY WITHDRAWN")
 }
 
-// TestShopPagesUndelivered unsubscribes while consentd answers checks, but records no withdrawals.
-// Then the shop sends no mail, and shows that the box is off.
+// TestShopPagesUndelivered unsubscribes while consentd serves checks but rejects withdrawals. The
+// shop must stop sending email and show the checkbox as unchecked.
 func TestShopPagesUndelivered(t *testing.T) {
 	t.Parallel()
 	const anna, news = "anna@example.com", "newsletter/email"
@@ -267,17 +272,18 @@ func TestShopPagesUndelivered(t *testing.T) {
 	mails := v.countMails()
 	v.submit(confirm, http.StatusBadRequest, nil)
 	if n := v.countMails(); n != mails {
-		t.Errorf("%d mails after the withdrawal", n-mails)
+		t.Errorf("shop sent %d emails after the withdrawal, want 0", n-mails)
 	}
 	if page := v.open(preferences); !strings.Contains(page, `value="`+news+`">`) {
-		t.Errorf("the page doesn't show that the box is off: %s", page)
+		t.Errorf("preferences page is missing the unchecked newsletter checkbox: %s", page)
 	}
 
-	// The queued withdrawal would cancel a consent that overtakes it.
+	// The shop must reject a new consent, because the queued withdrawal would later cancel it.
 	v.submit(preferences, http.StatusServiceUnavailable, url.Values{"on": {news, "invitations/email"}})
 }
 
-// TestShopPagesPolicy opens the preferences while the policy lacks one of their permissions.
+// TestShopPagesPolicy opens the preferences page when one of its permissions is missing from the
+// policy.
 func TestShopPagesPolicy(t *testing.T) {
 	t.Parallel()
 	const ben = "ben@example.com"
@@ -299,7 +305,7 @@ func TestShopPagesPolicy(t *testing.T) {
 	page := v.read(reply, err, http.StatusInternalServerError)
 	const missing = "invitations/email"
 	if !strings.Contains(page, missing) || !strings.Contains(v.log(), missing) {
-		t.Errorf("the missing permission isn't named: %s", page)
+		t.Errorf("error page or shop log doesn't mention invitations/email; page: %s", page)
 	}
 }
 
@@ -310,6 +316,6 @@ func TestShopPagesTypes(t *testing.T) {
 	out, err := exec.CommandContext(t.Context(), mypy, "--strict", "--cache-dir", os.DevNull,
 		shopPages+"shop.py").CombinedOutput()
 	if err != nil {
-		t.Errorf("%v:\n%s", err, out)
+		t.Errorf("mypy failed: %v\n%s", err, out)
 	}
 }

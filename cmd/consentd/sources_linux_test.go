@@ -20,7 +20,8 @@ import (
 	"github.com/consentd/consentd/internal/test/testwait"
 )
 
-// changeLog is a source of docs/streams.md, to which a shop writes each change of a customer.
+// changeLog is one of the event sources in docs/streams.md. A shop writes each customer update to
+// it.
 type changeLog interface {
 	// recipe returns the commands that record the changes.
 	recipe(t *testing.T) string
@@ -45,7 +46,7 @@ func message(t *testing.T, email string, subscribed bool, at time.Time) []byte {
 	return append(text, '\n')
 }
 
-// fileLog is a file, one change a line.
+// fileLog is a changeLog backed by a file with one change per line.
 type fileLog struct {
 	path  string
 	lines int
@@ -71,18 +72,19 @@ func (l *fileLog) write(t *testing.T, email string, subscribed bool, at time.Tim
 
 func (l *fileLog) last(*testing.T) []string { return []string{fmt.Sprint(l.lines)} }
 
-// kafkaLog is a topic with four partitions, of a broker that an idle producer imitates.
+// kafkaLog is a changeLog backed by a four-partition topic. An idle kcat producer hosts the mock
+// broker.
 type kafkaLog struct {
 	addr     string
 	broker   *exec.Cmd
-	messages [4]int // in each partition
+	messages [4]int // message count per partition
 }
 
 func startKafka(t *testing.T) *kafkaLog {
 	t.Helper()
 	l := &kafkaLog{broker: testexec.Command(lookRuntime(t, "kcat"), "-P", "-b", "127.0.0.1", "-t",
 		"newsletter", "-p", "0", "-X", "test.mock.num.brokers=1", "-d", "mock")}
-	if _, err := l.broker.StdinPipe(); err != nil { // it ends with its input
+	if _, err := l.broker.StdinPipe(); err != nil { // kcat exits when stdin is closed
 		t.Fatal(err)
 	}
 	stderr, err := l.broker.StderrPipe()
@@ -121,14 +123,14 @@ func (l *kafkaLog) write(t *testing.T, email string, subscribed bool, at time.Ti
 	l.produce(t, int(crc32.ChecksumIEEE([]byte(email))%4), message(t, email, subscribed, at))
 }
 
-// produce has a new producer write each line as a message. "KEY|" is a tombstone.
+// produce starts a producer that sends each line as a message. The line "KEY|" is a tombstone.
 func (l *kafkaLog) produce(t *testing.T, partition int, lines []byte) {
 	t.Helper()
 	producer := testexec.Command("kcat", "-P", "-b", l.addr, "-t", "newsletter", "-K", "|", "-Z",
 		"-p", fmt.Sprint(partition))
 	producer.Stdin = bytes.NewReader(lines)
 	if out, err := producer.CombinedOutput(); err != nil {
-		t.Fatalf("%v: %s", err, out)
+		t.Fatalf("kcat producer failed: %v: %s", err, out)
 	}
 	l.messages[partition] += bytes.Count(lines, []byte("\n"))
 }
@@ -142,18 +144,18 @@ func (l *kafkaLog) last(*testing.T) (positions []string) {
 	return positions
 }
 
-// databaseLog is a PostgreSQL server with the table customers, and the trigger for it.
+// databaseLog is a changeLog backed by a PostgreSQL customers table and its trigger.
 type databaseLog struct {
 	folder, programs string
 	server           *exec.Cmd
 }
 
-// startEmptyDatabase starts a server on a socket in a folder. PostgreSQL refuses to run as root,
-// who gives the folder to another user.
+// startEmptyDatabase starts PostgreSQL on a Unix socket in a directory. PostgreSQL refuses to run
+// as root, so under root the server and the directory use an unprivileged user.
 func startEmptyDatabase(t *testing.T, folder string) *databaseLog {
 	t.Helper()
 	lookRuntime(t, "psql")
-	programs, err := filepath.Glob("/usr/lib/postgresql/*/bin") // as Debian has them
+	programs, err := filepath.Glob("/usr/lib/postgresql/*/bin") // Debian's install location
 	if err != nil || len(programs) == 0 {
 		missing(t, "PostgreSQL isn't installed: .ci/run installs it")
 	}
@@ -172,7 +174,7 @@ func startEmptyDatabase(t *testing.T, folder string) *databaseLog {
 	}
 	if out, err := program("initdb", "-D", "database", "-A", "trust", "-U", "shop", "--no-sync").
 		CombinedOutput(); err != nil {
-		t.Fatalf("%v\n%s", err, out)
+		t.Fatalf("initdb failed: %v\n%s", err, out)
 	}
 	l := &databaseLog{
 		folder, programs[len(programs)-1],
@@ -190,7 +192,7 @@ func startEmptyDatabase(t *testing.T, folder string) *databaseLog {
 	return l
 }
 
-// startDatabase starts a server with some customers.
+// startDatabase starts PostgreSQL and populates the customers table.
 func startDatabase(t *testing.T, folder string, customers map[string]subscription) *databaseLog {
 	t.Helper()
 	l := startEmptyDatabase(t, folder)
@@ -203,7 +205,7 @@ func startDatabase(t *testing.T, folder string, customers map[string]subscriptio
 	return l
 }
 
-// createTriggers runs the page's command, which expects its file in the same folder.
+// createTriggers runs the documented command, which expects postgres.sql in the working directory.
 func (l *databaseLog) createTriggers(t *testing.T) {
 	t.Helper()
 	l.run(t, "cp '"+checkout(t)+"/examples/streams/postgres.sql' .\n"+
@@ -223,12 +225,12 @@ func (l *databaseLog) run(t *testing.T, script string) (output string) {
 	t.Helper()
 	output, err := runScript(t, l.folder, l.settings()+script)
 	if err != nil {
-		t.Fatalf("%v\n%s", err, output)
+		t.Fatalf("script failed: %v\n%s", err, output)
 	}
 	return output
 }
 
-// sql runs statements, each in a transaction of its own.
+// sql runs each statement in a separate transaction.
 func (l *databaseLog) sql(t *testing.T, statements string) (output string) {
 	t.Helper()
 	return l.run(t, "psql -XAtq -v ON_ERROR_STOP=1 <<'END'\n"+statements+"\nEND\n")
@@ -240,7 +242,7 @@ func (l *databaseLog) recipe(t *testing.T) string {
 	return l.settings() + "exec env POLL_SECONDS=0.1 " + recipe
 }
 
-// write changes a customer, and replaces the time that the trigger has logged.
+// write upserts a customer and overwrites the timestamp that the trigger logged.
 func (l *databaseLog) write(t *testing.T, email string, subscribed bool, at time.Time) {
 	t.Helper()
 	l.sql(t, fmt.Sprintf(`BEGIN; SET CONSTRAINTS ALL IMMEDIATE;

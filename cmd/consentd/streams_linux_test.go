@@ -18,14 +18,15 @@ import (
 
 // These tests run the recipes of docs/streams.md in situations that can lose an opt-out.
 
-// want waits until the log is recorded, and then checks some people at example.com.
+// want waits until the change log has been consumed, and then checks the decision for each
+// name@example.com.
 func (s *movingShop) want(decision string, names ...string) {
 	s.t.Helper()
 	s.awaitRecorded()
 	for _, name := range names {
 		answer := s.run("consentd check " + name + "@example.com newsletter/email || true")
 		if !strings.Contains(answer, decision) {
-			s.t.Errorf("%s: want %s, got\n%s", name, decision, answer)
+			s.t.Errorf("check %s = %q, want it to contain %s", name, answer, decision)
 		}
 	}
 }
@@ -74,7 +75,7 @@ func TestKafkaRecipe(t *testing.T) {
 		kafka.produce(t, partition, message(t, name+"@example.com", subscribed, yesterday.Add(after)))
 	}
 
-	// The imitated broker can't add partitions, so the last one is hidden from kcat -L at first.
+	// The mock broker can't add partitions, so initially hide the last partition from kcat -L.
 	s.run(`real=$(command -v kcat); cat > kcat <<END
 #!/bin/bash
 [[ " \$* " = *" -L "* ]] || exec $real "\$@"
@@ -89,7 +90,7 @@ chmod +x kcat`)
 	s.follow()
 	s.want("ALLOW", "anna", "ben", "cleo", "dora", "emil", "hal")
 
-	t.Log("other partitions, and producers whose clocks are behind")
+	t.Log("scenario: multiple partitions and producers with lagging clocks")
 	send(1, "anna", false, time.Hour)
 	send(0, "cleo", false, -time.Second)
 	send(2, "dora", false, -time.Second)
@@ -97,11 +98,11 @@ chmod +x kcat`)
 	send(2, "gus", true, 0)
 	s.want("WITHDRAWN", "anna", "cleo", "dora", "finn", "gus")
 
-	t.Log("a tombstone")
+	t.Log("scenario: a tombstone withdraws consent")
 	kafka.produce(t, 0, []byte("hal@example.com|\n"))
 	s.want("WITHDRAWN", "hal")
 
-	t.Log("a partition is added")
+	t.Log("scenario: a partition is added")
 	send(3, "ben", false, time.Hour)
 	s.run("rm kcat")
 	s.awaitFailure("the event producer reported an error")
@@ -109,7 +110,7 @@ chmod +x kcat`)
 	s.follow()
 	s.want("WITHDRAWN", "ben", "emil")
 
-	t.Log("a bad message stops the recipe until it is skipped")
+	t.Log("scenario: an invalid message blocks the recipe until the message is skipped")
 	kafka.produce(t, 1, []byte("customer-7|\n"))
 	send(1, "anna", true, 2*time.Hour)
 	s.awaitFailure("(position 1:3)")
@@ -119,13 +120,13 @@ chmod +x kcat`)
 	s.follow()
 	s.want("ALLOW", "anna")
 
-	t.Log("the broker deletes an unread opt-out, because it keeps 5 MiB of a partition")
+	t.Log("scenario: the broker's 5 MiB retention limit deletes an unread opt-out")
 	s.kill()
 	send(2, "anna", false, 3*time.Hour)
 	kafka.produce(t, 2, bytes.Repeat([]byte(strings.Repeat("x", 900_000)+"\n"), 8))
 	s.follow()
 	s.awaitFailure("deleted the unread offsets 3 to ")
-	s.run("sed -i /^2:/d position") // a partition without a position isn't read from its middle either
+	s.run("sed -i /^2:/d position") // the gap is detected even without a saved offset
 	s.follow()
 	s.awaitFailure("deleted the unread offsets 0 to ")
 }
@@ -153,14 +154,14 @@ func TestKafkaTombstoneKeys(t *testing.T) {
 		{"shop|anna@example.com", ""},
 		{"users/anna@example.com", ""},
 		{"anna@example.com/newsletter", ""},
-		{"\x00\x00\x00\x00\x01 anna@example.com", ""}, // Avro with a schema's id
+		{"\x00\x00\x00\x00\x01 anna@example.com", ""}, // Avro with a schema ID
 		{"m\ufffdller@example.com", ""},
 		{"customer-7", ""},
 		{"", ""},
 		{nil, ""},
 	}
 
-	// The records have no timestamp, as those of old producers.
+	// Like records from old producers, these records have no timestamp.
 	var records bytes.Buffer
 	for offset, tt := range tests {
 		record := map[string]any{"partition": 0, "offset": offset, "key": tt.key, "payload": nil}
@@ -179,16 +180,17 @@ func TestKafkaTombstoneKeys(t *testing.T) {
 			Error string
 		}
 		if err := lines.Decode(&line); err != nil {
-			t.Fatalf("key %q: %v", tt.key, err)
+			t.Fatalf("failed to decode the output for key %q: %v", tt.key, err)
 		}
 		if line.Event.Email != tt.want || (line.Error == "") == (tt.want == "") {
-			t.Errorf("key %q: %+v, want the address %q", tt.key, line, tt.want)
+			t.Errorf("kafka.jq output for key %q = %+v, want address %q (an error if empty)",
+				tt.key, line, tt.want)
 		}
 	}
 }
 
-// TestRecipeStopsAtErrorOfJq adapts events.jq so that it fails for one message. jq itself would
-// continue with the next one. All recipes share that file.
+// TestRecipeStopsAtErrorOfJq patches events.jq, which all recipes share, to fail on one message.
+// The recipe must stop, even though jq would continue with the next message.
 func TestRecipeStopsAtErrorOfJq(t *testing.T) {
 	t.Parallel()
 	s := newMovingShop(t)
@@ -201,7 +203,7 @@ func TestRecipeStopsAtErrorOfJq(t *testing.T) {
 	s.follow()
 	s.awaitFailure("(position 1) may be an opt-out, and can't be recorded: events.jq failed")
 	if stored := s.run("cat position"); stored != "" {
-		t.Errorf("the positions %q are stored", stored)
+		t.Errorf("saved positions = %q, want none", stored)
 	}
 }
 
@@ -212,7 +214,7 @@ func TestDatabaseRecipe(t *testing.T) {
 	s.log = database
 	s.start()
 	s.follow()
-	// change runs statements in which @ stands for the end of an address.
+	// change runs SQL statements after expanding "@" to "@example.com".
 	change := func(statements string) {
 		t.Helper()
 		database.sql(t, strings.ReplaceAll(statements, "@", "@example.com"))
@@ -221,7 +223,7 @@ func TestDatabaseRecipe(t *testing.T) {
 	change("INSERT INTO customers VALUES ('" + strings.Join(names, "@', true), ('") + "@', true)")
 	s.want("ALLOW", names...)
 
-	t.Log("a role without rights on the log, another search_path, and each kind of change")
+	t.Log("scenario: every kind of change, with an unprivileged role and a custom search_path")
 	change(`CREATE ROLE app; GRANT ALL ON customers TO app; SET ROLE app;
 		UPDATE customers SET newsletter = false WHERE email = 'anna@';
 		UPDATE customers SET newsletter = NULL WHERE email = 'ben@';
@@ -234,12 +236,12 @@ func TestDatabaseRecipe(t *testing.T) {
 		UPDATE public.customers SET newsletter = false WHERE email = 'finn@';`)
 	s.want("WITHDRAWN", "anna", "ben", "cleo", "dora", "new", "emil", "other", "finn")
 
-	t.Log("a sign-up that is confirmed at once")
+	t.Log("scenario: a sign-up is confirmed immediately")
 	change("INSERT INTO customers VALUES ('hal@', false), ('ida@', false), ('jo@', false)")
 	change("UPDATE customers SET newsletter = true WHERE email = 'hal@'")
 	s.want("ALLOW", "hal")
 
-	t.Log("transactions that commit late")
+	t.Log("scenario: a transaction commits late")
 	commit := database.begin(t, `UPDATE customers SET newsletter = true WHERE email LIKE 'ida%';
 		UPDATE customers SET newsletter = false WHERE email LIKE 'gus%';`)
 	s.run("consentd record withdraw ida@example.com newsletter/email")
@@ -251,9 +253,9 @@ func TestDatabaseRecipe(t *testing.T) {
 	change("SET ROLE app; TRUNCATE customers")
 	s.want("WITHDRAWN", "jo")
 
-	t.Log("what the recipe can't see")
+	t.Log("scenario: database setups in which the recipe would miss changes")
 	for _, trigger := range []string{"log_newsletter", "log_truncate"} {
-		change("ALTER TABLE customers ENABLE TRIGGER " + trigger) // not for replicated rows
+		change("ALTER TABLE customers ENABLE TRIGGER " + trigger) // doesn't fire for replicated rows
 		s.awaitFailure("ENABLE ALWAYS TRIGGER")
 		s.follow()
 		s.awaitFailure("ENABLE ALWAYS TRIGGER")
@@ -325,13 +327,13 @@ func TestDatabaseRecipeOnSubscriber(t *testing.T) {
 	database.sql(t, fmt.Sprintf("CREATE SUBSCRIPTION crm CONNECTION 'host=%s user=shop dbname=postgres' "+
 		"PUBLICATION crm", crm.folder))
 	replicated("ALLOW", "anna", "ben", "cleo")
-	s.want("WITHDRAWN", "dora") // the first copy has no new consents
+	s.want("WITHDRAWN", "dora") // the initial sync doesn't count as new consent
 
 	crm.write(t, "anna@example.com", false, time.Now())
 	crm.sql(t, "DELETE FROM customers WHERE email LIKE 'ben%'")
 	replicated("WITHDRAWN", "anna", "ben")
 
-	t.Log("consents with their own times, of which one is replicated after an opt-out")
+	t.Log("scenario: two timestamped consents, one replicated after a newer opt-out")
 	database.sql(t, "ALTER TABLE customers ADD newsletter_at timestamptz; ALTER SUBSCRIPTION crm DISABLE")
 	crm.sql(t, `ALTER TABLE customers ADD newsletter_at timestamptz;
 		INSERT INTO customers VALUES ('emil@example.com', true, now()), ('finn@example.com', true, now())`)

@@ -9,9 +9,9 @@ import (
 	"github.com/consentd/consentd/internal/test/testlong"
 )
 
-// TestListOfStrangers gives each command a list whose ids are spelled in another way than they were
-// recorded in. Only a tenant with records can tell.
-func TestListOfStrangers(t *testing.T) {
+// TestUnknownIDsWarning passes each command a list whose IDs are formatted differently from the
+// recorded IDs. The warning appears only if the tenant has records.
+func TestUnknownIDsWarning(t *testing.T) {
 	testlong.Skip(t)
 	t.Parallel()
 	addr := clitest.StartServer(t, "--policy", clitest.WriteFile(t, "p.yaml", changedIDsPolicy))
@@ -29,7 +29,7 @@ func TestListOfStrangers(t *testing.T) {
 			}
 			warns := strings.Contains(got.Stderr, "ids look like")
 			if got.Code != 0 || warns != (warning != "") || !strings.Contains(got.Stderr, warning) {
-				t.Errorf("%s: %+v, want the warning %q", command, got, warning)
+				t.Errorf("%s = %+v, want success and warning %q", command, got, warning)
 			}
 		}
 	}
@@ -38,7 +38,7 @@ func TestListOfStrangers(t *testing.T) {
 		capitals[i] = fmt.Sprintf("AB-%d", i)
 	}
 
-	want(t, capitals[:2], "") // nobody is recorded yet
+	want(t, capitals[:2], "") // the tenant has no records yet
 
 	clitest.Must(t, addr, "record", "object", "ab-1", "reco")
 	want(t, []string{"ab-0", "ab-1"}, "")
@@ -46,7 +46,7 @@ func TestListOfStrangers(t *testing.T) {
 	want(t, append([]string{"ab-1"}, capitals[:200]...), "no existing record for 200 of 201 ids")
 	want(t, capitals, "no existing record for 1000 of 1000 sampled ids")
 
-	// The warning comes before the import gives the ids their records.
+	// The warning is computed before the import creates records for the IDs.
 	file := clitest.WriteFile(t, "left.csv", "user_id\nAB-1\n")
 	got := clitest.Ask(t, addr, "import", file, "--permission", "reco", "--all-rows", "withdrawn")
 	for _, text := range []string{"1 of 1 opted-out id (", "these opt-outs have no effect"} {

@@ -21,12 +21,12 @@ purposes:
   recommendations: {bases: [consent, legitimate_interest], assessment: a, notice_at_collection: true}
 `
 
-// pageCommand matches a command of a page, with its further lines.
+// pageCommand matches a command in a docs page, including its continuation lines.
 var pageCommand = regexp.MustCompile(`(?m)^    (consentd|curl|printf|cat) .*(\n        .*)*`)
 
-// TestUserPages runs the commands of the pages whose examples need nothing but a server. No command
-// may fail. A line of its output has to end with the comment behind it, and the output of the whole
-// page has to contain the given texts, in this order.
+// TestUserPages runs the commands in the docs pages whose examples need only a server. Every
+// command must succeed. If a command has a trailing comment, one line of its output must end with
+// the comment's text. Each page's combined output must contain the expected strings in order.
 func TestUserPages(t *testing.T) {
 	testlong.Skip(t)
 	t.Parallel()
@@ -49,14 +49,14 @@ func TestUserPages(t *testing.T) {
 			for _, want := range wants {
 				var found bool
 				if _, rest, found = strings.Cut(rest, want); !found {
-					t.Fatalf("%q is missing in\n%s", want, out)
+					t.Fatalf("output is missing %q, or has it out of order:\n%s", want, out)
 				}
 			}
 		})
 	}
 }
 
-// runUserPage runs the commands of a page at a new server, and returns their output.
+// runUserPage runs a page's commands against a new server and returns their output.
 func runUserPage(t *testing.T, page string) (output string) {
 	t.Helper()
 	text, err := os.ReadFile("../../docs/" + page)
@@ -80,30 +80,31 @@ func runUserPage(t *testing.T, page string) (output string) {
 			"sleep 0.05; done; kill $!; wait $!; cat lines",
 		"REVISION/POSITION", `"$(consentd record withdraw anna@example.com statistics -o json | `+
 			`sed -n 's/.*"revision": "\(.*\)".*/\1/p')"`,
-		// The past begins with the policy.
+		// The --at time must not predate the policy.
 		`"2026-03-15 09:00"`, time.Now().Format(time.RFC3339Nano),
 	)
 	for _, line := range pageCommand.FindAllString(string(text), -1) {
 		command, want, _ := strings.Cut(examples.Replace(line), " # ")
 
-		// Exit code 3 is a denial.
+		// Exit code 3 indicates a denial, not a failure.
 		out, err := runScript(t, folder, "trap '[ $? = 3 ] || exit 1' ERR\n"+command+"\ntrue",
 			"CONSENTD_ADDR="+addr)
 		if err != nil {
-			t.Fatalf("%s: %v:\n%s", command, err, out)
+			t.Fatalf("command %q failed: %v\n%s", command, err, out)
 		}
 
-		// The answer after an event is at the end of its line, and the answer before it isn't.
+		// Match only at the end of a line. That selects the decision after an event, not the
+		// decision before it.
 		isJSON := strings.Contains(command, "curl ") && strings.Contains(out, want)
 		if want != "" && !isJSON && !strings.Contains(out, want+"\n") {
-			t.Errorf("%s: no line ends with %q in\n%s", command, want, out)
+			t.Errorf("output of %q has no line ending in %q:\n%s", command, want, out)
 		}
 		output += out
 	}
 	return output
 }
 
-// TestShopPageCommands starts the shop as docs/shop.md says, and sends the page's event.
+// TestShopPageCommands starts the shop as described in docs/shop.md and sends the example event.
 func TestShopPageCommands(t *testing.T) {
 	t.Parallel()
 	python := lookRuntime(t, "/usr/bin/python3")
@@ -123,15 +124,16 @@ func TestShopPageCommands(t *testing.T) {
 	out, err := runScript(t, t.TempDir(), script, "CONSENTD="+checkout,
 		"CONSENTD_LISTEN=127.0.0.1:0", "CONSENTD_OPS_LISTEN=127.0.0.1:0")
 	if err != nil || !strings.Contains(out, "<form") || !strings.Contains(out, "EFFECT_APPLIED") {
-		t.Errorf("want the sign-up form and an applied event, got %v:\n%s", err, out)
+		t.Errorf("runScript() = %v, want nil, the sign-up form and EFFECT_APPLIED; output:\n%s",
+			err, out)
 	}
 }
 
-// TestGRPCPage asks with grpcurl as docs/grpc.md does, by reflection alone.
+// TestGRPCPage runs the grpcurl command in docs/grpc.md, which relies only on server reflection.
 func TestGRPCPage(t *testing.T) {
 	testlong.Skip(t)
 	t.Parallel()
-	grpcurl, err := exec.LookPath(checkout(t) + "/.tools/grpcurl") // from make tools
+	grpcurl, err := exec.LookPath(checkout(t) + "/.tools/grpcurl") // installed by "make tools"
 	if err != nil {
 		grpcurl = lookRuntime(t, "grpcurl")
 	}
@@ -146,12 +148,13 @@ func TestGRPCPage(t *testing.T) {
 	command := local.Replace(pageBlocks(t, "docs/grpc.md", "grpcurl")[0])
 	out, err := runScript(t, t.TempDir(), command)
 	if err != nil || !strings.Contains(out, `"allowed": true`) {
-		t.Errorf("%s: %v\n%s", command, err, out)
+		t.Errorf("runScript(%q) = %v, want nil and an allowed check; output:\n%s",
+			command, err, out)
 	}
 }
 
-// TestGRPCPageGeneratesPython runs the page's command with a plain protoc, which generates the same
-// messages as the one in grpc_tools, but no services.
+// TestGRPCPageGeneratesPython runs the documented command with plain protoc instead of grpc_tools.
+// Plain protoc generates the same messages, but no service stubs.
 func TestGRPCPageGeneratesPython(t *testing.T) {
 	t.Parallel()
 	lookRuntime(t, "protoc")
@@ -161,6 +164,6 @@ func TestGRPCPageGeneratesPython(t *testing.T) {
 		"ls consent/v1/permission_service_pb2.py\ntest ! -e google"
 
 	if out, err := runScript(t, t.TempDir(), script, "CONSENTD="+checkout(t)); err != nil {
-		t.Errorf("%v\n%s", err, out)
+		t.Errorf("Python code generation failed: %v\n%s", err, out)
 	}
 }

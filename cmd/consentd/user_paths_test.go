@@ -18,11 +18,12 @@ import (
 func wantFileType(t *testing.T, path string, want fs.FileMode) {
 	t.Helper()
 	if info, err := os.Lstat(path); err != nil || info.Mode().Type() != want {
-		t.Errorf("%s is no longer of type %s: %v", path, want, err)
+		t.Errorf("Lstat(%s): want file type %s, got a different type or an error (%v)",
+			path, want, err)
 	}
 }
 
-// newLink returns a symbolic link, and its target, which doesn't exist.
+// newLink creates a dangling symlink and returns the paths of the link and its target.
 func newLink(t *testing.T) (link, target string) {
 	t.Helper()
 	link = filepath.Join(clitest.ShortDir(t), "link")
@@ -42,7 +43,8 @@ func newPipe(t *testing.T) (path string) {
 	return path
 }
 
-// TestOutputsKeepLinksAndPipes gives each command that writes a file a link, and a pipe.
+// TestOutputsKeepLinksAndPipes checks that commands write through a symlink or a named pipe instead
+// of replacing it.
 func TestOutputsKeepLinksAndPipes(t *testing.T) {
 	t.Parallel()
 	addr := clitest.StartShop(t)
@@ -58,7 +60,7 @@ func TestOutputsKeepLinksAndPipes(t *testing.T) {
 			clitest.Must(t, addr, append(args, link)...)
 			wantFileType(t, link, fs.ModeSymlink)
 			if text, err := os.ReadFile(target); len(text) == 0 {
-				t.Errorf("the link's target is empty: %v", err)
+				t.Errorf("ReadFile(symlink target) = 0 bytes, %v, want the command's output", err)
 			}
 
 			pipe, read := newPipe(t), make(chan []byte, 1)
@@ -69,7 +71,7 @@ func TestOutputsKeepLinksAndPipes(t *testing.T) {
 			clitest.Must(t, addr, append(args, pipe)...)
 			wantFileType(t, pipe, fs.ModeNamedPipe)
 			if !t.Failed() && len(<-read) == 0 {
-				t.Error("nothing was written to the pipe")
+				t.Error("read 0 bytes from the pipe, want the command's output")
 			}
 		})
 	}
@@ -78,7 +80,7 @@ func TestOutputsKeepLinksAndPipes(t *testing.T) {
 func wantFileText(t *testing.T, path, want string) {
 	t.Helper()
 	if got, err := os.ReadFile(path); string(got) != want {
-		t.Errorf("%s has %.50q, want %q: %v", path, got, want, err)
+		t.Errorf("ReadFile(%s) = %.50q, %v, want %q", path, got, err, want)
 	}
 }
 
@@ -89,13 +91,13 @@ func TestBackupKeepsAFileNamedPart(t *testing.T) {
 	wantFileText(t, other, "text")
 }
 
-// wantRefusal starts a server that has to end by itself.
+// wantRefusal starts a server and expects it to exit with an error that contains message.
 func wantRefusal(t *testing.T, message string, args ...string) {
 	t.Helper()
 	args = append(args, "--listen", "127.0.0.1:0", "--ops-listen", "127.0.0.1:0")
 	got := clitest.Plain.Run(t, nil, args...)
 	if got.Code == 0 || !strings.Contains(got.Stderr, message) {
-		t.Errorf("%s: %+v, want %q", args, got, message)
+		t.Errorf("consentd %s = %+v, want an error containing %q", args, got, message)
 	}
 }
 
@@ -104,7 +106,7 @@ func TestReadyFileReplacesNoOtherFile(t *testing.T) {
 	t.Parallel()
 	const refusal = "isn't a ready file"
 	data := filepath.Join(t.TempDir(), "data")
-	key := filepath.Join(data, "pseudonym.key") // the first start creates it
+	key := filepath.Join(data, "pseudonym.key") // created on first start
 	wantRefusal(t, refusal, "serve", "--data-dir", data, "--ready-file", key)
 
 	for _, leftover := range []string{"", `{"listen": ["127.0.0.1:1"], "pid": 7}`} {
@@ -122,7 +124,8 @@ func TestReadyFileReplacesNoOtherFile(t *testing.T) {
 	wantFileText(t, target, settings)
 }
 
-// TestNoKeyIsMadeBehindALink is the case of a volume with the key that isn't mounted yet.
+// TestNoKeyIsMadeBehindALink checks that serve doesn't create a key through a dangling symlink,
+// which occurs when the key's volume isn't mounted yet.
 func TestNoKeyIsMadeBehindALink(t *testing.T) {
 	t.Parallel()
 	link, _ := newLink(t)
@@ -143,7 +146,8 @@ func TestServerKeepsAFileInPlaceOfItsSocket(t *testing.T) {
 	wantFileText(t, socket, "text")
 }
 
-// TestAnswersFromAPipe has a pipe that nobody reads, although the import has questions to save.
+// TestAnswersFromAPipe passes a named pipe as --answers. The import has questions to write back,
+// but the pipe has no reader.
 func TestAnswersFromAPipe(t *testing.T) {
 	testlong.Skip(t)
 	t.Parallel()
@@ -154,7 +158,7 @@ func TestAnswersFromAPipe(t *testing.T) {
 	got := clitest.Plain.Run(t, nil, "import", list, "--permission", "newsletter/email",
 		"--answers", pipe, "--addr", clitest.StartShop(t))
 	if !strings.Contains(got.Stderr, "waiting for a reader on pipe") {
-		t.Errorf("%+v", got)
+		t.Errorf("import = %+v, want \"waiting for a reader on pipe\" on stderr", got)
 	}
 	wantFileType(t, pipe, fs.ModeNamedPipe)
 }
@@ -164,7 +168,8 @@ func TestCallersFileBehindALink(t *testing.T) {
 	link, target := newLink(t)
 	got := clitest.Run(t, "caller", "add", "shop", "--role", "check", "--callers", link)
 	if text, _ := os.ReadFile(target); !strings.Contains(string(text), "shop") {
-		t.Errorf("the target has %q: %+v", text, got)
+		t.Errorf("symlink target = %q, want it to contain the new caller; caller add = %+v",
+			text, got)
 	}
 	wantFileType(t, link, fs.ModeSymlink)
 }
@@ -182,14 +187,14 @@ func TestServerKeepsLinksAndPipes(t *testing.T) {
 	wantFileType(t, ready, fs.ModeSymlink)
 	wantFileType(t, socket, fs.ModeSymlink)
 	if _, err := os.Stat(readyTarget); !errors.Is(err, fs.ErrNotExist) {
-		t.Errorf("the ready file after the stop: %v", err)
+		t.Errorf("Stat(ready file) after shutdown = %v, want ErrNotExist", err)
 	}
 
 	pipe := newPipe(t)
-	clitest.Plain.Replica(t, data, "--ready-file", pipe).Stop(t) // nobody reads the pipe
+	clitest.Plain.Replica(t, data, "--ready-file", pipe).Stop(t) // the pipe has no reader
 	p = clitest.Plain.Replica(t, data, "--ready-file", pipe)
 	if text, err := os.ReadFile(pipe); !strings.Contains(string(text), `"pid"`) {
-		t.Errorf("the pipe gave %q: %v", text, err)
+		t.Errorf("ReadFile(pipe) = %q, %v, want JSON with a \"pid\" field", text, err)
 	}
 	p.Stop(t)
 	wantFileType(t, pipe, fs.ModeNamedPipe)

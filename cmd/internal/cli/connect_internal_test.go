@@ -7,8 +7,8 @@ import (
 	"github.com/consentd/consentd/internal/serveraddr"
 )
 
-// TestUseOfTLS checks which addresses are asked over TLS. Without credentials none is, because
-// servers without TLS may be there.
+// TestUseOfTLS checks which addresses are dialed with TLS. Without credentials TLS is never used,
+// because the server may not support it.
 func TestUseOfTLS(t *testing.T) {
 	token := ClientCredentials{Token: "token"}
 	ca := ClientCredentials{}
@@ -35,13 +35,15 @@ func TestUseOfTLS(t *testing.T) {
 		none := ClientCredentials{}
 		if none.usesTLS(servers) != tt.withNone || token.usesTLS(servers) != tt.withToken ||
 			ca.usesTLS(servers) != tt.withCA {
-			t.Errorf("%s: %t without credentials, %t with a token, %t with a CA", tt.addr,
-				none.usesTLS(servers), token.usesTLS(servers), ca.usesTLS(servers))
+			t.Errorf("usesTLS(%s) with no credentials, a token, a CA = %t, %t, %t, want %t, %t, %t",
+				tt.addr, none.usesTLS(servers), token.usesTLS(servers), ca.usesTLS(servers),
+				tt.withNone, tt.withToken, tt.withCA)
 		}
 	}
 }
 
-// After a loss of quorum, gRPC reports the error of any one replica: a dead or an unready one.
+// After a loss of quorum, gRPC reports the error from an arbitrary replica, which may be down or
+// just not ready.
 func TestLostQuorumNeedsNoNewServer(t *testing.T) {
 	for _, message := range []string{
 		"pickfirst: health check failure: connection active but health check failed. " +
@@ -52,7 +54,8 @@ func TestLostQuorumNeedsNoNewServer(t *testing.T) {
 		text := c.unreachableText(message)
 
 		if !strings.Contains(text, "quorum") || strings.Contains(text, "Start a server") {
-			t.Errorf("want a hint at the quorum, got: %s", text)
+			t.Errorf("unreachableText(%q) = %q, want a quorum hint and no \"Start a server\"",
+				message, text)
 		}
 	}
 }

@@ -11,7 +11,7 @@ import (
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
 )
 
-// stallingServer sends nothing more on its first connection once it has been asked for its health.
+// stallingServer stops sending on its first connection once it receives a health check.
 type stallingServer struct {
 	healthpb.UnimplementedHealthServer
 	net.Listener
@@ -46,7 +46,7 @@ func (c stallingConn) Write(p []byte) (int, error) {
 	return c.Conn.Write(p)
 }
 
-// TestConnectOutlastsStall expects that a busy server has all of --timeout to answer.
+// TestConnectOutlastsStall checks that Connect gives a busy server the full --timeout to respond.
 func TestConnectOutlastsStall(t *testing.T) {
 	t.Parallel()
 	listener, err := new(net.ListenConfig).Listen(t.Context(), "tcp", "127.0.0.1:0")
@@ -56,7 +56,7 @@ func TestConnectOutlastsStall(t *testing.T) {
 	stalling := &stallingServer{Listener: listener}
 	server := grpc.NewServer()
 	healthpb.RegisterHealthServer(server, stalling)
-	go server.Serve(stalling) // it ends with Stop
+	go server.Serve(stalling) // returns after Stop
 	defer server.Stop()
 
 	c := new(Context)

@@ -16,26 +16,26 @@ func TestOutFile(t *testing.T) {
 	out.WriteString("half")
 	out.Discard()
 	if entries, _ := os.ReadDir(dir); len(entries) != 0 {
-		t.Errorf("a file that wasn't kept left %v", entries)
+		t.Errorf("directory entries after Discard() = %v, want none", entries)
 	}
 	if out, err = CreateAtomic(path); err != nil {
 		t.Fatal(err)
 	}
 	out.WriteString("whole")
 	if _, err := os.Stat(path); err == nil {
-		t.Error("the file is there before it is whole")
+		t.Error("output file exists before Commit()")
 	}
 	if err := out.Commit(); err != nil {
 		t.Fatal(err)
 	}
 	out.Discard()
 	if text, err := os.ReadFile(path); err != nil || string(text) != "whole" {
-		t.Errorf("the file has %q, %v", text, err)
+		t.Errorf("ReadFile() after Commit() = %q, %v, want \"whole\"", text, err)
 	}
 	if _, err := CreateAtomic(path, filepath.Join(dir, ".", "out.csv")); err == nil {
-		t.Error("a file that is read was overwritten")
+		t.Error("CreateAtomic(input file) succeeded, want an error")
 	}
 	if _, err := CreateAtomic(dir); err == nil {
-		t.Error("a directory was overwritten")
+		t.Error("CreateAtomic(directory) succeeded, want an error")
 	}
 }

@@ -9,9 +9,9 @@ import (
 	"github.com/consentd/consentd/internal/test/testwait"
 )
 
-// TestMinHeapFollowsLiveHeap checks GOGC, which alone decides how far the heap grows, while much is
-// live and while little is. A count of collections would depend on the processors: during a slow
-// one, the heap goes on growing.
+// TestMinHeapFollowsLiveHeap checks GOGC, which determines heap growth, with a large and a small
+// live heap. Counting GC cycles instead would depend on the CPUs, because the heap keeps growing
+// during a slow cycle.
 func TestMinHeapFollowsLiveHeap(t *testing.T) {
 	defer debug.SetGCPercent(debug.SetGCPercent(100))
 	gogc := func() uint64 {
@@ -22,7 +22,7 @@ func TestMinHeapFollowsLiveHeap(t *testing.T) {
 	const growth = 256 << 20
 	undo := SetMinHeap(growth)
 	if got := gogc(); got <= 200 {
-		t.Errorf("GOGC is %d for a small heap", got)
+		t.Errorf("GOGC with a small heap = %d, want > 200", got)
 	}
 	held := make([]byte, growth)
 	testwait.For(t, "the usual GOGC for a large heap", func() bool {
@@ -36,7 +36,7 @@ func TestMinHeapFollowsLiveHeap(t *testing.T) {
 	})
 	undo()
 	if got := gogc(); got != 100 {
-		t.Errorf("GOGC is %d once it is taken back", got)
+		t.Errorf("GOGC after undo() = %d, want 100", got)
 	}
 }
 
@@ -45,16 +45,16 @@ func TestGOGCOverridesMinHeap(t *testing.T) {
 	defer debug.SetGCPercent(debug.SetGCPercent(50))
 	defer SetMinHeap(1 << 40)()
 	if got := debug.SetGCPercent(50); got != 50 {
-		t.Errorf("GOGC became %d", got)
+		t.Errorf("GOGC after SetMinHeap() = %d, want 50", got)
 	}
 }
 
-// TestGCPercent checks that small heaps don't get a large GOGC: the runtime's minimum of 4 MiB
-// scales with it.
+// TestGCPercent checks that GOGC is capped for small heaps, because the runtime's 4 MiB minimum
+// heap size scales with GOGC.
 func TestGCPercent(t *testing.T) {
 	for live, want := range map[uint64]int{0: 1600, 1 << 20: 1600, 16 << 20: 400, 1 << 30: 100} {
 		if got := gcPercent(64<<20, live); got != want {
-			t.Errorf("%d bytes are held: GOGC %d, want %d", live, got, want)
+			t.Errorf("gcPercent(64 MiB, %d) = %d, want %d", live, got, want)
 		}
 	}
 }

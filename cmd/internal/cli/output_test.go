@@ -24,13 +24,13 @@ func TestEnumNames(t *testing.T) {
 		consentv1.Reason(200):                                "200",
 	} {
 		if got := NameOf(value); got != want {
-			t.Errorf("%v is shown as %s, want %s", value, got, want)
+			t.Errorf("NameOf(%v) = %s, want %s", value, got, want)
 		}
 	}
 	for _, name := range []string{"web_form", "WEB_FORM", "web-form"} {
 		if got, err := ParseEnum[consentv1.Method](name); err != nil ||
 			got != consentv1.Method_METHOD_WEB_FORM {
-			t.Errorf("%s is %v, %v", name, got, err)
+			t.Errorf("ParseEnum(%q) = %v, %v, want METHOD_WEB_FORM", name, got, err)
 		}
 	}
 }

@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-// TestRecordedCommit tries builds in a checkout, and installations of a module.
+// TestRecordedCommit covers binaries built in a checkout and binaries installed as a module.
 func TestRecordedCommit(t *testing.T) {
 	for name, of := range map[string]struct {
 		version, revision, want string
@@ -23,7 +23,7 @@ func TestRecordedCommit(t *testing.T) {
 			info.Settings = []debug.BuildSetting{{Key: "vcs.revision", Value: of.revision}}
 		}
 		if got := recordedCommit(info); got != of.want {
-			t.Errorf("%s: %s, not %s", name, got, of.want)
+			t.Errorf("%s: recordedCommit() = %s, want %s", name, got, of.want)
 		}
 	}
 }

@@ -36,7 +36,7 @@ func testPolicy(tb testing.TB) *consent.Policy {
 
 var testEvidence = Evidence{Method: consentv1.Method_METHOD_APP, Source: "app", Proof: "p"}
 
-// The three usual layouts.
+// wideLayout, purposeLayout and timestampLayout return the three common table layouts.
 func wideLayout() *Layout {
 	return &Layout{
 		ID: "id", Answers: []AnswerColumn{{Name: "ads"}}, ChosenAt: "at", Evidence: testEvidence,
@@ -81,7 +81,7 @@ func readFiles(tb testing.TB, l *Layout, paths []string) (*Table, error) {
 	return Read(tb.Context(), in, l, testPolicy(tb))
 }
 
-// readEvents returns the events of a table in the order of an import.
+// readEvents returns a table's events in import order.
 func readEvents(tb testing.TB, l *Layout, paths []string) (events []*consentv1.Event, err error) {
 	tb.Helper()
 	table, err := readFiles(tb, l, paths)
@@ -101,7 +101,7 @@ func readEvents(tb testing.TB, l *Layout, paths []string) (events []*consentv1.E
 	return events, nil
 }
 
-// describe returns a line for each event.
+// describe formats each event as one line.
 func describe(events []*consentv1.Event) (lines []string) {
 	for _, e := range events {
 		line := fmt.Sprintf("%s %s %s %s", e.GetSubject(),
@@ -124,7 +124,7 @@ func gzipped(text string) string {
 	return zipped.String()
 }
 
-// TestExports reads the same three rows as each tool writes them.
+// TestExports parses the same three rows in each tool's export format.
 func TestExports(t *testing.T) {
 	const postgres = "id,ads,at\n7,t,2024-03-01 09:00:00.25+00\n8,f,2024-03-01 14:30:00.25+05:30\n9,,\n"
 	utf16, _ := unicode.UTF16(unicode.LittleEndian, unicode.UseBOM).NewEncoder().String(postgres)
@@ -177,7 +177,7 @@ func TestExports(t *testing.T) {
 				"8 withdrawn ads 2024-03-01 09:00:00.25", "7 granted ads 2024-03-01 09:00:00.25",
 			}
 			if diff := cmp.Diff(want, describe(events)); diff != "" {
-				t.Errorf("events (-want +got):\n%s", diff)
+				t.Errorf("readEvents() mismatch (-want +got):\n%s", diff)
 			}
 		})
 	}
@@ -268,7 +268,7 @@ func TestEvents(t *testing.T) {
 				t.Fatal(err)
 			}
 			if diff := cmp.Diff(tt.want, describe(events)); diff != "" {
-				t.Errorf("events (-want +got):\n%s", diff)
+				t.Errorf("readEvents() mismatch (-want +got):\n%s", diff)
 			}
 		})
 	}
@@ -279,7 +279,7 @@ func TestInvalidTables(t *testing.T) {
 	zipped := gzipped(wide + strings.Repeat(valid, 100))
 
 	for name, tt := range map[string]struct {
-		layout *Layout // nil for the wide one
+		layout *Layout // defaults to wideLayout
 		text   string
 		want   string
 	}{
@@ -388,7 +388,7 @@ func TestInvalidTables(t *testing.T) {
 	}
 }
 
-// TestLargeTable has more choices than fit in memory, in two files.
+// TestLargeTable reads a two-file table that is large enough to spill to disk.
 func TestLargeTable(t *testing.T) {
 	const rows = 20_000
 	proof := func(n int) string { return fmt.Sprintf("%0500d", n) }
@@ -409,7 +409,8 @@ func TestLargeTable(t *testing.T) {
 	n, last := 0, uint64(0)
 	for row, err := range table.Events(Yes) {
 		if err != nil || row.GetEvents()[0].GetEvidence().GetReference() != proof(n) {
-			t.Fatalf("row %d = %v, %v, want its proof", n, row, err)
+			t.Fatalf("Events() row %d = %v, %v, want the proof reference from the input row",
+				n, row, err)
 		}
 		n, last = n+1, row.GetRow()
 	}
@@ -417,16 +418,18 @@ func TestLargeTable(t *testing.T) {
 	places, err := table.Locate([]uint64{last, last + 1})
 	want := map[uint64]Place{last: {paths[1], rows + 1, fmt.Sprint("user-", rows-1)}}
 	if diff := cmp.Diff(want, places); err != nil || diff != "" {
-		t.Errorf("Locate() = %v (-want +got):\n%s", err, diff)
+		t.Errorf("Locate() error = %v, mismatch (-want +got):\n%s", err, diff)
 	}
 
 	t.Setenv("TMPDIR", filepath.Join(t.TempDir(), "missing"))
 	if _, err := readFiles(t, l, paths); err == nil || !strings.Contains(err.Error(), "set TMPDIR") {
-		t.Errorf("without a temporary directory, Read() = %v, want the remedy", err)
+		t.Errorf("Read() without a temporary directory = %v, want an error containing \"set "+
+			"TMPDIR\"", err)
 	}
 }
 
-// TestLatestAcrossPartitions has a yes and a no for each person, under two spellings.
+// TestLatestAcrossPartitions gives each person a consent and an opt-out under IDs that differ only
+// in case.
 func TestLatestAcrossPartitions(t *testing.T) {
 	testlong.Skip(t)
 	const people = partitionAnswers
@@ -456,7 +459,7 @@ func TestLatestAcrossPartitions(t *testing.T) {
 	}
 }
 
-// FuzzParseNumeric compares parseNumeric with the reader of mailing lists.
+// FuzzParseNumeric compares parseNumeric with the date parser used for mailing lists.
 func FuzzParseNumeric(f *testing.F) {
 	for _, seed := range []string{"1709283600.25", "1709283600250000000", "20240301090000"} {
 		f.Add(seed)
@@ -472,7 +475,7 @@ func FuzzParseNumeric(f *testing.F) {
 	})
 }
 
-// FuzzParseISO compares parseISO with the reader of mailing lists, which accepts more.
+// FuzzParseISO compares parseISO with the more lenient date parser used for mailing lists.
 func FuzzParseISO(f *testing.F) {
 	for _, seed := range []string{
 		"2024-02-29", "2023-02-29", "2024-00-10", "2024-03-00", "2024-03-01 09:00", "2024-03-01 24:00",
@@ -518,13 +521,14 @@ func FuzzTable(f *testing.F) {
 	f.Fuzz(func(t *testing.T, text string) {
 		paths := writeFiles(t, text)
 		for _, layout := range []*Layout{wideLayout(), purposeLayout(), timestampLayout()} {
-			events, _ := readEvents(t, layout, paths) // an invalid table has none
+			events, _ := readEvents(t, layout, paths) // an invalid table yields no events
 			for _, event := range events {
 				_, reason := consent.CheckableSubject(event.GetSubject(), false)
 				at := event.GetOccurredAt().AsTime()
 				isTimeValid := at.After(consent.MinTime.Std()) && at.Before(time.Now().AddDate(0, 0, 2))
 				if reason != "" || !isTimeValid || len(event.GetScope().GetPermissions()) != 1 {
-					t.Errorf("invalid event %v", event)
+					t.Errorf("readEvents() returned %v, want a valid subject, a valid time and "+
+						"one permission", event)
 				}
 			}
 		}

@@ -10,7 +10,7 @@ import (
 	"github.com/consentd/consentd/internal/test/logtest"
 )
 
-// exhaustedListener has no descriptor for its first connection.
+// exhaustedListener fails its first Accept with EMFILE.
 type exhaustedListener struct {
 	net.Listener
 	failed bool
@@ -24,8 +24,7 @@ func (l *exhaustedListener) Accept() (net.Conn, error) {
 	return l.Listener.Accept()
 }
 
-// TestAcceptWithoutDescriptors: the listener goes on once there is a descriptor. The error is in
-// the log.
+// TestAcceptWithoutDescriptors checks that the listener logs an EMFILE error and retries Accept.
 func TestAcceptWithoutDescriptors(t *testing.T) {
 	t.Parallel()
 	free, err := net.Listen("tcp", "127.0.0.1:0")
@@ -46,6 +45,6 @@ func TestAcceptWithoutDescriptors(t *testing.T) {
 	defer conn.Close()
 	if warnings := log.Warnings(); len(warnings) != 1 || !strings.Contains(warnings[0],
 		syscall.EMFILE.Error()) {
-		t.Errorf("the log has the warnings %q, want one with %q", warnings, syscall.EMFILE)
+		t.Errorf("logged warnings = %q, want exactly one containing %q", warnings, syscall.EMFILE)
 	}
 }

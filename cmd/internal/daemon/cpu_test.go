@@ -18,7 +18,7 @@ func TestWarningOfCPUQuota(t *testing.T) {
 		warnOfCPUQuota(root, 4, slog.New(slog.NewTextHandler(&log, nil)))
 
 		if got := log.String(); !strings.Contains(got, want) || (got == "") != (want == "") {
-			t.Errorf("cpu.max is %q, and the log %q", limit, got)
+			t.Errorf("warnOfCPUQuota() with cpu.max %q logged %q, want %q", limit, got, want)
 		}
 	}
 }

@@ -21,7 +21,8 @@ import (
 // testToken is the token of the operator.
 const testToken = "cd_test"
 
-// TestNetworkRules decides about addresses of other machines, which tests can't listen on.
+// TestNetworkRules checks when listening on a non-loopback address is allowed. It calls the rule
+// directly, because tests can't listen on such addresses.
 func TestNetworkRules(t *testing.T) {
 	tests := []struct {
 		callers, tls, allow bool
@@ -45,17 +46,17 @@ func TestNetworkRules(t *testing.T) {
 			config.Cert = "api.pem"
 		}
 		if got := config.mayListenOnNetwork(); got != tt.want {
-			t.Errorf("%+v: %t", tt, got)
+			t.Errorf("mayListenOnNetwork(%+v) = %t, want %t", tt, got, tt.want)
 		}
 	}
 }
 
-// netListener seems to listen on an address that other machines reach.
+// netListener wraps a listener and reports a non-loopback address.
 type netListener struct{ net.Listener }
 
 func (netListener) Addr() net.Addr { return &net.TCPAddr{IP: net.IPv4(192, 0, 2, 1)} }
 
-// newSecured returns the endpoints of a server with TLS and callers.
+// newSecured returns server endpoints with TLS and authentication enabled.
 func newSecured(t *testing.T, ca *testca.CA) *Endpoints {
 	t.Helper()
 	files := ca.Issue(t, "api.example.org")
@@ -78,11 +79,12 @@ func newSecured(t *testing.T, ca *testca.CA) *Endpoints {
 	return &f
 }
 
-// TestOpsOnNetwork: probes are open, and metrics need an operator's token. On loopback all is open.
+// TestOpsOnNetwork checks that on a non-loopback address, /metrics requires an operator token but
+// health probes don't. On loopback, no endpoint requires authentication.
 func TestOpsOnNetwork(t *testing.T) {
 	tests := []struct {
 		path, token string
-		want        int // on the network
+		want        int // status on a non-loopback address
 	}{
 		{"/readyz", "", http.StatusOK},
 		{"/livez", "", http.StatusOK},
@@ -106,14 +108,14 @@ func TestOpsOnNetwork(t *testing.T) {
 					want = http.StatusOK
 				}
 				if got := getWith(t, ca, scheme+"://"+address+tt.path, tt.token); got != want {
-					t.Errorf("%s with token %q: status %d, want %d", tt.path, tt.token, got, want)
+					t.Errorf("GET %s with token %q = %d, want %d", tt.path, tt.token, got, want)
 				}
 			}
 		})
 	}
 }
 
-// getWith returns the status of a page for a caller with a token.
+// getWith sends a GET request with a bearer token and returns the status code.
 func getWith(t *testing.T, ca *testca.CA, url, token string) int {
 	t.Helper()
 	transport := &http.Transport{TLSClientConfig: trusting(ca)}
@@ -133,14 +135,15 @@ func getWith(t *testing.T, ca *testca.CA, url, token string) int {
 	return reply.StatusCode
 }
 
-// trusting returns the TLS configuration of a client of the API.
+// trusting returns a TLS configuration for an API client that trusts ca.
 func trusting(ca *testca.CA) *tls.Config {
 	trusted := x509.NewCertPool()
 	trusted.AddCert(ca.Certificate)
 	return &tls.Config{RootCAs: trusted, ServerName: "api.example.org"}
 }
 
-// TestSecurityMetrics spoils the files while the server runs.
+// TestSecurityMetrics checks the security metrics before and after corrupting the callers file of a
+// running server.
 func TestSecurityMetrics(t *testing.T) {
 	f := newSecured(t, testca.New(t))
 	read := func() map[string]float64 {
@@ -161,23 +164,25 @@ func TestSecurityMetrics(t *testing.T) {
 	if left := time.Until(time.Unix(int64(got["consentd_tls_certificate_expiry_timestamp_seconds"]),
 		0)); got["consentd_callers_file_current"] != 1 || got["consentd_tls_files_current"] != 1 ||
 		left < 50*time.Minute || left > time.Hour {
-		t.Errorf("%v", got)
+		t.Errorf("metrics = %v, want both *_current gauges at 1 and a certificate expiry in about "+
+			"an hour", got)
 	}
 	if end := time.Date(2099, 1, 1, 0, 0, 0, 0, time.UTC).Unix(); int64(
 		got["consentd_caller_expiry_timestamp_seconds"]) != end {
-		t.Errorf("%v, want the end of the caller guest, %d", got, end)
+		t.Errorf("metrics = %v, want consentd_caller_expiry_timestamp_seconds = %d", got, end)
 	}
 	if err := os.WriteFile(f.config.Callers, []byte("callers: {a: }"), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	f.Security.Callers.Reload()
 	if got := read(); got["consentd_callers_file_current"] != 0 {
-		t.Errorf("with a callers file that can't be used: %v", got)
+		t.Errorf("metrics with an invalid callers file = %v, want "+
+			"consentd_callers_file_current = 0", got)
 	}
 	secured := f.Security
 	f.Security = Security{}
 	if got := read(); len(got) != 0 {
-		t.Errorf("without TLS and callers: %v", got)
+		t.Errorf("metrics without TLS or authentication = %v, want none", got)
 	}
-	f.Security = secured // or its files would be read on after the test
+	f.Security = secured // so that Close stops reloading the files
 }

@@ -52,20 +52,22 @@ func TestHeapIsLimited(t *testing.T) {
 			var log bytes.Buffer
 			undo := LimitHeap(tt.root, tt.limit, slog.New(slog.NewTextHandler(&log, nil)))
 			if got := debug.SetMemoryLimit(-1); got != tt.want {
-				t.Errorf("the limit is %d, want %d", got, tt.want)
+				t.Errorf("memory limit after LimitHeap() = %d, want %d", got, tt.want)
 			}
 			if logged := strings.Contains(log.String(), "GOMEMLIMIT"); logged != tt.logged {
-				t.Errorf("told: %q", log.String())
+				t.Errorf("log mentions GOMEMLIMIT = %t, want %t; log: %q",
+					logged, tt.logged, log.String())
 			}
 			undo()
 			if got := debug.SetMemoryLimit(-1); got != math.MaxInt64 {
-				t.Errorf("afterwards the limit is %d", got)
+				t.Errorf("memory limit after undo() = %d, want math.MaxInt64", got)
 			}
 		})
 	}
 }
 
-// withOutside returns the files of a process with bytes of memory beside those of a cgroup.
+// withOutside returns a copy of the cgroup files plus a /proc/self/status that reports the given
+// RSS in bytes.
 func withOutside(cgroup fstest.MapFS, bytes int) fstest.MapFS {
 	root := maps.Clone(cgroup)
 	status := fmt.Sprintf("VmRSS: %d kB\n", bytes>>10)
@@ -73,7 +75,7 @@ func withOutside(cgroup fstest.MapFS, bytes int) fstest.MapFS {
 	return root
 }
 
-// TestHeapLeavesRoom grows the memory outside of the heap: the heap's limit follows.
+// TestHeapLeavesRoom checks that the heap limit shrinks as off-heap memory grows.
 func TestHeapLeavesRoom(t *testing.T) {
 	t.Setenv("GOMEMLIMIT", "")
 	before := debug.SetMemoryLimit(math.MaxInt64)
@@ -81,14 +83,14 @@ func TestHeapLeavesRoom(t *testing.T) {
 	cgroup := files(map[string]string{
 		"proc/self/cgroup": "0::/\n", "sys/fs/cgroup/memory.max": "10000000000\n",
 	})
-	const own = 1e9 // more than this process has in its own heap
+	const own = 1e9 // upper bound on the test process's own heap
 	isNear := func(limit, want int64) bool { return limit >= want && limit < want+own }
 	root := &changingFS{}
 	root.store(withOutside(cgroup, 2e9))
 	undo := LimitHeap(root, 0, slog.New(slog.DiscardHandler))
 	defer undo()
 	if got := debug.SetMemoryLimit(-1); !isNear(got, 7e9) {
-		t.Errorf("beside 2 GB, the heap may have %d bytes", got)
+		t.Errorf("memory limit with 2 GB off-heap = %d, want about 7 GB", got)
 	}
 	root.store(withOutside(cgroup, 5e9))
 	testwait.For(t, "a lower limit", func() bool { return isNear(debug.SetMemoryLimit(-1), 4e9) })
@@ -111,7 +113,7 @@ func TestHeapFollowsLaterLimit(t *testing.T) {
 	testwait.For(t, "no limit", func() bool { return debug.SetMemoryLimit(-1) == math.MaxInt64 })
 }
 
-// changingFS is a file system that a test replaces.
+// changingFS is a file system whose contents can be swapped during a test.
 type changingFS struct{ atomic.Pointer[fstest.MapFS] }
 
 func (f *changingFS) store(files fstest.MapFS) { f.Store(&files) }
@@ -132,7 +134,7 @@ func TestGOMEMLIMITIsKept(t *testing.T) {
 			undo := LimitHeap(cgroup, 5e8, slog.New(slog.DiscardHandler))
 			defer undo()
 			if got := debug.SetMemoryLimit(-1); got != limit {
-				t.Errorf("the limit is %d, want %d", got, limit)
+				t.Errorf("memory limit after LimitHeap() = %d, want %d", got, limit)
 			}
 		})
 	}

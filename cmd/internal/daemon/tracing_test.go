@@ -10,7 +10,7 @@ func TestTracingFlags(t *testing.T) {
 	for _, tt := range []struct {
 		endpoint string
 		ratio    float64
-		words    string // of the error; empty for none
+		words    string // expected error substring; empty for no error
 	}{
 		{"", 1, ""},
 		{"http://127.0.0.1:4317", 0, ""},
@@ -26,13 +26,14 @@ func TestTracingFlags(t *testing.T) {
 		if (err == nil) != (tt.words == "") ||
 			err != nil && (!strings.Contains(err.Error(), tt.words) ||
 				strings.Contains(err.Error(), "secret")) {
-			t.Errorf("%q, %v: %v, want %q", tt.endpoint, tt.ratio, err, tt.words)
+			t.Errorf("validate(%q, %v) = %v, want error text %q and no leaked password",
+				tt.endpoint, tt.ratio, err, tt.words)
 		}
 	}
 	f := &Endpoints{config: new(EndpointConfig)}
 	f.StartTracing("n1")
 	if f.tracing.serverHandler() != nil {
-		t.Error("without an endpoint, calls have a handler")
+		t.Error("serverHandler() without a trace endpoint is non-nil, want nil")
 	}
 }
 

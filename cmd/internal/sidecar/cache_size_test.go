@@ -12,7 +12,7 @@ import (
 func TestCacheSizeFollowsMemoryLimit(t *testing.T) {
 	type step struct {
 		limitMiB, wantMiB int64
-		wantLog           string // empty for no line
+		wantLog           string // empty if nothing should be logged
 	}
 	for explicit, steps := range map[cli.ByteSize][]step{
 		0: {

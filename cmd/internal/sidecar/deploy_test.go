@@ -17,7 +17,7 @@ import (
 
 const deploy = "../../../deploy/"
 
-// TestDeployedSidecars validates the examples in deploy.
+// TestDeployedSidecars validates the example sidecar configurations in the deploy directory.
 func TestDeployedSidecars(t *testing.T) {
 	for name, of := range map[string]struct {
 		listen []string
@@ -42,7 +42,7 @@ func TestDeployedSidecars(t *testing.T) {
 				t.Error(err)
 			}
 			if s.ca == "" || s.tokenFile == "" {
-				t.Errorf("the sidecar has no CA or no token: %+v", s)
+				t.Errorf("sidecar config = %+v, want a CA and a token file", s)
 			}
 			s.ca = testca.New(t).Issue(t, "consentd-1").CA
 			s.tokenFile = clitest.WriteFile(t, "sidecar.token", "cd_"+strings.Repeat("a", 43))
@@ -52,7 +52,8 @@ func TestDeployedSidecars(t *testing.T) {
 			}
 			conn.Close()
 			if s.cacheSize != 0 || !slices.Equal(s.endpoints.Listen, of.listen) {
-				t.Errorf("%+v", s)
+				t.Errorf("sidecar config = %+v, want the default cache size and listen "+
+					"addresses %q", s, of.listen)
 			}
 		})
 	}
@@ -69,7 +70,7 @@ func unitArgs(t *testing.T) []string {
 	return strings.Fields(string(start.FindSubmatch(text)[1]))
 }
 
-// manifestArgs returns the arguments in the manifest for Kubernetes.
+// manifestArgs returns the sidecar's arguments from the Kubernetes manifest.
 func manifestArgs(t *testing.T) []string {
 	t.Helper()
 	text, err := os.ReadFile(deploy + "kubernetes/sidecar.yaml")
@@ -93,6 +94,6 @@ func manifestArgs(t *testing.T) []string {
 			return containers[0].Args
 		}
 	}
-	t.Fatal("the manifest has no sidecar")
+	t.Fatal("no sidecar container found in kubernetes/sidecar.yaml")
 	return nil
 }

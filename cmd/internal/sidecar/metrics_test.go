@@ -21,12 +21,12 @@ func TestNearMetricsAreDocumented(t *testing.T) {
 	for _, m := range metrics {
 		known["consentd_"+m.Name] = true
 		if !strings.Contains(string(docs), "`consentd_"+m.Name+"`") {
-			t.Errorf("consentd_%s isn't mentioned", m.Name)
+			t.Errorf("metric consentd_%s is missing from docs/sidecar.md", m.Name)
 		}
 	}
 	for _, name := range regexp.MustCompile(`consentd_[a-z_]+`).FindAllString(string(docs), -1) {
 		if !known[name] {
-			t.Errorf("%s is mentioned, but doesn't exist", name)
+			t.Errorf("docs/sidecar.md mentions unknown metric %s", name)
 		}
 	}
 }

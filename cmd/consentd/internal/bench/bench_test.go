@@ -23,8 +23,8 @@ func TestMain(m *testing.M) {
 	clitest.Main(m, root.Main, root.Run)
 }
 
-// runBench runs bench with the real binary. The directory for its temporary files must be empty
-// afterwards.
+// runBench runs the bench command with the real binary and verifies that it leaves no temporary
+// files behind.
 func runBench(t *testing.T, args ...string) clitest.Result {
 	t.Helper()
 	scratch := clitest.ShortDir(t)
@@ -32,7 +32,7 @@ func runBench(t *testing.T, args ...string) clitest.Result {
 		append([]string{"bench"}, args...)...)
 	left, err := os.ReadDir(scratch)
 	if err != nil || len(left) > 0 {
-		t.Errorf("left behind: %v, %v", left, err)
+		t.Errorf("ReadDir(TMPDIR) = %v, %v, want no files", left, err)
 	}
 	return got
 }
@@ -49,7 +49,7 @@ func readReport(t *testing.T, got clitest.Result) *bench.Report {
 	t.Helper()
 	r, err := bench.ReadReport(strings.NewReader(got.Stdout))
 	if err != nil {
-		t.Fatalf("%v: exit code %d, %s", err, got.Code, got.Stderr)
+		t.Fatalf("ReadReport(): %v (exit code %d, stderr %q)", err, got.Code, got.Stderr)
 	}
 	return r
 }
@@ -67,16 +67,19 @@ func TestBenchLocalReplica(t *testing.T) {
 	)
 	r := readReport(t, got)
 	if got.Code != cli.ExitDone || got.Stderr != "" || !r.Met() || len(r.Verdicts) != 3 {
-		t.Errorf("exit code %d, %q, verdicts %+v", got.Code, got.Stderr, r.Verdicts)
+		t.Errorf("bench exit code = %d, stderr = %q, verdicts = %+v, want 0, no stderr, and 3 "+
+			"verdicts met", got.Code, got.Stderr, r.Verdicts)
 	}
 	run := r.Runs[0]
 	if run.Requests < 190 || run.Checked == 0 || run.Server == nil || run.Server.CPUSeconds <= 0 ||
 		r.Environment.ServerInfo == "" {
-		t.Errorf("%+v, %+v", run, r.Environment)
+		t.Errorf("run = %+v, environment = %+v, want at least 190 requests and server metrics",
+			run, r.Environment)
 	}
 	text, err := os.ReadFile(page)
 	if err != nil || !bytes.Contains(text, []byte("<svg")) {
-		t.Errorf("the page has %d bytes and no picture: %v", len(text), err)
+		t.Errorf("ReadFile(HTML report) = %d bytes, %v, want a page with an SVG chart",
+			len(text), err)
 	}
 }
 
@@ -86,7 +89,8 @@ func TestBenchThresholdNotMet(t *testing.T) {
 	got := runBench(t, shortRun("--rate", "100", "--require", "p99<1us")...)
 	if got.Code != cli.ExitThreshold || !strings.Contains(got.Stdout, "p99<1us") ||
 		!strings.Contains(got.Stderr, "thresholds were not met") {
-		t.Errorf("exit code %d, %q, %q", got.Code, got.Stdout, got.Stderr)
+		t.Errorf("bench exit code = %d, stdout = %q, stderr = %q, want ExitThreshold for p99<1us",
+			got.Code, got.Stdout, got.Stderr)
 	}
 }
 
@@ -101,24 +105,26 @@ func TestBenchRunningServer(t *testing.T) {
 	)
 	first := readReport(t, runBench(t, args...))
 	if first.Runs[0].Server == nil || first.Runs[0].Rate == 0 {
-		t.Errorf("%+v", first.Runs[0])
+		t.Errorf("run = %+v, want server metrics and a non-zero rate", first.Runs[0])
 	}
 	for _, kind := range []string{"cpu", "heap"} {
 		if info, err := os.Stat(filepath.Join(profiles, "mixed-server1."+kind+
 			".pprof")); err != nil || info.Size() == 0 {
-			t.Errorf("no %s profile: %v", kind, err)
+			t.Errorf("%s profile is missing or empty (err = %v)", kind, err)
 		}
 	}
 	args[len(args)-1] = t.TempDir()
-	// With progress. The requirement is met on a busy machine, too.
+	// Run again with progress output, using a threshold that a busy machine also meets.
 	again := runBench(t, append(append(args[:6:6], args[7:]...), "--require", "rate>=0")...)
 	if again.Code != cli.ExitDone || strings.Contains(again.Stderr, "writing") {
-		t.Errorf("the data set wasn't found again: exit code %d, %q", again.Code, again.Stderr)
+		t.Errorf("second bench run: exit code = %d, stderr = %q, want 0 and the data set reused",
+			again.Code, again.Stderr)
 	}
 	if got := runBench(
 		t, shortRun("--addr", p.Addr, "--tenant", "default")...,
 	); got.Code != cli.ExitFailed || !strings.Contains(got.Stderr, "an unused name") {
-		t.Errorf("a tenant of others was measured: exit code %d, %q", got.Code, got.Stderr)
+		t.Errorf("bench --tenant default: exit code = %d, stderr = %q, want the existing tenant "+
+			"rejected", got.Code, got.Stderr)
 	}
 }
 
@@ -134,11 +140,12 @@ func TestBenchLeaderKill(t *testing.T) {
 	)
 	r := readReport(t, got)
 	if got.Code != cli.ExitDone || !r.Met() || r.Settings.Target != "3 replicas of its own" {
-		t.Errorf("exit code %d, %s, %+v", got.Code, got.Stderr, r)
+		t.Errorf("bench exit code = %d, stderr = %q, report = %+v, want a passing run on 3 local "+
+			"replicas", got.Code, got.Stderr, r)
 	}
-	// Nil if the killed replica didn't restart in time.
+	// Server is nil if the killed replica didn't restart in time.
 	if used := r.Runs[0].Server; used != nil && used.CPUSeconds <= 0 {
-		t.Errorf("the replicas used %.3f s of the processors", used.CPUSeconds)
+		t.Errorf("CPUSeconds = %.3f, want > 0", used.CPUSeconds)
 	}
 }
 
@@ -149,7 +156,8 @@ func TestBenchSidecars(t *testing.T) {
 		shortRun("--scenario", "withdraw", "--sidecars", "2", "--rate", "50", "-o", "json",
 			"--require", "last-allow<1m,withdrawal-count>0")...)
 	if r := readReport(t, got); got.Code != cli.ExitDone || !r.Met() {
-		t.Errorf("exit code %d, %s, %+v", got.Code, got.Stderr, r.Verdicts)
+		t.Errorf("bench exit code = %d, stderr = %q, verdicts = %+v, want 0 and all verdicts met",
+			got.Code, got.Stderr, r.Verdicts)
 	}
 }
 
@@ -161,7 +169,8 @@ func TestBenchFleet(t *testing.T) {
 			"--require", "replica-1-followers>0,replica-1-cpu>=0,generator-total-cpu>0")...)
 	r := readReport(t, got)
 	if got.Code != cli.ExitDone || r.Settings.Caches != 5 || r.Settings.WriteRate != 0 {
-		t.Errorf("exit code %d, %s, %+v, %+v", got.Code, got.Stderr, r.Settings, r.Verdicts)
+		t.Errorf("bench exit code = %d, stderr = %q, settings = %+v, want 0 with 5 caches and no "+
+			"writes; verdicts: %+v", got.Code, got.Stderr, r.Settings, r.Verdicts)
 	}
 }
 
@@ -171,14 +180,15 @@ func TestBenchFindMax(t *testing.T) {
 	got := runBench(
 		t,
 		shortRun(
-			// long enough that a busy machine answers a request
+			// Run long enough for a busy machine to complete at least one request.
 			"--find-max", "--slo", "p99<1us", "--rate", "20", "--duration", "5s", "-o", "json",
 		)...,
 	)
 	r := readReport(t, got)
 	if s, _, found := r.Spread("max-rate"); got.Code != cli.ExitThreshold || !found || s.Max != 0 ||
 		!strings.Contains(strings.Join(r.Runs[0].Notes, "\n"), "p99 needs 1,000 requests") {
-		t.Errorf("exit code %d, %+v", got.Code, r.Runs[0])
+		t.Errorf("bench exit code = %d, run = %+v, want ExitThreshold, max-rate 0, and a sample "+
+			"size note", got.Code, r.Runs[0])
 	}
 }
 
@@ -203,21 +213,21 @@ func TestBenchInterrupted(t *testing.T) {
 	}
 	var exit *exec.ExitError
 	if err := cmd.Wait(); !errors.As(err, &exit) || exit.ExitCode() != cli.ExitInterrupted {
-		t.Errorf("%v, want exit code %d", err, cli.ExitInterrupted)
+		t.Errorf("Wait() after SIGINT = %v, want exit code %d", err, cli.ExitInterrupted)
 	}
 	if took := time.Since(interrupted); took > 2*time.Minute {
-		t.Errorf("it went on for %s, until the profile was complete", took)
+		t.Errorf("bench exited %s after SIGINT, want at most 2m", took)
 	}
 	r, err := bench.ReadReport(&stdout)
 	if err != nil || !r.Interrupted || len(r.Runs) != 1 {
-		t.Errorf("%v, %+v", err, r)
+		t.Errorf("ReadReport() = %+v, %v, want an interrupted report with 1 run", r, err)
 	}
 	if left, err := os.ReadDir(scratch); err != nil || len(left) > 0 {
-		t.Errorf("left behind: %v, %v", left, err)
+		t.Errorf("ReadDir(TMPDIR) = %v, %v, want no files", left, err)
 	}
 }
 
-// phraseWriter closes seen once a phrase was written.
+// phraseWriter closes seen once its output contains phrase.
 type phraseWriter struct {
 	text   bytes.Buffer
 	phrase string
@@ -285,22 +295,21 @@ func TestBenchCompare(t *testing.T) {
 	} {
 		got := clitest.Call{Args: append([]string{"bench", "compare"}, test.args...)}.Run(t)
 		if got.Code != test.code || !strings.Contains(got.Stdout+got.Stderr, test.words) {
-			t.Errorf(
-				"%s: exit code %d, want %d with the words %q: %s%s", test.name, got.Code, test.code,
-				test.words, got.Stdout, got.Stderr,
-			)
+			t.Errorf("%s: bench compare exit code = %d, want %d and output containing %q; "+
+				"got:\n%s%s", test.name, got.Code, test.code, test.words, got.Stdout, got.Stderr)
 		}
 	}
 }
 
-// An unwritable output file is an error before the measurement.
+// An unwritable output file is reported before the benchmark starts.
 func TestBenchUnwritableReport(t *testing.T) {
 	t.Parallel()
 	got := runBench(
 		t, "--duration", "1h", "--html", filepath.Join(t.TempDir(), "none", "report.html"),
 	)
 	if got.Code != cli.ExitFailed || !strings.Contains(got.Stderr, "--html") || got.Stdout != "" {
-		t.Errorf("exit code %d, %q, %q", got.Code, got.Stdout, got.Stderr)
+		t.Errorf("bench exit code = %d, stdout = %q, stderr = %q, want ExitFailed and an "+
+			"--html error", got.Code, got.Stdout, got.Stderr)
 	}
 }
 
@@ -342,7 +351,8 @@ func TestBenchUsage(t *testing.T) {
 	} {
 		got := clitest.Call{Args: append([]string{"bench"}, args...)}.Run(t)
 		if got.Code != cli.ExitUsage || !strings.Contains(got.Stderr, words) {
-			t.Errorf("%v: exit code %d, %q, want the words %q", args, got.Code, got.Stderr, words)
+			t.Errorf("bench %v: exit code = %d, stderr = %q, want a usage error containing %q",
+				args, got.Code, got.Stderr, words)
 		}
 	}
 }
@@ -353,7 +363,7 @@ func TestBenchMentionsIgnoredAddr(t *testing.T) {
 	variable := "CONSENTD_ADDR=" + addr
 	config := clitest.WriteFile(t, "consentd.yaml", "addr: "+addr+"\n")
 
-	// Each command ends with a usage error, before it starts or contacts a server.
+	// Each command fails with a usage error before it starts or contacts a server.
 	for _, test := range []struct {
 		env, args []string
 		want      string // the ignored setting
@@ -367,13 +377,14 @@ func TestBenchMentionsIgnoredAddr(t *testing.T) {
 		got := clitest.Plain.Run(t, test.env, append([]string{"bench"}, test.args...)...)
 		isMentioned := strings.Contains(got.Stderr, "bench ignores "+test.want)
 		if got.Code != cli.ExitUsage || isMentioned != (test.want != "") {
-			t.Errorf("%q bench %q = %+v, want the ignored setting %q", test.env, test.args, got,
-				test.want)
+			t.Errorf("env %q: bench %q = %+v, want a usage error with ignored setting %q",
+				test.env, test.args, got, test.want)
 		}
 	}
 }
 
-// TestBenchRefusesOtherData: a second data set would make the answers for both of them wrong.
+// bench refuses to write a second data set to a tenant, because that would invalidate the expected
+// results of both.
 func TestBenchRefusesOtherData(t *testing.T) {
 	t.Parallel()
 	addr := clitest.StartServer(t)
@@ -385,7 +396,7 @@ func TestBenchRefusesOtherData(t *testing.T) {
 		}, more...)...)
 		isRefused := strings.Contains(got.Stderr, "use another --tenant")
 		if got.Code != code || isRefused != (code == cli.ExitFailed) {
-			t.Errorf("%q: %+v", more, got)
+			t.Errorf("bench %q = %+v, want exit code %d", more, got, code)
 		}
 	}
 
@@ -399,7 +410,8 @@ func TestBenchRefusesOtherData(t *testing.T) {
 	want(cli.ExitFailed)
 }
 
-// TestBenchAfterRemove measures with the manual's token, which is limited to one tenant.
+// TestBenchAfterRemove runs the benchmark with a token restricted to one tenant, as described in
+// the manual.
 func TestBenchAfterRemove(t *testing.T) {
 	t.Parallel()
 	callers := filepath.Join(t.TempDir(), "callers.yaml")
@@ -417,13 +429,15 @@ func TestBenchAfterRemove(t *testing.T) {
 		report := run("--subjects", "50", "--rate", "100", "--duration", "100ms", "--no-progress",
 			"--require", "wrong=0")
 		if strings.Contains(report, "PermissionDenied") || !strings.Contains(report, "observe") {
-			t.Errorf("the report doesn't say what the version needs:\n%s", report)
+			t.Errorf("report = %q, want it to mention the observe role and not PermissionDenied",
+				report)
 		}
 		run("--remove")
 	}
 }
 
-// TestBenchRemove removes the subjects of a benchmark, but refuses a tenant with another policy.
+// "bench --remove" erases the benchmark's subjects, but rejects a tenant that has a different
+// policy.
 func TestBenchRemove(t *testing.T) {
 	t.Parallel()
 	addr := clitest.StartServer(t)
@@ -432,21 +446,23 @@ func TestBenchRemove(t *testing.T) {
 		"100ms", "--no-progress", "--require", "rate>=0",
 	)
 
-	// The first number may be too low on a slow machine: it lacks the ids of a call that was
-	// repeated.
+	// Don't check the exact count. On a slow machine, it omits ids erased by a call that was then
+	// retried.
 	remove := func() string { return clitest.Must(t, addr, "bench", "--addr", addr, "--remove") }
 	const none = "erased 0 ids of tenant bench"
 	if first, second := remove(), remove(); strings.Contains(first, none) ||
 		!strings.Contains(second, none) {
-		t.Errorf("first %q, then %q", first, second)
+		t.Errorf("bench --remove printed %q, then %q, want ids erased only by the first run",
+			first, second)
 	}
 
 	if got := clitest.Ask(
 		t, addr, "bench", "--addr", addr, "--remove", "--tenant", "default",
 	); got.Code != cli.ExitFailed || !strings.Contains(got.Stderr, "may contain real data") {
-		t.Errorf("a shop: %+v", got)
+		t.Errorf("bench --remove --tenant default = %+v, want ExitFailed and a warning about "+
+			"real data", got)
 	}
 	if got := clitest.Run(t, "bench", "--remove"); got.Code != cli.ExitUsage {
-		t.Errorf("without --addr: %+v", got)
+		t.Errorf("bench --remove without --addr = %+v, want ExitUsage", got)
 	}
 }

@@ -16,7 +16,8 @@ func TestEstimateAdded(t *testing.T) {
 	}{
 		{"no pair", nil, estimate{}},
 		{"five pairs", []float64{30, 10, 50, 20, 40}, estimate{30, 10, 50}},
-		// The exact critical value is 10, so the bounds are the 11th average from either end.
+		// The exact critical value is 10, so the confidence bounds are the 11th smallest and 11th
+		// largest pairwise averages.
 		{"ten pairs", []float64{1, 2, 4, 8, 16, 32, 64, 128, 256, 512}, estimate{64, 8.5, 256}},
 		{"a pause", []float64{5, 5, 5, 5, 5, 5, 5, 5, 5, 1e6}, estimate{5, 5, 5}},
 	} {
@@ -26,20 +27,21 @@ func TestEstimateAdded(t *testing.T) {
 	}
 }
 
-// machine simulates the latency of an empty handler, in microseconds.
+// machine simulates the latency of a no-op handler, in microseconds.
 type machine struct {
 	median float64
-	sigma  float64 // of the log-normal distribution
-	pauses float64 // share of the turns that are ten times as slow
+	sigma  float64 // shape parameter of the log-normal distribution
+	pauses float64 // fraction of rounds that are 10x slower
 }
 
 // server simulates the latency that a server adds, in microseconds.
 type server struct {
 	always float64
-	tail   float64 // added to a twentieth of the checks
+	tail   float64 // extra latency for 5% of checks
 }
 
-// turn returns the median of three per-interval percentiles, like a turn of the default load.
+// turn simulates one round of the default load. It returns the median p50 and p99 over three
+// intervals.
 func (m machine) turn(random *rand.Rand, s server) (p50, p99 float64) {
 	const intervalChecks = 70
 
@@ -67,7 +69,7 @@ func (m machine) turn(random *rand.Rand, s server) (p50, p99 float64) {
 	return medians[1], maxima[1]
 }
 
-// measure simulates the paired turns of the default load.
+// measure simulates the paired server and baseline rounds of the default load.
 func (m machine) measure(random *rand.Rand, s server) addedLatency {
 	var p50, p99 []float64
 	for range 19 {
@@ -99,7 +101,7 @@ func TestDecide(t *testing.T) {
 		machine     machine
 		server      server
 		decision    decision
-		least, most int // trials with that decision
+		least, most int // expected range of trials with this decision
 	}{
 		{"quiet machine", quiet, fast, withinLimit, trials, trials},
 		{"quiet machine, slower server", quiet, slower, overLimit, trials, trials},

@@ -12,7 +12,8 @@ import (
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
-// writeTestData runs a short benchmark in a tenant, and requires the right answers.
+// writeTestData populates a tenant by running a short benchmark, which must return no wrong
+// results.
 func writeTestData(t *testing.T, addr, tenant string) {
 	t.Helper()
 	clitest.Must(t, addr, "bench", "--addr", addr, "--tenant", tenant, "--subjects", "20",
@@ -26,17 +27,17 @@ func TestBenchRemovePurgesItsOwnTenant(t *testing.T) {
 		writeTestData(t, addr, "load")
 		got := clitest.Ask(t, addr, "bench", "--addr", addr, "--tenant", "load", "--remove")
 		if got.Code != cli.ExitDone || got.Stdout != "erased 21 ids of tenant load\n" {
-			t.Errorf("%+v", got)
+			t.Errorf("bench --remove = %+v, want success with 21 ids erased", got)
 		}
 
 		got = clitest.Ask(t, addr, "policy", "list", "--tenant", "load")
 		if !strings.Contains(got.Stderr, "UNKNOWN_TENANT") {
-			t.Errorf("the tenant is left: %+v", got)
+			t.Errorf("policy list after bench --remove = %+v, want UNKNOWN_TENANT", got)
 		}
 	}
 }
 
-// TestBenchRemoveKeepsRealOptOuts has tenants with bench's policy and a real objection.
+// "bench --remove" must preserve real objections in tenants that use the benchmark's policy.
 func TestBenchRemoveKeepsRealOptOuts(t *testing.T) {
 	t.Parallel()
 	server := clitest.LaunchServer("unix://"+clitest.ShortDir(t)+"/s", "--data-dir", t.TempDir(),
@@ -47,7 +48,7 @@ func TestBenchRemoveKeepsRealOptOuts(t *testing.T) {
 		return clitest.Must(t, addr, append(args, "--tenant", tenant)...)
 	}
 	object := func(tenant string) {
-		// Without a policy, the exit code warns that no decision has changed.
+		// Ignore the exit code. Without a policy, it is non-zero because no decision changed.
 		clitest.Ask(t, addr, "record", "object", "anna", "offers", "--tenant", tenant)
 	}
 
@@ -55,11 +56,11 @@ func TestBenchRemoveKeepsRealOptOuts(t *testing.T) {
 	object("early")
 	writeTestData(t, addr, "early")
 
-	// Applications that name no tenant write to the default one.
+	// Applications that don't specify a tenant write to the default tenant.
 	writeTestData(t, addr, "default")
 	object("default")
 
-	// The tenant had a real policy for a time.
+	// This tenant temporarily had a real policy.
 	writeTestData(t, addr, "reused")
 	own := clitest.WriteFile(t, "bench.yaml", benchPolicy(t, addr, "reused").GetDocument())
 	in("reused", "policy", "apply", clitest.ShopPolicy)
@@ -69,12 +70,13 @@ func TestBenchRemoveKeepsRealOptOuts(t *testing.T) {
 	for _, tenant := range []string{"early", "default", "reused"} {
 		removed := clitest.Ask(t, addr, "bench", "--addr", addr, "--tenant", tenant, "--remove")
 		if !strings.Contains(removed.Stderr, "tenant remove "+tenant+" --purge") {
-			t.Errorf("%s: %+v", tenant, removed)
+			t.Errorf("bench --remove --tenant %s = %+v, want it to suggest tenant remove --purge",
+				tenant, removed)
 		}
 
 		got := clitest.Ask(t, addr, "subject", "history", "anna", "--tenant", tenant)
 		if !strings.Contains(got.Stdout, "OBJECTED") {
-			t.Errorf("%s has lost its objection: %+v", tenant, got)
+			t.Errorf("subject history in tenant %s = %+v, want an OBJECTED event", tenant, got)
 		}
 	}
 }
@@ -89,7 +91,7 @@ func benchPolicy(t *testing.T, addr, tenant string) *consentv1.Policy {
 	return reply.GetPolicy()
 }
 
-// serverWithoutPurge is a server of a release without PurgeTenant.
+// serverWithoutPurge fakes an older server that doesn't implement PurgeTenant.
 type serverWithoutPurge struct {
 	consentv1.UnimplementedClusterServiceServer
 	consentv1.UnimplementedPolicyServiceServer
@@ -121,6 +123,6 @@ func TestBenchRemoveErasesOnOlderServer(t *testing.T) {
 	})
 	got := clitest.Run(t, "bench", "--addr", olderAddr, "--remove")
 	if got.Code != cli.ExitDone || got.Stdout != "erased 7 ids of tenant bench\n" {
-		t.Errorf("%+v", got)
+		t.Errorf("bench --remove on an older server = %+v, want success with 7 ids erased", got)
 	}
 }

@@ -16,7 +16,7 @@ import (
 
 func TestMain(m *testing.M) { clitest.Main(m, root.Main, root.Run) }
 
-// shownCaller is a caller in JSON.
+// shownCaller is a caller as printed in the JSON output.
 type shownCaller struct {
 	Name               string
 	Roles              []string
@@ -27,20 +27,21 @@ type shownCaller struct {
 	MaxChecksPerSecond *int64 `json:"max_checks_per_second"`
 }
 
-// TestConsoleIsNamedForPeople: the token of a program isn't for the console.
-func TestConsoleIsNamedForPeople(t *testing.T) {
+// "caller add" mentions the console only for roles meant for people, not for application tokens.
+func TestConsoleHintOnlyForHumanRoles(t *testing.T) {
 	t.Parallel()
 	for role, want := range map[string]bool{"check,follow": false, "officer": true, "read": true} {
 		got := clitest.Run(t, "caller", "add", "x", "--role", role,
 			"--callers", filepath.Join(t.TempDir(), "callers.yaml"))
 		if got.Code != cli.ExitDone || strings.Contains(got.Stderr, "console") != want {
-			t.Errorf("%s: exit code %d: %s", role, got.Code, got.Stderr)
+			t.Errorf("caller add --role %s: exit code = %d, stderr = %q, want 0 and console "+
+				"hint = %t", role, got.Code, got.Stderr, want)
 		}
 	}
 }
 
-// TestCallerCommands adds a caller, changes its token without an outage, and removes it. The file
-// comes from the environment.
+// TestCallerCommands adds a caller, rotates its token without downtime, and removes a caller. The
+// path of the callers file is set through the environment.
 func TestCallerCommands(t *testing.T) {
 	t.Parallel()
 	path := filepath.Join(t.TempDir(), "callers.yaml")
@@ -51,17 +52,17 @@ func TestCallerCommands(t *testing.T) {
 			Env:  []string{"CONSENTD_CALLERS=" + path, "CONSENTD_TENANTS=of-a-sidecar"},
 		}.Run(t)
 		if got.Code != cli.ExitDone {
-			t.Fatalf("%v: %+v", args, got)
+			t.Fatalf("caller %v = %+v, want success", args, got)
 		}
 		return got.Stdout
 	}
-	// ownerOf returns the caller with a token.
+	// ownerOf returns the caller that owns the token.
 	ownerOf := func(output string) *callers.Caller {
 		t.Helper()
 		token := strings.TrimSuffix(output, "\n")
 		text, err := os.ReadFile(path)
 		if err != nil || strings.Contains(string(text), token) {
-			t.Fatalf("error %v, and the file is:\n%s", err, text)
+			t.Fatalf("ReadFile(callers file) = %q, %v, want no plaintext token", text, err)
 		}
 		list, err := callers.Parse(text, time.Now())
 		if err != nil {
@@ -72,35 +73,36 @@ func TestCallerCommands(t *testing.T) {
 	first := manage("add", "shop-web", "--role", "check,read")
 	if web := ownerOf(first); web == nil || web.Name != "shop-web" || web.Tenants != nil ||
 		web.Roles != callers.Check|callers.Read {
-		t.Errorf("the new caller is %+v", web)
+		t.Errorf("added caller = %+v, want shop-web with roles check and read for all tenants", web)
 	}
 	added := clitest.Decode[shownCaller](t, manage("add", "dpo", "--role", "erase", "--tenants",
 		"shop", "--expires", "2199-01-01", "--max-checks-per-second", "500", "-o", "json"))
 	if dpo := ownerOf(added.Token); dpo == nil || added.Expires == nil || added.Expired ||
 		dpo.MaxChecksPerSecond != 500 || *added.MaxChecksPerSecond != 500 || !dpo.MayName("shop") ||
 		dpo.MayName("of-a-sidecar") {
-		t.Errorf("the other new caller is %+v", dpo)
+		t.Errorf("added caller = %+v, want an expiry date, 500 checks/s, and only tenant shop", dpo)
 	}
 	second := manage("rotate", "shop-web")
 	if ownerOf(first) == nil || ownerOf(second) == nil {
-		t.Error("a token isn't valid during the change")
+		t.Error("old or new token is invalid after rotate, want both valid")
 	}
 	manage("rotate", "shop-web", "--revoke-old")
 	if ownerOf(first) != nil || ownerOf(second) == nil {
-		t.Error("the wrong token was revoked")
+		t.Error("rotate --revoke-old left the old token valid or revoked the new one")
 	}
 	manage("remove", "dpo")
 	list := clitest.Decode[struct{ Callers []shownCaller }](t, manage("list", "-o", "json"))
 	if len(list.Callers) != 1 || list.Callers[0].Name != "shop-web" ||
 		len(list.Callers[0].Hashes) != 1 || list.Callers[0].Token != "" {
-		t.Errorf("left: %+v", list)
+		t.Errorf("caller list = %+v, want only shop-web, with one hash and no token", list)
 	}
 	if table := manage("list"); !strings.Contains(table, list.Callers[0].Hashes[0][:8]) {
-		t.Errorf("no name of the token in:\n%s", table)
+		t.Errorf("caller list output = %q, want it to contain the token's hash prefix", table)
 	}
 }
 
-// TestCallersWithJobs adds people by their jobs. The file has the single roles.
+// TestCallersWithJobs verifies that job roles such as "officer" are expanded to individual roles in
+// the callers file.
 func TestCallersWithJobs(t *testing.T) {
 	t.Parallel()
 	for _, tt := range []struct{ args, want string }{
@@ -113,7 +115,7 @@ func TestCallersWithJobs(t *testing.T) {
 			filepath.Join(t.TempDir(), "callers.yaml")}, strings.Fields(tt.args)...)
 		added := clitest.Decode[shownCaller](t, clitest.Run(t, args...).Stdout)
 		if got := strings.Join(added.Roles, " "); got != tt.want {
-			t.Errorf("%s gives the roles %s, want %s", tt.args, got, tt.want)
+			t.Errorf("caller add %s: roles = %q, want %q", tt.args, got, tt.want)
 		}
 	}
 }
@@ -156,20 +158,22 @@ func TestRefusedCallerCommands(t *testing.T) {
 			args := append([]string{"caller"}, strings.Fields(tt.args)...)
 			got := clitest.Run(t, append(args, "--callers", tt.file)...)
 			if got.Code != tt.code || got.Stdout != "" || !strings.Contains(got.Stderr, tt.want) {
-				t.Errorf("%+v, want exit code %d and %q", got, tt.code, tt.want)
+				t.Errorf("caller %s = %+v, want exit code %d and stderr containing %q",
+					tt.args, got, tt.code, tt.want)
 			}
 			if after, _ := os.ReadFile(tt.file); !bytes.Equal(after, before) {
-				t.Errorf("the file became:\n%s", after)
+				t.Errorf("callers file after a failed command = %q, want it unchanged", after)
 			}
 		})
 	}
 	if _, err := os.Stat(missing); err == nil {
-		t.Error("a refused command made a file")
+		t.Errorf("failed command created %s, want no file", missing)
 	}
 }
 
-// TestLostTokenIsNamed adds a caller, and its token can't be written, as on a full disk.
-func TestLostTokenIsNamed(t *testing.T) {
+// If the new token can't be written to stdout, for example on a full disk, the error explains how
+// to rotate it.
+func TestUnwritableTokenSuggestsRotation(t *testing.T) {
 	t.Parallel()
 	full, err := os.OpenFile("/dev/full", os.O_WRONLY, 0)
 	if err != nil {
@@ -181,6 +185,7 @@ func TestLostTokenIsNamed(t *testing.T) {
 		"caller", "add", "shop", "--role", "check", "--callers", filepath.Join(t.TempDir(), "callers"),
 	}, strings.NewReader(""), full, &stderr, func() []string { return nil })
 	if code != cli.ExitFailed || !strings.Contains(stderr.String(), "consentd caller rotate shop") {
-		t.Errorf("exit code %d:\n%s", code, stderr.String())
+		t.Errorf("caller add >/dev/full: exit code = %d, stderr = %q, want ExitFailed and a "+
+			"rotate hint", code, stderr.String())
 	}
 }

@@ -15,16 +15,18 @@ import (
 // zeros is the advertising id of a phone whose owner has switched tracking off.
 const zeros = "00000000-0000-0000-0000-000000000000"
 
-// TestCheckWithoutID: a script's empty variable leaves the permission in the place of the id.
+// TestCheckWithoutID checks the error for a missing id. An empty variable in a script shifts the
+// permission into the id's position.
 func TestCheckWithoutID(t *testing.T) {
 	t.Parallel()
 	got := clitest.Ask(t, clitest.StartShop(t), "check", "recommendations/web")
 	if got.Code != cli.ExitUsage || !strings.Contains(got.Stderr, "missing person id") {
-		t.Errorf("%+v", got)
+		t.Errorf("check without an id = %+v, want a usage error with \"missing person id\"", got)
 	}
 }
 
-// TestCheckNamesIgnoredSignals sends signals to permissions with and without a key for them.
+// TestCheckNamesIgnoredSignals checks that a signal is reported as ignored if the policy doesn't
+// configure it for the permission.
 func TestCheckNamesIgnoredSignals(t *testing.T) {
 	t.Parallel()
 	addr := clitest.StartShop(t)
@@ -58,7 +60,8 @@ func TestCheckNamesIgnoredSignals(t *testing.T) {
 			got := clitest.Ask(t, addr, args...)
 			hasMessage := strings.Contains(got.Stderr, " ignores ")
 			if hasMessage != (tt.message != "") || !strings.Contains(got.Stderr, tt.message) {
-				t.Errorf("%+v, want %q", got, tt.message)
+				t.Errorf("check %s = %+v, want ignored-signal warning %q",
+					tt.question, got, tt.message)
 			}
 
 			for _, explain := range []string{"--explain=false", "--explain"} {
@@ -69,15 +72,15 @@ func TestCheckNamesIgnoredSignals(t *testing.T) {
 					}
 				}](t, got.Stdout)
 				if diff := cmp.Diff(tt.ignored, out.Decisions[0].Ignored); diff != "" {
-					t.Errorf("%s: ignored_signals (-want +got):\n%s", explain, diff)
+					t.Errorf("check %s: ignored_signals mismatch (-want +got):\n%s", explain, diff)
 				}
 			}
 		})
 	}
 }
 
-// TestCheckSkipsAdvertisingIDOfZeros checks that the other ids still apply, and that other
-// placeholders are still errors.
+// TestCheckSkipsAdvertisingIDOfZeros checks that an all-zero advertising id is skipped, that the
+// remaining ids still apply, and that other placeholders are rejected.
 func TestCheckSkipsAdvertisingIDOfZeros(t *testing.T) {
 	t.Parallel()
 	addr := clitest.StartShop(t)
@@ -97,7 +100,7 @@ func TestCheckSkipsAdvertisingIDOfZeros(t *testing.T) {
 		for _, explain := range []string{"--explain=false", "--explain"} {
 			args := strings.Fields("check " + tt.ids + " newsletter/phone " + explain)
 			if got := clitest.Ask(t, addr, args...); got.Code != tt.code {
-				t.Errorf("%s, %s: %+v, want exit code %d", tt.name, explain, got, tt.code)
+				t.Errorf("%s: check %s = %+v, want exit code %d", tt.name, explain, got, tt.code)
 			}
 		}
 	}
@@ -118,6 +121,6 @@ func TestSegmentSkipsAdvertisingIDOfZeros(t *testing.T) {
 
 	if got.Code != cli.ExitDone || got.Stdout != "1001\n" ||
 		!strings.Contains(got.Stderr, "1 allowed, 1 denied") {
-		t.Errorf("%+v", got)
+		t.Errorf("segment = %+v, want success with 1001 allowed and 1 id denied", got)
 	}
 }

@@ -35,8 +35,8 @@ func (x explainer) pseudonymOf(id string) string {
 		clitest.Ask(x.T, x.addr, "subject", "show", id, "-o", "json").Stdout).Pseudonym
 }
 
-// TestExplainOtherIDs explains a "no" that is recorded under another id: by its own date and proof,
-// and never by those of the consent.
+// TestExplainOtherIDs checks that a blocking event recorded under another id is explained with its
+// own date and proof, never with the consent's.
 func TestExplainOtherIDs(t *testing.T) {
 	t.Parallel()
 	x := explainer{t, clitest.ShareServer(t)}
@@ -83,7 +83,8 @@ func TestExplainOtherIDs(t *testing.T) {
 				args := append([]string{"check", id, tt.permission, "--explain", "--similar-goods"}, flags...)
 				text := clitest.Ask(t, x.addr, args...).Stdout
 				if !strings.HasPrefix(text, tt.want) || !strings.Contains(text, "ecorded under: "+under) {
-					t.Errorf("%v: want %s under %s, got\n%s", flags, tt.want, under, text)
+					t.Errorf("check --explain %v = %q, want prefix %q and \"recorded under: %s\"",
+						flags, text, tt.want, under)
 				}
 			}
 			explain(other, "--also", other)
@@ -94,8 +95,9 @@ func TestExplainOtherIDs(t *testing.T) {
 	}
 }
 
-// TestExplainLatestNo: of several ids with a "no", the sentence is about the latest.
-func TestExplainLatestNo(t *testing.T) {
+// TestExplainLatestOptOut checks that the explanation cites the latest opt-out if several ids have
+// opted out.
+func TestExplainLatestOptOut(t *testing.T) {
 	t.Parallel()
 	x := explainer{t, clitest.ShareServer(t)}
 	x.record("suppress first --proof letters/1 --at 2026-05-01T10:00:00Z")
@@ -107,7 +109,8 @@ func TestExplainLatestNo(t *testing.T) {
 	}
 }
 
-// TestCheckAtOtherIDs asks about a time before something was recorded that changes the answer.
+// TestCheckAtOtherIDs runs check --at for a time before links or events of linked ids were
+// recorded.
 func TestCheckAtOtherIDs(t *testing.T) {
 	t.Parallel()
 	x := explainer{t, clitest.ShareServer(t)}
@@ -117,7 +120,7 @@ func TestCheckAtOtherIDs(t *testing.T) {
 	for _, tt := range []struct {
 		name          string
 		before, later []string
-		want          []string // by the lines with a colon, from the one in hindsight on
+		want          []string // patterns for the hindsight lines
 	}{
 		{"a no of a linked id", []string{link}, []string{object}, []string{
 			"In hindsight: DENY OBJECTED_MARKETING",
@@ -146,7 +149,7 @@ func TestCheckAtOtherIDs(t *testing.T) {
 				x.record(ids.Replace(line))
 			}
 			at := time.Now()
-			for time.Since(at) < 2*time.Millisecond { // the next write has to be later
+			for time.Since(at) < 2*time.Millisecond { // let the clock advance
 				time.Sleep(time.Millisecond)
 			}
 			for _, line := range tt.later {
@@ -165,15 +168,15 @@ func TestCheckAtOtherIDs(t *testing.T) {
 	}
 }
 
-// newest names the newest event of a subject for a retraction.
+// newest returns the identifier of a subject's latest event, for use in a retraction.
 func (x explainer) newest(id string) string {
 	x.Helper()
 	lines := strings.Fields(clitest.Ask(x.T, x.addr, "subject", "history", id).Stdout)
 	return lines[len(lines)-1]
 }
 
-// TestExplainLinkedConsent explains a denial under an address, while the person's consent under
-// their customer number allows the same.
+// TestExplainLinkedConsent checks the explanation when an email address is denied but a linked
+// customer number has a consent for the same permission.
 func TestExplainLinkedConsent(t *testing.T) {
 	t.Parallel()
 	x := explainer{t, clitest.ShareServer(t)}
@@ -191,10 +194,10 @@ func TestExplainLinkedConsent(t *testing.T) {
 		`In hindsight, allowed under a linked id \(pseudonym `+pseudonym)
 	wantLines(t, x.explain(permission, "--at", "2026-01-01"), pattern)
 	if text := x.explain(permission, "-o", "json"); !strings.Contains(text, pseudonym) {
-		t.Errorf("the linked id is missing in\n%s", text)
+		t.Errorf("check --explain -o json = %s, want the linked id's pseudonym %s", text, pseudonym)
 	}
 
-	// An ALLOW misleads nobody, so it needs no such line.
+	// An ALLOW isn't misleading, so its explanation omits the linked id.
 	x.record("grant bea@example.com" + form + "forms/2")
 	wantLines(t, x.explain(permission), pattern)
 }

@@ -11,7 +11,7 @@ import (
 	"github.com/consentd/consentd/internal/test/clitest"
 )
 
-// explainer records events of a subject and explains answers about it.
+// explainer is a test helper that records events and runs check --explain.
 type explainer struct {
 	*testing.T
 	addr string
@@ -35,16 +35,16 @@ func wantLines(t *testing.T, text, pattern string, want ...string) {
 	lines := regexp.MustCompile("(?m)^ *"+pattern+".*$").FindAllString(text, -1)
 	for i := range want {
 		if i < len(lines) && !regexp.MustCompile(want[i]).MatchString(lines[i]) {
-			t.Errorf("%q lacks %q", lines[i], want[i])
+			t.Errorf("explanation line = %q, want a match for %q", lines[i], want[i])
 		}
 	}
 	if len(lines) != len(want) {
-		t.Errorf("%d lines with %q, want %d:\n%s", len(lines), pattern, len(want), text)
+		t.Errorf("got %d lines matching %q, want %d:\n%s", len(lines), pattern, len(want), text)
 	}
 }
 
-// TestExplainSharedProof gives two consents with one form. The second counts from the time of the
-// first, and has an event and a confirmation of its own.
+// TestExplainSharedProof records two consents with the same proof. The second consent takes the
+// timestamp of the first, but has its own event and confirmation.
 func TestExplainSharedProof(t *testing.T) {
 	t.Parallel()
 	x := explainer{t, clitest.ShareServer(t)}
@@ -58,8 +58,8 @@ func TestExplainSharedProof(t *testing.T) {
 	wantLines(t, x.explain("recommendations/web", "--steps"), "Event:", "GRANTED recommendations/web at ")
 }
 
-// TestExplainRecordedFacts explains answers that rest on facts about the subject. The latest event
-// that set a fact counts.
+// TestExplainRecordedFacts checks that a decision based on attributes is explained by the latest
+// event that set each attribute.
 func TestExplainRecordedFacts(t *testing.T) {
 	t.Parallel()
 	x := explainer{t, clitest.ShareServer(t)}
@@ -74,14 +74,14 @@ func TestExplainRecordedFacts(t *testing.T) {
 	wantLines(t, x.explain("crm_storage", "--steps"), "Event:", "2026-07-04.* contract_active=true")
 }
 
-// TestExplainSentence says why in the first line, with date, source and proof. Other conditions
-// that failed follow with --steps alone.
+// TestExplainSentence checks that the first line gives the reason with its date, source and proof.
+// Other failed conditions are printed only with --steps.
 func TestExplainSentence(t *testing.T) {
 	t.Parallel()
 	x := explainer{t, clitest.ShareServer(t)}
 	const form = " --method web_form --source footer --proof forms/17"
 
-	// A consent to recommendations expires, so the date comes from the clock.
+	// Consent to recommendations expires, so use a date relative to now.
 	day := time.Now().AddDate(0, -1, 0)
 	when := " --at " + day.Format(time.DateOnly) + "T12:00:00Z"
 	noon := day.Format("2 Jan 2006") + ", 12:00 UTC "
@@ -112,7 +112,8 @@ func TestExplainSentence(t *testing.T) {
 		`\(basis existing_customer\): `)
 }
 
-// TestExplainAdvice warns against asking by a message only where messages are sent.
+// TestExplainAdvice checks that the warning against sending a consent request appears only for
+// channels that deliver messages.
 func TestExplainAdvice(t *testing.T) {
 	t.Parallel()
 	x := explainer{t, clitest.ShareServer(t)}
@@ -125,7 +126,8 @@ func TestExplainAdvice(t *testing.T) {
 	}
 }
 
-// TestExplainWhenToAsk says when a person may be asked again: by the table, and as JSON.
+// TestExplainWhenToAsk checks that the table and JSON outputs show when a person may be asked for
+// consent again.
 func TestExplainWhenToAsk(t *testing.T) {
 	t.Parallel()
 	x := explainer{t, clitest.ShareServer(t)}
@@ -140,7 +142,8 @@ func TestExplainWhenToAsk(t *testing.T) {
 	wantLines(t, reply, `"may_ask_from"`, `: "\d{4}-`)
 }
 
-// TestExplainOtherRefusal denies a permission because of a "no" to other advertising by e-mail.
+// TestExplainOtherRefusal checks the explanation of a denial caused by a refusal of other email
+// advertising.
 func TestExplainOtherRefusal(t *testing.T) {
 	t.Parallel()
 	x := explainer{t, clitest.ShareServer(t)}

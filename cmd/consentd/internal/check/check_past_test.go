@@ -14,7 +14,7 @@ import (
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
-// TestCheckAt asks about a time before a withdrawal that was entered late.
+// TestCheckAt runs check --at for a time before a backdated withdrawal was recorded.
 func TestCheckAt(t *testing.T) {
 	t.Parallel()
 	const bea, permission = "bea@example.com", "recommendations/web"
@@ -23,7 +23,7 @@ func TestCheckAt(t *testing.T) {
 	clitest.Must(t, addr, "record", "grant", bea, permission, "--method", "web_form", "--source",
 		"form", "--proof", "forms/1", "--notice-version", "3", "--at", ago(2*time.Hour))
 	at := time.Now()
-	for time.Since(at) < 2*time.Millisecond { // the next write has to be later
+	for time.Since(at) < 2*time.Millisecond { // let the clock advance
 		time.Sleep(time.Millisecond)
 	}
 	withdrawn := ago(time.Hour)
@@ -32,7 +32,7 @@ func TestCheckAt(t *testing.T) {
 		return clitest.Ask(t, addr, append([]string{"check", bea, permission}, flags...)...)
 	}
 	if now := check(); now.Code != cli.ExitDenied {
-		t.Errorf("the answer of now is %+v", now)
+		t.Errorf("check without --at = %+v, want ExitDenied", now)
 	}
 	for _, flag := range []string{"--explain=false", "--explain", "--steps"} {
 		got := check("--at", cli.TimeText(at), flag)
@@ -42,7 +42,7 @@ func TestCheckAt(t *testing.T) {
 			"consentd " + cli.NewVersion("devel", "unknown").Version + "):\n"
 		if got.Code != cli.ExitDone || !strings.HasPrefix(got.Stdout, first) ||
 			!strings.Contains(got.Stdout, later) {
-			t.Errorf("%s: %+v", flag, got)
+			t.Errorf("check --at %s = %+v, want success with %q and %q", flag, got, first, later)
 		}
 	}
 	all := clitest.Decode[struct {
@@ -57,16 +57,19 @@ func TestCheckAt(t *testing.T) {
 	for _, d := range all.Decisions {
 		if d.Permission == permission && (!d.Allowed || d.InHindsight == nil ||
 			d.InHindsight.Allowed || len(d.RecordedLater) != 1) {
-			t.Errorf("%+v", d)
+			t.Errorf("decision = %+v, want allowed, denied in hindsight, and 1 event "+
+				"recorded later", d)
 		}
 	}
 	if len(all.Decisions) < 2 || all.At != cli.TimeText(at) ||
 		all.Release != cli.NewVersion("devel", "unknown").Version {
-		t.Errorf("%+v", all)
+		t.Errorf("check --at -o json = %+v, want at least 2 decisions, the time and the release",
+			all)
 	}
 }
 
-// TestCheckAtTimes refuses times that have no past answer, and says how others are read.
+// TestCheckAtTimes checks that --at rejects future and invalid times, and reports how a bare date
+// is interpreted.
 func TestCheckAtTimes(t *testing.T) {
 	t.Parallel()
 	addr := clitest.ShareServer(t)
@@ -79,13 +82,13 @@ func TestCheckAtTimes(t *testing.T) {
 		args := append([]string{"check", "bea@example.com"}, strings.Fields(flags)...)
 		got := clitest.Ask(t, addr, args...)
 		if got.Code == cli.ExitDone || !strings.Contains(got.Stderr, want) {
-			t.Errorf("%s: %+v, want %q", flags, got, want)
+			t.Errorf("check %s = %+v, want a nonzero exit code and %q on stderr", flags, got, want)
 		}
 	}
 }
 
-// TestCheckAtBeforeFirstPolicy asks about a consent that a shop had before it moved to consentd.
-// Release 0.4.0 answers in another form, which has to be read the same way.
+// TestCheckAtBeforeFirstPolicy queries a consent that predates the tenant's first policy. Release
+// 0.4.0 uses a different response format, which must produce the same result.
 func TestCheckAtBeforeFirstPolicy(t *testing.T) {
 	t.Parallel()
 	addr := clitest.ShareServer(t)
@@ -104,13 +107,14 @@ func TestCheckAtBeforeFirstPolicy(t *testing.T) {
 			if got.Code != want || strings.Contains(got.Stdout, "In hindsight") ||
 				!strings.Contains(got.Stdout, "No policy existed at "+at) ||
 				!strings.Contains(got.Stdout, "current policy version 1,") {
-				t.Errorf("%s at %s: %+v", addr, at, got)
+				t.Errorf("check --addr %s --at %s = %+v, want exit code %d and \"No policy "+
+					"existed\"", addr, at, got, want)
 			}
 		}
 	}
 }
 
-// fakeBeforePolicy answers as release 0.4.0 does about a consent of 10 January 2020.
+// fakeBeforePolicy simulates a 0.4.0 server that has a consent dated 10 January 2020.
 type fakeBeforePolicy struct {
 	consentv1.UnimplementedPermissionServiceServer
 	t *testing.T
@@ -141,7 +145,8 @@ func (f fakeBeforePolicy) Explain(
 	}, nil
 }
 
-// TestCheckAtOldServer: a server of an earlier version answers for now.
+// TestCheckAtOldServer checks that --at fails against an older server, which ignores the time and
+// returns the current decision.
 func TestCheckAtOldServer(t *testing.T) {
 	t.Parallel()
 	addr := clitest.StartFake(t, func(s *grpc.Server) {
@@ -151,11 +156,13 @@ func TestCheckAtOldServer(t *testing.T) {
 		"2026-03-15T10:00:00Z")
 	if got.Code != cli.ExitFailed || got.Stdout != "" ||
 		!strings.Contains(got.Stderr, "upgrade the replicas") {
-		t.Errorf("%+v", got)
+		t.Errorf("check --at against an old server = %+v, want ExitFailed with an upgrade hint",
+			got)
 	}
 }
 
-// TestCheckAtWithLaterBirthDate keeps the answer of that time, and says what is known today.
+// TestCheckAtWithLaterBirthDate checks that a birth date recorded later leaves the historical
+// decision unchanged and is reported in hindsight.
 func TestCheckAtWithLaterBirthDate(t *testing.T) {
 	t.Parallel()
 	const lena, permission = "lena.young@example.com", "recommendations/web"
@@ -163,7 +170,7 @@ func TestCheckAtWithLaterBirthDate(t *testing.T) {
 	clitest.Must(t, addr, "record", "grant", lena, permission, "--method", "web_form", "--source",
 		"form", "--proof", "forms/1", "--notice-version", "3")
 	at := time.Now()
-	for time.Since(at) < 2*time.Millisecond { // the next write has to be later
+	for time.Since(at) < 2*time.Millisecond { // let the clock advance
 		time.Sleep(time.Millisecond)
 	}
 	born := at.AddDate(-12, 0, 0).Format(time.DateOnly)
@@ -171,6 +178,6 @@ func TestCheckAtWithLaterBirthDate(t *testing.T) {
 	got := clitest.Ask(t, addr, "check", lena, permission, "--at", cli.TimeText(at))
 	const later = "  In hindsight: DENY MINOR_NO_GUARDIAN\n  Recorded later: attributes set "
 	if got.Code != cli.ExitDone || !strings.Contains(got.Stdout, later) {
-		t.Errorf("%+v", got)
+		t.Errorf("check --at = %+v, want success with %q", got, later)
 	}
 }

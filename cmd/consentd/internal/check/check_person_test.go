@@ -18,11 +18,11 @@ import (
 	"github.com/consentd/consentd/proto/wire"
 )
 
-// fakePerson allows everything, and says that it considered what the test wants.
+// fakePerson is a server that allows everything and returns a configurable Considered field.
 type fakePerson struct {
 	consentv1.UnimplementedPermissionServiceServer
 	considered *consentv1.Considered
-	signals    *consentv1.Signals // of the last question
+	signals    *consentv1.Signals // from the last request
 	also       []string
 }
 
@@ -51,8 +51,9 @@ func (f *fakePerson) Explain(
 	}, nil
 }
 
-// TestOnlyConsideredAnswersCount asks a server that ignores a part of the question.
-func TestOnlyConsideredAnswersCount(t *testing.T) {
+// TestCheckFailsIfServerIgnoresFields checks that the command fails if the server ignores part of the
+// request.
+func TestCheckFailsIfServerIgnoresFields(t *testing.T) {
 	t.Parallel()
 	all := &consentv1.Considered{AlsoKnownAs: 2, TcString: true, Gpp: true, Gpc: true}
 	vendors := &consentv1.Considered{Vendors: proto.Uint32(2)}
@@ -85,18 +86,18 @@ func TestOnlyConsideredAnswersCount(t *testing.T) {
 				switch {
 				case tt.counts:
 					if got.Code != cli.ExitDone {
-						t.Errorf("%+v", got)
+						t.Errorf("check %s = %+v, want success", tt.flags, got)
 					}
 				case got.Code != cli.ExitFailed || got.Stdout != "" ||
 					!strings.Contains(got.Stderr, "upgrade the replicas"):
-					t.Errorf("%+v", got)
+					t.Errorf("check %s = %+v, want ExitFailed with an upgrade hint", tt.flags, got)
 				}
 			})
 		}
 	}
 }
 
-// TestSignalFlags checks what a question contains, and which flags are refused.
+// TestSignalFlags checks how signal flags map to the request, and which flags are rejected.
 func TestSignalFlags(t *testing.T) {
 	t.Parallel()
 	for _, tt := range []struct {
@@ -143,19 +144,20 @@ func TestSignalFlags(t *testing.T) {
 			}.Run(t)
 			if tt.fault != "" {
 				if got.Code != cli.ExitUsage || !strings.Contains(got.Stderr, tt.fault) {
-					t.Errorf("%+v", got)
+					t.Errorf("check %q = %+v, want a usage error containing %q",
+						tt.flags, got, tt.fault)
 				}
 				return
 			}
 			if diff := cmp.Diff(tt.want, fake.signals, protocmp.Transform()); diff != "" ||
 				got.Code != cli.ExitDone {
-				t.Errorf("%+v\n%s", got, diff)
+				t.Errorf("check = %+v, want success; signals mismatch (-want +got):\n%s", got, diff)
 			}
 		})
 	}
 }
 
-// TestSignalFiles reads a string from files as people save them.
+// TestSignalFiles reads a TC string in common file encodings and with different line endings.
 func TestSignalFiles(t *testing.T) {
 	t.Parallel()
 	wide := func(text string, order binary.AppendByteOrder) string {
@@ -179,12 +181,13 @@ func TestSignalFiles(t *testing.T) {
 			Stdin: file,
 		}.Run(t)
 		if got.Code != cli.ExitDone || fake.signals.GetTcString() != "CQ.I" {
-			t.Errorf("%s: sent %q, %+v", name, fake.signals.GetTcString(), got)
+			t.Errorf("%s: check sent TC string %q and returned %+v, want \"CQ.I\" and success",
+				name, fake.signals.GetTcString(), got)
 		}
 	}
 }
 
-// TestDeniedBy names the further ids that decide an answer.
+// TestDeniedBy checks that the explanation lists the aliases that caused a denial.
 func TestDeniedBy(t *testing.T) {
 	t.Parallel()
 	addr := clitest.StartFake(t, func(s *grpc.Server) {
@@ -196,7 +199,7 @@ func TestDeniedBy(t *testing.T) {
 		"--also", "a,b"}
 	if got := clitest.Run(t, args...); !strings.Contains(got.Stdout,
 		"Recorded under: 1001, a,b\n") {
-		t.Errorf("%+v", got)
+		t.Errorf("check --explain = %+v, want \"Recorded under: 1001, a,b\"", got)
 	}
 	out := clitest.Decode[Output](t, clitest.Run(t, append(args, "-o", "json")...).Stdout)
 	if diff := cmp.Diff([]string{"1001", "a,b"}, out.Decisions[0].DeniedBy); diff != "" {
@@ -204,8 +207,8 @@ func TestDeniedBy(t *testing.T) {
 	}
 }
 
-// TestExplainSignals: an explanation names the section that denies, and a signal that the policy
-// ignores.
+// TestExplainSignals checks that an explanation reports the GPP section that caused a denial, and
+// any signal that the policy ignores.
 func TestExplainSignals(t *testing.T) {
 	t.Parallel()
 	addr := clitest.ShareServer(t)
@@ -224,7 +227,7 @@ purposes:
 	} {
 		got := clitest.Ask(t, addr, append([]string{"check", "anna", "--explain"}, tt.args...)...)
 		if !strings.Contains(got.Stdout, tt.want) {
-			t.Errorf("%q: %+v, want %q", tt.args, got, tt.want)
+			t.Errorf("check --explain %q = %+v, want stdout to contain %q", tt.args, got, tt.want)
 		}
 	}
 }

@@ -28,7 +28,8 @@ func TestCheckShape(t *testing.T) {
 	addr := clitest.ShareServer(t)
 	got := clitest.Ask(t, addr, "check", "anna@example.com", "newsletter/email", "-o", "json")
 	if got.Code != cli.ExitDenied || got.Stderr != "" {
-		t.Fatalf("exit code %d:\n%s", got.Code, got.Stderr)
+		t.Fatalf("check exit code = %d, want ExitDenied and empty stderr:\n%s",
+			got.Code, got.Stderr)
 	}
 	out := clitest.Decode[map[string]any](t, got.Stdout)
 	if diff := cmp.Diff(
@@ -46,7 +47,7 @@ func TestCheckShape(t *testing.T) {
 	}
 	if decision["allowed"] != false || decision["decision"] != "DENY" ||
 		decision["reason"] != "NO_CONSENT" || decision["next_change"] != nil {
-		t.Errorf("%v", decision)
+		t.Errorf("decision = %v, want DENY NO_CONSENT without next_change", decision)
 	}
 }
 
@@ -70,12 +71,13 @@ func TestNotUTF8(t *testing.T) {
 		got := clitest.Ask(t, addr, args...)
 		if got.Code != cli.ExitUsage || !strings.Contains(got.Stderr, "UTF-8") ||
 			strings.Contains(got.Stderr, "outcome of the write is unknown") {
-			t.Errorf("%q: exit code %d, standard error:\n%s", args, got.Code, got.Stderr)
+			t.Errorf("consentd %q: exit code = %d, want a usage error about UTF-8; stderr:\n%s",
+				args, got.Code, got.Stderr)
 		}
 	}
 }
 
-// TestReadYourWrite checks with the revision of a write.
+// TestReadYourWrite checks read-your-writes consistency using the revision returned by a write.
 func TestReadYourWrite(t *testing.T) {
 	t.Parallel()
 	addr := clitest.ShareServer(t)
@@ -158,7 +160,8 @@ func TestExplain(t *testing.T) {
 	} {
 		got := clitest.Run(t, "check", "anna", "newsletter/email", flag, "--addr", addr)
 		if diff := cmp.Diff(want, got.Stdout); diff != "" || got.Code != cli.ExitDenied {
-			t.Errorf("%s: exit code %d\n%s", flag, got.Code, diff)
+			t.Errorf("check %s: exit code = %d, want ExitDenied; stdout mismatch (-want +got):\n%s",
+				flag, got.Code, diff)
 		}
 	}
 	json := clitest.Run(
@@ -169,12 +172,12 @@ func TestExplain(t *testing.T) {
 		`"reason": "UNCONFIRMED"`,
 	} {
 		if !strings.Contains(json.Stdout, want) {
-			t.Errorf("%s isn't in:\n%s", want, json.Stdout)
+			t.Errorf("check --explain -o json = %s, want it to contain %s", json.Stdout, want)
 		}
 	}
 }
 
-// TestExplainWithEvidence explains answers by the events behind them, with their proof.
+// TestExplainWithEvidence checks that an explanation lists the underlying events with their proofs.
 func TestExplainWithEvidence(t *testing.T) {
 	t.Parallel()
 	addr := clitest.StartShop(t)
@@ -187,7 +190,7 @@ func TestExplainWithEvidence(t *testing.T) {
 	record("object anna@example.com newsletter/post --proof letters/17")
 	record("grant anna@example.com newsletter/email --at 2026-07-10" + paper)
 
-	// A consent to recommendations expires, so its dates come from the clock.
+	// Consent to recommendations expires, so use dates relative to now.
 	daysAgo := func(n int) string { return time.Now().AddDate(0, 0, -n).Format(time.DateOnly) }
 	granted, proven := daysAgo(10), daysAgo(9)
 	record("grant anna@example.com recommendations/web --notice-version 3 --at " + granted)
@@ -195,7 +198,7 @@ func TestExplainWithEvidence(t *testing.T) {
 
 	for _, tt := range []struct {
 		name, permission string
-		want             []string // of each event
+		want             []string // one pattern per event
 	}{
 		{"a consent", "newsletter/phone",
 			[]string{"GRANTED newsletter/phone at .* reference=forms/8812"}},
@@ -218,14 +221,15 @@ func TestExplainWithEvidence(t *testing.T) {
 			events := regexp.MustCompile("  Event: .*").FindAllString(got.Stdout, -1)
 			for i, want := range tt.want {
 				if i < len(events) && !regexp.MustCompile(want).MatchString(events[i]) {
-					t.Errorf("%q lacks %q", events[i], want)
+					t.Errorf("event line = %q, want a match for %q", events[i], want)
 				}
 			}
 			out := clitest.Decode[struct{ Decisions []struct{ Events []any } }](
 				t, clitest.Ask(t, addr, append(args, "-o", "json")...).Stdout,
 			)
 			if len(events) != len(tt.want) || len(out.Decisions[0].Events) != len(tt.want) {
-				t.Errorf("%d events, want %d:\n%s", len(events), len(tt.want), got.Stdout)
+				t.Errorf("got %d events in text and %d in JSON, want %d:\n%s",
+					len(events), len(out.Decisions[0].Events), len(tt.want), got.Stdout)
 			}
 		})
 	}
@@ -243,7 +247,8 @@ func (v fixedAnswer) Check(
 	return &consentv1.CheckResponse{Results: []*consentv1.CheckResult{v.answer}}, nil
 }
 
-// TestOnlyAllowSucceeds returns missing, unknown and clear decisions.
+// TestOnlyAllowSucceeds checks that the command succeeds only for ALLOW, not for DENY or a missing
+// or unknown decision.
 func TestOnlyAllowSucceeds(t *testing.T) {
 	t.Parallel()
 	answer := func(decision consentv1.Decision) *consentv1.CheckResult {
@@ -273,7 +278,8 @@ func TestOnlyAllowSucceeds(t *testing.T) {
 			got := clitest.Run(t, "check", "anna", "a/b", "--addr", addr, "-o", "json")
 			if got.Code != tt.code ||
 				strings.Contains(got.Stdout, `"ALLOW"`) != (tt.code == cli.ExitDone) {
-				t.Errorf("exit code %d, want %d:\n%s", got.Code, tt.code, got.Stdout)
+				t.Errorf("check exit code = %d, want %d, with ALLOW only on success:\n%s",
+					got.Code, tt.code, got.Stdout)
 			}
 		})
 	}

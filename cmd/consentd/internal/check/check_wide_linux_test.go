@@ -10,7 +10,8 @@ import (
 	"github.com/consentd/consentd/internal/test/clitest"
 )
 
-// TestDetailsOnTerminal checks that only --wide adds the times and the revision for a reader.
+// TestDetailsOnTerminal checks that terminal output includes the times and the revision only with
+// --wide.
 func TestDetailsOnTerminal(t *testing.T) {
 	t.Parallel()
 	addr := clitest.ShareServer(t)
@@ -27,12 +28,12 @@ func TestDetailsOnTerminal(t *testing.T) {
 			func() []string { return nil })
 		terminal.Close()
 
-		shown, _ := io.ReadAll(screen) // a closed terminal ends with EIO
+		shown, _ := io.ReadAll(screen) // a closed terminal returns EIO
 		text := string(shown)
 		if !strings.Contains(text, "NO_CONSENT") ||
 			strings.Contains(text, "CACHE FOR") != wantsDetails ||
 			strings.Contains(text, "revision") != wantsDetails {
-			t.Errorf("check %s:\n%s", flag, text)
+			t.Errorf("check %s = %q, want NO_CONSENT with details = %t", flag, text, wantsDetails)
 		}
 	}
 }

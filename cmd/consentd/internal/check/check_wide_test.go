@@ -8,7 +8,7 @@ import (
 	"github.com/consentd/consentd/internal/test/clitest"
 )
 
-// TestDetailsInPipe checks when an answer has its times and the revision, if it goes to a pipe.
+// TestDetailsInPipe checks which flags include the times and the revision in piped output.
 func TestDetailsInPipe(t *testing.T) {
 	t.Parallel()
 	addr := clitest.ShareServer(t)
@@ -30,7 +30,8 @@ func TestDetailsInPipe(t *testing.T) {
 			strings.Contains(got.Stdout, "NEXT CHANGE") != tt.hasTimes ||
 			strings.Contains(got.Stdout, "CACHE FOR") != tt.hasTimes ||
 			strings.Contains(got.Stderr, "revision") != tt.hasRevision {
-			t.Errorf("check %s: %+v", tt.flags, got)
+			t.Errorf("check %s = %+v, want ExitDenied with times = %t, revision = %t",
+				tt.flags, got, tt.hasTimes, tt.hasRevision)
 		}
 	}
 }

@@ -23,7 +23,7 @@ purposes:
   reco: {bases: [legitimate_interest], assessment: LIA-1, notice_at_collection: true}
 `
 
-// startWithObjectors returns a server at which everybody is allowed, except for the objectors.
+// startWithObjectors returns the address of a server that allows every id except objectors.
 func startWithObjectors(t *testing.T, objectors ...int64) (addr string) {
 	t.Helper()
 	addr = clitest.ShareServer(t)
@@ -34,23 +34,23 @@ func startWithObjectors(t *testing.T, objectors ...int64) (addr string) {
 	return addr
 }
 
-// missingID stands for a null among ids.
+// missingID represents a null id.
 const missingID = 0
 
-// export is the way in which a tool writes a column of ids, with a score beside each or without.
+// export describes how a tool formats a column of ids and an optional score column.
 type export struct {
 	name         string
 	header       string
-	row          string // with the row's number from 1, and the id
-	footer       string // with the number of rows
+	row          string // format args: 1-based row number, id
+	footer       string // format arg: row count
 	null         string
 	number       func(int64) string
-	mayBeRefused bool // as a whole
+	mayBeRefused bool // the whole file may be rejected
 }
 
 func integer(id int64) string { return strconv.FormatInt(id, 10) }
 
-// pythonFloat writes a number as Python's repr does.
+// pythonFloat formats a number like Python's repr.
 func pythonFloat(id int64) string {
 	if id >= 1e16 {
 		return strconv.FormatFloat(float64(id), 'e', -1, 64)
@@ -58,7 +58,7 @@ func pythonFloat(id int64) string {
 	return strconv.FormatFloat(float64(id), 'f', 1, 64)
 }
 
-// rDouble writes a number as R does: with 15 digits, in the shorter notation.
+// rDouble formats a number like R: 15 digits in fixed or scientific notation, whichever is shorter.
 func rDouble(id int64) string {
 	mantissa, exponent, _ := strings.Cut(strconv.FormatFloat(float64(id), 'e', 14, 64), "e")
 	scientific := strings.TrimSuffix(strings.TrimRight(mantissa, "0"), ".") + "e" + exponent
@@ -69,7 +69,7 @@ func rDouble(id int64) string {
 	return scientific
 }
 
-// javaDouble writes a number as Java's Double.toString does.
+// javaDouble formats a number like Java's Double.toString.
 func javaDouble(id int64) string {
 	if id < 1e7 {
 		return pythonFloat(id)
@@ -120,8 +120,9 @@ func (e export) write(ids []int64) string {
 	return text.String()
 }
 
-// TestNoObjectorInExports writes lists of ids as the tools of data teams do. Each row gets a
-// decision, no objector is allowed, and ordinary ids of others are.
+// TestNoObjectorInExports runs segment on id lists in the export formats of common data tools.
+// Every row must get a decision. Ids that objected must never be allowed, and the other valid ids
+// must be allowed.
 func TestNoObjectorInExports(t *testing.T) {
 	t.Parallel()
 	objectors := []int64{
@@ -148,11 +149,13 @@ func TestNoObjectorInExports(t *testing.T) {
 
 		rows := readTable(r, decided)
 		if got.Code != cli.ExitDone || len(rows) != len(ids) {
-			r.Fatalf("%s:\n%s\n%+v\n%q", tool.name, list, got, rows)
+			r.Fatalf("%s: segment(%q) = %+v with rows %q, want success and one row per id",
+				tool.name, list, got, rows)
 		}
 		for i, id := range ids {
 			if isAllowed := rows[i][1] == "ALLOW"; isAllowed != slices.Contains(others, id) {
-				r.Fatalf("%s: %d is %q in\n%s", tool.name, id, rows[i], list)
+				r.Fatalf("%s: row for id %d = %q, want allowed = %t; input:\n%s",
+					tool.name, id, rows[i], !isAllowed, list)
 			}
 		}
 	})
@@ -181,11 +184,12 @@ func TestSegmentNamesFewUnusableRows(t *testing.T) {
 	if got.Stdout != "7\n" || strings.Count(got.Stderr, "missing value") != maxNamedRows ||
 		!strings.Contains(got.Stderr, "490 more rows") ||
 		!strings.Contains(got.Stderr, `"unusable": 500`) {
-		t.Errorf("%+v", got)
+		t.Errorf("segment = %+v, want id 7 allowed and %d of 500 unusable rows listed",
+			got, maxNamedRows)
 	}
 }
 
-func TestCommandsNameHashes(t *testing.T) {
+func TestCommandsWarnAboutHashedIDs(t *testing.T) {
 	t.Parallel()
 	addr := startWithObjectors(t)
 	list := clitest.WriteFile(t, "list.csv", "Email\n"+strings.Repeat("5d41402a", 8)+"\n")
@@ -198,12 +202,14 @@ func TestCommandsNameHashes(t *testing.T) {
 	} {
 		got := clitest.Ask(t, addr, args...)
 		if got.Code != cli.ExitDone || !strings.Contains(got.Stderr, "are the same hashes") {
-			t.Errorf("%s: %+v", args[0], got)
+			t.Errorf("consentd %s = %+v, want success with a warning about hashed ids",
+				args[0], got)
 		}
 	}
 }
 
-// TestRowsOfOnePersonInTwoSpellings has an opt-out that only one of the rows shows.
+// TestRowsOfOnePersonInTwoSpellings checks that an opt-out in one row also applies to a row that
+// spells the same id differently.
 func TestRowsOfOnePersonInTwoSpellings(t *testing.T) {
 	t.Parallel()
 	addr := startWithObjectors(t, 1002)
@@ -211,13 +217,13 @@ func TestRowsOfOnePersonInTwoSpellings(t *testing.T) {
 	ids := clitest.WriteFile(t, "ids.csv", "user_id,other\n16,\n16.0,1002\n17,\n")
 	got := clitest.Must(t, addr, "segment", "reco", "--in", ids, "--also-column", "other")
 	if got != "17\n" {
-		t.Errorf("segment allows %q", got)
+		t.Errorf("segment = %q, want only id 17", got)
 	}
 
 	left := clitest.WriteFile(t, "list.csv", "user_id,unsubscribed_at\n16,\n16.0,2025-02-01\n")
 	got = clitest.Must(t, addr, "audit", left, "--permission", "reco", "--out", "-")
 	if strings.Count(got, ",DENY,") != 2 {
-		t.Errorf("audit writes:\n%s", got)
+		t.Errorf("audit output = %q, want 2 DENY rows", got)
 	}
 }
 
@@ -230,11 +236,11 @@ func TestWatchOfChangedID(t *testing.T) {
 
 	clitest.Must(t, addr, "record", "object", "16", "reco")
 	got, began := w.next(t), time.Now()
-	for got == "current" && time.Since(began) < clitest.Timeout { // a heartbeat
+	for got == "current" && time.Since(began) < clitest.Timeout { // skip heartbeats
 		got = w.next(t)
 	}
 	if want := "change 16.0 OBJECTED event"; got != want {
-		t.Errorf("%q, want %q", got, want)
+		t.Errorf("watch line = %q, want %q", got, want)
 	}
 }
 
@@ -258,7 +264,8 @@ func TestSegmentToCSV(t *testing.T) {
 	summary := clitest.Must(t, addr, append(args, "--only", "allow")...)
 	const want = "subject\n1\n\"a,b\"\n=1+1\n"
 	if got, err := os.ReadFile(out); string(got) != want || strings.Contains(summary, "--only") {
-		t.Errorf("segment --only allow wrote %q, %v and said %q, want %q", got, err, summary, want)
+		t.Errorf("segment --only allow wrote %q, %v with summary %q, want %q and no --only hint",
+			got, err, summary, want)
 	}
 
 	if got := clitest.Ask(t, addr, append(args, "--only", "deny")...); got.Code != cli.ExitUsage {
@@ -306,7 +313,7 @@ func TestOutputReplacesNoInput(t *testing.T) {
 	} {
 		got := clitest.Ask(t, addr, append(args, "--out", second)...)
 		if got.Code != cli.ExitUsage || !strings.Contains(got.Stderr, "is an input file") {
-			t.Errorf("%q = %+v, want a usage error", args, got)
+			t.Errorf("consentd %q = %+v, want a usage error", args, got)
 		}
 	}
 }

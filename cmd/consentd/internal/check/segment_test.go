@@ -39,13 +39,13 @@ func TestSegment(t *testing.T) {
 	if table.Code != cli.ExitDone || table.Stdout != "berta\ndora@example.com\n" ||
 		!strings.Contains(table.Stderr, "5 ids: 2 allowed, 1 denied, 2 unusable") ||
 		!strings.Contains(table.Stderr, "unset variable") {
-		t.Errorf("%+v", table)
+		t.Errorf("segment = %+v, want success with 2 allowed, 1 denied, 2 unusable", table)
 	}
 
 	list.Args = append(list.Args, "-o", "json")
 	out := clitest.Decode[segmentOutput](t, list.Run(t).Stdout)
 	if out.Revision == "" || out.PolicyVersion != 1 {
-		t.Errorf("%+v", out)
+		t.Errorf("segment -o json = %+v, want a revision and policy version 1", out)
 	}
 	out.Revision = ""
 	want := segmentOutput{
@@ -64,7 +64,7 @@ func TestSegment(t *testing.T) {
 	const wantText = "subject,decision,reason\n" +
 		"anna,DENY,NO_RELATIONSHIP\nberta,ALLOW,LEGITIMATE_INTEREST\n"
 	if err != nil || string(text) != wantText {
-		t.Errorf("%v:\n%s", err, text)
+		t.Errorf("ReadFile(decided.csv) = %q, %v, want %q", text, err, wantText)
 	}
 
 	for name, args := range map[string][]string{
@@ -76,7 +76,7 @@ func TestSegment(t *testing.T) {
 		if got := clitest.Ask(t, addr, append([]string{"segment"},
 			args...)...); got.Code == cli.ExitDone ||
 			got.Stderr == "" {
-			t.Errorf("%s: %+v", name, got)
+			t.Errorf("%s: segment = %+v, want an error", name, got)
 		}
 	}
 }
@@ -97,16 +97,17 @@ func TestLargeSegment(t *testing.T) {
 		}, Stdin: ids.String(), Env: clitest.SettingsFor(t, addr),
 	}.Run(t)
 	if got.Code != cli.ExitDone {
-		t.Fatalf("exit code %d:\n%s", got.Code, got.Stderr)
+		t.Fatalf("segment exit code = %d, want 0; stderr:\n%s", got.Code, got.Stderr)
 	}
 	out := clitest.Decode[segmentOutput](t, got.Stdout)
 	if out.Subjects != subjects || out.Denied != subjects ||
 		out.ByReason["NO_CONSENT"] != subjects {
-		t.Errorf("%+v\n%s", out, got.Stderr)
+		t.Errorf("segment = %+v, want all ids denied with NO_CONSENT; stderr:\n%s", out, got.Stderr)
 	}
 }
 
-// TestSegmentNamesUnusedIDs checks that a list's other ids are named, with the flags that use them.
+// TestSegmentNamesUnusedIDs checks that segment reports unused id columns and suggests the flags to
+// include them.
 func TestSegmentNamesUnusedIDs(t *testing.T) {
 	t.Parallel()
 	addr := clitest.ShareServer(t)
@@ -124,7 +125,8 @@ func TestSegmentNamesUnusedIDs(t *testing.T) {
 		got := clitest.Ask(t, addr, append(args, strings.Fields(tt.flags)...)...)
 		if got.Code != cli.ExitDone || got.Stdout != tt.allowed ||
 			strings.Count(got.Stderr, tt.hint) != 1 || strings.Contains(got.Stderr, "city") {
-			t.Errorf("%s: %+v", tt.flags, got)
+			t.Errorf("segment %s = %+v, want stdout %q and hint %q",
+				tt.flags, got, tt.allowed, tt.hint)
 		}
 	}
 }
@@ -133,7 +135,7 @@ func TestSegmentNamesUnusedIDs(t *testing.T) {
 type fakeBatches struct {
 	consentv1.UnimplementedPermissionServiceServer
 	objected     []string
-	firstRelease bool // it ignores further ids
+	firstRelease bool // ignore aliases, like the first release
 }
 
 func (f *fakeBatches) BatchCheck(
@@ -173,9 +175,9 @@ func startFakeBatches(t *testing.T, fake *fakeBatches) (addr string) {
 	})
 }
 
-// TestSegmentWithFurtherIDs decides customers. One has an objection under the
-// address, and one under the phone number.
-func TestSegmentWithFurtherIDs(t *testing.T) {
+// TestSegmentWithAliases runs segment with alias columns. One customer has objected under an
+// email address, and another under a phone number.
+func TestSegmentWithAliases(t *testing.T) {
 	t.Parallel()
 	fake := &fakeBatches{objected: []string{"berta@example.com", "+491713920001"}}
 	users := clitest.WriteFile(t, "users.csv", "Phone;Customer;E-Mail\n"+
@@ -192,14 +194,14 @@ func TestSegmentWithFurtherIDs(t *testing.T) {
 	}
 	got := clitest.Run(t, args...)
 	if got.Code != cli.ExitDone || got.Stdout != "1001\n1006\n" {
-		t.Errorf("%+v", got)
+		t.Errorf("segment = %+v, want success with 1001 and 1006 allowed", got)
 	}
 	for _, want := range []string{
 		"7 ids: 2 allowed, 2 denied, 3 unusable, at revision AQAAAAAAAAABAAAAAAAAAAE", "users.csv:5: ",
 		"users.csv:6: ", "users.csv:8: ",
 	} {
 		if !strings.Contains(got.Stderr, want) {
-			t.Errorf("%q isn't in:\n%s", want, got.Stderr)
+			t.Errorf("segment stderr = %q, want it to contain %q", got.Stderr, want)
 		}
 	}
 	decided := filepath.Join(t.TempDir(), "decided.csv")
@@ -220,17 +222,18 @@ func TestSegmentWithFurtherIDs(t *testing.T) {
 		`null,REJECTED,"the id ""null"" is a marker for a missing value: fill in the person's id"` +
 		"\n"
 	if diff := cmp.Diff(wantText, string(text)); err != nil || diff != "" {
-		t.Errorf("%v\n%s", err, diff)
+		t.Errorf("ReadFile(decided.csv) error = %v, mismatch (-want +got):\n%s", err, diff)
 	}
 
 	missing := clitest.Run(t, append(args, "--also-column", "mobile")...)
 	const remedy = `column "mobile" not found (available: "Phone", "Customer", "E-Mail")`
 	if missing.Code != cli.ExitFailed || !strings.Contains(missing.Stderr, remedy) {
-		t.Errorf("%+v", missing)
+		t.Errorf("segment --also-column mobile = %+v, want ExitFailed with %q", missing, remedy)
 	}
 }
 
-// TestSegmentByTwoIDs asks a real server for customers with an objection under one address.
+// TestSegmentByTwoIDs checks against a real server that --also-column applies an objection recorded
+// under a customer's email address.
 func TestSegmentByTwoIDs(t *testing.T) {
 	t.Parallel()
 	addr := clitest.ShareServer(t)
@@ -241,21 +244,21 @@ func TestSegmentByTwoIDs(t *testing.T) {
 		"customer,email\n1001,anna@example.com\n1002,Berta@Example.com\n1003,\n")
 	args := []string{"segment", "newsletter/post", "--in", users, "--column", "customer"}
 	if got := clitest.Must(t, addr, args...); got != "1001\n1002\n" {
-		t.Errorf("by number: %q", got)
+		t.Errorf("segment --column customer = %q, want 1001 and 1002", got)
 	}
 	if got := clitest.Must(t, addr, append(args, "--also-column", "email")...); got != "1001\n" {
-		t.Errorf("by number and address: %q", got)
+		t.Errorf("segment --also-column email = %q, want only 1001", got)
 	}
 	args[1] = "newsletter/pigeon"
 	got := clitest.Ask(t, addr, append(args, "--also-column", "email")...)
 	if got.Code != cli.ExitFailed || !strings.Contains(got.Stderr,
 		`permission "newsletter/pigeon"`) {
-		t.Errorf("%+v", got)
+		t.Errorf("segment newsletter/pigeon = %+v, want an unknown permission error", got)
 	}
 }
 
-// TestSegmentWithRowsOfOneSubject has several rows for a customer, each with another address. A
-// "no" under one of them counts for all rows, and so does a cell that can't be read.
+// TestSegmentWithRowsOfOneSubject uses several rows per customer, each with a different address. An
+// opt-out or an invalid cell in one row applies to all of the customer's rows.
 func TestSegmentWithRowsOfOneSubject(t *testing.T) {
 	t.Parallel()
 	addr := startFakeBatches(t, &fakeBatches{objected: []string{"berta@example.com"}})
@@ -265,12 +268,12 @@ func TestSegmentWithRowsOfOneSubject(t *testing.T) {
 	got := clitest.Run(t, "segment", "newsletter/email", "--in", users, "--column", "customer",
 		"--also-column", "email", "--addr", addr)
 	if got.Stdout != "1001\n" || !strings.Contains(got.Stderr, "1 allowed, 2 denied, 2 unusable") {
-		t.Errorf("%+v", got)
+		t.Errorf("segment = %+v, want only 1001 allowed, 2 denied, 2 unusable", got)
 	}
 }
 
-// TestSegmentOfAnOldServer asks a server that ignores further ids. It may answer for rows that have
-// none.
+// TestSegmentOfAnOldServer runs segment against a server that ignores aliases. The command succeeds
+// only if no row has an alias.
 func TestSegmentOfAnOldServer(t *testing.T) {
 	t.Parallel()
 	addr := startFakeBatches(t, &fakeBatches{firstRelease: true})
@@ -283,7 +286,8 @@ func TestSegmentOfAnOldServer(t *testing.T) {
 		_, err := os.Stat(decided)
 		if got.Code != code || (err == nil) != (code == cli.ExitDone) ||
 			strings.Contains(got.Stderr, "upgrade the replicas") != (code == cli.ExitFailed) {
-			t.Errorf("%q: %+v; the output: %v", further, got, err)
+			t.Errorf("segment with alias %q = %+v, Stat(output) = %v, want exit code %d and a "+
+				"file only on success", further, got, err, code)
 		}
 	}
 }
@@ -302,14 +306,14 @@ func TestCSVCellMatchesEncodingCSV(t *testing.T) {
 				t.Fatal(err)
 			}
 			if got := csvCell(text) + ",x\n"; got != want.String() {
-				t.Fatalf("%q is written as %q, want %q", text, got, want.String())
+				t.Fatalf("row with csvCell(%q) = %q, want %q", text, got, want.String())
 			}
 		}
 	})
 }
 
-// TestUnfinishedSegmentPrintsWholeLines covers a run that fails or is interrupted. A part of an
-// allowed id may be the id of somebody who has opted out.
+// TestUnfinishedSegmentPrintsWholeLines checks that a failed or interrupted run never prints a
+// partial line. A truncated id could be the id of a person who has opted out.
 func TestUnfinishedSegmentPrintsWholeLines(t *testing.T) {
 	var printed bytes.Buffer
 	s := segment{lines: bufio.NewWriterSize(&printed, outputBufferBytes)}
@@ -318,7 +322,7 @@ func TestUnfinishedSegmentPrintsWholeLines(t *testing.T) {
 			t.Fatal(err)
 		}
 		if text := printed.Bytes(); len(text) > 0 && text[len(text)-1] != '\n' {
-			t.Fatalf("the output ends with %q", text[len(text)-30:])
+			t.Fatalf("output ends with %q, want a trailing newline", text[len(text)-30:])
 		}
 	}
 }

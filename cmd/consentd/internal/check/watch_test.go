@@ -25,7 +25,7 @@ purposes:
   newsletter: {direct_marketing: true, bases: [consent], expires_after: 1d, channels: {email: }}
 `
 
-// runningWatch is a watch -o ndjson in this process.
+// runningWatch is a "watch -o ndjson" command running in the test process.
 type runningWatch struct {
 	lines chan watchLine
 	end   func() clitest.Result
@@ -51,7 +51,8 @@ func startWatch(t *testing.T, addr string, args ...string) *runningWatch {
 		for scanner := bufio.NewScanner(stdout); scanner.Scan(); {
 			var line watchLine
 			if err := json.Unmarshal(scanner.Bytes(), &line); err != nil || line.Time == "" {
-				t.Errorf("%v: %s", err, scanner.Text())
+				t.Errorf("Unmarshal(%q) = %v, want a valid line with a timestamp",
+					scanner.Text(), err)
 			}
 			line.Time = ""
 			w.lines <- line
@@ -59,7 +60,7 @@ func startWatch(t *testing.T, addr string, args ...string) *runningWatch {
 	}()
 	w.end = func() clitest.Result {
 		cancel()
-		for range w.lines { // so that the command isn't blocked
+		for range w.lines { // drain so that the command doesn't block
 		}
 		return clitest.Result{Code: <-ended, Stderr: stderr.String()}
 	}
@@ -72,16 +73,16 @@ func (w *runningWatch) next(t *testing.T) string {
 	select {
 	case line, open := <-w.lines:
 		if !open {
-			t.Fatalf("the command has ended: %+v", w.end())
+			t.Fatalf("watch exited unexpectedly: %+v", w.end())
 		}
 		allowed := line.Reason == "CONSENT" || line.Reason == "LEGITIMATE_INTEREST"
 		if line.Subject != "" && *line.Allowed != allowed {
-			t.Errorf("allowed is %t for %s", *line.Allowed, line.Reason)
+			t.Errorf("allowed = %t for reason %s, want %t", *line.Allowed, line.Reason, allowed)
 		}
 		return strings.TrimSpace(strings.Join(
 			[]string{line.Type, line.Subject, line.Reason, string(line.Cause)}, " "))
 	case <-time.After(clitest.Timeout):
-		t.Fatal("waited for a line")
+		t.Fatal("timed out waiting for watch output")
 		return ""
 	}
 }
@@ -90,26 +91,27 @@ func (w *runningWatch) want(t *testing.T, lines ...string) {
 	t.Helper()
 	for _, want := range lines {
 		got := w.next(t)
-		for got == "current" && want != got { // a heartbeat
+		for got == "current" && want != got { // skip heartbeats
 			got = w.next(t)
 		}
 		if got != want {
-			t.Fatalf("%q, want %q", got, want)
+			t.Fatalf("watch line = %q, want %q", got, want)
 		}
 	}
 }
 
-// waitFor skips all lines before one of these.
+// waitFor reads output until it sees one of the given lines.
 func (w *runningWatch) waitFor(t *testing.T, lines ...string) {
 	t.Helper()
 	for !slices.Contains(lines, w.next(t)) {
 	}
 }
 
-// TestWatch changes answers by events, time, the policy and the list.
+// TestWatch checks that watch reports changes caused by events, expiry, policy updates and edits to
+// the id list.
 func TestWatch(t *testing.T) {
 	t.Parallel()
-	addr := clitest.ShareServer(t) // its data may be old, so a busy machine interrupts nothing
+	addr := clitest.ShareServer(t) // allows stale reads, so load can't interrupt watch
 	clitest.Must(t, addr, "policy", "apply", clitest.WriteFile(t, "policy.yaml", watchPolicy))
 	grant := func(subject string, age time.Duration) {
 		t.Helper()
@@ -137,7 +139,7 @@ func TestWatch(t *testing.T) {
 			w.want(t, "change ben EXPIRED time")
 			break
 		}
-		if got != "change ben EXPIRED event" || left == clitest.Timeout/2 { // it was read too late
+		if got != "change ben EXPIRED event" || left == clitest.Timeout/2 { // already expired
 			t.Fatal(got)
 		}
 	}
@@ -146,7 +148,7 @@ func TestWatch(t *testing.T) {
 	clitest.Must(t, addr, "policy", "apply", policy)
 	w.want(t, "change ben CONSENT policy")
 
-	if err := os.Remove(ids); err != nil { // without a list, the former one counts
+	if err := os.Remove(ids); err != nil { // watch keeps using the previous list
 		t.Fatal(err)
 	}
 	clitest.Must(t, addr, "record", "withdraw", "ben", "newsletter/email")
@@ -157,11 +159,12 @@ func TestWatch(t *testing.T) {
 	w.want(t, "answer ben WITHDRAWN", "answer clara NO_CONSENT", "current")
 
 	if got := w.end(); got.Code != cli.ExitDone || !strings.Contains(got.Stderr, "unset variable") {
-		t.Errorf("%+v", got)
+		t.Errorf("watch = %+v, want success with an \"unset variable\" warning", got)
 	}
 }
 
-// TestWatchWithoutBuckets finds a change with a replica that returns no buckets, like older ones.
+// TestWatchWithoutBuckets checks that watch detects a change when the replica returns no buckets,
+// as older versions do.
 func TestWatchWithoutBuckets(t *testing.T) {
 	t.Parallel()
 	s := consenttest.Start(t, watchPolicy)
@@ -196,8 +199,8 @@ func TestWatchWithoutBuckets(t *testing.T) {
 	}
 }
 
-// TestWatchInterruption kills the only replica, and starts it again. A busy machine may cause more
-// interruptions.
+// TestWatchInterruption kills and restarts the only replica during a watch. A busy machine may
+// cause additional interruptions.
 func TestWatchInterruption(t *testing.T) {
 	t.Parallel()
 	data := filepath.Join(t.TempDir(), "data")
@@ -211,11 +214,11 @@ func TestWatchInterruption(t *testing.T) {
 	clitest.Must(t, p.Addr, "record", "set", "anna", "relationship=customer")
 	w.waitFor(t, "change anna LEGITIMATE_INTEREST event", "answer anna LEGITIMATE_INTEREST")
 	if got := w.end(); got.Code != cli.ExitDone {
-		t.Errorf("%+v", got)
+		t.Errorf("watch = %+v, want success", got)
 	}
 }
 
-func TestWatchFaults(t *testing.T) {
+func TestWatchErrors(t *testing.T) {
 	t.Parallel()
 	s := consenttest.Start(t, watchPolicy)
 	ids := clitest.WriteFile(t, "ids.txt", "anna\n")
@@ -233,7 +236,8 @@ func TestWatchFaults(t *testing.T) {
 	} {
 		got := clitest.Ask(t, s.Addr, slices.Concat([]string{"watch"}, tt.args)...)
 		if got.Code != tt.code || !strings.Contains(got.Stderr, tt.want) {
-			t.Errorf("%q: %+v", tt.args, got)
+			t.Errorf("watch %q = %+v, want exit code %d and %q on stderr",
+				tt.args, got, tt.code, tt.want)
 		}
 	}
 }

@@ -62,19 +62,19 @@ func TestBrokenBackup(t *testing.T) {
 			if got := clitest.Run(
 				t, "cluster", "backup", file, "--force", "--addr", addr,
 			); got.Code != cli.ExitFailed || got.Stdout != "" {
-				t.Errorf("%+v", got)
+				t.Errorf("cluster backup = %+v, want ExitFailed and empty stdout", got)
 			}
 			entries, err := os.ReadDir(dir)
 			if err != nil || len(entries) != 1 {
-				t.Errorf("beside the file: %v, %v", entries, err)
+				t.Errorf("ReadDir() = %v, %v, want only the existing backup", entries, err)
 			}
 			if text, err := os.ReadFile(file); err != nil || string(text) != "yesterday's" {
-				t.Errorf("the file has %q, %v", text, err)
+				t.Errorf("ReadFile(existing backup) = %q, %v, want it unchanged", text, err)
 			}
 			if got := clitest.Run(
 				t, "cluster", "backup", "-", "--addr", addr,
 			); got.Code != cli.ExitFailed {
-				t.Errorf("on standard output: %+v", got)
+				t.Errorf("cluster backup to stdout = %+v, want ExitFailed", got)
 			}
 		})
 	}
@@ -83,11 +83,11 @@ func TestBrokenBackup(t *testing.T) {
 		t, "cluster", "backup", unwritable, "--addr", "127.0.0.1:1",
 	); got.Code != cli.ExitFailed ||
 		!strings.Contains(got.Stderr, "failed to write the backup") {
-		t.Errorf("where nothing can be written: %+v", got)
+		t.Errorf("cluster backup to a missing directory = %+v, want a write error", got)
 	}
 }
 
-// TestEmptyBackup checks that an empty file is refused.
+// TestEmptyBackup checks that an empty backup file is rejected.
 func TestEmptyBackup(t *testing.T) {
 	t.Parallel()
 	addr := startFakeCluster(t, &fakeCluster{status: &consentv1.GetClusterStatusResponse{}})
@@ -98,12 +98,13 @@ func TestEmptyBackup(t *testing.T) {
 	} {
 		if got.Code != cli.ExitFailed || got.Stdout != "" ||
 			!strings.Contains(got.Stderr, "is incomplete") {
-			t.Errorf("%+v", got)
+			t.Errorf("restore or inspect of an empty file = %+v, want ExitFailed with \"is "+
+				"incomplete\"", got)
 		}
 	}
 }
 
-// TestStalledRestore cancels a restore during which the applied index doesn't change.
+// TestStalledRestore checks that a restore is canceled if the applied index stops advancing.
 func TestStalledRestore(t *testing.T) {
 	t.Parallel()
 	c := &cli.Context{Process: cli.Process{Stderr: io.Discard}, Timeout: clitest.Timeout,
@@ -118,11 +119,12 @@ func TestStalledRestore(t *testing.T) {
 	watch := restoreWatch{limit: time.Millisecond}
 	why := watch.run(t.Context(), c, server, c.NewProgress())
 	if why == nil || !strings.Contains(why.Error(), "no progress for 1ms") {
-		t.Errorf("given up for %v", why)
+		t.Errorf("restoreWatch.run() = %v, want a \"no progress for 1ms\" error", why)
 	}
 }
 
-// TestRestoreWatch: only the end of the progress ends a restore, in whichever phase.
+// TestRestoreWatch checks for each phase that a restore times out only when it stops making
+// progress.
 func TestRestoreWatch(t *testing.T) {
 	type reply = consentv1.GetClusterStatusResponse
 	applying := func(index uint64, percent *uint32) *reply {
@@ -157,12 +159,12 @@ func TestRestoreWatch(t *testing.T) {
 			now = now.Add(time.Second)
 		}
 		if second != tt.endedAt {
-			t.Errorf("%s: ended after %d s, want %d s", name, second, tt.endedAt)
+			t.Errorf("%s: restoreWatch stopped after %ds, want %ds", name, second, tt.endedAt)
 		}
 	}
 }
 
-// recordingRestore keeps the messages of a restore.
+// recordingRestore is a fake server that records the first request of a restore.
 type recordingRestore struct {
 	consentv1.UnimplementedClusterServiceServer
 	rules    consent.Rules
@@ -186,7 +188,8 @@ func (r *recordingRestore) Restore(
 	return stream.SendAndClose(&consentv1.RestoreResponse{})
 }
 
-// TestUploadStaysCompressed: only a server before 0.5.0 gets an uncompressed backup.
+// TestUploadStaysCompressed checks that a backup is decompressed before upload only for servers
+// older than 0.5.0.
 func TestUploadStaysCompressed(t *testing.T) {
 	t.Parallel()
 	const plain = "a backup"
@@ -216,12 +219,12 @@ func TestUploadStaysCompressed(t *testing.T) {
 
 		got := <-fake.received
 		if string(got.GetChunk()) != want.chunk || got.GetSizeBytes() != int64(want.size) {
-			t.Errorf("rules %d: the server got %v, want %+v", rules, got, want)
+			t.Errorf("rules %d: restore request = %v, want %+v", rules, got, want)
 		}
 	}
 }
 
-// TestLostConnection checks what the command says of a restore whose server dies.
+// TestLostConnection checks the error message when the connection is lost during a restore.
 func TestLostConnection(t *testing.T) {
 	reset := status.Error(codes.Unavailable, "error reading from server: connection reset by peer")
 	for _, tt := range []struct {
@@ -234,7 +237,7 @@ func TestLostConnection(t *testing.T) {
 		{clitest.StatusError(t, codes.Unavailable, "RESTORING", "wait"), true, "wait"},
 	} {
 		if got := lostConnection(tt.err, "n2", tt.isUploaded); !strings.Contains(got.Error(), tt.want) {
-			t.Errorf("%v becomes %v, want %q", tt.err, got, tt.want)
+			t.Errorf("lostConnection(%v) = %v, want it to contain %q", tt.err, got, tt.want)
 		}
 	}
 	if err := lostConnection(nil, "n2", true); err != nil {
@@ -242,7 +245,8 @@ func TestLostConnection(t *testing.T) {
 	}
 }
 
-// TestRestoreAtAnOlderVersion refuses to replace the data of a cluster that would lose denials.
+// TestRestoreAtAnOlderVersion checks that --replace is rejected for an older cluster, which would
+// lose blocking events.
 func TestRestoreAtAnOlderVersion(t *testing.T) {
 	t.Parallel()
 	addr := startFakeCluster(t, &fakeCluster{status: &consentv1.GetClusterStatusResponse{}})
@@ -250,7 +254,7 @@ func TestRestoreAtAnOlderVersion(t *testing.T) {
 	if got := clitest.Run(
 		t, "cluster", "restore", file, "--replace", "--addr", addr,
 	); got.Code != cli.ExitFailed || !strings.Contains(got.Stderr, "--drop-denials") {
-		t.Errorf("%+v", got)
+		t.Errorf("cluster restore --replace = %+v, want an error that suggests --drop-denials", got)
 	}
 }
 
@@ -266,22 +270,23 @@ func TestBackup(t *testing.T) {
 		"-o", "json"))
 	if made.Subjects != 1 || made.Events != 1 || made.Policies != 1 || len(made.Tenants) != 1 ||
 		made.Tenants[0].Name != "default" {
-		t.Errorf("%+v", made)
+		t.Errorf("cluster backup = %+v, want 1 subject, 1 event, 1 policy and the default tenant",
+			made)
 	}
 	if _, err := os.Stat(file + ".part"); err == nil {
-		t.Error("the unfinished file is still there")
+		t.Error("the .part file still exists after the backup, want it removed")
 	}
 	if got := clitest.Run(t, "cluster", "backup", file, "--addr",
 		first.Addr); got.Code != cli.ExitUsage {
-		t.Errorf("over a file that is there: %+v", got)
+		t.Errorf("cluster backup to an existing file = %+v, want a usage error", got)
 	}
 	clitest.Must(t, first.Addr, "cluster", "backup", file, "--force")
 	if streamed := clitest.Must(t, first.Addr, "cluster", "backup", "-"); len(streamed) == 0 {
-		t.Error("nothing on standard output")
+		t.Error("cluster backup to stdout wrote 0 bytes, want a backup")
 	} else if got := (clitest.Call{
 		Args: []string{"cluster", "inspect", "-"}, Stdin: streamed,
 	}).Run(t); got.Code != cli.ExitDone {
-		t.Errorf("what standard output got: %+v", got)
+		t.Errorf("cluster inspect of the streamed backup = %+v, want success", got)
 	}
 
 	second := clitest.Plain.NewCluster(t)
@@ -300,47 +305,48 @@ func TestBackup(t *testing.T) {
 		damaged := clitest.WriteFile(t, "damaged", text)
 		if got := clitest.Run(t, "cluster", "inspect", damaged); got.Code != cli.ExitFailed ||
 			got.Stdout != "" {
-			t.Errorf("inspecting one %s: %+v", name, got)
+			t.Errorf("cluster inspect (%s backup) = %+v, want ExitFailed and empty stdout",
+				name, got)
 		}
 		if got := clitest.Run(
 			t, "cluster", "restore", damaged, "--addr", into.Addr,
 		); got.Code != cli.ExitFailed ||
 			!strings.Contains(got.Stderr, "BACKUP_UNUSABLE") {
-			t.Errorf("restoring one %s: %+v", name, got)
+			t.Errorf("cluster restore (%s backup) = %+v, want BACKUP_UNUSABLE", name, got)
 		}
 	}
 	restored := clitest.Decode[restoreOutput](
 		t, clitest.Must(t, into.Addr, "cluster", "restore", file, "-o", "json"),
 	)
 	if restored.Subjects != 1 || restored.Tenants != 1 || restored.BackedUpAt == nil {
-		t.Errorf("%+v", restored)
+		t.Errorf("cluster restore = %+v, want 1 subject, 1 tenant and the backup time", restored)
 	}
 	clitest.CheckWithdrawn(t, into.Addr, []string{"anna"})
 	if got := clitest.Run(t, "cluster", "restore", file, "--addr",
 		into.Addr); got.Code != cli.ExitFailed {
-		t.Errorf("over subjects: %+v", got)
+		t.Errorf("cluster restore into a non-empty cluster = %+v, want ExitFailed", got)
 	}
 	clitest.Must(t, into.Addr, "record", "withdraw", "berta", "newsletter/email")
 	replaced := clitest.Decode[restoreOutput](
 		t, clitest.Must(t, into.Addr, "cluster", "restore", file, "--replace", "-o", "json"),
 	)
 	if replaced.Kept != 1 {
-		t.Errorf("a withdrawal since the backup: %+v", replaced)
+		t.Errorf("cluster restore --replace after a withdrawal = %+v, want Kept = 1", replaced)
 	}
 	clitest.CheckWithdrawn(t, into.Addr, []string{"anna", "berta"})
 	if got := clitest.Must(
 		t, into.Addr, "cluster", "restore", file, "--replace", "--drop-denials",
 	); strings.Contains(got, "kept") {
-		t.Errorf("without the denials: %s", got)
+		t.Errorf("cluster restore --drop-denials = %q, want no kept events", got)
 	}
 	if got := clitest.Must(t, into.Addr, "subject", "history", "berta"); strings.Contains(got,
 		"WITHDRAWN") {
-		t.Errorf("berta's withdrawal is still there: %s", got)
+		t.Errorf("subject history after --drop-denials = %q, want no withdrawal", got)
 	}
 	if got := clitest.Run(
 		t, "cluster", "restore", file, "--drop-denials", "--addr", into.Addr,
 	); got.Code != cli.ExitUsage {
-		t.Errorf("without --replace: %+v", got)
+		t.Errorf("cluster restore --drop-denials without --replace = %+v, want a usage error", got)
 	}
 	otherCluster := clitest.Plain.NewCluster(t).Add(t)
 	otherCluster.Start(t)
@@ -348,12 +354,12 @@ func TestBackup(t *testing.T) {
 		t, "cluster", "restore", file, "--replace", "--addr", otherCluster.Addr,
 	); got.Code != cli.ExitFailed ||
 		!strings.Contains(got.Stderr, "key") {
-		t.Errorf("with another key: %+v", got)
+		t.Errorf("cluster restore with a different key = %+v, want a key mismatch error", got)
 	}
 }
 
-// TestRestoreNamesPeople restores a backup over a newer policy, and over a consent that nobody has
-// confirmed. It had closed the next basis.
+// TestRestoreNamesPeople restores a backup over a newer policy and an unconfirmed consent. That
+// consent blocked the fallback legal basis, so the output must list the person as newly allowed.
 func TestRestoreNamesPeople(t *testing.T) {
 	t.Parallel()
 	server := clitest.Plain.NewCluster(t).Add(t)
@@ -385,16 +391,16 @@ func TestRestoreNamesPeople(t *testing.T) {
 		pseudonym + "  letters/post of tenant default",
 	} {
 		if pseudonym == "" || !strings.Contains(got, want) {
-			t.Errorf("%q is missing in %s", want, got)
+			t.Errorf("cluster restore --replace = %q, want it to contain %q", got, want)
 		}
 	}
 	got = clitest.Must(t, addr, "cluster", "restore", file, "--replace", "--drop-denials")
 	if !strings.Contains(got, "restored policy version 2 (was version 3)") {
-		t.Errorf("without the denials: %s", got)
+		t.Errorf("cluster restore --drop-denials = %q, want policy version 2 restored", got)
 	}
 }
 
-// flipBit changes one bit in the middle of a text.
+// flipBit returns a copy of text with one bit flipped in the middle.
 func flipBit(text []byte) string {
 	changed := slices.Clone(text)
 	changed[len(changed)/2] ^= 1

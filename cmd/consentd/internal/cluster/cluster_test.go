@@ -25,7 +25,7 @@ import (
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
-// fakeCluster records the last request, and returns fixed replies.
+// fakeCluster records the last request and returns fixed responses.
 type fakeCluster struct {
 	consentv1.UnimplementedClusterServiceServer
 	status *consentv1.GetClusterStatusResponse
@@ -227,8 +227,8 @@ EXPIRES               WHAT
 	}
 }
 
-// TestClusterWithoutLeader checks that the status is printed without a leader too, when it is
-// needed most.
+// TestClusterWithoutLeader checks that cluster status works without a leader, which is when
+// operators need it most.
 func TestClusterWithoutLeader(t *testing.T) {
 	t.Parallel()
 	addr := startFakeCluster(t, &fakeCluster{status: &consentv1.GetClusterStatusResponse{
@@ -243,7 +243,7 @@ func TestClusterWithoutLeader(t *testing.T) {
 	if m := clitest.Decode[clusterOutput](
 		t, clitest.Must(t, addr, "cluster", "status", "-o", "json"),
 	).Members[0]; *m.Applied != 90 || m.TrailsLeaderBy != nil {
-		t.Errorf("got %+v, want what it has applied, and nothing about whom it trails", m)
+		t.Errorf("member status = %+v, want Applied = 90 and nil TrailsLeaderBy", m)
 	}
 }
 
@@ -253,7 +253,7 @@ func TestClusterChanges(t *testing.T) {
 	tests := []struct {
 		args  []string
 		asked proto.Message
-		out   string // of -o json, without spaces
+		out   string // JSON output without whitespace
 		says  string
 	}{
 		{
@@ -297,13 +297,13 @@ func TestClusterChanges(t *testing.T) {
 			if got := strings.Join(
 				strings.Fields(clitest.Must(t, addr, append(args, "-o", "json")...)), "",
 			); got != tt.out {
-				t.Errorf("prints %s, want %s", got, tt.out)
+				t.Errorf("cluster %q -o json = %s, want %s", tt.args, got, tt.out)
 			}
 			if diff := cmp.Diff(tt.asked, fake.asked, protocmp.Transform()); diff != "" {
 				t.Error(diff)
 			}
 			if got := clitest.Must(t, addr, args...); !strings.Contains(got, tt.says) {
-				t.Errorf("says %q, want %q", got, tt.says)
+				t.Errorf("cluster %q = %q, want it to contain %q", tt.args, got, tt.says)
 			}
 			fake.err = clitest.StatusError(
 				t, codes.FailedPrecondition, "MEMBERSHIP", "that would leave no quorum",
@@ -311,7 +311,8 @@ func TestClusterChanges(t *testing.T) {
 			got := clitest.Run(t, append(args, "--addr", addr)...)
 			if got.Code != cli.ExitFailed || got.Stdout != "" ||
 				!strings.Contains(got.Stderr, "that would leave no quorum (MEMBERSHIP)") {
-				t.Errorf("refused: %+v", got)
+				t.Errorf("cluster %q = %+v, want ExitFailed with the server's MEMBERSHIP error",
+					tt.args, got)
 			}
 		})
 	}
@@ -352,7 +353,8 @@ func TestStatusOfSeveralReplicas(t *testing.T) {
 	out := clitest.Decode[clusterOutput](t, clitest.Must(t, all, "cluster", "status", "-o", "json"))
 	if out.NodeID != "n3" || out.Leader != "n3" || len(out.Views) != 4 ||
 		out.Views[2].Leader != "n2" || out.Views[1].Error == "" {
-		t.Errorf("%+v", out)
+		t.Errorf("cluster status = %+v, want leader n3 and 4 views, including a stale leader and "+
+			"an error", out)
 	}
 	table := clitest.Must(t, all, "cluster", "status")
 	for _, line := range []string{
@@ -361,22 +363,24 @@ func TestStatusOfSeveralReplicas(t *testing.T) {
 		"n1 may be a copy",
 	} {
 		if !strings.Contains(table, line) {
-			t.Errorf("%q isn't in\n%s", line, table)
+			t.Errorf("cluster status = %q, want it to contain %q", table, line)
 		}
 	}
 	if got := clitest.Run(t, "cluster", "status", "--addr", dead+","+dead+
 		"2"); got.Code != cli.ExitFailed ||
 		!strings.Contains(got.Stderr, "all 2 addresses failed") {
-		t.Errorf("where nobody answers: %+v", got)
+		t.Errorf("cluster status with no reachable replica = %+v, want \"all 2 addresses failed\"",
+			got)
 	}
 	if got := clitest.Run(
 		t, "cluster", "status", "--addr", newest+",nonsense",
 	); got.Code != cli.ExitUsage {
-		t.Errorf("an address that can't be: %+v", got)
+		t.Errorf("cluster status with an invalid address = %+v, want a usage error", got)
 	}
 }
 
-// recoveringCluster is healthy from the third call on.
+// recoveringCluster reports an unhealthy cluster for the first two calls, and a healthy one
+// afterwards.
 type recoveringCluster struct {
 	consentv1.UnimplementedClusterServiceServer
 	calls atomic.Int32
@@ -388,7 +392,7 @@ func (h *recoveringCluster) GetClusterStatus(
 	return clusterStatusAs("n1", "n1", 4, h.calls.Add(1) > 2), nil
 }
 
-// TestWaitHealthy checks the exit codes that scripts for rolling restarts use.
+// TestWaitHealthy checks the exit codes that rolling-restart scripts rely on.
 func TestWaitHealthy(t *testing.T) {
 	t.Parallel()
 	recovering := clitest.StartFake(t, func(s *grpc.Server) {
@@ -448,13 +452,15 @@ func TestWaitHealthy(t *testing.T) {
 				t, append([]string{"cluster", "status", "--addr", tt.addr}, tt.flags...)...,
 			)
 			if got.Code != tt.code || !strings.Contains(got.Stderr, tt.says) {
-				t.Errorf("%+v, want code %d and %q", got, tt.code, tt.says)
+				t.Errorf("cluster status = %+v, want exit code %d and %q on stderr",
+					got, tt.code, tt.says)
 			}
 		})
 	}
 }
 
-// TestSeveralAddresses names servers of which one is ready, one isn't, and one is gone.
+// TestSeveralAddresses checks server selection among a ready, an unready and an unreachable
+// address.
 func TestSeveralAddresses(t *testing.T) {
 	t.Parallel()
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
@@ -476,15 +482,16 @@ func TestSeveralAddresses(t *testing.T) {
 	readyAddr := start(&ready, healthpb.HealthCheckResponse_SERVING)
 	clitest.Must(t, gone+","+staleAddr+","+readyAddr, "cluster", "transfer-leader")
 	if stale.asked != nil || ready.asked == nil {
-		t.Error("a server that isn't ready was asked beside one that is")
+		t.Error("the request was misrouted, want it sent only to the ready server")
 	}
 	clitest.Must(t, gone+", "+staleAddr, "cluster", "transfer-leader")
 	if stale.asked == nil {
-		t.Error("the only server that answers wasn't asked")
+		t.Error("the only reachable server received no request, want it used although it " +
+			"isn't ready")
 	}
 	got := clitest.Run(t, "cluster", "transfer-leader", "--addr", gone+",unix:///none.sock")
 	if got.Code != cli.ExitFailed || !strings.Contains(got.Stderr, "can't reach consentd at") ||
 		!strings.Contains(got.Stderr, gone) || !strings.Contains(got.Stderr, "none.sock") {
-		t.Errorf("%+v", got)
+		t.Errorf("transfer-leader = %+v, want a connection error that lists both addresses", got)
 	}
 }

@@ -19,26 +19,28 @@ import (
 
 func TestMain(m *testing.M) { clitest.Main(m, root.Main, root.Run) }
 
-// TestClusterLife runs a cluster of three processes: bootstrap, writes and reads on followers, loss
-// of the leader, new and removed members.
-func TestClusterLife(t *testing.T) {
+// TestClusterLifecycle takes a three-process cluster through bootstrap, writes and reads on followers,
+// leader failover and membership changes.
+func TestClusterLifecycle(t *testing.T) {
 	testlong.Skip(t)
 	t.Parallel()
 	c := clitest.Checked.Cluster(t, 3)
 	out := c.WaitStatus(t, c.Members[0], "a cluster of three", clitest.Healthy(3, 3))
 	if out.FailuresTolerated != 1 || out.ClusterID == "" || out.MaxStaleness == nil ||
 		*out.MaxStaleness != "2s" {
-		t.Errorf("%+v", out)
+		t.Errorf("cluster status = %+v, want a cluster id, 1 tolerated failure and a 2s "+
+			"staleness bound", out)
 	}
 	for _, m := range out.Members {
 		if runtime.GOOS == "linux" && (m.MemoryBytes == nil || *m.MemoryBytes > *m.MemoryLimitBytes) {
-			t.Errorf("the memory of %s is unknown", m.ID)
+			t.Errorf("memory usage of %s is missing or above its limit", m.ID)
 		}
 	}
 	if list := clitest.Decode[struct{ Policies []any }](
 		t, clitest.Must(t, c.Members[2].Addr, "policy", "list", "-o", "json"),
 	); len(list.Policies) != 1 {
-		t.Errorf("the same --policy on three replicas made %d versions", len(list.Policies))
+		t.Errorf("got %d policy versions from three replicas with the same --policy, want 1",
+			len(list.Policies))
 	}
 	readFromFollower(t, c, out.Leader)
 	replaceLeader(t, c, out.Leader)
@@ -62,7 +64,8 @@ func readFromFollower(t *testing.T, c *clitest.Cluster, leader string) {
 			)...,
 		)
 		if got.Code != cli.ExitDenied || !strings.Contains(got.Stdout, "WITHDRAWN") {
-			t.Errorf("%s doesn't know what %s wrote: %+v", followers[1].ID, followers[0].ID, got)
+			t.Errorf("check on %s after a withdrawal on %s = %+v, want WITHDRAWN",
+				followers[1].ID, followers[0].ID, got)
 		}
 	}
 }
@@ -83,11 +86,11 @@ func replaceLeader(t *testing.T, c *clitest.Cluster, leader string) {
 	})
 	for _, m := range out.Members {
 		if m.ID == leader && (m.Healthy || m.LastContactMS != nil) {
-			t.Errorf("the one that was killed: %+v", m)
+			t.Errorf("status of the killed leader = %+v, want unhealthy with no last contact", m)
 		}
 	}
 	if out.FailuresTolerated != 0 {
-		t.Errorf("%d voters may fail while one is away", out.FailuresTolerated)
+		t.Errorf("FailuresTolerated with one voter down = %d, want 0", out.FailuresTolerated)
 	}
 	lost.Start(t)
 	c.WaitStatus(t, lost, "a cluster of three again", clitest.Healthy(3, 3))
@@ -117,14 +120,15 @@ func growAndShrink(t *testing.T, c *clitest.Cluster) {
 	c.WaitStatus(t, fourth, "a cluster without the third", clitest.Healthy(3, 3))
 	if code := removed.Wait(t); code != cli.ExitFailed ||
 		!strings.Contains(removed.Log.Text.String(), "removed") {
-		t.Errorf("the one that was removed: exit code %d:\n%s", code, removed.Log.Text.String())
+		t.Errorf("removed replica exited with code %d, want ExitFailed and \"removed\" in the "+
+			"log:\n%s", code, removed.Log.Text.String())
 	}
 	for _, id := range []string{"n3", "nobody"} {
 		if got := clitest.Run(
 			t, "cluster", "remove", id, "--addr", fourth.Addr,
 		); got.Code != cli.ExitFailed ||
 			!strings.Contains(got.Stderr, "UNKNOWN_MEMBER") {
-			t.Errorf("removing %s: %+v", id, got)
+			t.Errorf("cluster remove %s = %+v, want UNKNOWN_MEMBER", id, got)
 		}
 	}
 	if err := os.RemoveAll(removed.Data); err != nil {
@@ -135,8 +139,8 @@ func growAndShrink(t *testing.T, c *clitest.Cluster) {
 	clitest.CheckWithdrawn(t, removed.Addr, []string{"anna", "berta"})
 }
 
-// TestCloneIsRefused starts a copy of a running voter's data at another address. It never takes the
-// voter's place, also while that is down.
+// TestCloneIsRefused starts a replica on a copy of a running voter's data, at another address. The
+// clone must not replace the voter, even while the voter is down.
 func TestCloneIsRefused(t *testing.T) {
 	t.Parallel()
 	c := clitest.Plain.Cluster(t, 3)
@@ -154,7 +158,8 @@ func TestCloneIsRefused(t *testing.T) {
 		clone.Launch(t)
 		if code := clone.Wait(t); code != cli.ExitFailed ||
 			!strings.Contains(clone.Log.Text.String(), "has a copy of its data") {
-			t.Errorf("the clone ended with %d:\n%s", code, clone.Log.Text.String())
+			t.Errorf("clone exited with code %d, want ExitFailed and a copied-data error:\n%s",
+				code, clone.Log.Text.String())
 		}
 	}
 	refused()
@@ -162,16 +167,16 @@ func TestCloneIsRefused(t *testing.T) {
 	refused()
 	n3.Start(t)
 
-	// The advice for a test server.
+	// The log suggests an offline backup for setting up a test server. That command must work.
 	advice := "backup FILE --data-dir " + clone.Data + " --pseudonym-key-file " + c.Key
 	if !strings.Contains(clone.Log.Text.String(), advice) {
-		t.Errorf("the log lacks %q:\n%s", advice, clone.Log.Text.String())
+		t.Errorf("clone log doesn't contain %q:\n%s", advice, clone.Log.Text.String())
 	}
 	backup := filepath.Join(c.Dir, "test.backup")
 	got := clitest.Run(t, "cluster", "backup", backup, "--data-dir", clone.Data,
 		"--pseudonym-key-file", c.Key)
 	if got.Code != 0 {
-		t.Errorf("the backup of the clone: %+v", got)
+		t.Errorf("offline backup of the clone = %+v, want success", got)
 	}
 }
 
@@ -188,7 +193,7 @@ func TestReadiness(t *testing.T) {
 	if got := clitest.Run(
 		t, "check", "anna", "newsletter/email", "--addr", left.Addr,
 	); got.Code != cli.ExitFailed || !strings.Contains(got.Stderr, "STALE") {
-		t.Errorf("a check past the bound: %+v", got)
+		t.Errorf("check after the staleness bound = %+v, want ExitFailed with STALE", got)
 	}
 	left.WaitStatus(t, "/livez", http.StatusOK)
 	lost.Start(t)
@@ -196,11 +201,11 @@ func TestReadiness(t *testing.T) {
 	if got := clitest.Run(
 		t, "check", "anna", "newsletter/email", "--addr", left.Addr,
 	); got.Code != cli.ExitDenied {
-		t.Errorf("a check after that: %+v", got)
+		t.Errorf("check after quorum is restored = %+v, want ExitDenied", got)
 	}
 }
 
-// TestJoinByCommand joins a waiting replica to a cluster by command, and adds a permanent learner.
+// TestJoinByCommand adds a waiting replica with "cluster join", and then adds a permanent learner.
 func TestJoinByCommand(t *testing.T) {
 	testlong.Skip(t)
 	t.Parallel()
@@ -214,7 +219,7 @@ func TestJoinByCommand(t *testing.T) {
 		waiting.Addr); got.Code != cli.ExitFailed ||
 		!strings.Contains(got.Stderr,
 			"is waiting for 2 of 3 expected replicas, or for 'consentd cluster join'") {
-		t.Errorf("the status of one that waits: %+v", got)
+		t.Errorf("cluster status before bootstrap = %+v, want a \"waiting for 2 of 3\" error", got)
 	}
 	type joinOutput struct {
 		ClusterID string `json:"cluster_id"`
@@ -232,12 +237,12 @@ func TestJoinByCommand(t *testing.T) {
 	if status := c.WaitStatus(
 		t, first, "two voters and a learner", clitest.Healthy(3, 2),
 	); status.ClusterID != out.ClusterID {
-		t.Errorf("joined %s, and not %s", out.ClusterID, status.ClusterID)
+		t.Errorf("cluster join returned cluster id %s, want %s", out.ClusterID, status.ClusterID)
 	}
 	if again := clitest.Decode[joinOutput](
 		t, clitest.Must(t, waiting.Addr, "cluster", "join", first.Addr, "-o", "json"),
 	); again != out {
-		t.Errorf("joining again: %+v", again)
+		t.Errorf("second cluster join = %+v, want %+v", again, out)
 	}
 	other := clitest.Plain.NewCluster(t)
 	otherMember := other.Add(t)
@@ -246,11 +251,11 @@ func TestJoinByCommand(t *testing.T) {
 		t, "cluster", "join", first.Addr, "--addr", otherMember.Addr,
 	); got.Code != cli.ExitFailed ||
 		!strings.Contains(got.Stderr, "MEMBERSHIP") {
-		t.Errorf("a member of another cluster joins: %+v", got)
+		t.Errorf("cluster join from another cluster = %+v, want a MEMBERSHIP error", got)
 	}
 }
 
-// TestClusterRefusals starts replicas with invalid configurations: the message has the reason.
+// TestClusterRefusals checks that a misconfigured replica fails to start and reports the reason.
 func TestClusterRefusals(t *testing.T) {
 	testlong.Skip(t)
 	t.Parallel()
@@ -296,7 +301,8 @@ func TestClusterRefusals(t *testing.T) {
 				!strings.Contains(
 					got.Stderr[strings.LastIndex(got.Stderr, "consentd: "):], test.want,
 				) {
-				t.Errorf("exit code %d, want %q:\n%s", got.Code, test.want, got.Stderr)
+				t.Errorf("serve exit code = %d, want ExitFailed and %q on stderr:\n%s",
+					got.Code, test.want, got.Stderr)
 			}
 		})
 	}
@@ -309,12 +315,13 @@ func TestClusterRefusals(t *testing.T) {
 			"127.0.0.1:0",
 		},
 			renamed...)...); got.Code != cli.ExitFailed || !strings.Contains(got.Stderr, "n9") {
-		t.Errorf("another name in the same directory: %+v", got)
+		t.Errorf("serve with a changed --node-id = %+v, want an error that mentions n9", got)
 	}
 }
 
-// TestForeignDirectory starts a replica with the directory of one cluster and --join for another:
-// it never serves that data. The directory's own cluster can still grow.
+// TestForeignDirectory starts a replica with one cluster's data directory and --join pointing at
+// another cluster. The replica must not serve that data. New members can still join the directory's
+// own cluster.
 func TestForeignDirectory(t *testing.T) {
 	t.Parallel()
 	c := clitest.Plain.NewCluster(t)
@@ -335,11 +342,12 @@ func TestForeignDirectory(t *testing.T) {
 	} {
 		if got.Code != cli.ExitFailed ||
 			!strings.Contains(got.Stderr[strings.LastIndex(got.Stderr, "consentd: "):], want) {
-			t.Errorf("exit code %d, want %q:\n%s", got.Code, want, got.Stderr)
+			t.Errorf("serve exit code = %d, want ExitFailed and %q on stderr:\n%s",
+				got.Code, want, got.Stderr)
 		}
 	}
 	if strings.Contains(got.Stderr, "msg=ready") || strings.Contains(got.Stderr, `"msg":"ready"`) {
-		t.Errorf("it was ready:\n%s", got.Stderr)
+		t.Errorf("replica became ready with another cluster's data directory:\n%s", got.Stderr)
 	}
 	first.Kill(t)
 	joining := c.Add(t, "--join", foreign.Addr+","+first.Addr)

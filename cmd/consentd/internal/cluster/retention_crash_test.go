@@ -24,7 +24,7 @@ const (
 )
 
 // TestKillDuringDeletions kills a follower and the leader while ids are being deleted. The next
-// leader has to end the deletion, and all replicas have to reach the same state.
+// leader must finish the deletion, and all replicas must converge.
 func TestKillDuringDeletions(t *testing.T) {
 	testlong.Skip(t)
 	t.Parallel()
@@ -34,18 +34,20 @@ func TestKillDuringDeletions(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 
-			// On an overloaded machine, the deletion may end before the kills.
+			// On an overloaded machine, the deletion may finish before the replicas are killed, so
+			// retry with more ids.
 			for _, ids := range []int{8000, 30_000, 100_000} {
 				if wasInTime := killDuringDeletion(t, ids, begin); wasInTime {
 					return
 				}
 			}
-			t.Error("each deletion had ended before the kills")
+			t.Error("no attempt killed the replicas before the deletion was half done")
 		})
 	}
 }
 
-// killDuringDeletion reports whether ids were left to delete after both kills.
+// killDuringDeletion kills two replicas during a deletion, and reports whether more than half of
+// the ids remained at that point.
 func killDuringDeletion(t *testing.T, ids int, begin func(*testing.T, string)) (wasInTime bool) {
 	t.Helper()
 	c := clitest.Plain.Cluster(t, 3)
@@ -78,7 +80,7 @@ func killDuringDeletion(t *testing.T, ids int, begin func(*testing.T, string)) (
 		clitest.CheckWithdrawn(t, m.Addr, kept)
 	}
 
-	// A tenant of the same name can only be created after the end of a purge.
+	// The tenant can be recreated only after the purge has finished.
 	policy := clitest.WriteFile(t, "policy.yaml", cookiePolicy+"    forget_after: 31d\n")
 	testwait.For(t, "the tenant to accept a policy", func() bool {
 		got := clitest.Ask(t, leader.Addr, "policy", "apply", policy, "--tenant", cookieTenant)
@@ -103,14 +105,14 @@ func beginRetention(t *testing.T, addr string) {
 	applyCookiePolicy(t, addr, cookiePolicy+"    forget_after: 30d\n")
 }
 
-// beginPurge runs the command in a process of its own, and doesn't wait for it.
+// beginPurge starts a tenant purge in a separate process without waiting for it.
 func beginPurge(t *testing.T, addr string) {
 	t.Helper()
 	clitest.Plain.Start(t, addr,
 		"tenant", "remove", cookieTenant, "--purge", "--yes", "--addr", addr)
 }
 
-// withdrawLongAgo writes a withdrawal from a year ago for some new ids, and returns the ids.
+// withdrawLongAgo records a year-old withdrawal for count new ids and returns the ids.
 func withdrawLongAgo(t *testing.T, addr, tenant, permission string, count int) (ids []string) {
 	t.Helper()
 	var events []*consentv1.Event
@@ -141,7 +143,7 @@ func deletedAt(t *testing.T, m *clitest.Member) int {
 	_, metrics := m.Get(t, "/metrics")
 	match := deletedTotal.FindStringSubmatch(metrics)
 	if match == nil {
-		t.Fatalf("%s doesn't count deletions:\n%s", m.ID, metrics)
+		t.Fatalf("metrics of %s don't include consentd_subjects_deleted_total:\n%s", m.ID, metrics)
 	}
 
 	deleted, err := strconv.ParseFloat(match[1], 64)

@@ -22,16 +22,17 @@ import (
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
-// TestRollingRestartByCommands restarts each of three replicas under load: no check fails, and no
-// acknowledged write is lost. The clients follow the documentation: they fail over to the next
-// replica, and repeat writes with the same request id.
+// TestRollingRestartByCommands restarts each of three replicas under load. No check may fail, and
+// no acknowledged write may be lost. As documented, the clients fail over to the next replica and
+// retry writes with the same request id.
 func TestRollingRestartByCommands(t *testing.T) {
 	testlong.Skip(t)
 	t.Parallel()
 	rollFrom(t, clitest.Plain)
 }
 
-// TestRollingUpgrade is TestRollingRestartByCommands from the last release to this version.
+// TestRollingUpgrade is like TestRollingRestartByCommands, but upgrades from the last release to
+// this version.
 func TestRollingUpgrade(t *testing.T) {
 	t.Parallel()
 	rollFrom(t, clitest.LastRelease)
@@ -39,7 +40,7 @@ func TestRollingUpgrade(t *testing.T) {
 
 func rollFrom(t *testing.T, program clitest.Program) {
 	t.Helper()
-	// On a busy machine, proofs of fresh data and a new leader take longer.
+	// Freshness proofs and leader elections take longer on a busy machine.
 	c := program.Cluster(t, 3, "--max-staleness", "1m", "--election-timeout", "1s")
 	c.WaitStatus(t, c.Members[0], "a cluster of three", clitest.Healthy(3, 3))
 	load := startRollingLoad(t, c.Addrs())
@@ -47,10 +48,12 @@ func rollFrom(t *testing.T, program clitest.Program) {
 		load.waitWrites(t)
 		m.Signal(t, syscall.SIGTERM)
 		if code := m.Wait(t); code != cli.ExitDone {
-			t.Errorf("%s: exit code %d:\n%s", m.ID, code, m.Log.Text.String())
+			t.Errorf("%s: exit code after SIGTERM = %d, want 0:\n%s",
+				m.ID, code, m.Log.Text.String())
 		}
 		if strings.Contains(m.Log.Text.String(), "failed to transfer leadership") {
-			t.Errorf("%s:\n%s", m.ID, m.Log.Text.String())
+			t.Errorf("%s failed to transfer leadership during shutdown:\n%s",
+				m.ID, m.Log.Text.String())
 		}
 		load.waitWrites(t)
 		m.Program = clitest.Plain
@@ -69,8 +72,8 @@ func rollFrom(t *testing.T, program clitest.Program) {
 	)
 }
 
-// loadInterval is the time between two calls of a caller. Without it, the callers would take the
-// processors from the replicas.
+// loadInterval is the delay between a client's calls. It keeps the clients from starving the
+// replicas of CPU.
 const loadInterval = 5 * time.Millisecond
 
 // rollingLoad runs checks and writes against several replicas.
@@ -101,7 +104,7 @@ func startRollingLoad(t *testing.T, addrs []string) *rollingLoad {
 	return l
 }
 
-// check runs checks until the end. Each must succeed on some replica.
+// check sends checks until the load is stopped. Each check must succeed on at least one replica.
 func (l *rollingLoad) check(t *testing.T, caller int) {
 	t.Helper()
 	request := &consentv1.CheckRequest{Subject: "anna", Permissions: []string{"newsletter/email"}}
@@ -112,7 +115,7 @@ func (l *rollingLoad) check(t *testing.T, caller int) {
 			return err
 		})
 		if err != nil && l.ctx.Err() == nil {
-			t.Errorf("no replica answers a check: %v", err)
+			t.Errorf("Check() with failover = %v, want success", err)
 			return
 		}
 		l.checks.Add(1)
@@ -156,7 +159,7 @@ func (l *rollingLoad) write(t *testing.T, caller int) {
 				return
 			}
 			if status.Code(err) != codes.Unavailable || time.Since(began) > clitest.Timeout {
-				t.Errorf("a write isn't accepted: %v", err)
+				t.Errorf("WriteEvents() with retries = %v, want success", err)
 				return
 			}
 		}
@@ -178,7 +181,7 @@ func (l *rollingLoad) waitWrites(t *testing.T) {
 		select {
 		case <-l.writes:
 		case <-late:
-			t.Fatal("too few writes are acknowledged")
+			t.Fatal("timed out waiting for 50 acknowledged writes")
 		}
 	}
 }
@@ -194,13 +197,13 @@ func (l *rollingLoad) reconnect(t *testing.T) {
 			conn.ResetConnectBackoff()
 			conn.Connect()
 			if !conn.WaitForStateChange(ctx, state) {
-				t.Fatalf("%s isn't reached: %v", conn.Target(), state)
+				t.Fatalf("state of the connection to %s = %v, want READY", conn.Target(), state)
 			}
 		}
 	}
 }
 
-// stop returns the subjects with an acknowledged withdrawal.
+// stop stops the load and returns the subjects whose withdrawal was acknowledged.
 func (l *rollingLoad) stop() []string {
 	l.cancel()
 	l.callers.Wait()

@@ -9,8 +9,8 @@ import (
 	"github.com/consentd/consentd/internal/test/testwait"
 )
 
-// TestStalenessBoundWithReleases changes the bound beside replicas of the last release. A sidecar
-// of an older release then answers within the new bound.
+// TestStalenessBoundWithReleases changes the staleness bound in a mixed-version cluster. A sidecar
+// from an older release must adopt the new bound.
 func TestStalenessBoundWithReleases(t *testing.T) {
 	t.Parallel()
 	c := clitest.LastRelease.Cluster(t, 3)
@@ -31,8 +31,8 @@ func TestStalenessBoundWithReleases(t *testing.T) {
 	}
 	killed := time.Now()
 	testwait.For(t, "the sidecar to be stale", func() bool { return !strings.Contains(ask(), "DENY") })
-	const renewal = 5 * time.Second // the last proof may be a quarter of the bound old
+	const renewal = 5 * time.Second // maximum proof age: a quarter of the bound
 	if after := time.Since(killed); after < 20*time.Second-renewal {
-		t.Errorf("the sidecar answered for %s without replicas", after)
+		t.Errorf("sidecar became stale %s after losing all replicas, want at least 15s", after)
 	}
 }

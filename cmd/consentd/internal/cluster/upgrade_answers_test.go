@@ -11,7 +11,7 @@ import (
 	"github.com/consentd/consentd/internal/test/testwait"
 )
 
-// upgradePolicy uses only what the first release knows.
+// upgradePolicy uses only features that the first release supports.
 const upgradePolicy = `
 purposes:
   newsletter: {direct_marketing: true, bases: [consent, existing_customer], channels: {email: {}}}
@@ -25,12 +25,12 @@ purposes:
   orders: {direct_marketing: false, bases: [contract], necessary_for_contract: true}
 `
 
-// upgradeCase is a subject with events that a release recorded, and the answers before and after
-// the upgrade.
+// upgradeCase lists events to record with an older release, and the expected decisions before and
+// after the upgrade.
 type upgradeCase struct {
 	name, permission string
 	events           []string
-	first, second    string // the releases' answers; empty if the release refuses an event
+	first, second    string // decision by release; empty if it rejects an event
 	now              string
 }
 
@@ -40,7 +40,8 @@ const (
 		"opt_out_notice_given=true"
 )
 
-// upgradeCases has the changed answers that CHANGELOG.md lists, and answers that stay.
+// upgradeCases covers the decision changes listed in CHANGELOG.md, and decisions that must not
+// change.
 var upgradeCases = []upgradeCase{
 	{"consented", "games", []string{"grant SUBJECT games" + upgradeForm}, "ALLOW", "ALLOW", "ALLOW"},
 	{"withdrawn", "games",
@@ -77,7 +78,8 @@ var upgradeCases = []upgradeCase{
 			"erase old.SUBJECT"}, "", "DENY", "ALLOW"},
 }
 
-// TestAnswersAfterAnUpgrade opens the data of each release, and compares the answers.
+// TestAnswersAfterAnUpgrade upgrades the data of older releases and checks the decisions before and
+// after.
 func TestAnswersAfterAnUpgrade(t *testing.T) {
 	t.Parallel()
 	for name, release := range map[string]clitest.Program{"first": clitest.FirstRelease,
@@ -100,7 +102,8 @@ func TestAnswersAfterAnUpgrade(t *testing.T) {
 					clitest.Must(t, m.Addr, slices.Concat([]string{"record"}, args)...)
 				}
 				if got := upgradeDecision(t, m.Addr, subject, tt.permission); got != before {
-					t.Errorf("%s: the %s release says %s, want %s", tt.name, name, got, before)
+					t.Errorf("%s: decision of the %s release = %s, want %s",
+						tt.name, name, got, before)
 				}
 				cases = append(cases, tt)
 				cases[len(cases)-1].events = []string{subject}
@@ -122,7 +125,7 @@ func upgradeDecision(t *testing.T, addr, subject, permission string) string {
 	out := clitest.Decode[check.Output](t, clitest.Ask(t, addr, "check", subject, permission,
 		"--similar-goods", "--fully-consistent", "-o", "json").Stdout)
 	if len(out.Decisions) != 1 || out.Decisions[0].Decision == nil {
-		t.Fatalf("no decision for %s %s: %+v", subject, permission, out)
+		t.Fatalf("check %s %s = %+v, want 1 decision", subject, permission, out)
 	}
 	return *out.Decisions[0].Decision
 }

@@ -12,9 +12,9 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 )
 
-// TestHistoriesHalfWay writes long random histories to a cluster of the last release and this
-// version. All replicas have the same state in the end.
-func TestHistoriesHalfWay(t *testing.T) {
+// TestMixedVersionHistories writes long random histories to a mixed-version cluster. All replicas must
+// end up with the same state.
+func TestMixedVersionHistories(t *testing.T) {
 	t.Parallel()
 	c := clitest.LastRelease.Cluster(t, 3)
 	c.WaitStatus(t, c.Members[0], "a cluster of three", clitest.Healthy(3, 3))
@@ -31,14 +31,15 @@ func TestHistoriesHalfWay(t *testing.T) {
 		if _, err := sdk.Write(t.Context(), request); err != nil {
 			t.Fatal(err)
 		}
-		if batch == 40 { // what it remembers is gone after a start
+		if batch == 40 { // a restart clears in-memory state
 			runAs(t, c, c.Members[0], clitest.Plain)
 		}
 	}
 	wantSameState(t, c)
 }
 
-// randomEvent returns an event of one of three people, which may repeat an earlier one, or be late.
+// randomEvent returns a random event for one of three people. The event may be a replay or arrive
+// out of order.
 func randomEvent(random *rand.Rand, now time.Time) *consentv1.Event {
 	kinds := []consentv1.EventKind{
 		consentv1.EventKind_EVENT_KIND_GRANTED, consentv1.EventKind_EVENT_KIND_WITHDRAWN,

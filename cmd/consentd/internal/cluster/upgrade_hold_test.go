@@ -15,13 +15,13 @@ import (
 
 const holdFlag = "--hold-upgrade"
 
-// TestHeldUpgradeAndRollbacks takes a cluster of the last release through a held upgrade, its
-// rolling rollback, a second upgrade and the finalization. Each restart is a kill -9 under load.
-// Then a fresh backup goes back to the last release. No acknowledged withdrawal is lost.
+// TestHeldUpgradeAndRollbacks takes a cluster on the last release through a held upgrade, a rolling
+// rollback, a second upgrade and finalization. Each restart is a kill -9 under load. Finally, a
+// fresh backup is restored into the last release. No acknowledged withdrawal may be lost.
 func TestHeldUpgradeAndRollbacks(t *testing.T) {
 	testlong.Skip(t)
 	t.Parallel()
-	// On a busy machine, proofs of fresh data and a new leader take longer.
+	// Freshness proofs and leader elections take longer on a busy machine.
 	c := clitest.LastRelease.Cluster(t, 3, "--max-staleness", "1m", "--election-timeout", "500ms")
 	first, last := c.Members[0], c.Members[2]
 	c.WaitStatus(t, first, "a cluster of three", clitest.Healthy(3, 3))
@@ -48,7 +48,7 @@ func TestHeldUpgradeAndRollbacks(t *testing.T) {
 
 	crashInto(clitest.LastRelease, nil, c.Members...)
 
-	// One replica with the setting is enough, also while it is down.
+	// A single replica with --hold-upgrade holds the upgrade, even while that replica is down.
 	crashInto(clitest.Plain, hold, first)
 	crashInto(clitest.Plain, nil, c.Members[1:]...)
 	crashInto(clitest.Plain, hold, first)
@@ -71,8 +71,9 @@ func TestHeldUpgradeAndRollbacks(t *testing.T) {
 		load.checks.Load())
 }
 
-// TestEarlierUpgradeIsStillHeld starts this version in a cluster that holds its upgrade to the last
-// release. That would end the hold, so the replica refuses to start until the finalization.
+// TestEarlierUpgradeIsStillHeld starts this version in a cluster whose previous upgrade is still
+// held. Starting would break the hold, so the replica must refuse to start until that upgrade is
+// finalized.
 func TestEarlierUpgradeIsStillHeld(t *testing.T) {
 	testlong.Skip(t)
 	t.Parallel()
@@ -92,7 +93,7 @@ func TestEarlierUpgradeIsStillHeld(t *testing.T) {
 	first.Stop(t)
 	const remedy = "consentd cluster finalize-upgrade"
 	if log := wantStartRefused(t, *first); !strings.Contains(log, remedy) {
-		t.Errorf("log of the refused start = %s, want %q", log, remedy)
+		t.Errorf("startup log = %s, want it to contain %q", log, remedy)
 	}
 
 	first.Start(t)
@@ -103,7 +104,8 @@ func TestEarlierUpgradeIsStillHeld(t *testing.T) {
 	wantSameState(t, c)
 }
 
-// TestHoldAfterAnUpgrade sets the hold too late, so it must not promise a rollback.
+// TestHoldAfterAnUpgrade sets --hold-upgrade after the upgrade has completed. The status must not
+// claim that a rollback is possible.
 func TestHoldAfterAnUpgrade(t *testing.T) {
 	testlong.Skip(t)
 	t.Parallel()
@@ -129,7 +131,8 @@ func wantNotFinalized(t *testing.T, m *clitest.Member, cause string) {
 	}
 }
 
-// wantUpgrade checks the rules that a member would write by, and its status in text and JSON.
+// wantUpgrade checks the rules version that a member uses for writes, and its upgrade status in
+// text and JSON.
 func wantUpgrade(t *testing.T, m *clitest.Member, rules consent.Rules, holders ...string) {
 	t.Helper()
 	service := consentv1.NewClusterServiceClient(clitest.Dial(t, m.Addr))
@@ -138,7 +141,7 @@ func wantUpgrade(t *testing.T, m *clitest.Member, rules consent.Rules, holders .
 		t.Errorf("rules on %s = %d, %v, want %d", m.ID, status.GetRules(), err, rules)
 	}
 
-	// A release without new rules has nothing to hold.
+	// An upgrade can be held only if the release introduces new rules.
 	wantHeld := rules < consent.NewestRules
 	line := "upgrade: finalized"
 	if wantHeld {

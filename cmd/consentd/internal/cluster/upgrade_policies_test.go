@@ -15,9 +15,9 @@ import (
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
-// TestPoliciesHalfWay applies policies beside the last release, and after the upgrade. A sidecar of
-// an older release decides by a policy with keys that it doesn't know.
-func TestPoliciesHalfWay(t *testing.T) {
+// TestMixedVersionPolicies applies policies during and after a rolling upgrade. A sidecar from an older
+// release must enforce a policy that contains unknown keys.
+func TestMixedVersionPolicies(t *testing.T) {
 	t.Parallel()
 	c := clitest.LastRelease.Cluster(t, 3)
 	upgraded, old := c.Members[0], c.Members[1]
@@ -41,7 +41,8 @@ func TestPoliciesHalfWay(t *testing.T) {
 	for _, m := range []*clitest.Member{upgraded, old} {
 		got := apply(m, withTexts+"# "+m.ID)
 		if got.Code != cli.ExitDone || strings.Contains(got.Stderr, "--reason") {
-			t.Errorf("a policy with a reason at %s: %+v", m.ID, got)
+			t.Errorf("policy apply --reason on %s = %+v, want success without a --reason warning",
+				m.ID, got)
 		}
 		wantAnswersBeforePolicy(t, m, anna)
 	}
@@ -55,7 +56,8 @@ func TestPoliciesHalfWay(t *testing.T) {
 	follower := c.Except(leader)[0]
 	if got := apply(follower, looser+"controller: Shop GmbH\n"); got.Code != cli.ExitDone ||
 		strings.Contains(got.Stderr, "--reason") {
-		t.Fatalf("after the upgrade: %+v", got)
+		t.Fatalf("policy apply after the upgrade = %+v, want success without a --reason warning",
+			got)
 	}
 	testwait.For(t, "the old sidecar to decide by the new policy", func() bool {
 		return clitest.Ask(t, sidecar.Addr, "check", anna, "newsletter/email").Code == cli.ExitDone
@@ -63,13 +65,14 @@ func TestPoliciesHalfWay(t *testing.T) {
 	versions, err := (&people.Tenant{Client: dialSDK(t, follower.Addr)}).Versions(t.Context())
 	if err != nil || len(versions) != 4 || versions[0].GetReason() != "ticket 7" ||
 		versions[0].GetOpened().GetPeople() != 1 || versions[1].GetReason() != "ticket 7" {
-		t.Errorf("%v, %v: want four versions, of which the newest has a reason and a person", versions, err)
+		t.Errorf("Versions() = %v, %v, want 4 versions, the newest with a reason and 1 newly "+
+			"allowed person", versions, err)
 	}
 	sidecar.Stop(t)
 	wantSameState(t, c)
 }
 
-// wantAnswersBeforePolicy asks about a linked id at a time before the first policy.
+// wantAnswersBeforePolicy checks that a linked id can be queried at a time before the first policy.
 func wantAnswersBeforePolicy(t *testing.T, m *clitest.Member, id string) {
 	t.Helper()
 	tenant, at := &people.Tenant{Client: dialSDK(t, m.Addr)}, time.Date(2026, 2, 1, 0, 0, 0, 0, time.UTC)
@@ -77,7 +80,7 @@ func wantAnswersBeforePolicy(t *testing.T, m *clitest.Member, id string) {
 		Subject: id, At: timestamppb.New(at), OrNewestPolicy: true,
 	})
 	if err != nil {
-		t.Errorf("or_newest_policy at %s: %v", m.ID, err)
+		t.Errorf("Explain(OrNewestPolicy) on %s: %v", m.ID, err)
 	}
 	file, err := tenant.Read(t.Context(), id)
 	if err != nil {
@@ -85,6 +88,6 @@ func wantAnswersBeforePolicy(t *testing.T, m *clitest.Member, id string) {
 	}
 	if answers, _, err := tenant.AnswersInHindsight(t.Context(), file, at); err != nil ||
 		len(answers) == 0 {
-		t.Errorf("%s answers %v, %v", m.ID, answers, err)
+		t.Errorf("AnswersInHindsight() on %s = %v, %v, want at least 1 answer", m.ID, answers, err)
 	}
 }

@@ -12,23 +12,24 @@ import (
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
-// The messages that a leader logs after the first and the last command of a refold.
+// The leader logs these messages after the first and last commands of a refold.
 const (
 	refoldBegan = "upgrading records of an older version"
 	refoldEnded = "upgraded records of an older version"
 )
 
-// TestLeaderKilledDuringRefold upgrades a cluster of the last release under load, and kills the
-// leader in the middle of the refold. The next leader finishes the refold. No acknowledged
-// withdrawal is lost, the epoch stays, and all replicas have the same state.
+// TestLeaderKilledDuringRefold upgrades a cluster from the last release under load, and kills the
+// leader in the middle of the refold. The next leader must finish the refold. No acknowledged
+// withdrawal may be lost, the epoch must not change, and all replicas must converge.
 func TestLeaderKilledDuringRefold(t *testing.T) {
 	if foldrules.Newest == foldrules.Oldest {
-		t.Skip("this version has the fold of the last release, so an upgrade refolds nothing")
+		t.Skip("the fold rules are unchanged since the last release, so an upgrade triggers " +
+			"no refold")
 	}
 	t.Parallel()
 
 	c := lastReleaseCluster(t, "--max-staleness", "1m", "--election-timeout", "1s")
-	withdrawn := withdrawMany(t, c, 30_000) // so that the refold takes dozens of commands
+	withdrawn := withdrawMany(t, c, 30_000) // enough for dozens of refold commands
 	epoch := epochOf(t, c.Members[0].Addr)
 
 	load := startRollingLoad(t, c.Addrs())
@@ -47,7 +48,7 @@ func TestLeaderKilledDuringRefold(t *testing.T) {
 	leader := waitLogged(t, c.Members, refoldBegan)
 	leader.Kill(t)
 	if strings.Contains(leader.Log.Text.String(), refoldEnded) {
-		t.Fatal("the refold has ended before the kill")
+		t.Fatal("the refold finished before the leader was killed")
 	}
 
 	waitLogged(t, c.Except(leader.ID), refoldEnded)
@@ -63,9 +64,9 @@ func TestLeaderKilledDuringRefold(t *testing.T) {
 	wantSameState(t, c)
 }
 
-// lastReleaseCluster starts three replicas of the last release, and waits until they write by that
-// release's newest rules. A leader writes by older rules until all members have reported their
-// versions, and an upgrade might then migrate these records.
+// lastReleaseCluster starts three replicas on the last release and waits until they use its newest
+// rules for writes. The leader uses older rules until all members have reported their versions, and
+// an upgrade might migrate records written during that time.
 func lastReleaseCluster(t *testing.T, flags ...string) *clitest.Cluster {
 	t.Helper()
 	c := clitest.LastRelease.Cluster(t, 3, flags...)
@@ -75,7 +76,7 @@ func lastReleaseCluster(t *testing.T, flags ...string) *clitest.Cluster {
 	return c
 }
 
-// withdrawMany records a consent and its withdrawal for each of some new ids, and returns the ids.
+// withdrawMany records a consent and a withdrawal for count new ids and returns the ids.
 func withdrawMany(t *testing.T, c *clitest.Cluster, count int) (ids []string) {
 	t.Helper()
 	for i := range count {
@@ -103,7 +104,7 @@ func withdrawMany(t *testing.T, c *clitest.Cluster, count int) (ids []string) {
 	return ids
 }
 
-// waitLogged waits until one of some members has logged a message, and returns that member.
+// waitLogged waits until any of the members logs message, and returns that member.
 func waitLogged(t *testing.T, members []*clitest.Member, message string) *clitest.Member {
 	t.Helper()
 	found := -1

@@ -25,15 +25,15 @@ import (
 	"github.com/consentd/consentd/store"
 )
 
-// TestUpgradeFromARelease upgrades a cluster of the last release replica by replica under load. The
-// clients use the replicas, a released sidecar, and the SDK. No check fails, no acknowledged write
-// is lost, the epoch stays, and all replicas have the same state.
+// TestUpgradeFromARelease performs a rolling upgrade from the last release under load. Clients use
+// the replicas, a released sidecar and the SDK. No check may fail, no acknowledged write may be
+// lost, the epoch must not change, and all replicas must converge.
 func TestUpgradeFromARelease(t *testing.T) {
 	t.Parallel()
 	for name, tt := range map[string]struct {
-		release     clitest.Program // of the sidecar, and of the first data
+		release     clitest.Program // runs the sidecar and writes the initial data
 		leaderFirst bool
-		child       bool // recordChild is decided in another way
+		child       bool // the upgrade changes recordChild's decision
 	}{
 		"data of the first, the leader last": {clitest.FirstRelease, false, true},
 		"data of the last, the leader first": {clitest.LastRelease, true, false},
@@ -65,7 +65,7 @@ func TestUpgradeFromARelease(t *testing.T) {
 			})
 			for i, m := range members {
 				programs := []clitest.Program{clitest.Plain}
-				if i < len(members)-1 { // a replica can go back until the last one is upgraded
+				if i < len(members)-1 { // rollback works until the last replica upgrades
 					programs = []clitest.Program{clitest.Plain, clitest.LastRelease, clitest.Plain}
 				}
 				for _, program := range programs {
@@ -104,7 +104,7 @@ func runAs(t *testing.T, c *clitest.Cluster, m *clitest.Member, by clitest.Progr
 	c.WaitStatus(t, m, "a cluster of three again", clitest.Healthy(3, 3))
 }
 
-// putRolling puts a policy that every version can read and that changes no decision.
+// putRolling applies a policy that every version can read and that changes no decision.
 func putRolling(t *testing.T, m *clitest.Member, number int) {
 	t.Helper()
 	shop, err := os.ReadFile(clitest.CommonPolicy(t))
@@ -113,7 +113,7 @@ func putRolling(t *testing.T, m *clitest.Member, number int) {
 	}
 	file := clitest.WriteFile(t, "policy.yaml", fmt.Sprintf("%s# number %d\n", shop, number))
 	if got := clitest.Run(t, "policy", "apply", file, "--addr", m.Addr); got.Code != cli.ExitDone {
-		t.Errorf("a policy put at %s: %+v", m.ID, got)
+		t.Errorf("policy apply on %s = %+v, want success", m.ID, got)
 	}
 }
 
@@ -126,7 +126,7 @@ type steadyChecks struct {
 func dialSDK(t *testing.T, target string, options ...client.Option) *client.Client {
 	t.Helper()
 
-	// On a busy machine, a write may wait long for a leader.
+	// On a busy machine, a write may wait a long time for a leader election.
 	options = append(options, client.WithWriteTimeout(clitest.Timeout))
 	c, err := client.Dial(t.Context(), target, options...)
 	if err != nil {
@@ -152,7 +152,7 @@ func startSteadyChecks(t *testing.T, clients map[string]*client.Client) *steadyC
 				question := client.Question{Subject: "anna", Permission: "newsletter/email"}
 				_, err := c.Check(ctx, question)
 				if err != nil && ctx.Err() == nil {
-					t.Errorf("a check of %s: %v", name, err)
+					t.Errorf("Check() via %s: %v", name, err)
 					return
 				}
 				s.checks.Add(1)
@@ -162,8 +162,8 @@ func startSteadyChecks(t *testing.T, clients map[string]*client.Client) *steadyC
 	return s
 }
 
-// wantSameState stops all members and compares their state on disk. It repeats this if an election
-// has written entries that only some members have.
+// wantSameState stops all members and compares their on-disk state. It retries if an election
+// appended entries that only some members have.
 func wantSameState(t *testing.T, c *clitest.Cluster) {
 	t.Helper()
 	for range 5 {
@@ -186,7 +186,7 @@ func wantSameState(t *testing.T, c *clitest.Cluster) {
 		}
 		if len(indexes) == 1 {
 			if len(hashes) != 1 {
-				t.Errorf("replicas stand at the same index with %d states", len(hashes))
+				t.Errorf("got %d distinct state hashes at the same index, want 1", len(hashes))
 			}
 			return
 		}
@@ -197,7 +197,7 @@ func wantSameState(t *testing.T, c *clitest.Cluster) {
 			m.WaitReady(t)
 		}
 	}
-	t.Error("the replicas never stop at the same index")
+	t.Error("replicas didn't stop at the same index in 5 attempts")
 }
 
 func stateOnDisk(t *testing.T, m *clitest.Member) (index uint64, hash [32]byte) {
@@ -209,7 +209,7 @@ func stateOnDisk(t *testing.T, m *clitest.Member) (index uint64, hash [32]byte) 
 		t.Fatal(err)
 	}
 	if s.Agreement() != store.Settled {
-		t.Errorf("%s has yet to send its state to the others", m.ID)
+		t.Errorf("Agreement() on %s isn't Settled: a state transfer is still pending", m.ID)
 	}
 
 	hash, err = s.StateHash()
@@ -219,15 +219,15 @@ func stateOnDisk(t *testing.T, m *clitest.Member) (index uint64, hash [32]byte) 
 	return s.Head().Revision.Index, hash
 }
 
-// recordChild records events that the first release decides too broadly: a guardian authorises one
-// consent of a child, who later gives another one without authorisation.
+// recordChild records a history that the first release wrongly allows. A guardian authorizes a
+// child's first consent, and the child later gives a second consent without authorization.
 func recordChild(t *testing.T, addr string) {
 	t.Helper()
 	proof := []string{
 		"--method", "web_form", "--source", "shop", "--proof", "forms/1", "--notice-version", "3",
 	}
 
-	// Children grow up and consents expire, so the dates come from the clock.
+	// Age and consent expiry depend on the current time, so use relative dates.
 	now := time.Now().UTC().Truncate(24 * time.Hour)
 	born := now.AddDate(-14, 0, 0).Format(time.DateOnly)
 	daysAgo := func(n int) string { return now.AddDate(0, 0, -n).Format(time.RFC3339) }
@@ -241,18 +241,18 @@ func recordChild(t *testing.T, addr string) {
 		clitest.Must(t, addr, append([]string{"record"}, event...)...)
 	}
 	if got := decision(t, addr, "leon", "recommendations/web"); got != "ALLOW" {
-		t.Fatalf("the first release says %s", got)
+		t.Fatalf("decision of the first release = %s, want ALLOW", got)
 	}
 }
 
-// waitChildDecision waits until a replica decides recordChild's events correctly.
+// waitChildDecision waits until a replica returns the correct decisions for recordChild's events.
 func waitChildDecision(t *testing.T, addr string) {
 	t.Helper()
 	testwait.For(t, "DENY after the upgrade for a consent that no guardian authorised", func() bool {
 		return decision(t, addr, "leon", "recommendations/web") == "DENY"
 	})
 	if got := decision(t, addr, "leon", "newsletter/phone"); got != "ALLOW" {
-		t.Errorf("the consent that was authorised is %s", got)
+		t.Errorf("decision for the guardian-authorized consent = %s, want ALLOW", got)
 	}
 }
 
@@ -263,13 +263,14 @@ func decision(t *testing.T, addr, subject, permission string) string {
 			"json").Stdout,
 	)
 	if len(out.Decisions) != 1 || out.Decisions[0].Decision == nil {
-		t.Fatalf("no decision: %+v", out)
+		t.Fatalf("check = %+v, want 1 decision", out)
 	}
 	return *out.Decisions[0].Decision
 }
 
-// TestUndoAfterAnUpgrade opens the data of each release, which had imported a list. That import
-// can't be undone. What it recorded stays if the same list is imported and undone by this version.
+// TestUndoAfterAnUpgrade checks that an import made by an older release can't be undone after an
+// upgrade. Its events must also survive if this version imports the same list and undoes that
+// import.
 func TestUndoAfterAnUpgrade(t *testing.T) {
 	t.Parallel()
 	for name, release := range map[string]clitest.Program{"first": clitest.FirstRelease,
@@ -298,7 +299,7 @@ func testUndoAfterAnUpgrade(t *testing.T, release clitest.Program) {
 	old := clitest.Decode[lists.ImportOutput](t,
 		clitest.Must(t, m.Addr, "import", list, "--format", "ndjson", "-o", "json"))
 	if old.Number != 0 {
-		t.Fatalf("the older version gave the import the number %d", old.Number)
+		t.Fatalf("import number from the old release = %d, want 0", old.Number)
 	}
 
 	m.Stop(t)
@@ -306,25 +307,25 @@ func testUndoAfterAnUpgrade(t *testing.T, release clitest.Program) {
 	m.Start(t)
 	if got := clitest.Ask(t, m.Addr, "import", "--undo", old.Revision); got.Code != cli.ExitUsage ||
 		!strings.Contains(got.Stderr, "Imports by older versions can't be undone") {
-		t.Errorf("%+v", got)
+		t.Errorf("import --undo of an old release's import = %+v, want a usage error", got)
 	}
 	again := clitest.Decode[lists.ImportOutput](t,
 		clitest.Must(t, m.Addr, "import", longer, "--format", "ndjson", "-o", "json"))
 	if again.Written != 1 || decision(t, m.Addr, "berta@example.com",
 		"newsletter/email") != "DENY" {
-		t.Errorf("%+v", again)
+		t.Errorf("second import = %+v, want 1 row written and berta denied", again)
 	}
 	clitest.Must(t, m.Addr, "import", "--undo", fmt.Sprint(again.Number))
 	for name, want := range map[string]string{"anna": "DENY", "berta": "ALLOW"} {
 		if got := decision(t, m.Addr, name+"@example.com", "newsletter/email"); got != want {
-			t.Errorf("%s: %s, want %s", name, got, want)
+			t.Errorf("decision for %s after the undo = %s, want %s", name, got, want)
 		}
 	}
 }
 
 // TestRetractAfterAnUpgrade retracts an event that the first release recorded and restored from a
-// backup, so that several events share revision and position. A sidecar of the first release
-// applies the change.
+// backup. After that restore, several events share a revision and position. A sidecar from the
+// first release must apply the retraction.
 func TestRetractAfterAnUpgrade(t *testing.T) {
 	t.Parallel()
 	c := clitest.FirstRelease.NewCluster(t)
@@ -346,7 +347,7 @@ func TestRetractAfterAnUpgrade(t *testing.T) {
 		near, "--ops-listen", "127.0.0.1:0")
 	sidecar.WaitReady(t)
 	if got := clitest.Ask(t, near, "check", anna, "newsletter/phone"); got.Code != cli.ExitDenied {
-		t.Fatalf("withdrawn: %+v", got)
+		t.Fatalf("check after a withdrawal = %+v, want ExitDenied", got)
 	}
 
 	name, _ := clitest.FindEvent(t, near, anna, "WITHDRAWN")
@@ -354,12 +355,13 @@ func TestRetractAfterAnUpgrade(t *testing.T) {
 	if got := clitest.Ask(t, near, retract...); !strings.Contains(
 		got.Stderr, "send the time of the event",
 	) {
-		t.Errorf("of two events with one name: %+v", got)
+		t.Errorf("record retract of an ambiguous event = %+v, want an error asking for the "+
+			"event time", got)
 	}
 	retract = append(retract, "--event-at", "2026-01-03T10:00:00Z", "-o", "json")
 	out := clitest.Decode[record.Output](t, clitest.Must(t, near, retract...))
 	got := clitest.Ask(t, near, "check", anna, "newsletter/phone", "--at-least", out.Revision)
 	if got.Code != cli.ExitDone {
-		t.Errorf("retracted, the old sidecar says: %+v", got)
+		t.Errorf("check on the old sidecar after the retraction = %+v, want ALLOW", got)
 	}
 }

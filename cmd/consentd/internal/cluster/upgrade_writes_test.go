@@ -17,12 +17,12 @@ const (
 		halfWayForm
 	halfWayCustomer = "set ID relationship=customer address_from_sale=true opt_out_notice_given=true"
 	halfWayChild    = "set ID birth_date=2014-05-04"
-	// listed is a consent as a line of NDJSON.
+	// listed is a consent event encoded as an NDJSON line.
 	listed = `{"subject":"ID","kind":"EVENT_KIND_GRANTED","scope":{"permissions":["newsletter/phone"]},` +
 		`"evidence":{"method":"METHOD_WEB_FORM","source":"fair","reference":"f9","notice_version":3}}`
 )
 
-// halfWayCases are commands about one person.
+// halfWayCases are command sequences, each for a single person.
 var halfWayCases = []struct{ commands []string }{
 	{commands: []string{halfWayYes}},
 	{commands: []string{"grant ID newsletter/phone --proof f1 --at 2026-01-10" + halfWayForm}},
@@ -90,9 +90,10 @@ var halfWayCases = []struct{ commands []string }{
 	{commands: []string{halfWayYes, strings.Replace(listed, "GRANTED", "WITHDRAWN", 1)}},
 }
 
-// TestWritesHalfWay writes every kind of event through the first replica that is upgraded. From
-// then on, no replica of this version allows what it denies if it was there from the beginning.
-func TestWritesHalfWay(t *testing.T) {
+// TestMixedVersionWrites writes every kind of event through the first upgraded replica of a
+// mixed-version cluster. That replica must never allow a permission that a fresh cluster on this
+// version denies.
+func TestMixedVersionWrites(t *testing.T) {
 	t.Parallel()
 	reference := clitest.Plain.NewCluster(t).Add(t, "--bootstrap-expect", "1")
 	reference.Start(t)
@@ -100,7 +101,7 @@ func TestWritesHalfWay(t *testing.T) {
 	for i, tt := range halfWayCases {
 		for _, command := range tt.commands {
 			if got := writeHalfWay(t, reference.Addr, i, command); got.Code != 0 {
-				t.Fatalf("%q: %+v", command, got)
+				t.Fatalf("%q on the reference replica = %+v, want success", command, got)
 			}
 		}
 		allowed[i] = halfWayAnswers(t, reference.Addr, i)
@@ -119,11 +120,12 @@ func TestWritesHalfWay(t *testing.T) {
 	for i, tt := range halfWayCases {
 		for _, command := range tt.commands {
 			if got := writeHalfWay(t, upgraded.Addr, i, command); got.Code != 0 {
-				t.Errorf("%q of %q: %+v", command, tt.commands, got)
+				t.Errorf("command %q in case %q = %+v, want success", command, tt.commands, got)
 			}
 		}
 		if more := wronglyAllowed(i); len(more) > 0 {
-			t.Errorf("%q allow %q half way", tt.commands, more)
+			t.Errorf("after %q, the mixed-version cluster allows %q, want them denied",
+				tt.commands, more)
 		}
 	}
 
@@ -138,7 +140,8 @@ func TestWritesHalfWay(t *testing.T) {
 	wantSameState(t, c)
 }
 
-// writeHalfWay runs a command of a case, which is a line of a list, or an event to record.
+// writeHalfWay runs one command of a test case: either an NDJSON line to import or an event to
+// record.
 func writeHalfWay(t *testing.T, addr string, number int, command string) clitest.Result {
 	t.Helper()
 	id := fmt.Sprint("person-", number)
@@ -154,7 +157,7 @@ func writeHalfWay(t *testing.T, addr string, number int, command string) clitest
 	return clitest.Ask(t, addr, append([]string{"record"}, strings.Fields(command)...)...)
 }
 
-// halfWayAnswers returns the permissions that are allowed for the person of a case.
+// halfWayAnswers returns the allowed permissions for a test case's subject.
 func halfWayAnswers(t *testing.T, addr string, number int) (allowed []string) {
 	t.Helper()
 	out := clitest.Decode[check.Output](t, clitest.Ask(t, addr, "check",

@@ -10,8 +10,8 @@ import (
 	"github.com/consentd/consentd/cmd/internal/cli"
 )
 
-// TestWaitRenewedByProgress has a member that is healthy after ten minutes, and is in some state
-// until then.
+// TestWaitRenewedByProgress checks that the wait deadline is extended only while a member makes
+// progress. In every case, the member becomes healthy after ten minutes.
 func TestWaitRenewedByProgress(t *testing.T) {
 	t.Parallel()
 	const healthyAfter = 10 * time.Minute
@@ -72,7 +72,8 @@ func TestWaitRenewedByProgress(t *testing.T) {
 				_, err := pollUntilHealthy(t.Context(), new(cli.Context), limit, read)
 				took := time.Since(began)
 				if took != tt.wantTook || (err == nil) != (tt.wantTook == healthyAfter) {
-					t.Errorf("ended after %s with %v, want after %s", took, err, tt.wantTook)
+					t.Errorf("pollUntilHealthy() = %v after %s, want success = %t after %s",
+						err, took, tt.wantTook == healthyAfter, tt.wantTook)
 				}
 			})
 		})

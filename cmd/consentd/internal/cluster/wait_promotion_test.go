@@ -7,7 +7,8 @@ import (
 	"github.com/consentd/consentd/internal/test/clitest"
 )
 
-// TestWaitHealthyAwaitsPromotion adds a replica that stays a learner, and one that gets a vote.
+// TestWaitHealthyAwaitsPromotion checks that --wait-healthy waits for a new replica's promotion to
+// voter, but not for a permanent learner's.
 func TestWaitHealthyAwaitsPromotion(t *testing.T) {
 	t.Parallel()
 	c := clitest.Plain.NewCluster(t)

@@ -20,8 +20,8 @@ import (
 	"github.com/consentd/consentd/internal/test/testnet"
 )
 
-// balancer is a load balancer with one active server. Like real ones, it doesn't interrupt what it
-// has already assigned to a server that it drops.
+// balancer is a load balancer with one active backend. Like a real load balancer, it doesn't
+// interrupt traffic already assigned to a backend that it removes.
 type balancer struct {
 	*testnet.Proxy // accepts the clients' connections
 	switchTo       func(address string)
@@ -72,7 +72,7 @@ func balanceRequests(t *testing.T, target string) balancer {
 
 type startBalancer func(t *testing.T, target string) balancer
 
-// forEachBalancer runs a test over each path, behind each kind of balancer.
+// forEachBalancer runs a test for each combination of client transport and load balancer.
 func forEachBalancer(t *testing.T, test func(*testing.T, path, startBalancer)) {
 	for name, start := range map[string]startBalancer{
 		"connections": balanceConnections, "requests": balanceRequests,
@@ -84,7 +84,7 @@ func forEachBalancer(t *testing.T, test func(*testing.T, path, startBalancer)) {
 	}
 }
 
-// within calls a condition every 50 ms, and reports whether it became true. It counts the calls
+// within polls a condition every 50 ms and reports whether it became true. It counts attempts
 // instead of reading the clock, so a slow machine gets more time.
 func within(limit time.Duration, holds func() bool) bool {
 	const interval = 50 * time.Millisecond
@@ -146,7 +146,7 @@ func TestClientLeavesDrainingServer(t *testing.T) {
 		b.switchTo(p.address(replica))
 		sidecar.Stop(t)
 		if !within(2*time.Second, func() bool { return c.check(anna) == allowed }) {
-			t.Error("checks still fail two seconds after the dropped server has stopped")
+			t.Error("checks still fail 2s after the drained server stopped, want failover")
 		}
 	})
 }

@@ -20,13 +20,13 @@ import (
 func expect(t *testing.T, got, want string) {
 	t.Helper()
 	if got != want {
-		t.Errorf("the outcome is %q, want %q", got, want)
+		t.Errorf("outcome = %q, want %q", got, want)
 	}
 }
 
 func isError(outcome string) bool { return strings.HasPrefix(outcome, "error ") }
 
-// concurrently runs a function in several goroutines, with the number of each.
+// concurrently runs f in several goroutines, passes each its index, and waits for them.
 func concurrently(callers int, f func(caller int)) {
 	var all sync.WaitGroup
 	for i := range callers {
@@ -35,7 +35,8 @@ func concurrently(callers int, f func(caller int)) {
 	all.Wait()
 }
 
-// TestEachCheckHasItsOwnAnswer mixes hits, misses and errors, and compares the server's counts.
+// TestEachCheckHasItsOwnAnswer interleaves hits, misses and errors, and verifies each response and
+// the server's counters.
 func TestEachCheckHasItsOwnAnswer(t *testing.T) {
 	t.Parallel()
 	replica := startReplica(t, clitest.Checked)
@@ -74,7 +75,7 @@ func TestHugeCheckFailsAlone(t *testing.T) {
 				if caller > 0 {
 					expect(t, c.check(anna), allowed)
 				} else if outcome := c.check(strings.Repeat("x", size)); !isError(outcome) {
-					t.Errorf("an id of %d bytes gets %q", size, outcome)
+					t.Errorf("check(%d-byte id) = %q, want an error", size, outcome)
 				}
 			}
 		})
@@ -112,12 +113,12 @@ func TestTokens(t *testing.T) {
 			expect(t, stranger.check(anna), rejected)
 		}
 
-		// A revoked token loses the streams that are open.
+		// Revoking a token also closes its open streams.
 		callers.change(t, "remove", "shop")
 		testwait.For(t, "the revocation", func() bool { return c.check(anna) == rejected })
 		concurrently(8, func(int) { expect(t, c.check(anna), rejected) })
 
-		// The same client goes on with a new token in its file.
+		// The same client recovers once its token file contains a new token.
 		if err := os.Rename(callers.add(t), tokenFile); err != nil {
 			t.Fatal(err)
 		}
@@ -150,7 +151,7 @@ func TestRateLimit(t *testing.T) {
 	})
 }
 
-// whileFrozen suspends a server during a function.
+// whileFrozen suspends the server process while f runs.
 func (s *server) whileFrozen(t *testing.T, f func()) {
 	t.Helper()
 	s.Signal(t, syscall.SIGSTOP)
@@ -163,7 +164,8 @@ func (s *server) whileFrozen(t *testing.T, f func()) {
 	f()
 }
 
-// expectDenials checks ben until many checks have succeeded. None may get a late answer about anna.
+// expectDenials sends checks for ben until 30 have been answered. None may receive a delayed
+// response to an earlier check for anna.
 func expectDenials(t *testing.T, c caller) {
 	t.Helper()
 	var denials atomic.Int32
@@ -189,7 +191,7 @@ func TestFrozenSidecarMeansTimeout(t *testing.T) {
 			for _, callers := range []int{1, 6} {
 				concurrently(callers, func(int) {
 					if outcome := c.check(anna); !isError(outcome) {
-						t.Errorf("a frozen sidecar answers %q", outcome)
+						t.Errorf("check(anna) on a frozen sidecar = %q, want an error", outcome)
 					}
 				})
 			}
@@ -258,7 +260,8 @@ func TestDrainingLosesNoCheck(t *testing.T) {
 func TestStaleSidecarAnswersNothing(t *testing.T) {
 	t.Parallel()
 	forEachPath(t, func(t *testing.T, p path) {
-		// With a lower bound than its cluster, the sidecar would be stale most of the time.
+		// Set the staleness bound on the cluster. A sidecar with a shorter bound than its cluster
+		// would be stale most of the time.
 		replica := startReplica(t, clitest.Checked, "--max-staleness", "4s")
 		sidecar := startSidecar(t, clitest.Checked, replica)
 		c := p.use(t, sidecar, clientConfig{Timeout: 500})
@@ -267,7 +270,7 @@ func TestStaleSidecarAnswersNothing(t *testing.T) {
 			sidecar.WaitStatus(t, "/readyz", 503)
 			for _, subject := range []string{anna, "visitor"} {
 				if outcome := c.check(subject); !isError(outcome) {
-					t.Errorf("a stale sidecar answers %q about %s", outcome, subject)
+					t.Errorf("check(%s) on a stale sidecar = %q, want an error", subject, outcome)
 				}
 			}
 		})
@@ -275,7 +278,8 @@ func TestStaleSidecarAnswersNothing(t *testing.T) {
 	})
 }
 
-// TestOlderServer makes enough checks for each client to try its fast path.
+// TestOlderServer runs each client against the last release, with enough checks for the client to
+// try its fast path.
 func TestOlderServer(t *testing.T) {
 	testlong.SkipUnlessFull(t)
 	t.Parallel()

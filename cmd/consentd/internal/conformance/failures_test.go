@@ -28,13 +28,13 @@ import (
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
-// defaultTimeout is the clients' default for checks, in milliseconds.
+// defaultTimeout is the clients' default check timeout, in milliseconds.
 const defaultTimeout = 5000
 
 func expectError(t *testing.T, got string) {
 	t.Helper()
 	if !isError(got) {
-		t.Errorf("the outcome is %q, want an error", got)
+		t.Errorf("outcome = %q, want an error", got)
 	}
 }
 
@@ -62,7 +62,7 @@ func TestAnswerOutlivesStalenessBound(t *testing.T) {
 func TestHungServerCostsBoundedResources(t *testing.T) {
 	testlong.Skip(t)
 	if runtime.GOOS != "linux" {
-		t.Skip("this reads /proc")
+		t.Skip("requires /proc")
 	}
 	t.Parallel()
 	replica := startReplica(t, clitest.Checked)
@@ -97,7 +97,7 @@ func TestHungServerCostsBoundedResources(t *testing.T) {
 			threads = max(threads, c.count(t, "task"))
 		}
 		if descriptors > maxDescriptors || threads > maxThreads {
-			t.Errorf("%d checks took %d descriptors and %d threads, want at most %d and %d",
+			t.Errorf("%d checks used %d file descriptors and %d threads, want at most %d and %d",
 				callers, descriptors, threads, maxDescriptors, maxThreads)
 		}
 
@@ -106,7 +106,7 @@ func TestHungServerCostsBoundedResources(t *testing.T) {
 	})
 }
 
-// count returns the number of entries in a directory that /proc has for the driver.
+// count returns the number of entries in /proc/PID/directory for the driver process.
 func (c caller) count(t *testing.T, directory string) int {
 	entries, err := os.ReadDir("/proc/" + c(driverCall{Action: "pid"}) + "/" + directory)
 	if err != nil {
@@ -156,7 +156,7 @@ func TestNoFailoverToAnotherCluster(t *testing.T) {
 		expectError(t, c.withdraw(ben))
 		sidecar.whileFrozen(t, func() { expectError(t, c.withdraw(ben)) })
 
-		// Once the original cluster is back, so is failover.
+		// Failover works again once the original cluster is back.
 		replica.Kill(t)
 		start(volume)
 		isAllowed := func() bool { return c.check(anna) == allowed }
@@ -166,7 +166,8 @@ func TestNoFailoverToAnotherCluster(t *testing.T) {
 	})
 }
 
-// awaitOtherCluster waits until a sidecar is stale because its replica has become another cluster.
+// awaitOtherCluster waits until the sidecar reports that it is stale because its replica now
+// belongs to a different cluster.
 func (s *server) awaitOtherCluster(t *testing.T) {
 	testwait.For(t, "the cluster mismatch", func() bool {
 		_, cause := s.Get(t, "/readyz")

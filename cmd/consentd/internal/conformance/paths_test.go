@@ -1,7 +1,7 @@
 //go:build unix
 
-// Package conformance_test runs the same tests over each path on which clients send checks, against
-// real processes. A test begins once the server's metrics show that the path is in use.
+// Package conformance_test runs the same tests for every client and transport (a "path") against
+// real server processes. A test begins once the server's metrics show that the transport is in use.
 // Together with package clients, it tests the contract in clients/README.md.
 package conformance_test
 
@@ -28,14 +28,14 @@ import (
 
 func TestMain(m *testing.M) { clitest.Main(m, root.Main, root.Run) }
 
-// path is a client with a transport.
+// path is a combination of a client and a transport.
 type path struct {
 	name string
-	// streams is the number of streams that the server has once the path is in use. It is 0 for a
-	// client that sends single requests.
+	// streams is the number of streams that the server sees once the transport is in use. It is 0
+	// for a client that sends only unary requests.
 	streams int
-	options []client.Option // of the Go SDK
-	driver  []string        // the command of another language
+	options []client.Option // Go SDK options
+	driver  []string        // driver command for a non-Go client
 }
 
 var paths = []path{
@@ -59,7 +59,7 @@ func python(concurrency string) []string {
 	return []string{"python3", "-B", "testdata/driver.py", concurrency}
 }
 
-// forEachPath runs a test over each path.
+// forEachPath runs a subtest for each client and transport.
 func forEachPath(t *testing.T, test func(*testing.T, path)) {
 	t.Helper()
 	for _, p := range paths {
@@ -73,7 +73,7 @@ func forEachPath(t *testing.T, test func(*testing.T, path)) {
 	}
 }
 
-// forEachTCPPath runs a test over each path that can cross a network.
+// forEachTCPPath runs a subtest for each client and transport that supports TCP.
 func forEachTCPPath(t *testing.T, test func(*testing.T, path)) {
 	t.Helper()
 	forEachPath(t, func(t *testing.T, p path) { //nolint:thelper // a subtest
@@ -93,7 +93,7 @@ var compileJava = sync.OnceValues(func() ([]byte, error) {
 func requireProgram(t *testing.T, name string) {
 	t.Helper()
 	if testing.Short() {
-		t.Skipf("without -short, this runs %s", name)
+		t.Skipf("skipping in short mode: runs %s", name)
 	}
 	if _, err := exec.LookPath(name); err != nil && os.Getenv("CI") != "true" {
 		t.Skip(err)
@@ -107,7 +107,7 @@ func requireProgram(t *testing.T, name string) {
 	}
 }
 
-// clientConfig has the options of a client.
+// clientConfig configures a test client.
 type clientConfig struct {
 	URL       string `json:"url"`
 	Fallback  string `json:"fallback,omitempty"`
@@ -117,7 +117,7 @@ type clientConfig struct {
 	WriteTimeout int `json:"writeTimeout"` // in milliseconds; default: patient
 }
 
-// driverCall is a call of a client.
+// driverCall describes a call for the client under test to make.
 type driverCall struct {
 	ID          int    `json:"id"`
 	Action      string `json:"action"` // "check", "filter", "withdraw" or "pid"
@@ -126,8 +126,8 @@ type driverCall struct {
 	CancelAfter int    `json:"cancelAfter,omitempty"` // in milliseconds
 }
 
-// driverResult is the outcome of a call: the reason of an answer, the ids that a filter allows,
-// "done" for a write, "canceled", or "error " and the error's reason.
+// driverResult is the outcome of a call: the decision reason for a check, the allowed ids for a
+// filter, "done" for a write, "canceled", or "error " followed by the error reason.
 type driverResult struct {
 	ID      int    `json:"id"`
 	Outcome string `json:"outcome"`
@@ -148,7 +148,7 @@ func (c caller) withdraw(subject string) string {
 	return c(driverCall{Action: "withdraw", Subject: subject, Permission: permission})
 }
 
-// url returns the path's form of a TCP address.
+// url formats a TCP address as the client expects it.
 func (p path) url(address string) string {
 	if p.driver != nil {
 		return "http://" + address
@@ -156,7 +156,7 @@ func (p path) url(address string) string {
 	return address
 }
 
-// address returns the address of a server for the path.
+// address returns the server's HTTP or gRPC address, depending on the client.
 func (p path) address(s *server) string {
 	if p.driver != nil {
 		return s.httpAddr
@@ -164,7 +164,7 @@ func (p path) address(s *server) string {
 	return s.Addr
 }
 
-// connect returns a client that ends with the test.
+// connect returns a client that is closed when the test ends.
 func (p path) connect(t *testing.T, config clientConfig) caller {
 	t.Helper()
 	config.WriteTimeout = cmp.Or(config.WriteTimeout, patient)
@@ -223,11 +223,11 @@ func callSDK(ctx context.Context, c *client.Client, call driverCall) (outcome st
 	}
 }
 
-// driver is a program in testdata that makes calls with the client of another language.
+// driver is a program in testdata that makes calls through a non-Go client.
 type driver struct {
 	mu      sync.Mutex
 	calls   *json.Encoder
-	waiting []chan string // by the id of a call
+	waiting []chan string // indexed by call id
 	ended   chan struct{}
 }
 
@@ -247,7 +247,7 @@ func startDriver(t *testing.T, command []string, config clientConfig) caller {
 	if err := errors.Join(inputErr, outputErr, cmd.Start()); err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(func() { _ = cmd.Wait() }) // the end of the context kills it
+	t.Cleanup(func() { _ = cmd.Wait() }) // killed when the context is canceled
 
 	d := &driver{calls: json.NewEncoder(input), ended: make(chan struct{})}
 	go d.readResults(output)
@@ -278,7 +278,7 @@ func (d *driver) call(call driverCall) string {
 	d.mu.Lock()
 	call.ID = len(d.waiting)
 	d.waiting = append(d.waiting, outcome)
-	_ = d.calls.Encode(call) // fails only if the driver has ended
+	_ = d.calls.Encode(call) // fails only if the driver has exited
 	d.mu.Unlock()
 
 	select {

@@ -16,10 +16,10 @@ import (
 	"github.com/consentd/consentd/internal/test/testwait"
 )
 
-// reverseProxy is a real proxy.
+// reverseProxy describes how to run a real reverse proxy.
 type reverseProxy struct {
-	command []string // followed by the configuration file
-	config  string   // a format for its address, the server's address, and more settings
+	command []string // the config file path is appended
+	config  string   // format args: listen address, backend address, extra settings
 }
 
 var reverseProxies = []reverseProxy{
@@ -58,7 +58,7 @@ func (r reverseProxy) start(t *testing.T, s *server, settings string) string {
 	if err := cmd.Start(); err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(func() { _ = cmd.Wait() }) // the end of the context kills it
+	t.Cleanup(func() { _ = cmd.Wait() }) // killed when the context is canceled
 
 	testwait.For(t, r.command[0], func() bool {
 		conn, err := testnet.Dial(t.Context(), address)
@@ -67,7 +67,7 @@ func (r reverseProxy) start(t *testing.T, s *server, settings string) string {
 	return "http://" + address
 }
 
-// documentedSettings returns the manual's settings for streams.
+// documentedSettings returns the proxy's streaming settings from docs/http.md.
 func (r reverseProxy) documentedSettings(t *testing.T) string {
 	page, err := os.ReadFile("../../../../docs/http.md")
 	if err != nil {
@@ -82,8 +82,8 @@ func (r reverseProxy) documentedSettings(t *testing.T) string {
 	return settings
 }
 
-// TestReverseProxies expects single requests with a proxy's defaults, which delay or buffer a
-// stream, and a stream with the manual's settings.
+// TestReverseProxies checks that clients fall back to unary requests with a proxy's default
+// settings, which delay or buffer streams, and use a stream with the documented settings.
 func TestReverseProxies(t *testing.T) {
 	t.Parallel()
 	replica := startReplica(t, clitest.Checked)
@@ -108,7 +108,7 @@ func TestReverseProxies(t *testing.T) {
 					return sidecar.calls(t, "Check") < checks
 				})
 				if usesStream {
-					t.Fatalf("check %d used a stream, want only single requests", checks)
+					t.Fatalf("a stream was used within %d checks, want only unary requests", checks)
 				}
 
 				url := proxy.start(t, sidecar, proxy.documentedSettings(t))

@@ -16,11 +16,11 @@ import (
 const (
 	permission = "recommendations/web"
 
-	// The people of each replica, and the outcomes of their checks.
+	// Every replica is seeded with these subjects. Each is paired with its expected check outcome.
 	anna, allowed = "anna@example.com", "CONSENT"
 	ben, denied   = "ben@example.com", "WITHDRAWN"
 
-	// patient is a timeout in milliseconds that no check reaches on a slow machine.
+	// patient is a timeout in milliseconds that is long enough even on a slow machine.
 	patient = 60_000
 )
 
@@ -35,8 +35,8 @@ func newSocket(t *testing.T) string {
 	return "unix://" + filepath.Join(clitest.ShortDir(t), "http.sock")
 }
 
-// startReplica starts a replica with anna and ben. By default, its staleness bound is so long that
-// a slow machine makes no check fail.
+// startReplica starts a replica seeded with anna and ben. Its default staleness bound is long
+// enough that checks don't fail on a slow machine.
 func startReplica(t *testing.T, program clitest.Program, flags ...string) *server {
 	t.Helper()
 	s := &server{httpAddr: newSocket(t)}
@@ -65,7 +65,7 @@ func startSidecar(
 	return s
 }
 
-// metric returns the sum of the series of a metric that have all of some labels.
+// metric returns the sum of the named metric's series that have all the given labels.
 func (s *server) metric(t *testing.T, name string, labels ...string) (sum int) {
 	t.Helper()
 	_, page := s.Get(t, "/metrics")
@@ -88,14 +88,15 @@ func (s *server) metric(t *testing.T, name string, labels ...string) (sum int) {
 	return sum
 }
 
-// calls returns the number of calls of a method that have started.
+// calls returns the number of started RPCs for a method.
 func (s *server) calls(t *testing.T, method string) int {
 	t.Helper()
 	return s.metric(t, "grpc_server_started_total", `grpc_method="`+method+`"`,
 		"PermissionService")
 }
 
-// use returns a client of a server, once its checks take the path. config.URL may name a proxy.
+// use connects a client to s and waits until its checks use the expected transport. config.URL may
+// point to a proxy.
 func (p path) use(t *testing.T, s *server, config clientConfig) caller {
 	t.Helper()
 	config.URL = cmp.Or(config.URL, p.address(s))
@@ -104,19 +105,20 @@ func (p path) use(t *testing.T, s *server, config clientConfig) caller {
 	return c
 }
 
-// awaitUse makes checks until the server has the streams of the path, and gets no single requests.
+// awaitUse sends checks until the server has the expected streams and receives no more unary
+// requests.
 func (p path) awaitUse(t *testing.T, s *server, c caller) {
 	t.Helper()
 	testwait.For(t, "the use of "+p.name, func() bool {
 		hasStreams := s.calls(t, "StreamCheck") >= p.streams
 		requests := s.calls(t, "Check")
 
-		// A short timeout may be too short for a slow machine.
+		// Retry on errors, because checks may time out on a slow machine.
 		allAnswered := true
 		for range 40 {
 			outcome := c.check(anna)
 			if outcome != allowed && !isError(outcome) {
-				t.Fatalf("the outcome is %q, want %q", outcome, allowed)
+				t.Fatalf("check(anna) = %q, want %q", outcome, allowed)
 			}
 			allAnswered = allAnswered && outcome == allowed
 		}
@@ -125,8 +127,8 @@ func (p path) awaitUse(t *testing.T, s *server, c caller) {
 	})
 }
 
-// awaitCounts waits for the numbers of checks with each outcome, on top of earlier ones. A server
-// counts an answer just after it has sent it.
+// awaitCounts waits until the check counters equal before plus more. The server increments a
+// counter just after sending the response.
 func (s *server) awaitCounts(t *testing.T, before, more counts) {
 	t.Helper()
 	want := counts{
@@ -140,7 +142,7 @@ func (s *server) awaitCounts(t *testing.T, before, more counts) {
 		return got.sum() >= want.sum()
 	})
 	if got != want {
-		t.Errorf("the server has counted %+v, want %+v", got, want)
+		t.Errorf("consentd_checks_total = %+v, want %+v", got, want)
 	}
 }
 
@@ -160,7 +162,8 @@ func (s *server) counts(t *testing.T) counts {
 // settledCounts returns the counts once they include all checks that have been answered.
 func (s *server) settledCounts(t *testing.T, c caller) counts {
 	t.Helper()
-	// An unknown permission is the marker: the checks before it were counted when it is.
+	// A check for an unknown permission acts as a barrier. Once it is counted, all earlier checks
+	// have been counted too.
 	before := s.counts(t).rejected
 	c(driverCall{Action: "check", Subject: anna, Permission: "unknown"})
 	testwait.For(t, "the count of a check", func() bool { return s.counts(t).rejected > before })
@@ -182,7 +185,7 @@ func (f callersFile) change(t *testing.T, args ...string) string {
 	t.Helper()
 	result := clitest.Run(t, append([]string{"caller", "--callers", string(f)}, args...)...)
 	if result.Code != 0 {
-		t.Fatalf("%+v", result)
+		t.Fatalf("consentd caller %q = %+v, want success", args, result)
 	}
 	return result.Stdout
 }

@@ -38,8 +38,8 @@ func (b *lockedBuffer) String() string {
 	return b.text.String()
 }
 
-// start runs the command until the test ends, or until stop, which returns its exit code. It
-// returns the link that the command prints.
+// start runs the console until the test ends or stop is called, and returns the printed link. stop
+// returns the exit code.
 func start(t *testing.T, args ...string) (link string, messages *lockedBuffer, stop func() int) {
 	t.Helper()
 	ctx, cancel := context.WithCancel(t.Context())
@@ -63,7 +63,8 @@ func start(t *testing.T, args ...string) (link string, messages *lockedBuffer, s
 	return link, messages, stop
 }
 
-// TestDeployedSettings starts the console with the settings of its unit, and other files.
+// TestDeployedSettings starts the console with the config file of its systemd unit, overriding the
+// file paths.
 func TestDeployedSettings(t *testing.T) {
 	t.Parallel()
 	files := testca.New(t).Issue(t, "console.example.net")
@@ -71,7 +72,7 @@ func TestDeployedSettings(t *testing.T) {
 		"--addr", "unix://"+t.TempDir()+"/none", "--listen", "127.0.0.1:0",
 		"--ca", files.CA, "--tls-cert", files.Cert, "--tls-key", files.Key)
 	if !strings.HasPrefix(link, "https://console.example.net:") {
-		t.Errorf("the link is %s", link)
+		t.Errorf("console link = %s, want prefix https://console.example.net:", link)
 	}
 }
 
@@ -88,23 +89,24 @@ func TestConsoleServesItsLink(t *testing.T) {
 		}
 		reply.Body.Close()
 		if reply.StatusCode != http.StatusOK {
-			t.Errorf("%s: status %d", address, reply.StatusCode)
+			t.Errorf("GET %s: status = %d, want 200", address, reply.StatusCode)
 		}
 	}
 	if !strings.Contains(messages.String(), "sign-in links are single-use") {
-		t.Errorf("there is no next link:\n%s", messages.String())
+		t.Errorf("console output = %q, want a new single-use sign-in link", messages.String())
 	}
 	if code := stop(); code != 0 {
-		t.Errorf("exit code %d, want 0:\n%s", code, messages.String())
+		t.Errorf("console exit code = %d, want 0:\n%s", code, messages.String())
 	}
 }
 
 func TestConsoleRefusesNetworkWithoutTLS(t *testing.T) {
 	t.Parallel()
-	for _, address := range []string{"0.0.0.0:0", ":0", "192.0.2.1:0"} { // refused before it listens
+	for _, address := range []string{"0.0.0.0:0", ":0", "192.0.2.1:0"} { // never bound
 		got := clitest.Run(t, "console", "--listen", address)
 		if got.Code != cli.ExitUsage || !strings.Contains(got.Stderr, "--tls-cert") {
-			t.Errorf("--listen %s: exit code %d:\n%s", address, got.Code, got.Stderr)
+			t.Errorf("console --listen %s: exit code = %d, want a usage error that suggests "+
+				"--tls-cert:\n%s", address, got.Code, got.Stderr)
 		}
 	}
 }
@@ -113,6 +115,7 @@ func TestConsoleRefusesUnknownCountry(t *testing.T) {
 	t.Parallel()
 	got := clitest.Run(t, "console", "--country", "XX")
 	if got.Code != cli.ExitUsage || !strings.Contains(got.Stderr, "use two letters, such as DE") {
-		t.Errorf("exit code %d:\n%s", got.Code, got.Stderr)
+		t.Errorf("console --country XX: exit code = %d, want a usage error about the country "+
+			"code:\n%s", got.Code, got.Stderr)
 	}
 }

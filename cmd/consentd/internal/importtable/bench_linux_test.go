@@ -45,7 +45,7 @@ func BenchmarkImportTable(b *testing.B) {
 		{"log.csv", "id,purpose,ok,at\n", "--purpose purpose --answer ok --chosen-at at", func(w io.Writer, _ int) {
 			fmt.Fprintf(w, "%d,%s,%t,%s\n", 1+random.IntN(*benchRows/4), permissions[random.IntN(3)], isYes(), at())
 		}},
-		// With one consent for each new id, the replica has the least to do.
+		// One consent per new id is the cheapest workload for the replica.
 		{"consents.csv", "id,from\n", "--permission ads --granted-at from --revoked-at=", func(w io.Writer, n int) {
 			fmt.Fprintf(w, "%d,%s\n", n, at())
 		}},
@@ -92,8 +92,8 @@ func writeRows(b *testing.B, path, header string, row func(w io.Writer, n int)) 
 	}
 }
 
-// importIntoNewReplica runs a command against a replica, and returns both processes once they have
-// ended. Only the command is timed.
+// importIntoNewReplica runs an import against a new replica and returns the exit states of both
+// processes. Only the import is timed.
 func importIntoNewReplica(b *testing.B, args []string) (client, server *os.ProcessState) {
 	b.StopTimer()
 	defer b.StartTimer()
@@ -128,7 +128,7 @@ func importIntoNewReplica(b *testing.B, args []string) (client, server *os.Proce
 	replica.Process.Signal(syscall.SIGTERM)
 	replica.Wait()
 	if err != nil {
-		b.Fatalf("%v\n%s", err, out)
+		b.Fatalf("import-table failed: %v\n%s", err, out)
 	}
 	return importer.ProcessState, replica.ProcessState
 }

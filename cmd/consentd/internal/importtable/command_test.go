@@ -35,7 +35,7 @@ func startServer(t *testing.T, policy string) (addr string) {
 	return clitest.StartServer(t, "--policy", clitest.WriteFile(t, "policy.yaml", policy))
 }
 
-// command returns the arguments that import a file, with a proof.
+// command returns the import-table arguments for a file, including the proof flags.
 func command(path, flags string) []string {
 	return append([]string{"import-table", path},
 		strings.Fields("--id id --method app --source settings --proof exports/1 "+flags)...)
@@ -50,7 +50,7 @@ func writeTable(t *testing.T, lines ...string) (path string) {
 	return clitest.WriteFile(t, "unsubscribed.csv", strings.Join(lines, "\n")+"\n")
 }
 
-// wantReasons checks the reason for each "id permission".
+// wantReasons runs a check for each "id permission" key and compares the decision reason.
 func wantReasons(t *testing.T, addr string, want map[string]string) {
 	t.Helper()
 	for check, reason := range want {
@@ -97,7 +97,7 @@ func TestMigration(t *testing.T) {
 		{"written": 1, "unchanged": 0, "superseded": 0}, {"written": 2, "unchanged": 0, "superseded": 0},
 		{"written": 0, "unchanged": 1, "superseded": 0}, {"written": 0, "unchanged": 2, "superseded": 0},
 	}, got); diff != "" {
-		t.Errorf("results of two imports (-want +got):\n%s", diff)
+		t.Errorf("import counts mismatch (-want +got):\n%s", diff)
 	}
 	wantReasons(t, addr, map[string]string{
 		"anna ads": "ALLOW", "anna analytics": "WITHDRAWN", "ben ads": "EXPIRED",
@@ -114,7 +114,7 @@ func TestMigration(t *testing.T) {
 	wantReasons(t, addr, map[string]string{"ben analytics": "WITHDRAWN"})
 }
 
-// TestRecordedEvents imports a table into a server that already knows the people.
+// TestRecordedEvents imports a table into a server that already has events for the same people.
 func TestRecordedEvents(t *testing.T) {
 	t.Parallel()
 	addr := startServer(t, policy)
@@ -128,18 +128,18 @@ func TestRecordedEvents(t *testing.T) {
 	got := clitest.Ask(t, addr, command(path, "--answer ads --updated-at at")...)
 	hasRemedy := strings.Contains(got.Stderr, "use --chosen-at")
 	if !hasRemedy || !strings.Contains(got.Stdout, "2 superseded") {
-		t.Errorf("the output doesn't explain the superseded consents: %+v", got)
+		t.Errorf("import-table = %+v, want \"2 superseded\" and a --chosen-at hint", got)
 	}
 	want := map[string]string{"returned ads": "WITHDRAWN", "left ads": "WITHDRAWN", "joined ads": "ALLOW"}
 	wantReasons(t, addr, want)
 
-	// Following that advice repairs the result.
+	// Importing again with the suggested --chosen-at flag fixes the result.
 	clitest.Must(t, addr, command(path, "--answer ads --chosen-at at")...)
 	want["returned ads"] = "ALLOW"
 	wantReasons(t, addr, want)
 }
 
-// TestRemediesWork follows the messages about consents that would allow nothing.
+// TestRemediesWork checks that the flags suggested for ineffective consents fix the import.
 func TestRemediesWork(t *testing.T) {
 	t.Parallel()
 	addr := startServer(t, "notice: {current: 3, min_material: 2}\n"+policy)
@@ -159,7 +159,8 @@ func TestRemediesWork(t *testing.T) {
 		} {
 			got := clitest.Ask(t, addr, command(path, flags+" "+step.more)...)
 			if !strings.Contains(got.Stderr, step.message) {
-				t.Errorf("%s %s = %+v, want %q", flags, step.more, got, step.message)
+				t.Errorf("import-table %s %s = %+v, want %q on stderr",
+					flags, step.more, got, step.message)
 			}
 			wantReasons(t, addr, map[string]string{id + " news/email": step.reason})
 		}
@@ -182,16 +183,17 @@ func TestInvalidTableWritesNothing(t *testing.T) {
 	got := pipe("")
 	want := `standard input: line 3002, column "purpose": unknown purpose "terms"`
 	if got.Code != cli.ExitFailed || !strings.Contains(got.Stderr, want) {
-		t.Errorf("got %+v, want exit code 1 and %q", got, want)
+		t.Errorf("import-table = %+v, want exit code 1 and %q", got, want)
 	}
 	wantReasons(t, addr, map[string]string{"anna ads": "NO_CONSENT"})
 
 	if got := pipe("--skip terms --dry-run"); !strings.Contains(got.Stdout, "3001 (1 skipped)") {
-		t.Errorf("with --skip, got %+v, want one skipped row", got)
+		t.Errorf("import-table --skip = %+v, want 1 skipped row", got)
 	}
 }
 
-// TestServerRejectsBeforeWriting has a table that only the server can find invalid.
+// TestServerRejectsBeforeWriting checks that nothing is written if a table fails server-side
+// validation.
 func TestServerRejectsBeforeWriting(t *testing.T) {
 	t.Parallel()
 	addr := startServer(t, policy)
@@ -200,7 +202,7 @@ func TestServerRejectsBeforeWriting(t *testing.T) {
 	got := clitest.Ask(t, addr,
 		command(path, "--answer ads --chosen-at at --proof "+strings.Repeat("x", 600))...)
 	if got.Code != cli.ExitFailed || !strings.Contains(got.Stderr, path+": line 3: ") {
-		t.Errorf("got %+v, want exit code 1 and the rejected line", got)
+		t.Errorf("import-table = %+v, want exit code 1 and an error for line 3", got)
 	}
 	wantReasons(t, addr, map[string]string{"anna ads": "NO_CONSENT"})
 }
@@ -239,7 +241,7 @@ func TestUsageErrors(t *testing.T) {
 	} {
 		got := clitest.Ask(t, addr, command(path, flags)...)
 		if got.Code != cli.ExitUsage || !strings.Contains(got.Stderr, want) {
-			t.Errorf("%s = %+v, want exit code 2 and %q", flags, got, want)
+			t.Errorf("import-table %s = %+v, want exit code 2 and %q", flags, got, want)
 		}
 	}
 }
@@ -288,7 +290,7 @@ func (s *faultyServer) ImportEvents(stream consentv1.RecordService_ImportEventsS
 	return err
 }
 
-// TestOptOutsComeFirst shows that no prefix of an import has a consent without all opt-outs.
+// TestOptOutsComeFirst checks that an import writes all opt-outs before any consent.
 func TestOptOutsComeFirst(t *testing.T) {
 	t.Parallel()
 	const granted, withdrawn = consentv1.EventKind_EVENT_KIND_GRANTED, consentv1.EventKind_EVENT_KIND_WITHDRAWN
@@ -313,11 +315,12 @@ func TestOptOutsComeFirst(t *testing.T) {
 		}
 
 		if !slices.Equal(got, want) {
-			t.Errorf("rejecting %s: wrote %v, want %v", rejectedID, got, want)
+			t.Errorf("import with %s rejected wrote %v, want %v", rejectedID, got, want)
 		}
 		hasFailed := result.Code == cli.ExitFailed && strings.Contains(result.Stderr, "line 3: rejected")
 		if hasFailed != (rejectedID == "ben") {
-			t.Errorf("rejecting %s: got %+v", rejectedID, result)
+			t.Errorf("import with %s rejected = %+v, want failure on line 3 = %t",
+				rejectedID, result, !hasFailed)
 		}
 	}
 }
@@ -342,7 +345,7 @@ func TestTimeColumnsCombine(t *testing.T) {
 		flags := "--answer ads,picks --timezone UTC " + flag + " at"
 		complete := flags + " --revoked-at left --revoked-at deleted --expires-at until"
 
-		// The further columns also correct an import that lacked them.
+		// Importing again with the extra time columns corrects an import that omitted them.
 		clitest.Must(t, addr, command(path, flags)...)
 		got := importJSON(t, addr, path, complete).OptOuts
 		if got["written"]+got["superseded"] != 3 {
@@ -400,7 +403,7 @@ func TestSummaryNamesNextSteps(t *testing.T) {
 	path := writeTable(t, "id,ads,$(at)", "anna,,"+monthsAgo(1))
 	const flags = "--answer ads --value =no --chosen-at $(at)"
 
-	// The undone imports fill the first page of the server's list.
+	// Fill the first page of the server's import list with undone imports.
 	rehearsal := importJSON(t, addr, path, flags).Number
 	for range 5 {
 		number := importJSON(t, addr, path, flags).Number

@@ -28,7 +28,8 @@ type comparison struct {
 	}
 }
 
-// TestCompareFindsPlantedDifferences imports a random table, and then reverses some decisions.
+// TestCompareFindsPlantedDifferences imports a random table, reverses some decisions, and checks
+// that --compare reports exactly those differences.
 func TestCompareFindsPlantedDifferences(t *testing.T) {
 	testlong.Skip(t)
 	t.Parallel()
@@ -49,7 +50,7 @@ func TestCompareFindsPlantedDifferences(t *testing.T) {
 
 		var file strings.Builder
 		rapid.SampledFrom(dialects).Draw(r, "dialect").write(&file, table)
-		r.Logf("%s\n%s", table.flags, &file)
+		r.Logf("flags: %s\ntable:\n%s", table.flags, &file)
 		run := func(flags string) clitest.Result {
 			return clitest.Call{
 				Args:  command("-", table.flags+" --timezone UTC -o json "+flags),
@@ -76,7 +77,8 @@ func TestCompareFindsPlantedDifferences(t *testing.T) {
 			}
 		}
 		if diff := cmp.Diff(want, got); diff != "" || out.Disagreeing != len(want) {
-			r.Fatalf("--compare = %s (-planted +found):\n%s", result.Stdout, diff)
+			r.Fatalf("import-table --compare = %s, disagreements mismatch (-want +got):\n%s",
+				result.Stdout, diff)
 		}
 		if code := min(1, len(want)) * cli.ExitDenied; result.Code != code {
 			r.Fatalf("--compare = %+v, want exit code %d", result, code)
@@ -84,7 +86,7 @@ func TestCompareFindsPlantedDifferences(t *testing.T) {
 	})
 }
 
-// addEnds gives some rows a time of deletion, and some an expiry in the past or future.
+// addEnds adds a deletion time to some rows, and a past or future expiry time to some rows.
 func addEnds(t *rapid.T, e *export) {
 	e.header = append(e.header, "deleted", "until")
 	e.flags += " --revoked-at deleted --expires-at until"
@@ -97,7 +99,8 @@ func addEnds(t *rapid.T, e *export) {
 	}
 }
 
-// plantDifferences reverses the decisions of some clicks, and returns their new reasons.
+// plantDifferences records events that reverse a random subset of the decisions, and returns the
+// new reasons keyed by "id permission".
 func plantDifferences(
 	t *rapid.T, server *client.Client, clicks []click, id func(int) string,
 ) map[string]string {
@@ -148,12 +151,14 @@ not compared:   people who are missing from the table
 
 	got := clitest.Ask(t, addr, append(args, "--value", "t=none", "--value", "f=no")...)
 	if !strings.Contains(got.Stdout, "6 of 12 decisions") {
-		t.Errorf("--compare of only opt-outs = %+v, want no comparison of the other cells", got)
+		t.Errorf("import-table --compare with only opt-outs mapped = %+v, want \"6 of 12 "+
+			"decisions\"", got)
 	}
 }
 
-// TestFailedCheckIsNoAgreement has only opt-outs, which the denials of a failed check would match.
-func TestFailedCheckIsNoAgreement(t *testing.T) {
+// TestCompareFailsOnCheckError checks that --compare fails if its checks fail. The table contains
+// only opt-outs, so fail-closed denials could be mistaken for matches.
+func TestCompareFailsOnCheckError(t *testing.T) {
 	t.Parallel()
 	addr := clitest.StartFake(t, func(s *grpc.Server) {
 		consentv1.RegisterPolicyServiceServer(s, &faultyServer{})

@@ -25,7 +25,7 @@ var permissions = []string{"ads", "analytics", "picks"}
 
 const people = 4
 
-// click is one answer of a person.
+// click is a single consent or opt-out by a person.
 type click struct {
 	person     int
 	permission string
@@ -33,24 +33,26 @@ type click struct {
 	at         time.Time
 }
 
-// export is a table with the flags that read it. A cell is a string, a bool, a time or nil.
+// export is a table and the flags needed to import it. A cell is a string, a bool, a time or nil.
 type export struct {
 	header []string
 	rows   [][]any
 	flags  string
 }
 
-// A layout draws random clicks, and exports them. id returns the id of a person in the table.
+// A layout generates random clicks and exports them as a table. id maps a person to their id in the
+// table.
 type layout func(t *rapid.T, id func(person int) string) ([]click, export)
 
-// drawTime returns a time on either side of the expiry of ads. Equal times are likely.
+// drawTime returns a random time that may be inside or outside the expiry period of the ads
+// purpose. Duplicate times are likely.
 func drawTime(t *rapid.T) time.Time {
 	months := rapid.SampledFrom([]int{1, 2, 7, 12, 15, 20, 40}).Draw(t, "months")
 	return time.Now().Truncate(24*time.Hour).AddDate(0, -months, 0).
 		Add(time.Duration(rapid.IntRange(0, 2).Draw(t, "seconds")) * 1250 * time.Millisecond)
 }
 
-// wideLayout has each person's last form, with a column per permission.
+// wideLayout generates one row per person with their latest choices, and one column per permission.
 func wideLayout(t *rapid.T, id func(int) string) (clicks []click, e export) {
 	e.header = append([]string{"id", "at"}, permissions...)
 	e.flags = "--answer " + strings.Join(permissions, ",") +
@@ -78,7 +80,7 @@ func drawClick(t *rapid.T) click {
 	}
 }
 
-// logLayout has a row for each click, in any order, among rows about another purpose.
+// logLayout generates one row per click, in random order, mixed with rows for an unrelated purpose.
 func logLayout(t *rapid.T, id func(int) string) (clicks []click, e export) {
 	e.header = []string{"id", "purpose", "ok", "at"}
 	e.flags = "--purpose purpose --answer ok --chosen-at at --map Statistik=analytics --skip terms"
@@ -92,7 +94,7 @@ func logLayout(t *rapid.T, id func(int) string) (clicks []click, e export) {
 	return clicks, e
 }
 
-// timestampLayout has rows with a consent, a withdrawal, or both.
+// timestampLayout generates rows with a consent time, a withdrawal time, or both.
 func timestampLayout(t *rapid.T, id func(int) string) (clicks []click, e export) {
 	e.header = []string{"id", "purpose", "granted_at", "revoked_at"}
 	e.flags = "--purpose purpose --granted-at granted_at --revoked-at revoked_at"
@@ -100,7 +102,7 @@ func timestampLayout(t *rapid.T, id func(int) string) (clicks []click, e export)
 	for i, c := range rapid.SliceOfN(rapid.Custom(drawClick), 1, 20).Draw(t, "rows") {
 		row := []any{id(c.person), c.permission}
 		for _, isYes := range []bool{true, false} {
-			// The first row has both times, so that JSON Lines have both keys.
+			// Set both times in the first row so that the JSON Lines output contains both keys.
 			var cell any
 			if i == 0 || rapid.Bool().Draw(t, "has time") {
 				at := drawTime(t)
@@ -113,7 +115,7 @@ func timestampLayout(t *rapid.T, id func(int) string) (clicks []click, e export)
 	return clicks, e
 }
 
-// dialect is the way in which a tool writes a table.
+// dialect describes a tool's table export format.
 type dialect struct {
 	delimiter     rune // 0 for JSON Lines
 	yes, no, null any
@@ -165,8 +167,8 @@ func (d dialect) write(w io.Writer, e export) {
 	}
 }
 
-// TestSameAnswersAsDirectWrites records random clicks under one id as an application would, and
-// imports their export under another.
+// TestSameAnswersAsDirectWrites writes random clicks directly under one id and imports them from a
+// table under another. Both ids must get the same decisions.
 func TestSameAnswersAsDirectWrites(t *testing.T) {
 	t.Parallel()
 	for name, draw := range map[string]layout{
@@ -196,12 +198,12 @@ func TestSameAnswersAsDirectWrites(t *testing.T) {
 					Stdin: maybeGzip(r, file.String()),
 				}.Run(t)
 				if got.Code != 0 {
-					r.Fatalf("import-table = %+v", got)
+					r.Fatalf("import-table = %+v, want exit code 0", got)
 				}
 
 				writeClicks(r, server, clicks, direct)
 				if diff := cmp.Diff(answers(r, server, direct), answers(r, server, imported)); diff != "" {
-					r.Fatalf("answers (-direct +imported):\n%s", diff)
+					r.Fatalf("decisions mismatch (-direct +imported):\n%s", diff)
 				}
 			})
 		})
@@ -243,7 +245,7 @@ func writeClicks(t *rapid.T, server *client.Client, clicks []click, id func(int)
 	}
 }
 
-// answers returns the reason and the next change of each person's answers.
+// answers returns the decision reason and next change time for every person and permission.
 func answers(t *rapid.T, server *client.Client, id func(int) string) (all []string) {
 	for person := range people {
 		for _, permission := range permissions {

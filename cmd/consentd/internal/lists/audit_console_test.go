@@ -24,8 +24,9 @@ import (
 	"github.com/consentd/consentd/internal/test/testwait"
 )
 
-// TestConsoleAuditsAlike: the console shows the numbers of audit, and its download is the same.
-func TestConsoleAuditsAlike(t *testing.T) {
+// TestConsoleMatchesAudit checks that the console produces the same totals and output file as the
+// audit command.
+func TestConsoleMatchesAudit(t *testing.T) {
 	t.Parallel()
 	addr := clitest.ShareServer(t)
 	out := filepath.Join(t.TempDir(), "allowed.csv")
@@ -39,11 +40,11 @@ func TestConsoleAuditsAlike(t *testing.T) {
 	})
 	sums := regexp.MustCompile(`<dd>(\d+)</dd>`).FindAllStringSubmatch(page, -1)
 	if len(sums) != 4 {
-		t.Fatalf("%d sums in\n%s", len(sums), page)
+		t.Fatalf("got %d totals on the result page, want 4:\n%s", len(sums), page)
 	}
 	rejected, duplicates := 0, 0
 	for _, left := range regexp.MustCompile(`"hint">(\d+) ([a-z]+)`).FindAllStringSubmatch(page, -1) {
-		rows, _ := strconv.Atoi(left[1]) // digits
+		rows, _ := strconv.Atoi(left[1]) // the regexp matches only digits
 		if left[2] == "duplicates" {
 			duplicates = rows
 		} else {
@@ -56,15 +57,15 @@ func TestConsoleAuditsAlike(t *testing.T) {
 	if same := fmt.Sprintf("%d allowed, %d and %d denied, %d and %d left out", want.Allowed,
 		want.Denied-refused, refused, want.Rejected, want.Duplicates); got != same ||
 		want.Allowed == 0 {
-		t.Errorf("the console shows %s, and audit %s", got, same)
+		t.Errorf("console totals = %q, want %q as from audit, with at least 1 allowed", got, same)
 	}
 	if diff := cmp.Diff(readFile(t, out), allowed); diff != "" {
-		t.Errorf("the console's download differs from that of audit:\n%s", diff)
+		t.Errorf("allowed rows mismatch (-audit +console):\n%s", diff)
 	}
 }
 
-// uploadToConsole checks the shop's lists in a console. It returns the page with the result, and
-// the file with the allowed rows.
+// uploadToConsole audits the example shop's lists through the console. It returns the result page
+// and the file of allowed rows.
 func uploadToConsole(
 	t *testing.T, addr string, fields map[string]string,
 ) (page, allowed string) {
@@ -108,7 +109,8 @@ func uploadToConsole(
 		defer reply.Body.Close()
 		all, err := io.ReadAll(reply.Body)
 		if err != nil || reply.StatusCode != http.StatusOK {
-			t.Fatalf("%s %s: status %d, %v:\n%s", method, address, reply.StatusCode, err, all)
+			t.Fatalf("%s %s = status %d, %v, want 200:\n%s",
+				method, address, reply.StatusCode, err, all)
 		}
 		return string(all), reply.Request.URL.Path
 	}

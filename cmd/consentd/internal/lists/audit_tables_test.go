@@ -24,7 +24,8 @@ purposes:
       post: {bases: [legitimate_interest], assessment: LIA-1, notice_at_collection: true}
 `
 
-// startForTables returns a server that allows everybody, except for the objectors to reco.
+// startForTables returns the address of a server that allows every id, except that objectors are
+// denied reco.
 func startForTables(t *testing.T, objectors ...string) (addr string) {
 	t.Helper()
 	addr = clitest.ShareServer(t)
@@ -54,33 +55,33 @@ func TestAuditKeepsEveryAllowedRow(t *testing.T) {
 		got := pipeTable(t, addr, table, filterForReco+format)
 		if got.Stdout != "user_id,score\n11,-0.5\n11,3\n11,3\n" ||
 			!strings.Contains(got.Stderr, "has the 3 rows") {
-			t.Errorf("%s: %+v", format, got)
+			t.Errorf("audit %s = %+v, want all 3 rows of id 11", format, got)
 		}
 
 		got = pipeTable(t, addr, table, "audit - --permission service/post --only allow --out - "+format)
 		if got.Stdout != "user_id,score\n11,-0.5\n12,4\n" {
-			t.Errorf("letters, %s: %+v", format, got)
+			t.Errorf("audit --permission service/post %s = %+v, want one row per id", format, got)
 		}
 	}
 }
 
-func TestAuditWithFurtherIDs(t *testing.T) {
+func TestAuditWithAliases(t *testing.T) {
 	t.Parallel()
 	addr := startForTables(t, "d-2", "e-19")
 	table := "user_id,device\n1,\n2,\n2,d-2\n3,d-3\n4,\n4,9.06123E+17\n"
-	for i := range 20 { // more ids than a question takes
+	for i := range 20 { // more aliases than fit in one request
 		table += fmt.Sprintf("5,e-%d\n", i+10)
 	}
 
 	for _, format := range []string{"", "--format csv"} {
 		got := pipeTable(t, addr, table, filterForReco+"--also-column device "+format)
 		if got.Code != cli.ExitDone || got.Stdout != "user_id,device\n1,\n3,d-3\n" {
-			t.Errorf("%s: %+v", format, got)
+			t.Errorf("audit --also-column device %s = %+v, want only ids 1 and 3", format, got)
 		}
 	}
 }
 
-func TestCommandsRefuseDoubtfulColumn(t *testing.T) {
+func TestCommandsRejectAmbiguousIDColumn(t *testing.T) {
 	t.Parallel()
 	addr := startForTables(t, "412")
 
@@ -92,7 +93,8 @@ func TestCommandsRefuseDoubtfulColumn(t *testing.T) {
 		if got.Code != cli.ExitFailed || got.Stdout != "" ||
 			!strings.Contains(got.Stderr, `"id", "visitor_id"`) ||
 			!strings.Contains(got.Stderr, "--column") {
-			t.Errorf("%s: %+v", command, got)
+			t.Errorf("%s = %+v, want an ambiguous column error that suggests --column",
+				command, got)
 		}
 	}
 }
@@ -106,7 +108,7 @@ func TestFirstImportWarnsAboutGuess(t *testing.T) {
 
 	optOuts := pipeTable(t, addr, strings.Replace(table, "true", "false", 1), command)
 	if optOuts.Code != cli.ExitFailed || !strings.Contains(optOuts.Stderr, "--column") {
-		t.Errorf("import of opt-outs = %+v, want exit code 1 and --column", optOuts)
+		t.Errorf("import of opt-outs = %+v, want exit code 1 and a --column hint", optOuts)
 	}
 	first := pipeTable(t, addr, table, command)
 	if first.Code != cli.ExitDone || !strings.Contains(first.Stderr, warning) {
@@ -126,14 +128,14 @@ func TestCommandsReadTableWithoutHeader(t *testing.T) {
 
 	got := pipeTable(t, addr, "412::Bonn\n", "import - --permission reco --all-rows objected"+flags)
 	if got.Code != cli.ExitDone {
-		t.Fatalf("import: %+v", got)
+		t.Fatalf("import = %+v, want success", got)
 	}
 	for command, want := range map[string]string{
 		"segment reco --in -":          "411\n411\n",
 		filterForReco + "--format csv": "411::7::5\n411::8::2\n",
 	} {
 		if got := pipeTable(t, addr, table, command+flags); got.Stdout != want {
-			t.Errorf("%s: %+v", command, got)
+			t.Errorf("%s = %+v, want stdout %q", command, got, want)
 		}
 	}
 }
@@ -145,23 +147,24 @@ func TestReportsEscapeFormulas(t *testing.T) {
 	const allowed = "=1+1\n-a\n'-d\n"
 
 	if got := pipeTable(t, addr, table, "segment reco --in -"); got.Stdout != allowed {
-		t.Errorf("segment: %+v", got)
+		t.Errorf("segment = %+v, want stdout %q", got, allowed)
 	}
 	for _, command := range []string{"segment reco --in -", "audit - --permission reco --format csv"} {
 		path := filepath.Join(t.TempDir(), "report.csv")
 		got := pipeTable(t, addr, table, command+" --out "+path)
 		text, err := os.ReadFile(path)
 		if err != nil {
-			t.Fatalf("%s: %v: %+v", command, err, got)
+			t.Fatalf("failed to read the report of %s: %v (command result: %+v)", command, err, got)
 		}
 
 		report := string(text)
 		hasFormula := strings.Contains(report, "\n=") || strings.Contains(report, ",=")
 		if hasFormula || strings.Count(report, ",ALLOW,") != 3 {
-			t.Errorf("%s writes:\n%s", command, report)
+			t.Errorf("report of %s = %q, want 3 ALLOW rows and no unescaped formula",
+				command, report)
 		}
 		if got := pipeTable(t, addr, report, "segment reco --in -"); got.Stdout != allowed {
-			t.Errorf("the report of %s: %+v", command, got)
+			t.Errorf("segment on the output of %q = %+v, want stdout %q", command, got, allowed)
 		}
 	}
 }
@@ -172,7 +175,7 @@ func packGzip(t *testing.T, text string) string {
 	w := gzip.NewWriter(&packed)
 	_, err := io.WriteString(w, text)
 	if err := errors.Join(err, w.Close()); err != nil {
-		t.Fatal("the text can't be compressed")
+		t.Fatalf("gzip compression failed: %v", err)
 	}
 	return packed.String()
 }
@@ -204,7 +207,8 @@ func TestTruncatedGzipLeavesNoOutput(t *testing.T) {
 		_, err := os.Stat(out)
 		if got.Code != cli.ExitFailed || !strings.Contains(got.Stderr, "truncated") ||
 			!errors.Is(err, fs.ErrNotExist) {
-			t.Errorf("%s = %+v, and the output: %v, want an error and no file", command, got, err)
+			t.Errorf("%s = %+v, Stat(output) = %v, want a truncation error and no file",
+				command, got, err)
 		}
 	}
 }

@@ -23,7 +23,7 @@ import (
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
-// grantAndConfirm records consents that the shop's policy allows.
+// grantAndConfirm records confirmed consents that satisfy the example shop's policy.
 func grantAndConfirm(t *testing.T, addr string, subjects ...string) {
 	t.Helper()
 	for _, subject := range subjects {
@@ -46,8 +46,8 @@ const statusList = "Email;Phone;Status;Confirmed;City\r\n" +
 	"dora@example.com;;;;\r\n" +
 	"ANNA@example.com;;subscribed;2024-05-25 10:11:12;\r\n"
 
-// TestAuditCountsDenials audits a list without --format: its denials count beside the records, its
-// consents don't.
+// TestAuditCountsDenials audits a list without --format. The list's blocking events apply in
+// addition to the recorded events, but its consents are ignored.
 func TestAuditCountsDenials(t *testing.T) {
 	t.Parallel()
 	addr := clitest.ShareServer(t)
@@ -56,7 +56,8 @@ func TestAuditCountsDenials(t *testing.T) {
 	got := clitest.Ask(t, addr, "audit", list, "--permission", "newsletter/email")
 	for _, want := range []string{"--format auto to use its consents too", "consentd import"} {
 		if got.Code != cli.ExitDone || !strings.Contains(got.Stderr, want) {
-			t.Errorf("exit code %d, want %q in\n%s", got.Code, want, got.Stderr)
+			t.Errorf("audit exit code = %d, want 0 and %q on stderr:\n%s",
+				got.Code, want, got.Stderr)
 		}
 	}
 	for from, stdin := range map[string]string{list: "", "-": statusList} {
@@ -67,20 +68,19 @@ func TestAuditCountsDenials(t *testing.T) {
 		out := clitest.Decode[AuditOutput](t, got.Stdout)
 		want := map[string]int{"CONSENT": 1, "WITHDRAWN": 1, "UNDELIVERABLE": 1, "NO_CONSENT": 1}
 		if out.Allowed != 1 || out.Rejected != 0 || out.Duplicates != 2 {
-			t.Errorf("%s: %+v", from, out)
+			t.Errorf("audit %s = %+v, want 1 allowed, 0 rejected, 2 duplicates", from, out)
 		}
 		for reason, rows := range want {
 			if out.ByReason[reason] != rows {
-				t.Errorf(
-					"%s: %d rows are %s, want %d: %v", from, out.ByReason[reason], reason, rows,
-					out.ByReason,
-				)
+				t.Errorf("audit %s: got %d rows with reason %s, want %d; all counts: %v",
+					from, out.ByReason[reason], reason, rows, out.ByReason)
 			}
 		}
 	}
 }
 
-// TestAuditWritesAllowedRows checks the list that is imported back into a marketing tool.
+// TestAuditWritesAllowedRows checks the --only allow output, which users import back into their
+// marketing tool.
 func TestAuditWritesAllowedRows(t *testing.T) {
 	t.Parallel()
 	addr := clitest.ShareServer(t)
@@ -97,7 +97,7 @@ func TestAuditWritesAllowedRows(t *testing.T) {
 		"anna@example.com;+49 171 3920001;subscribed;2024-05-25 10:11:12;" +
 		"\"'=HYPERLINK(\"\"x\"\")\"\r\n"
 	if string(text) != want {
-		t.Errorf("got  %q\nwant %q", text, want)
+		t.Errorf("audit --only allow wrote %q, want %q", text, want)
 	}
 }
 
@@ -116,7 +116,8 @@ func TestShopAuditAndImport(t *testing.T) {
 	)
 	if before.Rows != 81 || before.Rejected != 7 || before.Duplicates != 4 ||
 		before.Allowed+before.Denied != 70 || before.Allowed == 0 {
-		t.Errorf("the audit: %+v", before)
+		t.Errorf("audit = %+v, want 81 rows: 7 rejected, 4 duplicates, 70 decided, some allowed",
+			before)
 	}
 	checkAudited(t, audited, before)
 
@@ -126,7 +127,8 @@ func TestShopAuditAndImport(t *testing.T) {
 	)
 	if unversioned.Code != cli.ExitDone ||
 		!strings.Contains(unversioned.Stderr, "hint: add --notice-version N") {
-		t.Errorf("an audit without the notice's version: %+v", unversioned)
+		t.Errorf("audit without --notice-version = %+v, want success with a hint to add it",
+			unversioned)
 	}
 
 	dry := clitest.Decode[ImportOutput](
@@ -141,11 +143,12 @@ func TestShopAuditAndImport(t *testing.T) {
 	} {
 		if out.Rows != 81 || out.Rejected != 7 || len(out.Rejects) != 7 ||
 			out.Written+out.Unchanged+out.Superseded+out.Rejected != out.Rows {
-			t.Errorf("the %s: %+v", name, out)
+			t.Errorf("%s = %+v, want 7 rejected and counts that sum to 81 rows", name, out)
 		}
 	}
 	if first.Written == 0 || first.Revision == "" || second.Written != 0 {
-		t.Errorf("%d rows were written first, %d then", first.Written, second.Written)
+		t.Errorf("imports wrote %d and %d rows, want > 0 (with a revision) and 0",
+			first.Written, second.Written)
 	}
 
 	auditedAgain := filepath.Join(t.TempDir(), "audited.csv")
@@ -153,10 +156,10 @@ func TestShopAuditAndImport(t *testing.T) {
 		t, clitest.Must(t, addr, append([]string{"audit", "--out", auditedAgain}, list...)...),
 	)
 	if diff := cmp.Diff(withoutTimes(t, audited), withoutTimes(t, auditedAgain)); diff != "" {
-		t.Errorf("the list is written back otherwise after the import:\n%s", diff)
+		t.Errorf("audit output file changed after the import (-before +after):\n%s", diff)
 	}
 	if diff := cmp.Diff(before, after); diff != "" {
-		t.Errorf("an audit says something else after the import that it supposed:\n%s", diff)
+		t.Errorf("audit summary changed after the import (-before +after):\n%s", diff)
 	}
 	for subject, reason := range map[string]string{
 		"anna.berger@example.org":    "CONSENT",
@@ -170,12 +173,13 @@ func TestShopAuditAndImport(t *testing.T) {
 			t, clitest.Ask(t, addr, "check", subject, "newsletter/email", "-o", "json").Stdout,
 		)
 		if got := out.Decisions[0].Reason; got != reason {
-			t.Errorf("%s is decided %s, want %s", subject, got, reason)
+			t.Errorf("check %s: reason = %s, want %s", subject, got, reason)
 		}
 	}
 }
 
-// olderServer forwards calls, and ignores further questions, as versions before them did.
+// olderServer is a proxy that drops ExplainRequest.Also, to simulate a version without batched
+// Explain requests.
 type olderServer struct {
 	consentv1.UnimplementedPermissionServiceServer
 	consentv1.UnimplementedPolicyServiceServer
@@ -202,8 +206,8 @@ func (o olderServer) GetPolicy(
 	return o.policies.GetPolicy(ctx, r)
 }
 
-// TestAuditAsksOlderServers audits a list that isn't recorded, on a server that answers several
-// questions at once and on one that doesn't.
+// TestAuditAsksOlderServers audits a list that hasn't been imported, and checks that servers with
+// and without batched Explain requests give the same result.
 func TestAuditAsksOlderServers(t *testing.T) {
 	t.Parallel()
 	addr := clitest.ShareServer(t)
@@ -218,7 +222,7 @@ func TestAuditAsksOlderServers(t *testing.T) {
 	})
 	var list strings.Builder
 	list.WriteString("Customer,Status,Confirmed\n")
-	const rows = 250 + 5 // two calls and a part of one
+	const rows = 250 + 5 // two full batches and a partial one
 	for i := range rows {
 		status := []string{"subscribed", "unsubscribed", "bounced"}[i%3]
 		fmt.Fprintf(&list, "customer-%d,%s,2024-05-25 10:11:12\n", i+1, status)
@@ -232,25 +236,26 @@ func TestAuditAsksOlderServers(t *testing.T) {
 	env := clitest.SettingsFor(t, addr)
 	want := clitest.Call{Args: args, Env: env}.Run(t)
 	if want.Code != cli.ExitDone {
-		t.Fatalf("exit code %d:\n%s\n%s", want.Code, want.Stdout, want.Stderr)
+		t.Fatalf("audit exit code = %d, want 0:\n%s\n%s", want.Code, want.Stdout, want.Stderr)
 	}
 	written := withoutTimes(t, out)
 	if strings.Count(written, ",ALLOW,") != (rows+2)/3 ||
 		strings.Count(written, ",REJECTED,") != 1 {
-		t.Errorf("the audited list is wrong:\n%s", written)
+		t.Errorf("audit output = %s, want %d ALLOW rows and 1 REJECTED row", written, (rows+2)/3)
 	}
 	got := clitest.Call{Args: args, Env: append(env, "CONSENTD_ADDR="+older)}.Run(t)
 	if diff := cmp.Diff(want, got, cmp.AllowUnexported(clitest.Result{})); diff != "" {
-		t.Errorf("an older server is understood otherwise:\n%s", diff)
+		t.Errorf("audit result mismatch (-current server +older server):\n%s", diff)
 	}
 	if diff := cmp.Diff(written, withoutTimes(t, out)); diff != "" {
-		t.Errorf("an older server is understood otherwise:\n%s", diff)
+		t.Errorf("audit output file mismatch (-current server +older server):\n%s", diff)
 	}
 }
 
 var auditTime = regexp.MustCompile(`[0-9-]+T[0-9:.]+Z`)
 
-// withoutTimes reads an audited list. A "no" without a time counts from now.
+// withoutTimes reads an audit output file and strips its timestamps. They vary between runs because
+// an undated opt-out gets the current time.
 func withoutTimes(t *testing.T, path string) string {
 	t.Helper()
 	return auditTime.ReplaceAllString(readFile(t, path), "")
@@ -265,12 +270,12 @@ func readFile(t *testing.T, path string) string {
 	return string(text)
 }
 
-// TestAuditKeepsOrder audits more rows than are decided at a time. Every third subject has
-// consented, and every sixth one says no in the list.
+// TestAuditKeepsOrder checks that row order is preserved across batches. Every third subject has
+// consented, and every sixth is unsubscribed in the list.
 func TestAuditKeepsOrder(t *testing.T) {
 	t.Parallel()
 	addr := clitest.ShareServer(t)
-	const rows = 2_100 // are decided in several chunks
+	const rows = 2_100 // spans several batches
 	var events, list, want strings.Builder
 	list.WriteString("Email,Unsubscribed\n")
 	want.WriteString("Email,Unsubscribed\n")
@@ -303,7 +308,7 @@ func TestAuditKeepsOrder(t *testing.T) {
 	}
 }
 
-// checkAudited checks the list that an audit wrote.
+// checkAudited checks that an audit's output file matches its summary.
 func checkAudited(t *testing.T, path string, out AuditOutput) {
 	t.Helper()
 	text, err := os.ReadFile(path)
@@ -326,13 +331,14 @@ func checkAudited(t *testing.T, path string, out AuditOutput) {
 	for _, row := range rows[1:] {
 		decisions[row[decision]]++
 		if row[decision] == "DENY" && (row[reason] == "" || row[advice] == "") {
-			t.Errorf("no reason or advice in %q", row)
+			t.Errorf("DENY row = %q, want a reason and advice", row)
 		}
 	}
 	unsplit := out.Rows - len(rows) + 1
 	if got := decisions["ALLOW"] + decisions["DENY"]; got != out.Allowed+out.Denied+
 		out.Duplicates || decisions["REJECTED"]+unsplit != out.Rejected {
-		t.Errorf("%v, and %d rows that couldn't be split; counted: %+v", decisions, unsplit, out)
+		t.Errorf("output file has decisions %v and omits %d malformed rows, want a match with "+
+			"summary %+v", decisions, unsplit, out)
 	}
 }
 
@@ -347,7 +353,7 @@ func TestAuditOfRecords(t *testing.T) {
 	if got.Code != cli.ExitDone || !strings.Contains(got.Stdout, "LEGITIMATE_INTEREST  ALLOW") ||
 		!strings.Contains(got.Stderr, "hint: add --out") ||
 		!strings.Contains(got.Stderr, "only recorded events and the list") {
-		t.Errorf("%+v", got)
+		t.Errorf("audit = %+v, want an ALLOW, an --out hint and a note about recorded events", got)
 	}
 	out := clitest.Decode[AuditOutput](
 		t,
@@ -365,7 +371,7 @@ func TestAuditOfRecords(t *testing.T) {
 	}
 }
 
-// TestRemainingText checks the estimate of the progress line.
+// TestRemainingText checks the remaining-time estimate in the progress line.
 func TestRemainingText(t *testing.T) {
 	t.Parallel()
 	tests := []struct {
@@ -381,7 +387,8 @@ func TestRemainingText(t *testing.T) {
 	}
 	for _, tt := range tests {
 		if got := cli.RemainingText(tt.done, tt.total, tt.part, tt.took); got != tt.want {
-			t.Errorf("%+v: %q", tt, got)
+			t.Errorf("RemainingText(%d, %d, %d, %v) = %q, want %q",
+				tt.done, tt.total, tt.part, tt.took, got, tt.want)
 		}
 	}
 }

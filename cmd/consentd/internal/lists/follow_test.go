@@ -30,7 +30,7 @@ import (
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
-// runningFollow is an import - --follow in this process.
+// runningFollow is an "import - --follow" command running in the test process.
 type runningFollow struct {
 	in        *io.PipeWriter
 	positions chan string
@@ -86,7 +86,7 @@ func startFollow(t *testing.T, addr string, args ...string) *runningFollow {
 func (f *runningFollow) send(t *testing.T, lines ...string) {
 	t.Helper()
 	if _, err := io.WriteString(f.in, strings.Join(lines, "\n")+"\n"); err != nil {
-		t.Fatalf("%v: %s", err, f.stderr.String())
+		t.Fatalf("failed to write to the command's stdin: %v; stderr:\n%s", err, f.stderr.String())
 	}
 }
 
@@ -96,23 +96,24 @@ func (f *runningFollow) want(t *testing.T, positions ...string) {
 		select {
 		case got := <-f.positions:
 			if got != want {
-				t.Fatalf("position %q, want %q:\n%s", got, want, f.stderr.String())
+				t.Fatalf("acknowledged position = %q, want %q; stderr:\n%s",
+					got, want, f.stderr.String())
 			}
 		case <-time.After(clitest.Timeout):
-			t.Fatalf("waited for the position %q:\n%s", want, f.stderr.String())
+			t.Fatalf("timed out waiting for position %q; stderr:\n%s", want, f.stderr.String())
 		}
 	}
 }
 
-// finish ends the stream, and returns the exit code and standard error.
+// finish closes the input stream and returns the exit code and stderr.
 func (f *runningFollow) finish() (code int, stderr string) {
 	f.in.Close()
 	return <-f.ended, f.stderr.String()
 }
 
-const noTime time.Duration = -1 // in place of an event's age
+const noTime time.Duration = -1 // age of an event without a timestamp
 
-// eventLine returns an event of anna with a position.
+// eventLine returns an NDJSON line with a stream position and an event for clitest.Subject.
 func eventLine(position, kind string, age time.Duration) string {
 	at := ""
 	if age != noTime {
@@ -128,11 +129,12 @@ func wantAnswer(t *testing.T, addr, reason string) {
 	t.Helper()
 	got := clitest.Ask(t, addr, "check", clitest.Subject, "newsletter/phone", "--fully-consistent")
 	if !strings.Contains(got.Stdout, reason) {
-		t.Errorf("%s, want %s", got.Stdout, reason)
+		t.Errorf("check output = %q, want it to contain %s", got.Stdout, reason)
 	}
 }
 
-// TestFollow records events while the pipe stays open, and then the same stream again.
+// TestFollow checks that events are recorded while the pipe stays open, and that replaying the
+// stream is idempotent.
 func TestFollow(t *testing.T) {
 	t.Parallel()
 	addr := clitest.ShareServer(t)
@@ -152,7 +154,8 @@ func TestFollow(t *testing.T) {
 	f.want(t, "3", "1", "2")
 	wantAnswer(t, addr, "CONSENT")
 
-	// Each opt-out without a time is a new one, although it equals the last.
+	// An opt-out without a timestamp is always a new event, even if it is identical to the previous
+	// one.
 	for range 2 {
 		f.send(t, eventLine("4", "WITHDRAWN", noTime))
 		f.want(t, "4")
@@ -164,19 +167,19 @@ func TestFollow(t *testing.T) {
 	code, stderr := f.finish()
 	if code != cli.ExitDone ||
 		!strings.Contains(stderr, "8 events recorded, 0 rejected (to undo it: ") {
-		t.Errorf("exit code %d:\n%s", code, stderr)
+		t.Errorf("import --follow exit code = %d, want 0 with 8 events recorded:\n%s", code, stderr)
 	}
 	_, number, _ := strings.Cut(stderr, "--undo ")
 	number, _, _ = strings.Cut(number, ")")
 	clitest.Must(t, addr, "import", "--undo", number)
 	if history := clitest.Must(t, addr, "subject", "history", clitest.Subject); strings.Contains(
 		history, "withdrawn") {
-		t.Errorf("the undo left events of the stream:\n%s", history)
+		t.Errorf("history after the undo = %q, want no withdrawals", history)
 	}
 }
 
-// TestFollowUnusableLines sends lines that can't be recorded. Only one that is certainly a consent
-// stops nothing.
+// TestFollowUnusableLines sends lines that can't be recorded. The import continues only if the bad
+// line is definitely a consent.
 func TestFollowUnusableLines(t *testing.T) {
 	t.Parallel()
 	addr := clitest.ShareServer(t)
@@ -226,11 +229,12 @@ func TestFollowUnusableLines(t *testing.T) {
 			}
 			code := <-f.ended
 			if _, more := <-f.positions; more || code != wantCode {
-				t.Errorf("exit code %d, and more positions: %t", code, more)
+				t.Errorf("exit code = %d, extra positions = %t, want %d, false",
+					code, more, wantCode)
 			}
 			for _, want := range tt.want {
 				if !strings.Contains(f.stderr.String(), want) {
-					t.Errorf("%q is missing in\n%s", want, f.stderr.String())
+					t.Errorf("stderr = %q, want it to contain %q", f.stderr.String(), want)
 				}
 			}
 		})
@@ -248,12 +252,13 @@ func TestFollowUnusableLineDuringOutage(t *testing.T) {
 	stderr := f.stderr.String()
 	if code != cli.ExitFailed || !strings.Contains(stderr, "Don't skip it yet") ||
 		strings.Contains(stderr, "start after it") {
-		t.Errorf("exit code %d:\n%s", code, stderr)
+		t.Errorf("import --follow exit code = %d, want ExitFailed and a warning not to skip the "+
+			"line:\n%s", code, stderr)
 	}
 }
 
-// TestFollowThroughOutage ends the server, and starts it again. A signal ends the command once all
-// that it has read is recorded.
+// TestFollowThroughOutage kills and restarts the server during an import. On a signal, the command
+// exits after recording every line that it has read.
 func TestFollowThroughOutage(t *testing.T) {
 	t.Parallel()
 	data, addr := t.TempDir(), "unix://"+filepath.Join(clitest.ShortDir(t), "s.sock")
@@ -278,12 +283,13 @@ func TestFollowThroughOutage(t *testing.T) {
 	f.stop()
 	if code := <-f.ended; code != cli.ExitDone ||
 		!strings.Contains(f.stderr.String(), "writes resumed") {
-		t.Errorf("exit code %d:\n%s", code, f.stderr.String())
+		t.Errorf("import --follow exit code = %d, want 0 and \"writes resumed\":\n%s",
+			code, f.stderr.String())
 	}
 }
 
-// TestFollowClockAhead sends consents from a clock that is ahead. Each is recorded once its time
-// has come, unless an opt-out has arrived by then.
+// TestFollowClockAhead sends consents with slightly future timestamps. Each consent is delayed
+// until its timestamp and then recorded, unless an opt-out arrives first.
 func TestFollowClockAhead(t *testing.T) {
 	t.Parallel()
 	addr := clitest.ShareServer(t)
@@ -296,19 +302,20 @@ func TestFollowClockAhead(t *testing.T) {
 	clitest.Must(t, addr, "record", "withdraw", clitest.Subject, "newsletter/phone")
 	f.want(t, "2")
 	wantAnswer(t, addr, "WITHDRAWN")
-	f.send(t, eventLine("3", "GRANTED", lead)) // it waits, and the opt-out is recorded before it
+	f.send(t, eventLine("3", "GRANTED", lead)) // delayed, so the opt-out is recorded first
 	f.send(t, eventLine("4", "WITHDRAWN", lead-time.Millisecond))
 	f.want(t, "3", "4")
 	wantAnswer(t, addr, "WITHDRAWN")
 	if code, stderr := f.finish(); code != cli.ExitDone || strings.Contains(stderr, "waiting") ||
 		strings.Contains(stderr, "restored") {
-		t.Errorf("exit code %d:\n%s", code, stderr)
+		t.Errorf("import --follow exit code = %d, want 0 without retry or restore warnings:\n%s",
+			code, stderr)
 	}
 }
 
-// TestFollowUncoveredDenial sends an opt-out from a permission, and to a tenant, that no policy
-// covers. It ends the command each time, until a policy covers the name. A consent waits for the
-// policy.
+// TestFollowUncoveredDenial sends opt-outs for a permission and a tenant that no policy covers.
+// Such an opt-out stops the command on every run until a policy covers the name. A consent is
+// retried until the policy exists.
 func TestFollowUncoveredDenial(t *testing.T) {
 	t.Parallel()
 	addr := clitest.ShareServer(t)
@@ -318,7 +325,8 @@ func TestFollowUncoveredDenial(t *testing.T) {
 		for _, want := range wants {
 			if _, more := <-f.positions; more || code != cli.ExitUncovered ||
 				!strings.Contains(f.stderr.String(), want) {
-				t.Errorf("exit code %d, want %q:\n%s", code, want, f.stderr.String())
+				t.Errorf("import --follow exit code = %d, want ExitUncovered, no more positions, "+
+					"and %q:\n%s", code, want, f.stderr.String())
 			}
 		}
 	}
@@ -352,19 +360,20 @@ func TestFollowUncoveredDenial(t *testing.T) {
 	f.send(t, no)
 	f.want(t, "2")
 	if code, stderr := f.finish(); !strings.Contains(stderr, "2 events recorded, 0 rejected") {
-		t.Errorf("exit code %d:\n%s", code, stderr)
+		t.Errorf("import --follow = exit code %d, stderr %q, want 2 events recorded, 0 rejected",
+			code, stderr)
 	}
 }
 
-// denialServer refuses consents while it is full, as a replica does.
+// denialServer accepts only blocking events while isFull is set, like a replica with a full disk.
 type denialServer struct {
 	consentv1.UnimplementedRecordServiceServer
 	refusal error
 	mu      sync.Mutex
 	isFull  bool
 	epoch   uint64
-	rows    []uint64 // that were accepted
-	refused []uint64 // the other rows
+	rows    []uint64 // accepted row numbers
+	refused []uint64 // rejected row numbers
 }
 
 func (s *denialServer) ImportEvents(stream consentv1.RecordService_ImportEventsServer) error {
@@ -404,8 +413,8 @@ func (s *denialServer) ImportEvents(stream consentv1.RecordService_ImportEventsS
 	}
 }
 
-// TestFollowRecordsDenialsFirst sends a consent and a withdrawal while the server takes only
-// denials. The positions follow once it takes both.
+// TestFollowRecordsDenialsFirst sends a consent and a withdrawal while the server accepts only
+// blocking events. The positions are printed only after both events are recorded.
 func TestFollowRecordsDenialsFirst(t *testing.T) {
 	testlong.Skip(t)
 	t.Parallel()
@@ -438,13 +447,15 @@ func TestFollowRecordsDenialsFirst(t *testing.T) {
 			f.want(t, "1", "2")
 			if code, stderr := f.finish(); code != cli.ExitDone ||
 				!strings.Contains(stderr, "a backup was restored") {
-				t.Errorf("exit code %d:\n%s", code, stderr)
+				t.Errorf("import --follow exit code = %d, want 0 and \"a backup was "+
+					"restored\":\n%s", code, stderr)
 			}
 		})
 	}
 }
 
-// TestFollowDropsFullBacklog sends a withdrawal behind more lines than the backlog holds.
+// TestFollowDropsFullBacklog checks that a withdrawal is recorded even if the preceding lines
+// overflow the backlog.
 func TestFollowDropsFullBacklog(t *testing.T) {
 	t.Parallel()
 	s := &denialServer{
@@ -467,7 +478,7 @@ func TestFollowDropsFullBacklog(t *testing.T) {
 		return strings.Contains(f.stderr.String(), "only denials")
 	})
 
-	// The clock of line 3 is slow, so it has to be sent again after the consent of line 2.
+	// Line 3 comes from a slow clock, so it must be resent after the consent in line 2.
 	const filler, last = 120_000, 120_005
 	go fmt.Fprintf(f.in, "%s\n%s\n%s%s\n", eventLine("3", "WITHDRAWN", time.Hour+time.Minute),
 		eventLine("4", "GRANTED", time.Minute), strings.Repeat(`{"position": "x"}`+"\n", filler),
@@ -483,20 +494,23 @@ func TestFollowDropsFullBacklog(t *testing.T) {
 	_, afterDrop, _ := strings.Cut(stderr, "the backlog of 100000 lines is full")
 	if code != 1 || !strings.HasSuffix(afterDrop, "restart after position 1\n") ||
 		strings.Contains(afterDrop, "no events lost") {
-		t.Errorf("exit code %d, want 1 and the position to resume after:\n%s", code, stderr)
+		t.Errorf("import --follow exit code = %d, want 1 and the resume position:\n%s",
+			code, stderr)
 	}
 	if position, found := <-f.positions; found {
-		t.Errorf("printed the position %s, which follows an unwritten line", position)
+		t.Errorf("got position %s, want no acknowledgement after an unwritten line", position)
 	}
 	if want := []uint64{1, 3, last, 2, 2, 3}; !slices.Equal(s.rows, want) {
-		t.Errorf("recorded the lines %v, want %v", s.rows, want)
+		t.Errorf("recorded lines = %v, want %v", s.rows, want)
 	}
 	if slices.Contains(s.refused, 4) {
-		t.Errorf("sent the consents %v to a full server, want only the probe", s.refused)
+		t.Errorf("consent lines sent to the full server = %v, want only the probe (line 2)",
+			s.refused)
 	}
 }
 
-// TestFollowStaysInItsCluster puts another cluster behind the address of a running stream.
+// TestFollowStaysInItsCluster checks that a running import fails if a different cluster takes over
+// the server's address.
 func TestFollowStaysInItsCluster(t *testing.T) {
 	t.Parallel()
 	addr := "unix://" + filepath.Join(clitest.ShortDir(t), "s.sock")
@@ -516,10 +530,10 @@ func TestFollowStaysInItsCluster(t *testing.T) {
 	code, stderr := f.finish()
 	if code == cli.ExitDone || !strings.Contains(stderr, "but this client uses cluster") ||
 		strings.Contains(stderr, "restored") {
-		t.Errorf("exit code %d:\n%s", code, stderr)
+		t.Errorf("import --follow exit code = %d, want a cluster mismatch error:\n%s", code, stderr)
 	}
 	if position, found := <-f.positions; found {
-		t.Errorf("the position %s of another cluster was printed", position)
+		t.Errorf("got position %s, want no acknowledgement from a different cluster", position)
 	}
 	wantAnswer(t, addr, "NO_CONSENT")
 }
@@ -535,13 +549,13 @@ func TestFollowRefusesOtherInput(t *testing.T) {
 			want = args[1] + " can't be combined with --follow"
 		}
 		if got.Code != cli.ExitUsage || !strings.Contains(got.Stderr, want) {
-			t.Errorf("%q: %+v", args, got)
+			t.Errorf("import --follow %q = %+v, want a usage error containing %q", args, got, want)
 		}
 	}
 }
 
-// FuzzStreamLine reads any line. Without an error, it has a subject, a kind and a time, or a
-// position alone.
+// FuzzStreamLine checks that a successfully parsed line contains either an event with a subject,
+// kind and time, or only a position.
 func FuzzStreamLine(f *testing.F) {
 	for _, seed := range []string{
 		eventLine("1", "GRANTED", 0), eventLine("1", "WITHDRAWN", noTime), `{"position": "1"}`, `{}`, `[]`,
@@ -553,19 +567,19 @@ func FuzzStreamLine(f *testing.F) {
 	f.Fuzz(func(t *testing.T, text string) {
 		line := parseStreamLine([]byte(text), lists.Options{Format: lists.NDJSON})
 		if strings.ContainsAny(line.position, "\r\n") {
-			t.Errorf("a position with a line break: %q", line.position)
+			t.Errorf("position = %q, want no line breaks", line.position)
 		}
 		event := line.event
 		switch {
 		case line.err != nil:
 		case event == nil && !strings.Contains(text, "position"),
 			event != nil && (event.GetSubject() == "" || event.GetKind() == 0 || event.OccurredAt == nil):
-			t.Errorf("no error for %v", event)
+			t.Errorf("parseStreamLine(%q) = %v, want an error for an incomplete event", text, event)
 		}
 	})
 }
 
-// TestFollowClockBehind sends a consent and an opt-out that is dated before it, in each order.
+// TestFollowClockBehind sends a consent and an opt-out with an earlier timestamp, in both orders.
 func TestFollowClockBehind(t *testing.T) {
 	t.Parallel()
 	const old = 48 * time.Hour
@@ -579,16 +593,16 @@ func TestFollowClockBehind(t *testing.T) {
 		clitest.Subject, time.Now().Add(-2*old).Format(time.RFC3339))
 	kind := func(kind string) string { return strings.Replace(no, "WITHDRAWN", kind, 1) }
 	erased := strings.Replace(kind("ERASED"), `"permissions": ["newsletter/phone"]`, "", 1)
-	var others []string // more than fit into one message
+	var others []string // more lines than fit in one message
 	for i := range 1200 {
 		others = append(others, strings.Replace(yes, clitest.Subject, fmt.Sprint("other-", i), 1))
 	}
-	// The first lines of a stream may be sent alone.
+	// Prepend filler lines, because the first lines of a stream may be sent unbatched.
 	batch := func(lines ...string) []string { return slices.Concat(others[:20], lines) }
 	addr := clitest.ShareServer(t)
 	tests := []struct {
 		name string
-		runs [][]string // the lines of each run of the command
+		runs [][]string // input lines for each run
 		want string
 	}{
 		{"at once", [][]string{{yes, no}}, "WITHDRAWN"},
@@ -626,21 +640,21 @@ func TestFollowClockBehind(t *testing.T) {
 				f := startFollow(t, addr)
 				f.send(t, strings.ReplaceAll(strings.Join(lines, "\n"), "nna@", own))
 				if code, stderr := f.finish(); code != cli.ExitDone {
-					t.Fatalf("exit code %d:\n%s", code, stderr)
+					t.Fatalf("import --follow exit code = %d, want 0:\n%s", code, stderr)
 				}
 			}
 			got := clitest.Ask(t, addr, "check", strings.Replace(clitest.Subject, "nna@", own, 1),
 				"newsletter/phone", "--fully-consistent")
 			if !strings.Contains(got.Stdout, " "+tt.want) {
-				t.Errorf("%s, want %s", got.Stdout, tt.want)
+				t.Errorf("check output = %q, want it to contain %s", got.Stdout, tt.want)
 			}
 		})
 	}
 }
 
-// TestLinkLaterInSameMessage sends a consent, an opt-out under another id that is dated a minute
-// before it, and then the link of the two ids. The server writes the links of a message first. The
-// test uses the SDK, because timing decides which lines --follow puts into one message.
+// TestLinkLaterInSameMessage sends a consent, an opt-out dated a minute earlier under another id,
+// and then a link between the two ids. The server writes a message's links first. The test uses the
+// SDK because batching in --follow depends on timing.
 func TestLinkLaterInSameMessage(t *testing.T) {
 	t.Parallel()
 	const old = 48 * time.Hour
@@ -708,8 +722,9 @@ func importLive(t *testing.T, addr string, texts []string) {
 	}
 }
 
-// TestFollowClockBehindOtherSource sends an opt-out that is dated before a consent from elsewhere,
-// under another id of the person. A plain import goes by the dates.
+// TestFollowClockBehindOtherSource streams an opt-out under a linked id, dated just before a
+// consent from another source. The opt-out wins with --follow, whereas a plain import orders events
+// by timestamp.
 func TestFollowClockBehindOtherSource(t *testing.T) {
 	t.Parallel()
 	addr := clitest.ShareServer(t)
@@ -733,6 +748,6 @@ func TestFollowClockBehindOtherSource(t *testing.T) {
 	if _, stderr := f.finish(); !strings.Contains(stderr, "(position 3): rejected: ") ||
 		!strings.Contains(stderr, "line 4 (after position 3): rejected: ") ||
 		!strings.Contains(stderr, "less than ten seconds after an opt-out") {
-		t.Errorf("the consent isn't reported:\n%s", stderr)
+		t.Errorf("stderr = %q, want both consents reported as rejected", stderr)
 	}
 }

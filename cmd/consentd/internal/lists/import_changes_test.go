@@ -7,8 +7,8 @@ import (
 	"github.com/consentd/consentd/internal/test/clitest"
 )
 
-// TestDryRunCountsOptOuts previews three consents of July. Anna left in May, under a linked id.
-// Bert only refused something else, and Dora left after July.
+// TestDryRunCountsOptOuts previews an import of consents dated July. Anna opted out in May under a
+// linked id, Bert objected only to another purpose, and Dora opted out in August.
 func TestDryRunCountsOptOuts(t *testing.T) {
 	t.Parallel()
 	addr := startRecommender(t)
@@ -32,6 +32,6 @@ func TestDryRunCountsOptOuts(t *testing.T) {
 
 	const want = "newsletter/email: 3 people would become allowed; 1 of them had opted out\n"
 	if got := clitest.Must(t, addr, args...); !strings.Contains(got, want) {
-		t.Errorf("%q is missing in\n%s", want, got)
+		t.Errorf("import --dry-run = %q, want it to contain %q", got, want)
 	}
 }

@@ -11,7 +11,7 @@ import (
 
 func TestMain(m *testing.M) { clitest.Main(m, root.Main, root.Run) }
 
-// TestImportOtherChannels imports a list for e-mails in which people say no to other channels.
+// TestImportOtherChannels imports an email list that contains opt-outs from other channels.
 func TestImportOtherChannels(t *testing.T) {
 	t.Parallel()
 	addr := clitest.ShareServer(t)
@@ -32,12 +32,13 @@ func TestImportOtherChannels(t *testing.T) {
 		`other channels:  1 opt-out from fax, 1 opt-out from phone, 1 opt-out from post`,
 		"the policy has no permission for fax"} {
 		if !strings.Contains(got.Stdout, want) {
-			t.Errorf("%q is missing in\n%s", want, got.Stdout)
+			t.Errorf("import output = %q, want it to contain %q", got.Stdout, want)
 		}
 	}
 	for _, result := range []clitest.Result{preview, got} {
 		if result.Code != cli.ExitDone || result.Stderr != "" {
-			t.Errorf("exit code %d, standard error:\n%s", result.Code, result.Stderr)
+			t.Errorf("import exit code = %d, want 0 and empty stderr:\n%s",
+				result.Code, result.Stderr)
 		}
 	}
 	for permission, want := range map[string]bool{
@@ -45,12 +46,13 @@ func TestImportOtherChannels(t *testing.T) {
 	} {
 		got := clitest.Ask(t, addr, "check", "anna@example.com", permission)
 		if strings.Contains(got.Stdout, "WITHDRAWN") != want {
-			t.Errorf("%+v", got)
+			t.Errorf("check %s = %+v, want withdrawn = %t", permission, got, want)
 		}
 	}
 }
 
-// TestImportOtherIDs: the "no" of a row with an address and a phone number counts for both.
+// TestImportOtherIDs checks that a row's opt-out applies to both its email address and its phone
+// number.
 func TestImportOtherIDs(t *testing.T) {
 	t.Parallel()
 	addr := clitest.ShareServer(t)
@@ -70,13 +72,13 @@ func TestImportOtherIDs(t *testing.T) {
 	} {
 		got := clitest.Ask(t, addr, append([]string{"check"}, question...)...)
 		if !strings.Contains(got.Stdout, "WITHDRAWN") {
-			t.Errorf("%v: %+v", question, got)
+			t.Errorf("check %v = %+v, want WITHDRAWN", question, got)
 		}
 	}
 }
 
-// TestImportOfNationalNumbers imports a list of people who want no calls. The command asks for
-// their country, and then records the list.
+// TestImportOfNationalNumbers imports a do-not-call list with numbers in national format. The
+// import fails with a hint until --country is set.
 func TestImportOfNationalNumbers(t *testing.T) {
 	t.Parallel()
 	addr := clitest.ShareServer(t)
@@ -86,13 +88,14 @@ func TestImportOfNationalNumbers(t *testing.T) {
 	got := clitest.Ask(t, addr, args...)
 	if got.Code == cli.ExitDone || !strings.Contains(got.Stderr, "add --country DE") ||
 		strings.Contains(got.Stderr, "with an invalid id") {
-		t.Errorf("without a country: exit code %d\n%s", got.Code, got.Stderr)
+		t.Errorf("import without --country: exit code = %d, want a failure that suggests "+
+			"--country:\n%s", got.Code, got.Stderr)
 	}
 	clitest.Must(t, addr, append(args, "--country", "DE")...)
 	for _, number := range []string{"+491713000005", "+491713000006", "+491713000007"} {
 		if got := clitest.Ask(t, addr, "check", number, "newsletter/phone"); !strings.Contains(
 			got.Stdout, "WITHDRAWN") && !strings.Contains(got.Stdout, "OBJECTED") {
-			t.Errorf("%s: %+v", number, got)
+			t.Errorf("check %s = %+v, want WITHDRAWN or OBJECTED", number, got)
 		}
 	}
 }

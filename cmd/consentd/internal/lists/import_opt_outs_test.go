@@ -9,7 +9,7 @@ import (
 	"github.com/consentd/consentd/internal/test/clitest"
 )
 
-// startRecommender starts a server with a permission that isn't advertising, and one that is.
+// startRecommender starts a server with one marketing and one non-marketing permission.
 func startRecommender(t *testing.T) (addr string) {
 	t.Helper()
 	return clitest.StartServer(t, "--policy", clitest.WriteFile(t, "policy.yaml", `purposes:
@@ -18,7 +18,8 @@ func startRecommender(t *testing.T) (addr string) {
 `))
 }
 
-// TestLostOptOutFails imports a usable row and a faulty one, in both orders.
+// TestLostOptOutFails imports a valid and an invalid row, in both orders. The import must fail if
+// the rejected row may be an opt-out.
 func TestLostOptOutFails(t *testing.T) {
 	t.Parallel()
 	addr := startRecommender(t)
@@ -74,8 +75,8 @@ func TestLostOptOutFails(t *testing.T) {
 			path := clitest.WriteFile(t, "list", tt.header+rows)
 			got := clitest.Ask(t, addr, append([]string{"import", path}, strings.Fields(tt.flags)...)...)
 			if got.Code != want || !strings.Contains(got.Stdout, " 1 rejected") {
-				t.Errorf("%s, %.30q: exit code %d, want %d and one rejected row\n%s%s", tt.name, rows,
-					got.Code, want, got.Stdout, got.Stderr)
+				t.Errorf("%s: import(%.30q) exit code = %d, want %d and 1 rejected row:\n%s%s",
+					tt.name, rows, got.Code, want, got.Stdout, got.Stderr)
 			}
 		}
 	}
@@ -88,7 +89,8 @@ func TestOnlyEventIsFaulty(t *testing.T) {
 
 	got := clitest.Ask(t, clitest.ShareServer(t), "import", path)
 	if !strings.Contains(got.Stderr, "occurred_at") || strings.Contains(got.Stderr, "--permission") {
-		t.Errorf("the message doesn't name the field:\n%s", got.Stderr)
+		t.Errorf("import stderr = %q, want it to mention occurred_at but not --permission",
+			got.Stderr)
 	}
 }
 
@@ -104,10 +106,10 @@ func TestAllRowsDenyThePermission(t *testing.T) {
 		out := clitest.Must(t, addr,
 			append([]string{"import", path, "--permission", "reco"}, strings.Fields(flags)...)...)
 		if !strings.Contains(out, "recorded:  1 ") {
-			t.Errorf("%s: the summary doesn't count one opt-out:\n%s", flags, out)
+			t.Errorf("import %s = %q, want 1 opt-out recorded", flags, out)
 		}
 		if got := clitest.Ask(t, addr, "check", id, "reco"); !strings.Contains(got.Stdout, "DENY") {
-			t.Errorf("%s: %s", flags, got.Stdout)
+			t.Errorf("check after import %s = %q, want DENY", flags, got.Stdout)
 		}
 	}
 
@@ -116,12 +118,13 @@ func TestAllRowsDenyThePermission(t *testing.T) {
 		got := clitest.Ask(t, addr, "audit", path, "--permission", "reco", "--all-rows", "objected",
 			"--format", format, "--only", "allow", "--out", "-")
 		if strings.Contains(got.Stdout, "c-4") {
-			t.Errorf("audit --format %q allows the objector", format)
+			t.Errorf("audit --format %q allowed c-4, want it denied by --all-rows objected", format)
 		}
 	}
 }
 
-// TestAllRowsOfParts imports the parts of one table, which has the times of the earlier consents.
+// TestAllRowsOfParts checks that --all-rows withdrawn applies to a table split across files, even
+// though the table has consent timestamps.
 func TestAllRowsOfParts(t *testing.T) {
 	t.Parallel()
 	const header = "email,subscribed_at\n"
@@ -131,11 +134,11 @@ func TestAllRowsOfParts(t *testing.T) {
 	out := clitest.Must(t, clitest.ShareServer(t),
 		importArgs(first, second, "--all-rows", "withdrawn", "--dry-run")...)
 	if !strings.Contains(out, "recorded:  2 withdrawals") {
-		t.Errorf("the flag is ignored:\n%s", out)
+		t.Errorf("import --all-rows withdrawn = %q, want 2 withdrawals", out)
 	}
 }
 
-func TestUnusedAllRowsIsSaid(t *testing.T) {
+func TestUnusedAllRowsWarns(t *testing.T) {
 	t.Parallel()
 	addr := clitest.ShareServer(t)
 	for _, tt := range []struct{ list, kind, want string }{
@@ -150,7 +153,8 @@ func TestUnusedAllRowsIsSaid(t *testing.T) {
 			"--answers", filepath.Join(t.TempDir(), answersName))...)
 		isSaid := strings.Contains(got.Stderr, "--all-rows")
 		if isSaid != (tt.want != "") || !strings.Contains(got.Stderr, tt.want) {
-			t.Errorf("%q: got %q, want %q", tt.list, got.Stderr, tt.want)
+			t.Errorf("import(%q) stderr = %q, want --all-rows warning %q",
+				tt.list, got.Stderr, tt.want)
 		}
 	}
 }
@@ -169,12 +173,12 @@ func TestZoneIsOnlyAskedIfMissing(t *testing.T) {
 			"email,subscribed_at,unsubscribed_at\nal@example.com,"+times)
 		out := clitest.Must(t, addr, importArgs(path, "--dry-run")...)
 		if strings.Contains(out, "--timezone") != wantAsked {
-			t.Errorf("%s: want the advice: %t\n%s", times, wantAsked, out)
+			t.Errorf("import with times %q = %q, want --timezone hint = %t", times, out, wantAsked)
 		}
 	}
 }
 
-// TestEventWithDamagedID imports an opt-out that reaches nobody, and a usable one after it.
+// TestEventWithDamagedID imports an opt-out with a mangled id, followed by a valid opt-out.
 func TestEventWithDamagedID(t *testing.T) {
 	t.Parallel()
 	addr := startRecommender(t)
@@ -190,7 +194,8 @@ func TestEventWithDamagedID(t *testing.T) {
 		got := clitest.Ask(t, addr, "import", clitest.WriteFile(t, "events", event+"\n"+usable))
 		isSaid := strings.Contains(got.Stderr, "events:1: ") && strings.Contains(got.Stderr, id)
 		if got.Code != want || isSaid != isLost || !strings.Contains(got.Stdout, " 0 rejected") {
-			t.Errorf("%s: exit code %d, want %d\n%s%s", id, got.Code, want, got.Stdout, got.Stderr)
+			t.Errorf("import of id %q: exit code = %d, want %d, 0 rejected, and warning = "+
+				"%t:\n%s%s", id, got.Code, want, isLost, got.Stdout, got.Stderr)
 		}
 
 		follow := startFollow(t, addr)
@@ -202,7 +207,8 @@ func TestEventWithDamagedID(t *testing.T) {
 		code, stderr := follow.finish()
 		isSaid = strings.Contains(stderr, "line 1 (position 1): ")
 		if code != want || isSaid != isLost || !strings.Contains(stderr, "2 events recorded") {
-			t.Errorf("%s with --follow: exit code %d, want %d\n%s", id, code, want, stderr)
+			t.Errorf("import --follow of id %q: exit code = %d, want %d, 2 events, and warning = "+
+				"%t:\n%s", id, code, want, isLost, stderr)
 		}
 	}
 }

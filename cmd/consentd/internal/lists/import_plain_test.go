@@ -17,7 +17,7 @@ import (
 	"github.com/consentd/consentd/internal/test/clitest"
 )
 
-// plainLists are lists in which the names of the columns show the consents.
+// plainLists are lists whose consent columns can be recognized by name.
 var plainLists = map[string]string{
 	"newsletter": "Email,Newsletter,Since\n" +
 		"a@x.example,yes,2024-01-05\n" +
@@ -99,8 +99,8 @@ var plainLists = map[string]string{
 		"a@x.example;Lee;Ann;Yes;0;2024-01-02 03:04:05;2024-01-02 03:04:05\n",
 }
 
-// TestPlainLists imports lists and exports without a terminal and without questions. Nightly
-// imports rely on that.
+// TestPlainLists checks that common lists and exports import without prompts. Unattended nightly
+// imports rely on this.
 func TestPlainLists(t *testing.T) {
 	t.Parallel()
 	addr := clitest.ShareServer(t)
@@ -119,12 +119,14 @@ func TestPlainLists(t *testing.T) {
 		got := clitest.Ask(t, addr, importArgs(path, "--dry-run", "--at", "2024-06-01", "--answers",
 			filepath.Join(t.TempDir(), answersName))...)
 		if got.Code != cli.ExitDone {
-			t.Errorf("%s: exit code %d\n%s%s", name, got.Code, got.Stdout, got.Stderr)
+			t.Errorf("import %s: exit code = %d, want 0:\n%s%s",
+				name, got.Code, got.Stdout, got.Stderr)
 		}
 	}
 }
 
-// TestFormsOfLists saves lists as spreadsheets and people do. Each form says the same.
+// TestFormsOfLists checks that a list yields the same events with different encodings, delimiters
+// and date formats.
 func TestFormsOfLists(t *testing.T) {
 	t.Parallel()
 	addr := clitest.ShareServer(t)
@@ -166,13 +168,15 @@ func TestFormsOfLists(t *testing.T) {
 			var out struct{ Events map[string]int }
 			if err := json.Unmarshal([]byte(got.Stdout), &out); err != nil ||
 				got.Code != cli.ExitDone {
-				t.Errorf("%s, %s: exit code %d, %v\n%s", name, form, got.Code, err, got.Stderr)
+				t.Errorf("import %s (%s): exit code = %d, JSON error = %v, want 0, nil:\n%s",
+					name, form, got.Code, err, got.Stderr)
 			}
 			events[form] = fmt.Sprint(out.Events)
 		}
 		for form, got := range events {
 			if got != events["as it is"] || got == "map[]" {
-				t.Errorf("%s, %s: %s, want %s", name, form, got, events["as it is"])
+				t.Errorf("import %s (%s): events = %s, want %s (non-empty)",
+					name, form, got, events["as it is"])
 			}
 		}
 	}

@@ -32,13 +32,14 @@ const chunkRows = 500
 
 var flakyRevision = consent.Revision{Epoch: 1, Index: 1}.String()
 
-// flakyServer breaks connections between chunks. It remembers every row that it has written.
+// flakyServer drops connections between chunks and tracks the rows that it has written.
 type flakyServer struct {
 	consentv1.UnimplementedRecordServiceServer
-	// Returns the error for a chunk, counted from 1 over all connections.
+	// broken returns the error to inject for a chunk. Chunks are numbered from 1 across all
+	// connections.
 	broken func(chunk int) error
 
-	restored int // the chunk before which a backup is restored, or 0
+	restored int // first chunk after a simulated restore, or 0
 
 	mutex   sync.Mutex
 	chunks  int
@@ -93,8 +94,8 @@ func (f *flakyServer) answer(rows []*consentv1.ImportRow) (*consentv1.ImportEven
 	return reply, nil
 }
 
-// TestImportResumes breaks the connection repeatedly, also before the first acknowledgement: every
-// row is written and counted once.
+// TestImportResumes drops the connection repeatedly, including before the first acknowledgement.
+// Every row must be written and counted exactly once.
 func TestImportResumes(t *testing.T) {
 	t.Parallel()
 	const rows = 5*chunkRows + 17
@@ -113,7 +114,7 @@ func TestImportResumes(t *testing.T) {
 		Stdin: clitest.EventLines("s", rows) + `{"subject": 7, "kind": "GRANTED"}`,
 	}.Run(t)
 	if got.Code != cli.ExitDone {
-		t.Fatalf("exit code %d:\n%s", got.Code, got.Stderr)
+		t.Fatalf("import exit code = %d, want 0:\n%s", got.Code, got.Stderr)
 	}
 	out := clitest.Decode[ImportOutput](t, got.Stdout)
 	rejects := out.Rejects
@@ -127,20 +128,21 @@ func TestImportResumes(t *testing.T) {
 	}
 	diff := cmp.Diff(want, out, cmpopts.IgnoreUnexported(ImportOutput{}))
 	if diff != "" || len(f.written) != rows {
-		t.Errorf("%d rows arrived, want %d\n%s", len(f.written), rows, diff)
+		t.Errorf("server received %d rows, want %d; output mismatch (-want +got):\n%s",
+			len(f.written), rows, diff)
 	}
 	if len(rejects) != 1 || rejects[0].Line != rows+1 {
-		t.Errorf("rejected: %+v", rejects)
+		t.Errorf("Rejects = %+v, want only line %d", rejects, rows+1)
 	}
 	if !strings.Contains(got.Stderr, "connection lost") ||
 		!strings.Contains(got.Stderr, fmt.Sprintf(":%d: rejected: ", rows+1)) {
-		t.Errorf("standard error:\n%s", got.Stderr)
+		t.Errorf("import stderr = %q, want \"connection lost\" and the rejected line", got.Stderr)
 	}
 }
 
-// TestImportBesideRestore restores a backup during an import. The consents before it may be gone,
-// so the import mustn't end as if all were recorded.
-func TestImportBesideRestore(t *testing.T) {
+// TestImportDuringRestore restores a backup during an import. Consents written before the restore
+// may be lost, so the import must not report success.
+func TestImportDuringRestore(t *testing.T) {
 	t.Parallel()
 	f := &flakyServer{
 		written: map[uint64]bool{}, broken: func(int) error { return nil }, restored: 2,
@@ -153,12 +155,14 @@ func TestImportBesideRestore(t *testing.T) {
 	}.Run(t)
 	if got.Code != cli.ExitFailed || strings.Contains(got.Stdout, "recorded:") ||
 		!strings.Contains(got.Stderr, "import the list again") {
-		t.Errorf("%+v", got)
+		t.Errorf("import during a restore = %+v, want ExitFailed and \"import the list again\"",
+			got)
 	}
 }
 
-// TestImportGivesUp breaks the connection permanently: the message has the number of imported rows.
-// A busy machine gets a longer timeout for the first chunk's answer.
+// TestImportGivesUp checks that the error after a permanent connection failure reports the number
+// of processed rows. If the first chunk times out on a busy machine, the test retries with a longer
+// timeout.
 func TestImportGivesUp(t *testing.T) {
 	testlong.Skip(t)
 	t.Parallel()
@@ -179,12 +183,12 @@ func TestImportGivesUp(t *testing.T) {
 			Stdin: clitest.EventLines("s", 2*chunkRows),
 		}.Run(t)
 		if got.Code != cli.ExitFailed || got.Stdout != "" {
-			t.Fatalf("%+v", got)
+			t.Fatalf("import = %+v, want ExitFailed and empty stdout", got)
 		}
 		if strings.Contains(got.Stderr, want) {
 			return
 		}
-		t.Logf("within %s, standard error:\n%s\nwant %q", timeout, got.Stderr, want)
+		t.Logf("import --timeout %s: stderr = %q, want it to contain %q", timeout, got.Stderr, want)
 	}
 	t.Fail()
 }
@@ -202,11 +206,12 @@ func TestImportRefused(t *testing.T) {
 	}.Run(t)
 	if got.Code != cli.ExitFailed || !strings.Contains(got.Stderr, "UNKNOWN_TENANT") ||
 		f.chunks != 1 {
-		t.Errorf("exit code %d after %d chunks:\n%s", got.Code, f.chunks, got.Stderr)
+		t.Errorf("import exited with code %d after %d chunks, want UNKNOWN_TENANT after 1 "+
+			"chunk:\n%s", got.Code, f.chunks, got.Stderr)
 	}
 }
 
-// fullServer refuses each row, as a server with a nearly full disk does for consents.
+// fullServer rejects every row, as a server with a nearly full disk does for consents.
 type fullServer struct {
 	consentv1.UnimplementedRecordServiceServer
 	refusal error
@@ -234,7 +239,8 @@ func (f *fullServer) ImportEvents(s consentv1.RecordService_ImportEventsServer) 
 	}
 }
 
-// TestImportOnFullDisk reports a few of the refused rows, and the reason.
+// TestImportOnFullDisk checks that the import reports the cause and only the first few rejected
+// rows.
 func TestImportOnFullDisk(t *testing.T) {
 	t.Parallel()
 	f := &fullServer{refusal: clitest.StatusError(t, codes.ResourceExhausted, "STORAGE_FULL",
@@ -248,12 +254,13 @@ func TestImportOnFullDisk(t *testing.T) {
 	if got.Code != cli.ExitFailed || strings.Count(got.Stderr, "rejected") != maxShownRows ||
 		!strings.Contains(got.Stderr, "rows processed: 1000, written: 0") ||
 		!strings.HasSuffix(got.Stderr, "consentd: free space (STORAGE_FULL)\n") {
-		t.Errorf("exit code %d:\n%s", got.Code, got.Stderr)
+		t.Errorf("import exit code = %d, want ExitFailed, STORAGE_FULL and %d rejected rows "+
+			"listed:\n%s", got.Code, maxShownRows, got.Stderr)
 	}
 }
 
-// TestImportOverRestarts stops, kills and restarts the binary during an import, which continues by
-// itself.
+// TestImportOverRestarts checks that an import resumes automatically after the server is stopped or
+// killed and then restarted.
 func TestImportOverRestarts(t *testing.T) {
 	t.Parallel()
 	data, addr := filepath.Join(t.TempDir(), "data"),
@@ -269,14 +276,15 @@ func TestImportOverRestarts(t *testing.T) {
 				clitest.Timeout.String(), "-o", "json",
 			},
 			list, &stdout, &stderr, func() []string { return nil })
-		list.Close() // otherwise writes to feed would block for ever
+		list.Close() // unblock writes to feed
 		imported <- clitest.Result{Code: code, Stdout: stdout.String(), Stderr: stderr.String()}
 	}()
 	const rows = 4 * chunkRows
 	for part, stop := range []os.Signal{syscall.SIGTERM, os.Kill, nil} {
 		if _, err := io.WriteString(feed, clitest.EventLines(fmt.Sprint("part-", part),
 			rows)); err != nil {
-			t.Fatalf("%v: the import said %+v", err, <-imported)
+			t.Fatalf("failed to write to the import's stdin: %v; import result: %+v",
+				err, <-imported)
 		}
 		if stop != nil {
 			waitRecord(t, addr, fmt.Sprintf("part-%d-0", part))
@@ -288,19 +296,20 @@ func TestImportOverRestarts(t *testing.T) {
 	feed.Close()
 	got := <-imported
 	if got.Code != cli.ExitDone {
-		t.Fatalf("exit code %d:\n%.2000s", got.Code, got.Stderr)
+		t.Fatalf("import exit code = %d, want 0:\n%.2000s", got.Code, got.Stderr)
 	}
 	out := clitest.Decode[ImportOutput](t, got.Stdout)
 	if out.Rows != 3*rows || out.Written+out.Unchanged != 3*rows ||
 		!strings.Contains(got.Stderr, "connection lost") {
-		t.Errorf("%+v\n%s", out, got.Stderr)
+		t.Errorf("import = %+v, want all %d rows imported and \"connection lost\" on stderr:\n%s",
+			out, 3*rows, got.Stderr)
 	}
 	repeat := clitest.Call{
 		Args:  []string{"import", "-", "--format", "ndjson", "--addr", addr, "-o", "json"},
 		Stdin: clitest.EventLines("part-0", rows),
 	}.Run(t)
 	if again := clitest.Decode[ImportOutput](t, repeat.Stdout); again.Unchanged != rows {
-		t.Errorf("the first part again: %+v", again)
+		t.Errorf("reimport of part 0 = %+v, want %d rows unchanged", again, rows)
 	}
 }
 
@@ -313,8 +322,8 @@ func waitRecord(t *testing.T, addr, subject string) {
 	})
 }
 
-// TestImportWarnsOfNewProof imports lists several times, as a job does each night. Only a consent
-// that an earlier import recorded with another proof is one too many.
+// TestImportWarnsOfNewProof imports lists repeatedly, like a nightly job. It expects a duplicate
+// warning only if an earlier import recorded the same consent with a different proof.
 func TestImportWarnsOfNewProof(t *testing.T) {
 	t.Parallel()
 	addr := clitest.ShareServer(t)
@@ -323,8 +332,8 @@ func TestImportWarnsOfNewProof(t *testing.T) {
 	const undated = "Email,Newsletter\nanna-ID@example.com,yes\nberta-ID@example.com,yes\n"
 	tests := []struct {
 		name, list string
-		nights     [][]string // flags
-		want       []bool     // a warning
+		nights     [][]string // flags for each run
+		want       []bool     // whether each run warns
 	}{
 		{"another proof", dated, [][]string{
 			{"--proof=a"}, {"--proof=b"}, {"--proof=b"}, {"--proof=c"},
@@ -355,7 +364,8 @@ func TestImportWarnsOfNewProof(t *testing.T) {
 					"--notice-version=3"}, flags...)...)
 				warned := strings.Contains(got.Stderr, "these consents were already imported")
 				if got.Code != 0 || warned != tt.want[night] {
-					t.Errorf("night %d: exit code %d, %s", night+1, got.Code, got.Stderr)
+					t.Errorf("import %d: exit code = %d, warned = %t, want 0, %t:\n%s",
+						night+1, got.Code, warned, tt.want[night], got.Stderr)
 				}
 			}
 		})

@@ -24,12 +24,13 @@ func TestKilledImportLeavesNoIDs(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	// The write returns once the command has read more than fits into the spool's memory.
+	// By the time this write returns, the command has read more than the spool can buffer in
+	// memory.
 	_, err = io.WriteString(stdin, strings.Repeat("u1\n", textfile.SpoolMemoryBytes))
 	err = errors.Join(err, cmd.Process.Kill())
 	exit := cmd.Wait()
 	if err != nil {
-		t.Fatal(err, exit)
+		t.Fatalf("failed to feed and kill the import: %v (exit status: %v)", err, exit)
 	}
 
 	if left, err := os.ReadDir(temporary); err != nil || len(left) > 0 {

@@ -9,8 +9,8 @@ import (
 	"github.com/consentd/consentd/internal/test/clitest"
 )
 
-// TestImportConsentTable migrates a table with a yes or no and the last change of each row, into a
-// server that already knows some of the people.
+// TestImportConsentTable imports a table with a boolean consent column and an updated_at column
+// into a server that already has events for some of the people.
 func TestImportConsentTable(t *testing.T) {
 	t.Parallel()
 	ago := func(months int) string {
@@ -20,7 +20,7 @@ func TestImportConsentTable(t *testing.T) {
 
 	for name, tt := range map[string]struct {
 		flags []string
-		// again is the answer for a yes whose row changed after an opt-out.
+		// again is the expected reason for a consent whose row was updated after an opt-out.
 		again string
 	}{
 		"no flags":  {nil, "WITHDRAWN"},
@@ -42,7 +42,7 @@ func TestImportConsentTable(t *testing.T) {
 				t.Helper()
 				got := clitest.Ask(t, addr, "check", id, "reco").Stdout
 				if !slices.Contains(strings.Fields(got), want) {
-					t.Errorf("%s: got %s, want %s", id, got, want)
+					t.Errorf("check %s = %q, want %s", id, got, want)
 				}
 			}
 
@@ -61,10 +61,10 @@ func TestImportConsentTable(t *testing.T) {
 			first := importRows(table...)
 			if advisesMap := strings.Contains(first, `--map "granted_at=updated_at"`); advisesMap !=
 				(name != "mapped") {
-				t.Errorf("the advice doesn't fit the flags:\n%s", first)
+				t.Errorf("import output = %q, want --map hint = %t", first, !advisesMap)
 			}
 			if out := importRows(table...); !strings.Contains(out, "8 (0 written") {
-				t.Errorf("the second import isn't idempotent:\n%s", out)
+				t.Errorf("second import = %q, want 0 of 8 rows written", out)
 			}
 			for id, want := range map[string]string{
 				"old": "EXPIRED", "recent": "CONSENT", "earlier": "WITHDRAWN", "later": "CONSENT",
@@ -73,7 +73,8 @@ func TestImportConsentTable(t *testing.T) {
 				wantAnswer(id, want)
 			}
 
-			// The next export has a second opt-out, which is no duplicate of the first.
+			// The next export contains a second opt-out, which must not be treated as a duplicate
+			// of the first.
 			importRows("later,false," + ago(2))
 			wantAnswer("later", "WITHDRAWN")
 		})

@@ -16,7 +16,8 @@ import (
 	"github.com/consentd/consentd/lists/importer"
 )
 
-// TestImportStatusList imports a list with a status column, and checks the output before and after.
+// TestImportStatusList imports a list with a status column, and checks the column preview and the
+// summary.
 func TestImportStatusList(t *testing.T) {
 	t.Parallel()
 	addr := clitest.ShareServer(t)
@@ -32,14 +33,15 @@ func TestImportStatusList(t *testing.T) {
 		"6 (3 written",
 	} {
 		if !strings.Contains(got.Stdout, want) {
-			t.Errorf("%q is missing in\n%s", want, got.Stdout)
+			t.Errorf("import output = %q, want it to contain %q", got.Stdout, want)
 		}
 	}
 	// Carla's consent has no date.
 	if got.Code != cli.ExitFailed ||
 		!strings.Contains(got.Stderr, "1 row can't be used yet") ||
 		!strings.Contains(got.Stderr, "\n  add --at DATE") {
-		t.Errorf("exit code %d, standard error:\n%s", got.Code, got.Stderr)
+		t.Errorf("import exit code = %d, want ExitFailed with 1 unusable row and an --at hint:\n%s",
+			got.Code, got.Stderr)
 	}
 
 	bare := clitest.Ask(
@@ -48,21 +50,22 @@ func TestImportStatusList(t *testing.T) {
 	)
 	if !strings.Contains(bare.Stdout, "2 consents with incomplete proof.") ||
 		!strings.Contains(bare.Stdout, "again with --source SOURCE --proof REFERENCE\n") {
-		t.Errorf("%+v", bare)
+		t.Errorf("import without --source and --proof = %+v, want an incomplete proof warning",
+			bare)
 	}
 
 	again := append([]string{"import", list, "--at", "2026-12-01", "-o", "json"}, evidence...)
 	out := clitest.Decode[ImportOutput](t, clitest.Must(t, addr, again...))
 	if len(out.Lists) != 1 || out.Lists[0].File != "kontakte.csv" ||
 		len(out.Lists[0].Examples) != 3 || len(out.Questions) > 0 {
-		t.Errorf("%+v", out)
+		t.Errorf("import --at = %+v, want only kontakte.csv, with 3 examples and no questions", out)
 	}
 	if out.Events["GRANTED"] != 3 || out.Undated != 1 || out.Written != 1 {
-		t.Errorf("%+v", out)
+		t.Errorf("import --at = %+v, want 3 GRANTED, 1 undated, 1 written", out)
 	}
 }
 
-// TestImportQuestions checks that each missing piece of information is requested with the flag that
+// TestImportQuestions checks that each error about missing information suggests the flag that
 // supplies it.
 func TestImportQuestions(t *testing.T) {
 	t.Parallel()
@@ -102,15 +105,16 @@ func TestImportQuestions(t *testing.T) {
 				"newsletter/email",
 			)
 			if got.Code != cli.ExitFailed || !strings.Contains(got.Stderr, tt.want) {
-				t.Errorf("exit code %d, want %q in\n%s", got.Code, tt.want, got.Stderr)
+				t.Errorf("import exit code = %d, want ExitFailed and %q on stderr:\n%s",
+					got.Code, tt.want, got.Stderr)
 			}
 		})
 	}
-	// The clear denial beside an unknown status is recorded nevertheless.
+	// An unambiguous opt-out is recorded even if another row has an unknown status.
 	if got := clitest.Ask(
 		t, addr, "check", "berta@example.com", "newsletter/email",
 	); !strings.Contains(got.Stdout, "WITHDRAWN") {
-		t.Errorf("%+v", got)
+		t.Errorf("check after a failed import = %+v, want WITHDRAWN", got)
 	}
 	bare := clitest.WriteFile(t, "bare.csv", tests[0].list)
 	clitest.Must(t, addr, "import", bare, "--permission", "newsletter/email", "--all-rows",
@@ -118,12 +122,12 @@ func TestImportQuestions(t *testing.T) {
 	if got := clitest.Ask(
 		t, addr, "check", "anna@example.com", "newsletter/email",
 	); !strings.Contains(got.Stdout, "WITHDRAWN") {
-		t.Errorf("%+v", got)
+		t.Errorf("check after import --all-rows withdrawn = %+v, want WITHDRAWN", got)
 	}
 }
 
-// TestImportNotes imports a list beside notes of who opted out. They are quoted, until the owner
-// has answered that they say nothing more.
+// TestImportNotes imports a directory with a list and free-text notes that mention an opt-out. The
+// import fails and quotes that note until the user dismisses it in the answers file.
 func TestImportNotes(t *testing.T) {
 	t.Parallel()
 	addr, folder := clitest.ShareServer(t), t.TempDir()
@@ -139,7 +143,8 @@ func TestImportNotes(t *testing.T) {
 	if got.Code != cli.ExitFailed || strings.Contains(got.Stderr, "stamps") ||
 		!strings.Contains(got.Stderr, `"5.11. Ann called, wants no more mails" was skipped`) ||
 		!strings.Contains(got.Stdout, "1 row with neither a consent nor an opt-out") {
-		t.Errorf("%+v", got)
+		t.Errorf("import = %+v, want ExitFailed, only the opt-out note quoted, and 1 row without "+
+			"a status", got)
 	}
 	answers := filepath.Join(folder, "consentd-answers.yaml")
 	text, err := os.ReadFile(answers)
@@ -170,14 +175,14 @@ func TestImportReportsUncoveredNames(t *testing.T) {
 		args := append([]string{"import", list, "--format", "ndjson", "-o", "json"}, more...)
 		got := clitest.Ask(t, addr, args...)
 		if got.Code != cli.ExitUncovered {
-			t.Fatalf("exit code %d, standard error:\n%s", got.Code, got.Stderr)
+			t.Fatalf("import exit code = %d, want ExitUncovered:\n%s", got.Code, got.Stderr)
 		}
 		out := clitest.Decode[ImportOutput](t, got.Stdout)
 		if !slices.Equal(want, out.Uncovered) {
-			t.Errorf("uncovered are %v, want %v", out.Uncovered, want)
+			t.Errorf("Uncovered = %v, want %v", out.Uncovered, want)
 		}
 		if out.Written != out.Rows {
-			t.Errorf("%d of %d rows are written", out.Written, out.Rows)
+			t.Errorf("Written = %d, want %d", out.Written, out.Rows)
 		}
 		for _, text := range []string{
 			`the permission "newsleter/email", so this opt-out may have no effect: correct`,
@@ -185,7 +190,7 @@ func TestImportReportsUncoveredNames(t *testing.T) {
 			`the channel "mail"`, "(1 row, ",
 		} {
 			if !strings.Contains(got.Stderr, text) {
-				t.Errorf("standard error lacks %q:\n%s", text, got.Stderr)
+				t.Errorf("import stderr = %q, want it to contain %q", got.Stderr, text)
 			}
 		}
 	}
@@ -193,11 +198,12 @@ func TestImportReportsUncoveredNames(t *testing.T) {
 		clitest.WithdrawalLine(`"permissions": ["newsletter"]`))
 	got := clitest.Ask(t, addr, "import", sound, "--format", "ndjson", "-o", "json")
 	if got.Stderr != "" || strings.Contains(got.Stdout, "uncovered") {
-		t.Errorf("of a sound list: %+v", got)
+		t.Errorf("import of a valid list = %+v, want no warnings or uncovered names", got)
 	}
 }
 
-// TestUndatedFacts imports facts without a time: there is one warning before the rows.
+// TestUndatedFacts checks that importing attributes without a timestamp prints a single warning
+// before any per-row messages.
 func TestUndatedFacts(t *testing.T) {
 	t.Parallel()
 	addr := clitest.ShareServer(t)
@@ -211,16 +217,18 @@ func TestUndatedFacts(t *testing.T) {
 	if got := clitest.Ask(t, addr, args...); got.Code != cli.ExitDone ||
 		strings.Count(got.Stderr, warning) != 1 ||
 		!strings.HasPrefix(got.Stderr, "warning: "+warning) {
-		t.Errorf("%+v", got)
+		t.Errorf("import = %+v, want success and stderr starting with a single %q warning",
+			got, warning)
 	}
 	if got := clitest.Ask(t, addr, append(args, "--at",
 		"2024-06-01")...); got.Code != cli.ExitDone ||
 		strings.Contains(got.Stderr, warning) {
-		t.Errorf("with a time: %+v", got)
+		t.Errorf("import --at = %+v, want success without a missing timestamp warning", got)
 	}
 }
 
-// TestImportKeepsWithdrawal imports a future opt-in before and after a withdrawal.
+// TestImportKeepsWithdrawal checks that a future-dated opt-in is rejected both before and after a
+// withdrawal.
 func TestImportKeepsWithdrawal(t *testing.T) {
 	t.Parallel()
 	addr := clitest.ShareServer(t)
@@ -240,19 +248,21 @@ func TestImportKeepsWithdrawal(t *testing.T) {
 		out := clitest.Decode[ImportOutput](t, got.Stdout)
 		if got.Code != cli.ExitDone || out.Written != 1-again || out.Rejected != 1 ||
 			out.ByReason["FUTURE_TIME"] != 1 {
-			t.Errorf("import %d: %+v\n%s", again+1, out, got.Stderr)
+			t.Errorf("import %d = %+v, want %d written and 1 rejected with FUTURE_TIME:\n%s",
+				again+1, out, 1-again, got.Stderr)
 		}
 		clitest.Must(t, addr, "record", "withdraw", "anna@example.com", "newsletter/email")
 	}
 	audit := clitest.Decode[AuditOutput](t, clitest.Must(t, addr,
 		append([]string{"audit"}, args[1:]...)...))
 	if audit.Rejected != 1 || audit.ByReason["UNCONFIRMED"] != 1 {
-		t.Errorf("the audit: %+v", audit)
+		t.Errorf("audit = %+v, want 1 rejected and 1 UNCONFIRMED", audit)
 	}
 }
 
-// TestDenialOfUnusableRowCounts imports and audits rows with an unusable consent and a denial.
-func TestDenialOfUnusableRowCounts(t *testing.T) {
+// TestOptOutInInvalidRowApplies checks that import and audit apply a row's opt-out even if the
+// consent in that row is invalid.
+func TestOptOutInInvalidRowApplies(t *testing.T) {
 	t.Parallel()
 	addr := clitest.ShareServer(t)
 	clitest.Must(t, addr, "record", "grant", "anna@example.com", "newsletter/phone",
@@ -265,13 +275,14 @@ func TestDenialOfUnusableRowCounts(t *testing.T) {
 		"withdrawn_at=Until", "-o", "json")
 	out := clitest.Decode[ImportOutput](t, got.Stdout)
 	if got.Code != cli.ExitDone || out.Written != 1 || out.Partial != 1 || out.Rejected != 0 {
-		t.Errorf("%+v", out)
+		t.Errorf("import = %+v, want success with 1 written, 1 partial, 0 rejected", out)
 	}
 	if !strings.Contains(
 		got.Stderr, `list.csv:2: partly used (opt-out only): granted_at: `,
 	) ||
 		!strings.Contains(got.Stderr, "(UNREADABLE_TIME)") {
-		t.Errorf("standard error:\n%s", got.Stderr)
+		t.Errorf("import stderr = %q, want line 2 reported as partly used with UNREADABLE_TIME",
+			got.Stderr)
 	}
 	var keys []string
 	for _, key := range regexp.MustCompile(`(?m)^  "(\w+)":`).FindAllStringSubmatch(
@@ -290,7 +301,7 @@ func TestDenialOfUnusableRowCounts(t *testing.T) {
 	if got := clitest.Ask(
 		t, addr, "check", "anna@example.com", "newsletter/phone",
 	); got.Code != cli.ExitDenied || !strings.Contains(got.Stdout, "WITHDRAWN") {
-		t.Errorf("%+v", got)
+		t.Errorf("check after the import = %+v, want WITHDRAWN", got)
 	}
 
 	gone := clitest.WriteFile(t, "gone.csv",
@@ -302,11 +313,12 @@ func TestDenialOfUnusableRowCounts(t *testing.T) {
 	audit := clitest.Decode[AuditOutput](t, got.Stdout)
 	if audit.ByReason["WITHDRAWN"] != 1 ||
 		!strings.Contains(got.Stderr, "gone.csv:2: partly used") {
-		t.Errorf("%+v\n%s", audit, got.Stderr)
+		t.Errorf("audit = %+v, want 1 WITHDRAWN and \"partly used\" on stderr:\n%s",
+			audit, got.Stderr)
 	}
 }
 
-// TestInvalidLists checks for errors before anything is written.
+// TestInvalidLists checks that invalid input is rejected before anything is written.
 func TestInvalidLists(t *testing.T) {
 	t.Parallel()
 	addr := clitest.ShareServer(t)
@@ -357,21 +369,20 @@ func TestInvalidLists(t *testing.T) {
 		t.Run(tt.name, func(t *testing.T) {
 			got := clitest.Ask(t, addr, tt.args...)
 			if got.Code != cli.ExitFailed || !strings.Contains(got.Stderr, tt.want) {
-				t.Errorf(
-					"exit code %d, standard error:\n%s\nwant %q", got.Code, got.Stderr, tt.want,
-				)
+				t.Errorf("exit code = %d, stderr = %q, want ExitFailed and %q",
+					got.Code, got.Stderr, tt.want)
 			}
 		})
 	}
 	if got := clitest.Ask(
 		t, addr, "subject", "show", "anna@example.com",
 	); !strings.Contains(got.Stderr, "nothing is recorded") {
-		t.Errorf("something was written: %+v", got)
+		t.Errorf("subject show after the failed commands = %+v, want no record", got)
 	}
 }
 
-// TestImportWithoutPolicy imports lists into a tenant that waits for the restore of a backup. A
-// policy would block the restore, so each "no" has to be recorded without one.
+// TestImportWithoutPolicy imports lists into a tenant that is awaiting a restore. Applying a policy
+// would block the restore, so opt-outs must be recorded without a policy.
 func TestImportWithoutPolicy(t *testing.T) {
 	t.Parallel()
 	addr := clitest.ShareServer(t)
@@ -392,18 +403,19 @@ func TestImportWithoutPolicy(t *testing.T) {
 				waiting, "--permission", "newsletter/email"}, tt.more...)
 			got := clitest.Ask(t, addr, args...)
 			if got.Code != tt.code || !strings.Contains(got.Stderr, tt.want) {
-				t.Errorf("exit code %d, want %d and %q in\n%s", got.Code, tt.code, tt.want, got.Stderr)
+				t.Errorf("import exit code = %d, want %d and %q on stderr:\n%s",
+					got.Code, tt.code, tt.want, got.Stderr)
 			}
 		})
 	}
 	got := clitest.Must(t, addr, "subject", "show", "anna@example.com", "--tenant", waiting)
 	if !strings.Contains(got, "WITHDRAWN") {
-		t.Errorf("the record is\n%s", got)
+		t.Errorf("subject show = %q, want WITHDRAWN", got)
 	}
 }
 
-// TestImportWithoutNoticeVersion checks that a proof is complete without the version of the notice,
-// and that the import asks for the version only if the policy does.
+// TestImportWithoutNoticeVersion checks that a proof is complete without a notice version, and that
+// the import asks for the version only if the policy requires it.
 func TestImportWithoutNoticeVersion(t *testing.T) {
 	t.Parallel()
 	addr := clitest.ShareServer(t)
@@ -420,7 +432,8 @@ purposes:
 
 		asksForVersion := strings.Contains(got, "3 consents without a notice version")
 		if asksForVersion != needsVersion || strings.Contains(got, "with incomplete proof") {
-			t.Errorf("%s needs a version: %t, but the import says\n%s", permission, needsVersion, got)
+			t.Errorf("import for %s = %q, want notice version warning = %t and no proof warning",
+				permission, got, needsVersion)
 		}
 	}
 }

@@ -27,7 +27,8 @@ func startTableServer(t *testing.T) (addr string) {
 	return clitest.StartServer(t, "--policy", clitest.WriteFile(t, "policy.yaml", unclearPolicy))
 }
 
-// writeTable writes a table under a name that needs quotes. DAY stands for a recent day.
+// writeTable writes a table to a file whose name needs shell quoting. It replaces DAY with a recent
+// date.
 func writeTable(t *testing.T, table string) (path string) {
 	t.Helper()
 	day := time.Now().AddDate(0, -1, 0).Format(time.DateOnly)
@@ -36,17 +37,18 @@ func writeTable(t *testing.T, table string) (path string) {
 
 var printedCommand = regexp.MustCompile(`\n  consentd (.*)\n`)
 
-// splitPrintedCommand returns the arguments of the command in an error, as a shell splits them.
+// splitPrintedCommand extracts the suggested command from stderr and splits it into arguments using
+// the shell.
 func splitPrintedCommand(t *testing.T, stderr string) []string {
 	t.Helper()
 	match := printedCommand.FindStringSubmatch(stderr)
 	if match == nil {
-		t.Fatalf("the error has no command:\n%s", stderr)
+		t.Fatalf("stderr = %q, want a suggested command", stderr)
 	}
 
 	words, err := exec.CommandContext(t.Context(), "sh", "-c", `printf '%s\n' `+match[1]).Output()
 	if err != nil {
-		t.Fatalf("split %s: %v", match[1], err)
+		t.Fatalf("failed to split command %q: %v", match[1], err)
 	}
 	return strings.Split(strings.TrimSuffix(string(words), "\n"), "\n")
 }
@@ -59,7 +61,7 @@ func TestPrintedCommandImportsTable(t *testing.T) {
 		flags   []string
 		command string
 		note    string
-		want    map[string]string // reasons by "id permission"
+		want    map[string]string // reasons keyed by "id permission"
 	}{
 		"unknown column": {
 			table: "user_id,consent,updated_at,plan_status\n" +
@@ -164,7 +166,7 @@ func TestPrintedCommandImportsTable(t *testing.T) {
 
 			args := splitPrintedCommand(t, got.Stderr)
 			if got := clitest.Run(t, args...); got.Code != cli.ExitDone || args[0] != tt.command {
-				t.Fatalf("%q = %+v, want a successful %s", args, got, tt.command)
+				t.Fatalf("suggested command %q = %+v, want a successful %s", args, got, tt.command)
 			}
 			for question, reason := range tt.want {
 				wantReason(t, addr, question, reason)
@@ -210,12 +212,12 @@ func TestAuditRefusesOtherPurposes(t *testing.T) {
 
 	got := clitest.Ask(t, addr, append(audit, "--format", "auto")...)
 	if got.Code != cli.ExitFailed || !strings.Contains(got.Stderr, "holds other purposes") {
-		t.Errorf("audit = %+v, want exit code 1 and the column of purposes", got)
+		t.Errorf("audit = %+v, want exit code 1 and \"holds other purposes\"", got)
 	}
 	clitest.Must(t, addr, append(audit, "--format", "csv")...)
 }
 
-// TestNoNeedlessPrompts runs commands on a terminal, and types nothing.
+// TestNoNeedlessPrompts checks that these commands finish on a terminal without prompting.
 func TestNoNeedlessPrompts(t *testing.T) {
 	t.Parallel()
 	addr := clitest.StartServer(t, "--policy", clitest.WriteFile(t, "policy.yaml",
@@ -230,7 +232,7 @@ func TestNoNeedlessPrompts(t *testing.T) {
 		{"import --permission reco", "user_id,consent,plan\nu1,true,pro\n", cli.ExitFailed},
 	} {
 		s := startSession(t, addr, append(strings.Fields(tt.command), writeTable(t, tt.table))...)
-		s.typeKeys(t, "\x04") // a prompt would fail at the end of the input
+		s.typeKeys(t, "\x04") // EOF makes any prompt fail
 		code, screen := s.end(t)
 		if code != tt.want || strings.Contains(screen, "?") {
 			t.Errorf("%s of %q = exit code %d, want %d without a prompt:\n%s", tt.command,
@@ -239,9 +241,9 @@ func TestNoNeedlessPrompts(t *testing.T) {
 	}
 }
 
-// TestPrintedCommandDecidesNothingUnknown has tables in which only the user knows whether u1 may be
-// allowed. Their commands have to fail if they are copied unchanged.
-func TestPrintedCommandDecidesNothingUnknown(t *testing.T) {
+// TestPrintedCommandFailsForAmbiguousTable uses ambiguous tables, where only the user knows whether
+// u1 should be allowed. The suggested commands must fail if run without editing.
+func TestPrintedCommandFailsForAmbiguousTable(t *testing.T) {
 	testlong.Skip(t)
 	t.Parallel()
 	addr := startTableServer(t)
@@ -283,13 +285,13 @@ func TestPrintedCommandDecidesNothingUnknown(t *testing.T) {
 		}
 		copied := clitest.Ask(t, addr, splitPrintedCommand(t, refused.Stderr)...)
 		if copied.Code == cli.ExitDone {
-			t.Errorf("the command in this error succeeds:\n%s", refused.Stderr)
+			t.Errorf("suggested command succeeded unedited, want it to fail:\n%s", refused.Stderr)
 		}
 	}
 	wantReason(t, addr, "u1 reco", "NO_CONSENT")
 }
 
-// TestNewsletterWithTags has a tag that is also a purpose.
+// TestNewsletterWithTags imports a newsletter list in which a tag has the same name as a purpose.
 func TestNewsletterWithTags(t *testing.T) {
 	t.Parallel()
 	addr := clitest.StartServer(t, "--policy", clitest.WriteFile(t, "policy.yaml",

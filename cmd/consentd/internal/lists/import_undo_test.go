@@ -13,8 +13,8 @@ import (
 	"github.com/consentd/consentd/lists/importer"
 )
 
-// TestUndoImport imports a list as withdrawn by mistake, undoes that, and imports it with the right
-// meaning. A "no" that was also recorded elsewhere stays.
+// TestUndoImport imports a list as withdrawn by mistake, undoes the import, and imports the list
+// again. Opt-outs that were also recorded separately must survive the undo.
 func TestUndoImport(t *testing.T) {
 	t.Parallel()
 	addr := clitest.ShareServer(t)
@@ -33,13 +33,13 @@ func TestUndoImport(t *testing.T) {
 		"--map", "subject=Email", "-o", "json"}
 	first := clitest.Decode[ImportOutput](t, clitest.Must(t, addr, wrong...))
 	if first.Number == 0 || first.Written+first.Unchanged+first.Superseded != 4 {
-		t.Fatalf("%+v", first)
+		t.Fatalf("import = %+v, want an import number and 4 accepted rows", first)
 	}
 	other := clitest.WriteFile(t, "other.csv", "Email\nberta@example.com\n")
 	clitest.Must(t, addr, "import", other, "--permission", permission, "--all-rows", "withdrawn")
 	clitest.Must(t, addr, "record", "withdraw", "carla@example.com", permission)
 	if allowed("anna") || allowed("berta") {
-		t.Fatal("who is withdrawn is allowed")
+		t.Fatal("anna or berta is allowed after the withdrawal, want both denied")
 	}
 
 	number := fmt.Sprint(first.Number)
@@ -49,31 +49,32 @@ func TestUndoImport(t *testing.T) {
 		"berta@example.com (list.csv:3)", "carla@example.com (list.csv:4)",
 	} {
 		if !strings.Contains(text, want) {
-			t.Errorf("%q is missing in\n%s", want, text)
+			t.Errorf("import --undo = %q, want it to contain %q", text, want)
 		}
 	}
 	for name, want := range map[string]bool{
 		"anna": true, "berta": false, "carla": false, "dora": true,
 	} {
 		if got := allowed(name); got != want {
-			t.Errorf("%s is allowed: %t, want %t", name, got, want)
+			t.Errorf("allowed(%s) = %t, want %t", name, got, want)
 		}
 	}
 	again := clitest.Decode[undo.Output](t, clitest.Must(t, addr, "import", "--undo", number, "-o",
 		"json"))
 	want := undo.Output{Number: first.Number, Complete: true, Later: []importer.LaterRow{}}
 	if diff := cmp.Diff(want, again); diff != "" {
-		t.Errorf("undone again (-want +got):\n%s", diff)
+		t.Errorf("second undo mismatch (-want +got):\n%s", diff)
 	}
 	if second := clitest.Decode[ImportOutput](t, clitest.Must(t, addr,
 		wrong...)); second.Written == 0 ||
 		second.Number == first.Number || allowed("anna") {
-		t.Errorf("what was undone doesn't count again: %+v", second)
+		t.Errorf("reimport after the undo = %+v, want a new import number, rows written and "+
+			"anna denied", second)
 	}
 }
 
-// TestUndoWithAnotherList undoes an import with lists that aren't its own. Nobody is named then,
-// and the numbers of the rows still say where to look.
+// TestUndoWithAnotherList undoes an import using a list that differs from the original. The output
+// must then identify rows by number only, without ids.
 func TestUndoWithAnotherList(t *testing.T) {
 	t.Parallel()
 	addr := clitest.ShareServer(t)
@@ -97,21 +98,22 @@ func TestUndoWithAnotherList(t *testing.T) {
 				"--undo", fmt.Sprint(imported.Number))...)
 			if got.Code != cli.ExitFailed ||
 				!strings.Contains(got.Stderr, "differ from the original import") {
-				t.Errorf("%+v", got)
+				t.Errorf("import --undo with a different list = %+v, want a list mismatch error",
+					got)
 			}
 			want := []importer.LaterRow{{Row: 2}}
 			if diff := cmp.Diff(want, clitest.Decode[undo.Output](t, got.Stdout).Later); diff != "" {
-				t.Errorf("later events (-want +got):\n%s", diff)
+				t.Errorf("rows with later events mismatch (-want +got):\n%s", diff)
 			}
 		})
 	}
 	got := clitest.Ask(t, addr, "import", "--undo", "12", "--dry-run")
 	if got.Code != cli.ExitUsage {
-		t.Errorf("an undo on trial: %+v", got)
+		t.Errorf("import --undo --dry-run = %+v, want a usage error", got)
 	}
 }
 
-// TestUndoUnknownImport checks the messages for what can't be undone.
+// TestUndoUnknownImport checks the errors for imports that can't be undone.
 func TestUndoUnknownImport(t *testing.T) {
 	t.Parallel()
 	addr := clitest.ShareServer(t)
@@ -124,7 +126,8 @@ func TestUndoUnknownImport(t *testing.T) {
 	} {
 		got := clitest.Ask(t, addr, "import", "--undo", number)
 		if got.Code != want.code || !strings.Contains(got.Stderr, want.text) {
-			t.Errorf("--undo %s: %+v", number, got)
+			t.Errorf("import --undo %s = %+v, want exit code %d and %q",
+				number, got, want.code, want.text)
 		}
 	}
 }

@@ -12,7 +12,7 @@ import (
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
-// samplingServer answers a policy with an estimate.
+// samplingServer responds to PutPolicy with a sampled estimate.
 type samplingServer struct {
 	consentv1.UnimplementedPolicyServiceServer
 	reply *consentv1.PutPolicyResponse
@@ -65,18 +65,18 @@ func TestEstimatesAreLabeled(t *testing.T) {
 			got := clitest.Ask(t, addr, "policy", "apply", clitest.ShopPolicy, "--dry-run")
 			for _, text := range tt.want {
 				if !strings.Contains(got.Stdout+got.Stderr, text) {
-					t.Errorf("%q isn't in %+v", text, got)
+					t.Errorf("policy apply --dry-run = %+v, want it to contain %q", got, text)
 				}
 			}
 			json := clitest.Must(t, addr, "policy", "apply", clitest.ShopPolicy, "-o", "json")
 			if !strings.Contains(json, `"may_miss": 11`) {
-				t.Errorf("no estimate in\n%s", json)
+				t.Errorf("policy apply -o json = %s, want an estimate with may_miss = 11", json)
 			}
 		})
 	}
 }
 
-// pagedTenant has three pages with 10 ids each.
+// pagedTenant is a fake server that removes a tenant in three pages of 10 ids.
 type pagedTenant struct {
 	consentv1.UnimplementedClusterServiceServer
 	counted       *atomic.Int32
@@ -119,10 +119,10 @@ func TestRemoveLargeTenant(t *testing.T) {
 
 			got := clitest.Ask(t, addr, append([]string{"tenant", "remove", "old"}, tt.flags...)...)
 			if !strings.Contains(got.Stdout+got.Stderr, tt.want) {
-				t.Errorf("%q isn't in %+v", tt.want, got)
+				t.Errorf("tenant remove = %+v, want it to contain %q", got, tt.want)
 			}
 			if counted := server.counted.Load(); counted != tt.wantCounted {
-				t.Errorf("%d pages were counted first, want %d", counted, tt.wantCounted)
+				t.Errorf("got %d validate-only requests, want %d", counted, tt.wantCounted)
 			}
 		})
 	}

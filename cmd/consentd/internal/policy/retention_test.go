@@ -44,7 +44,7 @@ func (a adsTenant) apply(document string, flags ...string) clitest.Result {
 	return a.ask(append([]string{"policy", "apply", file}, flags...)...)
 }
 
-// waitAnswer waits until the output of a check has a text.
+// waitAnswer polls a check until its output contains text.
 func (a adsTenant) waitAnswer(subject, permission, text string) clitest.Result {
 	a.t.Helper()
 	var got clitest.Result
@@ -59,7 +59,8 @@ func checkOutput(t *testing.T, got clitest.Result, code int, texts ...string) {
 	t.Helper()
 	for _, text := range texts {
 		if got.Code != code || !strings.Contains(got.Stdout+got.Stderr, text) {
-			t.Errorf("%+v, want exit code %d and %q", got, code, text)
+			t.Errorf("command result = %+v, want exit code %d and output containing %q",
+				got, code, text)
 		}
 	}
 }
@@ -70,7 +71,7 @@ func TestApplyWithForgetAfter(t *testing.T) {
 	t.Parallel()
 	ads := adsTenant{t, clitest.StartServer(t)}
 	if got := ads.apply(keepingPolicy, "-o", "json"); strings.Contains(got.Stdout, "retention") {
-		t.Errorf("without the key: %+v", got)
+		t.Errorf("policy apply without forget_after = %+v, want no retention output", got)
 	}
 	grant := func(subject string, flags ...string) clitest.Result {
 		args := append([]string{"record", "grant", subject, "ads"}, clitest.ProofArgs...)
@@ -101,7 +102,8 @@ func TestApplyWithForgetAfter(t *testing.T) {
 	checkOutput(t, ads.apply(endless), cli.ExitFailed, "needs expires_after")
 }
 
-// TestSidecarFollowsDeletionAndPurge uses stats, which is allowed for an id without a record.
+// TestSidecarFollowsDeletionAndPurge checks that a sidecar observes deletions and tenant purges. It
+// uses the stats purpose, which is allowed for an id without a record.
 func TestSidecarFollowsDeletionAndPurge(t *testing.T) {
 	t.Parallel()
 	ads := adsTenant{t, clitest.StartServer(t)}
@@ -120,12 +122,12 @@ func TestSidecarFollowsDeletionAndPurge(t *testing.T) {
 	testwait.For(t, "the sidecar to fail closed", func() bool {
 		got := sidecar.ask("check", "bert", "stats")
 		if got.Code == cli.ExitDone {
-			t.Fatalf("an objection is lost: %+v", got)
+			t.Fatalf("check of an objector after the purge = %+v, want a denial or an error", got)
 		}
 		return got.Code != cli.ExitDenied
 	})
 
-	// The names of the new tenant have other numbers.
+	// The extra purpose gives the recreated tenant different name ids.
 	ads.apply(strings.Replace(keepingPolicy, "  stats:", "  new: {bases: [consent]}\n  stats:", 1))
 	ads.must("record", "object", "anna", "stats")
 	sidecar.waitAnswer("anna", "stats", "OBJECTED")
@@ -153,7 +155,7 @@ func TestTenantRemovePurge(t *testing.T) {
 		"Tenant old has 2 ids", "opt-outs", "add --yes")
 	erased := as("app", "tenant", "remove", "old", "--yes", "-o", "json")
 	if erased.Code != cli.ExitDone || strings.Contains(erased.Stdout, "purged") {
-		t.Errorf("without the flag: %+v", erased)
+		t.Errorf("tenant remove without --purge = %+v, want success without a purge", erased)
 	}
 
 	type output struct {
@@ -163,7 +165,7 @@ func TestTenantRemovePurge(t *testing.T) {
 	}
 	purged := as("olga", "tenant", "remove", "old", "--purge", "--yes", "-o", "json")
 	if got := clitest.Decode[output](t, purged.Stdout); got != (output{"old", 2, true}) {
-		t.Errorf("%+v", purged)
+		t.Errorf("tenant remove --purge = %+v, want 2 subjects of tenant \"old\" purged", purged)
 	}
 	checkOutput(t, as("olga", "tenant", "remove", "old", "--purge", "--yes"), cli.ExitFailed,
 		`unknown tenant "old"`)

@@ -22,20 +22,20 @@ import (
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
-// The tables of this file are written by hand, and take nothing from the keys of a policy. So a
-// policy that loses a key fails the tests.
+// The expectations in this file are handwritten rather than derived from the policies, so removing
+// a key from a policy fails the tests.
 
-// useKind is what a permission is for. Values can be combined to a set.
+// useKind is a bit set that classifies how a permission uses data.
 type useKind uint8
 
 const (
-	profiling   useKind = 1 << iota // ads and recommendations by a profile, on consent
-	profilingUS                     // ads by a profile until the person opts out, without the device
-	measurement                     // of ads: reads the device, and passes data on
-	statistics                      // only reads the device
+	profiling   useKind = 1 << iota // consent-based personalized ads and recommendations
+	profilingUS                     // opt-out personalized ads, no device access
+	measurement                     // ad measurement: device access and data sharing
+	statistics                      // device access only
 	newsletter
 	contract
-	bookkeeping // storage that a law demands
+	bookkeeping // legally required storage
 
 	readsDevice = profiling | measurement | statistics
 	advertises  = profiling | profilingUS | newsletter
@@ -46,12 +46,13 @@ const (
 // shippedPolicy is a policy that users copy or start with.
 type shippedPolicy struct {
 	name     string
-	template string // flags of policy template
-	example  string // folder in examples; with neither, it is the policy of serve --dev
+	template string // flags for "consentd policy template"
+	example  string // directory in examples; if both are empty, the serve --dev policy
 
-	// The names as printed are those of commit 216d0fa3. Programs use them, so they never change.
+	// printed lists the permission names as of commit 216d0fa3. Applications depend on them, so
+	// they must not change.
 	printed     map[string]useKind
-	uncommented map[string]useKind // nil for the same
+	uncommented map[string]useKind // nil if the same as printed
 }
 
 var shippedPolicies = []shippedPolicy{
@@ -118,7 +119,7 @@ var shippedPolicies = []shippedPolicy{
 	},
 }
 
-// recordedOptOuts are the arguments of consentd record, with the uses that each denies. All other
+// recordedOptOuts lists "consentd record" arguments and the uses that each must deny. All other
 // uses stay allowed.
 var recordedOptOuts = []struct {
 	name, args string
@@ -133,13 +134,14 @@ var recordedOptOuts = []struct {
 	{"restrict", "restrict SUBJECT", optional | contract},
 	{"erase", "erase SUBJECT", optional | contract},
 
-	// A recorded refusal in Europe also denies the channel for the US.
+	// A recorded TCF refusal from Europe also denies the US channel.
 	{"reject all", "signal SUBJECT --tc-string REJECT_ALL", readsDevice | profilingUS},
 	{"GPC", "signal SUBJECT --gpc", sharesData},
 	{"do not sell", "signal SUBJECT --gpp " + testtcf.DoNotSell + " --gpp-sid 8", sharesData},
 }
 
-// refusingSignal is a signal in a check, with the uses that it denies. All other uses stay allowed.
+// refusingSignal is an opt-out signal sent with a check, and the uses that it must deny. All other
+// uses stay allowed.
 type refusingSignal struct {
 	name    string
 	signals *consentv1.Signals
@@ -158,8 +160,8 @@ func refusingSignals(now time.Time) []refusingSignal {
 	}
 }
 
-// TestShippedPolicies tries each opt-out and each refusing signal against each permission of each
-// shipped policy, as printed and with all optional lines.
+// TestShippedPolicies tests every recorded opt-out and opt-out signal against every permission of
+// every shipped policy, both as printed and with all optional lines uncommented.
 func TestShippedPolicies(t *testing.T) {
 	testlong.Skip(t)
 	t.Parallel()
@@ -191,7 +193,7 @@ func testPolicy(t *testing.T, tn *tenant, kinds map[string]useKind) {
 	t.Helper()
 	permissions := slices.Sorted(maps.Keys(kinds))
 	if diff := cmp.Diff(permissions, tn.permissions); diff != "" {
-		t.Fatalf("the table has other permissions than the policy (-table +policy):\n%s", diff)
+		t.Fatalf("policy permissions mismatch (-want +got):\n%s", diff)
 	}
 
 	var inPolicy useKind
@@ -215,15 +217,16 @@ func testRecordedOptOuts(t *testing.T, tn *tenant, permission string, kind, inPo
 		args := strings.NewReplacer("SUBJECT", subject, "PERMISSION", permission,
 			"REJECT_ALL", testtcf.RejectAll(time.Now()).String()).Replace(tt.args)
 
-		// A signal that no permission of the policy can use is an error, so that nobody trusts it.
+		// Recording a signal that no permission uses is an error, so that callers don't assume that
+		// it took effect.
 		isUnusable := strings.HasPrefix(args, "signal") && tt.denies&inPolicy == 0
 		if got := tn.run(t, "record "+args); (got.Code != cli.ExitDone) != isUnusable {
-			t.Errorf("record %s: %+v, want an error: %t", args, got, isUnusable)
+			t.Errorf("record %s = %+v, want error = %t", args, got, isUnusable)
 		}
 
 		answer := tn.check(t, subject, permission, nil)
 		if want := tt.denies&kind == 0; isAllowed(answer) != want {
-			t.Errorf("after %q: %v, want allowed: %t", tt.name, answer, want)
+			t.Errorf("Check() after %q = %v, want allowed = %t", tt.name, answer, want)
 		}
 	}
 }
@@ -235,16 +238,17 @@ func testRefusingSignals(t *testing.T, tn *tenant, permission string, kind useKi
 	for _, tt := range refusingSignals(time.Now()) {
 		answer := tn.check(t, subject, permission, tt.signals)
 		if want := tt.denies&kind == 0; isAllowed(answer) != want {
-			t.Errorf("with %q: %v, want allowed: %t", tt.name, answer, want)
+			t.Errorf("Check() with signal %q = %v, want allowed = %t", tt.name, answer, want)
 		}
 		if isAllowed(answer) && len(answer.GetIgnoredSignals()) == 0 {
-			t.Errorf("with %q: %v, want the signal among the ignored ones", tt.name, answer)
+			t.Errorf("Check() with signal %q = %v, want the signal in ignored_signals",
+				tt.name, answer)
 		}
 	}
 }
 
-// testEndOfConsent checks that a consent ends after 13 months at the latest if the permission reads
-// the device. A consent to a newsletter doesn't end.
+// testEndOfConsent checks that consent expires within 13 months if the permission accesses the
+// device. Newsletter consent doesn't expire.
 func testEndOfConsent(t *testing.T, tn *tenant, permission string, kind useKind) {
 	t.Helper()
 	subject := tn.newPerson(t, permission, kind, time.Now().AddDate(0, -13, -7))
@@ -252,18 +256,19 @@ func testEndOfConsent(t *testing.T, tn *tenant, permission string, kind useKind)
 
 	hasEnded := answer.GetReason() == consentv1.Reason_REASON_EXPIRED
 	if want := kind&readsDevice != 0; hasEnded != want || isAllowed(answer) == want {
-		t.Errorf("after 13 months: %v, want expired: %t", answer, want)
+		t.Errorf("Check() after 13 months = %v, want expired = %t", answer, want)
 	}
 }
 
-// TestAdsPresetForEuropeAndUS follows visitors through the preset with all optional lines.
+// TestAdsPresetForEuropeAndUS checks EU and US decisions for several visitors under the ads preset,
+// with all optional lines uncommented.
 func TestAdsPresetForEuropeAndUS(t *testing.T) {
 	t.Parallel()
 	const eu, us = "ad_personalization/eu", "ad_personalization/us"
 	const texan = " --gpp " + testtcf.TexasNoOptOut + " --gpp-sid 16"
 	accepts := " --tc-string " + testtcf.AcceptAll(time.Now()).String()
 
-	// Dora opts out while the permission has its old name.
+	// Dora opts out before the permission is split into EU and US channels.
 	printed := clitest.Run(t, "policy", "template", "--for", "ads").Stdout
 	tn := newTenant(t, startDevServer(t), "ads", printed)
 	tn.must(t, "record withdraw dora ad_personalization")
@@ -279,14 +284,14 @@ func TestAdsPresetForEuropeAndUS(t *testing.T) {
 		for _, question := range []string{eu + accepts, us + texan} {
 			got := tn.run(t, "check --fully-consistent "+subject+" "+question)
 			if got.Code != want {
-				t.Errorf("%s %s: %+v, want exit code %d", subject, question, got, want)
+				t.Errorf("check %s %s = %+v, want exit code %d", subject, question, got, want)
 			}
 		}
 	}
 }
 
-// TestPartlyUncommentedPolicies uncomments the lines that each comment of a policy names, and no
-// others.
+// TestPartlyUncommentedPolicies checks that each documented group of optional lines can be
+// uncommented independently.
 func TestPartlyUncommentedPolicies(t *testing.T) {
 	t.Parallel()
 	addr := startDevServer(t)
@@ -307,7 +312,7 @@ func TestPartlyUncommentedPolicies(t *testing.T) {
 
 				document := regexp.MustCompile(tt.lines).ReplaceAllStringFunc(printed, uncomment)
 				if document == printed {
-					t.Fatal("the policy doesn't offer these lines")
+					t.Fatalf("the policy has no commented-out lines matching %q", tt.lines)
 				}
 
 				want := shipped.printed
@@ -316,14 +321,14 @@ func TestPartlyUncommentedPolicies(t *testing.T) {
 				}
 				diff := cmp.Diff(slices.Sorted(maps.Keys(want)), validPermissions(t, document))
 				if diff != "" {
-					t.Errorf("permissions (-want +got):\n%s", diff)
+					t.Errorf("permissions mismatch (-want +got):\n%s", diff)
 				}
 			})
 		}
 	}
 }
 
-// TestEveryPolicyIsInTheTable fails for a new preset or example until shippedPolicies has it.
+// TestEveryPolicyIsInTheTable checks that shippedPolicies lists every preset and example.
 func TestEveryPolicyIsInTheTable(t *testing.T) {
 	var listed []string
 	for _, shipped := range shippedPolicies {
@@ -339,7 +344,7 @@ func TestEveryPolicyIsInTheTable(t *testing.T) {
 	}
 
 	if missing := cli.Without(all, listed); len(missing) > 0 {
-		t.Errorf("shippedPolicies lacks %q", missing)
+		t.Errorf("shippedPolicies is missing entries for %q", missing)
 	}
 }
 
@@ -347,7 +352,8 @@ func examplePath(name string) string {
 	return filepath.Join("..", "..", "..", "..", "examples", name, "policy.yaml")
 }
 
-// document returns the policy as users get it. The address is that of serve --dev.
+// document returns the policy text as shipped to users. addr is the address of a serve --dev
+// server.
 func (s *shippedPolicy) document(t *testing.T, addr string) string {
 	t.Helper()
 	switch {
@@ -371,10 +377,10 @@ func validPermissions(t *testing.T, document string) (names []string) {
 	t.Helper()
 	policy, err := consent.ParsePolicy([]byte(document))
 	if err != nil {
-		t.Fatalf("%v\n%s", err, document)
+		t.Fatalf("ParsePolicy(): %v\n%s", err, document)
 	}
 	if warnings := slices.Concat(policy.Warnings, policy.Undecided); len(warnings) > 0 {
-		t.Errorf("warnings: %v", warnings)
+		t.Errorf("ParsePolicy() warnings = %v, want none", warnings)
 	}
 
 	for i := range policy.Permissions {
@@ -389,22 +395,23 @@ func startDevServer(t *testing.T) (addr string) {
 	t.Helper()
 	addr = "unix://" + filepath.Join(clitest.ShortDir(t), "dev.sock")
 
-	// Many tests share the processors, and late answers would fail.
+	// Parallel tests compete for CPU, so use a long staleness bound to avoid spurious failures.
 	server := clitest.LaunchServer(addr, "--dev", "--log-level", "info", "--max-staleness", "1m")
 	server.StopAfter(t).Log.WaitReady(t)
 	return addr
 }
 
-// newestNotice is the highest version of a notice in a shipped policy.
+// newestNotice is the highest notice version in any shipped policy.
 const newestNotice = 3
 
-// tenant is a tenant with one policy. Consents and checks use gRPC, which is faster than commands.
+// tenant is a test tenant with one policy. Consents and checks use gRPC, which is faster than the
+// CLI.
 type tenant struct {
 	addr, name  string
 	permissions []string // sorted
 	records     consentv1.RecordServiceClient
 	checks      consentv1.PermissionServiceClient
-	people      int // how many newPerson has made
+	people      int // number of ids created by newPerson
 }
 
 func newTenant(t *testing.T, addr, name, document string) *tenant {
@@ -430,8 +437,8 @@ func (tn *tenant) must(t *testing.T, command string) {
 	clitest.Must(t, tn.addr, append(strings.Fields(command), "--tenant", tn.name)...)
 }
 
-// newPerson returns the id of a new customer with a contract, who consented to the permission at a
-// time if its kind asks for consent.
+// newPerson creates a customer with a contract and returns the id. If kind requires consent, it
+// also records a confirmed consent at the given time.
 func (tn *tenant) newPerson(t *testing.T, permission string, kind useKind, at time.Time) string {
 	t.Helper()
 	tn.people++
@@ -474,7 +481,7 @@ func (tn *tenant) newAllowedPerson(t *testing.T, permission string, kind useKind
 	subject := tn.newPerson(t, permission, kind, time.Now().AddDate(0, 0, -2))
 
 	if answer := tn.check(t, subject, permission, nil); !isAllowed(answer) {
-		t.Fatalf("before any opt-out: %v, want ALLOW", answer)
+		t.Fatalf("Check() before any opt-out = %v, want ALLOW", answer)
 	}
 	return subject
 }
@@ -495,7 +502,7 @@ func (tn *tenant) check(
 
 	answer := reply.GetResults()[0].GetAnswer()
 	if answer == nil {
-		t.Fatalf("no answer: %v", reply)
+		t.Fatalf("Check() = %v, want an answer", reply)
 	}
 	return answer
 }

@@ -12,11 +12,11 @@ import (
 	"github.com/consentd/consentd/internal/test/clitest"
 )
 
-// unfilled matches the # of settings that a template leaves to the reader.
+// unfilled matches the # of a template's commented-out optional settings.
 var unfilled = regexp.MustCompile(`(?m)^( *)#(\S)`)
 
-// templateFor returns the policy for some countries, with all settings filled in if filled is true.
-// It fails if there is any warning.
+// templateFor returns the parsed policy template for the given countries. If filled is true, all
+// optional settings are uncommented. Any warning fails the test.
 func templateFor(t *testing.T, filled bool, countries ...string) *consent.Policy {
 	t.Helper()
 	document := clitest.Run(t, "policy", "template", "--country",
@@ -26,10 +26,10 @@ func templateFor(t *testing.T, filled bool, countries ...string) *consent.Policy
 	}
 	policy, err := consent.ParsePolicy([]byte(document))
 	if err != nil {
-		t.Fatalf("%v: %v\n%s", countries, err, document)
+		t.Fatalf("ParsePolicy(template for %v): %v\n%s", countries, err, document)
 	}
 	if warnings := slices.Concat(policy.Warnings, policy.Undecided); len(warnings) > 0 {
-		t.Errorf("%v: %v", countries, warnings)
+		t.Errorf("ParsePolicy(template for %v) warnings = %v, want none", countries, warnings)
 	}
 	return policy
 }
@@ -43,12 +43,12 @@ func TestTemplatesAreValid(t *testing.T) {
 		templateFor(t, filled, all...)
 	}
 	if len(all) != 32 {
-		t.Errorf("there are %d countries, want the EEA's 30, GB and CH", len(all))
+		t.Errorf("got %d countries, want 32 (30 in the EEA, GB and CH)", len(all))
 	}
 }
 
-// TestTemplateNamesItsSources checks that each line of each country names an article of a law, or
-// that none was checked, and that the comment above it says how sure this is.
+// TestTemplateNamesItsSources checks that every country rule cites a legal provision or states that
+// none was checked, and that its comment gives the review status.
 func TestTemplateNamesItsSources(t *testing.T) {
 	line := regexp.MustCompile(`((?:\n +#.*)+)\n +((?:email|sms|phone|post): [^}]*)`)
 	howSure := regexp.MustCompile(`Checked against the law on \d+ \w+ \d{4}|not checked against|n't checked`)
@@ -56,11 +56,12 @@ func TestTemplateNamesItsSources(t *testing.T) {
 	for country, law := range countryLaws() {
 		found := line.FindAllStringSubmatch("\n"+law.Lines, -1)
 		if len(found) != 4 {
-			t.Errorf("%s has %d lines, want 4", country, len(found))
+			t.Errorf("template for %s has %d channel rules, want 4", country, len(found))
 		}
 		for _, match := range found {
 			if !howSure.MatchString(match[1]) || !source.MatchString(match[2]) {
-				t.Errorf("%s: say which law this is, and how sure:%s\n%s", country, match[1], match[2])
+				t.Errorf("rule for %s is missing its legal source or review status:%s\n%s",
+					country, match[1], match[2])
 			}
 		}
 	}
@@ -68,9 +69,10 @@ func TestTemplateNamesItsSources(t *testing.T) {
 
 const everybody = "stranger, company"
 
-// checkedLines are the lines that somebody checked against the law, with their sources. They say
-// who may get the newsletter without consent, and who may not. A customer bought something, and a
-// company is one by record and question. "ES stranger" is a stranger in Spain.
+// checkedLines lists the country rules that were verified against the law, with their sources and
+// the recipients who may or may not get the newsletter without consent. A "customer" has made a
+// purchase. A "company" is marked as a business in both the record and the request. A prefix
+// overrides the country: "ES stranger" is a non-customer in Spain.
 var checkedLines = []struct{ line, source, allowed, denied string }{
 	{"DE email", "Sec. 7(3) UWG", "customer, company customer", "stranger, company, PL customer"},
 	{"DE phone", "Sec. 7(2) no. 1 UWG", "company", "stranger, customer, AT company"},
@@ -105,8 +107,8 @@ var checkedLines = []struct{ line, source, allowed, denied string }{
 	{"CH post", "Art. 30 DSG (CH)", everybody, "ES stranger, LI stranger"},
 }
 
-// TestTemplateAllowsCheckedLines decides all cases, and checks that no line of any country allows
-// anything else.
+// TestTemplateAllowsCheckedLines evaluates every case in checkedLines, and checks that no country
+// rule allows anything else.
 func TestTemplateAllowsCheckedLines(t *testing.T) {
 	policy := templateFor(t, true, slices.Sorted(maps.Keys(countryLaws()))...)
 	checked := map[string]bool{}
@@ -114,12 +116,12 @@ func TestTemplateAllowsCheckedLines(t *testing.T) {
 		country, channel, _ := strings.Cut(tt.line, " ")
 		line := policy.Permission("newsletter/" + channel).MarketingLaw[[2]byte([]byte(country))]
 		if line.Source != tt.source {
-			t.Errorf("%s rests on %s, and %s was checked", tt.line, line.Source, tt.source)
+			t.Errorf("source of rule %s = %q, want %q", tt.line, line.Source, tt.source)
 		}
 		for _, who := range strings.Split(tt.allowed, ", ") {
 			d := decideFor(t, policy, country, channel, who)
 			if !d.Allowed {
-				t.Errorf("%s, %s: %v, want ALLOW", tt.line, who, d.Reason)
+				t.Errorf("Decide(%s, %s) = DENY %v, want ALLOW", tt.line, who, d.Reason)
 			}
 			checked[lineCase(country, channel, strings.Contains(who, "company"), d.Basis)] = true
 		}
@@ -129,7 +131,7 @@ func TestTemplateAllowsCheckedLines(t *testing.T) {
 				in, rest = country, who
 			}
 			if d := decideFor(t, policy, in, channel, rest); d.Allowed {
-				t.Errorf("%s, %s: allowed on %v, want DENY", tt.line, who, d.Basis)
+				t.Errorf("Decide(%s, %s) = ALLOW with basis %v, want DENY", tt.line, who, d.Basis)
 			}
 		}
 	}
@@ -139,7 +141,7 @@ func TestTemplateAllowsCheckedLines(t *testing.T) {
 				for b := consent.BasisExistingCustomer; b <= consent.BasisPublicTask; b++ {
 					what := lineCase(string(country[:]), permission.Channel, i == 1, b)
 					if country != [2]byte{} && bases>>b&1 != 0 && !checked[what] {
-						t.Errorf("%s is allowed, and isn't in checkedLines", what)
+						t.Errorf("the template allows %q, which isn't listed in checkedLines", what)
 					}
 				}
 			}
@@ -155,7 +157,7 @@ func lineCase(country, channel string, isCompany bool, b consent.Basis) string {
 	return strings.Join([]string{country, channel, who, b.String()}, " ")
 }
 
-// decideFor decides the newsletter over a channel for somebody who never consented.
+// decideFor returns the newsletter decision on a channel for a person who never consented.
 func decideFor(
 	t *testing.T, policy *consent.Policy, country, channel, who string,
 ) consent.Decision {
@@ -180,23 +182,24 @@ func decideFor(
 	return consent.Decide(bound.Permission("newsletter/"+channel), record, question, now)
 }
 
-// TestTemplateCountries covers the countries that a command line may name.
+// TestTemplateCountries checks the --country and --default flags of policy template.
 func TestTemplateCountries(t *testing.T) {
 	got := clitest.Run(t, "policy", "template", "--country", "uk, de", "--default", "DE").Stdout
 	if several := clitest.Run(t, "policy", "template", "--country",
 		"DE,PL").Stdout; !strings.Contains(
 		several, "\n  #default: DE\n") {
-		t.Errorf("people without a country get a law:\n%s", several)
+		t.Errorf("template for DE,PL = %s, want the default country commented out", several)
 	}
 	for _, want := range []string{"\n    GB: # United Kingdom\n", "\n  default: DE #"} {
 		if !strings.Contains(got, want) {
-			t.Errorf("%q is missing:\n%s", want, got)
+			t.Errorf("policy template output doesn't contain %q:\n%s", want, got)
 		}
 	}
 	printed := clitest.Decode[struct{ Document string }](t, clitest.Run(t, "policy", "template",
 		"--country", "GB,DE", "--default", "DE", "-o", "json").Stdout)
 	if printed.Document != got {
-		t.Errorf("as JSON it is\n%s", printed.Document)
+		t.Errorf("policy template -o json document = %s, want the same as the text output",
+			printed.Document)
 	}
 	for want, args := range map[string][]string{
 		"missing --country":                               {},
@@ -208,21 +211,22 @@ func TestTemplateCountries(t *testing.T) {
 	} {
 		got := clitest.Run(t, append([]string{"policy", "template"}, args...)...)
 		if got.Code != cli.ExitUsage || got.Stdout != "" || !strings.Contains(got.Stderr, want) {
-			t.Errorf("%v: %+v, want %q", args, got, want)
+			t.Errorf("policy template %v = %+v, want a usage error containing %q", args, got, want)
 		}
 	}
 }
 
-// TestPresets checks that the presets allow nobody who hasn't agreed, and everybody who has.
+// TestPresets checks that every preset permission is denied by default, and allowed after a consent
+// or contract is recorded.
 func TestPresets(t *testing.T) {
 	for _, name := range presetNames {
 		document := clitest.Run(t, "policy", "template", "--for", name).Stdout
 		policy, err := consent.ParsePolicy([]byte(document))
 		if err != nil {
-			t.Fatalf("%s: %v\n%s", name, err, document)
+			t.Fatalf("ParsePolicy(preset %s): %v\n%s", name, err, document)
 		}
 		if warnings := slices.Concat(policy.Warnings, policy.Undecided); len(warnings) > 0 {
-			t.Errorf("%s: %v", name, warnings)
+			t.Errorf("ParsePolicy(preset %s) warnings = %v, want none", name, warnings)
 		}
 		bound, names, err := policy.Bind(1, nil)
 		if err != nil {
@@ -251,7 +255,8 @@ func TestPresets(t *testing.T) {
 			for _, history := range [][]consent.Event{nil, agreed} {
 				d := consent.Decide(p, consent.FoldHistory(history, folding), consent.Question{}, now)
 				if d.Allowed != (history != nil) {
-					t.Errorf("%s: %s is %+v after %v", name, p.Name, d, history)
+					t.Errorf("preset %s: Decide(%s) = %+v with history %v, want allowed = %t",
+						name, p.Name, d, history, history != nil)
 				}
 			}
 		}

@@ -11,7 +11,8 @@ import (
 
 func TestMain(m *testing.M) { clitest.Main(m, root.Main, root.Run) }
 
-// TestTenantRemove removes a tenant after confirmation. Its denials remain in effect.
+// TestTenantRemove checks that removing a tenant requires confirmation, and that its blocking
+// events remain in effect.
 func TestTenantRemove(t *testing.T) {
 	t.Parallel()
 	addr := clitest.StartServer(t)
@@ -37,43 +38,43 @@ func TestTenantRemove(t *testing.T) {
 	remove := []string{"tenant", "remove", "old", "--addr", addr}
 	if got := clitest.Run(t, remove...); got.Code != cli.ExitUsage ||
 		!strings.Contains(got.Stderr, "add --yes") {
-		t.Errorf("unconfirmed: %+v", got)
+		t.Errorf("tenant remove without --yes = %+v, want a usage error", got)
 	}
 	got := clitest.Run(t, append(remove, "--yes", "-o", "json")...)
 	for _, kept := range []string{"has 2 ids with 2 events", "  1 blocking event, ",
 		"  1 proof of consent to marketing by phone"} {
 		if !strings.Contains(got.Stderr, kept) {
-			t.Errorf("%q isn't in\n%s", kept, got.Stderr)
+			t.Errorf("tenant remove stderr = %q, want it to contain %q", got.Stderr, kept)
 		}
 	}
 	if out := clitest.Decode[struct {
 		Subjects      int
 		EvidenceUntil *string `json:"evidence_until"`
 	}](t, got.Stdout); got.Code != cli.ExitDone || out.Subjects != 2 || out.EvidenceUntil == nil {
-		t.Errorf("%+v", got)
+		t.Errorf("tenant remove = %+v, want success with 2 subjects and evidence_until set", got)
 	}
 	if got := clitest.Ask(
 		t, addr, "check", "bert@example.com", "newsletter/email", "--tenant", "old",
 	); got.Code != cli.ExitDenied {
-		t.Errorf("who objected: %+v", got)
+		t.Errorf("check of an objector after tenant removal = %+v, want ExitDenied", got)
 	}
 	if got := clitest.Must(
 		t, addr, "subject", "history", "anna@example.com", "--tenant", "old",
 	); strings.Contains(got, "GRANTED") {
-		t.Errorf("the history of who was erased:\n%s", got)
+		t.Errorf("subject history after tenant removal = %q, want no GRANTED event", got)
 	}
 	if got := clitest.Must(t, addr, "subject", "history", "anna@example.com"); got != history {
-		t.Errorf("the history with another tenant is\n%s\nand was\n%s", got, history)
+		t.Errorf("subject history in the other tenant =\n%s\nwant it unchanged:\n%s", got, history)
 	}
 	if got := clitest.Must(
 		t, addr, "tenant", "remove", "old", "--yes",
 	); !strings.Contains(got, "0 ids") {
-		t.Errorf("a second time: %s", got)
+		t.Errorf("second tenant remove = %q, want \"0 ids\"", got)
 	}
 	if got := clitest.Ask(t, addr, "tenant", "remove", "nobody",
 		"--yes"); got.Code != cli.ExitFailed ||
 		!strings.Contains(got.Stderr, `unknown tenant "nobody"`) {
-		t.Errorf("a tenant that isn't there: %+v", got)
+		t.Errorf("tenant remove nobody = %+v, want an unknown tenant error", got)
 	}
 }
 

@@ -51,7 +51,8 @@ func TestPolicyVendors(t *testing.T) {
 
 	dry := clitest.Run(t, "policy", "vendors", policy, list, "--dry-run")
 	if !strings.HasPrefix(dry.Stdout, changedVendors) || readFile(t, policy) != policyForVendors {
-		t.Errorf("a dry run: %+v", dry)
+		t.Errorf("policy vendors --dry-run = %+v, want the diff printed and the file unchanged",
+			dry)
 	}
 
 	piped := clitest.Call{
@@ -59,20 +60,21 @@ func TestPolicyVendors(t *testing.T) {
 	}.Run(t)
 	written := clitest.Run(t, "policy", "vendors", policy, list)
 	if written.Code != cli.ExitDone || !strings.HasPrefix(written.Stdout, changedVendors) {
-		t.Errorf("%+v", written)
+		t.Errorf("policy vendors = %+v, want success and the vendor diff", written)
 	}
 	if text := readFile(t, policy); text == policyForVendors || piped.Stdout != text ||
 		!strings.HasPrefix(piped.Stderr, changedVendors) {
-		t.Errorf("the file has\n%s\nand a pipe %+v", text, piped)
+		t.Errorf("policy file = %q, piped result = %+v, want the same updated policy in both",
+			text, piped)
 	}
 	info, err := os.Stat(policy)
 	if err != nil || (info.Mode().Perm() != 0o400 && runtime.GOOS != "windows") {
-		t.Errorf("the file has lost its permissions: %v, %v", info, err)
+		t.Errorf("Stat(policy) = %v, %v, want mode 0400 preserved", info, err)
 	}
 
 	if again := clitest.Run(t, "policy", "vendors", policy, list); !strings.HasPrefix(again.Stdout,
 		"already up to date") {
-		t.Errorf("a second run: %+v", again)
+		t.Errorf("second policy vendors = %+v, want \"already up to date\"", again)
 	}
 }
 
@@ -87,15 +89,17 @@ func TestPolicyVendorsByName(t *testing.T) {
 		After: &registrationOutput{Consent: []int{1, 3, 4}, Interest: []int{2}, Flexible: []int{}},
 	}}
 	if diff := cmp.Diff(want, out.Changes); diff != "" || out.Vendors != 3 {
-		t.Errorf("%d vendors, and the changes (-want +got):\n%s", out.Vendors, diff)
+		t.Errorf("got %d vendors, want 3; changes mismatch (-want +got):\n%s", out.Vendors, diff)
 	}
 	if !strings.Contains(named.Stderr, "2 vendors not selected with --vendor") {
-		t.Errorf("no warning of outdated vendors: %q", named.Stderr)
+		t.Errorf("policy vendors --vendor 12 stderr = %q, want a warning about 2 outdated vendors",
+			named.Stderr)
 	}
 
 	listed := clitest.Run(t, "policy", "vendors", policy, list, "--listed")
 	if !strings.Contains(listed.Stdout, "0 added, 1 changed, 1 removed") || listed.Stderr != "" {
-		t.Errorf("%+v", listed)
+		t.Errorf("policy vendors --listed = %+v, want 0 added, 1 changed, 1 removed and no warning",
+			listed)
 	}
 }
 
@@ -117,7 +121,7 @@ func TestPolicyVendorsErrors(t *testing.T) {
 	} {
 		got := clitest.Run(t, append([]string{"policy", "vendors"}, args...)...)
 		if got.Code == cli.ExitDone || !strings.Contains(got.Stderr, want) {
-			t.Errorf("%q: %+v, want %q", args, got, want)
+			t.Errorf("policy vendors %q = %+v, want an error containing %q", args, got, want)
 		}
 	}
 	if readFile(t, policy) != policyForVendors {

@@ -27,7 +27,7 @@ const threeBasesPolicy = `purposes:
 
 const signUp = " news/email --method web_form --source web --proof forms/1"
 
-// desk records and checks in one tenant of a server.
+// desk is a test helper that records events and runs checks in one tenant.
 type desk struct {
 	t            *testing.T
 	addr, tenant string
@@ -65,7 +65,8 @@ func (d desk) wantDecision(subject, permission, want string) {
 
 	got := clitest.Decode[check.Output](d.t, printed).Decisions[0]
 	if *got.Decision != want {
-		d.t.Errorf("%s of %s: %s (%s), want %s", permission, subject, *got.Decision, got.Reason, want)
+		d.t.Errorf("check %s %s = %s (%s), want %s",
+			subject, permission, *got.Decision, got.Reason, want)
 	}
 }
 
@@ -87,7 +88,7 @@ func TestExportLeavesOutRepeatedFacts(t *testing.T) {
 	for _, subject := range []string{"anna", "ben"} {
 		exported := here.run("subject", "export", subject, "-o", "json")
 		if strings.Contains(strings.ToLower(exported), "withdrawn") {
-			t.Errorf("the export invents a withdrawal:\n%s", exported)
+			t.Errorf("subject export = %s, want no withdrawal", exported)
 		}
 		there.run("import", clitest.WriteFile(t, "export.json", exported))
 	}
@@ -148,6 +149,6 @@ func TestLoginsDoNotGrowHistory(t *testing.T) {
 
 	history := d.run("subject", "history", "anna", "-o", "json")
 	if got := strings.Count(history, `"logins/`); got != 2 {
-		t.Errorf("%d logins are kept, want the first and the last:\n%s", got, history)
+		t.Errorf("history has %d logins, want 2 (the first and the last):\n%s", got, history)
 	}
 }

@@ -17,8 +17,8 @@ import (
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
-// TestChangesOfWithdrawal checks the predicted changes of --all and --consents-only, and then the
-// actual ones.
+// TestChangesOfWithdrawal checks the decision changes reported for --all and --consents-only, in
+// dry runs and real writes.
 func TestChangesOfWithdrawal(t *testing.T) {
 	t.Parallel()
 	addr := clitest.StartShop(t)
@@ -28,13 +28,14 @@ func TestChangesOfWithdrawal(t *testing.T) {
 	all := clitest.Ask(t, addr, append(withdraw, "--all", "--dry-run")...)
 	if !strings.Contains(all.Stderr,
 		"would also deny permissions not based on consent: "+letters+". Use --consents-only") {
-		t.Errorf("standard error:\n%s", all.Stderr)
+		t.Errorf("withdraw --all --dry-run stderr = %q, want a --consents-only hint", all.Stderr)
 	}
 	calls := changeOutput{"", "newsletter/phone", "ALLOW", "CONSENT", "DENY", "WITHDRAWN"}
 	post := changeOutput{"", "newsletter/post", "ALLOW", "LEGITIMATE_INTEREST", "DENY", "WITHDRAWN"}
 	if changes := clitest.Decode[Output](t, all.Stdout).Changes; !slices.Contains(changes, calls) ||
 		!slices.Contains(changes, post) {
-		t.Errorf("everything would change %v", changes)
+		t.Errorf("withdraw --all --dry-run changes = %v, want them to include %v and %v",
+			changes, calls, post)
 	}
 
 	for _, dryRun := range []string{"--dry-run", "--dry-run=false"} {
@@ -42,28 +43,30 @@ func TestChangesOfWithdrawal(t *testing.T) {
 		changes := clitest.Decode[Output](t, got.Stdout).Changes
 		if got.Code != cli.ExitDone || !slices.Contains(changes, calls) || slices.Contains(changes,
 			post) || strings.Contains(got.Stderr, letters) {
-			t.Errorf("%s: %+v", dryRun, got)
+			t.Errorf("withdraw --consents-only %s = %+v, want newsletter/phone denied and "+
+				"newsletter/post unchanged", dryRun, got)
 		}
 	}
 	if got := clitest.Ask(t, addr, "check", "anna@example.com", "newsletter/post",
 		"--fully-consistent"); got.Code != cli.ExitDone {
-		t.Errorf("letters rest on interest, and ended: %+v", got)
+		t.Errorf("check newsletter/post after --consents-only = %+v, want ALLOW by legitimate "+
+			"interest", got)
 	}
 
 	got := clitest.Ask(t, addr, "record", "withdraw", "anna@example.com", "--all")
 	if !strings.Contains(got.Stdout,
 		"newsletter/post  ALLOW LEGITIMATE_INTEREST  DENY WITHDRAWN\n") ||
 		!strings.Contains(got.Stderr, "also denied permissions not based on consent: "+letters) {
-		t.Errorf("%+v", got)
+		t.Errorf("withdraw --all = %+v, want newsletter/post denied with a warning", got)
 	}
 	if again := clitest.Ask(t, addr, "record", "withdraw", "anna@example.com",
 		"--all"); strings.Contains(again.Stdout, "PERMISSION") {
-		t.Errorf("a repeat changes something: %+v", again)
+		t.Errorf("second withdraw --all = %+v, want no changes", again)
 	}
 }
 
-// TestAnswersOfEveryVerb checks that each event reports the answer that holds after it, and whether
-// it ended a permission. The answer is that of check.
+// TestAnswersOfEveryVerb checks that every record subcommand reports the resulting decision and
+// whether a permission was revoked. The reported decision must match the check command.
 func TestAnswersOfEveryVerb(t *testing.T) {
 	t.Parallel()
 	addr := clitest.ShareServer(t)
@@ -90,7 +93,8 @@ func TestAnswersOfEveryVerb(t *testing.T) {
 		denied := clitest.Ask(t, addr, "check", subject, "newsletter/phone",
 			"--fully-consistent").Code == cli.ExitDenied
 		if ended != denied {
-			t.Errorf("%s: newsletter/phone is denied: %t; changes %v", v.name, denied, changes)
+			t.Errorf("record %s: changes = %v, want newsletter/phone revoked = %t",
+				v.name, changes, denied)
 		}
 		isAbout := v.scope == permissionsOnly || v.scope == anyScope
 		for _, held := range out.Answers {
@@ -98,16 +102,17 @@ func TestAnswersOfEveryVerb(t *testing.T) {
 				continue
 			}
 			if isAbout = false; held.Allowed == denied || held.Reason == "" {
-				t.Errorf("%s: newsletter/phone is denied: %t; answer %+v", v.name, denied, held)
+				t.Errorf("record %s: answer = %+v, want allowed = %t with a reason",
+					v.name, held, !denied)
 			}
 		}
 		if isAbout {
-			t.Errorf("%s: no answer for newsletter/phone in %+v", v.name, out.Answers)
+			t.Errorf("record %s: answers = %+v, want one for newsletter/phone", v.name, out.Answers)
 		}
 	}
 }
 
-// pausedChecks is a server that answers no check.
+// pausedChecks is a fake server whose checks fail with Unavailable.
 type pausedChecks struct {
 	consentv1.UnimplementedPermissionServiceServer
 	reason string
@@ -124,7 +129,8 @@ func (p pausedChecks) Explain(
 	return nil, refusal.Err()
 }
 
-// TestWriteWhileChecksPause expects the server's cause for the missing answers, and no guess.
+// TestWriteWhileChecksPause checks that record reports the server's error when the write succeeds
+// but the resulting decisions are unavailable.
 func TestWriteWhileChecksPause(t *testing.T) {
 	t.Parallel()
 	for _, reason := range []string{"STALE", "NOT_READY"} {
@@ -138,13 +144,13 @@ func TestWriteWhileChecksPause(t *testing.T) {
 			"because checks are failing: " +
 			"the replicas were upgraded (" + reason + ")"
 		if got.Code != cli.ExitDone || !strings.Contains(got.Stderr, want) {
-			t.Errorf("%s: %+v", reason, got)
+			t.Errorf("%s: record withdraw = %+v, want success with warning %q", reason, got, want)
 		}
 	}
 }
 
-// TestWriteWithoutAnswers writes events to a server that can't return policies, answers or records.
-// The message doesn't look like a failure of the write.
+// TestWriteWithoutAnswers writes events to a server that can't return policies, decisions or
+// records. The warning must not suggest that the write failed.
 func TestWriteWithoutAnswers(t *testing.T) {
 	t.Parallel()
 	addr, records := startFakeRecords(t)
@@ -154,27 +160,28 @@ func TestWriteWithoutAnswers(t *testing.T) {
 		got := clitest.Ask(t, addr, append([]string{"record"}, strings.Fields(args)...)...)
 		if got.Code != cli.ExitDone || len(records.requests) != written+1 ||
 			!strings.Contains(got.Stderr, "event recorded, but the answers can't be shown") {
-			t.Errorf("%s: %+v", args, got)
+			t.Errorf("record %s = %+v, want 1 successful write and an \"answers can't be shown\" "+
+				"warning", args, got)
 		}
 		if strings.Contains(got.Stdout, "BEFORE") || strings.Contains(got.Stdout, "changed") {
-			t.Errorf("%s: standard output:\n%s", args, got.Stdout)
+			t.Errorf("record %s stdout = %q, want no decision changes", args, got.Stdout)
 		}
 	}
 	if got := clitest.Ask(t, addr, "record", "erase", "anna",
 		"--dry-run"); !strings.Contains(got.Stderr,
 		"the answers can't be shown: ") {
-		t.Errorf("a dry run: %+v", got)
+		t.Errorf("record erase --dry-run = %+v, want an \"answers can't be shown\" warning", got)
 	}
 	got := clitest.Ask(t, addr, "record", "withdraw", "anna", "--consents-only")
 	if scope := records.last(t).GetScope(); scope != nil ||
 		!strings.Contains(got.Stderr, "everything is withdrawn, as with --all") {
-		t.Errorf("it isn't known what rests on consent, and withdrawn is %v:\n%s", scope,
-			got.Stderr)
+		t.Errorf("withdraw --consents-only without a policy: scope = %v, want nil (everything) "+
+			"and a warning:\n%s", scope, got.Stderr)
 	}
 }
 
-// TestConsentsOfAnotherPolicy withdraws consents, one of them for a permission that the current
-// policy doesn't have.
+// TestConsentsOfAnotherPolicy checks that --consents-only also withdraws a consent whose permission
+// isn't in the current policy.
 func TestConsentsOfAnotherPolicy(t *testing.T) {
 	t.Parallel()
 	addr := clitest.StartShop(t)
@@ -183,7 +190,7 @@ func TestConsentsOfAnotherPolicy(t *testing.T) {
 	clitest.Must(t, addr, "policy", "apply", clitest.ShopPolicy)
 	if got := clitest.Ask(t, addr, "check", "anna@example.com", "newsletter/phone",
 		"--fully-consistent"); got.Code != cli.ExitDenied {
-		t.Errorf("a withdrawn consent is back with its permission: %+v", got)
+		t.Errorf("check after the withdrawn permission was re-added = %+v, want ExitDenied", got)
 	}
 }
 
@@ -200,16 +207,17 @@ func TestManyConsents(t *testing.T) {
 	got := clitest.Ask(t, addr, "record", "withdraw", "anna@example.com", "--consents-only")
 	if got.Code != cli.ExitDone || !strings.Contains(got.Stdout, fmt.Sprintf("and %d more",
 		2*maxScopeNames+1-maxShown)) {
-		t.Errorf("%+v", got)
+		t.Errorf("withdraw --consents-only = %+v, want success with the list truncated to %d "+
+			"entries", got, maxShown)
 	}
 	out := clitest.Decode[Output](t, clitest.Must(t, addr, "record", "withdraw", "anna@example.com",
 		"--consents-only", "-o", "json"))
 	if len(out.Effects) != 3 {
-		t.Errorf("%d events were written", len(out.Effects))
+		t.Errorf("withdraw --consents-only wrote %d events, want 3", len(out.Effects))
 	}
 }
 
-// TestNoConsents withdraws consents when there are none.
+// TestNoConsents checks that --consents-only fails if there is no consent to withdraw.
 func TestNoConsents(t *testing.T) {
 	t.Parallel()
 	addr := clitest.ShareServer(t)
@@ -219,11 +227,12 @@ func TestNoConsents(t *testing.T) {
 	got := clitest.Ask(t, addr, "record", "withdraw", "anna@example.com", "--consents-only")
 	if got.Code != cli.ExitFailed || !strings.Contains(got.Stderr,
 		"no consent to withdraw, nothing was written") {
-		t.Errorf("%+v", got)
+		t.Errorf("withdraw --consents-only = %+v, want a \"no consent to withdraw\" error", got)
 	}
 }
 
-// TestLaterConsentsAreNamed has a server that names the consents that stand against a denial.
+// TestLaterConsentsAreNamed checks that record lists the later consents that supersede an opt-out,
+// if the server reports them.
 func TestLaterConsentsAreNamed(t *testing.T) {
 	t.Parallel()
 	addr, records := startFakeRecords(t)
@@ -231,7 +240,7 @@ func TestLaterConsentsAreNamed(t *testing.T) {
 	withdraw := []string{"record", "withdraw", "anna", "news", "--at", "2026-07-10T09:00:00Z"}
 	const generic = "a later event still applies"
 	if got := clitest.Ask(t, addr, withdraw...); !strings.Contains(got.Stderr, generic) {
-		t.Errorf("of an older server: %+v", got)
+		t.Errorf("record withdraw against an older server = %+v, want %q", got, generic)
 	}
 	records.later = []*consentv1.LaterConsent{
 		{Permission: "news/email", GivenAt: timestampAt(t, "2026-07-12T09:00:00Z")},
@@ -240,11 +249,12 @@ func TestLaterConsentsAreNamed(t *testing.T) {
 	if got := clitest.Ask(t, addr, withdraw...); strings.Contains(got.Stderr, generic) ||
 		!strings.Contains(got.Stderr, "a later consent still applies: news/email since "+
 			"2026-07-12T09:00:00Z, news/post since 2026-07-13T09:00:00Z. If the opt-out is") {
-		t.Errorf("%+v", got)
+		t.Errorf("record withdraw = %+v, want both later consents listed", got)
 	}
 }
 
-// TestWithdrawalBeforeConsent dates a withdrawal one day before the consent.
+// TestWithdrawalBeforeConsent checks that a withdrawal dated one day before the consent is
+// superseded.
 func TestWithdrawalBeforeConsent(t *testing.T) {
 	t.Parallel()
 	addr := clitest.ShareServer(t)
@@ -256,13 +266,14 @@ func TestWithdrawalBeforeConsent(t *testing.T) {
 	if !strings.HasPrefix(got.Stdout, "SUPERSEDED") ||
 		!strings.Contains(got.Stderr, "still applies") ||
 		!strings.Contains(got.Stderr, "If the opt-out is more recent, record it again") {
-		t.Errorf("%+v", got)
+		t.Errorf("backdated record withdraw = %+v, want SUPERSEDED and a hint to record it again",
+			got)
 	}
 	clitest.Must(t, addr, "check", "anna@example.com", "newsletter/phone")
 }
 
-// TestRepeatedConsent sends a consent again without a date, as a nightly job does. Only another
-// proof or a date make it a new consent.
+// TestRepeatedConsent replays a consent without a date, as a nightly job would. It is treated as a
+// new consent only if it has a different proof or a date.
 func TestRepeatedConsent(t *testing.T) {
 	t.Parallel()
 	addr := clitest.ShareServer(t)
@@ -287,25 +298,26 @@ func TestRepeatedConsent(t *testing.T) {
 			}
 			got := clitest.Ask(t, addr, grant...)
 			if !strings.HasPrefix(got.Stdout, tt.effect) || !strings.Contains(got.Stderr, tt.says) {
-				t.Errorf("%+v", got)
+				t.Errorf("replayed record grant = %+v, want %s and %q", got, tt.effect, tt.says)
 			}
 		})
 	}
 	got := clitest.Ask(t, addr, append(grant, "--proof", "forms/8813")...)
 	if got.Stderr != "" || !strings.HasPrefix(got.Stdout, "APPLIED") {
-		t.Errorf("with another proof: %+v", got)
+		t.Errorf("record grant with a new proof = %+v, want APPLIED without warnings", got)
 	}
 	clitest.Must(t, addr, "record", "withdraw", "ben@example.com", "--all")
 	got = clitest.Ask(t, addr, "record", "grant", "ben@example.com", "newsletter/phone",
 		"--notice-version", "3", "--method", "web_form", "--source", "banner")
 	if !strings.HasPrefix(got.Stdout, "SUPERSEDED") ||
 		!strings.Contains(got.Stderr, "this may be a replay of the event.") {
-		t.Errorf("the first form, without a proof: %+v", got)
+		t.Errorf("record grant without --proof after a withdrawal = %+v, want SUPERSEDED and a "+
+			"replay warning", got)
 	}
 }
 
-// TestKnownEvents sends events again without a date, after somebody else has said the opposite.
-func TestKnownEvents(t *testing.T) {
+// TestReplayedUndatedEvents replays undated events after another source has recorded a conflicting event.
+func TestReplayedUndatedEvents(t *testing.T) {
 	t.Parallel()
 	addr := clitest.ShareServer(t)
 	const crm, page = " --source crm", " newsletter/phone"
@@ -325,14 +337,15 @@ func TestKnownEvents(t *testing.T) {
 			}
 			got := clitest.Ask(t, addr, append([]string{"record"}, strings.Fields(tt.first)...)...)
 			if !strings.HasPrefix(got.Stdout, tt.effect) || !strings.Contains(got.Stderr, tt.says) {
-				t.Errorf("%+v", got)
+				t.Errorf("replayed record %s = %+v, want %s and %q",
+					tt.first, got, tt.effect, tt.says)
 			}
 		})
 	}
 }
 
-// TestFactsAfterErasure records facts after an erasure that only count with their own time: without
-// it, and then as the message says.
+// TestFactsAfterErasure sets attributes that require an explicit timestamp after an erasure. It
+// records each one without --at, and then with --at as the warning suggests.
 func TestFactsAfterErasure(t *testing.T) {
 	t.Parallel()
 	addr := clitest.ShareServer(t)
@@ -345,17 +358,18 @@ func TestFactsAfterErasure(t *testing.T) {
 		got := clitest.Ask(t, addr, set...)
 		if !strings.HasPrefix(got.Stdout, "SUPERSEDED") ||
 			!strings.Contains(got.Stderr, "add the time, such as --at") {
-			t.Errorf("%s: %+v", fact, got)
+			t.Errorf("record set %s after an erasure = %+v, want SUPERSEDED and an --at hint",
+				fact, got)
 		}
 		got = clitest.Ask(t, addr, append(set, "--at", "2026-07-24T14:30:00Z")...)
 		if !strings.HasPrefix(got.Stdout, "APPLIED") || got.Stderr != "" {
-			t.Errorf("%s with its time: %+v", fact, got)
+			t.Errorf("record set %s --at = %+v, want APPLIED without warnings", fact, got)
 		}
 	}
 }
 
-// TestUnknownSubject misspells the subject of a denial. A caller that can't read records learns it
-// from the reply to the write.
+// TestUnknownSubject checks the warning for an opt-out with a misspelled id. The warning comes from
+// the write response, so it also reaches callers that can't read records.
 func TestUnknownSubject(t *testing.T) {
 	t.Parallel()
 	addr := clitest.StartShop(t)
@@ -366,22 +380,22 @@ func TestUnknownSubject(t *testing.T) {
 		"Anna@Example.com": true} {
 		got := clitest.Ask(t, addr, "record", "object", subject, "--all")
 		if isUnknown(got, subject) == known {
-			t.Errorf("%+v", got)
+			t.Errorf("record object %s = %+v, want unknown id warning = %t", subject, got, !known)
 		}
 	}
 	first := clitest.Ask(t, addr, "record", "set", "new@example.com", "guardian_authorised=false")
 	if isUnknown(first, "new@example.com") {
-		t.Errorf("%+v", first)
+		t.Errorf("record set for a new id = %+v, want no unknown id warning", first)
 	}
 	addr, records := startFakeRecords(t)
 	records.unknown = []uint32{0}
 	if got := clitest.Ask(t, addr, "record", "object", "ana", "--all"); !isUnknown(got, "ana") {
-		t.Errorf("%+v", got)
+		t.Errorf("record object without read access = %+v, want an unknown id warning", got)
 	}
 }
 
-// TestStrict records events that end a "no" under a misspelt name. With --strict that isn't a
-// success either.
+// TestStrict revokes blocking events using a misspelled permission or channel. The command exits
+// with ExitUncovered only if --strict is set.
 func TestStrict(t *testing.T) {
 	t.Parallel()
 	addr := clitest.ShareServer(t)
@@ -403,21 +417,22 @@ func TestStrict(t *testing.T) {
 			clitest.Ask(t, addr, append(args, "--strict")...)
 		if usual.Code != cli.ExitDone || strict.Code != code ||
 			!strings.Contains(strict.Stderr, want) {
-			t.Errorf("%v: exit codes %d, and %d with --strict:\n%s", args, usual.Code, strict.Code,
-				strict.Stderr)
+			t.Errorf("consentd %v: exit code = %d (%d with --strict), want 0 (%d and %q):\n%s",
+				args, usual.Code, strict.Code, code, want, strict.Stderr)
 		}
 	}
 }
 
-// TestPlaceholdersAreRecorded: a denial under an unset variable is written, and a message says that
-// checks refuse it.
+// TestPlaceholdersAreRecorded checks that an opt-out for a placeholder id such as
+// "customer-undefined" is recorded, with a warning that checks reject the id.
 func TestPlaceholdersAreRecorded(t *testing.T) {
 	t.Parallel()
 	addr := clitest.ShareServer(t)
 	got := clitest.Ask(t, addr, "record", "withdraw", "customer-undefined", "newsletter/email")
 	if got.Code != cli.ExitDone ||
 		!strings.Contains(got.Stderr, `the id "customer-undefined" is invalid for checks`) {
-		t.Errorf("%+v", got)
+		t.Errorf("record withdraw customer-undefined = %+v, want success with an invalid id "+
+			"warning", got)
 	}
 	for _, args := range [][]string{
 		{"record", "withdraw", "Bo Li <bo@example.com>", "newsletter/email"},
@@ -427,25 +442,26 @@ func TestPlaceholdersAreRecorded(t *testing.T) {
 		got := clitest.Ask(t, addr, args...)
 		if got.Code != cli.ExitDone || !strings.Contains(got.Stderr,
 			"is invalid for checks") {
-			t.Errorf("%v: %+v", args, got)
+			t.Errorf("consentd %q = %+v, want success with an invalid id warning", args, got)
 		}
 	}
 	link := clitest.Ask(t, addr, "record", "link", "customer-1001", "0")
 	if link.Code != cli.ExitUsage || !strings.Contains(link.Stderr, "would link unrelated") {
-		t.Errorf("%+v", link)
+		t.Errorf("record link with placeholder id 0 = %+v, want a usage error", link)
 	}
 	shown := clitest.Ask(t, addr, "subject", "show", "customer-undefined")
 	if shown.Code != cli.ExitDone || !strings.Contains(shown.Stdout, "WITHDRAWN") {
-		t.Errorf("%+v", shown)
+		t.Errorf("subject show customer-undefined = %+v, want WITHDRAWN", shown)
 	}
 	refused := clitest.Ask(t, addr, "check", "customer-undefined", "newsletter/email")
 	if refused.Code != cli.ExitUsage || !strings.Contains(refused.Stderr, "unset variable") {
-		t.Errorf("%+v", refused)
+		t.Errorf("check customer-undefined = %+v, want a usage error about an unset variable",
+			refused)
 	}
 }
 
-// TestAnswersNameOptOut has a customer leave one newsletter, which also ends the mails about
-// similar goods under another permission.
+// TestAnswersNameOptOut checks the output when a customer unsubscribes from a newsletter. The
+// withdrawal also denies similar-goods emails under another permission.
 func TestAnswersNameOptOut(t *testing.T) {
 	t.Parallel()
 	addr := clitest.ShareServer(t)
@@ -462,7 +478,7 @@ purposes:
 		"  DENY WITHDRAWN\n", "  DENY NO_CONSENT (DENY WITHDRAWN with --similar-goods)\n",
 	} {
 		if !strings.Contains(got, want) {
-			t.Errorf("%q is missing in\n%s", want, got)
+			t.Errorf("record withdraw = %q, want it to contain %q", got, want)
 		}
 	}
 }

@@ -18,7 +18,8 @@ func TestReceiptNamesErasedAge(t *testing.T) {
 
 		receipt := clitest.Must(t, addr, "record", "erase", id)
 		if warns := strings.Contains(receipt, "treated as an adult"); warns != (age < 18) {
-			t.Errorf("the receipt for somebody of %d:\n%s", age, receipt)
+			t.Errorf("erasure receipt at age %d = %q, want \"treated as an adult\" only for "+
+				"a minor", age, receipt)
 		}
 	}
 }

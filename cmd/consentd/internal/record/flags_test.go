@@ -16,7 +16,7 @@ import (
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
-// TestFactFormats records facts in different formats and checks the request.
+// TestFactFormats sets attributes in different input formats and checks the resulting request.
 func TestFactFormats(t *testing.T) {
 	t.Parallel()
 	addr, records := startFakeRecords(t)
@@ -42,18 +42,20 @@ func TestFactFormats(t *testing.T) {
 		want.Subject, want.Kind = "anna", consentv1.EventKind_EVENT_KIND_ATTRIBUTES_SET
 		withoutTime := protocmp.IgnoreFields(want, "occurred_at", "stamped")
 		if diff := cmp.Diff(want, records.last(t), protocmp.Transform(), withoutTime); diff != "" {
-			t.Errorf("%s: %s", args, diff)
+			t.Errorf("record set %s: event mismatch (-want +got):\n%s", args, diff)
 		}
 		if explained := strings.Contains(got.Stderr, "ISO 3166"); got.Code != cli.ExitDone ||
 			explained != (args == "country=UK") {
-			t.Errorf("%s: %+v", args, got)
+			t.Errorf("record set %s = %+v, want success, with an ISO 3166 hint only for UK",
+				args, got)
 		}
 	}
 }
 
-// TestFactOfJustNow dates a fact as a script does, with a time that is cut to seconds. The fact has
-// to follow the earlier events, also if the next second begins while the command starts.
-func TestFactOfJustNow(t *testing.T) {
+// TestAttributeWithTruncatedTimestamp sets an attribute with the current time truncated to seconds, as a script
+// would. The event must sort after earlier events, even if a second boundary passes while the
+// command starts.
+func TestAttributeWithTruncatedTimestamp(t *testing.T) {
 	t.Parallel()
 	for name, tt := range map[string]struct {
 		fraction   time.Duration
@@ -67,7 +69,7 @@ func TestFactOfJustNow(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				// The bubble's clock starts at a full second.
+				// The synctest clock starts on a whole second.
 				typed := time.Now().Add(tt.fraction).UTC().Format(time.RFC3339Nano)
 				time.Sleep(tt.age)
 
@@ -85,16 +87,17 @@ func TestFactOfJustNow(t *testing.T) {
 
 				got := event.GetOccurredAt().AsTime()
 				if got.Equal(time.Now()) != tt.movesToNow {
-					t.Errorf("at %s, --at %s is read as %s", time.Now().UTC(), typed, got)
+					t.Errorf("setTime(--at %s) at %s = %s, want moved to now = %t",
+						typed, time.Now().UTC(), got, tt.movesToNow)
 				}
 			})
 		})
 	}
 }
 
-// TestEverything covers everything with each kind of event that can. An event that ends a "no" has
-// to say so, because the server refuses an empty scope there.
-func TestEverything(t *testing.T) {
+// TestAllFlagSetsScope checks that --all sets Scope.Everything for every event kind that supports it. The
+// server rejects an empty scope on an event that revokes an opt-out.
+func TestAllFlagSetsScope(t *testing.T) {
 	t.Parallel()
 	addr, records := startFakeRecords(t)
 	want := &consentv1.Scope{Everything: true}
@@ -104,12 +107,13 @@ func TestEverything(t *testing.T) {
 		}
 		clitest.Ask(t, addr, "record", v.name, "anna", "--all")
 		if diff := cmp.Diff(want, records.last(t).GetScope(), protocmp.Transform()); diff != "" {
-			t.Errorf("%s: %s", v.name, diff)
+			t.Errorf("record %s --all: scope mismatch (-want +got):\n%s", v.name, diff)
 		}
 	}
 }
 
-// TestObjectionKinds says what an objection is to, and what one is lifted for.
+// TestObjectionKinds checks how the arguments of object and lift-objection map to an objection
+// kind.
 func TestObjectionKinds(t *testing.T) {
 	t.Parallel()
 	addr, records := startFakeRecords(t)
@@ -124,7 +128,8 @@ func TestObjectionKinds(t *testing.T) {
 			line := append([]string{"record", verb, "anna"}, strings.Fields(args)...)
 			got := clitest.Ask(t, addr, line...)
 			if kind := records.last(t).GetObjection(); got.Code != cli.ExitDone || kind != want {
-				t.Errorf("%s %s: %v, %+v", verb, args, kind, got)
+				t.Errorf("record %s %s: objection kind = %v, want %v; result: %+v",
+					verb, args, kind, want, got)
 			}
 		}
 	}
@@ -132,11 +137,12 @@ func TestObjectionKinds(t *testing.T) {
 		"objection=profiling")
 	if got.Code != cli.ExitUsage || !strings.Contains(got.Stderr, "conflicts with --marketing: "+
 		"remove one of the two") {
-		t.Errorf("%+v", got)
+		t.Errorf("record object --marketing objection=profiling = %+v, want a usage error", got)
 	}
 }
 
-// TestRecordedTimes records times in every format. Only a time without a zone causes a message.
+// TestRecordedTimes checks every --at format. A notice is printed only if the time has no zone or
+// is in the future.
 func TestRecordedTimes(t *testing.T) {
 	t.Parallel()
 	addr, records := startFakeRecords(t)
@@ -186,20 +192,21 @@ func TestRecordedTimes(t *testing.T) {
 			got := clitest.Ask(t, addr, append([]string{"record"},
 				strings.Split(tt.args, "|")...)...)
 			if got.Code != cli.ExitDone {
-				t.Fatalf("exit code %d:\n%s", got.Code, got.Stderr)
+				t.Fatalf("record exit code = %d, want 0:\n%s", got.Code, got.Stderr)
 			}
 			if at := cli.TimeText(records.last(t).GetOccurredAt().AsTime()); at != tt.want {
-				t.Errorf("it is written at %s, want %s", at, tt.want)
+				t.Errorf("occurred_at = %s, want %s", at, tt.want)
 			}
 			message := strings.Contains(got.Stderr, "--at")
 			if message != (tt.message != "") || !strings.Contains(got.Stderr, tt.message) {
-				t.Errorf("standard error has no %q:\n%s", tt.message, got.Stderr)
+				t.Errorf("record stderr = %q, want --at notice %q", got.Stderr, tt.message)
 			}
 		})
 	}
 }
 
-// TestGrantTerms parses the other times of a grant. One line explains all of them.
+// TestGrantTerms checks the parsing of valid_from and expires_at. A single notice explains how both
+// were interpreted.
 func TestGrantTerms(t *testing.T) {
 	t.Parallel()
 	addr, records := startFakeRecords(t)
@@ -208,18 +215,20 @@ func TestGrantTerms(t *testing.T) {
 		"--timezone", "Europe/Berlin")
 	terms := records.last(t).GetTerms()
 	if from := cli.TimeText(terms.GetValidFrom().AsTime()); from != "2026-10-25T01:30:00Z" {
-		t.Errorf("it begins at %s, and must not begin before the later of two times", from)
+		t.Errorf("valid_from = %s, want 2026-10-25T01:30:00Z (the later ambiguous time)", from)
 	}
 	if until := cli.TimeText(terms.GetExpiresAt().AsTime()); until != "2036-10-26T00:30:00Z" {
-		t.Errorf("it ends at %s, and has to end at the earlier of two times", until)
+		t.Errorf("expires_at = %s, want 2036-10-26T00:30:00Z (the earlier ambiguous time)", until)
 	}
 	if strings.Count(got.Stderr, "(time zone ") != 1 ||
 		!strings.Contains(got.Stderr, `valid_from="2026-10-25 02:30" is read as`) {
-		t.Errorf("standard error:\n%s", got.Stderr)
+		t.Errorf("record grant stderr = %q, want a single time zone notice that mentions "+
+			"valid_from", got.Stderr)
 	}
 }
 
-// TestWithdrawalOfToday withdraws a consent from this morning with today's date.
+// TestWithdrawalOfToday checks that a date-only withdrawal overrides a consent given earlier on the
+// same day.
 func TestWithdrawalOfToday(t *testing.T) {
 	t.Parallel()
 	addr := clitest.ShareServer(t)
@@ -231,11 +240,11 @@ func TestWithdrawalOfToday(t *testing.T) {
 		time.Now().UTC().Format(time.DateOnly))
 	if got := clitest.Ask(t, addr, "check", "anna@example.com", "newsletter/phone",
 		"--fully-consistent"); got.Code != cli.ExitDenied {
-		t.Errorf("the consent outlives a withdrawal of the same day: %+v", got)
+		t.Errorf("check after a same-day withdrawal = %+v, want ExitDenied", got)
 	}
 }
 
-// TestImportedTimes imports a list with --timezone, and rows without a date with --at.
+// TestImportedTimes checks that import applies --timezone to local times and --at to undated rows.
 func TestImportedTimes(t *testing.T) {
 	t.Parallel()
 	addr := clitest.ShareServer(t)
@@ -249,12 +258,14 @@ func TestImportedTimes(t *testing.T) {
 	clitest.Must(t, addr, append(args, "--timezone", "Europe/Berlin")...)
 	if got := clitest.Ask(t, addr, "check", "anna@example.com", "newsletter/phone",
 		"--fully-consistent"); got.Code != cli.ExitDone {
-		t.Errorf("a withdrawal of 8:30 in Berlin ends a consent of 9:00: %+v", got)
+		t.Errorf("check with a withdrawal at 08:30 and a consent at 09:00 Berlin time = %+v, "+
+			"want ALLOW", got)
 	}
 	clitest.Must(t, addr, args...)
 	if got := clitest.Ask(t, addr, "check", "anna@example.com", "newsletter/phone",
 		"--fully-consistent"); got.Code != cli.ExitDenied {
-		t.Errorf("a consent of 7:00 UTC outlives a withdrawal of 8:30 UTC: %+v", got)
+		t.Errorf("check with a consent at 07:00 and a withdrawal at 08:30 UTC = %+v, want DENY",
+			got)
 	}
 
 	events := clitest.WriteFile(t, "events.ndjson",
@@ -262,16 +273,16 @@ func TestImportedTimes(t *testing.T) {
 	got := clitest.Ask(t, addr, "import", events, "--format", "ndjson", "--at", "2026-07-10")
 	if got.Code != cli.ExitDone || !strings.Contains(got.Stderr,
 		`is read as 2026-07-10T00:00:00Z, and for an opt-out the end of that day`) {
-		t.Errorf("%+v", got)
+		t.Errorf("import --at 2026-07-10 = %+v, want success and an end-of-day notice", got)
 	}
 	if got := clitest.Must(t, addr, "subject", "history",
 		"berta@example.com"); !strings.Contains(got,
 		"2026-07-10T23:59:59.999Z") {
-		t.Errorf("the withdrawal is dated\n%s", got)
+		t.Errorf("subject history = %q, want a withdrawal at 2026-07-10T23:59:59.999Z", got)
 	}
 }
 
-// TestAuditedTimes audits rows without a date with --at.
+// TestAuditedTimes checks that audit applies --at to undated rows.
 func TestAuditedTimes(t *testing.T) {
 	t.Parallel()
 	addr := clitest.ShareServer(t)
@@ -280,11 +291,11 @@ func TestAuditedTimes(t *testing.T) {
 		"newsletter/email", "--at", "2026-07-10", "-o", "json")
 	if out := clitest.Decode[lists.AuditOutput](t, got.Stdout); out.ByReason["WITHDRAWN"] != 1 ||
 		out.Rejected != 0 {
-		t.Errorf("%+v\n%s", out, got.Stderr)
+		t.Errorf("audit --at = %+v, want 1 WITHDRAWN and 0 rejected; stderr:\n%s", out, got.Stderr)
 	}
 }
 
-// timestampAt parses a protobuf timestamp.
+// timestampAt parses an RFC 3339 string into a protobuf timestamp.
 func timestampAt(t *testing.T, text string) *timestamppb.Timestamp {
 	t.Helper()
 	at, err := time.Parse(time.RFC3339, text)

@@ -15,7 +15,7 @@ func TestHelpBeginsWithTheFourVerbs(t *testing.T) {
 	for _, command := range record.Commands() {
 		switch command.GroupID {
 		case "":
-			t.Errorf("%s is in no section of the help", command.Name())
+			t.Errorf("record %s has an empty GroupID, want a help group", command.Name())
 		case record.Groups()[0].ID:
 			first = append(first, command.Name())
 		}
@@ -23,7 +23,7 @@ func TestHelpBeginsWithTheFourVerbs(t *testing.T) {
 
 	slices.Sort(first)
 	if want := []string{"erase", "grant", "object", "withdraw"}; !slices.Equal(first, want) {
-		t.Errorf("the help begins with %v, want %v", first, want)
+		t.Errorf("commands in the first help group = %v, want %v", first, want)
 	}
 }
 
@@ -32,7 +32,8 @@ func TestUsageOffersKeysOnlyIfThereAreAny(t *testing.T) {
 		offersKeys := strings.Contains(command.Use, "key=value")
 		listsKeys := strings.Contains(command.Long, "Details, as key=value")
 		if offersKeys != listsKeys {
-			t.Errorf("the usage is %q, and the help:\n%s", command.Use, command.Long)
+			t.Errorf("usage = %q, help = %q, want key=value in both or neither",
+				command.Use, command.Long)
 		}
 	}
 }

@@ -12,7 +12,8 @@ import (
 	"github.com/consentd/consentd/internal/test/clitest"
 )
 
-// TestShowLinked shows an id whose person has consented under another id, and then withdraws.
+// TestShowLinked checks that subject show lists a consent given under a linked id until that
+// consent is withdrawn.
 func TestShowLinked(t *testing.T) {
 	t.Parallel()
 	addr := clitest.StartShop(t)
@@ -31,22 +32,23 @@ func TestShowLinked(t *testing.T) {
 		Pseudonym: show("anna@example.com").Pseudonym,
 	}
 	if got := show("1001"); !slices.Contains(got.Linked, calls) {
-		t.Errorf("%+v lacks %+v", got, calls)
+		t.Errorf("subject show -o json = %+v, want allowed_linked to contain %+v", got, calls)
 	}
 	_, table, _ := strings.Cut(clitest.Must(t, addr, "subject", "show", "1001"),
 		"Allowed under linked ids:")
 	if !strings.Contains(table, calls.Permission) {
-		t.Errorf("the table is %q", table)
+		t.Errorf("linked ids table = %q, want it to contain %s", table, calls.Permission)
 	}
 
 	clitest.Must(t, addr, "record", "withdraw", "1001", calls.Permission)
 	if got := show("1001"); slices.Contains(got.Linked, calls) {
-		t.Errorf("after the withdrawal: %+v", got)
+		t.Errorf("subject show after the withdrawal = %+v, want no linked consent to "+
+			"newsletter/phone", got)
 	}
 }
 
-// TestLink links a customer with an address. One of them has an objection. Then the link is taken
-// back.
+// TestLink links a customer number that has an objection to an email address, and then unlinks
+// them.
 func TestLink(t *testing.T) {
 	t.Parallel()
 	addr := clitest.StartShop(t)
@@ -59,27 +61,29 @@ func TestLink(t *testing.T) {
 		out := clitest.Decode[Output](t, clitest.Must(t, addr, append(link, dryRun)...))
 		if !slices.Contains(out.Changes, calls) || slices.ContainsFunc(out.Changes,
 			func(c changeOutput) bool { return c.Subject == "1001" && c.From == "ALLOW" }) {
-			t.Errorf("%s: %+v", dryRun, out)
+			t.Errorf("record link %s = %+v, want change %+v and no permission revoked for 1001",
+				dryRun, out, calls)
 		}
 		denied := clitest.Ask(
 			t, addr, "check", "anna@example.com", "newsletter/phone", "--fully-consistent",
 		)
 		if written := dryRun != "--dry-run"; (denied.Code == cli.ExitDenied) != written {
-			t.Errorf("%s: %+v", dryRun, denied)
+			t.Errorf("check after record link %s = %+v, want denied = %t", dryRun, denied, written)
 		}
 	}
 	for id, isLinked := range map[string]bool{"anna@example.com": true, "1001": false} {
 		got := clitest.Ask(t, addr, "check", id, "newsletter/phone", "--explain")
 		const says = "Recorded under: a linked id, pseudonym "
 		if strings.Contains(got.Stdout, says) != isLinked {
-			t.Errorf("%s:\n%s", id, got.Stdout)
+			t.Errorf("check %s --explain = %q, want linked id mentioned = %t",
+				id, got.Stdout, isLinked)
 		}
 	}
 	for command, want := range map[string]string{
 		"show": "linked with other ids:", "history": "linked with 1 other id",
 	} {
 		if got := clitest.Must(t, addr, "subject", command, "1001"); !strings.Contains(got, want) {
-			t.Errorf("subject %s:\n%s", command, got)
+			t.Errorf("subject %s = %q, want it to contain %q", command, got, want)
 		}
 	}
 
@@ -88,13 +92,14 @@ func TestLink(t *testing.T) {
 	back := changeOutput{"anna@example.com", "newsletter/phone", "DENY", "OBJECTED_MARKETING",
 		"ALLOW", "CONSENT"}
 	if !slices.Contains(out.Changes, back) {
-		t.Errorf("%+v", out)
+		t.Errorf("record unlink = %+v, want change %+v", out, back)
 	}
 	clitest.Must(t, addr, "check", "anna@example.com", "newsletter/phone", "--fully-consistent")
 }
 
-// TestOpenedAndClosed checks that a link or a fact names the permissions that it opens or closes.
-func TestOpenedAndClosed(t *testing.T) {
+// TestReportsNewlyAllowedAndDenied checks that recording a link or an attribute reports the permissions that
+// become allowed or denied.
+func TestReportsNewlyAllowedAndDenied(t *testing.T) {
 	t.Parallel()
 	addr := clitest.StartShop(t)
 	clitest.Must(t, addr, "record", "object", "1001", "--all")
@@ -111,13 +116,14 @@ func TestOpenedAndClosed(t *testing.T) {
 			got := clitest.Ask(t, addr, append(append([]string{"record"},
 				strings.Fields(test.args)...), dryRun)...)
 			if got.Code != cli.ExitDone || !strings.Contains(got.Stderr, test.says) {
-				t.Errorf("%s %s: %+v", test.args, dryRun, got)
+				t.Errorf("record %s %s = %+v, want success and %q",
+					test.args, dryRun, got, test.says)
 			}
 		}
 	}
 }
 
-// TestEraseLinked erases one of two accounts. The other one's data is still stored, and is shown.
+// TestEraseLinked erases one of two linked ids. The other id's data must remain stored and visible.
 func TestEraseLinked(t *testing.T) {
 	t.Parallel()
 	addr := clitest.StartShop(t)
@@ -125,21 +131,22 @@ func TestEraseLinked(t *testing.T) {
 	const still = "To erase their data as well, run 'consentd record erase' for each linked id"
 	if got := clitest.Ask(t, addr, "record", "erase", "1001"); got.Code != cli.ExitDone ||
 		!strings.Contains(got.Stderr, still) {
-		t.Errorf("%+v", got)
+		t.Errorf("record erase = %+v, want success and a hint to erase the linked ids", got)
 	}
 	own, linked, found := strings.Cut(clitest.Must(t, addr, "subject", "show", "anna@example.com"),
 		"\nOpt-outs of linked ids, which apply here too:\n")
 	if !found || !strings.Contains(own, "newsletter/phone  GIVEN") ||
 		strings.Contains(own, "erased") || strings.Contains(own, "WITHDRAWN") ||
 		!strings.Contains(linked, "ERASED  everything") || strings.Contains(linked, "WITHDRAWN") {
-		t.Errorf("the customer's own record is\n%s\nand the other id's\n%s", own, linked)
+		t.Errorf("subject show = own record %q, linked opt-outs %q, want the consent kept and "+
+			"only a linked erasure", own, linked)
 	}
 	if got := clitest.Ask(t, addr, "record", "erase", "ben"); strings.Contains(got.Stderr, still) {
-		t.Errorf("a subject without links: %+v", got)
+		t.Errorf("record erase of an unlinked id = %+v, want no hint about linked ids", got)
 	}
 }
 
-// TestLinkArguments checks the ids and the events of a link.
+// TestLinkArguments checks the argument validation of record link and the event that it writes.
 func TestLinkArguments(t *testing.T) {
 	t.Parallel()
 	addr, records := startFakeRecords(t)
@@ -148,7 +155,8 @@ func TestLinkArguments(t *testing.T) {
 	event := records.last(t)
 	if diff := cmp.Diff([]string{"YW5uYQ==", "a,b"}, event.GetLinked()); diff != "" ||
 		got.Code != cli.ExitDone || event.GetScope() != nil || event.GetOccurredAt() == nil {
-		t.Errorf("%+v\n%v\n%s", got, event, diff)
+		t.Errorf("record link = %+v, event %v, want a dated event without a scope; linked ids "+
+			"(-want +got):\n%s", got, event, diff)
 	}
 	for args, fault := range map[string]string{
 		"1001":                   "expected the other ids",
@@ -159,17 +167,17 @@ func TestLinkArguments(t *testing.T) {
 	} {
 		got := clitest.Ask(t, addr, append([]string{"record", "link"}, strings.Fields(args)...)...)
 		if got.Code != cli.ExitUsage || !strings.Contains(got.Stderr, fault) {
-			t.Errorf("%s: %+v", args, got)
+			t.Errorf("record link %s = %+v, want a usage error containing %q", args, got, fault)
 		}
 	}
 	if n := len(records.requests); n != 1 {
-		t.Errorf("%d writes", n)
+		t.Errorf("got %d write requests, want 1", n)
 	}
 }
 
-// TestChangedAddress is the case of customers whose address changes. Anybody could have typed the
-// new address in, so that it starts unconfirmed (BGH I ZR 164/09). An objection is a person's, and
-// no address's (Art. 21(3) GDPR).
+// TestChangedAddress covers customers who change their email address. The new address starts
+// unconfirmed, because anyone could have entered it (BGH I ZR 164/09). An objection applies to the
+// person rather than to one address (Art. 21(3) GDPR).
 func TestChangedAddress(t *testing.T) {
 	t.Parallel()
 	server := clitest.Plain.Replica(t, filepath.Join(t.TempDir(), "data"))
@@ -186,13 +194,14 @@ purposes:
 		t.Helper()
 		args := append([]string{"check", "--fully-consistent"}, strings.Fields(line)...)
 		if got := clitest.Ask(t, server.Addr, args...); got.Code != code {
-			t.Errorf("check %s: want exit code %d: %+v", line, code, got)
+			t.Errorf("check %s = %+v, want exit code %d", line, got, code)
 		}
 	}
 	const sale = " relationship=customer address_from_sale=true opt_out_notice_given=true"
 	const proof = " --method web_form --source checkout --proof forms/8812"
 
-	// Berta agreed by her old address. The new one is asked about together with her number.
+	// Berta consented under her old address. Checks for her new address include her customer number
+	// as an alias.
 	run("record grant berta.old@example.com newsletter/email" + proof)
 	run("record confirm berta.old@example.com newsletter/email")
 	check(cli.ExitDone, "berta.old@example.com newsletter/email --also 1002")

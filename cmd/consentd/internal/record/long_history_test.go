@@ -13,8 +13,9 @@ import (
 	"github.com/consentd/consentd/internal/test/testlong"
 )
 
-// TestLongHistory imports a mail log with a test address. The undo names that row and counts the
-// others, and the receipt of its erasure has the events that later steps remove.
+// TestLongHistory imports a mail log in which a test address has a very long history. The undo is
+// partial and reports that address's row. The erasure receipt counts all its events, including
+// events deleted in later steps.
 func TestLongHistory(t *testing.T) {
 	t.Parallel()
 	testlong.SkipUnlessFull(t)
@@ -29,16 +30,16 @@ func TestLongHistory(t *testing.T) {
 	got := clitest.Ask(t, addr, "import", clitest.WriteFile(t, "log.ndjson", log.String()))
 	number := regexp.MustCompile(`--undo (\d+)`).FindStringSubmatch(got.Stdout + got.Stderr)
 	if got.Code != cli.ExitDone || number == nil {
-		t.Fatalf("%+v", got)
+		t.Fatalf("import = %+v, want success and an --undo number", got)
 	}
 	got = clitest.Ask(t, addr, "import", "--undo", number[1])
 	if got.Code != cli.ExitFailed || !strings.Contains(got.Stderr, "import partly undone") ||
 		!strings.Contains(got.Stdout, fmt.Sprint("row ", uses)) {
-		t.Errorf("the undo: %+v", got)
+		t.Errorf("import --undo = %+v, want \"import partly undone\" and row %d listed", got, uses)
 	}
 	erased := clitest.Must(t, addr, "record", "erase", "test", "-o", "json", "--timeout", "2m")
 	receipts := clitest.Decode[record.Output](t, erased).Receipts
 	if len(receipts) != 1 || receipts[0].Erased["USED"] != uses {
-		t.Errorf("the receipts are %+v", receipts)
+		t.Errorf("erasure receipts = %+v, want 1 receipt with %d USED events", receipts, uses)
 	}
 }

@@ -9,7 +9,8 @@ import (
 	"github.com/consentd/consentd/internal/test/clitest"
 )
 
-// TestGrantNamesMissingProof checks the message about an incomplete proof, and runs its remedy.
+// TestGrantNamesMissingProof checks the incomplete-proof warning and runs the command that it
+// suggests.
 func TestGrantNamesMissingProof(t *testing.T) {
 	t.Parallel()
 	addr := clitest.StartServer(t)

@@ -22,8 +22,8 @@ import (
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
-// fakeRecords stores the written events and returns fixed replies. It has no policies, and answers
-// no checks.
+// fakeRecords stores write requests and returns fixed responses. It doesn't implement policies or
+// checks.
 type fakeRecords struct {
 	consentv1.UnimplementedRecordServiceServer
 	effect   consentv1.Effect
@@ -62,11 +62,11 @@ func (f *fakeRecords) GetRecord(context.Context,
 func (f *fakeRecords) last(t *testing.T) *consentv1.Event {
 	t.Helper()
 	if len(f.requests) == 0 {
-		t.Fatal("nothing was written")
+		t.Fatal("got 0 write requests, want at least 1")
 	}
 	events := f.requests[len(f.requests)-1].GetEvents()
 	if len(events) != 1 {
-		t.Fatalf("%d events were written", len(events))
+		t.Fatalf("last write request has %d events, want 1", len(events))
 	}
 	return events[0]
 }
@@ -80,12 +80,13 @@ func startFakeRecords(t *testing.T) (addr string, records *fakeRecords) {
 	}), records
 }
 
-// TestDetailsAreDocumented checks that the help of each command explains its every key=value.
+// TestDetailsAreDocumented checks that each command's help documents all of its key=value
+// arguments.
 func TestDetailsAreDocumented(t *testing.T) {
 	for _, v := range verbs() {
 		for _, d := range details(v) {
 			if d.value == "" || d.help == "" || !strings.Contains(detailHelp(v), d.key+"="+d.value) {
-				t.Errorf("%s= of record %s has no help text", d.key, v.name)
+				t.Errorf("argument %s= of record %s has no help text", d.key, v.name)
 			}
 		}
 	}
@@ -93,7 +94,7 @@ func TestDetailsAreDocumented(t *testing.T) {
 
 // TestVerbs checks that record can write every kind of event.
 func TestVerbs(t *testing.T) {
-	kinds := []consentv1.EventKind{consentv1.EventKind_EVENT_KIND_RETRACTED} // by newRetractCommand
+	kinds := []consentv1.EventKind{consentv1.EventKind_EVENT_KIND_RETRACTED} // see newRetractCommand
 	for _, v := range verbs() {
 		kinds = append(kinds, v.kind)
 	}
@@ -147,7 +148,7 @@ func TestEveryVerb(t *testing.T) {
 		)
 		out := clitest.Decode[Output](t, clitest.Must(t, addr, line...))
 		if len(out.Effects) != 1 || out.Revision == "" {
-			t.Errorf("%v: %+v", line, out)
+			t.Errorf("consentd %v = %+v, want 1 effect and a revision", line, out)
 		}
 	}
 	history := clitest.Decode[map[string]any](
@@ -156,12 +157,12 @@ func TestEveryVerb(t *testing.T) {
 			"json"),
 	)
 	if got := len(history["events"].([]any)); got == 0 {
-		t.Errorf("the history has %d events", got)
+		t.Errorf("subject history returned %d events, want at least 1", got)
 	}
 }
 
-// TestConfirmationWithoutGrant confirms a consent that doesn't exist. It also checks the display of
-// an objection to everything.
+// TestConfirmationWithoutGrant confirms a consent that doesn't exist. It also checks how the
+// history displays an objection recorded with --all.
 func TestConfirmationWithoutGrant(t *testing.T) {
 	t.Parallel()
 	addr := clitest.ShareServer(t)
@@ -169,27 +170,27 @@ func TestConfirmationWithoutGrant(t *testing.T) {
 	if got := clitest.Ask(
 		t, addr, "record", "confirm", "anna@example.com", "newsletter/email",
 	); !strings.Contains(got.Stderr, why) {
-		t.Errorf("nothing was granted: %+v", got)
+		t.Errorf("record confirm without a consent = %+v, want %q", got, why)
 	}
 	clitest.Must(t, addr, "record", "grant", "anna@example.com", "newsletter/email")
 	confirm := []string{"record", "confirm", "anna@example.com", "newsletter/email"}
 	if got := clitest.Ask(t, addr, append(confirm, "--dry-run")...); !strings.Contains(got.Stderr,
 		"Use --proof to identify the sign-up form") {
-		t.Errorf("it may be an old one: %+v", got)
+		t.Errorf("record confirm without --proof = %+v, want a --proof hint", got)
 	}
 	if got := clitest.Ask(t, addr, append(confirm, "--proof", "forms/1")...); got.Stderr != "" {
-		t.Errorf("it confirms the grant: %+v", got)
+		t.Errorf("record confirm --proof = %+v, want no warnings", got)
 	}
 	clitest.Must(t, addr, "record", "object", "anna@example.com", "--all")
 	if got := clitest.Must(
 		t, addr, "subject", "history", "anna@example.com",
 	); !strings.Contains(got, "objection=both") {
-		t.Errorf("an objection of both kinds is shown as\n%s", got)
+		t.Errorf("subject history = %q, want it to contain objection=both", got)
 	}
 }
 
-// TestUncoveredNames records denials with names that the policy has and hasn't. A denial that
-// misses something isn't a success.
+// TestUncoveredNames records opt-outs with names that are or aren't in the policy. Any unknown name
+// makes the command exit with ExitUncovered.
 func TestUncoveredNames(t *testing.T) {
 	t.Parallel()
 	addr := clitest.ShareServer(t)
@@ -214,14 +215,15 @@ func TestUncoveredNames(t *testing.T) {
 		name, remedy, isMissed := strings.Cut(missed, ": ")
 		if isMissed != (got.Code == cli.ExitUncovered) || isMissed == (got.Stderr == "") ||
 			!strings.Contains(got.Stderr, name) || !strings.Contains(got.Stderr, remedy) {
-			t.Errorf("%s: exit code %d, standard error:\n%s", args, got.Code, got.Stderr)
+			t.Errorf("record withdraw %s = exit code %d, stderr %q, want uncovered = %t with %q",
+				args, got.Code, got.Stderr, isMissed, missed)
 		}
 		effect := "APPLIED"
-		if isMissed && args != "channels=email,mail" { // which covers something too
+		if isMissed && args != "channels=email,mail" { // that case is partly covered
 			effect = "UNCOVERED"
 		}
 		if !strings.HasPrefix(got.Stdout, effect) {
-			t.Errorf("%s: %s, want %s", args, got.Stdout, effect)
+			t.Errorf("record withdraw %s = %q, want effect %s", args, got.Stdout, effect)
 		}
 	}
 	for args, confirmed := range map[string]bool{
@@ -232,13 +234,14 @@ func TestUncoveredNames(t *testing.T) {
 			append([]string{"record", "confirm", "anna@example.com"}, strings.Fields(args)...)...)
 		if got.Code != 0 || confirmed == strings.Contains(got.Stderr,
 			"newsletter/phone isn't confirmed: set --method") {
-			t.Errorf("%s: exit code %d, standard error:\n%s", args, got.Code, got.Stderr)
+			t.Errorf("record confirm %s = exit code %d, stderr %q, want 0 with --method hint = %t",
+				args, got.Code, got.Stderr, !confirmed)
 		}
 	}
 }
 
-// TestAnswersAfterUncoveredName misspells the name in an event. The answers show what the subject
-// may have meant, and what is still allowed.
+// TestAnswersAfterUncoveredName records events with misspelled names. The output must list the
+// closest matching permissions and all permissions that are still allowed.
 func TestAnswersAfterUncoveredName(t *testing.T) {
 	t.Parallel()
 	addr := clitest.StartShop(t) // allows newsletter/phone and newsletter/post
@@ -263,30 +266,31 @@ func TestAnswersAfterUncoveredName(t *testing.T) {
 			clitest.Ask(t, addr, append(line, "-o", "json")...).Stdout).Answers {
 			shown = append(shown, held.Permission)
 			if held.Allowed != slices.Contains(allowed, held.Permission) {
-				t.Errorf("%s: %+v", args, held)
+				t.Errorf("record %s: answer = %+v, want allowed = %t", args, held, !held.Allowed)
 			}
 		}
 		slices.Sort(shown)
 		slices.Sort(want)
 		if diff := cmp.Diff(want, shown); diff != "" {
-			t.Errorf("%s: answers (-want +got):\n%s", args, diff)
+			t.Errorf("record %s: listed permissions mismatch (-want +got):\n%s", args, diff)
 		}
 	}
 	clitest.Must(t, addr, "record", "set", "berta@example.com", "relationship=customer",
 		"address_from_sale=true", "opt_out_notice_given=true")
 	got := clitest.Ask(t, addr, "record", "withdraw", "berta@example.com", "something_else")
 	if !strings.Contains(got.Stdout, "(ALLOW EXISTING_CUSTOMER with --similar-goods)") {
-		t.Errorf("mails about similar goods are still allowed: %+v", got)
+		t.Errorf("record withdraw of an unknown permission = %+v, want ALLOW with "+
+			"--similar-goods listed", got)
 	}
 	got = clitest.Ask(t, addr, "record", "confirm", "anna@example.com", "newsletter/email",
 		"newsletter/phone", "--method", "email")
 	if strings.Contains(got.Stdout, "newsletter/post") {
-		t.Errorf("a policy covers all names of the confirmation: %+v", got)
+		t.Errorf("record confirm of known permissions = %+v, want newsletter/post not listed", got)
 	}
 }
 
-// TestLikelyPermissionComesFirst misspells a name where more permissions are allowed than a table
-// lists.
+// TestLikelyPermissionComesFirst checks that the closest match for a misspelled name is shown even
+// if the table is truncated.
 func TestLikelyPermissionComesFirst(t *testing.T) {
 	t.Parallel()
 	addr := clitest.ShareServer(t)
@@ -300,23 +304,22 @@ func TestLikelyPermissionComesFirst(t *testing.T) {
 	got := clitest.Ask(t, addr, "record", "withdraw", "anna@example.com", "newslettr")
 	if !strings.Contains(got.Stdout, "\nnewsletter  DENY") ||
 		!strings.Contains(got.Stdout, "and 2 more") {
-		t.Errorf("%+v", got)
+		t.Errorf("record withdraw newslettr = %+v, want newsletter listed and 2 rows omitted", got)
 	}
 }
 
-// TestUncoveredEffect has a server that says itself that a denial covers nothing.
+// TestUncoveredEffect checks the output and exit code when the server returns EFFECT_UNCOVERED.
 func TestUncoveredEffect(t *testing.T) {
 	t.Parallel()
 	addr, records := startFakeRecords(t)
 	records.effect = consentv1.Effect_EFFECT_UNCOVERED
 	got := clitest.Ask(t, addr, "record", "withdraw", "anna", "newslettr")
 	if got.Code != cli.ExitUncovered || !strings.HasPrefix(got.Stdout, "UNCOVERED at revision") {
-		t.Errorf("%+v", got)
+		t.Errorf("record withdraw newslettr = %+v, want UNCOVERED and ExitUncovered", got)
 	}
 }
 
-// TestRequestID repeats a write with its request id: the result is the same, and nothing is
-// written.
+// TestRequestID checks that retrying a write with the same request id is idempotent.
 func TestRequestID(t *testing.T) {
 	t.Parallel()
 	addr := clitest.ShareServer(t)
@@ -330,16 +333,18 @@ func TestRequestID(t *testing.T) {
 			clitest.Must(t, addr, args...))
 	if first.Revision != second.Revision || !slices.Equal(first.Effects, second.Effects) ||
 		len(second.Changes) != 0 {
-		t.Errorf("first %+v, then %+v", first, second)
+		t.Errorf("retried write = %+v, want no changes and the revision and effects of %+v",
+			second, first)
 	}
 	args[2], args[3] = "berta@example.com", "newsletter/post"
 	got := clitest.Ask(t, addr, args...)
 	if got.Code != cli.ExitFailed || !strings.Contains(got.Stderr, "REQUEST_ID_REUSED") {
-		t.Errorf("the id for something else: exit code %d, %s", got.Code, got.Stderr)
+		t.Errorf("different write with the same request id: exit code = %d, want "+
+			"REQUEST_ID_REUSED:\n%s", got.Code, got.Stderr)
 	}
 }
 
-// slowServer refuses WAIT_FOR_EVERYWHERE unless the deadline is over a minute away.
+// slowServer rejects WAIT_FOR_EVERYWHERE unless the deadline is more than a minute away.
 type slowServer struct {
 	consentv1.UnimplementedRecordServiceServer
 	written chan written
@@ -376,7 +381,8 @@ func (s slowServer) WriteEvents(
 	return withdrawnAnswer(false), nil
 }
 
-// withdrawnAnswer returns the reply to a withdrawal, or to its repeat, which changes no answer.
+// withdrawnAnswer returns the response to a withdrawal. If changes is false, it simulates a retry,
+// which changes no decision.
 func withdrawnAnswer(changes bool) *consentv1.WriteEventsResponse {
 	denied := &consentv1.Answer{
 		Decision: consentv1.Decision_DECISION_DENY, Reason: consentv1.Reason_REASON_WITHDRAWN,
@@ -402,8 +408,9 @@ func withdrawnAnswer(changes bool) *consentv1.WriteEventsResponse {
 	return reply
 }
 
-// TestEverywhereComparesBefore repeats a write that has waited for longer than the SDK waits for a
-// replica. The repeat changes nothing, but the command has.
+// TestEverywhereComparesBefore simulates an --everywhere write that outlasts the SDK's per-replica
+// timeout and is retried. The retry changes nothing, but the command must still report the original
+// change.
 func TestEverywhereComparesBefore(t *testing.T) {
 	t.Parallel()
 	addr := clitest.StartFake(t, func(s *grpc.Server) {
@@ -413,7 +420,8 @@ func TestEverywhereComparesBefore(t *testing.T) {
 		addr)
 	if !strings.Contains(got.Stdout, "ALLOW CONSENT") ||
 		!strings.Contains(got.Stderr, "check the id") {
-		t.Errorf("%+v", got)
+		t.Errorf("record withdraw --everywhere = %+v, want the previous ALLOW and an unknown id "+
+			"warning", got)
 	}
 }
 
@@ -446,21 +454,22 @@ func TestEverywhere(t *testing.T) {
 			{[]string{"--everywhere", "--dry-run"}, consentv1.WaitFor_WAIT_FOR_EVERYWHERE, 0},
 		} {
 			if got := clitest.Run(t, append(args, tt.flags...)...); got.Code != cli.ExitDone {
-				t.Fatalf("record %s %v: exit code %d:\n%s", v.name, tt.flags, got.Code, got.Stderr)
+				t.Fatalf("record %s %v: exit code = %d, want 0:\n%s",
+					v.name, tt.flags, got.Code, got.Stderr)
 			}
 			got := <-server.written
 			if got.request.GetWaitFor() != tt.wait || got.left <= tt.least ||
 				got.left > tt.least+30*time.Second {
-				t.Errorf(
-					"record %s %v: waits for %v with %s left", v.name, tt.flags,
-					got.request.GetWaitFor(), got.left,
-				)
+				t.Errorf("record %s %v: wait_for = %v, timeout = %s, want %v and %s plus at "+
+					"most 30s",
+					v.name, tt.flags, got.request.GetWaitFor(), got.left, tt.wait, tt.least)
 			}
 		}
 	}
 }
 
-// TestEverywhereOfAServer waits for the staleness bound of a real server.
+// TestEverywhereOfAServer checks against a real server that --everywhere waits for the staleness
+// bound to elapse.
 func TestEverywhereOfAServer(t *testing.T) {
 	testlong.Skip(t)
 	t.Parallel()
@@ -482,7 +491,7 @@ func TestEverywhereOfAServer(t *testing.T) {
 				)...,
 			)
 			if took := time.Since(begun); took < 1010*time.Millisecond {
-				t.Errorf("acknowledged after %s", took)
+				t.Errorf("record --everywhere returned after %s, want at least 1.01s", took)
 			}
 		})
 	}
@@ -494,7 +503,7 @@ func TestHistoryShowsCallers(t *testing.T) {
 		var out strings.Builder
 		printHistory(&out, []*consentv1.RecordedEvent{{Event: event, Caller: caller}})
 		if row := strings.ReplaceAll(out.String(), "\t", "  "); !strings.Contains(row, want) {
-			t.Errorf("caller %q: %q isn't in\n%s", caller, want, row)
+			t.Errorf("printHistory(caller %q) = %q, want it to contain %q", caller, row, want)
 		}
 	}
 }

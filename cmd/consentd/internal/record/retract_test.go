@@ -11,8 +11,8 @@ import (
 	"github.com/consentd/consentd/internal/test/clitest"
 )
 
-// TestRetract retracts an event by its name in the history, also after a restore, which changes all
-// names.
+// TestRetract retracts an event using its identifier from the history, before and after a restore.
+// A restore changes all event identifiers.
 func TestRetract(t *testing.T) {
 	t.Parallel()
 	addr := clitest.StartServer(t)
@@ -20,9 +20,7 @@ func TestRetract(t *testing.T) {
 	allowed := func(want int) {
 		t.Helper()
 		if got := clitest.Ask(t, addr, "check", anna, "newsletter/phone"); got.Code != want {
-			t.Errorf(
-				"the check ends with %d, want %d:\n%s%s", got.Code, want, got.Stdout, got.Stderr,
-			)
+			t.Errorf("check exit code = %d, want %d:\n%s%s", got.Code, want, got.Stdout, got.Stderr)
 		}
 	}
 	clitest.Must(t, addr, "record", "grant", anna, "newsletter/phone", "--at", "2026-01-02",
@@ -38,14 +36,14 @@ func TestRetract(t *testing.T) {
 	if got := clitest.Ask(t, addr, dryRun...); got.Code != cli.ExitDone ||
 		!strings.HasPrefix(got.Stdout, "APPLIED") ||
 		!strings.Contains(got.Stdout, "newsletter/phone") {
-		t.Errorf("a dry run: %+v", got)
+		t.Errorf("record retract --dry-run = %+v, want APPLIED for newsletter/phone", got)
 	}
 	allowed(cli.ExitDenied)
 	clitest.Must(t, addr, retract...)
 	allowed(cli.ExitDone)
 	if got := clitest.Ask(t, addr, dryRun...); !strings.Contains(got.Stderr,
 		"was already retracted") {
-		t.Errorf("again: %+v", got)
+		t.Errorf("second record retract = %+v, want \"was already retracted\"", got)
 	}
 
 	backup := filepath.Join(t.TempDir(), "backup")
@@ -53,15 +51,17 @@ func TestRetract(t *testing.T) {
 	clitest.Must(t, addr, "cluster", "restore", backup, "--replace")
 	got := clitest.Ask(t, addr, retract...)
 	if got.Code != cli.ExitFailed || !strings.Contains(got.Stderr, "read again") {
-		t.Errorf("by its name from before the restore: %+v", got)
+		t.Errorf("record retract with a pre-restore event identifier = %+v, want a \"read "+
+			"again\" error", got)
 	}
 	withdrawn, line := clitest.FindEvent(t, addr, anna, "WITHDRAWN")
 	if withdrawn == name || !strings.Contains(line, `retracted_by="service desk"`) {
-		t.Errorf("after the restore, the history says\n%s", line)
+		t.Errorf("history line after the restore = %q, want a new identifier and retracted_by",
+			line)
 	}
 	retraction, line := clitest.FindEvent(t, addr, anna, "RETRACTED")
 	if !strings.Contains(line, "of="+withdrawn+` reason="it was another Anna"`) {
-		t.Errorf("the retraction of %s is\n%s", withdrawn, line)
+		t.Errorf("retraction history line = %q, want of=%s and the reason", line, withdrawn)
 	}
 	allowed(cli.ExitDone)
 	clitest.Must(t, addr, "record", "retract", anna, retraction, "--reason",
@@ -85,7 +85,8 @@ func TestRetractUsage(t *testing.T) {
 		args := append([]string{"record", "retract"}, strings.Fields(tt.args)...)
 		if got := clitest.Run(t, args...); got.Code != cli.ExitUsage ||
 			!strings.Contains(got.Stderr, tt.says) {
-			t.Errorf("%q: %+v, want exit code %d with %q", tt.args, got, cli.ExitUsage, tt.says)
+			t.Errorf("record retract %s = %+v, want exit code %d with %q",
+				tt.args, got, cli.ExitUsage, tt.says)
 		}
 	}
 }
@@ -106,18 +107,18 @@ func startLinkedCustomers(t *testing.T) (addr string) {
 	return addr
 }
 
-// expectLetters checks which subjects may get letters.
+// expectLetters checks the exit code of a newsletter/post check for each subject.
 func expectLetters(t *testing.T, addr string, codes map[string]int) {
 	t.Helper()
 	for subject, code := range codes {
 		got := clitest.Ask(t, addr, "check", subject, "newsletter/post", "--fully-consistent")
 		if got.Code != code {
-			t.Errorf("%s: want exit code %d: %+v", subject, code, got)
+			t.Errorf("check %s newsletter/post = %+v, want exit code %d", subject, got, code)
 		}
 	}
 }
 
-// TestUnlinkIDs takes back a single link. After a restore, all links have the same revision.
+// TestUnlinkIDs removes a single link after a restore, when all links share the same revision.
 func TestUnlinkIDs(t *testing.T) {
 	t.Parallel()
 	addr := startLinkedCustomers(t)
@@ -139,7 +140,7 @@ func TestUnlinkIDs(t *testing.T) {
 		if !slices.Contains(out.Changes, back) || len(out.Effects) != 1 ||
 			*out.Opened != (impact.People{Number: 2, Refused: 2}) ||
 			!strings.Contains(got.Stderr, opened) {
-			t.Errorf("%+v", got)
+			t.Errorf("record unlink = %+v, want 1 effect and 2 opted-out people allowed again", got)
 		}
 	}
 	expectLetters(t, addr, map[string]int{
@@ -148,15 +149,16 @@ func TestUnlinkIDs(t *testing.T) {
 	})
 	if _, line := clitest.FindEvent(t, addr, "6002", "RETRACTED"); !strings.Contains(line,
 		`reason="the ids belong to different people"`) {
-		t.Errorf("the history says\n%s", line)
+		t.Errorf("retraction history line = %q, want the default unlink reason", line)
 	}
 	if again := clitest.Ask(t, addr, unlink...); again.Code != cli.ExitFailed ||
 		!strings.Contains(again.Stderr, "isn't directly linked") {
-		t.Errorf("again: %+v", again)
+		t.Errorf("second record unlink = %+v, want an \"isn't directly linked\" error", again)
 	}
 }
 
-// TestUnlinkWithoutIDs separates a subject from all others. Only a retraction separates the past.
+// TestUnlinkWithoutIDs unlinks a subject from all other ids. Earlier opt-outs still apply to those
+// ids unless the link is retracted.
 func TestUnlinkWithoutIDs(t *testing.T) {
 	t.Parallel()
 	addr := startLinkedCustomers(t)
@@ -164,7 +166,7 @@ func TestUnlinkWithoutIDs(t *testing.T) {
 	expectNoCheckAfterDryRun(t, addr, "record", "unlink", "6002", "6001")
 	got := clitest.Ask(t, addr, "record", "unlink", "6002")
 	if got.Code != cli.ExitDone || !strings.Contains(got.Stderr, "linked by mistake") {
-		t.Errorf("%+v", got)
+		t.Errorf("record unlink 6002 = %+v, want success and a \"linked by mistake\" hint", got)
 	}
 	expectLetters(t, addr, map[string]int{"6001": cli.ExitDenied, "n2@example.com": cli.ExitDenied})
 	name, _ := clitest.FindEvent(t, addr, "6002", "UNLINKED")
@@ -176,11 +178,12 @@ func TestUnlinkWithoutIDs(t *testing.T) {
 
 	if got := clitest.Ask(t, addr, "record", "unlink", "nobody"); strings.Contains(got.Stderr,
 		"linked by mistake") {
-		t.Errorf("nobody was linked: %+v", got)
+		t.Errorf("record unlink of an unlinked id = %+v, want no \"linked by mistake\" hint", got)
 	}
 }
 
-// TestUnlinkRefuses checks that no link is taken back which names others too.
+// TestUnlinkRefuses checks that unlink refuses to retract a link event that also includes other
+// ids.
 func TestUnlinkRefuses(t *testing.T) {
 	t.Parallel()
 	addr := clitest.ShareServer(t)
@@ -198,32 +201,33 @@ func TestUnlinkRefuses(t *testing.T) {
 		got := clitest.Ask(t, addr, append([]string{"record", "unlink"},
 			strings.Fields(args)...)...)
 		if got.Code == cli.ExitDone || !strings.Contains(got.Stderr, fault) {
-			t.Errorf("%s: %+v", args, got)
+			t.Errorf("record unlink %s = %+v, want an error containing %q", args, got, fault)
 		}
 	}
 	got := clitest.Ask(t, addr, "record", "unlink", "1001", "anna@example.com", "+491713920001")
 	if got.Code != cli.ExitDone || !strings.Contains(got.Stderr, "still linked to other ids") {
-		t.Errorf("one link of two: %+v", got)
+		t.Errorf("record unlink of one of two links = %+v, want success and \"still linked to "+
+			"other ids\"", got)
 	}
 	clitest.Must(t, addr, "record", "unlink", "1001", "1002")
 	if got := clitest.Must(t, addr, "subject", "show", "1001"); strings.Contains(got, "linked") {
-		t.Errorf("still linked:\n%s", got)
+		t.Errorf("subject show after removing all links = %q, want no linked ids", got)
 	}
 }
 
-// expectNoCheckAfterDryRun checks that a dry run names no command that can only show its effects
-// after a write.
+// expectNoCheckAfterDryRun checks that a dry run doesn't suggest follow-up commands that only make
+// sense after a real write.
 func expectNoCheckAfterDryRun(t *testing.T, addr string, args ...string) {
 	t.Helper()
 	got := clitest.Ask(t, addr, append(args, "--dry-run")...)
 	if got.Code != cli.ExitDone || !strings.Contains(got.Stdout, "APPLIED") ||
 		strings.Contains(got.Stderr, "consentd check") ||
 		strings.Contains(got.Stderr, "undo this") {
-		t.Errorf("%v: %+v", args, got)
+		t.Errorf("consentd %v --dry-run = %+v, want APPLIED without check or undo hints", args, got)
 	}
 }
 
-// TestWritesForLinkedIDs checks what record says of the ids that are linked with its subject.
+// TestWritesForLinkedIDs checks when record reports that an opt-out also applies to linked ids.
 func TestWritesForLinkedIDs(t *testing.T) {
 	t.Parallel()
 	addr := clitest.ShareServer(t)
@@ -243,7 +247,7 @@ func TestWritesForLinkedIDs(t *testing.T) {
 	} {
 		got := clitest.Ask(t, addr, append([]string{"record"}, strings.Fields(args)...)...)
 		if got.Code != cli.ExitDone || strings.Contains(got.Stderr, note) != noted {
-			t.Errorf("%s: %+v", args, got)
+			t.Errorf("record %s = %+v, want success with linked ids note = %t", args, got, noted)
 		}
 	}
 	name, _ := clitest.FindEvent(t, addr, "1001", "LINKED")

@@ -12,7 +12,7 @@ import (
 	"github.com/consentd/consentd/internal/test/testtcf"
 )
 
-// TestSignalsOfFifthRelease records strings at a replica of release 0.4.0, and again after its
+// TestSignalsOfFifthRelease records TC strings on a 0.4.0 replica, and records them again after an
 // upgrade.
 func TestSignalsOfFifthRelease(t *testing.T) {
 	testlong.SkipUnlessFull(t)
@@ -29,7 +29,8 @@ func TestSignalsOfFifthRelease(t *testing.T) {
 	old := clitest.FifthRelease.Replica(t, data, "--policy", policy)
 	got := clitest.Ask(t, old.Addr, append(accepts("carl"), "--gpc")...)
 	if got.Code != cli.ExitFailed || !strings.Contains(got.Stderr, "upgrade the replicas") {
-		t.Errorf("an objection that the replica drops: %+v", got)
+		t.Errorf("record signal --gpc against 0.4.0 = %+v, want ExitFailed with an upgrade hint",
+			got)
 	}
 	clitest.Must(t, old.Addr, accepts("anna")...)
 	clitest.Must(t, old.Addr, accepts("ben")...)
@@ -43,9 +44,9 @@ func TestSignalsOfFifthRelease(t *testing.T) {
 	end := testtcf.Day(yesterday).AddDate(0, 13, 0).Format(time.RFC3339)
 	out := clitest.Must(t, addr, "check", "anna", "ads", "--wide")
 	if !strings.Contains(out, end) {
-		t.Errorf("the string that was recorded again doesn't end at %s:\n%s", end, out)
+		t.Errorf("check after replaying the TC string = %q, want expiry at %s", out, end)
 	}
 	if got := clitest.Ask(t, addr, "check", "ben", "ads"); got.Code != cli.ExitDenied {
-		t.Errorf("the retracted consent: %+v", got)
+		t.Errorf("check after replaying a retracted consent = %+v, want ExitDenied", got)
 	}
 }

@@ -17,10 +17,10 @@ import (
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
-// fakeSignals returns a fixed reply to RecordSignal.
+// fakeSignals returns a fixed response to RecordSignal.
 type fakeSignals struct {
 	consentv1.UnimplementedRecordServiceServer
-	request  *consentv1.RecordSignalRequest // the last
+	request  *consentv1.RecordSignalRequest // most recent request
 	recorded []*consentv1.RecordedSignal
 	err      error
 }
@@ -61,11 +61,13 @@ func TestRecordSignalOutput(t *testing.T) {
 		"recommendations/web  GRANTED  SUPERSEDED  -\n\nat revision " + clitest.FakeRevision + "\n"
 	if diff := cmp.Diff(want, got.Stdout); diff != "" || got.Code != cli.ExitDone ||
 		!strings.Contains(got.Stderr, "recommendations/web: the event has no effect") {
-		t.Errorf("%+v\n%s", got, diff)
+		t.Errorf("record signal = %+v, want success and a no-effect warning; stdout mismatch "+
+			"(-want +got):\n%s", got, diff)
 	}
 	if at := cli.TimeCell(fake.request.GetOccurredAt()); at != "2026-01-10T09:00:00Z" ||
 		fake.request.GetRequestId() == "" {
-		t.Errorf("asked: %v", fake.request)
+		t.Errorf("RecordSignal request = %v, want occurred_at 2026-01-10T09:00:00Z and a "+
+			"request id", fake.request)
 	}
 	out := clitest.Decode[signalOutput](t, clitest.Run(t, append(args, "-o", "json")...).Stdout)
 	if diff := cmp.Diff(signalOutput{Revision: clitest.FakeRevision, Recorded: []recordedSignal{
@@ -102,13 +104,14 @@ func TestRecordSignalFailures(t *testing.T) {
 			got := clitest.Run(t, append([]string{"record", "signal", "anna", "--addr", addr},
 				strings.Fields(tt.args)...)...)
 			if got.Code != tt.code || !strings.Contains(got.Stderr, tt.want) {
-				t.Errorf("%+v", got)
+				t.Errorf("record signal %s = %+v, want exit code %d and %q",
+					tt.args, got, tt.code, tt.want)
 			}
 		})
 	}
 }
 
-// The strings are of yesterday, so that every time of their day has passed.
+// The TC strings are dated yesterday, so that any time on their date is in the past.
 var (
 	yesterday  = time.Now().UTC().Truncate(24*time.Hour).AddDate(0, 0, -1)
 	allAgreed  = testtcf.AcceptAll(yesterday).String()
@@ -131,7 +134,7 @@ purposes:
 	return addr
 }
 
-// TestCheckWithSignals asks with consent strings, and records nothing.
+// TestCheckWithSignals sends consent strings with checks, without recording them.
 func TestCheckWithSignals(t *testing.T) {
 	t.Parallel()
 	addr := startAdvertiser(t)
@@ -151,13 +154,13 @@ func TestCheckWithSignals(t *testing.T) {
 			out := clitest.Decode[struct{ Decisions []struct{ Reason string } }](t, got.Stdout)
 			if allowed := tt.reason == "CONSENT"; len(out.Decisions) != 1 ||
 				out.Decisions[0].Reason != tt.reason || (got.Code == cli.ExitDone) != allowed {
-				t.Errorf("%q: %+v", tt.flags, got)
+				t.Errorf("check %q = %+v, want reason %s", tt.flags, got, tt.reason)
 			}
 		}
 	}
 }
 
-// TestRecordSignal records the answers of two dialogs, the later of which refuses.
+// TestRecordSignal records an accept-all TC string followed by a reject-all TC string.
 func TestRecordSignal(t *testing.T) {
 	t.Parallel()
 	addr := startAdvertiser(t)
@@ -180,18 +183,18 @@ func TestRecordSignal(t *testing.T) {
 		want := []recordedSignal{{"ads/web", tt.kind, "APPLIED", tt.decision, tt.reason}}
 		if diff := cmp.Diff(want, clitest.Decode[signalOutput](t,
 			got.Stdout).Recorded); diff != "" {
-			t.Errorf("%s\n%s", got.Stderr, diff)
+			t.Errorf("recorded signals mismatch (-want +got):\n%s\nstderr: %s", diff, got.Stderr)
 		}
 		got = clitest.Ask(t, addr, "check", "anna", "ads/web", "--fully-consistent")
 		if got.Code != tt.code {
-			t.Errorf("%s: %+v", tt.kind, got)
+			t.Errorf("check after a %s signal = %+v, want exit code %d", tt.kind, got, tt.code)
 		}
 	}
 }
 
-// TestRecordSignalBesideRefusal records yes, no and yes of one day. The last yes doesn't count
-// against the "no", and says nothing of the purpose that rests on a legitimate interest.
-func TestRecordSignalBesideRefusal(t *testing.T) {
+// TestRecordSignalAfterSameDayRefusal records accept, reject and accept on the same day. The second
+// accept doesn't override the refusal, and doesn't affect the purpose based on legitimate interest.
+func TestRecordSignalAfterSameDayRefusal(t *testing.T) {
 	t.Parallel()
 	addr := clitest.ShareServer(t)
 	clitest.Must(t, addr, "policy", "apply", clitest.WriteFile(t, "policy.yaml", `
@@ -219,7 +222,8 @@ purposes:
 		got := clitest.Ask(t, addr, "record", "signal", "anna", "--tc-string", tt.text)
 		if got.Code != cli.ExitDone || !strings.Contains(got.Stderr, tt.says) ||
 			tt.says == "" && got.Stderr != "" {
-			t.Errorf("%s: %+v", tt.name, got)
+			t.Errorf("record signal (%s) = %+v, want success with warning %q",
+				tt.name, got, tt.says)
 		}
 	}
 }
@@ -239,29 +243,32 @@ func TestRecordObjectingSignals(t *testing.T) {
 			want := []recordedSignal{{"ads/web", "OBJECTED", "APPLIED", "DENY", "OBJECTED"}}
 			diff := cmp.Diff(want, clitest.Decode[signalOutput](t, got.Stdout).Recorded)
 			if diff != "" || got.Code != cli.ExitDone || got.Stderr != "" {
-				t.Errorf("%+v\n%s", got, diff)
+				t.Errorf("record signal = %+v, want success without warnings; signals mismatch "+
+					"(-want +got):\n%s", got, diff)
 			}
 
 			// The next page view sends the signal again.
 			clitest.Must(t, addr, args...)
 			history := clitest.Must(t, addr, "subject", "history", subject)
 			if strings.Count(history, "OBJECTED") != 2 {
-				t.Errorf("want an objection to everything and one to profiling in:\n%s", history)
+				t.Errorf("subject history = %q, want 2 objections (general and profiling)", history)
 			}
 
-			// No TC string lifts the objection.
+			// A TC string can't revoke the objection.
 			click := time.Now()
 			clitest.Must(t, addr, "record", "signal", subject, "--tc-string",
 				testtcf.AcceptAll(click).String(), "--at", click.Format(time.RFC3339Nano))
 			got = clitest.Ask(t, addr, "check", subject, "ads/web", "--fully-consistent")
 			if got.Code != cli.ExitDenied {
-				t.Errorf("after accept all: %+v", got)
+				t.Errorf("check after an objection and an accept-all TC string = %+v, want "+
+					"ExitDenied", got)
 			}
 		})
 	}
 }
 
-// TestRecordIgnoredSignal sends Global Privacy Control to a policy without gpc: objection.
+// TestRecordIgnoredSignal records Global Privacy Control under a policy that doesn't set "gpc:
+// objection".
 func TestRecordIgnoredSignal(t *testing.T) {
 	t.Parallel()
 	addr := clitest.ShareServer(t)
@@ -273,14 +280,16 @@ purposes:
 
 	got := clitest.Ask(t, addr, "record", "signal", "anna", "--gpc")
 	if got.Code == cli.ExitDone || !strings.Contains(got.Stderr, "gpc: objection") {
-		t.Errorf("alone: %+v", got)
+		t.Errorf("record signal --gpc = %+v, want an error that mentions \"gpc: objection\"", got)
 	}
 
-	// Beside a string, the signal must not cost the person's refusal.
+	// An ignored GPC signal must not prevent the accompanying TC string's refusal from being
+	// recorded.
 	got = clitest.Ask(t, addr, "record", "signal", "anna", "--gpc", "--tc-string", allRefused,
 		"-o", "json")
 	if got.Code != cli.ExitDone || !strings.Contains(got.Stderr, "nothing was written for --gpc") {
-		t.Errorf("beside a string: %+v", got)
+		t.Errorf("record signal --gpc --tc-string = %+v, want success and a warning that --gpc "+
+			"was ignored", got)
 	}
 
 	out := clitest.Decode[struct {
@@ -289,6 +298,7 @@ purposes:
 	}](t, got.Stdout)
 	want := []recordedSignal{{"ads", "REFUSED", "APPLIED", "DENY", "REFUSED"}}
 	if !cmp.Equal(want, out.Recorded) || !cmp.Equal([]string{"gpc"}, out.Ignored) {
-		t.Errorf("beside a string: %s", got.Stdout)
+		t.Errorf("record signal --gpc --tc-string = %s, want the refusal recorded and gpc ignored",
+			got.Stdout)
 	}
 }

@@ -16,8 +16,8 @@ import (
 
 func TestMain(m *testing.M) { clitest.Main(m, root.Main, root.Run) }
 
-// TestExportPerson writes a page and a document, and imports the document and the printed history
-// into other tenants.
+// TestExportPerson exports a person as HTML and JSON, and imports the JSON export and the JSON
+// history into other tenants.
 func TestExportPerson(t *testing.T) {
 	t.Parallel()
 	addr := clitest.StartShop(t)
@@ -32,7 +32,7 @@ func TestExportPerson(t *testing.T) {
 	} {
 		line := append([]string{"subject", "export", "anna@example.com"}, strings.Fields(args)...)
 		if got := clitest.Must(t, addr, line...); !strings.Contains(got, want) {
-			t.Errorf("%s: no %q in\n%s", args, want, got)
+			t.Errorf("subject export %s = %q, want it to contain %q", args, got, want)
 		}
 	}
 	want := answersOf(t, addr)
@@ -45,12 +45,12 @@ func TestExportPerson(t *testing.T) {
 		file := clitest.WriteFile(t, "anna.json", clitest.Must(t, addr, args...))
 		clitest.Must(t, addr, "import", file, tenant)
 		if got := answersOf(t, addr, tenant); got != want {
-			t.Errorf("%s:\n%s\nwant\n%s", name, got, want)
+			t.Errorf("decisions after importing the %s data =\n%s\nwant\n%s", name, got, want)
 		}
 	}
 }
 
-// answersOf returns the answers to all permissions of a person.
+// answersOf returns Anna's decisions for all permissions, one per line.
 func answersOf(t *testing.T, addr string, more ...string) string {
 	t.Helper()
 	got := clitest.Ask(t, addr,
@@ -62,7 +62,7 @@ func answersOf(t *testing.T, addr string, more ...string) string {
 	return text.String()
 }
 
-// TestExportPeople exports a list in two parts.
+// TestExportPeople exports a list of ids, and resumes the export with --skip.
 func TestExportPeople(t *testing.T) {
 	t.Parallel()
 	addr := clitest.ShareServer(t)
@@ -74,23 +74,25 @@ func TestExportPeople(t *testing.T) {
 	if lines := strings.Count(got.Stdout, "\n"); got.Code != cli.ExitFailed || lines != 3 ||
 		!strings.Contains(got.Stderr, "ids.txt:2: ") ||
 		!strings.Contains(got.Stderr, "failed to export 1 row") {
-		t.Errorf("%d lines, %+v", lines, got)
+		t.Errorf("subject export --ids wrote %d lines, want 3 and an error for line 2; result: %+v",
+			lines, got)
 	}
 	rest := clitest.Decode[people.Document](t,
 		clitest.Must(t, addr, "subject", "export", "--ids", list, "--skip", "3"))
 	if rest.Subject != "carla" || len(rest.Events) != 1 {
-		t.Errorf("the rest is %+v", rest)
+		t.Errorf("subject export --skip 3 = %+v, want carla with 1 event", rest)
 	}
 	strangers := clitest.WriteFile(t, "ids.txt", "carla\nnobody-1\nnobody-2\n")
 	got = clitest.Ask(t, addr, "subject", "export", "--ids", strangers)
 	if !strings.Contains(got.Stderr, "no record found for 2 of the exported ids") ||
 		got.Code != cli.ExitDone {
-		t.Errorf("people without a record: %+v", got)
+		t.Errorf("subject export --ids = %+v, want success and a warning about 2 unknown ids", got)
 	}
 	got = clitest.Ask(t, addr, "subject", "export", "carla", "--also", "nobody-1")
 	if !strings.Contains(got.Stderr, "no record found for nobody-1") ||
 		strings.Contains(got.Stderr, "found for carla") {
-		t.Errorf("an id without a record: %+v", got)
+		t.Errorf("subject export --also nobody-1 = %+v, want a missing record warning only for "+
+			"nobody-1", got)
 	}
 	for _, tt := range []struct{ args, says string }{
 		{"--ids " + list + " -o html", "use -o json with --ids"},
@@ -103,7 +105,8 @@ func TestExportPeople(t *testing.T) {
 		got := clitest.Ask(t, addr, append([]string{"subject", "export"},
 			strings.Fields(tt.args)...)...)
 		if got.Code != cli.ExitUsage || !strings.Contains(got.Stderr, tt.says) {
-			t.Errorf("%s: %+v, want %q", tt.args, got, tt.says)
+			t.Errorf("subject export %s = %+v, want a usage error containing %q",
+				tt.args, got, tt.says)
 		}
 	}
 }
@@ -121,7 +124,8 @@ func TestEraseWithReceipt(t *testing.T) {
 		if got.Code != cli.ExitDone || len(receipts) != 2 ||
 			receipts[0].Erased["ATTRIBUTES_SET"] == 0 ||
 			receipts[0].LinkedIDs != 0 || strings.Contains(got.Stderr, "To erase their data") {
-			t.Fatalf("%s: %+v", dryRun, got)
+			t.Fatalf("record erase %s = %+v, want 2 receipts, attributes erased and no linked "+
+				"ids left", dryRun, got)
 		}
 		var proofs, denials people.Kept
 		for _, kept := range append(receipts[0].Kept, receipts[1].Kept...) {
@@ -134,16 +138,17 @@ func TestEraseWithReceipt(t *testing.T) {
 		}
 		if proofs.Until == nil || proofs.Events["GRANTED"] == 0 || denials.Until != nil ||
 			denials.Events["ERASED"] != 1 {
-			t.Errorf("%s: %+v", dryRun, receipts)
+			t.Errorf("record erase %s: receipts = %+v, want proofs kept temporarily and opt-outs "+
+				"indefinitely", dryRun, receipts)
 		}
 	}
 	table := clitest.Must(t, addr, "record", "erase", "ben")
 	if !strings.Contains(table, "ben      ERASED  none") {
-		t.Errorf("the table is\n%s", table)
+		t.Errorf("record erase of an unknown id = %q, want a receipt with no erased events", table)
 	}
 }
 
-// cancelingWriter cancels a command after some lines.
+// cancelingWriter cancels a command after it has written a given number of lines.
 type cancelingWriter struct {
 	strings.Builder
 	lines  int
@@ -157,7 +162,7 @@ func (w *cancelingWriter) Write(text []byte) (int, error) {
 	return w.Builder.Write(text)
 }
 
-// TestInterruptedExport goes on with the rest of a list after an interruption.
+// TestInterruptedExport checks that an interrupted export can be resumed with --skip.
 func TestInterruptedExport(t *testing.T) {
 	t.Parallel()
 	addr := clitest.ShareServer(t)
@@ -174,18 +179,19 @@ func TestInterruptedExport(t *testing.T) {
 	_, skip, found := strings.Cut(stderr.String(), "To resume, add --skip ")
 	skip, _, _ = strings.Cut(skip, ",")
 	if code != cli.ExitFailed || !found {
-		t.Fatalf("exit code %d:\n%s", code, stderr)
+		t.Fatalf("interrupted export: exit code = %d, want ExitFailed and a --skip hint:\n%s",
+			code, stderr)
 	}
 	whole := stdout.String() + clitest.Must(t, addr, append(args, "--skip", skip)...)
 	n := 0
 	for line := range strings.Lines(whole) {
 		if want := fmt.Sprint("person-", n); clitest.Decode[people.Document](t,
 			line).Subject != want {
-			t.Fatalf("line %d isn't about %s: %s", n, want, line)
+			t.Fatalf("export line %d = %s, want subject %s", n, line, want)
 		}
 		n++
 	}
 	if n != all {
-		t.Errorf("%d of %d people were exported", n, all)
+		t.Errorf("exported %d people, want %d", n, all)
 	}
 }

@@ -41,13 +41,14 @@ func TestServerUnreachable(t *testing.T) {
 			!strings.Contains(got.Stderr, "can't reach consentd at "+addr) ||
 			!strings.Contains(got.Stderr, "consentd serve --data-dir") ||
 			strings.Contains(got.Stderr, "rpc error") {
-			t.Errorf("%s: exit code %d:\n%s", addr, got.Code, got.Stderr)
+			t.Errorf("check --addr %s: exit code = %d, want ExitFailed and a hint to start a "+
+				"server:\n%s", addr, got.Code, got.Stderr)
 		}
 	}
 }
 
-// TestAddressesMeanTheSame gives each command that asks servers the same addresses.
-func TestAddressesMeanTheSame(t *testing.T) {
+// TestAddressParsingIsConsistent checks that all client commands parse server addresses the same way.
+func TestAddressParsingIsConsistent(t *testing.T) {
 	t.Parallel()
 	list := clitest.WriteFile(t, "list.csv", "email\nanna@example.com\n")
 	nowhere := filepath.Join(t.TempDir(), "none", "file")
@@ -67,7 +68,7 @@ func TestAddressesMeanTheSame(t *testing.T) {
 		{"cluster", "join", "127.0.0.1:1"},
 		{"cluster", "transfer-leader"},
 		{"cluster", "backup", filepath.Join(t.TempDir(), "backup")},
-		{"bench", "--duration", "100ms", "--timeout", "100ms"}, // it waits for a server
+		{"bench", "--duration", "100ms", "--timeout", "100ms"}, // bench waits for a server
 		{"sidecar", "--listen", "unix://" + nowhere, "--ops-listen", "127.0.0.1:0"},
 	}
 	for _, tt := range []struct{ addr, fault string }{
@@ -91,27 +92,30 @@ func TestAddressesMeanTheSame(t *testing.T) {
 					code = cli.ExitFailed
 				}
 				if got.Code != code || !strings.Contains(got.Stderr, tt.fault) {
-					t.Errorf("%+v", got)
+					t.Errorf("consentd %v = %+v, want exit code %d and %q",
+						command, got, code, tt.fault)
 				}
 			})
 		}
 	}
 }
 
-// TestUnknownHostsAreNamed misspells one of several replicas, which the others would hide.
+// TestUnknownHostsAreNamed checks that a misspelled host is reported, even though the other
+// replicas would mask the error.
 func TestUnknownHostsAreNamed(t *testing.T) {
 	t.Parallel()
 	addr := clitest.StartServer(t)
 	misspelt := addr + ",misspelt.invalid:7433"
 	if got := clitest.Run(t, "check", "anna", "newsletter/email", "--addr", misspelt); got.Code !=
 		cli.ExitDenied || strings.Count(got.Stderr, "misspelt.invalid") != 1 {
-		t.Errorf("a check: %+v", got)
+		t.Errorf("check = %+v, want ExitDenied and 1 warning about misspelt.invalid", got)
 	}
 	sidecar := clitest.Checked.StartSidecar(t, misspelt, "--allow-plaintext-upstream")
 	sidecar.Log.WaitMessage(t, "failed to resolve an --upstream address")
 }
 
-// TestWrongPort connects to a port with another protocol, such as --raft-listen.
+// TestWrongPort connects to a port that serves a different protocol, such as the --raft-listen
+// port.
 func TestWrongPort(t *testing.T) {
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -132,12 +136,13 @@ func TestWrongPort(t *testing.T) {
 	got := clitest.Run(t, "cluster", "status", "--addr", listener.Addr().String())
 	if got.Code != cli.ExitFailed || !strings.Contains(got.Stderr, "isn't the consentd API") ||
 		!strings.Contains(got.Stderr, "--raft-listen") {
-		t.Errorf("%+v", got)
+		t.Errorf("cluster status on a non-API port = %+v, want an error that mentions "+
+			"--raft-listen", got)
 	}
 }
 
-// TestProxySettingsAreIgnored checks that HTTPS_PROXY has no effect. The address must be a local
-// name other than localhost, for which Go never uses a proxy.
+// TestProxySettingsAreIgnored checks that HTTPS_PROXY has no effect. It uses the machine's
+// hostname, because Go never proxies connections to localhost.
 func TestProxySettingsAreIgnored(t *testing.T) {
 	t.Parallel()
 	name, err := os.Hostname()
@@ -146,7 +151,8 @@ func TestProxySettingsAreIgnored(t *testing.T) {
 	}
 	addresses, err := net.DefaultResolver.LookupHost(t.Context(), name)
 	if err != nil || len(addresses) != 1 || !net.ParseIP(addresses[0]).IsLoopback() {
-		t.Skipf("%s isn't a name of 127.0.0.1 here: %v, %v", name, addresses, err)
+		t.Skipf("hostname %s doesn't resolve to a single loopback address: %v, %v",
+			name, addresses, err)
 	}
 	proxy, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -198,15 +204,15 @@ func TestProxySettingsAreIgnored(t *testing.T) {
 					t.Error(err)
 				}
 			case <-caught:
-				t.Error("the proxy was asked")
+				t.Error("the command connected to the proxy, want a direct connection")
 			case <-time.After(clitest.Timeout):
-				t.Error("nobody was asked")
+				t.Error("timed out waiting for the command to connect")
 			}
 		})
 	}
 }
 
-// securedServer answers ALLOW to callers with a token.
+// securedServer returns ALLOW to callers with a valid token.
 type securedServer struct {
 	consentv1.UnimplementedPermissionServiceServer
 	t *testing.T
@@ -257,8 +263,8 @@ func serverTLS(t *testing.T, files *testca.Files) *tls.Config {
 	return &tls.Config{Certificates: []tls.Certificate{pair}, MinVersion: tls.VersionTLS13}
 }
 
-// TestCredentials asks servers with and without TLS, with right and wrong credentials. Each failure
-// has a cause and a remedy.
+// TestCredentials connects to plaintext and TLS servers with valid and invalid credentials. Each
+// error must state the cause and how to fix it.
 func TestCredentials(t *testing.T) {
 	t.Parallel()
 	ca, otherCA := testca.New(t), testca.New(t)
@@ -279,7 +285,7 @@ func TestCredentials(t *testing.T) {
 		name, addr string
 		args       []string
 		code       int
-		want       string // in standard error
+		want       string // substring of stderr
 	}{
 		{"plaintext", plainAddr, []string{"--token-file", token}, cli.ExitDone, ""},
 		{"TLS", tlsAddr, named, cli.ExitDone, ""},
@@ -325,14 +331,14 @@ func TestCredentials(t *testing.T) {
 			args := append([]string{"check", "anna", "a/b", "--addr", tt.addr}, tt.args...)
 			got := clitest.Run(t, args...)
 			if got.Code != tt.code || !strings.Contains(got.Stderr, tt.want) {
-				t.Errorf("exit code %d, want %d and %q:\n%s", got.Code, tt.code, tt.want,
-					got.Stderr)
+				t.Errorf("check exit code = %d, want %d and %q on stderr:\n%s",
+					got.Code, tt.code, tt.want, got.Stderr)
 			}
 		})
 	}
 }
 
-// TestCredentialsAreSettings gives all credentials by the environment.
+// TestCredentialsAreSettings passes all credentials through environment variables.
 func TestCredentialsAreSettings(t *testing.T) {
 	t.Parallel()
 	ca := testca.New(t)
@@ -350,11 +356,12 @@ func TestCredentialsAreSettings(t *testing.T) {
 		},
 	}.Run(t)
 	if got.Code != cli.ExitDone {
-		t.Errorf("%+v", got)
+		t.Errorf("check with credentials from the environment = %+v, want success", got)
 	}
 }
 
-// TestTwoClusters: a command can't know which of them is meant, so it changes neither.
+// TestTwoClusters checks that a command given the addresses of two different clusters fails without
+// modifying either.
 func TestTwoClusters(t *testing.T) {
 	t.Parallel()
 	first, second := clitest.StartServer(t), clitest.StartServer(t)
@@ -382,10 +389,11 @@ func TestTwoClusters(t *testing.T) {
 		if got.Code != cli.ExitFailed || got.Stdout != "" ||
 			!strings.Contains(got.Stderr, filepath.Dir(first[7:])) ||
 			!strings.Contains(got.Stderr, filepath.Dir(second[7:])) {
-			t.Errorf("%s: %+v", args, got)
+			t.Errorf("consentd %s = %+v, want an error that lists both addresses", args, got)
 		}
 		if after := history(); after != before || before[0] == before[1] {
-			t.Errorf("%s: the histories were %q, and are %q", args, before, after)
+			t.Errorf("histories after %s = %q, want %q (unchanged and distinct)",
+				args, after, before)
 		}
 	}
 }

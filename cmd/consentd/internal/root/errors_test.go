@@ -38,7 +38,7 @@ func (r failingServer) WriteEvents(
 	return nil, r.err
 }
 
-func TestErrorsInWords(t *testing.T) {
+func TestServerErrorFormatting(t *testing.T) {
 	t.Parallel()
 	violation := func(field, text string) *errdetails.BadRequest_FieldViolation {
 		return &errdetails.BadRequest_FieldViolation{Field: field, Description: text}
@@ -115,12 +115,12 @@ func TestErrorsInWords(t *testing.T) {
 	}
 }
 
-// patience has values of --timeout for calls that never succeed. A busy machine may need the second
-// one to send a call at all.
+// patience lists the --timeout values to try for calls that never succeed. On a busy machine, the
+// first may expire before the request is sent.
 var patience = []string{"1s", "30s"}
 
-// TestUnknownOutcome returns errors for writes that may have been applied: the message has the
-// request id for a repeat.
+// TestUnknownOutcome checks that the error for a write that may have been applied includes the
+// request id for a retry.
 func TestUnknownOutcome(t *testing.T) {
 	t.Parallel()
 	tests := []struct {
@@ -151,8 +151,8 @@ func TestUnknownOutcome(t *testing.T) {
 				if open == tt.open && got.Code != cli.ExitDone {
 					return
 				}
-				t.Logf("within %s: exit code %d, says so: %t, want %t:\n%s", timeout, got.Code,
-					open, tt.open, got.Stderr)
+				t.Logf("--timeout %s: exit code = %d, retry hint = %t, want nonzero, %t:\n%s",
+					timeout, got.Code, open, tt.open, got.Stderr)
 			}
 			t.Fail()
 		})
@@ -160,11 +160,11 @@ func TestUnknownOutcome(t *testing.T) {
 	if got := clitest.Run(
 		t, "record", "withdraw", "anna", "--all", "--addr", "127.0.0.1:1",
 	); strings.Contains(got.Stderr, "--request-id") {
-		t.Errorf("nothing was sent, so nothing is open:\n%s", got.Stderr)
+		t.Errorf("stderr for an unsent write = %q, want no --request-id hint", got.Stderr)
 	}
 }
 
-// hangingServer never answers.
+// hangingServer blocks every request until it is canceled.
 type hangingServer struct {
 	consentv1.UnimplementedPermissionServiceServer
 }
@@ -187,19 +187,20 @@ func TestTimeout(t *testing.T) {
 		consentv1.RegisterPermissionServiceServer(s, hangingServer{})
 	})
 	commands := [][]string{{"check", "anna", "a/b"}}
-	if testlong.Full() { // it asks again for a minute
+	if testlong.Full() { // segment retries for a minute
 		commands = append(commands, []string{"segment", "a/b", "--in", "-"})
 	}
 	for _, args := range commands {
 		isSaid := slices.ContainsFunc(patience, func(timeout string) bool {
 			got := clitest.Call{Args: append(args, "--addr", addr, "--timeout", timeout),
 				Stdin: "anna\n"}.Run(t)
-			t.Logf("%v: %+v", args, got)
+			t.Logf("consentd %v = %+v", args, got)
 			return got.Code == cli.ExitFailed &&
 				strings.Contains(got.Stderr, "timed out after "+timeout)
 		})
 		if !isSaid {
-			t.Errorf("%v doesn't say that there was no answer", args)
+			t.Errorf("consentd %v didn't report a timeout, want ExitFailed and \"timed out after\"",
+				args)
 		}
 	}
 }

@@ -8,7 +8,8 @@ import (
 	"github.com/consentd/consentd/internal/test/clitest"
 )
 
-// TestRequireTenant calls a server with --require-tenant.
+// TestRequireTenant checks that a server started with --require-tenant rejects commands that don't
+// specify a tenant.
 func TestRequireTenant(t *testing.T) {
 	t.Parallel()
 	addr := clitest.StartServer(t, "--require-tenant", "--tenant", "default")
@@ -30,7 +31,8 @@ func TestRequireTenant(t *testing.T) {
 		got := clitest.Ask(t, addr, args...)
 		if got.Code == cli.ExitDone || got.Code == cli.ExitDenied ||
 			!strings.Contains(got.Stderr, "set --tenant") {
-			t.Errorf("%v: exit code %d, standard error:\n%s", args, got.Code, got.Stderr)
+			t.Errorf("consentd %v without a tenant: exit code = %d, want a \"set --tenant\" "+
+				"error:\n%s", args, got.Code, got.Stderr)
 		}
 		for _, named := range []clitest.Call{
 			{Args: append([]string{"--tenant", "default"}, args...)},
@@ -39,19 +41,22 @@ func TestRequireTenant(t *testing.T) {
 		} {
 			named.Env = append(named.Env, "CONSENTD_ADDR="+addr)
 			if got := named.Run(t); got.Code != cli.ExitDone && got.Code != cli.ExitDenied {
-				t.Errorf("%+v: exit code %d, standard error:\n%s", named, got.Code, got.Stderr)
+				t.Errorf("Run(%+v): exit code = %d, want ExitDone or ExitDenied:\n%s",
+					named, got.Code, got.Stderr)
 			}
 		}
 	}
 }
 
-// TestRequireTenantWithPolicyFile checks that --policy then needs an explicit --tenant.
+// TestRequireTenantWithPolicyFile checks that --policy needs an explicit --tenant when
+// --require-tenant is set.
 func TestRequireTenantWithPolicyFile(t *testing.T) {
 	args := []string{"serve", "--data-dir", t.TempDir(), "--policy", clitest.ShopPolicy,
 		"--require-tenant"}
 	got := clitest.Run(t, args...)
 	if got.Code != cli.ExitUsage || !strings.Contains(got.Stderr, "--tenant NAME") {
-		t.Errorf("exit code %d, standard error:\n%s", got.Code, got.Stderr)
+		t.Errorf("serve --require-tenant --policy: exit code = %d, want a usage error about "+
+			"--tenant:\n%s", got.Code, got.Stderr)
 	}
 }
 
@@ -69,7 +74,8 @@ func TestWrongTimes(t *testing.T) {
 		got := clitest.Run(t, append([]string{"record", "grant", "anna", "p"},
 			strings.Fields(args)...)...)
 		if got.Code != cli.ExitUsage || !strings.Contains(got.Stderr, want) {
-			t.Errorf("%s: exit code %d:\n%s\nwant %q", args, got.Code, got.Stderr, want)
+			t.Errorf("record grant %s = exit code %d, stderr %q, want a usage error containing %q",
+				args, got.Code, got.Stderr, want)
 		}
 	}
 }
@@ -80,11 +86,11 @@ func TestByteSizes(t *testing.T) {
 	} {
 		var got cli.ByteSize
 		if err := got.Set(text); err != nil || got != want {
-			t.Errorf("%s is %d, error %v", text, got, err)
+			t.Errorf("ByteSize.Set(%q) = %d, %v, want %d", text, got, err, want)
 		}
 		var again cli.ByteSize
 		if err := again.Set(got.String()); err != nil || again != got {
-			t.Errorf("%s becomes %s", text, &got)
+			t.Errorf("%s: ByteSize.Set(%q) = %d, %v, want %d", text, &got, again, err, got)
 		}
 	}
 	for _, text := range []string{
@@ -92,7 +98,7 @@ func TestByteSizes(t *testing.T) {
 	} {
 		var got cli.ByteSize
 		if err := got.Set(text); err == nil {
-			t.Errorf("%q is %d", text, got)
+			t.Errorf("ByteSize.Set(%q) = %d, want an error", text, got)
 		}
 	}
 }

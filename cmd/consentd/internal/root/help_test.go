@@ -11,8 +11,8 @@ import (
 	"github.com/consentd/consentd/internal/test/clitest"
 )
 
-// TestHelpOfCommands checks that each command's help has a sentence and an example, and that each
-// grouped flag exists.
+// TestHelpOfCommands checks that each command's help has an example, that each grouped flag exists,
+// and that the help sections are in order.
 func TestHelpOfCommands(t *testing.T) {
 	t.Parallel()
 	known := map[string]bool{}
@@ -31,7 +31,7 @@ func TestHelpOfCommands(t *testing.T) {
 		for _, group := range groups {
 			for _, name := range group.Flags {
 				if !known[name] {
-					t.Errorf("there is no flag --%s for %s", name, command)
+					t.Errorf("FlagGroups lists unknown flag --%s for command %s", name, command)
 				}
 			}
 		}
@@ -43,7 +43,7 @@ func TestHelpOfCommands(t *testing.T) {
 	} {
 		_, after, found := strings.Cut(got, want)
 		if !found {
-			t.Fatalf("%q is missing, or comes too early:\n%s", want, got)
+			t.Fatalf("%q is missing or out of order in serve --help:\n%s", want, got)
 		}
 		got = after
 	}

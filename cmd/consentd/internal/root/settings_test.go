@@ -52,10 +52,8 @@ func TestSettingsPrecedence(t *testing.T) {
 		t.Run(tt.name, func(t *testing.T) {
 			c, _ := loadSettings(t, append([]string{"subject"}, tt.args...), tt.env)
 			if c.Addr != tt.addr || c.Tenant() != tt.tenant || c.Timeout != tt.timeout {
-				t.Errorf(
-					"addr %s, tenant %s, timeout %s; want %s, %s, %s", c.Addr, c.Tenant(), c.Timeout,
-					tt.addr, tt.tenant, tt.timeout,
-				)
+				t.Errorf("got addr %s, tenant %s, timeout %s; want %s, %s, %s",
+					c.Addr, c.Tenant(), c.Timeout, tt.addr, tt.tenant, tt.timeout)
 			}
 		})
 	}
@@ -105,7 +103,7 @@ func TestSettingsOfServe(t *testing.T) {
 	)
 	listen := cmd.Flags().Lookup("listen").Value.String()
 	if listen != "[127.0.0.1:2,unix:///run/b.sock]" {
-		t.Errorf("a list of the environment: %s", listen)
+		t.Errorf("--listen = %s, want both addresses from CONSENTD_LISTEN", listen)
 	}
 }
 
@@ -129,13 +127,13 @@ func TestSettingsOfSidecar(t *testing.T) {
 		t, []string{"sidecar", "--config", file}, []string{"CONSENTD_UPSTREAM=n3:7433"},
 	)
 	if got := cmd.Flags().Lookup("upstream").Value.String(); got != "[n3:7433]" {
-		t.Errorf("the environment's upstream: %s", got)
+		t.Errorf("--upstream = %s, want [n3:7433] from CONSENTD_UPSTREAM", got)
 	}
 }
 
-// TestFlagsFlagOnlyAreNoSettings: bench and caller add have flags that mean something else than
-// the settings of the same name.
-func TestFlagsFlagOnlyAreNoSettings(t *testing.T) {
+// TestFlagOnlyFlagsIgnoreSettings checks that settings don't apply to flags of "bench" and "caller
+// add" that share a setting's name but have a different meaning.
+func TestFlagOnlyFlagsIgnoreSettings(t *testing.T) {
 	env := []string{"CONSENTD_CALLERS=callers.yaml", "CONSENTD_TENANTS=shop"}
 	for _, tt := range []struct{ command, flag, want string }{
 		{"bench", "callers", "0"}, {"caller add", "tenants", "[]"},
@@ -143,7 +141,7 @@ func TestFlagsFlagOnlyAreNoSettings(t *testing.T) {
 	} {
 		_, cmd := loadSettings(t, strings.Fields(tt.command), env)
 		if got := cmd.Flags().Lookup(tt.flag).Value.String(); got != tt.want {
-			t.Errorf("%s --%s is %s, want %s", tt.command, tt.flag, got, tt.want)
+			t.Errorf("%s --%s = %s, want %s", tt.command, tt.flag, got, tt.want)
 		}
 	}
 }
@@ -177,10 +175,8 @@ func TestSettingsRefused(t *testing.T) {
 			}
 			got := clitest.Call{Args: args, Env: tt.env}.Run(t)
 			if got.Code != cli.ExitUsage || !strings.Contains(got.Stderr, tt.want) {
-				t.Errorf(
-					"exit code %d, want %d; standard error %q, want %q", got.Code, cli.ExitUsage,
-					got.Stderr, tt.want,
-				)
+				t.Errorf("exit code = %d, want %d; stderr = %q, want it to contain %q",
+					got.Code, cli.ExitUsage, got.Stderr, tt.want)
 			}
 		})
 	}
@@ -188,17 +184,18 @@ func TestSettingsRefused(t *testing.T) {
 		"raft_listen: 127.0.0.1:0\njoin: []\n"), "--data-dir", t.TempDir()}
 	if got := clitest.Run(t, args...); got.Code != cli.ExitUsage ||
 		!strings.Contains(got.Stderr, "join: the list is empty") {
-		t.Errorf("a list of nothing: %+v", got)
+		t.Errorf("serve with an empty join list = %+v, want a usage error about the empty list",
+			got)
 	}
 	if got := clitest.Run(
 		t, "subject", "show", "anna", "--config", "nowhere.yaml",
 	); got.Code != cli.ExitUsage {
-		t.Errorf("a file that isn't there: exit code %d", got.Code)
+		t.Errorf("exit code with a missing config file = %d, want ExitUsage", got.Code)
 	}
 }
 
-// TestMisspeltVariables expects warnings for variables that resemble a setting, except those of
-// Kubernetes.
+// TestMisspeltVariables expects a warning for each environment variable that resembles a setting,
+// except for variables injected by Kubernetes.
 func TestMisspeltVariables(t *testing.T) {
 	tests := []struct{ variable, meant string }{
 		{"CONSENTD_ADRR=127.0.0.1:1", "CONSENTD_ADDR"},
@@ -227,21 +224,22 @@ func TestMisspeltVariables(t *testing.T) {
 				Env:  []string{tt.variable},
 			}.Run(t)
 			if got.Code != cli.ExitDone {
-				t.Fatalf("%+v", got)
+				t.Fatalf("policy validate = %+v, want success", got)
 			}
 			if tt.meant == "" && got.Stderr != "" ||
 				tt.meant != "" && !strings.Contains(got.Stderr, "did you mean "+tt.meant+"?") {
-				t.Errorf("it says %q, want a word on %q", got.Stderr, tt.meant)
+				t.Errorf("stderr = %q, want the suggestion %q (or no output if that is empty)",
+					got.Stderr, tt.meant)
 			}
 		})
 	}
 }
 
-// TestSidecarTakesSharedSettings: consentd and consentd-sidecar can share one file.
+// TestSidecarTakesSharedSettings checks that consentd and consentd-sidecar can share a config file.
 func TestSidecarTakesSharedSettings(t *testing.T) {
 	c := &cli.Context{}
 	own, all := cli.SettingNames(sidecar.NewRoot(c)), cli.SettingNames(NewCommand(c))
 	if diff := cmp.Diff(all, own); diff != "" {
-		t.Errorf("settings of consentd and consentd-sidecar (-all +own):\n%s", diff)
+		t.Errorf("SettingNames() mismatch (-consentd +consentd-sidecar):\n%s", diff)
 	}
 }

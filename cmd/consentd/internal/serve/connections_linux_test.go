@@ -18,8 +18,8 @@ import (
 	"github.com/consentd/consentd/internal/test/testwait"
 )
 
-// TestLeakedConnections: clients that never close a connection leave the replica the file
-// descriptors that it needs. Connected clients and probes are answered all the same.
+// TestLeakedConnections checks that clients that leak connections can't exhaust the replica's file
+// descriptors. Existing connections and health probes are still served.
 func TestLeakedConnections(t *testing.T) {
 	t.Parallel()
 	const limit = 256
@@ -28,7 +28,7 @@ func TestLeakedConnections(t *testing.T) {
 		"127.0.0.1:0", "--ready-file", readyFile)
 	var ready daemon.ReadyOutput
 	if text, err := os.ReadFile(readyFile); err != nil || json.Unmarshal(text, &ready) != nil {
-		t.Fatalf("%v: %s", err, text)
+		t.Fatalf("failed to read or parse the ready file: %v; contents: %s", err, text)
 	}
 	pid := replica.Cmd.Process.Pid
 	files := unix.Rlimit{Cur: limit, Max: limit}
@@ -68,23 +68,24 @@ func TestLeakedConnections(t *testing.T) {
 	defer closeLeaked()
 	replica.Log.WaitMessage(t, "refusing connections")
 	if log := replica.Log.Text.String(); !strings.Contains(log, `["127.0.0.1"`) {
-		t.Errorf("the log doesn't name the client:\n%s", log)
+		t.Errorf("log is missing the client address 127.0.0.1:\n%s", log)
 	}
 	if err := withdraw(connected); err != nil {
-		t.Errorf("a connected client: %v", err)
+		t.Errorf("withdraw() on an existing connection = %v, want nil", err)
 	}
 	replica.WaitStatus(t, "/readyz", http.StatusOK)
 	open, err := os.ReadDir(fmt.Sprintf("/proc/%d/fd", pid))
 	if err != nil || len(open) > limit*3/4 {
-		t.Errorf("%d of %d files are open, error %v", len(open), limit, err)
+		t.Errorf("got %d open files (limit %d), error %v; want at most 3/4 of the limit",
+			len(open), limit, err)
 	}
 	late := &http.Client{Transport: &http.Transport{}}
 	if err := withdraw(late); err == nil {
-		t.Error("another connection was accepted")
+		t.Error("withdraw() on a new connection succeeded, want the connection to be refused")
 	}
 	if got := clitest.Run(t, "cluster", "status", "--addr", replica.Addr); !strings.Contains(
 		got.Stderr, "refusing connections") {
-		t.Errorf("a command: %+v", got)
+		t.Errorf("cluster status = %+v, want \"refusing connections\" on stderr", got)
 	}
 	closeLeaked()
 	testwait.For(t, "connections to be accepted again", func() bool { return withdraw(late) == nil })

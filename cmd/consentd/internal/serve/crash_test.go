@@ -26,7 +26,7 @@ import (
 
 func TestMain(m *testing.M) {
 	serve.NewRoot = root.NewCommand
-	// For TestCollectorAway. An hour, in milliseconds.
+	// Set the export timeouts to one hour (in milliseconds) for TestCollectorUnavailable.
 	for _, name := range []string{"OTEL_EXPORTER_OTLP_TIMEOUT", "OTEL_BSP_EXPORT_TIMEOUT"} {
 		if err := os.Setenv(name, "3600000"); err != nil {
 			panic(err)
@@ -35,8 +35,8 @@ func TestMain(m *testing.M) {
 	clitest.Main(m, root.Main, root.Run)
 }
 
-// TestDrain stops the binary under load: every call gets an answer or a clear refusal, and no
-// acknowledged write is lost.
+// TestDrain stops the server under load. Every request must succeed or fail with Unavailable or
+// Canceled, and no acknowledged write may be lost.
 func TestDrain(t *testing.T) {
 	t.Parallel()
 	data := filepath.Join(t.TempDir(), "data")
@@ -47,15 +47,16 @@ func TestDrain(t *testing.T) {
 	acknowledged := load.stop()
 	for _, err := range load.failures {
 		if code := status.Code(err); code != codes.Unavailable && code != codes.Canceled {
-			t.Errorf("a call ended with %v", err)
+			t.Errorf("WriteEvents() during shutdown = %v, want Unavailable or Canceled", err)
 		}
 	}
 	p = clitest.Plain.Replica(t, data)
 	clitest.CheckWithdrawn(t, p.Addr, acknowledged)
 }
 
-// TestKill repeatedly kills the binary under load with the same data: no acknowledged write is
-// lost. Two independent replicas run in parallel, because a start mostly waits.
+// TestKill repeatedly kills the server under load and restarts it on the same data directory. No
+// acknowledged write may be lost. Two independent replicas run in parallel, because startup is
+// mostly idle time.
 func TestKill(t *testing.T) {
 	testlong.Skip(t)
 	cycles := 12
@@ -79,7 +80,7 @@ func killRepeatedly(t *testing.T, name string, cycles int) {
 		p := clitest.Plain.Replica(t, data)
 		clitest.CheckWithdrawn(t, p.Addr, acknowledged)
 		load := startLoad(t, p.Addr, fmt.Sprintf("%s-%d", name, cycle))
-		load.waitWrites(t, 1+cycle*37%100) // a different moment in each cycle
+		load.waitWrites(t, 1+cycle*37%100) // vary the kill point per cycle
 		p.Kill(t)
 		acknowledged = append(acknowledged, load.stop()...)
 	}
@@ -95,7 +96,7 @@ func killRepeatedly(t *testing.T, name string, cycles int) {
 type load struct {
 	cancel  func()
 	callers sync.WaitGroup
-	count   chan struct{} // one value for each write
+	count   chan struct{} // receives one value per acknowledged write
 
 	mutex        sync.Mutex
 	acknowledged []string
@@ -129,7 +130,7 @@ func startLoad(t *testing.T, addr, name string) *load {
 	return l
 }
 
-// write returns false once the server has stopped.
+// write records a withdrawal for subject. It returns false once the server has stopped.
 func (l *load) write(
 	ctx context.Context, records consentv1.RecordServiceClient, subject string,
 ) bool {
@@ -157,12 +158,12 @@ func (l *load) waitWrites(t *testing.T, writes int) {
 		select {
 		case <-l.count:
 		case <-late:
-			t.Fatal("too few writes are acknowledged")
+			t.Fatalf("timed out waiting for %d acknowledged writes", writes)
 		}
 	}
 }
 
-// stop returns the subjects with an acknowledged withdrawal.
+// stop stops the writers and returns the subjects whose withdrawal was acknowledged.
 func (l *load) stop() []string {
 	l.cancel()
 	l.callers.Wait()
@@ -171,7 +172,7 @@ func (l *load) stop() []string {
 	return l.acknowledged
 }
 
-// damages are ways to damage a file. Each reports whether it has changed anything.
+// damages lists ways to corrupt a file. Each function reports whether it changed the file.
 var damages = []struct {
 	name string
 	do   func(path string, contents []byte) (bool, error)
@@ -198,14 +199,14 @@ var damages = []struct {
 	}},
 }
 
-// TestStartWithDamagedFiles damages each file of a data directory in some of these ways. The
-// replica starts with all acknowledged data, or names the damaged file and a remedy.
+// TestStartWithDamagedFiles applies a sample of corruptions to the files of a data directory. The
+// replica must either start with all acknowledged data, or report the damaged file and a remedy.
 func TestStartWithDamagedFiles(t *testing.T) {
 	testlong.Skip(t)
 	t.Parallel()
 	whole := filepath.Join(t.TempDir(), "data")
 	writeTestData(t, whole)
-	share := 6 // one damage of this many is tried
+	share := 6 // only 1 in share combinations is tested
 	if !testlong.Full() {
 		share = 24
 	}
@@ -237,7 +238,7 @@ func TestStartWithDamagedFiles(t *testing.T) {
 		}
 	})
 	if refused.Load() < 30/int64(share) {
-		t.Errorf("only %d of all starts were refused", refused.Load())
+		t.Errorf("replica refused to start in %d cases, want at least %d", refused.Load(), 30/share)
 	}
 }
 
@@ -277,7 +278,7 @@ func startsOrRefuses(t *testing.T, data, path string) (started bool) {
 			if got := clitest.Run(
 				t, "check", subject, "newsletter/email", "--addr", p.Addr,
 			); !strings.Contains(got.Stdout, "UNCONFIRMED") {
-				t.Errorf("what is recorded of %s is lost: %+v", subject, got)
+				t.Errorf("check %s after the restart = %+v, want UNCONFIRMED", subject, got)
 			}
 		}
 		p.Kill(t)
@@ -297,7 +298,7 @@ func startsOrRefuses(t *testing.T, data, path string) (started bool) {
 		),
 	} {
 		if is {
-			t.Errorf("it %s:\n%s", fault, text)
+			t.Errorf("startup failure %s; log:\n%s", fault, text)
 		}
 	}
 	return false

@@ -28,10 +28,10 @@ import (
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
-// NewRoot returns the whole command line. TestMain sets it, because that imports this package.
+// NewRoot returns the root command. TestMain sets it to avoid an import cycle with package root.
 var NewRoot func(*cli.Context) *cobra.Command
 
-// TestDeployedSettings validates the examples in deploy for serve.
+// TestDeployedSettings validates the example serve configurations in the deploy directory.
 func TestDeployedSettings(t *testing.T) {
 	config := []string{"--config", "../../../../deploy/systemd/consentd.yaml"}
 	for name, args := range map[string][]string{
@@ -46,16 +46,17 @@ func TestDeployedSettings(t *testing.T) {
 			if p := s.peers; p.nodeID != "consentd-1" || p.bootstrapExpect != 3 ||
 				len(p.join) != 3 ||
 				p.standalone() || p.tls.CA == "" || p.plaintext {
-				t.Errorf("%+v", p)
+				t.Errorf("peer config = %+v, want node consentd-1 in a three-node cluster with TLS",
+					p)
 			}
 			if e := s.endpoints; e.Callers == "" || e.Cert == "" || e.AllowNetwork {
-				t.Errorf("callers aren't authenticated: %+v", e)
+				t.Errorf("endpoint config = %+v, want authentication and TLS enabled", e)
 			}
 		})
 	}
 }
 
-// serveSettings returns the configuration of serve for some arguments.
+// serveSettings returns the serve configuration that results from args.
 func serveSettings(t *testing.T, args []string) *serveConfig {
 	t.Helper()
 	s := &serveConfig{}
@@ -106,7 +107,7 @@ func unitArgs(t *testing.T, unit, command string) []string {
 			return strings.Fields(rest)[1:]
 		}
 	}
-	t.Fatal("the unit starts nothing")
+	t.Fatalf("unit %s has no ExecStart line for consentd %s", unit, command)
 	return nil
 }
 
@@ -154,11 +155,11 @@ func manifestArgs(t *testing.T, manifest, kind string, of func(pod) []string) []
 			return of(object.Spec.Template.Spec)[1:]
 		}
 	}
-	t.Fatalf("there is no %s", kind)
+	t.Fatalf("no %s found in manifest %s", kind, manifest)
 	return nil
 }
 
-// unitCommand returns a command line of a unit as systemd runs it.
+// unitCommand returns the unescaped command line of a directive in a systemd unit.
 func unitCommand(t *testing.T, unit, directive string) string {
 	t.Helper()
 	text, err := os.ReadFile("../../../../deploy/systemd/" + unit)
@@ -170,19 +171,19 @@ func unitCommand(t *testing.T, unit, directive string) string {
 			return strings.ReplaceAll(command, "$$", "$")
 		}
 	}
-	t.Fatalf("%s has no %s", unit, directive)
+	t.Fatalf("unit %s has no %s directive", unit, directive)
 	return ""
 }
 
-// TestSidecarUnitStartsOrFails runs the unit's command that waits for the sidecar: with one that
-// ended early, with one that finds no replica, and with a ready one.
+// TestSidecarUnitStartsOrFails runs the unit's ExecStartPost command, which waits for the sidecar,
+// in three cases: the sidecar exited early, can't reach a replica, or is ready.
 func TestSidecarUnitStartsOrFails(t *testing.T) {
 	testlong.Skip(t)
 	ready := filepath.Join(t.TempDir(), "ready.json")
 	command := unitCommand(t, "consentd-sidecar.service", "ExecStartPost")
 	if !strings.Contains(unitCommand(t, "consentd-sidecar.service", "ExecStart"),
 		"--ready-file /run/consentd-sidecar/ready.json") {
-		t.Fatal("the sidecar writes another ready file")
+		t.Fatal("ExecStart is missing --ready-file /run/consentd-sidecar/ready.json")
 	}
 	command = strings.ReplaceAll(command, "/run/consentd-sidecar/ready.json", ready)
 	wait := func(pid int) error {
@@ -194,35 +195,36 @@ func TestSidecarUnitStartsOrFails(t *testing.T) {
 	}
 	ended := exec.Command("/bin/sh", "-c", "exit 2")
 	if err := ended.Run(); err == nil {
-		t.Fatal("the process that is to fail doesn't")
+		t.Fatal("sh -c \"exit 2\" succeeded, want an error")
 	}
 	if err := wait(ended.Process.Pid); err == nil || errors.Is(err, context.DeadlineExceeded) {
-		t.Errorf("beside a sidecar that has ended: %v", err)
+		t.Errorf("ExecStartPost after the sidecar exited = %v, want an error other than a timeout",
+			err)
 	}
 	if strings.Count(command, "seq 300") != 1 {
-		t.Fatalf("%s doesn't wait 300 times", command)
+		t.Fatalf("ExecStartPost = %q, want it to contain \"seq 300\" exactly once", command)
 	}
 	command = strings.Replace(command, "seq 300", "seq 3", 1)
 	if err := wait(os.Getpid()); err != nil {
-		t.Errorf("beside a sidecar that finds no replica: %v", err)
+		t.Errorf("ExecStartPost while the sidecar can't reach a replica = %v, want nil", err)
 	}
 	if err := os.WriteFile(ready, nil, 0o600); err != nil {
 		t.Fatal(err)
 	}
 	if err := wait(os.Getpid()); err != nil {
-		t.Errorf("beside a sidecar that is ready: %v", err)
+		t.Errorf("ExecStartPost with a ready sidecar = %v, want nil", err)
 	}
 }
 
 const monitoring = "../../../../deploy/monitoring/"
 
-// promtool runs Prometheus's promtool in the directory of the alerts. Outside CI, a missing
-// promtool skips the test.
+// promtool runs promtool in the monitoring directory. Outside CI, the test is skipped if promtool
+// isn't installed.
 func promtool(t *testing.T, stdin string, args ...string) {
 	t.Helper()
 	path, err := exec.LookPath("promtool")
 	if err != nil && os.Getenv("CI") == "" {
-		t.Skip("promtool is missing: Debian has it in the package prometheus")
+		t.Skip("promtool not found: install the Debian package prometheus")
 	}
 	if err != nil {
 		t.Fatal(err)
@@ -248,13 +250,13 @@ func readAlerts(t *testing.T) (rules []alertRule) {
 		err = yamlv3.Unmarshal(text, &file)
 	}
 	if err != nil || len(file.Groups) != 1 || len(file.Groups[0].Rules) == 0 {
-		t.Fatalf("alerts.yml has no group of rules: %v", err)
+		t.Fatalf("failed to load exactly one non-empty rule group from alerts.yml: %v", err)
 	}
 	return file.Groups[0].Rules
 }
 
-// TestAlerts runs the tests of the alerts. Each alert needs a test in which it fires, and one in
-// which it doesn't.
+// TestAlerts runs the unit tests of the alerting rules. Each alert needs both a firing and a
+// non-firing test case.
 func TestAlerts(t *testing.T) {
 	testlong.Skip(t)
 	t.Parallel()
@@ -271,18 +273,18 @@ func TestAlerts(t *testing.T) {
 		)
 		for what, answer := range map[string]string{"fires": `\[\{`, "is quiet": `\[\]`} {
 			if !regexp.MustCompile(question + `\s+exp_samples: ` + answer).Match(tests) {
-				t.Errorf("there is no test in which %s %s", rule.Alert, what)
+				t.Errorf("alerts_test.yml has no test case in which alert %s %s", rule.Alert, what)
 			}
 		}
 		if rule.Annotations["summary"] == "" || rule.Annotations["runbook"] == "" {
-			t.Errorf("%s doesn't say what is wrong and what to do", rule.Alert)
+			t.Errorf("alert %s is missing a summary or runbook annotation", rule.Alert)
 		}
 	}
 	promtool(t, "", "check", "rules", "alerts.yml")
 	promtool(t, "", "test", "rules", "alerts_test.yml")
 }
 
-// TestAlertsAfterExpiry renders the alerts about times that are over.
+// TestAlertsAfterExpiry renders the summary of each expiry alert before and after the expiry time.
 func TestAlertsAfterExpiry(t *testing.T) {
 	t.Parallel()
 	rendered := 0
@@ -302,12 +304,13 @@ func TestAlertsAfterExpiry(t *testing.T) {
 			if err := summary.Execute(&text, map[string]any{
 				"value": value, "labels": map[string]string{},
 			}); err != nil || !strings.Contains(text.String(), want) {
-				t.Errorf("%s: %v, %q, want %q", rule.Alert, err, text.String(), want)
+				t.Errorf("summary of alert %s = %q, %v, want it to contain %q",
+					rule.Alert, text.String(), err, want)
 			}
 		}
 	}
 	if rendered == 0 {
-		t.Error("no alert is about a time")
+		t.Error("found no expiry alerts, want at least one")
 	}
 }
 
@@ -340,7 +343,7 @@ func TestMonitoredMetricsExist(t *testing.T) {
 	secured := clitest.Plain.Replica(t, filepath.Join(t.TempDir(), "data"),
 		apiFlags(t, testca.New(t))...)
 	if _, err := clusterStatus(t, secured.Addr, nil, "cd_wrong"); err == nil {
-		t.Error("an unknown caller got the status of the cluster")
+		t.Error("clusterStatus() with an invalid token succeeded, want an error")
 	}
 	if _, err := clusterStatus(t, secured.Addr, nil, testToken); err != nil {
 		t.Error(err)
@@ -348,7 +351,7 @@ func TestMonitoredMetricsExist(t *testing.T) {
 	event := &consentv1.Event{
 		Subject: "anna@example.com", Kind: consentv1.EventKind_EVENT_KIND_WITHDRAWN,
 	}
-	for range 10 { // a program repeats itself
+	for range 10 { // simulate a client that sends duplicate events
 		if _, err := consentv1.NewRecordServiceClient(clitest.Dial(t, replica.Addr)).WriteEvents(
 			t.Context(), &consentv1.WriteEventsRequest{Events: slices.Repeat(
 				[]*consentv1.Event{event}, 1000)}); err != nil {
@@ -364,23 +367,23 @@ func TestMonitoredMetricsExist(t *testing.T) {
 
 	asked := queriedMetrics(t)
 	if len(asked) < 20 {
-		t.Fatalf("the alerts and the dashboard ask for %d metrics alone: %v", len(asked), asked)
+		t.Fatalf("alerts and dashboard query %d metrics, want at least 20: %v", len(asked), asked)
 	}
 	for name := range asked {
 		sample := regexp.MustCompile(`(?m)^` + name + `[ {]`)
 		if !sample.MatchString(ofReplica + ofSidecar + ofSecured) {
-			t.Errorf("%s is asked for, and neither a replica nor a sidecar has it", name)
+			t.Errorf("metric %s is queried, but no replica or sidecar exports it", name)
 		}
 	}
 	for process, text := range scraped {
 		if !strings.Contains(text, `consentd_build_info{commit="`) {
-			t.Errorf("%s doesn't tell its version", process)
+			t.Errorf("/metrics of %s is missing consentd_build_info", process)
 		}
 		promtool(t, text, "check", "metrics")
 	}
 }
 
-// queriedMetrics returns the names of the metrics in the expressions of alerts and dashboard.
+// queriedMetrics returns the names of the metrics that the alerts and the dashboard query.
 func queriedMetrics(t *testing.T) map[string]bool {
 	t.Helper()
 	var expressions bytes.Buffer

@@ -17,12 +17,12 @@ import (
 	"github.com/consentd/consentd/internal/test/testlong"
 )
 
-// TestServeDev starts the server as a test suite in another language does.
+// TestServeDev starts the dev server the way a non-Go test suite would.
 func TestServeDev(t *testing.T) {
 	t.Parallel()
 	cmd := clitest.Plain.Command(t, "serve", "--dev", "-o", "json")
 	cmd.Dir = t.TempDir()
-	// These settings are for a replica.
+	// --dev must ignore these settings, which are meant for a real replica.
 	cmd.Env = append(cmd.Env, "CONSENTD_DATA_DIR=data", "CONSENTD_LISTEN=unix:///nowhere/s.sock",
 		"CONSENTD_RAFT_LISTEN=127.0.0.1:0", "CONSENTD_CALLERS=callers.yaml")
 	stdout, err := cmd.StdoutPipe()
@@ -39,7 +39,7 @@ func TestServeDev(t *testing.T) {
 	}
 	ready := clitest.Decode[daemon.ReadyOutput](t, line)
 	if ready.PID != cmd.Process.Pid {
-		t.Errorf("%+v", ready)
+		t.Errorf("ready output = %+v, want PID %d", ready, cmd.Process.Pid)
 	}
 	clitest.Must(t, ready.Listen[0], "record", "grant", "anna", "newsletter/email",
 		"--notice-version", "1", "--method", "web_form", "--source", "shop", "--proof", "1")
@@ -49,7 +49,7 @@ func TestServeDev(t *testing.T) {
 		t.Fatal(err)
 	}
 	if reply.Body.Close(); reply.StatusCode != http.StatusOK {
-		t.Errorf("/healthz: %s", reply.Status)
+		t.Errorf("GET /healthz = %s, want 200 OK", reply.Status)
 	}
 	if err := cmd.Process.Signal(syscall.SIGTERM); err != nil {
 		t.Fatal(err)
@@ -58,7 +58,7 @@ func TestServeDev(t *testing.T) {
 		t.Error(err)
 	}
 	if left, err := os.ReadDir(cmd.Dir); err != nil || len(left) > 0 {
-		t.Errorf("left behind: %v, %v", left, err)
+		t.Errorf("ReadDir(working directory) after shutdown = %v, %v, want no files", left, err)
 	}
 }
 
@@ -66,11 +66,11 @@ func TestServeDevKeepsNoData(t *testing.T) {
 	t.Parallel()
 	got := clitest.Run(t, "serve", "--dev", "--data-dir", "data")
 	if got.Code != cli.ExitUsage || !strings.Contains(got.Stderr, "combined with --data-dir") {
-		t.Errorf("%+v", got)
+		t.Errorf("serve --dev --data-dir = %+v, want a usage error about --data-dir", got)
 	}
 }
 
-// TestServeDevCommands runs the commands that the server prints for a newcomer.
+// TestServeDevCommands runs the example commands that the dev server prints at startup.
 func TestServeDevCommands(t *testing.T) {
 	testlong.Skip(t)
 	t.Parallel()
@@ -92,7 +92,7 @@ func TestServeDevCommands(t *testing.T) {
 	out, err := shell.CombinedOutput()
 	for _, want := range []string{"NO_CONSENT", "APPLIED", "ALLOW newsletter/email", `"allowed":true`} {
 		if !strings.Contains(string(out), want) {
-			t.Errorf("%v: lacks %s:\n%s", err, want, out)
+			t.Errorf("output of the example commands (error %v) is missing %q:\n%s", err, want, out)
 		}
 	}
 }

@@ -20,7 +20,7 @@ import (
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
-// TestTakenPort checks that the message names the flag with the address in use.
+// TestTakenPort checks that the "already in use" error includes the flag and its address.
 func TestTakenPort(t *testing.T) {
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -35,7 +35,7 @@ func TestTakenPort(t *testing.T) {
 		got := clitest.Run(t, append([]string{"serve", "--data-dir", t.TempDir()}, flags...)...)
 		if got.Code != cli.ExitFailed ||
 			!strings.Contains(got.Stderr, flag+taken+" is already in use") {
-			t.Errorf("%s: %+v", flag, got)
+			t.Errorf("serve %s%s = %+v, want an \"already in use\" error", flag, taken, got)
 		}
 	}
 }
@@ -59,14 +59,14 @@ type dialChecks func(
 	ctx context.Context, t *testing.T, addr string, o grpc.DialOption,
 ) (ask func(context.Context) error)
 
-// TestConnectionsAreRenewed runs checks with each kind of client until it has had several
-// connections: no call fails, and no stream breaks.
+// TestConnectionsAreRenewed runs checks with each kind of client until the client has reconnected
+// several times. No request or stream may fail.
 func TestConnectionsAreRenewed(t *testing.T) {
 	testlong.Skip(t)
 	t.Parallel()
 	p := clitest.Checked.Replica(
 		t, filepath.Join(t.TempDir(), "data"), "--max-connection-age", "1s", "--listen",
-		"127.0.0.1:0", "--max-staleness", "1m", // on a busy machine, answers may be late
+		"127.0.0.1:0", "--max-staleness", "1m", // tolerate delays on a busy machine
 	)
 	for name, dial := range map[string]dialChecks{
 		"SDK": sdkChecks, "near cache": nearChecks, "unary": unaryChecks,
@@ -80,7 +80,8 @@ func TestConnectionsAreRenewed(t *testing.T) {
 			ask := dial(ctx, t, p.Addrs[1], dialer.option())
 			for calls := 0; dialer.conns.Load() < 4; calls++ {
 				if err := ask(ctx); err != nil {
-					t.Fatalf("call %d, with connection %d: %v", calls, dialer.conns.Load(), err)
+					t.Fatalf("check %d on connection %d failed: %v",
+						calls, dialer.conns.Load(), err)
 				}
 			}
 		})
@@ -122,7 +123,7 @@ func nearChecks(
 	}
 }
 
-// plainConn returns a generated client.
+// plainConn returns a generated gRPC client that connects without TLS.
 func plainConn(t *testing.T, addr string, o grpc.DialOption) consentv1.PermissionServiceClient {
 	t.Helper()
 	conn, err := grpc.NewClient(addr, grpc.WithTransportCredentials(insecure.NewCredentials()), o)
@@ -147,7 +148,7 @@ func unaryChecks(
 	}
 }
 
-// streamedChecks uses one stream for all checks. The unary calls beside it use the newer
+// streamedChecks uses one stream for all checks. It also makes unary calls, which move to the newer
 // connections.
 func streamedChecks(
 	ctx context.Context, t *testing.T, addr string, o grpc.DialOption,

@@ -31,7 +31,7 @@ func TestHTTPDocs(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	// A command's lines are indented, and a shell prompts for more after a backslash or a pipe.
+	// Commands are indented, and continue on the next line after a backslash or a pipe.
 	command := regexp.MustCompile(`(?m)^    (?:curl|printf)(?:.*[\\|]\n)*.*$`)
 	commands := command.FindAllString(string(text), -1)
 	wanted := []string{
@@ -52,12 +52,12 @@ func TestHTTPDocs(t *testing.T) {
 		server()
 		var ready daemon.ReadyOutput
 		if text, err := os.ReadFile(readyFile); err != nil || json.Unmarshal(text, &ready) != nil {
-			t.Fatalf("%v: %s", err, text)
+			t.Fatalf("failed to read or parse the ready file: %v; contents: %s", err, text)
 		}
 		for i, line := range commands {
 			got := runShell(t, strings.ReplaceAll(line, "127.0.0.1:7436", ready.HTTPListen))
 			if !strings.Contains(strings.ReplaceAll(got, " ", ""), wanted[i]) {
-				t.Errorf("%s\nprints %s\nwant %s", line, got, wanted[i])
+				t.Errorf("output of %q = %s, want it to contain %s", line, got, wanted[i])
 			}
 		}
 	}
@@ -68,12 +68,12 @@ func runShell(t *testing.T, command string) string {
 	t.Helper()
 	out, err := testexec.CommandContext(context.Background(), "sh", "-c", command).CombinedOutput()
 	if err != nil {
-		t.Fatalf("%s: %v: %s", command, err, out)
+		t.Fatalf("command %q failed: %v\n%s", command, err, out)
 	}
 	return string(out)
 }
 
-// TestHTTPFlags: flags that can't work are refused before anything starts.
+// TestHTTPFlags checks that invalid HTTP flags are rejected before the server starts.
 func TestHTTPFlags(t *testing.T) {
 	for _, tt := range []struct {
 		want  string
@@ -88,7 +88,7 @@ func TestHTTPFlags(t *testing.T) {
 			"127.0.0.1:0", "--ops-listen", "127.0.0.1:0"}, tt.flags...)
 		if got := clitest.Run(t, args...); got.Code != cli.ExitUsage ||
 			!strings.Contains(got.Stderr, tt.want) {
-			t.Errorf("%v: %+v, want %q", tt.flags, got, tt.want)
+			t.Errorf("serve %v = %+v, want a usage error containing %q", tt.flags, got, tt.want)
 		}
 	}
 }

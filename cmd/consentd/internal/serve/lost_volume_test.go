@@ -46,7 +46,7 @@ func TestJoinOnlyReplicaWaitsAndJoins(t *testing.T) {
 		c.Add(t, "--join-only", "--bootstrap-expect", "2")
 	}
 
-	// Without --join-only, these two would create a cluster.
+	// Without --join-only, these two replicas would bootstrap a cluster.
 	for _, m := range c.Except(first.ID) {
 		for _, addr := range c.Addrs() {
 			m.Flags = append(m.Flags, "--join", addr)

@@ -31,7 +31,8 @@ func TestReplicaSurvivesItsDataLimit(t *testing.T) {
 		"--map", "withdrawn_at=no", "--method", "web_form", "--source", "checkout",
 		"--notice-version", "3")
 	if imported.Code == 0 || !strings.Contains(imported.Stderr, "the memory of replica") {
-		t.Errorf("the import: %+v", imported)
+		t.Errorf("import with full memory = %+v, want an error about the replica's memory",
+			imported)
 	}
 	clitest.Must(t, replica.Addr, "record", "withdraw", "anna@example.com", "newsletter/email")
 	optedOut := []string{"anna@example.com", "carl@example.com"}

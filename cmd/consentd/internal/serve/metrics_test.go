@@ -7,8 +7,8 @@ import (
 	"testing"
 )
 
-// TestMetricsAreDocumented checks that /metrics describes each metric of a replica in a sentence,
-// and that the metrics on the operations pages exist.
+// TestMetricsAreDocumented checks that the help text of each replica metric is a sentence, and that
+// all metrics mentioned in the operations docs exist.
 func TestMetricsAreDocumented(t *testing.T) {
 	helps := map[string]string{}
 	for name, m := range replicaMetrics(t) {
@@ -16,7 +16,7 @@ func TestMetricsAreDocumented(t *testing.T) {
 	}
 	for name, help := range helps {
 		if strings.HasPrefix(name, "consentd_") && !strings.HasSuffix(help, ".") {
-			t.Errorf("the help of %s isn't a sentence: %q", name, help)
+			t.Errorf("help text of %s = %q, want it to end with a period", name, help)
 		}
 	}
 	for _, page := range []string{
@@ -33,7 +33,7 @@ func TestMetricsAreDocumented(t *testing.T) {
 				continue
 			}
 			if _, exists := helps[name]; !exists && name != "consentd_peers_grpc_server_" {
-				t.Errorf("%s mentions %s, which doesn't exist", page, name)
+				t.Errorf("%s mentions unknown metric %s", page, name)
 			}
 		}
 	}

@@ -27,14 +27,14 @@ const (
 	invalidArgument = "InvalidArgument INVALID_ARGUMENT: "
 )
 
-// startingCall is a call of a client, with the answer of a replica that isn't ready yet.
+// startingCall is an RPC and the response expected from a replica that isn't ready yet.
 type startingCall struct {
 	method, want string
 	requests     []proto.Message
 }
 
-// callsWhileStarting has requests, and what a replica answers that waits for others to found a
-// cluster with. Invalid requests get their own error also then.
+// callsWhileStarting returns requests and the responses expected from a replica that is waiting for
+// peers to bootstrap a cluster. Invalid requests still get their validation error.
 func callsWhileStarting() []startingCall {
 	const (
 		permissions = "/consent.v1.PermissionService/"
@@ -153,20 +153,20 @@ func callsWhileStarting() []startingCall {
 	}
 }
 
-// answer returns code, reason and message of the answer to a call. An answer to a question on a
-// stream counts like the answer to a call.
+// answer performs the RPC and returns the code, reason and message of its status. A per-request
+// status on a stream is treated like an RPC status.
 func (c startingCall) answer(ctx context.Context, conn *grpc.ClientConn) string {
-	both := &grpc.StreamDesc{ClientStreams: true, ServerStreams: true} // it fits every method
+	both := &grpc.StreamDesc{ClientStreams: true, ServerStreams: true} // works for any method
 	stream, err := conn.NewStream(ctx, both, c.method, grpc.WaitForReady(true))
 	if err != nil {
 		return err.Error()
 	}
 	for _, request := range c.requests {
 		if stream.SendMsg(request) != nil {
-			break // RecvMsg returns the reason
+			break // RecvMsg returns the error
 		}
 	}
-	if !strings.HasSuffix(c.method, "/Watch") { // a near cache that closes its side is gone
+	if !strings.HasSuffix(c.method, "/Watch") { // a half-close would end the Watch stream
 		if err := stream.CloseSend(); err != nil {
 			return err.Error()
 		}
@@ -176,12 +176,12 @@ func (c startingCall) answer(ctx context.Context, conn *grpc.ClientConn) string 
 	if s == nil {
 		s = status.FromProto(reply.GetStatus())
 	}
-	message, _, _ := strings.Cut(s.Message(), ";") // then follows why each address isn't reached
+	message, _, _ := strings.Cut(s.Message(), ";") // drop the per-address connection errors
 	return fmt.Sprintf("%s %s: %s", s.Code(), cli.ReasonOf(s.Proto()), message)
 }
 
-// TestCallsWhileStarting calls every method of a replica that waits for another one. Then it starts
-// that one: clients get an answer once there is the policy of --policy, and not before.
+// TestCallsWhileStarting calls every method on a replica that is waiting for a peer, and then
+// starts the peer. Requests must succeed only after the --policy file has been applied.
 func TestCallsWhileStarting(t *testing.T) {
 	t.Parallel()
 	c := clitest.Checked.NewCluster(t)
@@ -201,7 +201,7 @@ func TestCallsWhileStarting(t *testing.T) {
 	defer cancel()
 	for _, call := range callsWhileStarting() {
 		if got := call.answer(ctx, conn); got != call.want {
-			t.Errorf("%s %v: %s, want %s", call.method, call.requests, got, call.want)
+			t.Errorf("%s(%v) = %s, want %s", call.method, call.requests, got, call.want)
 		}
 	}
 	health := func() healthpb.HealthCheckResponse_ServingStatus {
@@ -213,7 +213,7 @@ func TestCallsWhileStarting(t *testing.T) {
 		return reply.GetStatus()
 	}
 	if got := health(); got != healthpb.HealthCheckResponse_NOT_SERVING {
-		t.Errorf("health while starting: %v", got)
+		t.Errorf("health status during startup = %v, want NOT_SERVING", got)
 	}
 
 	launch(c.Members[1])
@@ -225,7 +225,7 @@ func TestCallsWhileStarting(t *testing.T) {
 		)
 		for _, err := range []error{checked, read} {
 			if err != nil && status.Code(err) != codes.Unavailable {
-				t.Fatalf("before there is the policy: %v", err)
+				t.Fatalf("Check() or GetPolicy() during startup = %v, want nil or Unavailable", err)
 			}
 		}
 		if ready = checked == nil; !ready && time.Since(began) > clitest.Timeout {
@@ -234,7 +234,7 @@ func TestCallsWhileStarting(t *testing.T) {
 	}
 	log.WaitReady(t)
 	if got := health(); got != healthpb.HealthCheckResponse_SERVING {
-		t.Errorf("health once ready: %v", got)
+		t.Errorf("health status after startup = %v, want SERVING", got)
 	}
 }
 
@@ -243,10 +243,10 @@ func TestClosingIsBounded(t *testing.T) {
 	defer close(hang)
 	err := closeWithin(time.Millisecond, func() error { <-hang; return nil })
 	if err == nil || !strings.Contains(err.Error(), "shutdown timed out after 1ms") {
-		t.Errorf("closing that hangs ended with %v", err)
+		t.Errorf("closeWithin(blocking function) = %v, want a timeout error", err)
 	}
 	failed := errors.New("failed")
 	if err := closeWithin(time.Minute, func() error { return failed }); !errors.Is(err, failed) {
-		t.Errorf("closing that fails ended with %v", err)
+		t.Errorf("closeWithin(failing function) = %v, want %v", err, failed)
 	}
 }

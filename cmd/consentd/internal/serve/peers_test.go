@@ -16,9 +16,9 @@ import (
 	"github.com/consentd/consentd/internal/test/clitest"
 )
 
-// TestUsageOfPeers starts serve with invalid flags about other replicas: each gets a clear message
+// TestInvalidPeerFlags runs serve with invalid peer flags. Each case must fail with a clear usage error
 // before anything is opened.
-func TestUsageOfPeers(t *testing.T) {
+func TestInvalidPeerFlags(t *testing.T) {
 	const raft = "--raft-listen=127.0.0.1:0"
 	tests := []struct {
 		name string
@@ -97,9 +97,8 @@ func TestUsageOfPeers(t *testing.T) {
 			got := clitest.Run(t, args...)
 			if got.Code != cli.ExitUsage || got.Stdout != "" ||
 				!strings.Contains(got.Stderr, tt.want) {
-				t.Errorf("exit code %d, standard output %q, standard error:\n%s\nwant exit code "+
-					"%d and %q", got.Code, got.Stdout, got.Stderr,
-					cli.ExitUsage, tt.want)
+				t.Errorf("got exit code %d, stdout %q, stderr:\n%s\nwant exit code %d and %q "+
+					"on stderr", got.Code, got.Stdout, got.Stderr, cli.ExitUsage, tt.want)
 			}
 		})
 	}
@@ -124,7 +123,7 @@ func newTestAuthority(t *testing.T) *testAuthority {
 	return a
 }
 
-// issue returns the flags for a certificate that names a node.
+// issue creates a certificate for nodeID and returns the peer TLS flags that use it.
 func (a *testAuthority) issue(t *testing.T, nodeID string) []string {
 	t.Helper()
 	key := newECKey(t)
@@ -172,8 +171,8 @@ func writePEM(t *testing.T, name, kind string, bytes []byte) (path string) {
 		Bytes: bytes})))
 }
 
-// TestClusterOverTLS starts a cluster with mutual TLS. A replica whose certificate names another
-// node gets a clear error.
+// TestClusterOverTLS starts a cluster with mutual TLS. A replica that uses another node's
+// certificate must fail with a clear error.
 func TestClusterOverTLS(t *testing.T) {
 	t.Parallel()
 	c := clitest.Plain.NewCluster(t)
@@ -203,6 +202,6 @@ func TestClusterOverTLS(t *testing.T) {
 	got := clitest.Plain.Run(t, nil, append(args, authority.issue(t, "n1")...)...)
 	if got.Code != cli.ExitFailed || !strings.Contains(got.Stderr,
 		"the certificate is valid for") {
-		t.Errorf("with the certificate of n1: %+v", got)
+		t.Errorf("serve with another node's certificate = %+v, want a certificate name error", got)
 	}
 }

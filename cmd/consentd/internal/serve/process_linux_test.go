@@ -24,7 +24,7 @@ import (
 	"github.com/consentd/consentd/internal/test/testwait"
 )
 
-// startWithLog starts a server whose log isn't followed, and waits until it is ready.
+// startWithLog starts a server with stderr redirected to log, and waits for its ready file.
 func startWithLog(t *testing.T, log *os.File, args ...string) *exec.Cmd {
 	t.Helper()
 	ready := filepath.Join(t.TempDir(), "ready")
@@ -34,7 +34,7 @@ func startWithLog(t *testing.T, log *os.File, args ...string) *exec.Cmd {
 	if err := cmd.Start(); err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(func() { _ = cmd.Process.Kill() }) // it may have ended
+	t.Cleanup(func() { _ = cmd.Process.Kill() }) // the process may have exited already
 	testwait.For(t, args[0]+" to be ready", func() bool {
 		_, err := os.Stat(ready)
 		return err == nil
@@ -42,7 +42,7 @@ func startWithLog(t *testing.T, log *os.File, args ...string) *exec.Cmd {
 	return cmd
 }
 
-// fullPipe returns a pipe that takes no more.
+// fullPipe returns a pipe whose buffer is full.
 func fullPipe(t *testing.T) (reader, writer *os.File) {
 	t.Helper()
 	var ends [2]int
@@ -53,7 +53,7 @@ func fullPipe(t *testing.T) (reader, writer *os.File) {
 	return os.NewFile(uintptr(ends[0]), "reader"), os.NewFile(uintptr(ends[1]), "writer")
 }
 
-// fill writes to a descriptor until it takes no more.
+// fill writes to fd until a write would block.
 func fill(t *testing.T, fd int) {
 	t.Helper()
 	if err := unix.SetNonblock(fd, true); err != nil {
@@ -66,14 +66,14 @@ func fill(t *testing.T, fd int) {
 			t.Fatal(err)
 		}
 	}
-	if err := unix.SetNonblock(fd, false); err != nil { // as supervisors have it
+	if err := unix.SetNonblock(fd, false); err != nil { // supervisors pass blocking fds
 		t.Fatal(err)
 	}
 }
 
-// TestServersOutliveTheirLog has a replica and a sidecar whose logs nobody reads. Then the readers
-// end, and both servers get SIGHUP, as after a renewed certificate. They go on, and end in good
-// order.
+// TestServersOutliveTheirLog runs a replica and a sidecar whose log pipes are full. It then closes
+// the pipes and sends SIGHUP, as after a certificate renewal. Both servers must keep serving and
+// shut down cleanly.
 func TestServersOutliveTheirLog(t *testing.T) {
 	testlong.Skip(t)
 	t.Parallel()
@@ -94,7 +94,7 @@ func TestServersOutliveTheirLog(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		for _, addr := range addrs { // both log this
+		for _, addr := range addrs { // both servers log policy changes
 			changed := clitest.WriteFile(t, "policy.yaml", fmt.Sprintf("%s\n# %s %s\n", policy, when, addr))
 			clitest.Must(t, addr, "policy", "apply", changed)
 			clitest.Must(t, addr, "record", "withdraw", "anna", "newsletter/email")
@@ -119,14 +119,14 @@ func TestServersOutliveTheirLog(t *testing.T) {
 			t.Fatal(err)
 		}
 		if err := server.Wait(); err != nil {
-			t.Errorf("%s: %v", server.Args[1], err)
+			t.Errorf("%s exited with %v after SIGTERM, want success", server.Args[1], err)
 		}
 	}
 }
 
-// TestCrashIsNoWrongSetting ends a command as Go ends a crashed one. Its core dump, which would
-// hold records, is allowed here.
-func TestCrashIsNoWrongSetting(t *testing.T) {
+// TestCrashAbortsWithoutCoreDump crashes a server with SIGQUIT and expects it to die from a signal. It
+// must not dump core even though the ulimit allows it, because the dump would contain records.
+func TestCrashAbortsWithoutCoreDump(t *testing.T) {
 	testlong.Skip(t)
 	t.Parallel()
 	p := clitest.Checked.Command(t, "serve", "--dev", "-o", "json")
@@ -142,32 +142,32 @@ func TestCrashIsNoWrongSetting(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := bufio.NewReader(output).ReadString('\n'); err != nil { // it is ready
+	if _, err := bufio.NewReader(output).ReadString('\n'); err != nil { // wait until ready
 		t.Fatal(err)
 	}
 	if err := p.Process.Signal(syscall.SIGQUIT); err != nil {
 		t.Fatal(err)
 	}
-	_ = p.Wait() // an error, as wanted
+	_ = p.Wait() // an error is expected
 	wantCrash(t, p.ProcessState)
 	if !strings.Contains(log.String(), "\ngoroutine ") {
-		t.Errorf("the log lacks the stacks:\n%s", log.String())
+		t.Errorf("log is missing the goroutine stack traces:\n%s", log.String())
 	}
 }
 
-// wantCrash checks that a process ended by a signal, without a core dump. The signal is SIGABRT,
-// unless Go's signal handler itself faults while it prints the stacks, as it does now and then.
+// wantCrash checks that a process was terminated by a signal without dumping core. The signal is
+// normally SIGABRT, but Go's signal handler occasionally segfaults while printing stack traces.
 func wantCrash(t *testing.T, state *os.ProcessState) {
 	t.Helper()
 	ended, ok := state.Sys().(syscall.WaitStatus)
 	if !ok || ended.CoreDump() ||
 		ended.Signal() != syscall.SIGABRT && ended.Signal() != syscall.SIGSEGV {
-		t.Errorf("ended by %v", state)
+		t.Errorf("process state = %v, want SIGABRT or SIGSEGV without a core dump", state)
 	}
 }
 
-// TestCrashDoesntWaitForTheLog crashes replicas whose logs nobody reads: a pipe, and a socket as
-// systemd has it.
+// TestCrashDoesntWaitForTheLog crashes a replica whose stderr is blocked. It covers both a full
+// pipe and a full socket, which is what systemd uses.
 func TestCrashDoesntWaitForTheLog(t *testing.T) {
 	t.Parallel()
 	pipeReader, pipe := fullPipe(t)
@@ -177,7 +177,7 @@ func TestCrashDoesntWaitForTheLog(t *testing.T) {
 	}
 	socketReader := os.NewFile(uintptr(ends[0]), "reader")
 	socket := os.NewFile(uintptr(ends[1]), "socket")
-	defer func() { _ = errors.Join(pipeReader.Close(), socketReader.Close()) }() // nothing was read
+	defer func() { _ = errors.Join(pipeReader.Close(), socketReader.Close()) }() // errors don't matter
 	fill(t, ends[1])
 	for name, log := range map[string]*os.File{"pipe": pipe, "socket": socket} {
 		t.Run(name, func(t *testing.T) {
@@ -188,14 +188,14 @@ func TestCrashDoesntWaitForTheLog(t *testing.T) {
 			}
 			late := time.AfterFunc(time.Minute, func() { _ = server.Process.Kill() })
 			defer late.Stop()
-			_ = server.Wait() // an error, as wanted
+			_ = server.Wait() // an error is expected
 			wantCrash(t, server.ProcessState)
 		})
 	}
 }
 
-// TestClosedTerminalStops closes the terminal of a server, which is its controlling one, but not
-// that of its log.
+// TestClosedTerminalStops checks that a server stops when its controlling terminal is closed, even
+// though it logs to a file.
 func TestClosedTerminalStops(t *testing.T) {
 	t.Parallel()
 	master, err := os.OpenFile("/dev/ptmx", os.O_RDWR|syscall.O_NOCTTY, 0)
@@ -224,8 +224,8 @@ func TestClosedTerminalStops(t *testing.T) {
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true, Setctty: true, Pdeathsig: syscall.SIGKILL}
-	// nohup has SIGHUP ignored, which the server would inherit. A caught signal has its default
-	// effect there.
+	// Under nohup, SIGHUP is ignored, and the server would inherit that disposition. Catching the
+	// signal here resets it to the default in the child process.
 	hangUps := make(chan os.Signal, 1)
 	signal.Notify(hangUps, syscall.SIGHUP)
 	defer signal.Stop(hangUps)
@@ -248,16 +248,16 @@ func TestClosedTerminalStops(t *testing.T) {
 		t.Fatal(err)
 	}
 	if err := cmd.Wait(); err != nil || !logged(`"stopped"`)() {
-		t.Errorf("the server ended with %v", err)
+		t.Errorf("Wait() after closing the terminal = %v, want nil and \"stopped\" in the log", err)
 	}
 }
 
-// TestRootLeavesFilesToTheirUser runs a replica, and commands on its data, as root in the directory
-// of another user, whose server has to open the files later.
-func TestRootLeavesFilesToTheirUser(t *testing.T) {
+// TestRootPreservesFileOwnership runs a replica and offline commands as root in another user's
+// directory. That user must own the new files, because their server has to open them later.
+func TestRootPreservesFileOwnership(t *testing.T) {
 	t.Parallel()
 	if os.Geteuid() != 0 {
-		t.Skip("only root can give files away")
+		t.Skip("changing file ownership requires root")
 	}
 	const user = 65534
 	home := t.TempDir()
@@ -275,7 +275,7 @@ func TestRootLeavesFilesToTheirUser(t *testing.T) {
 		{"caller", "add", "shop", "--role", "check", "--callers", filepath.Join(home, "callers")},
 	} {
 		if got := clitest.Run(t, args...); got.Code != cli.ExitDone {
-			t.Errorf("%v: %+v", args, got)
+			t.Errorf("consentd %v = %+v, want success", args, got)
 		}
 	}
 	files := 0
@@ -289,10 +289,10 @@ func TestRootLeavesFilesToTheirUser(t *testing.T) {
 		}
 		files++
 		if owned, group := fileowner.Of(info); owned != user || group != user {
-			t.Errorf("%s belongs to user %d and group %d", path, owned, group)
+			t.Errorf("owner of %s = %d:%d, want %d:%d", path, owned, group, user, user)
 		}
 		return nil
 	}); err != nil || files < 20 {
-		t.Errorf("%d files, %v", files, err)
+		t.Errorf("WalkDir() visited %d files, error %v; want at least 20 and no error", files, err)
 	}
 }

@@ -31,7 +31,7 @@ import (
 
 const (
 	scrapeInterval = 15 * time.Second
-	speedup        = 20 // divides the scrape interval, and every duration of the rules
+	speedup        = 20 // divides the scrape interval and all rule durations
 )
 
 // TestAlertsInPrometheus runs the shipped rules and the dashboard's queries in a real Prometheus,
@@ -53,7 +53,7 @@ func TestAlertsInPrometheus(t *testing.T) {
 	app := startApplication(t, sidecar.Addr)
 	p := startPrometheus(t, replicas, sidecar.Ops)
 
-	t.Log("a healthy cluster, whose clients come and go")
+	t.Log("scenario: clients connect to and disconnect from a healthy cluster")
 	pollSlowly(t, "cancelled health watches", func() bool {
 		leaving, err := client.Dial(t.Context(), cluster.Members[0].Addr)
 		if err != nil {
@@ -64,16 +64,17 @@ func TestAlertsInPrometheus(t *testing.T) {
 		return len(p.query(t, "rate("+cancelled+"[1h]) > 0")) > 0
 	})
 
-	// The longest "for" of a page is 10 minutes. An alert with a longer one would still be pending.
+	// The longest "for" duration of a paging alert is 10 minutes. An alert with a longer duration
+	// would still be pending.
 	const scrapes = 11 * time.Minute / scrapeInterval
 	p.waitFor(t, fmt.Sprintf("count(count_over_time(up[1h]) >= %d) == 4", scrapes))
 	p.waitFor(t, "absent(ALERTS)")
 	if fired := p.query(t, `count_over_time(ALERTS{alertstate="firing"}[1h])`); len(fired) > 0 {
-		t.Errorf("a healthy cluster has fired %v", fired)
+		t.Errorf("alerts fired on a healthy cluster = %v, want none", fired)
 	}
 	checkDashboard(t, p)
 
-	t.Log("one burst of a misspelled permission, on the stream and in a batch, whose series is new")
+	t.Log("scenario: a burst of streamed and batched checks with a misspelled permission")
 	for range 50 {
 		app.check(clitest.Subject, "newsleter/email")
 	}
@@ -88,7 +89,7 @@ func TestAlertsInPrometheus(t *testing.T) {
 	p.waitFor(t, `count(count_over_time(ALERTS{alertname="ConsentdChecksRejected",
 		alertstate="firing", severity="page"}[1h])) == 2`)
 
-	t.Log("a sidecar whose cache misses wait for distant replicas")
+	t.Log("scenario: sidecar cache misses are slow because of replica latency")
 	for _, proxy := range proxies {
 		proxy.SetRoundTrip(40 * time.Millisecond)
 	}
@@ -96,7 +97,7 @@ func TestAlertsInPrometheus(t *testing.T) {
 	p.wantPage(t, "ConsentdChecksSlow", "consentd-apps", "cache misses wait for a distant")
 	app.asksNewIDs.Store(false)
 
-	t.Log("a lost quorum")
+	t.Log("scenario: the cluster loses quorum")
 	cluster.Members[0].Kill(t)
 	cluster.Members[1].Kill(t)
 	p.wantPage(t, "ConsentdNoLeader", "consentd", "lost its quorum")
@@ -104,13 +105,13 @@ func TestAlertsInPrometheus(t *testing.T) {
 	p.wantPage(t, "ConsentdChecksFail", "consentd-apps", "lost its quorum")
 }
 
-// application sends checks until the test ends. The SDK sends none to a sidecar that isn't ready,
-// so the application also has a generated client, which ignores the server's health.
+// application sends checks until the test ends. The SDK doesn't send checks to a sidecar that isn't
+// ready, so application also uses a generated client, which ignores the server's health.
 type application struct {
 	ctx        context.Context
 	client     *client.Client
 	stub       consentv1.PermissionServiceClient
-	asksNewIDs atomic.Bool // otherwise it asks about one person, whom the sidecar caches
+	asksNewIDs atomic.Bool // if false, all checks use one cached subject
 }
 
 func startApplication(t *testing.T, addr string) *application {
@@ -150,7 +151,7 @@ func startApplication(t *testing.T, addr string) *application {
 	return app
 }
 
-// check ignores the answer, because the test is about the server's view.
+// check sends one check and ignores the response, because only the server's metrics matter.
 func (a *application) check(id, permission string) {
 	ctx, cancel := context.WithTimeout(a.ctx, time.Second)
 	defer cancel()
@@ -180,14 +181,15 @@ func checkDashboard(t *testing.T, p prometheusServer) {
 				withData = append(withData, panel.Title)
 			}
 			if panel.Title == "Failed calls" && len(samples) > 0 {
-				t.Errorf("a healthy cluster has failed calls: %v", samples)
+				t.Errorf("\"Failed calls\" panel on a healthy cluster = %v, want no samples",
+					samples)
 			}
 		}
 	}
 
 	first := []string{"Check rate", "Unanswered checks", "Check latency", "Staleness"}
 	if withData = slices.Compact(withData); !slices.Equal(withData[:len(first)], first) {
-		t.Errorf("the panels with data are %q, want first %q", withData, first)
+		t.Errorf("panels with data = %q, want prefix %q", withData, first)
 	}
 }
 
@@ -215,14 +217,14 @@ func startPrometheus(t *testing.T, replicas []string, sidecar string) prometheus
 	t.Helper()
 	path, err := exec.LookPath("prometheus")
 	if err != nil {
-		t.Fatal("prometheus is missing: install Debian's package prometheus")
+		t.Fatal("prometheus not found: install the Debian package prometheus")
 	}
 	rules, err := os.ReadFile(monitoring + "alerts.yml")
 	if err != nil {
 		t.Fatal(err)
 	}
 
-	// The name of the sidecars' job doesn't tell what they are.
+	// The sidecar job's name doesn't identify its targets as sidecars.
 	config := clitest.WriteFile(t, "prometheus.yml", fmt.Sprintf(`
 global: {scrape_interval: %[1]s, evaluation_interval: %[1]s}
 rule_files: [%[2]q]
@@ -253,7 +255,7 @@ scrape_configs:
 	return prometheusServer("http://" + addr)
 }
 
-// get decodes the data of a response of the API.
+// get calls the Prometheus HTTP API and decodes the response's data field into data.
 func (p prometheusServer) get(t *testing.T, path string, data any) {
 	t.Helper()
 	response, err := http.Get(string(p) + "/api/v1/" + path)
@@ -267,7 +269,7 @@ func (p prometheusServer) get(t *testing.T, path string, data any) {
 		Data  any
 	}{Data: data}
 	if err := json.NewDecoder(response.Body).Decode(&body); err != nil || body.Error != "" {
-		t.Fatalf("%s: %v %s", path, err, body.Error)
+		t.Fatalf("GET /api/v1/%s failed: decode error %v, API error %q", path, err, body.Error)
 	}
 }
 
@@ -278,7 +280,7 @@ func (p prometheusServer) query(t *testing.T, query string) model.Vector {
 	return data.Result
 }
 
-// pollSlowly waits for a condition. It asks Prometheus seldom, to leave the CPU to the servers.
+// pollSlowly waits for a condition. It polls infrequently to leave CPU time for the servers.
 func pollSlowly(t *testing.T, what string, holds func() bool) {
 	t.Helper()
 	timeout := time.After(3 * time.Minute)
@@ -297,7 +299,8 @@ func (p prometheusServer) waitFor(t *testing.T, query string) {
 	pollSlowly(t, query, func() bool { return len(p.query(t, query)) > 0 })
 }
 
-// wantPage waits until an alert of a job pages with a runbook entry that names the cause.
+// wantPage waits until the named alert fires for job with severity "page" and a runbook that
+// mentions cause.
 func (p prometheusServer) wantPage(t *testing.T, name, job, cause string) {
 	t.Helper()
 	pollSlowly(t, fmt.Sprintf("%s in %s, with the cause %q", name, job, cause), func() bool {
@@ -314,7 +317,7 @@ func (p prometheusServer) wantPage(t *testing.T, name, job, cause string) {
 			isWanted := alert.Labels["alertname"] == name && alert.Labels["job"] == job
 			runbook := alert.Annotations["runbook"]
 			if pages && isWanted && strings.Contains(runbook, cause) {
-				t.Logf("%s: %s\n%s", name, alert.Annotations["summary"], runbook)
+				t.Logf("alert %s fired: %s\n%s", name, alert.Annotations["summary"], runbook)
 				return true
 			}
 		}

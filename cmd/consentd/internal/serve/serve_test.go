@@ -34,7 +34,8 @@ func TestBinary(t *testing.T) {
 	addresses := clitest.Decode[daemon.ReadyOutput](t, string(text))
 	if len(addresses.Listen) != 2 || addresses.OpsListen != p.Ops ||
 		addresses.PID != p.Cmd.Process.Pid {
-		t.Errorf("the ready file says %s", text)
+		t.Errorf("ready file = %s, want two listen addresses, the ops address and the server's PID",
+			text)
 	}
 	config := clitest.WriteFile(t, "consentd.yaml", "addr: 127.0.0.1:1\noutput: json\n")
 	// The environment overrides the file.
@@ -74,13 +75,14 @@ func TestBinary(t *testing.T) {
 	second := clitest.Decode[lists.ImportOutput](t,
 		expect(cli.ExitDone, append([]string{"import"}, list...)...))
 	if first.Written == 0 || second.Written != 0 {
-		t.Errorf("%d rows were written, and %d the second time", first.Written, second.Written)
+		t.Errorf("importing twice wrote %d and %d rows, want > 0 and 0",
+			first.Written, second.Written)
 	}
 
 	p.Stop(t)
 	for _, path := range []string{ready, strings.TrimPrefix(p.Addr, "unix://")} {
 		if _, err := os.Stat(path); err == nil {
-			t.Errorf("%s is still there", path)
+			t.Errorf("%s still exists after shutdown, want it removed", path)
 		}
 	}
 	p = clitest.Checked.Replica(t, data)
@@ -91,7 +93,7 @@ func TestBinary(t *testing.T) {
 		"/debug/pprof/": "profiling is disabled", "/debug/settings": "log-level=INFO pprof=false",
 	} {
 		if _, body := p.Get(t, path); !strings.Contains(body, want) {
-			t.Errorf("%s: %s, want %q", path, body, want)
+			t.Errorf("GET %s = %s, want it to contain %q", path, body, want)
 		}
 	}
 }
@@ -122,23 +124,24 @@ func TestSecondProcess(t *testing.T) {
 		)...)
 		if got.Code != cli.ExitFailed || !strings.Contains(got.Stderr, "consentd: ") ||
 			strings.Contains(got.Stderr, "goroutine ") {
-			t.Errorf("%s: exit code %d:\n%s", name, got.Code, got.Stderr)
+			t.Errorf("serve with %s: exit code = %d, want ExitFailed and an error without a stack "+
+				"trace:\n%s", name, got.Code, got.Stderr)
 		}
 	}
 	if text, err := os.ReadFile(ready); err != nil ||
 		clitest.Decode[daemon.ReadyOutput](t, string(text)).PID != p.Cmd.Process.Pid {
-		t.Errorf("the ready file of the first process: %s, error %v", text, err)
+		t.Errorf("ReadFile(ready file) = %s, %v, want the PID of the first process", text, err)
 	}
 	if got := clitest.Ask(t, p.Addr, "check", "anna", "crm_storage"); got.Code != cli.ExitDone {
-		t.Errorf("the first process doesn't answer any more: %+v", got)
+		t.Errorf("check against the first process = %+v, want success", got)
 	}
 }
 
-// TestUnreadableDirectory removes the permissions of the data directory.
+// TestUnreadableDirectory checks that serve fails if it has no access to the data directory.
 func TestUnreadableDirectory(t *testing.T) {
 	t.Parallel()
 	if os.Geteuid() == 0 {
-		t.Skip("root reads everything")
+		t.Skip("file permissions don't apply to root")
 	}
 	data := filepath.Join(t.TempDir(), "data")
 	clitest.Plain.Replica(t, data).Kill(t)
@@ -151,12 +154,13 @@ func TestUnreadableDirectory(t *testing.T) {
 		"127.0.0.1:0",
 	)
 	if got.Code != cli.ExitFailed || !strings.Contains(got.Stderr, "permission denied") {
-		t.Errorf("exit code %d:\n%s", got.Code, got.Stderr)
+		t.Errorf("serve exit code = %d, want ExitFailed and \"permission denied\":\n%s",
+			got.Code, got.Stderr)
 	}
 }
 
-// TestShutdownDelay sends SIGTERM: probes report the replica as not ready, but it still answers
-// calls, also on new connections.
+// TestShutdownDelay checks that during the shutdown delay, readiness probes fail but the replica
+// still serves requests, even on new connections.
 func TestShutdownDelay(t *testing.T) {
 	t.Parallel()
 	p := clitest.Checked.Replica(t, filepath.Join(t.TempDir(), "data"), "--shutdown-delay", "1h")
@@ -165,25 +169,25 @@ func TestShutdownDelay(t *testing.T) {
 	p.Signal(t, syscall.SIGTERM)
 	p.Log.WaitMessage(t, "shutting down")
 	if status, _ := p.Get(t, "/readyz"); status != http.StatusServiceUnavailable {
-		t.Errorf("/readyz has status %d", status)
+		t.Errorf("GET /readyz during shutdown = %d, want 503", status)
 	}
 	health, err := healthpb.NewHealthClient(conn).Check(
 		t.Context(), &healthpb.HealthCheckRequest{},
 	)
 	if err != nil || health.GetStatus() != healthpb.HealthCheckResponse_NOT_SERVING {
-		t.Errorf("health says %v, %v", health, err)
+		t.Errorf("health Check() during shutdown = %v, %v, want NOT_SERVING", health, err)
 	}
 	if got := clitest.Ask(t, p.Addr, "check", "anna",
 		"newsletter/email"); got.Code != cli.ExitDenied {
-		t.Errorf("a check meanwhile: %+v", got)
+		t.Errorf("check during the shutdown delay = %+v, want ExitDenied", got)
 	}
 	clitest.Must(t, p.Addr, "record", "withdraw", "anna", "newsletter/email")
-	p.Signal(t, syscall.SIGTERM) // ends it at once
+	p.Signal(t, syscall.SIGTERM) // a second signal exits immediately
 	p.Wait(t)
 }
 
-// TestSidecarOutlivesItsApplication sends SIGTERM to a sidecar whose application still works: its
-// last withdrawals are recorded.
+// TestSidecarOutlivesItsApplication sends SIGTERM to a sidecar while its application is still
+// running. The application's last withdrawals must still be recorded.
 func TestSidecarOutlivesItsApplication(t *testing.T) {
 	t.Parallel()
 	replica := clitest.StartServer(t)
@@ -205,9 +209,9 @@ func TestSidecarOutlivesItsApplication(t *testing.T) {
 	}
 	if got := clitest.Ask(t, p.Addr, "check", "anna", "newsletter/email"); got.Code !=
 		cli.ExitDenied {
-		t.Errorf("a check meanwhile: %+v", got)
+		t.Errorf("check during the shutdown delay = %+v, want ExitDenied", got)
 	}
-	p.Signal(t, syscall.SIGTERM) // ends it at once
+	p.Signal(t, syscall.SIGTERM) // a second signal exits immediately
 	p.Wait(t)
 	clitest.Checked.Sidecar(t, replica, "--shutdown-delay", "100ms").Stop(t)
 }
@@ -218,11 +222,12 @@ func TestShutdownDelayEnds(t *testing.T) {
 	p := clitest.Checked.Replica(t, filepath.Join(t.TempDir(), "data"), "--shutdown-delay", "100ms")
 	p.Stop(t)
 	if !strings.Contains(p.Log.Text.String(), "still accepting calls") {
-		t.Errorf("the log doesn't tell of the delay:\n%s", p.Log.Text.String())
+		t.Errorf("log is missing \"still accepting calls\":\n%s", p.Log.Text.String())
 	}
 }
 
-// TestSecondSignal interrupts a drain that waits for a call.
+// TestSecondSignal checks that a second signal aborts a drain that is blocked on an in-flight
+// request.
 func TestSecondSignal(t *testing.T) {
 	t.Parallel()
 	data := filepath.Join(t.TempDir(), "data")
@@ -252,16 +257,18 @@ func TestSecondSignal(t *testing.T) {
 	p.Wait(t)
 	if ended, ok := p.Cmd.ProcessState.Sys().(syscall.WaitStatus); !ok ||
 		ended.Signal() != syscall.SIGTERM {
-		t.Errorf("the process ended with %v:\n%s", p.Cmd.ProcessState, p.Log.Text.String())
+		t.Errorf("process state = %v, want termination by SIGTERM:\n%s",
+			p.Cmd.ProcessState, p.Log.Text.String())
 	}
 	if got := <-asked; got.Code != cli.ExitFailed {
-		t.Errorf("the call that was waiting: %+v", got)
+		t.Errorf("in-flight check = %+v, want ExitFailed", got)
 	}
 	p = clitest.Plain.Replica(t, data)
 	clitest.CheckWithdrawn(t, p.Addr, []string{"anna"})
 }
 
-// TestSignalWhileWaiting stops a replica that still waits for its cluster: the exit code is 0.
+// TestSignalWhileWaiting checks that a replica exits with code 0 if it is interrupted while waiting
+// for its cluster.
 func TestSignalWhileWaiting(t *testing.T) {
 	t.Parallel()
 	dir := clitest.ShortDir(t)
@@ -282,11 +289,11 @@ func TestSignalWhileWaiting(t *testing.T) {
 			if got := clitest.Ask(
 				t, p.Addr, "check", "anna", "newsletter/email",
 			); got.Code != cli.ExitFailed {
-				t.Errorf("a check meanwhile: %+v", got)
+				t.Errorf("check before the cluster exists = %+v, want ExitFailed", got)
 			}
 			p.Signal(t, os.Interrupt)
 			if code := p.Wait(t); code != cli.ExitDone {
-				t.Errorf("exit code %d:\n%s", code, p.Log.Text.String())
+				t.Errorf("exit code after SIGINT = %d, want 0:\n%s", code, p.Log.Text.String())
 			}
 		})
 	}

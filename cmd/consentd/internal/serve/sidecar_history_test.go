@@ -21,16 +21,16 @@ import (
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
-// shopPermissions are permissions of the shop with different bases.
+// shopPermissions lists permissions from the shop policy that have different legal bases.
 var shopPermissions = []string{
 	"newsletter/email", "newsletter/post", "recommendations/web", "crm_storage",
 }
 
 func withUnknown() []string { return append(slices.Clone(shopPermissions), "no/such") }
 
-// TestSidecarMatchesReplica compares the answers of a sidecar and its replica after each event of
-// random histories: single checks, batches, segments, and the SDK's near cache behind the sidecar.
-// Some subjects are new to the sidecar, others cached.
+// TestSidecarMatchesReplica writes random events and compares the responses of a sidecar and its
+// replica after each write. It covers single checks, batches, segments and the SDK's near cache
+// behind the sidecar, with both cached and uncached subjects.
 func TestSidecarMatchesReplica(t *testing.T) {
 	t.Parallel()
 	replica := clitest.Plain.Replica(t, filepath.Join(t.TempDir(), "data"))
@@ -71,11 +71,11 @@ func TestSidecarMatchesReplica(t *testing.T) {
 	}
 }
 
-// TestSidecarMonotonicReads alternates between cached and forwarded calls during writes: no answer
-// is older than the one before.
+// TestSidecarMonotonicReads alternates cached and forwarded requests during concurrent writes, and
+// checks that the response revision never decreases.
 func TestSidecarMonotonicReads(t *testing.T) {
 	t.Parallel()
-	c := clitest.Plain.Cluster(t, 3) // one replica sends the changes, and the others answer too
+	c := clitest.Plain.Cluster(t, 3) // one replica streams changes; all serve reads
 	r := clitest.Dial(t, c.Members[0].Addr)
 	s := clitest.Dial(t, clitest.Checked.Sidecar(t, strings.Join(c.Addrs(), ",")).Addr)
 	done := make(chan struct{})
@@ -118,7 +118,7 @@ func TestSidecarMonotonicReads(t *testing.T) {
 			asking = false
 		default:
 		}
-		how := 0 // every other call is answered from the cache
+		how := 0 // every other request hits the cache
 		if turn%2 == 1 {
 			how = 1 + turn/2%3
 		}
@@ -127,13 +127,13 @@ func TestSidecarMonotonicReads(t *testing.T) {
 			t.Fatal(err)
 		}
 		if at.Epoch != newest.Epoch && turn > 0 || at.Index < newest.Index {
-			t.Fatalf("turn %d was answered from %+v, after %+v", turn, at, newest)
+			t.Fatalf("revision of response %d = %+v, want at least %+v", turn, at, newest)
 		}
 		newest = at
 	}
 }
 
-// wantNear compares a replica's first answer with the near cache's.
+// wantNear checks that the near cache agrees with the first result in a replica's response.
 func wantNear(
 	t *testing.T, near *client.Client, subject, revision string, reply *consentv1.CheckResponse,
 ) {
@@ -149,10 +149,7 @@ func wantNear(
 	want := reply.GetResults()[0].GetAnswer()
 	allowed := want.GetDecision() == consentv1.Decision_DECISION_ALLOW
 	if err != nil || got.Allowed != allowed || consentv1.Reason(got.Reason) != want.GetReason() {
-		t.Errorf(
-			"the near cache behind the sidecar says %+v, error %v, and the replica %v", got, err,
-			want,
-		)
+		t.Errorf("near cache Check() = %+v, %v, want the replica's answer %v", got, err, want)
 	}
 }
 
@@ -261,6 +258,6 @@ func wantSame(t *testing.T, what string, replica, sidecar proto.Message) {
 		protocmp.IgnoreFields(&consentv1.CheckSegmentResponse{}, "age", "cache_for"),
 	}
 	if diff := cmp.Diff(replica, sidecar, passing); diff != "" {
-		t.Errorf("%s (-replica +sidecar):\n%s", what, diff)
+		t.Errorf("%s: response mismatch (-replica +sidecar):\n%s", what, diff)
 	}
 }

@@ -9,7 +9,8 @@ import (
 	"github.com/consentd/consentd/internal/test/clitest"
 )
 
-// TestIdleSidecarHasFewSeries: a fleet has a sidecar in each pod, each with a connected client.
+// TestIdleSidecarHasFewSeries limits the metric cardinality of an idle sidecar with one connected
+// client, because a deployment runs a sidecar in every pod.
 func TestIdleSidecarHasFewSeries(t *testing.T) {
 	t.Parallel()
 	replica := clitest.Plain.Replica(t, filepath.Join(t.TempDir(), "data"))
@@ -23,6 +24,6 @@ func TestIdleSidecarHasFewSeries(t *testing.T) {
 	_, metrics := sidecar.Get(t, "/metrics")
 	series := regexp.MustCompile(`(?m)^[a-z]`).FindAllString(metrics, -1)
 	if n := len(series); n == 0 || n >= 150 {
-		t.Errorf("%d series, want fewer than 150:\n%s", n, metrics)
+		t.Errorf("got %d metric series, want 1 to 149:\n%s", n, metrics)
 	}
 }

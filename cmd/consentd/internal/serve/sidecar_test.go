@@ -36,15 +36,15 @@ import (
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
-// TestSmallProgram runs the tests of sidecars again, with the program consentd-sidecar in place of
-// the command. It lacks whatever the other imports of consentd register.
-func TestSmallProgram(t *testing.T) {
+// TestStandaloneBinary reruns the sidecar tests against the standalone consentd-sidecar binary, which
+// lacks anything that consentd's other imports register.
+func TestStandaloneBinary(t *testing.T) {
 	testlong.SkipUnlessFull(t)
 	path := filepath.Join(t.TempDir(), "consentd-sidecar")
 	if out, err := exec.CommandContext(t.Context(), "go", "build", "-buildvcs=false",
 		"-o", path, "github.com/consentd/consentd/cmd/consentd-sidecar",
 	).CombinedOutput(); err != nil {
-		t.Fatalf("%v: %s", err, out)
+		t.Fatalf("failed to build consentd-sidecar: %v\n%s", err, out)
 	}
 	self, err := os.Executable()
 	if err != nil {
@@ -54,7 +54,7 @@ func TestSmallProgram(t *testing.T) {
 	tests.Env = append(os.Environ(), "RUN_AS_CONSENTD=", "RUN_AS_SIDECAR="+path)
 	out, err := tests.CombinedOutput()
 	if err != nil || !strings.Contains(string(out), "--- PASS: TestSidecarOfACluster") {
-		t.Errorf("%v:\n%s", err, out)
+		t.Errorf("sidecar tests did not pass with the standalone binary: %v\n%s", err, out)
 	}
 }
 
@@ -64,7 +64,7 @@ func TestSidecarReflectionAndHealth(t *testing.T) {
 	replica := clitest.ShareServer(t)
 	sidecar := clitest.Plain.Sidecar(t, replica).Addr
 	if diff := cmp.Diff(describe(t, replica), describe(t, sidecar)); diff != "" {
-		t.Errorf("reflection and health (-replica +sidecar):\n%s", diff)
+		t.Errorf("reflection and health mismatch (-replica +sidecar):\n%s", diff)
 	}
 }
 
@@ -114,7 +114,7 @@ func describe(t *testing.T, addr string) map[string]string {
 	return services
 }
 
-// recordConsent records a consent that checks allow.
+// recordConsent records and confirms a newsletter consent, so that checks return ALLOW.
 func recordConsent(t *testing.T, addr string) {
 	t.Helper()
 	clitest.Must(t, addr, "record", "grant", clitest.Subject, "newsletter/email",
@@ -134,7 +134,8 @@ func decisionOrReason(reply *consentv1.CheckResponse, err error) string {
 	return cli.NameOf(reply.GetResults()[0].GetAnswer().GetDecision())
 }
 
-// checkConsent makes one check.
+// checkConsent checks the test subject's newsletter permission and returns the decision or the
+// error reason.
 func checkConsent(ctx context.Context, conn *grpc.ClientConn) string {
 	ctx, cancel := context.WithTimeout(ctx, clitest.Timeout)
 	defer cancel()
@@ -144,8 +145,8 @@ func checkConsent(ctx context.Context, conn *grpc.ClientConn) string {
 		}))
 }
 
-// waitDecision repeats a check until it returns a decision. It returns the earlier results without
-// repetitions.
+// waitDecision retries a check until the result is want. It returns the preceding results, with
+// consecutive duplicates removed.
 func waitDecision(t *testing.T, conn *grpc.ClientConn, want string) (before []string) {
 	t.Helper()
 	testwait.For(t, "the answer "+want, func() bool {
@@ -158,8 +159,8 @@ func waitDecision(t *testing.T, conn *grpc.ClientConn, want string) (before []st
 	return before
 }
 
-// TestSidecarWithoutReplica kills the only replica: the sidecar answers from its cache until the
-// staleness bound, then returns STALE, and recovers with the replica.
+// TestSidecarWithoutReplica kills the only replica. The sidecar must serve from its cache until the
+// staleness bound expires, then return STALE, and recover when the replica restarts.
 func TestSidecarWithoutReplica(t *testing.T) {
 	testlong.Skip(t)
 	t.Parallel()
@@ -170,15 +171,15 @@ func TestSidecarWithoutReplica(t *testing.T) {
 	ready := filepath.Join(t.TempDir(), "ready.json")
 	sidecar := clitest.Checked.Sidecar(t, addr, "--ready-file", ready)
 	conn := clitest.Dial(t, sidecar.Addr)
-	waitDecision(t, conn, "ALLOW") // now it is cached
+	waitDecision(t, conn, "ALLOW") // warms the cache
 	replica.Kill(t)
 	if before := waitDecision(t, conn, "STALE"); !slices.Equal(before, []string{"ALLOW"}) &&
 		len(before) > 0 {
-		t.Errorf("before the bound had passed: %v", before)
+		t.Errorf("results before STALE = %v, want only ALLOW", before)
 	}
 	why := sidecar.WaitStatus(t, "/readyz", http.StatusServiceUnavailable)
 	if !strings.Contains(why, "last confirmed fresh") {
-		t.Errorf("/readyz says %q", why)
+		t.Errorf("GET /readyz = %q, want it to contain \"last confirmed fresh\"", why)
 	}
 	for name, args := range map[string][]string{
 		"a subject that is held":     {"check", clitest.Subject, "newsletter/email"},
@@ -189,7 +190,7 @@ func TestSidecarWithoutReplica(t *testing.T) {
 	} {
 		if got := clitest.Ask(t, sidecar.Addr, args...); got.Code != cli.ExitFailed ||
 			!strings.Contains(got.Stderr, "(STALE)") {
-			t.Errorf("%s: %+v", name, got)
+			t.Errorf("%s: command result = %+v, want a STALE error", name, got)
 		}
 	}
 	_, err := consentv1.NewRecordServiceClient(conn).WriteEvents(t.Context(),
@@ -198,31 +199,32 @@ func TestSidecarWithoutReplica(t *testing.T) {
 		}}})
 	if !strings.Contains(status.Convert(err).Message(), "no replica can be reached") ||
 		cli.ReasonOf(status.Convert(err).Proto()) != "NOT_WRITTEN" {
-		t.Errorf("a write: %v", err)
+		t.Errorf("WriteEvents() with the replica down = %v, want NOT_WRITTEN and \"no replica can "+
+			"be reached\"", err)
 	}
 	sidecar.Log.WaitMessage(t, "no replica confirms freshness")
 
 	clitest.Plain.ReplicaAt(t, addr, data)
 	if before := waitDecision(t, conn, "ALLOW"); slices.Contains(before, "DENY") {
-		t.Errorf("before it answered again: %v", before)
+		t.Errorf("results during recovery = %v, want no DENY", before)
 	}
 	sidecar.Log.WaitMessage(t, "answering checks again")
 	sidecar.WaitStatus(t, "/readyz", http.StatusOK)
 	clitest.Must(t, sidecar.Addr, "record", "withdraw", clitest.Subject, "newsletter/email")
 	if before := waitDecision(t, conn, "DENY"); slices.Contains(before, "ALLOW") {
-		t.Errorf("after a withdrawal through it: %v", before)
+		t.Errorf("results after a withdrawal through the sidecar = %v, want no ALLOW", before)
 	}
 	sidecar.Stop(t)
 	for _, path := range []string{ready, strings.TrimPrefix(sidecar.Addr, "unix://")} {
 		if _, err := os.Stat(path); err == nil {
-			t.Errorf("%s is still there", path)
+			t.Errorf("%s still exists after shutdown, want it removed", path)
 		}
 	}
 }
 
-// TestPausedSidecar pauses a sidecar for longer than the staleness bound: afterwards, waiting
-// callers get the current decision or STALE, never the old one. The bound has certainly passed when
-// a withdrawal with --everywhere is acknowledged.
+// TestPausedSidecar pauses a sidecar for longer than the staleness bound. After it resumes, pending
+// checks must return the current decision or STALE, never the old decision. The bound is guaranteed
+// to have elapsed once a withdrawal with --everywhere is acknowledged.
 func TestPausedSidecar(t *testing.T) {
 	t.Parallel()
 	replica := clitest.Plain.Replica(t, filepath.Join(t.TempDir(), "data"), "--max-staleness", "1s")
@@ -247,17 +249,17 @@ func TestPausedSidecar(t *testing.T) {
 	sidecar.Signal(t, syscall.SIGCONT)
 	for range callers {
 		if got := <-answers; got != "STALE" && got != "DENY" {
-			t.Errorf("after it slept: %s", got)
+			t.Errorf("check after SIGCONT = %s, want STALE or DENY", got)
 		}
 	}
 	if before := waitDecision(t, conn, "DENY"); slices.ContainsFunc(before, func(v string) bool {
 		return v != "STALE"
 	}) {
-		t.Errorf("after it slept: %v", before)
+		t.Errorf("results between SIGCONT and the first DENY = %v, want only STALE", before)
 	}
 }
 
-// TestSidecarOfACluster kills each replica in turn: checks at the sidecar never fail.
+// TestSidecarOfACluster kills each replica in turn and checks that the sidecar keeps serving.
 func TestSidecarOfACluster(t *testing.T) {
 	testlong.Skip(t)
 	t.Parallel()
@@ -268,15 +270,15 @@ func TestSidecarOfACluster(t *testing.T) {
 	waitDecision(t, conn, "ALLOW")
 	for _, m := range c.Members {
 		m.Kill(t)
-		// Longer than the staleness bound, after which cached records expire.
+		// Keep checking for longer than the staleness bound, after which cached records expire.
 		for began := time.Now(); time.Since(began) < 2500*time.Millisecond; {
 			time.Sleep(clitest.PollInterval)
 			got := checkConsent(t.Context(), conn)
-			if got != "ALLOW" && got != "STALE" { // on a busy machine, an election exceeds the bound
-				t.Fatalf("%s after %s was killed", got, m.ID)
+			if got != "ALLOW" && got != "STALE" { // a slow election can exceed the bound
+				t.Fatalf("checkConsent() = %s after killing %s, want ALLOW or STALE", got, m.ID)
 			}
 		}
-		waitDecision(t, conn, "ALLOW") // by the other two
+		waitDecision(t, conn, "ALLOW") // served by the two remaining replicas
 		m.Start(t)
 	}
 	clitest.Must(
@@ -284,12 +286,12 @@ func TestSidecarOfACluster(t *testing.T) {
 		clitest.Timeout.String(),
 	)
 	if before := waitDecision(t, conn, "DENY"); slices.Contains(before, "ALLOW") {
-		t.Errorf("after a withdrawal through it: %v", before)
+		t.Errorf("results after a withdrawal through the sidecar = %v, want no ALLOW", before)
 	}
 }
 
-// TestSidecarWaitsForAReplica starts a sidecar without a replica: it reports that it isn't ready
-// and why, and stops gracefully.
+// TestSidecarWaitsForAReplica starts a sidecar with no reachable replica. The sidecar must report
+// why it isn't ready, and shut down gracefully.
 func TestSidecarWaitsForAReplica(t *testing.T) {
 	t.Parallel()
 	nobody, ops := testnet.FreeAddress(t), testnet.FreeAddress(t)
@@ -301,47 +303,51 @@ func TestSidecarWaitsForAReplica(t *testing.T) {
 	} {
 		got := clitest.Run(t, args...)
 		if got.Code != cli.ExitFailed || !strings.Contains(got.Stderr, "connection refused by "+nobody) {
-			t.Errorf("%v: exit code %d: %s", args, got.Code, got.Stderr)
+			t.Errorf("consentd %v: exit code = %d, want ExitFailed and \"connection refused\":\n%s",
+				args, got.Code, got.Stderr)
 		}
 	}
 	if got := checkConsent(t.Context(), clitest.Dial(t, sidecar.Addr)); got != "NOT_READY" {
-		t.Errorf("a check meanwhile: %s", got)
+		t.Errorf("checkConsent() without a replica = %s, want NOT_READY", got)
 	}
 	health, err := healthpb.NewHealthClient(clitest.Dial(t, sidecar.Addr)).Check(
 		t.Context(), &healthpb.HealthCheckRequest{},
 	)
 	if err != nil || health.GetStatus() != healthpb.HealthCheckResponse_NOT_SERVING {
-		t.Errorf("health says %v, error %v", health, err)
+		t.Errorf("health Check() = %v, %v, want NOT_SERVING", health, err)
 	}
 	sidecar.Signal(t, os.Interrupt)
 	if code := sidecar.Wait(t); code != cli.ExitDone {
-		t.Errorf("exit code %d:\n%s", code, sidecar.Log.Text.String())
+		t.Errorf("exit code after SIGINT = %d, want 0:\n%s", code, sidecar.Log.Text.String())
 	}
 	for _, words := range []string{"starting, waiting for a replica", "refused by " + nobody, `"stopped"`} {
 		if !strings.Contains(sidecar.Log.Text.String(), words) {
-			t.Errorf("the log lacks %s:\n%s", words, sidecar.Log.Text.String())
+			t.Errorf("log is missing %q:\n%s", words, sidecar.Log.Text.String())
 		}
 	}
 }
 
-// TestReadyServers asks a replica with TLS at its --ops-listen, and something else.
+// TestReadyServers runs the ready command against a replica's --ops-listen address and against
+// several wrong addresses.
 func TestReadyServers(t *testing.T) {
 	t.Parallel()
 	replica := clitest.Plain.Replica(t, t.TempDir())
 	if got := clitest.Run(t, "ready", replica.Ops); got.Code != cli.ExitDone || got.Stderr != "" {
-		t.Errorf("exit code %d: %s", got.Code, got.Stderr)
+		t.Errorf("ready: got exit code %d and stderr %q, want 0 and no output",
+			got.Code, got.Stderr)
 	}
 	for of, want := range map[string]string{
 		testnet.FreeAddress(t): "failed to connect", "nowhere": "use host:port",
 		replica.Addr: "failed to connect",
 	} {
 		if got := clitest.Run(t, "ready", of); got.Code == cli.ExitDone || !strings.Contains(got.Stderr, want) {
-			t.Errorf("%s: exit code %d: %s", of, got.Code, got.Stderr)
+			t.Errorf("ready %s: got exit code %d and stderr %q, want an error containing %q",
+				of, got.Code, got.Stderr, want)
 		}
 	}
 }
 
-// TestSidecarUsage checks invalid settings.
+// TestSidecarUsage checks that the sidecar rejects invalid settings.
 func TestSidecarUsage(t *testing.T) {
 	notPEM := clitest.WriteFile(t, "ca.pem", "no certificate")
 	tests := []struct {
@@ -421,8 +427,8 @@ func TestSidecarUsage(t *testing.T) {
 				clitest.Run(t, args...), {Code: code, Stderr: stderr.String()},
 			} {
 				if got.Code != cli.ExitUsage || !strings.Contains(got.Stderr, tt.words) {
-					t.Errorf("exit code %d, want %d and %q:\n%s", got.Code, cli.ExitUsage,
-						tt.words, got.Stderr)
+					t.Errorf("exit code = %d, want %d and %q on stderr:\n%s",
+						got.Code, cli.ExitUsage, tt.words, got.Stderr)
 				}
 			}
 		})
@@ -432,12 +438,13 @@ func TestSidecarUsage(t *testing.T) {
 		"--upstream-tls-ca", "nowhere.pem",
 	)
 	if got.Code != cli.ExitFailed || !strings.Contains(got.Stderr, "nowhere.pem") {
-		t.Errorf("a file that isn't there: %+v", got)
+		t.Errorf("sidecar with a missing CA file = %+v, want an error that mentions nowhere.pem",
+			got)
 	}
 }
 
-// TestRestoreThroughSidecar makes a backup and restores it through the sidecar: cached records
-// become invalid, and earlier revisions belong to another epoch.
+// TestRestoreThroughSidecar takes a backup and restores it through the sidecar. The restore must
+// invalidate cached records and start a new epoch.
 func TestRestoreThroughSidecar(t *testing.T) {
 	t.Parallel()
 	replica := clitest.Plain.Replica(t, filepath.Join(t.TempDir(), "data"))
@@ -451,12 +458,13 @@ func TestRestoreThroughSidecar(t *testing.T) {
 		clitest.Must(t, sidecar.Addr, "record", "withdraw", clitest.Subject, "newsletter/email",
 			"-o", "json"))
 	if got := checkConsent(t.Context(), conn); got != "DENY" {
-		t.Fatalf("after the withdrawal: %s", got)
+		t.Fatalf("checkConsent() after a withdrawal = %s, want DENY", got)
 	}
 	if got := clitest.Ask(t, sidecar.Addr, "cluster", "restore",
 		backup); got.Code != cli.ExitFailed ||
 		!strings.Contains(got.Stderr, "--replace") {
-		t.Errorf("without --replace: %+v", got)
+		t.Errorf("cluster restore without --replace = %+v, want an error that suggests --replace",
+			got)
 	}
 	clitest.Must(t, sidecar.Addr, "cluster", "restore", backup, "--replace", "--drop-denials")
 	waitDecision(t, conn, "ALLOW")
@@ -465,16 +473,17 @@ func TestRestoreThroughSidecar(t *testing.T) {
 		written.Revision,
 	)
 	if got.Code != cli.ExitFailed || !strings.Contains(got.Stderr, "EPOCH_CHANGED") {
-		t.Errorf("at the revision of before: %+v", got)
+		t.Errorf("check at a pre-restore revision = %+v, want EPOCH_CHANGED", got)
 	}
 	sidecar.WaitMetric(t, "consentd_watch_resets_total 2")
 	clitest.Must(t, sidecar.Addr, "record", "withdraw", clitest.Subject, "newsletter/email")
 	if got := checkConsent(t.Context(), conn); got != "DENY" {
-		t.Errorf("after a withdrawal in the new epoch: %s", got)
+		t.Errorf("checkConsent() after a withdrawal in the new epoch = %s, want DENY", got)
 	}
 }
 
-// TestSidecarStaysWithItsCluster restarts a sidecar's replica without its data, and then with it.
+// TestSidecarStaysWithItsCluster restarts a sidecar's replica with an empty data directory, and
+// then with the original directory. The sidecar must accept only the original cluster.
 func TestSidecarStaysWithItsCluster(t *testing.T) {
 	t.Parallel()
 	volume := t.TempDir()
@@ -501,7 +510,8 @@ func TestSidecarStaysWithItsCluster(t *testing.T) {
 	})
 }
 
-// TestSidecarFollowsDev restarts a sidecar's development server, which then has a new cluster.
+// TestSidecarFollowsDev checks that a sidecar reconnects to a restarted dev server, even though the
+// restart creates a new cluster.
 func TestSidecarFollowsDev(t *testing.T) {
 	t.Parallel()
 	addr := "unix://" + filepath.Join(clitest.ShortDir(t), "s.sock")
@@ -540,11 +550,11 @@ func TestSidecarOverTLS(t *testing.T) {
 	if got := clitest.Ask(
 		t, sidecar.Addr, "check", "anna@example.com", "crm_storage",
 	); got.Code != cli.ExitDone {
-		t.Errorf("a check: %+v", got)
+		t.Errorf("check over mutual TLS = %+v, want success", got)
 	}
 	_, metrics := sidecar.Get(t, "/metrics")
 	if !strings.Contains(metrics, "\nconsentd_upstream_certificate_expiry_timestamp_seconds ") {
-		t.Error("no metric says when the sidecar's certificate ends")
+		t.Error("/metrics is missing consentd_upstream_certificate_expiry_timestamp_seconds")
 	}
 	for words, args := range map[string][]string{
 		"certificate required": {"--upstream-tls-ca", authority.file},
@@ -556,7 +566,7 @@ func TestSidecarOverTLS(t *testing.T) {
 	}
 }
 
-// TestSidecarCertificateExpires renews a certificate that has nearly ended, while the sidecar runs.
+// TestSidecarCertificateExpires renews a nearly expired certificate while the sidecar is running.
 func TestSidecarCertificateExpires(t *testing.T) {
 	testlong.Skip(t)
 	t.Parallel()
@@ -567,13 +577,13 @@ func TestSidecarCertificateExpires(t *testing.T) {
 	sidecar := clitest.Plain.StartSidecar(t, testnet.FreeAddress(t), "--upstream-tls-ca", files.CA,
 		"--upstream-tls-cert", files.Cert, "--upstream-tls-key", files.Key)
 	sidecar.Log.WaitMessage(t, "certificate expires soon")
-	waitErrorText(t, sidecar.Addr, "") // the start needs a certificate with its key
+	waitErrorText(t, sidecar.Addr, "") // wait for startup, which needs a matching key pair
 	authority.IssueInto(t, files, "sidecar")
 	sidecar.Log.WaitMessage(t, "reloaded a certificate")
 }
 
-// waitErrorText repeats a forwarded call until its error, which comes from the newest connection,
-// has the expected text.
+// waitErrorText retries a forwarded request until its error contains words. The error reflects the
+// most recent connection attempt.
 func waitErrorText(t *testing.T, addr, words string) {
 	t.Helper()
 	testwait.For(t, "the words "+words, func() bool {

@@ -41,7 +41,7 @@ func callersFile(t *testing.T) string {
 `, sha256.Sum256([]byte(testToken))))
 }
 
-// apiFlags returns the flags of a server with TLS and callers.
+// apiFlags returns the server flags that enable TLS and authentication.
 func apiFlags(t *testing.T, ca *testca.CA) []string {
 	t.Helper()
 	files := ca.Issue(t, "api.example.org")
@@ -50,8 +50,8 @@ func apiFlags(t *testing.T, ca *testca.CA) []string {
 	}
 }
 
-// TestUsageOfTLS starts serve with flags that contradict each other or name unusable files.
-func TestUsageOfTLS(t *testing.T) {
+// TestInvalidTLSFlags runs serve with conflicting TLS flags and with unusable files.
+func TestInvalidTLSFlags(t *testing.T) {
 	ca := testca.New(t)
 	files := ca.Issue(t, "api")
 	expired := ca.Issue(t, "api", func(c *x509.Certificate) {
@@ -102,23 +102,23 @@ func TestUsageOfTLS(t *testing.T) {
 			}, tt.args...)...)
 			for _, want := range tt.want {
 				if got.Code != cli.ExitUsage || !strings.Contains(got.Stderr, want) {
-					t.Errorf("exit code %d and %q, want %d and %q", got.Code, got.Stderr,
-						cli.ExitUsage, want)
+					t.Errorf("got exit code %d and stderr %q, want %d and a message containing %q",
+						got.Code, got.Stderr, cli.ExitUsage, want)
 				}
 			}
 		})
 	}
 }
 
-// trusting returns the TLS configuration of a client of the API.
+// trusting returns a TLS configuration for an API client that trusts ca.
 func trusting(ca *testca.CA) *tls.Config {
 	trusted := x509.NewCertPool()
 	trusted.AddCert(ca.Certificate)
 	return &tls.Config{RootCAs: trusted, ServerName: "api.example.org"}
 }
 
-// TestClusterWithTLSAndCallers forms a cluster whose API has TLS and callers, restarts a replica,
-// and adds another one.
+// TestClusterWithTLSAndCallers bootstraps a cluster with TLS and authentication enabled, restarts a
+// replica, and adds a fourth replica.
 func TestClusterWithTLSAndCallers(t *testing.T) {
 	testlong.Skip(t)
 	t.Parallel()
@@ -161,23 +161,24 @@ func TestClusterWithTLSAndCallers(t *testing.T) {
 			want = codes.Unauthenticated
 		}
 		if status.Code(err) != want {
-			t.Errorf("%s asks for the status: %v, want %v", name, err, want)
+			t.Errorf("GetClusterStatus() as %s = %v, want %v", name, err, want)
 		}
 		if err == nil {
 			wantExpiries(t, reply)
 		}
 	}
-	// as somebody who reaches the API, but has no certificate of a replica
+	// Act as a client that can reach the API but has no peer certificate.
 	stranger := server.NewPeers(nil)
 	defer stranger.Close()
 	if _, err := stranger.Introduce(t.Context(), fourth.Addr); err == nil ||
 		!strings.Contains(err.Error(), "only replicas may call this") {
-		t.Errorf("a stranger looks for the cluster: %v", err)
+		t.Errorf("Introduce() without a peer certificate = %v, want \"only replicas may "+
+			"call this\"", err)
 	}
 }
 
-// wantExpiries checks that a status names the ends of all certificates, which are valid for an
-// hour, and of the caller guest.
+// wantExpiries checks that status reports the expiry times of all certificates, which are valid for
+// an hour, and of the caller "guest".
 func wantExpiries(t *testing.T, status *consentv1.GetClusterStatusResponse) {
 	t.Helper()
 	for _, m := range status.GetMembers() {
@@ -185,20 +186,22 @@ func wantExpiries(t *testing.T, status *consentv1.GetClusterStatusResponse) {
 			m.GetCertificateExpires(), m.GetPeerCertificateExpires(),
 		} {
 			if left := time.Until(end.AsTime()); left <= 0 || left > time.Hour {
-				t.Errorf("a certificate of %s expires in %s", m.GetId(), left)
+				t.Errorf("certificate of %s expires in %s, want within the next hour",
+					m.GetId(), left)
 			}
 		}
 	}
 	if callers := status.GetExpiringCallers(); len(callers) != 1 || callers[0].GetName() != "guest" ||
 		callers[0].GetExpires().AsTime().Year() != 2099 {
-		t.Errorf("callers that expire: %v", callers)
+		t.Errorf("GetExpiringCallers() = %v, want only guest, expiring in 2099", callers)
 	}
 	if led := time.Since(status.GetLeadsSince().AsTime()); led < 0 || led > clitest.Timeout {
-		t.Errorf("%s has led for %s", status.GetLeader(), led)
+		t.Errorf("%s has been leader for %s, want between 0 and %s",
+			status.GetLeader(), led, clitest.Timeout)
 	}
 }
 
-// clusterStatus asks for the status of the cluster with a token, over TLS if there is a CA.
+// clusterStatus calls GetClusterStatus with a bearer token. It uses TLS if ca is non-nil.
 func clusterStatus(
 	t *testing.T, addr string, ca *testca.CA, token string,
 ) (*consentv1.GetClusterStatusResponse, error) {

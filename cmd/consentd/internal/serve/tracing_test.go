@@ -28,7 +28,7 @@ import (
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
-// collector receives spans, unless it hangs.
+// collector is a fake OTLP trace collector. If hangs is set, it never responds.
 type collector struct {
 	coltracepb.UnimplementedTraceServiceServer
 	url   string
@@ -52,7 +52,7 @@ func startCollector(t *testing.T, hangs bool) *collector {
 	return c
 }
 
-// Export implements the collector's service.
+// Export implements the OTLP trace service.
 func (c *collector) Export(
 	ctx context.Context, r *coltracepb.ExportTraceServiceRequest,
 ) (*coltracepb.ExportTraceServiceResponse, error) {
@@ -66,8 +66,8 @@ func (c *collector) Export(
 	return new(coltracepb.ExportTraceServiceResponse), nil
 }
 
-// spans returns "service name: kind of span" of each span, in the order of their starts, and a text
-// with all that was received.
+// spans returns "service: name kind" for each span, ordered by start time, and a text dump of all
+// received data.
 func (c *collector) spans(traceID string) (names []string, all string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -107,7 +107,7 @@ const (
 	unsampledTrace = "1af7651916cd43dd8448eb211c80319c"
 )
 
-// withTrace returns a context for calls whose caller has decided about sampling.
+// withTrace returns an outgoing context that carries a trace ID and the caller's sampling decision.
 func withTrace(ctx context.Context, traceID, flags string) context.Context {
 	return metadata.AppendToOutgoingContext(ctx,
 		"traceparent", "00-"+traceID+"-b7ad6b7169203331-"+flags,
@@ -115,8 +115,8 @@ func withTrace(ctx context.Context, traceID, flags string) context.Context {
 		"baggage", "who="+clitest.Subject, "authorization", "Bearer cd_secret")
 }
 
-// TestTraceThroughSidecar makes a check for which the sidecar asks a replica, a failing one, and
-// calls that aren't traced. The spans arrive when the processes stop.
+// TestTraceThroughSidecar sends a check that misses the sidecar's cache, a failing request, and
+// requests that aren't traced. The spans are flushed when the processes stop.
 func TestTraceThroughSidecar(t *testing.T) {
 	t.Parallel()
 	c := startCollector(t, false)
@@ -127,20 +127,20 @@ func TestTraceThroughSidecar(t *testing.T) {
 	conn := clitest.Dial(t, sidecar.Addr)
 	ctx := withTrace(t.Context(), sampledTrace, "01")
 	if got := checkConsent(ctx, conn); got != "ALLOW" {
-		t.Errorf("a check: %s", got)
+		t.Errorf("sampled checkConsent() = %s, want ALLOW", got)
 	}
 	if got := checkConsent(withTrace(t.Context(), unsampledTrace, "00"), conn); got != "ALLOW" {
-		t.Errorf("an unsampled check: %s", got)
+		t.Errorf("unsampled checkConsent() = %s, want ALLOW", got)
 	}
 	checkConsent(t.Context(), conn)
 	if _, err := consentv1.NewRecordServiceClient(conn).GetRecord(
 		ctx, &consentv1.GetRecordRequest{Subject: clitest.Subject, Tenant: clitest.Subject},
 	); err == nil {
-		t.Error("a tenant without a policy has records")
+		t.Error("GetRecord() for a tenant without a policy succeeded, want an error")
 	}
 	if err := conn.Invoke(ctx, "/"+clitest.Subject+"/Check", new(healthpb.HealthCheckRequest),
 		new(healthpb.HealthCheckResponse)); err == nil {
-		t.Error("an unknown method was called")
+		t.Error("Invoke(unknown method) succeeded, want an error")
 	}
 	if _, err := healthpb.NewHealthClient(conn).Check(ctx, nil); err != nil {
 		t.Error(err)
@@ -156,21 +156,21 @@ func TestTraceThroughSidecar(t *testing.T) {
 		"consentd: consent.v1.RecordService/GetRecord SERVER",
 	}
 	if !slices.Equal(names, want) {
-		t.Errorf("spans:\n%s\nwant:\n%s", strings.Join(names, "\n"), strings.Join(want, "\n"))
+		t.Errorf("got spans:\n%s\nwant:\n%s", strings.Join(names, "\n"), strings.Join(want, "\n"))
 	}
 	if one, _ := c.spans(sampledTrace); len(one) != len(names) {
-		t.Errorf("%d of %d spans belong to the caller's trace", len(one), len(names))
+		t.Errorf("got %d spans with the caller's trace ID, want %d", len(one), len(names))
 	}
-	// the last one is part of the error's message
+	// The last string is part of the GetRecord error message.
 	for _, secret := range []string{"anna", "example.com", "cd_secret", "apply a policy"} {
 		if strings.Contains(all, secret) {
-			t.Errorf("the spans contain %q:\n%s", secret, all)
+			t.Errorf("exported spans leak %q:\n%s", secret, all)
 		}
 	}
 }
 
-// TestTracesNameTheServer: a trace has the node id, or a sidecar's host, and the address of the
-// HTTP listener.
+// TestTracesNameTheServer checks that traces include a replica's node ID, a sidecar's hostname, and
+// the address of the HTTP listener.
 func TestTracesNameTheServer(t *testing.T) {
 	t.Parallel()
 	c, dir := startCollector(t, false), clitest.ShortDir(t)
@@ -200,16 +200,16 @@ func TestTracesNameTheServer(t *testing.T) {
 	_, all := c.spans("")
 	for _, name := range []string{"replica-7", host, socket} {
 		if !strings.Contains(all, `string_value:"`+name+`"`) {
-			t.Errorf("no trace has %q:\n%s", name, all)
+			t.Errorf("exported traces are missing the attribute value %q:\n%s", name, all)
 		}
 	}
 	if strings.Contains(all, "bufconn") {
-		t.Errorf("a server is called bufconn:\n%s", all)
+		t.Errorf("exported traces contain \"bufconn\", want the real listen address:\n%s", all)
 	}
 }
 
-// TestTraceOfWrites writes at the leader and at a follower. The spans show the way to the leader,
-// its disk and the majority.
+// TestTraceOfWrites sends one write to the leader and one to a follower. The spans must show
+// forwarding to the leader, the log sync and replication to a quorum.
 func TestTraceOfWrites(t *testing.T) {
 	t.Parallel()
 	spans := startCollector(t, false)
@@ -254,14 +254,15 @@ func TestTraceOfWrites(t *testing.T) {
 			want = append(want, "consentd: "+step+" INTERNAL")
 		}
 		if got, _ := spans.spans(write.trace); !slices.Equal(got, want) {
-			t.Errorf("spans of a write at %s, while %s leads: %q, want %q", write.at.ID, leader,
-				got, want)
+			t.Errorf("spans of a write to %s (leader %s) = %q, want %q",
+				write.at.ID, leader, got, want)
 		}
 	}
 }
 
-// TestTracesOfSomeCalls samples half of the calls. A trace is complete or absent.
-func TestTracesOfSomeCalls(t *testing.T) {
+// TestTraceSampling samples half of the requests and checks that every sampled trace is
+// complete.
+func TestTraceSampling(t *testing.T) {
 	t.Parallel()
 	c := startCollector(t, false)
 	flags := []string{"--trace-endpoint", c.url, "--trace-sample-ratio", "0.5"}
@@ -286,18 +287,19 @@ func TestTracesOfSomeCalls(t *testing.T) {
 	}
 	for name, n := range counts {
 		if n < calls/4 || n > calls*3/4 || n != counts[names[len(names)-1]] {
-			t.Errorf("%d of %d calls have a span %s; all: %v", n, calls, name, counts)
+			t.Errorf("%d of %d requests have span %q, want about half and equal counts for all "+
+				"spans: %v", n, calls, name, counts)
 		}
 	}
 	if len(counts) != 3 {
-		t.Errorf("spans: %v, want three for each trace", counts)
+		t.Errorf("span counts = %v, want 3 distinct spans", counts)
 	}
 }
 
-// TestCollectorAway traces all calls without a collector, and with one that never answers. More
-// checks are made than the queue of spans holds. The log has one line. TestMain lets an export take
-// an hour, so a check or a stop that waits for one fails.
-func TestCollectorAway(t *testing.T) {
+// TestCollectorUnavailable traces every request while the collector is unreachable or hanging, and sends
+// enough checks to overflow the span queue. The failure may be logged at most once. TestMain sets
+// the export timeout to an hour, so the test fails if a check or shutdown blocks on an export.
+func TestCollectorUnavailable(t *testing.T) {
 	testlong.Skip(t)
 	t.Parallel()
 	for name, url := range map[string]string{
@@ -310,22 +312,23 @@ func TestCollectorAway(t *testing.T) {
 			conn := clitest.Dial(t, replica.Addr)
 			for range 3000 {
 				if got := checkConsent(t.Context(), conn); got != "DENY" {
-					t.Fatalf("a check: %s", got)
+					t.Fatalf("checkConsent() = %s, want DENY", got)
 				}
 			}
 			replica.Signal(t, syscall.SIGTERM)
 			select {
 			case <-replica.Log.Done:
 			case <-time.After(clitest.Timeout):
-				t.Error("the stop waits for the collector")
+				t.Error("timed out waiting for shutdown with an unavailable trace collector")
 				replica.Kill(t)
 				return
 			}
 			if code := replica.Wait(t); code != cli.ExitDone {
-				t.Errorf("exit code %d", code)
+				t.Errorf("exit code after SIGTERM = %d, want 0", code)
 			}
 			if n := strings.Count(replica.Log.Text.String(), "failed to send traces"); n > 1 {
-				t.Errorf("%d log lines, want at most one:\n%s", n, replica.Log.Text.String())
+				t.Errorf("got %d \"failed to send traces\" log lines, want at most 1:\n%s",
+					n, replica.Log.Text.String())
 			}
 		})
 	}

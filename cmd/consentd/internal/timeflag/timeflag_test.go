@@ -2,10 +2,12 @@ package timeflag
 
 import "testing"
 
-// A question on a terminal may be left unanswered after a typing error.
+// An invalid value must leave the flag unset, because the user may skip an interactive prompt after
+// a typo.
 func TestInstantKeepsNoInvalidTime(t *testing.T) {
 	var at Instant
 	if err := at.Set("yesterday"); err == nil || !at.IsZero() {
-		t.Errorf("after an invalid time: error %v, flag %+v", err, at)
+		t.Errorf("Set(\"yesterday\") = %v with value %+v, want an error and the zero value",
+			err, at)
 	}
 }
