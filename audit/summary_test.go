@@ -24,17 +24,19 @@ func denied(reason consentv1.Reason, remedy consentv1.Remedy) *consentv1.Explana
 	}
 }
 
-// TestDeniedIn dates a denial by its blocking event, in a zone where a new month has begun.
+// TestDeniedIn checks that deniedIn uses the blocking event's timestamp in the given time zone,
+// across a month boundary.
 func TestDeniedIn(t *testing.T) {
 	at := timestamppb.New(time.Date(2026, 3, 31, 23, 30, 0, 0, time.UTC))
 	for want, e := range map[time.Month]*consentv1.Event{
 		time.April: {Kind: consentv1.EventKind_EVENT_KIND_WITHDRAWN, OccurredAt: at},
-		// that of the zero time: a consent expires long after its date
+		// January is the zero time's month. A consent's timestamp isn't used, because the consent
+		// expires much later.
 		time.January: {Kind: consentv1.EventKind_EVENT_KIND_GRANTED, OccurredAt: at},
 	} {
 		x := &consentv1.Explanation{DecidedBy: []*consentv1.PersonEvent{{Event: e}}}
 		if got := deniedIn(x, time.FixedZone("", 3600)); got.Month() != want {
-			t.Errorf("%v: denied in %v, want %v", e, got, want)
+			t.Errorf("deniedIn(%v) = %v, want month %v", e, got, want)
 		}
 	}
 }
@@ -74,7 +76,7 @@ func TestSummary(t *testing.T) {
 		{lists.Options{DenialsOnly: true}, nil},
 	} {
 		if missing := got.MissingProof(tt.o); !slices.Equal(missing, tt.want) {
-			t.Errorf("%+v lacks %v, want %v", tt.o, missing, tt.want)
+			t.Errorf("MissingProof(%+v) = %v, want %v", tt.o, missing, tt.want)
 		}
 	}
 }

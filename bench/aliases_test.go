@@ -17,9 +17,9 @@ import (
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
-// BenchmarkFurtherIDs measures checks with further ids beside the same checks without: by the near
-// cache of the Go SDK, and by unary calls to a replica over a unix socket. Nothing is recorded for
-// the further ids, as for most cookies. The times include making the question.
+// BenchmarkFurtherIDs compares checks with and without aliases, through the Go SDK's near cache and
+// through unary calls over a Unix socket. The aliases have no records, like most cookies. The
+// timings include building the request.
 func BenchmarkFurtherIDs(b *testing.B) {
 	node := startNode(b)
 	cookies := make([]string, subjects+maxFurtherIDs)
@@ -79,8 +79,8 @@ purposes:
 const tcString = "CQlH_MAQlH_MAEsACBENAHEsAP_gAEPgAAYgF5wBAABAAgABoAvMC84AgAAgAQAA0AXmAAAA" +
 	".IF5wBAABAAgABoAvMAAA.YAAAAAAAAAAA"
 
-// BenchmarkSignals measures checks by the near cache of the Go SDK with a consent string beside the
-// same checks without. Subjects of the tenant have no records.
+// BenchmarkSignals compares checks with and without a consent string, through the Go SDK's near
+// cache. The subjects have no records.
 func BenchmarkSignals(b *testing.B) {
 	near, ask := dialAds(b)
 	for name, signals := range map[string]*client.Signals{
@@ -94,8 +94,8 @@ func BenchmarkSignals(b *testing.B) {
 	}
 }
 
-// dialAds returns a near cache of a tenant with signalPolicy, and a function that returns questions
-// with signals.
+// dialAds returns a near-cache client for a tenant with signalPolicy, and a function that builds
+// check requests with signals.
 func dialAds(b *testing.B) (near sdk, ask func(*client.Signals) func(n int) client.Question) {
 	b.Helper()
 	node := openNode(b)
@@ -108,8 +108,8 @@ func dialAds(b *testing.B) (near sdk, ask func(*client.Signals) func(n int) clie
 	}
 }
 
-// BenchmarkVendors measures the time for each vendor of a question about 1,000, beside a question
-// about one vendor with the same string, by the near cache of the Go SDK.
+// BenchmarkVendors compares the per-vendor cost of a 1,000-vendor check with a single-vendor check
+// of the same consent string. Both use the Go SDK's near cache.
 func BenchmarkVendors(b *testing.B) {
 	const vendors = 1000
 	near, ask := dialAds(b)
@@ -131,7 +131,7 @@ func BenchmarkVendors(b *testing.B) {
 	}
 }
 
-// manyRanges returns the bits of n ranges of 49 vendors, with one vendor between them.
+// manyRanges returns the bit string for n ranges of 49 vendors, separated by gaps of one vendor.
 func manyRanges(n int) string {
 	var ranges strings.Builder
 	for i := range n {
@@ -140,7 +140,7 @@ func manyRanges(n int) string {
 	return ranges.String()
 }
 
-// stringWithVendors returns tcString with other vendors, which are given as bits.
+// stringWithVendors returns tcString with its vendor sections replaced by the given bit string.
 func stringWithVendors(b *testing.B, vendors string) string {
 	b.Helper()
 	const vendorsAt = 213 // in bits
@@ -161,7 +161,7 @@ func stringWithVendors(b *testing.B, vendors string) string {
 		encode("001"+vendors)
 }
 
-// dialNear returns a client with a near cache of a replica, which it reaches over a unix socket.
+// dialNear returns a near-cache client connected to node over a Unix socket.
 func dialNear(b *testing.B, node *cluster.Node, options ...client.Option) sdk {
 	b.Helper()
 	return dialSDK(b, serveNode(b, node), append(options, client.WithNearCache(64<<20))...)
@@ -179,17 +179,17 @@ func serveNode(b *testing.B, node *cluster.Node) (target string) {
 	return "unix://" + path
 }
 
-// times returns a side with the mean duration of checks in nanoseconds. The function receives the
-// number of a subject.
+// times returns a benchmark side that measures the mean check latency in nanoseconds. question
+// builds the request for subject n.
 func (s sdk) times(b *testing.B, unit string, question func(n int) client.Question) side {
 	b.Helper()
 	ctx := context.Background()
 	check := func(n int) {
 		if answer, err := s.Check(ctx, question(n)); err != nil || answer.Reason == 0 {
-			b.Fatalf("%+v, %v", answer, err)
+			b.Fatalf("Check() = %+v, %v, want a decision with a reason", answer, err)
 		}
 	}
-	for range 2 { // until the records are cached
+	for range 2 { // warm the cache
 		for n := range subjects {
 			check(n)
 		}

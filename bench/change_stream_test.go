@@ -23,11 +23,10 @@ const (
 	measuredTime     = time.Second
 )
 
-// BenchmarkChangeStream measures the traffic of a near cache's connection, in both directions, for
-// each changed subject. 10,000 subjects change in a second: by writes of one subject each, and by
-// commands of 256, as in an import. An iteration is a second. The traffic includes all HTTP/2
-// frames. The estimate for TCP over Ethernet adds the headers of a packet and its acknowledgement
-// for every read.
+// BenchmarkChangeStream measures a near cache's network traffic per changed subject, in both
+// directions. Each one-second iteration changes 10,000 subjects, either one per write or 256 per
+// write as in an import. The traffic includes all HTTP/2 frames. The TCP estimate adds the headers
+// of one packet and one ACK per read.
 func BenchmarkChangeStream(b *testing.B) {
 	for _, perWrite := range []int{1, 256} {
 		b.Run(fmt.Sprintf("subjects=%d", perWrite), func(b *testing.B) {
@@ -56,8 +55,8 @@ func BenchmarkChangeStream(b *testing.B) {
 // packetHeaders is the size of the Ethernet, IPv4 and TCP headers, with timestamps.
 const packetHeaders = 14 + 20 + 32
 
-// startWatched starts a replica and a near cache that follows it over a unix socket, and returns
-// the connection's traffic.
+// startWatched starts a replica and a near cache connected over a Unix socket. It returns the
+// replica and the connection's traffic counters.
 func startWatched(b *testing.B) (*cluster.Node, *traffic) {
 	b.Helper()
 	node := startNode(b)
@@ -118,8 +117,8 @@ func (c countingConn) Write(p []byte) (int, error) {
 	return n, err
 }
 
-// writePaced changes subjects at an even rate for a second, several in each command, and returns
-// the number of the next subject.
+// writePaced writes at a constant rate for one second, with perWrite subjects per command. It
+// returns the next unused subject number.
 func writePaced(b *testing.B, node *cluster.Node, first, perWrite int) (next int) {
 	b.Helper()
 	const writers = 64

@@ -22,8 +22,9 @@ import (
 
 func newRequestID() consent.RequestID { return consent.RequestID(uuid.Must(uuid.NewV7())) }
 
-// BenchmarkCheck measures Check at a replica, a sidecar's hit, and an empty handler that decodes
-// the same messages, over memory and over a unix socket. Client and server share the processors.
+// BenchmarkCheck compares Check on a replica, a sidecar cache hit, and an empty handler that
+// decodes the same messages. It uses both an in-memory transport and a Unix socket. Client and
+// server share the CPUs.
 func BenchmarkCheck(b *testing.B) {
 	for _, transport := range transports {
 		for _, callers := range []int{1, 64} {
@@ -86,19 +87,21 @@ func (s service) check(id string) error {
 		return err
 	}
 	if reply.GetResults()[0].GetAnswer() == nil {
-		return fmt.Errorf("%s: %v", permission, reply.GetResults()[0].GetStatus())
+		return fmt.Errorf("Check(%s) returned status %v, want a decision",
+			permission, reply.GetResults()[0].GetStatus())
 	}
 	return nil
 }
 
-// TestCheckAllocatesNothingMore requires that a Check allocates no more on the server than an empty
-// handler that decodes the same messages. The client sends prepared bytes and ignores the replies,
-// so its allocations are equal.
+// TestCheckAllocatesNothingMore verifies that Check allocates no more on the server than an empty
+// handler that decodes the same messages. The client sends pre-encoded requests and ignores the
+// responses, so it allocates equally in both cases.
 func TestCheckAllocatesNothingMore(t *testing.T) {
 	if racing {
-		t.Skip("the race detector makes pools forget; make test runs this without it")
+		t.Skip("sync.Pool drops items under the race detector; make test runs this test " +
+			"without -race")
 	}
-	// Both keep running, so background work counts for both.
+	// Both services run throughout, so background allocations affect both measurements.
 	services := []service{startEmpty(t, "memory"), startReplica(t, "memory")}
 	fewest := []float64{math.Inf(1), math.Inf(1)}
 	for range 10 {
@@ -106,13 +109,14 @@ func TestCheckAllocatesNothingMore(t *testing.T) {
 			fewest[i] = min(fewest[i], allocations(t, s))
 		}
 	}
-	t.Logf("an empty handler: %.2f allocations, Check: %.2f", fewest[0], fewest[1])
-	if fewest[1] > fewest[0]+.7 { // tolerates allocations by background work
-		t.Errorf("a Check allocates %.2f times, an empty handler %.2f", fewest[1], fewest[0])
+	t.Logf("allocations per call: empty handler %.2f, Check %.2f", fewest[0], fewest[1])
+	if fewest[1] > fewest[0]+.7 { // allow for background allocations
+		t.Errorf("Check() allocated %.2f times, want no more than the empty handler's %.2f",
+			fewest[1], fewest[0])
 	}
 }
 
-// rawCodec sends bytes as they are, and ignores replies.
+// rawCodec sends pre-encoded bytes and discards responses.
 type rawCodec struct{}
 
 func (rawCodec) Name() string { return "proto" }
@@ -123,8 +127,7 @@ func (rawCodec) Marshal(v any) (mem.BufferSlice, error) {
 
 func (rawCodec) Unmarshal(mem.BufferSlice, any) error { return nil }
 
-// allocations returns the allocations of the whole process for each check, including background
-// work.
+// allocations returns the process-wide allocations per check, including background work.
 func allocations(t *testing.T, s service) float64 {
 	t.Helper()
 	const checks = 500

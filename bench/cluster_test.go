@@ -16,13 +16,13 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 )
 
-// BenchmarkLeaderKilled kills the leader of three replicas by SIGKILL, and measures the time until
-// another accepts a write that began later. Meanwhile every replica receives a write and a check
-// every two milliseconds. The errors of the survivors are counted, STALE separately. An iteration
-// ends when the killed replica is healthy again.
+// BenchmarkLeaderKilled measures failover time in a three-replica cluster: from a SIGKILL of the
+// leader until the first new write succeeds. Every replica receives a write and a check every 2 ms.
+// Errors from the surviving replicas are counted, with STALE reported separately. An iteration ends
+// when the killed replica is healthy again.
 func BenchmarkLeaderKilled(b *testing.B) {
 	if testing.Short() {
-		b.Skip("an iteration takes some seconds")
+		b.Skip("skipping in short mode: each iteration takes several seconds")
 	}
 	all := startProcesses(b, 3)
 	load := startLoad(all)
@@ -52,7 +52,7 @@ func BenchmarkLeaderKilled(b *testing.B) {
 	b.ReportMetric(float64(load.failedChecks.Load()), "failed-checks")
 	b.ReportMetric(float64(load.failedWrites.Load()), "failed-writes")
 	if example := load.lastError.Load(); example != nil {
-		b.Logf("one of the errors: %s", *example)
+		b.Logf("last error: %s", *example)
 	}
 }
 
@@ -72,7 +72,7 @@ type clusterLoad struct {
 	all    sync.WaitGroup
 }
 
-// acceptedWrite has the start and end of a write.
+// acceptedWrite records the start and completion times of a successful write.
 type acceptedWrite struct{ began, accepted time.Time }
 
 func startLoad(all []*process) *clusterLoad {
@@ -87,7 +87,7 @@ func startLoad(all []*process) *clusterLoad {
 	return l
 }
 
-// repeat calls a function every two milliseconds, without waiting for it.
+// repeat runs call in a new goroutine every 2 ms until ctx is done.
 func (l *clusterLoad) repeat(ctx context.Context, call func(number int)) {
 	pace := time.NewTicker(2 * time.Millisecond)
 	defer pace.Stop()
@@ -131,8 +131,8 @@ func (l *clusterLoad) write(p *process, subject string) {
 	l.accepted = append(l.accepted, acceptedWrite{began, time.Now()})
 }
 
-// firstAfter returns the time from a moment to the first acceptance of a write that began after it,
-// or 0 if there is none yet.
+// firstAfter returns the time from moment until the first success of a write started after moment,
+// or 0 if none has succeeded yet.
 func (l *clusterLoad) firstAfter(moment time.Time) time.Duration {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -181,15 +181,15 @@ func reasonOf(err error) string {
 	return ""
 }
 
-// BenchmarkIdle measures the processor time of an idle cluster of three replicas. An iteration
-// takes 20 seconds.
+// BenchmarkIdle measures the CPU time of an idle three-replica cluster. An iteration takes 20
+// seconds.
 func BenchmarkIdle(b *testing.B) {
 	if testing.Short() {
-		b.Skip("20 seconds of nothing")
+		b.Skip("skipping in short mode: each iteration idles for 20 seconds")
 	}
 	all := startProcesses(b, 3)
 	leader := awaitHealthy(b, all)
-	<-time.After(2 * time.Second) // excludes the work of the start
+	<-time.After(2 * time.Second) // exclude startup work
 	var leading, following, asked float64
 	b.ResetTimer()
 	for range b.N {
@@ -210,7 +210,7 @@ func BenchmarkIdle(b *testing.B) {
 	}
 	b.StopTimer()
 	if now := awaitHealthy(b, all); now != leader {
-		b.Fatalf("%s led at first, and %s does now", leader.Name, now.Name)
+		b.Fatalf("leader changed from %s to %s while the cluster was idle", leader.Name, now.Name)
 	}
 	b.ReportMetric(100*leading/asked, "leader-core-%")
 	b.ReportMetric(100*following/asked, "follower-core-%")

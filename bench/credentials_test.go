@@ -17,8 +17,8 @@ import (
 	"github.com/consentd/consentd/server/callers"
 )
 
-// TestCredentials measures a server with TLS and callers, by gRPC's client, the package's own and
-// the SDK.
+// TestCredentials benchmarks a server with TLS and authentication, using the gRPC client, this
+// package's client and the SDK.
 func TestCredentials(t *testing.T) {
 	t.Parallel()
 	files := testca.New(t).Issue(t, "consentd.example")
@@ -60,7 +60,7 @@ func TestCredentials(t *testing.T) {
 	short.Scenario = "check"
 	if _, err := bench.Run(t.Context(), short); err == nil ||
 		!strings.Contains(err.Error(), "--token-file") {
-		t.Errorf("without a token: error %v", err)
+		t.Errorf("Run() without a token = %v, want an error mentioning --token-file", err)
 	}
 	short.Conn.TokenFile = filepath.Join(t.TempDir(), "token")
 	if err := os.WriteFile(short.Conn.TokenFile, []byte(token), 0o600); err != nil {
@@ -69,7 +69,8 @@ func TestCredentials(t *testing.T) {
 	for _, short.Scenario = range []string{"check", "check-stream", "import"} {
 		run := measureAnswers(t, short)
 		if run.Checked == 0 || !onlyTransient(run.ErrorsBy) {
-			t.Errorf("%s: %+v", short.Scenario, run)
+			t.Errorf("Run(%s) = %+v, want Checked > 0 and only transient errors",
+				short.Scenario, run)
 		}
 	}
 }

@@ -16,7 +16,7 @@ func TestDatasetAllowsItsShare(t *testing.T) {
 			}
 		}
 		if got := float64(allowed) / 100_000; math.Abs(got-share) > 0.01 {
-			t.Errorf("%.3f are allowed, want %.1f", got, share)
+			t.Errorf("allowed fraction = %.3f, want %.1f", got, share)
 		}
 	}
 }
@@ -28,7 +28,7 @@ func TestSubjectsAreDistinct(t *testing.T) {
 		12345678901: "subject-12345678901",
 	} {
 		if got := d.subject(n); got != want {
-			t.Errorf("%d is %q, want %q", n, got, want)
+			t.Errorf("subject(%d) = %q, want %q", n, got, want)
 		}
 	}
 	marks := map[string]bool{}
@@ -38,7 +38,7 @@ func TestSubjectsAreDistinct(t *testing.T) {
 		marks[newDataset(&o).marker()] = true
 	}
 	if len(marks) != 4 {
-		t.Errorf("data sets share marks: %v", marks)
+		t.Errorf("dataset markers = %v, want 4 distinct values", marks)
 	}
 }
 
@@ -58,9 +58,7 @@ func TestKeyPickerFollowsZipf(t *testing.T) {
 		want += math.Pow(float64(rank+1), -skew) / d.zipf.zeta
 	}
 	if math.Abs(got-want) > 0.02 {
-		t.Errorf(
-			"the first %d of %d come with probability %.3f, want %.3f", len(came), n, got, want,
-		)
+		t.Errorf("probability of the top %d of %d ranks = %.3f, want %.3f", len(came), n, got, want)
 	}
 }
 
@@ -71,7 +69,8 @@ func TestKeyPickerStaysInRange(t *testing.T) {
 				d := newKeyPicker(&Options{Subjects: subjects, Skew: skew})
 				for i := range uint64(10_000) {
 					if got := d.pick(i); got >= uint64(subjects) || got != d.pick(i) {
-						t.Fatalf("draw %d is %d", i, got)
+						t.Fatalf("pick(%d) = %d, want a deterministic value below %d",
+							i, got, subjects)
 					}
 				}
 			})
@@ -79,7 +78,8 @@ func TestKeyPickerStaysInRange(t *testing.T) {
 	}
 }
 
-// Every run starts at request 0, and every invocation of the command has a new load.
+// Visitor ids must be unique even though every run restarts at request 0, and every invocation
+// creates a new load generator.
 func TestNewVisitorsNeverRepeat(t *testing.T) {
 	const loads, runs, requests = 2, 2, 10_000
 	for _, share := range []float64{0, 0.8, 1} {
@@ -94,7 +94,7 @@ func TestNewVisitorsNeverRepeat(t *testing.T) {
 				}
 				id := l.subject(n)
 				if denied[id] {
-					t.Fatalf("new visitor %s repeats", id)
+					t.Fatalf("visitor id %s was generated twice, want unique ids", id)
 				}
 				denied[id] = true
 			}

@@ -24,8 +24,8 @@ func heldSubjects() int {
 	return 10_000_000
 }
 
-// BenchmarkDecisions measures the processor time of a decision in batches and segments, for a
-// replica with many subjects.
+// BenchmarkDecisions measures the CPU time per decision for batches and segments, on a replica with
+// many subjects.
 func BenchmarkDecisions(b *testing.B) {
 	replica := startFilled(b, heldSubjects())
 	benchmarkBatch(b, replica)
@@ -45,8 +45,8 @@ func startFilled(tb testing.TB, size int) *process {
 	return p
 }
 
-// awaitIdle waits until the process uses almost no processor time, so that work left over from the
-// import isn't measured.
+// awaitIdle waits until the process is nearly idle, so that background work from the import isn't
+// measured.
 func (p *process) awaitIdle() {
 	p.tb.Helper()
 	const look, little = time.Second, 50 * time.Millisecond
@@ -57,11 +57,11 @@ func (p *process) awaitIdle() {
 			return
 		}
 	}
-	p.tb.Fatal("the process doesn't come to rest")
+	p.tb.Fatal("timed out waiting for the process to become idle")
 }
 
-// importSubjects imports subjects. Those with even numbers have confirmed consent, those with odd
-// numbers have withdrawn it.
+// importSubjects imports size subjects. Even-numbered subjects have a confirmed consent, and
+// odd-numbered subjects have a withdrawal.
 func (p *process) importSubjects(size int) {
 	p.tb.Helper()
 	stream, err := p.records.ImportEvents(p.tb.Context())
@@ -81,14 +81,15 @@ func (p *process) importSubjects(size int) {
 		}
 		for _, result := range reply.GetResults() {
 			if result.GetStatus() != nil {
-				p.tb.Fatalf("row %d: %v", result.GetRow(), result.GetStatus())
+				p.tb.Fatalf("failed to import row %d: %v", result.GetRow(), result.GetStatus())
 			}
 		}
 		acknowledged = reply.GetAcknowledgedRow()
 	}
 	if err := <-sent; err != nil ||
 		acknowledged != uint64(size) { //nolint:gosec // no size is negative
-		p.tb.Fatalf("%d of %d subjects are imported; sending them: %v", acknowledged, size, err)
+		p.tb.Fatalf("ImportEvents() acknowledged %d rows, want %d (send error: %v)",
+			acknowledged, size, err)
 	}
 }
 
@@ -128,7 +129,7 @@ func (p *process) connect() *grpc.ClientConn {
 	return conn
 }
 
-// randomNumbers returns numbers of random subjects. They are the same each time.
+// randomNumbers returns a deterministic sequence of pseudorandom subject numbers.
 func randomNumbers(size, from int) []int {
 	random, numbers := rand.New(rand.NewPCG(3, 4)), make([]int, size)
 	for i := range numbers {
@@ -137,8 +138,8 @@ func randomNumbers(size, from int) []int {
 	return numbers
 }
 
-// reportCost reports decisions for each second of the process's CPU time, decisions per second, and
-// the latency of the calls.
+// reportCost reports decisions per CPU-second of the server process, decisions per second, and call
+// latency.
 func (p *process) reportCost(b *testing.B, decisions int, ask func() []time.Duration) {
 	b.Helper()
 	before, began := usedCPU(b, p.PID()), time.Now()
@@ -158,9 +159,8 @@ const (
 	batchCallers   = 8
 )
 
-// benchmarkBatch measures processor time and latency of batches of 100 random subjects from all
-// that a replica holds. Eight callers share one connection over a unix socket. An iteration is a
-// batch.
+// benchmarkBatch measures the CPU time and latency of batches of 100 random subjects. Eight callers
+// share one connection over a Unix socket. Each iteration is one batch.
 func benchmarkBatch(b *testing.B, replica *process) {
 	batches := drawBatches(10_000, heldSubjects())
 	b.Run(fmt.Sprintf("batch/held=%d", heldSubjects()), func(b *testing.B) {
@@ -175,7 +175,7 @@ func benchmarkBatch(b *testing.B, replica *process) {
 	})
 }
 
-// sampleBatch is a request with the numbers of its subjects, which determine the expected answers.
+// sampleBatch holds a request and its subject numbers, which determine the expected decisions.
 type sampleBatch struct {
 	request *consentv1.BatchCheckRequest
 	numbers []int
@@ -216,7 +216,7 @@ func askBatches(
 	return took
 }
 
-// ask sends a batch, verifies the answers, and returns the latency.
+// ask sends the batch, verifies the decisions, and returns the latency.
 func (b sampleBatch) ask(client consentv1.PermissionServiceClient) (took time.Duration, err error) {
 	began := time.Now()
 	reply, err := client.BatchCheck(context.Background(), b.request)
@@ -230,7 +230,8 @@ func (b sampleBatch) ask(client consentv1.PermissionServiceClient) (took time.Du
 			want = consentv1.Decision_DECISION_DENY
 		}
 		if got := item.GetResults()[0].GetAnswer().GetDecision(); got != want {
-			return took, fmt.Errorf("subject %d: %v, want %v", b.numbers[i], got, want)
+			return took, fmt.Errorf("BatchCheck() for subject %d = %v, want %v",
+				b.numbers[i], got, want)
 		}
 	}
 	return took, nil
@@ -238,9 +239,8 @@ func (b sampleBatch) ask(client consentv1.PermissionServiceClient) (took time.Du
 
 const chunkSubjects = 10_000
 
-// benchmarkSegment measures processor time and latency of chunks of 10,000 random subjects from all
-// that a replica holds. One caller sends one chunk after another over a unix socket. An iteration
-// is a chunk.
+// benchmarkSegment measures the CPU time and latency of chunks of 10,000 random subjects. A single
+// caller sends the chunks sequentially over a Unix socket. Each iteration is one chunk.
 func benchmarkSegment(b *testing.B, replica *process) {
 	chunks := drawChunks(128, heldSubjects())
 	b.Run(fmt.Sprintf("segment/held=%d", heldSubjects()), func(b *testing.B) {
@@ -256,7 +256,7 @@ func benchmarkSegment(b *testing.B, replica *process) {
 	})
 }
 
-// sampleChunk is a request with the number of its allowed subjects.
+// sampleChunk holds a request and the expected number of allowed subjects.
 type sampleChunk struct {
 	message *consentv1.CheckSegmentRequest
 	allowed int64
@@ -315,8 +315,7 @@ func (s segmentCall) ask(b *testing.B, chunk sampleChunk) time.Duration {
 			return took
 		}
 	}
-	b.Fatalf(
-		"%d subjects of a chunk are allowed; the counts are %v", chunk.allowed, reply.GetCounts(),
-	)
+	b.Fatalf("CheckSegment() counts = %v, want %d with REASON_CONSENT",
+		reply.GetCounts(), chunk.allowed)
 	return 0
 }

@@ -18,8 +18,8 @@ import (
 	"github.com/consentd/consentd/internal/test/testwait"
 )
 
-// BenchmarkEtcdWrites compares the Go SDK's consents for new ids with puts of etcd's client. An
-// iteration is one turn of each side.
+// BenchmarkEtcdWrites compares writing consents for new ids through the Go SDK with puts through
+// the etcd client. Each iteration runs one round per system.
 func BenchmarkEtcdWrites(b *testing.B) {
 	etcd := startEtcdCluster(b)
 	ours := startConsentdCluster(b)
@@ -32,8 +32,8 @@ func BenchmarkEtcdWrites(b *testing.B) {
 }
 
 // BenchmarkEtcdFailover kills each cluster's leader once per iteration, and measures the time until
-// a client's next write is acknowledged. etcd runs with its default election timeout of 1 s, and
-// with consentd's.
+// a client's next write is acknowledged. etcd is measured with both its default 1s election timeout
+// and consentd's timeout.
 func BenchmarkEtcdFailover(b *testing.B) {
 	tuned := []string{"--election-timeout", "250", "--heartbeat-interval", "25"}
 	sides := []struct {
@@ -59,7 +59,8 @@ func BenchmarkEtcdFailover(b *testing.B) {
 	f.reportMedians(b)
 }
 
-// failOver returns the write outage after a SIGKILL of the leader, and restarts that member.
+// failOver kills the leader with SIGKILL and returns the duration of the write outage. It restarts
+// the member before returning.
 func (d *driver) failOver(way string, c raftCluster) time.Duration {
 	write := writeCall(way, c, 1)
 	d.run(write, 20) // opens the connections
@@ -127,7 +128,7 @@ type etcdCluster struct {
 func startEtcdCluster(b *testing.B, flags ...string) (c etcdCluster) {
 	b.Helper()
 	if testing.Short() {
-		b.Skip("starts clusters")
+		b.Skip("skipping in short mode: starts clusters")
 	}
 	if _, err := exec.LookPath("etcd"); err != nil {
 		b.Skip("etcd isn't installed: apt-get install etcd-server")

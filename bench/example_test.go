@@ -7,7 +7,7 @@ import (
 	"github.com/consentd/consentd/bench"
 )
 
-// measured returns a report in place of Run.
+// measured returns a fixed report, so that the examples don't need to call Run.
 func measured(p99 float64) *bench.Report {
 	return &bench.Report{
 		Schema: bench.Schema,

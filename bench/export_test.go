@@ -1,7 +1,8 @@
 package bench
 
-// ProcessCPU is for the benchmarks of package bench_test.
+// ProcessCPU exports processCPU for the benchmarks in package bench_test.
 var ProcessCPU = processCPU
 
-// CheckOpenFiles lets tests use a limit without lowering the limit of their process.
+// CheckOpenFiles exports checkOpenFiles, so that tests can pass a limit without lowering their own
+// rlimit.
 var CheckOpenFiles = checkOpenFiles

@@ -20,8 +20,8 @@ import (
 
 const rankingPermission = "recommendations/web"
 
-// BenchmarkFilter measures the CPU time and the latency of a list of 500 ids through a sidecar.
-// Clients and servers share the process. The baseline is a unary check.
+// BenchmarkFilter measures the CPU time and latency of filtering 500 ids through a sidecar. Clients
+// and servers run in the same process. The baseline is a unary check.
 func BenchmarkFilter(b *testing.B) {
 	const listIDs, newIDs = 500, 100
 	target, dialHTTP := serveSidecar(b)
@@ -37,7 +37,7 @@ func BenchmarkFilter(b *testing.B) {
 	filter := func(ids []string, want int) error {
 		allowed, err := c.Filter(b.Context(), rankingPermission, ids)
 		if err == nil && len(allowed) != want {
-			return fmt.Errorf("%d allowed ids, want %d", len(allowed), want)
+			return fmt.Errorf("Filter() returned %d ids, want %d", len(allowed), want)
 		}
 		return err
 	}
@@ -70,7 +70,7 @@ func BenchmarkFilter(b *testing.B) {
 	runTimedCalls(b, "http", func() error { return post(web, url, segment) })
 }
 
-// writeCandidates returns new ids with a consent.
+// writeCandidates records consents for n new ids, and returns the ids.
 func writeCandidates(b *testing.B, c *client.Client, n int) (ids []string) {
 	b.Helper()
 	request := new(consentv1.WriteEventsRequest)
@@ -94,7 +94,7 @@ func writeCandidates(b *testing.B, c *client.Client, n int) (ids []string) {
 	return ids
 }
 
-// runTimedCalls is runCalls that also reports percentiles of the latency.
+// runTimedCalls is like runCalls, but also reports latency percentiles.
 func runTimedCalls(b *testing.B, name string, call func() error) {
 	b.Helper()
 	b.Run(name, func(b *testing.B) {

@@ -13,8 +13,8 @@ import (
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
-// TestRunAfterInterruptions leaves a tenant as interrupted runs and removals do. The next run
-// writes a data set, and the one after it finds that data set.
+// TestRunAfterInterruptions simulates a tenant left over from an interrupted run or cleanup. The
+// next run must write a data set, and the run after that must reuse it.
 func TestRunAfterInterruptions(t *testing.T) {
 	t.Parallel()
 	const subjects = 20
@@ -34,7 +34,7 @@ func TestRunAfterInterruptions(t *testing.T) {
 
 	for i, tt := range []struct {
 		name    string
-		written int // by the first run; fewer than all leave no marker
+		written int // subjects in the first run; a partial run leaves no marker
 		erased  string
 	}{
 		{"a run", subjects / 2, ""},
@@ -59,7 +59,7 @@ func TestRunAfterInterruptions(t *testing.T) {
 					t.Fatal(err)
 				}
 				if wrong := report.Wrong(); wrong > 0 {
-					t.Errorf("%d answers are wrong", wrong)
+					t.Errorf("report.Wrong() = %d, want 0", wrong)
 				}
 				return hasWritten
 			}
@@ -76,7 +76,8 @@ func TestRunAfterInterruptions(t *testing.T) {
 			}
 
 			if first, second := run(subjects), run(subjects); !first || second {
-				t.Errorf("the next run wrote: %t; the one after it: %t", first, second)
+				t.Errorf("data set written by first run = %t, by second run = %t, want true, false",
+					first, second)
 			}
 		})
 	}

@@ -10,23 +10,23 @@ import (
 )
 
 const (
-	simulatedLimit = 7000 // requests/s at which the usual p99 is 1 ms
+	simulatedLimit = 7000 // requests/s at which the typical p99 is 1 ms
 	simulatedPeak  = 31_000
 )
 
-// simulation replaces server and empty handler. Latencies rise with the rate, and vary from trial
-// to trial.
+// simulation fakes both the server and the empty handler. Latency rises with the rate, and varies
+// between trials.
 type simulation struct {
 	random *rand.Rand
-	// Share of the intervals that pauses disturb, in percent.
+	// server and empty are the percentages of intervals affected by pauses.
 	server, empty float64
-	// p99 of the usual interval that no rate undercuts, in milliseconds.
+	// noise is the lower bound of a typical interval's p99 at any rate, in milliseconds.
 	noise float64
-	// Factor of the server's latencies relative to the handler's.
+	// slowness is the ratio of the server's latency to the empty handler's.
 	slowness float64
-	drift    float64 // factor of all latencies at the end of a slow phase of the machine
+	drift    float64 // peak latency multiplier while the machine is slow
 	trials   int
-	met      []float64 // rates at which the server's usual p99 was below 1 ms
+	met      []float64 // rates at which the server's typical p99 was below 1 ms
 }
 
 func (s *simulation) measure(_ context.Context, o Options) (*Report, error) {
@@ -57,7 +57,8 @@ func (s *simulation) measure(_ context.Context, o Options) (*Report, error) {
 	}}}, nil
 }
 
-// find returns the result of a search, its ratio to that of an empty handler, and its notes.
+// find runs a search. It returns the maximum rate, its ratio to the empty handler's rate, and the
+// notes.
 func (s *simulation) find(t *testing.T, list string) (rate, beside float64, notes string) {
 	t.Helper()
 	slo, err := ParseThresholds(list)
@@ -79,7 +80,7 @@ func (s *simulation) find(t *testing.T, list string) (rate, beside float64, note
 func TestSearch(t *testing.T) {
 	for _, test := range []struct {
 		name          string
-		server, empty float64 // disturbed intervals
+		server, empty float64 // percentage of intervals with pauses
 		noise         float64
 		slowness      float64
 		slo           string
@@ -104,16 +105,17 @@ func TestSearch(t *testing.T) {
 				}
 				rate, _, notes := s.find(t, test.slo)
 				if rate > 0 && !slices.Contains(s.met, rate) {
-					t.Errorf("no measurement at %.0f requests/s met the objective", rate)
+					t.Errorf("find() = %.0f requests/s, want a rate that met the SLO in a trial",
+						rate)
 				}
 				if !strings.Contains(notes, test.note) || test.note == "" && notes != "" {
-					t.Errorf("notes %q, want %q", notes, test.note)
+					t.Errorf("find() notes = %q, want %q", notes, test.note)
 				}
 				low, high = min(low, rate), max(high, rate)
 			}
 			if low < test.low || high > test.high || high > 1.15*low {
-				t.Errorf("%.0f to %.0f requests/s, want %.0f to %.0f, and 15 %% between them",
-					low, high, test.low, test.high)
+				t.Errorf("find() = %.0f to %.0f requests/s, want %.0f to %.0f with a spread of at "+
+					"most 15%%", low, high, test.low, test.high)
 			}
 		})
 	}
@@ -127,16 +129,17 @@ func TestSearchOnUnsteadyMachine(t *testing.T) {
 		}
 		want := math.Pow(1/s.slowness, 1/0.7)
 		if _, beside, _ := s.find(t, "p99<1ms"); beside < 0.93*want || beside > 1.07*want {
-			t.Errorf("seed %d: %.2f times the rate of an empty handler, want %.2f", seed, beside, want)
+			t.Errorf("seed %d: rate relative to the empty handler = %.2f, want %.2f",
+				seed, beside, want)
 		}
 	}
 }
 
-// Pauses disturb single intervals, and overload all of them.
+// Pauses affect only some intervals, whereas overload affects every interval.
 func TestUsualLatency(t *testing.T) {
 	run := func(slow func(ms int) bool) (usual *Latency, missing float64) {
 		var samples []sample
-		for i := range 20_000 { // ten in a millisecond
+		for i := range 20_000 { // 10 samples per millisecond
 			latency := int32(5000) // 0.5 ms
 			if slow(i / 10) {
 				latency = 50_000
@@ -152,10 +155,12 @@ func TestUsualLatency(t *testing.T) {
 	}
 	usual, missing := run(func(ms int) bool { return ms%100 < 12 })
 	if usual.P99 != 500 || usual.Max != 7 || missing != 0.2 {
-		t.Errorf("with pauses of 12 ms in 100: %+v, %.2f of the intervals", usual, missing)
+		t.Errorf("with 12 ms pauses: medianLatency() = %+v, violatingFraction() = %.2f, want P99 "+
+			"500, Max 7 and 0.20", usual, missing)
 	}
 	if usual, missing = run(func(ms int) bool { return ms%10 == 0 }); usual.P99 != 5000 ||
 		missing != 1 {
-		t.Errorf("with a delay in each interval: %+v, %.2f of the intervals", usual, missing)
+		t.Errorf("with constant delays: medianLatency() = %+v, violatingFraction() = %.2f, want "+
+			"P99 5000 and 1.00", usual, missing)
 	}
 }

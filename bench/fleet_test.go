@@ -24,7 +24,8 @@ import (
 
 const fleetCaches = 4
 
-// TestFleet measures a small fleet, with faults in its change streams.
+// TestFleet runs the fleet scenario with a few caches, and injects faults into their change
+// streams.
 func TestFleet(t *testing.T) {
 	testlong.Skip(t)
 	s, o := startMeasured(t)
@@ -32,7 +33,8 @@ func TestFleet(t *testing.T) {
 	o.Rate, o.WriteRate = 100, 50
 	o.Duration, o.Timeout = 200*time.Millisecond, 5*time.Second
 
-	// The writes of parallel tests would pile up in the slow cache's stream.
+	// Run this subtest serially, because writes from parallel tests would queue up in the slow
+	// cache's stream.
 	t.Run("a slow cache is the last", func(t *testing.T) { testFleetSlowCache(t, o) })
 
 	for name, test := range map[string]func(*testing.T, bench.Options){
@@ -58,7 +60,7 @@ func TestFleet(t *testing.T) {
 	}
 }
 
-// fleetRun is the result of a run, with its figures by name.
+// fleetRun is the result of a run, with its metrics indexed by name.
 type fleetRun struct {
 	bench.Result
 	figures map[string]float64
@@ -68,8 +70,8 @@ func (r fleetRun) hasNote(words string) bool {
 	return strings.Contains(strings.Join(r.Notes, "\n"), words)
 }
 
-// runFleet repeats a run that has too few results because the machine is busy. Each attempt gets
-// new faults, unless newFaults is nil.
+// runFleet retries the benchmark until isUsable accepts a run, because a busy machine may yield too
+// few results. If newFaults is non-nil, each attempt uses a new fault injector.
 func runFleet(
 	t *testing.T, o bench.Options, newFaults func() *faults, isUsable func(fleetRun) bool,
 ) (run fleetRun) {
@@ -91,7 +93,7 @@ func runFleet(
 			return run
 		}
 	}
-	t.Fatalf("no usable run; the last: %+v", run)
+	t.Fatalf("no usable run in 10 attempts; last result: %+v", run)
 	return run
 }
 
@@ -99,15 +101,15 @@ func isAnswered(r fleetRun) bool { return r.figures["unanswered-checks"] == 0 }
 
 func hasWithdrawals(r fleetRun) bool { return isAnswered(r) && r.figures["withdrawal-count"] > 0 }
 
-// faults alter the change streams of a fleet.
+// faults injects faults into a fleet's change streams.
 type faults struct {
-	refusal  error // of the first streams
-	refusals int64 // number of streams to refuse
-	// edit may change a message of the n-th stream, counted from 1. It returns false to drop it.
+	refusal  error // the error returned for rejected streams
+	refusals int64 // number of initial streams to reject
+	// edit may modify a message on the nth stream (1-based). It returns false to drop the message.
 	edit func(n int64, m *consentv1.WatchResponse) bool
 
 	streams     atomic.Int64
-	isWithdrawn atomic.Bool // a withdrawal was sent
+	isWithdrawn atomic.Bool // set once a withdrawal has been sent
 }
 
 func (f *faults) dialOptions() []grpc.DialOption {
@@ -171,7 +173,7 @@ func (s *faultyStream) RecvMsg(message any) error {
 
 func testFleetFigures(t *testing.T, o bench.Options) {
 	t.Helper()
-	o.Repeats = 2 // the second run must have misses too
+	o.Repeats = 2 // the second run must also have cache misses
 	run := runFleet(t, o, nil, hasWithdrawals)
 
 	for _, name := range []string{
@@ -179,21 +181,22 @@ func testFleetFigures(t *testing.T, o bench.Options) {
 		"change-messages",
 	} {
 		if run.figures[name] <= 0 {
-			t.Errorf("%s is %v", name, run.figures[name])
+			t.Errorf("metric %s = %v, want > 0", name, run.figures[name])
 		}
 	}
 	if run.Wrong > 0 || run.Requests != 20 {
-		t.Errorf("%d wrong answers, %d requests", run.Wrong, run.Requests)
+		t.Errorf("got %d wrong decisions and %d requests, want 0 and 20", run.Wrong, run.Requests)
 	}
 
 	if _, found := run.figures["all-replicas-cpu"]; found || !run.hasNote("with --ops") {
-		t.Errorf("without ops addresses: figures %v, notes %q", run.figures, run.Notes)
+		t.Errorf("without --ops: metrics = %v, notes = %q, want no CPU metric and a note "+
+			"about --ops", run.figures, run.Notes)
 	}
 }
 
 func testFleetUsage(t *testing.T, o bench.Options) {
 	t.Helper()
-	// The CPU time of a replica changes by a step with each reading.
+	// Each scrape changes the fake replica's CPU time by step seconds.
 	replica := func(step int64) string {
 		var readings atomic.Int64
 		server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
@@ -209,18 +212,19 @@ func testFleetUsage(t *testing.T, o bench.Options) {
 
 	run := runFleet(t, o, nil, func(r fleetRun) bool { return r.figures["replica-2-cpu"] > 1 })
 	if run.figures["replica-2-cpu"] > 1000 || run.figures["replica-2-followers"] != 3 {
-		t.Errorf("a CPU second within %s, and 3 followers: %v", o.Duration, run.figures)
+		t.Errorf("metrics after %s = %v, want replica-2-cpu <= 1000 and replica-2-followers = 3",
+			o.Duration, run.figures)
 	}
 	for _, name := range []string{
 		"replica-1-cpu", "replica-1-followers", "replica-2-memory", "replica-3-cpu",
 		"all-replicas-cpu",
 	} {
 		if value, found := run.figures[name]; found {
-			t.Errorf("%s is unknown, but reported as %v", name, value)
+			t.Errorf("metric %s = %v, want it omitted", name, value)
 		}
 	}
 	if !run.hasNote("replica-1 wasn't measured") || !run.hasNote("replica-3 wasn't measured") {
-		t.Errorf("notes: %q", run.Notes)
+		t.Errorf("notes = %q, want replica-1 and replica-3 reported as not measured", run.Notes)
 	}
 }
 
@@ -242,7 +246,8 @@ func testFleetFolding(t *testing.T, o bench.Options) {
 	}
 
 	if run := runFleet(t, o, newFaults, hasWithdrawals); run.Wrong > 0 || isUnfolded.Load() {
-		t.Errorf("%d wrong answers; a bucket wasn't folded: %t", run.Wrong, isUnfolded.Load())
+		t.Errorf("got %d wrong decisions, unfolded bucket seen = %t, want 0, false",
+			run.Wrong, isUnfolded.Load())
 	}
 }
 
@@ -254,12 +259,12 @@ func testFleetStreamRetries(t *testing.T, o bench.Options) {
 		return last
 	}
 
-	// A busy machine may break further streams.
+	// On a busy machine, additional streams may fail, so retry until the count is exact.
 	run := runFleet(t, o, newFaults, func(fleetRun) bool {
 		return last.streams.Load() == fleetCaches+3
 	})
 	if got := run.figures["stream-retries"]; got != 3 {
-		t.Errorf("%v stream retries, want 3", got)
+		t.Errorf("got %v stream retries, want 3", got)
 	}
 }
 
@@ -298,18 +303,21 @@ func testFleetLostInvalidation(t *testing.T, o bench.Options) {
 		}}
 	}
 
-	// The cache stores a record asynchronously, so the withdrawal may overtake it.
+	// The cache stores records asynchronously, so the withdrawal may arrive before the record is
+	// cached.
 	run := runFleet(t, o, newFaults, func(r fleetRun) bool { return r.Wrong > 0 })
 	if run.Wrong != 1 || !run.hasNote("after a withdrawal are wrong") {
-		t.Errorf("%d wrong answers, want 1; notes: %q", run.Wrong, run.Notes)
+		t.Errorf("got %d wrong decisions and notes %q, want 1 and a note about the withdrawal",
+			run.Wrong, run.Notes)
 	}
 	if _, found := run.figures["withdrawal-p50"]; found || !run.hasNote("wasn't measured: no") {
-		t.Errorf("without writes: figures %v, notes %q", run.figures, run.Notes)
+		t.Errorf("without writes: metrics = %v, notes = %q, want withdrawal-p50 reported as not "+
+			"measured", run.figures, run.Notes)
 	}
 }
 
-// hideWithdrawals returns faults that drop all changes from the first withdrawal on. The caches
-// still get freshness proofs if keepsProofs is set.
+// hideWithdrawals returns a fault injector that drops all changes once a withdrawal has been sent.
+// If keepsProofs is set, the caches still receive freshness proofs.
 func hideWithdrawals(keepsProofs bool) func() *faults {
 	return func() *faults {
 		f := new(faults)
@@ -333,7 +341,8 @@ func testFleetAllowAfterBound(t *testing.T, o bench.Options) {
 	o.WriteRate = -1
 	run := runFleet(t, o, hideWithdrawals(true), isAnswered)
 	if run.Wrong != fleetCaches || run.figures["withdrawal-overdue"] != fleetCaches {
-		t.Errorf("%d wrong answers, want %d: %v", run.Wrong, fleetCaches, run.figures)
+		t.Errorf("got %d wrong decisions, want %d and as many overdue withdrawals; metrics: %v",
+			run.Wrong, fleetCaches, run.figures)
 	}
 }
 
@@ -344,7 +353,8 @@ func testFleetStaleCache(t *testing.T, o bench.Options) {
 		return r.figures["withdrawal-overdue"] == fleetCaches
 	})
 	if run.Wrong > 0 || run.figures["unanswered-checks"] < fleetCaches {
-		t.Errorf("%d wrong answers: %v", run.Wrong, run.figures)
+		t.Errorf("got %d wrong decisions and metrics %v, want 0 and at least %d unanswered checks",
+			run.Wrong, run.figures, fleetCaches)
 	}
 }
 
@@ -354,7 +364,7 @@ func testFleetRefusal(t *testing.T, o bench.Options) {
 	o.Conn.More = refusing.dialOptions()
 	if _, err := bench.Run(t.Context(), o); err == nil ||
 		!strings.Contains(err.Error(), "requires the follow role") {
-		t.Errorf("got %v", err)
+		t.Errorf("Run() = %v, want an error containing \"requires the follow role\"", err)
 	}
 }
 
@@ -371,11 +381,13 @@ func testFleetInterruptedStart(t *testing.T, o bench.Options) {
 
 	_, err := bench.Run(ctx, o)
 	if streams := interrupting.streams.Load(); err == nil || streams >= 100 {
-		t.Errorf("%d streams were opened: %v", streams, err)
+		t.Errorf("canceled Run() opened %d streams and returned %v, want fewer than 100 and "+
+			"an error", streams, err)
 	}
 }
 
-// The command compares a slow run with an empty handler, and passes the options of the run.
+// RunEmpty must accept fleet options, because the CLI reuses a slow run's options for the
+// empty-handler baseline.
 func testFleetEmptyHandler(t *testing.T, o bench.Options) {
 	t.Helper()
 	o.Empty = o.Target
@@ -390,7 +402,7 @@ func TestFleetOpenFiles(t *testing.T) {
 		err := bench.CheckOpenFiles(t.Context(), o, limit)
 		isRefused := errors.Is(err, bench.ErrOptions) && strings.Contains(err.Error(), "ulimit -n")
 		if isRefused == isEnough {
-			t.Errorf("a limit of %d: %v", limit, err)
+			t.Errorf("CheckOpenFiles(limit %d) = %v, want rejected = %t", limit, err, !isEnough)
 		}
 	}
 }

@@ -25,11 +25,11 @@ import (
 	"github.com/consentd/consentd/server"
 )
 
-// The benchmarks of this file are for bench/guard, which compares each result with a baseline.
+// The benchmarks in this file are run by bench/guard, which compares each result with a baseline.
 
-// BenchmarkWrite measures writes of one caller to a replica: a consent and Global Privacy Control
-// for new ids, and that signal again. The replica runs in memory, so that disk speed has no effect.
-// The baseline is a call of an empty handler.
+// BenchmarkWrite measures sequential writes to a replica: a consent for a new id, a Global Privacy
+// Control signal for a new id, and a repeated signal. The replica runs in memory, so disk speed has
+// no effect. The baseline is a call to an empty handler.
 func BenchmarkWrite(b *testing.B) {
 	node := openNodeIn(b, true)
 	putPolicy(b, node, "ads", testads.Policy)
@@ -57,8 +57,8 @@ func BenchmarkWrite(b *testing.B) {
 	})
 	runCalls(b, "signal", func() error { return sendGPC(newID()) })
 
-	// A repeated signal saves less CPU time than latency, so latency shows better whether it is
-	// written.
+	// Skipping the write for a repeated signal reduces latency more than CPU time, so latency is
+	// the better indicator.
 	for name, id := range map[string]func() string{
 		"latency/signal": newID, "latency/repeated-signal": func() string { return "cookie-1" },
 	} {
@@ -66,8 +66,8 @@ func BenchmarkWrite(b *testing.B) {
 	}
 }
 
-// runCalls runs a benchmark of one call after another. Its result is the CPU time of the process,
-// because a write also waits for a timer.
+// runCalls benchmarks sequential calls. It reports process CPU time instead of wall time, because a
+// write also waits for a timer.
 func runCalls(b *testing.B, name string, call func() error) {
 	b.Helper()
 	b.Run(name, func(b *testing.B) {
@@ -75,8 +75,8 @@ func runCalls(b *testing.B, name string, call func() error) {
 	})
 }
 
-// repeat makes the calls of a benchmark, and returns their CPU time. It reports no allocations,
-// because most are of background work, and vary.
+// repeat runs the benchmark loop and returns its CPU time. It omits allocations, which are noisy
+// and mostly come from background work.
 func repeat(b *testing.B, call func() error) time.Duration {
 	b.Helper()
 	if err := call(); err != nil {
@@ -96,7 +96,7 @@ func repeat(b *testing.B, call func() error) time.Duration {
 
 // BenchmarkHTTPList measures a segment of 100 ids over HTTPS. The baseline is a single check.
 func BenchmarkHTTPList(b *testing.B) {
-	certified := httptest.NewTLSServer(nil) // it lends its certificate, and a client that trusts it
+	certified := httptest.NewTLSServer(nil) // provides a certificate and a client that trusts it
 	b.Cleanup(certified.Close)
 	listener, dial := listen(b, "unix")
 	o := replicaOptions(openNode(b))
@@ -138,7 +138,7 @@ func post(client *http.Client, url string, body []byte) error {
 	defer response.Body.Close()
 	text, err := io.ReadAll(response.Body)
 	if err == nil && !bytes.Contains(text, []byte(`"revision"`)) {
-		return fmt.Errorf("%s: %s", response.Status, text)
+		return fmt.Errorf("got response %s: %s, want a body with a revision", response.Status, text)
 	}
 	return err
 }
@@ -171,7 +171,7 @@ func BenchmarkSegmentPath(b *testing.B) {
 		}
 		runCalls(b, name, func() error {
 			for range chunks {
-				_ = stream.SendMsg(chunk) // RecvMsg returns the reason of a failure
+				_ = stream.SendMsg(chunk) // RecvMsg reports any error
 			}
 			for range chunks {
 				if err := stream.RecvMsg(nil); err != nil {
@@ -183,8 +183,8 @@ func BenchmarkSegmentPath(b *testing.B) {
 	}
 }
 
-// BenchmarkReadIDs measures reading the ids of a table as consentd segment does. The baseline is
-// encoding/csv, which only splits the rows.
+// BenchmarkReadIDs measures reading ids from a CSV file, as "consentd segment" does. The baseline
+// is encoding/csv, which only splits the rows.
 func BenchmarkReadIDs(b *testing.B) {
 	const rows = 20_000
 	table := []byte("user_id,city,score,seen\n")

@@ -15,10 +15,10 @@ import (
 	"github.com/consentd/consentd/server"
 )
 
-// BenchmarkHTTPCost measures the processor time of a check as JSON over HTTP/1.1, and that of an
-// empty handler of net/http, which decodes and encodes the same JSON with encoding/json. The
-// clients send what the packages in clients do. They share the processors with the server, and
-// their part counts for both, so they only read and write.
+// BenchmarkHTTPCost compares the CPU time of a JSON check over HTTP/1.1 with an empty net/http
+// handler that processes the same JSON with encoding/json. The requests match those of the client
+// libraries. Client CPU time is included in both results, so the clients only read and write raw
+// bytes.
 func BenchmarkHTTPCost(b *testing.B) {
 	listener, dial := listen(b, "unix")
 	o := replicaOptions(startNode(b))
@@ -64,7 +64,7 @@ func BenchmarkHTTPCost(b *testing.B) {
 	}
 }
 
-// httpCheck returns a request as the package for Python sends it.
+// httpCheck returns a raw check request as sent by the Python client.
 func httpCheck(id string) []byte {
 	body := fmt.Sprintf(`{"subject": %q, "permissions": [%q], "also_known_as": [], "signals": {}, `+
 		`"similar_goods": false, "tenant": "", "consistency": {"at_least": ""}}`, id, permission)
@@ -81,7 +81,7 @@ type rawClient struct {
 	reply [4096]byte
 }
 
-// ask returns the JSON of the reply, which is valid until the next call.
+// ask sends request and returns the JSON response body, which is valid until the next call.
 func (c *rawClient) ask(request []byte) ([]byte, error) {
 	if c.conn == nil {
 		conn, err := c.dial(context.Background(), "")
@@ -108,7 +108,7 @@ func (c *rawClient) ask(request []byte) ([]byte, error) {
 	return body, nil
 }
 
-// startEmptyHTTP starts a server that gives one reply to each check.
+// startEmptyHTTP starts a server that returns a fixed response to every check.
 func startEmptyHTTP(b *testing.B, text []byte) dialer {
 	b.Helper()
 	type question struct {

@@ -13,9 +13,8 @@ import (
 	"github.com/consentd/consentd/server"
 )
 
-// BenchmarkHTTP compares a check as JSON over HTTP/1.1 with one over gRPC. Both go to one server
-// over unix sockets, and the clients are the usual ones of Go. The allocations are those of client
-// and server together.
+// BenchmarkHTTP compares checks over HTTP/1.1 with JSON and over gRPC. Both use the standard Go
+// clients and the same server, over Unix sockets. Allocation counts include both client and server.
 func BenchmarkHTTP(b *testing.B) {
 	listener, dial := listen(b, "unix")
 	o := replicaOptions(startNode(b))
@@ -36,7 +35,8 @@ func BenchmarkHTTP(b *testing.B) {
 	}
 }
 
-// BenchmarkForwardAuth compares the question of a reverse proxy with the same check as JSON.
+// BenchmarkForwardAuth compares a reverse proxy's forward-auth request with the equivalent JSON
+// check.
 func BenchmarkForwardAuth(b *testing.B) {
 	listener, dial := listen(b, "unix")
 	o := replicaOptions(startNode(b))
@@ -87,7 +87,8 @@ func askAsProxy(ctx context.Context, client *http.Client, id string) error {
 	defer reply.Body.Close()
 	reason := reply.Header.Get("Consent-Reason")
 	if reason == "" || strings.HasPrefix(reason, "SUBJECT_") {
-		return fmt.Errorf("the reply is %s: %s", reply.Status, reason)
+		return fmt.Errorf("got response %s with Consent-Reason %q, want a decision reason",
+			reply.Status, reason)
 	}
 	return nil
 }
@@ -106,7 +107,7 @@ func checkOverHTTP(ctx context.Context, client *http.Client, id string) error {
 	defer reply.Body.Close()
 	text, err := io.ReadAll(reply.Body)
 	if err == nil && !strings.Contains(string(text), "DECISION_") {
-		err = fmt.Errorf("the reply is %s: %s", reply.Status, text)
+		err = fmt.Errorf("got response %s: %s, want a decision", reply.Status, text)
 	}
 	return err
 }

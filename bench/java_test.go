@@ -7,8 +7,8 @@ import (
 	"testing"
 )
 
-// BenchmarkJava measures the CPU time of Java's checks for bench/guard, by client and server
-// together. The baseline sends the checks as single requests.
+// BenchmarkJava measures the combined client and server CPU time of checks from the Java client,
+// for bench/guard. The baseline sends each check as a separate request.
 func BenchmarkJava(b *testing.B) {
 	// The optimizing JIT compiler would add its own CPU time for many seconds.
 	b.Setenv("JAVA_TOOL_OPTIONS", "-XX:TieredStopAtLevel=1")
@@ -26,7 +26,7 @@ func BenchmarkJava(b *testing.B) {
 				own.run(call, b.N)
 				b.ReportMetric(float64(preciseCPU(b, d.pids)-before)/float64(b.N), "ns/op")
 
-				// This process's allocations aren't the client's.
+				// Omit allocations, because the client runs in another process.
 				b.ReportMetric(0, "allocs/op")
 				b.ReportMetric(0, "B/op")
 			})

@@ -25,28 +25,28 @@ import (
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
-// The benchmarks of this file measure the client packages against servers in other processes. A
-// driver makes the calls. Its arguments are a file of ids, the permission and the file of the CA.
-// It reads a driverTurn from each line of its input, and prints a driverResult.
+// The benchmarks in this file measure the client libraries against servers in other processes. A
+// driver program makes the calls. Its arguments are an id file, the permission and a CA file. For
+// each driverTurn line on stdin, it prints a driverResult.
 
 const (
 	languageSubjects = 20_000
-	listLength       = 100 // ids of a list, as in the drivers for Python and Node
+	listLength       = 100 // ids per list; matches the Python and Node drivers
 
-	// Warm-up turns aren't measured. They let the JIT compilers finish.
+	// Warm-up rounds aren't measured. They give the JIT compilers time to finish.
 	warmupTurns     = 10
 	javaWarmupTurns = 40
 )
 
 var drivers = map[string][]string{
-	"go":     {"go", "run", "-C", "rivals", "./driver"}, // that module has the other clients
+	"go":     {"go", "run", "-C", "rivals", "./driver"}, // the module with third-party clients
 	"python": {"/usr/bin/python3", "-B", "testdata/languages/driver.py"},
 	"node":   {"node", "testdata/languages/driver.js"},
 	"java":   {"java", "testdata/languages/Driver.java"},
 }
 
-// BenchmarkListCost compares the CPU time of a list of 100 ids with that of a single check, by
-// client and server together.
+// BenchmarkListCost compares the combined client and server CPU time for a list of 100 ids and for
+// a single check.
 func BenchmarkListCost(b *testing.B) {
 	replica := startHTTPReplica(b)
 	for _, test := range []struct{ language, way string }{
@@ -74,8 +74,8 @@ func BenchmarkPythonCost(b *testing.B) {
 	pairs(b, d.cpuSide("check-cpu-µs", check, 500), d.cpuSide("socket-cpu-µs", bare, 500))
 }
 
-// httpReplica is a replica whose HTTP address serves local callers with and without TLS. Its ids
-// are random UUIDs. Those at even positions are allowed, and the others have no record.
+// httpReplica is a replica that serves HTTP to local callers with and without TLS. Its ids are
+// random UUIDs. Ids at even indexes are allowed, and the rest have no record.
 type httpReplica struct {
 	*process
 	httpAddress string
@@ -86,7 +86,7 @@ type httpReplica struct {
 func startHTTPReplica(b *testing.B) *httpReplica {
 	b.Helper()
 	if testing.Short() {
-		b.Skip("processes, for long")
+		b.Skip("skipping in short mode: starts long-running processes")
 	}
 	return startHTTPReplicaEvenIfShort(b)
 }
@@ -120,7 +120,7 @@ func startHTTPReplicaEvenIfShort(b *testing.B) *httpReplica {
 
 func (r *httpReplica) url(scheme string) string { return scheme + "://" + r.httpAddress }
 
-// driverCall is a kind of call.
+// driverCall describes the call that a driver should make.
 type driverCall struct {
 	Way string `json:"way"`
 	URL string `json:"url"`
@@ -128,13 +128,14 @@ type driverCall struct {
 	Callers int `json:"callers,omitempty"`
 	// Length is the number of consecutive ids in a call. The default is one.
 	Length int `json:"length"`
-	// NewEvery makes Go and Java replace every nth id of a call, from the first, with a new UUID.
+	// NewEvery makes the Go and Java drivers replace every nth id in a call with a new UUID,
+	// starting with the first id.
 	NewEvery int `json:"new_every"`
 
 	isWrite bool
 }
 
-// allowedAt returns the number of allowed ids that a call at a position must report.
+// allowedAt returns the expected number of allowed ids for a call that starts at position.
 func (c driverCall) allowedAt(position int) (allowed int) {
 	for i := range max(1, c.Length) {
 		isNew := c.NewEvery > 0 && i%c.NewEvery == 0
@@ -145,24 +146,23 @@ func (c driverCall) allowedAt(position int) (allowed int) {
 	return allowed
 }
 
-// driverTurn asks for a call at each position in the file of ids.
+// driverTurn tells a driver to make one call for each listed position in the id file.
 type driverTurn struct {
 	driverCall
 	Positions []int `json:"positions"`
 }
 
-// driverResult has the number of allowed ids in a turn, the duration of each call, and that of the
-// turn.
+// driverResult holds a round's number of allowed ids, per-call latencies and total duration.
 type driverResult struct {
 	Allowed     int             `json:"allowed"`
 	Nanoseconds []time.Duration `json:"nanoseconds"`
 	Elapsed     time.Duration   `json:"elapsed"`
 }
 
-// driver is a running program of drivers.
+// driver is a running driver process.
 type driver struct {
 	b           *testing.B
-	pids        []int // of the driver and the replica
+	pids        []int // the driver's and the replica's PIDs
 	warmupTurns int
 	turns       *json.Encoder
 	results     *json.Decoder
@@ -208,7 +208,7 @@ func launchDriver(b *testing.B, language string, subjects []string, permission, 
 	if err := cmd.Start(); err != nil {
 		b.Fatal(err)
 	}
-	b.Cleanup(func() { _ = cmd.Wait() }) // the end of the context kills it
+	b.Cleanup(func() { _ = cmd.Wait() }) // canceling the context kills the process
 	return &driver{
 		b: b, pids: []int{cmd.Process.Pid}, warmupTurns: warmup,
 		turns: json.NewEncoder(input), results: json.NewDecoder(output),
@@ -227,18 +227,19 @@ func compileJavaClient(b *testing.B) string {
 	javac := exec.CommandContext(b.Context(), "javac", "-XDstringConcat=inline", "-d", classes,
 		"-sourcepath", sources, sources+"/io/github/consentd/Consentd.java")
 	if out, err := javac.CombinedOutput(); err != nil {
-		b.Fatalf("%v\n%s", err, out)
+		b.Fatalf("javac failed: %v\n%s", err, out)
 	}
 	return classes
 }
 
-// run makes calls about random ids, verifies how many are allowed, and returns their durations.
+// run makes calls for random ids, verifies the number of allowed ids, and returns the call
+// latencies.
 func (d *driver) run(call driverCall, calls int) []time.Duration {
 	d.b.Helper()
 	return d.runTurn(call, calls).Nanoseconds
 }
 
-// runTurn is run with the whole result.
+// runTurn is like run, but returns the full result.
 func (d *driver) runTurn(call driverCall, calls int) driverResult {
 	d.b.Helper()
 	turn := driverTurn{driverCall: call}
@@ -254,15 +255,16 @@ func (d *driver) runTurn(call driverCall, calls int) driverResult {
 	}
 	var result driverResult
 	if err := d.results.Decode(&result); err != nil {
-		d.b.Fatalf("%+v: %v", call, err)
+		d.b.Fatalf("failed to read the driver's result for %+v: %v", call, err)
 	}
 	if result.Allowed != want {
-		d.b.Fatalf("%+v: %d ids are allowed, want %d", call, result.Allowed, want)
+		d.b.Fatalf("call %+v allowed %d ids, want %d", call, result.Allowed, want)
 	}
 	return result
 }
 
-// cpuSide warms a call up, and returns a side that measures its CPU time in microseconds.
+// cpuSide warms up the call, and returns a benchmark side that measures its CPU time in
+// microseconds.
 func (d *driver) cpuSide(unit string, call driverCall, callsPerTurn int) side {
 	d.run(call, d.warmupTurns*callsPerTurn)
 	return side{unit, func() float64 {
@@ -272,8 +274,8 @@ func (d *driver) cpuSide(unit string, call driverCall, callsPerTurn int) side {
 	}}
 }
 
-// preciseCPU returns the CPU time of some processes. It reads their CPU-time clocks, because the
-// ticks of /proc are too coarse for a turn.
+// preciseCPU returns the total CPU time of the given processes. It reads their CPU-time clocks,
+// because the tick counts in /proc are too coarse for one round.
 func preciseCPU(b *testing.B, pids []int) (total time.Duration) {
 	for _, pid := range pids {
 		clock := int32(^pid<<3 | 2) // as clock_getcpuclockid(3) computes it

@@ -22,16 +22,17 @@ import (
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
-// The benchmarks of this file measure latency as users do: servers and load generators are
-// processes of the real program. An iteration has one run of each thing that is compared.
+// The benchmarks in this file measure end-to-end latency, running the real binary as both server
+// and load generator. Each iteration runs every compared configuration once.
 
 const (
 	latencySubjects = 100_000
 	latencyWarmup   = 500 * time.Millisecond
 	latencyRun      = 2 * time.Second
-	// A p99.9 needs a longer run: at the lowest rate, this one has ten slower checks.
+	// percentileRun is long enough to measure p99.9: at the lowest rate, ten checks fall above that
+	// percentile.
 	percentileRun = 10 * time.Second
-	// everydayRate is the number of checks a second beside jobs, and at a sidecar.
+	// everydayRate is the load, in checks/s, used during bulk jobs and against sidecars.
 	everydayRate = "2000"
 )
 
@@ -41,7 +42,7 @@ type generator struct {
 	program string
 }
 
-// command returns the command for a load on a server.
+// command returns the command line that generates load against target.
 func (g generator) command(target string, duration time.Duration, more ...string) []string {
 	return append([]string{
 		g.program, "bench", "--addr", target, "--subjects", strconv.Itoa(latencySubjects),
@@ -60,13 +61,14 @@ func (g generator) start(command []string) (wait func() bench.Result) {
 	}
 
 	return func() bench.Result {
-		_ = cmd.Wait() // a saturated machine is exit code 1, and has a report too
+		_ = cmd.Wait() // a saturated run exits with 1, but still prints a report
 		r, err := bench.ReadReport(&out)
 		if err != nil {
-			g.b.Fatalf("%q: %v", command, err)
+			g.b.Fatalf("failed to read the report of %q: %v", command, err)
 		}
 		if r.Wrong() > 0 || r.Runs[0].Errors > 0 {
-			g.b.Fatalf("%q: %d wrong answers and %d errors", command, r.Wrong(), r.Runs[0].Errors)
+			g.b.Fatalf("%q reported %d wrong decisions and %d errors, want none",
+				command, r.Wrong(), r.Runs[0].Errors)
 		}
 		return r.Runs[0]
 	}
@@ -76,11 +78,11 @@ func (g generator) measure(target string, more ...string) bench.Result {
 	return g.start(g.command(target, latencyRun, more...))()
 }
 
-// startWithDataset starts a replica with the data set.
+// startWithDataset starts a replica and loads the benchmark data set.
 func startWithDataset(b *testing.B) (*process, generator) {
 	b.Helper()
 	if testing.Short() {
-		b.Skip("processes, for long")
+		b.Skip("skipping in short mode: starts long-running processes")
 	}
 	replica := newAlone(b)
 	replica.start()
@@ -105,7 +107,7 @@ func (f figures) addLatency(prefix string, r bench.Result) {
 	f.add(prefix+"usual-p99-µs", usualP99(r))
 }
 
-// addRatios adds the latency of a run relative to that of its baseline.
+// addRatios adds the ratios of a run's latency to the baseline's latency.
 func (f figures) addRatios(prefix string, r, baseline bench.Result) {
 	f.add(prefix+"p90-ratio", r.Latency.P90/baseline.Latency.P90)
 	f.add(prefix+"usual-p99-ratio", usualP99(r)/usualP99(baseline))
@@ -119,8 +121,8 @@ func (f figures) reportMedians(b *testing.B) {
 	}
 }
 
-// usualP99 returns the median p99 of a run's intervals, so that a pause of the machine doesn't
-// decide.
+// usualP99 returns the median of a run's per-interval p99 latencies, so that a machine stall
+// doesn't dominate the result.
 func usualP99(r bench.Result) float64 {
 	var all []float64
 	for _, moment := range r.Series {
@@ -175,7 +177,7 @@ func BenchmarkLatencyByRate(b *testing.B) {
 	}
 }
 
-// startEmptyHandler starts the empty handler of consentd bench verdict.
+// startEmptyHandler starts the empty handler that "consentd bench verdict" uses as its baseline.
 func startEmptyHandler(b *testing.B, program string) (target string, pid int) {
 	b.Helper()
 	dir := shortDir(b)
@@ -193,9 +195,9 @@ func startEmptyHandler(b *testing.B, program string) (target string, pid int) {
 	return "unix://" + path, p.PID()
 }
 
-// A job starts bulk work on a server. The function that it returns is called after the checks, and
-// returns the job's units a second. The job's client runs at idle priority, because it would have a
-// machine of its own.
+// A job starts bulk work on a server. The caller invokes finish after the checks to get the job's
+// throughput in units/s. The job's client runs at idle priority, because in production it would run
+// on a separate machine.
 type job func(g generator, target string) (finish func() float64)
 
 // closedLoop returns a job that sends the requests of a scenario as fast as it can.
@@ -208,7 +210,7 @@ func closedLoop(scenario, callers string) job {
 	}
 }
 
-// backups is a job that takes one backup after another. Its units are people.
+// backups is a job that takes backups continuously. Its throughput is measured in subjects/s.
 func backups(g generator, target string) func() float64 {
 	ctx, stop := context.WithCancel(g.b.Context())
 	began, people := time.Now(), 0
@@ -231,13 +233,15 @@ func backups(g generator, target string) func() float64 {
 	}
 }
 
-// BenchmarkBeside measures checks beside a job at the same server, relative to checks alone.
+// BenchmarkBeside measures check latency during a bulk job on the same server, relative to the
+// latency without a job.
 //
-// The floor is the same with the job at a second replica, all of whose threads have idle priority.
-// The kernel preempts these at once, so no pacer can do much better on the same machine.
+// The floor is measured with the job on a second replica whose threads all run at idle priority.
+// The kernel preempts those threads immediately, so no pacer can do much better on the same
+// machine.
 func BenchmarkBeside(b *testing.B) {
 	if _, err := exec.LookPath("chrt"); err != nil {
-		b.Skip("chrt of Linux gives the jobs' clients idle priority")
+		b.Skip("requires Linux chrt to run job clients at idle priority")
 	}
 	replica, g := startWithDataset(b)
 	other, _ := startWithDataset(b)
@@ -256,7 +260,7 @@ func BenchmarkBeside(b *testing.B) {
 		{"batches", replica.socket, closedLoop("batch-1000", "4")},
 		{"segments-at-sidecar", sidecar.socket, closedLoop("segment-10k", "4")},
 		{"backups", replica.socket, backups},
-		{"import", replica.socket, closedLoop("import", "1")}, // last, because it adds people
+		{"import", replica.socket, closedLoop("import", "1")}, // last, because it adds subjects
 	} {
 		b.Run(test.name, func(b *testing.B) {
 			g, f := generator{b, g.program}, figures{}
@@ -280,7 +284,7 @@ func BenchmarkBeside(b *testing.B) {
 	}
 }
 
-// cacheAll checks each person of the data set at a sidecar, so that later checks are hits.
+// cacheAll warms the sidecar's cache by checking every subject in the data set.
 func cacheAll(b *testing.B, sidecar *process) {
 	b.Helper()
 	var checks errgroup.Group

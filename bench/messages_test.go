@@ -17,18 +17,18 @@ import (
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
-// Number of subjects in a message. The segment's chunk is short, to keep the share of background
-// work small.
+// These constants are the numbers of subjects per message. The segment chunk is small, to limit the
+// share of background work.
 const (
 	streamed = 64
 	batched  = 100
 	chunked  = 1000
 )
 
-// BenchmarkMany measures allocations and duration of messages about many subjects, compared with a
-// handler that decodes the same messages and looks each subject up in a Go map. The client sends
-// prepared bytes. It verifies the answers once beforehand. Both servers keep running, so background
-// work of replicas counts for both.
+// BenchmarkMany measures the allocations and latency of multi-subject messages. The baseline
+// handler decodes the same messages and looks up each subject in a Go map. The client verifies the
+// decisions once, and then sends pre-encoded bytes. Both servers run throughout, so the replica's
+// background work affects both results.
 func BenchmarkMany(b *testing.B) {
 	sides := []struct {
 		name string
@@ -67,7 +67,7 @@ func reportExchanges(b *testing.B, exchange func() error) {
 	b.ReportMetric(float64(after.TotalAlloc-before.TotalAlloc)/float64(b.N), "B/check")
 }
 
-// openManyStream sends 64 single questions in each message of one stream.
+// openManyStream opens a stream, and returns a function that sends 64 checks in one message.
 func openManyStream(b *testing.B, s service) func() error {
 	b.Helper()
 	question := &consentv1.StreamCheckRequest{}
@@ -99,7 +99,7 @@ func openManyStream(b *testing.B, s service) func() error {
 	}
 }
 
-// countingCodec counts the answers in a message of the stream.
+// countingCodec counts the check responses in a stream message.
 type countingCodec struct{ rawCodec }
 
 func (countingCodec) Unmarshal(data mem.BufferSlice, v any) error {
@@ -138,7 +138,7 @@ func openManyBatch(b *testing.B, s service) func() error {
 		}
 	}
 	if want := allowedOf(s.ids[:batched]); allowed != want {
-		b.Fatalf("%d of a batch are allowed, want %d", allowed, want)
+		b.Fatalf("BatchCheck() allowed %d subjects, want %d", allowed, want)
 	}
 	text := encoded(b, question)
 	return func() error {
@@ -179,7 +179,7 @@ func openManySegment(b *testing.B, s service) func() error {
 	}
 }
 
-// verifySegment checks the answers to a chunk.
+// verifySegment sends one chunk and verifies the number of allowed subjects.
 func verifySegment(b *testing.B, s service, segment, chunk *consentv1.CheckSegmentRequest) {
 	b.Helper()
 	stream, err := s.client.CheckSegment(b.Context())
@@ -200,7 +200,7 @@ func verifySegment(b *testing.B, s service, segment, chunk *consentv1.CheckSegme
 		allowed += int(reply.GetAnswers()[n/8] >> (n % 8) & 1)
 	}
 	if want := allowedOf(s.ids[:chunked]); allowed != want {
-		b.Fatalf("%d of a segment are allowed, want %d", allowed, want)
+		b.Fatalf("CheckSegment() allowed %d subjects, want %d", allowed, want)
 	}
 }
 

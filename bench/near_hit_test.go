@@ -10,13 +10,13 @@ import (
 	"github.com/consentd/consentd/internal/test/testads"
 )
 
-// visitors is the number of different ids or requests in a benchmark of the SDK. It is too large
-// for the processor to learn the branches of each.
+// visitors is the number of distinct ids or requests in an SDK benchmark. It is large enough to
+// defeat the CPU's branch predictor.
 const visitors = 1024
 
-// BenchmarkNearHit measures a check that the SDK's in-process cache answers, for each format of
-// ids, and for plain ids of the same lengths. The baseline of them all is a keyed hash of a UUID, a
-// hit in a Go map, and reading the clock.
+// BenchmarkNearHit measures a hit in the SDK's in-process cache, for each id format and for plain
+// ids of the same length. The common baseline is a keyed hash of a UUID, a Go map lookup and a
+// clock read.
 func BenchmarkNearHit(b *testing.B) {
 	near := dialAdServer(b, testads.Policy)
 	uuids := testads.IDFormats[0].IDs(visitors)
@@ -34,13 +34,13 @@ func BenchmarkNearHit(b *testing.B) {
 	}
 }
 
-// BenchmarkAdRequest measures an ad server's check by the SDK's in-process cache: a UUID with an
-// alias, a TC string with publisher restrictions, 50 vendors and two permissions. The baseline is a
-// check of a UUID alone.
+// BenchmarkAdRequest measures a typical ad server check against the SDK's in-process cache: a UUID
+// with an alias, a TC string with publisher restrictions, 50 vendors and two permissions. The
+// baseline checks only a UUID.
 //
-// The floor is the part that no decoder can save: the same check without signals, the check that
-// the string is UTF-8, and a list of vendors for each result. The registered variants have a policy
-// with the registrations of 1,500 vendors.
+// The floor measures the work that remains with any decoder: the same check without signals, UTF-8
+// validation of the string, and one vendor list per result. The "registered" variants use a policy
+// with 1,500 registered vendors.
 func BenchmarkAdRequest(b *testing.B) {
 	near := dialAdServer(b, testads.Policy)
 	near.runHits(b, "uuid", testads.IDFormats[0].IDs(visitors))
@@ -74,19 +74,20 @@ func BenchmarkAdRequest(b *testing.B) {
 	}
 }
 
-// runAdRequests runs a benchmark of a question with vendors for each visitor.
+// runAdRequests benchmarks one check with a vendor list per visitor.
 func (s sdk) runAdRequests(b *testing.B, name string, questions []client.Question) {
 	b.Helper()
 	ctx := context.Background()
 	runCached(b, name, func(visitor int) {
 		results, err := s.CheckAll(ctx, questions[visitor], testads.Permissions...)
 		if err != nil || results[0].AllowedVendors == nil || results[1].AllowedVendors == nil {
-			b.Fatalf("%+v, %v", results, err)
+			b.Fatalf("CheckAll() = %+v, %v, want AllowedVendors in both results", results, err)
 		}
 	})
 }
 
-// dialAdServer returns a client with an in-process cache of a tenant with an ad server's policy.
+// dialAdServer creates a tenant with the given policy, and returns a client with an in-process
+// cache.
 func dialAdServer(b *testing.B, policy string) sdk {
 	b.Helper()
 	node := openNode(b)
@@ -94,23 +95,23 @@ func dialAdServer(b *testing.B, policy string) sdk {
 	return dialNear(b, node, client.WithTenant("ads"))
 }
 
-// runHits runs a benchmark of checks of one id each.
+// runHits benchmarks single-id checks that hit the cache.
 func (s sdk) runHits(b *testing.B, name string, ids []string) {
 	b.Helper()
 	ctx := context.Background()
 	runCached(b, name, func(visitor int) {
 		q := client.Question{Subject: ids[visitor], Permission: testads.Permissions[0]}
 		if answer, err := s.Check(ctx, q); err != nil || answer.Reason == 0 {
-			b.Fatalf("%+v, %v", answer, err)
+			b.Fatalf("Check() = %+v, %v, want a decision with a reason", answer, err)
 		}
 	})
 }
 
-// runCached runs a benchmark of a check for one visitor after another, once all are cached.
+// runCached warms the cache, and then benchmarks check, cycling through the visitors.
 func runCached(b *testing.B, name string, check func(visitor int)) {
 	b.Helper()
 	b.Run(name, func(b *testing.B) {
-		for i := range 2 * visitors { // a miss may be admitted only the second time
+		for i := range 2 * visitors { // the cache may admit an id only on its second miss
 			check(i % visitors)
 		}
 

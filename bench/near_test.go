@@ -50,7 +50,7 @@ func hotIDs(size int) []string {
 	return ids
 }
 
-// allocated returns the number of bytes that the process allocates during a function.
+// allocated returns the number of bytes that the process allocates while the given function runs.
 func allocated(during func()) float64 {
 	var before, after runtime.MemStats
 	runtime.ReadMemStats(&before)
@@ -59,7 +59,8 @@ func allocated(during func()) float64 {
 	return float64(after.TotalAlloc - before.TotalAlloc)
 }
 
-// shortRecord has the size of a record with a grant and its confirmation. No decision uses it.
+// shortRecord returns a dummy record as large as a record with a confirmed consent. It is never
+// evaluated.
 func shortRecord(n int) consent.Record { return consent.Record{uint64(n), 2, 3, 4, 5, 6} }
 
 // heldCache is a cache that holds the records of all subjects.
@@ -87,7 +88,7 @@ func newHeldCache(b *testing.B, ids []string) heldCache {
 	return h
 }
 
-// fillAll reads all subjects, and reports whether all were cached before.
+// fillAll loads all subjects into the cache, and reports whether they were all already cached.
 func (h heldCache) fillAll(b *testing.B, ids []string) bool {
 	b.Helper()
 	all := true
@@ -112,12 +113,13 @@ func (h heldCache) hit(b *testing.B, ids []string) float64 {
 		record, err := h.Record(ctx, view.Tenants[tenant], id)
 		_, fresh := view.Age(time.Now())
 		if err != nil || len(record) == 0 || !fresh {
-			b.Fatalf("%v, %v, fresh: %t", record, err, fresh)
+			b.Fatalf("Record() = %v, %v, fresh = %t, want a non-empty, fresh record",
+				record, err, fresh)
 		}
 	})
 }
 
-// plainMap is a Go map of records by keyed hash.
+// plainMap is a Go map from keyed hashes to records.
 type plainMap struct {
 	k0, k1 uint64
 	of     map[[2]uint64]consent.Record
@@ -152,7 +154,7 @@ func (m plainMap) hit(b *testing.B, ids []string) float64 {
 
 func (m plainMap) lookUp(b *testing.B, id string) {
 	if record := m.of[m.key(id)]; len(record) == 0 || time.Now().IsZero() {
-		b.Fatal("nothing is there")
+		b.Fatal("map lookup returned no record, want a hit")
 	}
 }
 
@@ -169,9 +171,8 @@ func timePerLookup(ids []string, lookUp func(id string)) float64 {
 	return float64(time.Since(began)) / lookups
 }
 
-// BenchmarkNearCacheMiss measures the processor time of the first check of a person with a near
-// cache, beside the same check without one. The checks overlap, and client and server share the
-// process.
+// BenchmarkNearCacheMiss compares the CPU time of a near-cache miss with the same check without a
+// cache. The checks run concurrently, and client and server share a process.
 func BenchmarkNearCacheMiss(b *testing.B) {
 	node := startNode(b)
 	var remote float64
@@ -204,8 +205,8 @@ func BenchmarkNearCacheMiss(b *testing.B) {
 	}
 }
 
-// BenchmarkSidecarHit measures the rate of Checks that a sidecar answers from its cache over a unix
-// socket, beside an empty handler that decodes the same messages.
+// BenchmarkSidecarHit compares the throughput of sidecar cache hits over a Unix socket with an
+// empty handler that decodes the same messages.
 func BenchmarkSidecarHit(b *testing.B) {
 	for _, callers := range []int{1, 64} {
 		b.Run(fmt.Sprintf("callers=%d", callers), func(b *testing.B) {
@@ -215,7 +216,7 @@ func BenchmarkSidecarHit(b *testing.B) {
 	}
 }
 
-// checks returns a side with callers that make one unary Check after another.
+// checks returns a benchmark side that measures unary Check throughput in a closed loop.
 func (s service) checks(b *testing.B, unit string, callers int) side {
 	return side{unit, func() float64 {
 		return rate(b, callers, func(_, number int) error {
@@ -242,7 +243,8 @@ func startSidecar(tb testing.TB, transport string) service {
 	return s
 }
 
-// holdsAll reads all subjects through a near cache, and reports whether all were cached before.
+// holdsAll reads all subjects through a near cache, and reports whether they were all already
+// cached.
 func holdsAll(tb testing.TB, near *client.NearCache, ids []string) bool {
 	tb.Helper()
 	ctx := context.Background()

@@ -11,8 +11,8 @@ import (
 	"github.com/consentd/consentd/client"
 )
 
-// BenchmarkNewVisitors compares the traffic of an ad server at a sidecar and at its replica. Both
-// get it from the Go SDK on a Unix socket.
+// BenchmarkNewVisitors compares a sidecar with its replica under an ad server's workload. The Go
+// SDK sends the requests over a Unix socket.
 func BenchmarkNewVisitors(b *testing.B) {
 	replica, g := startWithDataset(b)
 	run(b, replica.Program, "policy", "apply", "../examples/shop/policy.yaml",
@@ -21,7 +21,7 @@ func BenchmarkNewVisitors(b *testing.B) {
 	sidecar.start()
 	sidecar.awaitReady()
 
-	// The latency of 2,000 checks/s, of which 80 % are for an id that is never seen again.
+	// Measure latency at 2,000 checks/s, with 80% of the checks for ids that never repeat.
 	b.Run("latency", func(b *testing.B) {
 		g, f := generator{b, g.program}, figures{}
 		load := []string{
@@ -34,7 +34,7 @@ func BenchmarkNewVisitors(b *testing.B) {
 			f.addRatios("", missed, direct)
 			f.add("p99-ratio", missed.Latency.P99/direct.Latency.P99)
 
-			// A replica on another machine has no direct connections.
+			// Also measure over TCP, because a remote replica can't use direct connections.
 			overTCP := g.measure(replica.address, load...)
 			f.addLatency("tcp-", overTCP)
 			f.add("tcp-p99-ratio", missed.Latency.P99/overTCP.Latency.P99)
@@ -42,15 +42,15 @@ func BenchmarkNewVisitors(b *testing.B) {
 		f.reportMedians(b)
 	})
 
-	// The CPU time of both servers with 64 callers, if each check is a miss.
+	// Measure server CPU time with 64 callers when every check is a cache miss.
 	b.Run("cpu", func(b *testing.B) {
 		pairs(b, newVisitorsCPU(b, "miss-cpu-µs", sidecar, replica),
 			newVisitorsCPU(b, "replica-cpu-µs", replica))
 	})
 }
 
-// newVisitorsCPU returns a side that checks new ids at the first of some servers. It measures their
-// CPU time for each check, in microseconds.
+// newVisitorsCPU returns a benchmark side that sends checks for new ids to servers[0]. It measures
+// the combined CPU time of all servers, in microseconds per check.
 func newVisitorsCPU(b *testing.B, unit string, servers ...*process) side {
 	c := dialSDK(b, servers[0].socket)
 	var pids []int

@@ -10,8 +10,8 @@ import (
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
-// BenchmarkPacer is the quick form of BenchmarkBeside, for the guard. It makes one check after
-// another, alone and beside more segments than there are processors.
+// BenchmarkPacer is a fast variant of BenchmarkBeside for bench/guard. It measures sequential
+// checks, both alone and with more concurrent segment jobs than CPUs.
 func BenchmarkPacer(b *testing.B) {
 	listener, dial := listen(b, "unix")
 	startServer(b, listener, replicaOptions(startNode(b)))
@@ -26,7 +26,7 @@ func BenchmarkPacer(b *testing.B) {
 			}
 		}
 
-		// Most allocations are those of the jobs, and vary with their rate.
+		// Omit allocations, which mostly come from the jobs and vary with their throughput.
 		b.ReportMetric(0, "allocs/op")
 		b.ReportMetric(0, "B/op")
 	}
@@ -54,14 +54,14 @@ func BenchmarkPacer(b *testing.B) {
 	})
 }
 
-// BenchmarkBatchDelay is the quick form of BenchmarkBeside/batches, for the guard. It reports the
-// p90 of checks as their time. It needs processes, because decoding the batches' responses in this
-// one would delay the checks too.
+// BenchmarkBatchDelay is a fast variant of BenchmarkBeside/batches for bench/guard. It reports the
+// p90 check latency as ns/op. It uses separate processes, because decoding batch responses in the
+// test process would also delay the checks.
 func BenchmarkBatchDelay(b *testing.B) {
 	if _, err := exec.LookPath("chrt"); err != nil {
-		b.Skip("chrt of Linux gives the batches' client idle priority")
+		b.Skip("requires Linux chrt to run the batch client at idle priority")
 	}
-	b.Setenv("GOGC", "") // the guard disables the garbage collector, which the server needs
+	b.Setenv("GOGC", "") // bench/guard disables GC, but the server needs it
 	replica := newAlone(b)
 	replica.start()
 	replica.awaitReady()
@@ -81,13 +81,13 @@ func BenchmarkBatchDelay(b *testing.B) {
 			}
 
 			b.ReportMetric(1000*median(p90), "ns/op")
-			b.ReportMetric(0, "allocs/op") // this process only starts the others
+			b.ReportMetric(0, "allocs/op") // the work runs in child processes
 			b.ReportMetric(0, "B/op")
 		})
 	}
 }
 
-// repeatSegment sends a chunk again after each reply, until an error.
+// repeatSegment resends the same chunk after each response, until an error occurs.
 func (s service) repeatSegment(ctx context.Context, onReply func()) error {
 	stream, err := s.client.CheckSegment(ctx)
 	if err != nil {
@@ -99,7 +99,7 @@ func (s service) repeatSegment(ctx context.Context, onReply func()) error {
 		list.Lengths = append(list.Lengths, uint32(len(id))) //nolint:gosec // an id is short
 	}
 
-	// A failed Send ends the stream, and Recv returns the reason.
+	// Send errors are ignored, because Recv returns the stream's error.
 	_ = stream.Send(&consentv1.CheckSegmentRequest{
 		Message: &consentv1.CheckSegmentRequest_Segment{
 			Segment: &consentv1.Segment{Permission: permission},

@@ -8,22 +8,22 @@ import (
 	"time"
 )
 
-// Each side is measured for the duration turn at a time, and in the given number of turns for each
-// pair.
+// turn is the duration of one measurement, and turns is the number of measurements per side in each
+// iteration.
 const (
 	turn  = 100 * time.Millisecond
 	turns = 5
 )
 
-// side is one of two measured alternatives. Its function returns a rate or a duration.
+// side is one of the two alternatives in an A/B benchmark. measure returns a rate or a duration.
 type side struct {
 	unit    string
 	measure func() float64
 }
 
-// pairs measures two sides alternately, so that other load on the machine affects both. Each
-// iteration of the benchmark is a pair; a figure needs ten. It reports the median, minimum and
-// maximum of the pairs' ratios, and the median of each side.
+// pairs interleaves the measurements of two sides, so that background load affects both equally.
+// Each iteration yields one pair of results, and a reliable result needs ten iterations. It reports
+// the median, minimum and maximum ratio, and the median of each side.
 func pairs(b *testing.B, ours, baseline side) {
 	b.Helper()
 	var did, besideDid, ratios []float64
@@ -39,7 +39,7 @@ func pairs(b *testing.B, ours, baseline side) {
 		did, besideDid = append(did, one), append(besideDid, other)
 		ratios = append(ratios, one/other)
 	}
-	b.ReportMetric(0, "ns/op") // the duration of a pair has no meaning
+	b.ReportMetric(0, "ns/op") // the iteration time is meaningless
 	b.ReportMetric(median(did), ours.unit)
 	b.ReportMetric(median(besideDid), baseline.unit)
 	b.ReportMetric(median(ratios), "ratio")
@@ -56,8 +56,8 @@ func median(of []float64) float64 {
 	return sorted[middle]
 }
 
-// rate returns the answers per second that callers get in a closed loop during one turn. The
-// function receives a different number for each question.
+// rate runs the callers in a closed loop for one measurement interval, and returns the throughput
+// in calls/s. Each call to ask receives a unique number.
 func rate(b *testing.B, callers int, ask func(caller, number int) error) float64 {
 	b.Helper()
 	var asked atomic.Int64

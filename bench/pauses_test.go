@@ -8,7 +8,7 @@ import (
 	"github.com/consentd/consentd/bench"
 )
 
-// TestEmptyHandlerAnswers asks in both ways in which a baseline is measured.
+// TestEmptyHandlerAnswers checks that the baseline handler serves both unary and streaming checks.
 func TestEmptyHandlerAnswers(t *testing.T) {
 	listener, _ := listen(t, "unix")
 	ctx, stop := context.WithCancel(t.Context())
@@ -28,7 +28,8 @@ func TestEmptyHandlerAnswers(t *testing.T) {
 			t.Fatal(err)
 		}
 		if run := r.Runs[0]; run.Errors > 0 || run.Wrong > 0 {
-			t.Errorf("%s: %d errors and %d wrong answers", scenario, run.Errors, run.Wrong)
+			t.Errorf("RunEmpty(%s) = %d errors and %d wrong decisions, want none",
+				scenario, run.Errors, run.Wrong)
 		}
 	}
 }

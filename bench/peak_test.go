@@ -16,8 +16,8 @@ import (
 	"google.golang.org/grpc"
 )
 
-// BenchmarkUnary measures the rate of unary Checks of 64 callers over a unix socket, for a replica
-// with all interceptors and for an empty handler without any.
+// BenchmarkUnary measures unary Check throughput with 64 callers over a Unix socket. It compares a
+// replica with all interceptors against an empty handler with none.
 func BenchmarkUnary(b *testing.B) {
 	const callers = 64
 	pairs(
@@ -26,8 +26,8 @@ func BenchmarkUnary(b *testing.B) {
 	)
 }
 
-// BenchmarkUnaryWithTLS compares Check over a unix socket on a server that has TLS for others with
-// Check on one without.
+// BenchmarkUnaryWithTLS compares Check over a Unix socket on servers with and without TLS
+// configured for remote clients.
 func BenchmarkUnaryWithTLS(b *testing.B) {
 	const callers = 64
 	node, files := startNode(b), testca.New(b).Issue(b, "api")
@@ -44,8 +44,8 @@ func BenchmarkUnaryWithTLS(b *testing.B) {
 	)
 }
 
-// BenchmarkUnaryWithToken compares Check over a unix socket on a server with a callers file, which
-// checks a token with each call, with Check on one that admits everybody.
+// BenchmarkUnaryWithToken compares Check over a Unix socket with and without per-call token
+// authentication.
 func BenchmarkUnaryWithToken(b *testing.B) {
 	const concurrent = 64
 	token := callers.NewToken()
@@ -92,19 +92,20 @@ func resultOf(b *testing.B, o bench.Options) bench.Result {
 		b.Fatal(err)
 	}
 	if r.Wrong() > 0 {
-		b.Fatalf("%d wrong answers", r.Wrong())
+		b.Fatalf("Run() reported %d wrong decisions, want 0", r.Wrong())
 	}
 	return r.Runs[0]
 }
 
-// BenchmarkHalfOfPeak measures the latency of Checks over a unix socket in an open loop, at half of
-// the rate that 64 callers reach in a closed loop. An iteration takes six seconds for each phase.
-// Virtual machines that have used up their CPU share are paused for 100 ms now and then, which the
-// p99 includes. The median p99 of quarter-second intervals is therefore reported too. The latency
-// of an empty handler at the same rate shows the share of gRPC, generator and machine.
+// BenchmarkHalfOfPeak measures open-loop Check latency over a Unix socket, at half the peak rate of
+// 64 closed-loop callers. Each phase of an iteration takes six seconds.
+//
+// A VM that exhausts its CPU quota is occasionally paused for 100 ms, which inflates the p99. The
+// median p99 of 250 ms intervals is therefore also reported. An empty handler at the same rate
+// shows the overhead of gRPC, the load generator and the machine.
 func BenchmarkHalfOfPeak(b *testing.B) {
 	if testing.Short() {
-		b.Skip("a process, for long")
+		b.Skip("skipping in short mode: starts a long-running process")
 	}
 	o := startAlone(b)
 	o.Scenario = "check"
@@ -135,11 +136,10 @@ func BenchmarkHalfOfPeak(b *testing.B) {
 	b.ReportMetric(median(emptyP99s), "empty-p99-µs")
 }
 
-// BenchmarkOverload offers 2 and 10 times as many checks and batches as a replica with one
-// processor can answer.
+// BenchmarkOverload sends checks and batches at 2x and 10x the capacity of a single-CPU replica.
 func BenchmarkOverload(b *testing.B) {
 	if testing.Short() {
-		b.Skip("a process, for long")
+		b.Skip("skipping in short mode: starts a long-running process")
 	}
 	b.Setenv("GOMAXPROCS", "1") // only affects the replica: this process is already running
 	o := startAlone(b)

@@ -12,11 +12,11 @@ import (
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
-// scriptedClient returns prepared answers, and DENY after them.
+// scriptedClient returns a scripted sequence of decisions, followed by DENY.
 type scriptedClient struct {
 	consentv1.PermissionServiceClient
-	answers []consentv1.Decision // DECISION_UNSPECIFIED stands for a STALE error
-	asked   time.Time            // time of the last prepared answer
+	answers []consentv1.Decision // DECISION_UNSPECIFIED yields a STALE error
+	asked   time.Time            // time of the last scripted response
 }
 
 func (s *scriptedClient) Check(
@@ -40,6 +40,6 @@ func TestLastAllowComesAfterErrors(t *testing.T) {
 	s.answers = append(s.answers, consentv1.Decision_DECISION_ALLOW)
 	last, err := (&poller{permissions: s}).lastAllow(t.Context())
 	if err != nil || last.Before(s.asked) || s.asked.IsZero() {
-		t.Errorf("the last ALLOW came at %s, want %s: %v", last, s.asked, err)
+		t.Errorf("lastAllow() = %s, %v, want %s or later", last, err, s.asked)
 	}
 }

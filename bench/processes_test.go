@@ -23,7 +23,7 @@ import (
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
-// waitTimeout limits waiting for conditions.
+// waitTimeout is the maximum time to wait for a condition.
 const waitTimeout = time.Minute
 
 // process is a replica or a sidecar that runs the consentd binary.
@@ -78,7 +78,7 @@ func startProcesses(tb testing.TB, size int) []*process {
 	return all
 }
 
-// newAlone prepares a single replica without subjects, which listens on a unix socket too.
+// newAlone configures an empty standalone replica that also listens on a Unix socket.
 func newAlone(tb testing.TB) *process {
 	tb.Helper()
 	dir := tb.TempDir()
@@ -99,11 +99,12 @@ func newAlone(tb testing.TB) *process {
 func run(tb testing.TB, name string, args ...string) {
 	tb.Helper()
 	if out, err := testexec.Command(name, args...).CombinedOutput(); err != nil {
-		tb.Fatalf("%s %s: %v\n%s", name, strings.Join(args, " "), err, out)
+		tb.Fatalf("failed to run %s %s: %v\n%s", name, strings.Join(args, " "), err, out)
 	}
 }
 
-// newSidecar prepares a sidecar for replicas, which listens on a unix socket too.
+// newSidecar configures a sidecar for the given replicas. The sidecar also listens on a Unix
+// socket.
 func newSidecar(tb testing.TB, number int, replicas []*process) *process {
 	tb.Helper()
 	var upstream []string
@@ -250,18 +251,18 @@ func awaitHealthy(tb testing.TB, all []*process) (leader *process) {
 	return leader
 }
 
-// usedCPU returns the processor time of a process. It skips the benchmark on systems other than
-// Linux.
+// usedCPU returns the CPU time of a process. It skips the benchmark on systems other than Linux.
 func usedCPU(tb testing.TB, pid int) time.Duration {
 	tb.Helper()
 	if runtime.GOOS != "linux" {
-		tb.Skip("the processor time of a process is read from /proc")
+		tb.Skip("requires Linux: process CPU time is read from /proc")
 	}
 	text, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
 	if err != nil {
 		tb.Fatal(err)
 	}
-	// Fields after the process name, in clock ticks: 100 a second on Linux.
+	// The field indexes start after the process name. The values are in clock ticks, at 100 per
+	// second on Linux.
 	const user, system, tick = 11, 12, 10 * time.Millisecond
 	fields := strings.Fields(string(text[strings.LastIndexByte(string(text), ')')+1:]))
 	var total time.Duration

@@ -6,13 +6,13 @@ import (
 	"time"
 )
 
-// A request that waited because its caller still awaited another answer doesn't count as the
-// generator's delay.
+// A request that is late because its caller was waiting for a previous response isn't attributed to
+// the load generator.
 func TestLateRequests(t *testing.T) {
 	due := time.Now()
 	for _, test := range []struct {
 		name            string
-		free, sent      time.Duration // after the due time
+		free, sent      time.Duration // offsets from the due time
 		wantLate, byOwn uint64
 	}{
 		{"in time", -time.Second, time.Microsecond, 0, 0},
@@ -29,10 +29,8 @@ func TestLateRequests(t *testing.T) {
 			},
 		)
 		if r.counters.late != test.wantLate || r.counters.generatorLate != test.byOwn {
-			t.Errorf(
-				"%s: %d late, %d of them by the generator, want %d and %d", test.name,
-				r.counters.late, r.counters.generatorLate, test.wantLate, test.byOwn,
-			)
+			t.Errorf("%s: late = %d, generatorLate = %d, want %d, %d",
+				test.name, r.counters.late, r.counters.generatorLate, test.wantLate, test.byOwn)
 		}
 	}
 }
@@ -56,16 +54,17 @@ func TestKindsOfRequests(t *testing.T) {
 	} {
 		result := &Result{Extra: total.kindFigures()}
 		if got := extraFigure(result, name); got < 0.99*want || got > 1.01*want {
-			t.Errorf("%s is %.0f µs, want %.0f", name, got, want)
+			t.Errorf("metric %s = %.0f µs, want %.0f", name, got, want)
 		}
 	}
 	if by := total.counters.errorKinds; by["check: DeadlineExceeded"] != 1 ||
 		by["batch: DeadlineExceeded"] != 1 {
-		t.Errorf("errors %v", by)
+		t.Errorf("errorKinds = %v, want one DeadlineExceeded each for check and batch", by)
 	}
 }
 
-// The generator was paused for the whole run. The server isn't at fault, so nothing is dropped.
+// The load generator stalls for the whole run. The server didn't cause the delay, so no request may
+// be dropped.
 func TestPaceSendsOverdueRequests(t *testing.T) {
 	const requests = 10
 	r := new(load).newRun(Options{Rate: requests, Duration: time.Second, Arrivals: Even}, requests)

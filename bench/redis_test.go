@@ -11,11 +11,11 @@ import (
 	"github.com/consentd/consentd/internal/test/testnet"
 )
 
-// BenchmarkRedis compares checks at a sidecar with a GET of a flag, from the usual Redis client of
-// each language. Go uses Unix sockets, and the other languages TCP. An iteration is one turn of
-// each side. Percentiles cover all calls, and a ratio is the median over the turns.
+// BenchmarkRedis compares sidecar checks with a Redis GET of a flag, using each language's standard
+// Redis client. Go uses Unix sockets, and the other languages use TCP. Each iteration runs one
+// round per system. Percentiles cover all calls, and ratios are medians across rounds.
 //
-// It needs redis-server, Debian's python3-redis, a JDK, and npm install in testdata/languages.
+// It requires redis-server, Debian's python3-redis, a JDK, and npm install in testdata/languages.
 func BenchmarkRedis(b *testing.B) {
 	replica := startHTTPReplica(b)
 	socket, httpURL := replica.startFilledSidecar(b)
@@ -38,8 +38,9 @@ func BenchmarkRedis(b *testing.B) {
 	}
 }
 
-// BenchmarkCandidates is BenchmarkRedis for one caller's candidate lists, compared with MGET. In
-// the "unknown" lists, 20% of the ids are new, so the sidecar has to ask the replica.
+// BenchmarkCandidates is like BenchmarkRedis, but compares filtering a list of ids with MGET, using
+// a single caller. In the "unknown" lists, 20% of the ids are new, so the sidecar must query the
+// replica.
 func BenchmarkCandidates(b *testing.B) {
 	const idsPerTurn = 30_000
 	replica := startHTTPReplica(b)
@@ -51,7 +52,7 @@ func BenchmarkCandidates(b *testing.B) {
 		}{{"cached", 100, 0}, {"cached", 500, 0}, {"unknown", 100, 5}, {"unknown", 500, 5}} {
 			name := fmt.Sprintf("%s/%s/ids=%d", language, list.name, list.length)
 			b.Run(name, func(b *testing.B) {
-				// The new ids must not evict the cached ones.
+				// Use a large cache, so that new ids don't evict cached ids.
 				socket, httpURL := replica.startFilledSidecar(b, "--cache-size", "256MiB")
 				filter := driverCall{
 					Way: "filter", URL: socket, Callers: 1,
@@ -88,7 +89,7 @@ func startRedisWithFlags(b *testing.B, ids []string) (unixURL, tcpURL string) {
 		"redis://" + startRedis(b, "tcp").withFlags(b, ids).address
 }
 
-// fillCache checks each id, so that a sidecar has its record.
+// fillCache warms the sidecar's cache by checking every id.
 func fillCache(b *testing.B, s sdk, ids []string) {
 	b.Helper()
 	for list := range slices.Chunk(ids, listLength) {

@@ -16,18 +16,19 @@ import (
 var expiredIDs = flag.Int("expired", 100_000, "number of ids that BenchmarkRetention deletes")
 
 const (
-	// maxP90DuringJob limits the p90 of checks during a job, relative to the p90 without one.
+	// maxP90DuringJob is the maximum ratio of the p90 check latency during a job to the baseline
+	// p90.
 	maxP90DuringJob = 1.3
 
 	cookieTenant = "cookies"
 	cookiePolicy = "purposes:\n  ads:\n    bases: [consent]\n    expires_after: 7d\n"
 )
 
-// BenchmarkRetention is BenchmarkBeside for the job of forget_after. It also measures how long an
-// opt-out takes. A job can't be repeated, so each iteration has a cluster of its own.
+// BenchmarkRetention is like BenchmarkBeside, but for the forget_after retention job. It also
+// measures opt-out latency. The job can't be repeated, so each iteration starts a new cluster.
 func BenchmarkRetention(b *testing.B) {
 	if testing.Short() {
-		b.Skip("processes, for long")
+		b.Skip("skipping long multi-process benchmark in short mode")
 	}
 
 	for _, test := range []struct {
@@ -42,15 +43,15 @@ func BenchmarkRetention(b *testing.B) {
 
 			f.reportMedians(b)
 			if ratio := median(f["p90-ratio"]); ratio > maxP90DuringJob {
-				b.Errorf("the p90 during the job is %.2f times the usual, want at most %.1f: %v",
-					ratio, maxP90DuringJob, f)
+				b.Errorf("p90 during the job = %.2f times the baseline, want at most %.1f; "+
+					"metrics: %v", ratio, maxP90DuringJob, f)
 			}
 		})
 	}
 }
 
-// measureRetention measures a replica without and with the job. In a cluster, that replica is a
-// follower, and the leader has no checks that could slow the job down.
+// measureRetention measures a replica before and during the retention job. In a cluster it measures
+// a follower, so the leader serves no checks that could slow the job down.
 func measureRetention(b *testing.B, replicas int, f figures) {
 	b.Helper()
 	all := startProcesses(b, replicas)
@@ -66,7 +67,7 @@ func measureRetention(b *testing.B, replicas int, f figures) {
 		target = all[slices.IndexFunc(all, func(p *process) bool { return p != leader })]
 	}
 
-	// The data goes to the leader, because a follower may lag during a load at full speed.
+	// Load the data through the leader, because a follower may lag during an unthrottled load.
 	g := generator{b, target.Program}
 	g.measure(leader.address, "--rate", "100")
 	leader.putCookiePolicy(cookiePolicy)
@@ -89,7 +90,8 @@ func measureRetention(b *testing.B, replicas int, f figures) {
 
 	share := target.deletedShare(cookies)
 	if share == 1 {
-		b.Fatalf("the job has ended before the measurement: raise -expired from %d", *expiredIDs)
+		b.Fatalf("the job finished before the measurement did: raise -expired above %d",
+			*expiredIDs)
 	}
 	f.add("ids/s", share*float64(len(cookies))/time.Since(began).Seconds())
 }
@@ -102,7 +104,7 @@ func (p *process) putCookiePolicy(document string) {
 	}
 }
 
-// writeExpiredCookies writes a consent from a year ago for some new ids, and returns the ids.
+// writeExpiredCookies writes a year-old consent for each of count new ids, and returns the ids.
 func (p *process) writeExpiredCookies(count int) (ids []string) {
 	p.tb.Helper()
 	for n := range count {
@@ -129,7 +131,7 @@ func (p *process) writeExpiredCookies(count int) (ids []string) {
 	return ids
 }
 
-// deletedShare estimates from a sample which share of some ids is deleted.
+// deletedShare samples the given ids to estimate the fraction that has been deleted.
 func (p *process) deletedShare(cookies []string) float64 {
 	p.tb.Helper()
 	request := &consentv1.BatchCheckRequest{Tenant: cookieTenant, Permissions: []string{"ads"}}
@@ -150,8 +152,8 @@ func (p *process) deletedShare(cookies []string) float64 {
 	return float64(deleted) / float64(len(request.Questions))
 }
 
-// addOptOuts adds the latency of withdrawals under a prefix. They begin on a schedule: one after
-// another, they would fall into step with the job's commands.
+// addOptOuts records withdrawal latency under the given metric prefix. The withdrawals are sent at
+// a fixed interval, because back-to-back requests would synchronize with the job's commands.
 func (f figures) addOptOuts(prefix string, p *process) {
 	p.tb.Helper()
 	const count, interval = 200, 7 * time.Millisecond
@@ -177,7 +179,7 @@ func (f figures) addOptOuts(prefix string, p *process) {
 	f.add(prefix+"opt-out-max-µs", slices.Max(micros))
 }
 
-// awaitQuiet waits for the end of compactions and snapshots, which would slow the baseline down.
+// awaitQuiet waits for compactions and snapshots to finish, so that they don't skew the baseline.
 func awaitQuiet(b *testing.B, all []*process) {
 	b.Helper()
 	const window, idleShare = time.Second, 8

@@ -20,13 +20,14 @@ import (
 	"github.com/consentd/consentd/server"
 )
 
-// stallingState can block the checks of a load.
+// stallingState is a server.State that can block the load generator's checks.
 type stallingState struct {
 	server.State
 	stall atomic.Pointer[stall]
 }
 
-// stall begins with the first check, and so never before the measured window.
+// stall is a server pause. The first check triggers it, so it never starts before the measurement
+// window.
 type stall struct {
 	takes time.Duration
 	begin sync.Once
@@ -48,8 +49,8 @@ func (s *stallingState) View(ctx context.Context, c consent.Consistency) (consen
 	return s.State.View(ctx, c)
 }
 
-// measureStalled measures a server that answers no check for a while after the first one. It
-// repeats a run that sends no request, because the machine is busy.
+// measureStalled measures a server that stalls for the given duration, starting at the first check.
+// It retries the run if the machine was too busy to send any request.
 func (s *stallingState) measureStalled(
 	t *testing.T, o bench.Options, takes time.Duration,
 ) (run bench.Result) {
@@ -65,7 +66,7 @@ func (s *stallingState) measureStalled(
 			break
 		}
 	}
-	t.Logf("%+v", run)
+	t.Logf("result: %+v", run)
 	return run
 }
 
@@ -99,7 +100,7 @@ func measure(t *testing.T, o bench.Options) *bench.Report {
 	}
 	for _, run := range r.Runs {
 		if run.Wrong > 0 {
-			t.Errorf("%d wrong answers", run.Wrong)
+			t.Errorf("got %d wrong answers, want 0", run.Wrong)
 		}
 	}
 	return r
@@ -128,7 +129,8 @@ func TestRun(t *testing.T) {
 	}
 }
 
-// Each scenario that needs no processes of its own gets right answers and counts its requests.
+// testScenarios checks that each scenario gets correct responses and counts its requests. It skips
+// scenarios that start their own processes.
 func testScenarios(t *testing.T, _ *stallingState, o bench.Options) {
 	t.Helper()
 	for _, s := range bench.Scenarios() {
@@ -136,7 +138,7 @@ func testScenarios(t *testing.T, _ *stallingState, o bench.Options) {
 			continue
 		}
 		t.Run(s.Name, func(t *testing.T) {
-			if s.Name != "overload" { // would delay the others
+			if s.Name != "overload" { // overload would slow parallel subtests
 				t.Parallel()
 			}
 			o := o
@@ -146,23 +148,22 @@ func testScenarios(t *testing.T, _ *stallingState, o bench.Options) {
 			case "batch-1000", "segment-10k", "segment-100k", "import":
 				o.Rate = 2 // a single request
 			}
-			if s.Name != "overload" { // has several phases
+			if s.Name != "overload" { // overload has several phases
 				o.Duration = 100 * time.Millisecond
 			}
 			run := measureAnswers(t, o)
-			t.Logf("%+v", run)
+			t.Logf("result: %+v", run)
 			if !onlyTransient(run.ErrorsBy) || run.Rate > 0 && run.Units == 0 || run.Checked == 0 ||
 				run.Unit != s.Unit {
-				t.Errorf(
-					"%d errors %v, %.0f %s/s, %d of them compared", run.Errors, run.ErrorsBy,
-					run.Units, run.Unit, run.Checked,
-				)
+				t.Errorf("got %d errors %v, %.0f %s/s, %d verified; want only transient errors "+
+					"and some verified %s",
+					run.Errors, run.ErrorsBy, run.Units, run.Unit, run.Checked, s.Unit)
 			}
 		})
 	}
 }
 
-// measureAnswers repeats a short run that gets no answer, because the machine is busy.
+// measureAnswers runs a short measurement, and retries if the machine was too busy to respond.
 func measureAnswers(t *testing.T, o bench.Options) (run bench.Result) {
 	t.Helper()
 	for range 20 {
@@ -185,57 +186,57 @@ func onlyTransient(kinds map[string]uint64) bool {
 	return true
 }
 
-// The open loop counts a stall for all requests that were due during it, the closed loop only for
-// those in flight.
+// testStalls checks that an open loop charges a stall to every request scheduled during the stall,
+// while a closed loop charges it only to in-flight requests.
 func testStalls(t *testing.T, s *stallingState, o bench.Options) {
 	t.Helper()
 	stall := o.Duration / 2
 	o.Callers = 512
-	// Half of the requests are due during the stall, so a tenth waits for four fifths of it.
+	// Half of the requests are scheduled during the stall, so the slowest 10% wait for at least 80%
+	// of its duration.
 	open := s.measureStalled(t, o, stall)
 	if share := open.Latency.P90 / float64(stall.Microseconds()); share < 0.7 {
-		t.Errorf("the open loop's p90 is %.2f of the stall", share)
+		t.Errorf("open-loop p90 = %.2f times the stall duration, want at least 0.7", share)
 	}
 	o.Closed, o.Callers, o.Rate = true, 4, 0
 	closed := s.measureStalled(t, o, stall)
 	waited := closed.Latency.Mean * float64(closed.Requests)
 	if longest := 4 * (float64(o.Duration.Microseconds()) + closed.Latency.Max); waited > longest {
-		t.Errorf("four callers of the closed loop waited for %.0f µs, want at most %.0f", waited,
-			longest)
+		t.Errorf("total latency of 4 closed-loop callers = %.0f µs, want at most %.0f",
+			waited, longest)
 	}
 }
 
-// Requests that can't be sent are dropped, counted and mentioned in a note.
+// testDrops checks that requests that can't be sent are dropped, counted and reported in a note.
 func testDrops(t *testing.T, s *stallingState, o bench.Options) {
 	t.Helper()
 	o.Callers, o.Timeout = 2, 100*time.Millisecond
 	run := s.measureStalled(t, o, time.Hour)
 	if run.Dropped < 100 || run.Errors == 0 || run.ErrorsBy["DeadlineExceeded"] == 0 ||
 		len(run.Notes) == 0 {
-		t.Errorf("%d dropped, errors %v, notes %q", run.Dropped, run.ErrorsBy, run.Notes)
+		t.Errorf("got %d drops, errors %v, notes %q, want at least 100 drops, timeouts and a note",
+			run.Dropped, run.ErrorsBy, run.Notes)
 	}
 	if run.Requests != 200 {
-		t.Errorf("%d requests, want all 200 that were due", run.Requests)
+		t.Errorf("got %d requests, want 200", run.Requests)
 	}
 	if run.Latency.Max < 100_000 {
-		t.Errorf("the maximum is %.0f µs, want at least the 100 ms that failed requests took",
-			run.Latency.Max)
+		t.Errorf("max latency = %.0f µs, want at least the 100 ms timeout", run.Latency.Max)
 	}
 }
 
-// Answers after the window don't count for the rate.
+// testLateAnswers checks that responses after the measurement window don't count toward the rate.
 func testLateAnswers(t *testing.T, s *stallingState, o bench.Options) {
 	t.Helper()
 	o.Callers = 512
 	run := s.measureStalled(t, o, 2*o.Duration)
 	if run.Rate > 0 || len(run.Notes) == 0 {
-		t.Errorf("%.0f requests/s of a server that stood still, notes %q", run.Rate, run.Notes)
+		t.Errorf("stalled server: got %.0f requests/s and notes %q, want 0 requests/s and a note",
+			run.Rate, run.Notes)
 	}
 	if run.Requests != 200 || run.Latency.P50 < float64(o.Duration.Microseconds()) {
-		t.Errorf(
-			"%d requests, want all 200, and the p50 is %.0f µs, want that of those who waited",
-			run.Requests, run.Latency.P50,
-		)
+		t.Errorf("got %d requests with p50 %.0f µs, want 200 with p50 at least %v",
+			run.Requests, run.Latency.P50, o.Duration)
 	}
 }
 
@@ -253,24 +254,24 @@ func testTimeLeft(t *testing.T, _ *stallingState, o bench.Options) {
 		t.Fatal(err)
 	}
 	if first < 10*time.Minute {
-		t.Errorf("%s are left of a thousand runs of a second", first)
+		t.Errorf("remaining time for 1,000 one-second runs = %s, want at least 10m", first)
 	}
 }
 
-// The time of the progress goes on from run to run.
+// testProgressTime checks that the reported elapsed time keeps increasing across runs.
 func testProgressTime(t *testing.T, _ *stallingState, o bench.Options) {
 	t.Helper()
 	o.Duration, o.Repeats = 200*time.Millisecond, 3
 	last, began := 0.0, time.Now()
 	o.Observe = func(m bench.Moment, _ time.Duration) {
 		if m.At <= last {
-			t.Errorf("%.2f s after %.2f s", m.At, last)
+			t.Errorf("progress time = %.2f s, want more than the previous %.2f s", m.At, last)
 		}
 		last = m.At
 	}
 	measure(t, o)
 	if all := time.Since(began).Seconds(); last < 0.5 || last > all {
-		t.Errorf("the last time is %.2f s, after three runs in %.2f s", last, all)
+		t.Errorf("final progress time = %.2f s, want between 0.5 s and %.2f s", last, all)
 	}
 }
 
@@ -289,11 +290,13 @@ func testInterruption(t *testing.T, _ *stallingState, o bench.Options) {
 		t.Fatal(err)
 	}
 	if !r.Interrupted || len(r.Runs) != 1 || r.Runs[0].Requests == 0 || r.Runs[0].Seconds >= 10 {
-		t.Errorf("interrupted: %t, %d runs: %+v", r.Interrupted, len(r.Runs), r.Runs)
+		t.Errorf("got Interrupted = %t and %d runs, want true and 1 partial run: %+v",
+			r.Interrupted, len(r.Runs), r.Runs)
 	}
 }
 
-// A dropped request counts until the interruption, not until the planned end of the run.
+// testInterruptedMaximum checks that a dropped request's latency is measured up to the
+// interruption, not to the planned end of the run.
 func testInterruptedMaximum(t *testing.T, s *stallingState, o bench.Options) {
 	t.Helper()
 	over := make(chan struct{})
@@ -318,7 +321,7 @@ func testInterruptedMaximum(t *testing.T, s *stallingState, o bench.Options) {
 	}
 	run, took := r.Runs[0], float64(time.Since(began).Microseconds())
 	if run.Dropped == 0 || run.Latency.Max > took {
-		t.Errorf("dropped = %d, max = %.0f µs, want drops and at most the run's %.0f µs",
+		t.Errorf("got %d drops and max latency %.0f µs, want some drops and at most %.0f µs",
 			run.Dropped, run.Latency.Max, took)
 	}
 }
@@ -337,7 +340,7 @@ func testFindMax(t *testing.T, _ *stallingState, o bench.Options) {
 		t.Fatal(err)
 	}
 	if s, _, _ := r.Spread("max-rate"); s.Median <= 0 || s.Median > 110 {
-		t.Errorf("at most %.0f requests/s are below 100", s.Median)
+		t.Errorf("FindMax(rate<100) = %.0f requests/s, want a rate in (0, 110]", s.Median)
 	}
 }
 
@@ -345,7 +348,7 @@ func testForeignTenant(t *testing.T, _ *stallingState, o bench.Options) {
 	t.Helper()
 	o.Tenant = tenant
 	if _, err := bench.Run(t.Context(), o); err == nil {
-		t.Error("a tenant was written to that has another policy")
+		t.Error("Run() on a tenant with a different policy succeeded, want an error")
 	}
 }
 
@@ -368,7 +371,7 @@ func TestInvalidOptions(t *testing.T) {
 		o := bench.Options{Scenario: "check", Target: "unix:///nowhere"}
 		change(&o)
 		if _, err := bench.Run(t.Context(), o); !errors.Is(err, bench.ErrOptions) {
-			t.Errorf("%s: %v", name, err)
+			t.Errorf("Run() with invalid %s = %v, want ErrOptions", name, err)
 		}
 	}
 }

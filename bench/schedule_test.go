@@ -13,23 +13,24 @@ func TestScheduleKeepsItsRate(t *testing.T) {
 		for i := range uint64(3 * gapCount) {
 			due := s.due(i)
 			if due < last {
-				t.Fatalf("%s: request %d is due at %s, before the one before it", arrivals, i, due)
+				t.Fatalf("%s: due(%d) = %s, want at least the previous request's %s",
+					arrivals, i, due, last)
 			}
 			last = due
 		}
 		if got, want := last.Seconds(), 3*gapCount/1000.0; math.Abs(got-want) > 0.1 {
-			t.Errorf("%s: the last is due after %.3f s, want %.3f", arrivals, got, want)
+			t.Errorf("%s: last request is scheduled at %.3f s, want %.3f s", arrivals, got, want)
 		}
 		for _, end := range []time.Duration{0, time.Millisecond, time.Second, 100 * time.Second} {
 			n := s.before(end)
 			if s.due(n) < end || n > 0 && s.due(n-1) >= end {
-				t.Errorf("%s: %d are due before %s", arrivals, n, end)
+				t.Errorf("%s: before(%s) = %d, which is inconsistent with due()", arrivals, end, n)
 			}
 		}
 	}
 }
 
-func TestPoissonArrivalsAreDrawn(t *testing.T) {
+func TestPoissonArrivalDistribution(t *testing.T) {
 	s := newSchedule(&Options{Rate: 1000, Arrivals: Poisson, Seed: 7})
 	short := 0
 	for i := range uint64(10_000) {
@@ -38,11 +39,12 @@ func TestPoissonArrivalsAreDrawn(t *testing.T) {
 		}
 	}
 	if share := float64(short) / 10_000; math.Abs(share-(1-1/math.E)) > 0.03 {
-		t.Errorf("%.3f of the distances are below the mean, want %.3f", share, 1-1/math.E)
+		t.Errorf("fraction of inter-arrival times below the mean = %.3f, want %.3f",
+			share, 1-1/math.E)
 	}
 	again := newSchedule(&Options{Rate: 1000, Arrivals: Poisson, Seed: 7})
 	if s.due(1234) != again.due(1234) {
-		t.Error("the same seed gives another schedule")
+		t.Error("the same seed produced different schedules")
 	}
 }
 

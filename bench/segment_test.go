@@ -16,13 +16,14 @@ import (
 const (
 	// audienceSize is the number of people in the measured segment. A sidecar can cache them all.
 	audienceSize = 100_000
-	// segmentTurn is the minimum time for which a server is measured before the other has its turn.
+	// segmentTurn is the minimum time to measure one server before switching to the other.
 	segmentTurn = 200 * time.Millisecond
 )
 
-// BenchmarkSidecarSegment measures the throughput of a segment through a sidecar, as a ratio to the
-// same segment at its replica. The caller is the Go SDK, and the ids are random UUIDs. An iteration
-// is a turn of each server, and a result needs twenty. The cache grows from one case to the next.
+// BenchmarkSidecarSegment measures segment throughput through a sidecar, relative to the same
+// segment sent directly to its replica. The caller is the Go SDK, and the ids are random UUIDs.
+// Each iteration measures both servers once, and a reliable result needs twenty. Each case caches
+// more ids than the previous one.
 func BenchmarkSidecarSegment(b *testing.B) {
 	ids := testads.IDFormats[0].IDs(audienceSize)
 	replica := startProcesses(b, 1)[0]
@@ -70,7 +71,7 @@ func (p *process) grantEvenIDs(ids []string) {
 	}
 }
 
-// cacheIDs checks each id at a sidecar, which then holds its record.
+// cacheIDs warms a sidecar's cache by checking each id.
 func (p *process) cacheIDs(b *testing.B, ids []string) {
 	b.Helper()
 	var checks errgroup.Group
@@ -87,7 +88,7 @@ func (p *process) cacheIDs(b *testing.B, ids []string) {
 	}
 }
 
-// newJobClient returns a client of the process's TCP address.
+// newJobClient returns a client connected to the process's TCP address.
 func (p *process) newJobClient() *client.Client {
 	p.tb.Helper()
 	c, err := client.Dial(p.tb.Context(), p.address)
@@ -98,8 +99,8 @@ func (p *process) newJobClient() *client.Client {
 	return c
 }
 
-// segmentRate runs one segment for a turn, and returns its ids per second. The segment repeats the
-// ids as often as necessary. Every answer is verified.
+// segmentRate runs one segment for at least segmentTurn, repeating the ids as needed, and returns
+// the throughput in ids per second. It verifies every decision.
 func segmentRate(b *testing.B, c *client.Client, ids []string) float64 {
 	b.Helper()
 	ctx, cancel := context.WithTimeout(b.Context(), waitTimeout)
@@ -123,7 +124,8 @@ func segmentRate(b *testing.B, c *client.Client, ids []string) float64 {
 		}
 		for i := range chunk.Asked() {
 			if n := answered + i; chunk.Allowed(i) != (n%2 == 0) {
-				b.Fatalf("id %d has the reason %v", n%len(ids), chunk.Reason(i))
+				b.Fatalf("Allowed(id %d) = %t (reason %v), want %t",
+					n%len(ids), n%2 != 0, chunk.Reason(i), n%2 == 0)
 			}
 		}
 		answered += len(chunk.Asked())

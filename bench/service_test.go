@@ -30,10 +30,10 @@ const (
 	subjects   = 10_000
 )
 
-// transports are the measured connections between client and server.
+// transports lists the client-server transports to benchmark.
 var transports = []string{"memory", "unix"}
 
-// service is a running PermissionService, of consentd or of a baseline, with a client.
+// service is a client for a running PermissionService, either consentd or a baseline.
 type service struct {
 	client consentv1.PermissionServiceClient
 	conn   *grpc.ClientConn
@@ -52,7 +52,7 @@ func subjectIDs() []string {
 	return ids
 }
 
-// shuffled returns the numbers from 0 to size-1 in an order that is the same each time.
+// shuffled returns a deterministic permutation of the numbers from 0 to size-1.
 func shuffled(size int) []int { return rand.New(rand.NewPCG(1, 2)).Perm(size) }
 
 // startReplica starts a replica with the example shop's policy and consents for half of the
@@ -78,7 +78,7 @@ func openNode(tb testing.TB) *cluster.Node {
 	return openNodeIn(tb, isTest) // benchmarks include the disk
 }
 
-// openNodeIn is openNode with its data in memory, or on disk.
+// openNodeIn is like openNode, but lets the caller choose in-memory or on-disk storage.
 func openNodeIn(tb testing.TB, memory bool) *cluster.Node {
 	tb.Helper()
 	node, err := cluster.Open(tb.Context(), cluster.Options{
@@ -147,7 +147,7 @@ func startServer(tb testing.TB, listener net.Listener, o server.Options) {
 	})
 }
 
-// awaitReady waits until the replica leads and its state is proven fresh.
+// awaitReady waits until the replica is the leader and has a freshness proof.
 func awaitReady(tb testing.TB, node *cluster.Node) {
 	tb.Helper()
 	ctx, cancel := context.WithTimeout(tb.Context(), time.Minute)
@@ -195,8 +195,8 @@ func writeSubjects(tb testing.TB, node *cluster.Node) {
 	}
 }
 
-// startEmpty starts a handler that decodes the same request and encodes an answer of the same size,
-// without interceptors.
+// startEmpty starts a baseline handler without interceptors. The handler only decodes the request
+// and encodes a response of realistic size.
 func startEmpty(tb testing.TB, transport string) service {
 	tb.Helper()
 	return startHandler(tb, transport, empty.NewHandler())
@@ -254,8 +254,8 @@ func connect(tb testing.TB, dial dialer, more ...grpc.DialOption) service {
 	}
 }
 
-// shortDir returns a temporary folder for sockets. Their paths are limited to about a hundred
-// bytes.
+// shortDir returns a temporary directory with a short path, because socket paths are limited to
+// about 100 bytes.
 func shortDir(tb testing.TB) string {
 	tb.Helper()
 	dir, err := os.MkdirTemp("", "bench")
@@ -266,9 +266,9 @@ func shortDir(tb testing.TB) string {
 	return dir
 }
 
-// emptySocketEnv is an environment variable with the path of a socket. If it is set, this test
-// binary serves an empty handler there instead of running tests, so that a process is compared with
-// a process.
+// emptySocketEnv names an environment variable that holds a socket path. If it is set, the test
+// binary serves an empty handler there instead of running tests. This lets the baseline run in a
+// separate process, like the server it is compared with.
 const emptySocketEnv = "CONSENTD_BENCH_EMPTY_AT"
 
 func TestMain(m *testing.M) {

@@ -18,10 +18,11 @@ import (
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
-// BenchmarkSidecarMiss measures checks at a new sidecar, which has to request nearly each record,
-// beside checks at its replica. The processor time is that of both servers.
+// BenchmarkSidecarMiss compares checks on a cold sidecar, which must fetch nearly every record,
+// with checks on its replica. The CPU time includes both servers.
 //
-// The floor is the same ratio for two servers that decide nothing: a relay, and an empty handler.
+// The "floor" metrics are the same ratios for two servers without decision logic: a relay and an
+// empty handler.
 func BenchmarkSidecarMiss(b *testing.B) {
 	replica, g := startWithDataset(b)
 	handler, handlerPID := startEmptyHandler(b, replica.Program)
@@ -48,7 +49,7 @@ func BenchmarkSidecarMiss(b *testing.B) {
 	f.reportMedians(b)
 }
 
-// cost is the result of a run, with the processor time of its servers.
+// cost is the result of a run, plus the CPU time that its servers used.
 type cost struct {
 	bench.Result
 	cpu time.Duration
@@ -70,19 +71,19 @@ func (f figures) addCostRatios(prefix string, c, baseline cost) {
 	f.add(prefix+"cpu-ratio", float64(c.cpu)/float64(baseline.cpu))
 }
 
-// relay is the least that a sidecar can do for a miss: it sends a message on a stream, and waits
-// for the reply.
+// relay does the minimum work of a sidecar on a cache miss: it sends a request on a stream and
+// waits for the response.
 type relay struct {
 	stream consentv1.PermissionService_StreamCheckClient
 
 	sending sync.Mutex
-	waiting chan chan struct{} // in the order of the messages, which is that of the replies
+	waiting chan chan struct{} // FIFO; responses arrive in request order
 }
 
 // startRelay serves a relay in this process, and returns its target.
 func startRelay(b *testing.B, upstream string) string {
 	b.Helper()
-	heap := make([]byte, 64<<20) // so that garbage is collected as seldom as in a sidecar
+	heap := make([]byte, 64<<20) // ballast, so that GC runs as rarely as in a sidecar
 	b.Cleanup(func() { runtime.KeepAlive(heap) })
 
 	const window = 1 << 20 // a dynamic window would send pings
@@ -111,7 +112,7 @@ func startRelay(b *testing.B, upstream string) string {
 	return "unix://" + path
 }
 
-// intercept lets a check go on once the upstream handler has answered it.
+// intercept forwards a check upstream and waits for the response before calling the handler.
 func (r *relay) intercept(
 	ctx context.Context, request any, _ *grpc.UnaryServerInfo, handler grpc.UnaryHandler,
 ) (any, error) {
@@ -137,7 +138,7 @@ func (r *relay) intercept(
 	}
 }
 
-// receive wakes the calls until the stream ends.
+// receive wakes one waiting call per response, until the stream ends.
 func (r *relay) receive() {
 	for {
 		if _, err := r.stream.Recv(); err != nil {

@@ -34,19 +34,19 @@ func BenchmarkSidecarPaths(b *testing.B) {
 
 	runCalls(b, "socket", startEcho(b))
 
-	// One caller of the Go SDK, which uses a direct connection.
+	// A single Go SDK caller uses a direct connection.
 	runCalls(b, "direct", func() error { return check(c.ids[0]) })
 
-	// Lines of /v1/checks:stream, as the clients for Node and asyncio send them under load.
+	// Send batched lines to /v1/checks:stream, as the Node and asyncio clients do under load.
 	const checksPerLine = 16
 	sendLine := openJSONStream(b, dialHTTP, c.ids[:checksPerLine])
 	runConcurrently(b, "json-stream", 1, checksPerLine, sendLine)
 
-	// Many callers of the Go SDK, whose checks all miss the cache.
+	// Many concurrent Go SDK callers send checks that all miss the cache.
 	runConcurrently(b, "misses", 64, 1, func() error { return check(uuid.NewString()) })
 }
 
-// runConcurrently is runCalls for several callers, and for calls with several checks each.
+// runConcurrently is like runCalls, but supports concurrent callers and multiple checks per call.
 func runConcurrently(b *testing.B, name string, callers, checksPerCall int, call func() error) {
 	b.Helper()
 	b.Run(name, func(b *testing.B) {
@@ -119,7 +119,7 @@ func startEcho(b *testing.B) (roundTrip func() error) {
 
 	go func() {
 		defer peer.Close()
-		// The wrappers keep io.Copy from using splice, which no server could use.
+		// The wrappers prevent io.Copy from using splice, which a real server couldn't use.
 		_, _ = io.Copy(struct{ io.Writer }{peer}, struct{ io.Reader }{peer})
 	}()
 
@@ -133,8 +133,8 @@ func startEcho(b *testing.B) (roundTrip func() error) {
 	}
 }
 
-// openJSONStream returns a function that sends one line with a check of each id, and waits for all
-// of the answers.
+// openJSONStream returns a function that sends one line with a check for each id and waits for all
+// responses.
 func openJSONStream(b *testing.B, dial dialer, ids []string) (sendLine func() error) {
 	b.Helper()
 	var checks []string
@@ -169,7 +169,7 @@ func openJSONStream(b *testing.B, dial dialer, ids []string) (sendLine func() er
 		for answered := 0; answered < len(ids); {
 			part, err := lines.ReadSlice('\n')
 			if err != nil || bytes.Contains(part, []byte(`"status"`)) {
-				return fmt.Errorf("the response has %q (%w)", part, err)
+				return fmt.Errorf("unexpected response line %q: %w", part, err)
 			}
 			answered += bytes.Count(part, []byte(`"revision"`))
 		}

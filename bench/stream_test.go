@@ -19,9 +19,9 @@ import (
 	"github.com/consentd/consentd/internal/test/testwait"
 )
 
-// BenchmarkSharedStream measures the checks of 64 callers that share the SDK's stream to a sidecar.
-// Baselines are the same checks by unary calls, an empty handler's stream, and as many callers that
-// get values of a record's length from Redis, each over its own connection and without pipelining.
+// BenchmarkSharedStream measures checks from 64 callers that share the SDK's stream to a sidecar.
+// The baselines are the same checks as unary calls, a stream to an empty handler, and 64 callers
+// that get record-sized values from Redis, each over its own connection and without pipelining.
 // Unix sockets and TCP are compared separately.
 func BenchmarkSharedStream(b *testing.B) {
 	const callers = 64
@@ -52,7 +52,7 @@ func BenchmarkSharedStream(b *testing.B) {
 	}
 }
 
-// sdk is a client of the Go SDK.
+// sdk wraps a Go SDK client and the subject IDs to check.
 type sdk struct {
 	*client.Client
 	ids []string
@@ -70,7 +70,7 @@ func dialSDK(b *testing.B, target string, options ...client.Option) sdk {
 	return sdk{c, subjectIDs()}
 }
 
-// checks returns a side with callers that make one check after another.
+// checks returns a benchmark side in which each caller sends checks sequentially.
 func (s sdk) checks(b *testing.B, unit string, callers int) side {
 	ctx := context.Background()
 	return side{unit, func() float64 {
@@ -92,8 +92,8 @@ type redis struct {
 	ids              []string
 }
 
-// startRedis starts the redis-server of the path (Debian: apt-get install redis-server), or skips
-// the benchmark if there is none.
+// startRedis starts redis-server from PATH, or skips the benchmark if it isn't installed (Debian:
+// apt-get install redis-server).
 func startRedis(b *testing.B, network string) redis {
 	b.Helper()
 	binary, err := exec.LookPath("redis-server")
@@ -136,11 +136,11 @@ func startRedis(b *testing.B, network string) redis {
 	return r
 }
 
-// redisValue has the length of a short record.
+// redisValue is a dummy value the size of a short record.
 var redisValue = bytes.Repeat([]byte{7}, 48)
 
-// redisConn sends one request at a time, like a Redis client without pipelining. It only writes and
-// reads, so no real client is cheaper.
+// redisConn sends one request at a time, like a Redis client without pipelining. It does only
+// socket I/O, so it is a lower bound on the cost of a real client.
 type redisConn struct {
 	conn     net.Conn
 	replies  *bufio.Reader
@@ -160,7 +160,7 @@ func (r redis) dial(b *testing.B) *redisConn {
 	}
 }
 
-// gets returns a side. Each caller gets one value after another over its own connection.
+// gets returns a benchmark side in which each caller sends GETs sequentially on its own connection.
 func (r redis) gets(b *testing.B, callers int) side {
 	b.Helper()
 	var conns []*redisConn
@@ -182,7 +182,7 @@ func (c *redisConn) get(key string) error {
 	}
 	if size, err := strconv.Atoi(string(bytes.TrimPrefix(line, []byte("$")))); err != nil ||
 		size != len(redisValue) {
-		return fmt.Errorf("GET %s: %q, want %d bytes", key, line, len(redisValue))
+		return fmt.Errorf("GET %s = %q, want %d bytes", key, line, len(redisValue))
 	}
 	_, err = io.ReadFull(c.replies, c.value)
 	return err
@@ -194,7 +194,7 @@ func (c *redisConn) set(key string, value []byte) error {
 	)
 	line, err := c.ask()
 	if err == nil && string(line) != "+OK" {
-		err = fmt.Errorf("SET %s: %q, want +OK", key, line)
+		err = fmt.Errorf("SET %s = %q, want +OK", key, line)
 	}
 	return err
 }

@@ -13,11 +13,11 @@ import (
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
-// BenchmarkTracing measures the rate of unary Checks of 64 callers over a unix socket, for a
-// replica with tracing and for one without. Both are processes. The callers name no trace.
+// BenchmarkTracing measures unary Check throughput for 64 callers over a Unix socket, with and
+// without tracing. Each replica runs in a separate process. The callers send no trace context.
 func BenchmarkTracing(b *testing.B) {
 	if testing.Short() {
-		b.Skip("processes, for long")
+		b.Skip("skipping long multi-process benchmark in short mode")
 	}
 	const callers = 64
 	off := startTraced(b).checks(b, "off/s", callers)
@@ -55,14 +55,14 @@ type collector struct {
 	coltracepb.UnimplementedTraceServiceServer
 }
 
-// Export implements the collector's service.
+// Export implements TraceServiceServer.
 func (collector) Export(
 	context.Context, *coltracepb.ExportTraceServiceRequest,
 ) (*coltracepb.ExportTraceServiceResponse, error) {
 	return new(coltracepb.ExportTraceServiceResponse), nil
 }
 
-// startCollector returns the URL of a collector.
+// startCollector starts a trace collector and returns its URL.
 func startCollector(b *testing.B) string {
 	b.Helper()
 	listener, err := net.Listen("tcp", "127.0.0.1:0")

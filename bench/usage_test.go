@@ -13,7 +13,8 @@ import (
 	"github.com/consentd/consentd/client"
 )
 
-// TestOpsAddressesGetTheTokenOnlyOverTLS has servers that reply with the header they received.
+// TestOpsAddressesGetTheTokenOnlyOverTLS checks that the token is never sent in plaintext. The test
+// servers echo the Authorization header.
 func TestOpsAddressesGetTheTokenOnlyOverTLS(t *testing.T) {
 	echo := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		_, _ = w.Write([]byte(r.Header.Get("Authorization")))
@@ -35,7 +36,7 @@ func TestOpsAddressesGetTheTokenOnlyOverTLS(t *testing.T) {
 		for url, want := range map[string]string{secure.URL: "Bearer secret", plain.URL: ""} {
 			got, err := fetch(t.Context(), conn, time.Minute, url)
 			if err != nil || string(got) != want {
-				t.Errorf("%s: header %q, %v; want %q", url, got, err, want)
+				t.Errorf("fetch(%s) = %q, %v, want Authorization header %q", url, got, err, want)
 			}
 		}
 	}

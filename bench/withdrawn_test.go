@@ -18,19 +18,19 @@ import (
 
 const (
 	sidecars      = 4
-	checkInterval = 500 * time.Microsecond // between two checks of one caller
-	// Consecutive denials after which no further ALLOW is expected.
+	checkInterval = 500 * time.Microsecond // delay between a caller's checks
+	// denials is the number of consecutive denials after which no further ALLOW is expected.
 	denials = 5
 )
 
-// BenchmarkWithdrawn measures the time from the acknowledgement of a withdrawal to the last ALLOW
-// of any of four sidecars, or 0 if none came later. Each sidecar has cached the record and is
-// checked twice a millisecond. The sidecars follow three replicas, which take the withdrawals in
-// turns. All are processes. A light load runs beside them: a hundred checks a second at each
-// sidecar and ten writes a second. An iteration is a withdrawal.
+// BenchmarkWithdrawn measures the time from a withdrawal's acknowledgement to the last ALLOW from
+// any of four sidecars, or 0 if no ALLOW follows. Each sidecar has the record cached and is checked
+// twice per millisecond. The sidecars follow three replicas, which receive the withdrawals
+// round-robin. All servers are separate processes. The background load is 100 checks/s per sidecar
+// and 10 writes/s. Each iteration is one withdrawal.
 func BenchmarkWithdrawn(b *testing.B) {
 	if testing.Short() {
-		b.Skip("seven processes")
+		b.Skip("skipping seven-process benchmark in short mode")
 	}
 	replicas := startProcesses(b, 3)
 	awaitHealthy(b, replicas)
@@ -53,7 +53,7 @@ func BenchmarkWithdrawn(b *testing.B) {
 	b.ReportMetric(part(100), "max-ms")
 }
 
-// startSidecars starts the sidecars, and returns a client of each over its unix socket.
+// startSidecars starts the sidecars and returns a Unix socket client for each.
 func startSidecars(b *testing.B, replicas []*process) []consentv1.PermissionServiceClient {
 	b.Helper()
 	var all []consentv1.PermissionServiceClient
@@ -111,8 +111,8 @@ func startLightLoad(
 	}
 }
 
-// withdraw withdraws a subject's consent while all sidecars are checked, and returns the time from
-// the acknowledgement to the last ALLOW.
+// withdraw withdraws a subject's consent while polling all sidecars, and returns the time from the
+// acknowledgement to the last ALLOW.
 func withdraw(
 	b *testing.B, replica *process, clients []consentv1.PermissionServiceClient, subject string,
 ) time.Duration {
@@ -148,13 +148,14 @@ func withdraw(
 	acknowledged := time.Now()
 	all.Wait()
 	if err != nil || b.Failed() {
-		b.Fatalf("withdrawing: %v", err)
+		b.Fatalf("withdrawal or a concurrent check failed; WriteEvents() = %v", err)
 	}
 	latest := slices.MaxFunc(last, time.Time.Compare)
 	return max(latest.Sub(acknowledged), 0)
 }
 
-// lastAllowed checks until the answer stays DENY, and returns the time of the last ALLOW.
+// lastAllowed polls until the decision is consistently DENY, and returns the time of the last
+// ALLOW.
 func lastAllowed(
 	ctx context.Context, s consentv1.PermissionServiceClient, subject string,
 ) (last time.Time, err error) {
@@ -184,9 +185,8 @@ func isAllowed(
 	}
 	answer := reply.GetResults()[0].GetAnswer()
 	if answer == nil {
-		return false, fmt.Errorf(
-			"%s of %s: %v", permission, subject, reply.GetResults()[0].GetStatus(),
-		)
+		return false, fmt.Errorf("check of %s for %s failed: %v",
+			permission, subject, reply.GetResults()[0].GetStatus())
 	}
 	return answer.GetDecision() == consentv1.Decision_DECISION_ALLOW, nil
 }

@@ -45,7 +45,8 @@ func (importServer) ImportEvents(stream consentv1.RecordService_ImportEventsServ
 	}
 }
 
-// More callers than a connection has streams neither fail nor keep streams.
+// Imports neither fail nor hold on to streams when there are more callers than the connection's
+// stream limit.
 func TestMoreImportersThanStreams(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "s")
 	listener, err := (&net.ListenConfig{}).Listen(t.Context(), "unix", path)
@@ -54,7 +55,7 @@ func TestMoreImportersThanStreams(t *testing.T) {
 	}
 	server := grpc.NewServer(grpc.MaxConcurrentStreams(2))
 	consentv1.RegisterRecordServiceServer(server, importServer{})
-	go server.Serve(listener) // stops with the test
+	go server.Serve(listener) // stopped by the cleanup below
 	t.Cleanup(server.Stop)
 	conn, err := grpc.NewClient(
 		"unix://"+path, grpc.WithTransportCredentials(insecure.NewCredentials()),
@@ -71,7 +72,7 @@ func TestMoreImportersThanStreams(t *testing.T) {
 			for i := range uint64(2) {
 				ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
 				if got := request(ctx, i); got.err != nil || got.units != 1000 || got.wrong != 0 {
-					t.Errorf("request %d: %+v", i, got)
+					t.Errorf("import request %d = %+v, want 1000 rows and no errors", i, got)
 				}
 				cancel()
 			}

@@ -58,7 +58,7 @@ func BenchmarkHit(b *testing.B) {
 					b.Fatal(err)
 				}
 				if _, fresh = v.Age(time.Now()); !fresh {
-					b.Fatal("stale")
+					b.Fatal("view is stale, want fresh")
 				}
 			}
 		})
@@ -74,14 +74,14 @@ func BenchmarkHit(b *testing.B) {
 	}
 }
 
-// BenchmarkParallelHit measures how much CPUs with hits disturb each other.
+// BenchmarkParallelHit measures contention between CPUs on cache hits.
 func BenchmarkParallelHit(b *testing.B) {
 	c, tenant, names := filledCache(b, 1000)
 	testparallel.Contention(b, func() func(int) {
 		return func(n int) {
 			r, err := c.Record(context.Background(), tenant, names[n%len(names)])
 			if err != nil || len(r) == 0 {
-				b.Error("no record:", err)
+				b.Errorf("Record() = %v, %v, want a non-empty record", r, err)
 			}
 		}
 	})

@@ -17,13 +17,13 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// testBound is so long that no proof expires while the machine is busy.
+// testBound is a staleness bound long enough that no freshness proof expires on a busy machine.
 const testBound = time.Hour
 
 // at returns a revision of epoch 7, which most tests use.
 func at(index uint64) consent.Revision { return consent.Revision{Epoch: 7, Index: index} }
 
-// shop returns a tenant of an epoch.
+// shop returns the test tenant for the given epoch.
 func shop(epoch uint64) *consent.Tenant {
 	return &consent.Tenant{Name: "shop", Number: 1, Epoch: epoch}
 }
@@ -36,7 +36,7 @@ func tenants(of ...*consent.Tenant) map[string]*consent.Tenant {
 	return all
 }
 
-// open returns a cache with few buckets, which is closed with the test.
+// open returns a cache with a small number of buckets. The cache is closed when the test ends.
 func open(t *testing.T, o Options) *Cache {
 	t.Helper()
 	if o.MaxBytes == 0 {
@@ -50,7 +50,7 @@ func open(t *testing.T, o Options) *Cache {
 	return c
 }
 
-func TestNewRefusesSizes(t *testing.T) {
+func TestNewRejectsInvalidSizes(t *testing.T) {
 	for _, bytes := range []int64{-1, MinBytes - 1, MostBytes + 1, math.MaxInt64} {
 		if _, err := New(Options{
 			MaxBytes: bytes,
@@ -58,7 +58,7 @@ func TestNewRefusesSizes(t *testing.T) {
 				return FillResult{}, nil
 			},
 		}); err == nil {
-			t.Errorf("a cache of %d bytes was made", bytes)
+			t.Errorf("New(MaxBytes: %d) succeeded, want an error", bytes)
 		}
 	}
 }
@@ -69,39 +69,40 @@ func TestRecordIsFilledOnce(t *testing.T) {
 	c := open(t, Options{Fill: func(_ context.Context, w FillRequest) (FillResult, error) {
 		fills++
 		if w != (FillRequest{"shop", "anna", at(10)}) {
-			t.Errorf("asked for %+v", w)
+			t.Errorf("Fill request = %+v, want shop/anna at index 10", w)
 		}
 		return FillResult{Revision: at(10), Bucket: 3, Record: words}, nil
 	}})
 	tenant := shop(7)
 	c.Reset(at(10), tenants(tenant))
 	if _, err := c.Record(t.Context(), tenant, "anna"); !errors.Is(err, consent.ErrNotReady) {
-		t.Errorf("before the first proof: %v, want ErrNotReady", err)
+		t.Errorf("Record() before the first freshness proof = %v, want ErrNotReady", err)
 	}
 	c.Prove(time.Now(), testBound)
 	for range 3 {
 		got, err := c.Record(t.Context(), tenant, "anna")
 		if err != nil || !slices.Equal(got, words) {
-			t.Fatalf("record %v, %v", got, err)
+			t.Fatalf("Record() = %v, %v, want %v", got, err, words)
 		}
 		c.store.Wait()
 	}
 	if _, got, here := c.Peek(tenant, "anna"); !here || !slices.Equal(got, words) {
-		t.Errorf("held %v, %t", got, here)
+		t.Errorf("Peek() = %v, %t, want %v, true", got, here, words)
 	}
 	c.Advance(11, []uint32{3}, nil)
 	if _, got, here := c.Peek(tenant, "anna"); here {
-		t.Errorf("held %v after its bucket changed", got)
+		t.Errorf("Peek() after invalidating the bucket = %v, want a miss", got)
 	}
 	if fills != 1 {
-		t.Errorf("asked %d times, want once", fills)
+		t.Errorf("got %d Fill calls, want 1", fills)
 	}
 	if s := c.Stats(); s.Hits != 3 || s.Misses != 2 || s.Fills != 1 || s.Entries != 1 {
-		t.Errorf("stats %+v", s)
+		t.Errorf("Stats() = %+v, want 3 hits, 2 misses, 1 fill and 1 entry", s)
 	}
 }
 
-// TestAddKeepsABurst adds more records than ristretto's queue holds, without a processor for it.
+// TestAddKeepsABurst adds more records than fit in ristretto's queue, with no spare CPU to drain
+// the queue.
 func TestAddKeepsABurst(t *testing.T) {
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
 	c := open(t, Options{})
@@ -117,6 +118,6 @@ func TestAddKeepsABurst(t *testing.T) {
 
 	c.store.Wait()
 	if got := c.Stats().Entries; got != records {
-		t.Errorf("%d entries, want %d", got, records)
+		t.Errorf("Stats().Entries = %d, want %d", got, records)
 	}
 }

@@ -11,15 +11,15 @@ import (
 	"github.com/consentd/consentd/internal/test/testlong"
 )
 
-// The live heap of a cache is within a fifth of its limit, both when it has just filled up and
-// after it has replaced as many records as it holds, which makes ristretto's maps grow further.
-// Stats.Bytes is as accurate.
+// A cache's live heap stays within 20% of its limit, both when it first fills up and after a full
+// turnover of records, which grows ristretto's maps further. Stats.Bytes is accurate to the same
+// tolerance.
 func TestMemoryStaysWithinLimit(t *testing.T) {
 	sizes := []struct{ mib, words int }{
 		{16, 0}, {16, 10}, {16, 300}, {27, 10}, {40, 0}, {48, 10}, {100, 6},
 	}
 	if syncPointsEnabled || !testlong.Full() {
-		sizes = sizes[1:3] // the race detector changes the other sizes
+		sizes = sizes[1:3] // the race detector skews the other sizes
 	}
 	for _, size := range sizes {
 		t.Run(fmt.Sprintf("%d MiB of records of %d words", size.mib, size.words),
@@ -58,17 +58,17 @@ func TestResize(t *testing.T) {
 		t.Errorf("Stats() = %+v, want an empty cache of at most %d bytes", got, small)
 	}
 	if got, want := h.c.store.MaxCost(), small-h.c.Stats().Bytes; got != want {
-		t.Errorf("%d bytes are left for entries, want %d", got, want)
+		t.Errorf("MaxCost() after shrinking = %d, want %d", got, want)
 	}
 
 	h.c.Resize(large)
 	if got, want := h.c.store.MaxCost(), large-h.c.Stats().Bytes; got != want {
-		t.Errorf("%d bytes are left for entries after growing, want %d", got, want)
+		t.Errorf("MaxCost() after growing = %d, want %d", got, want)
 	}
 }
 
-// Entries in ristretto's queue aren't accounted for, so their number is limited, however fast
-// records arrive.
+// Entries in ristretto's queue don't count toward the memory limit, so the queue must stay bounded
+// no matter how fast records arrive.
 func TestQueueIsBounded(t *testing.T) {
 	h := newChurner(t, MinBytes, 10)
 	defer h.c.Close()
@@ -77,14 +77,14 @@ func TestQueueIsBounded(t *testing.T) {
 			h.addNext()
 		}
 		if n := h.c.store.queued.Load(); n > maxQueued {
-			t.Fatalf("%d records are queued, want %d at most", n, maxQueued)
+			t.Fatalf("got %d queued records, want at most %d", n, maxQueued)
 		}
 	}
 }
 
 func liveHeap() int64 {
 	runtime.GC()
-	runtime.GC() // the second run frees the contents of pools
+	runtime.GC() // the second GC empties sync.Pools
 	var m runtime.MemStats
 	runtime.ReadMemStats(&m)
 	return int64(m.HeapAlloc)
@@ -93,14 +93,14 @@ func liveHeap() int64 {
 func isNear(t *testing.T, what string, got, want int64) {
 	t.Helper()
 	ratio := float64(got) / float64(want)
-	t.Logf("%s: %.3f of %d bytes", what, ratio, want)
+	t.Logf("%s: memory use is %.3f times the expected %d bytes", what, ratio, want)
 	if math.Abs(ratio-1) > 0.2 {
-		t.Errorf("%s: %d bytes, want %d within a fifth", what, got, want)
+		t.Errorf("%s: got %d bytes, want %d ± 20%%", what, got, want)
 	}
 }
 
-// churner adds records of new subjects all the time, twice each, so that the doorkeeper admits
-// them.
+// churner keeps adding records for new subjects. It adds each record twice, so that the doorkeeper
+// admits it.
 type churner struct {
 	c        *Cache
 	record   consent.Record
@@ -117,7 +117,7 @@ func newChurner(t *testing.T, bytes int64, words int) *churner {
 	return &churner{c: c, record: make(consent.Record, words)}
 }
 
-// add adds records of n new subjects, and waits for ristretto's queue.
+// add adds records for n new subjects, and waits for ristretto's queue to drain.
 func (c *churner) add(n int) {
 	for range n {
 		c.addNext()

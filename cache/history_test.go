@@ -14,12 +14,12 @@ import (
 	"github.com/consentd/consentd/internal/test/testhistory"
 )
 
-// historyReplica answers requests for records from a random history.
+// historyReplica is a fake replica that serves records from a random history.
 type historyReplica struct {
 	mu      sync.Mutex
 	history *testhistory.History
-	random  *rand.Rand    // chooses the state of a fill
-	lookups chan struct{} // one for each lookup of a reader
+	random  *rand.Rand    // picks the state that a fill reads
+	lookups chan struct{} // receives one value per lookup
 }
 
 const (
@@ -27,8 +27,8 @@ const (
 	historyBuckets  = 16
 	// The cache holds about half of the subjects.
 	historyBytes = 2 << 20
-	historyWords = 600 // of a record
-	// lookupsPerChange is the number of lookups between two publications.
+	historyWords = 600 // words per record
+	// lookupsPerChange is the number of lookups between published updates.
 	lookupsPerChange = 40
 )
 
@@ -41,7 +41,7 @@ func (r *historyReplica) fill(_ context.Context, w FillRequest) (FillResult, err
 	if newest.At.Epoch != w.AtLeast.Epoch {
 		return FillResult{Revision: newest.At}, nil
 	}
-	// The replica may be anywhere from the wanted revision to the newest.
+	// The replica may be at any revision between the requested one and the latest.
 	i, _ := r.history.Find(w.AtLeast)
 	state := &r.history.States[i+r.random.IntN(len(r.history.States)-i)]
 	var subject int
@@ -51,7 +51,8 @@ func (r *historyReplica) fill(_ context.Context, w FillRequest) (FillResult, err
 	return FillResult{state.At, uint32(subject % historyBuckets), record}, nil
 }
 
-// Each answer is exact at its revision, with concurrent changes, resets and evictions.
+// Every lookup returns the correct record for its revision, despite concurrent changes, resets and
+// evictions.
 func TestAnswersAreExactInRandomHistories(t *testing.T) {
 	t.Run("as it is", func(t *testing.T) { testHistory(t, false) })
 	t.Run("all through the front", func(t *testing.T) { testHistory(t, true) })
@@ -90,9 +91,9 @@ func testHistory(t *testing.T, eager bool) {
 	close(done)
 	readers.Wait()
 	s := c.Stats()
-	t.Logf("%+v", s)
+	t.Logf("cache stats: %+v", s)
 	if s.Hits == 0 || s.Fills == 0 || s.Evictions == 0 {
-		t.Errorf("%+v: want hits, fills and evictions", s)
+		t.Errorf("Stats() = %+v, want nonzero hits, fills and evictions", s)
 	}
 }
 
@@ -130,13 +131,13 @@ func (r *historyReplica) verifyLookup(t *testing.T, c *Cache, random *rand.Rand)
 	t.Helper()
 	v := c.View()
 	if v.Head == nil {
-		return // between a reset to another epoch and its proof
+		return // the new epoch has no freshness proof yet
 	}
 	subject := int(random.ExpFloat64()*100) % historySubjects
 	v, record, err := c.Get(t.Context(), v.Tenants["shop"], historySubject(subject))
 	if err != nil {
 		if !errors.Is(err, consent.ErrNotReady) {
-			t.Errorf("%d: %v", subject, err)
+			t.Errorf("Get(subject %d) = %v, want nil or ErrNotReady", subject, err)
 		}
 		return
 	}

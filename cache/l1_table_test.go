@@ -9,7 +9,7 @@ import (
 	"github.com/consentd/consentd/consent"
 )
 
-// A subject with many lookups is soon in the L1 table, which answers for it.
+// A frequently read subject is promoted to the L1 table and then served from there.
 func TestHotSubjectsAreInL1(t *testing.T) {
 	c, tenant := proven(t, func(_ context.Context, w FillRequest) (FillResult, error) {
 		return FillResult{Revision: w.AtLeast, Record: consent.Record{9}}, nil
@@ -17,7 +17,7 @@ func TestHotSubjectsAreInL1(t *testing.T) {
 	k := c.hasher.key(tenant.Number, "anna")
 	for lookups := 0; c.l1.get(k).first == nil; lookups++ {
 		if lookups == 100_000 {
-			t.Fatalf("asked for %d times, and not in front", lookups)
+			t.Fatalf("subject was not promoted to L1 after %d lookups", lookups)
 		}
 		if _, err := c.Record(t.Context(), tenant, "anna"); err != nil {
 			t.Fatal(err)
@@ -28,12 +28,12 @@ func TestHotSubjectsAreInL1(t *testing.T) {
 	for range 10 {
 		if _, r, here := c.Peek(tenant, "anna"); here {
 			if len(r) != 1 || r[0] != 9 {
-				t.Errorf("record %v from the front", r)
+				t.Errorf("Peek() from L1 = %v, want [9]", r)
 			}
 			return
 		}
 	}
-	t.Error("all pass by the front")
+	t.Error("all 10 Peek calls missed, want an L1 hit")
 }
 
 // One lookup in 32 bypasses the L1 table, so that ristretto samples the accesses.
@@ -45,7 +45,7 @@ func TestSomeLookupsBypassL1(t *testing.T) {
 		}
 	}
 	if bypassed < 900 || bypassed > 1100 {
-		t.Errorf("%d of 32,000 pass by", bypassed)
+		t.Errorf("%d of 32,000 lookups bypassed L1, want about 1,000", bypassed)
 	}
 }
 
@@ -56,14 +56,15 @@ func TestNewerEntryReplacesOlder(t *testing.T) {
 	f.put(own, newEntry(own, FillResult{Revision: at(1)}))
 	f.put(neighbour, newEntry(neighbour, FillResult{Revision: at(1)}))
 	if f.get(own).first == nil || f.get(neighbour).first == nil {
-		t.Error("two subjects evict each other from two slots")
+		t.Error("a subject was evicted from a two-slot table, want both subjects cached")
 	}
 	if !f.isFree(own) || !f.isFree(neighbour) || f.isFree(other) {
-		t.Errorf("room for the subject there: %t, for another: %t", f.isFree(own), f.isFree(other))
+		t.Errorf("isFree(own, neighbour, other) = %t, %t, %t, want true, true, false",
+			f.isFree(own), f.isFree(neighbour), f.isFree(other))
 	}
 }
 
-// Close removes the entries of the L1 table too.
+// Close also clears the L1 table.
 func TestCloseClearsL1(t *testing.T) {
 	c, tenant := proven(t, func(_ context.Context, w FillRequest) (FillResult, error) {
 		return FillResult{Revision: w.AtLeast}, nil
@@ -72,22 +73,22 @@ func TestCloseClearsL1(t *testing.T) {
 	c.l1.put(k, newEntry(k, FillResult{Revision: at(10)}))
 	c.Close()
 	if c.l1.get(k).first != nil {
-		t.Error("a record is held after Close")
+		t.Error("L1 table still contains a record after Close")
 	}
 }
 
-// Several goroutines put subjects with the same slot at once. None of them gets another subject's
-// entry.
+// Several goroutines concurrently put subjects that map to the same slot. No goroutine may read
+// another subject's entry.
 func TestSharedSlotKeepsSubjectsApart(t *testing.T) {
 	f := newL1Table(2 * bytesPerL1Slot)
 	if len(f.slots) != 2 {
-		t.Fatalf("%d slots, want two for all", len(f.slots))
+		t.Fatalf("got %d slots, want 2", len(f.slots))
 	}
 	var all sync.WaitGroup
 	var gets [4]int
 	for own := range gets {
 		all.Go(func() {
-			// The same tag, so that only the hash differs.
+			// Use the same tag for all keys, so that only the hash differs.
 			k := key{first: uint64(own+1) << 8, second: 5}
 			e := newEntry(k, FillResult{Revision: at(uint64(own + 1))})
 			// A goroutine that is preempted within put blocks the slot for all others.
@@ -96,7 +97,8 @@ func TestSharedSlotKeepsSubjectsApart(t *testing.T) {
 				if got := f.get(k); got.first != nil {
 					gets[own]++
 					if got.position() != uint64(own+1) {
-						t.Errorf("subject %d got the entry of %d", own+1, got.position())
+						t.Errorf("get(subject %d) returned the entry for subject %d",
+							own+1, got.position())
 						return
 					}
 				}
@@ -121,7 +123,8 @@ func TestLargeEntriesAreNotPromoted(t *testing.T) {
 			}
 		}
 		if got := promoted > 0; got != want {
-			t.Errorf("%d words: taken %d of 6400 times", words, promoted)
+			t.Errorf("%d-word entry was promoted in %d of 6400 lookups, want any promotion: %t",
+				words, promoted, want)
 		}
 	}
 }

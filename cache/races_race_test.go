@@ -18,21 +18,20 @@ import (
 	"github.com/consentd/consentd/internal/test/testhistory"
 )
 
-// world is the replicated state at each index, and the progress of the replicas. It has one
-// subject.
+// world models the replicated state of a single subject at each index, and the replicas' progress.
 type world struct {
 	*testhistory.History
-	committed atomic.Uint64 // the newest index of the replica that answers fills
+	committed atomic.Uint64 // latest index on the replica that serves fills
 	restored  atomic.Bool   // a backup was restored, so the replicas are in the next epoch
 }
 
 const (
-	ownBucket, otherBucket = 3, 4 // buckets: of the subject, and of another one
-	orderSpacing           = 12   // distance between the first indexes of two schedules
+	ownBucket, otherBucket = 3, 4 // the subject's bucket and an unrelated one
+	orderSpacing           = 12   // index offset between consecutive schedules
 )
 
-// newWorld returns a world that begins at a revision. Changes and policies are distances from
-// there, at which the subject changes or the tenant gets another policy.
+// newWorld returns a world that begins at revision start. The changes and policies arguments are
+// the offsets from start at which the subject or the tenant's policy changes.
 func newWorld(start consent.Revision, changes, policies []uint64) *world {
 	w := &world{History: testhistory.New(start, 1)}
 	w.committed.Store(start.Index)
@@ -48,15 +47,15 @@ func newWorld(start consent.Revision, changes, policies []uint64) *world {
 	return w
 }
 
-// subject returns an id that no other world has.
+// subject returns a subject id that is unique to this world.
 func (w *world) subject() string { return fmt.Sprint("subject-", w.start().Epoch) }
 
 func (w *world) start() consent.Revision { return w.States[0].At }
 
 func (w *world) at(index uint64) *testhistory.State { return &w.States[index-w.start().Index] }
 
-// fill answers like a replica that may be behind or ahead of the publisher. The schedule draws its
-// position.
+// fill simulates a replica that may be behind or ahead of the publisher. The schedule picks the
+// replica's position at random.
 func (w *world) fill(s *schedule, want FillRequest) (FillResult, error) {
 	s.pause("asked")
 	from, to := want.AtLeast.Index, w.committed.Load()
@@ -76,7 +75,7 @@ func (w *world) fill(s *schedule, want FillRequest) (FillResult, error) {
 	return f, nil
 }
 
-// testedCache is the interface of both caches under test. An answer includes its position.
+// testedCache is implemented by both caches under test. A lookup result includes its revision.
 type testedCache interface {
 	begin(w *world, s *schedule)
 	advance(w *world, position uint64)
@@ -87,8 +86,8 @@ type testedCache interface {
 
 type publishFunc = func(n testedCache, w *world, s *schedule)
 
-// races are the events that run concurrently with readers. Each begins at the first position of the
-// world, with the subject's record unknown or cached.
+// races lists the scenarios that run concurrently with readers. Each starts at the world's first
+// revision, with the subject's record either cached or uncached.
 var races = []struct {
 	name     string
 	changes  []uint64
@@ -155,29 +154,29 @@ func step(n testedCache, w *world, s *schedule, positions ...uint64) {
 	}
 }
 
-// In any order of the steps of reader, publisher and replica, an answer is exact at its position.
-// 100 orders of each race find each deliberate bug of the cache: see
+// For any interleaving of reader, publisher and replica, a lookup returns the correct record for
+// its revision. 100 interleavings per race are enough to catch every injected cache bug; see
 // cluster/chaos_bugs_table_test.go.
 func TestAnswersAreExactInAnyOrder(t *testing.T) {
 	for _, eager := range []bool{false, true} {
 		if result := runRaces(t, 100,
 			func(t *testing.T) testedCache { return newExactCache(t, eager) }); result.wrong > 0 {
-			t.Errorf("all through the front: %t: %d of %d orders give a wrong answer; the "+
-				"first: %s", eager, result.wrong, result.orders, result.first)
+			t.Errorf("eager L1 = %t: got wrong results in %d of %d interleavings, want 0; first "+
+				"failure: %s", eager, result.wrong, result.orders, result.first)
 		}
 	}
 }
 
-// The obvious cache, which sets each record that was read and deletes or sets each record that
-// changed, loses these races. Otherwise the test above would prove nothing.
-func TestObviousCacheLosesRaces(t *testing.T) {
+// A naive cache, which stores every record it reads and deletes or overwrites changed records, must
+// fail under these races. Otherwise the test above would prove nothing.
+func TestNaiveCacheFailsUnderRaces(t *testing.T) {
 	for _, set := range []bool{false, true} {
 		result := runRaces(t, 20, func(t *testing.T) testedCache { return newNaiveCache(t, set) })
-		t.Logf("setting what changed: %t: %d of %d orders give a wrong answer; the first: %s", set,
-			result.wrong, result.orders, result.first)
+		t.Logf("overwrite on change = %t: wrong results in %d of %d interleavings; first "+
+			"failure: %s", set, result.wrong, result.orders, result.first)
 		if result.wrong == 0 {
-			t.Errorf("setting what changed: %t: all of %d orders give right answers", set,
-				result.orders)
+			t.Errorf("naive cache (overwrite on change = %t) passed all %d interleavings, want a "+
+				"wrong result", set, result.orders)
 		}
 	}
 }
@@ -187,7 +186,7 @@ type trial struct {
 	first         string
 }
 
-// runRaces tries a number of step orders for each race. They are drawn with fixed seeds.
+// runRaces runs each race under the given number of interleavings, generated from fixed seeds.
 func runRaces(t *testing.T, orders int, make func(*testing.T) testedCache) (all trial) {
 	for _, race := range races {
 		synctest.Test(t, func(t *testing.T) {
@@ -209,7 +208,8 @@ func runRaces(t *testing.T, orders int, make func(*testing.T) testedCache) (all 
 					}
 				}
 			}
-			t.Logf("%s: %d orders, %d wrong", race.name, result.orders, result.wrong)
+			t.Logf("%s: ran %d interleavings, %d with wrong results",
+				race.name, result.orders, result.wrong)
 			all.orders += result.orders
 			all.wrong += result.wrong
 			if all.first == "" {
@@ -220,7 +220,8 @@ func runRaces(t *testing.T, orders int, make func(*testing.T) testedCache) (all 
 	return all
 }
 
-// runOrder runs one order and returns a description of a wrong answer, or "".
+// runOrder runs one interleaving. It returns a description of an incorrect result, or "" if all
+// results were correct.
 func runOrder(
 	t *testing.T, n testedCache, w *world, s *schedule, held bool, readers int, publish func(),
 ) (wrong string) {
@@ -242,12 +243,12 @@ func runOrder(
 		scripts["reader 2"] = check
 	}
 	if s.run(t, scripts) && wrong == "" {
-		check() // the final contents must not be wrong either
+		check() // the final cache contents must be correct too
 	}
 	return wrong
 }
 
-// exactCache is the cache of this package.
+// exactCache adapts this package's Cache to testedCache.
 type exactCache struct {
 	c *Cache
 	s *schedule
@@ -310,7 +311,7 @@ func (n *exactCache) look(w *world) (consent.View, consent.Record, error) {
 	return n.c.Get(context.Background(), v.Tenants["shop"], w.subject())
 }
 
-// naiveCache sets each record that was read, and deletes or sets each record that changed.
+// naiveCache stores every record it reads, and deletes or overwrites records that change.
 type naiveCache struct {
 	c    *ristretto.Cache[string, consent.Record]
 	set  bool
@@ -385,8 +386,8 @@ func (n *naiveCache) look(w *world) (consent.View, consent.Record, error) {
 		n.c.Wait()
 		n.s.pause("stored")
 	}
-	// An answer from a later state is accepted: only an answer older than the published state
-	// counts as wrong.
+	// Accept a record from a later state. Only a record older than the published state is
+	// incorrect.
 	for i := v.Revision.Index; i <= w.committed.Load(); i++ {
 		if slices.Equal(r, w.at(i).Record(0)) {
 			return *viewOf(w.at(i)), r, nil

@@ -38,7 +38,7 @@ func TestConcurrentFillsAreShared(t *testing.T) {
 			all.Go(func() {
 				if r, err := c.Record(t.Context(), tenant, "anna"); err != nil ||
 					!slices.Equal(r, consent.Record{9}) {
-					t.Errorf("record %v, %v", r, err)
+					t.Errorf("Record() = %v, %v, want [9]", r, err)
 				}
 			})
 		}
@@ -46,7 +46,7 @@ func TestConcurrentFillsAreShared(t *testing.T) {
 		close(release)
 		all.Wait()
 		if n := c.Stats().Fills; n != 1 {
-			t.Errorf("%d fills for 20 who asked at once, want 1", n)
+			t.Errorf("got %d fills for 20 concurrent lookups, want 1", n)
 		}
 		c.Close()
 	})
@@ -67,13 +67,13 @@ func TestCancelledFillIsRetried(t *testing.T) {
 		var all sync.WaitGroup
 		all.Go(func() {
 			if _, err := c.Record(short, tenant, "anna"); !errors.Is(err, context.Canceled) {
-				t.Errorf("the one who gave up got %v", err)
+				t.Errorf("Record() with a canceled context = %v, want context.Canceled", err)
 			}
 		})
 		synctest.Wait()
 		all.Go(func() {
 			if r, err := c.Record(t.Context(), tenant, "anna"); r != nil || err != nil {
-				t.Errorf("the other one got %v, %v", r, err)
+				t.Errorf("Record() for the second caller = %v, %v, want nil, nil", r, err)
 			}
 		})
 		synctest.Wait()
@@ -124,17 +124,18 @@ func TestErrors(t *testing.T) {
 			fill = tt.fill
 			c.Prove(time.Now(), testBound)
 			if _, err := c.Record(t.Context(), tenant, tt.name); !errors.Is(err, tt.want) {
-				t.Errorf("%s: %v, want %v", tt.name, err, tt.want)
+				t.Errorf("%s: Record() = %v, want %v", tt.name, err, tt.want)
 			}
 		}
 		c.Close()
 		if _, err := c.Record(t.Context(), tenant, "anna"); !errors.Is(err, consent.ErrNotReady) {
-			t.Errorf("closed: %v, want ErrNotReady", err)
+			t.Errorf("Record() after Close = %v, want ErrNotReady", err)
 		}
 	})
 }
 
-// TestFillLimits: a record or bucket beyond the limits is refused after one fill.
+// TestFillLimits checks that an oversized record or an out-of-range bucket is rejected after a
+// single fill.
 func TestFillLimits(t *testing.T) {
 	tests := []struct {
 		name    string
@@ -159,13 +160,15 @@ func TestFillLimits(t *testing.T) {
 			r, err := c.Record(t.Context(), tenant, "anna")
 			if (err != nil) != tt.refused || errors.Is(err, consent.ErrStale) ||
 				err == nil && !slices.Equal(r, tt.result.Record) || c.Stats().Fills != 1 {
-				t.Errorf("%s: %d words, %v after %d fills", tt.name, len(r), err, c.Stats().Fills)
+				t.Errorf("%s: Record() = %d words, %v after %d fills, want 1 fill and "+
+					"rejected = %t", tt.name, len(r), err, c.Stats().Fills, tt.refused)
 			}
 		})
 	}
 }
 
-// TestNewerRecordReplacesOlder in ristretto, and an older one doesn't replace a newer one.
+// TestNewerRecordReplacesOlder checks that a newer record replaces an older one in ristretto, but
+// not vice versa.
 func TestNewerRecordReplacesOlder(t *testing.T) {
 	c, tenant := proven(t, func(_ context.Context, w FillRequest) (FillResult, error) {
 		return FillResult{w.AtLeast, 3, consent.Record{w.AtLeast.Index}}, nil
@@ -179,12 +182,13 @@ func TestNewerRecordReplacesOlder(t *testing.T) {
 		c.put(k, newEntry(k, FillResult{Revision: at(10), Bucket: 3}))
 		c.store.Wait()
 		if _, r, here := c.Peek(tenant, "anna"); !here || !slices.Equal(r, consent.Record{index}) {
-			t.Errorf("at %d: record %v, here: %t", index, r, here)
+			t.Errorf("Peek() at index %d = %v, %t, want [%d], true", index, r, here, index)
 		}
 	}
 }
 
-// TestStaleCacheRequestsNothing: once the bound has passed, Get returns ErrStale without a fill.
+// TestStaleCacheRequestsNothing checks that Get returns ErrStale without calling Fill once the
+// staleness bound is exceeded.
 func TestStaleCacheRequestsNothing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, tenant := proven(t, func(_ context.Context, w FillRequest) (FillResult, error) {
@@ -193,13 +197,15 @@ func TestStaleCacheRequestsNothing(t *testing.T) {
 		time.Sleep(testBound + time.Millisecond)
 		_, err := c.Record(t.Context(), tenant, "anna")
 		if fills := c.Stats().Fills; !errors.Is(err, consent.ErrStale) || fills > 0 {
-			t.Errorf("after the bound: %v and %d fills, want ErrStale and none", err, fills)
+			t.Errorf("Record() past the staleness bound = %v with %d fills, want ErrStale with "+
+				"0 fills", err, fills)
 		}
 		c.Close()
 	})
 }
 
-// TestFilledRecordOutlivesContext: a record that arrives as the caller's context ends is returned.
+// TestFilledRecordOutlivesContext checks that a record is still returned if it arrives just as the
+// caller's context is canceled.
 func TestFilledRecordOutlivesContext(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	c, tenant := proven(t, func(_ context.Context, w FillRequest) (FillResult, error) {
@@ -207,11 +213,11 @@ func TestFilledRecordOutlivesContext(t *testing.T) {
 		return FillResult{Revision: w.AtLeast, Record: consent.Record{9}}, nil
 	})
 	if r, err := c.Record(ctx, tenant, "anna"); err != nil || !slices.Equal(r, consent.Record{9}) {
-		t.Errorf("record %v, %v", r, err)
+		t.Errorf("Record() = %v, %v, want [9]", r, err)
 	}
 }
 
-// The cache also holds that a subject is unknown.
+// The cache also stores negative results for unknown subjects.
 func TestUnknownSubjectsAreCached(t *testing.T) {
 	c, tenant := proven(t,
 		func(context.Context, FillRequest) (FillResult, error) {
@@ -222,36 +228,37 @@ func TestUnknownSubjectsAreCached(t *testing.T) {
 	}
 	c.store.Wait()
 	if _, r, here := c.Peek(tenant, "nobody"); r != nil || !here {
-		t.Errorf("held %v, %t, want nothing, held", r, here)
+		t.Errorf("Peek(unknown subject) = %v, %t, want nil, true", r, here)
 	}
 }
 
-// An entry doesn't match another subject with the same first word of its key, or the same id in
-// another tenant or epoch.
+// An entry doesn't match a different subject whose key has the same first word. Nor does it match
+// the same id in a different tenant or epoch.
 func TestEntryMatchesOnlyItsSubject(t *testing.T) {
 	k := newHasher().key(1, "anna")
 	e := newEntry(k, FillResult{Revision: at(10), Bucket: 3, Record: consent.Record{1}})
 	if !e.matches(k, 7) {
-		t.Error("an entry isn't its own subject's")
+		t.Error("matches(own key) = false, want true")
 	}
-	for bit := range 64 - tagShift { // each bit of the tag adds to the hash
+	for bit := range 64 - tagShift { // every tag bit must distinguish keys
 		other := key{k.first, k.second ^ 1<<bit}
 		if e.matches(other, 7) || other.hash() != k.hash() {
-			t.Errorf("bit %d: an entry answers for a subject with the same first word", bit)
+			t.Errorf("key with tag bit %d flipped matches the entry or changes the hash, want "+
+				"neither", bit)
 		}
 	}
 	if e.matches(k, 8) {
-		t.Error("an entry answers in another epoch")
+		t.Error("matches(different epoch) = true, want false")
 	}
 	h := newHasher()
 	if h.key(1, "anna").hash() == h.key(2, "anna").hash() {
-		t.Error("an id of two tenants has one key")
+		t.Error("the same id hashes to the same key in two tenants, want different keys")
 	}
 }
 
 func TestHitAllocatesNothing(t *testing.T) {
 	if syncPointsEnabled {
-		t.Skip("the race detector allocates")
+		t.Skip("skipping allocation test under the race detector")
 	}
 	c, tenant := proven(t, func(context.Context, FillRequest) (FillResult, error) {
 		return FillResult{Revision: at(10), Record: typicalRecord}, nil
@@ -269,13 +276,13 @@ func TestHitAllocatesNothing(t *testing.T) {
 	runtime.ReadMemStats(&after)
 	allocations, bytes := after.Mallocs-before.Mallocs, after.TotalAlloc-before.TotalAlloc
 	if allocations >= hits || bytes > 16*hits {
-		t.Errorf("%d hits allocate %d times, %d bytes; ristretto's own are about 8 bytes each",
-			hits, allocations, bytes)
+		t.Errorf("%d hits made %d allocations of %d bytes in total, want under 1 allocation and "+
+			"at most 16 bytes per hit (ristretto uses about 8)", hits, allocations, bytes)
 	}
 }
 
 // TestPrefetchChangesNothing calls Prefetch on an empty cache, with too many subjects, and after
-// Close. Later lookups return the same as without it, and the counters don't change.
+// Close. Prefetch must not affect later lookups or the counters.
 func TestPrefetchChangesNothing(t *testing.T) {
 	subjects := make([]string, MaxPrefetch+1)
 	for i := range subjects {
@@ -300,13 +307,13 @@ func TestPrefetchChangesNothing(t *testing.T) {
 	before := c.Stats()
 	c.Prefetch(tenant, subjects)
 	if after := c.Stats(); after != before {
-		t.Errorf("%+v became %+v", before, after)
+		t.Errorf("Stats() after Prefetch = %+v, want %+v", after, before)
 	}
 	if _, _, here := c.Peek(tenant, subjects[0]); here {
-		t.Error("who was never asked for is here")
+		t.Error("Peek(uncached subject) after Prefetch was a hit, want a miss")
 	}
 	if _, r, here := c.Peek(tenant, subjects[1]); !here || !slices.Equal(r, consent.Record{9}) {
-		t.Errorf("record %v, here: %t", r, here)
+		t.Errorf("Peek(cached subject) = %v, %t, want [9], true", r, here)
 	}
 	c.Close()
 	c.Prefetch(tenant, subjects)

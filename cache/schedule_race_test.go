@@ -12,12 +12,12 @@ import (
 	"testing/synctest"
 )
 
-// schedule runs actors one step at a time, in an order drawn from a seed, inside a synctest bubble.
-// A step ends at the next pause, or when the actor blocks on another one.
+// schedule runs actors one step at a time, in a seeded random order, inside a synctest bubble. A
+// step ends at the next pause, or when the actor blocks on another actor.
 type schedule struct {
 	draw   *rand.Rand
 	mu     sync.Mutex
-	actors map[uint64]*actor // by goroutine
+	actors map[uint64]*actor // keyed by goroutine ID
 }
 
 func newSchedule(seed int) *schedule {
@@ -72,7 +72,7 @@ func (s *schedule) run(t *testing.T, scripts map[string]func()) bool {
 		s.mu.Unlock()
 		if len(ready) == 0 {
 			if done < len(all) {
-				t.Error("some wait for ever")
+				t.Errorf("deadlock: only %d of %d actors finished", done, len(all))
 			}
 			return done == len(all)
 		}
@@ -102,7 +102,7 @@ func (s *schedule) start(script func()) *actor {
 	return a
 }
 
-// goroutine returns the number of the calling goroutine.
+// goroutine returns the ID of the calling goroutine.
 func goroutine() uint64 {
 	var text [64]byte
 	field := bytes.Fields(text[:runtime.Stack(text[:], false)])[1]

@@ -11,8 +11,8 @@ import (
 	"github.com/consentd/consentd/consent"
 )
 
-// TestSyncClock checks that decisions use the cluster's time from the next proof on, even if the
-// local clock is off by two hours.
+// TestSyncClock checks that decisions use the cluster's time after the next freshness proof, even
+// if the local clock is off by two hours.
 func TestSyncClock(t *testing.T) {
 	now := time.Now()
 	c := open(t, Options{
@@ -23,20 +23,21 @@ func TestSyncClock(t *testing.T) {
 	right := consent.TimeOf(now) + 7_200_000
 	c.SyncClock(now.Add(-time.Second), consent.Interval{Earliest: right, Latest: right + 5})
 	if got := c.View().Interval(now); got != consent.Instant(consent.TimeOf(now)) {
-		t.Errorf("before a proof it is %+v", got)
+		t.Errorf("Interval() before a freshness proof = %+v, want the local time", got)
 	}
 	c.Prove(now, time.Minute)
 	c.Advance(2, nil, nil)
 	want := consent.Interval{Earliest: right, Latest: right + 1005}
 	if got := c.View().Interval(now); got != want {
-		t.Errorf("it is %+v, want %+v", got, want)
+		t.Errorf("Interval() = %+v, want %+v", got, want)
 	}
 	if got, want := c.View().Interval(now.Add(time.Second)).Earliest, right+1000; got != want {
-		t.Errorf("a second later it is %s, want %s", got, want)
+		t.Errorf("Interval(now+1s).Earliest = %s, want %s", got, want)
 	}
 }
 
-// TestProofAfterReset: a proof stays valid after a gap in the stream, but not at an older position.
+// TestProofAfterReset checks that a freshness proof survives a gap in the stream, but not a reset
+// to an older position.
 func TestProofAfterReset(t *testing.T) {
 	c, tenant := proven(t, nil)
 	for _, tt := range []struct {
@@ -45,7 +46,7 @@ func TestProofAfterReset(t *testing.T) {
 	}{{10, true}, {12, true}, {11, false}} {
 		c.Reset(at(tt.index), tenants(tenant))
 		if proven := c.View().Head != nil; proven != tt.proven {
-			t.Errorf("after a reset to %d: proven %t, want %t", tt.index, proven, tt.proven)
+			t.Errorf("after Reset(%d): proven = %t, want %t", tt.index, proven, tt.proven)
 		}
 	}
 }
@@ -63,19 +64,19 @@ func TestEpochsAreSeparate(t *testing.T) {
 	tenant = shop(8)
 	c.Reset(consent.Revision{Epoch: 8, Index: 10}, tenants(tenant))
 	if v := c.View(); v.Head != nil {
-		t.Errorf("a view of %v before a proof of it", v.Revision)
+		t.Errorf("View() before a freshness proof has revision %v, want an empty view", v.Revision)
 	}
 	if _, err := c.Record(t.Context(), tenant, "anna"); !errors.Is(err, consent.ErrNotReady) {
-		t.Errorf("before a proof: %v, want ErrNotReady", err)
+		t.Errorf("Record() before a freshness proof = %v, want ErrNotReady", err)
 	}
 	c.Prove(time.Now(), testBound)
 	if got, err := c.Record(t.Context(), tenant, "anna"); err != nil ||
 		!slices.Equal(got, consent.Record{8}) {
-		t.Errorf("record %v, %v, want that of the epoch", got, err)
+		t.Errorf("Record() in epoch 8 = %v, %v, want [8]", got, err)
 	}
 	c.store.Wait()
 	if _, got, here := c.Peek(shop(7), "anna"); here {
-		t.Errorf("record %v for a tenant of the epoch before", got)
+		t.Errorf("Peek(tenant from the previous epoch) = %v, want a miss", got)
 	}
 }
 
@@ -93,24 +94,25 @@ func TestWait(t *testing.T) {
 			synctest.Wait()
 			select {
 			case err := <-waited:
-				t.Fatalf("at %v: Wait returned %v", c.Reached(), err)
+				t.Fatalf("at revision %v: Wait() = %v, want it to block until index 11",
+					c.Reached(), err)
 			default:
 			}
 		}
 		c.Advance(11, nil, nil)
 		if err := <-waited; err != nil {
-			t.Errorf("at the revision: %v", err)
+			t.Errorf("Wait() after reaching the revision = %v, want nil", err)
 		}
 		if err := c.Wait(
 			t.Context(), consent.Revision{Epoch: 8},
 		); !errors.Is(err, consent.ErrEpoch) {
-			t.Errorf("another epoch: %v, want ErrEpoch", err)
+			t.Errorf("Wait(different epoch) = %v, want ErrEpoch", err)
 		}
 		go func() { waited <- c.Wait(t.Context(), at(12)) }()
 		synctest.Wait()
 		c.Close()
 		if err := <-waited; !errors.Is(err, consent.ErrNotReady) {
-			t.Errorf("closed: %v, want ErrNotReady", err)
+			t.Errorf("Wait() after Close = %v, want ErrNotReady", err)
 		}
 	})
 }

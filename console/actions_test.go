@@ -14,7 +14,7 @@ import (
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
-// actionsPolicy has permissions with a double opt-in, without one, and without consent.
+// actionsPolicy has permissions that require double opt-in, plain consent, or no consent.
 const actionsPolicy = `
 notice: {current: 3, min_material: 1}
 purposes:
@@ -36,14 +36,14 @@ const (
 	annaTel = "+491711234567"
 )
 
-// by returns an event of another id.
+// by returns a copy of e with its subject set to id.
 func by(id string, e *consentv1.Event) *consentv1.Event {
 	e = proto.CloneOf(e)
 	e.Subject = id
 	return e
 }
 
-// event returns an event of a minute ago, about permissions if there are any.
+// event returns an event dated one minute ago, scoped to the given permissions, if any.
 func event(kind consentv1.EventKind, permissions ...string) *consentv1.Event {
 	e := grant(time.Minute, permissions...)
 	e.Kind, e.Evidence = kind, nil
@@ -53,7 +53,8 @@ func event(kind consentv1.EventKind, permissions ...string) *consentv1.Event {
 	return e
 }
 
-// allowed returns the permissions that a server allows an id, without the console.
+// allowed returns the permissions that are allowed for id. It queries the server directly,
+// bypassing the console.
 func allowed(t *testing.T, c *client.Client, id string) string {
 	t.Helper()
 	var list []string
@@ -73,7 +74,7 @@ func allowed(t *testing.T, c *client.Client, id string) string {
 	return strings.Join(list, " ")
 }
 
-// say fills in the form for what a person says, and records what the preview shows.
+// say submits the form for an action on a person, and then confirms the preview.
 func (b *browser) say(id, action string, fields url.Values) (preview, recorded reply) {
 	b.t.Helper()
 	path := b.find(id).path + "/record/" + action
@@ -87,8 +88,9 @@ func (b *browser) say(id, action string, fields url.Values) (preview, recorded r
 	return preview, b.post(path, http.StatusOK, confirmed)
 }
 
-// TestBouncesOfTheOwnAddress proposes the channel that reaches the person's id.
-func TestBouncesOfTheOwnAddress(t *testing.T) {
+// TestBounceFormPreselectsChannel checks that the bounce form preselects the channel that matches the
+// person's ID.
+func TestBounceFormPreselectsChannel(t *testing.T) {
 	t.Parallel()
 	c := newClient(t)
 	putPolicy(t, c, actionsPolicy)
@@ -99,7 +101,7 @@ func TestBouncesOfTheOwnAddress(t *testing.T) {
 	}
 }
 
-// TestMisspeltNewAddress: a person isn't linked with an address that was probably meant otherwise.
+// TestMisspeltNewAddress checks that a person isn't linked to an address with a likely typo.
 func TestMisspeltNewAddress(t *testing.T) {
 	t.Parallel()
 	b := open(t, newClient(t))
@@ -112,7 +114,8 @@ func TestMisspeltNewAddress(t *testing.T) {
 	}
 }
 
-// TestNewAddressOfCustomerNumber: there are no messages to a number of a customer.
+// TestNewAddressOfCustomerNumber checks that the address change form doesn't mention stopping
+// messages to the old ID if that ID is a customer number.
 func TestNewAddressOfCustomerNumber(t *testing.T) {
 	t.Parallel()
 	b := open(t, newClient(t))
@@ -120,11 +123,11 @@ func TestNewAddressOfCustomerNumber(t *testing.T) {
 	b.get(b.find(anna).path+"/record/move", http.StatusOK).mustHave(t, stop)
 	if form := b.get(b.find("K-4471").path+"/record/move", http.StatusOK); strings.Contains(
 		form.text, stop) {
-		t.Errorf("the form says %q", stop)
+		t.Errorf("form for a customer number unexpectedly contains %q", stop)
 	}
 }
 
-// TestAges reads ages as people write them, and shows them as ages.
+// TestAges checks that common ways of writing an age are parsed and displayed as an age.
 func TestAges(t *testing.T) {
 	t.Parallel()
 	b := open(t, newClient(t))
@@ -142,7 +145,7 @@ func TestAges(t *testing.T) {
 	}
 }
 
-func TestWhatPeopleSay(t *testing.T) {
+func TestRecordActions(t *testing.T) {
 	t.Parallel()
 	const everything = "newsletter/phone newsletter/post offers/email offers/post"
 	informed := func(e *consentv1.Event) *consentv1.Event {
@@ -163,12 +166,13 @@ func TestWhatPeopleSay(t *testing.T) {
 	tests := []struct {
 		name   string
 		before []*consentv1.Event
-		id     string // anna if empty
+		id     string // defaults to anna
 		action string
 		fields url.Values
-		// The pages of the preview and of the result say these texts.
+		// preview and recorded are the strings expected on the preview page and the result page.
 		preview, recorded []string
-		// These are allowed afterwards under her id, and under her new address.
+		// anna and newAnna are the permissions allowed afterwards for the old ID and the new
+		// address.
 		anna, newAnna string
 	}{
 		{
@@ -179,7 +183,7 @@ func TestWhatPeopleSay(t *testing.T) {
 		{
 			name: "stop everything", before: []*consentv1.Event{consents}, action: "object",
 			fields:   url.Values{"kind": {"all"}},
-			preview:  []string{"Opted out of everything.", "Opted out."}, // letters never had a consent
+			preview:  []string{"Opted out of everything.", "Opted out."}, // postal mail never had a consent
 			recorded: []string{"The withdrawal is recorded"},
 			newAnna:  "newsletter/post offers/post",
 		},
@@ -245,7 +249,7 @@ func TestWhatPeopleSay(t *testing.T) {
 			name: "again, after an objection", action: "again",
 			before: []*consentv1.Event{event(consentv1.EventKind_EVENT_KIND_OBJECTED)},
 			fields: with(proof, "scope", "offers/email", "newsletter/post"),
-			// The objection to other letters stays.
+			// The objection to offers by post still applies.
 			anna: "newsletter/post offers/email", newAnna: "newsletter/post offers/post",
 		},
 		{
@@ -295,10 +299,10 @@ func TestWhatPeopleSay(t *testing.T) {
 			preview.mustHave(t, tt.preview...)
 			recorded.mustHave(t, tt.recorded...)
 			if got := allowed(t, c, id); got != tt.anna {
-				t.Errorf("allowed for %s: %q, want %q\n%s", id, got, tt.anna, preview.text)
+				t.Errorf("allowed(%s) = %q, want %q; preview:\n%s", id, got, tt.anna, preview.text)
 			}
 			if got := allowed(t, c, newAnna); got != tt.newAnna {
-				t.Errorf("allowed for %s: %q, want %q", newAnna, got, tt.newAnna)
+				t.Errorf("allowed(%s) = %q, want %q", newAnna, got, tt.newAnna)
 			}
 		})
 	}

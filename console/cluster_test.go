@@ -23,7 +23,7 @@ import (
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
-// fakeCluster answers with a status, or with an error if there is none.
+// fakeCluster is a ClusterService that returns a fixed status.
 type fakeCluster struct {
 	consentv1.UnimplementedClusterServiceServer
 	status *consentv1.GetClusterStatusResponse
@@ -35,10 +35,10 @@ func (f *fakeCluster) GetClusterStatus(
 	return f.status, nil
 }
 
-// openFake returns a browser of a console whose servers have a status.
+// openFake returns a browser for a console whose server reports the given cluster status.
 func openFake(t *testing.T, status *consentv1.GetClusterStatusResponse) *browser {
 	t.Helper()
-	dir, err := os.MkdirTemp("", "console") // the path of a socket has to be short
+	dir, err := os.MkdirTemp("", "console") // Unix socket paths must be short
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -61,7 +61,7 @@ func openFake(t *testing.T, status *consentv1.GetClusterStatusResponse) *browser
 	return open(t, c)
 }
 
-// threeReplicas returns the status of a healthy cluster that n1 leads.
+// threeReplicas returns the status of a healthy three-node cluster with n1 as leader.
 func threeReplicas() *consentv1.GetClusterStatusResponse {
 	status := &consentv1.GetClusterStatusResponse{
 		Leader: "n1", LeadsSince: timestamppb.New(time.Now().Add(-48 * time.Hour)),
@@ -140,7 +140,7 @@ func TestClusterPageSaysWhatIsWrong(t *testing.T) {
 			page := b.get("/cluster", http.StatusOK)
 			page.mustHave(t, test.want...)
 			if name == "old servers" && strings.Contains(page.text, "<figure") {
-				t.Error("there are plots without data")
+				t.Error("cluster page contains a plot, want none without load data")
 			}
 		})
 	}
@@ -154,7 +154,8 @@ func TestClusterPageWithoutReplicas(t *testing.T) {
 		"consentd cluster status --wait-healthy")
 }
 
-// TestLoadHistory polls for more than an hour, until the session's token is refused.
+// TestLoadHistory polls the cluster load for more than an hour, and checks that polling stops once
+// the session's token is rejected.
 func TestLoadHistory(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var h loadHistory
@@ -169,34 +170,35 @@ func TestLoadHistory(t *testing.T) {
 			return threeReplicas(), nil
 		}
 		h.poll(ctx, ask)
-		h.poll(ctx, ask) // does nothing
+		h.poll(ctx, ask) // no-op: already polling
 		time.Sleep(2*historyLength + time.Second)
 		if n, want := asked.Load(), int32(2*historyLength/sampleInterval); n != want {
-			t.Errorf("asked %d times in two hours, want %d", n, want)
+			t.Errorf("got %d status requests in two hours, want %d", n, want)
 		}
 		samples := h.record(nil, time.Now())
 		if n := len(samples); n != int(historyLength/sampleInterval) || samples[0].checks != 2100 {
-			t.Errorf("%d samples, first %+v, want an hour with 2100 checks a second", n, samples[0])
+			t.Errorf("got %d samples starting with %+v, want one hour of samples at 2100 checks/s",
+				n, samples[0])
 		}
 		asked.Store(0)
 		refused.Store(true)
 		time.Sleep(historyLength)
 		if n := asked.Load(); n != 1 {
-			t.Errorf("asked %d times after the end of the session, want once", n)
+			t.Errorf("got %d status requests after the session ended, want 1", n)
 		}
 		refused.Store(false)
-		h.poll(ctx, ask) // of the next session
+		h.poll(ctx, ask) // a new session restarts polling
 		time.Sleep(sampleInterval + time.Second)
 		stop()
-		h.poll(ctx, ask) // does nothing
+		h.poll(ctx, ask) // no-op: the context is canceled
 		time.Sleep(historyLength)
 		if n := asked.Load(); n != 2 {
-			t.Errorf("asked %d times, want none after close", n)
+			t.Errorf("got %d status requests, want 2 (none after cancellation)", n)
 		}
 	})
 }
 
-// TestPlot has samples of two minutes, and one after a gap.
+// TestPlot plots two consecutive samples and a third sample after a gap.
 func TestPlot(t *testing.T) {
 	t.Parallel()
 	now := time.Date(2026, 12, 21, 10, 15, 0, 0, time.UTC)
@@ -218,7 +220,7 @@ func TestPlot(t *testing.T) {
 	}
 }
 
-// TestCloseEndsGoroutines: the poll of the load and the checks of lists end with the console.
+// TestCloseEndsGoroutines checks that Close stops background goroutines such as the load poller.
 func TestCloseEndsGoroutines(t *testing.T) {
 	t.Parallel()
 	b := openFake(t, threeReplicas())

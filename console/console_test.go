@@ -16,7 +16,7 @@ import (
 	"github.com/consentd/consentd/server/callers"
 )
 
-// unreachable returns a client of no server, for pages that ask nothing.
+// unreachable returns a client for a nonexistent server.
 func unreachable(t *testing.T) *client.Client {
 	t.Helper()
 	c, err := client.Dial(t.Context(), "unix:///nowhere", client.WithoutWaiting(),
@@ -40,13 +40,13 @@ func TestLinkOpensSession(t *testing.T) {
 	}
 	b.get(link.RequestURI(), http.StatusOK)
 	b.get("/people", http.StatusOK)
-	b.get(link.RequestURI(), http.StatusOK) // goes on in the browser that has opened it
+	b.get(link.RequestURI(), http.StatusOK) // the same browser may reuse the link
 	signedOut := b.post("/sign-out", http.StatusOK, nil)
 	if cookie := signedOut.header.Get("Set-Cookie"); !strings.Contains(cookie, "Max-Age=0") {
-		t.Errorf("the session's cookie stays: %q", cookie)
+		t.Errorf("Set-Cookie after sign-out = %q, want Max-Age=0", cookie)
 	}
 	b.get("/people", http.StatusForbidden)
-	b.get(link.RequestURI(), http.StatusForbidden) // the browser's history has it
+	b.get(link.RequestURI(), http.StatusForbidden) // replayed from the browser history
 	b.post("/people", http.StatusForbidden, nil).mustHave(t, "Nothing was recorded")
 	b.openLink()
 	b.get("/people", http.StatusOK)
@@ -58,7 +58,8 @@ func TestLinkOpensSession(t *testing.T) {
 	lost := b.post("/people", http.StatusForbidden, url.Values{"subject": {anna}})
 	back := strings.Split(lost.text, `href="/people?change=`)
 	if len(back) != 2 {
-		t.Fatalf("no link leads to the form:\n%s", lost.text)
+		t.Fatalf("session expiry page doesn't have exactly one link to the saved form:\n%s",
+			lost.text)
 	}
 	b.openLink()
 	draft, _, _ := strings.Cut(back[1], `"`)
@@ -94,7 +95,7 @@ func TestHeaders(t *testing.T) {
 		"Cache-Control":              "no-store",
 	} {
 		if got := page.header.Get(name); got != want {
-			t.Errorf("%s: %q, want %q", name, got, want)
+			t.Errorf("header %s = %q, want %q", name, got, want)
 		}
 	}
 	style, err := assetPath("style.css")
@@ -105,7 +106,7 @@ func TestHeaders(t *testing.T) {
 	if kept := b.get(style, http.StatusOK).header.Get("Cache-Control"); !strings.Contains(
 		kept, "immutable",
 	) {
-		t.Errorf("the style sheet has Cache-Control %q", kept)
+		t.Errorf("Cache-Control of the stylesheet = %q, want it to contain \"immutable\"", kept)
 	}
 	b.get("/assets/0-style.css", http.StatusNotFound)
 }
@@ -145,7 +146,7 @@ func TestSignIn(t *testing.T) {
 	})
 	asked := b.get("/people", http.StatusOK)
 	if asked.path != "/sign-in" {
-		t.Fatalf("without a session, /people leads to %s", asked.path)
+		t.Fatalf("GET /people without a session redirected to %s, want /sign-in", asked.path)
 	}
 	fields := asked.fields()
 	fields.Set("token", "wrong")
@@ -154,7 +155,7 @@ func TestSignIn(t *testing.T) {
 	}
 	fields.Set("token", "right")
 	if page := b.post("/sign-in", http.StatusOK, fields); page.path != "/people" {
-		t.Errorf("signing in leads to %s, want /people", page.path)
+		t.Errorf("POST /sign-in redirected to %s, want /people", page.path)
 	}
 	fields.Set("token", "wrong")
 	for range maxTries {
@@ -169,15 +170,15 @@ func TestSessionsEnd(t *testing.T) {
 		idle := s.begin(nil, false, nil)
 		time.Sleep(idleTimeout - time.Second)
 		if s.find(idle, true) == nil {
-			t.Error("the session ended early")
+			t.Error("find() before the idle timeout = nil, want a session")
 		}
 		time.Sleep(idleTimeout - time.Second)
 		if s.find(idle, true) == nil {
-			t.Error("a request didn't prolong the session")
+			t.Error("find() = nil, want the previous request to have reset the idle timeout")
 		}
 		time.Sleep(idleTimeout + time.Second)
 		if s.find(idle, true) != nil {
-			t.Error("the session outlives its idle time")
+			t.Error("find() after the idle timeout returned a session, want nil")
 		}
 		watched := s.begin(nil, false, nil)
 		for range 2 {
@@ -185,7 +186,7 @@ func TestSessionsEnd(t *testing.T) {
 			s.find(watched, false)
 		}
 		if s.find(watched, false) != nil {
-			t.Error("a page that renews itself keeps the session open")
+			t.Error("find() after only automatic refreshes returned a session, want nil")
 		}
 		busy := s.begin(nil, false, nil)
 		for range int(sessionLength / time.Minute) {
@@ -194,7 +195,7 @@ func TestSessionsEnd(t *testing.T) {
 		}
 		time.Sleep(time.Second)
 		if s.find(busy, true) != nil {
-			t.Error("the session outlives its greatest length")
+			t.Error("find() after the maximum session lifetime returned a session, want nil")
 		}
 		s.endAll()
 	})
@@ -208,14 +209,15 @@ func TestSealedIDs(t *testing.T) {
 	second := s.begin(nil, false, nil)
 	sealed := s.find(first, true).seal("anna@example.com")
 	if id, ok := s.find(first, true).unseal(sealed); !ok || id != "anna@example.com" {
-		t.Errorf("unseal = %q, %t", id, ok)
+		t.Errorf("unseal() = %q, %t, want \"anna@example.com\", true", id, ok)
 	}
 	if id, ok := s.find(second, true).unseal(sealed); ok {
-		t.Errorf("another session reads %q", id)
+		t.Errorf("unseal() in a different session = %q, want failure", id)
 	}
 }
 
-// TestFailuresOfWrites: "nothing was recorded" has to be true.
+// TestFailuresOfWrites checks that the error page claims "Nothing was recorded" only if the write
+// definitely failed.
 func TestFailuresOfWrites(t *testing.T) {
 	t.Parallel()
 	c := newConsole(t, Options{Client: unreachable(t)}).console
@@ -229,12 +231,13 @@ func TestFailuresOfWrites(t *testing.T) {
 		c.serve(func(*request) error { return err })(page,
 			httptest.NewRequestWithContext(t.Context(), http.MethodPost, "/people/x", nil))
 		if !strings.Contains(page.Body.String(), want) {
-			t.Errorf("%v: the page lacks %q:\n%s", err, want, page.Body)
+			t.Errorf("error page for %v is missing %q:\n%s", err, want, page.Body)
 		}
 	}
 }
 
-// TestFormIsSentAgain: without an answer, the page has the form once more, with one button.
+// TestFormIsSentAgain checks that if the server doesn't respond, the error page preserves the form
+// and offers a retry button.
 func TestFormIsSentAgain(t *testing.T) {
 	t.Parallel()
 	b := newConsole(t, Options{Client: unreachable(t), AnswerTimeout: 50 * time.Millisecond})
@@ -249,11 +252,12 @@ func TestFormIsSentAgain(t *testing.T) {
 	page.mustHave(t, "doesn&#39;t answer", `action="`+person+`/record/object"`, "Send again",
 		`name="proof" value="&#34;&gt;&lt;b&gt;tickets/1"`)
 	if strings.Contains(page.text, "<title>"+anna) {
-		t.Error("the title has the person's id, which browsers keep")
+		t.Error("page title contains the person's ID, which would leak into the browser history")
 	}
 }
 
-// TestFormOutlivesSession sends forms after the session has ended, and signs in again.
+// TestFormOutlivesSession checks that a form submitted after session expiry is restored when the
+// same user signs in again.
 func TestFormOutlivesSession(t *testing.T) {
 	t.Parallel()
 	text := "callers:\n"
@@ -288,11 +292,11 @@ func TestFormOutlivesSession(t *testing.T) {
 	lapse()
 	lost := b.post(path+"/record/withdraw", http.StatusOK, form)
 	lost.mustHave(t, "The form is kept")
-	if lost.path != "/sign-in" { // Back would ask to send the form again
-		t.Errorf("the answer to the form is at %s", lost.path)
+	if lost.path != "/sign-in" { // without a redirect, Back would prompt to resubmit
+		t.Errorf("POST with an expired session redirected to %s, want /sign-in", lost.path)
 	}
 	if strings.Contains(lost.text, anna) || strings.Contains(lost.text, "4471") {
-		t.Error("the page without a session shows the form")
+		t.Error("sign-in page leaks the submitted form data")
 	}
 	signIn(lost, "mara").mustHave(t, "<h1>“Stop this”</h1>", anna, `value="tickets/4471"`,
 		`value="newsletter/email" checked`)
@@ -313,7 +317,7 @@ func TestFormOutlivesSession(t *testing.T) {
 	fields := lost.fields()
 	fields.Set("token", "jonas")
 	if other := b.post("/sign-in", http.StatusNotFound, fields); strings.Contains(other.text, anna) {
-		t.Error("another caller sees the form")
+		t.Error("saved form is visible to a different caller")
 	}
 	b.post("/sign-out", http.StatusOK, nil)
 	b.post(path+"/record/withdraw", http.StatusOK, form).mustHave(t, "Fill in the form again")

@@ -12,7 +12,8 @@ import (
 	"google.golang.org/grpc"
 )
 
-// asEstimates turns each count that the console gets into an estimate that has found nobody.
+// asEstimates is a gRPC interceptor that turns each count in a response into an estimate with no
+// affected people in the sample.
 func asEstimates(
 	ctx context.Context, method string, request, reply any, conn *grpc.ClientConn,
 	invoke grpc.UnaryInvoker, options ...grpc.CallOption,
@@ -41,8 +42,9 @@ func asEstimates(
 	return err
 }
 
-// TestEstimateOfNobody: a sample without a change doesn't show that nobody is affected.
-func TestEstimateOfNobody(t *testing.T) {
+// TestEstimateWithNoChangesInSample checks that the console doesn't claim that nobody is affected just because a
+// sample contains no changes.
+func TestEstimateWithNoChangesInSample(t *testing.T) {
 	t.Parallel()
 	c := dial(t, newServer(t, nil),
 		client.WithDialOptions(grpc.WithChainUnaryInterceptor(asEstimates)))

@@ -9,7 +9,8 @@ import (
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
-// TestFindPerson finds people by what somebody types, with phone numbers of Germany.
+// TestFindPerson searches for people by free-form input, with Germany as the default country for
+// phone numbers.
 func TestFindPerson(t *testing.T) {
 	t.Parallel()
 	c := newClient(t)
@@ -26,11 +27,11 @@ func TestFindPerson(t *testing.T) {
 		"0171/1234567": {
 			"&#43;491711234567", "Understood from “0171/1234567”",
 		},
-		"491711234567":            {"&#43;491711234567"},      // the phone number is known
-		"491711111111":            {"<h1>491711111111</h1>"},  // the customer number is
-		"491713333333":            {"Which one do you mean?"}, // neither is
-		"+49 171 2222222":         {"Which one do you mean?"}, // both are
-		"0171 999":                {"<h1>0171 999</h1>"},      // known as typed
+		"491711234567":            {"&#43;491711234567"},      // only the phone number has a record
+		"491711111111":            {"<h1>491711111111</h1>"},  // only the customer number has a record
+		"491713333333":            {"Which one do you mean?"}, // neither ID has a record
+		"+49 171 2222222":         {"Which one do you mean?"}, // both IDs have records
+		"0171 999":                {"<h1>0171 999</h1>"},      // exact match
 		"0171/555 0100":           {"Which one do you mean?", "01715550100"},
 		"o’neil@example.org":      {"<h1>o&#39;neil@example.org</h1>"},
 		"a@example.org; b@b.test": {"Which one do you mean?"}, // two people
@@ -60,7 +61,7 @@ func TestFindPerson(t *testing.T) {
 		"clara@gmail.com":      {"<h1>clara@gmail.com</h1>"},
 		"K-4472":               {"<h1>K-4472</h1>", "Nothing is recorded"},
 		"ida@b.test, 0815/1":   {"<h1>ida@b.test</h1>"},
-		"0664 1234567890123":   {"Which country is this number"}, // none of Germany
+		"0664 1234567890123":   {"Which country is this number"}, // not a valid German number
 		"+49 171 1; +49 171 2": {"This isn&#39;t one complete phone number"},
 		"<script>": {
 			"<h1>&lt;script&gt;</h1>", "neither an e-mail address nor a phone",
@@ -75,7 +76,7 @@ func TestFindPerson(t *testing.T) {
 	}
 }
 
-// TestCountryIsAsked asks once for the country of phone numbers.
+// TestCountryIsAsked checks that the console prompts for a phone country code only once.
 func TestCountryIsAsked(t *testing.T) {
 	t.Parallel()
 	b := open(t, newClient(t))
@@ -91,7 +92,8 @@ func TestCountryIsAsked(t *testing.T) {
 	b.post("/people", http.StatusOK, typed).mustHave(t, "<h1>0171/1234567</h1>")
 }
 
-// TestNumberBesideAddress: whatever stands beside an address, the address can be chosen.
+// TestNumberBesideAddress checks that the user can select just the email address from input that
+// also contains a name and a number.
 func TestNumberBesideAddress(t *testing.T) {
 	t.Parallel()
 	b := open(t, newClient(t))

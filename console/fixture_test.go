@@ -36,7 +36,7 @@ purposes:
     channels: {email: {}, post: {}}
 `
 
-// newClient returns a client of a server with its own state and testPolicy.
+// newClient starts a new server with testPolicy and returns a client for it.
 func newClient(tb testing.TB) *client.Client {
 	tb.Helper()
 	return dial(tb, newServer(tb, nil))
@@ -44,7 +44,7 @@ func newClient(tb testing.TB) *client.Client {
 
 func dial(tb testing.TB, address string, o ...client.Option) *client.Client {
 	tb.Helper()
-	ctx, cancel := context.WithTimeout(tb.Context(), time.Minute) // without one, Dial waits for 5 s
+	ctx, cancel := context.WithTimeout(tb.Context(), time.Minute) // Dial's default is 5s
 	defer cancel()
 	c, err := client.Dial(ctx, address, append([]client.Option{
 		client.WithTimeout(time.Minute), client.WithLogger(slog.New(slog.DiscardHandler)),
@@ -56,24 +56,24 @@ func dial(tb testing.TB, address string, o ...client.Option) *client.Client {
 	return c
 }
 
-// onlyProcess is a replica without others and without sidecars, so that a write is in effect
-// everywhere at once. A replica can't know that, and lets the caller wait for the staleness bound.
+// onlyProcess wraps a replica that has no peers or sidecars, so writes take effect everywhere
+// immediately. A real replica can't assume that, and makes the caller wait for the staleness bound.
 type onlyProcess struct{ *cluster.Node }
 
 func (onlyProcess) EverywhereWithin() time.Duration { return time.Nanosecond }
 
-// newServer starts a server with its own state and testPolicy, and returns its address. known may
-// be nil.
+// newServer starts an in-memory server with testPolicy and returns its address. The callers file
+// may be nil.
 func newServer(tb testing.TB, known *callers.File) string {
 	tb.Helper()
-	dir, err := os.MkdirTemp("", "console") // the path of a socket has to be short
+	dir, err := os.MkdirTemp("", "console") // Unix socket paths must be short
 	if err != nil {
 		tb.Fatal(err)
 	}
 	tb.Cleanup(func() { os.RemoveAll(dir) })
 	quiet := slog.New(slog.DiscardHandler)
 	node, err := cluster.Open(tb.Context(), cluster.Options{
-		InMemory: true, Logger: quiet, MaxStaleness: time.Minute, // this machine may be busy
+		InMemory: true, Logger: quiet, MaxStaleness: time.Minute, // tolerate a busy machine
 	})
 	if err != nil {
 		tb.Fatal(err)
@@ -108,12 +108,12 @@ func newServer(tb testing.TB, known *callers.File) string {
 	return address
 }
 
-// browser is a browser that has opened a console's link.
+// browser is an HTTP client with a cookie jar that talks to a test console.
 type browser struct {
 	*http.Client
 	t       testing.TB
 	console *Console
-	address string // of the console, without a path
+	address string // the console's base URL
 }
 
 // newConsole serves a console, and returns a browser without a session.
@@ -123,7 +123,7 @@ func newConsole(tb testing.TB, o Options) *browser {
 	s := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		b.console.ServeHTTP(w, r)
 	}))
-	o.AnswerTimeout = cmp.Or(o.AnswerTimeout, time.Minute) // so may be the console
+	o.AnswerTimeout = cmp.Or(o.AnswerTimeout, time.Minute) // tolerate a busy machine
 	o.Hosts, o.Logger = []string{s.Listener.Addr().String()}, slog.New(slog.DiscardHandler)
 	var err error
 	if b.console, err = New(o); err != nil {
@@ -137,7 +137,7 @@ func newConsole(tb testing.TB, o Options) *browser {
 	return b
 }
 
-// open returns a browser with a session that acts for a client.
+// open returns a browser with an active session on a console that uses client c.
 func open(tb testing.TB, c *client.Client) *browser {
 	tb.Helper()
 	b := newConsole(tb, Options{Client: c})
@@ -154,7 +154,7 @@ func (b *browser) openLink() {
 	b.get(link.RequestURI(), http.StatusOK)
 }
 
-// reply is a page, with the path that it was redirected to.
+// reply is an HTTP response and its final path after redirects.
 type reply struct {
 	path, text string
 	header     http.Header
@@ -172,8 +172,8 @@ func (b *browser) do(r *http.Request, status int) reply {
 		b.t.Fatal(err)
 	}
 	if response.StatusCode != status && status != 0 {
-		b.t.Fatalf("%s %s: status %d, want %d:\n%s", r.Method, r.URL.Path, response.StatusCode,
-			status, text)
+		b.t.Fatalf("%s %s = status %d, want %d:\n%s",
+			r.Method, r.URL.Path, response.StatusCode, status, text)
 	}
 	return reply{response.Request.URL.Path, string(text), response.Header}
 }
@@ -187,7 +187,7 @@ func (b *browser) get(path string, status int) reply {
 	return b.do(r, status)
 }
 
-// post sends a form as a page of the console does.
+// post submits a form as a same-origin request.
 func (b *browser) post(path string, status int, fields url.Values) reply {
 	b.t.Helper()
 	return b.do(b.form(path, "same-origin", fields), status)
@@ -210,7 +210,7 @@ func (b *browser) form(path, site string, fields url.Values) *http.Request {
 // hidden matches a hidden field of a form.
 var hidden = regexp.MustCompile(`<input type="hidden" name="([^"]+)" value="([^"]*)">`)
 
-// fields returns the hidden fields of a page's main part.
+// fields returns the hidden form fields in the page's <main> element.
 func (p reply) fields() url.Values {
 	fields := url.Values{}
 	_, main, _ := strings.Cut(p.text, "<main")
@@ -225,7 +225,7 @@ func (p reply) mustHave(tb testing.TB, texts ...string) {
 	tb.Helper()
 	for _, text := range texts {
 		if !strings.Contains(p.text, text) {
-			tb.Errorf("%s lacks %q:\n%s", p.path, text, p.text)
+			tb.Errorf("page %s doesn't contain %q:\n%s", p.path, text, p.text)
 		}
 	}
 }

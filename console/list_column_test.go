@@ -8,13 +8,12 @@ import (
 	"testing"
 )
 
-// offered returns the columns among which a page asks for that of the people, and the one that is
-// chosen already.
+// offered returns the options of the page's ID column selector, and the preselected option.
 func (p reply) offered(t *testing.T) (columns []string, chosen string) {
 	t.Helper()
 	_, question, isAsked := strings.Cut(p.text, `<select id="column"`)
 	if !isAsked {
-		t.Fatalf("the page doesn't ask for a column:\n%s", p.text)
+		t.Fatalf("page has no column selector:\n%s", p.text)
 	}
 	question, _, _ = strings.Cut(question, "</select>")
 	for _, option := range strings.Split(question, "<option")[1:] {
@@ -30,9 +29,10 @@ func (p reply) offered(t *testing.T) (columns []string, chosen string) {
 	return columns, chosen
 }
 
-// TestColumnOfPeople: only columns with addresses or numbers are offered, and none is chosen unless
-// somebody did. An opt-out for a name would count for nobody.
-func TestColumnOfPeople(t *testing.T) {
+// TestIDColumnSelection checks that only columns with addresses or numbers are offered as the ID
+// column, and that none is selected by default. An opt-out recorded under a name would have no
+// effect.
+func TestIDColumnSelection(t *testing.T) {
 	t.Parallel()
 	for name, test := range map[string]struct {
 		permission, list string
@@ -56,9 +56,9 @@ func TestColumnOfPeople(t *testing.T) {
 			page := b.result(b.upload(http.StatusOK, "list.csv", test.list,
 				"permission", test.permission, "format", "auto"))
 			if got, chosen := page.offered(t); !slices.Equal(got, test.want) || chosen != "" {
-				t.Fatalf("the page offers %q with %q chosen, want %q", got, chosen, test.want)
+				t.Fatalf("offered() = %q, %q, want %q and no selection", got, chosen, test.want)
 			}
-			other := strings.Split(test.list, ";")[0] // the names
+			other := strings.Split(test.list, ";")[0] // the name column
 			page = b.result(b.post(page.path, http.StatusOK, url.Values{"column": {other}}))
 			page.mustHave(t, "“"+other+"” has no addresses or numbers")
 			b.get(page.path+"/refusals", http.StatusOK).mustHave(t, "has no addresses or numbers")
@@ -67,20 +67,22 @@ func TestColumnOfPeople(t *testing.T) {
 				url.Values{"column": {test.want[1]}, "country": {"DE"}}))
 			if got, chosen := page.offered(t); !slices.Equal(got, test.want[1:]) ||
 				chosen != test.want[1] {
-				t.Errorf("a correction offers %q with %q chosen", got, chosen)
+				t.Errorf("offered() after choosing a column = %q, %q, want %q, %q",
+					got, chosen, test.want[1:], test.want[1])
 			}
 			if test.permission == "newsletter/phone" {
 				b.record(b.result(b.get(page.path+"/refusals", http.StatusOK)))
 				if mayCall(t, c, "+491715600001") {
-					t.Error("the refusal is lost")
+					t.Error("mayCall() after importing the opt-out = true, want false")
 				}
 			}
 		})
 	}
 }
 
-// TestColumnWithoutIDs: if no column has the expected addresses, one with numbers of customers can
-// be chosen, and none with names, days or phone numbers, which nobody would be asked about by.
+// TestColumnWithoutIDs uploads a list without email addresses. A customer number column is accepted
+// as the ID column. Columns of names, dates or phone numbers are rejected, because checks would
+// never use such IDs.
 func TestColumnWithoutIDs(t *testing.T) {
 	t.Parallel()
 	b := open(t, newClient(t))
@@ -90,15 +92,17 @@ func TestColumnWithoutIDs(t *testing.T) {
 		page = b.result(b.post(page.path, http.StatusOK, url.Values{"column": {column}}))
 		page.mustHave(t, "“"+column+"” has no addresses or numbers")
 		if got, _ := page.offered(t); slices.Contains(got, column) || len(got) != 5-i {
-			t.Errorf("after %s, the page offers %q", column, got)
+			t.Errorf("offered() after rejecting %q = %q, want %d options without that column",
+				column, got, 5-i)
 		}
 	}
 	page = b.result(b.post(page.path, http.StatusOK, url.Values{"column": {"Karte"}}))
 	page.mustHave(t, "Record this opt-out", "K-4711")
 }
 
-// TestDoubtfulColumn: the opt-outs of visitors aren't recorded for the numbers of their rows.
-func TestDoubtfulColumn(t *testing.T) {
+// TestAmbiguousIDColumn checks that the console prompts for an ambiguous ID column, so that opt-outs
+// aren't recorded under row numbers.
+func TestAmbiguousIDColumn(t *testing.T) {
 	t.Parallel()
 	c := newClient(t)
 	putPhonePolicy(t, c, "+491715600001")
@@ -107,7 +111,7 @@ func TestDoubtfulColumn(t *testing.T) {
 	page := b.result(b.upload(http.StatusOK, "list.csv", "id,visitor_id,unsubscribed\n1,v-411,yes\n",
 		"permission", "newsletter/phone", "format", "auto"))
 	if got, _ := page.offered(t); !slices.Equal(got, []string{"", "id", "visitor_id"}) {
-		t.Fatalf("the page offers %q", got)
+		t.Fatalf("offered() = %q, want a blank option, id and visitor_id", got)
 	}
 	page = b.result(b.post(page.path, http.StatusOK, url.Values{"column": {"visitor_id"}}))
 	page.mustHave(t, "v-411")

@@ -14,8 +14,8 @@ import (
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
-// previewOfJuly returns the preview of a list with two consents of July. One is Ilse's, who left in
-// May.
+// previewOfJuly returns the import preview of a list with two consents dated July. One belongs to
+// Ilse, who opted out in May.
 func previewOfJuly(t *testing.T, c *client.Client) reply {
 	t.Helper()
 	write(t, c, &consentv1.Event{
@@ -38,7 +38,8 @@ func TestPreviewCountsOptOuts(t *testing.T) {
 		"of them had opted out</dt><dd>1</dd>", "The list overrides these opt-outs")
 }
 
-// TestPreviewAtAnOlderReplica checks that the page doesn't take a missing number for zero.
+// TestPreviewAtAnOlderReplica checks that an opt-out count that an older replica doesn't report is
+// shown as unknown, not as zero.
 func TestPreviewAtAnOlderReplica(t *testing.T) {
 	t.Parallel()
 	older := func(ctx context.Context, method string, request, reply any, conn *grpc.ClientConn,
@@ -57,6 +58,7 @@ func TestPreviewAtAnOlderReplica(t *testing.T) {
 		client.WithDialOptions(grpc.WithChainUnaryInterceptor(older))))
 	page.mustHave(t, "become allowed</dt><dd>2</dd>", "of them had opted out</dt><dd>not known")
 	if strings.Contains(page.text, "The list overrides") {
-		t.Errorf("the page claims to know of opt-outs:\n%s", page.text)
+		t.Errorf("preview contains \"The list overrides\" although the opt-out count is "+
+			"unknown:\n%s", page.text)
 	}
 }

@@ -6,8 +6,8 @@ import (
 	"testing"
 )
 
-// TestConsentTable uploads a table whose only times are the last changes of its rows. The page
-// needs no day from the user, which would make old consents new.
+// TestConsentTable uploads a table whose only timestamp is updated_at. The page must not prompt for
+// a consent date, because that would make old consents look new.
 func TestConsentTable(t *testing.T) {
 	t.Parallel()
 	b := open(t, newClient(t))
@@ -17,6 +17,6 @@ func TestConsentTable(t *testing.T) {
 		"permission", "newsletter/email", "format", "auto"))
 
 	if strings.Contains(page.text, "Nothing says when the person agreed") {
-		t.Errorf("the consent lacks a time:\n%s", page.text)
+		t.Errorf("page reports a missing consent time, want updated_at to be used:\n%s", page.text)
 	}
 }

@@ -17,7 +17,7 @@ func TestDownloadOfDataTable(t *testing.T) {
 	page := b.result(b.upload(http.StatusOK, "list.csv", table,
 		"permission", "reco", "format", "records"))
 	if got := b.get(page.path+"/allowed", http.StatusOK).text; !strings.HasSuffix(got, table) {
-		t.Errorf("the download is %q", got)
+		t.Errorf("download of allowed rows = %q, want suffix %q", got, table)
 	}
 	page.mustHave(t, "Download the allowed (3)")
 	b.get(page.path+"/all", http.StatusOK).mustHave(t, "\n-Ab7c_2xQ,60,yes")
@@ -40,6 +40,7 @@ func TestUnclearTableIsNotRecorded(t *testing.T) {
 		"u2,true,2026-01-05,pro\n")
 	page.mustHave(t, "Until then, nothing can be recorded")
 	if strings.Contains(page.text, "/refusals") {
-		t.Errorf("the page offers to record the opt-outs:\n%s", page.text)
+		t.Errorf("result page for an ambiguous table links to /refusals, want no link:\n%s",
+			page.text)
 	}
 }

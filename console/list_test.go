@@ -16,7 +16,7 @@ import (
 	"github.com/consentd/consentd/lists"
 )
 
-// upload sends a list as the page does, and returns the reply.
+// upload submits a list through the upload form and returns the response.
 func (b *browser) upload(status int, name, list string, fields ...string) reply {
 	b.t.Helper()
 	var form bytes.Buffer
@@ -39,7 +39,7 @@ func (b *browser) upload(status int, name, list string, fields ...string) reply 
 	return b.do(next, status)
 }
 
-// result waits for the end of a check, and returns the page about it.
+// result waits until list processing has finished and returns the result page.
 func (b *browser) result(running reply) (page reply) {
 	b.t.Helper()
 	testwait.For(b.t, "the result", func() bool {
@@ -55,7 +55,7 @@ const twoStatuses = "Email,Name,Status,Confirmed\n" +
 
 var toNewsletter = []string{"permission", "newsletter/email", "format", "auto"}
 
-// proven are the answers that prove the consents of a list.
+// proven holds the form values that provide proof for a list's consents.
 var proven = url.Values{
 	"notice_version": {"3"}, "method": {"METHOD_WEB_FORM"}, "source": {"form"}, "proof": {"forms/1"},
 }
@@ -67,7 +67,7 @@ func TestListAsksForProof(t *testing.T) {
 	page.mustHave(t, "Answer these questions first", `name="method"`, "Opted out")
 	for _, id := range []string{"anna", "berta", "list.csv"} {
 		if strings.Contains(page.path, id) {
-			t.Errorf("the address has %s: %s", id, page.path)
+			t.Errorf("result URL leaks %q: %s", id, page.path)
 		}
 	}
 	b.get(page.path+"/none", http.StatusNotFound)
@@ -76,7 +76,7 @@ func TestListAsksForProof(t *testing.T) {
 	page.mustHave(t, "1 of 2 people may be written to", `value="forms/1"`)
 	allowed := b.get(page.path+"/allowed", http.StatusOK)
 	if want := "Email,Name,Status,Confirmed\nanna@example.com,'=cmd(),subscribed,2024-05-25 10:11:12\n"; allowed.text != want {
-		t.Errorf("the allowed rows are %q, want %q", allowed.text, want)
+		t.Errorf("download of allowed rows = %q, want %q", allowed.text, want)
 	}
 	all := b.get(page.path+"/all", http.StatusOK)
 	all.mustHave(t, "anna@example.com,'=cmd(),subscribed,2024-05-25 10:11:12,yes,",
@@ -108,11 +108,12 @@ func TestListQuestions(t *testing.T) {
 	page = b.result(b.post(page.path, http.StatusOK, url.Values{"answer-" + field: {"nothing"}}))
 	page.mustHave(t, `value="nothing" selected`)
 	if strings.Contains(page.text, "Opted out") {
-		t.Error("a corrected answer still counts")
+		t.Error("page still contains \"Opted out\" after the answer was changed to \"nothing\"")
 	}
 }
 
-// TestListsOfTabs: checks have their own pages, and a session checks one list at a time.
+// TestListsOfTabs checks that each upload has its own result page, and that a session processes one
+// list at a time.
 func TestListsOfTabs(t *testing.T) {
 	t.Parallel()
 	b := open(t, newClient(t))
@@ -136,8 +137,8 @@ func TestListsOfTabs(t *testing.T) {
 	})
 }
 
-// TestHeldLists: a fifth list takes the memory of the oldest that isn't checked at the moment.
-func TestHeldLists(t *testing.T) {
+// TestListEviction checks that an upload beyond maxUploads evicts the oldest idle list from memory.
+func TestListEviction(t *testing.T) {
 	t.Parallel()
 	c := newConsole(t, Options{Client: unreachable(t)}).console
 	var checks []*listCheck
@@ -153,18 +154,19 @@ func TestHeldLists(t *testing.T) {
 		one.files = []lists.MemoryFile{{}}
 	}
 	if _, err := c.checks.reserve(t.Context(), last); !errors.Is(err, errListsRun) {
-		t.Fatalf("%v, want %v", err, errListsRun)
+		t.Fatalf("reserve() with all slots busy = %v, want %v", err, errListsRun)
 	}
 	c.checks.release(checks[1], &listResult{}, nil)
 	if _, err := c.checks.reserve(t.Context(), last); err != nil {
 		t.Fatal(err)
 	}
 	if checks[1].files != nil || checks[0].files == nil {
-		t.Error("another list than the checked one was dropped")
+		t.Error("wrong eviction in reserve(): want the idle list evicted and the running list kept")
 	}
 }
 
-// TestFailedListHasNoDownload: a part of the answers could lack an opt-out.
+// TestFailedListHasNoDownload checks that a failed list check offers no download, because partial
+// results could miss an opt-out.
 func TestFailedListHasNoDownload(t *testing.T) {
 	t.Parallel()
 	b := newConsole(t, Options{Client: unreachable(t), AnswerTimeout: 50 * time.Millisecond})
@@ -184,13 +186,13 @@ func TestListsWithoutFile(t *testing.T) {
 	b.get("/lists/guess", http.StatusNotFound)
 }
 
-// speakGerman lets all further pages be German.
+// speakGerman switches the console's language to German.
 func (b *browser) speakGerman() {
 	b.t.Helper()
 	b.post("/settings", http.StatusOK, url.Values{"language": {"de"}, "to": {"/"}})
 }
 
-// TestUnreadableListsInGerman: German pages say in German why a list can't be read.
+// TestUnreadableListsInGerman checks that errors for unreadable lists are translated into German.
 func TestUnreadableListsInGerman(t *testing.T) {
 	t.Parallel()
 	b := open(t, newClient(t))
@@ -207,7 +209,7 @@ func TestUnreadableListsInGerman(t *testing.T) {
 		page := b.result(b.upload(http.StatusOK, "Liste.csv", text, toNewsletter...))
 		page.mustHave(t, "Diese Liste ist nicht lesbar", name)
 		if strings.Contains(page.text, "the file") || strings.Contains(page.text, "this is") {
-			t.Errorf("%s: the page has an English error:\n%s", name, page.text)
+			t.Errorf("%s: German page contains an untranslated error:\n%s", name, page.text)
 		}
 	}
 }
@@ -220,7 +222,8 @@ func TestFileNameDoesNotSelectTheMessage(t *testing.T) {
 	page.mustHave(t, "There is no list in this ZIP")
 }
 
-// TestDownloadInGerman: a list with semicolons keeps them, and spreadsheets can read its umlauts.
+// TestDownloadInGerman checks that a download keeps the semicolon delimiter and starts with a BOM,
+// so that spreadsheets decode umlauts correctly.
 func TestDownloadInGerman(t *testing.T) {
 	t.Parallel()
 	b := open(t, newClient(t))
@@ -232,29 +235,30 @@ func TestDownloadInGerman(t *testing.T) {
 		"consentd: was möglich ist;consentd: reason\r\nanna@example.com;Änne;x;nein;" +
 		"Hat der Werbung widersprochen.;Nichts. Dafür nicht kontaktieren.;OBJECTED_MARKETING\r\n"
 	if all.text != want {
-		t.Errorf("the file is %q, want %q", all.text, want)
+		t.Errorf("download of all rows = %q, want %q", all.text, want)
 	}
 	if name := all.header.Get("Content-Disposition"); !strings.Contains(name, "Kunden-alle.csv") {
-		t.Errorf("the file's name is %s", name)
+		t.Errorf("Content-Disposition = %q, want file name Kunden-alle.csv", name)
 	}
 	again := b.result(b.upload(http.StatusOK, "Kunden.csv", all.text, toNewsletter...))
 	if got := b.get(again.path+"/all", http.StatusOK).text; got != want {
-		t.Errorf("checked once more, the file is %q", got)
+		t.Errorf("download after re-uploading the result = %q, want %q", got, want)
 	}
 }
 
-// TestOldAddressOfList: it isn't that of a person.
-func TestOldAddressOfList(t *testing.T) {
+// TestExpiredListURL checks that the 404 page for an expired list URL refers to a list result,
+// not to a person.
+func TestExpiredListURL(t *testing.T) {
 	t.Parallel()
 	b := open(t, newClient(t))
 	page := b.get("/lists/guess", http.StatusNotFound)
 	page.mustHave(t, "This result isn&#39;t there any more")
 	if strings.Contains(page.text, "person") {
-		t.Errorf("the page is about a person:\n%s", page.text)
+		t.Errorf("404 page for a list unexpectedly contains \"person\":\n%s", page.text)
 	}
 }
 
-// TestWaitingRows: rows that wait for an answer are readable.
+// TestWaitingRows checks that rows awaiting user input aren't reported as unreadable.
 func TestWaitingRows(t *testing.T) {
 	t.Parallel()
 	const list = "E-Mail;Newsletter;Bemerkung\nanna@example.org;ja;\nberta@example.org;ja;\n" +
@@ -272,7 +276,7 @@ func TestWaitingRows(t *testing.T) {
 		page.mustHave(t, texts...)
 		for _, wrong := range []string{"unreadable", "unlesbar", "be read", "lesbar waren"} {
 			if strings.Contains(page.text, wrong) {
-				t.Errorf("the page says %q of rows that wait for an answer", wrong)
+				t.Errorf("page with pending rows unexpectedly contains %q", wrong)
 			}
 		}
 		page = b.uploadAll([2]string{"list.csv", list + "nobody;ja;\n"})
@@ -280,7 +284,8 @@ func TestWaitingRows(t *testing.T) {
 	}
 }
 
-// TestOtherTextsAtOnce: one answer applies to all texts of a column but the possible opt-outs.
+// TestOtherTextsAtOnce checks that one answer classifies all values in a column, except for
+// possible opt-outs.
 func TestOtherTextsAtOnce(t *testing.T) {
 	t.Parallel()
 	b := open(t, newClient(t))
@@ -293,18 +298,18 @@ func TestOtherTextsAtOnce(t *testing.T) {
 	page.mustHave(t, "Bemerkung: all 4 other texts", "5 wait for an answer")
 	before, _, _ := strings.Cut(page.text, "Bemerkung: all 4 other texts")
 	if !strings.Contains(before, "“DSGVO gelöscht” (1)") {
-		t.Error("a text that may be a no isn't the first one")
+		t.Error("possible opt-out is not listed before the other remarks")
 	}
 	field := regexp.MustCompile(`for="(answer-[0-9a-f]+)">Bemerkung: all`).
 		FindStringSubmatch(page.text)
 	if field == nil {
-		t.Fatal("the page has no answer for the other texts")
+		t.Fatal("page has no form field for \"all 4 other texts\"")
 	}
 	page = b.result(b.post(page.path, http.StatusOK, url.Values{field[1]: {"nothing"}}))
 	page.mustHave(t, "1 waits for an answer", `value="nothing" selected`, "Bemerkung: all 4 other texts")
 	one := regexp.MustCompile(`for="(answer-[0-9a-f]+)">Bemerkung: “Barzahler”`).FindStringSubmatch(page.text)
 	if one == nil {
-		t.Fatal("a single text can't be answered")
+		t.Fatal("page has no form field for the remark \"Barzahler\"")
 	}
 	page = b.result(b.post(page.path, http.StatusOK,
 		url.Values{field[1]: {"nothing"}, one[1]: {"no"}}))
@@ -313,7 +318,8 @@ func TestOtherTextsAtOnce(t *testing.T) {
 	page.mustHave(t, "5 wait for an answer")
 }
 
-// TestQuestionAboutEmptyCells: rows without the tick of others wait, and the page says so.
+// TestQuestionAboutEmptyCells checks that the page asks about empty cells in a column that other
+// rows have marked with an "x".
 func TestQuestionAboutEmptyCells(t *testing.T) {
 	t.Parallel()
 	b := open(t, newClient(t))
@@ -322,7 +328,7 @@ func TestQuestionAboutEmptyCells(t *testing.T) {
 	page.mustHave(t, "Karte: “x”</label>", "The column is empty for people such as anna@example.org")
 }
 
-// TestDownloadOfSeveralLists: each row says which list it is of.
+// TestDownloadOfSeveralLists checks that each downloaded row includes the name of its source list.
 func TestDownloadOfSeveralLists(t *testing.T) {
 	t.Parallel()
 	b := open(t, newClient(t))
@@ -332,7 +338,8 @@ func TestDownloadOfSeveralLists(t *testing.T) {
 		"anna@example.org,yes,no,", ",2023.csv\n", "berta@example.org,yes,no,", ",2024.csv\n")
 }
 
-// TestSentenceInPlainList: saying who is on a list doesn't answer a sentence between its rows.
+// TestSentenceInPlainList checks that a line of free text between rows still needs an answer after
+// the user declares all rows to be consents.
 func TestSentenceInPlainList(t *testing.T) {
 	t.Parallel()
 	b := open(t, newClient(t))

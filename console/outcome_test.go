@@ -24,13 +24,13 @@ import (
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
-// outage is a connection that can be down for writes.
+// outage simulates a network failure that affects write requests.
 type outage struct {
 	down    atomic.Bool
-	forAll  bool          // dry runs get no answer either
-	arrives bool          // writes get to the server, and their replies are lost
-	code    codes.Code    // Unavailable is tried again, Unknown isn't
-	failed  chan struct{} // gets a value after a failure, if there is room
+	forAll  bool          // dry runs fail too
+	arrives bool          // writes reach the server, but responses are lost
+	code    codes.Code    // Unavailable is retried, Unknown isn't
+	failed  chan struct{} // non-blocking signal after each failure
 }
 
 func (o *outage) dial(t *testing.T, address string, options ...client.Option) *client.Client {
@@ -57,7 +57,7 @@ func (o *outage) dial(t *testing.T, address string, options ...client.Option) *c
 		})))...)
 }
 
-// events returns what is recorded of a person, oldest first.
+// events returns a person's recorded events, oldest first.
 func events(t *testing.T, c *client.Client, id string) []*consentv1.RecordedEvent {
 	t.Helper()
 	held, err := consentv1.NewRecordServiceClient(c.Conn()).ListEvents(t.Context(),
@@ -68,12 +68,13 @@ func events(t *testing.T, c *client.Client, id string) []*consentv1.RecordedEven
 	return held.GetEvents()
 }
 
-// callTime is far more than the console's estimate of the server's time may be late: that is by the
-// time of a call.
+// callTime is a generous upper bound on the error of the console's server time estimate, which can
+// be off by the duration of one RPC.
 const callTime = time.Second
 
-// TestSentAgain: after an outage, a "no" has the time when the form was first sent.
-func TestSentAgain(t *testing.T) {
+// TestRetryKeepsOriginalTime checks that an opt-out retried after an outage keeps the timestamp of its first
+// submission.
+func TestRetryKeepsOriginalTime(t *testing.T) {
 	testlong.Skip(t)
 	t.Parallel()
 	for _, tt := range []struct {
@@ -112,22 +113,24 @@ func TestSentAgain(t *testing.T) {
 			b.post(path, http.StatusOK, form).mustHave(t, "recorded</h1>")
 			list := events(t, c, anna)
 			if len(list) != 1+len(form["confirmed"]) && tt.action != "move" {
-				t.Errorf("%d events, want the consent and one more", len(list))
+				t.Errorf("got %d events, want 2 (the consent and the opt-out)", len(list))
 			}
 			for _, e := range list[1:] {
 				at := e.GetEvent().GetOccurredAt().AsTime()
 				if e.GetEvent().GetKind() != consentv1.EventKind_EVENT_KIND_LINKED && at.After(after) {
-					t.Errorf("%s has a time %s after it was sent", e.GetEvent().GetKind(), at.Sub(sent))
+					t.Errorf("%s is timestamped %s after the first submission, want the "+
+						"original time", e.GetEvent().GetKind(), at.Sub(sent))
 				}
 			}
 			if isAllowed(t, c, "newsletter/email") {
-				t.Error("newsletter/email is still allowed")
+				t.Error("isAllowed(newsletter/email) after the retry = true, want false")
 			}
 		})
 	}
 }
 
-// TestOutageBeforePreview: a "no" also has its first time if the outage begins before its preview.
+// TestOutageBeforePreview checks that an opt-out keeps its original timestamp even if the outage
+// starts before the preview.
 func TestOutageBeforePreview(t *testing.T) {
 	t.Parallel()
 	address, network := newServer(t, nil), &outage{forAll: true, code: codes.Unknown}
@@ -136,7 +139,7 @@ func TestOutageBeforePreview(t *testing.T) {
 	b := open(t, network.dial(t, address))
 	path := b.find(anna).path + "/record/withdraw"
 	fields := url.Values{"scope": {"newsletter/email"}}
-	b.post(path, http.StatusOK, fields) // the console knows the server's time now
+	b.post(path, http.StatusOK, fields) // lets the console learn the server's time
 	network.down.Store(true)
 	var preview string
 	b.CheckRedirect = func(r *http.Request, _ []*http.Request) error {
@@ -151,31 +154,32 @@ func TestOutageBeforePreview(t *testing.T) {
 	b.post(path, http.StatusOK, b.get(preview, http.StatusOK).fields()).
 		mustHave(t, "The withdrawal is recorded")
 	if at := events(t, c, anna)[1].GetEvent().GetOccurredAt().AsTime(); at.After(after) {
-		t.Errorf("the withdrawal has the time %s, and was sent before %s", at, after)
+		t.Errorf("withdrawal time = %s, want no later than %s", at, after)
 	}
 }
 
-// TestServerClock: the estimate is never before a time that a server has told, or a consent of that
-// time could win over a later "no".
+// TestServerClock checks that the estimated server time is never earlier than a timestamp that a
+// server has reported. Otherwise, a consent with that timestamp could override a later opt-out.
 func TestServerClock(t *testing.T) {
 	t.Parallel()
 	var c serverClock
 	if !c.now().IsZero() {
-		t.Error("there is a time before the first reply")
+		t.Error("now() before the first update is non-zero, want the zero time")
 	}
 	ahead := time.Now().Add(time.Hour)
 	for _, stamp := range []time.Time{ahead, time.Now()} {
 		c.update(timestamppb.New(stamp), time.Now())
 		if now := c.now(); now.Before(ahead.Truncate(0)) {
-			t.Errorf("the time is %s, before the stamp %s", now, ahead)
+			t.Errorf("now() = %s, want at least %s", now, ahead)
 		}
 	}
 }
 
-// TestSilentServer: a page says that there is no answer long before the client gives up.
+// TestSilentServer checks that the console reports an unresponsive server after AnswerTimeout, long
+// before the client's own timeout.
 func TestSilentServer(t *testing.T) {
 	t.Parallel()
-	listener, err := net.Listen("unix", filepath.Join(t.TempDir(), "s")) // nobody accepts
+	listener, err := net.Listen("unix", filepath.Join(t.TempDir(), "s")) // never accepts connections
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -191,7 +195,8 @@ func TestSilentServer(t *testing.T) {
 		mustHave(t, "consentd doesn&#39;t answer")
 }
 
-// TestSlowWrite: a write that the browser no longer waits for is recorded without another click.
+// TestSlowWrite checks that a write completes in the background after the browser cancels its
+// request.
 func TestSlowWrite(t *testing.T) {
 	t.Parallel()
 	address := newServer(t, nil)
@@ -212,19 +217,20 @@ func TestSlowWrite(t *testing.T) {
 	page := httptest.NewRecorder()
 	b.console.ServeHTTP(page, sent)
 	if page.Code != http.StatusBadGateway {
-		t.Errorf("status %d, want %d", page.Code, http.StatusBadGateway)
+		t.Errorf("status of the canceled request = %d, want %d", page.Code, http.StatusBadGateway)
 	}
 	reply{path: path, text: page.Body.String()}.mustHave(t, isUnclear, "Send again")
-	b.get(path+"?preview="+form.Get("request_id"), http.StatusOK).mustHave(t, isUnclear) // by Back
+	b.get(path+"?preview="+form.Get("request_id"), http.StatusOK).mustHave(t, isUnclear) // Back button
 	network.down.Store(false)
 	testwait.For(t, "the withdrawal", func() bool { return !isAllowed(t, c, "newsletter/email") })
 	b.post(path, http.StatusOK, form).mustHave(t, "The withdrawal is recorded")
 	if n := countEvents(t, c); n != 2 {
-		t.Errorf("%d events, want the consent and one withdrawal", n)
+		t.Errorf("got %d events, want 2 (the consent and one withdrawal)", n)
 	}
 }
 
-// TestOldPreview confirms a preview that was open for too long.
+// TestOldPreview checks that confirming an expired preview shows a new preview instead of recording
+// the event.
 func TestOldPreview(t *testing.T) {
 	t.Parallel()
 	c := newClient(t)
@@ -236,15 +242,15 @@ func TestOldPreview(t *testing.T) {
 		"source": {"hotline"}, "notice": {"3"},
 	}).fields()
 	old := uuid.MustParse(form.Get("request_id"))
-	old[0]-- // months ago
+	old[0]-- // backdate the UUIDv7 timestamp
 	form.Set("request_id", old.String())
 	fresh := b.post(path, http.StatusOK, form)
 	fresh.mustHave(t, "open for too long", "Gave consent", "tickets/4471", "Record it")
 	if isAllowed(t, c, "newsletter/post") || strings.Contains(fresh.text, old.String()) {
-		t.Error("the old form was recorded, or its request id is used again")
+		t.Error("expired form was recorded or its request ID was reused, want a fresh preview")
 	}
 	b.post(path, http.StatusOK, fresh.fields()).mustHave(t, "The consent is recorded")
 	if !isAllowed(t, c, "newsletter/post") {
-		t.Error("newsletter/post isn't allowed")
+		t.Error("isAllowed(newsletter/post) after confirming the fresh preview = false, want true")
 	}
 }

@@ -13,7 +13,7 @@ import (
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
-// use returns a use of the data, of some time ago.
+// use returns a USED event that occurred the given duration ago.
 func use(ago time.Duration, permissions ...string) *consentv1.Event {
 	return &consentv1.Event{
 		Subject: anna, Kind: consentv1.EventKind_EVENT_KIND_USED,
@@ -24,7 +24,7 @@ func use(ago time.Duration, permissions ...string) *consentv1.Event {
 
 const testDay = 24 * time.Hour
 
-// links returns the paths of the links whose text begins in some way.
+// links returns the targets of all links whose label starts with text.
 func (p reply) links(text string) (paths []string) {
 	for _, part := range strings.Split(p.text, `<a href="`)[1:] {
 		path, rest, _ := strings.Cut(part, `">`)
@@ -35,16 +35,16 @@ func (p reply) links(text string) (paths []string) {
 	return paths
 }
 
-// mustBeNamed checks that a download is named by the day, by anna, and by its kind.
+// mustBeNamed checks that a download's file name consists of the date, Anna's ID and kind.
 func (p reply) mustBeNamed(t *testing.T, kind string) {
 	t.Helper()
 	name := regexp.MustCompile(`^attachment; filename="\d{4}-\d\d-\d\d-` + anna + "-" + kind + `"$`)
 	if got := p.header.Get("Content-Disposition"); !name.MatchString(got) {
-		t.Errorf("Content-Disposition: %s, want %s", got, name)
+		t.Errorf("Content-Disposition = %q, want a match for %s", got, name)
 	}
 }
 
-// TestWasThatAllowed follows the link at a message that was sent after a withdrawal.
+// TestWasThatAllowed follows the explanation link of a message that was sent after a withdrawal.
 func TestWasThatAllowed(t *testing.T) {
 	t.Parallel()
 	c := newClient(t)
@@ -58,7 +58,7 @@ func TestWasThatAllowed(t *testing.T) {
 	page.mustHave(t, "Not allowed", "the person had opted out on ")
 	asks := page.links("Was that allowed, and why?")
 	if len(asks) != 2 {
-		t.Fatalf("the links are %q", asks)
+		t.Fatalf("explanation links = %q, want 2 links", asks)
 	}
 	denied := b.get(asks[0], http.StatusOK)
 	denied.mustHave(t, "<h1>No: the consent was withdrawn 14 days before</h1>", "forms/8812",
@@ -75,7 +75,7 @@ func TestWasThatAllowed(t *testing.T) {
 	b.get(strings.TrimSuffix(now[0], "now")+"2099-01-01", http.StatusBadRequest)
 }
 
-// TestUsesOfOneDay names the day once.
+// TestUsesOfOneDay checks that several uses on the same day are summarized with a single date.
 func TestUsesOfOneDay(t *testing.T) {
 	t.Parallel()
 	c := newClient(t)
@@ -90,7 +90,8 @@ func TestUsesOfOneDay(t *testing.T) {
 	b.find(anna).mustHave(t, "Newsletter per E-Mail, 6-mal am 23. Dezember 2025<")
 }
 
-// TestHistoryOfManyUses looks for the consent of somebody who gets mail each day.
+// TestHistoryOfManyUses checks that the history groups and filters the events of a person who gets
+// a daily email.
 func TestHistoryOfManyUses(t *testing.T) {
 	t.Parallel()
 	c := newClient(t)
@@ -108,17 +109,17 @@ func TestHistoryOfManyUses(t *testing.T) {
 	page := b.find(anna)
 	page.mustHave(t, "Was written to: Newsletter by e-mail, 300 times, from ")
 	if n := strings.Count(page.text, "Not allowed:</strong>"); n != 3 {
-		t.Errorf("%d uses are marked, want 3", n)
+		t.Errorf("got %d uses marked \"Not allowed\", want 3", n)
 	}
 	for show, want := range map[string]int{"": 6, "answers": 2, "uses": 4, "denied": 3} {
 		part := b.get(page.path+"?show="+show, http.StatusOK)
 		if n := strings.Count(part.text, "<li><p>"); n != want {
-			t.Errorf("%q has %d entries, want %d", show, n, want)
+			t.Errorf("history with show=%q has %d entries, want %d", show, n, want)
 		}
 	}
 }
 
-// TestLetter asks for a letter in the person's language, with another id.
+// TestLetter generates a letter in the person's language that also covers a second ID.
 func TestLetter(t *testing.T) {
 	t.Parallel()
 	c := newClient(t)
@@ -146,7 +147,7 @@ func TestLetter(t *testing.T) {
 	letter.mustBeNamed(t, "copy.html")
 }
 
-// TestLanguageOfLetters: every form of a letter begins with the language of the pages.
+// TestLanguageOfLetters checks that every letter form defaults to the console's language.
 func TestLanguageOfLetters(t *testing.T) {
 	t.Parallel()
 	c := newClient(t)
@@ -163,7 +164,8 @@ func TestLanguageOfLetters(t *testing.T) {
 	}
 }
 
-// TestAllowedUnderAnotherID opens the address of somebody who agreed under her customer number.
+// TestAllowedUnderAnotherID looks up a person by email address when her consent is recorded under a
+// linked customer number.
 func TestAllowedUnderAnotherID(t *testing.T) {
 	t.Parallel()
 	c := newClient(t)
@@ -185,7 +187,7 @@ func TestAllowedUnderAnotherID(t *testing.T) {
 	b.get(path+"/letter", http.StatusOK).mustHave(t, "Under another id: Gave consent")
 }
 
-// TestPastBeforeErasure asks about a time whose entries are gone.
+// TestPastBeforeErasure queries a point in time whose events have since been erased.
 func TestPastBeforeErasure(t *testing.T) {
 	t.Parallel()
 	c := newClient(t)

@@ -19,7 +19,7 @@ import (
 
 const anna = "anna@example.com"
 
-// grant returns a consent with proof, of some time ago.
+// grant returns a consent event with proof that occurred the given duration ago.
 func grant(ago time.Duration, permissions ...string) *consentv1.Event {
 	return &consentv1.Event{
 		Subject: anna, Kind: consentv1.EventKind_EVENT_KIND_GRANTED,
@@ -36,12 +36,12 @@ func (b *browser) find(id string) reply {
 	b.t.Helper()
 	found := b.post("/people", http.StatusOK, url.Values{"subject": {id}})
 	if strings.Contains(found.path, "anna") {
-		b.t.Errorf("the address %s has the person's id", found.path)
+		b.t.Errorf("URL path %s leaks the person's ID", found.path)
 	}
 	return found
 }
 
-// isAllowed asks a server without the console.
+// isAllowed checks a permission for anna directly on the server, bypassing the console.
 func isAllowed(t *testing.T, c *client.Client, permission string) bool {
 	t.Helper()
 	answer, err := c.Check(t.Context(), client.Question{
@@ -71,7 +71,7 @@ func TestPersonPage(t *testing.T) {
 		page := b.find(id)
 		page.mustHave(t, "Nothing is recorded under this "+kind+".", "Record an opt-out all the same")
 		if strings.Contains(page.text, "<table") {
-			t.Errorf("the page of a stranger has answers:\n%s", page.text)
+			t.Errorf("page of an unknown person has a decision table, want none:\n%s", page.text)
 		}
 	}
 	write(t, c, grant(time.Hour, "newsletter/email"))
@@ -125,19 +125,20 @@ func TestIncompleteFormsRecordNothing(t *testing.T) {
 	}
 	b.post(path+"withdraw", http.StatusBadRequest, url.Values{
 		"method": {"METHOD_PHONE"}, "proof": {"tickets/4471"},
-	}).mustHave(t, `value="METHOD_PHONE" selected`, `value="tickets/4471"`) // nothing typed is lost
+	}).mustHave(t, `value="METHOD_PHONE" selected`, `value="tickets/4471"`) // the input is preserved
 	b.post(path+"object", http.StatusBadRequest, url.Values{"kind": {"all"}, "at": {"last week"}}).
 		mustHave(t, `value="all" checked`)
 	b.post(path+"withdraw", http.StatusBadRequest, url.Values{"scope": {"*"}, "at": {"last week"}}).
 		mustHave(t, `value="*" checked`)
 	b.post(path+"grant", http.StatusNotFound, nil)
 	if n := countEvents(t, c); n != 1 {
-		t.Errorf("there are %d events, want 1", n)
+		t.Errorf("got %d events after submitting invalid forms, want 1", n)
 	}
 }
 
-// TestTimeOfNo takes a day alone, because a letter has no time of day.
-func TestTimeOfNo(t *testing.T) {
+// TestOptOutDateWithoutTime checks that an opt-out accepts a date without a time, because a postal letter has
+// only a date.
+func TestOptOutDateWithoutTime(t *testing.T) {
 	t.Parallel()
 	b := open(t, newClient(t))
 	path := b.find(anna).path
@@ -167,7 +168,7 @@ func TestCorrection(t *testing.T) {
 		"Did somebody else say it?")
 	b.find(anna).mustHave(t, "Reason: it was another Anna", "Corrected by: service desk")
 	if isAllowed(t, c, "newsletter/email") {
-		t.Error("the corrected consent still counts")
+		t.Error("isAllowed(newsletter/email) after invalidating the consent = true, want false")
 	}
 }
 
@@ -181,7 +182,8 @@ func TestErasure(t *testing.T) {
 	fields.Set("again", "hanna@example.com")
 	fields = b.post(path, http.StatusBadRequest, fields).fields()
 	if !isAllowed(t, c, "newsletter/email") {
-		t.Fatal("a wrong id has erased the person")
+		t.Fatal("isAllowed(newsletter/email) after an erasure with a mismatched ID = false, " +
+			"want true")
 	}
 	fields.Set("again", " Anna@example.com")
 	old := url.Values{"again": {anna}, "request_id": {"01900000-0000-7000-8000-000000000000"}}
@@ -189,14 +191,16 @@ func TestErasure(t *testing.T) {
 	first := b.post(path, http.StatusOK, fields)
 	first.mustHave(t, "The person is erased", "consent (1)")
 	if second := b.post(path, http.StatusOK, fields); second.text != first.text {
-		t.Errorf("the second receipt differs:\n%s", second.text)
+		t.Errorf("resubmitted erasure returned a different receipt, want the original:\n%s",
+			second.text)
 	}
 	if isAllowed(t, c, "newsletter/email") {
-		t.Error("newsletter/email is still allowed")
+		t.Error("isAllowed(newsletter/email) after the erasure = true, want false")
 	}
 }
 
-// TestErasureOfNumber confirms it with the number as people write it.
+// TestErasureOfNumber checks that an erasure can be confirmed with a phone number that contains
+// spaces.
 func TestErasureOfNumber(t *testing.T) {
 	t.Parallel()
 	c := newClient(t)
@@ -210,8 +214,8 @@ func TestErasureOfNumber(t *testing.T) {
 	b.post(path, http.StatusOK, fields).mustHave(t, "The person is erased")
 }
 
-// TestErasureOfOldProof: the proof of a consent to calls is erased once its time is over, and the
-// page says so before.
+// TestErasureOfOldProof checks that the proof of a phone consent is erased only after its retention
+// period, and that the form shows this in advance.
 func TestErasureOfOldProof(t *testing.T) {
 	t.Parallel()
 	const day = 24 * time.Hour
@@ -231,7 +235,8 @@ func TestErasureOfOldProof(t *testing.T) {
 	}
 }
 
-// TestErasureUnderLinkedIDs names the answers that change under another id of the person.
+// TestErasureUnderLinkedIDs checks that the erasure form lists the decisions that change for linked
+// IDs.
 func TestErasureUnderLinkedIDs(t *testing.T) {
 	t.Parallel()
 	c := newClient(t)
@@ -246,8 +251,8 @@ func TestErasureUnderLinkedIDs(t *testing.T) {
 		"Newsletter by e-mail")
 }
 
-// TestChangesUnderLinkedIDs says which answers change under the same id. Ids with the same changes
-// are together.
+// TestChangesUnderLinkedIDs checks that the preview lists changed decisions per linked ID, and
+// groups IDs with identical changes.
 func TestChangesUnderLinkedIDs(t *testing.T) {
 	t.Parallel()
 	c := newClient(t)
@@ -268,12 +273,12 @@ func TestChangesUnderLinkedIDs(t *testing.T) {
 	both := b.post(path, http.StatusOK, everything)
 	both.mustHave(t, "Under 2 other ids of this person</h3>")
 	if n := strings.Count(both.text, "<h3"); n != 2 {
-		t.Errorf("%d lists of changes, want one for each kind:\n%s", n, both.text)
+		t.Errorf("preview has %d groups of changes, want 2:\n%s", n, both.text)
 	}
 }
 
-// TestErasureOfNobody records it only after a second yes.
-func TestErasureOfNobody(t *testing.T) {
+// TestErasureOfUnknownID checks that erasing an unknown ID requires an extra confirmation.
+func TestErasureOfUnknownID(t *testing.T) {
 	t.Parallel()
 	c := newClient(t)
 	b := open(t, c)
@@ -284,7 +289,7 @@ func TestErasureOfNobody(t *testing.T) {
 	fields.Set("again", anna)
 	b.post(path, http.StatusBadRequest, fields).mustHave(t, "Nothing was erased")
 	if n := countEvents(t, c); n != 0 {
-		t.Errorf("%d events were recorded, want none", n)
+		t.Errorf("got %d events before the confirmation, want 0", n)
 	}
 	fields.Set("unknown", "yes")
 	b.post(path, http.StatusOK, fields).mustHave(t, "The person is erased")
@@ -294,7 +299,7 @@ func TestKindNames(t *testing.T) {
 	t.Parallel()
 	for number, name := range consentv1.EventKind_name {
 		if people.EventName(strings.TrimPrefix(name, "EVENT_KIND_")) == (consent.LocalizedText{}) && number != 0 {
-			t.Errorf("%s has no name for receipts", name)
+			t.Errorf("EventName(%s) is empty, want a display name for receipts", name)
 		}
 	}
 }
@@ -310,11 +315,11 @@ func TestPastBeforePolicy(t *testing.T) {
 		"by e-mail (on a web form")
 	b.get(past.links("Proof")[0], http.StatusOK).mustHave(t, "<h1>Yes: consent was given 1 day before")
 	if strings.Contains(past.text, "Gave consent to Newsletter by post") {
-		t.Errorf("the page has events of a later time:\n%s", past.text)
+		t.Errorf("point-in-time page shows an event from after the requested time:\n%s", past.text)
 	}
 }
 
-// TestBackAfterRecording goes back to the preview of a recorded form, and to the form itself.
+// TestBackAfterRecording navigates back to the preview and the form after the event is recorded.
 func TestBackAfterRecording(t *testing.T) {
 	t.Parallel()
 	c := newClient(t)
@@ -330,15 +335,15 @@ func TestBackAfterRecording(t *testing.T) {
 		b.get(again, http.StatusOK).mustHave(t, "The withdrawal is recorded")
 	}
 	if n := countEvents(t, c); n != 2 {
-		t.Errorf("%d events, want the consent and one withdrawal", n)
+		t.Errorf("got %d events, want 2 (the consent and one withdrawal)", n)
 	}
 	b.get(strings.Replace(again, "preview", "change", 1), http.StatusOK).
 		mustHave(t, `value="tickets/4471"`)
 	b.get(strings.Replace(again, "withdraw", "object", 1), http.StatusNotFound)
 }
 
-// TestBackToLatePreview goes back to a preview that was too old to be confirmed, after its form was
-// recorded.
+// TestBackToLatePreview navigates back to an expired preview after its form was recorded through a
+// fresh preview.
 func TestBackToLatePreview(t *testing.T) {
 	t.Parallel()
 	for _, isOpenedLate := range []bool{true, false} {
@@ -349,7 +354,7 @@ func TestBackToLatePreview(t *testing.T) {
 			"source": {"hotline"}, "notice": {"3"},
 		}).fields()
 		old := uuid.MustParse(fields.Get("request_id"))
-		old[0]-- // years ago
+		old[0]-- // backdate the UUIDv7 timestamp
 		fields.Set("request_id", old.String())
 		fields.Set("unknown", "yes")
 		for _, s := range b.console.sessions.open {

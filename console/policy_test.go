@@ -30,17 +30,18 @@ func TestPolicyPage(t *testing.T) {
 		"Removed, so denied: Newsletter")
 	putPolicy(t, c, strings.Replace(changed, "{en: Newsletter,", "{en: News,", 1))
 	if news := b.get("/policy", http.StatusOK).text; strings.Count(news, ">version 2<") != 2 {
-		t.Errorf("what another title changed holds since version 2:\n%s", news)
+		t.Errorf("page after a title-only change doesn't show \"version 2\" for both "+
+			"permissions:\n%s", news)
 	}
 	b.get("/policy/1", http.StatusOK).mustHave(t, "Earlier policy, version 1,",
 		"Back to what applies now")
 	b.get("/policy/4", http.StatusNotFound)
 	if got := b.get("/policy/1/yaml", http.StatusOK).text; got != testPolicy {
-		t.Errorf("the document of version 1 is\n%s", got)
+		t.Errorf("GET /policy/1/yaml = %q, want %q", got, testPolicy)
 	}
 }
 
-// TestPolicyWithoutVersions shows how to apply the first one.
+// TestPolicyWithoutVersions checks that the policy page explains how to apply the first policy.
 func TestPolicyWithoutVersions(t *testing.T) {
 	t.Parallel()
 	b := newConsole(t, Options{Client: newClient(t), Tenant: "brand", CommandFlags: "--addr n1:7433"})
@@ -49,7 +50,7 @@ func TestPolicyWithoutVersions(t *testing.T) {
 		"consentd policy apply policy.yaml --addr n1:7433</pre>")
 }
 
-// TestDenialWithoutPolicy records an objection in a tenant that has nothing yet.
+// TestDenialWithoutPolicy records an objection for a tenant that has no policy yet.
 func TestDenialWithoutPolicy(t *testing.T) {
 	t.Parallel()
 	c := newClient(t)
@@ -65,11 +66,12 @@ func TestDenialWithoutPolicy(t *testing.T) {
 	held, err := consentv1.NewRecordServiceClient(c.Conn()).ListEvents(t.Context(),
 		&consentv1.ListEventsRequest{Tenant: "brand", Subject: anna})
 	if err != nil || len(held.GetEvents()) != 1 {
-		t.Errorf("%v, %v: want the objection", held, err)
+		t.Errorf("ListEvents() = %v, %v, want one objection", held, err)
 	}
 }
 
-// TestManyPolicies: each version changes one of two permissions.
+// TestManyPolicies checks the policy page with 120 versions, each of which changes only one of two
+// permissions.
 func TestManyPolicies(t *testing.T) {
 	t.Parallel()
 	c := newClient(t)
@@ -83,10 +85,10 @@ func TestManyPolicies(t *testing.T) {
 	page.mustHave(t, "Policy version 120,", `<span class="hint">version 120</span>`,
 		`<span class="hint">version 1</span>`, "Show older versions: 110")
 	if n := strings.Count(page.text, "/yaml"); n != shownVersions {
-		t.Errorf("%d versions are listed, want %d", n, shownVersions)
+		t.Errorf("GET /policy lists %d versions, want %d", n, shownVersions)
 	}
 	if n := strings.Count(b.get("/policy?all", http.StatusOK).text, "/yaml"); n != versions {
-		t.Errorf("%d versions are listed, want %d", n, versions)
+		t.Errorf("GET /policy?all lists %d versions, want %d", n, versions)
 	}
 }
 
@@ -103,7 +105,7 @@ func TestComparePolicies(t *testing.T) {
 	t.Parallel()
 	c := newClient(t)
 	b := open(t, c)
-	b.get("/policy/compare", http.StatusNotFound) // there is one version
+	b.get("/policy/compare", http.StatusNotFound) // only one version exists
 	putPolicy(t, c, strings.Replace(testPolicy, "post: {}", "post: {expires_after: 2y}", 1))
 	putPolicy(t, c, testPolicy+"# checked\n")
 	b.get("/policy/compare", http.StatusOK).mustHave(t, "between version 2 and 3",
@@ -118,7 +120,8 @@ func TestComparePolicies(t *testing.T) {
 	}
 }
 
-// TestPolicyKeepsWhoBecameAllowed drops the demand for a confirmation. The person opts out later.
+// TestPolicyKeepsWhoBecameAllowed removes the double opt-in requirement. The stored count of newly
+// allowed people must not change when the person opts out later.
 func TestPolicyKeepsWhoBecameAllowed(t *testing.T) {
 	t.Parallel()
 	c := newClient(t)
@@ -136,17 +139,19 @@ func TestPolicyKeepsWhoBecameAllowed(t *testing.T) {
 	b.get("/policy/compare", http.StatusOK).mustHave(t, why, "Whom version 3 concerned",
 		"Newsletter by e-mail: become allowed</dt><dd>1</dd>")
 	if strings.Contains(b.get("/policy/compare?from=1&to=2", http.StatusOK).text, "become allowed") {
-		t.Error("a stricter policy allows something")
+		t.Error("comparison with a stricter policy unexpectedly contains \"become allowed\"")
 	}
 	for _, query := range []string{"from=1&to=3", "from=3&to=3"} {
 		if strings.Contains(b.get("/policy/compare?"+query, http.StatusOK).text, "become allowed") {
-			t.Errorf("%s has the numbers of the change from version 2 to 3", query)
+			t.Errorf("comparison %s unexpectedly shows the counts for the change from "+
+				"version 2 to 3", query)
 		}
 	}
 	b.get("/policy/compare?from=1&to=3", http.StatusOK).mustHave(t, "only for neighbouring versions")
 }
 
-// TestPreviewStoresNothing tries a stricter policy, and one with a mistake.
+// TestPreviewStoresNothing checks that previewing a stricter or an invalid policy doesn't create a
+// new version.
 func TestPreviewStoresNothing(t *testing.T) {
 	t.Parallel()
 	c := newClient(t)
@@ -164,7 +169,8 @@ func TestPreviewStoresNothing(t *testing.T) {
 	b.get("/policy", http.StatusOK).mustHave(t, "Policy version 1,")
 }
 
-// TestTextsOfNoticeDecideNothing changes only where a text is kept.
+// TestTextsOfNoticeDecideNothing checks that changing only the location of a notice text doesn't
+// mark any permission as changed.
 func TestTextsOfNoticeDecideNothing(t *testing.T) {
 	t.Parallel()
 	c := newClient(t)
@@ -174,11 +180,12 @@ func TestTextsOfNoticeDecideNothing(t *testing.T) {
 	page := open(t, c).get("/policy", http.StatusOK)
 	page.mustHave(t, "Where the texts of the privacy notice are kept has changed")
 	if strings.Contains(page.text, `<span class="hint">version 3</span>`) {
-		t.Error("a permission is said to apply only since the last version")
+		t.Error("page marks a permission as changed in version 3, want none")
 	}
 }
 
-// TestDiff compares the number of common lines with all possible choices.
+// TestDiff checks that diff finds a longest common subsequence, using a brute-force search as the
+// reference.
 func TestDiff(t *testing.T) {
 	t.Parallel()
 	testrapid.Check(t, func(t *rapid.T) {
@@ -198,15 +205,15 @@ func TestDiff(t *testing.T) {
 			}
 		}
 		if !slices.Equal(earlier, a) || !slices.Equal(later, b) {
-			t.Fatalf("the lines are %q and %q", earlier, later)
+			t.Fatalf("inputs reconstructed from diff() = %q, %q, want %q, %q", earlier, later, a, b)
 		}
 		if want := mostCommon(a, b); common != want {
-			t.Fatalf("%d lines in common, want %d", common, want)
+			t.Fatalf("diff() found %d common lines, want %d", common, want)
 		}
 	})
 }
 
-// mostCommon tries all subsets of a.
+// mostCommon returns the length of the longest common subsequence of a and b, by brute force.
 func mostCommon(a, b []string) (most int) {
 	for chosen := range 1 << len(a) {
 		n, rest := 0, b

@@ -25,15 +25,16 @@ import (
 // menu matches the link to a page in the menu.
 var menu = regexp.MustCompile(`<li><a href="/([a-z]+)"`)
 
-// TestRolesDecideOnPages signs in callers with the roles of a job, whose names are their tokens.
+// TestRolesDecideOnPages checks which pages and forms each set of roles can access. Each caller's
+// token is its name.
 func TestRolesDecideOnPages(t *testing.T) {
 	t.Parallel()
 	text := "callers:\n"
 	tests := []struct {
 		name, roles string
 		start       string
-		pages       string // of the menu, without that of lists
-		forms       string // about a person
+		pages       string // expected menu entries, excluding lists
+		forms       string // expected forms on the person page
 	}{
 		{
 			"officer", "check, record, read, erase, observe", "/people", "people policy cluster",
@@ -67,7 +68,7 @@ func TestRolesDecideOnPages(t *testing.T) {
 			b.post("/sign-in", http.StatusForbidden, url.Values{"token": {"guess"}})
 			b.post("/sign-in", http.StatusSeeOther, url.Values{"token": {tt.name}})
 			if start := b.get("/", http.StatusSeeOther).header.Get("Location"); start != tt.start {
-				t.Errorf("the first page is %s, want %s", start, tt.start)
+				t.Errorf("GET / redirected to %s, want %s", start, tt.start)
 			}
 			b.CheckRedirect = nil
 			b.get("/", http.StatusOK).mustHave(t, "<bdi>"+tt.name+"</bdi>")
@@ -83,7 +84,7 @@ func TestRolesDecideOnPages(t *testing.T) {
 					}
 				}
 				if got := strings.Join(shown, " "); got != tt.pages {
-					t.Errorf("the menu of /%s has %s, want %s", page, got, tt.pages)
+					t.Errorf("menu on /%s = %q, want %q", page, got, tt.pages)
 				}
 			}
 			if strings.Contains(tt.pages, "people") {
@@ -93,8 +94,8 @@ func TestRolesDecideOnPages(t *testing.T) {
 	}
 }
 
-// checkForms fails unless a person's page offers just these forms, and others can't be opened or
-// sent.
+// checkForms checks that a person's page offers exactly the forms in want, and that all other forms
+// return 403.
 func (b *browser) checkForms(want string) {
 	b.t.Helper()
 	page := b.find(anna)
@@ -106,7 +107,7 @@ func (b *browser) checkForms(want string) {
 		path := page.path + "/record/" + a.Name
 		isOffered := may && a.Says != phrase{}
 		if offered := strings.Contains(page.text, path+`"`); offered != isOffered {
-			b.t.Errorf("%s is offered: %t, want %t", a.Name, offered, isOffered)
+			b.t.Errorf("person page links to form %s = %t, want %t", a.Name, offered, isOffered)
 		}
 		if may {
 			b.get(path, http.StatusOK)
@@ -117,7 +118,7 @@ func (b *browser) checkForms(want string) {
 	}
 }
 
-// TestUnknownRoles signs in at a server of an earlier release, which tells no roles.
+// TestUnknownRoles signs in against an older server that doesn't report the caller's roles.
 func TestUnknownRoles(t *testing.T) {
 	t.Parallel()
 	listener, err := net.Listen("unix", filepath.Join(t.TempDir(), "s"))
@@ -145,13 +146,14 @@ func TestUnknownRoles(t *testing.T) {
 	})
 	page := b.post("/sign-in", http.StatusOK, url.Values{"token": {"any"}})
 	if page.path != "/people" {
-		t.Errorf("the first page is %s, want /people", page.path)
+		t.Errorf("POST /sign-in redirected to %s, want /people", page.path)
 	}
 	page.mustHave(t, `href="/people"`, `href="/policy"`, `href="/cluster"`)
 }
 
-// TestNoPretendedLock: nobody signs in if the server behind the console accepts any token.
-func TestNoPretendedLock(t *testing.T) {
+// TestSignInRequiresServerAuthentication checks that the console rejects all sign-ins if the server has authentication
+// disabled.
+func TestSignInRequiresServerAuthentication(t *testing.T) {
 	t.Parallel()
 	address := newServer(t, nil)
 	b := newConsole(t, Options{
@@ -160,11 +162,11 @@ func TestNoPretendedLock(t *testing.T) {
 		},
 	})
 	if err := b.console.CheckCallers(t.Context()); !errors.Is(err, ErrNoCallers) {
-		t.Errorf("%v, want ErrNoCallers", err)
+		t.Errorf("CheckCallers() = %v, want ErrNoCallers", err)
 	}
 	b.post("/sign-in", http.StatusForbidden, url.Values{"token": {"anything"}}).
 		mustHave(t, "Nobody can sign in here")
 	if page := b.get("/people", http.StatusOK); page.path != "/sign-in" {
-		t.Errorf("%s is open", page.path)
+		t.Errorf("GET /people without a session ended at %s, want /sign-in", page.path)
 	}
 }

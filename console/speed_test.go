@@ -11,8 +11,8 @@ import (
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
-// BenchmarkPersonPage shows the same person among a thousand people and among a million, in turns:
-// "ratio" is how much longer the second page takes.
+// BenchmarkPersonPage alternately loads the same person's page from servers with a thousand and a
+// million people. The "ratio" metric is the large server's latency divided by the small server's.
 func BenchmarkPersonPage(b *testing.B) {
 	many := 1_000_000
 	if testing.Short() {
@@ -23,7 +23,7 @@ func BenchmarkPersonPage(b *testing.B) {
 	turn := 0
 	show := func() {
 		turn++
-		for _, i := range []int{turn % 2, 1 - turn%2} { // each is the first in every other turn
+		for _, i := range []int{turn % 2, 1 - turn%2} { // alternate the order
 			began := time.Now()
 			page := []*browser{few, crowd}[i].post("/people", http.StatusOK,
 				url.Values{"subject": {anna}})
@@ -31,7 +31,7 @@ func BenchmarkPersonPage(b *testing.B) {
 			page.mustHave(b, "Allowed: 1 of 2 permissions.")
 		}
 	}
-	show() // opens the connections
+	show() // warm up the connections
 	took = [2]time.Duration{}
 	for b.Loop() {
 		show()
@@ -42,7 +42,7 @@ func BenchmarkPersonPage(b *testing.B) {
 	b.ReportMetric(took[1].Seconds()/took[0].Seconds(), "ratio")
 }
 
-// openAmong opens the console of a server that holds some people, and anna among them.
+// openAmong opens a console for a server that stores the given number of people, including anna.
 func openAmong(b *testing.B, people int) *browser {
 	c := newClient(b)
 	rows := func(yield func(*consentv1.ImportRow, error) bool) {
@@ -62,7 +62,7 @@ func openAmong(b *testing.B, people int) *browser {
 		}
 		for _, result := range reply.GetResults() {
 			if code := result.GetStatus().GetCode(); code != 0 {
-				b.Fatalf("row %d: code %d", result.GetRow(), code)
+				b.Fatalf("Import() status code for row %d = %d, want 0", result.GetRow(), code)
 			}
 		}
 	}

@@ -97,14 +97,16 @@ func TestUploadMemory(t *testing.T) {
 				runtime.KeepAlive(files)
 
 				if !errors.Is(err, tt.want) {
-					t.Errorf("error %v, want %v", err, tt.want)
+					t.Errorf("readUpload() error = %v, want %v", err, tt.want)
 				}
 				if allocated := after.TotalAlloc - before.TotalAlloc; allocated > limit*5/4 {
-					t.Errorf("%d bytes were allocated under a limit of %d", allocated, limit)
+					t.Errorf("readUpload() allocated %d bytes, want at most 5/4 of the limit %d",
+						allocated, limit)
 				}
 				kept := int(after.HeapAlloc) - int(before.HeapAlloc)
 				if kept > len(tt.body)+limit/8 {
-					t.Errorf("%d bytes are kept for an upload of %d", kept, len(tt.body))
+					t.Errorf("readUpload() retained %d bytes for a %d-byte upload, want at most %d",
+						kept, len(tt.body), len(tt.body)+limit/8)
 				}
 			})
 		}
@@ -125,17 +127,18 @@ func TestUploadedFilesAreUnchanged(t *testing.T) {
 		_, got, err := readUpload(uploadRequest(uploadOfFiles(want...), hasLength), limit)
 		if total > limit {
 			if !errors.Is(err, errListTooLarge) {
-				t.Fatalf("%d bytes: error %v", total, err)
+				t.Fatalf("readUpload(%d bytes, limit %d) = %v, want errListTooLarge",
+					total, limit, err)
 			}
 			return
 		}
 		if diff := cmp.Diff(want, got, cmpopts.EquateEmpty()); err != nil || diff != "" {
-			t.Fatalf("error %v, and files (-want +got):\n%s", err, diff)
+			t.Fatalf("readUpload() error = %v, files mismatch (-want +got):\n%s", err, diff)
 		}
 	})
 }
 
-// FuzzReadUpload checks that Content-Length changes no result.
+// FuzzReadUpload checks that the result is the same with and without a Content-Length.
 func FuzzReadUpload(f *testing.F) {
 	f.Add(uploadOfFiles(lists.MemoryFile{Name: "a.csv", Data: []byte(twoStatuses)}), uint16(1000))
 	f.Add(uploadOfFiles(lists.MemoryFile{Data: []byte("abc")}), uint16(2))
@@ -143,7 +146,8 @@ func FuzzReadUpload(f *testing.F) {
 		_, want, wantErr := readUpload(uploadRequest(body, true), int(limit))
 		_, got, err := readUpload(uploadRequest(body, false), int(limit))
 		if !errors.Is(err, wantErr) || !cmp.Equal(want, got) {
-			t.Errorf("%v and %v without a length, %v and %v with one", got, err, want, wantErr)
+			t.Errorf("readUpload() without Content-Length = %v, %v, want %v, %v",
+				got, err, want, wantErr)
 		}
 	})
 }

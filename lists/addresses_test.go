@@ -10,7 +10,7 @@ import (
 	"github.com/consentd/consentd/internal/test/testrapid"
 )
 
-// TestAddresses reads what TestRandomAddresses doesn't.
+// TestAddresses covers the cases that TestRandomAddresses doesn't generate.
 func TestAddresses(t *testing.T) {
 	const anna, bela = "anna.vogt@example.com", "bela@example.org"
 	tests := []struct {
@@ -53,8 +53,8 @@ func TestAddresses(t *testing.T) {
 	}
 }
 
-// TestRemarkBesideAddress reads a text beside an address as a remark: a clear denial counts, and a
-// text that isn't understood makes the row wait.
+// TestRemarkBesideAddress checks that text next to an address is read as a remark. A clear opt-out
+// applies, and unrecognized text holds the row for review.
 func TestRemarkBesideAddress(t *testing.T) {
 	for want, cells := range map[string][]string{
 		"confirmed": {"%", " % ", "Anna Vogt <%>", "\"Vogt, Anna\" <%>", "mailto:%", "% (private)",
@@ -73,7 +73,8 @@ func TestRemarkBesideAddress(t *testing.T) {
 	}
 }
 
-// TestRandomAddresses checks that all addresses in random surroundings are found, and nothing else.
+// TestRandomAddresses checks that findAddresses returns exactly the addresses embedded in random
+// text.
 func TestRandomAddresses(t *testing.T) {
 	address := rapid.StringMatching(`[a-zA-Z0-9äß_][a-z0-9._+-]{0,8}[a-z0-9]` +
 		`@[a-z0-9]{1,8}(-[a-zü]{1,3})?(\.[a-z]{2,4}){1,2}`)
@@ -94,12 +95,11 @@ func TestRandomAddresses(t *testing.T) {
 func TestPlainAddressAllocs(t *testing.T) {
 	n := testing.AllocsPerRun(100, func() { findAddresses("anna.vogt+news@mail.example.com") })
 	if n > 1 {
-		t.Errorf("%v allocations", n)
+		t.Errorf("findAddresses() made %v allocations, want at most 1", n)
 	}
 }
 
-// FuzzAddresses checks for any cell that it contains every address found, and that each one is a
-// valid address by itself.
+// FuzzAddresses checks that every extracted address occurs in the cell and is valid by itself.
 func FuzzAddresses(f *testing.F) {
 	for _, seed := range []string{"Anna Vogt <anna@example.com>", "mailto:a@b.c?x", "a@b.c/d@e.f",
 		"'a@b.c;", "j\u200b@\u00adx", "a@b@c"} {
@@ -109,10 +109,12 @@ func FuzzAddresses(f *testing.F) {
 		for _, address := range findAddresses(cell) {
 			if again := findAddresses(address); !slices.Equal(again, []string{address}) ||
 				!isAddress(address) {
-				t.Fatalf("%q holds %q, and that %q", cell, address, again)
+				t.Fatalf("cell %q: findAddresses(%q) = %q, want the same valid address",
+					cell, address, again)
 			}
 			if !strings.Contains(strings.Map(cleanRune, cell), address) {
-				t.Fatalf("%q doesn't hold %q", cell, address)
+				t.Fatalf("findAddresses(%q) returned %q, want a substring of the cell",
+					cell, address)
 			}
 		}
 	})

@@ -5,14 +5,14 @@ import (
 	"testing"
 )
 
-// furtherIDs reads the subjects of a column, with further ids from two others.
+// furtherIDs configures one subject column and two alias columns.
 var furtherIDs = Options{
 	Format: CSV, SubjectsOnly: true, Column: "customer", FurtherColumns: []string{"email", "phone"},
 }
 
-// TestFurtherIDs reads ids as people and programs write them. A phone number counts only if it is
-// certain, and any other cell makes the row unusable.
-func TestFurtherIDs(t *testing.T) {
+// TestAliasColumnValues reads aliases in the formats that people and programs produce. A phone number is
+// accepted only if it is unambiguous. Otherwise the row is rejected.
+func TestAliasColumnValues(t *testing.T) {
 	german := furtherIDs
 	german.Country = "DE"
 	const number = "1001 +491713920003"
@@ -20,7 +20,7 @@ func TestFurtherIDs(t *testing.T) {
 	for _, tt := range []struct {
 		cells string
 		o     Options
-		want  string // ids, separated by spaces, or a part of an error
+		want  string // space-separated ids, or an error substring
 	}{
 		{"1001;anna@example.org;+491713920001", furtherIDs, "1001 anna@example.org +491713920001"},
 		{"1001; ;", furtherIDs, "1001"},
@@ -73,7 +73,7 @@ func TestFurtherIDs(t *testing.T) {
 	equal(t, "a name with an unknown word", row.AlsoKnownAs, []string{"+49302810001"})
 }
 
-func TestFurtherColumnsThatCannotBeRead(t *testing.T) {
+func TestInvalidAliasColumns(t *testing.T) {
 	const file = "customer,email,phone\n1001,anna@example.org,+491713920001\n"
 	further := []string{"email", "phone"}
 	for _, tt := range []struct {

@@ -9,9 +9,9 @@ import (
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
-// TestOtherIDs reads rows with an address, a phone number and a "no". It counts for both, each on
-// what it is used for.
-func TestOtherIDs(t *testing.T) {
+// TestOptOutAppliesToAliases reads rows with an email address, a phone number and an opt-out. The opt-out applies
+// to both ids, scoped to the channels that each id is used for.
+func TestOptOutAppliesToAliases(t *testing.T) {
 	const phone = "+491711234567"
 	const both = "a@x.org newsletter/email, " + phone + " newsletter"
 	const all = "a@x.org newsletter/email, a@x.org all, " + phone + " newsletter, " + phone + " all"
@@ -90,8 +90,8 @@ func TestOtherIDs(t *testing.T) {
 	hasText(t, "without a country", rows[0].MissedPhone, "has no country code")
 }
 
-// TestDenialOfNationalNumber reads a list of people who don't want calls. Their "no" isn't lost,
-// but waits for the country of the numbers.
+// TestDenialOfNationalNumber reads a do-not-call list whose numbers have no country code. The
+// opt-outs aren't dropped: each row returns an error until the country is set.
 func TestDenialOfNationalNumber(t *testing.T) {
 	const list = "Name;Telefon;Bemerkung\nA;0171 3000005;bitte nicht anrufen\n" +
 		"B;0171 3000006;keine Werbung\nC;Tel. 0171 3000007 (Tochter);nicht mehr anrufen\n"
@@ -100,20 +100,22 @@ func TestDenialOfNationalNumber(t *testing.T) {
 	for _, row := range readList(t, o, list) {
 		var why *RowError
 		if !errors.As(row.Err, &why) || why.Missing() != OptionCountry {
-			t.Errorf("%s: the error is %v, and has to lack a country", formatRow(row), row.Err)
+			t.Errorf("%s: row.Err = %v, want a RowError for the missing OptionCountry",
+				formatRow(row), row.Err)
 		}
 		hasText(t, "the lost number", row.MissedPhone, "has no country code")
 	}
 	o.Country = "DE"
 	for _, row := range readList(t, o, list) {
 		if row.Err != nil || len(row.Events) == 0 || !isDenial(row.Events[0]) {
-			t.Errorf("%s: no denial is read: %v", formatRow(row), row.Err)
+			t.Errorf("row = %s, error = %v, want an opt-out", formatRow(row), row.Err)
 		}
 	}
 }
 
-// TestRowsWithOnlyAnotherNumber reads rows without a number in the column of the list. A remark
-// that may be a "no" is a question, and a clear one waits for the country of the other number.
+// TestRowsWithOnlyAnotherNumber reads rows with an empty subject column and a phone number in
+// another column. A possible opt-out is flagged for review. A clear opt-out returns an error until
+// the number's country is set.
 func TestRowsWithOnlyAnotherNumber(t *testing.T) {
 	for _, permission := range []string{"newsletter/phone", "newsletter/email"} {
 		column, remark := "E-Mail", "will nicht mehr belästigt werden"
@@ -125,7 +127,7 @@ func TestRowsWithOnlyAnotherNumber(t *testing.T) {
 		o.Permission, o.Column, o.Country = permission, column, "DE"
 		r := openList(t, o, writeList(t, "list.csv", strings.Replace(list, "%s", remark, 1)))
 		if open := r.Questions(); len(open) != 1 || open[0].Value != remark {
-			t.Errorf("%s: the questions are %v", permission, open)
+			t.Errorf("%s: Questions() = %v, want one question about %q", permission, open, remark)
 		}
 		equal(t, permission, outcome(readAll(t, r)[0]), "UNKNOWN_STATUS")
 		o.Country = ""
@@ -134,9 +136,9 @@ func TestRowsWithOnlyAnotherNumber(t *testing.T) {
 	}
 }
 
-// TestOtherIDsBesideOtherChannels: denials of further channels don't replace those of another
-// address or number, however many events the row has.
-func TestOtherIDsBesideOtherChannels(t *testing.T) {
+// TestAliasOptOutsWithOtherChannels checks that opt-outs for other channels don't overwrite the
+// opt-out for a second address or number, regardless of how many events the row has.
+func TestAliasOptOutsWithOtherChannels(t *testing.T) {
 	o := exportOptions
 	o.Column = "Email"
 	for _, ids := range [][2]string{

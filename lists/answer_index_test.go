@@ -6,8 +6,8 @@ import (
 	"testing"
 )
 
-// TestQuestionsAreLinearInColumns counts allocations, because a pass over the header allocates for
-// each name.
+// TestQuestionsAreLinearInColumns uses allocations as a measure of work, because each pass over the
+// header allocates for every column name.
 func TestQuestionsAreLinearInColumns(t *testing.T) {
 	allocations := func(columns int) float64 {
 		var header strings.Builder
@@ -27,6 +27,7 @@ func TestQuestionsAreLinearInColumns(t *testing.T) {
 	}
 
 	if few, many := allocations(30), allocations(300); many > 15*few {
-		t.Errorf("%v allocations for 30 columns, and %v for 300", few, many)
+		t.Errorf("got %v allocations for 30 columns and %v for 300, want at most 15 times as many",
+			few, many)
 	}
 }

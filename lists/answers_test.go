@@ -20,8 +20,8 @@ const officeList = "E-Mail;Newsletter seit;Bemerkung;Xyz\n" +
 	"dina@x.example;2024-01-02;ist  sauer;nein\n" +
 	"elif@x.example;2024-01-02;;nein\n"
 
-// TestAnswers answers the questions of a list, which are about the values that aren't understood.
-// It saves the answers, and reads them for the next list.
+// TestAnswers answers the questions about a list's unrecognized values, saves the answers, and
+// reuses them for a second list.
 func TestAnswers(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "answers.yaml")
 	o := exportOptions
@@ -48,18 +48,19 @@ func TestAnswers(t *testing.T) {
 	next := strings.ToUpper(officeList) + "FINN@X.EXAMPLE;2024-01-02;;VIELLEICHT\n"
 	r = openList(t, o, writeList(t, "next.csv", next))
 	if open := r.Questions(); len(open) != 1 || open[0].Value != "VIELLEICHT" {
-		t.Errorf("open questions of the next list: %v", open)
+		t.Errorf("Questions() for next.csv = %v, want one question about VIELLEICHT", open)
 	}
 	equal(t, "the next list", outcomesOf(t, r), want+" UNKNOWN_STATUS")
 	r = openList(t, o, writeList(t, "list.csv", strings.Replace(officeList, "Xyz", "Zyx", 1)))
 	equal(t, "questions with another column", len(r.Questions()), 3)
 	left := openList(t, o, writeList(t, "abgemeldet.csv", officeList))
 	if got := outcomesOf(t, left); strings.Contains(got, "agreed") {
-		t.Errorf("in a file of people who left: %q", got)
+		t.Errorf("outcomes for an unsubscribe list = %q, want no consents", got)
 	}
 }
 
-// TestTitleQuestions asks whether everybody below a title left.
+// TestTitleQuestions checks that an ambiguous file name or section title raises a question about
+// whether all its rows are opt-outs.
 func TestTitleQuestions(t *testing.T) {
 	const rows = "Email,Newsletter since\na@x.example,2024-01-02\n"
 	for name, list := range map[string]string{
@@ -71,16 +72,16 @@ func TestTitleQuestions(t *testing.T) {
 		r := openList(t, o, writeList(t, name, list))
 		questions := r.Questions()
 		if len(questions) != 1 || questions[0].Column != TitleColumn {
-			t.Fatalf("%s: %v", name, questions)
+			t.Fatalf("%s: Questions() = %v, want one question about the title", name, questions)
 		}
 		o.Answers.Set(r, questions[0], WantsNoMail)
 		if got := outcomesOf(t, r); !strings.HasSuffix(got, "no") {
-			t.Errorf("%s: %s", name, got)
+			t.Errorf("%s: outcomes = %q, want an opt-out in the last row", name, got)
 		}
 	}
 }
 
-// TestAnswersFile saves open questions, and fills them in as a person does.
+// TestAnswersFile saves the open questions to a file and edits the file as a user would.
 func TestAnswersFile(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "answers.yaml")
 	list := writeList(t, "list.csv", "E-Mail;Newsletter seit;Xyz\na@x.example;2024-01-02;no\n"+
@@ -110,14 +111,14 @@ func TestAnswersFile(t *testing.T) {
 	} {
 		o.Answers = must[*Answers](t)(LoadAnswers(writeList(t, "a.yaml", answers)))
 		equal(t, answers, outcomesOf(t, openList(t, o, list)), want)
-		// The answers count for each of several lists with the same columns.
+		// The answers apply to every list with the same columns.
 		same := writeList(t, "same.csv", string(must[[]byte](t)(os.ReadFile(list))))
 		equal(t, answers, outcomesOf(t, openList(t, o, list, same)), want+" "+want)
 	}
 }
 
-// TestNewValues: an answer for a column is kept for numbers, dates and codes. A new text is a
-// question, because nobody knew it when the column was answered.
+// TestNewValues checks that a column-wide answer also covers new numbers, dates and codes. New free
+// text is flagged for review, because the user hadn't seen it when answering.
 func TestNewValues(t *testing.T) {
 	o := exportOptions
 	o.Answers = must[*Answers](t)(LoadAnswers(writeList(t, "a.yaml", "- permission: newsletter/email\n"+
@@ -132,8 +133,8 @@ func TestNewValues(t *testing.T) {
 	}
 }
 
-// TestOtherTexts: released versions wrote an answer for the texts beyond a limit. It is loaded, and
-// lets no new text pass.
+// TestOtherTexts loads the "(other texts)" answer that released versions wrote for values beyond a
+// limit. The answer must not allow a consent for a row with new free text.
 func TestOtherTexts(t *testing.T) {
 	const list = "Email,Newsletter since,Remark\na@x.example,2024-01-02,fed up with us\n" +
 		"b@x.example,2024-01-02,K-417\nc@x.example,2024-01-02,no\n"
@@ -151,8 +152,8 @@ func TestOtherTexts(t *testing.T) {
 	}
 }
 
-// TestAnswerAboveValues writes yes behind the name of a column with yes and no. Neither value is a
-// question then, and the saved file lists only the text as open.
+// TestAnswerAboveValues sets the column-wide answer "yes" for a yes/no column. This resolves both
+// values, so the saved file lists only the free-text value as unanswered.
 func TestAnswerAboveValues(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "answers.yaml")
 	list := writeList(t, "list.csv", "Email,Keep me posted,Since\na@x.example,yes,2024-01-05\n"+
@@ -169,7 +170,7 @@ func TestAnswerAboveValues(t *testing.T) {
 	equal(t, "the file", saved, "      (all others): yes\n      sometimes: # rows: 1\n")
 }
 
-// TestWrongAnswers reads files with answers that aren't known, or contradict each other.
+// TestWrongAnswers checks that LoadAnswers rejects invalid or contradictory answers.
 func TestWrongAnswers(t *testing.T) {
 	const list = "- permission: newsletter/email\n  columns: [E-Mail, Xyz]\n  answers:\n    Xyz:\n"
 	for text, want := range map[string]string{
@@ -183,8 +184,8 @@ func TestWrongAnswers(t *testing.T) {
 	}
 }
 
-// TestLeftOut leaves out the people with a remark. None of them gets a consent, whatever else the
-// row says.
+// TestLeftOut answers LeftOut for the remark column. Rows with a remark never produce a consent,
+// regardless of their other cells.
 func TestLeftOut(t *testing.T) {
 	mapped := exportOptions
 	mapped.Format, mapped.Columns = CSV, map[string]string{"granted_at": "opted_in_to_emails_at"}
@@ -196,7 +197,8 @@ func TestLeftOut(t *testing.T) {
 			o.Answers.Set(r, Question{Column: "Remark"}, LeftOut)
 			for _, row := range readAll(t, r) {
 				if slices.ContainsFunc(row.Events, isConsent) || left == "" && row.Err == nil {
-					t.Errorf("%s, left %q: %s", name, left, formatRow(row))
+					t.Errorf("%s, unsubscribed at %q: row = %s, want it skipped without a consent",
+						name, left, formatRow(row))
 				}
 			}
 		}
@@ -213,8 +215,8 @@ func TestAnswersOfSameNames(t *testing.T) {
 	equal(t, "rows", outcomesOf(t, r), "agreed UNKNOWN_STATUS")
 }
 
-// TestChoicesEnd answers all choices about random lists, and those that the answers open. They come
-// to an end, and a clear denial stays one whatever was answered.
+// TestChoicesEnd answers all choices for random lists, including follow-up choices. The process
+// must terminate, and no answer may override a clear opt-out.
 func TestChoicesEnd(t *testing.T) {
 	columns := rapid.SampledFrom([]string{"Newsletter", "Status", "Unsubscribed", "Remark", "Xyz",
 		"Consent form", "Name", "Complaint", "Signed up"})
@@ -236,7 +238,8 @@ func TestChoicesEnd(t *testing.T) {
 		for rounds := 0; len(r.Choices()) > 0; rounds++ {
 			for _, c := range r.Choices() {
 				if rounds == 4 {
-					rt.Fatalf("%+v is asked again and again:\n%s", c, list)
+					rt.Fatalf("Choices() still returns %+v after 4 rounds, want none; list:\n%s",
+						c, list)
 				}
 				answer := rapid.SampledFrom(answers).Draw(rt, "answer")
 				if c.ReadAs != "" && answer != SaysNothing && answer != LeftOut {
@@ -251,13 +254,14 @@ func TestChoicesEnd(t *testing.T) {
 		got := strings.Fields(outcomesOf(t, r))
 		if last := got[len(got)-1]; last != "no" && last != "objected" ||
 			slices.Contains(got, "UNKNOWN_STATUS") {
-			rt.Fatalf("%s\n%s", got, list)
+			rt.Fatalf("outcomes = %s, want no UNKNOWN_STATUS and an opt-out in the last row; "+
+				"list:\n%s", got, list)
 		}
 	})
 }
 
-// TestNoProposalForUnknownWords: "says nothing" isn't proposed for words that may be a no in
-// another language, nor for a title above some of the rows.
+// TestNoProposalForUnknownWords checks that SaysNothing isn't proposed for section titles, or for
+// words that could be an opt-out in another language.
 func TestNoProposalForUnknownWords(t *testing.T) {
 	const list = "Email,Newsletter since,Hírlevelet kér\na@x.example,2024-01-02,%s\n%s\n" +
 		"b@x.example,2024-01-02,%s\n"
@@ -277,12 +281,12 @@ func TestNoProposalForUnknownWords(t *testing.T) {
 	}
 }
 
-func TestAnswersBehindALink(t *testing.T) {
+func TestSaveAnswersFollowsSymlink(t *testing.T) {
 	link, target := filepath.Join(t.TempDir(), "link"), filepath.Join(t.TempDir(), "answers.yaml")
 	noError(t, os.Symlink(target, link))
 
 	noError(t, (&Answers{}).Save(link, nil))
 	if text, err := os.ReadFile(target); !strings.HasPrefix(string(text), answersComment) {
-		t.Errorf("the link's target has %q: %v", text, err)
+		t.Errorf("ReadFile(symlink target) = %q, %v, want the saved answers", text, err)
 	}
 }

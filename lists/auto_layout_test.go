@@ -9,7 +9,8 @@ import (
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
-// TestAutoRows reads lists of no known tool. Each row begins with an address, and "%" is a date.
+// TestAutoRows reads lists that match no known export format. The test prepends an address to each
+// row and replaces "%" with a date.
 func TestAutoRows(t *testing.T) {
 	plain, dated, granted, withdrawn := exportOptions, exportOptions, exportOptions, exportOptions
 	dated.At = time.Date(2024, 5, 6, 0, 0, 0, 0, time.UTC)
@@ -79,8 +80,8 @@ func TestAutoRows(t *testing.T) {
 		"customer_id,billing_email,opt_out_date\n17,a@x.example,2024-01-02"), "no")
 }
 
-// TestAmbiguousLists opens lists with several interpretations. Each error names the option that
-// decides.
+// TestAmbiguousLists checks that opening an ambiguous list fails with an error that names the
+// option needed to resolve the ambiguity.
 func TestAmbiguousLists(t *testing.T) {
 	for list, missing := range map[string]Option{
 		"Email\na@x.example":                                       OptionAllRows,
@@ -92,13 +93,13 @@ func TestAmbiguousLists(t *testing.T) {
 		var why *RowError
 		err := listError(t, exportOptions, list)
 		if !errors.As(err, &why) || why.Missing() != missing {
-			t.Errorf("%s: %v, which doesn't name %s", list, err, missing)
+			t.Errorf("Open(%q) = %v, want a RowError for the missing option %s", list, err, missing)
 		}
 	}
 }
 
-// TestDenialsInUnmappedColumns reads lists in the formats CSV and Mailchimp with further columns
-// about the consent.
+// TestDenialsInUnmappedColumns checks that opt-outs in unmapped columns apply in the CSV and
+// Mailchimp formats.
 func TestDenialsInUnmappedColumns(t *testing.T) {
 	mapped := exportOptions
 	mapped.Format, mapped.Columns = CSV, map[string]string{"granted_at": "Since"}
@@ -123,8 +124,8 @@ func TestDenialsInUnmappedColumns(t *testing.T) {
 	}
 }
 
-// TestTimesOfConsents checks which times count, and which events are marked as undated. A consent
-// gets its earliest time, and a denial its latest.
+// TestTimesOfConsents checks which timestamps are used and which events are marked as undated. A
+// consent gets the earliest possible time, and an opt-out the latest.
 func TestTimesOfConsents(t *testing.T) {
 	berlin := must[*time.Location](t)(time.LoadLocation("Europe/Berlin"))
 	lastWeek := Options{At: now.AddDate(0, 0, -7)}
@@ -169,6 +170,6 @@ func TestSchemas(t *testing.T) {
 	equal(t, "unknown words", got.UnknownStatuses, map[string]int{"ruhend": 1})
 	equal(t, "format, file and zone", got.Format+got.File+got.Zone, "CSVliste.csv")
 	if len(got.Examples) != 3 || outcome(got.Examples[0]) != "agreed" {
-		t.Errorf("%d examples", len(got.Examples))
+		t.Errorf("got %d example rows, want 3, starting with a consent", len(got.Examples))
 	}
 }

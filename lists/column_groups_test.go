@@ -5,8 +5,8 @@ import (
 	"testing"
 )
 
-// TestColumnGroups reads headers of two rows. The upper one has titles of several columns, which
-// are merged cells in a workbook.
+// TestColumnGroups reads two-row headers. Titles in the first row span several columns, and are
+// merged cells in a workbook.
 func TestColumnGroups(t *testing.T) {
 	const yes = "granted newsletter/email"
 	const denied = "withdrawn newsletter/email|" + yes + "; withdrawn phone,autocall|" + yes
@@ -54,7 +54,8 @@ func TestColumnGroups(t *testing.T) {
 	}
 }
 
-// TestMergedTitles: in a workbook, a title is about all columns below it, whatever their names.
+// TestMergedTitles checks that a merged title cell in a workbook applies to all columns below it,
+// regardless of their names.
 func TestMergedTitles(t *testing.T) {
 	w := oneSheet(sheetRows(1, ";;Werbung nicht erlaubt", "Name;E-Mail-Adresse;Umfragen;Telefon;VIP",
 		"A;a@x.org;;x;x", "B;b@x.org") + `<mergeCell ref="C1:D1"/>`)
@@ -64,7 +65,8 @@ func TestMergedTitles(t *testing.T) {
 	equal(t, "a row", briefRow(must[Row](t)(r.Next())), "withdrawn phone,autocall")
 }
 
-// TestTitleOfIDs: a title above the subjects is about the whole list, also if they are no contacts.
+// TestTitleOfIDs checks that a title above the subject column applies to the whole list, even if
+// the subjects are customer ids rather than addresses.
 func TestTitleOfIDs(t *testing.T) {
 	o := exportOptions
 	o.Column = "Kundennummer"
@@ -72,8 +74,8 @@ func TestTitleOfIDs(t *testing.T) {
 		"no no")
 }
 
-// TestAnswersWithoutTitles: answers that an earlier version stored name columns without their
-// titles.
+// TestAnswersWithoutTitles loads answers saved by an earlier version, whose column names omit the
+// group title.
 func TestAnswersWithoutTitles(t *testing.T) {
 	path := writeList(t, "answers.yaml", "- permission: newsletter/email\n  columns: [Name, E-Mail, "+
 		"Newsletter, Bemerkung]\n  answers:\n    Bemerkung: {ist sauer: no}\n")

@@ -11,8 +11,8 @@ import (
 	"github.com/consentd/consentd/internal/test/testrapid"
 )
 
-// eachWord calls a function for each word of the vocabulary, as a person may write it, except the
-// marks for yes and no.
+// eachWord calls visit with the plain spelling of each vocabulary word, except the yes and no
+// markers.
 func eachWord(visit func(meaning, word string)) {
 	for line := range strings.Lines(vocabulary) {
 		columns := strings.Fields(line)
@@ -25,17 +25,18 @@ func eachWord(visit func(meaning, word string)) {
 	}
 }
 
-// TestVocabulary checks that each line has a known meaning, and that no word has two: words that
-// are equal without their accents would be mistaken for each other. A word for a denial is one as a
-// status, as a remark, and mostly as the name of a column, and as that of a sheet.
+// TestVocabulary checks that each line has a known meaning and that no word has two meanings once
+// accents are removed. Every opt-out word must be recognized in a status, a remark and a sheet
+// name. Most must also be recognized in a column name.
 func TestVocabulary(t *testing.T) {
 	seen := map[string]string{}
 	eachWord(func(meaning, word string) {
 		if meaningNames[meaning] == 0 {
-			t.Errorf("the meaning %s isn't known", meaning)
+			t.Errorf("vocabulary uses unknown meaning %q", meaning)
 		}
 		if other := seen[foldName(word)]; other != "" && other != meaning {
-			t.Errorf("%q means %s and %s", word, other, meaning)
+			t.Errorf("vocabulary word %q has meanings %s and %s, want only one",
+				word, other, meaning)
 		}
 		seen[foldName(word)] = meaning
 		if meaningNames[meaning]&(denialWords|endedWord) == 0 {
@@ -45,12 +46,13 @@ func TestVocabulary(t *testing.T) {
 		isStrong := meaningNames[meaning]&denialWords != 0
 		if !p.status().isDenial() || !p.remark("email").denial.isDenial() ||
 			!statusOfTitle(word).isDenial() || isStrong && !roleOfName(word).in(denialRoles) {
-			t.Errorf("%q isn't always a denial", word)
+			t.Errorf("%q isn't recognized as an opt-out in a status, remark, title or column name",
+				word)
 		}
 	})
 }
 
-// consentNames are names that mean a consent.
+// consentNames are column names that indicate consent.
 var consentNames = []string{
 	"Newsletter", "Newsletter since", "Newsletter?", "Newsletter (ja/nein)", "Subscribed",
 	"Subscribed at", "Opt-in", "Opt-in date", "Marketing consent", "Accepts Marketing",
@@ -59,9 +61,9 @@ var consentNames = []string{
 	"Ich möchte den Newsletter erhalten", "Nieuwsbrief", "Newsletter sign-up", "HasOptedIn",
 }
 
-// TestFurtherWord adds a word about something else to the name of a column that means a consent. It
-// never leaves a consent, with a yes or a date.
-func TestFurtherWord(t *testing.T) {
+// TestUnrelatedWordInConsentColumnName inserts an unrelated word into the name of a consent column. A "yes" or a date in
+// that column must no longer produce a consent.
+func TestUnrelatedWordInConsentColumnName(t *testing.T) {
 	var others []string
 	eachWord(func(meaning, word string) {
 		if meaningNames[meaning]&(otherWord|pastWord|limitWord) != 0 {
@@ -72,7 +74,7 @@ func TestFurtherWord(t *testing.T) {
 	for _, name := range consentNames {
 		if got := outcomes(t, exportOptions, "Email,"+quote(name)+",Since\na@x.example,yes,2024-01-02\n"+
 			"b@x.example,no,"); got != "agreed no" {
-			t.Errorf("%s alone: %s", name, got)
+			t.Errorf("column %q: outcomes = %q, want \"agreed no\"", name, got)
 		}
 	}
 	testrapid.Check(t, func(rt *rapid.T) {
@@ -85,19 +87,20 @@ func TestFurtherWord(t *testing.T) {
 		r, err := Open([]string{writeList(t, "list.csv", "Email,Since,"+quote(name)+
 			"\na@x.example,2024-01-02,"+cell)}, exportOptions)
 		if err != nil {
-			return // nothing says who agreed
+			return // no consent column was detected
 		}
 		defer r.Close()
 		if row, err := r.Next(); err != nil || slices.ContainsFunc(row.Events, isConsent) {
-			rt.Fatalf("%q is a consent in the column %q: %v", cell, name, err)
+			rt.Fatalf("cell %q in column %q: Next() events = %v, %v, want no consent and no error",
+				cell, name, row.Events, err)
 		}
 	})
 }
 
 func quote(cell string) string { return `"` + cell + `"` }
 
-// TestNamesThatArentKnown reads yes and no in columns that may be about contact. They are never
-// passed over, whatever the name.
+// TestNamesThatArentKnown checks that yes/no columns are flagged for review regardless of their
+// name, because they may hold contact preferences.
 func TestNamesThatArentKnown(t *testing.T) {
 	for _, name := range []string{
 		"Consent form", "GDPR form", "DSGVO unterschrieben", "Einwilligung Formular", "Interests",
@@ -108,13 +111,13 @@ func TestNamesThatArentKnown(t *testing.T) {
 		r := openList(t, exportOptions, writeList(t, "list.csv", "Email,Newsletter since,"+name+
 			"\na@x.example,2024-01-02,yes\nb@x.example,2024-01-02,no\n"))
 		if questions := r.Questions(); len(questions) != 2 {
-			t.Errorf("%s: %+v", name, questions)
+			t.Errorf("column %q: Questions() = %+v, want 2 questions", name, questions)
 		}
 	}
 }
 
-// TestDenialsAnywhere reads lists in which the second person said no, in words and places that no
-// tool uses. The first person consented, or is a question too.
+// TestDenialsAnywhere reads lists whose second row has an opt-out with nonstandard wording or in an
+// unusual column. The first row is a consent, or is also flagged for review.
 func TestDenialsAnywhere(t *testing.T) {
 	tests := []struct {
 		column, harmless string
@@ -164,13 +167,15 @@ func TestDenialsAnywhere(t *testing.T) {
 			got := strings.Fields(outcomes(t, exportOptions, list))
 			if tt.harmless+tt.column != "Notes" && got[0] != "agreed" ||
 				strings.HasPrefix(got[1], "agreed") {
-				t.Errorf("%q\n%s", got, list)
+				t.Errorf("outcomes = %q, want a consent in the first row only; list:\n%s",
+					got, list)
 			}
 		}
 	}
 }
 
-// TestHarmlessColumns: prices, numbers and regions are no question beside a clear status.
+// TestHarmlessColumns checks that prices, numbers and regions aren't flagged for review if the row
+// has a clear status.
 func TestHarmlessColumns(t *testing.T) {
 	for column, cells := range map[string]string{
 		"State": "IL TX|DE TX|IN CA|LA TX|OK TX|OR TX|ON BC|NO TX", "Beitrag": "120,00 € 0,00 €|£350 £400",
@@ -182,7 +187,7 @@ func TestHarmlessColumns(t *testing.T) {
 				"a@x.example,yes,2024-01-02,%q\nb@x.example,yes,2024-01-02,%q\n", column, a, b)), "agreed agreed")
 		}
 	}
-	// A day as a spreadsheet counts it, in a few rows, and the yes of a database.
+	// Spreadsheet dates in a sparse column and a database's -1 for true are flagged for review.
 	for cells, want := range map[[2]string]string{
 		{"45321", ""}: "UNKNOWN_STATUS agreed", {"12.03", ""}: "UNKNOWN_STATUS agreed",
 		{"-1", "0"}: "UNKNOWN_STATUS UNKNOWN_STATUS",
@@ -190,15 +195,15 @@ func TestHarmlessColumns(t *testing.T) {
 		equal(t, cells[0], outcomes(t, exportOptions, "Email,Newsletter,Since,Odhlášen\n"+
 			"a@x.example,yes,2024-01-02,"+cells[0]+"\nb@x.example,yes,2024-01-02,"+cells[1]), want)
 	}
-	for _, column := range []string{"Xyz", "GDPR"} { // codes, perhaps
+	for _, column := range []string{"Xyz", "GDPR"} { // the number may be a status code
 		equal(t, column, outcomes(t, exportOptions, "Email,Newsletter,Since,"+column+"\n"+
 			"a@x.example,yes,2024-01-02,2\n"), "UNKNOWN_STATUS")
 	}
 }
 
-// TestRemarksAreOfToday reads a denial beside the day of a status. It may be younger, and override
-// a consent since that day.
-func TestRemarksAreOfToday(t *testing.T) {
+// TestRemarkOptOutUsesCurrentTime checks that an opt-out in a remark gets the current time rather than the
+// row's status date. The remark may be newer, so it must override a consent given after that date.
+func TestRemarkOptOutUsesCurrentTime(t *testing.T) {
 	for remark, want := range map[string]string{
 		"no mails please": "withdrawn 2026-06-01T12:00:00 newsletter/email undated",
 		"unsubscribed":    "withdrawn 2026-06-01T12:00:00 newsletter/email undated",
@@ -206,24 +211,25 @@ func TestRemarksAreOfToday(t *testing.T) {
 		rows := readList(t, exportOptions, "Email,Subscription status,Status since,Remark\n"+
 			"a@x.example,subscribed,2024-01-02,"+remark+"\n")
 		if got := formatRow(rows[0]); got != want {
-			t.Errorf("%s: %s, want %s", remark, got, want)
+			t.Errorf("remark %q: row = %s, want %s", remark, got, want)
 		}
 	}
 }
 
-// TestCodes reads codes that have the letters of a word for a denial.
+// TestCodes checks that customer codes aren't misread when they contain an opt-out word.
 func TestCodes(t *testing.T) {
 	list := "Email,Newsletter,Since,Customer no\n"
 	for i, code := range []string{"EX-417", "TT-100", "AB-417", "dead-42", "3fe0ex91", "NO-1"} {
 		list += fmt.Sprintf("a%d@x.example,yes,2024-01-05,%s\n", i, code)
 	}
 	if got := outcomes(t, exportOptions, list); strings.Count(got, "agreed") != 6 {
-		t.Errorf("%s\n%s", got, list)
+		t.Errorf("outcomes = %q, want 6 consents; list:\n%s", got, list)
 	}
 }
 
-// TestManyTexts reads a column with more texts than can be shown. One question stands for those
-// beyond the limit. Its answer lets none of them pass, because nobody has read them.
+// TestManyTexts reads a column with more distinct values than can be shown. A single question
+// covers the values beyond the limit. Answering it doesn't accept those rows, because nobody has
+// reviewed them.
 func TestManyTexts(t *testing.T) {
 	var list strings.Builder
 	list.WriteString("Email,Newsletter since,Remark\n")
@@ -236,7 +242,8 @@ func TestManyTexts(t *testing.T) {
 	r := openList(t, o, writeList(t, "list.csv", list.String()))
 	questions := r.Questions()
 	if len(questions) != maxWords+2 || questions[0].Proposal != WantsNoMail {
-		t.Fatalf("%d questions, the first is %v", len(questions), questions[0])
+		t.Fatalf("got %d questions starting with %v, want %d starting with a WantsNoMail proposal",
+			len(questions), questions[0], maxWords+2)
 	}
 	for _, q := range questions {
 		if q.Value == OtherTexts && q.Rows == 5 {
@@ -247,7 +254,7 @@ func TestManyTexts(t *testing.T) {
 	for i, want := range map[int]string{maxWords + 4: "UNKNOWN_STATUS",
 		maxWords + 5: "UNKNOWN_STATUS"} {
 		if got := outcome(rows[i]); got != want {
-			t.Errorf("%s: %s, want %s", rows[i].Subject, got, want)
+			t.Errorf("outcome for %s = %s, want %s", rows[i].Subject, got, want)
 		}
 	}
 }

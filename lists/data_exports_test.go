@@ -60,7 +60,7 @@ func TestExportsOfDataTools(t *testing.T) {
 	}
 }
 
-func TestFirstIDIsNoHeader(t *testing.T) {
+func TestFirstIDIsNotHeader(t *testing.T) {
 	objected := Options{Format: Auto, Permission: "recommendations",
 		AllRows: consentv1.EventKind_EVENT_KIND_OBJECTED}
 
@@ -71,7 +71,7 @@ func TestFirstIDIsNoHeader(t *testing.T) {
 		path := writeList(t, "list.csv", strings.ReplaceAll(ids, " ", "\n"))
 		equal(t, "a segment", idsOf(readAll(t, openList(t, onlyIDs, path))), ids)
 
-		// An import may ask for the column instead.
+		// An import may instead fail and require an explicit id column.
 		r, err := Open([]string{path}, objected)
 		if err != nil {
 			hasText(t, ids, err, "no id or email column found")
@@ -106,7 +106,7 @@ func TestColumnsWithoutNamesAreRefused(t *testing.T) {
 	}
 }
 
-func TestRowNumbersAreNoIDs(t *testing.T) {
+func TestRowNumbersAreNotIDs(t *testing.T) {
 	for _, list := range []string{
 		"\"id\",\"note\"\n\"5\",4101,\n\"9\",4102,\n",
 		"\"id\";\"note\"\n\"5\";\"c-7\";\n\"9\";\"c-8\";\n",
@@ -145,7 +145,7 @@ func TestEventWithMisnamedKindIsNoContact(t *testing.T) {
 	equal(t, "a lost opt-out", rows[0].LostOptOut, true)
 }
 
-func TestIndexIsNoQuestion(t *testing.T) {
+func TestIndexColumnIsNotFlagged(t *testing.T) {
 	o := Options{Format: Auto, Permission: "newsletter/email", DenialsOnly: true}
 	for list, isOpen := range map[string]bool{
 		",email\n0,al@example.com\n1,bo@example.com\n2,cy@example.com\n": false,

@@ -15,7 +15,7 @@ import (
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
-// recordedHistory is a history as consentd prints it.
+// recordedHistory is an event history in consentd's JSON output format.
 var recordedHistory = `{
   "subject": "anna", "revision": "AAE",
   "events": [
@@ -49,7 +49,7 @@ func TestReadHistory(t *testing.T) {
 	}
 }
 
-// TestReadLargeDocuments reads documents that are larger than a row may be, one a line.
+// TestReadLargeDocuments reads NDJSON documents that exceed the row size limit.
 func TestReadLargeDocuments(t *testing.T) {
 	testlong.Skip(t)
 	const people, events = 3, 5000
@@ -58,14 +58,14 @@ func TestReadLargeDocuments(t *testing.T) {
 		events) + `{"kind":"SUPPRESSED"}],"answers":[{"events":["no event"]}]}` + "\n"
 	rows := readList(t, Options{Format: NDJSON}, strings.Repeat(document, people))
 	if len(rows) != people*(events+1) {
-		t.Fatalf("%d rows", len(rows))
+		t.Fatalf("got %d rows, want %d", len(rows), people*(events+1))
 	}
 	last := rows[len(rows)-1]
 	equal(t, "the last row", fmt.Sprint(last.Line, " ", last.Subject, " ", formatRow(last)),
 		"3 p suppressed - all")
 }
 
-// movedPerson is a document with events of two ids of a person.
+// movedPerson is a JSON document with events for two ids of the same person.
 const movedPerson = `{"subject": "anna", "linked_ids": 0, "events": [
   {"subject": "anna", "kind": "WITHDRAWN", "occurred_at": "2026-03-01T00:00:00Z",
     "scope": {"permissions": ["news/email"]}},
@@ -82,14 +82,15 @@ const movedPerson = `{"subject": "anna", "linked_ids": 0, "events": [
   {"subject": "b7", "kind": "UNSUPPRESSED", "occurred_at": "2026-03-02T00:00:00Z"}
 ]}`
 
-// TestKeepDenials reads a document for a tenant that holds denials of one of the person's ids.
+// TestKeepDenials reads a document when the tenant already has an opt-out for one of the person's
+// ids.
 func TestKeepDenials(t *testing.T) {
 	const all = "withdrawn objected granted granted unsuppressed attributes_set attributes_set " +
 		"unsuppressed"
 	broken := errors.New("no connection")
 	for _, tt := range []struct {
-		name, permission string // held as withdrawn on the first of March
-		number           uint64 // of the import that recorded it
+		name, permission string // already withdrawn on 1 March
+		number           uint64 // the withdrawal's import number
 		err              error
 		want             string
 	}{
@@ -130,13 +131,13 @@ func TestKeepDenials(t *testing.T) {
 		}
 		equal(t, tt.name, strings.Join(got, " "), tt.want)
 		if !errors.Is(err, cmp.Or(tt.err, io.EOF)) {
-			t.Errorf("%s: %v", tt.name, err)
+			t.Errorf("%s: Next() = %v, want %v", tt.name, err, cmp.Or(tt.err, io.EOF))
 		}
 	}
 }
 
-// TestParseEventRefusesAmbiguity reads events whose "no" one of two readings would lose. A short
-// name of a kind is read as strictly as a full one.
+// TestParseEventRefusesAmbiguity checks that ParseEvent rejects ambiguous input that could lose an
+// opt-out. Parsing is equally strict with short and full event kind names.
 func TestParseEventRefusesAmbiguity(t *testing.T) {
 	const rest = `"occurred_at":"2026-01-02T03:04:05Z","scope":{"permissions":["newsletter/email"]}}`
 	no := `{"subject":"anna@example.com","kind":"WITHDRAWN",` + rest
@@ -152,7 +153,7 @@ func TestParseEventRefusesAmbiguity(t *testing.T) {
 		for _, prefix := range []string{"", "EVENT_KIND_"} {
 			text := strings.ReplaceAll(text, `"kind":"`, `"kind":"`+prefix)
 			if event, err := ParseEvent([]byte(text), Options{}); err == nil {
-				t.Errorf("%s: %s is read as %v", name, text, event)
+				t.Errorf("%s: ParseEvent(%s) = %v, want an error", name, text, event)
 			}
 		}
 	}
@@ -160,11 +161,12 @@ func TestParseEventRefusesAmbiguity(t *testing.T) {
 		`"evidence":{"method":"web_form","source":"\"kind\":\"WITHDRAWN\""},"terms":null,`+
 		`"attributes":{"relationship":"CUSTOMER"}}`), Options{Now: time.Now()})
 	if err != nil || event.GetEvidence().GetSource() != `"kind":"WITHDRAWN"` {
-		t.Errorf("%v, %v", event, err)
+		t.Errorf("ParseEvent() = %v, %v, want the JSON-like evidence source unchanged", event, err)
 	}
 }
 
-// TestRepeatedKeys reads lists in which a key has a "no" and a "yes". Neither counts.
+// TestRepeatedKeys checks that a row is rejected if a duplicate JSON key holds both an opt-out and
+// a consent.
 func TestRepeatedKeys(t *testing.T) {
 	const event = `"event":{"kind":"%s","occurred_at":"2026-01-02T03:04:05Z"}`
 	for list, format := range map[string]Format{
@@ -178,7 +180,7 @@ func TestRepeatedKeys(t *testing.T) {
 		}, writeList(t, "list.json", list)))
 		if len(rows) != 1 || rows[0].Err == nil ||
 			!strings.Contains(rows[0].Err.Error(), "duplicate key") {
-			t.Errorf("%s is read as %+v", list, rows)
+			t.Errorf("readAll(%s) = %+v, want one row with a duplicate key error", list, rows)
 		}
 	}
 }

@@ -70,7 +70,7 @@ func ExampleWriter() {
 	// anna@example.org,"Ulm, Donau",DENY
 }
 
-// A remark that isn't understood keeps its row from being a consent until the question is answered.
+// A row with an unrecognized remark produces no consent until the question about it is answered.
 func ExampleReader_Questions() {
 	const list = "Email,Newsletter since,Notes\nanna@example.com,2024-05-25,had enough\n"
 	answers := &lists.Answers{}

@@ -8,14 +8,14 @@ import (
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
-// exportOptions are the options for the export of any tool.
+// exportOptions are the options for reading an export from any third-party tool.
 var exportOptions = Options{
 	Format: Auto, Permission: "newsletter/email", NoticeVersion: 3, Now: now,
 	Method: consentv1.Method_METHOD_WEB_FORM, Source: "footer", Proof: "forms/footer",
 }
 
-// outcome returns the meaning of a row for a permission: agreed, confirmed, asked, no, bounced,
-// objected, nothing, or the reason why it can't be used.
+// outcome summarizes a row as "agreed", "confirmed", "asked", "no", "bounced", "objected",
+// "nothing", or the reason why the row was rejected.
 func outcome(row Row) string {
 	var found []string
 	for _, event := range row.Events {
@@ -44,7 +44,7 @@ func outcome(row Row) string {
 	return strings.Join(found, "+")
 }
 
-// TestTools reads exports with every status of the known tools.
+// TestTools reads an export from each supported tool, covering all of the tool's statuses.
 func TestTools(t *testing.T) {
 	tests := []struct {
 		name, format, header string
@@ -256,11 +256,12 @@ func TestTools(t *testing.T) {
 			}
 			r := openList(t, exportOptions, writeList(t, "export.csv", list))
 			if got := r.Schemas()[0].Format; got != tt.format {
-				t.Errorf("taken for an export of %s, want %s", got, tt.format)
+				t.Errorf("detected format = %s, want %s", got, tt.format)
 			}
 			for i, row := range readAll(t, r) {
 				if got, want := outcome(row), tt.rows[2*i+1]; got != want {
-					t.Errorf("%s: %s, want %s (%s)", tt.rows[2*i], got, want, formatRow(row))
+					t.Errorf("outcome(%q) = %s, want %s; events: %s",
+						tt.rows[2*i], got, want, formatRow(row))
 				}
 			}
 		})
@@ -296,7 +297,7 @@ func TestLanguages(t *testing.T) {
 			got = append(got, outcome(row))
 		}
 		if want := "confirmed asked no"; strings.Join(got, " ") != want {
-			t.Errorf("%s\ngot %q, want %q", list, got, want)
+			t.Errorf("outcomes(%q) = %q, want %q", list, got, want)
 		}
 	}
 }

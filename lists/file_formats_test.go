@@ -18,21 +18,21 @@ func inUTF16(text string, order binary.AppendByteOrder) string {
 	return string(b)
 }
 
-// subjects returns the subjects of all rows, and fails if a row can't be used.
+// subjects returns the subjects of all rows, and fails the test if a row is invalid.
 func subjects(t *testing.T, r *Reader) []string {
 	t.Helper()
 	var found []string
 	for _, row := range readAll(t, r) {
 		if row.Err != nil {
-			t.Errorf("%s, line %d: %v", row.File, row.Line, row.Err)
+			t.Errorf("%s:%d: row.Err = %v, want nil", row.File, row.Line, row.Err)
 		}
 		found = append(found, row.Subject)
 	}
 	return found
 }
 
-// TestSubjects reads lists with and without a header. The first id may look like the name of a
-// column.
+// TestSubjects reads lists with and without a header, including lists whose first id looks like a
+// column name.
 func TestSubjects(t *testing.T) {
 	for _, tt := range []struct{ list, column, want string }{
 		{"customer-1001\na@x.org\n", "", "customer-1001|a@x.org"},
@@ -52,7 +52,7 @@ func TestSubjects(t *testing.T) {
 		{"Telefon;Datum\n+49 171 3920002;2026-01-02\n", "Telefon", "+49 171 3920002"},
 		{"0171 3920002;2026-01-02\n", "", "0171 3920002"},
 		{"email,name\na@x.org,M\xdcLLER\nb@x.org,\xab\xc9t\xe9\xbb \x85\x85\x85\x85\x85\n", "",
-			"a@x.org|b@x.org"}, // accented capitals are no other code page
+			"a@x.org|b@x.org"}, // accented capitals don't imply another code page
 	} {
 		o := subjectsOnly
 		o.Column = tt.column
@@ -61,12 +61,12 @@ func TestSubjects(t *testing.T) {
 	}
 }
 
-// TestFileFormats reads the same table in the usual file formats. TestFileFormatsRoundTrip reads
-// the others.
+// TestFileFormats reads the same table in common file formats. TestFileFormatsRoundTrip covers the
+// remaining formats.
 func TestFileFormats(t *testing.T) {
 	for _, tt := range []struct {
 		name, content string
-		line          int // of the first row
+		line          int // line number of the first row
 	}{
 		{"carriage returns alone, others in quotes",
 			"E-Mail,Notes\ra@x.org,\"one\r\ntwo\"\r\rb@x.org,x\r", 2},
@@ -89,7 +89,8 @@ func TestFileFormats(t *testing.T) {
 		rows := readList(t, subjectsOnly, tt.content)
 		if len(rows) != 2 || rows[0].Subject != "a@x.org" || rows[1].Subject != "b@x.org" ||
 			rows[0].Err != nil || rows[0].Line != tt.line {
-			t.Errorf("%s: %+v", tt.name, rows)
+			t.Errorf("%s: rows = %+v, want a@x.org and b@x.org, starting on line %d",
+				tt.name, rows, tt.line)
 		}
 	}
 }
@@ -117,13 +118,14 @@ func TestEncodingsAndDelimiters(t *testing.T) {
 			row, last := rows[0], rows[len(rows)-1].Line
 			if row.Err != nil || row.Subject != "a@x.org" || row.Fields[0] != "Müller" ||
 				last != strings.Count(tt.file, "\n") {
-				t.Errorf("%s from %s: %+v, and the last row in line %d", tt.name, path, row, last)
+				t.Errorf("%s from %s: first row = %+v, last line = %d, want Müller, a@x.org and "+
+					"all lines read", tt.name, path, row, last)
 			}
 		}
 	}
 }
 
-// TestBrokenEncoding reads rows with invalid bytes. Only a denial beside them counts.
+// TestBrokenEncoding checks that only opt-outs are imported from rows with invalid bytes.
 func TestBrokenEncoding(t *testing.T) {
 	o := Options{Format: CSV, Permission: "newsletter/email",
 		Columns: map[string]string{"withdrawn_at": "out", "granted_at": "in"}}
@@ -142,7 +144,8 @@ func TestBrokenEncoding(t *testing.T) {
 	}
 }
 
-// TestUnsupportedFiles checks the advice for files that aren't tables, or in unknown encodings.
+// TestUnsupportedFiles checks the error messages for files that aren't tables or have an
+// unsupported encoding.
 func TestUnsupportedFiles(t *testing.T) {
 	for _, tt := range []struct{ name, content, want string }{
 		{"an old workbook", "\xd0\xcf\x11\xe0\xa1\xb1\x1a\xe1\x00\x00", "save as .xlsx"},
@@ -164,7 +167,7 @@ func TestUnsupportedFiles(t *testing.T) {
 	}
 }
 
-// TestNumericBools reads yes and no as floating-point numbers.
+// TestNumericBools parses booleans that are written as floating-point numbers.
 func TestNumericBools(t *testing.T) {
 	for want, cells := range map[string]string{
 		"true true": "1 1.0 1,00 1E+00", "false true": "0 0.0 0E+00",
@@ -177,7 +180,7 @@ func TestNumericBools(t *testing.T) {
 	}
 }
 
-// TestSimilarColumnNames finds columns after manual changes to their names.
+// TestSimilarColumnNames checks that findColumn tolerates manually edited column names.
 func TestSimilarColumnNames(t *testing.T) {
 	for header, want := range map[string]column{
 		"Email,Optin Time": 1, "optin time,optin_time,OPTIN_TIME": 2, "optin time,Optin_Time": 1,
@@ -199,8 +202,8 @@ func TestHeaderOnly(t *testing.T) {
 	equal(t, "phone numbers", outcomes(t, phones, "Telefon;Name;Abgemeldet am\n"), "")
 }
 
-// TestUnusableRows reads rows without a subject, and with more cells than the header. Only their
-// denials count. Cells that are missing at the end are empty.
+// TestUnusableRows reads rows with no subject or with more cells than the header. Only their
+// opt-outs are imported. Missing trailing cells are treated as empty.
 func TestUnusableRows(t *testing.T) {
 	for row, want := range map[string]string{
 		"a@x.org,Anna,unsubscribed":                                    "no",
@@ -219,8 +222,8 @@ func TestUnusableRows(t *testing.T) {
 	}
 }
 
-// TestShortRows: a row that ends early keeps its question, and a title stands for the rows below
-// it.
+// TestShortRows checks that a row with missing trailing cells is still flagged for review, and that
+// a section title applies to the rows below it.
 func TestShortRows(t *testing.T) {
 	for list, want := range map[string]string{
 		"Email,Newsletter since,Remark,Town\na@x.org,2024-01-05,,Leeds\nb@x.org,2024-01-06,fed up with us\n": "" +

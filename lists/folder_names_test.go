@@ -8,8 +8,8 @@ import (
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
-// writeFolder writes a folder, and returns its path. The entries alternate between paths and
-// contents.
+// writeFolder creates a temporary directory with the given files, and returns its path. The entries
+// alternate between paths and contents.
 func writeFolder(t *testing.T, entries ...string) string {
 	t.Helper()
 	folder := t.TempDir()
@@ -61,7 +61,7 @@ func TestFolderNames(t *testing.T) {
 	}
 }
 
-func TestFoldersAboveTheNamedOneSayNothing(t *testing.T) {
+func TestParentDirectoryNamesAreIgnored(t *testing.T) {
 	root := writeFolder(t, "unsubscribed/export/part-0.csv", datedConsent)
 	list := openList(t, exportOptions, filepath.Join(root, "unsubscribed", "export"))
 	equal(t, "the row", outcomesOf(t, list), "agreed")
@@ -92,7 +92,7 @@ func TestUnreadableListBelowOptOutsIsNotSkipped(t *testing.T) {
 	}
 }
 
-// TestEmptyParts reads a folder as Spark writes it, with parts for empty partitions.
+// TestEmptyParts reads a Spark output directory that has part files for empty partitions.
 func TestEmptyParts(t *testing.T) {
 	const granted = consentv1.EventKind_EVENT_KIND_GRANTED
 	consents := exportOptions
@@ -123,7 +123,8 @@ func TestEmptyParts(t *testing.T) {
 	hasText(t, "only empty parts", openError(t, exportOptions, nothing), "the file is empty")
 }
 
-// TestNamedFolder passes a folder in each way that a shell has, and as a ZIP.
+// TestNamedFolder passes the same directory as various relative and absolute paths, and as a ZIP
+// file.
 func TestNamedFolder(t *testing.T) {
 	for _, folder := range []string{
 		"unsubscribed", "Opt-outs 2025", "bounced", "newsletter cancelled", "no calls",
@@ -190,8 +191,9 @@ func TestFoldersInNamedPath(t *testing.T) {
 	}
 }
 
-// TestAmbiguousFolderWithdrawsNobody covers names that may describe the files. Within an export,
-// such a name may also describe the people, so it holds back their consents.
+// TestAmbiguousFolderWithdrawsNobody checks that directory names that may describe the files, such
+// as "failed", produce no withdrawals. Inside an export, such a name may also describe the people,
+// so their consents are held for review.
 func TestAmbiguousFolderWithdrawsNobody(t *testing.T) {
 	for _, name := range []string{
 		"failed", "Inactive", "rejected", "removed", "cancelled", "deleted", "disabled", "drop",
@@ -211,7 +213,7 @@ func TestAmbiguousFolderWithdrawsNobody(t *testing.T) {
 	}
 }
 
-func TestWorkingDirectorySaysNothing(t *testing.T) {
+func TestWorkingDirectoryNameIsIgnored(t *testing.T) {
 	root := writeFolder(t, "unsubscribed/list.csv", datedConsent)
 	t.Chdir(filepath.Join(root, "unsubscribed"))
 	equal(t, "the row", outcomesOf(t, openList(t, exportOptions, "list.csv")), "agreed")

@@ -14,13 +14,14 @@ import (
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
-// withdrawal returns an event as JSON.
+// withdrawal returns a withdrawal event for subject as JSON.
 func withdrawal(subject string) string {
 	return `{"subject": "` + subject + `", "kind": "EVENT_KIND_WITHDRAWN", ` +
 		`"occurredAt": "2026-01-02T03:04:05Z", "scope": {"permissions": ["newsletter/email"]}}`
 }
 
-// TestAllRowsOfOneList reads a workbook with subscribers, and sheets with addresses alone.
+// TestAllRowsOfOneList reads a workbook with one sheet of subscribers and one that contains only
+// addresses.
 func TestAllRowsOfOneList(t *testing.T) {
 	path := workbookParts{sheets: []testSheet{
 		{name: "2025", data: sheetRows(1, "Email;Newsletter since", "a@x.example;2024-01-02")},
@@ -36,7 +37,7 @@ func TestAllRowsOfOneList(t *testing.T) {
 	hasText(t, "a misspelt name", openError(t, misspelt, path), "no consent or opt-out column")
 }
 
-// TestEventsAsJSON reads events in the usual arrangements.
+// TestEventsAsJSON reads events as NDJSON, JSON arrays and concatenated objects.
 func TestEventsAsJSON(t *testing.T) {
 	a, b := withdrawal("a"), withdrawal("b")
 	spread := strings.NewReplacer(", ", ",\n  ")
@@ -63,7 +64,8 @@ func TestEventsAsJSON(t *testing.T) {
 	}
 }
 
-// TestTimesOfEvents reads times in the usual formats, provided that they name their zone.
+// TestTimesOfEvents checks that common timestamp formats are accepted only if they include a time
+// zone.
 func TestTimesOfEvents(t *testing.T) {
 	for written, want := range map[string]string{
 		"2026-01-02 03:04:05Z":        "withdrawn 2026-01-02T03:04:05 ",
@@ -88,7 +90,7 @@ func TestBrokenJSON(t *testing.T) {
 	hasText(t, "no events", listError(t, Options{Format: NDJSON}, "[]\n"), "empty")
 }
 
-// TestOtherJSON checks whether JSON in the format auto is recognised as events.
+// TestOtherJSON checks which JSON input the Auto format recognizes as events.
 func TestOtherJSON(t *testing.T) {
 	events := "[" + withdrawal("a") + "," + withdrawal("b") + "]"
 	equal(t, "events", outcomes(t, exportOptions, events), "no no")
@@ -100,8 +102,8 @@ func TestOtherJSON(t *testing.T) {
 
 const oneSubscriber = subscribedHeader + "\na@example.org,A,2,,,2018-03-04 05:06:07,,,\n"
 
-// TestSkippedFiles reads the lists in a tool's complete export, and checks the names of the other
-// files.
+// TestSkippedFiles reads the lists in a full Mailchimp export, and checks that the other CSV files
+// are reported as skipped.
 func TestSkippedFiles(t *testing.T) {
 	files := []string{
 		"export/audiences/news/subscribed.csv", oneSubscriber,
@@ -129,8 +131,8 @@ func TestSkippedFiles(t *testing.T) {
 	}
 }
 
-// TestUnusableContactList checks that a file with contacts that can't be read is an error, because
-// it may contain a denial.
+// TestUnusableContactList checks that an unreadable contact file is an error, because it may
+// contain an opt-out.
 func TestUnusableContactList(t *testing.T) {
 	for name, content := range map[string]string{
 		"blocklist.csv":  "Who,Since\nb@example.org,2020-01-02\n",
@@ -145,8 +147,8 @@ func TestUnusableContactList(t *testing.T) {
 	}
 }
 
-// TestFolderWithoutLists checks the advice for files that may contain a list in an unsupported
-// format, or with a password.
+// TestFolderWithoutLists checks the error messages for files that may contain a list but are
+// password-protected or in an unsupported format.
 func TestFolderWithoutLists(t *testing.T) {
 	for name, want := range map[string]string{
 		"old.xls": "save workbooks as .xlsx", "list.ods": "save spreadsheets as .xlsx",
@@ -163,8 +165,8 @@ func TestFolderWithoutLists(t *testing.T) {
 	hasText(t, "a locked list", listError(t, subjectsOnly, locked.String()), "has a password")
 }
 
-// TestNotes searches sheets and texts without a list for words that may be an opt-out. Such a text
-// is a question until its owner has answered that it says nothing.
+// TestNotes checks that sheets and text files that aren't lists are scanned for possible opt-outs.
+// A match stays flagged for review until the user answers SaysNothing.
 func TestNotes(t *testing.T) {
 	list := sheetRows(1, "Name;E-Mail;Newsletter seit", "Kurt Krause;krause@x.example;2024-01-02")
 	for note, isAsked := range map[string]bool{
@@ -189,7 +191,7 @@ func TestNotes(t *testing.T) {
 			equal(t, note, len(r.Notes()) == 1, isAsked)
 			equal(t, note, len(r.Choices()) > 0 && r.Choices()[len(r.Choices())-1].Column == NotesColumn, isAsked)
 			for _, q := range r.Notes() {
-				o.Answers.Set(r, q, WantsNoMail) // which can't be recorded
+				o.Answers.Set(r, q, WantsNoMail) // can't be recorded for a note
 				equal(t, note, len(r.Notes()), 1)
 				o.Answers.Set(r, q, SaysNothing)
 				equal(t, note, len(r.Notes()), 0)
@@ -198,8 +200,8 @@ func TestNotes(t *testing.T) {
 	}
 }
 
-// TestNotesAsCSV searches a table without contacts, whatever its name. Reports of campaigns count
-// opt-outs, and name nobody.
+// TestNotesAsCSV checks that a table without contacts is scanned for opt-outs regardless of its
+// file name. Campaign reports aren't flagged, because they only count opt-outs.
 func TestNotesAsCSV(t *testing.T) {
 	const note = "Datum,Text\n5.11.,Krause will keine Rundmails mehr\n"
 	for _, tt := range []struct {

@@ -20,8 +20,9 @@ func TestEscapeID(t *testing.T) {
 	}
 }
 
-// TestOutputHasSamePeople writes a table as a report and as a copy, twice in a row.
-func TestOutputHasSamePeople(t *testing.T) {
+// TestOutputPreservesIDs checks that ids survive two round trips through the report writer or the
+// copy writer.
+func TestOutputPreservesIDs(t *testing.T) {
 	testrapid.Check(t, func(rt *rapid.T) {
 		id := rapid.StringMatching(`'{0,2}[-+=@]?[a1][a1+(]{0,3}x`).Draw(rt, "id")
 		list := "user_id,name\n" + id + ",=1+1\n"

@@ -14,8 +14,8 @@ import (
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
-// FuzzReader reads any text in every format. It checks that the reader terminates, that the line
-// numbers are valid, that every event has a subject and time, and that each row can be written
+// FuzzReader reads arbitrary input in every format. It checks that the reader terminates, that line
+// numbers are valid, that every event has a subject and a time, and that each row can be written
 // back.
 func FuzzReader(f *testing.F) {
 	for _, seed := range []string{
@@ -60,7 +60,7 @@ func FuzzReader(f *testing.F) {
 	})
 }
 
-// FuzzAnswers reads any file of answers. Saved answers are read again unchanged.
+// FuzzAnswers loads arbitrary answer files, and checks that the answers survive a save and reload.
 func FuzzAnswers(f *testing.F) {
 	f.Add("- permission: newsletter/email\n  columns: [a, b]\n" +
 		"  answers:\n    a: {x: no, \"1\": yes}\n    b:\n")
@@ -85,7 +85,7 @@ func FuzzAnswers(f *testing.F) {
 	})
 }
 
-// fuzzRows checks the rows of any list: their lines and events, and that each can be written back.
+// fuzzRows checks the line number and events of each row, and that the row can be written back.
 func fuzzRows(t *testing.T, r *Reader, lines int) {
 	t.Helper()
 	var out *Writer
@@ -101,19 +101,20 @@ func fuzzRows(t *testing.T, r *Reader, lines int) {
 		if errors.As(err, &broken) || errors.Is(err, io.ErrUnexpectedEOF) ||
 			err != nil && strings.Contains(err.Error(), "damaged") ||
 			err != nil && strings.Contains(err.Error(), "corrupt") {
-			return // a stream isn't checked in advance, and may break off after its first event
+			return // streams aren't validated up front, so they can fail after the first event
 		}
 		noError(t, err)
 		if r.files[0].json != jsonLines || r.files[0].isObjects { // a line may have several rows
 			last, n = min(last, row.Line-1), 0
 		}
 		if row.Line <= last || row.Line > lines || n > lines {
-			t.Fatalf("row %d stands in line %d of %d, after line %d", n, row.Line, lines, last)
+			t.Fatalf("row %d: Line = %d, want it greater than %d and at most %d",
+				n, row.Line, last, lines)
 		}
 		last = row.Line
 		checkRow(t, row)
 		if row.Err == nil && row.LeftOut == nil && !utf8.ValidString(strings.Join(row.Fields, "")) {
-			t.Fatalf("cells with invalid bytes: %q", row.Fields)
+			t.Fatalf("row.Fields = %q, want valid UTF-8", row.Fields)
 		}
 		if out != nil && row.Fields != nil {
 			noError(t, out.Write(row))
@@ -124,17 +125,17 @@ func fuzzRows(t *testing.T, r *Reader, lines int) {
 func checkRow(t *testing.T, row Row) {
 	t.Helper()
 	if row.Err != nil && len(row.Events) > 0 {
-		t.Fatalf("events of an unusable row: %v", row.Events)
+		t.Fatalf("events of a rejected row = %v, want none", row.Events)
 	}
 	if row.Err == nil && strings.TrimSpace(row.Subject) == "" {
-		t.Fatal("a usable row without a subject")
+		t.Fatal("row.Subject is empty and row.Err = nil, want a subject or an error")
 	}
 	for _, e := range row.Events {
 		if (e.GetSubject() != row.Subject && !isDenial(e)) ||
 			strings.TrimSpace(e.GetSubject()) == "" ||
 			!isDenial(e) && !isRecordable(e.GetOccurredAt().AsTime()) ||
 			!utf8.ValidString(e.GetEvidence().GetSource()) {
-			t.Fatalf("an unusable event: %v", e)
+			t.Fatalf("event = %v, want a valid subject, time and source", e)
 		}
 	}
 }

@@ -15,7 +15,7 @@ import (
 	"github.com/consentd/consentd/internal/test/testrapid"
 )
 
-// packGzip returns a gzip file with a member for each text.
+// packGzip returns a gzip file with one member per string.
 func packGzip(t rapid.TB, texts ...string) string {
 	t.Helper()
 	var packed strings.Builder
@@ -45,7 +45,8 @@ func readIDs(o Options, paths ...string) (string, error) {
 	return strings.Join(ids, " "), errors.Join(err, r.Close())
 }
 
-// TestGzip splits a list into two members at any byte, and truncates the second one anywhere.
+// TestGzip splits a list into two gzip members at a random offset, then truncates the second member
+// at a random offset.
 func TestGzip(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "list")
 	testrapid.Check(t, func(t *rapid.T) {
@@ -85,7 +86,7 @@ func TestGzipInFolder(t *testing.T) {
 	equal(t, "ids", must[string](t)(readIDs(onlyIDs, writeFolder(t, entries...))), "1 2 3")
 
 	corrupt := []byte(packGzip(t, "user_id\n5\n"))
-	corrupt[len(corrupt)-5]++ // in the checksum
+	corrupt[len(corrupt)-5]++ // corrupt the checksum
 	_, err := readIDs(onlyIDs, writeFolder(t, append(entries, "z.csv.gz", string(corrupt))...))
 	hasText(t, "a corrupt part", err, "z.csv.gz: the gzip data is truncated or corrupt")
 }

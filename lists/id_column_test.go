@@ -13,12 +13,12 @@ import (
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
-// fakeRecords answers for a permission on legitimate interest.
+// fakeRecords implements Records for a permission based on legitimate interest.
 type fakeRecords struct {
 	objectors, consenters string // ids, separated by spaces
-	others                string // ids whose records are about another permission
+	others                string // ids with records for another permission
 	noCount, noCheck      bool
-	asked                 int // ids in all calls
+	asked                 int // total number of ids looked up
 }
 
 func hasWord(text, word string) bool { return strings.Contains(" "+text+" ", " "+word+" ") }
@@ -28,7 +28,7 @@ func (f *fakeRecords) Count(_ context.Context, ids []string) (known int, _ error
 		return 0, errors.ErrUnsupported
 	}
 	if len(ids) == 0 || len(ids) > lookupSize {
-		return 0, fmt.Errorf("%d ids in a call", len(ids))
+		return 0, fmt.Errorf("got %d ids in one call, want 1 to lookupSize", len(ids))
 	}
 
 	f.asked += len(ids)
@@ -62,7 +62,8 @@ func (f *fakeRecords) Check(_ context.Context, ids []string) ([]consent.Reason, 
 	return reasons, nil
 }
 
-// doubtOf returns the candidates of a refused guess, or the missing option, or "".
+// doubtOf calls ConfirmColumn. It returns the candidate columns if the guessed id column is
+// rejected, the name of any other missing option, or "" on success.
 func doubtOf(t *testing.T, r *Reader, records Records, use ColumnUse) string {
 	t.Helper()
 	err := r.ConfirmColumn(t.Context(), records, use)
@@ -85,7 +86,8 @@ const (
 
 var forReco = ColumnUse{Permission: "reco"}
 
-// TestGuessForFilter tries each table with a caller that may count, check, or both.
+// TestGuessForFilter checks id column detection with a caller that is allowed to use Count, Check,
+// or both.
 func TestGuessForFilter(t *testing.T) {
 	for _, tt := range []struct{ name, list, column, objectors, want string }{
 		{"only the rival has records", visits, "", "412", "id,visitor_id"},
@@ -198,7 +200,7 @@ func TestGuessForImport(t *testing.T) {
 	equal(t, "a name or a position", doubtOf(t, r, &fakeRecords{}, use), "NoHeader")
 }
 
-// warnedColumns collects the columns in warnings, the guess first.
+// warnedColumns collects the column names from warnings, starting with the guessed column.
 type warnedColumns []string
 
 func (w *warnedColumns) WarnGuess(_, column string, others []string) {
@@ -236,7 +238,8 @@ func TestGuessWithWarning(t *testing.T) {
 				got = append(got, refused)
 			}
 
-			// A warning isn't enough for opt-outs from a permission without messages.
+			// For opt-outs from a non-messaging permission, an uncertain id column is an error
+			// rather than a warning.
 			want := tt.want
 			if permission == "reco" && want != "" {
 				want = refused
@@ -246,7 +249,8 @@ func TestGuessWithWarning(t *testing.T) {
 	}
 }
 
-// TestGuessInLongStream has the only record in the last row, beyond the part in memory.
+// TestGuessInLongStream puts the only id with a record in the last row, beyond the in-memory
+// buffer.
 func TestGuessInLongStream(t *testing.T) {
 	const rows = 2500
 	var list strings.Builder
@@ -265,8 +269,8 @@ func TestGuessInLongStream(t *testing.T) {
 	}
 }
 
-// TestClearGuessLeavesStreamUnread: a record in the first row settles the guess, so answers needn't
-// wait for the end of the input.
+// TestClearGuessLeavesStreamUnread checks that a known id in the first row confirms the id column,
+// so results don't have to wait for the end of the input.
 func TestClearGuessLeavesStreamUnread(t *testing.T) {
 	const rows = 20_000
 	for header, format := range map[string]string{
@@ -285,14 +289,15 @@ func TestClearGuessLeavesStreamUnread(t *testing.T) {
 		records := &fakeRecords{objectors: fmt.Sprintf("auth0|%040d", 0)}
 		equal(t, format, doubtOf(t, r, records, forReco), "")
 		if list.Len() < size/2 {
-			t.Errorf("%q: only %d of %d bytes are unread", format, list.Len(), size)
+			t.Errorf("format %q: %d of %d bytes are unread, want at least half",
+				format, list.Len(), size)
 		}
 
 		all := readAll(t, r)
 		equal(t, "rows afterwards", len(all), rows)
 		for i, row := range all {
 			if want := fmt.Sprintf("auth0|%040d", i); row.Subject != want {
-				t.Fatalf("row %d has the id %q, want %q", i, row.Subject, want)
+				t.Fatalf("row %d: Subject = %q, want %q", i, row.Subject, want)
 			}
 		}
 	}

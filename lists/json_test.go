@@ -41,7 +41,8 @@ func TestIDsInJSON(t *testing.T) {
 			o.Column = tt.column
 			got, err := readIDs(o, writeList(t, "list.jsonl", tt.text))
 			if got != tt.want || err != nil {
-				t.Errorf("%s in the format %v = %q, %v, want %q", tt.name, o.Format, got, err, tt.want)
+				t.Errorf("readIDs(%s, format %v) = %q, %v, want %q",
+					tt.name, o.Format, got, err, tt.want)
 			}
 		}
 	}
@@ -67,7 +68,8 @@ func TestUnusableJSONTable(t *testing.T) {
 	}
 }
 
-// TestLateKeyInStream has a key only in the last row, because Spark omits null values.
+// TestLateKeyInStream reads a JSON key that appears only in the last row, which can happen because
+// Spark omits null values.
 func TestLateKeyInStream(t *testing.T) {
 	const row = `{"user_id": 1}` + "\n"
 	rows := textfile.SampleBytes/len(row) + 1
@@ -99,7 +101,8 @@ func anyJSON(depth int) *rapid.Generator[any] {
 	return rapid.OneOf(kinds...)
 }
 
-// TestJSONLinesRoundTrip reads the ids among arbitrary values, and copies each row unchanged.
+// TestJSONLinesRoundTrip reads ids from objects with arbitrary other fields, and checks that each
+// row is copied unchanged.
 func TestJSONLinesRoundTrip(t *testing.T) {
 	others := rapid.MapOfN(rapid.StringMatching("[a-z]{1,3}"), anyJSON(2), 0, 4)
 	testrapid.Check(t, func(t *rapid.T) {

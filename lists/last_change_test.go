@@ -27,7 +27,7 @@ func tableOptions(at time.Time, mappings ...string) Options {
 	return o
 }
 
-// describeEvents returns the events of a row with their days, or else the reason of its error.
+// describeEvents returns a row's events and their dates, or the error reason if the row is invalid.
 func describeEvents(row Row) string {
 	if row.Err != nil {
 		return outcome(row)
@@ -129,7 +129,7 @@ func TestLastChange(t *testing.T) {
 	}
 }
 
-func TestLastChangeBesideAnswers(t *testing.T) {
+func TestLastChangeWithAnswers(t *testing.T) {
 	for _, o := range []Options{tableOptions(now), tableOptions(now, "proof=user_id")} {
 		o.Answers = &Answers{}
 		list := openList(t, o, writeList(t, "list.csv",
@@ -165,8 +165,8 @@ func TestNamesOfLastChange(t *testing.T) {
 	}
 }
 
-// TestConsentTables reads random tables with each kind of options. A yes is no newer than its
-// row. A no is no consent, and no older than its row.
+// TestConsentTables reads random consent tables with random options. A consent must not be dated
+// after the row's last change. A false value must produce an opt-out dated at the last change.
 func TestConsentTables(t *testing.T) {
 	spellings := [][2]string{
 		{"true", "false"}, {"t", "f"}, {"1", "0"}, {"yes", "no"}, {"TRUE", "FALSE"}, {"Y", "N"},
@@ -199,14 +199,16 @@ func TestConsentTables(t *testing.T) {
 		for i, yes := range answers {
 			row := must[Row](rt)(list.Next())
 			if len(row.Events) != 1 || slices.ContainsFunc(row.Events, isConsent) != yes {
-				rt.Fatalf("row %d: %s\n%s", i, formatRow(row), text)
+				rt.Fatalf("row %d = %s, want one event (consent: %t); list:\n%s",
+					i, formatRow(row), yes, text)
 			}
 
 			event := row.Events[0]
 			lag := event.OccurredAt.AsTime().Sub(changes[i])
 			isOptOutAtChange := lag >= 0 && lag < time.Second && !event.Undated
 			if (yes && lag > 0) || (!yes && !isOptOutAtChange) {
-				rt.Fatalf("row %d: %s\n%s", i, formatRow(row), text)
+				rt.Fatalf("row %d = %s, want a consent no later than %v or an opt-out at that "+
+					"time; list:\n%s", i, formatRow(row), changes[i], text)
 			}
 		}
 		noError(rt, list.Close())

@@ -22,7 +22,7 @@ import (
 // now is the current time in tests.
 var now = time.Date(2026, 6, 1, 12, 0, 0, 0, time.UTC)
 
-// must returns the value of a call that succeeds.
+// must returns a function that fails the test on an error, and otherwise returns the value.
 func must[T any](t rapid.TB) func(T, error) T {
 	t.Helper()
 	return func(v T, err error) T {
@@ -39,23 +39,23 @@ func noError(t rapid.TB, err error) {
 	}
 }
 
-// equal compares the result of a test case.
+// equal reports a diff if got and want differ.
 func equal[T any](t rapid.TB, name string, got, want T) {
 	t.Helper()
 	if diff := cmp.Diff(want, got); diff != "" {
-		t.Errorf("%s (-want +got):\n%s", name, diff)
+		t.Errorf("%s: mismatch (-want +got):\n%s", name, diff)
 	}
 }
 
-// hasText checks that an error or a string contains a text.
+// hasText checks that got, an error or a string, contains want.
 func hasText(t rapid.TB, name string, got any, want string) {
 	t.Helper()
 	if text := fmt.Sprint(got); !strings.Contains(text, want) {
-		t.Errorf("%s: got %s, want a text with %q", name, text, want)
+		t.Errorf("%s: got %q, want it to contain %q", name, text, want)
 	}
 }
 
-// writeList writes a file to a temporary folder, and returns its path.
+// writeList writes a file to a temporary directory, and returns its path.
 func writeList(t *testing.T, name, content string) string {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), name)
@@ -81,7 +81,7 @@ func writeZIP(t *testing.T, entries ...string) string {
 	return writeList(t, "lists.zip", packZIP(t, entries...))
 }
 
-// openList opens valid lists.
+// openList opens the lists at paths, and fails the test on an error.
 func openList(t *testing.T, o Options, paths ...string) *Reader {
 	t.Helper()
 	if o.Now.IsZero() {
@@ -106,7 +106,7 @@ func readAll(t *testing.T, r *Reader) []Row {
 	return rows
 }
 
-// readList returns the rows of a list with this text.
+// readList parses text as a list, and returns its rows.
 func readList(t *testing.T, o Options, text string) []Row {
 	t.Helper()
 	return readAll(t, openList(t, o, writeList(t, "list.csv", text)))
@@ -127,7 +127,7 @@ func outcomesOf(t *testing.T, r *Reader) string {
 	return strings.Join(words, " ")
 }
 
-// openError returns the error of opening lists, if there is one.
+// openError opens the lists at paths, and returns the error, if any.
 func openError(t *testing.T, o Options, paths ...string) error {
 	t.Helper()
 	r, err := Open(paths, o)
@@ -142,7 +142,7 @@ func listError(t *testing.T, o Options, list string) error {
 	return openError(t, o, writeList(t, "list.csv", list))
 }
 
-// formatRow returns a row in one line, for tables.
+// formatRow formats a row as a single line for table-driven tests.
 func formatRow(row Row) string {
 	if row.Err != nil {
 		return "! " + row.Err.Error()
@@ -157,7 +157,7 @@ func formatRow(row Row) string {
 	return strings.Join(parts, "; ")
 }
 
-// enumName returns the name of a value without its type.
+// enumName returns an enum value's name in lowercase, without its type prefix.
 func enumName(value fmt.Stringer, prefix string) string {
 	return strings.ToLower(strings.TrimPrefix(value.String(), prefix))
 }

@@ -22,7 +22,8 @@ const (
 
 var mailchimpOptions = Options{Format: Mailchimp, Permission: "newsletter/email", Now: now}
 
-// TestMailchimpRows reads a row of each kind. 1 to 9 stand for days of a month, at midnight.
+// TestMailchimpRows reads each kind of Mailchimp row. The digits 1 to 9 are shorthand for midnight
+// on that day of January 2019.
 func TestMailchimpRows(t *testing.T) {
 	tests := []struct {
 		header string
@@ -94,11 +95,11 @@ func TestMailchimpRows(t *testing.T) {
 				rows := readList(t, mailchimpOptions,
 					"\xef\xbb\xbf"+group.header+"\r\n"+cells[1:]+"\r\n")
 				if got := shorten.Replace(formatRow(rows[0])); len(rows) != 1 || got != tt[2] {
-					t.Errorf("%d rows\ngot  %s\nwant %s", len(rows), got, tt[2])
+					t.Errorf("got %d rows starting with %q, want only %q", len(rows), got, tt[2])
 				}
 				for _, e := range rows[0].Events {
 					if e.Subject != "a@example.org" || strings.Contains(e.String(), "192.0.2") {
-						t.Errorf("another subject, or an IP address is passed on: %s", e)
+						t.Errorf("event = %s, want subject a@example.org and no IP address", e)
 					}
 				}
 			})
@@ -106,7 +107,7 @@ func TestMailchimpRows(t *testing.T) {
 	}
 }
 
-// TestMailchimpDefaults reads rows without a time of their own.
+// TestMailchimpDefaults reads rows that have no opt-in timestamp.
 func TestMailchimpDefaults(t *testing.T) {
 	o := mailchimpOptions
 	o.At, o.NoticeVersion = time.Date(2017, 1, 2, 3, 4, 5, 0, time.UTC), 3
@@ -117,7 +118,7 @@ func TestMailchimpDefaults(t *testing.T) {
 	} {
 		rows := readList(t, o, subscribedHeader+"\na@example.org,A,2,,,,,"+cells)
 		if got := formatRow(rows[0]); got != want {
-			t.Errorf("got %s, want %s", got, want)
+			t.Errorf("row ending in %q = %s, want %s", cells, got, want)
 		}
 	}
 }
@@ -134,7 +135,8 @@ func TestMailchimpLanguages(t *testing.T) {
 			"\na@example.org,A,2,,,2018-03-04 05:06:07,,,\n"
 		row := readList(t, mailchimpOptions, list)[0]
 		if row.Subject != "a@example.org" || row.Err != nil {
-			t.Errorf("%s: subject %q, error %v", name, row.Subject, row.Err)
+			t.Errorf("column %q: row subject, error = %q, %v, want a@example.org, nil",
+				name, row.Subject, row.Err)
 		}
 	}
 }
@@ -146,7 +148,7 @@ func TestMailchimpNamedColumn(t *testing.T) {
 		"\nx@example.org,a@example.org,2,,,2018-03-04 05:06:07,,,\n"
 	row := readList(t, o, list)[0]
 	if row.Subject != "a@example.org" || row.Err != nil {
-		t.Errorf("subject %q, error %v", row.Subject, row.Err)
+		t.Errorf("row subject, error = %q, %v, want a@example.org, nil", row.Subject, row.Err)
 	}
 }
 
@@ -182,25 +184,28 @@ func TestMailchimpZIP(t *testing.T) {
 	r := openList(t, mailchimpOptions, archive)
 	rows := readAll(t, r)
 	if len(rows) != 3 || r.Duplicates() != 1 || !rows[1].Duplicate {
-		t.Fatalf("%d rows and %d duplicates: %v", len(rows), r.Duplicates(), rows)
+		t.Fatalf("got %d rows and %d duplicates, want 3 rows with the second a duplicate: %v",
+			len(rows), r.Duplicates(), rows)
 	}
 	if got, want := rows[0].Fields[8], "one, two\n\"three\""; got != want {
-		t.Errorf("notes %q, want %q", got, want)
+		t.Errorf("NOTES field = %q, want %q", got, want)
 	}
 	if at := rows[1].Fields[strings.Count(subscribedHeader, ",")+1]; at != "2020-02-03 04:05:06" {
-		t.Errorf("UNSUB_TIME isn't under its name: %q under %q", rows[1].Fields, r.Header())
+		t.Errorf("fields = %q with header %q, want the timestamp in the UNSUB_TIME column",
+			rows[1].Fields, r.Header())
 	}
 	if len(rows[2].Events) != 0 || rows[2].Err != nil {
-		t.Errorf("a contact who never subscribed says %s", formatRow(rows[2]))
+		t.Errorf("row for a contact who never subscribed = %s, want no events and no error",
+			formatRow(rows[2]))
 	}
 	if done, total := r.Progress(); done != total || total == 0 {
-		t.Errorf("progress %d of %d at the end", done, total)
+		t.Errorf("Progress() at EOF = %d, %d, want equal nonzero values", done, total)
 	}
 	for i, name := range []string{"subscribed.csv", "unsubscribed.csv",
 		"nonsubscribed_members.csv"} {
 		if rows[i].File != "lists/"+name || rows[i].Number != uint64(i+1) || rows[i].Line != 2 {
-			t.Errorf("row %d is said to be %s:%d, number %d", i, rows[i].File, rows[i].Line,
-				rows[i].Number)
+			t.Errorf("row %d position = %s:%d, number %d, want lists/%s:2, number %d",
+				i, rows[i].File, rows[i].Line, rows[i].Number, name, i+1)
 		}
 	}
 }
@@ -236,7 +241,7 @@ func TestGroupBySubject(t *testing.T) {
 		"! " + unread, anna, cleo}
 	for i := range want {
 		if !strings.HasPrefix(got[i], want[i]) {
-			t.Errorf("row %d: got %s\nwant %s", i, got[i], want[i])
+			t.Errorf("Events(row %d) = %q, want prefix %q", i, got[i], want[i])
 		}
 	}
 }

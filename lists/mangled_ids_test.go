@@ -9,10 +9,11 @@ import (
 
 var onlyIDs = Options{Format: CSV, SubjectsOnly: true}
 
-// inCSV returns a cell in quotes.
+// inCSV quotes a cell for CSV.
 func inCSV(cell string) string { return `"` + strings.ReplaceAll(cell, `"`, `""`) + `"` }
 
-// TestDamagedIDs reads each cell as segment, audit and import do. An opt-out beside it may be lost.
+// TestDamagedIDs reads mangled ids as the segment, audit and import commands do. An opt-out in such
+// a row is reported as possibly lost.
 func TestDamagedIDs(t *testing.T) {
 	const permission = "recommendations"
 	imports := map[string]Options{
@@ -59,7 +60,8 @@ func TestDamagedIDs(t *testing.T) {
 	}
 }
 
-// TestOptOutKeepsDamagedID reads ids that look damaged, but may be somebody's.
+// TestOptOutKeepsDamagedID checks that an opt-out is still recorded for an id that looks mangled
+// but may be real.
 func TestOptOutKeepsDamagedID(t *testing.T) {
 	for name, o := range map[string]Options{
 		"a column": {Format: Auto},
@@ -141,7 +143,7 @@ func TestHashedColumns(t *testing.T) {
 	hasText(t, "for e-mails", readList(t, o, "Email\n"+hash+"\n")[0].Err, "found a hash")
 }
 
-func TestDecimalCommaIsNoPhoneNumber(t *testing.T) {
+func TestDecimalCommaIsNotPhoneNumber(t *testing.T) {
 	o := Options{Format: Auto, Permission: "offers/sms", Column: "user_id"}
 	row := readList(t, o, "user_id;unsubscribed\n1001,0;true\n")[0]
 	hasText(t, "1001,0", row.undecided(), "decimal comma")

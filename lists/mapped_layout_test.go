@@ -11,7 +11,8 @@ import (
 	"github.com/consentd/consentd/internal/textfile"
 )
 
-// TestMappedColumns maps each named field to a column with the cell behind it.
+// TestMappedColumns reads one row per case. Each field=value pair becomes a mapped column that
+// contains the value.
 func TestMappedColumns(t *testing.T) {
 	long := strings.Repeat("x", 513)
 	for _, tt := range [][3]string{ // name, fields and result
@@ -94,7 +95,7 @@ func TestMappedColumns(t *testing.T) {
 				"default all", "2021-07-08T09:10:11 newsletter/email undated", "default",
 				"T00:00:00", "").Replace(formatRow(readMapped(t, tt[1], at)))
 			if got != tt[2] {
-				t.Errorf("got  %s\nwant %s", got, tt[2])
+				t.Errorf("readMapped(%q) = %q, want %q", tt[1], got, tt[2])
 			}
 		})
 	}
@@ -102,7 +103,7 @@ func TestMappedColumns(t *testing.T) {
 		"source=shop": errGrantTime, "granted_at=": errGrantTime, "customer=no": errFactsTime,
 	} {
 		if got := readMapped(t, cells, time.Time{}).Err; !errors.Is(got, want) {
-			t.Errorf("%s without a default time: %v, want %v", cells, got, want)
+			t.Errorf("readMapped(%q).Err without a default time = %v, want %v", cells, got, want)
 		}
 	}
 }
@@ -120,7 +121,7 @@ func readMapped(t *testing.T, cells string, at time.Time) Row {
 	}
 	rows := readList(t, o, header+"\n"+row)
 	if len(rows) != 1 {
-		t.Fatalf("%d rows, want 1", len(rows))
+		t.Fatalf("got %d rows, want 1", len(rows))
 	}
 	return rows[0]
 }
@@ -164,38 +165,39 @@ func TestNDJSON(t *testing.T) {
 		openList(t, Options{Format: NDJSON, NoticeVersion: 3, Encoding: "utf8"},
 			writeList(t, "calls.ndjson", list+tooLong)))
 	if len(rows) != len(tests) {
-		t.Fatalf("%d rows, want %d", len(rows), len(tests))
+		t.Fatalf("got %d rows, want %d", len(rows), len(tests))
 	}
 	for i, tt := range tests {
 		if got := formatRow(rows[i]); rows[i].Line != tt.line || !strings.HasPrefix(got, tt.want) {
-			t.Errorf("line %d: %s\nwant line %d: %s", rows[i].Line, got, tt.line, tt.want)
+			t.Errorf("got line %d with %q, want line %d with prefix %q",
+				rows[i].Line, got, tt.line, tt.want)
 		}
 		if err := rows[i].Err; err != nil && strings.Contains(err.Error(), "@") {
-			t.Errorf("an address stands in an error: %v", err)
+			t.Errorf("row.Err = %v, want no email address in the message", err)
 		}
 	}
 	dated := Options{Format: NDJSON, At: time.Date(2021, 7, 8, 9, 10, 11, 0, time.UTC)}
 	got, want := formatRow(readAll(t, openList(t, dated, writeList(t, "calls.ndjson", list)))[2]),
 		"withdrawn 2021-07-08T09:10:11 all undated"
 	if got != want {
-		t.Errorf("got %s, want %s", got, want)
+		t.Errorf("row with a default time = %q, want %q", got, want)
 	}
 }
 
-// TestMappedSubject checks that a mapped column holds the ids, whatever its name is, and that
-// facts alone need no permission.
+// TestMappedSubject checks that the column mapped to "subject" supplies the ids regardless of its
+// name, and that importing only attributes requires no permission.
 func TestMappedSubject(t *testing.T) {
 	o := Options{
 		Format: CSV, At: now, Columns: map[string]string{"subject": "no.", "customer": "k"},
 	}
-	for range 20 { // the order of a map's keys is random
+	for range 20 { // map iteration order is random
 		if err := o.Validate(); err != nil {
 			t.Fatal(err)
 		}
 	}
 	rows := readList(t, o, "email,no.,k\na@example.org,4711,yes")
 	if len(rows) != 1 || rows[0].Err != nil || rows[0].Subject != "4711" {
-		t.Errorf("%+v, want the subject 4711", rows)
+		t.Errorf("rows = %+v, want one row with subject 4711", rows)
 	}
 }
 
@@ -213,7 +215,8 @@ func TestUndatedFacts(t *testing.T) {
 	} {
 		got := (Options{Columns: tt.columns, At: tt.at}).UndatedFacts()
 		if !slices.Equal(got, tt.want) {
-			t.Errorf("%v at %v: %v, want %v", tt.columns, tt.at, got, tt.want)
+			t.Errorf("UndatedFacts() with columns %v and At %v = %v, want %v",
+				tt.columns, tt.at, got, tt.want)
 		}
 	}
 }

@@ -12,7 +12,7 @@ import (
 	"google.golang.org/protobuf/testing/protocmp"
 )
 
-// TestOpenFiles reads the example lists from memory as from a disk.
+// TestOpenFiles checks that the example lists produce the same rows from memory as from disk.
 func TestOpenFiles(t *testing.T) {
 	for _, list := range shopLists {
 		files := []MemoryFile{{list.file, must[[]byte](t)(os.ReadFile(shop + list.file))}}
@@ -21,7 +21,8 @@ func TestOpenFiles(t *testing.T) {
 		diff := cmp.Diff(want, readAll(t, inMemory), protocmp.Transform(),
 			cmp.Comparer(func(a, b error) bool { return fmt.Sprint(a) == fmt.Sprint(b) }))
 		if diff != "" || len(want) == 0 {
-			t.Errorf("%s is read otherwise from memory:\n%s", list.file, diff)
+			t.Errorf("OpenFiles(%s) rows are empty or mismatch (-disk +memory):\n%s",
+				list.file, diff)
 		}
 		if list.o.Format == Mailchimp {
 			list.o.MaxUnpacked = uint64(len(files[0].Data))
@@ -35,12 +36,12 @@ func TestFileErrorHasColumns(t *testing.T) {
 	list := writeList(t, "a.csv", "Private,Office\na@example.com,b@example.com\n")
 	var unusable *FileError
 	if err := openError(t, exportOptions, list); !errors.As(err, &unusable) {
-		t.Fatalf("%v is no FileError", err)
+		t.Fatalf("Open() = %v, want a *FileError", err)
 	}
 	equal(t, "columns", unusable.Columns, []string{"Private", "Office"})
 }
 
-// TestOpenFilesStops ends the context while a list is inspected, and while it is read.
+// TestOpenFilesStops checks that canceling the context stops both opening and reading a list.
 func TestOpenFilesStops(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
@@ -54,6 +55,7 @@ func TestOpenFilesStops(t *testing.T) {
 	}
 	_, openErr := OpenFiles(ctx, files, o)
 	if !errors.Is(err, context.Canceled) || !errors.Is(openErr, context.Canceled) {
-		t.Errorf("after the end of the context: read to %v, and opened: %v", err, openErr)
+		t.Errorf("after cancellation: Next() = %v, OpenFiles() = %v, want context.Canceled "+
+			"from both", err, openErr)
 	}
 }

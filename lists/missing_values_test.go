@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-// TestMarksOfMissingValues checks that a list with marks says what it says with empty cells.
+// TestMarksOfMissingValues checks that null markers such as "NA" are treated like empty cells.
 func TestMarksOfMissingValues(t *testing.T) {
 	mapped := Options{Format: CSV, Permission: "newsletter/email",
 		Columns: map[string]string{"granted_at": "a", "withdrawn_at": "b"}}
@@ -26,12 +26,12 @@ func TestMarksOfMissingValues(t *testing.T) {
 	}
 }
 
-func TestValuesThatAreNoMarks(t *testing.T) {
+func TestValuesThatAreNotNullMarkers(t *testing.T) {
 	const start = "email,subscribed_at,%\nal@example.com,2024-01-05T10:00:00Z,"
 	for _, tt := range []struct{ column, cell, want string }{
 		{"newsletter", "0", "no"},
 		{"newsletter", "none", "UNKNOWN_STATUS"},
-		{"unsubscribed", "Nat", "no"}, // who wrote it down
+		{"unsubscribed", "Nat", "no"}, // a person's name, not NaT
 	} {
 		list := strings.Replace(start, "%", tt.column, 1) + tt.cell
 		equal(t, tt.cell, outcomes(t, exportOptions, list), tt.want)

@@ -14,7 +14,7 @@ var (
 		AllRows: consentv1.EventKind_EVENT_KIND_OBJECTED}
 )
 
-// optOutPlaces are the folders and options that make each row of a file an opt-out.
+// optOutPlaces lists the directories and options that make every row in a file an opt-out.
 var optOutPlaces = map[string]Options{
 	"": allObjected, "unsubscribed/": recoOptions, "status=unsubscribed/": recoOptions,
 }
@@ -77,7 +77,7 @@ func TestPartsWithoutExtension(t *testing.T) {
 		}
 	}
 
-	// The name of a part is enough, because a column may say who left.
+	// A part file is read in any directory, because it may have an opt-out column.
 	for _, name := range []string{"part-00000", "part-r-00000", "000000_0", "000000_0_copy_1"} {
 		path := writeFolder(t, "z.csv", stayed, name, "email,status\ncy@example.com,unsubscribed\n")
 		equal(t, name, outcomesOf(t, openList(t, exportOptions, path)), "no agreed")
@@ -101,7 +101,7 @@ func TestLinkAmongOptOutsIsRefused(t *testing.T) {
 	folder := writeFolder(t, "unsubscribed/part-0.csv", "user_id\n4032\n")
 	link := filepath.Join(folder, "unsubscribed", "part-1.csv")
 	if err := os.Symlink(writeList(t, "more.csv", "user_id\n4033\n"), link); err != nil {
-		t.Skip("this system has no links:", err)
+		t.Skipf("symlinks aren't supported: %v", err)
 	}
 	hasText(t, "the error", openError(t, recoOptions, folder), "unsubscribed/part-1.csv")
 }

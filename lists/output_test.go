@@ -72,8 +72,8 @@ func TestOutputKeepsTheForm(t *testing.T) {
 	}
 }
 
-// TestOutputOfWorkbook writes a workbook back, and reads it again. Texts stay texts, and the added
-// column says nothing.
+// TestOutputOfWorkbook writes a workbook and reads it back. String cells must remain strings, and
+// the added column must produce no events.
 func TestOutputOfWorkbook(t *testing.T) {
 	cells := []string{"a@example.org", "=1+1", "0171 234", "Zoë_x0041_ <b>\"&", "a\r\nb"}
 	data := `<row r="1"><c t="inlineStr"><is><t>E-Mail</t></is></c>`
@@ -102,17 +102,18 @@ func TestOutputOfWorkbook(t *testing.T) {
 			t.Error(diff)
 		}
 		for _, q := range r.Questions() {
-			if q.Column != "Formula" { // which may say anything
-				t.Errorf("a question is about %s", q.Column)
+			if q.Column != "Formula" { // a formula cell may be flagged
+				t.Errorf("Questions() includes column %s, want only Formula", q.Column)
 			}
 		}
 		if len(row.Events) > 0 {
-			t.Errorf("the added column counts: %v", row.Events)
+			t.Errorf("row.Events = %v, want none from the added column", row.Events)
 		}
 	}
 }
 
-// TestNumbersInWorkbook: numbers and dates are written as such, unless Excel would change them.
+// TestNumbersInWorkbook checks that numbers and dates are written as numeric cells, unless Excel
+// would alter them.
 func TestNumbersInWorkbook(t *testing.T) {
 	for cell, isText := range map[string]bool{
 		"10417": false, "-2.5": false, "0": false, "2024-05-25": false, "2024-05-25 10:11": false,
@@ -133,7 +134,7 @@ func TestNumbersInWorkbook(t *testing.T) {
 	}
 }
 
-// TestBoughtList: in each format, only the opt-outs of a bought list are events.
+// TestBoughtList checks that a purchased list produces only opt-out events, in every format.
 func TestBoughtList(t *testing.T) {
 	const table = "Email,Subscribed at,Unsubscribed at,Method\n" +
 		"a@example.org,2024-05-25,,web_form\nb@example.org,2024-05-25,,\n" +
@@ -160,8 +161,9 @@ func TestBoughtList(t *testing.T) {
 	}
 }
 
-// TestNoInBoughtList: a no is an opt-out as in any list. IgnoreBought keeps it in Row.Ignored.
-func TestNoInBoughtList(t *testing.T) {
+// TestOptOutInBoughtList checks that a negative value in a purchased list is an opt-out, as in any
+// other list. IgnoreBought moves the event to Row.Ignored.
+func TestOptOutInBoughtList(t *testing.T) {
 	for _, text := range []string{
 		"Email;Opt-in\na@example.org;0", "Email;Einwilligung\na@example.org;nein",
 		"Email;Newsletter\na@example.org;off", "Email;Consent\na@example.org;false",
@@ -178,7 +180,8 @@ func TestNoInBoughtList(t *testing.T) {
 	}
 }
 
-// TestOptionsOfSingleLists reads two files of one name, of which one has consents.
+// TestOptionsOfSingleLists reads two files with the same name. Per-list options mark only the
+// second as a list of consents.
 func TestOptionsOfSingleLists(t *testing.T) {
 	const second = "list.csv (2)"
 	file := func(id string) MemoryFile {
@@ -199,12 +202,14 @@ func TestOptionsOfSingleLists(t *testing.T) {
 	defer r.Close()
 	for i, schema := range r.Schemas() {
 		if want := []string{"list.csv", second}[i]; schema.List != want || !schema.IsPlain {
-			t.Errorf("the list is %q, plain: %t; want %q", schema.List, schema.IsPlain, want)
+			t.Errorf("schema List, IsPlain = %q, %t, want %q, true",
+				schema.List, schema.IsPlain, want)
 		}
 	}
 	for row, err := r.Next(); err == nil; row, err = r.Next() {
 		if isGranted := len(row.Events) > 0; isGranted != (row.List == second) || row.Err != nil {
-			t.Errorf("%s of %s has the events %v (%v)", row.Subject, row.List, row.Events, row.Err)
+			t.Errorf("%s in %s: events = %v, error = %v, want events only in the second list and "+
+				"no error", row.Subject, row.List, row.Events, row.Err)
 		}
 	}
 }

@@ -55,7 +55,7 @@ func TestParseSubject(t *testing.T) {
 		{"ida@example.org, com", "", []string{ida}},
 		{"ida@mail.example", "", []string{"ida@mail.example"}},
 
-		// Each of these may be meant otherwise.
+		// These inputs are ambiguous.
 		{"ida@exampleorg", "", []string{ida, "ida@exampleorg"}},
 		{"ida@example, org", "", []string{ida, "ida@example, org"}},
 		{"ida @firma.intern", "", []string{"ida@firma.intern", "ida @firma.intern"}},
@@ -113,12 +113,13 @@ func TestParseSubject(t *testing.T) {
 	for _, tt := range tests {
 		got, err := ParseSubject(tt.text, tt.country)
 		if diff := cmp.Diff(tt.want, got); err != nil || diff != "" {
-			t.Errorf("ParseSubject(%q, %q): %v, %s", tt.text, tt.country, err, diff)
+			t.Errorf("ParseSubject(%q, %q) error = %v, want nil; ids mismatch (-want +got):\n%s",
+				tt.text, tt.country, err, diff)
 		}
 	}
 }
 
-// FuzzParseSubject reads any text. An address that was found is read as itself.
+// FuzzParseSubject parses arbitrary input, and checks that an extracted address parses to itself.
 func FuzzParseSubject(f *testing.F) {
 	for _, text := range []string{
 		"ida @example,org", "ida(at)example . org; bo@exampleorg 0171/1234567", "@", "a@,.b@..;c@",
@@ -129,14 +130,15 @@ func FuzzParseSubject(f *testing.F) {
 	f.Fuzz(func(t *testing.T, text string) {
 		ids, err := ParseSubject(text, "DE")
 		if err == nil && len(ids) == 0 {
-			t.Errorf("%q has neither an id nor an error", text)
+			t.Errorf("ParseSubject(%q) returned no ids and no error, want one or the other", text)
 		}
 		if err != nil || len(ids) != 1 || !isPlainAddress(ids[0]) {
 			return
 		}
 		again, err := ParseSubject(ids[0], "DE")
 		if err != nil || !slices.Contains(again, ids[0]) {
-			t.Errorf("%q is %q, and that is %q, %v", text, ids[0], again, err)
+			t.Errorf("input %q: ParseSubject(%q) = %q, %v, want it to include the same address",
+				text, ids[0], again, err)
 		}
 	})
 }
@@ -150,19 +152,21 @@ func TestParseSubjectRefuses(t *testing.T) {
 		ids, err := ParseSubject(text, "")
 		var failed *RowError
 		if !errors.As(err, &failed) || failed.Missing() != missing {
-			t.Errorf("ParseSubject(%q): %q, %v, want an error that lacks %q", text, ids, err, missing)
+			t.Errorf("ParseSubject(%q) = %q, %v, want a RowError with Missing() = %q",
+				text, ids, err, missing)
 		}
 	}
 }
 
-// TestNumberBesideAddress returns the address although the number lacks its country.
+// TestNumberBesideAddress checks that ParseSubject returns the email address even if a phone number
+// in the same input has no country code.
 func TestNumberBesideAddress(t *testing.T) {
 	t.Parallel()
 	ids, err := ParseSubject("ida@example.org, 0171/1234567", "")
 	var failed *RowError
 	if !errors.As(err, &failed) || failed.Missing() != OptionCountry ||
 		!cmp.Equal(ids, []string{"ida@example.org"}) {
-		t.Errorf("%q, %v, want the address, and an error that lacks the country", ids, err)
+		t.Errorf("ParseSubject() = %q, %v, want the address and a missing-country error", ids, err)
 	}
 }
 
@@ -176,6 +180,6 @@ func TestCallingCodes(t *testing.T) {
 		}
 	}
 	if de, none := CallingCode("de"), CallingCode("XX"); de != "+49" || none != "" {
-		t.Errorf("CallingCode: %q and %q, want +49 and none", de, none)
+		t.Errorf("CallingCode(de), CallingCode(XX) = %q, %q, want \"+49\", \"\"", de, none)
 	}
 }

@@ -9,7 +9,7 @@ import (
 	"github.com/consentd/consentd/internal/dates"
 )
 
-// newTimes returns a reader for a column with these values.
+// newTimes returns a timeColumn that has observed the given values.
 func newTimes(zone *time.Location, values ...string) *timeColumn {
 	column := &timeColumn{dates.NewColumn(dates.UnknownOrder), zone}
 	for _, value := range values {
@@ -18,7 +18,7 @@ func newTimes(zone *time.Location, values ...string) *timeColumn {
 	return column
 }
 
-// formatInterval returns the first and last instant of a time, or the date of a whole day in UTC.
+// formatInterval formats a time range, as a plain date if the range is exactly one UTC day.
 func formatInterval(first, last time.Time) string {
 	const layout, day = "2006-01-02 15:04:05.999999", 24 * time.Hour
 	first, last = first.UTC(), last.UTC()
@@ -33,8 +33,9 @@ func formatInterval(first, last time.Time) string {
 	return first.Format(layout) + " to " + last.Format(layout)
 }
 
-// TestParseTime reads times in Berlin, where clocks are set forward on 29 March 2026 at 2:00, and
-// back on 25 October at 3:00. A column of such times is read in the same way.
+// TestParseTime parses times in Europe/Berlin, where daylight saving time starts on 29 March 2026
+// at 2:00 and ends on 25 October at 3:00. Reading the values from a column must give the same
+// results.
 func TestParseTime(t *testing.T) {
 	berlin := must[*time.Location](t)(time.LoadLocation("Europe/Berlin"))
 	for text, want := range map[string]string{
@@ -73,7 +74,7 @@ func TestParseTime(t *testing.T) {
 	}
 }
 
-// TestParseTimeErrors reads what TestInvalidDates of package dates doesn't.
+// TestParseTimeErrors covers the errors that TestInvalidDates in package dates doesn't.
 func TestParseTimeErrors(t *testing.T) {
 	for text, want := range map[string]string{
 		"":           "isn't a valid time: use",
@@ -85,7 +86,7 @@ func TestParseTimeErrors(t *testing.T) {
 	}
 }
 
-// TestTimeCells reads cells with anything around the time, and in other formats and zones.
+// TestTimeCells parses time cells with stray characters, and in various formats and time zones.
 func TestTimeCells(t *testing.T) {
 	berlin := must[*time.Location](t)(time.LoadLocation("Europe/Berlin"))
 	const at = "2023-05-25 10:11:12"
@@ -113,7 +114,7 @@ func TestTimeCells(t *testing.T) {
 		_, err := newTimes(nil, value).read(value)
 		var broken *RowError
 		if !errors.As(err, &broken) || broken.Reason() != want {
-			t.Errorf("%s: %v, want %s", value, err, want)
+			t.Errorf("read(%q) = %v, want a RowError with reason %s", value, err, want)
 		}
 	}
 }

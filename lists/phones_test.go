@@ -51,23 +51,23 @@ func TestInvalidPhones(t *testing.T) {
 	} {
 		for _, cell := range cells {
 			if got, err := parsePhone(cell, ""); !errors.Is(err, want) {
-				t.Errorf("%q is %q, %v; want %v", cell, got, err, want)
+				t.Errorf("parsePhone(%q) = %q, %v, want %v", cell, got, err, want)
 			}
 		}
 	}
 	for _, cell := range []string{"4,91711E+11", "17", "0171 39", "2023-05-25", "25.05.2023",
 		"49211234567"} {
 		if got, err := parsePhone(cell, "DE"); err == nil {
-			t.Errorf("%q in Germany is %s", cell, got)
+			t.Errorf("parsePhone(%q, DE) = %s, want an error", cell, got)
 		}
 	}
 	if _, err := parsePhone("0171 3920002", "XX"); err == nil {
-		t.Error("a number of no country is read")
+		t.Error("parsePhone() with unknown country XX succeeded, want an error")
 	}
 }
 
-// TestPhonesInText finds the numbers of a cell in any text. A date, an hour and a house number are
-// none, and a number with a lost digit is an error.
+// TestPhonesInText extracts phone numbers from free text. Dates, times and house numbers are
+// ignored, and a number with missing digits is an error.
 func TestPhonesInText(t *testing.T) {
 	const home, mobile = "+49302810001", "+491715700006"
 	for _, tt := range []struct {
@@ -88,7 +88,7 @@ func TestPhonesInText(t *testing.T) {
 			"+49 (0)171 5700006 / +49 (0)30 2810001"},
 		{[]string{"+493012345", "+493012346"}, nil, "030 12345 / 030 12346"},
 		{[]string{mobile, "+491715700007"}, nil, "0171 5700006/07|0171 5700006 / -07"},
-		{[]string{"+4930281000102", home, "+49302810002"}, nil, "030 2810001/02"}, // or an extension
+		{[]string{"+4930281000102", home, "+49302810002"}, nil, "030 2810001/02"}, // "/02" may be an extension
 		{[]string{home, "+49302810002", "+492810002"}, nil, "030 2810001 od. 2810002|" +
 			"030 2810001, 2810002|030 2810001 / 2810002"},
 		{nil, errNoPhone, "|-|Anna|17|0171 570XXXX|030 231250OO|030 231250**|030 2312 xx|01.02.2024|" +
@@ -100,7 +100,7 @@ func TestPhonesInText(t *testing.T) {
 			got, err := findPhones(cell, "DE")
 			equal(t, cell, got, tt.want)
 			if !errors.Is(err, tt.err) {
-				t.Errorf("%s: the error is %v, want %v", cell, err, tt.err)
+				t.Errorf("findPhones(%q) error = %v, want %v", cell, err, tt.err)
 			}
 		}
 	}
@@ -109,8 +109,8 @@ func TestPhonesInText(t *testing.T) {
 	hasText(t, "without a country", err, errNoCountry.Error())
 }
 
-// TestPhonesRoundTrip formats and reads mobile numbers of several countries, in the international
-// form and, with the country given, in the national form.
+// TestPhonesRoundTrip formats and parses mobile numbers from several countries, in international
+// format and, with the country set, in national format.
 func TestPhonesRoundTrip(t *testing.T) {
 	countries := []string{"DE", "AT", "CH", "FR", "ES", "IT", "NL", "GB", "US", "SE", "PL", "BR",
 		"IN", "JP", "AU"}
@@ -122,7 +122,7 @@ func TestPhonesRoundTrip(t *testing.T) {
 		number.NationalNumber = &national
 		want := phonenumbers.Format(number, phonenumbers.E164)
 		if !phonenumbers.IsValidNumber(number) || isRounded(want[1:]) {
-			t.Skip("no such number")
+			t.Skip("generated number is invalid or looks rounded")
 		}
 		for cell, in := range map[string]string{
 			want: "",
@@ -137,7 +137,8 @@ func TestPhonesRoundTrip(t *testing.T) {
 	})
 }
 
-// TestRandomPhones finds all numbers in a cell with random texts around and between them.
+// TestRandomPhones checks that findPhones extracts all numbers from a cell with random labels and
+// separators.
 func TestRandomPhones(t *testing.T) {
 	formats := []phonenumbers.PhoneNumberFormat{phonenumbers.E164, phonenumbers.INTERNATIONAL,
 		phonenumbers.NATIONAL}
@@ -155,7 +156,7 @@ func TestRandomPhones(t *testing.T) {
 			number.NationalNumber = &national
 			form := phonenumbers.Format(number, phonenumbers.E164)
 			if !phonenumbers.IsValidNumber(number) || slices.Contains(want, form) {
-				t.Skip("no such number")
+				t.Skip("generated number is invalid or a duplicate")
 			}
 			around := rapid.SampledFrom([]string{"%", "Tel. %", "% (private)", "Mobile: %", "% evenings",
 				"(Anna) %"}).Draw(t, "around")
@@ -168,8 +169,8 @@ func TestRandomPhones(t *testing.T) {
 	})
 }
 
-// FuzzPhones reads any cell, as a number and as a text with several. Every number is in the E.164
-// form, and reading it again returns the same number.
+// FuzzPhones passes arbitrary input to parsePhone and findPhones. Every result must be in E.164
+// format and must parse to itself.
 func FuzzPhones(f *testing.F) {
 	for _, seed := range []string{"+49 (0)171 3920001", "0171/3920003", "4,91711E+11",
 		"491713920007", "tel:+1-202-555-0123 ext. 7", "=\"06 12 34 56 78\""} {
@@ -183,16 +184,16 @@ func FuzzPhones(f *testing.F) {
 		}
 		for _, got := range found {
 			if len(got) < 4 || len(got) > 19 || got[0] != '+' || !isNumber(got[1:]) {
-				t.Fatalf("%q is %q", cell, got)
+				t.Fatalf("number parsed from %q = %q, want E.164 format", cell, got)
 			}
 			equal(t, cell, must[string](t)(parsePhone(got, "")), got)
 		}
 	})
 }
 
-// TestPhoneColumns reads columns of phone numbers under any name. A "no" to calls counts for each
-// number, and no question is about one. Other numbers, and those of other people, aren't the
-// subject's.
+// TestPhoneColumns detects phone number columns regardless of their names. An opt-out from calls
+// applies to each of the person's numbers, and the numbers aren't flagged for review. Other numeric
+// values and other people's phone numbers are ignored.
 func TestPhoneColumns(t *testing.T) {
 	const phone = "+49302810001"
 	for _, tt := range []struct {
@@ -233,15 +234,17 @@ func TestPhoneColumns(t *testing.T) {
 				}
 				equal(t, name+" "+tt.cell+" "+permission, strings.Join(got, " "), tt.want)
 				if tt.want != "" && len(r.Questions()) > 0 {
-					t.Errorf("%s %s: there are questions: %v", name, tt.cell, r.Questions())
+					t.Errorf("column %q, cell %q: Questions() = %v, want none",
+						name, tt.cell, r.Questions())
 				}
 			}
 		}
 	}
 }
 
-// TestTextsBesidePhones asks about texts in a column with phone numbers, and not about the numbers.
-func TestTextsBesidePhones(t *testing.T) {
+// TestFreeTextInPhoneColumn checks that only free text, and not the numbers, is flagged for review in a
+// phone number column.
+func TestFreeTextInPhoneColumn(t *testing.T) {
 	for _, name := range []string{"Büro", "Tel. Büro", "Bemerkung"} {
 		for _, phone := range []string{"030 2810001", "+49 30 2810001", "030/2810001"} {
 			r := openList(t, exportOptions, writeList(t, "list.csv", "E-Mail;"+name+";Newsletter seit\n"+
@@ -257,7 +260,8 @@ func TestTextsBesidePhones(t *testing.T) {
 	}
 }
 
-// TestBlockedNumbers: a number in a column of blocked ones is a question, and no further phone.
+// TestBlockedNumbers checks that a number in a blocked-numbers column is flagged for review rather
+// than treated as an additional phone number.
 func TestBlockedNumbers(t *testing.T) {
 	o := exportOptions
 	o.Permission, o.Country, o.At = "newsletter/phone", "DE", now
@@ -266,7 +270,7 @@ func TestBlockedNumbers(t *testing.T) {
 	} {
 		rows := readList(t, o, "Telefon;Einwilligung;"+name+"\n0171 3920001;ja;0171 3920001\n")
 		if slices.ContainsFunc(rows[0].Events, isConsent) {
-			t.Errorf("%s: %s", name, briefRow(rows[0]))
+			t.Errorf("column %q: row = %s, want no consent", name, briefRow(rows[0]))
 		}
 	}
 }

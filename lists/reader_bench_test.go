@@ -10,8 +10,8 @@ import (
 	"testing"
 )
 
-// BenchmarkReader opens and reads lists of 100,000 people: one with three times, and one with the
-// texts of a customer database.
+// BenchmarkReader opens and reads two lists of 100,000 rows: one with three timestamp columns, and
+// one with the text columns of a customer database.
 func BenchmarkReader(b *testing.B) {
 	const rows = 100_000
 	for _, bench := range []struct{ name, header, row string }{

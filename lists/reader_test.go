@@ -18,12 +18,13 @@ func TestUnmarked(t *testing.T) {
 		rows := readAll(t, r)
 		if rows[1].Duplicate == unmarked || (r.Duplicates() == 0) != unmarked ||
 			(len(r.seen) == 0) != unmarked {
-			t.Errorf("unmarked %t: %+v, %d noted", unmarked, rows, len(r.seen))
+			t.Errorf("Unmarked = %t: got rows %+v and %d tracked ids, want duplicate tracking "+
+				"only if Unmarked is false", unmarked, rows, len(r.seen))
 		}
 	}
 }
 
-// TestOpenErrors opens a list with wrong options.
+// TestOpenErrors checks that Open rejects invalid options.
 func TestOpenErrors(t *testing.T) {
 	good := writeList(t, "good.csv", "email,when\na@example.org,2020-01-02\n")
 	mapped := func(permission string, fields ...string) Options {
@@ -66,8 +67,8 @@ func TestOpenErrors(t *testing.T) {
 	}
 }
 
-// TestUnreadablePaths opens files and folders without a list. A single one is an error, because it
-// may contain denials.
+// TestUnreadablePaths opens files and directories that contain no readable list. Even one
+// unreadable file is an error, because it may contain opt-outs.
 func TestUnreadablePaths(t *testing.T) {
 	good, empty := writeList(t, "good.csv", "id\n1\n"), writeList(t, "empty.csv", "")
 	noZIP := writeList(t, "b.csv", "PK\x03\x04, and no ZIP")
@@ -106,7 +107,7 @@ func TestCloseReturnsErrors(t *testing.T) {
 	r := must[*Reader](t)(Open([]string{writeZIP(t, "list.csv", "id\n1\n")}, subjectsOnly))
 	noError(t, r.zips[0].Close())
 	if err := r.Close(); err == nil {
-		t.Error("no error of a ZIP that can't be closed")
+		t.Error("Close() with an already closed ZIP = nil, want an error")
 	}
 }
 
@@ -123,7 +124,7 @@ func TestParseFormat(t *testing.T) {
 		equal(t, name, must[Format](t)(ParseFormat(name)), want)
 	}
 	if got, err := ParseFormat("xlsx"); err == nil {
-		t.Errorf("xlsx is read as %q", got)
+		t.Errorf("ParseFormat(xlsx) = %q, want an error", got)
 	}
 }
 
@@ -136,7 +137,7 @@ func TestSameSubject(t *testing.T) {
 	}
 }
 
-// TestMemoryIsBounded checks that the memory for a row of any length is limited, and is freed
+// TestMemoryIsBounded checks that reading a row of any length uses bounded memory, which is freed
 // afterwards.
 func TestMemoryIsBounded(t *testing.T) {
 	const most, rows = 3 << 20, 20_000
@@ -167,7 +168,7 @@ func TestMemoryIsBounded(t *testing.T) {
 			grown = max(after.HeapAlloc, before.HeapAlloc) - before.HeapAlloc
 		}
 		if grown > most {
-			t.Errorf("%s: %d KiB", tt.name, grown>>10)
+			t.Errorf("%s: reading used %d KiB, want at most %d KiB", tt.name, grown>>10, most>>10)
 		}
 	}
 }

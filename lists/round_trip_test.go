@@ -27,7 +27,7 @@ func delimited(rows [][]string, delimiter, lineEnd string) string {
 	return b.String()
 }
 
-// formats are the ways in which a table is saved.
+// formats lists the file formats that saveAs supports.
 var formats = []string{"commas", "carriage returns", "semicolons and a mark", "the delimiter named",
 	"a title", "UTF-16", "a workbook", "shared texts"}
 
@@ -46,7 +46,7 @@ func saveAs(t *testing.T, format string, rows [][]string) string {
 		return inUTF16(delimited(rows, "\t", "\r\n"), binary.LittleEndian)
 	case "a workbook":
 		return oneSheet(sheetCells(1, rows)).pack(t)
-	case "shared texts": // as spreadsheets write them, here under a title
+	case "shared texts": // a shared string table, with a title row
 		texts, data := []string{"<t>Everybody</t>"}, `<row><c t="s"><v>0</v></c></row><row/>`
 		for _, cells := range rows {
 			data += "<row>"
@@ -91,7 +91,7 @@ func TestFileFormatsRoundTrip(t *testing.T) {
 	})
 }
 
-// FuzzSheet reads any sheet data, with shared strings and styles. It checks that the reader
+// FuzzSheet reads arbitrary sheet data, with shared strings and styles. It checks that the reader
 // terminates, and that the rows are in order and can be written back.
 func FuzzSheet(f *testing.F) {
 	for _, seed := range []string{

@@ -24,7 +24,7 @@ const shop = "../examples/shop/"
 // shopNow is the current time for the shop's lists and decisions.
 var shopNow = time.Date(2026, 11, 2, 9, 0, 0, 0, time.UTC)
 
-// shopLists are the shop's lists, with the options from the README there.
+// shopLists are the example shop's lists, with the options from its README.
 var shopLists = []struct {
 	file string
 	o    Options
@@ -141,18 +141,19 @@ func TestShopREADME(t *testing.T) {
 			d := decide(address[1])
 			if d.Reason.String() != reasons.FindStringSubmatch(want)[1] ||
 				d.Allowed != strings.HasPrefix(want, "ALLOW") {
-				t.Errorf("%s: %s (%t), the README says %s", address[1], d.Reason, d.Allowed, want)
+				t.Errorf("Decide(%s) = %s (allowed: %t), want %s as in the README",
+					address[1], d.Reason, d.Allowed, want)
 			}
 		}
 	}
 	if tried < 50 {
-		t.Errorf("%d addresses were found in the README: are its tables as this test reads them?",
-			tried)
+		t.Errorf("found %d addresses in the README tables, want at least 50; has the table format "+
+			"changed?", tried)
 	}
 }
 
-// readShopList adds the events of one of the shop's lists, and returns its subjects. Each event
-// must be valid for the server.
+// readShopList appends the events in one of the shop's lists to history, and returns the list's
+// subjects. Each event must pass the server's validation.
 func readShopList(t *testing.T, file string, history map[string][]consent.Event) (found []string) {
 	t.Helper()
 	for _, list := range shopLists {
@@ -172,7 +173,7 @@ func readShopList(t *testing.T, file string, history map[string][]consent.Event)
 		}
 		return found
 	}
-	t.Fatalf("the README mentions %s, which no test reads", file)
+	t.Fatalf("the README refers to %s, which is missing from shopLists", file)
 	return nil
 }
 

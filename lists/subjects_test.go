@@ -7,8 +7,8 @@ import (
 	"testing"
 )
 
-// TestGroupBySubjectInOrder compares the events that each row gets in the order of the list with
-// those of GroupBySubject, which has read all of them before.
+// TestGroupBySubjectInOrder checks that Reader.GroupBySubject, when used in row order, returns the
+// same events as the GroupBySubject function, which reads all rows up front.
 func TestGroupBySubjectInOrder(t *testing.T) {
 	path := writeList(t, "list.csv", subscribedHeader+
 		"\nanna@example.org,A,2,,,2018-03-04 05:06:07,,,\n"+
@@ -22,11 +22,12 @@ func TestGroupBySubjectInOrder(t *testing.T) {
 	inOrder := must[*SubjectGroups](t)(r.GroupBySubject())
 	rows := readAll(t, r)
 	if len(rows) != 6 || !rows[2].Duplicate {
-		t.Fatalf("%d rows after the grouping, without their duplicates: %v", len(rows), rows)
+		t.Fatalf("got %d rows after GroupBySubject(), want 6 with the third marked as a "+
+			"duplicate: %v", len(rows), rows)
 	}
-	// A later row before the first one of its subject could hide a withdrawal.
+	// Processing a subject's later row before its first row could hide a withdrawal.
 	if _, err := inOrder.Events(rows[2]); !errors.Is(err, errMissingFirst) {
-		t.Errorf("got %v, want %v", err, errMissingFirst)
+		t.Errorf("Events(out-of-order row) = %v, want %v", err, errMissingFirst)
 	}
 	for _, row := range rows {
 		got, gotErr := inOrder.Events(row)
@@ -36,8 +37,8 @@ func TestGroupBySubjectInOrder(t *testing.T) {
 	}
 }
 
-// TestPhoneCells reads lists for calls with a text in the column of the numbers. A "no" counts for
-// each number in a cell, and a "yes" only for one without a remark.
+// TestPhoneCells reads call lists with extra text in the phone number column. An opt-out applies to
+// every number in the cell. A consent applies only to a single number without a remark.
 func TestPhoneCells(t *testing.T) {
 	for _, tt := range []struct {
 		cell, numbers string

@@ -7,8 +7,8 @@ import (
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
-// TestTitles reads names and titles: one that may hold for some people or columns only is a
-// question at most, and a usual name is none.
+// TestTitles checks file names, sheet names and titles. A title that may apply to only some rows or
+// columns is at most flagged for review. Ordinary names aren't flagged.
 func TestTitles(t *testing.T) {
 	const table = "E-Mail;Newsletter seit;Bestätigt am;Mail;Post\na@b.de;2024-01-02;2024-01-03;;\n"
 	for _, tt := range []struct{ file, above, want string }{
@@ -43,8 +43,8 @@ func TestTitles(t *testing.T) {
 	}
 }
 
-// TestTitlesOfChannels: "no calls" in the name of a sheet or above some rows says nothing about
-// mail, and each title ends the one above it.
+// TestTitlesOfChannels checks that "no calls" in a sheet name or section title doesn't affect
+// email, and that each title ends the previous section.
 func TestTitlesOfChannels(t *testing.T) {
 	const yes, calls = "granted newsletter/email", "; withdrawn phone,autocall"
 	o := exportOptions
@@ -63,15 +63,15 @@ func TestTitlesOfChannels(t *testing.T) {
 	equal(t, "a file", briefRow(rows[0]), yes+calls)
 }
 
-// TestStreets: "Weg 3" is an address.
+// TestStreets checks that "Weg 3" is read as a street address, not as an opt-out.
 func TestStreets(t *testing.T) {
 	equal(t, "rows", outcomes(t, exportOptions, "E-Mail;Newsletter seit;Straße\n"+
 		"a@x.example;2024-01-02;Weg 3\nb@x.example;2024-01-02;Am Alten Weg 12 a\n"+
 		"c@x.example;2024-01-02;verstorben - Lindenweg 3\n"), "agreed agreed objected")
 }
 
-// TestLeaversBesideTable reads a column of denials that names other people.
-func TestLeaversBesideTable(t *testing.T) {
+// TestOptOutColumnWithOtherAddresses reads an opt-out column that contains other people's addresses.
+func TestOptOutColumnWithOtherAddresses(t *testing.T) {
 	for _, tt := range []struct{ column, cell, want string }{
 		{"Abmeldungen:", "b@x.example", "a+granted b+withdrawn b+granted c+withdrawn"},
 		{"Abgemeldet", "b@x.example", "a+granted b+withdrawn b+granted c+withdrawn"},
@@ -90,8 +90,9 @@ func TestLeaversBesideTable(t *testing.T) {
 	}
 }
 
-// TestLeaversWithoutAddresses refuses a workbook with a sheet of names of people who left.
-func TestLeaversWithoutAddresses(t *testing.T) {
+// TestOptOutSheetWithoutAddresses checks that a workbook is rejected if its opt-out sheet has names but
+// no addresses.
+func TestOptOutSheetWithoutAddresses(t *testing.T) {
 	list := sheetRows(1, "Nr;E-Mail;Newsletter since", "2;b@x.example;2024-01-02")
 	for _, tt := range []struct{ name, header, want string }{
 		{"Kein Newsletter", "Name", "missing address column in opt-out list"},
@@ -104,8 +105,8 @@ func TestLeaversWithoutAddresses(t *testing.T) {
 	}
 }
 
-// TestTitlesInListsOfConsents reads the rows below a title in a list that is declared to be one of
-// consents.
+// TestTitlesInListsOfConsents checks that section titles still apply when AllRows declares every
+// row a consent.
 func TestTitlesInListsOfConsents(t *testing.T) {
 	o := exportOptions
 	o.AllRows, o.At = consentv1.EventKind_EVENT_KIND_GRANTED, now

@@ -8,8 +8,8 @@ import (
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
-// TestToolExports reads an export of each known tool with all columns that the tool writes. None of
-// them is a question.
+// TestToolExports reads an export from each supported tool, with all of the tool's columns. No
+// column may be flagged for review.
 func TestToolExports(t *testing.T) {
 	text := string(must[[]byte](t)(os.ReadFile("testdata/exports.txt")))
 	exports := map[string]string{}
@@ -27,19 +27,21 @@ func TestToolExports(t *testing.T) {
 			r := openList(t, o, writeList(t, "export.csv", exports[tool.Name]))
 			equal(t, "tool", r.Schemas()[0].Format, tool.Name)
 			for _, q := range r.Questions() {
-				t.Errorf("%s: %s (%d) is a question", q.Column, q.Value, q.Rows)
+				t.Errorf("unexpected question about column %q, value %q (%d rows)",
+					q.Column, q.Value, q.Rows)
 			}
 			for _, row := range readAll(t, r) {
 				if row.Err != nil || row.LeftOut != nil {
-					t.Errorf("line %d: %s", row.Line, formatRow(row))
+					t.Errorf("line %d: row = %s, want no error", row.Line, formatRow(row))
 				}
 			}
 		})
 	}
 }
 
-// TestRegionIsNoStatus: ON is Ontario under "Mailing State", and no consent.
-func TestRegionIsNoStatus(t *testing.T) {
+// TestRegionIsNotStatus checks that "ON" (Ontario) in a "Mailing State" column isn't read as a
+// consent.
+func TestRegionIsNotStatus(t *testing.T) {
 	o := exportOptions
 	o.At = now.AddDate(0, -1, 0)
 	for list, want := range map[string]string{
@@ -51,8 +53,9 @@ func TestRegionIsNoStatus(t *testing.T) {
 	}
 }
 
-// TestOwnersCellsInExports: a sentence in a tool's column of notes is a question. So is a yes or no
-// in a column that only a pattern names. The tool's own texts, counts and tags are harmless.
+// TestOwnersCellsInExports checks that user-entered sentences in a tool's notes column are flagged
+// for review, as are yes/no values in a column that matches only a name pattern. The tool's
+// standard text fields, counts and tags aren't flagged.
 func TestOwnersCellsInExports(t *testing.T) {
 	for cell, want := range map[string]string{
 		"Note=fed up with us":             "UNKNOWN_STATUS",

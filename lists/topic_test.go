@@ -26,7 +26,7 @@ func topicOptions(t *testing.T, permission string) Options {
 	return Options{Format: Auto, Permission: permission, Policy: policy, Column: "user_id"}
 }
 
-// besideConsent returns a table whose only row has a consent, and a cell in a further column.
+// besideConsent returns a one-row table with a consent and the given extra column and cell.
 func besideConsent(column, cell string) string {
 	return "user_id,consent,updated_at," + column + "\nu1,true,2026-01-05," + cell + "\n"
 }
@@ -88,7 +88,7 @@ func TestColumnsBesideConsent(t *testing.T) {
 		{"recommendations", "email_opt_in", "false", "consent", "no"},
 		{"recommendations", "tracking", "inactive", "consent", "no"},
 
-		// The policy doesn't show whether these purposes send messages.
+		// The policy doesn't specify whether these purposes send messages.
 		{"analytics", "email_unsubscribed", "true", "", question},
 		{"offers", "email_unsubscribed", "true", "", question},
 		{"offers", "unsubscribed", "true", "", "no"},
@@ -133,7 +133,8 @@ func TestDeclaredStatusAndAnswersApply(t *testing.T) {
 	equal(t, "answer", outcomes(t, o, table), "no")
 }
 
-// TestOnlyAnswerIsAboutMail: without the column, the mapping would make a consent of every row.
+// TestOnlyAnswerIsAboutMail checks that an email opt-in column isn't ignored if it is the only
+// yes/no column. Otherwise the mapping would turn every row into a consent.
 func TestOnlyAnswerIsAboutMail(t *testing.T) {
 	o := topicOptions(t, "recommendations")
 	o.Format, o.Columns = CSV, map[string]string{"granted_at": "updated_at"}

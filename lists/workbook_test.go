@@ -13,7 +13,7 @@ import (
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
-// workbookParts are the parts of a workbook.
+// workbookParts holds the XML fragments of a test workbook.
 type workbookParts struct {
 	styles        string // attributes of the cell styles, such as numFmtId="14"
 	formats       string // <numFmt numFmtId="165" formatCode="dd.mm.yyyy hh:mm"/>
@@ -86,7 +86,8 @@ func (w workbookParts) write(t *testing.T) string {
 	return writeList(t, "list.xlsx", w.pack(t))
 }
 
-// sheetRows returns rows of texts, separated by semicolons, from the given row number on.
+// sheetRows returns the sheet XML for rows of semicolon-separated strings, starting at row number
+// from.
 func sheetRows(from int, rows ...string) string {
 	var cells [][]string
 	for _, row := range rows {
@@ -95,7 +96,7 @@ func sheetRows(from int, rows ...string) string {
 	return sheetCells(from, cells)
 }
 
-// sheetCells omits empty cells, as spreadsheets do.
+// sheetCells returns the sheet XML for rows. It omits empty cells, as spreadsheets do.
 func sheetCells(from int, rows [][]string) string {
 	var b strings.Builder
 	for i, cells := range rows {
@@ -112,20 +113,20 @@ func sheetCells(from int, rows [][]string) string {
 	return b.String()
 }
 
-// cellsOf returns the cells of all rows, and fails if a row can't be used.
+// cellsOf returns the cells of all rows, and fails the test if a row is invalid.
 func cellsOf(t *testing.T, r *Reader) [][]string {
 	t.Helper()
 	var found [][]string
 	for _, row := range readAll(t, r) {
 		if row.Err != nil {
-			t.Errorf("%s, line %d: %v", row.File, row.Line, row.Err)
+			t.Errorf("%s:%d: row.Err = %v, want nil", row.File, row.Line, row.Err)
 		}
 		found = append(found, row.Fields)
 	}
 	return found
 }
 
-// TestWorkbookCells reads each kind of cell as it is displayed or was typed.
+// TestWorkbookCells checks that each cell type is read as its displayed or entered value.
 func TestWorkbookCells(t *testing.T) {
 	tests := []struct{ name, cell, want string }{
 		{"shared text", `t="s"><v>1</v>`, "Müller & Söhne"},
@@ -182,8 +183,8 @@ func TestWorkbookCells(t *testing.T) {
 		[][]string{{"1", "2026-05-25"}})
 }
 
-// TestSheetMarks reads rows that are struck out, hidden and yellow, and comments on cells. These
-// marks are further columns.
+// TestSheetMarks checks that strikethrough, hidden rows, highlighting and cell comments are exposed
+// as extra columns.
 func TestSheetMarks(t *testing.T) {
 	row := func(line int, attribute string) string {
 		return strings.ReplaceAll(sheetRows(line, "a@x.example;2024-01-02"), "<c", "<c "+attribute)
@@ -201,7 +202,7 @@ func TestSheetMarks(t *testing.T) {
 	equal(t, "rows", outcomesOf(t, r),
 		"agreed UNKNOWN_STATUS no UNKNOWN_STATUS UNKNOWN_STATUS UNKNOWN_STATUS")
 
-	// A comment on a column's name may explain a mark, and makes everybody a question.
+	// A comment on a header cell may be a legend, in which case all rows are flagged for review.
 	for comment, want := range map[string]string{
 		"x = will keinen": "UNKNOWN_STATUS", "from the form": "agreed",
 	} {
@@ -212,8 +213,8 @@ func TestSheetMarks(t *testing.T) {
 	}
 }
 
-// TestCellMarks makes a row wait if any of its cells or a part of one is struck out or red, and
-// gives a merged cell to all of its rows.
+// TestCellMarks checks that a row is held for review if all or part of a cell is struck out, and
+// that a merged cell applies to every row it spans.
 func TestCellMarks(t *testing.T) {
 	const struck = `<r><rPr><strike/></rPr><t>Klein</t></r>`
 	const plain, none = `t="inlineStr"><is><t>B</t></is>`, `t="inlineStr"><is></is>`
@@ -236,8 +237,8 @@ func TestCellMarks(t *testing.T) {
 	}
 }
 
-// TestWorkbookRows checks the row numbers. Titles, blank rows and notes beside the table aren't
-// rows.
+// TestWorkbookRows checks the row numbers. Titles, blank rows and notes outside the table aren't
+// returned as rows.
 func TestWorkbookRows(t *testing.T) {
 	w := oneSheet(sheetRows(1, "Abmeldungen 2026") +
 		sheetRows(4, "E-Mail;Name;Notes", "a@example.org;Anna", "; ") +
@@ -252,8 +253,8 @@ func TestWorkbookRows(t *testing.T) {
 		"5 a@example.org 3 false, 9 b@example.org 3 false, 10  0 true, 11 c@example.org 3 false")
 }
 
-// TestWorkbookSheets reads every sheet with a list, because denials often have a sheet of their
-// own. A hidden sheet is left out if its name is a usual one.
+// TestWorkbookSheets checks that every sheet with a list is read, because opt-outs are often on a
+// separate sheet. A hidden sheet with an ordinary name is skipped.
 func TestWorkbookSheets(t *testing.T) {
 	w := workbookParts{sheets: []testSheet{
 		{name: "Read me", data: sheetRows(1, "Exported on Monday", "By nobody")},
@@ -285,7 +286,7 @@ func TestWorkbookSheets(t *testing.T) {
 		`sheet "Subscribed" and list.xlsx, sheet "Unsubscribed"`)
 }
 
-// TestBrokenWorkbooks checks the advice for invalid workbooks, and for ZIP bombs.
+// TestBrokenWorkbooks checks the error messages for invalid workbooks and ZIP bombs.
 func TestBrokenWorkbooks(t *testing.T) {
 	for _, tt := range []struct{ name, rows, want string }{
 		{"a row that goes back", `<row r="2"/><row r="1"/>`, "damaged"},

@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-// writeRows writes all rows of a list, with the same values in the further columns.
+// writeRows writes all rows of a list, with the same values in the added columns.
 func writeRows(t *testing.T, w *Writer, r *Reader, values ...string) {
 	t.Helper()
 	for _, row := range readAll(t, r) {
@@ -52,22 +52,22 @@ func TestWriter(t *testing.T) {
 func TestWriterErrors(t *testing.T) {
 	r := openList(t, subjectsOnly, writeList(t, "list.csv", "id,Decision\n1,x,y\n"))
 	if _, err := NewWriter(io.Discard, r, "reason", "decision"); err == nil {
-		t.Error("took one of the columns that the list has")
+		t.Error("NewWriter() with a conflicting column name succeeded, want an error")
 	}
 	w := must[*Writer](t)(NewWriter(io.Discard, r, "reason"))
 	if err := w.Write(readAll(t, r)[0], "x"); !errors.Is(err, ErrUnsplit) {
-		t.Errorf("error %v, want %v", err, ErrUnsplit)
+		t.Errorf("Write(row with too many cells) = %v, want %v", err, ErrUnsplit)
 	}
 	if err := w.Write(Row{Fields: []string{"1", "x"}}); err == nil {
-		t.Error("took a row without the further column")
+		t.Error("Write() without a value for the added column succeeded, want an error")
 	}
 	events := openList(t, Options{Format: NDJSON}, writeList(t, "list.ndjson", "{}"))
 	if _, err := NewWriter(io.Discard, events); err == nil {
-		t.Error("took a list without columns")
+		t.Error("NewWriter() for a list without columns succeeded, want an error")
 	}
 }
 
-// TestCopyWriter writes lists back with their own columns, delimiter and encoding.
+// TestCopyWriter checks that a copy preserves the list's columns, delimiter and encoding.
 func TestCopyWriter(t *testing.T) {
 	for _, tt := range []struct{ name, file, want string }{
 		{"plain", "id,name\n1,x\n", ""},

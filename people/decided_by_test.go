@@ -24,12 +24,12 @@ func (tenant testTenant) explainOne(
 		Consistency: tenant.Consistency,
 	})
 	if err != nil {
-		t.Fatalf("%v", err)
+		t.Fatalf("Explain(%s, %s): %v", id, permission, err)
 	}
 	return reply.GetExplanations()[0], reply.GetPolicyVersion()
 }
 
-// TestDecidedBy explains answers by the events that decided them.
+// TestDecidedBy checks that Explain returns the events that determined each decision.
 func TestDecidedBy(t *testing.T) {
 	f := newFixture(t)
 	const news, web, ads = "newsletter/email", "recommendations/web", "ads/web"
@@ -104,7 +104,8 @@ purposes:
 			}
 			x, _ := tenant.explainOne(t, id, tt.permission, tt.signals)
 			if got := dated(x.GetDecidedBy()); got != tt.want {
-				t.Errorf("%s is decided by %q, want %q", x.GetAnswer().GetReason(), got, tt.want)
+				t.Errorf("DecidedBy for reason %s = %q, want %q",
+					x.GetAnswer().GetReason(), got, tt.want)
 			}
 		})
 	}
@@ -116,12 +117,13 @@ purposes:
 		x, _ := tenant.explainOne(t, "a@example.com", news, nil)
 		if got := dated(x.GetDecidedBy()); got != "OBJECTED 2" ||
 			x.GetDecidedBy()[0].GetPseudonym() == "" {
-			t.Errorf("%s is decided by %v", x.GetAnswer().GetReason(), x.GetDecidedBy())
+			t.Errorf("DecidedBy for reason %s = %v, want the linked id's objection with a "+
+				"pseudonym", x.GetAnswer().GetReason(), x.GetDecidedBy())
 		}
 	})
 }
 
-// dated returns events as "KIND DAY", with the days that event takes.
+// dated formats events as "KIND DAY", where DAY is the offset used by onDay.
 func dated(events []*consentv1.PersonEvent) string {
 	var texts []string
 	for _, e := range events {
@@ -132,8 +134,9 @@ func dated(events []*consentv1.PersonEvent) string {
 	return strings.Join(texts, ", ")
 }
 
-// TestDecidedByProperty: the events that decided give the answer alone, and not without any of
-// them. Random histories of people without other ids show it.
+// TestDecidedByProperty checks that the events in DecidedBy are sufficient to reproduce the
+// decision, and that each of them is necessary. It uses random histories of people without linked
+// ids.
 func TestDecidedByProperty(t *testing.T) {
 	f, found := newFixture(t), 0
 	testrapid.Check(t, func(t *rapid.T) {
@@ -142,12 +145,12 @@ func TestDecidedByProperty(t *testing.T) {
 		for range rapid.IntRange(1, 8).Draw(t, "writes") {
 			h.write(t)
 		}
-		for n := range peopleDrawn / 2 { // the others may be linked
+		for n := range peopleDrawn / 2 { // the second half may have linked ids
 			for _, permission := range drawnPermissions {
 				x, version := tenant.explainOne(t, id(n, 0), permission, nil)
 				policy, err := tenant.policyOf(context.Background(), version)
 				if err != nil {
-					t.Fatalf("%v", err)
+					t.Fatalf("policyOf(%d): %v", version, err)
 				}
 				decided := make([]consent.Event, len(x.GetDecidedBy()))
 				for i, e := range x.GetDecidedBy() {
@@ -167,14 +170,16 @@ func TestDecidedByProperty(t *testing.T) {
 				}
 				reason, all := explain(decided)
 				if want := consent.Reason(x.GetAnswer().GetReason()); len(decided) > 0 && reason != want {
-					t.Fatalf("%s: %s, and %s by %s alone, after\n%v", permission, want, reason,
-						dated(x.GetDecidedBy()), h.written[n])
+					t.Fatalf("%s: reason from only the DecidedBy events (%s) = %s, want %s; "+
+						"history:\n%v",
+						permission, dated(x.GetDecidedBy()), reason, want, h.written[n])
 				}
 				for i, e := range decided {
 					_, without := explain(slices.Concat(decided[:i], decided[i+1:]))
 					if without == all && e.Kind != consent.Confirmed && e.Kind != consent.EvidenceAdded {
-						t.Fatalf("%s: %s without %s too, of %s", permission, all, e.Kind,
-							dated(x.GetDecidedBy()))
+						t.Fatalf("%s: decision %s is unchanged without event %s, want every event "+
+							"in DecidedBy (%s) to be necessary",
+							permission, all, e.Kind, dated(x.GetDecidedBy()))
 					}
 				}
 				found += len(decided)
@@ -182,13 +187,14 @@ func TestDecidedByProperty(t *testing.T) {
 		}
 	})
 	if found == 0 {
-		t.Error("no event decided")
+		t.Error("DecidedBy was always empty, want at least one event")
 	}
 }
 
-// The CRM lifts under Anna's address, she objects under a cookie, and the CRM lifts under her
-// customer number too. That lifting is old, so the objection decides.
-func TestDecidedByOptOutBehindCopiedLifting(t *testing.T) {
+// The CRM lifts an objection under Anna's address. She then objects under a cookie id, and the CRM
+// lifts the objection again under her customer number. The second event from the CRM is a replay,
+// so her objection still applies.
+func TestDecidedByOptOutDespiteReplayedLift(t *testing.T) {
 	tenant := newFixture(t).tenant(t, `
 purposes:
   games: {bases: [legitimate_interest], assessment: LIA-1, notice_at_collection: true}`)
@@ -214,6 +220,7 @@ purposes:
 		return e.GetEvent().GetSubject() == "cookie"
 	}
 	if x.GetAnswer().GetAllowed() || !slices.ContainsFunc(x.GetDecidedBy(), isObjection) {
-		t.Errorf("%v, decided by %v", x.GetAnswer(), x.GetDecidedBy())
+		t.Errorf("Explain() = %v, decided by %v, want DENY decided by the cookie id's objection",
+			x.GetAnswer(), x.GetDecidedBy())
 	}
 }

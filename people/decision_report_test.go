@@ -39,7 +39,8 @@ func proven(day int, permissions ...string) *consentv1.Event {
 	return e
 }
 
-// TestRuling is about times before the first policy, as in every complaint of the first months.
+// TestRuling checks decision reports for times before the first policy version, which is the usual
+// case for complaints in the first months.
 func TestRuling(t *testing.T) {
 	f := newFixture(t)
 	const (
@@ -54,8 +55,8 @@ func TestRuling(t *testing.T) {
 	tests := []struct {
 		name, permission string
 		events           []*consentv1.Event
-		want, german     string // of day 20
-		unallowed        string // uses, by their day
+		want, german     string // the report for day 20
+		unallowed        string // days on which a use was denied
 	}{
 		{
 			"allowed", news, []*consentv1.Event{proven(6, news), event("", used, 20, news)},
@@ -146,20 +147,20 @@ func TestRuling(t *testing.T) {
 				}
 				text := words.DecisionReport(ruling)
 				if got := text.Answer + ": " + text.Why; got != want {
-					t.Errorf("%s, want %s", got, want)
+					t.Errorf("DecisionReport() in %s = %q, want %q", language, got, want)
 				}
 			}
 			if !ruling.ByLaterRules || ruling.Source == "" {
-				t.Errorf("the grounds are missing in %+v", ruling)
+				t.Errorf("DecisionReport() = %+v, want ByLaterRules and Source set", ruling)
 			}
 			if got := tenant.read(t, anna).unallowed(); got != tt.unallowed {
-				t.Errorf("uses that weren't allowed: %q, want %q", got, tt.unallowed)
+				t.Errorf("days with denied uses = %q, want %q", got, tt.unallowed)
 			}
 		})
 	}
 }
 
-// unallowed returns the days of the uses that weren't allowed.
+// unallowed returns the days on which a recorded use wasn't allowed.
 func (f *File) unallowed() string {
 	var days []string
 	for _, e := range f.Subjects[0].Events {
@@ -171,8 +172,8 @@ func (f *File) unallowed() string {
 	return strings.Join(days, " ")
 }
 
-// TestRulingSincePolicy asks the server: about now, about an answer of the past, and about one that
-// a late entry has changed.
+// TestRulingSincePolicy requests decision reports for the current time, for a past time, and for a
+// past decision that a backdated event has changed.
 func TestRulingSincePolicy(t *testing.T) {
 	tenant := newFixture(t).tenant(t, rulingPolicy)
 	tenant.write(t, proven(0, news))
@@ -193,27 +194,32 @@ func TestRulingSincePolicy(t *testing.T) {
 		return ruling, words.DecisionReport(ruling)
 	}
 	if now, text := ask(time.Time{}); !now.Allowed || text.Why != "consent was given on 1 March 2026" {
-		t.Errorf("now: %s", text.Why)
+		t.Errorf("DecisionReport(now) reason = %q, want ALLOW by the consent of 1 March 2026",
+			text.Why)
 	}
 	if then, text := ask(used); !then.Allowed || then.ByLaterRules || then.Then != nil {
-		t.Errorf("then: %s %q", text.Why, text.Notes)
+		t.Errorf("DecisionReport(time of use) = %q with notes %q, want ALLOW under the policy at "+
+			"that time", text.Why, text.Notes)
 	}
 	tenant.write(t, event(anna, consentv1.EventKind_EVENT_KIND_WITHDRAWN, 1, news))
 	then, text := ask(used)
 	if then.Allowed || !strings.HasPrefix(text.Why, "the consent was withdrawn ") ||
 		len(text.Notes) != 1 || !strings.Contains(text.Notes[0], "allowed it then") {
-		t.Errorf("after a late entry: %s %q", text.Why, text.Notes)
+		t.Errorf("DecisionReport() after a backdated withdrawal = %q with notes %q, want DENY "+
+			"with a note about the original decision", text.Why, text.Notes)
 	}
 	tenant.write(t, event(anna, consentv1.EventKind_EVENT_KIND_ERASED, 2))
 	erased := event(anna, consentv1.EventKind_EVENT_KIND_ERASED, 2)
 	erased.OccurredAt = nil
 	tenant.write(t, erased)
 	if then, text := ask(used); then.Allowed || text.Answer != "Not known" {
-		t.Errorf("after an erasure: %s, %s", text.Answer, text.Why)
+		t.Errorf("DecisionReport() after an erasure = %q (%s), want \"Not known\"",
+			text.Answer, text.Why)
 	}
 }
 
-// TestUsesByRulesOfTheirTime changes the policy, so that consents to an old notice no longer apply.
+// TestUsesByRulesOfTheirTime checks that each use is evaluated under the policy in force at the
+// time. The second policy invalidates consents to the old notice.
 func TestUsesByRulesOfTheirTime(t *testing.T) {
 	f := newFixture(t)
 	tenant := f.tenant(t, rulingPolicy)
@@ -244,17 +250,18 @@ func TestUsesByRulesOfTheirTime(t *testing.T) {
 	file := tenant.read(t, anna)
 	events := file.Subjects[0].Events
 	if v := file.Subjects[0].Denied[events[2]]; v == nil || v.Reason != consent.ReasonNoBasis {
-		t.Errorf("the use that the policy of then lacks: %+v", v)
+		t.Errorf("denial for the use of a not yet declared permission = %+v, want ReasonNoBasis", v)
 	}
 	if v := file.Subjects[0].Denied[events[1]]; v != nil {
-		t.Errorf("the use under the first policy: %s", v.Reason)
+		t.Errorf("denial for the use under the first policy = %s, want none", v.Reason)
 	}
 	if v := file.Subjects[0].Denied[events[3]]; v == nil || v.Reason != consent.ReasonNoticeOutdated {
-		t.Errorf("the use under the second policy: %+v", v)
+		t.Errorf("denial for the use under the second policy = %+v, want ReasonNoticeOutdated", v)
 	}
 }
 
-// TestRulingPage checks the file for an authority, with markup in each text that others can write.
+// TestRulingPage checks the HTML report for a supervisory authority, with markup in every
+// user-controlled field.
 func TestRulingPage(t *testing.T) {
 	tenant := newFixture(t).tenant(t, rulingPolicy)
 	const markup = "<b>\u202eforms/1</b>"
@@ -272,7 +279,7 @@ func TestRulingPage(t *testing.T) {
 		}
 		for _, part := range []string{"<b>", "\u202e", "<script", "https:", "url(", "phone", "Telefon"} {
 			if strings.Contains(page.String(), part) {
-				t.Errorf("%s: the page has %q", language, part)
+				t.Errorf("HTML(%s) contains %q, want it absent", language, part)
 			}
 		}
 		wanted := map[string][]string{
@@ -284,14 +291,14 @@ func TestRulingPage(t *testing.T) {
 		}
 		for _, part := range append(wanted[language], anna, "&lt;b&gt;\ufffdforms/1") {
 			if !strings.Contains(page.String(), part) {
-				t.Errorf("%s: the page lacks %q:\n%s", language, part, &page)
+				t.Errorf("HTML(%s) doesn't contain %q:\n%s", language, part, &page)
 			}
 		}
 	}
 }
 
-// TestCustomerOptsOut has a customer withdraw her consent to the newsletter. That also ends the
-// offers, which she got without a consent.
+// TestCustomerOptsOut checks that a customer's withdrawal from the newsletter also stops the offers
+// that she received without consent.
 func TestCustomerOptsOut(t *testing.T) {
 	const offers = "offers/email"
 	tenant := newFixture(t).tenant(t, `purposes:
@@ -313,7 +320,7 @@ func TestCustomerOptsOut(t *testing.T) {
 	}
 	for _, answer := range file.Subjects[0].Answers {
 		if got := words.Answer(answer); got.Why != "Opted out." || got.Allowed || got.Partly {
-			t.Errorf("the page says %+v, want an opt-out", got)
+			t.Errorf("Answer() = %+v, want a denial with reason \"Opted out.\"", got)
 		}
 	}
 
@@ -329,10 +336,12 @@ func TestCustomerOptsOut(t *testing.T) {
 
 			got := words.DecisionReport(report)
 			if !strings.HasPrefix(got.Why, tt.why) || !strings.HasPrefix(got.Source, tt.source) {
-				t.Errorf("%s at %v: %q by %q, want %+v", tt.permission, at, got.Why, got.Source, tt)
+				t.Errorf("DecisionReport(%s, %v) reason, source = %q, %q, want prefixes %q, %q",
+					tt.permission, at, got.Why, got.Source, tt.why, tt.source)
 			}
 			if !report.Since.Equal(left.GetOccurredAt().AsTime()) {
-				t.Errorf("%s at %v: since %v, want the withdrawal", tt.permission, at, report.Since)
+				t.Errorf("DecisionReport(%s, %v).Since = %v, want the time of the withdrawal",
+					tt.permission, at, report.Since)
 			}
 		}
 	}

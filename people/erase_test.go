@@ -7,7 +7,8 @@ import (
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
-// TestReceiptNamesChildsAge erases people with several birth dates, as a dry run and for real.
+// TestReceiptNamesChildsAge checks that the erasure receipt reports when a child's birth date is
+// erased, with and without a dry run.
 func TestReceiptNamesChildsAge(t *testing.T) {
 	f := newFixture(t)
 	aged := func(years int, source string) *consentv1.Event {
@@ -21,7 +22,7 @@ func TestReceiptNamesChildsAge(t *testing.T) {
 	for _, tt := range []struct {
 		name     string
 		events   events
-		erasedOn int // a day before the events; 0 for now
+		erasedOn int // day of a backdated erasure; 0 for now
 		want     bool
 	}{
 		{"no age", events{proven(0, news)}, 0, false},
@@ -52,7 +53,8 @@ func TestReceiptNamesChildsAge(t *testing.T) {
 					Events: events{erasure}, ValidateOnly: isDryRun,
 				})
 				if err != nil || len(receipts) != 1 || receipts[0].AgeErased != tt.want {
-					t.Errorf("dry run %t: %+v, %v", isDryRun, receipts, err)
+					t.Errorf("Erase(dry run: %t) = %+v, %v, want one receipt with AgeErased = %t",
+						isDryRun, receipts, err, tt.want)
 				}
 			}
 		})

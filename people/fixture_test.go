@@ -23,8 +23,8 @@ import (
 	"github.com/consentd/consentd/server"
 )
 
-// TestMain keeps random histories few, because each is written to a server. The flag -rapid.checks
-// sets another number.
+// TestMain lowers the default number of property checks, because each one writes to a server. Use
+// -rapid.checks to override it.
 func TestMain(m *testing.M) {
 	flag.Parse()
 	checks := "30"
@@ -39,23 +39,23 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-// fixture is a server with its own state.
+// fixture is a test server with isolated state.
 type fixture struct {
 	node   *cluster.Node
 	client *client.Client
-	number atomic.Int64 // of the newest tenant
+	number atomic.Int64 // number of the newest tenant
 }
 
 func newFixture(tb testing.TB) *fixture {
 	tb.Helper()
-	dir, err := os.MkdirTemp("", "people") // the path of a socket has to be short
+	dir, err := os.MkdirTemp("", "people") // Unix socket paths must be short
 	if err != nil {
 		tb.Fatal(err)
 	}
 	tb.Cleanup(func() { os.RemoveAll(dir) })
 	f := &fixture{}
 	f.node, err = cluster.Open(tb.Context(), cluster.Options{
-		InMemory: true, MaxStaleness: time.Minute, // this machine may be busy
+		InMemory: true, MaxStaleness: time.Minute, // tolerate a loaded test machine
 		Logger: slog.New(slog.DiscardHandler),
 	})
 	if err != nil {
@@ -71,7 +71,7 @@ func newFixture(tb testing.TB) *fixture {
 	return f
 }
 
-// serve starts a server until the test ends, and returns a client for it.
+// serve starts a server that runs until the test ends, and returns a client for it.
 func (f *fixture) serve(tb testing.TB, address string) *client.Client {
 	tb.Helper()
 	s, err := server.New(server.Options{
@@ -95,7 +95,7 @@ func (f *fixture) serve(tb testing.TB, address string) *client.Client {
 			tb.Error(err)
 		}
 	})
-	ctx, cancel := context.WithTimeout(tb.Context(), time.Minute) // without one, Dial waits for 5 s
+	ctx, cancel := context.WithTimeout(tb.Context(), time.Minute) // Dial's default timeout is 5s
 	defer cancel()
 	c, err := client.Dial(ctx, address, client.WithTimeout(time.Minute),
 		client.WithLogger(slog.New(slog.DiscardHandler)))
@@ -109,7 +109,7 @@ func (f *fixture) serve(tb testing.TB, address string) *client.Client {
 // fataler is a *testing.T or a *rapid.T.
 type fataler interface{ Fatalf(string, ...any) }
 
-// testTenant is a tenant whose methods fail the test.
+// testTenant wraps a Tenant with helpers that fail the test on an error.
 type testTenant struct{ *Tenant }
 
 // tenant returns a new tenant with a policy.
@@ -120,7 +120,7 @@ func (f *fixture) tenant(t fataler, policy string) testTenant {
 		Document: []byte(policy),
 	})
 	if err != nil {
-		t.Fatalf("%v in\n%s", err, policy)
+		t.Fatalf("PutPolicy(): %v; policy:\n%s", err, policy)
 	}
 	return testTenant{&Tenant{
 		Client: f.client.ForTenant(name), Name: name,
@@ -133,19 +133,19 @@ func (f *fixture) tenant(t fataler, policy string) testTenant {
 func (tenant testTenant) write(t fataler, events ...*consentv1.Event) {
 	_, err := tenant.Client.Write(context.Background(), &consentv1.WriteEventsRequest{Events: events})
 	if err != nil {
-		t.Fatalf("%v", err)
+		t.Fatalf("Write(): %v", err)
 	}
 }
 
 func (tenant testTenant) read(t fataler, ids ...string) *File {
 	file, err := tenant.Read(context.Background(), ids...)
 	if err != nil {
-		t.Fatalf("%v", err)
+		t.Fatalf("Read(%q): %v", ids, err)
 	}
 	return file
 }
 
-// event returns an event of a subject, some days after the first of March 2026.
+// event returns an event for id that occurred the given number of days after 1 March 2026.
 func event(
 	id string, kind consentv1.EventKind, day int, permissions ...string,
 ) *consentv1.Event {

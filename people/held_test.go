@@ -30,17 +30,18 @@ func TestImportKeepsHeldDenials(t *testing.T) {
 		from.write(t, grant)
 	}
 	document := from.document(t, anna)
-	for range 2 { // an import may be repeated
+	for range 2 { // the import must be idempotent
 		to.load(t, document)
 		answers := to.allowed(t, anna)
 		if answers[news] || !answers[web] {
-			t.Errorf("allowed: %v", answers)
+			t.Errorf("allowed after import = %v, want %s denied and %s allowed", answers, news, web)
 		}
 	}
 }
 
-// TestImportKeepsDenialOfOtherPurpose: Anna's refusal of the newsletter also ends the legitimate
-// interest in reminders. An objection to reminders that she lifted elsewhere doesn't restore it.
+// TestImportKeepsDenialOfOtherPurpose covers a newsletter refusal, which also ends the legitimate
+// interest in reminders. Importing a lifted objection to reminders from another tenant must not
+// allow them again.
 func TestImportKeepsDenialOfOtherPurpose(t *testing.T) {
 	f := newFixture(t)
 	const anna, reminders = "anna@example.com", "reminders/email"
@@ -51,24 +52,25 @@ func TestImportKeepsDenialOfOtherPurpose(t *testing.T) {
 
 	to.load(t, from.document(t, anna))
 	if to.allowed(t, anna)[reminders] {
-		t.Errorf("%s is allowed", reminders)
+		t.Errorf("decision for %s after import = ALLOW, want DENY", reminders)
 	}
 }
 
-// TestNothingHeld: an import may create a tenant, and reports unusable ids itself.
+// TestNothingHeld checks that HeldDenials returns no error for an unknown tenant or an invalid id.
+// The import may create the tenant, and reports invalid ids itself.
 func TestNothingHeld(t *testing.T) {
 	f := newFixture(t)
 	known := f.tenant(t, drawnPolicy(false, false, 30))
 	unknown := &Tenant{Client: f.client.ForTenant("new"), Name: "new"}
 	for id, tenant := range map[string]*Tenant{"anna": unknown, strings.Repeat("a", 300): known.Tenant} {
 		if held, err := tenant.HeldDenials(t.Context())(id); len(held) > 0 || err != nil {
-			t.Errorf("%.10s: %v, %v", id, held, err)
+			t.Errorf("HeldDenials(%.10s) = %v, %v, want no events and no error", id, held, err)
 		}
 	}
 }
 
-// TestImportIntoAnyRecord imports random histories into tenants that hold others of the same people.
-// Nobody is allowed there who opted out there, and each opt-out of the document applies.
+// TestImportIntoAnyRecord imports random histories into tenants that already have different
+// histories for the same people. An import must never override an existing opt-out.
 func TestImportIntoAnyRecord(t *testing.T) {
 	f := newFixture(t)
 	testrapid.Check(t, func(t *rapid.T) {
@@ -86,8 +88,9 @@ func TestImportIntoAnyRecord(t *testing.T) {
 			for i, a := range before.Answers {
 				held, now := a.Widest, after.Answers[i].Widest
 				if isHeld(held) && isAllowed(now) && !isOtherBasis(held, now) {
-					t.Fatalf("%s: %v is %v after %v and the import of\n%s", a.Permission, held, now,
-						here.written[n], document)
+					t.Fatalf("%s: import changed the answer from %v to %v, want it to stay DENY; "+
+						"history: %v; imported:\n%s",
+						a.Permission, held, now, here.written[n], document)
 				}
 			}
 		}
@@ -105,9 +108,9 @@ func isHeld(a *consentv1.Answer) bool {
 	return false
 }
 
-// isOtherBasis reports whether an opt-out has denied only a later basis, and a consent allows now.
-// Anna unsubscribes from the newsletter. That ends the legitimate interest in reminders by e-mail,
-// but not a consent to them.
+// isOtherBasis reports whether the opt-out denied only a basis other than consent, and a consent
+// now allows the permission. For example, unsubscribing from the newsletter ends the legitimate
+// interest in email reminders, but not a consent to them.
 func isOtherBasis(held, now *consentv1.Answer) bool {
 	deniedBasis := consent.Basis(held.GetBasis())
 	isLaterBasis := deniedBasis != consent.BasisNone && deniedBasis != consent.BasisConsent
@@ -117,12 +120,12 @@ func isOtherBasis(held, now *consentv1.Answer) bool {
 func (tenant testTenant) document(t fataler, id string) string {
 	var text strings.Builder
 	if err := tenant.read(t, id).JSON(&text); err != nil {
-		t.Fatalf("%v", err)
+		t.Fatalf("JSON(): %v", err)
 	}
 	return text.String()
 }
 
-// allowed returns the answers to usual checks.
+// allowed returns, for each permission, whether a default check for id is allowed.
 func (tenant testTenant) allowed(t fataler, id string) map[string]bool {
 	answers := map[string]bool{}
 	for _, a := range tenant.read(t, id).Subjects[0].Answers {

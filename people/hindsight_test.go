@@ -26,15 +26,16 @@ purposes:
     channels: {email: {bases: [consent, existing_customer]}}
 `
 
-// described returns an event with attributes that gets the server's time.
+// described returns an ATTRIBUTES_SET event without a timestamp, so the server assigns one.
 func described(id string, a *consentv1.Attributes) *consentv1.Event {
 	return &consentv1.Event{
 		Subject: id, Kind: consentv1.EventKind_EVENT_KIND_ATTRIBUTES_SET, Attributes: a,
 	}
 }
 
-// TestFactsLearnedLater asks about a mail in each way: by the mark in the history, by its ruling
-// and by all answers of its time. Before the first policy and after it, they have to agree.
+// TestFactsLearnedLater evaluates a past email using attributes that were recorded later.
+// Subject.Denied, DecisionReport and AnswersInHindsight must agree, for times both before and after
+// the first policy version.
 func TestFactsLearnedLater(t *testing.T) {
 	f := newFixture(t)
 	aged := func(id string, years int) *consentv1.Event {
@@ -75,7 +76,8 @@ func TestFactsLearnedLater(t *testing.T) {
 			events{aged(anna, 12), refusedElsewhere}, consent.ReasonConsent},
 		{"an authorisation under a linked id", events{link, authorisedElsewhere},
 			events{guardian(false)}, consent.ReasonConsent},
-		// A deletion is no correction: checks go on denying the consents until then.
+		// Deleting a birth date isn't a correction: consents given before the deletion are still
+		// denied.
 		{"a deleted birth date", nil, events{
 			aged(anna, 12), described(anna, &consentv1.Attributes{BirthDate: new("none")}),
 		}, minor},
@@ -112,18 +114,20 @@ func TestFactsLearnedLater(t *testing.T) {
 				}
 				listed := consent.Reason(all[0].today().Usual.GetReason())
 				if marked != tt.want || ruling.Reason != tt.want || listed != tt.want {
-					t.Errorf("%s: marked %s, ruled %s, listed %s; want %s", at, marked, ruling.Reason,
-						listed, tt.want)
+					t.Errorf("reason at %s: Denied = %s, DecisionReport() = %s, "+
+						"AnswersInHindsight() = %s, want %s",
+						at, marked, ruling.Reason, listed, tt.want)
 				}
 				if !isEarly && !isAllowed(all[0].Usual) {
-					t.Errorf("the answer of that time has changed to %v", all[0].Usual)
+					t.Errorf("original answer at the time of use = %v, want ALLOW", all[0].Usual)
 				}
 			}
 		})
 	}
 }
 
-// rulingPages returns the file for an authority and the letter to the person, about day 20.
+// rulingPages renders the decision report for day 20, both for a supervisory authority and as a
+// letter to the person.
 func (tenant testTenant) rulingPages(t *testing.T, language string) (file, letter string) {
 	t.Helper()
 	ruling, err := tenant.DecisionReport(t.Context(), anna, news, onDay(20).AsTime())
@@ -145,7 +149,7 @@ func mustHave(t *testing.T, page string, parts ...string) {
 	for _, part := range parts {
 		if !strings.Contains(page, part) {
 			_, body, _ := strings.Cut(page, "<main>")
-			t.Errorf("the page lacks %q:\n%s", part, body)
+			t.Errorf("page doesn't contain %q:\n%s", part, body)
 		}
 	}
 }
@@ -166,7 +170,8 @@ func TestGroundsOfCustomer(t *testing.T) {
 		"Your address comes from a sale", "Name and signature")
 }
 
-// TestFactsAreShown: a fact may have decided although the reason doesn't name it.
+// TestFactsAreShown checks that reports list the person's attributes, because an attribute can
+// affect the decision even if the reason doesn't mention it.
 func TestFactsAreShown(t *testing.T) {
 	f := newFixture(t)
 	for want, e := range map[consent.Reason]*consentv1.Event{
@@ -188,18 +193,19 @@ func TestFactsAreShown(t *testing.T) {
 			for _, page := range []string{file, letter} {
 				mustHave(t, page, "Date of birth</th><td>1 June 2011", "Country</th><td>DE")
 				if strings.Contains(page, "<p>Nothing.") || strings.Contains(page, "business</th>") {
-					t.Errorf("the page lacks the events, or has a fact of a later time:\n%s", page)
+					t.Errorf("want the page to list the events and omit the later business "+
+						"attribute, got:\n%s", page)
 				}
 			}
 		})
 	}
 }
 
-// TestStatedAge asks in each way about a mail of day 20.
-// The age of consent is 14, and the consent or the sale is of day -400.
+// TestStatedAge checks how each report evaluates an email sent on day 20 when only a stated age is
+// known. The age of consent is 14, and the consent or sale occurred on day -400.
 func TestStatedAge(t *testing.T) {
 	f := newFixture(t)
-	const ago = -400 // so that all days are past
+	const ago = -400 // keeps all dates in the past
 	sale := described(anna, &consentv1.Attributes{
 		Relationship: consentv1.Relationship_RELATIONSHIP_CUSTOMER, AddressFromSale: new(true),
 		OptOutNoticeGiven: new(true),
@@ -260,18 +266,19 @@ func TestStatedAge(t *testing.T) {
 				strings.Contains(file, "Unclear: ask for the date of birth") != (tt.want == unclear) ||
 				slices.ContainsFunc(texts, func(s string) bool { return !strings.Contains(s, tt.want) }) {
 				_, texts[0], _ = strings.Cut(file, "<h1>")
-				t.Errorf("%d on day %d under %s: want %q in each of %.150q", tt.age, tt.day, id, tt.want, texts)
+				t.Errorf("age %d stated on day %d for %s: reports = %.150q, want each to "+
+					"contain %q", tt.age, tt.day, id, texts, tt.want)
 			}
 		}
 	}
 }
 
-// TestAgeBesideRefusal records an age and a guardian's refusal after a mail. The refusal alone
-// denies, yet the letter has to name the age, also an age under a linked id. A person who says
-// 15 may have been old enough to consent alone.
-func TestAgeBesideRefusal(t *testing.T) {
+// TestAgeWithGuardianRefusal records an age and a guardian's refusal after an email was sent. The refusal
+// alone causes the denial, but the letter must still state the age, even if it was recorded under a
+// linked id. A person with a stated age of 15 may have been old enough to consent.
+func TestAgeWithGuardianRefusal(t *testing.T) {
 	f := newFixture(t)
-	const ago = -400 // so that all days are past
+	const ago = -400 // keeps all dates in the past
 	link := event(anna, consentv1.EventKind_EVENT_KIND_LINKED, ago)
 	link.Linked = []string{"1001"}
 	for age, want := range map[int]string{
@@ -285,7 +292,7 @@ func TestAgeBesideRefusal(t *testing.T) {
 			refused.OccurredAt = onDay(30)
 			tenant.write(t, proven(ago, news), link,
 				event(anna, consentv1.EventKind_EVENT_KIND_USED, 20, news))
-			if age == 12 { // the id's own date of birth doesn't explain the answer
+			if age == 12 { // this id's own birth date doesn't explain the denial
 				adult := described(anna, &consentv1.Attributes{BirthDate: new("1980-05-01")})
 				adult.OccurredAt = onDay(ago)
 				tenant.write(t, adult)
@@ -294,13 +301,15 @@ func TestAgeBesideRefusal(t *testing.T) {
 			_, letter := tenant.rulingPages(t, "en")
 			if !strings.Contains(letter, want) || !strings.Contains(letter, fmt.Sprint(age, " years old")) {
 				_, letter, _ = strings.Cut(letter, "<h1>")
-				t.Errorf("%d under %s: want %q and the age in %q", age, id, want, letter)
+				t.Errorf("age %d for %s: letter = %q, want it to contain the age and %q",
+					age, id, letter, want)
 			}
 		}
 	}
 }
 
-// TestLettersNameGuardiansRefusal reads each letter about a consent of day 0 and a mail of day 20.
+// TestLettersNameGuardiansRefusal checks that each letter distinguishes a guardian's refusal from
+// being too young, given a consent on day 0 and an email on day 20.
 func TestLettersNameGuardiansRefusal(t *testing.T) {
 	const refused, young = "Your parent or guardian refused this.", "too young"
 	const child, adult = "2018-05-01", "1980-05-01"
@@ -336,7 +345,8 @@ func TestLettersNameGuardiansRefusal(t *testing.T) {
 
 			forStaff, aboutMail := tenant.rulingPages(t, "en")
 			if tt.want == refused && !strings.Contains(forStaff, "a parent or guardian refused") {
-				t.Errorf("the file for an authority names no refusal:\n%s", forStaff)
+				t.Errorf("report for the authority doesn't mention the guardian's refusal:\n%s",
+					forStaff)
 			}
 
 			var full strings.Builder
@@ -344,18 +354,21 @@ func TestLettersNameGuardiansRefusal(t *testing.T) {
 				t.Fatal(err)
 			}
 
-			// The full letter has the reason beside today's answer, and beside the mail.
+			// The full letter states the reason twice: for the current decision and for the past
+			// email.
 			for letter, times := range map[string]int{aboutMail: 1, full.String(): 2} {
 				if strings.Count(letter, tt.want) != times || strings.Contains(letter, tt.not) {
 					_, body, _ := strings.Cut(letter, "<main>")
-					t.Errorf("want %q %d times, and never %q:\n%s", tt.want, times, tt.not, body)
+					t.Errorf("want the letter to contain %q %d times and not %q, got:\n%s",
+						tt.want, times, tt.not, body)
 				}
 			}
 		})
 	}
 }
 
-// TestChildAsCustomer: the answer of that time was another one only if the age was recorded later.
+// TestChildAsCustomer checks that the report shows a different original decision only if the
+// child's age was recorded after the email was sent.
 func TestChildAsCustomer(t *testing.T) {
 	f := newFixture(t)
 	for _, isLater := range []bool{false, true} {
@@ -380,7 +393,7 @@ func TestChildAsCustomer(t *testing.T) {
 		}
 		held := tenant.read(t, anna)
 		if len(held.Subjects[0].Denied) != 1 {
-			t.Fatalf("the marks are %v", held.Subjects[0].Denied)
+			t.Fatalf("Denied = %v, want 1 entry", held.Subjects[0].Denied)
 		}
 		for _, v := range held.Subjects[0].Denied {
 			ruling, err := tenant.DecisionReport(t.Context(), anna, news, v.At)
@@ -391,13 +404,16 @@ func TestChildAsCustomer(t *testing.T) {
 			text := words.DecisionReport(ruling)
 			if text.Answer != "No" || !strings.Contains(text.Why, "12 years old") ||
 				!strings.Contains(text.Source, "recital 38") || (ruling.Then != nil) != isLater {
-				t.Errorf("recorded later: %t: %+v", isLater, text)
+				t.Errorf("DecisionReport() = %+v, want a denial that cites the age and recital "+
+					"38, with Then set: %t", text, isLater)
 			}
 		}
 	}
 }
 
-// TestConfirmationClaimsOnlyAnswers: the policy doesn't know all uses, and linked ids have theirs.
+// TestConfirmationClaimsOnlyAnswers checks that the confirmation letter makes no claims beyond the
+// decisions it lists. The policy doesn't cover every use of the data, and linked ids have their own
+// decisions.
 func TestConfirmationClaimsOnlyAnswers(t *testing.T) {
 	tenant := newFixture(t).tenant(t, hindsightPolicy)
 	link, other := event(anna, consentv1.EventKind_EVENT_KIND_LINKED, 1), proven(0, news)
@@ -423,13 +439,14 @@ func TestConfirmationClaimsOnlyAnswers(t *testing.T) {
 		mustHave(t, letter.String(), want...)
 		if text := letter.String(); strings.Contains(text, "any purpose") ||
 			strings.Contains(text, "keinen Zweck") {
-			t.Error("the letter denies the newsletter to the other id, and the contract")
+			t.Errorf("Confirmation(%s) claims that no purpose is allowed, despite a linked "+
+				"consent and a contract", language)
 		}
 	}
 }
 
-// TestWithdrawalIsNoObjection: no page calls it one.
-func TestWithdrawalIsNoObjection(t *testing.T) {
+// TestWithdrawalIsNotCalledObjection checks that no page describes a withdrawal as an objection.
+func TestWithdrawalIsNotCalledObjection(t *testing.T) {
 	tenant := newFixture(t).tenant(t, hindsightPolicy)
 	stop := event(anna, consentv1.EventKind_EVENT_KIND_WITHDRAWN, 0)
 	stop.Scope = &consentv1.Scope{Everything: true}
@@ -441,7 +458,8 @@ func TestWithdrawalIsNoObjection(t *testing.T) {
 	}
 	for _, page := range []string{file, letter, full.String()} {
 		if before, _, found := strings.Cut(page, "widersprochen"); found {
-			t.Errorf("the page has %s widersprochen", before[len(before)-50:])
+			t.Errorf("page contains \"%swidersprochen\", want no mention of an objection",
+				before[len(before)-50:])
 		}
 	}
 }
@@ -458,7 +476,8 @@ func TestObjectionToProfiling(t *testing.T) {
 	mustHave(t, letter, "Sie haben der Profilbildung für Werbung widersprochen.")
 }
 
-// TestAgeStaysAge records an age around New Year, where the year depends on the zone.
+// TestAgeStaysAge checks that a stated age is shown as an age, not as a birth date. It is recorded
+// around New Year, when the year depends on the time zone.
 func TestAgeStaysAge(t *testing.T) {
 	tenant := newFixture(t).tenant(t, hindsightPolicy)
 	e := described(anna, &consentv1.Attributes{})
@@ -475,12 +494,12 @@ func TestAgeStaysAge(t *testing.T) {
 	for _, page := range []string{letter.String(), file} {
 		mustHave(t, page, "Alter</th><td>12 Jahre alt am 1. Januar 2026")
 		if strings.Contains(page, "2014") || strings.Contains(page, statedAge) {
-			t.Errorf("the page has the date of birth that was derived:\n%s", page)
+			t.Errorf("page contains the derived birth date, want only the stated age:\n%s", page)
 		}
 	}
 }
 
-// TestTextOfNotice: only the address of a web page becomes a link.
+// TestTextOfNotice checks that a notice text is rendered as a link only if it is a web URL.
 func TestTextOfNotice(t *testing.T) {
 	f := newFixture(t)
 	for version, want := range map[uint32]string{
@@ -509,7 +528,7 @@ func TestSimilar(t *testing.T) {
 	} {
 		got, err := tenant.Similar(t.Context(), typed)
 		if err != nil || slices.Equal(got, []string{clara}) != isNear || !isNear && got != nil {
-			t.Errorf("%s: %q, %v", typed, got, err)
+			t.Errorf("Similar(%q) = %q, %v, want match: %t", typed, got, err, isNear)
 		}
 	}
 }

@@ -10,7 +10,8 @@ import (
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
-// linkedConsent returns Anna's consent under her customer number, and the link with her address.
+// linkedConsent returns a consent under Anna's customer number, and an event that links the number
+// to her address.
 func linkedConsent() []*consentv1.Event {
 	agreed := proven(0, news)
 	agreed.Subject = "1001"
@@ -28,7 +29,8 @@ func letterOf(t *testing.T, f *File) string {
 	return letter.String()
 }
 
-// TestAllowedElsewhere asks about day 20 and about now, under the id without the consent.
+// TestAllowedElsewhere requests reports for day 20 and for the present, for an id whose consent is
+// recorded under a linked id.
 func TestAllowedElsewhere(t *testing.T) {
 	f := newFixture(t)
 	const (
@@ -53,27 +55,30 @@ func TestAllowedElsewhere(t *testing.T) {
 			letter := letterOf(t, tenant.read(t, anna))
 			if strings.Contains(letter, "This applies under another address") != tt.now ||
 				strings.Contains(letter, `class="yes"`) != tt.now {
-				t.Errorf("allowed now: %t, but the letter is\n%s", tt.now, letter)
+				t.Errorf("want the letter to show allowed = %t for the linked id, got:\n%s",
+					tt.now, letter)
 			}
 
 			file, ruling := tenant.rulingPages(t, "en")
 			if strings.Contains(file, "Under another id of the person: Allowed.") != tt.then ||
 				strings.Contains(ruling, "or number of yours: Allowed.") != tt.then {
-				t.Errorf("allowed then: %t, but the pages are\n%s\n%s", tt.then, file, ruling)
+				t.Errorf("want the day 20 reports to show allowed = %t for the linked id, "+
+					"got:\n%s\n%s", tt.then, file, ruling)
 			}
 			mustHave(t, ruling, "we have judged by today&#39;s (version 1)")
 		})
 	}
 }
 
-// TestLinkedAnswersOfOlderServer: a letter doesn't deny what the server hasn't answered.
+// TestLinkedAnswersOfOlderServer checks that the letter includes a warning if an older server
+// returned no decisions for linked ids.
 func TestLinkedAnswersOfOlderServer(t *testing.T) {
 	tenant := newFixture(t).tenant(t, rulingPolicy)
 	tenant.write(t, linkedConsent()...)
 	file := tenant.read(t, anna)
 	const warning = "the answers may differ"
 	if strings.Contains(letterOf(t, file), warning) {
-		t.Error("the letter warns although the answers are known")
+		t.Errorf("letter contains %q, want no warning when the linked decisions are known", warning)
 	}
 
 	for i, a := range file.Subjects[0].Answers {
@@ -82,8 +87,8 @@ func TestLinkedAnswersOfOlderServer(t *testing.T) {
 	mustHave(t, letterOf(t, file), warning)
 }
 
-// TestUseIsNotJudgedByItself asks the server about the very time of the one mail that a consent
-// allowed, as the command line does.
+// TestUseIsNotJudgedByItself checks that a single-use consent is still valid at the exact time of
+// its use, which is the time that the CLI queries.
 func TestUseIsNotJudgedByItself(t *testing.T) {
 	const once = "back_in_stock/email"
 	tenant := newFixture(t).tenant(t, rulingPolicy)
@@ -95,7 +100,8 @@ func TestUseIsNotJudgedByItself(t *testing.T) {
 			At: timestamppb.New(onDay(20).AsTime().Add(after)),
 		})
 		if err != nil || isAllowed(answers[0].Usual) != want {
-			t.Errorf("%s after the use: %v, %v", after, answers, err)
+			t.Errorf("Answers() %s after the use = %v, %v, want allowed = %t",
+				after, answers, err, want)
 		}
 	}
 }

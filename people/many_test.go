@@ -7,8 +7,8 @@ import (
 	"testing"
 )
 
-// TestReadAllReadsAhead checks that memory doesn't grow with the number of people: only few are
-// read before the caller takes their documents.
+// TestReadAllReadsAhead checks that read-ahead is bounded, so memory doesn't grow with the number
+// of people.
 func TestReadAllReadsAhead(t *testing.T) {
 	tenant := newFixture(t).tenant(t, drawnPolicy(true, true, 30))
 	tenant.Consistency = nil
@@ -29,19 +29,21 @@ func TestReadAllReadsAhead(t *testing.T) {
 		}
 		if want := fmt.Sprintf(`{"subject":"person-%d",`, n); n != taken ||
 			!strings.HasPrefix(string(one.Text), want) {
-			t.Fatalf("person %d came as number %d: %s", n, taken, one.Text)
+			t.Fatalf("ReadAll() yielded person %d, want the document of person %d; got %s",
+				n, taken, one.Text)
 		}
 		taken++
 		if ahead := len(asked) - taken; ahead > exportsAhead+1 {
-			t.Fatalf("%d people were read ahead", ahead)
+			t.Fatalf("ReadAll() read %d people ahead, want at most %d", ahead, exportsAhead+1)
 		}
 	}
 	if taken != people {
-		t.Errorf("%d documents", taken)
+		t.Errorf("got %d documents, want %d", taken, people)
 	}
 }
 
-// TestReadAllStops ends early, by the caller and by its context.
+// TestReadAllStops checks that ReadAll stops when the caller breaks out of the loop or cancels the
+// context.
 func TestReadAllStops(t *testing.T) {
 	tenant := newFixture(t).tenant(t, drawnPolicy(true, true, 30))
 	endless := func(yield func(int, []string) bool) {
@@ -61,7 +63,7 @@ func TestReadAllStops(t *testing.T) {
 	}
 }
 
-// BenchmarkReadAll exports people without a record.
+// BenchmarkReadAll measures exporting people who have no record.
 func BenchmarkReadAll(b *testing.B) {
 	tenant := newFixture(b).tenant(b, drawnPolicy(true, true, 30))
 	tenant.Consistency = nil

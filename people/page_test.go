@@ -16,7 +16,7 @@ import (
 
 var update = flag.Bool("update", false, "write the golden files")
 
-// pageFile returns what is held on a person, with markup in each text that others can write.
+// pageFile returns a person's File with HTML markup in every user-controlled field.
 func pageFile(t *testing.T) *File {
 	t.Helper()
 	parsed, err := consent.ParsePolicy([]byte(`purposes:
@@ -99,13 +99,13 @@ func TestPage(t *testing.T) {
 		compareGolden(t, "person-"+language+".html", text.String())
 		for _, part := range []string{"<b>", "employee", "<script", "http:", "https:", "url("} {
 			if strings.Contains(text.String(), part) {
-				t.Errorf("%s: the page has %q", language, part)
+				t.Errorf("HTML(%s) contains %q, want it absent", language, part)
 			}
 		}
 	}
 	err := f.HTML(new(strings.Builder), "fr")
 	if err == nil || !strings.Contains(err.Error(), "de or en") {
-		t.Errorf("French: %v", err)
+		t.Errorf("HTML(fr) = %v, want an error that lists the supported languages", err)
 	}
 }
 
@@ -122,11 +122,12 @@ func compareGolden(t *testing.T, name, got string) {
 		t.Fatal(err)
 	}
 	if diff := cmp.Diff(string(want), got); diff != "" {
-		t.Errorf("%s (-want +got):\n%s", name, diff)
+		t.Errorf("%s mismatch (-want +got):\n%s", name, diff)
 	}
 }
 
-// TestPageIsolatesText checks that text of others can't reverse the text behind it.
+// TestPageIsolatesText checks that bidirectional control characters in user input can't reverse the
+// text that follows.
 func TestPageIsolatesText(t *testing.T) {
 	f := pageFile(t)
 	f.Subjects = f.Subjects[:1]
@@ -139,11 +140,12 @@ func TestPageIsolatesText(t *testing.T) {
 	const controls = "\u202a\u202b\u202c\u202d\u202e\u2066\u2067\u2068\u2069"
 	if strings.ContainsAny(page.String(), controls) ||
 		!strings.Contains(page.String(), "<strong>\ufffdmoc.elpmaxe@anna</strong>") {
-		t.Errorf("the page is\n%s", &page)
+		t.Errorf("want bidirectional control characters replaced by U+FFFD, got:\n%s", &page)
 	}
 }
 
-// TestPageOfErased says that data was erased only if that holds for all of it.
+// TestPageOfErased checks that the page reports an erasure only if all of the person's data was
+// erased.
 func TestPageOfErased(t *testing.T) {
 	const (
 		erased  = consentv1.EventKind_EVENT_KIND_ERASED
@@ -164,12 +166,12 @@ func TestPageOfErased(t *testing.T) {
 		}
 		_, at, found := strings.Cut(page.String(), "<p>Your data was erased on ")
 		if found != (want != "") || !strings.HasPrefix(at, want) {
-			t.Errorf("%s: want %q in\n%s", ids, want, &page)
+			t.Errorf("ids %q: want erasure date %q (none if empty), got:\n%s", ids, want, &page)
 		}
 	}
 }
 
-// TestPageOfNobody is about ids without a record, and about an erased one.
+// TestPageOfNobody renders the page for an id without a record and for an erased id.
 func TestPageOfNobody(t *testing.T) {
 	f := newFixture(t)
 	policy, err := os.ReadFile("../examples/shop/policy.yaml")
@@ -187,7 +189,7 @@ func TestPageOfNobody(t *testing.T) {
 			t.Fatal(err)
 		}
 		if !strings.Contains(page.String(), want) {
-			t.Errorf("%s: no %q in\n%s", id, want, page.String())
+			t.Errorf("page for %s doesn't contain %q:\n%s", id, want, page.String())
 		}
 	}
 }

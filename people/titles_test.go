@@ -11,12 +11,12 @@ import (
 	"github.com/consentd/consentd/internal/test/testrapid"
 )
 
-// rendererOf returns a renderer for a policy's text.
+// rendererOf parses a policy document and returns a Renderer for it.
 func rendererOf(t rapid.TB, text, tag string, forStaff bool) *Renderer {
 	t.Helper()
 	policy, err := consent.ParsePolicy([]byte(text))
 	if err != nil {
-		t.Fatalf("%v\n%s", err, text)
+		t.Fatalf("ParsePolicy(): %v; policy:\n%s", err, text)
 	}
 	w, err := newRenderer(tag, nil, policy)
 	if err != nil {
@@ -51,7 +51,7 @@ func TestTitles(t *testing.T) {
 		"club_news/sms": "“News” (sms) (internal name: club_news/sms)",
 	} {
 		if got := w.Permission(name); got != want {
-			t.Errorf("%s: got %s, want %s", name, got, want)
+			t.Errorf("Permission(%q) = %s, want %s", name, got, want)
 		}
 	}
 
@@ -59,7 +59,7 @@ func TestTitles(t *testing.T) {
 		"eu": "on our website (eu)", "email": "by e-mail", "sms": "by text message", "tv": "(tv)",
 	} {
 		if got := w.Channel(name); got != want {
-			t.Errorf("channel %s: got %s, want %s", name, got, want)
+			t.Errorf("Channel(%q) = %s, want %s", name, got, want)
 		}
 	}
 }
@@ -67,17 +67,17 @@ func TestTitles(t *testing.T) {
 func TestDecisionReportHasTitleOfItsTime(t *testing.T) {
 	w := rendererOf(t, "purposes: {ads: {title: Offers, bases: [consent]}}", "en", true)
 	if got := w.Permission("ads"); got != "Offers" {
-		t.Fatalf("today's title is %s", got)
+		t.Fatalf("Permission(ads) = %q, want \"Offers\"", got)
 	}
 
 	then := rendererOf(t, twinsPolicy, "en", true).Policy()
 	got := w.DecisionReport(&DecisionReport{Permission: "ads/eu", policy: then}).Title
 	if want := "Ads on our website (eu)"; got != want {
-		t.Errorf("got %s, want %s", got, want)
+		t.Errorf("DecisionReport().Title = %q, want %q", got, want)
 	}
 }
 
-// The parts of random policies are chosen to collide.
+// These names and titles are chosen to cause title collisions in random policies.
 var (
 	randomPurposes = []string{"news", "ads", "shop_news", "shop__news", "news_", "email"}
 	randomChannels = []string{"email", "post", "web", "eu", "news", "work_mail", "work__mail"}
@@ -117,7 +117,7 @@ func drawTwinsPolicy(t *rapid.T) string {
 	return text.String()
 }
 
-// simpleTitle returns the title of a permission without regard to the other permissions.
+// simpleTitle returns a permission's title without disambiguating it from other permissions.
 func simpleTitle(w *Renderer, p *consent.Permission) string {
 	title := strings.ReplaceAll(p.Purpose, "_", " ")
 	switch {
@@ -129,8 +129,8 @@ func simpleTitle(w *Renderer, p *consent.Permission) string {
 	return collapseWhitespace(w.quote(title) + " " + w.say(channelWords[p.Kind]))
 }
 
-// TestTitlesAreDistinct compares the titles of all names, whether a random policy has them or not.
-// A title that needs no addition has none.
+// TestTitlesAreDistinct checks that all permission names get distinct titles, whether or not a
+// random policy declares them. A title that is already unique gets no suffix.
 func TestTitlesAreDistinct(t *testing.T) {
 	var names []string
 	for _, purpose := range randomPurposes {
@@ -149,7 +149,8 @@ func TestTitlesAreDistinct(t *testing.T) {
 		for _, name := range names {
 			title := collapseWhitespace(w.Permission(name))
 			if other, isTaken := owners[title]; isTaken {
-				t.Fatalf("%s and %s are both %s in\n%s", other, name, title, policy)
+				t.Fatalf("Permission(%s) and Permission(%s) both return %q, want distinct titles; "+
+					"policy:\n%s", other, name, title, policy)
 			}
 			owners[title] = name
 		}
@@ -161,7 +162,7 @@ func TestTitlesAreDistinct(t *testing.T) {
 		}
 		for title, group := range sharing {
 			if len(group) == 1 && owners[title] != group[0] {
-				t.Fatalf("%s is %s, want %s, in\n%s",
+				t.Fatalf("Permission(%s) = %q, want %q; policy:\n%s",
 					group[0], w.Permission(group[0]), title, policy)
 			}
 		}

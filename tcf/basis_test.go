@@ -10,7 +10,7 @@ import (
 
 var june2026 = time.Date(2026, time.June, 15, 12, 0, 0, 0, time.UTC)
 
-// Registrations of the Global Vendor List 7.
+// Vendor registrations from version 7 of the Global Vendor List.
 var (
 	googleAds = Vendor{
 		755, PurposesOf(1, 3, 4), PurposesOf(2, 7, 9, 10), PurposesOf(2, 7, 9, 10),
@@ -18,7 +18,7 @@ var (
 	index = Vendor{32, PurposesOf(1, 3, 4), PurposesOf(2, 7, 10), PurposesOf(2, 7, 10)}
 )
 
-// TestVendorBasis has the strings N1 to N5 with the vendors 755 and 32.
+// TestVendorBasis checks the legal bases of vendors 755 and 32 in test vectors N1 to N5.
 func TestVendorBasis(t *testing.T) {
 	type bases struct{ Consent, Interest []int }
 	tests := map[string][2]bases{
@@ -39,7 +39,8 @@ func TestVendorBasis(t *testing.T) {
 				listed(25, func(p int) bool { return c.VendorBasis(vendor, p) == ByInterest }),
 			}
 			if diff := cmp.Diff(want[i], got); diff != "" {
-				t.Errorf("%s, vendor %d (-want +got):\n%s", name, vendor.ID, diff)
+				t.Errorf("%s: VendorBasis(vendor %d) mismatch (-want +got):\n%s",
+					name, vendor.ID, diff)
 			}
 		}
 	}
@@ -71,7 +72,7 @@ func TestReasonsOfVendors(t *testing.T) {
 				t.Fatal(err)
 			}
 			if got := c.VendorBasis(&tt.vendor, tt.purpose); got != tt.want || got.Allows() {
-				t.Errorf("%d, want %d", got, tt.want)
+				t.Errorf("VendorBasis() = %d, want %d with Allows() = false", got, tt.want)
 			}
 		})
 	}
@@ -86,7 +87,7 @@ func TestPublisherBasis(t *testing.T) {
 		Refused, ByConsent, ByInterest, Refused, Refused, ByConsent, ByConsent, Refused, ByInterest,
 	} {
 		if got := c.PublisherBasis(purpose); got != want {
-			t.Errorf("purpose %d: %d, want %d", purpose, got, want)
+			t.Errorf("PublisherBasis(%d) = %d, want %d", purpose, got, want)
 		}
 	}
 }
@@ -111,13 +112,14 @@ func TestValid(t *testing.T) {
 				t.Fatal(err)
 			}
 			if err := c.Valid(tt.now); !errors.Is(err, tt.want) || (err == nil) != (tt.want == nil) {
-				t.Errorf("error %v, want %v", err, tt.want)
+				t.Errorf("Valid(%v) = %v, want %v", tt.now, err, tt.want)
 			}
 		})
 	}
 }
 
-// TestDisclosureIsRequired: since March 2026 a string lists the vendors that were shown.
+// TestDisclosureIsRequired checks that a string must have the disclosed vendors segment, which has
+// been mandatory since March 2026.
 func TestDisclosureIsRequired(t *testing.T) {
 	core := vectorNamed(t, "N1")[:len("CQlH_MAQlH_MAEsACBENAHEsAP_gAEPgAAYgF5wBAABAAgABoAvMC84AgAAgAQAA0AXmAAAA")]
 	c, err := Parse(core)
@@ -125,6 +127,6 @@ func TestDisclosureIsRequired(t *testing.T) {
 		t.Fatal(err)
 	}
 	if err := c.Valid(june2026); !errors.Is(err, ErrUndisclosed) {
-		t.Errorf("error %v", err)
+		t.Errorf("Valid() without disclosed vendors = %v, want ErrUndisclosed", err)
 	}
 }

@@ -12,10 +12,10 @@ import (
 	"github.com/google/go-cmp/cmp"
 )
 
-// content is the content of a string, with an empty field for everything that is 0.
+// content holds the decoded fields of a TC string. A bit field with no bits set is an empty list.
 type content struct {
 	Updated     time.Time  `json:"updated"`
-	Created     *time.Time `json:"created"` // nil if the same
+	Created     *time.Time `json:"created"` // nil if equal to Updated
 	CMP         [3]int     `json:"cmp"`
 	Language    string     `json:"lang"`
 	List        int        `json:"gvl"`
@@ -31,7 +31,7 @@ type content struct {
 	Disclosed   []int      `json:"disclosed"`
 	Restricted  [][3]any   `json:"restrictions"`
 	Publisher   *publisher `json:"publisher"`
-	AllowedUsed []int      `json:"allowed(old)"` // not read
+	AllowedUsed []int      `json:"allowed(old)"` // ignored by the parser
 }
 
 type publisher struct {
@@ -72,11 +72,11 @@ func vectorNamed(tb testing.TB, name string) string {
 			return v.String
 		}
 	}
-	tb.Fatalf("there is no string %s", name)
+	tb.Fatalf("test vector %s not found", name)
 	return ""
 }
 
-// listed returns the numbers up to last that a method reports.
+// listed returns the integers from -1 to last for which has returns true.
 func listed(last int, has func(int) bool) (all []int) {
 	for i := -1; i <= last; i++ {
 		if has(i) {
@@ -118,7 +118,7 @@ func contentOf(c *Consent) content {
 func TestStrings(t *testing.T) {
 	all := vectors(t)
 	if len(all) != 17 {
-		t.Fatalf("%d strings, want 17", len(all))
+		t.Fatalf("got %d test vectors, want 17", len(all))
 	}
 	for _, v := range all {
 		t.Run(v.Name, func(t *testing.T) {
@@ -132,14 +132,14 @@ func TestStrings(t *testing.T) {
 				want.Publisher = &publisher{}
 			}
 			if diff := cmp.Diff(want, contentOf(&c)); diff != "" {
-				t.Errorf("content (-want +got):\n%s", diff)
+				t.Errorf("Parse() mismatch (-want +got):\n%s", diff)
 			}
 			checkRestrictions(t, &c, v.Want.Restricted)
 		})
 	}
 }
 
-// checkRestrictions compares the restrictions of all purposes and vendors.
+// checkRestrictions checks the publisher restrictions for every purpose and vendor.
 func checkRestrictions(t *testing.T, c *Consent, want [][3]any) {
 	t.Helper()
 	wanted := map[[2]int]Restriction{}
@@ -158,8 +158,8 @@ func checkRestrictions(t *testing.T, c *Consent, want [][3]any) {
 	for purpose := 0; purpose <= 12; purpose++ {
 		for vendor := range 800 {
 			if got := c.Restriction(purpose, vendor); got != wanted[[2]int{purpose, vendor}] {
-				t.Errorf("purpose %d, vendor %d: restriction %b, want %b", purpose, vendor, got,
-					wanted[[2]int{purpose, vendor}])
+				t.Errorf("Restriction(%d, %d) = %b, want %b",
+					purpose, vendor, got, wanted[[2]int{purpose, vendor}])
 			}
 		}
 	}
@@ -193,18 +193,19 @@ func TestParseRefuses(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			c, err := Parse(tt.text)
 			if !errors.Is(err, tt.want) {
-				t.Errorf("error %v, want %v", err, tt.want)
+				t.Errorf("Parse() error = %v, want %v", err, tt.want)
 			}
 			if diff := cmp.Diff(content{
 				Updated: time.UnixMilli(0).UTC(), Language: "AA", Country: "AA",
 			}, contentOf(&c)); diff != "" {
-				t.Errorf("beside the error there is content:\n%s", diff)
+				t.Errorf("Parse() returned a nonzero Consent on error (-want +got):\n%s", diff)
 			}
 		})
 	}
 }
 
-// TestSegmentsInAnyOrder also has padding characters, and a segment that is no longer used.
+// TestSegmentsInAnyOrder parses a string with reordered segments, base64 padding and an obsolete
+// segment.
 func TestSegmentsInAnyOrder(t *testing.T) {
 	parts := strings.Split(vectorNamed(t, "N6"), ".")
 	want, err := Parse(strings.Join(parts, "."))
@@ -220,7 +221,8 @@ func TestSegmentsInAnyOrder(t *testing.T) {
 	}
 }
 
-// TestHugeRangesAreQuick: a short string may name all vendors thousands of times.
+// TestHugeRangesAreQuick parses a short string whose ranges list every vendor over a thousand
+// times.
 func TestHugeRangesAreQuick(t *testing.T) {
 	var bits strings.Builder
 	add := func(value, n int) {
@@ -248,11 +250,12 @@ func TestHugeRangesAreQuick(t *testing.T) {
 	}
 	if !c.VendorConsent(1) || !c.VendorConsent(1<<16-1) || c.VendorConsent(0) ||
 		c.VendorInterest(1) {
-		t.Error("the ranges are read wrongly")
+		t.Error("vendor ranges decoded incorrectly, want consent for 1-65535 and no legitimate " +
+			"interest")
 	}
 }
 
-// encode returns zeros and ones as a segment.
+// encode converts a string of binary digits to a base64url segment.
 func encode(bits string) string {
 	const alphabet = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_"
 	bits += strings.Repeat("0", (6-len(bits)%6)%6)
@@ -280,10 +283,10 @@ func TestParsingAllocatesNothing(t *testing.T) {
 			t.Fatal(err)
 		}
 		if o, _, err := g.OptOuts(SectionUS); err != nil || !o.Sale {
-			t.Fatal(o, err)
+			t.Fatalf("OptOuts(SectionUS) = %+v, %v, want Sale = true", o, err)
 		}
 	}); n != 0 {
-		t.Errorf("%v allocations", n)
+		t.Errorf("got %v allocations while parsing, want 0", n)
 	}
 }
 
@@ -312,13 +315,14 @@ func FuzzParse(f *testing.F) {
 		}
 		for id := range lastStateSection + 2 {
 			if o, found, err := g.OptOuts(id); err != nil && found && o.GPC {
-				t.Errorf("section %d has an error, and says GPC", id)
+				t.Errorf("OptOuts(%d) returned GPC = true with error %v, want GPC = false on error",
+					id, err)
 			}
 		}
 	})
 }
 
-// ask calls every method that reads a string at a place that the string itself names.
+// ask calls every accessor that reads at an offset derived from the input string.
 func ask(c *Consent) {
 	for _, id := range []int{-1, 0, 1, 24, 755, 1 << 16} {
 		vendor := Vendor{ID: id, Consent: PurposesOf(1, 2), Interest: PurposesOf(7), Flexible: 1 << 2}

@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-// TestHeaders has headers and the sections that they list.
+// TestHeaders checks the section ids decoded from GPP headers.
 func TestHeaders(t *testing.T) {
 	for header, want := range map[string][]int{
 		"DBAA": nil, "DBABM": {2}, "DBABMA": {2}, "DBACNY": {2, 6}, "DBACNYA": {2, 6},
@@ -16,7 +16,7 @@ func TestHeaders(t *testing.T) {
 		text := header + strings.Repeat("~x", len(want))
 		g, err := ParseGPP(text)
 		if err != nil {
-			t.Errorf("%s: %v", text, err)
+			t.Errorf("ParseGPP(%q): %v", text, err)
 			continue
 		}
 		for id := range 40 {
@@ -26,7 +26,8 @@ func TestHeaders(t *testing.T) {
 				listed = listed || one == id
 			}
 			if found != listed || found != (part == "x") {
-				t.Errorf("%s: section %d is %q, found %t, want %t", header, id, part, found, listed)
+				t.Errorf("header %s: Section(%d) = %q, %t, want found = %t",
+					header, id, part, found, listed)
 			}
 		}
 		for name, wrong := range map[string]string{
@@ -36,7 +37,7 @@ func TestHeaders(t *testing.T) {
 				continue
 			}
 			if _, err := ParseGPP(wrong); !errors.Is(err, ErrHeader) {
-				t.Errorf("%s with %s: %v", header, name, err)
+				t.Errorf("ParseGPP(%s with %s section) = %v, want ErrHeader", header, name, err)
 			}
 		}
 	}
@@ -49,7 +50,7 @@ func TestParseGPPRefuses(t *testing.T) {
 		"DBA" + strings.Repeat("A", MaxBytes): ErrTooLong,
 	} {
 		if _, err := ParseGPP(text); !errors.Is(err, want) {
-			t.Errorf("%.20s: error %v, want %v", text, err, want)
+			t.Errorf("ParseGPP(%.20q) = %v, want %v", text, err, want)
 		}
 	}
 }
@@ -62,15 +63,17 @@ func TestEUSection(t *testing.T) {
 	}
 	c, found, err := g.EU()
 	if err != nil || !found || !c.VendorConsent(755) {
-		t.Errorf("found %t, error %v", found, err)
+		t.Errorf("EU() = found %t, error %v, want a section with consent for vendor 755",
+			found, err)
 	}
 	o, found, err := g.OptOuts(SectionUS)
 	if err != nil || !found || !o.Sale || !o.Sharing || !o.TargetedAds || !o.GPC {
-		t.Errorf("%+v, found %t, error %v", o, found, err)
+		t.Errorf("OptOuts(SectionUS) = %+v, %t, %v, want Sale, Sharing, TargetedAds and GPC set",
+			o, found, err)
 	}
 }
 
-// TestStates reads a section of each state in which the person opted out of everything.
+// TestStates parses a section with all opt-outs set for each US state.
 func TestStates(t *testing.T) {
 	for id, text := range map[Section]string{
 		7: "BVVVkkkkkpFY.YA", 8: "BVWSSSVY.YA", 9: "BVWSSVY", 10: "BVWSSVg.YA", 11: "BVVkklWA",
@@ -81,23 +84,23 @@ func TestStates(t *testing.T) {
 	} {
 		o, err := ParseOptOuts(id, text)
 		if err != nil {
-			t.Errorf("section %d: %v", id, err)
+			t.Errorf("ParseOptOuts(%d, %q): %v", id, text, err)
 		}
 		want := OptOuts{
 			Sale: true, Sharing: id == 7 || id == 8, TargetedAds: id != 8,
 			SensitiveData: id != 24, GPC: strings.HasSuffix(text, ".YA"),
-			Doubtful: true, // there is a child, or a "no" to further uses
+			Doubtful: true, // a known child, or no consent to secondary uses
 		}
 		if o != want || !o.Any() {
-			t.Errorf("section %d: %+v, want %+v", id, o, want)
+			t.Errorf("ParseOptOuts(section %d) = %+v, want %+v", id, o, want)
 		}
 		core, _, _ := strings.Cut(text, ".")
 		bits := len(core) * charBits
 		if rest := bits - charBits - fieldBits*len(layoutOf(id, bits)); rest < 0 || rest >= 12 {
-			t.Errorf("section %d has %d bits more than its fields", id, rest)
+			t.Errorf("section %d has %d padding bits, want 0 to 11", id, rest)
 		}
 		if _, err := ParseOptOuts(id, core[:len(core)-3]); err == nil {
-			t.Errorf("section %d is read although it is cut", id)
+			t.Errorf("ParseOptOuts(truncated section %d) succeeded, want an error", id)
 		}
 	}
 }
@@ -146,7 +149,8 @@ func TestOptOutsOf(t *testing.T) {
 				o, err = ParseOptOuts(tt.id, tt.text)
 			}
 			if o != tt.want || !errors.Is(err, tt.err) {
-				t.Errorf("%+v, error %v; want %+v, %v", o, err, tt.want, tt.err)
+				t.Errorf("opt-outs parsed from %q = %+v, %v, want %+v, %v",
+					tt.text, o, err, tt.want, tt.err)
 			}
 		})
 	}
@@ -155,12 +159,13 @@ func TestOptOutsOf(t *testing.T) {
 func TestGPC(t *testing.T) {
 	for header, want := range map[string]bool{"1": true, "": false, "0": false, "true": false} {
 		if IsGPC(header) != want {
-			t.Errorf("Sec-GPC: %q is %t", header, !want)
+			t.Errorf("IsGPC(%q) = %t, want %t", header, !want, want)
 		}
 	}
 }
 
-// TestCanada has a section whose purposes are all answered in turn: express, implied, objected.
+// TestCanada parses a Canadian section whose purposes cycle through express consent, implied
+// consent and objection.
 func TestCanada(t *testing.T) {
 	const head = "000001"
 	express, implied := strings.Repeat("100", 8), strings.Repeat("010", 8)
@@ -172,14 +177,15 @@ func TestCanada(t *testing.T) {
 	}
 	c, found, err := g.Canada()
 	if err != nil || !found {
-		t.Fatalf("found %t, error %v", found, err)
+		t.Fatalf("Canada() = found %t, error %v, want true, nil", found, err)
 	}
 	for purpose := range 26 {
 		in := purpose >= 1 && purpose <= 24
 		if c.Express(purpose) != (in && purpose%3 == 1) || c.Implied(purpose) !=
 			(in && purpose%3 == 2) {
-			t.Errorf("purpose %d: express %t, implied %t", purpose, c.Express(purpose),
-				c.Implied(purpose))
+			t.Errorf("purpose %d: Express() = %t, Implied() = %t, want %t, %t",
+				purpose, c.Express(purpose), c.Implied(purpose), in && purpose%3 == 1,
+				in && purpose%3 == 2)
 		}
 	}
 	for text, want := range map[string]error{
@@ -189,7 +195,7 @@ func TestCanada(t *testing.T) {
 			t.Fatal(err)
 		}
 		if _, _, err := g.Canada(); !errors.Is(err, want) {
-			t.Errorf("%.5s: error %v, want %v", text, err, want)
+			t.Errorf("Canada() on section %.5q = %v, want %v", text, err, want)
 		}
 	}
 }

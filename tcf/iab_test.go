@@ -14,8 +14,8 @@ import (
 	"github.com/google/go-cmp/cmp"
 )
 
-// randomStrings runs a program that prints random strings of the IAB's own library. It returns the
-// lines, and the seed.
+// randomStrings runs a Node program that generates random strings with the IAB reference library.
+// It returns the output lines and the seed.
 func randomStrings(t *testing.T, program string, count int) (lines []byte, seed int64) {
 	t.Helper()
 	const library = "testdata/iab"
@@ -39,12 +39,12 @@ func randomStrings(t *testing.T, program string, count int) (lines []byte, seed 
 		t.Fatal(err)
 	}
 	if lines := bytes.Count(out, []byte("\n")); lines != count {
-		t.Fatalf("%d strings, want %d", lines, count)
+		t.Fatalf("%s printed %d strings, want %d", program, lines, count)
 	}
 	return out, seed
 }
 
-// TestAgreesWithIAB compares random strings with what the IAB's own library reads in them.
+// TestAgreesWithIAB compares Parse with the IAB reference library on random TC strings.
 func TestAgreesWithIAB(t *testing.T) {
 	testlong.Skip(t)
 	out, seed := randomStrings(t, "random.js", 60)
@@ -55,18 +55,19 @@ func TestAgreesWithIAB(t *testing.T) {
 		}
 		c, err := Parse(v.String)
 		if err != nil {
-			t.Fatalf("seed %d, string %s: %v: %s", seed, v.Name, err, v.String)
+			t.Fatalf("seed %d, string %s: Parse(%q): %v", seed, v.Name, v.String, err)
 		}
 		want := v.Want
 		want.Restricted = nil
 		if diff := cmp.Diff(want, contentOf(&c), ignoreEmpty()); diff != "" {
-			t.Fatalf("seed %d, string %s (-want +got): %s\n%s", seed, v.Name, v.String, diff)
+			t.Fatalf("seed %d, string %s: Parse(%q) mismatch (-want +got):\n%s",
+				seed, v.Name, v.String, diff)
 		}
 		checkRestrictions(t, &c, v.Want.Restricted)
 	}
 }
 
-// usSection is a section for the US as the IAB's library reads it.
+// usSection is a US section as decoded by the IAB library.
 type usSection struct {
 	SharingNotice, ProcessingNotice, SaleOptOutNotice, SharingOptOutNotice int
 	TargetedAdvertisingOptOutNotice, SensitiveDataProcessingOptOutNotice   int
@@ -105,7 +106,7 @@ func (s *usSection) optOuts(id Section) OptOuts {
 	}
 }
 
-// canadaSection is the section for Canada as the IAB's library reads it.
+// canadaSection is the Canadian section as decoded by the IAB library.
 type canadaSection struct {
 	PurposesExpressConsent, PurposesImpliedConsent []bool
 	VendorExpressConsent, VendorImpliedConsent     []int
@@ -126,8 +127,8 @@ func (s *canadaSection) allows(vendor, purpose int) bool {
 	return express || implied
 }
 
-// TestSectionsAgreeWithIAB compares the sections for Canada and the US of random GPP strings with
-// what the IAB's own library reads in them.
+// TestSectionsAgreeWithIAB checks that the Canadian and US sections of random GPP strings decode
+// the same way as in the IAB reference library.
 func TestSectionsAgreeWithIAB(t *testing.T) {
 	testlong.Skip(t)
 	out, seed := randomStrings(t, "gpp.js", 3000)
@@ -143,7 +144,7 @@ func TestSectionsAgreeWithIAB(t *testing.T) {
 		}
 		g, err := ParseGPP(v.String)
 		if err != nil {
-			t.Fatalf("seed %d: %v: %s", seed, err, v.String)
+			t.Fatalf("seed %d: ParseGPP(%q): %v", seed, v.String, err)
 		}
 		for i, id := range v.IDs {
 			if id == SectionCanada {
@@ -156,8 +157,8 @@ func TestSectionsAgreeWithIAB(t *testing.T) {
 			}
 			got, found, err := g.OptOuts(id)
 			if want := section.optOuts(id); !found || err != nil || got != want {
-				t.Fatalf("seed %d, section %d of %s: %+v, found %t, error %v; want %+v", seed, id,
-					v.String, got, found, err, want)
+				t.Fatalf("seed %d: OptOuts(%d) on %q = %+v, %t, %v, want %+v, true, nil",
+					seed, id, v.String, got, found, err, want)
 			}
 			if !got.Any() {
 				silent++
@@ -165,7 +166,7 @@ func TestSectionsAgreeWithIAB(t *testing.T) {
 		}
 	}
 	if silent == 0 {
-		t.Error("every section has an objection")
+		t.Error("every generated section has an opt-out, want at least one without")
 	}
 }
 
@@ -177,7 +178,8 @@ func compareCanada(t *testing.T, g *GPP, text []byte) {
 	}
 	got, found, err := g.Canada()
 	if err != nil || !found {
-		t.Fatalf("Canada is found: %t, error %v: %s", found, err, g.sections)
+		t.Fatalf("Canada() = found %t, error %v, want true, nil (sections: %s)",
+			found, err, g.sections)
 	}
 	vendors := append([]int{1, 755}, want.VendorExpressConsent...)
 	vendors = append(vendors, want.VendorImpliedConsent...)
@@ -192,14 +194,15 @@ func compareCanada(t *testing.T, g *GPP, text []byte) {
 		for i, vendor := range vendors {
 			want := want.allows(vendor, purpose)
 			if got.Allows(vendor, purpose) != want || allowed.Has(i) != want {
-				t.Fatalf("Canada allows vendor %d purpose %d: %t, in a list %t, want %t: %s", vendor,
-					purpose, got.Allows(vendor, purpose), allowed.Has(i), want, g.sections)
+				t.Fatalf("Allows(%d, %d) = %t, AllowedVendors().Has() = %t, want both %t "+
+					"(sections: %s)",
+					vendor, purpose, got.Allows(vendor, purpose), allowed.Has(i), want, g.sections)
 			}
 		}
 	}
 }
 
-// ignoreEmpty takes empty lists for missing ones.
+// ignoreEmpty treats empty and nil int slices as equal.
 func ignoreEmpty() cmp.Option {
 	return cmp.FilterValues(func(a, b []int) bool { return len(a)+len(b) == 0 },
 		cmp.Comparer(func(_, _ []int) bool { return true }))

@@ -10,13 +10,14 @@ import (
 	"github.com/consentd/consentd/internal/test/testrapid"
 )
 
-// anyID draws ids that are small, near the end of an indexedSet's bitmap, or as large as can be.
+// anyID generates vendor ids near zero, near the end of an indexedSet's bitmap, or near the
+// maximum.
 var anyID = rapid.OneOf(
 	rapid.Uint32Range(0, 130), rapid.Uint32Range(indexedIDs-70, indexedIDs+70),
 	rapid.Uint32Range(1<<idBits-70, 1<<idBits-1),
 )
 
-// writtenRanges are ranges in any order. They may overlap, and be empty.
+// writtenRanges is an unordered list of ranges, which may overlap or be empty.
 type writtenRanges []idRange
 
 // drawRanges writes up to three batches of ranges, and returns them.
@@ -43,7 +44,8 @@ func (w writtenRanges) has(id uint32) bool {
 	return id > 0 && slices.ContainsFunc(w, contains)
 }
 
-// TestRangesAsWritten compares single lookups and lists with the ranges that a string was made of.
+// TestRangesAsWritten checks single and bulk vendor lookups against the ranges that the string was
+// built from.
 func TestRangesAsWritten(t *testing.T) {
 	testrapid.Check(t, func(t *rapid.T) {
 		var w bitWriter
@@ -53,7 +55,7 @@ func TestRangesAsWritten(t *testing.T) {
 		consents := w.drawRanges(t)
 		w.number(0, idBits+1) // no legitimate interests
 
-		// Numbers that no purpose has share a slot.
+		// All invalid purpose numbers share one slot.
 		purposes := []int{0, 1, 2, purposeCount, purposeCount + 1, 63}
 		restricted := map[int]writtenRanges{}
 		count := rapid.IntRange(0, 5).Draw(t, "restrictions")
@@ -71,7 +73,7 @@ func TestRangesAsWritten(t *testing.T) {
 		}
 		cut := rapid.IntRange(1, (w.Len()-1)/charBits).Draw(t, "characters")
 		if _, err := Parse(text[:cut]); !errors.Is(err, ErrTruncated) {
-			t.Fatalf("the first %d characters: %v", cut, err)
+			t.Fatalf("Parse(first %d characters) = %v, want ErrTruncated", cut, err)
 		}
 
 		ids := rapid.SliceOfN(anyID, 1, 80).Draw(t, "vendors")
@@ -83,7 +85,8 @@ func TestRangesAsWritten(t *testing.T) {
 		for i, id := range ids {
 			want := consents.has(id)
 			if c.VendorConsent(int(id)) != want || list.consents.Has(i) != want {
-				t.Fatalf("vendor %d: want the consent %t", id, want)
+				t.Fatalf("VendorConsent(%d) = %t, bulk lookup = %t, want both %t",
+					id, c.VendorConsent(int(id)), list.consents.Has(i), want)
 			}
 		}
 		for _, purpose := range purposes {
@@ -92,15 +95,16 @@ func TestRangesAsWritten(t *testing.T) {
 				want := restricted[purpose].has(id)
 				isRestricted := c.Restriction(purpose, int(id)) == NotAllowed
 				if isRestricted != want || rules.notAllowed.Has(i) != want {
-					t.Fatalf("vendor %d, purpose %d: want the restriction %t", id, purpose, want)
+					t.Fatalf("vendor %d, purpose %d: restricted = %t, bulk lookup = %t, want "+
+						"both %t", id, purpose, isRestricted, rules.notAllowed.Has(i), want)
 				}
 			}
 		}
 	})
 }
 
-// TestFibonacciRangesContinueAcrossBatches lists every second vendor, each by its distance from the
-// one before.
+// TestFibonacciRangesContinueAcrossBatches decodes a list of even vendor ids, each encoded as a
+// delta from the previous id.
 func TestFibonacciRangesContinueAcrossBatches(t *testing.T) {
 	const vendors = 50
 	var w bitWriter
@@ -113,11 +117,11 @@ func TestFibonacciRangesContinueAcrossBatches(t *testing.T) {
 	var set vendorSet
 	in := cursor{segment: segment(encode(w.String()))}
 	if !in.takeVendorSet(&set, true) || in.at != w.Len() {
-		t.Fatalf("the set ends at bit %d of %d", in.at, w.Len())
+		t.Fatalf("takeVendorSet() stopped at bit %d, want success at bit %d", in.at, w.Len())
 	}
 	for id := range 2*vendors + 3 {
 		if want := id%2 == 0 && id >= 2 && id <= 2*vendors; set.has(id) != want {
-			t.Errorf("vendor %d: want %t", id, want)
+			t.Errorf("has(%d) = %t, want %t", id, !want, want)
 		}
 	}
 }

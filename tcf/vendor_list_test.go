@@ -13,19 +13,19 @@ import (
 	"github.com/consentd/consentd/internal/test/testrapid"
 )
 
-// bitWriter writes the bits of a segment as text.
+// bitWriter builds a segment as a string of binary digits.
 type bitWriter struct{ strings.Builder }
 
 func (w *bitWriter) number(value, bits int) { fmt.Fprintf(w, "%0*b", bits, value) }
 
-const lastDrawn = 200 // the largest id in random strings
+const lastDrawn = 200 // largest vendor id in generated strings
 
 func drawPurposes(t *rapid.T, label string) int {
 	const all = 1<<purposeCount - 1
 	return rapid.SampledFrom([]int{all, all, 0, 0x555555}).Draw(t, label)
 }
 
-// ranges writes random ranges, in any order and overlapping.
+// ranges writes random ranges, which may be unordered and may overlap.
 func (w *bitWriter) ranges(t *rapid.T, label string) {
 	count := rapid.IntRange(0, 6).Draw(t, label)
 	w.number(count, countBits)
@@ -56,7 +56,7 @@ func (w *bitWriter) vendors(t *rapid.T, label string) {
 	}
 }
 
-// drawConsent returns a random TC string with vendors up to 200 and restrictions.
+// drawConsent returns a random TC string with publisher restrictions and vendor ids up to 200.
 func drawConsent(t *rapid.T) string {
 	var core, disclosed bitWriter
 	core.number(2, charBits)
@@ -88,9 +88,9 @@ func drawVendors(t *rapid.T) []uint32 {
 	return ids
 }
 
-// TestVendorsOfAListAsSingleOnes compares the set with a question for each vendor and purpose, with
-// each basis that the vendor may be registered with.
-func TestVendorsOfAListAsSingleOnes(t *testing.T) {
+// TestAllowedVendorsAgreesWithVendorBasis checks that AllowedVendors agrees with VendorBasis for every
+// vendor and purpose, under each legal basis that the vendor could have registered.
+func TestAllowedVendorsAgreesWithVendorBasis(t *testing.T) {
 	allowed, denied := 0, 0
 	testrapid.Check(t, func(t *rapid.T) {
 		text, ids := drawConsent(t), drawVendors(t)
@@ -112,7 +112,8 @@ func TestVendorsOfAListAsSingleOnes(t *testing.T) {
 				}
 			}
 			if got.Has(i) != want {
-				t.Fatalf("vendor %d, purposes %b: allowed %t, want %t", id, purposes, !want, want)
+				t.Fatalf("AllowedVendors(vendor %d, purposes %b) = %t, want %t",
+					id, purposes, !want, want)
 			}
 			if want {
 				allowed++
@@ -122,12 +123,13 @@ func TestVendorsOfAListAsSingleOnes(t *testing.T) {
 		}
 	})
 	if allowed == 0 || denied == 0 {
-		t.Errorf("%d allowed, %d denied", allowed, denied)
+		t.Errorf("generated %d allowed and %d denied vendors, want at least one of each",
+			allowed, denied)
 	}
 }
 
-// TestRegistryAgreesWithVendorBasis compares the set with a question for each vendor and purpose.
-// The registrations are arbitrary, and needn't be valid in the framework.
+// TestRegistryAgreesWithVendorBasis checks that AllowedByRegistry agrees with VendorBasis for every
+// vendor and purpose. The registrations are random and need not be valid under the TCF.
 func TestRegistryAgreesWithVendorBasis(t *testing.T) {
 	now := time.Date(2026, time.June, 1, 0, 0, 0, 0, time.UTC)
 	deletions := []time.Time{{}, {}, {}, now.Add(-time.Hour), now, now.Add(time.Millisecond)}
@@ -163,12 +165,13 @@ func TestRegistryAgreesWithVendorBasis(t *testing.T) {
 				want = want && c.VendorBasis(&entry.Vendor, purpose).Allows()
 			}
 			if got.Has(i) != want {
-				t.Fatalf("%+v, purposes %b: allowed %t, want %t", entry, purposes, !want, want)
+				t.Fatalf("AllowedByRegistry(%+v, purposes %b) = %t, want %t",
+					entry, purposes, !want, want)
 			}
 		}
 		allowed += got.Len()
 	})
 	if allowed == 0 {
-		t.Error("no vendor was ever allowed")
+		t.Error("generated 0 allowed vendors, want at least one")
 	}
 }

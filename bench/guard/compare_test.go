@@ -14,7 +14,7 @@ import (
 
 var toMap = comparison{"store.Get/memory", "store.Get/map", 3}
 
-// turns returns outcomes with the given durations in ns, beside a baseline of 100 ns.
+// turns returns one outcome per duration in ns, each with a baseline of 100 ns.
 func turns(allocs, bytes float64, took ...float64) []outcome {
 	var all []outcome
 	for _, ns := range took {
@@ -57,20 +57,21 @@ func TestJudge(t *testing.T) {
 		t.Run(tt.name, func(t *testing.T) {
 			rows, err := judge(tt.here, tt.before, []comparison{toMap})
 			if err != nil || len(rows) != 1 {
-				t.Fatalf("%v, %v, want one row", rows, err)
+				t.Fatalf("judge() = %v, %v, want one row", rows, err)
 			}
 			if rows[0].verdict != tt.want {
-				t.Errorf("%s, want %s", rows[0].verdict, tt.want)
+				t.Errorf("judge() verdict = %s, want %s", rows[0].verdict, tt.want)
 			}
 			bad := tt.want != verdictFine
 			if got := rows[0].isWorse(); got != bad {
-				t.Errorf("counts as worse: %t, want %t", got, bad)
+				t.Errorf("isWorse() = %t, want %t", got, bad)
 			}
 		})
 	}
 }
 
-// TestJudgeFractions allows half an allocation more where the benchmark reports fractions.
+// TestJudgeFractions checks that judge tolerates half an extra allocation if the benchmark reports
+// fractional counts.
 func TestJudgeFractions(t *testing.T) {
 	checks := func(allocs float64) []outcome {
 		return []outcome{{
@@ -83,27 +84,28 @@ func TestJudgeFractions(t *testing.T) {
 	} {
 		rows, err := judge(checks(allocs), checks(157), []comparison{toMap})
 		if err != nil || len(rows) != 1 || rows[0].verdict != want {
-			t.Errorf("%v after 157: %v, %v, want %s", allocs, rows, err, want)
+			t.Errorf("judge(%v allocations, previously 157) = %v, %v, want %s",
+				allocs, rows, err, want)
 		}
 	}
 }
 
-// TestJudgeBeyondBaseline ignores allocations that the baseline has too.
-func TestJudgeBeyondBaseline(t *testing.T) {
+// TestJudgeSubtractsBaselineAllocations checks that judge subtracts the baseline's allocations.
+func TestJudgeSubtractsBaselineAllocations(t *testing.T) {
 	here := turns(12, 2000, 200)
 	here[0][toMap.baseline] = map[string]float64{"ns/op": 100, "allocs/op": 10, "B/op": 1000}
 	rows, err := judge(here, turns(2, 1000, 200), []comparison{toMap})
 	if err != nil || rows[0].verdict != verdictFine || rows[0].allocs != 2 ||
 		rows[0].bytes != 1000 {
-		t.Errorf("%+v, %v, want no more than before", rows, err)
+		t.Errorf("judge() = %+v, %v, want verdictFine with 2 allocations and 1000 bytes", rows, err)
 	}
 }
 
-func TestJudgeMissesABenchmark(t *testing.T) {
+func TestJudgeRejectsMissingBenchmark(t *testing.T) {
 	here := turns(0, 0, 200)
 	delete(here[0], toMap.baseline)
 	if rows, err := judge(here, nil, []comparison{toMap}); err == nil {
-		t.Errorf("judged %v without the baseline", rows)
+		t.Errorf("judge(missing baseline result) = %v, want an error", rows)
 	}
 }
 
@@ -111,7 +113,7 @@ func TestJudgeRequiresABaseline(t *testing.T) {
 	here := turns(0, 0, 200)
 	here[0]["store.Put"] = map[string]float64{"ns/op": 1}
 	if _, err := judge(here, nil, []comparison{toMap}); err == nil {
-		t.Error("judged a benchmark without a baseline")
+		t.Error("judge(benchmark with no baseline) succeeded, want an error")
 	}
 }
 
@@ -129,7 +131,7 @@ func TestEarlierCommitHasToBuild(t *testing.T) {
 	for commit, want := range map[string]string{"HEAD": "undefined: y", "none": "unknown commit"} {
 		_, err := buildEarlier(t.Context(), io.Discard, commit, t.TempDir())
 		if err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("%s: %v, want %q", commit, err, want)
+			t.Errorf("buildEarlier(%q) = %v, want an error containing %q", commit, err, want)
 		}
 	}
 }
@@ -148,10 +150,10 @@ PASS
 		"wire.Plain":           {"ns/op": 7},
 	}
 	if diff := cmp.Diff(want, o); err != nil || diff != "" {
-		t.Errorf("%v, (-want +got):\n%s", err, diff)
+		t.Errorf("add(): error %v, mismatch (-want +got):\n%s", err, diff)
 	}
 	if err := o.add("store", "BenchmarkGet-2 10 quick ns/op\n"); err == nil {
-		t.Error("read a result that is none")
+		t.Error("add(malformed result) succeeded, want an error")
 	}
 }
 
@@ -166,12 +168,12 @@ func TestShow(t *testing.T) {
 		"store.New  1            8       3x               -      2x     ABOVE LIMIT",
 	} {
 		if !strings.Contains(b.String(), want) {
-			t.Errorf("%s\nlacks %q", b.String(), want)
+			t.Errorf("show() output:\n%s\nwant it to contain %q", b.String(), want)
 		}
 	}
 }
 
-// TestJudgeMeasuredAgain judges a benchmark by the turns that ran it.
+// TestJudgeMeasuredAgain checks that judge uses only the rounds in which a benchmark ran.
 func TestJudgeMeasuredAgain(t *testing.T) {
 	here := append(turns(0, 0, 310, 900, 900), outcome{}, outcome{})
 	here = append(here, turns(0, 0, 200, 200, 200, 200)...)
@@ -179,7 +181,7 @@ func TestJudgeMeasuredAgain(t *testing.T) {
 	before = append(before, turns(0, 0, 200, 200, 200, 200)...)
 	rows, err := judge(here, before, []comparison{toMap})
 	if err != nil || rows[0].verdict != verdictFine || rows[0].slowdownFactor != 1 {
-		t.Errorf("%+v, %v, want as fast as before", rows, err)
+		t.Errorf("judge() = %+v, %v, want verdictFine with a slowdown factor of 1", rows, err)
 	}
 }
 
@@ -193,17 +195,18 @@ func TestSuiteRuns(t *testing.T) {
 		"store.Messages/read":   false,
 	} {
 		if got := s.runs(name); got != want {
-			t.Errorf("runs %s: %t, want %t", name, got, want)
+			t.Errorf("runs(%q) = %t, want %t", name, got, want)
 		}
 	}
 }
 
-// TestSuitesAndComparisons requires that a suite runs the benchmarks of each comparison.
+// TestSuitesAndComparisons checks that every compared benchmark belongs to exactly one suite.
 func TestSuitesAndComparisons(t *testing.T) {
 	for _, c := range comparisons {
 		for _, name := range []string{c.name, c.baseline} {
 			if len(suitesOf([]string{name})) != 1 {
-				t.Errorf("%s isn't measured by one suite", name)
+				t.Errorf("suitesOf(%q) returned %d suites, want 1",
+					name, len(suitesOf([]string{name})))
 			}
 		}
 	}

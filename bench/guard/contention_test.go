@@ -8,8 +8,8 @@ import (
 	"github.com/consentd/consentd/internal/test/testparallel"
 )
 
-// parallelTurns returns outcomes in which the first benchmark takes the given times on one
-// processor and on all, and the others take as long on both.
+// parallelTurns returns outcomes in which the first benchmark has the given single-CPU and all-CPU
+// timings. The other benchmarks show no contention.
 func parallelTurns(took ...[2]float64) []outcome {
 	var all []outcome
 	for _, ns := range took {
@@ -48,23 +48,25 @@ func TestJudgeContention(t *testing.T) {
 		t.Run(tt.name, func(t *testing.T) {
 			rows, err := judgeContention(tt.turns, tt.processors)
 			if err != nil || len(rows) != len(parallelBenchmarks) {
-				t.Fatalf("%v, %v, want a row for each benchmark", rows, err)
+				t.Fatalf("judgeContention() = %v, %v, want one row per benchmark", rows, err)
 			}
 			if got := rows[0]; got.times != tt.want || got.isTooHigh() != tt.bad {
-				t.Errorf("%+v is too high: %t, want %v, %t", got, got.isTooHigh(), tt.want, tt.bad)
+				t.Errorf("judgeContention() = %+v, isTooHigh() = %t, want ratio %v, %t",
+					got, got.isTooHigh(), tt.want, tt.bad)
 			}
 			if rows[1].isTooHigh() {
-				t.Errorf("%+v is too high", rows[1])
+				t.Errorf("isTooHigh() for %+v = true, want false", rows[1])
 			}
 		})
 	}
 }
 
-func TestJudgeContentionMissesABenchmark(t *testing.T) {
+func TestJudgeContentionRejectsMissingBenchmark(t *testing.T) {
 	of := parallelTurns([2]float64{40, 40})
 	delete(of[0], parallelBenchmarks[0])
 	if rows, err := judgeContention(of, 2); err == nil {
-		t.Errorf("judged %v without %s", rows, parallelBenchmarks[0])
+		t.Errorf("judgeContention() = %v, want an error for the missing benchmark %s",
+			rows, parallelBenchmarks[0])
 	}
 }
 
@@ -73,7 +75,7 @@ func TestShowContention(t *testing.T) {
 	showContention(&b, []contention{{"store.Get", 1.1, 1.75}, {"store.Put", 2, 1.75}}, 2)
 	for _, want := range []string{"store.Get  1.1x", "1.75x  ok", "store.Put  2x", "CONTENTION"} {
 		if !strings.Contains(b.String(), want) {
-			t.Errorf("%s\nlacks %q", b.String(), want)
+			t.Errorf("showContention() output:\n%s\nwant it to contain %q", b.String(), want)
 		}
 	}
 }

@@ -10,8 +10,8 @@ import (
 	"testing"
 )
 
-// module is a server's module. The versions are the newest that build with the Go version in
-// go.mod.
+// module identifies the Go module of a competing server. Each version is the newest that builds
+// with the Go version in go.mod.
 type module struct{ path, version, command string }
 
 var (
@@ -20,9 +20,9 @@ var (
 	cerbosModule  = module{"github.com/cerbos/cerbos", "v0.55.0", "./cmd/cerbos"}
 )
 
-// build builds a server's release in its own module, with the dependencies that its authors chose.
-// In a common module, Cerbos would lack the library that its go.mod replaces. It prints the
-// version, as a line of the benchmark's result.
+// build compiles the server in its own module, with its upstream dependency versions. A shared
+// module would ignore the replace directive that Cerbos needs. build also prints the version as a
+// benchmark configuration line.
 func (m module) build(ctx context.Context, b *testing.B) (binary string) {
 	b.Helper()
 	text, err := exec.CommandContext(
@@ -30,16 +30,16 @@ func (m module) build(ctx context.Context, b *testing.B) (binary string) {
 	).Output()
 	var found struct{ Dir, Error string }
 	if _ = json.Unmarshal(text, &found); found.Dir == "" {
-		b.Fatalf("%s can't be downloaded: %v %s", m.path, err, found.Error)
+		b.Fatalf("failed to download %s: %v %s", m.path, err, found.Error)
 	}
 	binary = filepath.Join(b.TempDir(), filepath.Base(m.command))
 	cmd := exec.CommandContext(
 		ctx, "go", "-C", found.Dir, "build", "-buildvcs=false", "-o", binary, m.command,
 	)
-	// A workspace would change what is built, and so would a newer toolchain.
+	// Disable workspaces and toolchain upgrades, because either would change the build.
 	cmd.Env = append(os.Environ(), "GOWORK=off", "GOTOOLCHAIN=local")
 	if out, err := cmd.CombinedOutput(); err != nil {
-		b.Fatalf("%s can't be built: %v\n%s", m.path, err, out)
+		b.Fatalf("failed to build %s: %v\n%s", m.path, err, out)
 	}
 	fmt.Printf("%s: %s\n", filepath.Base(m.command), m.version)
 	return binary

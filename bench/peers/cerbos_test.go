@@ -30,8 +30,9 @@ resourcePolicy:
           expr: R.attr.consented
 `
 
-// cerbos holds policies and no people: the caller reads the person's consent from a database of its
-// own, and sends it with each question. The comparison leaves out the time for that.
+// cerbos is a client for Cerbos, which stores policies but no subject data. A real caller would
+// read the consent from its own database and send it with each request. The benchmark excludes that
+// lookup.
 type cerbos struct {
 	svcv1.CerbosServiceClient
 	people *interleave.People
@@ -64,7 +65,8 @@ func startCerbos(ctx context.Context, b *testing.B, people *interleave.People) p
 	}}
 }
 
-// ask sends questions in one call, as there is no other call for a single one.
+// ask returns a Side that sends atOnce checks per call. Cerbos has no separate RPC for a single
+// check.
 func (c cerbos) ask(ctx context.Context, atOnce int) interleave.Side {
 	application := &enginev1.Principal{Id: "mailer", Roles: []string{"application"}}
 	return interleave.Side{AtOnce: atOnce, Ask: func(_ int, subjects []int, allowed []bool) error {
@@ -85,7 +87,8 @@ func (c cerbos) ask(ctx context.Context, atOnce int) interleave.Side {
 			return err
 		}
 		if len(reply.GetResults()) != len(subjects) {
-			return fmt.Errorf("%d answers, want %d", len(reply.GetResults()), len(subjects))
+			return fmt.Errorf("CheckResources() returned %d results, want %d",
+				len(reply.GetResults()), len(subjects))
 		}
 		for i, result := range reply.GetResults() {
 			allowed[i] = result.GetActions()[purpose] == effectv1.Effect_EFFECT_ALLOW

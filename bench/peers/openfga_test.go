@@ -18,13 +18,13 @@ import (
 	"github.com/consentd/consentd/internal/test/testnet"
 )
 
-// A relationship says that a person consented to a purpose.
+// Consent is modeled as a relationship between a person and a purpose.
 const (
 	relation = "consented"
 	purpose  = "newsletter"
 )
 
-// openFGA is a server with a store of relationships.
+// openFGA is a client for one OpenFGA relationship store.
 type openFGA struct {
 	openfgav1.OpenFGAServiceClient
 	people       *interleave.People
@@ -41,7 +41,7 @@ func startOpenFGA(ctx context.Context, b *testing.B, people *interleave.People) 
 		// https://openfga.dev/docs/best-practices/running-in-production#cluster-recommendations
 		// The other caches and the cache controller made these checks slower.
 		"--check-query-cache-enabled",
-		// The cache holds every answer for the whole run:
+		// Size the cache to hold every result for the whole run:
 		// https://github.com/openfga/openfga/blob/v1.23.0/docs/caching.md#cache-sizing
 		"--check-cache-limit", strconv.Itoa(10 * active),
 		"--check-query-cache-ttl", limit.String(),
@@ -58,9 +58,9 @@ func startOpenFGA(ctx context.Context, b *testing.B, people *interleave.People) 
 	}}
 }
 
-// openFGADatastore returns the flags of a datastore in memory. For a large data set it is SQLite
-// with a file in memory: the memory engine compares each new relationship with all others, and
-// would take hours for a million people. The file isn't part of the process's memory.
+// openFGADatastore returns the flags for an in-memory datastore. Large data sets use SQLite on
+// /dev/shm, because the memory engine scans all relationships on each insert and would take hours
+// for a million people. The SQLite file doesn't count toward the process's memory.
 func openFGADatastore(
 	ctx context.Context, b *testing.B, binary string, people *interleave.People,
 ) (flags []string) {
@@ -80,7 +80,7 @@ func openFGADatastore(
 		ctx, binary, append([]string{"migrate"}, flags...)...,
 	).CombinedOutput()
 	if err != nil {
-		b.Fatalf("OpenFGA's datastore can't be created: %v\n%s", err, out)
+		b.Fatalf("failed to create the OpenFGA datastore: %v\n%s", err, out)
 	}
 	return flags
 }
@@ -119,7 +119,7 @@ func (f *openFGA) fill(ctx context.Context, b *testing.B) {
 			})
 		}
 	}
-	const perWrite = 100 // the most that it accepts by default
+	const perWrite = 100 // OpenFGA's default limit
 	for some := range slices.Chunk(keys, perWrite) {
 		if _, err := f.Write(ctx, &openfgav1.WriteRequest{
 			StoreId: f.store, AuthorizationModelId: f.model,
@@ -161,7 +161,7 @@ func (f *openFGA) batch(ctx context.Context) interleave.Side {
 		for i := range subjects {
 			result := reply.GetResult()[strconv.Itoa(i)]
 			if result.GetError() != nil || result == nil {
-				return fmt.Errorf("question %d has no answer: %v", i, result)
+				return fmt.Errorf("BatchCheck() result %d = %v, want a decision", i, result)
 			}
 			allowed[i] = result.GetAllowed()
 		}
@@ -169,7 +169,8 @@ func (f *openFGA) batch(ctx context.Context) interleave.Side {
 	}}
 }
 
-// sdk checks through the Go SDK, which uses HTTP. Each caller keeps its connection.
+// sdk returns a Side that checks through OpenFGA's HTTP-based Go SDK. Each caller reuses its
+// connection.
 func (f *openFGA) sdk(ctx context.Context, b *testing.B, url string) interleave.Side {
 	b.Helper()
 	transport := &http.Transport{MaxIdleConnsPerHost: 64}

@@ -14,29 +14,30 @@ import (
 	"github.com/consentd/consentd/bench/internal/interleave"
 )
 
-// active is the number of people that are asked about. SpiceDB's documentation recommends a subset
-// that is as large as the number of people online at a time:
+// active is the number of people that the benchmark checks. SpiceDB's documentation recommends a
+// sample as large as the number of concurrent users:
 // https://authzed.com/docs/spicedb/ops/load-testing#spicedb-check-sample-size
 const active = 10_000
 
-// batch is the number of questions in a batch. Cerbos and OpenFGA accept no more by default.
+// batch is the number of checks per batch. It is the default limit of both Cerbos and OpenFGA.
 const batch = 50
 
-// peer is a running server that holds the data set, with the ways to ask it.
+// peer is a running server loaded with the data set, and its clients.
 type peer struct {
 	name  string
 	pid   int
-	sides map[string]interleave.Side // by the names in ways
+	sides map[string]interleave.Side // keyed by the entries of ways
 }
 
-// ways to ask a question: in a call of the generated gRPC client, in a batch of that client, and
-// with the server's own client library.
+// ways lists the client modes: unary and batch calls through the generated gRPC client, and the
+// server's official client library.
 var ways = []string{"check", "batch", "client"}
 
-// limit ends the peers' processes and calls, so that the benchmark fails if one of them hangs.
+// limit is the timeout for all server processes and calls, so that a hang fails the benchmark.
 const limit = time.Hour
 
-// BenchmarkPeers measures all servers in turns. PEOPLE is the number of people in the data set.
+// BenchmarkPeers measures all servers in interleaved rounds. The PEOPLE environment variable sets
+// the data set size.
 func BenchmarkPeers(b *testing.B) {
 	ctx, cancel := context.WithTimeout(b.Context(), limit)
 	defer cancel()
@@ -73,7 +74,7 @@ func BenchmarkPeers(b *testing.B) {
 	}
 }
 
-// populationOf reads the number of people in the data set.
+// populationOf parses the data set size from the value of PEOPLE.
 func populationOf(text string) (int, error) {
 	if text == "" {
 		return active, nil
@@ -90,12 +91,12 @@ func TestPopulation(t *testing.T) {
 		"": active, "10000": 10_000, "1000000": 1_000_000, "9999": 0, "1000001": 0, "1e6": 0,
 	} {
 		if n, err := populationOf(text); n != want || (err == nil) != (want > 0) {
-			t.Errorf("%q is %d, %v; want %d", text, n, err, want)
+			t.Errorf("populationOf(%q) = %d, %v, want %d", text, n, err, want)
 		}
 	}
 }
 
-// askAll asks about each active person once, so that the server's caches hold the answers.
+// askAll warms the server's caches by checking each active person once.
 func askAll(b *testing.B, people *interleave.People, p peer) {
 	b.Helper()
 	allowed := make([]bool, batch)
@@ -106,7 +107,7 @@ func askAll(b *testing.B, people *interleave.People, p peer) {
 			err = interleave.Verify(about, allowed)
 		}
 		if err != nil {
-			b.Fatalf("%s: %v", p.name, err)
+			b.Fatalf("failed to warm up %s: %v", p.name, err)
 		}
 	}
 }

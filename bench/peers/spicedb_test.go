@@ -16,11 +16,11 @@ import (
 	"github.com/consentd/consentd/internal/test/testnet"
 )
 
-// A permission that points at a relation is recommended for checks:
+// SpiceDB recommends checking a permission that refers to a relation:
 // https://authzed.com/docs/best-practices#prefer-checking-permissions-instead-of-relationships
 //
-// The person is the subject. The other way round, the cache would hold whole batches instead of
-// single answers.
+// The person is modeled as the subject. With the person as the resource, SpiceDB would cache whole
+// batches instead of individual results.
 const spiceDBSchema = `definition person {}
 
 definition purpose {
@@ -28,8 +28,8 @@ definition purpose {
 	permission use = consented
 }`
 
-// mostInSpiceDB is the largest data set that SpiceDB takes part with. Its memory datastore has no
-// index of subjects: with a million people, an answer that isn't in the cache takes some 0.1 s.
+// mostInSpiceDB is the largest data set for which SpiceDB is benchmarked. Its memory datastore has
+// no subject index, so an uncached check takes about 0.1 s with a million people.
 const mostInSpiceDB = 100_000
 
 type spiceDB struct {
@@ -45,7 +45,7 @@ func startSpiceDB(ctx context.Context, b *testing.B, people *interleave.People) 
 		"--grpc-addr", address, "--grpc-preshared-key", key, "--datastore-engine=memory",
 		"--metrics-enabled=false", "--telemetry-endpoint=", "--skip-release-check",
 		"--log-level=error",
-		// Answers stay in the cache until the interval ends:
+		// Results stay cached until the quantization interval ends:
 		// https://authzed.com/docs/spicedb/ops/load-testing#spicedb-quantization-performance
 		"--datastore-revision-quantization-interval=12h")
 	c, err := authzed.NewClient(
@@ -58,7 +58,7 @@ func startSpiceDB(ctx context.Context, b *testing.B, people *interleave.People) 
 	b.Cleanup(func() { _ = c.Close() })
 	s := spiceDB{c, people}
 	s.fill(ctx, b)
-	// The client library is the generated client.
+	// SpiceDB's client library is just the generated gRPC client.
 	return peer{"spicedb", server.PID(), map[string]interleave.Side{
 		"check": s.check(ctx), "batch": s.batch(ctx), "client": s.check(ctx),
 	}}
@@ -107,7 +107,8 @@ func (s spiceDB) fill(ctx context.Context, b *testing.B) {
 
 var spiceDBPurpose = &spicedbv1.ObjectReference{ObjectType: "purpose", ObjectId: purpose}
 
-// person returns a reference to a person. Its id has no domain, because SpiceDB accepts no @.
+// person returns the subject reference for person n. It strips the email domain, because SpiceDB
+// ids can't contain "@".
 func (s spiceDB) person(n int) *spicedbv1.SubjectReference {
 	id, _, _ := strings.Cut(s.people.IDs[n], "@")
 	return &spicedbv1.SubjectReference{
@@ -138,11 +139,12 @@ func (s spiceDB) batch(ctx context.Context) interleave.Side {
 			return err
 		}
 		if len(reply.GetPairs()) != len(subjects) {
-			return fmt.Errorf("%d answers, want %d", len(reply.GetPairs()), len(subjects))
+			return fmt.Errorf("CheckBulkPermissions() returned %d results, want %d",
+				len(reply.GetPairs()), len(subjects))
 		}
 		for i, pair := range reply.GetPairs() {
 			if pair.GetItem() == nil {
-				return fmt.Errorf("question %d has no answer: %v", i, pair.GetError())
+				return fmt.Errorf("CheckBulkPermissions() item %d failed: %v", i, pair.GetError())
 			}
 			allowed[i] = isPermitted(pair.GetItem().GetPermissionship())
 		}

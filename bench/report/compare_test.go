@@ -123,10 +123,8 @@ func TestCompareJudges(t *testing.T) {
 			}
 			if got.Regressed() != test.regressed ||
 				!strings.HasPrefix(got.Summary(), test.summary) {
-				t.Errorf(
-					"got %v, %q, want %v, %q", got.Regressed(), got.Summary(), test.regressed,
-					test.summary,
-				)
+				t.Errorf("Compare(): Regressed() = %v, Summary() = %q, want %v and prefix %q",
+					got.Regressed(), got.Summary(), test.regressed, test.summary)
 			}
 		})
 	}
@@ -173,20 +171,22 @@ func TestCompareRefuses(t *testing.T) {
 			got, err := Compare(sampleReport(1), other, nil)
 			if !errors.Is(err, ErrIncomparable) || got != nil ||
 				!strings.Contains(err.Error(), test.want) {
-				t.Errorf("got %v, %v, want ErrIncomparable with %q", got, err, test.want)
+				t.Errorf("Compare() = %v, %v, want ErrIncomparable containing %q",
+					got, err, test.want)
 			}
 		})
 	}
 	missing := []Regress{{"first-write", 0.05}}
 	_, err := Compare(sampleReport(1), sampleReport(1), missing)
 	if !errors.Is(err, ErrIncomparable) {
-		t.Errorf("a limit of what the old report didn't measure: %v", err)
+		t.Errorf("Compare(limit on a missing metric) = %v, want ErrIncomparable", err)
 	}
 	closed, busier := sampleReport(1), sampleReport(1)
 	closed.Settings.Loop, busier.Settings.Loop, busier.Settings.Callers = "closed", "closed", 64
 	if _, err := Compare(closed, busier, nil); !errors.Is(err, ErrIncomparable) ||
 		!strings.Contains(err.Error(), "callers (256, then 64)") {
-		t.Errorf("another number of callers: %v", err)
+		t.Errorf("Compare(different caller counts) = %v, want ErrIncomparable naming both counts",
+			err)
 	}
 }
 
@@ -212,7 +212,7 @@ func TestCompareWarns(t *testing.T) {
 		"new report: the machine is busy",
 	}
 	if diff := cmp.Diff(want, got.Warnings); diff != "" {
-		t.Errorf("-want +got:\n%s", diff)
+		t.Errorf("Compare() warnings mismatch (-want +got):\n%s", diff)
 	}
 }
 
@@ -244,7 +244,7 @@ func TestComparisonIsWritten(t *testing.T) {
 		t.Fatal(err)
 	}
 	if diff := cmp.Diff(c, &got); diff != "" {
-		t.Errorf("-want +got:\n%s", diff)
+		t.Errorf("WriteJSON() round trip mismatch (-want +got):\n%s", diff)
 	}
 }
 
@@ -255,7 +255,7 @@ func TestParseRegress(t *testing.T) {
 	}
 	want := []Regress{{"p99", 0.05}, {"rate", 0.025}, {"last-allow", 0}}
 	if diff := cmp.Diff(want, got); diff != "" {
-		t.Errorf("-want +got:\n%s", diff)
+		t.Errorf("ParseRegress() mismatch (-want +got):\n%s", diff)
 	}
 	for list, want := range map[string]string{
 		"p99":           `invalid limit "p99": expected METRIC=PERCENT%, such as p99=5%`,
@@ -269,7 +269,7 @@ func TestParseRegress(t *testing.T) {
 	} {
 		if got, err := ParseRegress(list); err == nil || got != nil ||
 			!strings.Contains(err.Error(), want) {
-			t.Errorf("%q: got %v, %v, want an error with %q", list, got, err, want)
+			t.Errorf("ParseRegress(%q) = %v, %v, want an error containing %q", list, got, err, want)
 		}
 	}
 }
@@ -282,13 +282,14 @@ func FuzzParseRegress(f *testing.F) {
 		limits, err := ParseRegress(list)
 		if err != nil {
 			if limits != nil {
-				t.Errorf("both an error and %v", limits)
+				t.Errorf("ParseRegress(%q) = %v, %v, want nil limits on error", list, limits, err)
 			}
 			return
 		}
 		for _, limit := range limits {
 			if !(limit.Limit >= 0) || checkFigure(limit.Figure) != nil {
-				t.Errorf("%q becomes %+v", list, limit)
+				t.Errorf("ParseRegress(%q) = %+v, want a known metric and a non-negative limit",
+					list, limit)
 			}
 		}
 	})

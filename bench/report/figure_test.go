@@ -20,24 +20,25 @@ func TestSpread(t *testing.T) {
 	for _, test := range tests {
 		got := spreadOf(test.values)
 		if diff := cmp.Diff(test.want, got); diff != "" {
-			t.Errorf("%v (-want +got):\n%s", test.values, diff)
+			t.Errorf("spreadOf(%v) mismatch (-want +got):\n%s", test.values, diff)
 		}
 		if got.Relative() != test.relative {
-			t.Errorf("%v: ± %v, want %v", test.values, got.Relative(), test.relative)
+			t.Errorf("spreadOf(%v).Relative() = %v, want %v",
+				test.values, got.Relative(), test.relative)
 		}
 	}
 }
 
-func TestSpreadOfMissingFigures(t *testing.T) {
+func TestSpreadOfMissingMetrics(t *testing.T) {
 	r := sampleReport(3)
 	if s, unit, found := r.Spread("last-allow"); !found || unit != "µs" || s.Median != 13_500 {
-		t.Errorf("got %+v %s %v", s, unit, found)
+		t.Errorf("Spread(last-allow) = %+v, %s, %v, want median 13500, µs, true", s, unit, found)
 	}
 	r.Runs[1].Extra = nil
 	if s, _, found := r.Spread("last-allow"); found {
-		t.Errorf("got %+v of two runs of three", s)
+		t.Errorf("Spread(metric missing from one run) = %+v, want not found", s)
 	}
 	if s, _, found := new(Report).Spread("rate"); found {
-		t.Errorf("got %+v of no run", s)
+		t.Errorf("Spread(rate) of an empty report = %+v, want not found", s)
 	}
 }

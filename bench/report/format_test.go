@@ -23,7 +23,7 @@ func TestCSV(t *testing.T) {
 	compareGolden(t, "two-runs.csv", got.String())
 }
 
-// Server strings aren't executed as formulas by a spreadsheet.
+// Strings from the server must be escaped, so that a spreadsheet doesn't evaluate them as formulas.
 func TestCSVPreventsFormulas(t *testing.T) {
 	for text, want := range map[string]string{
 		"=1+1": "'=1+1", "+1": "'+1", "-1": "'-1", "@SUM(A1)": "'@SUM(A1)", "\t=1": "' =1",
@@ -47,10 +47,8 @@ func TestCSVPreventsFormulas(t *testing.T) {
 		}
 		if cells["target"] != want || cells["notes"] != want ||
 			text != "" && cells["extra"][0] != want[0] {
-			t.Errorf(
-				"%q becomes %q, %q, %q, want %q", text, cells["target"], cells["notes"],
-				cells["extra"], want,
-			)
+			t.Errorf("CSV cells for %q = %q, %q, %q, want %q",
+				text, cells["target"], cells["notes"], cells["extra"], want)
 		}
 	}
 }
@@ -83,11 +81,12 @@ func TestGobenchFieldsAreSingleWords(t *testing.T) {
 	if len(lines) != 5 || len(last)%2 != 0 ||
 		last[0] != "BenchmarkConsentd/two-words-/-/client=grpc-2" ||
 		last[len(last)-1] != "10x-goodput-of-the-peak" {
-		t.Errorf("got\n%s", got.String())
+		t.Errorf("Write(gobench) output:\n%s\nwant 5 lines and no whitespace in benchmark names "+
+			"or units", got.String())
 	}
 }
 
-// benchstat reads every metric.
+// TestBenchstatReadsGobench checks that benchstat parses every metric in the gobench output.
 func TestBenchstatReadsGobench(t *testing.T) {
 	testlong.Skip(t)
 	benchstat, err := filepath.Abs("../../.tools/benchstat")
@@ -95,7 +94,7 @@ func TestBenchstatReadsGobench(t *testing.T) {
 		_, err = os.Stat(benchstat)
 	}
 	if err != nil && os.Getenv("CI") == "" {
-		t.Skip("no benchstat: make tools builds it")
+		t.Skip("benchstat not found: run make tools")
 	}
 	var text bytes.Buffer
 	if err := Write(&text, "gobench", sampleReport(6)); err != nil {
@@ -107,14 +106,14 @@ func TestBenchstatReadsGobench(t *testing.T) {
 	}
 	got, err := exec.Command(benchstat, "old="+file, "new="+file).CombinedOutput()
 	if err != nil {
-		t.Fatalf("%v\n%s", err, got)
+		t.Fatalf("benchstat failed: %v\n%s", err, got)
 	}
 	for _, want := range []string{
 		"p50-µs", "p99-µs", "requests/s", "checks/s", "server-cpu-µs/op", "last-allow-ms",
 		"Consentd/check/open/client=grpc-2", "n=6",
 	} {
 		if !strings.Contains(string(got), want) {
-			t.Errorf("benchstat doesn't say %s:\n%s", want, got)
+			t.Errorf("benchstat output does not contain %q:\n%s", want, got)
 		}
 	}
 }
@@ -136,11 +135,11 @@ func TestHgrm(t *testing.T) {
 	var value, share float64
 	var count int64
 	if _, err := fmt.Sscan(last, &value, &share, &count); err != nil {
-		t.Fatalf("%q: %v", last, err)
+		t.Fatalf("failed to parse line %q: %v", last, err)
 	}
 	if share != 1 || count != 40_000 ||
 		value != max(r.Runs[0].Latency.Max, r.Runs[1].Latency.Max)/1e3 {
-		t.Errorf("the last line is %q: want the maximum, and all 40,000 requests", last)
+		t.Errorf("last hgrm line = %q, want the maximum latency and a count of 40000", last)
 	}
 }
 
@@ -148,6 +147,6 @@ func TestHgrmWithoutHistogram(t *testing.T) {
 	r := sampleReport(2)
 	r.Runs[1].histogram = nil
 	if err := Write(new(bytes.Buffer), "hgrm", r); err == nil {
-		t.Error("half of the latencies are written as if they were all")
+		t.Error("Write(hgrm) with a missing histogram succeeded, want an error")
 	}
 }

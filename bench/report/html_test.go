@@ -41,12 +41,13 @@ var loading = regexp.MustCompile(
 func TestHTMLIsSelfContained(t *testing.T) {
 	for _, runs := range []int{0, 1, 3, 9} {
 		if found := loading.FindString(htmlOf(t, sampleReport(runs))); found != "" {
-			t.Errorf("%d runs: the page has %s", runs, found)
+			t.Errorf("WriteHTML(%d runs) contains %q, want no scripts or external resources",
+				runs, found)
 		}
 	}
 }
 
-// Foreign strings are escaped.
+// TestHTMLEscapes checks that untrusted strings are escaped.
 func TestHTMLEscapes(t *testing.T) {
 	const bad = `"><script>alert(1)</script><!--</style></title></svg>{{.}}` + "`'\x00"
 	r := sampleReport(2)
@@ -69,11 +70,11 @@ func TestHTMLEscapes(t *testing.T) {
 		"<script", "alert(1)</script", "<!--", "</title></svg>", "\x00",
 	} {
 		if strings.Contains(got, never) {
-			t.Errorf("the page has %q", never)
+			t.Errorf("WriteHTML() output contains unescaped %q", never)
 		}
 	}
 	if n := strings.Count(got, "&lt;script&gt;"); n < 15 {
-		t.Errorf("only %d of the texts are there", n)
+		t.Errorf("WriteHTML() output has %d escaped strings, want at least 15", n)
 	}
 }
 
@@ -94,16 +95,16 @@ func TestChartsAreWellFormed(t *testing.T) {
 	} {
 		got := htmlOf(t, r)
 		if strings.Contains(got, "NaN") || strings.Contains(got, "Inf") {
-			t.Errorf("%s: the page has what is no number", name)
+			t.Errorf("%s: WriteHTML() output contains NaN or Inf", name)
 		}
 		for _, picture := range regexp.MustCompile(
 			`(?s)<svg class="plot.*?</svg>`,
 		).FindAllString(got, -1) {
 			if !strings.Contains(picture, "<title id=") || !strings.Contains(picture, "<desc id=") {
-				t.Errorf("%s: a picture doesn't say what it shows", name)
+				t.Errorf("%s: SVG chart is missing a <title> or <desc> element", name)
 			}
 			if err := parseXML(picture); err != nil {
-				t.Errorf("%s: %v in\n%s", name, err, picture)
+				t.Errorf("%s: failed to parse the SVG chart: %v\n%s", name, err, picture)
 			}
 		}
 	}
@@ -134,13 +135,14 @@ func TestScales(t *testing.T) {
 		},
 	} {
 		if diff := cmp.Diff(test.ticks, test.got.ticks, cmpopts.EquateApprox(1e-9, 0)); diff != "" {
-			t.Errorf("%s (-want +got):\n%s", test.name, diff)
+			t.Errorf("%s: ticks mismatch (-want +got):\n%s", test.name, diff)
 		}
 		if test.got.from != test.from || math.Abs(test.got.to-test.to) > 1e-6 ||
 			test.got.coordinate(test.got.from, 10, 20) != 10 || test.got.coordinate(
 			test.got.to, 10, 20,
 		) != 20 {
-			t.Errorf("%s: from %v to %v", test.name, test.got.from, test.got.to)
+			t.Errorf("%s: scale = [%v, %v], want [%v, %v] mapped to [10, 20]",
+				test.name, test.got.from, test.got.to, test.from, test.to)
 		}
 	}
 }
@@ -166,9 +168,10 @@ func TestDownsample(t *testing.T) {
 	got := downsample(series, 60)
 	if len(got) > 60 || got[0] != (Moment{At: 17, Rate: 10, P50: 5, P99: 16, Errors: 17}) ||
 		got[len(got)-1].At != 1_000 {
-		t.Errorf("got %d moments, from %+v to %+v", len(got), got[0], got[len(got)-1])
+		t.Errorf("downsample() = %d points from %+v to %+v, want at most 60 from At 17 to At 1000",
+			len(got), got[0], got[len(got)-1])
 	}
 	if got := downsample(series[:60], 60); len(got) != 60 {
-		t.Errorf("got %d of 60 moments", len(got))
+		t.Errorf("downsample(60 points, 60) returned %d points, want 60", len(got))
 	}
 }

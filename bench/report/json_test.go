@@ -12,7 +12,7 @@ import (
 	"github.com/google/go-cmp/cmp/cmpopts"
 )
 
-func TestJSONReadsBack(t *testing.T) {
+func TestJSONRoundTrip(t *testing.T) {
 	r := sampleReport(3)
 	r.Judge([]Threshold{{Figure: "errors", Compare: "=", text: "errors=0"}})
 	var text bytes.Buffer
@@ -24,12 +24,12 @@ func TestJSONReadsBack(t *testing.T) {
 		t.Fatal(err)
 	}
 	if diff := cmp.Diff(r, got, cmpopts.IgnoreUnexported(Result{})); diff != "" {
-		t.Errorf("-want +got:\n%s", diff)
+		t.Errorf("ReadReport(WriteJSON(r)) mismatch (-want +got):\n%s", diff)
 	}
 	for n := range got.Runs {
 		if !got.Runs[n].histogram.Equals(r.Runs[n].histogram) ||
 			latencyOf(got.Runs[n].histogram) != r.Runs[n].Latency {
-			t.Errorf("the latencies of run %d aren't those that were written", n+1)
+			t.Errorf("run %d: latencies changed in the JSON round trip", n+1)
 		}
 	}
 }
@@ -44,10 +44,10 @@ func TestJSONSummarizes(t *testing.T) {
 		t.Fatal(err)
 	}
 	if diff := cmp.Diff(Spread{9997, 9996, 9998, 3}, got.Summary["rate"]); diff != "" {
-		t.Errorf("-want +got:\n%s", diff)
+		t.Errorf("rate summary mismatch (-want +got):\n%s", diff)
 	}
 	if _, found := got.Summary["last-allow"]; !found {
-		t.Error("the scenario's own figures are missing")
+		t.Error("summary is missing the scenario-specific metric last-allow")
 	}
 }
 
@@ -78,10 +78,10 @@ func TestReadReportRefuses(t *testing.T) {
 		t.Run(test.name, func(t *testing.T) {
 			got, err := ReadReport(strings.NewReader(test.text))
 			if err == nil || got != nil || !strings.Contains(err.Error(), test.want) {
-				t.Errorf("got %v, %v, want an error with %q", got, err, test.want)
+				t.Errorf("ReadReport() = %v, %v, want an error containing %q", got, err, test.want)
 			}
 			if errors.Is(err, ErrSchema) != test.schema {
-				t.Errorf("%v: whether it is ErrSchema is wrong", err)
+				t.Errorf("errors.Is(%v, ErrSchema) = %t, want %t", err, !test.schema, test.schema)
 			}
 		})
 	}
@@ -95,7 +95,7 @@ func TestReadReportIgnoresUnknownFields(t *testing.T) {
 		t.Fatal(err)
 	}
 	if len(got.Runs) != 1 || got.Runs[0].Rate != 7 {
-		t.Errorf("got %+v", got)
+		t.Errorf("ReadReport() = %+v, want one run with rate 7", got)
 	}
 }
 
@@ -124,14 +124,16 @@ func FuzzReadReport(f *testing.F) {
 			}
 			if err := Write(&second, format, r); err != nil ||
 				!bytes.Equal(first.Bytes(), second.Bytes()) {
-				t.Errorf("%s isn't the same each time: %v", format, err)
+				t.Errorf("second Write(%s) = %v, want nil and the same output as the first",
+					format, err)
 			}
 		}
 	})
 }
 
-// Version 0.1.0 didn't record the client, and had no choice of it.
-func TestReadReportKnowsReleasedClient(t *testing.T) {
+// Version 0.1.0 didn't record the client type, which wasn't configurable. ReadReport infers it from
+// the scenario and target.
+func TestReadReportInfersMissingClient(t *testing.T) {
 	for _, test := range []struct{ scenario, target, want string }{
 		{"check", "10.0.0.1:7433", ClientLean},
 		{"batch-100", "a replica of its own, GOMAXPROCS 1", ClientLean},
@@ -148,8 +150,8 @@ func TestReadReportKnowsReleasedClient(t *testing.T) {
 			t.Fatal(err)
 		}
 		if got, err := ReadReport(&text); err != nil || got.Settings.Client != test.want {
-			t.Errorf("%s of %s: %v, client %q, want %q", test.scenario, test.target, err,
-				got.Settings.Client, test.want)
+			t.Errorf("ReadReport(scenario %s, target %s): error %v, client %q, want client %q",
+				test.scenario, test.target, err, got.Settings.Client, test.want)
 		}
 	}
 }

@@ -24,7 +24,7 @@ func TestProgressOnATerminal(t *testing.T) {
 	var got bytes.Buffer
 	width := 100
 	p := NewProgress(&got, LiveProgress, func() int { return width })
-	p.Clear() // does nothing yet
+	p.Clear() // no-op before the first Show
 	p.Show(Moment{At: -0.5, Rate: 9_000, P50: 90, P99: 500, Errors: 7}, 31*time.Second)
 	p.Show(Moment{At: 1, Rate: 9_998, P50: 84.3, P99: 1_412, Errors: 1}, 29*time.Second)
 	width = 20
@@ -37,7 +37,7 @@ func TestProgressOnATerminal(t *testing.T) {
 		"\r\x1b[K1 s: 9,998/s, p50 84.3 µs, p99 1.41 ms, 1 error, 29 s left" +
 		"\r\x1b[K2 s: 0/s, 3 errors,\r\x1b[K1 s: 0/s, no errors, 29 s left\r\x1b[K"
 	if diff := cmp.Diff(want, got.String()); diff != "" {
-		t.Errorf("-want +got:\n%s", diff)
+		t.Errorf("progress output mismatch (-want +got):\n%s", diff)
 	}
 }
 
@@ -50,7 +50,7 @@ func TestProgressInALog(t *testing.T) {
 		want := "4 s: 9,998/s, p50 84.3 µs, p99 412 µs, 2 errors, 8 s left\n" +
 			"9 s: 9,998/s, p50 84.3 µs, p99 412 µs, 5 errors, 3 s left\n"
 		if diff := cmp.Diff(want, got.String()); diff != "" {
-			t.Errorf("-want +got:\n%s", diff)
+			t.Errorf("progress output mismatch (-want +got):\n%s", diff)
 		}
 	})
 }
@@ -62,7 +62,7 @@ func TestNoProgress(t *testing.T) {
 		showRun(p, 12)
 		p.Clear()
 		if got.Len() > 0 {
-			t.Errorf("got %q", got.String())
+			t.Errorf("output with NoProgress = %q, want none", got.String())
 		}
 	})
 }

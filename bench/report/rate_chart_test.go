@@ -33,14 +33,14 @@ func TestRateChart(t *testing.T) {
 		{"line-0", "M66 252h0L704 14"}, {"line-0 baseline", "M66 252h0L704 252"},
 	} {
 		if !slices.Contains(chart.Paths, want) {
-			t.Errorf("the chart lacks %v: %v", want, chart.Paths)
+			t.Errorf("chart paths = %v, want them to include %v", chart.Paths, want)
 		}
 	}
 	if !slices.Contains(chart.Texts, name) {
-		t.Errorf("the legend lacks %q: %q", name, chart.Texts)
+		t.Errorf("chart labels = %q, want them to include %q", chart.Texts, name)
 	}
 
 	if err := WriteRateChart(io.Discard, "p99", nil); err == nil {
-		t.Error("a chart without rates is drawn")
+		t.Error("WriteRateChart(no curves) succeeded, want an error")
 	}
 }

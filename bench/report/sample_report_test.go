@@ -14,7 +14,7 @@ import (
 
 var update = flag.Bool("update", false, "write the golden files anew")
 
-// compareGolden compares a text with a file of testdata, or writes the file with -update.
+// compareGolden compares got with a golden file in testdata. With -update, it rewrites the file.
 func compareGolden(t *testing.T, name, got string) {
 	t.Helper()
 	path := filepath.Join("testdata", name)
@@ -25,10 +25,11 @@ func compareGolden(t *testing.T, name, got string) {
 	}
 	want, err := os.ReadFile(path)
 	if err != nil {
-		t.Fatalf("%v: write it with -update", err)
+		t.Fatalf("failed to read the golden file (create it with -update): %v", err)
 	}
 	if diff := cmp.Diff(string(want), got); diff != "" {
-		t.Errorf("%s differs (-want +got); if it should, write it with -update:\n%s", path, diff)
+		t.Errorf("%s mismatch; rerun with -update if the change is intended (-want +got):\n%s",
+			path, diff)
 	}
 }
 
@@ -58,7 +59,7 @@ func sampleReport(runs int) *Report {
 	return r
 }
 
-// sampleRuns has the runs made so far, because encoding their latencies takes long.
+// sampleRuns caches the results of sampleRun, because encoding their latencies is slow.
 var sampleRuns = map[uint64]Result{}
 
 func sampleRun(n uint64) Result {

@@ -46,12 +46,12 @@ func TestTargetText(t *testing.T) {
 		"a sidecar beside 3 replicas of its own": "a sidecar and 3 replicas started by bench",
 	} {
 		if got := (Settings{Target: target}).targetText(); got != want {
-			t.Errorf("%q: got %q, want %q", target, got, want)
+			t.Errorf("targetText(%q) = %q, want %q", target, got, want)
 		}
 	}
 }
 
-// A server's strings can't send control characters to the terminal.
+// Control characters in server-supplied strings must not reach the terminal.
 func TestTableHasNoControlCharacters(t *testing.T) {
 	r := sampleReport(1)
 	const bad = "\x1b[2J\r\n"
@@ -63,7 +63,7 @@ func TestTableHasNoControlCharacters(t *testing.T) {
 		t.Fatal(err)
 	}
 	if strings.ContainsAny(got.String(), "\x1b\r") {
-		t.Errorf("got %q", got.String())
+		t.Errorf("WriteTable() output = %q, want no control characters", got.String())
 	}
 }
 
@@ -86,14 +86,14 @@ func TestQuantities(t *testing.T) {
 	}
 	for _, test := range tests {
 		if got := quantityText(test.value, test.unit); got != test.want {
-			t.Errorf("%v %s: got %s, want %s", test.value, test.unit, got, test.want)
+			t.Errorf("quantityText(%v, %q) = %q, want %q", test.value, test.unit, got, test.want)
 		}
 	}
 	for seconds, want := range map[float64]string{
 		0.5: "0.5 s", 30: "30 s", 600: "10 min 00 s", 7_260: "2 h 01 min",
 	} {
 		if got := secondsText(seconds); got != want {
-			t.Errorf("%v s: got %s, want %s", seconds, got, want)
+			t.Errorf("secondsText(%v) = %q, want %q", seconds, got, want)
 		}
 	}
 }
@@ -101,6 +101,6 @@ func TestQuantities(t *testing.T) {
 func TestWriteRefusesUnknownFormats(t *testing.T) {
 	err := Write(new(bytes.Buffer), "yaml", sampleReport(1))
 	if err == nil || !strings.Contains(err.Error(), "use one of table, json") {
-		t.Errorf("got %v", err)
+		t.Errorf("Write(yaml) = %v, want an error that lists the valid formats", err)
 	}
 }

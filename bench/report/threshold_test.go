@@ -37,10 +37,10 @@ func TestParseThresholds(t *testing.T) {
 	for _, test := range tests {
 		got, err := ParseThresholds(test.list)
 		if err != nil {
-			t.Errorf("%q: %v", test.list, err)
+			t.Errorf("ParseThresholds(%q): %v", test.list, err)
 		}
 		if diff := cmp.Diff(test.want, got, cmpopts.IgnoreUnexported(Threshold{})); diff != "" {
-			t.Errorf("%q (-want +got):\n%s", test.list, diff)
+			t.Errorf("ParseThresholds(%q) mismatch (-want +got):\n%s", test.list, diff)
 		}
 	}
 }
@@ -65,7 +65,8 @@ func TestParseThresholdsErrors(t *testing.T) {
 	for _, test := range tests {
 		got, err := ParseThresholds(test.list)
 		if err == nil || !strings.Contains(err.Error(), test.want) {
-			t.Errorf("%q: got %v, %v, want an error with %q", test.list, got, err, test.want)
+			t.Errorf("ParseThresholds(%q) = %v, %v, want an error containing %q",
+				test.list, got, err, test.want)
 		}
 	}
 }
@@ -140,11 +141,11 @@ func TestJudge(t *testing.T) {
 			}
 			r := &Report{Runs: test.runs, Verdicts: []Verdict{{Threshold: "stale"}}}
 			if got := r.Judge(thresholds); got != test.want.Met {
-				t.Errorf("Judge returns %v", got)
+				t.Errorf("Judge() = %v, want %v", got, test.want.Met)
 			}
 			test.want.Threshold = test.threshold
 			if diff := cmp.Diff([]Verdict{test.want}, r.Verdicts); diff != "" {
-				t.Errorf("-want +got:\n%s", diff)
+				t.Errorf("Verdicts mismatch (-want +got):\n%s", diff)
 			}
 		})
 	}
@@ -160,14 +161,15 @@ func FuzzParseThresholds(f *testing.F) {
 		got, err := ParseThresholds(list)
 		if err != nil {
 			if got != nil {
-				t.Errorf("both an error and %v", got)
+				t.Errorf("ParseThresholds(%q) = %v, %v, want a nil result on error", list, got, err)
 			}
 			return
 		}
 		for _, threshold := range got {
 			again, err := ParseThresholds(threshold.String())
 			if err != nil || len(again) != 1 || again[0] != threshold || !(threshold.Value >= 0) {
-				t.Errorf("%+v becomes %+v, %v", threshold, again, err)
+				t.Errorf("round trip of %+v = %+v, %v, want the same non-negative threshold",
+					threshold, again, err)
 			}
 		}
 	})
@@ -178,7 +180,7 @@ func FuzzParseThresholds(f *testing.F) {
 func TestFailuresExceedThresholds(t *testing.T) {
 	for _, test := range []struct {
 		threshold       string
-		errors, dropped uint64 // of 1,000 requests
+		errors, dropped uint64 // out of 1,000 requests
 		met             bool
 	}{
 		{"p99<1s", 0, 0, true},
@@ -197,16 +199,15 @@ func TestFailuresExceedThresholds(t *testing.T) {
 			t.Fatal(err)
 		}
 		if got := r.Judge(thresholds); got != test.met {
-			t.Errorf(
-				"%s with %d errors and %d dropped: %+v", test.threshold, test.errors, test.dropped,
-				r.Verdicts,
-			)
+			t.Errorf("Judge(%s) with %d errors and %d dropped requests = %t, want %t; "+
+				"verdicts: %+v",
+				test.threshold, test.errors, test.dropped, got, test.met, r.Verdicts)
 		}
 	}
 }
 
 func TestParseThresholdsRefusesEqualTimes(t *testing.T) {
 	if _, err := ParseThresholds("p99=5ms"); err == nil || !strings.Contains(err.Error(), "use <") {
-		t.Errorf("%v", err)
+		t.Errorf("ParseThresholds(p99=5ms) = %v, want an error that suggests the < operator", err)
 	}
 }

@@ -18,16 +18,16 @@ import (
 	"github.com/consentd/consentd/tcf"
 )
 
-// adPurposes are the purposes of each of testads.Permissions.
+// adPurposes lists the TCF purposes for each entry in testads.Permissions.
 var adPurposes = [2][]int{{1, 3, 4}, {1, 7}}
 
-// bidders are the allowed vendors of a request, for each permission.
+// bidders holds a request's allowed vendors for each permission.
 type bidders [len(adPurposes)][]uint32
 
-// BenchmarkAdRequest measures the vendor decisions of an ad request, in turns: by go-gdpr, by
-// package tcf, and by the SDK with an in-process cache. Only the SDK also looks the two ids up,
-// evaluates the policy, and checks the string's age and the freshness of its data. go-gdpr doesn't
-// read the list of disclosed vendors either.
+// BenchmarkAdRequest measures the vendor decisions for an ad request, interleaving go-gdpr, package
+// tcf, and the SDK with an in-process cache. Only the SDK also looks up the two ids, evaluates the
+// policy, and checks the TC string's age and the cache's freshness. go-gdpr also skips the list of
+// disclosed vendors.
 func BenchmarkAdRequest(b *testing.B) {
 	const visitors = 1024
 	sides := []struct {
@@ -38,7 +38,7 @@ func BenchmarkAdRequest(b *testing.B) {
 	for _, shape := range testads.Shapes {
 		requests := shape.Requests(visitors)
 		b.Run(shape.Name, func(b *testing.B) {
-			for i := range 2 * visitors { // this fills the cache, too
+			for i := range 2 * visitors { // also warms the cache
 				for _, side := range sides[1:] {
 					checkSameBidders(b, &requests[i%visitors], side.decide)
 				}
@@ -80,11 +80,12 @@ func checkSameBidders(
 	tb.Helper()
 	want, err := biddersByGoGDPR(r)
 	if err != nil || len(want[0]) == 0 || len(want[0]) == len(r.Vendors) {
-		tb.Fatalf("go-gdpr allows %v of %v: %v", want, r.Vendors, err)
+		tb.Fatalf("biddersByGoGDPR() = %v, %v, want a non-empty proper subset of %v",
+			want, err, r.Vendors)
 	}
 	got, err := decide(r)
 	if err != nil || !slices.EqualFunc(got[:], want[:], slices.Equal) {
-		tb.Fatalf("%s allows %v, %v; go-gdpr allows %v", r.TCString, got, err, want)
+		tb.Fatalf("decide(%s) = %v, %v, want go-gdpr's result %v", r.TCString, got, err, want)
 	}
 }
 
@@ -109,11 +110,11 @@ func biddersByGoGDPR(r *testads.Request) (allowed bidders, err error) {
 	return allowed, nil
 }
 
-// goGDPRAllows has the rules of tcf.Consent.AllowedVendors.
+// goGDPRAllows implements the rules of tcf.Consent.AllowedVendors with go-gdpr.
 func goGDPRAllows(c *vendorconsent.ConsentMetadata, vendor uint16, purposes []int) bool {
 	const (
 		notAllowed, needsConsent, needsInterest = 0, 1, 2
-		measurement                             = 7 // the only one that may rest on an interest
+		measurement                             = 7 // only this purpose allows legitimate interest
 	)
 	if !c.VendorConsent(vendor) {
 		return false
@@ -160,7 +161,8 @@ func biddersByTCF(r *testads.Request) (allowed bidders, err error) {
 	return allowed, nil
 }
 
-// biddersBySDK starts a replica with the ad server's policy, and returns checks by a client.
+// biddersBySDK starts a replica with the ad server's policy, and returns a function that checks a
+// request through the SDK.
 func biddersBySDK(b *testing.B) func(*testads.Request) (bidders, error) {
 	b.Helper()
 	replica := interleave.StartConsentd(b, interleave.NewPeople(0, 0))

@@ -78,7 +78,7 @@ func (c theineCache) put(key [2]uint64, r consent.Record)      { c.Set(key, r, 1
 func (c theineCache) remove(key [2]uint64)                     { c.Delete(key) }
 func (c theineCache) entries() int                             { return c.EstimatedSize() }
 
-// ristrettoCache uses only half of the key, because ristretto has no keys of two numbers.
+// ristrettoCache uses only half of the key, because ristretto doesn't support 128-bit keys.
 type ristrettoCache struct {
 	*ristretto.Cache[uint64, consent.Record]
 }
@@ -105,7 +105,7 @@ func (c ristrettoCache) entries() int {
 	return int(c.MaxCost() - c.RemainingCost())
 }
 
-// shardedMap is a minimal cache: maps behind locks that evict an arbitrary entry when full.
+// shardedMap is a minimal cache of mutex-protected maps. A full shard evicts an arbitrary entry.
 type shardedMap struct {
 	shards [256]struct {
 		sync.RWMutex
@@ -163,7 +163,8 @@ func (m *shardedMap) entries() int {
 	return held
 }
 
-// keyOf returns a keyed hash of tenant and subject. Any cache needs it that stores no IDs.
+// keyOf returns a keyed hash of the tenant and subject. Any cache that doesn't store IDs must
+// compute such a hash.
 func keyOf(id string) [2]uint64 {
 	var space [64]byte
 	first, second := siphash.Hash128(
@@ -174,9 +175,9 @@ func keyOf(id string) [2]uint64 {
 
 var errMissing = errors.New("a record that was put is missing")
 
-// BenchmarkCacheHit measures hits per second in a cache that holds all records, beside consentd's
-// cache. All do the same work: a hit loads the current view, hashes the subject's ID, finds the
-// record, reads the clock, and checks that the view is within the staleness bound.
+// BenchmarkCacheHit compares the hits per second of each fully populated cache with consentd's
+// cache. All caches do the same work: a hit loads the current view, hashes the subject's ID, finds
+// the record, reads the clock, and checks that the view is within the staleness bound.
 func BenchmarkCacheHit(b *testing.B) {
 	for _, goroutines := range []int{1, 64} {
 		for _, c := range caches {
@@ -187,7 +188,7 @@ func BenchmarkCacheHit(b *testing.B) {
 	}
 }
 
-const hitsAtOnce = 256 // between two readings of the clock
+const hitsAtOnce = 256 // lookups per timed batch
 
 // hitsOf fills a cache with records that contain the expected answer.
 func hitsOf(tb testing.TB, c recordCache) interleave.Side {
@@ -203,7 +204,7 @@ func hitsOf(tb testing.TB, c recordCache) interleave.Side {
 		return all
 	})
 
-	views, _ := newOurHitCache(tb) // it holds no records
+	views, _ := newOurHitCache(tb) // provides only the view, no records
 	return interleave.Side{AtOnce: hitsAtOnce, Ask: func(
 		_ int, subjects []int, allowed []bool,
 	) error {
@@ -219,10 +220,10 @@ func hitsOf(tb testing.TB, c recordCache) interleave.Side {
 	}}
 }
 
-// answerRecord has the length of recordOf's. Its first word is 0 for subjects with even numbers.
+// answerRecord returns a record of the same size as recordOf. Its first word is 0 if n is even.
 func answerRecord(n int) consent.Record { return consent.Record{uint64(n % 2), 2, 3, 4, 5, 6} }
 
-// newOurHitCache returns an empty cache of consentd with a fresh view, and its tenant.
+// newOurHitCache returns an empty consentd cache with a fresh view, along with its tenant.
 func newOurHitCache(tb testing.TB) (*cache.Cache, *consent.Tenant) {
 	tb.Helper()
 	numbers := make(map[string]int, len(ids))
@@ -248,7 +249,7 @@ func newOurHitCache(tb testing.TB) (*cache.Cache, *consent.Tenant) {
 	return c, t
 }
 
-// ourHits returns hits in consentd's cache.
+// ourHits fills consentd's cache and returns a Side that measures cache hits.
 func ourHits(tb testing.TB) interleave.Side {
 	tb.Helper()
 	c, t := newOurHitCache(tb)
@@ -308,6 +309,7 @@ func TestCaches(t *testing.T) {
 	allowed := make([]bool, hitsAtOnce)
 	if err := ourHits(t).Ask(0, order[:hitsAtOnce], allowed); err != nil ||
 		interleave.Verify(order[:hitsAtOnce], allowed) != nil {
-		t.Errorf("ours: %v, %v", err, interleave.Verify(order[:hitsAtOnce], allowed))
+		t.Errorf("consentd cache: Ask() = %v, Verify() = %v, want no errors",
+			err, interleave.Verify(order[:hitsAtOnce], allowed))
 	}
 }

@@ -10,7 +10,7 @@ import (
 
 const (
 	population = 10_000
-	batch      = 16 // questions in a batch or pipeline
+	batch      = 16 // checks per batch or pipeline
 )
 
 var (
@@ -19,9 +19,9 @@ var (
 	order  = people.Order
 )
 
-// zipf draws numbers below n from a Zipf distribution with a skew below 1: Gray et al., Quickly
-// Generating Billion-Record Synthetic Databases, SIGMOD 1994, as in YCSB. The ranks are spread over
-// the numbers.
+// zipf draws numbers below n from a Zipf distribution with a skew below 1. Like YCSB, it follows
+// Gray et al., Quickly Generating Billion-Record Synthetic Databases, SIGMOD 1994. Ranks are
+// scattered across the range.
 type zipf struct {
 	random                  *rand.Rand
 	n                       uint64
@@ -78,8 +78,7 @@ func TestZipf(t *testing.T) {
 		want += math.Pow(float64(rank+1), -skew) / z.zeta
 	}
 	if math.Abs(got-want) > 0.02 {
-		t.Errorf(
-			"the first %d of %d come with probability %.3f, want %.3f", len(came), n, got, want,
-		)
+		t.Errorf("combined frequency of the top %d of %d ranks = %.3f, want %.3f",
+			len(came), n, got, want)
 	}
 }

@@ -26,8 +26,9 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-// emptyHandler decodes a request and encodes an answer as long as a Check's. It derives the answer
-// from the last digit of the subject's number, the least work that gives the right one.
+// emptyHandler decodes a request and encodes a response of the same size as a real Check response.
+// It derives the decision from the last digit of the subject's number, which is the cheapest way to
+// answer correctly.
 type emptyHandler struct {
 	consentv1.UnimplementedPermissionServiceServer
 	allow, deny *consentv1.CheckResponse

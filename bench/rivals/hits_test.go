@@ -17,25 +17,24 @@ const (
 	subjects         = 10_000_000
 	capacity         = subjects / 100 // estimated number of records that fit
 	skew             = 0.99
-	questionsPerSide = 100_000 // in each iteration
-	warmupRounds     = 40      // iterations before the first measured one
-	perImport        = 100     // questions between two entries of an import, with as many changes
+	questionsPerSide = 100_000 // per iteration
+	warmupRounds     = 40      // unmeasured iterations
+	perImport        = 100     // lookups, and changes, per import entry
 	tenant           = "default"
 )
 
-// records is a cache of records. Its lookup reports whether the record was cached, and loads it
-// otherwise. Its invalidate method reports changed records.
+// records is a record cache. Its lookup method reports whether a record was cached, and loads the
+// record on a miss. Its invalidate method notifies the cache of changed records.
 type records interface {
 	lookup(n uint64) bool
 	invalidate(subjects []uint64)
 }
 
-// BenchmarkHitRatio compares the hit ratios of consentd's cache and others with equal memory, for
-// subjects drawn from a Zipf distribution. Memory includes the records, their index, and the
-// invalidation table of consentd's cache, which any cache needs that is notified of changes by
-// bucket. During an import, as many uniformly drawn subjects change as are looked up. All caches
-// get the same lookups in an iteration. Loading a missing record only yields the processor once;
-// over a network it takes a hundred microseconds.
+// BenchmarkHitRatio compares the hit ratios of consentd's cache and other caches at equal memory
+// use, with subjects drawn from a Zipf distribution. Memory includes the records, their index, and
+// consentd's invalidation table, which any cache with per-bucket invalidation would need. During an
+// import, one uniformly drawn subject changes per lookup. All caches get the same lookups in an
+// iteration. A miss only yields the CPU once, whereas over a network it would take about 100 µs.
 func BenchmarkHitRatio(b *testing.B) {
 	for _, importing := range []bool{false, true} {
 		b.Run(map[bool]string{false: "idle", true: "import"}[importing], func(b *testing.B) {
@@ -108,7 +107,7 @@ func sizedCaches(b *testing.B) (ours sized, theirs []sized) {
 	return ours, theirs
 }
 
-// floorBytes is the memory of the invalidation table. It is added for the other caches as well.
+// floorBytes is the size of the invalidation table. It is charged to the other caches as well.
 const floorBytes = 8 * consent.Buckets
 
 // fill looks up subjects until the cache is full.
@@ -118,7 +117,7 @@ func fill(r records, subjects uint64) {
 	}
 }
 
-// memoryOf returns the increase of live memory by a function.
+// memoryOf calls a function and returns the resulting growth of the live heap, in bytes.
 func memoryOf(made func()) float64 {
 	before := inUse()
 	made()
@@ -127,7 +126,7 @@ func memoryOf(made func()) float64 {
 
 func inUse() uint64 {
 	runtime.GC()
-	runtime.GC() // frees memory of finalizers and pools
+	runtime.GC() // frees memory held by finalizers and pools
 	var m runtime.MemStats
 	runtime.ReadMemStats(&m)
 	return m.HeapAlloc
@@ -177,7 +176,7 @@ func (q *questions) put(to records) float64 {
 	return 100 * float64(found) / float64(len(q.about))
 }
 
-// recordOf has the length of a record with a grant and its confirmation.
+// recordOf returns a dummy record sized to hold a grant and its confirmation.
 func recordOf(n uint64) consent.Record { return consent.Record{n, 2, 3, 4, 5, 6} }
 
 func bucketOf(n uint64) uint32 { return uint32(scatter(n^0x9e3779b97f4a7c15) % consent.Buckets) }
@@ -232,7 +231,7 @@ func (o *ourCache) invalidate(subjects []uint64) {
 	o.Advance(o.position, o.buckets, nil)
 }
 
-// filled loads missing records into another cache, and invalidates exactly the changed ones.
+// filled wraps a recordCache. It loads records on a miss and invalidates only the changed records.
 type filled struct{ recordCache }
 
 func (f filled) lookup(n uint64) bool {

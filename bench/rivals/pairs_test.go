@@ -7,12 +7,12 @@ import (
 	"github.com/consentd/consentd/bench/internal/interleave"
 )
 
-// perPair is the number of turns of each side in a pair.
+// perPair is the number of times that each side runs in one paired measurement.
 const perPair = 2
 
-// pairs measures two sides alternately. Each iteration of the benchmark is a pair; a figure needs
-// ten. It reports the rates of both, the latency of this side's calls, and the median, minimum and
-// maximum of the pairs' ratios.
+// pairs measures two sides alternately. Each benchmark iteration is one paired measurement, and a
+// reliable result needs ten. It reports the throughput of both sides, the latency of the first
+// side, and the median, minimum and maximum throughput ratio.
 func pairs(b *testing.B, callers int, this, beside interleave.Side) {
 	b.Helper()
 	took, besideTook := interleave.NewHistograms(callers), interleave.NewHistograms(callers)
@@ -32,7 +32,7 @@ func pairs(b *testing.B, callers int, this, beside interleave.Side) {
 			ratios, one/other,
 		)
 	}
-	b.ReportMetric(0, "ns/op") // the duration of a pair has no meaning
+	b.ReportMetric(0, "ns/op") // time per iteration is meaningless here
 	b.ReportMetric(interleave.Median(did), "answers/s")
 	b.ReportMetric(interleave.Median(besideDid), "check/s")
 	b.ReportMetric(interleave.Median(ratios), "ratio")

@@ -37,7 +37,7 @@ func startRedis(b *testing.B) redisServer {
 	return r
 }
 
-// valueOf has the length of a short record. Its first byte is the answer.
+// valueOf returns a value the size of a short record. Its first byte encodes the decision.
 func valueOf(n int) string {
 	value := bytes.Repeat([]byte{7}, 48)
 	value[0] = '0'
@@ -49,7 +49,7 @@ func valueOf(n int) string {
 
 func readValue(value []byte) (allowed bool, err error) {
 	if len(value) != 48 || value[0] != '0' && value[0] != '1' {
-		return false, fmt.Errorf("%q is no value of a subject's", value)
+		return false, fmt.Errorf("invalid subject value %q", value)
 	}
 	return value[0] == '1', nil
 }
@@ -88,7 +88,7 @@ func (r redisServer) goRedis(b *testing.B, callers, atOnce int) interleave.Side 
 		for i, reply := range replies {
 			get, isGet := reply.(*redis.StringCmd)
 			if !isGet {
-				return fmt.Errorf("%T is no reply to a GET", reply)
+				return fmt.Errorf("unexpected response type %T for GET", reply)
 			}
 			value, err := get.Bytes()
 			if err == nil {
@@ -102,8 +102,7 @@ func (r redisServer) goRedis(b *testing.B, callers, atOnce int) interleave.Side 
 	}}
 }
 
-// plainClient gets values with a minimal client, which only writes and reads, and a connection for
-// each caller.
+// plainClient gets values with a minimal raw-socket client, using one connection per caller.
 func (r redisServer) plainClient(b *testing.B, callers, atOnce int) interleave.Side {
 	b.Helper()
 	conns := make([]*redisConn, callers)
@@ -152,7 +151,7 @@ func (c *redisConn) get(subjects []int, allowed []bool) error {
 			return err
 		}
 		if string(line) != "$48\r\n" {
-			return fmt.Errorf("the reply to a GET is %q, want 48 bytes", line)
+			return fmt.Errorf("GET response header = %q, want a 48-byte value", line)
 		}
 		if _, err := io.ReadFull(c.replies, c.value); err != nil {
 			return err
@@ -178,18 +177,18 @@ func TestRedisConn(t *testing.T) {
 	}()
 	c, allowed := newRedisConn(ours), make([]bool, 2)
 	if err := c.get([]int{2, 3}, allowed); err != nil || !allowed[0] || allowed[1] {
-		t.Errorf("%v, %v, want that only the first is allowed", allowed, err)
+		t.Errorf("get(2, 3) = %v, %v, want [true false], nil", allowed, err)
 	}
 	want := "*2\r\n$3\r\nGET\r\n$20\r\nsubject2@example.com\r\n" +
 		"*2\r\n$3\r\nGET\r\n$20\r\nsubject3@example.com\r\n"
 	if got := <-asked; got != want {
-		t.Errorf("asked %q, want %q", got, want)
+		t.Errorf("request = %q, want %q", got, want)
 	}
 	missing := newRedisConn(struct {
 		io.Reader
 		io.Writer
 	}{bytes.NewBufferString("$-1\r\n"), io.Discard})
 	if err := missing.get([]int{2}, allowed); err == nil || errors.Is(err, io.EOF) {
-		t.Errorf("a subject that isn't there gives %v", err)
+		t.Errorf("get(missing subject) = %v, want an error other than EOF", err)
 	}
 }

@@ -20,13 +20,15 @@ import (
 	"github.com/consentd/consentd/internal/test/testnet"
 )
 
-// rival is a measured service. Its function skips the benchmark if a program isn't installed.
+// rival is a service to compare against. Its side function skips the benchmark if a required
+// program isn't installed.
 type rival struct {
 	name string
 	side func(b *testing.B, s *servers, callers int) interleave.Side
 }
 
-// rivals run in their own processes, except near-cache and opa, which run in the caller's.
+// rivals lists the compared services. Each runs in a separate process, except near-cache and opa,
+// which run in-process.
 var rivals = []rival{
 	{"empty/unix", func(_ *testing.B, s *servers, _ int) interleave.Side {
 		return s.empty().Unary()
@@ -64,7 +66,7 @@ var rivals = []rival{
 	{"opa", func(b *testing.B, _ *servers, _ int) interleave.Side { return newOPA(b) }},
 }
 
-// servers are started on first use, and run until the end.
+// servers starts each server on first use and keeps it running until the benchmark ends.
 type servers struct {
 	empty      func() interleave.Checks
 	consentd   func() interleave.Consentd
@@ -95,7 +97,7 @@ func (s *servers) etcd(b *testing.B) etcdServer {
 	return s.startEtcd()
 }
 
-// installed skips the benchmark if a program isn't in the path, and names its Debian package.
+// installed skips the benchmark if program isn't in PATH, and names the Debian package to install.
 func installed(b *testing.B, program, debian string) {
 	b.Helper()
 	if _, err := exec.LookPath(program); err != nil {
@@ -103,10 +105,11 @@ func installed(b *testing.B, program, debian string) {
 	}
 }
 
-// versions are printed once, although the benchmark function may run several times.
+// versions tracks which server versions have been printed, because the benchmark function may run
+// several times.
 var versions sync.Map
 
-// printVersion adds the version of a server to the result.
+// printVersion prints a server's version to the benchmark output.
 func printVersion(b *testing.B, program, flag string) {
 	b.Helper()
 	if _, printed := versions.LoadOrStore(program, true); printed {
@@ -118,8 +121,8 @@ func printVersion(b *testing.B, program, flag string) {
 	}
 }
 
-// BenchmarkServices measures each rival beside unary Checks of `consentd serve` over a unix socket,
-// with all interceptors.
+// BenchmarkServices compares each rival with unary Check calls to `consentd serve` over a Unix
+// socket, with all interceptors enabled.
 func BenchmarkServices(b *testing.B) {
 	s := newServers(b)
 	printVersion(b, "redis-server", "--version")
@@ -136,8 +139,8 @@ func BenchmarkServices(b *testing.B) {
 	}
 }
 
-// TestServicesInProcess checks the answers of rivals that need no installed server, and that verify
-// detects wrong ones.
+// TestServicesInProcess checks the results of the rivals that need no installed server. It also
+// checks that Verify detects a wrong result.
 func TestServicesInProcess(t *testing.T) {
 	for name, s := range map[string]interleave.Side{
 		"empty": startEmpty(t).Unary(), "opa": newOPA(t),
@@ -149,17 +152,17 @@ func TestServicesInProcess(t *testing.T) {
 				err = interleave.Verify([]int{n}, allowed)
 			}
 			if err != nil {
-				t.Errorf("%s: %v", name, err)
+				t.Errorf("%s: check of subject %d failed: %v", name, n, err)
 			}
 		}
 	}
 	if err := interleave.Verify([]int{1}, []bool{true}); err == nil ||
 		!strings.Contains(err.Error(), "want false") {
-		t.Errorf("a wrong answer is found out as %v", err)
+		t.Errorf("Verify(wrong answer) = %v, want a mismatch error", err)
 	}
 }
 
-// near checks through the SDK's near cache, which has cached every subject.
+// near returns a Side that checks through the SDK's near cache, preloaded with every subject.
 func near(b *testing.B, c interleave.Consentd) interleave.Side {
 	b.Helper()
 	s := c.SDK(b, c.Socket, client.WithNearCache(64<<20))
@@ -171,7 +174,7 @@ func near(b *testing.B, c interleave.Consentd) interleave.Side {
 	return s
 }
 
-// etcdServer is a single member with the same values as Redis.
+// etcdServer is a single-member etcd cluster that stores the same values as Redis.
 type etcdServer struct{ address string }
 
 func startEtcd(b *testing.B) etcdServer {
@@ -226,16 +229,16 @@ func (e etcdServer) get(b *testing.B, serializable bool) interleave.Side {
 			return err
 		}
 		if len(reply.Kvs) != 1 {
-			return fmt.Errorf("%d values, want one", len(reply.Kvs))
+			return fmt.Errorf("got %d values, want 1", len(reply.Kvs))
 		}
 		allowed[0], err = readValue(reply.Kvs[0].Value)
 		return err
 	}}
 }
 
-// newsletterPolicy requires consent with double opt-in, like the example shop's policy: the newest
-// grant counts if its notice was recent enough, if it was confirmed, and if no later withdrawal or
-// objection exists.
+// newsletterPolicy requires consent with double opt-in, like the example shop's policy. The latest
+// grant applies if its notice version is recent enough, it was confirmed, and there is no later
+// withdrawal or objection.
 const newsletterPolicy = `package consent
 
 default allow := false
@@ -253,7 +256,7 @@ ended(facts) if facts.withdrawn >= facts.granted
 ended(facts) if facts.objected >= facts.granted
 `
 
-// newOPA returns OPA in the caller's process, with a prepared query and the facts in memory.
+// newOPA returns an in-process OPA with a prepared query and in-memory data.
 func newOPA(tb testing.TB) interleave.Side {
 	tb.Helper()
 	subjects := map[string]any{}
@@ -265,7 +268,7 @@ func newOPA(tb testing.TB) interleave.Side {
 			},
 		}
 	}
-	// This store holds rego's own values, so a lookup converts nothing.
+	// The store holds Rego AST values, so lookups need no conversion.
 	store := inmem.NewFromObjectWithOpts(
 		map[string]any{"subjects": subjects}, inmem.OptReturnASTValuesOnRead(true),
 	)

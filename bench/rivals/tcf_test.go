@@ -12,11 +12,11 @@ import (
 	"github.com/consentd/consentd/tcf"
 )
 
-// googleAds is the vendor that the strings are asked about.
+// googleAds is the vendor ID that the tests look up in TC strings.
 const googleAds = 755
 
-// consentStrings returns the strings of TCF 2 that package tcf is tested with. It leaves out those
-// without a vendor list, which go-gdpr refuses.
+// consentStrings returns the TCF 2 strings from package tcf's test data. It omits strings without a
+// vendor list, which go-gdpr rejects.
 func consentStrings(tb testing.TB) (all []string) {
 	tb.Helper()
 	file, err := os.Open("../../tcf/testdata/strings.ndjson")
@@ -40,8 +40,8 @@ func consentStrings(tb testing.TB) (all []string) {
 	return all
 }
 
-// answers are what an ad server asks a string: may purposes 1, 3 and 4 be pursued, and by the
-// vendor?
+// answers holds the fields that an ad server reads from a TC string: consent for purposes 1, 3 and
+// 4, and for the vendor.
 type answers struct{ store, profile, personalize, vendor bool }
 
 func askTCF(text string) (a answers, err error) {
@@ -73,12 +73,14 @@ func TestConsentStringsAgree(t *testing.T) {
 			t.Fatal(err)
 		}
 		if other, err := askGoGDPR(text); err != nil || other != own {
-			t.Errorf("%s: %+v, and go-gdpr says %+v, %v", text, own, other, err)
+			t.Errorf("askTCF(%s) = %+v, but askGoGDPR() = %+v, %v, want equal results",
+				text, own, other, err)
 		}
 	}
 }
 
-// BenchmarkConsentStrings measures reading a string and four questions, in turns with go-gdpr.
+// BenchmarkConsentStrings compares package tcf with go-gdpr on parsing a TC string and reading four
+// fields.
 func BenchmarkConsentStrings(b *testing.B) {
 	texts := consentStrings(b)
 	for name, ask := range map[string]func(string) (answers, error){

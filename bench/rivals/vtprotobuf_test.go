@@ -23,10 +23,10 @@ import (
 	"github.com/consentd/consentd/proto/wire"
 )
 
-// BenchmarkVTProtobuf compares vtprotobuf with package wire, in messages of the stream of checks.
-// Client and server are in this process, connected through memory, and look subjects up in a map:
-// the codec has a larger share than in consentd. vtprotobuf's messages are reused wherever they can
-// be, and it doesn't check UTF-8.
+// BenchmarkVTProtobuf compares vtprotobuf with package wire on StreamCheck messages. Client and
+// server run in this process over an in-memory connection, and subjects are looked up in a map, so
+// the codec accounts for more of the cost than in consentd. The vtprotobuf side reuses messages
+// wherever possible and doesn't validate UTF-8.
 func BenchmarkVTProtobuf(b *testing.B) {
 	known := make(map[string]bool, population)
 	for n, id := range ids {
@@ -45,20 +45,20 @@ func BenchmarkVTProtobuf(b *testing.B) {
 	}
 }
 
-// caller has the messages of the client.
+// caller builds requests and reads responses on the client side.
 type caller interface {
 	question(subjects []int) any
 	reply() any
 	read(allowed []bool)
 }
 
-// handler has the messages of the server.
+// handler receives requests and builds responses on the server side.
 type handler interface {
 	question() any
 	answer() any
 }
 
-// exchange starts a server, and sends it one message after another on a stream.
+// exchange starts a server and returns a Side that sends it messages sequentially on one stream.
 func exchange(
 	b *testing.B, atOnce int, codec encoding.CodecV2, c caller, newHandler func() handler,
 ) interleave.Side {
@@ -77,7 +77,7 @@ func exchange(
 				}
 			}
 		}))
-	go func() { _ = server.Serve(listener) }() // until Stop
+	go func() { _ = server.Serve(listener) }() // returns on Stop
 	b.Cleanup(server.Stop)
 	conn, err := grpc.NewClient("passthrough:///memory",
 		grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) {
@@ -117,7 +117,7 @@ func decisionOf(allowed bool) (consentv1.Decision, consentv1.Reason) {
 	return consentv1.Decision_DECISION_DENY, consentv1.Reason_REASON_UNSPECIFIED
 }
 
-// Messages of package wire.
+// The following types implement caller and handler with package wire.
 
 type wireCaller struct {
 	asked wire.Questions
@@ -165,7 +165,7 @@ func (h *wireHandler) answer() any {
 	return &h.answers
 }
 
-// Messages of vtprotobuf.
+// The following types implement caller and handler with vtprotobuf.
 
 type vtMessage interface {
 	SizeVT() int

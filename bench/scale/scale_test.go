@@ -19,7 +19,7 @@ import (
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
-// programDir has the binary that the tests share.
+// programDir is the directory of the consentd binary that all tests share.
 var programDir string
 
 func TestMain(m *testing.M) {
@@ -40,7 +40,7 @@ var buildProgram = sync.OnceValues(func() ([]byte, error) {
 func smallRun(t *testing.T, replicas int) options {
 	t.Helper()
 	if out, err := buildProgram(); err != nil {
-		t.Fatalf("%v: %s", err, out)
+		t.Fatalf("failed to build consentd: %v\n%s", err, out)
 	}
 	return options{
 		program: filepath.Join(programDir, "consentd"), dir: t.TempDir(),
@@ -48,13 +48,13 @@ func smallRun(t *testing.T, replicas int) options {
 	}
 }
 
-// Failed calls depend on the machine's load, so only wrong answers fail this test.
+// Calls can fail when the machine is under load, so only incorrect results fail this test.
 func TestEveryOperationIsMeasured(t *testing.T) {
 	testlong.Skip(t)
 	t.Parallel()
 	var out strings.Builder
 	if _, err := measure(t.Context(), smallRun(t, 2), &out, io.Discard); err != nil {
-		t.Fatalf("%v\n%s", err, &out)
+		t.Fatalf("measure() failed: %v\n%s", err, &out)
 	}
 
 	for _, name := range []string{
@@ -62,7 +62,7 @@ func TestEveryOperationIsMeasured(t *testing.T) {
 	} {
 		const timesAndPeaks = ` +[\d.]+ +[\d.]+ +[1-9]\d*/[1-9]\d* +\d+/\d+ `
 		if !regexp.MustCompile(`(?m)^` + name + timesAndPeaks).MatchString(out.String()) {
-			t.Errorf("no result for %s:\n%s", name, &out)
+			t.Errorf("report is missing a result for %q:\n%s", name, &out)
 		}
 	}
 	if regexp.MustCompile("wrong answer|have lost").MatchString(out.String()) {
@@ -88,13 +88,14 @@ func TestGeneratedData(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	// Each id has the answer and the history of the id that was imported in its place.
+	// Each generated id has the same decision and history as the imported sample id it was copied
+	// from.
 	var allowedCookies []string
 	for i := range o.ids {
 		permission, want := b.people.Check(i)
 		allowed, err := member.check(ctx, population.ID(i), permission, fullyConsistent)
 		if err != nil || allowed != want {
-			t.Fatalf("%s: allowed is %t, want %t; error %v", population.ID(i), allowed, want, err)
+			t.Fatalf("check(%s) = %t, %v, want %t", population.ID(i), allowed, err, want)
 		}
 		if allowed && permission == population.Ads {
 			allowedCookies = append(allowedCookies, population.ID(i))
@@ -102,11 +103,11 @@ func TestGeneratedData(t *testing.T) {
 
 		got, imported := history(t, member, i), history(t, member, i%o.sample)
 		if len(got) == 0 || !slices.Equal(got, imported) {
-			t.Fatalf("%s has the events %v, want %v", population.ID(i), got, imported)
+			t.Fatalf("history(%s) = %v, want %v (non-empty)", population.ID(i), got, imported)
 		}
 	}
 
-	// A withdrawal at an address reaches its own cookie, and no other.
+	// A withdrawal for an address applies only to the cookie linked to that address.
 	address := population.GroupSize - 1 + o.sample
 	for !slices.Contains(allowedCookies, population.ID(address-1)) {
 		address += population.GroupSize
@@ -115,11 +116,11 @@ func TestGeneratedData(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	// The same count finds lost withdrawals.
+	// Count the allowed cookies with countLostWithdrawals, which tests that function as well.
 	b.load.stops[member] = func() {}
 	b.load.withdrawn = allowedCookies
 	if got, err := b.load.countLostWithdrawals(ctx); err != nil || got != len(allowedCookies)-1 {
-		t.Errorf("%d of %d cookies are still allowed; error %v", got, len(allowedCookies), err)
+		t.Errorf("countLostWithdrawals() = %d, %v, want %d", got, err, len(allowedCookies)-1)
 	}
 }
 
@@ -156,11 +157,12 @@ func TestUnansweredCallsAreFailures(t *testing.T) {
 		"2 of 2", "1 checks failed, first on absent", "1 withdrawals failed",
 	} {
 		if !strings.Contains(out.String(), want) {
-			t.Errorf("the report lacks %q:\n%s", want, &out)
+			t.Errorf("report does not contain %q:\n%s", want, &out)
 		}
 	}
 	if got.isClean() || len(l.withdrawn) > 0 {
-		t.Errorf("calls %+v, acknowledged withdrawals %v", got, l.withdrawn)
+		t.Errorf("got calls %+v and acknowledged withdrawals %v, want failed calls and no "+
+			"withdrawals", got, l.withdrawn)
 	}
 }
 
@@ -176,6 +178,7 @@ func TestDiskUsageCountsHardLinksOnce(t *testing.T) {
 		t.Fatal(err)
 	}
 	if after := diskUsage(dir); before == 0 || after >= 2*before {
-		t.Errorf("%d bytes with the link, and %d without", after, before)
+		t.Errorf("diskUsage() = %d after adding a hard link, %d before, want the file counted once",
+			after, before)
 	}
 }

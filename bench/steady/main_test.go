@@ -8,7 +8,7 @@ import (
 	"github.com/consentd/consentd/store"
 )
 
-// TestIDsTurnOver notices if a change of the rules keeps a kind of the benchmark's ids.
+// TestIDsTurnOver fails if a rule change stops any kind of benchmark id from being deleted.
 func TestIDsTurnOver(t *testing.T) {
 	o := options{dir: t.TempDir(), ids: 300, days: 3}
 	site, err := openPublisher(o)
@@ -24,11 +24,12 @@ func TestIDsTurnOver(t *testing.T) {
 		}
 	}
 
-	// The ids that withdraw stay for a day longer.
+	// Ids with a withdrawal are retained one day longer.
 	got := site.store.Stats()
 	isSteady := o.ids < got.Subjects && got.Subjects < o.ids*11/10
 	if !isSteady || got.Deleted != uint64(rounds*o.ids-got.Subjects) {
-		t.Errorf("%d ids are left and %d deleted, of %d", got.Subjects, got.Deleted, rounds*o.ids)
+		t.Errorf("got %d remaining and %d deleted ids of %d, want just over %d remaining and the "+
+			"rest deleted", got.Subjects, got.Deleted, rounds*o.ids, o.ids)
 	}
 }
 

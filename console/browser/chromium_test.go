@@ -1,5 +1,5 @@
-// Package browser tests the console's pages in a real Chromium, against a real consentd. It is a
-// module of its own, so that users of consentd don't get the driver of a browser.
+// Package browser tests the console in a real Chromium against a real consentd. It is a separate
+// module, so that consentd's users don't depend on the browser driver.
 package browser
 
 import (
@@ -21,10 +21,10 @@ import (
 	"github.com/consentd/consentd/internal/test/testwait"
 )
 
-// chromium is the browser of all tests, or nil if this machine has none.
+// chromium is the browser context shared by all tests, or nil if Chromium isn't installed.
 var chromium context.Context
 
-// skipWithoutChromium skips a test on a machine without the browser.
+// skipWithoutChromium skips the test if Chromium isn't installed.
 func skipWithoutChromium(t *testing.T) {
 	t.Helper()
 	if chromium == nil {
@@ -56,13 +56,13 @@ func runTests(m *testing.M) int {
 	return m.Run()
 }
 
-// tab is a tab of the browser. It shares its cookies only with tabs that it has opened itself.
+// tab is a browser tab. It shares cookies only with tabs opened from it.
 type tab struct {
 	t   *testing.T
 	ctx context.Context
 }
 
-// newTab opens a tab in a new profile. The test fails if the browser reports a mistake of a page.
+// newTab opens a tab in a new profile. The test fails if the browser logs a page error.
 func newTab(t *testing.T) *tab {
 	t.Helper()
 	return openTab(chromium, t, chromedp.WithNewBrowserContext())
@@ -82,10 +82,11 @@ func openTab(parent context.Context, t *testing.T, options ...chromedp.ContextOp
 			if err != nil {
 				return
 			}
-			// The browser also reports pages that explain an error, and those of a stopped console.
+			// Ignore load failures of pages, which the browser also logs for intentional error
+			// pages and when the console is stopped.
 			isPage := !strings.Contains(m.URL, "/assets/")
 			if !isPage || !strings.HasPrefix(m.Text, "Failed to load resource") {
-				t.Errorf("the browser says: %s (%s)", m.Text, m.URL)
+				t.Errorf("unexpected browser console message: %s (%s)", m.Text, m.URL)
 			}
 		}
 	}()
@@ -93,13 +94,13 @@ func openTab(parent context.Context, t *testing.T, options ...chromedp.ContextOp
 		stop()
 		<-read
 	})
-	// A window in the background would show no focus.
+	// Emulate focus, because a background window doesn't render focus indicators.
 	call(b, emulation.SetFocusEmulationEnabled, emulation.SetFocusEmulationEnabledParams{Enabled: true})
 	b.resize(1280, 800)
 	return b
 }
 
-// call sends a command of the DevTools protocol that has no result.
+// call sends a DevTools protocol command that returns no result.
 func call[P any](b *tab, command cdp.Command[P, cdp.Empty], params P) {
 	b.t.Helper()
 	if _, err := chromedp.Call(b.ctx, command, params); err != nil {
@@ -114,7 +115,7 @@ func (b *tab) resize(width, height int64) {
 	})
 }
 
-// print shows the page as it is on paper.
+// print switches the page to the print media type.
 func (b *tab) print() {
 	b.t.Helper()
 	call(b, emulation.SetEmulatedMedia, emulation.SetEmulatedMediaParams{Media: "print"})
@@ -128,24 +129,25 @@ func (b *tab) disableScripts() {
 
 const pageTimeout = time.Minute
 
-// do takes steps that stay on the page.
+// do runs actions that don't navigate away from the page.
 func (b *tab) do(steps ...chromedp.Action[chromedp.Void]) {
 	b.t.Helper()
 	ctx, cancel := context.WithTimeout(b.ctx, pageTimeout)
 	defer cancel()
 	if err := chromedp.Do(ctx, steps...); err != nil {
-		b.t.Fatalf("%v; the page is:\n%s", err, b.text())
+		b.t.Fatalf("browser action failed: %v; page text:\n%s", err, b.text())
 	}
 }
 
-// follow takes steps that lead to another page, waits for it, and returns its HTTP status.
+// follow runs actions that trigger a navigation, waits for the new page, and returns its HTTP
+// status.
 func (b *tab) follow(steps ...chromedp.Action[chromedp.Void]) (status int64) {
 	b.t.Helper()
 	ctx, cancel := context.WithTimeout(b.ctx, pageTimeout)
 	defer cancel()
 	reply, err := chromedp.RunResponse(ctx, steps...)
 	if err != nil {
-		b.t.Fatalf("%v; the page is:\n%s", err, b.text())
+		b.t.Fatalf("navigation failed: %v; page text:\n%s", err, b.text())
 	}
 	return reply.Status
 }
@@ -155,21 +157,21 @@ func (b *tab) visit(address string) (status int64) {
 	return b.follow(chromedp.Navigate(address))
 }
 
-// click clicks on what leads to another page.
+// click clicks an element that triggers a navigation, and returns the new page's HTTP status.
 func (b *tab) click(selector string) (status int64) {
 	b.t.Helper()
 	return b.follow(chromedp.Click(chromedp.CSS(selector)))
 }
 
-// enter pastes a text into a field. Typing it takes a second on a busy machine.
+// enter pastes text into a field, because simulated typing takes a second on a busy machine.
 func (b *tab) enter(selector, text string) {
 	b.t.Helper()
 	b.do(chromedp.Focus(chromedp.CSS(selector)))
 	call(b, input.InsertText, input.InsertTextParams{Text: text})
 }
 
-// reach moves the focus to an element by the Tab key alone, and checks that it can be seen on the
-// way.
+// reach presses Tab until the selected element has focus, and checks that the focus indicator is
+// visible at each step.
 func (b *tab) reach(selector string) {
 	b.t.Helper()
 	const focus = `(() => {
@@ -179,17 +181,18 @@ func (b *tab) reach(selector string) {
 	})()`
 	for range 60 {
 		if hidden := ask[string](b, focus); hidden != "" {
-			b.t.Errorf("the focus can't be seen on %s", hidden)
+			b.t.Errorf("focused element has no visible outline: %s", hidden)
 		}
 		if ask[bool](b, fmt.Sprintf("document.activeElement.matches(%q)", selector)) {
 			return
 		}
 		b.do(chromedp.KeyEvent(kb.Tab))
 	}
-	b.t.Fatalf("the Tab key doesn't lead to %s", selector)
+	b.t.Fatalf("element %s is not reachable with the Tab key", selector)
 }
 
-// wait waits until an expression is true. It has no value while the browser goes to another page.
+// wait polls until a JavaScript expression is true. It ignores evaluation errors, which occur
+// during navigation.
 func (b *tab) wait(condition string) {
 	b.t.Helper()
 	testwait.For(b.t, condition, func() bool {
@@ -198,7 +201,7 @@ func (b *tab) wait(condition string) {
 	})
 }
 
-// ask returns the value of an expression in the page. It works with scripts off, too.
+// ask evaluates a JavaScript expression in the page. It works even if scripts are disabled.
 func ask[T any](b *tab, expression string) T {
 	b.t.Helper()
 	value, err := chromedp.Run(b.ctx, chromedp.Evaluate[T](expression))
@@ -208,7 +211,7 @@ func ask[T any](b *tab, expression string) T {
 	return value
 }
 
-// text returns what the page says, without the menu and the footer.
+// text returns the page's visible text, excluding the menu and the footer.
 func (b *tab) text() string {
 	b.t.Helper()
 	return ask[string](b, `(document.querySelector("main") ?? document.body).innerText`)
@@ -219,7 +222,8 @@ func (b *tab) mustSay(texts ...string) {
 	page := b.text()
 	for _, text := range texts {
 		if !strings.Contains(page, text) {
-			b.t.Errorf("%s doesn't say %q:\n%s", ask[string](b, "location.pathname"), text, page)
+			b.t.Errorf("page %s doesn't contain %q:\n%s",
+				ask[string](b, "location.pathname"), text, page)
 		}
 	}
 }

@@ -7,14 +7,15 @@ import (
 	"testing"
 )
 
-// TestLostReplica stops one of three replicas and waits until the page says so by itself.
+// TestLostReplica stops one of three replicas and checks that the cluster page reports the failure
+// without a manual reload.
 func TestLostReplica(t *testing.T) {
 	skipWithoutChromium(t)
 	s := &shop{t: t, dir: shortDir(t)}
 	s.addCaller("mara.vogel", "officer")
 	key := filepath.Join(s.dir, "key")
 	if out, err := consentd(t, "keys", "new", key).CombinedOutput(); err != nil {
-		t.Fatalf("%v: %s", err, out)
+		t.Fatalf("keys new failed: %v: %s", err, out)
 	}
 	var addresses []string
 	for i := range 3 {

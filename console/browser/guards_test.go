@@ -13,9 +13,9 @@ import (
 	"github.com/consentd/consentd/console"
 )
 
-// TestForeignForms sends the console's forms from a page of another site on this machine, in the
-// browser of somebody who is signed in. Such a page gets the session's cookie.
-func TestForeignForms(t *testing.T) {
+// TestCrossOriginForms checks CSRF protection. It submits the console's forms from another origin on
+// the same host while a user is signed in, so the requests carry the session cookie.
+func TestCrossOriginForms(t *testing.T) {
 	t.Parallel()
 	s := newShop(t)
 	s.record(anna, customer()...)
@@ -36,18 +36,19 @@ func TestForeignForms(t *testing.T) {
 	} {
 		b.visit(foreign.URL + path)
 		if status := b.click("button"); status != http.StatusForbidden {
-			t.Errorf("%s: status %d, want 403", path, status)
+			t.Errorf("cross-origin POST %s = %d, want 403", path, status)
 		}
 	}
 	if after := len(s.events(anna)); after != before {
-		t.Errorf("a foreign site has written %d events", after-before)
+		t.Errorf("cross-origin forms wrote %d events, want 0", after-before)
 	}
 	if status := b.visit(site + person); status != http.StatusOK {
-		t.Errorf("a foreign site has ended the session: status %d", status)
+		t.Errorf("person page status after a cross-origin sign-out = %d, want 200", status)
 	}
 }
 
-// TestForeignHost opens a console by another name than its own. Any name can be made to lead here.
+// TestForeignHost checks that the console rejects an unknown Host header, because any DNS name can
+// be pointed at the console's address.
 func TestForeignHost(t *testing.T) {
 	t.Parallel()
 	s := newShop(t)
@@ -60,12 +61,13 @@ func TestForeignHost(t *testing.T) {
 	t.Cleanup(server.Close)
 	b := newTab(t)
 	if status := b.visit(server.URL + "/people"); status != http.StatusMisdirectedRequest {
-		t.Errorf("status %d, want 421", status)
+		t.Errorf("GET /people with an unknown host = %d, want 421", status)
 	}
 }
 
-// TestWrongTokensWait tries tokens until even the right one has to wait.
-func TestWrongTokensWait(t *testing.T) {
+// TestSignInRateLimit checks that after repeated failed sign-ins, even a valid token is rate
+// limited.
+func TestSignInRateLimit(t *testing.T) {
 	t.Parallel()
 	s := newShop(t)
 	b := newTab(t)
@@ -74,22 +76,22 @@ func TestWrongTokensWait(t *testing.T) {
 	b.enter("#token", "wrong")
 	b.click("main .first")
 	b.inspect("sign-in-wrong")
-	b.visit(s.team()) // another console, because all tries have to be in the same minute
+	b.visit(s.team()) // fresh console: all attempts must fall within one minute
 	for range 5 {
 		b.enter("#token", "wrong")
 		if status := b.click("main .first"); status != http.StatusForbidden {
-			t.Errorf("a wrong token: status %d, want 403", status)
+			t.Errorf("sign-in status with an invalid token = %d, want 403", status)
 		}
 		b.mustSay("consentd doesn't know this access key")
 	}
 	b.enter("#token", s.token("mara.vogel"))
 	if status := b.click("main .first"); status != http.StatusTooManyRequests {
-		t.Errorf("the sixth try: status %d, want 429", status)
+		t.Errorf("status of the sixth sign-in attempt = %d, want 429", status)
 	}
 	b.mustSay("it takes a minute")
 }
 
-// TestChosenColours keeps the dark theme for the next page, but not on paper.
+// TestChosenColours checks that the dark theme persists across pages but isn't used for printing.
 func TestChosenColours(t *testing.T) {
 	t.Parallel()
 	s := newShop(t)
@@ -99,13 +101,13 @@ func TestChosenColours(t *testing.T) {
 	b.open("/policy")
 	const ground = "getComputedStyle(document.body).backgroundColor"
 	if got := ask[string](b, ground); got != "rgb(21, 24, 28)" {
-		t.Errorf("the dark page has the ground %s", got)
+		t.Errorf("dark theme background = %s, want rgb(21, 24, 28)", got)
 	}
 	b.print()
 	if got := ask[string](b, ground); got != "rgb(255, 255, 255)" {
-		t.Errorf("the printed page has the ground %s", got)
+		t.Errorf("print background = %s, want rgb(255, 255, 255)", got)
 	}
 	for _, fault := range ask[[]string](b, fmt.Sprintf("(%s)(1280)", faults)) {
-		t.Errorf("the printed page %s", fault)
+		t.Errorf("layout check failed in print mode: page %s", fault)
 	}
 }

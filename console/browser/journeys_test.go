@@ -10,7 +10,7 @@ import (
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
-// TestWithoutScripts goes from signing in to each form and records it, with scripts off.
+// TestWithoutScripts signs in and submits each form with JavaScript disabled.
 func TestWithoutScripts(t *testing.T) {
 	t.Parallel()
 	s := newShop(t)
@@ -30,12 +30,12 @@ func TestWithoutScripts(t *testing.T) {
 	b.click("main .first")
 	b.mustSay("Nothing is recorded yet.", "Opted out.")
 	if !s.isAllowed(anna, "newsletter/email") {
-		t.Fatal("the preview has recorded the withdrawal")
+		t.Fatal("isAllowed(newsletter/email) after previewing a withdrawal = false, want true")
 	}
 	b.click("main .first")
 	b.mustSay("The withdrawal is recorded")
 	if s.isAllowed(anna, "newsletter/email") {
-		t.Error("newsletter/email is still allowed")
+		t.Error("isAllowed(newsletter/email) after a withdrawal = true, want false")
 	}
 	b.click("main .first")
 	b.mustSay("Allowed: 3 of 8 permissions.", "on the phone", "tickets/4471", ", by mara.vogel")
@@ -62,7 +62,7 @@ func TestWithoutScripts(t *testing.T) {
 	b.mustSay("Allowed: 1 of 8 permissions.", "A statute demands it.")
 }
 
-// TestMarketing records a withdrawal as somebody of marketing, who may erase nobody.
+// TestMarketing checks that a marketing user can record a withdrawal but can't erase a person.
 func TestMarketing(t *testing.T) {
 	t.Parallel()
 	s := newShop(t)
@@ -78,12 +78,12 @@ func TestMarketing(t *testing.T) {
 	b.click("main .first")
 	b.mustSay("The withdrawal is recorded")
 	if status := b.open(path + "/record/erase"); status != http.StatusForbidden {
-		t.Errorf("the form to erase: status %d, want 403", status)
+		t.Errorf("erase form status for a marketing user = %d, want 403", status)
 	}
 	b.mustSay("Your role doesn't allow this")
 }
 
-// TestKeyboard records a withdrawal with the keyboard alone, and sees the focus on the way.
+// TestKeyboard records a withdrawal using only the keyboard, and checks that focus stays visible.
 func TestKeyboard(t *testing.T) {
 	t.Parallel()
 	s := newShop(t)
@@ -113,7 +113,7 @@ func TestKeyboard(t *testing.T) {
 	enter("main .first")
 	b.mustSay("The withdrawal is recorded")
 	if s.isAllowed(anna, "newsletter/email") {
-		t.Error("newsletter/email is still allowed")
+		t.Error("isAllowed(newsletter/email) after a withdrawal = true, want false")
 	}
 	press(".you summary", kb.Enter)
 	b.wait(`document.querySelector(".you").open`)
@@ -122,7 +122,7 @@ func TestKeyboard(t *testing.T) {
 	b.reach(".you summary")
 }
 
-// TestFormSentTwice clicks twice on the button that records, as many people do.
+// TestFormSentTwice checks that double-clicking the submit button records only one event.
 func TestFormSentTwice(t *testing.T) {
 	t.Parallel()
 	s := newShop(t)
@@ -140,11 +140,11 @@ func TestFormSentTwice(t *testing.T) {
 		}
 	}
 	if withdrawals != 1 {
-		t.Errorf("%d withdrawals were recorded, want 1", withdrawals)
+		t.Errorf("got %d withdrawals after a double click, want 1", withdrawals)
 	}
 }
 
-// TestTwoPeopleInTwoTabs fills in forms about two people side by side.
+// TestTwoPeopleInTwoTabs checks that forms for two people in separate tabs don't interfere.
 func TestTwoPeopleInTwoTabs(t *testing.T) {
 	t.Parallel()
 	s := newShop(t)
@@ -162,13 +162,13 @@ func TestTwoPeopleInTwoTabs(t *testing.T) {
 	first.click("main .first")
 	first.mustSay(anna, "The withdrawal is recorded")
 	if !s.isAllowed(joerg, "newsletter/email") {
-		t.Error("the form of one tab has changed the person of the other")
+		t.Error("isAllowed(joerg) after submitting Anna's form in another tab = false, want true")
 	}
 	second.click("main .first")
 	second.mustSay(joerg, "The withdrawal is recorded")
 }
 
-// TestBack goes back through pages that the browser has kept, after a withdrawal was recorded.
+// TestBack navigates back through the browser's cached pages after recording a withdrawal.
 func TestBack(t *testing.T) {
 	t.Parallel()
 	s := newShop(t)

@@ -19,10 +19,10 @@ import (
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
-// These tests do the jobs of a marketing manager and of a data-protection officer with lists and
-// the policy, by the pages alone.
+// These tests run the list and policy workflows of a marketing manager and a data protection
+// officer through the web UI.
 
-// signedInAs returns a tab in which a caller has signed in to a console.
+// signedInAs opens a new tab and signs in to the console as caller.
 func (s *shop) signedInAs(console, caller string) *tab {
 	s.t.Helper()
 	b := newTab(s.t)
@@ -32,24 +32,25 @@ func (s *shop) signedInAs(console, caller string) *tab {
 	return b
 }
 
-// fact returns the figure behind the first term of the page that contains a text.
+// fact returns the value that follows the first <dt> element containing term.
 func (b *tab) fact(term string) string {
 	b.t.Helper()
 	return ask[string](b, fmt.Sprintf(`[...document.querySelectorAll("main dt")]
 		.find(e => e.innerText.includes(%q))?.nextElementSibling.firstChild.textContent ?? "none"`, term))
 }
 
-// mustHaveFacts compares terms and their figures, which alternate.
+// mustHaveFacts checks the page's definition list. The arguments are pairs of term and expected
+// value.
 func (b *tab) mustHaveFacts(facts ...string) {
 	b.t.Helper()
 	for pair := range slices.Chunk(facts, 2) {
 		if got := b.fact(pair[0]); got != pair[1] {
-			b.t.Errorf("%s is %s, want %s:\n%s", pair[0], got, pair[1], b.text())
+			b.t.Errorf("fact(%q) = %s, want %s; page text:\n%s", pair[0], got, pair[1], b.text())
 		}
 	}
 }
 
-// fill sets fields of a form, whose selectors and values alternate.
+// fill sets form fields. The arguments are pairs of selector and value.
 func (b *tab) fill(fields ...string) {
 	b.t.Helper()
 	for pair := range slices.Chunk(fields, 2) {
@@ -57,8 +58,8 @@ func (b *tab) fill(fields ...string) {
 	}
 }
 
-// workbookOf returns an Excel workbook. The names of its sheets alternate with their rows, whose
-// cells are separated by semicolons.
+// workbookOf builds an Excel workbook. The arguments are pairs of sheet name and rows, with cells
+// separated by semicolons.
 func workbookOf(t *testing.T, sheets ...string) string {
 	t.Helper()
 	const relations = "http://schemas.openxmlformats.org/officeDocument/2006/relationships"
@@ -92,8 +93,9 @@ func workbookOf(t *testing.T, sheets ...string) string {
 	return packed.String()
 }
 
-// TestJobFairContacts: of 800 contacts from two fairs, those who ticked the box may get the mail.
-// The questions are answered once, and the import does what it has promised.
+// TestJobFairContacts imports 800 contacts from two trade fairs. Only contacts who opted in may be
+// emailed. The user answers the questions once for both sheets, and the import must match its
+// preview.
 func TestJobFairContacts(t *testing.T) {
 	t.Parallel()
 	s := newShop(t)
@@ -112,7 +114,7 @@ func TestJobFairContacts(t *testing.T) {
 	b.do(chromedp.Click(chromedp.CSS("#same")))
 	b.inspect("list-fair")
 	if ask[bool](b, `document.querySelector(".like").checkVisibility()`) {
-		t.Error("the questions about the second sheet are still shown")
+		t.Error("questions for the second sheet are visible, want them hidden")
 	}
 	b.fill(`[name^="answer-"]:has([value="yes"])`, "nothing")
 	b.proceed("main form .first")
@@ -129,8 +131,8 @@ func TestJobFairContacts(t *testing.T) {
 	b.mustSay("1 of 2 people may be written to")
 }
 
-// TestJobAgencyList: a bought list allows no stranger, whatever it says of them. The shop's own
-// subscriber stays allowed, unless somebody chooses to record the list's opt-outs.
+// TestJobAgencyList checks that consents in a purchased list never allow an unknown person. An
+// existing subscriber stays allowed unless the user records the list's opt-outs.
 func TestJobAgencyList(t *testing.T) {
 	t.Parallel()
 	s := newShop(t)
@@ -140,7 +142,7 @@ func TestJobAgencyList(t *testing.T) {
 	b := s.signedInAs(s.team(), "jonas.brandt")
 	b.open("/lists")
 	if ask[bool](b, `document.querySelector("main form input").validity.valid`) {
-		t.Error("the first question, where the list comes from, needs no answer")
+		t.Error("list origin field is optional, want it to be required")
 	}
 	const proof = ";2026-05-01;2026-05-02;web_form;MediaLeads;contract/1;3;"
 	b.checkFrom("#bought", "MediaLeads.csv",
@@ -156,12 +158,13 @@ func TestJobAgencyList(t *testing.T) {
 	allowed := map[string]bool{anna: true, joerg: false, "stranger@example.org": false}
 	for person, want := range allowed {
 		if got := s.isAllowed(person, "newsletter/email"); got != want {
-			t.Errorf("%s is allowed: %t, want %t", person, got, want)
+			t.Errorf("isAllowed(%s) = %t, want %t", person, got, want)
 		}
 	}
 }
 
-// TestJobSmallerAudience: last month's list says who has left, why, and when.
+// TestJobSmallerAudience uploads an older mailing list and checks that the result shows who is no
+// longer allowed, why, and since when.
 func TestJobSmallerAudience(t *testing.T) {
 	t.Parallel()
 	s := newShop(t)
@@ -169,7 +172,7 @@ func TestJobSmallerAudience(t *testing.T) {
 	const withdrawn = consentv1.EventKind_EVENT_KIND_WITHDRAWN
 	for person, left := range map[string]struct {
 		kind   consentv1.EventKind
-		months int // after the consent in March
+		months int // offset from the consent in March
 	}{
 		anna: {}, "left@example.org": {withdrawn, 1}, "may@example.org": {withdrawn, 2},
 		"mai@example.org": {withdrawn, 2}, "undated@example.org": {withdrawn, 3},
@@ -192,13 +195,13 @@ func TestJobSmallerAudience(t *testing.T) {
 	b.mustSay("1 of 6 people may be written to")
 	rows := ask[int](b, `document.querySelectorAll("#reasons + table tbody tr").length`)
 	if rows != 3 {
-		t.Errorf("the page has %d reasons, want 3:\n%s", rows, b.text())
+		t.Errorf("got %d rows in the reasons table, want 3:\n%s", rows, b.text())
 	}
 	b.mustSay("Last opt-out or bounce")
 	since := ask[string](b, `[...document.querySelectorAll("#reasons + table tbody tr")].map(row =>
 		[...row.querySelectorAll(".since li")].map(month => month.innerText)).sort().join("|")`)
 	if want := "|April 2026: 1|May 2026: 2,April 2026: 1,Date not known: 1"; since != want {
-		t.Errorf("the months of the reasons are %q, want %q", since, want)
+		t.Errorf("monthly counts in the reasons table = %q, want %q", since, want)
 	}
 	b.inspect("list-smaller")
 	b.open(ask[string](b,
@@ -206,9 +209,9 @@ func TestJobSmallerAudience(t *testing.T) {
 	b.mustSay("2 April 2026")
 }
 
-// TestJobUndoImport: marketing records the opt-outs of a wrong list, and learns beforehand who can
-// undo that. The officer finds the import, and reads whom its undo allows again. Marketing works by
-// keyboard, and the officer without scripts.
+// TestJobUndoImport has a marketing user import opt-outs from the wrong list, after a warning about
+// who can undo an import. The officer then finds the import, previews the undo and runs it. The
+// marketing user works by keyboard, and the officer has JavaScript disabled.
 func TestJobUndoImport(t *testing.T) {
 	t.Parallel()
 	s := newShop(t)
@@ -237,21 +240,21 @@ func TestJobUndoImport(t *testing.T) {
 	b.mustHaveFacts("Recorded by", "jonas.brandt", "Addresses and numbers", "2",
 		"by e-mail: become allowed", "1")
 	if s.isAllowed(anna, "newsletter/email") {
-		t.Error("the opt-out doesn't apply before its undo")
+		t.Error("isAllowed() before undoing the opt-out import = true, want false")
 	}
 	b.click("main .first")
-	for ask[bool](b, `location.pathname.endsWith("/running")`) { // people follow the link
+	for ask[bool](b, `location.pathname.endsWith("/running")`) { // refresh manually
 		b.click("main .button")
 	}
 	b.mustSay("The import is undone")
 	b.mustHaveFacts("Addresses and numbers", "2")
 	if !s.isAllowed(anna, "newsletter/email") {
-		t.Error("the undone opt-out applies")
+		t.Error("isAllowed() after undoing the opt-out import = false, want true")
 	}
 }
 
-// TestJobsOfPolicy: the officer previews a change, and the policy's owner applies it. The officer
-// reads what has changed, who changed it, and whom it concerns.
+// TestJobsOfPolicy has the officer preview a policy change, which the policy owner then applies.
+// The console must show the change, its author and the number of affected people.
 func TestJobsOfPolicy(t *testing.T) {
 	t.Parallel()
 	s := newShop(t)
@@ -279,7 +282,7 @@ func TestJobsOfPolicy(t *testing.T) {
 	b.mustHaveFacts("by post: no longer allowed", "2", "become allowed", "none")
 	b.inspect("policy-try")
 	if !s.isAllowed(anna, "newsletter/post") {
-		t.Fatal("the preview has changed the policy")
+		t.Fatal("isAllowed(newsletter/post) after a policy preview = false, want true")
 	}
 
 	file := filepath.Join(s.dir, "changed.yaml")
@@ -288,9 +291,9 @@ func TestJobsOfPolicy(t *testing.T) {
 	}
 	if out, err := consentd(t, "policy", "apply", file, "--addr", s.address, "--token-file",
 		s.tokenFile("lea.roth"), "--reason", "The assessment ran out").CombinedOutput(); err != nil {
-		t.Fatalf("%v: %s", err, out)
+		t.Fatalf("policy apply failed: %v: %s", err, out)
 	}
-	s.record("kim@example.org", customer()...) // who wasn't there on that day
+	s.record("kim@example.org", customer()...) // added after the policy change
 	says = append(says, "by lea.roth", "Why: The assessment ran out")
 	b.click(`nav [href="/policy"]`)
 	b.mustSay(append(says, "ask whoever maintains the policy")...)
@@ -301,8 +304,8 @@ func TestJobsOfPolicy(t *testing.T) {
 	b.inspect("policy-compare")
 }
 
-// TestImportOverridesOptOut previews a list with three consents of July. One is Anna's, who left in
-// May.
+// TestImportOverridesOptOut previews a list with three consents dated July. One belongs to Anna,
+// who opted out in May.
 func TestImportOverridesOptOut(t *testing.T) {
 	t.Parallel()
 	s := newShop(t)

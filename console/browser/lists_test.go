@@ -14,7 +14,7 @@ import (
 	"github.com/chromedp/chromedp/kb"
 )
 
-// check uploads a list of the example shop, and waits for its result.
+// check uploads one of the example shop's lists and waits for the result.
 func (b *tab) check(list string) {
 	b.t.Helper()
 	b.open("/lists")
@@ -23,7 +23,7 @@ func (b *tab) check(list string) {
 	b.waitForResult()
 }
 
-// choose fills in the form for a list.
+// choose fills in the upload form for a list.
 func (b *tab) choose(list string) {
 	b.t.Helper()
 	path, err := filepath.Abs(shopFiles + list)
@@ -41,7 +41,7 @@ func (b *tab) waitForResult() {
 	b.wait(`document.querySelector(".sums") !== null`)
 }
 
-// sums returns the four numbers above the reasons.
+// sums returns the four totals shown above the reasons table.
 func (b *tab) sums() (sums []int) {
 	b.t.Helper()
 	for _, text := range ask[[]string](b, `[...document.querySelectorAll(".sums dd")].map(e => e.innerText)`) {
@@ -54,7 +54,7 @@ func (b *tab) sums() (sums []int) {
 	return sums
 }
 
-// TestMailingList compares the result of a list with the command's.
+// TestMailingList checks that the console's totals for a list match the output of "consentd audit".
 func TestMailingList(t *testing.T) {
 	t.Parallel()
 	s := newShop(t)
@@ -78,12 +78,12 @@ func TestMailingList(t *testing.T) {
 	b := s.officer()
 	b.check("mailchimp.zip")
 	if got := b.sums(); !slices.Equal(got, want) {
-		t.Errorf("the page has the numbers %v, and consentd audit %v", got, want)
+		t.Errorf("sums() = %v, want %v as reported by consentd audit", got, want)
 	}
 	b.mustSay(fmt.Sprintf("%d of %d people", audit.Allowed, audit.Allowed+audit.Denied))
 }
 
-// TestTwoListsInTwoTabs checks two lists side by side.
+// TestTwoListsInTwoTabs checks that list uploads in two tabs don't interfere.
 func TestTwoListsInTwoTabs(t *testing.T) {
 	t.Parallel()
 	s := newShop(t)
@@ -102,15 +102,15 @@ func TestTwoListsInTwoTabs(t *testing.T) {
 		b.follow(chromedp.Reload())
 		b.mustSay(name)
 		if after := b.sums(); !slices.Equal(after, before) {
-			t.Errorf("%s has the numbers %v, and after reloading %v", name, before, after)
+			t.Errorf("sums() for %s after a reload = %v, want %v", name, after, before)
 		}
 	}
 	if slices.Equal(first.sums(), second.sums()) {
-		t.Errorf("both tabs show %v", first.sums())
+		t.Errorf("sums() = %v in both tabs, want different totals", first.sums())
 	}
 }
 
-// TestListIsDropped drops a file onto the form, which only a script can take.
+// TestListIsDropped checks drag and drop onto the upload form, which requires JavaScript.
 func TestListIsDropped(t *testing.T) {
 	t.Parallel()
 	b := newShop(t).officer()
@@ -122,12 +122,12 @@ func TestListIsDropped(t *testing.T) {
 		return document.querySelector("#file").files[0].name;
 	})()`
 	if got := ask[string](b, drop); got != "list.csv" {
-		t.Errorf("the form has the file %q, want list.csv", got)
+		t.Errorf("selected file after the drop = %q, want list.csv", got)
 	}
 }
 
-// TestDropBesideTheForm: the file doesn't replace the page.
-func TestDropBesideTheForm(t *testing.T) {
+// TestDropOutsideForm checks that dropping a file outside the form doesn't navigate to that file.
+func TestDropOutsideForm(t *testing.T) {
 	t.Parallel()
 	b := newShop(t).officer()
 	for _, path := range []string{"/lists", "/people"} {
@@ -135,18 +135,20 @@ func TestDropBesideTheForm(t *testing.T) {
 		const drop = `!document.querySelector("h1").dispatchEvent(new DragEvent("drop", {
 			dataTransfer: new DataTransfer(), bubbles: true, cancelable: true }))`
 		if !ask[bool](b, drop) {
-			t.Errorf("%s: the browser opens a file that is dropped on the heading", path)
+			t.Errorf("%s: drop event on the heading was not canceled, so the browser would open "+
+				"the file", path)
 		}
 	}
 }
 
-// checkFiles uploads new lists of the shop's own, by name and text, and waits for the result.
+// checkFiles uploads files as the shop's own lists and waits for the result. The arguments are
+// pairs of file name and contents.
 func (b *tab) checkFiles(files ...string) {
 	b.t.Helper()
 	b.checkFrom("#auto", files...)
 }
 
-// checkFrom is checkFiles with another answer to where the lists come from.
+// checkFrom is like checkFiles, but selects the given list origin.
 func (b *tab) checkFrom(origin string, files ...string) {
 	b.t.Helper()
 	dir := b.t.TempDir()
@@ -163,21 +165,21 @@ func (b *tab) checkFrom(origin string, files ...string) {
 	b.proceed("main .first")
 }
 
-// proceed clicks, and waits until the work on a list has ended.
+// proceed clicks an element and waits until list processing has finished.
 func (b *tab) proceed(selector string) {
 	b.t.Helper()
 	b.click(selector)
 	b.wait(`!location.pathname.endsWith("/running") && document.readyState === "complete"`)
 }
 
-// outcome waits until an import or an undo has ended.
+// outcome waits until an import or undo has finished.
 func (b *tab) outcome() {
 	b.t.Helper()
 	b.wait(`location.pathname.includes("/recorded/") && document.readyState === "complete"`)
 }
 
-// TestBackFromOutcome: Back leads to the page before the click, and not to one that waits for the
-// same outcome.
+// TestBackFromOutcome checks that the Back button on an outcome page skips the progress page and
+// returns to the page that started the operation.
 func TestBackFromOutcome(t *testing.T) {
 	t.Parallel()
 	b := newShop(t).officer()
@@ -199,7 +201,7 @@ func TestBackFromOutcome(t *testing.T) {
 	b.mustSay("1 opt-out is recorded")
 }
 
-// TestListPages asks the pages about lists for their faults.
+// TestListPages checks the list pages for layout and accessibility problems.
 func TestListPages(t *testing.T) {
 	inBothLanguages(t, func(b *tab) {
 		b.open("/lists")
@@ -236,8 +238,8 @@ func TestListPages(t *testing.T) {
 	})
 }
 
-// answerConsent answers that all people on a list gave consent. It uses the arrow key, because a
-// browser on a busy machine takes typed letters for the beginnings of several answers.
+// answerConsent selects the option that everyone on the list gave consent. It uses the arrow key,
+// because type-ahead selection is unreliable on a busy machine.
 func (b *tab) answerConsent() {
 	b.t.Helper()
 	const below = `document.querySelector("#all [value=EVENT_KIND_GRANTED]").index -

@@ -17,8 +17,8 @@ import (
 //go:embed faults.js
 var faults string
 
-// inspect looks for faults of the page in both themes, on a desk and on a phone. With $PICTURES, it
-// also takes a picture of each into that folder.
+// inspect checks the page for layout and accessibility problems in both themes, at desktop and
+// phone widths. If $PICTURES is set, it also saves screenshots to that directory.
 func (b *tab) inspect(name string) {
 	b.t.Helper()
 	name = ask[string](b, "document.documentElement.lang") + "-" + name
@@ -30,7 +30,7 @@ func (b *tab) inspect(name string) {
 			})
 			view := fmt.Sprintf("%s-%d-%s", name, width, theme)
 			for _, fault := range ask[[]string](b, fmt.Sprintf("(%s)(%d)", faults, width)) {
-				b.t.Errorf("%s %s", view, fault)
+				b.t.Errorf("layout check failed for %s: page %s", view, fault)
 			}
 			if folder := os.Getenv("PICTURES"); folder != "" {
 				b.resize(width, max(800, ask[int64](b, "document.documentElement.scrollHeight")))
@@ -42,7 +42,7 @@ func (b *tab) inspect(name string) {
 	b.resize(1280, 800)
 }
 
-// capture writes a picture of the window.
+// capture saves a screenshot of the window to path.
 func (b *tab) capture(path string) {
 	b.t.Helper()
 	picture, err := chromedp.Run(b.ctx, chromedp.CaptureScreenshot())
@@ -57,11 +57,11 @@ func (b *tab) capture(path string) {
 	}
 }
 
-// TestPicture takes the picture of the README.
+// TestPicture takes the screenshot for the README.
 func TestPicture(t *testing.T) {
 	path := os.Getenv("PICTURE")
 	if path == "" {
-		t.Skip("PICTURE names no file: it is for make picture")
+		t.Skip("PICTURE is not set; run this test with \"make picture\"")
 	}
 	s := newShop(t)
 	s.record(anna, customer()...)
@@ -73,7 +73,7 @@ func TestPicture(t *testing.T) {
 
 const anna = "anna.berger@example.org"
 
-// TestPages asks every page for its faults, in both languages.
+// TestPages checks every page for layout and accessibility problems in both languages.
 func TestPages(t *testing.T) {
 	inBothLanguages(t, func(b *tab) {
 		b.inspectPerson()
@@ -83,13 +83,13 @@ func TestPages(t *testing.T) {
 	})
 }
 
-// inBothLanguages runs a test for an officer who reads English, and for one who reads German.
+// inBothLanguages runs a test as an officer, once in English and once in German.
 func inBothLanguages(t *testing.T, test func(*tab)) {
 	t.Helper()
 	withShop(t, func(b *tab, _ *shop) { test(b) })
 }
 
-// withShop is inBothLanguages for a test that records something itself.
+// withShop is like inBothLanguages, but also passes the shop so that the test can record events.
 func withShop(t *testing.T, test func(*tab, *shop)) {
 	t.Helper()
 	t.Parallel()
@@ -108,7 +108,7 @@ func withShop(t *testing.T, test func(*tab, *shop)) {
 	}
 }
 
-// open shows a page by a link in the main part.
+// open navigates to a path on the current origin and returns the HTTP status.
 func (b *tab) open(path string) (status int64) {
 	b.t.Helper()
 	return b.visit(ask[string](b, "location.origin") + path)
@@ -138,7 +138,7 @@ func (b *tab) inspectPerson() {
 	b.inspect("person-past-mistake")
 }
 
-// inspectForms fills in each form and records what it says.
+// inspectForms inspects each form, and also submits the withdrawal, objection and correction forms.
 func (b *tab) inspectForms() {
 	b.t.Helper()
 	path := b.find(anna)

@@ -18,8 +18,8 @@ import (
 
 const reader = "rosa.klein@example.org"
 
-// weekly returns the events of somebody who agreed to the newsletter, got it each week, withdrew
-// the consent, and got it once more.
+// weekly returns the events of a person who subscribed to the newsletter, received it weekly,
+// withdrew consent, and then received it once more.
 func weekly(weeks int) (events []*consentv1.Event) {
 	day := func(n int) *timestamppb.Timestamp {
 		return timestamppb.New(time.Date(2019, 1, 7+n, 9, 0, 0, 0, time.UTC))
@@ -48,7 +48,7 @@ func weekly(weeks int) (events []*consentv1.Event) {
 	return events
 }
 
-// TestWasThatAllowed asks about the message after an opt-out.
+// TestWasThatAllowed checks the explanation for a message that was sent after an opt-out.
 func TestWasThatAllowed(t *testing.T) {
 	withShop(t, func(b *tab, s *shop) {
 		say := b.language()
@@ -56,7 +56,7 @@ func TestWasThatAllowed(t *testing.T) {
 		path := b.find(reader)
 		b.inspect("person-weekly")
 		if height := ask[int](b, "document.documentElement.scrollHeight"); height > 3000 {
-			t.Errorf("the page of a weekly reader is %d pixels high", height)
+			t.Errorf("page height with 350 weekly messages = %d px, want at most 3000", height)
 		}
 		b.mustSay(say("350 times", "350-mal"), say(
 			"Not allowed: the person had opted out on 29 September 2025.",
@@ -72,8 +72,9 @@ func TestWasThatAllowed(t *testing.T) {
 	})
 }
 
-// TestProfiledUnderAnotherID opens the address of somebody who agreed to ads under her customer
-// number, writes to her without choosing a language, and begins to stop everything.
+// TestProfiledUnderAnotherID looks up a person by email address when her consent to ads is recorded
+// under a linked customer number. It also previews a full opt-out and downloads a letter in the
+// default language.
 func TestProfiledUnderAnotherID(t *testing.T) {
 	t.Parallel()
 	s := newShop(t)
@@ -102,7 +103,8 @@ func TestProfiledUnderAnotherID(t *testing.T) {
 	b.mustSay("What we hold on you", "This applies under another address or number of yours.")
 }
 
-// TestLetter writes a letter to somebody with two ids, without a script and by keyboard alone.
+// TestLetter generates a letter for a person with two IDs, using the keyboard with JavaScript
+// disabled.
 func TestLetter(t *testing.T) {
 	withShop(t, func(b *tab, s *shop) {
 		say := b.language()
@@ -114,7 +116,7 @@ func TestLetter(t *testing.T) {
 		b.reach("#also")
 		b.do(chromedp.KeyEvent("customer-1001\rcustomer-1002"))
 
-		// The focus goes to the language of the page, which is chosen.
+		// Tab moves focus to the preselected radio button, which is the page's language.
 		b.reach("#language-" + say("en", "de"))
 		b.do(chromedp.KeyEvent(say(kb.ArrowUp, " ")))
 		b.reach("main .first")
@@ -130,10 +132,10 @@ func TestLetter(t *testing.T) {
 				return text.getClientRects().length > 1;
 			}).map(e => e.textContent)`
 			if words := ask[[]string](b, broken); len(words) > 0 {
-				t.Errorf("at %d pixels, these words are broken: %q", width, words)
+				t.Errorf("labels that wrap at width %d px = %q, want none", width, words)
 			}
 			if wide := ask[int64](b, "document.documentElement.scrollWidth"); wide > width {
-				t.Errorf("at %d pixels, the letter is %d wide", width, wide)
+				t.Errorf("letter width = %d px, want at most %d", wide, width)
 			}
 		}
 		b.mustSay("Was wir über Sie gespeichert haben", anna, "customer-1001", "unser Versanddienst",
@@ -141,7 +143,7 @@ func TestLetter(t *testing.T) {
 	})
 }
 
-// download clicks on what sends a file, and returns its path.
+// download clicks an element that starts a download, and returns the downloaded file's path.
 func (b *tab) download(selector string) (path string) {
 	b.t.Helper()
 	dir := b.t.TempDir()
@@ -151,7 +153,7 @@ func (b *tab) download(selector string) (path string) {
 	})
 	b.do(chromedp.Click(chromedp.CSS(selector)))
 	testwait.For(b.t, "the file", func() bool {
-		// Until it is complete, the browser has a second file, and this one is empty.
+		// During the download, the browser writes to a temporary file and the target file is empty.
 		files, err := os.ReadDir(dir)
 		if err != nil || len(files) != 1 {
 			return false

@@ -12,8 +12,9 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 )
 
-// peopleJobs are what a data-protection officer is asked to do, by somebody who bought, subscribed
-// on 2 March 2026, and got the newsletter on 15 March. Only the words on the pages lead the way.
+// peopleJobs lists data subject requests that a data protection officer handles. The person made a
+// purchase, subscribed on 2 March 2026 and received the newsletter on 15 March. The steps locate
+// elements only by their visible text.
 var peopleJobs = []struct {
 	name string
 	do   func(b *tab, s *shop, id string)
@@ -47,7 +48,7 @@ var peopleJobs = []struct {
 		s.mustAllow(id, "")
 		b.goBy(id)
 		b.goBy("Find another person")
-		b.goBy(id) // the start page leads back to the letter
+		b.goBy(id) // the start page links back to the letter
 		b.setField("Name and postal address", "Frau Ida Kern\nRing 2")
 		b.openLetter(id, "Deutsch", "Download the letter")
 		b.mustSay("Frau Ida Kern\nRing 2", "Sie haben widerrufen: alles.", "„Kundenakte“",
@@ -102,7 +103,8 @@ var peopleJobs = []struct {
 		b.goBy("Record it")
 		s.mustAllow(id, "newsletter/email newsletter/post") // recommendations are profiling too
 		if s.isAllowed(id, "ad_personalization/app") {
-			b.t.Error("personalised ads are still allowed")
+			b.t.Error("isAllowed(ad_personalization/app) after an objection to profiling = true, " +
+				"want false")
 		}
 	}},
 	{"delete.me", func(b *tab, s *shop, id string) {
@@ -111,7 +113,7 @@ var peopleJobs = []struct {
 		b.goBy("Erase for good")
 		b.openLetter(id, "English", "Download the letter")
 		b.mustSay("Your data was erased.", "opt-outs, so that no advertising is sent again")
-		s.record(id, customer()...) // as an old list would
+		s.record(id, customer()...) // simulate reimporting an old list
 		s.mustAllow(id, "")
 	}},
 	{"wrong.person", func(b *tab, s *shop, id string) {
@@ -137,12 +139,12 @@ var peopleJobs = []struct {
 		b.openLetter(id, "Deutsch", "File for an authority")
 		b.mustSay("Fassung 3", "shop-checkout")
 		if link := ask[string](b, `document.querySelector("a").href`); link != noticeText {
-			b.t.Errorf("the proof links to %s", link)
+			b.t.Errorf("link in the proof letter = %s, want %s", link, noticeText)
 		}
 	}},
 }
 
-func TestJobsAboutPeople(t *testing.T) {
+func TestDataSubjectWorkflows(t *testing.T) {
 	t.Parallel()
 	s := newShop(t)
 	officer := s.officer()
@@ -160,21 +162,22 @@ func TestJobsAboutPeople(t *testing.T) {
 	}
 }
 
-// beAsked finds a person, and chooses what they say.
+// beAsked opens a person's page and selects the request labeled sentence.
 func (b *tab) beAsked(id, sentence string) {
 	b.t.Helper()
 	b.find(id)
 	b.goBy(sentence)
 }
 
-// recordIt sends a form, and confirms its preview.
+// recordIt submits a form and confirms the preview.
 func (b *tab) recordIt() {
 	b.t.Helper()
 	b.goBy("Continue")
 	b.goBy("Record it")
 }
 
-// byText marks the first visible element whose text begins in some way, and returns its selector.
+// byText marks the first visible element whose text starts with text, and returns a selector for
+// it.
 func (b *tab) byText(elements, text string) (selector string) {
 	b.t.Helper()
 	if !ask[bool](b, fmt.Sprintf(`(() => {
@@ -184,37 +187,37 @@ func (b *tab) byText(elements, text string) (selector string) {
 		(e?.control ?? e)?.setAttribute("data-chosen", "");
 		return e !== undefined;
 	})()`, elements, text)) {
-		b.t.Fatalf("nothing says %q:\n%s", text, b.text())
+		b.t.Fatalf("no visible element starts with %q; page text:\n%s", text, b.text())
 	}
 	return "[data-chosen]"
 }
 
-// goBy clicks on the link or button with a text.
+// goBy clicks the link or button with the given text.
 func (b *tab) goBy(text string) {
 	b.t.Helper()
 	b.click(b.byText("main a, main button", text))
 }
 
-// tickBy ticks the choice with a label.
+// tickBy clicks the checkbox or radio button with the given label.
 func (b *tab) tickBy(label string) {
 	b.t.Helper()
 	b.do(chromedp.Click(chromedp.CSS(b.byText("label", label))))
 }
 
-// setField fills in the field with a label.
+// setField sets the value of the field with the given label.
 func (b *tab) setField(label, value string) {
 	b.t.Helper()
 	b.do(chromedp.SetValue(chromedp.CSS(b.byText("label", label)), value))
 }
 
-// openLetter downloads a letter and opens it. Each has the company, a date and a line to sign, and
-// is named after the person.
+// openLetter downloads and opens a letter. It checks that the file name contains the person's ID,
+// and that the letter has the company address, a date and a signature line.
 func (b *tab) openLetter(id, language, button string) {
 	b.t.Helper()
 	b.tickBy(language)
 	path := b.download(b.byText("button", button))
 	if !strings.Contains(filepath.Base(path), id) {
-		b.t.Errorf("the letter is called %s", filepath.Base(path))
+		b.t.Errorf("letter file name = %q, want it to contain %q", filepath.Base(path), id)
 	}
 	b.do(chromedp.Navigate("file://" + path))
 	if folder := os.Getenv("PICTURES"); folder != "" {
@@ -222,13 +225,13 @@ func (b *tab) openLetter(id, language, button string) {
 	}
 	b.mustSay("Beispiel-Shop GmbH\nMarkt 1", id, b.language()("Name and signature", "Unterschrift"))
 	if date := ask[string](b, `document.querySelector(".date").innerText`); date == "" {
-		b.t.Error("the letter has no date")
+		b.t.Error("letter date is empty, want a date")
 	}
 }
 
 func (b *tab) mustNotSay(text string) {
 	b.t.Helper()
 	if page := b.text(); strings.Contains(page, text) {
-		b.t.Errorf("the page says %q:\n%s", text, page)
+		b.t.Errorf("page unexpectedly contains %q:\n%s", text, page)
 	}
 }

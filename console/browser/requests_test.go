@@ -9,20 +9,20 @@ import (
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
-// request is something that a person says, with the steps that an officer takes.
+// request is a data subject request and the steps that an officer takes to handle it.
 type request struct {
 	action   string
-	sentence [2]string // in English and German, as in the menu
+	sentence [2]string // menu label in English and German
 	before   []*consentv1.Event
 	steps    func(*tab)
-	says     [2]string // on the last page
-	// These permissions are allowed before and after it.
+	says     [2]string // text expected on the final page
+	// The permissions that are allowed before and after the request.
 	was, is string
 }
 
 const mails = "newsletter/email newsletter/post recommendations/web"
 
-// requests are those of the menu that are no job of TestJobsAboutPeople.
+// requests lists the menu actions that TestDataSubjectWorkflows doesn't cover.
 var requests = []request{
 	{
 		action: "move", sentence: [2]string{"“I have a new address”", "„Ich habe eine neue Adresse“"},
@@ -52,8 +52,8 @@ var requests = []request{
 	},
 }
 
-// TestRequests does what people ask for, and checks what is allowed afterwards: in English on a
-// desk, and in German on a phone.
+// TestRequests handles each request and checks the resulting permissions. It runs in English at
+// desktop width and in German at phone width.
 func TestRequests(t *testing.T) {
 	t.Parallel()
 	for i, language := range []string{"en", "de"} {
@@ -77,7 +77,7 @@ func TestRequests(t *testing.T) {
 				link := `aside a[href$="/record/` + r.action + `"]`
 				if text := ask[string](b, "document.querySelector('"+link+"').innerText"); !strings.HasPrefix(
 					text, r.sentence[i]) {
-					t.Errorf("the menu says %q, want %q", text, r.sentence[i])
+					t.Errorf("menu label = %q, want prefix %q", text, r.sentence[i])
 				}
 				b.click(link)
 				r.steps(b)
@@ -95,7 +95,7 @@ func TestRequests(t *testing.T) {
 			}
 			s.mustAllow("new-anna@example.org", "")
 
-			// The consent that was given again lacks its confirmation.
+			// The renewed consent still needs its double opt-in confirmation.
 			b.find("again@example.org")
 			b.open(ask[string](b, "location.pathname") + "/record/confirm")
 			b.do(chromedp.Click(chromedp.CSS("#scope0")))
@@ -107,7 +107,7 @@ func TestRequests(t *testing.T) {
 	}
 }
 
-// mustAllow asks as applications do what is allowed for a person.
+// mustAllow checks a person's allowed permissions through the client API.
 func (s *shop) mustAllow(person, want string) {
 	s.t.Helper()
 	var list []string
@@ -117,11 +117,12 @@ func (s *shop) mustAllow(person, want string) {
 		}
 	}
 	if got := strings.Join(list, " "); got != want {
-		s.t.Errorf("allowed for %s: %q, want %q", person, got, want)
+		s.t.Errorf("allowed permissions for %s = %q, want %q", person, got, want)
 	}
 }
 
-// TestUnknownPerson records an opt-out for somebody who is unknown only after it was confirmed.
+// TestUnknownPerson checks that recording an opt-out for an unknown ID requires an explicit
+// confirmation.
 func TestUnknownPerson(t *testing.T) {
 	t.Parallel()
 	s := newShop(t)
@@ -130,20 +131,20 @@ func TestUnknownPerson(t *testing.T) {
 	b.click("main .first")
 	b.mustSay("This is neither an e-mail address nor a phone number.")
 	b.inspect("preview-unknown")
-	b.do(chromedp.Click(chromedp.CSS("main .first"))) // the browser asks for the tick
+	b.do(chromedp.Click(chromedp.CSS("main .first"))) // blocked by the required checkbox
 	b.wait(`document.activeElement.id === "unknown"`)
 	if n := len(s.events("Ida Kern")); n != 0 {
-		t.Fatalf("%d events are recorded, want none yet", n)
+		t.Fatalf("got %d events before the confirmation, want 0", n)
 	}
 	b.do(chromedp.Click(chromedp.CSS("#unknown")))
 	b.click("main .first")
 	b.mustSay("The withdrawal is recorded")
 	if n := len(s.events("Ida Kern")); n != 1 {
-		t.Errorf("%d events are recorded, want 1", n)
+		t.Errorf("got %d events after the confirmation, want 1", n)
 	}
 }
 
-// TestMistypedNumber offers the customer who is probably meant.
+// TestMistypedNumber checks that a mistyped customer number gets a "Did you mean" suggestion.
 func TestMistypedNumber(t *testing.T) {
 	t.Parallel()
 	s := newShop(t)
@@ -156,12 +157,12 @@ func TestMistypedNumber(t *testing.T) {
 	b.mustSay("K-4471", "Understood from “k 4471”", "Allowed: 4 of 8 permissions.")
 }
 
-// TestPhoneNumber finds a number without a country's code.
+// TestPhoneNumber searches for a phone number without a country code.
 func TestPhoneNumber(t *testing.T) {
 	t.Parallel()
 	s := newShop(t)
 	b := s.officer()
-	for _, code := range []string{"+49", ""} { // the second time it is known
+	for _, code := range []string{"+49", ""} { // the second search remembers the code
 		b.open("/people")
 		b.enter("#id", "0171/1234567")
 		b.click("main .first")

@@ -30,17 +30,17 @@ import (
 
 const shopFiles = "../../examples/shop/"
 
-// shop is the example shop, with a replica of its own.
+// shop is the example shop, backed by a dedicated replica.
 type shop struct {
 	t       *testing.T
 	dir     string
-	address string         // of the replica
-	client  *client.Client // of the shop's checkout
+	address string         // replica address
+	client  *client.Client // authenticated as shop-checkout
 
-	stopConsole func() // that officer has started
+	stopConsole func() // stops the console started by officer
 }
 
-// consentd returns a command of the binary in $CONSENTD.
+// consentd returns a command that runs the binary named by $CONSENTD.
 func consentd(t *testing.T, args ...string) *exec.Cmd {
 	t.Helper()
 	program := os.Getenv("CONSENTD")
@@ -49,13 +49,13 @@ func consentd(t *testing.T, args ...string) *exec.Cmd {
 	}
 	cmd := testexec.Command(program, args...)
 	cmd.Env = slices.DeleteFunc(os.Environ(), func(setting string) bool {
-		return strings.HasPrefix(setting, "CONSENTD_") // meant for other servers
+		return strings.HasPrefix(setting, "CONSENTD_") // don't inherit the caller's settings
 	})
 	return cmd
 }
 
-// start starts a server, which gets SIGTERM at the test's end or earlier by stop. Its messages are
-// in the file log.
+// start starts a server and returns the path of its log file. The server receives SIGTERM when stop
+// is called or the test ends.
 func start(t *testing.T, dir string, args ...string) (log string, stop func()) {
 	t.Helper()
 	file, err := os.CreateTemp(dir, "log")
@@ -74,7 +74,8 @@ func start(t *testing.T, dir string, args ...string) (log string, stop func()) {
 		cmd.Process.Signal(syscall.SIGTERM)
 		if err := cmd.Wait(); err != nil {
 			text, _ := os.ReadFile(file.Name())
-			t.Errorf("consentd %s: %v:\n%s", args[0], err, text)
+			t.Errorf("consentd %s exited with %v after SIGTERM, want success:\n%s",
+				args[0], err, text)
 		}
 		file.Close()
 	}
@@ -107,7 +108,7 @@ func newShop(t *testing.T) *shop {
 	return s
 }
 
-// shortDir returns a folder for sockets, whose paths have to be short.
+// shortDir returns a temporary directory whose path is short enough for Unix sockets.
 func shortDir(t *testing.T) string {
 	t.Helper()
 	dir, err := os.MkdirTemp("", "shop")
@@ -122,7 +123,8 @@ func (s *shop) callers() string { return filepath.Join(s.dir, "callers.yaml") }
 
 const noticeText = "https://shop.example/privacy/3"
 
-// policy returns the shop's policy with titles and texts of its own, which the tests name.
+// policy writes a copy of the shop's policy with the titles and notice URL that the tests expect,
+// and returns its path.
 func (s *shop) policy() (path string) {
 	s.t.Helper()
 	text, err := os.ReadFile(shopFiles + "policy.yaml")
@@ -131,7 +133,8 @@ func (s *shop) policy() (path string) {
 	}
 	text = regexp.MustCompile(`(?m)^    title: .*\n`).ReplaceAll(text, nil)
 
-	// The pages have to name the fixed dates of customer, and the server reads the real clock.
+	// Disable consent expiry, because the customer fixture uses fixed dates and the server uses the
+	// real clock.
 	text = regexp.MustCompile(`(?m)^    expires_after: .*\n`).ReplaceAll(text, nil)
 
 	for name, title := range map[string]string{
@@ -152,7 +155,7 @@ func (s *shop) policy() (path string) {
 	return path
 }
 
-// addCaller creates a caller, whose token is in a file.
+// addCaller creates a caller and writes its token to a file.
 func (s *shop) addCaller(name, roles string) {
 	s.t.Helper()
 	out, err := consentd(s.t, "caller", "add", name, "--role", roles, "--callers", s.callers()).Output()
@@ -180,7 +183,7 @@ func (s *shop) dial(ctx context.Context, token string) (*client.Client, error) {
 		client.WithTimeout(time.Minute), client.WithLogger(slog.New(slog.DiscardHandler)))
 }
 
-// record writes events of one person.
+// record writes events for one person.
 func (s *shop) record(person string, events ...*consentv1.Event) {
 	s.t.Helper()
 	for _, e := range events {
@@ -205,7 +208,7 @@ func (s *shop) events(person string) []*consentv1.RecordedEvent {
 	return reply.GetEvents()
 }
 
-// isAllowed asks as an application does.
+// isAllowed checks a permission through the client API.
 func (s *shop) isAllowed(person, permission string) bool {
 	s.t.Helper()
 	answer, err := s.client.Check(s.t.Context(),
@@ -216,7 +219,8 @@ func (s *shop) isAllowed(person, permission string) bool {
 	return answer.Allowed
 }
 
-// customer is what the shop records of somebody who buys, subscribes and gets a newsletter.
+// customer returns the events of a person who makes a purchase, subscribes and receives a
+// newsletter.
 func customer() []*consentv1.Event {
 	at := func(day, hour, minute int) *timestamppb.Timestamp {
 		return timestamppb.New(time.Date(2026, time.March, day, hour, minute, 0, 0, time.UTC))
@@ -255,7 +259,8 @@ func customer() []*consentv1.Event {
 	}
 }
 
-// officer opens the console by its link, as the command does.
+// officer starts "consentd console" with the officer's token and opens the printed link in a new
+// tab.
 func (s *shop) officer() *tab {
 	s.t.Helper()
 	log, stop := start(s.t, s.dir, "console", "--addr", s.address, "--token-file",
@@ -273,8 +278,8 @@ func (s *shop) officer() *tab {
 	return b
 }
 
-// team serves a console to which everybody signs in. It has no TLS, because browsers trust this
-// machine without it.
+// team starts a shared console that requires sign-in. It doesn't use TLS, because browsers treat
+// loopback addresses as secure.
 func (s *shop) team() (address string) {
 	s.t.Helper()
 	var pages *console.Console

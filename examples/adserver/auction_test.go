@@ -28,7 +28,7 @@ func TestBiddersWithEqualAnswersGetTheSameBytes(t *testing.T) {
 	send(t, server, "/openrtb2/auction", withIDs(1))
 	slices.Sort(got)
 	if diff := cmp.Diff([]string{"1, 4", "3", "no id, 2"}, got); diff != "" {
-		t.Errorf("groups differ (-want +got):\n%s", diff)
+		t.Errorf("bidder groups mismatch (-want +got):\n%s", diff)
 	}
 }
 
@@ -40,7 +40,7 @@ func TestBidFitsTheRequest(t *testing.T) {
 	} {
 		if got := bid([]byte(request), []bidder{onlyBidder}); len(got) != 1 ||
 			got[0].Seat != onlyBidder.Name || got[0].Bid[0].CrID != want {
-			t.Errorf("%s gets %+v, want a %s ad", request, got, want)
+			t.Errorf("bid(%s) = %+v, want a %s ad", request, got, want)
 		}
 	}
 }
@@ -59,14 +59,14 @@ func TestReadBidders(t *testing.T) {
 		t.Fatal(err)
 	}
 	if diff := cmp.Diff([]bidder{{"c", 0}, {"a", 7}, {"b", 32}}, got); diff != "" {
-		t.Errorf("bidders differ (-want +got):\n%s", diff)
+		t.Errorf("readBidders() mismatch (-want +got):\n%s", diff)
 	}
 	for _, text := range []string{
 		``, `{"name":"b"}`, `[]`, `[{"name":"b","vendor":-1}]`, `[{"name":"b","vendro":1}]`,
 	} {
 		write(text)
 		if got, err := readBidders(file); err == nil {
-			t.Errorf("%q has the bidders %v, and no error", text, got)
+			t.Errorf("readBidders(%q) = %v, want an error", text, got)
 		}
 	}
 }

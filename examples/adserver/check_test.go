@@ -18,11 +18,11 @@ import (
 	"github.com/google/go-cmp/cmp/cmpopts"
 )
 
-// fakeConsentd allows what no id and no consent string refuses.
+// fakeConsentd allows a permission unless one of the IDs or the consent string opts out of it.
 type fakeConsentd struct {
 	refusals map[string]string // subject → permission
-	vendors  map[uint32]uses   // what the person allows vendors; nil for everything
-	results  []client.Result   // if set, the answer to every question
+	vendors  map[uint32]uses   // allowed uses per vendor; nil allows everything
+	results  []client.Result   // if set, returned for every check
 	err      error
 	asked    int
 }
@@ -60,7 +60,7 @@ func (f *fakeConsentd) CheckAll(
 	return results, nil
 }
 
-// withIDs returns a bid request with a cookie, and other ids to a total of n.
+// withIDs returns a bid request with n user IDs, one of which is a cookie ID.
 func withIDs(n int) string {
 	var eids []string
 	for i := range n - 1 {
@@ -86,7 +86,7 @@ func TestAnswerKeepsWhatIsAllowed(t *testing.T) {
 		name                         string
 		consentd                     fakeConsentd
 		body                         string
-		personalization, measurement string // the reasons
+		personalization, measurement string // expected reasons
 		kept                         []string
 		asked                        int
 	}{
@@ -156,7 +156,7 @@ func TestAnswerKeepsWhatIsAllowed(t *testing.T) {
 			}
 			diff := cmp.Diff(want, got, cmpopts.SortSlices(strings.Compare), cmpopts.EquateEmpty())
 			if diff != "" || test.consentd.asked != test.asked {
-				t.Errorf("%d questions instead of %d, and differences (-want +got):\n%s",
+				t.Errorf("got %d checks, want %d; explanation mismatch (-want +got):\n%s",
 					test.consentd.asked, test.asked, diff)
 			}
 		})
@@ -169,7 +169,7 @@ func newServer(consentd checker, bidders ...bidder) *adserver {
 	return &adserver{consentd, bidders, bid, sameDay}
 }
 
-// send sends a bid request in test mode, and returns the extension of the answer.
+// send posts a bid request in test mode and returns the response's ext field.
 func send(t *testing.T, server *adserver, path, body string) Explanation {
 	t.Helper()
 	w := httptest.NewRecorder()
@@ -177,7 +177,8 @@ func send(t *testing.T, server *adserver, path, body string) Explanation {
 		strings.NewReader(body)))
 	var answer struct{ Ext Explanation }
 	if err := json.Unmarshal(w.Body.Bytes(), &answer); err != nil || w.Code != http.StatusOK {
-		t.Fatalf("%d %s: %v", w.Code, w.Body, err)
+		t.Fatalf("POST %s = %d %s (decode error %v), want 200 with valid JSON",
+			path, w.Code, w.Body, err)
 	}
 	return answer.Ext
 }
@@ -186,7 +187,8 @@ func TestContextualPathKeepsNothing(t *testing.T) {
 	consentd := new(fakeConsentd)
 	got := send(t, newServer(consentd, onlyBidder), "/openrtb2/contextual", withIDs(3))
 	if len(got.Kept[onlyBidder.Name]) > 0 || consentd.asked > 0 {
-		t.Errorf("%+v after %d questions", got, consentd.asked)
+		t.Errorf("contextual auction = %+v after %d checks, want no personal data and no checks",
+			got, consentd.asked)
 	}
 }
 
@@ -196,11 +198,12 @@ func TestMalformedRequestIsRefused(t *testing.T) {
 		http.MethodPost, "/openrtb2/auction", strings.NewReader(`{"id":`),
 	))
 	if w.Code != http.StatusBadRequest || !strings.Contains(w.Body.String(), "isn't OpenRTB") {
-		t.Errorf("%d %s", w.Code, w.Body)
+		t.Errorf("POST of malformed JSON = %d %s, want 400 and \"isn't OpenRTB\"", w.Code, w.Body)
 	}
 }
 
-// TestNothingIsKeptWithoutConsentd uses a client whose server isn't there.
+// TestNothingIsKeptWithoutConsentd checks that all personal data is stripped if consentd is
+// unreachable.
 func TestNothingIsKeptWithoutConsentd(t *testing.T) {
 	c, err := client.Dial(t.Context(), "unix://"+filepath.Join(t.TempDir(), "none"),
 		client.WithNearCache(16<<20), client.WithTimeout(50*time.Millisecond),
@@ -211,6 +214,7 @@ func TestNothingIsKeptWithoutConsentd(t *testing.T) {
 	defer c.Close()
 	got := send(t, newServer(c, onlyBidder), "/openrtb2/auction", withIDs(3))
 	if len(got.Kept[onlyBidder.Name]) > 0 || got.Personalization != reasonNoAnswer {
-		t.Errorf("%+v", got)
+		t.Errorf("auction with consentd down = %+v, want no personal data and reason NO_ANSWER",
+			got)
 	}
 }

@@ -13,7 +13,7 @@ import (
 	"github.com/prebid/openrtb/v20/openrtb2"
 )
 
-// The personal data of OpenRTB 2.6, from the objects and fields of its specification.
+// These are the fields in the OpenRTB 2.6 specification that contain personal data.
 const (
 	idFields = "user.id user.buyeruid user.eids user.customdata device.ifa device.didsha1 " +
 		"device.didmd5 device.dpidsha1 device.dpidmd5 device.macsha1 device.macmd5 "
@@ -25,8 +25,8 @@ const (
 	allFields     = idFields + profileFields + locationFields + addressFields
 )
 
-// TestEachBidderGetsWhatItMay sends a request with every field of OpenRTB, and compares all that
-// three bidders get.
+// TestEachBidderGetsWhatItMay sends a request with every OpenRTB field set, and checks exactly
+// which fields each of three bidders receives.
 func TestEachBidderGetsWhatItMay(t *testing.T) {
 	for _, test := range []struct{ consent, bidder, lost string }{
 		{agreed, "all", ""},
@@ -47,11 +47,11 @@ func TestEachBidderGetsWhatItMay(t *testing.T) {
 		}
 		r := everyField(t)
 		r.User.Consent = test.consent
-		r.Regs = &openrtb2.Regs{Ext: r.Regs.Ext} // of an adult in the EU
+		r.Regs = &openrtb2.Regs{Ext: r.Regs.Ext} // an adult in the EU
 		request := encode(t, r)
 		send(t, server, "/openrtb2/auction", string(request))
 		if diff := cmp.Diff(without(fieldsOf(t, request), test.lost), fieldsOf(t, got)); diff != "" {
-			t.Errorf("what %q gets differs (-want +got):\n%s", test.bidder, diff)
+			t.Errorf("request to bidder %q mismatch (-want +got):\n%s", test.bidder, diff)
 		}
 	}
 }
@@ -78,8 +78,9 @@ func encode(t *testing.T, r *openrtb2.BidRequest) []byte {
 	return text
 }
 
-// without removes fields. It leaves the parts that need no permission. If there are such fields, it
-// removes the extensions too, except in fields that are kept or removed as a whole.
+// without removes the fields listed in lost, but keeps the truncated URLs and IP addresses that
+// need no permission. If lost isn't empty, it also removes extensions, except inside fields that
+// are kept or removed as a whole.
 func without(fields map[string]any, lost string) map[string]any {
 	parts := map[string]string{
 		"site.page": "https://news.example/7", "site.ref": "https://search.example/",
@@ -103,8 +104,8 @@ func hasAnyPrefix(text string, prefixes ...string) bool {
 	return slices.ContainsFunc(prefixes, func(p string) bool { return strings.HasPrefix(text, p) })
 }
 
-// fieldsOf returns the fields of a JSON object by their paths, as in "imp.banner.w.". An extension
-// is a single field.
+// fieldsOf flattens a JSON object into a map keyed by path, such as "imp.banner.w.". An extension
+// counts as a single field.
 func fieldsOf(t *testing.T, text []byte) map[string]any {
 	t.Helper()
 	var object any
@@ -133,7 +134,7 @@ func fieldsOf(t *testing.T, text []byte) map[string]any {
 	return fields
 }
 
-// fill gives every field of a value a value.
+// fill recursively sets every field of v to a non-zero value.
 func fill(t *testing.T, v reflect.Value) {
 	t.Helper()
 	switch kind := v.Kind(); {
@@ -156,7 +157,7 @@ func fill(t *testing.T, v reflect.Value) {
 	case v.CanFloat():
 		v.SetFloat(1)
 	default:
-		t.Fatalf("there is no value for the type %s", v.Type())
+		t.Fatalf("fill: unsupported type %s", v.Type())
 	}
 }
 
@@ -171,20 +172,20 @@ func TestPartsThatNeedNoPermission(t *testing.T) {
 		{network, "::ffff:192.0.2.77", "192.0.2.0"},
 		{network, "2001:db8:1:2::5", "2001:db8:1::"},
 		{network, "fe80::1%eth0", "fe80::"},
-		{network, "2002:c000:24d::1", ""}, // has the address 192.0.2.77
+		{network, "2002:c000:24d::1", ""}, // 6to4 address that embeds 192.0.2.77
 		{network, "192.0.2.77:8080", ""},
 		{onlySignals, `{"consent":"C","email":"anna@example.com"}`, `{"consent":"C"}`},
 		{onlySignals, `{"atts":2,"email":"anna@example.com"}`, `{"atts":2}`},
 		{onlySignals, `{"email":"anna@example.com"}`, ""},
 	} {
 		if got := test.shorten(test.value); got != test.part {
-			t.Errorf("%s becomes %q, want %q", test.value, got, test.part)
+			t.Errorf("shorten(%q) = %q, want %q", test.value, got, test.part)
 		}
 	}
 }
 
-// TestFieldsAreClassified finds fields that a new version of OpenRTB adds. They may hold ids, and
-// bidders would get them from everybody.
+// TestFieldsAreClassified detects fields added by a new OpenRTB version. Such fields may contain
+// IDs, and would be forwarded to bidders regardless of consent.
 func TestFieldsAreClassified(t *testing.T) {
 	text, err := os.ReadFile("testdata/not_personal.txt")
 	if err != nil {
@@ -202,23 +203,25 @@ func TestFieldsAreClassified(t *testing.T) {
 	all, seen := fieldsOf(t, encode(t, request)), map[string]bool{}
 	for path, value := range fieldsOf(t, encode(t, stripped)) {
 		if !cmp.Equal(value, all[path]) {
-			continue // a part of personal data
+			continue // truncated personal data
 		}
 		name := strings.TrimSuffix(path, ".")
 		if !hasAnyPrefix(name, "user.", "device.") {
-			// Other objects of a kind are in several places, such as banners.
+			// Other object types, such as banner, appear under several paths, so keep only the last
+			// two path elements.
 			parts := strings.Split("request."+name, ".")
 			name = strings.Join(parts[len(parts)-2:], ".")
 		}
 		seen[name] = true
 		if !listed[name] {
-			t.Errorf("%s is in no list: if it can tell people apart or says something about one, add "+
-				"it to personalData, else %s to testdata/not_personal.txt", path, name)
+			t.Errorf("field %s is unclassified: add it to personalData if it identifies or "+
+				"describes a person, or add %s to testdata/not_personal.txt", path, name)
 		}
 	}
 	for name := range listed {
 		if !seen[name] {
-			t.Errorf("testdata/not_personal.txt has %s, which is personal data or doesn't exist", name)
+			t.Errorf("testdata/not_personal.txt lists %s, which is personal data or doesn't exist",
+				name)
 		}
 	}
 }

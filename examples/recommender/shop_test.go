@@ -17,7 +17,7 @@ import (
 	"github.com/consentd/consentd/consent"
 )
 
-// fakeConsentd gives the same answer to every question.
+// fakeConsentd returns the same results for every check.
 type fakeConsentd struct {
 	results []client.Result
 	err     error
@@ -43,7 +43,7 @@ func decided(allowed bool, reason consent.Reason, obligations consent.Obligation
 	}}}
 }
 
-// request sends a request of a visitor to the shop. It has a body if there is an answer.
+// request sends an HTTP request to the shop as the given visitor, with answer as a form field.
 func request(
 	c consentd, method, path, visitor, answer string, change ...func(*http.Request),
 ) *httptest.ResponseRecorder {
@@ -64,7 +64,8 @@ func getPage(t *testing.T, c consentd, path, visitor string) (p page) {
 	t.Helper()
 	w := request(c, http.MethodGet, path, visitor, "")
 	if err := json.Unmarshal(w.Body.Bytes(), &p); err != nil || w.Code != http.StatusOK {
-		t.Fatalf("%d %s: %v", w.Code, w.Body, err)
+		t.Fatalf("GET %s = %d %s (decode error %v), want 200 with valid JSON",
+			path, w.Code, w.Body, err)
 	}
 	return p
 }
@@ -117,15 +118,21 @@ func TestPageUsesOnlyWhatIsAllowed(t *testing.T) {
 			got := getPage(t, &test.consentd, "/", test.visitor)
 			if got.Title != test.title || got.Ad.Kind != test.adKind ||
 				!cmp.Equal(got.Reasons, test.reasons) || len(test.consentd.asked) != test.asked {
-				t.Errorf("%+v after %d questions", got, len(test.consentd.asked))
+				t.Errorf("getPage() = %+v after %d checks, want title %q, a %s ad, reasons %q and "+
+					"%d checks",
+					got, len(test.consentd.asked), test.title, test.adKind, test.reasons,
+					test.asked)
 			}
-			// The words are those of the profile, or of everybody.
+			// Personalized content must differ from the default content, and other content must
+			// equal it.
 			if personal := test.title != "bestsellers"; personal == cmp.Equal(got.Products,
 				everybody.products) {
-				t.Errorf("the products of %q are %q", got.Title, got.Products)
+				t.Errorf("products on page %q = %q, want personalized=%t",
+					got.Title, got.Products, personal)
 			}
 			if personal := test.adKind == "personalized"; personal == (got.Ad.Text == everybody.ad) {
-				t.Errorf("the %s ad is %q", got.Ad.Kind, got.Ad.Text)
+				t.Errorf("text of the %s ad = %q, want personalized=%t",
+					got.Ad.Kind, got.Ad.Text, personal)
 			}
 		})
 	}
@@ -135,11 +142,13 @@ func TestBestsellersNeedNoCheck(t *testing.T) {
 	c := new(fakeConsentd)
 	if got := getPage(t, c, "/bestsellers", "anna"); got.Title != "bestsellers" ||
 		got.Ad.Kind != "contextual" || len(c.asked) > 0 {
-		t.Errorf("%+v after %d questions", got, len(c.asked))
+		t.Errorf("getPage(/bestsellers) = %+v after %d checks, want a generic page and no checks",
+			got, len(c.asked))
 	}
 }
 
-// TestShopSellsWithoutConsentd uses a client whose server isn't there.
+// TestShopSellsWithoutConsentd checks that the shop serves a generic page if consentd is
+// unreachable.
 func TestShopSellsWithoutConsentd(t *testing.T) {
 	c, err := client.Dial(t.Context(), "unix://"+filepath.Join(t.TempDir(), "none"),
 		client.WithTimeout(checkTimeout), client.WithoutWaiting())
@@ -149,7 +158,8 @@ func TestShopSellsWithoutConsentd(t *testing.T) {
 	defer c.Close()
 	if got := getPage(t, c, "/", "anna"); got.Title != "bestsellers" ||
 		got.Ad.Kind != "contextual" || !cmp.Equal(got.Reasons, []string{noAnswer, noAnswer}) {
-		t.Errorf("%+v", got)
+		t.Errorf("getPage() with consentd down = %+v, want bestsellers, a contextual ad and "+
+			"reasons %s", got, noAnswer)
 	}
 }
 
@@ -189,7 +199,8 @@ func TestAnswersAreRecorded(t *testing.T) {
 			diff := cmp.Diff(test.want, c.forms, cmpopts.EquateApproxTime(time.Hour),
 				cmpopts.IgnoreFields(client.Form{}, "Reference"))
 			if w.Code != test.status || diff != "" {
-				t.Errorf("%d %s, want %d; forms (-want +got):\n%s", w.Code, w.Body, test.status, diff)
+				t.Errorf("POST /privacy = %d %s, want %d; forms mismatch (-want +got):\n%s",
+					w.Code, w.Body, test.status, diff)
 			}
 		})
 	}
@@ -201,6 +212,6 @@ func TestEachFormHasItsOwnProof(t *testing.T) {
 		request(c, http.MethodPost, "/privacy", "anna", "yes")
 	}
 	if first, second := c.forms[0].Reference, c.forms[1].Reference; first == second || first == "" {
-		t.Errorf("references %q and %q", first, second)
+		t.Errorf("proof references = %q and %q, want distinct non-empty values", first, second)
 	}
 }

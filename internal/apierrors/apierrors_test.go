@@ -16,7 +16,7 @@ import (
 var documentedError = regexp.MustCompile(
 	"(?m)^\\| `([A-Z_]+)` \\| (`[A-Z_]+` \\| \\d+)(?:, \\d+)? \\| ([a-z ]+) \\|")
 
-// TestTableIsComplete compares the table with the enum, and both with the docs.
+// TestTableIsComplete checks that Table, the ErrorReason enum and docs/errors.md agree.
 func TestTableIsComplete(t *testing.T) {
 	page, err := os.ReadFile("../../docs/errors.md")
 	if err != nil {
@@ -25,7 +25,7 @@ func TestTableIsComplete(t *testing.T) {
 	documented := map[string]string{}
 	for _, row := range documentedError.FindAllStringSubmatch(string(page), -1) {
 		if Named(row[1]) == nil {
-			t.Errorf("%s is documented, and never returned", row[1])
+			t.Errorf("docs/errors.md lists %s, which is missing from Table", row[1])
 		}
 		documented[row[1]] = row[2] + " | " + row[3]
 	}
@@ -34,7 +34,7 @@ func TestTableIsComplete(t *testing.T) {
 		known := Named(name)
 		if known == nil {
 			if number != 0 {
-				t.Errorf("%s has no line in the table", name)
+				t.Errorf("Named(%q) = nil, want a Table entry", name)
 			}
 			continue
 		}
@@ -60,7 +60,8 @@ func retryAdvice(repeat Repeat) string {
 	}
 }
 
-// TestEachErrorIsFound: no line is hidden by one above it, whose error it wraps.
+// TestEachErrorIsFound checks that no Table entry is shadowed by an earlier entry whose error it
+// wraps.
 func TestEachErrorIsFound(t *testing.T) {
 	for _, known := range Table {
 		if known.Err == nil {
@@ -68,25 +69,27 @@ func TestEachErrorIsFound(t *testing.T) {
 		}
 		//nolint:errorlint // a line whose error this one wraps is the fault
 		if found := Of(known.Err); found.Err != known.Err {
-			t.Errorf("%v is taken for %s", known.Err, found.Reason)
+			t.Errorf("Of(%v).Reason = %s, want the error's own entry (%s)",
+				known.Err, found.Reason, known.Reason)
 		}
 		if first := For(known.Reason); first.Status != known.Status {
-			t.Errorf("%s has the statuses %v and %v", known.Reason, first.Status, known.Status)
+			t.Errorf("For(%s).Status = %v, want %v", known.Reason, first.Status, known.Status)
 		}
 	}
 	if found := Of(nil); found != nil {
-		t.Errorf("no error is taken for %s", found.Reason)
+		t.Errorf("Of(nil) = %s, want nil", found.Reason)
 	}
 }
 
-// TestFirstErrorCounts: what became of a write is said before the cause, and a cause before the
-// deadline.
-func TestFirstErrorCounts(t *testing.T) {
+// TestJoinedErrorPrecedence checks the precedence of joined errors: a write's outcome ranks above its
+// cause, and a cause ranks above a deadline error.
+func TestJoinedErrorPrecedence(t *testing.T) {
 	both := errors.Join(consent.ErrNotReady, consent.ErrNotWritten)
 	if got := Of(both).Reason; got != consentv1.ErrorReason_NOT_WRITTEN {
-		t.Errorf("%v is %s", both, got)
+		t.Errorf("Of(%v).Reason = %s, want NOT_WRITTEN", both, got)
 	}
 	if !Write.After(both) || !Question.After(both) || Doubt.After(both) {
-		t.Errorf("%v may be repeated, and leaves no doubt", both)
+		t.Errorf("After(%v) for Write, Question, Doubt = %t, %t, %t, want true, true, false",
+			both, Write.After(both), Question.After(both), Doubt.After(both))
 	}
 }

@@ -2,8 +2,8 @@ package apierrors
 
 import "testing"
 
-// TestConnectionCause: the library's messages are meant for developers, and operators need plain
-// ones.
+// TestConnectionCause checks that gRPC's low-level connection errors are rewritten as plain
+// messages for operators.
 func TestConnectionCause(t *testing.T) {
 	const preface, dialing = "error reading server preface: ", "transport: Error while dialing: "
 	for _, tt := range []struct{ message, want string }{
@@ -30,7 +30,7 @@ func TestConnectionCause(t *testing.T) {
 			"this address has the HTTP API"},
 	} {
 		if got := ConnectionCause(tt.message); got != tt.want {
-			t.Errorf("%s becomes %q, want %q", tt.message, got, tt.want)
+			t.Errorf("ConnectionCause(%q) = %q, want %q", tt.message, got, tt.want)
 		}
 	}
 }

@@ -30,14 +30,15 @@ func write(path, text string) error {
 func wantText(t *testing.T, path, want string) {
 	t.Helper()
 	if got, err := os.ReadFile(path); err != nil || string(got) != want {
-		t.Errorf("%s has %q, want %q: %v", path, got, want, err)
+		t.Errorf("ReadFile(%s) = %q, %v, want %q", path, got, err, want)
 	}
 }
 
 func wantType(t *testing.T, path string, want fs.FileMode) {
 	t.Helper()
 	if info, err := os.Lstat(path); err != nil || info.Mode().Type() != want {
-		t.Errorf("%s is no longer of type %s: %v", path, want, err)
+		t.Errorf("Lstat(%s): want file type %s, got a different type or an error (%v)",
+			path, want, err)
 	}
 }
 
@@ -54,13 +55,13 @@ func TestLinksAreFollowed(t *testing.T) {
 		}
 
 		if target, err := Resolve(link); filepath.Dir(target.Path) != "a" {
-			t.Errorf("%s leads to %s, whose directory can't be told: %v", link, target.Path, err)
+			t.Errorf("Resolve(%s) = %s, %v, want a path in directory \"a\"", link, target.Path, err)
 		}
 
 		must(t, Remove(link), Remove(link))
 		wantType(t, link, fs.ModeSymlink)
 		if _, err := os.Stat("a/file"); !errors.Is(err, fs.ErrNotExist) {
-			t.Errorf("after removing %s: %v", link, err)
+			t.Errorf("Stat(a/file) after Remove(%s) = %v, want ErrNotExist", link, err)
 		}
 	}
 }
@@ -80,7 +81,8 @@ func TestPipesAreWrittenTo(t *testing.T) {
 	}
 }
 
-// TestOpenFilesAreAppendedTo is the case of /dev/stdout that a shell has redirected to a log.
+// TestOpenFilesAreAppendedTo simulates writing to /dev/stdout when the shell has redirected it to a
+// log file.
 func TestOpenFilesAreAppendedTo(t *testing.T) {
 	t.Chdir(t.TempDir())
 	must(t, os.WriteFile("log", []byte("old "), 0o600))
@@ -94,8 +96,9 @@ func TestOpenFilesAreAppendedTo(t *testing.T) {
 	wantType(t, "stdout", fs.ModeSymlink)
 }
 
-// TestFilesOpenForReadingAreNoStreams is the case of /dev/fd/3 with 3<pseudonym.key.
-func TestFilesOpenForReadingAreNoStreams(t *testing.T) {
+// TestReadOnlyDescriptorIsNotAStream checks that a read-only descriptor, such as /dev/fd/3 after
+// 3<pseudonym.key, is treated as a regular file and not as a stream.
+func TestReadOnlyDescriptorIsNotAStream(t *testing.T) {
 	t.Chdir(t.TempDir())
 	must(t, os.WriteFile("key", []byte("old"), 0o600))
 	key, err := os.Open("key")
@@ -104,7 +107,7 @@ func TestFilesOpenForReadingAreNoStreams(t *testing.T) {
 
 	target, err := Resolve(fmt.Sprint("/dev/fd/", key.Fd()))
 	if err != nil || !target.HoldsData() {
-		t.Errorf("%+v, want a file with data: %v", target, err)
+		t.Errorf("Resolve(read-only fd) = %+v, %v, want a target that holds data", target, err)
 	}
 }
 
@@ -117,7 +120,7 @@ func TestRefusedPaths(t *testing.T) {
 	} {
 		for _, err := range []error{write(path, "text"), Remove(path)} {
 			if !errors.Is(err, want) {
-				t.Errorf("%s: %v, want %v", path, err, want)
+				t.Errorf("write or Remove(%s) = %v, want %v", path, err, want)
 			}
 		}
 	}
@@ -137,6 +140,6 @@ func TestDiscardLeavesTheOldFile(t *testing.T) {
 	file.Discard()
 	wantText(t, "file", "old")
 	if names, _ := filepath.Glob("*"); len(names) != 1 {
-		t.Errorf("the folder has %q", names)
+		t.Errorf("directory entries after Discard() = %q, want only \"file\"", names)
 	}
 }

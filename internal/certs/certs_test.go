@@ -13,7 +13,7 @@ import (
 	"github.com/consentd/consentd/internal/test/testca"
 )
 
-// open opens the files as a server for callers does.
+// open opens a certificate store with the same options as the API server.
 func open(tb testing.TB, files *testca.Files, log *logtest.Recorder) *Store {
 	tb.Helper()
 	store, err := Open(Options{
@@ -25,14 +25,14 @@ func open(tb testing.TB, files *testca.Files, log *logtest.Recorder) *Store {
 	return store
 }
 
-// TestRefusals: an error names file and cause.
-func TestRefusals(t *testing.T) {
+// TestOpenRejectsInvalidFiles checks that Open reports both the file and the cause when it rejects a file.
+func TestOpenRejectsInvalidFiles(t *testing.T) {
 	ca := testca.New(t)
 	other := ca.Issue(t, "other")
 	tests := []struct {
 		name  string
 		spoil func(*testca.Files) error
-		want  []string // of each file: a part of the message
+		want  []string // expected error substrings
 	}{
 		{"no certificate", func(f *testca.Files) error { return os.Remove(f.Cert) },
 			[]string{"failed to read the certificate", "peer.crt"}},
@@ -56,15 +56,16 @@ func TestRefusals(t *testing.T) {
 			_, err := Open(Options{Files: Files(*files), Now: time.Now, PrivateKey: true})
 			for _, want := range tt.want {
 				if err == nil || !strings.Contains(err.Error(), want) {
-					t.Errorf("%v, want an error with %q", err, want)
+					t.Errorf("Open() = %v, want an error containing %q", err, want)
 				}
 			}
 		})
 	}
 }
 
-// TestKeyOfGroup: the group may read a key, as that of a service's user.
-func TestKeyOfGroup(t *testing.T) {
+// TestGroupReadableKey checks that a group-readable private key is accepted, because a service account
+// may get access through its group.
+func TestGroupReadableKey(t *testing.T) {
 	files := testca.New(t).Issue(t, "api")
 	if err := os.Chmod(files.Key, 0o640); err != nil {
 		t.Fatal(err)
@@ -72,7 +73,8 @@ func TestKeyOfGroup(t *testing.T) {
 	open(t, files, &logtest.Recorder{})
 }
 
-// TestRefresh replaces the files one by one. The old ones stay in use until the new ones fit.
+// TestRefresh replaces the certificate and the key one at a time. The old pair stays in use until
+// the new pair matches.
 func TestRefresh(t *testing.T) {
 	ca, book := testca.New(t), &logtest.Recorder{}
 	files, next := ca.Issue(t, "api"), ca.Issue(t, "api")
@@ -87,7 +89,7 @@ func TestRefresh(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		// the clock of the file system may be coarse
+		// Advance the mtime explicitly, because file system timestamps may be coarse.
 		if err := os.Chtimes(path, time.Time{}, time.Now().Add(time.Minute)); err != nil {
 			t.Fatal(err)
 		}
@@ -95,19 +97,22 @@ func TestRefresh(t *testing.T) {
 	}
 	replace(files.Cert, next.Cert)
 	if store.Current() != before || store.Err() == nil {
-		t.Errorf("a certificate without its key is in use: %v", store.Err())
+		t.Errorf("Refresh() with a mismatched key: Err() = %v, want an error and the old "+
+			"certificate", store.Err())
 	}
 	store.Refresh()
 	if got := book.Warnings(); len(got) != 1 || !strings.Contains(got[0], "failed to load") {
-		t.Errorf("logged %q, want one warning", got)
+		t.Errorf("logged warnings = %q, want exactly one containing \"failed to load\"", got)
 	}
 	replace(files.Key, next.Key)
 	if store.Current() == before || store.Err() != nil {
-		t.Errorf("certificate and key fit together, and aren't in use: %v", store.Err())
+		t.Errorf("Refresh() with a matching key: Err() = %v, want nil and the new certificate",
+			store.Err())
 	}
 }
 
-// TestRefreshWithOldTimes replaces the files by others of the same size and time.
+// TestRefreshWithOldTimes checks that Refresh detects replaced files that have the same size and
+// mtime.
 func TestRefreshWithOldTimes(t *testing.T) {
 	ca := testca.New(t)
 	files, next := ca.Issue(t, "api"), ca.Issue(t, "api")
@@ -132,11 +137,12 @@ func TestRefreshWithOldTimes(t *testing.T) {
 	}
 	store.Refresh()
 	if store.Current() == before || store.Err() != nil {
-		t.Errorf("the new certificate isn't in use: %v", store.Err())
+		t.Errorf("Refresh() after replacing the files: Err() = %v, want nil and the new "+
+			"certificate", store.Err())
 	}
 }
 
-// TestRequire refuses a later set that fails the check.
+// TestRequire checks that Refresh rejects a new certificate that fails the required check.
 func TestRequire(t *testing.T) {
 	ca := testca.New(t)
 	files := ca.Issue(t, "api")
@@ -149,11 +155,12 @@ func TestRequire(t *testing.T) {
 	ca.IssueInto(t, files, "a-longer-name")
 	store.Refresh()
 	if store.Current() != before || store.Err() == nil {
-		t.Errorf("a certificate with another name is in use: %v", store.Err())
+		t.Errorf("Refresh() with the wrong hostname: Err() = %v, want an error and the old "+
+			"certificate", store.Err())
 	}
 }
 
-// TestExpires: without a CA for it, a certificate expires with the one that has signed it.
+// TestExpires checks that a certificate expires no later than an issuer included in its chain file.
 func TestExpires(t *testing.T) {
 	ca := testca.New(t) // valid for an hour
 	files := ca.Issue(t, "api", func(c *x509.Certificate) {
@@ -174,7 +181,7 @@ func TestExpires(t *testing.T) {
 			}
 			left := time.Until(set.Expires())
 			if left > tt.want || left < tt.want-10*time.Minute {
-				t.Errorf("it expires in %s, want %s", left, tt.want)
+				t.Errorf("time until Expires() = %s, want about %s", left, tt.want)
 			}
 		})
 	}

@@ -14,8 +14,8 @@ import (
 	"github.com/consentd/consentd/internal/test/testwait"
 )
 
-// TestHangingFiles has a mount that hangs, like a pipe without content. The certificate stays in
-// use, the log has one error, and the next one applies once the mount is back.
+// TestHangingFiles simulates a hung mount with an empty FIFO. The old certificate must stay in use,
+// with one logged error, and the new certificate must be loaded once the mount recovers.
 func TestHangingFiles(t *testing.T) {
 	t.Parallel()
 	ca, log := testca.New(t), &logtest.Recorder{}
@@ -31,11 +31,11 @@ func TestHangingFiles(t *testing.T) {
 		store.Refresh()
 	}
 	if store.Current() != before {
-		t.Error("the certificate was replaced by an unread one")
+		t.Error("Current() changed while the file read was blocked, want the old certificate")
 	}
 	if lines := log.Lines("level=ERROR"); len(lines) != 1 ||
 		!strings.Contains(lines[0], files.Cert) {
-		t.Errorf("logged %q", lines)
+		t.Errorf("logged errors = %q, want exactly one that mentions %s", lines, files.Cert)
 	}
 	if err := errors.Join(os.Rename(next.Cert, files.Cert), os.Rename(next.Key, files.Key),
 		end.Close()); err != nil {

@@ -13,7 +13,7 @@ import (
 
 const machineCores = 16
 
-// texts are the contents of files, by their path below the mount point.
+// texts maps paths relative to the cgroup mount point to file contents.
 type texts = map[string]string
 
 func rootWith(memberships string, files texts) fstest.MapFS {
@@ -77,7 +77,7 @@ func TestReadCPUQuota(t *testing.T) {
 		t.Run(tt.name, func(t *testing.T) {
 			got := ReadCPUQuota(rootWith(tt.memberships, tt.files), machineCores)
 			if got != tt.want {
-				t.Errorf("got %+v, want %+v", got, tt.want)
+				t.Errorf("ReadCPUQuota() = %+v, want %+v", got, tt.want)
 			}
 		})
 	}
@@ -95,12 +95,12 @@ func TestSmallestNestedQuotaApplies(t *testing.T) {
 		}
 
 		if got := ReadCPUQuota(rootWith("0::/"+dir, files), machineCores); got.Cores != want {
-			t.Errorf("%v cores, want %v", got.Cores, want)
+			t.Errorf("ReadCPUQuota().Cores = %v, want %v", got.Cores, want)
 		}
 	})
 }
 
-// FuzzReadCPUQuota checks that no content of the files gives an impossible quota.
+// FuzzReadCPUQuota checks that arbitrary file contents never produce an out-of-range quota.
 func FuzzReadCPUQuota(f *testing.F) {
 	f.Add("0::/a\n", "50000", "100000")
 	f.Add("1:cpu:/../a\n", "9223372036854775807", "0")
@@ -114,7 +114,7 @@ func FuzzReadCPUQuota(f *testing.F) {
 		isPossible := got.Cores > 0 && got.Cores < machineCores &&
 			got.Period >= time.Millisecond && got.Period <= time.Second
 		if !isPossible && got != (CPUQuota{}) {
-			t.Errorf("impossible quota: %+v", got)
+			t.Errorf("ReadCPUQuota() = %+v, want a quota in the valid range or the zero value", got)
 		}
 	})
 }

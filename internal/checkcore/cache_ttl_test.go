@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-// TestRemaining: an answer on its way loses the time that the call took.
+// TestRemaining checks that the duration of the RPC is subtracted from a response's cache TTL.
 func TestRemaining(t *testing.T) {
 	for _, tt := range [][4]time.Duration{
 		{5, 1, 9, 4}, {5, 1, 3, 3}, {5, 6, 9, 0}, {5, 1, -1, 0}, {0, 0, 9, 0},
@@ -16,7 +16,8 @@ func TestRemaining(t *testing.T) {
 	}
 }
 
-// TestElapsed: the wall clock goes on while a machine is suspended, and may be set back.
+// TestElapsed checks that Elapsed includes time spent in suspend, and returns zero if the clock
+// moves backwards.
 func TestElapsed(t *testing.T) {
 	since := time.Now()
 	suspended := since.Round(0).Add(time.Minute)
@@ -27,7 +28,7 @@ func TestElapsed(t *testing.T) {
 		{since.Add(time.Second), time.Second}, {suspended, time.Minute}, {since.Add(-time.Hour), 0},
 	} {
 		if got := Elapsed(since, tt.now); got != tt.want {
-			t.Errorf("%s, want %s", got, tt.want)
+			t.Errorf("Elapsed() = %s, want %s", got, tt.want)
 		}
 	}
 }

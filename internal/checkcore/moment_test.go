@@ -7,8 +7,8 @@ import (
 	"github.com/consentd/consentd/consent"
 )
 
-// TestCacheFor: an answer isn't cached past its next change, by the clock that is ahead, nor past
-// the staleness bound.
+// TestCacheFor checks that a decision is cached neither past the staleness bound nor past its next
+// change, as measured by the clock that is furthest ahead.
 func TestCacheFor(t *testing.T) {
 	now := time.Now()
 	view := consent.View{
@@ -17,8 +17,8 @@ func TestCacheFor(t *testing.T) {
 	}
 	for _, tt := range []struct {
 		name   string
-		change time.Duration // after now; 0 for none
-		at     time.Duration // the time of the answer, after now
+		change time.Duration // offset from now; 0 means no change
+		at     time.Duration // response time as an offset from now
 		want   time.Duration
 		fresh  bool
 	}{
@@ -38,7 +38,8 @@ func TestCacheFor(t *testing.T) {
 			m, fresh := At(view, now.Add(tt.at))
 			got := m.CacheFor(change)
 			if got > tt.want || got < tt.want-time.Millisecond || fresh != tt.fresh {
-				t.Errorf("CacheFor is %s, fresh %t, want %s, %t", got, fresh, tt.want, tt.fresh)
+				t.Errorf("CacheFor() = %s with fresh=%t, want %s, %t",
+					got, fresh, tt.want, tt.fresh)
 			}
 		})
 	}

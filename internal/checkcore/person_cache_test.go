@@ -9,10 +9,11 @@ import (
 	"github.com/consentd/consentd/consent"
 )
 
-// movingCache has two ids. After some reads, a write moves a denial from the first to the second.
+// movingCache is a fake cache with two IDs. After a given number of reads, a simulated write moves
+// a suppression from the first ID to the second.
 type movingCache struct {
 	mu     sync.Mutex
-	reads  int // before the write
+	reads  int // reads remaining before the write
 	holds  bool
 	views  [2]consent.View // before and after the write
 	states [2][2]consent.Record
@@ -38,9 +39,9 @@ func (c *movingCache) Look(
 	return c.views[state], c.states[state][id[0]-'a'], nil
 }
 
-// TestRecordsAreOfOneState: no answer comes from the old record of one id and the new record of
-// another, which would both lack the denial.
-func TestRecordsAreOfOneState(t *testing.T) {
+// TestLookAllReadsOneRevision checks that LookAll returns records from a single revision. Mixing one
+// ID's old record with the other ID's new record could miss the suppression.
+func TestLookAllReadsOneRevision(t *testing.T) {
 	tenant := &consent.Tenant{Name: "shop"}
 	fold := func(r consent.Record, kind consent.EventKind, index uint64) consent.Record {
 		r, _ = consent.Fold(r, consent.Event{Kind: kind, OccurredAt: consent.Time(index)},
@@ -69,8 +70,8 @@ func TestRecordsAreOfOneState(t *testing.T) {
 				}
 				for i, want := range states[v.Revision.Index-1] {
 					if records[i].Index() != want.Index() {
-						t.Errorf("record %d changed at %d, want %d as in state %d", i,
-							records[i].Index(), want.Index(), v.Revision.Index)
+						t.Errorf("LookAll() records[%d].Index() = %d, want %d at revision %d",
+							i, records[i].Index(), want.Index(), v.Revision.Index)
 					}
 				}
 			})
@@ -78,8 +79,9 @@ func TestRecordsAreOfOneState(t *testing.T) {
 	}
 }
 
-// TestOtherTenantEndsReading: the ids are normalized by a policy that has been replaced.
-func TestOtherTenantEndsReading(t *testing.T) {
+// TestHeldAllStopsAtPolicyChange checks that HeldAll stops and returns the new view if the policy that
+// normalized the IDs is replaced during the read.
+func TestHeldAllStopsAtPolicyChange(t *testing.T) {
 	old, replaced := &consent.Tenant{Name: "shop"}, &consent.Tenant{Name: "shop"}
 	c := &movingCache{reads: 1, holds: true}
 	for i, tenant := range []*consent.Tenant{old, replaced} {
@@ -87,6 +89,6 @@ func TestOtherTenantEndsReading(t *testing.T) {
 	}
 	v, here := HeldAll(c, old, []string{"a", "b"}, make([]consent.Record, 2))
 	if !here || v.Tenants["shop"] != replaced {
-		t.Errorf("%+v, here %t, want the view with the other policy", v, here)
+		t.Errorf("HeldAll() = %+v, %t, want the view with the new policy and true", v, here)
 	}
 }

@@ -13,10 +13,10 @@ import (
 	"github.com/consentd/consentd/internal/test/testrapid"
 )
 
-// testNow is the current time for columns in tests.
+// testNow is the fixed current time used in tests.
 var testNow = time.Date(2026, 12, 20, 0, 0, 0, 0, time.UTC)
 
-// newTestColumn returns a reader for a column with these values.
+// newTestColumn returns a Column that has observed the given values.
 func newTestColumn(stated Order, values ...string) *Column {
 	c := NewColumn(stated)
 	c.now = testNow
@@ -26,7 +26,7 @@ func newTestColumn(stated Order, values ...string) *Column {
 	return c
 }
 
-// format returns a time in UTC, as precisely as it is written.
+// format formats t in UTC at the precision of the original input.
 func (t Time) format() string {
 	at := t.Clock
 	if t.Zone != nil {
@@ -44,8 +44,8 @@ func (t Time) format() string {
 	return at.Format("2006-01-02 15:04:05.999999")
 }
 
-// TestDateFormats reads each value as the only one of its column. TestDateFormatsRoundTrip reads
-// the formats that package time can write.
+// TestDateFormats parses each value in a single-value column. TestDateFormatsRoundTrip covers the
+// formats that package time can produce.
 func TestDateFormats(t *testing.T) {
 	const at, day = "2023-05-25 10:11:12", "2023-05-25"
 	const minute = "2023-05-25 10:11"
@@ -93,7 +93,7 @@ func TestDateFormats(t *testing.T) {
 		for _, value := range values {
 			got, err := newTestColumn(UnknownOrder, value).Read(value)
 			if err != nil || got.format() != want {
-				t.Errorf("%q is %s, %v; want %s", value, got.format(), err, want)
+				t.Errorf("Read(%q) = %s, %v, want %s", value, got.format(), err, want)
 			}
 		}
 	}
@@ -120,10 +120,12 @@ func TestInvalidDates(t *testing.T) {
 		for _, value := range values {
 			got, err := newTestColumn(UnknownOrder, value).Read(value)
 			if err == nil || !strings.Contains(err.Error(), want) {
-				t.Errorf("%q is %s, %v; want %q", value, got.format(), err, want)
+				t.Errorf("Read(%q) = %s, %v, want an error containing %q",
+					value, got.format(), err, want)
 			}
 			if errors.Is(err, ErrNoDate) != (want == "is a placeholder, not a date") {
-				t.Errorf("%q: %v is the wrong error", value, err)
+				t.Errorf("Read(%q) error = %v, want ErrNoDate if and only if the value is a "+
+					"placeholder", value, err)
 			}
 		}
 	}
@@ -136,7 +138,7 @@ func TestDateColumns(t *testing.T) {
 		stated       Order
 		order        Order
 		sure         bool
-		want         string // days, separated by |
+		want         string // expected dates, separated by |
 	}{
 		{"the day is first", "25/05/2023|05/06/2023|1-2-2023", 0, DayFirst, true,
 			"2023-05-25|2023-06-05|2023-02-01"},
@@ -183,7 +185,8 @@ func TestDateColumns(t *testing.T) {
 		}
 		order, sure := d.Order()
 		if days := strings.Join(got, "|"); order != tt.order || sure != tt.sure || days != tt.want {
-			t.Errorf("%s: %s in the order %q, %t; want %+v", tt.name, days, order, sure, tt)
+			t.Errorf("%s: got dates %s and Order() = %q, %t, want %s and %q, %t",
+				tt.name, days, order, sure, tt.want, tt.order, tt.sure)
 		}
 	}
 }
@@ -203,7 +206,7 @@ var dateLayouts = []string{
 	"2Jan2006 15:04:05", "Monday, January 2, 2006", "Monday, 2 January 2006 at 3:04:05 pm",
 }
 
-// ambiguousLayouts are numeric layouts. A column of them may fit several orders of day and month.
+// ambiguousLayouts are numeric layouts in which the order of day and month may be ambiguous.
 var ambiguousLayouts = []string{
 	"02/01/2006", "01/02/2006", "Mon 02/01/2006", "2-1-2006", "1/2/06", "2/1/06", "02-01-06",
 	"06-01-02", "01-02-06", "01.02.2006",
@@ -229,7 +232,7 @@ func TestDateFormatsRoundTrip(t *testing.T) {
 					!strings.HasPrefix(layout, "06")
 			}
 			if layout == "01.02.2006" && !certain {
-				continue // dates with dots have the day first
+				continue // dotted dates default to day first
 			}
 			column := newTestColumn(UnknownOrder, values...)
 			for i, text := range values {
@@ -237,7 +240,7 @@ func TestDateFormatsRoundTrip(t *testing.T) {
 				_, offset := at.Zone()
 				if offset != 0 && strings.Contains(layout, "MST") &&
 					!strings.Contains(layout, "-07") {
-					continue // names of zones are few
+					continue // few zone abbreviations are supported
 				}
 				got, err := column.Read(text)
 				if err != nil && !certain && strings.Contains(err.Error(), "ambiguous day") {
@@ -248,15 +251,15 @@ func TestDateFormatsRoundTrip(t *testing.T) {
 					want.Clock = want.Clock.Add(time.Duration(offset) * time.Second)
 				}
 				if err != nil || got.format() != want.format() {
-					t.Fatalf("%q is %s, %v; want %s", text, got.format(), err, want.format())
+					t.Fatalf("Read(%q) = %s, %v, want %s", text, got.format(), err, want.format())
 				}
 			}
 		}
 	})
 }
 
-// FuzzDates reads any value in any column. Without a chosen order, a value has at most one meaning,
-// and choosing an order doesn't change it.
+// FuzzDates parses arbitrary values. If a value parses without an explicit date order, then
+// specifying an order must not change the result, except for dotted dates.
 func FuzzDates(f *testing.F) {
 	for _, seed := range []string{
 		"25/05/2023", "2023-05-25T10:11:12.5+02:00", "mar. 25 mai 2023 à 10h11", "1,68E+12",
@@ -274,15 +277,16 @@ func FuzzDates(f *testing.F) {
 			return
 		}
 		if got.Clock.IsZero() || got.Precision < 0 || got.Precision > 24*time.Hour {
-			t.Fatalf("%q is %+v", value, got)
+			t.Fatalf("Read(%q) = %+v, want a non-zero time with a precision from 0 to 24h",
+				value, got)
 		}
 		written, ok := parse(value)
 		for _, order := range []Order{DayFirst, MonthFirst} {
 			stated, err := newTestColumn(order, value, other).Read(value)
 			if err != nil ||
 				stated.format() != got.format() && (!ok || written.separator != '.') {
-				t.Fatalf("%q is %s, and %s with the order %d: %v", value, got.format(),
-					stated.format(), order, err)
+				t.Fatalf("Read(%q) with order %d = %s, %v, want %s",
+					value, order, stated.format(), err, got.format())
 			}
 		}
 	})

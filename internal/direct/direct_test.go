@@ -23,7 +23,8 @@ import (
 	"pgregory.net/rapid"
 )
 
-// scriptedSocket returns its pieces, one for each read. A nil piece is an interrupt.
+// scriptedSocket is a net.Conn that returns one predefined chunk per Read. A nil chunk simulates an
+// interrupted read.
 type scriptedSocket struct {
 	net.Conn
 	pieces  [][]byte
@@ -31,7 +32,7 @@ type scriptedSocket struct {
 }
 
 func newScriptedSocket(pieces ...[]byte) *scriptedSocket {
-	unused, _ := net.Pipe() // takes the deadlines, and Close
+	unused, _ := net.Pipe() // handles deadlines and Close
 	return &scriptedSocket{Conn: unused, pieces: pieces}
 }
 
@@ -52,8 +53,8 @@ func (s *scriptedSocket) Read(p []byte) (int, error) {
 
 func (s *scriptedSocket) Write(p []byte) (int, error) { return s.written.Write(p) }
 
-// TestMessagesSurviveSplitsAndInterrupts cuts the bytes of some messages anywhere, and interrupts
-// the reads in between.
+// TestMessagesSurviveSplitsAndInterrupts splits a message stream at random offsets and randomly
+// interrupts the reads between chunks.
 func TestMessagesSurviveSplitsAndInterrupts(t *testing.T) {
 	testrapid.Check(t, func(r *rapid.T) {
 		sent := rapid.SliceOf(rapid.SliceOfN(rapid.Byte(), 0, 200)).Draw(r, "messages")
@@ -80,14 +81,14 @@ func TestMessagesSurviveSplitsAndInterrupts(t *testing.T) {
 				err = conn.RecvMsg(&got)
 			}
 			if err != nil || !bytes.Equal(got.GetValue(), want) {
-				r.Fatalf("message %d is %x (%v), want %x", i, got.GetValue(), err, want)
+				r.Fatalf("RecvMsg() #%d = %x, %v, want %x", i, got.GetValue(), err, want)
 			}
 		}
 	})
 }
 
-// FuzzServerStream reads any bytes as the requests of a client. They end with a status of gRPC, and
-// never take more memory than the limit allows.
+// FuzzServerStream feeds arbitrary bytes to the server as client requests. The stream must end with
+// a gRPC status, and its memory use must stay bounded.
 func FuzzServerStream(f *testing.F) {
 	socket := newScriptedSocket()
 	question := wire.Question{Subject: "anna", Permissions: []string{"news"}}
@@ -109,21 +110,23 @@ func FuzzServerStream(f *testing.F) {
 		var err error
 		for messages := 0; err == nil; messages++ {
 			if messages > len(input)/lengthBytes {
-				t.Fatalf("%d messages in %d bytes", messages, len(input))
+				t.Fatalf("RecvMsg() decoded %d messages from %d bytes, want at most %d",
+					messages, len(input), len(input)/lengthBytes)
 			}
 			err = stream.RecvMsg(new(wire.Questions))
 		}
 
 		if code := status.Code(err); code != codes.Canceled && code != codes.InvalidArgument {
-			t.Errorf("the stream ends with %v", err)
+			t.Errorf("RecvMsg() = %v, want Canceled or InvalidArgument", err)
 		}
 		if size := cap(stream.conn.received); size > 3*MaxRequestBytes {
-			t.Errorf("the buffer has %d bytes", size)
+			t.Errorf("receive buffer capacity = %d, want at most 3*MaxRequestBytes", size)
 		}
 	})
 }
 
-// startServer serves a StreamCheck that answers each message with the header "name" of its call.
+// startServer starts a StreamCheck server that responds to each message with the value of the
+// stream's "name" header.
 func startServer(t *testing.T, network, address string) net.Addr {
 	t.Helper()
 	handler := func(_ any, stream grpc.ServerStream) error {
@@ -160,11 +163,11 @@ func startServer(t *testing.T, network, address string) net.Addr {
 
 func startSocketServer(t *testing.T) (path string) {
 	t.Helper()
-	t.Chdir(t.TempDir()) // the whole path may be too long for a socket
+	t.Chdir(t.TempDir()) // an absolute path may be too long for a socket
 	return startServer(t, "unix", "s").String()
 }
 
-// openStream opens a gRPC stream, and returns the key in its response.
+// openStream opens a gRPC stream and returns the key from its response headers.
 func openStream(ctx context.Context, t *testing.T, target string) (key string) {
 	t.Helper()
 	conn, err := grpc.NewClient(target, grpc.WithTransportCredentials(insecure.NewCredentials()))
@@ -203,12 +206,12 @@ func TestConnectionBelongsToItsStream(t *testing.T) {
 			t.Fatal(err)
 		}
 		if got, err := nameOf(conn); err != nil || got != name {
-			t.Errorf("the call has the headers of %q (%v), want those of %q", got, err, name)
+			t.Errorf("nameOf(conn) = %q, %v, want %q", got, err, name)
 		}
 
 		endStream()
 		if err := conn.RecvMsg(new(wrapperspb.StringValue)); !errors.Is(err, io.EOF) {
-			t.Errorf("after the end of its stream, the connection returns %v", err)
+			t.Errorf("RecvMsg() after the gRPC stream ended = %v, want io.EOF", err)
 		}
 	}
 }
@@ -217,17 +220,17 @@ func TestUnknownKeyIsRejected(t *testing.T) {
 	path := startSocketServer(t)
 	openStream(RequestKey(t.Context()), t, "unix:"+path)
 	if _, err := Dial(t.Context(), path, newKey()); err == nil {
-		t.Error("the server accepts a key that it hasn't offered")
+		t.Error("Dial(unknown key) succeeded, want an error")
 	}
 }
 
 func TestKeyNeedsRequestAndSocket(t *testing.T) {
 	if openStream(t.Context(), t, "unix:"+startSocketServer(t)) != "" {
-		t.Error("a stream gets a key without asking")
+		t.Error("openStream() without RequestKey returned a key, want none")
 	}
 
 	address := startServer(t, "tcp", "127.0.0.1:0").String()
 	if openStream(RequestKey(t.Context()), t, address) != "" {
-		t.Error("a stream over TCP gets a key")
+		t.Error("openStream() over TCP returned a key, want none")
 	}
 }

@@ -8,8 +8,8 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// TestDirSurvivesPowerLoss creates directories, and once more after a process created them without
-// syncing their names.
+// TestDirSurvivesPowerLoss checks that MakeDir makes a directory durable, both if it is new and if
+// it was created earlier without an fsync.
 func TestDirSurvivesPowerLoss(t *testing.T) {
 	for name, before := range map[string]func(*vfs.MemFS) error{
 		"new":      func(*vfs.MemFS) error { return nil },
@@ -25,7 +25,7 @@ func TestDirSurvivesPowerLoss(t *testing.T) {
 				t.Fatal(err)
 			}
 			if _, err := disk.CrashClone(vfs.CrashCloneCfg{}).Stat(dirs[name]); err != nil {
-				t.Errorf("the directory is lost: %v", err)
+				t.Errorf("Stat(directory) after a crash = %v, want nil", err)
 			}
 		})
 	}
@@ -49,10 +49,10 @@ func TestSyncedManifestKeepsName(t *testing.T) {
 	}
 	after := disk.CrashClone(vfs.CrashCloneCfg{})
 	if _, err := after.Stat("db/MANIFEST-000007"); err != nil {
-		t.Errorf("the manifest was synced and is gone: %v", err)
+		t.Errorf("Stat(synced manifest) after a crash = %v, want nil", err)
 	}
 	if _, err := after.Stat("db/other"); !errors.Is(err, os.ErrNotExist) {
-		t.Errorf("another file that was synced: %v; the file system isn't as harsh as the test "+
-			"thinks", err)
+		t.Errorf("Stat(db/other) after a crash = %v, want ErrNotExist because its directory "+
+			"wasn't synced", err)
 	}
 }

@@ -10,11 +10,11 @@ import (
 	"github.com/consentd/consentd/internal/fileowner"
 )
 
-// TestOwnerGetsNoOtherFile has a link in another user's directory, which root's process follows. The
-// target stays root's.
-func TestOwnerGetsNoOtherFile(t *testing.T) {
+// TestKeepOwnerSkipsSymlinkTargets follows a symlink in another user's directory as root. The symlink's
+// target must remain owned by root.
+func TestKeepOwnerSkipsSymlinkTargets(t *testing.T) {
 	if os.Geteuid() != 0 {
-		t.Skip("only root can give files away")
+		t.Skip("changing file ownership requires root")
 	}
 	const user = 65534
 	dir, secret := t.TempDir(), filepath.Join(t.TempDir(), "secret")
@@ -42,7 +42,7 @@ func TestOwnerGetsNoOtherFile(t *testing.T) {
 			t.Fatal(err)
 		}
 		if got, _ := fileowner.Of(info); got != want {
-			t.Errorf("%s belongs to user %d, want %d", name, got, want)
+			t.Errorf("owner of %s = uid %d, want %d", name, got, want)
 		}
 	}
 }

@@ -22,7 +22,8 @@ func TestReplyMargin(t *testing.T) {
 			}
 			limited, end := WithReplyMargin(ctx, 2*time.Second)
 			if at, _ := limited.Deadline(); time.Until(at) != tt.want {
-				t.Errorf("of %s, %s are left, want %s", tt.deadline, time.Until(at), tt.want)
+				t.Errorf("WithReplyMargin(timeout %s) expires in %s, want %s",
+					tt.deadline, time.Until(at), tt.want)
 			}
 			end()
 			cancel()
@@ -45,7 +46,8 @@ func TestProofError(t *testing.T) {
 		got := ProofError(tt.err, failed, tt.wasProven)
 		isLate := errors.Is(tt.err, context.DeadlineExceeded)
 		if !errors.Is(got, tt.want) || errors.Is(got, failed) != isLate {
-			t.Errorf("after %v: %v, want %v", tt.err, got, tt.want)
+			t.Errorf("ProofError(%v) = %v, want %v, wrapping the cause only after a timeout",
+				tt.err, got, tt.want)
 		}
 	}
 }

@@ -10,9 +10,9 @@ import (
 	"github.com/consentd/consentd/consent"
 )
 
-// TestRoundsCountFromTheCall: a round that has begun proves nothing to a later caller, and a failed
-// one is followed by the next.
-func TestRoundsCountFromTheCall(t *testing.T) {
+// TestWaitIgnoresEarlierRounds checks that Wait ignores a round that began before the call, and waits
+// for the next round if a round fails.
+func TestWaitIgnoresEarlierRounds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		rounds, proven := NewRounds(), make(chan error, 1)
 		first := rounds.Begin()
@@ -21,31 +21,31 @@ func TestRoundsCountFromTheCall(t *testing.T) {
 		first.End(nil)
 		synctest.Wait()
 		if len(proven) > 0 {
-			t.Fatal("a round from before the call counts")
+			t.Fatal("Wait() returned after a round that began before the call, want it to block")
 		}
 		<-rounds.Requested
 		rounds.Begin().End(errors.New("no majority"))
 		synctest.Wait()
 		rounds.Begin().End(nil)
 		if err := <-proven; err != nil {
-			t.Errorf("after a proof: %v", err)
+			t.Errorf("Wait() after a successful round = %v, want nil", err)
 		}
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		err := rounds.Wait(ctx, func() bool { return false })
 		if !errors.Is(err, consent.ErrNotReady) {
-			t.Errorf("without any proof: %v", err)
+			t.Errorf("Wait() without a successful round = %v, want ErrNotReady", err)
 		}
 		rounds.End()
-		rounds.Begin().End(nil) // of an attempt that was still running
+		rounds.Begin().End(nil) // an in-flight attempt completes late
 		err = rounds.Wait(t.Context(), func() bool { return true })
 		if !errors.Is(err, consent.ErrNotReady) {
-			t.Errorf("after the end: %v", err)
+			t.Errorf("Wait() after End() = %v, want ErrNotReady", err)
 		}
 	})
 }
 
-// copyAt is a local copy at a revision. After a proof it is at the next one.
+// copyAt is a fake local state at a fixed revision. A successful WaitProof advances it to next.
 type copyAt struct {
 	at, next  consent.Revision
 	mayMiss   bool
@@ -71,7 +71,8 @@ func (c *copyAt) WaitProof(context.Context) error {
 	return nil
 }
 
-// TestWaitRevision: a revision of another epoch is refused only if no restore can be missing.
+// TestWaitRevision checks that a revision from another epoch is rejected with ErrEpoch only if the
+// local state can't have missed a restore.
 func TestWaitRevision(t *testing.T) {
 	old, ahead := consent.Revision{Epoch: 1, Index: 9}, consent.Revision{Epoch: 1, Index: 10}
 	restored := consent.Revision{Epoch: 2, Index: 12}
@@ -96,7 +97,7 @@ func TestWaitRevision(t *testing.T) {
 				ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 				defer cancel()
 				if err := WaitRevision(ctx, &tt.state, tt.r); !errors.Is(err, tt.want) {
-					t.Errorf("%v, want %v", err, tt.want)
+					t.Errorf("WaitRevision() = %v, want %v", err, tt.want)
 				}
 			})
 		})

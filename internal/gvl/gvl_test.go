@@ -65,11 +65,11 @@ func TestReadRejectsOtherFiles(t *testing.T) {
 	} {
 		_, err := Read(strings.NewReader(text))
 		if err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("%.40q: %v, want %q", text, err, want)
+			t.Errorf("Read(%.40q) = %v, want an error containing %q", text, err, want)
 		}
 	}
 	if list := readList(t, byteOrderMark+listText); list.Version != 170 {
-		t.Errorf("version %d", list.Version)
+		t.Errorf("Read(list with a BOM).Version = %d, want 170", list.Version)
 	}
 }
 
@@ -162,13 +162,13 @@ func TestUpdateKeepsTheRest(t *testing.T) {
 				t.Fatal(err)
 			}
 			if diff := cmp.Diff(tt.after, string(result.Document)); diff != "" {
-				t.Errorf("the document (-want +got):\n%s", diff)
+				t.Errorf("Update() document mismatch (-want +got):\n%s", diff)
 			}
 
 			again, err := list.Update(result.Document, tt.selection)
 			if err != nil || len(again.Changes) > 0 ||
 				!bytes.Equal(again.Document, result.Document) {
-				t.Errorf("a second update gives %+v, %v", again, err)
+				t.Errorf("second Update() = %+v, %v, want no changes", again, err)
 			}
 		})
 	}
@@ -184,13 +184,15 @@ func TestOlderListIsRefused(t *testing.T) {
 		policy := "tcf:\n  publisher: true\n  vendors:" + comment + "\n" + purposes
 		result, err := list.Update([]byte(policy), Selection{})
 		if err != nil || !bytes.Contains(result.Document, []byte(want)) {
-			t.Fatalf("%q: %+v, %v", comment, result, err)
+			t.Fatalf("Update() with comment %q = %+v, %v, want a document containing %q",
+				comment, result, err, want)
 		}
 
 		list.Version--
 		_, err = list.Update(result.Document, Selection{})
 		if err == nil || !strings.Contains(err.Error(), "has version 169") {
-			t.Errorf("%q: an older list gives %v", comment, err)
+			t.Errorf("Update(older list) with comment %q = %v, want an error containing \"has "+
+				"version 169\"", comment, err)
 		}
 	}
 }
@@ -199,26 +201,27 @@ func TestUpdateErrors(t *testing.T) {
 	list := readList(t, listText)
 	_, err := list.Update([]byte("purposes: {a: {bases: [consent]}}"), Selection{})
 	if !errors.Is(err, ErrNoTCF) {
-		t.Errorf("without tcf: %v", err)
+		t.Errorf("Update(policy without tcf) = %v, want ErrNoTCF", err)
 	}
 	_, err = list.Update([]byte("tcf: {}"), Selection{})
 	if !errors.As(err, new(*consent.PolicyError)) {
-		t.Errorf("an invalid policy: %v", err)
+		t.Errorf("Update(invalid policy) = %v, want a PolicyError", err)
 	}
 
 	policy := "tcf: {publisher: true}\n" + purposes
 	_, err = list.Update([]byte(policy), Selection{IDs: []int{8, 9}})
 	if err == nil || !strings.Contains(err.Error(), "vendor 9 not found") {
-		t.Errorf("an unknown id: %v", err)
+		t.Errorf("Update(unknown vendor ID) = %v, want \"vendor 9 not found\"", err)
 	}
 	_, err = list.Update([]byte(strings.ReplaceAll(policy, "\n", "\r")), Selection{})
 	if !errors.Is(err, errLayout) {
-		t.Errorf("carriage returns alone: %v", err)
+		t.Errorf("Update(policy with CR line endings) = %v, want errLayout", err)
 	}
 }
 
-// TestUpdateNotesGains follows one vendor through some versions of the list.
-func TestUpdateNotesGains(t *testing.T) {
+// TestUpdateRecordsAddedPurposes checks that Update records the GVL version in which a vendor added each
+// purpose.
+func TestUpdateRecordsAddedPurposes(t *testing.T) {
 	document := []byte("tcf: {publisher: true}\n" + purposes)
 	for i, week := range []struct{ consent, interest, flexible, want string }{
 		{"1", "2, 7", "7", "{consent: [1], interest: [2, 7], flexible: [7]}"},
@@ -244,7 +247,8 @@ func TestUpdateNotesGains(t *testing.T) {
 	}
 }
 
-// TestWeeklyUpdates applies random lists in turn. The policy must always have the last one.
+// TestWeeklyUpdates applies a sequence of random vendor lists. After each update, the policy must
+// match the latest list.
 func TestWeeklyUpdates(t *testing.T) {
 	somePurposes := rapid.SliceOfN(rapid.IntRange(0, 13), 0, 6)
 	someDate := rapid.SampledFrom([]string{"", "", "2025-01-02T10:00:00Z"})
@@ -280,19 +284,21 @@ func TestWeeklyUpdates(t *testing.T) {
 			inPolicy := entriesOf(policy)
 			for id := range maps.Keys(inPolicy) {
 				if !isSame(inPolicy[id], list.vendors[id].Registration) {
-					t.Fatalf("vendor %d differs from %s in\n%s", id, text, document)
+					t.Fatalf("vendor %d in the updated policy doesn't match the list %s; "+
+						"policy:\n%s", id, text, document)
 				}
 			}
 			const otherLines = 4
 			lines := strings.Count(string(document), "\n")
 			if len(inPolicy) != len(vendors) || lines != len(vendors)+otherLines {
-				t.Fatalf("%d vendors became\n%s", len(vendors), document)
+				t.Fatalf("want exactly %d vendors, one per line, in the updated policy:\n%s",
+					len(vendors), document)
 			}
 		}
 	})
 }
 
-// FuzzUpdate checks that no list and no policy causes a panic, or an invalid policy.
+// FuzzUpdate checks that Update never panics and never produces an invalid policy.
 func FuzzUpdate(f *testing.F) {
 	f.Add(listText, "tcf: {publisher: true, vendors: {7: {consent: [1]}}} # we\n"+purposes)
 	f.Add(listText, fmt.Sprintf("%stcf:\n  publisher: true\n  vendors:\n    %s", purposes, line32))
@@ -307,7 +313,8 @@ func FuzzUpdate(f *testing.F) {
 		}
 		_, err = consent.ParsePolicy(result.Document)
 		if err != nil || result.Vendors != len(list.vendors) {
-			t.Errorf("%d of %d vendors: %v", result.Vendors, len(list.vendors), err)
+			t.Errorf("Update() wrote %d vendors, want %d; ParsePolicy(result) = %v, want nil",
+				result.Vendors, len(list.vendors), err)
 		}
 	})
 }

@@ -25,7 +25,7 @@ func event(kind consent.EventKind, day int, permission string) consent.Event {
 	return e
 }
 
-// bind returns a policy bound to the names of the histories.
+// bind parses a policy and binds it to the permission names that the test events use.
 func bind(t *testing.T, document string) (*consent.Policy, consent.FoldContext) {
 	t.Helper()
 	policy, err := consent.ParsePolicy([]byte(document))
@@ -42,8 +42,8 @@ func bind(t *testing.T, document string) (*consent.Policy, consent.FoldContext) 
 	return policy, consent.FoldContext{Tenant: 1, Names: names, Rules: consent.NewestRules}
 }
 
-// TestCompare compares the answers to three people: one who consented, one who consented to this
-// and refused something else, and one who only refused.
+// TestCompare compares two policies' decisions for three people. The first consented, the second
+// consented but refused another permission, and the third only refused.
 func TestCompare(t *testing.T) {
 	const before = `purposes: {
 		news: {title: News, bases: [consent], double_opt_in: true, channels: {email: }},
@@ -101,16 +101,18 @@ func TestCompare(t *testing.T) {
 				c.Add(r, r, consent.Question{}, onDay(5))
 			}
 			if c.Compared != 3 || c.Opened != test.opened || c.Opened.Opening() != test.text {
-				t.Errorf("%d compared, opened %+v, %q", c.Compared, c.Opened, c.Opened.Opening())
+				t.Errorf("Compared, Opened, Opening() = %d, %+v, %q, want 3, %+v, %q",
+					c.Compared, c.Opened, c.Opened.Opening(), test.opened, test.text)
 			}
 			if !maps.Equal(c.Flips, test.flips) || !maps.Equal(c.Retitled, test.retitled) {
-				t.Error(cmp.Diff(test.flips, c.Flips), cmp.Diff(test.retitled, c.Retitled))
+				t.Errorf("Flips or Retitled mismatch (-want +got):\n%s%s",
+					cmp.Diff(test.flips, c.Flips), cmp.Diff(test.retitled, c.Retitled))
 			}
 		})
 	}
 }
 
-// TestCompareRecords compares a record with the one that a backup had, without the withdrawal.
+// TestCompareRecords compares a record with its version from a backup taken before the withdrawal.
 func TestCompareRecords(t *testing.T) {
 	policy, folding := bind(t, "purposes: {news: {bases: [consent], channels: {email: }}}")
 	before := consent.FoldHistory([]consent.Event{event(consent.Granted, 1, "news/email"), event(consent.Withdrawn, 2, "news/email")}, folding)
@@ -121,6 +123,6 @@ func TestCompareRecords(t *testing.T) {
 	c.Add(nil, nil, consent.Question{}, onDay(5))
 	const text = "1 person becomes allowed after an earlier opt-out"
 	if got := c.Opened.Opening(); got != text {
-		t.Errorf("%q, want %q", got, text)
+		t.Errorf("Opening() = %q, want %q", got, text)
 	}
 }

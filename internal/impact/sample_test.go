@@ -12,7 +12,8 @@ func TestMayMiss(t *testing.T) {
 	for _, f := range []Fraction{1.0 / 4096, 0.01, 0.5, 0.9, 4095.0 / 4096} {
 		missed := func(ids int64) float64 { return math.Pow(1-float64(f), float64(ids)) }
 		if n := f.MayMiss(); n < 1 || missed(n) > 0.05 || missed(n-1) <= 0.05 {
-			t.Errorf("a fraction of %g may miss %d ids, with the probability %g", f, n, missed(n))
+			t.Errorf("Fraction(%g).MayMiss() = %d (miss probability %g), want the smallest n with "+
+				"probability <= 0.05", f, n, missed(n))
 		}
 	}
 }
@@ -29,13 +30,13 @@ func TestScale(t *testing.T) {
 	}
 	c.Scale(1)
 	if c.Compared != 10 || len(c.Retitled) != 1 {
-		t.Errorf("exact counts have changed: %+v", c)
+		t.Errorf("comparison after Scale(1) = %+v, want it unchanged", c)
 	}
 
 	c.Scale(0.25)
 	got := []any{c.Compared, c.Opened, c.Flips[flip], c.Retitled}
 	want := []any{int64(40), People{8, 4}, People{12, 4}, map[string]int64{"ads": 4, "rare": 0}}
 	if diff := cmp.Diff(want, got); diff != "" {
-		t.Errorf("the estimates (-want +got):\n%s", diff)
+		t.Errorf("Scale(0.25) mismatch (-want +got):\n%s", diff)
 	}
 }

@@ -34,13 +34,13 @@ func TestRestart(t *testing.T) {
 			t.Fatal(err)
 		}
 		if err := p.WaitReady(t.Context()); err != nil || p.OpsListen != "here" {
-			t.Errorf("got %q, %v", p.OpsListen, err)
+			t.Errorf("WaitReady() = %v with OpsListen %q, want nil and \"here\"", err, p.OpsListen)
 		}
 		p.Stop()
 		select {
 		case <-p.Ended():
 		default:
-			t.Error("it still runs")
+			t.Error("process is still running after Stop()")
 		}
 	}
 }
@@ -52,6 +52,6 @@ func TestEndBeforeReady(t *testing.T) {
 	}
 	err := p.Wait(t.Context(), func() bool { return false })
 	if err == nil || !strings.Contains(err.Error(), "server exited: no such folder") {
-		t.Errorf("got %v", err)
+		t.Errorf("Wait() = %v, want an error containing \"server exited: no such folder\"", err)
 	}
 }

@@ -21,18 +21,16 @@ func TestLimiter(t *testing.T) {
 		}
 	}
 	if allowed != maxKeys+1 || len(l.last) > maxKeys+1 {
-		t.Errorf("%d messages allowed, want %d for the known keys and 1 for all others; %d keys "+
-			"kept",
-			allowed, maxKeys, len(l.last))
+		t.Errorf("Allow() accepted %d messages and tracks %d keys, want %d and at most %d",
+			allowed, len(l.last), maxKeys+1, maxKeys+1)
 	}
 	now = now.Add(time.Minute)
 	if !l.Allow("0") || l.Allow("0") {
-		t.Error("a new interval allows exactly one message per key")
+		t.Error("Allow(\"0\") in a new interval did not return true and then false")
 	}
 }
 
-// TestStaleLogIsRateLimited alternates between STALE and answered every second, and ends with a
-// lasting interruption.
+// TestStaleLogIsRateLimited flaps between stale and fresh once per second, and then stays stale.
 func TestStaleLogIsRateLimited(t *testing.T) {
 	var log strings.Builder
 	now := time.Unix(0, 0)
@@ -52,7 +50,7 @@ func TestStaleLogIsRateLimited(t *testing.T) {
 		"checks are STALE": 4, "answering checks again": 3, "error=lost": 1, "stale_for=500ms": 3,
 	} {
 		if got := strings.Count(log.String(), text); got != want {
-			t.Errorf("%q is logged %d times, want %d:\n%s", text, got, want, log.String())
+			t.Errorf("log contains %q %d times, want %d:\n%s", text, got, want, log.String())
 		}
 	}
 }

@@ -15,11 +15,11 @@ func textFormat(output io.Writer, level slog.Leveler) slog.Handler {
 	return slog.NewTextHandler(output, &slog.HandlerOptions{Level: level})
 }
 
-// output blocks or fails as long as a test wants it. It isn't for concurrent use, as a Queue
-// promises.
+// output is a writer that can be made to block or fail. It needs no locking, because a Queue never
+// writes concurrently.
 type output struct {
 	bytes.Buffer
-	hangs chan struct{} // closed to go on; nil for no delay
+	hangs chan struct{} // Write blocks until this is closed, unless nil
 	err   error
 }
 
@@ -34,8 +34,8 @@ func (o *output) Write(p []byte) (int, error) {
 	return o.Buffer.Write(p)
 }
 
-// TestQueueDropsLinesWithoutRoom logs to an output that hangs: nothing waits, what was accepted is
-// written once the output goes on, and the gap is reported in its place.
+// TestQueueDropsLinesWithoutRoom logs to a blocked output. Writes must not block. Once the output
+// unblocks, the accepted lines must be written, followed by a count of the dropped lines.
 func TestQueueDropsLinesWithoutRoom(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		out := &output{hangs: make(chan struct{})}
@@ -45,15 +45,16 @@ func TestQueueDropsLinesWithoutRoom(t *testing.T) {
 			if n, err := q.Write(line); err == nil {
 				accepted++
 			} else if n != 0 || !errors.Is(err, ErrDropped) {
-				t.Fatalf("%d bytes written, with %v", n, err)
+				t.Fatalf("Write() to a full queue = %d, %v, want 0, ErrDropped", n, err)
 			}
 		}
 		if accepted != queueBytes/len(line) {
-			t.Errorf("%d lines accepted, want %d", accepted, queueBytes/len(line))
+			t.Errorf("queue accepted %d lines, want %d", accepted, queueBytes/len(line))
 		}
 		began := time.Now()
 		if q.Flush(); time.Since(began) != flushTimeout {
-			t.Errorf("flushing took %s, want %s", time.Since(began), flushTimeout)
+			t.Errorf("Flush() with a blocked output took %s, want %s",
+				time.Since(began), flushTimeout)
 		}
 		close(out.hangs)
 		q.Flush()
@@ -62,14 +63,15 @@ func TestQueueDropsLinesWithoutRoom(t *testing.T) {
 		lines := strings.Split(strings.TrimSpace(out.String()), "\n")
 		if len(lines) != accepted+2 || !strings.Contains(lines[accepted], "lines=7") ||
 			!strings.HasSuffix(lines[accepted+1], `msg="went on" component=raft`) {
-			t.Errorf("%d lines, which end with %q", len(lines), lines[len(lines)-2:])
+			t.Errorf("got %d lines ending in %q, want %d ending in the drop count and the new "+
+				"message", len(lines), lines[len(lines)-2:], accepted+2)
 		}
 	})
 }
 
-// TestQueueRepeatsFailedWrites has an output that fails for a while, as a pipe without a reader or a
-// full disk. Until it works again, lines are dropped, so that their writers know.
-func TestQueueRepeatsFailedWrites(t *testing.T) {
+// TestQueueRetriesFailedWrites uses an output that fails temporarily, like a broken pipe or a full
+// disk. The failed write is retried. Until it succeeds, new lines are rejected with ErrDropped.
+func TestQueueRetriesFailedWrites(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		out := &output{err: io.ErrClosedPipe}
 		q := NewQueue(out, textFormat)
@@ -78,7 +80,7 @@ func TestQueueRepeatsFailedWrites(t *testing.T) {
 		}
 		synctest.Wait()
 		if _, err := q.Write([]byte("lost\n")); !errors.Is(err, ErrDropped) {
-			t.Errorf("a line for an output that fails: %v", err)
+			t.Errorf("Write() while the output is failing = %v, want ErrDropped", err)
 		}
 		out.err = nil
 		q.Flush()
@@ -89,7 +91,7 @@ func TestQueueRepeatsFailedWrites(t *testing.T) {
 		got := out.String()
 		if !strings.HasPrefix(got, "first\n") || !strings.HasSuffix(got, "\nlast\n") ||
 			strings.Contains(got, "lost") || strings.Count(got, "lines=1") != 1 {
-			t.Errorf("the log is:\n%s", got)
+			t.Errorf("log = %q, want \"first\", a report of one dropped line, and \"last\"", got)
 		}
 	})
 }

@@ -16,8 +16,8 @@ import (
 
 const mib = 1 << 20
 
-// process is a process with 100 MiB of anonymous resident memory, 300 MiB of data mappings and
-// 2,000 MiB of address space.
+// process is the /proc/self/status of a process with 100 MiB of anonymous resident memory, 300 MiB
+// of data mappings and 2,000 MiB of address space.
 const process = "Name:\tconsentd\nVmSize:\t 2048000 kB\nVmRSS:\t  143360 kB\n" +
 	"RssFile:\t   40960 kB\nVmData:\t  307200 kB\nThreads:\t9\n"
 
@@ -40,7 +40,8 @@ func bytesLine(mebibytes int64) string { return fmt.Sprintln(mebibytes * mib) }
 
 func memberOf(groups string) texts { return texts{"proc/self/cgroup": groups} }
 
-// groupV2 returns a group that has 600 MiB of reclaimable memory beside its usage.
+// groupV2 returns the files of a v2 cgroup that has 600 MiB of reclaimable memory in addition to
+// usage.
 func groupV2(dir, limit string, usage int64) texts {
 	dir = "sys/fs/cgroup" + dir
 	return texts{
@@ -55,7 +56,8 @@ func groupV2(dir, limit string, usage int64) texts {
 
 const unlimitedV1 = "9223372036854771712\n"
 
-// groupV1 returns a group whose usage includes 20 MiB of tmpfs, and excludes its page cache.
+// groupV1 returns the files of a v1 cgroup whose usage includes 20 MiB of tmpfs and excludes the
+// page cache.
 func groupV1(dir, limit, inherited string, usage int64) texts {
 	dir = "sys/fs/cgroup/memory" + dir
 	return texts{
@@ -169,29 +171,29 @@ func TestTightest(t *testing.T) {
 		t.Run(tt.name, func(t *testing.T) {
 			limit := tightest(readLimits(rootWith(tt.files...), heapUsage{}))
 			if got := (stats{limit.Source, limit.Used / mib, limit.Bytes / mib}); got != tt.want {
-				t.Errorf("got %+v, want %+v", got, tt.want)
+				t.Errorf("tightest() = %+v, want %+v", got, tt.want)
 			}
 		})
 	}
 }
 
-func TestGarbageIsNoUsage(t *testing.T) {
+func TestUsageExcludesGarbage(t *testing.T) {
 	root := rootWith(memberOf("0::/\n"), groupV2("", bytesLine(1024), 500))
 	heap := heapUsage{mapped: 400 * mib, retained: 300 * mib, needed: 50 * mib}
 	if got := tightest(readLimits(root, heap)).Used / mib; got != 250 {
-		t.Errorf("%d MiB are used, want 250", got)
+		t.Errorf("tightest().Used = %d MiB, want 250", got)
 	}
 
-	// Most of this heap's free pages can't be resident.
+	// This heap is larger than the cgroup's usage, so most of its free pages can't be resident.
 	heap = heapUsage{mapped: 900 * mib, retained: 900 * mib, needed: 50 * mib}
 	if got := tightest(readLimits(root, heap)).Used / mib; got != 50 {
-		t.Errorf("%d MiB are used beside untouched pages, want 50", got)
+		t.Errorf("tightest().Used with non-resident heap pages = %d MiB, want 50", got)
 	}
 }
 
 var allocated []byte
 
-// TestReadHeap allocates in the real heap: only what survives a collection is needed.
+// TestReadHeap checks against the real heap that only objects that survive a GC count as needed.
 func TestReadHeap(t *testing.T) {
 	defer debug.SetGCPercent(debug.SetGCPercent(-1))
 	runtime.GC()
@@ -201,19 +203,19 @@ func TestReadHeap(t *testing.T) {
 	allocated = make([]byte, 64*mib)
 	runtime.GC()
 	if !isNeeded() {
-		t.Error("a live object isn't needed")
+		t.Error("readHeap().needed excludes a live 64 MiB object, want it included")
 	}
 
 	allocated = nil
 	runtime.GC()
 	if isNeeded() {
-		t.Error("free memory is needed")
+		t.Error("readHeap().needed includes freed memory, want it excluded")
 	}
 
 	allocated = make([]byte, 64*mib)
 	allocated = nil
 	if isNeeded() {
-		t.Error("garbage is needed")
+		t.Error("readHeap().needed includes uncollected garbage, want it excluded")
 	}
 }
 
@@ -246,13 +248,13 @@ func TestSoftLimit(t *testing.T) {
 		t.Run(tt.name, func(t *testing.T) {
 			got, _ := tt.heap.softLimit(readLimits(rootWith(tt.files...), tt.heap))
 			if got/mib != tt.want {
-				t.Errorf("%d MiB, want %d", got/mib, tt.want)
+				t.Errorf("softLimit() = %d MiB, want %d", got/mib, tt.want)
 			}
 		})
 	}
 }
 
-func TestFiguresRoundTrip(t *testing.T) {
+func TestReadStatsRoundTrip(t *testing.T) {
 	testrapid.Check(t, func(t *rapid.T) {
 		names := rapid.StringMatching(`[A-Za-z_()]{1,20}`)
 		want := rapid.MapOf(names, rapid.Int64Range(0, 1<<40)).Draw(t, "kibibytes")
@@ -268,12 +270,12 @@ func TestFiguresRoundTrip(t *testing.T) {
 		}
 
 		if got := readStats(rootWith(texts{"file": text}), "file"); !maps.Equal(got, want) {
-			t.Errorf("got %v, want %v", got, want)
+			t.Errorf("readStats() = %v, want %v", got, want)
 		}
 	})
 }
 
-// FuzzReadLimits checks that no content of the files gives an impossible limit.
+// FuzzReadLimits checks that arbitrary file contents never produce an invalid limit.
 func FuzzReadLimits(f *testing.F) {
 	f.Add("0::/a\n", "1000\n", "active_file 2000\n", "Max data size 5 5 bytes\n")
 	f.Add("4:memory:/../a\n", unlimitedV1, "total_rss -1\nVmRSS: 9223372036854775807 kB", "")
@@ -292,7 +294,8 @@ func FuzzReadLimits(f *testing.F) {
 
 		for _, limit := range readLimits(rootWith(files), heapUsage{retained: mib}) {
 			if limit.Bytes <= 0 || limit.Used < 0 || limit.outsideHeap < 0 {
-				t.Errorf("impossible limit: %+v", limit)
+				t.Errorf("readLimits() returned %+v, want a positive limit and non-negative usage",
+					limit)
 			}
 		}
 	})
@@ -301,12 +304,12 @@ func FuzzReadLimits(f *testing.F) {
 func TestConfiguredIgnoresOtherProcesses(t *testing.T) {
 	machine := texts{"proc/meminfo": "MemTotal: 4194304 kB\nMemAvailable: 1024 kB\n"}
 	if got := Configured(rootWith(machine)); got != 4096*mib {
-		t.Errorf("without a cgroup: %d", got)
+		t.Errorf("Configured() without a cgroup = %d, want 4096 MiB", got)
 	}
 
 	inPod := rootWith(machine, memberOf("0::/pod/main\n"),
 		groupV2("/pod", bytesLine(1000), 900), groupV2("/pod/main", bytesLine(2000), 100))
 	if got := Configured(inPod); got != 1000*mib {
-		t.Errorf("in a cgroup with a smaller parent: %d", got)
+		t.Errorf("Configured() with a smaller parent cgroup = %d, want 1000 MiB", got)
 	}
 }

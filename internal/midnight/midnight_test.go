@@ -6,12 +6,13 @@ import (
 	_ "time/tzdata" // the test has to read the same zones on each machine
 )
 
-// TestIn compares 30 years of days with the tz database. In Europe they begin exactly then, and
-// elsewhere never before the last zone of the country.
+// TestIn compares the start of each day over 30 years with the tz database. For European countries
+// the result must be exact. Elsewhere it must not precede midnight in the country's westernmost
+// zone.
 func TestIn(t *testing.T) {
 	for _, tt := range []struct {
 		country, zone string
-		latest        time.Duration // after midnight in the zone
+		latest        time.Duration // tolerated delay after local midnight
 	}{
 		{"DE", "Europe/Berlin", 0}, {"AT", "Europe/Vienna", 0}, {"PL", "Europe/Warsaw", 0},
 		{"ES", "Europe/Madrid", 0}, {"GB", "Europe/London", 0}, {"IE", "Europe/Dublin", 0},
@@ -34,8 +35,8 @@ func TestIn(t *testing.T) {
 		for ; day.Year() < 2030; day = day.AddDate(0, 0, 1) {
 			midnight := time.Date(day.Year(), day.Month(), day.Day(), 0, 0, 0, 0, zone)
 			if late := In(country, day).Sub(midnight); late < 0 || late > tt.latest {
-				t.Fatalf("%s in %q begins %v after %s", day.Format(time.DateOnly), tt.country, late,
-					midnight)
+				t.Fatalf("In(%q, %s) is %v after %s, want between 0 and %v",
+					tt.country, day.Format(time.DateOnly), late, midnight, tt.latest)
 			}
 		}
 	}

@@ -16,16 +16,16 @@ import (
 
 const period = 100 * time.Millisecond
 
-// container is a process in a cgroup, in synthetic time. It records its CPU use, and never
-// throttles it.
+// container simulates a process in a cgroup, using fake time. It records CPU usage but never
+// throttles.
 type container struct {
 	fakeScheduler
 	pacer *Pacer
 	files atomic.Pointer[fstest.MapFS]
-	bulk  atomic.Int64 // the CPU time of jobs
+	bulk  atomic.Int64 // CPU time used by jobs
 }
 
-// newContainer returns a container with a CPU limit in thousandths of a core, or 0 for none.
+// newContainer returns a container with the given CPU limit in millicores. Zero means no limit.
 func newContainer(processors int64, millicores int) *container {
 	c := new(container)
 	c.gomaxprocs.Store(processors)
@@ -47,20 +47,21 @@ func (c *container) setLimit(millicores int) {
 
 func (c *container) Open(name string) (fs.File, error) { return c.files.Load().Open(name) }
 
-// compute uses a core for a job.
+// compute simulates a job that uses one core for duration d.
 func (c *container) compute(d time.Duration) {
 	time.Sleep(d)
 	c.used.Add(int64(d))
 	c.bulk.Add(int64(d))
 }
 
-// A job does one call's work.
+// A job simulates the work of one bulk request.
 type job func(context.Context, *container)
 
 // jobStep is longer than a real step, so that tests need fewer of them.
 const jobStep = 250 * time.Microsecond
 
-// withSlot returns a job like a segment or a batch, which also has work outside of its loop.
+// withSlot returns a job that holds a pacer slot, like a segment or batch request. The job also
+// does some work outside its paced loop.
 func withSlot(steps int) job {
 	return func(ctx context.Context, c *container) {
 		loop, err := c.pacer.Begin(ctx)
@@ -97,7 +98,7 @@ func importWrite(ctx context.Context, c *container) {
 	}
 }
 
-// load is what a container does during a measurement.
+// load describes the workload of a container during a measurement.
 type load struct {
 	job           job
 	jobs          int
@@ -105,8 +106,8 @@ type load struct {
 	checkCores    float64
 }
 
-// run returns the most cores that the process used within a period, wherever that begins, and the
-// mean of the cores that jobs used.
+// run applies a load. It returns the process's peak CPU usage over a sliding one-period window, and
+// the mean CPU usage of jobs, both in cores.
 func (c *container) run(l load) (peak, bulk float64) {
 	const total, samplesPerPeriod = 10 * period, 20
 	ctx, stop := context.WithCancel(context.Background())
@@ -168,7 +169,8 @@ func TestJobsLeaveQuotaForChecks(t *testing.T) {
 
 					peak, bulk := newContainer(4, millicores).run(tt.load)
 					if peak > 0.9*quota || bulk < 0.1*quota {
-						t.Errorf("%.3f cores in a period, and %.3f for jobs", peak, bulk)
+						t.Errorf("run() = %.3f peak cores, %.3f job cores, want at most %.3f and "+
+							"at least %.3f", peak, bulk, 0.9*quota, 0.1*quota)
 					}
 				})
 			})
@@ -182,7 +184,7 @@ func TestShareOfJobs(t *testing.T) {
 		millicores    int
 		checkInterval time.Duration
 		checkCores    float64
-		want          float64 // cores
+		want          float64 // in cores
 	}{
 		{"no quota", 0, time.Millisecond, 0.1, 1},
 		{"no checks", 500, 0, 0, 1},
@@ -198,7 +200,7 @@ func TestShareOfJobs(t *testing.T) {
 					job: scan, jobs: 1, checkInterval: tt.checkInterval, checkCores: tt.checkCores,
 				})
 				if got < 0.9*tt.want || got > 1.1*tt.want {
-					t.Errorf("the job used %.3f cores, want %.3f", got, tt.want)
+					t.Errorf("job CPU usage = %.3f cores, want %.3f", got, tt.want)
 				}
 			})
 		})
@@ -211,7 +213,7 @@ func TestBudgetFollowsChanges(t *testing.T) {
 		l := load{job: scan, jobs: 1, checkInterval: 10 * time.Millisecond}
 		want := func(change string, cores float64) {
 			if _, got := c.run(l); got < 0.9*cores || got > 1.1*cores {
-				t.Errorf("after %s, the job used %.3f cores, want %.3f", change, got, cores)
+				t.Errorf("job CPU usage after %s = %.3f cores, want %.3f", change, got, cores)
 			}
 		}
 
@@ -230,7 +232,7 @@ func TestBudgetFollowsChanges(t *testing.T) {
 	})
 }
 
-// overBudget runs a test while the process is far above its budget.
+// overBudget runs a test while the process is far over its CPU budget.
 func overBudget(t *testing.T, test func(*testing.T, *container)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
@@ -242,7 +244,8 @@ func overBudget(t *testing.T, test func(*testing.T, *container)) {
 	})
 }
 
-// TestEntriesIgnoreBudget: withdrawals wait for the log entries before them.
+// TestEntriesIgnoreBudget checks that the CPU budget doesn't delay applying log entries, because
+// withdrawals queue behind those entries.
 func TestEntriesIgnoreBudget(t *testing.T) {
 	overBudget(t, func(t *testing.T, c *container) {
 		t.Helper()
@@ -256,7 +259,7 @@ func TestEntriesIgnoreBudget(t *testing.T) {
 		began, loop := time.Now(), c.pacer.ImportLoop(throttledBatchSize)
 		work(&loop, total)
 		if took := time.Since(began); took != total {
-			t.Errorf("%s of work took %s", total, took)
+			t.Errorf("%s of work in ImportLoop took %s, want no delay", total, took)
 		}
 	})
 }
@@ -267,13 +270,13 @@ func TestJobCanceledOverBudgetLosesNoSlot(t *testing.T) {
 		soon, cancel := context.WithTimeout(t.Context(), time.Millisecond)
 		defer cancel()
 		if _, err := c.pacer.Begin(soon); !errors.Is(err, context.DeadlineExceeded) {
-			t.Errorf("a job above the budget: %v", err)
+			t.Errorf("Begin() while over budget = %v, want DeadlineExceeded", err)
 		}
 
 		later, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		if _, err := c.pacer.Begin(later); err != nil {
-			t.Errorf("the next job: %v", err)
+			t.Errorf("Begin() after a canceled job = %v, want nil", err)
 		}
 	})
 }

@@ -8,7 +8,8 @@ import (
 	"time"
 )
 
-// TestListsLeaveAProcessor begins lists until one has to wait, while jobs hold all of their slots.
+// TestListsLeaveAProcessor calls BeginList until it blocks, while jobs hold all job slots. Lists
+// must leave one CPU free if there are several.
 func TestListsLeaveAProcessor(t *testing.T) {
 	for processors, want := range map[int]int{1: 1, 2: 1, 4: 3} {
 		synctest.Test(t, func(t *testing.T) {
@@ -27,18 +28,19 @@ func TestListsLeaveAProcessor(t *testing.T) {
 				}
 			}
 			if got := len(running) - processors; got != want || !p.HasChecks() {
-				t.Errorf("%d processors: %d lists run, HasChecks() = %t, want %d and true",
-					processors, got, p.HasChecks(), want)
+				t.Errorf("GOMAXPROCS=%d: got %d concurrent lists and HasChecks() = %t, want %d "+
+					"and true", processors, got, p.HasChecks(), want)
 			}
 
 			for i := range running {
 				running[i].End()
-				running[i].End() // a list ends before a fetch, and again afterwards
+				running[i].End() // callers call End both before and after a fetch
 			}
 			if !p.lists.free.TryAcquire(int64(want)) || p.lists.free.TryAcquire(1) {
-				t.Errorf("%d processors: want %d free slots after the lists", processors, want)
+				t.Errorf("GOMAXPROCS=%d: wrong number of free list slots after End(), want %d",
+					processors, want)
 			}
-			time.Sleep(3 * window) // until the pacer has forgotten the lists
+			time.Sleep(3 * window) // let the pacer become idle
 		})
 	}
 }
@@ -62,9 +64,9 @@ func TestLongQueueOfListsIsPaced(t *testing.T) {
 		synctest.Wait()
 		first.End()
 
-		time.Sleep(3 * window) // until the pacer has forgotten the lists
+		time.Sleep(3 * window) // let the pacer become idle
 		if got := paced.Load(); got != surplus {
-			t.Errorf("%d lists are paced, want %d", got, surplus)
+			t.Errorf("got %d paced lists, want %d", got, surplus)
 		}
 	})
 }
@@ -84,7 +86,7 @@ func TestListsYieldOnlyIfTheyDelayChecks(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			s := &fakeScheduler{yieldTakes: test.yieldTakes}
 			p := unlimitedPacer(2, s)
-			job, _ := p.Begin(t.Context()) // holds the only slot that checks leave to jobs
+			job, _ := p.Begin(t.Context()) // takes the only job slot available during checks
 			defer job.End()
 
 			for began := time.Now(); time.Since(began) < 3*window; time.Sleep(test.pause) {
@@ -106,7 +108,7 @@ func TestListsYieldOnlyIfTheyDelayChecks(t *testing.T) {
 			if got := s.threadYields.Load(); got != test.want {
 				t.Errorf("%s: the last list yielded %d times, want %d", test.name, got, test.want)
 			}
-			time.Sleep(3 * window) // until the pacer has forgotten the lists
+			time.Sleep(3 * window) // let the pacer become idle
 		})
 	}
 }

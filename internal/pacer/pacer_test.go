@@ -15,7 +15,7 @@ import (
 // fakeScheduler counts yields.
 type fakeScheduler struct {
 	yieldTakes time.Duration
-	hasLong    bool // every wait for a processor is long
+	hasLong    bool // report every scheduling delay as long
 
 	threadYields, networkYields atomic.Int64
 	waited                      atomic.Uint64
@@ -55,7 +55,7 @@ func noteManyChecks(p *Pacer) {
 	}
 }
 
-// withChecks runs a function while checks arrive, and returns once the pacer has seen them end.
+// withChecks runs f under a continuous check load, and returns once the pacer is idle again.
 func withChecks(p *Pacer, f func()) {
 	var ended atomic.Bool
 	go func() {
@@ -70,7 +70,7 @@ func withChecks(p *Pacer, f func()) {
 	time.Sleep(3 * window)
 }
 
-// work paces a loop that works for a duration in total.
+// work simulates the given total duration of work, calling Pace after each step.
 func work(l *Loop, total time.Duration) {
 	for range total / step {
 		time.Sleep(step)
@@ -101,11 +101,11 @@ func TestYields(t *testing.T) {
 			if test.hasChecks {
 				withChecks(p, job)
 			}
-			job() // after the checks, it adds no yield
+			job() // must not yield without checks
 
 			thread, network := s.threadYields.Load(), s.networkYields.Load()
 			if thread != test.thread || network != test.network {
-				t.Errorf("%s: %d yields of the thread and %d to the network, want %d and %d",
+				t.Errorf("%s: got %d thread yields and %d network yields, want %d and %d",
 					test.name, thread, network, test.thread, test.network)
 			}
 		})
@@ -126,7 +126,7 @@ func TestReaderYieldsWithinALargeBuffer(t *testing.T) {
 		})
 
 		if got := s.threadYields.Load(); got != pieces {
-			t.Errorf("%d yields, want %d", got, pieces)
+			t.Errorf("got %d thread yields, want %d", got, pieces)
 		}
 	})
 }
@@ -139,14 +139,14 @@ func TestJobProceedsOnBusyMachine(t *testing.T) {
 			loop, began := p.Loop(), time.Now()
 			work(&loop, time.Second)
 			if took := time.Since(began); took < 3*time.Second || took > 5*time.Second {
-				t.Errorf("a second of work took %s, want about 4s", took)
+				t.Errorf("1s of paced work took %s, want about 4s", took)
 			}
 		})
 	})
 }
 
-// runJobs runs jobs at once. It returns how many worked at the same time at most, and when the
-// last of them got its first slot.
+// runJobs runs jobs concurrently. It returns the peak concurrency and the time until the last job
+// acquired its first slot.
 func runJobs(t *testing.T, p *Pacer, jobs int) (most int, lastBegan time.Duration) {
 	t.Helper()
 	var mu sync.Mutex
@@ -192,8 +192,8 @@ func TestSlots(t *testing.T) {
 			check := func(what string, want int) {
 				most, lastBegan := runJobs(t, p, jobs)
 				if most != want || lastBegan > jobs*turn {
-					t.Errorf("%d processors, %s: %d jobs at once, want %d; the last began after %s",
-						processors, what, most, want, lastBegan)
+					t.Errorf("GOMAXPROCS=%d, %s: runJobs() = %d, %s, want %d and at most %s",
+						processors, what, most, lastBegan, want, jobs*turn)
 				}
 			}
 
@@ -210,10 +210,10 @@ func TestSlotsFollowGOMAXPROCS(t *testing.T) {
 		resize := func(processors int64, want int) {
 			s.gomaxprocs.Store(processors)
 			time.Sleep(limitsInterval + window)
-			runJobs(t, p, 8) // these may hold slots that are no longer usable
+			runJobs(t, p, 8) // warm-up: may use slots from before the resize
 
 			if most, _ := runJobs(t, p, 8); most != want {
-				t.Errorf("%d processors: %d jobs at once, want %d", processors, most, want)
+				t.Errorf("GOMAXPROCS=%d: got %d concurrent jobs, want %d", processors, most, want)
 			}
 		}
 
@@ -239,17 +239,18 @@ func TestCanceledJobLosesNoSlot(t *testing.T) {
 		soon, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		if _, err := p.Begin(soon); !errors.Is(err, context.DeadlineExceeded) {
-			t.Errorf("a job without a slot: %v", err)
+			t.Errorf("Begin() with no free slot = %v, want DeadlineExceeded", err)
 		}
 
 		first.End()
 		if most, _ := runJobs(t, p, 2); most != 1 {
-			t.Errorf("%d jobs at once", most)
+			t.Errorf("got %d concurrent jobs, want 1", most)
 		}
 	})
 }
 
-// writingShare returns the share of the time in which three imports write, added up.
+// writingShare runs three concurrent imports and returns their total write time divided by the
+// elapsed time.
 func writingShare(t *testing.T, p *Pacer, each time.Duration) float64 {
 	t.Helper()
 	const imports, writes = 3, 100
@@ -292,22 +293,25 @@ func TestImports(t *testing.T) {
 				time.Sleep(2 * window)
 				size, share := p.WriteSize(1000), writingShare(t, p, test.each)
 				if size != test.size || share < test.share || share > test.share+0.01 {
-					t.Errorf("%s: writes of %d events in %.2f of the time, want %d and %.2f",
+					t.Errorf("%s: WriteSize(), writingShare() = %d, %.2f, want %d, %.2f",
 						test.name, size, share, test.size, test.share)
 				}
 			})
 
 			if hasRested := p.Rested() > 0; hasRested != (test.share < 1) {
-				t.Errorf("%s: rested for %s", test.name, p.Rested())
+				t.Errorf("%s: Rested() = %s, want nonzero if and only if the import is throttled",
+					test.name, p.Rested())
 			}
 			if size, share := p.WriteSize(1000), writingShare(t, p, test.each); size != 1000 || share != 3 {
-				t.Errorf("%s, after the checks: %d events in %.2f of the time", test.name, size, share)
+				t.Errorf("%s: WriteSize(), writingShare() without checks = %d, %.2f, want 1000, 3",
+					test.name, size, share)
 			}
 		})
 	}
 }
 
-// TestOnlyManyChecksThrottleImports changes the rate of checks while processors are scarce.
+// TestOnlyManyChecksThrottleImports varies the check rate under CPU contention. Only a high rate
+// may throttle imports.
 func TestOnlyManyChecksThrottleImports(t *testing.T) {
 	for _, processors := range []int{2, 16} {
 		synctest.Test(t, func(t *testing.T) {
@@ -331,16 +335,17 @@ func TestOnlyManyChecksThrottleImports(t *testing.T) {
 	}
 }
 
-// TestDistantImports has several imports write for 3 s during checks. A write takes a round trip.
+// TestDistantImports runs concurrent imports for 3s under check load. Each write takes one round
+// trip to the leader.
 func TestDistantImports(t *testing.T) {
 	const far, near = 150 * time.Millisecond, distantRoundTrip - time.Millisecond
-	const limit = int(far / distantEventInterval) // events in a far round trip
+	const limit = int(far / distantEventInterval) // events per high-latency round trip
 
 	for _, test := range []struct {
 		name          string
 		roundTrip     time.Duration
-		imports, most int // most is the number of events in a message
-		want          int // events in a round trip
+		imports, most int // most is the number of events per message
+		want          int // events per round trip
 	}{
 		{"one message at a time", far, 1, 500, 500},
 		{"large messages", far, 1, 5000, limit},
@@ -379,14 +384,15 @@ func TestDistantImports(t *testing.T) {
 
 			got := float64(written.Load()) * float64(test.roundTrip) / float64(total)
 			if ratio := got / float64(test.want); ratio < 0.9 || ratio > 1.1 {
-				t.Errorf("%s: %.0f events in a round trip, want %d", test.name, got, test.want)
+				t.Errorf("%s: got %.0f events per round trip, want %d", test.name, got, test.want)
 			}
 		})
 	}
 }
 
-// TestOnlyLastingDistanceEnlargesWrites: a busy replica's slow samples don't loosen the throttle.
-func TestOnlyLastingDistanceEnlargesWrites(t *testing.T) {
+// TestOnlySustainedLatencyEnlargesWrites checks that only sustained high latency increases the write
+// size. A temporary latency spike on a busy replica must not loosen the throttle.
+func TestOnlySustainedLatencyEnlargesWrites(t *testing.T) {
 	const near, far = time.Millisecond, 150 * time.Millisecond
 	synctest.Test(t, func(t *testing.T) {
 		p := unlimitedPacer(2, new(fakeScheduler))
@@ -406,20 +412,22 @@ func TestOnlyLastingDistanceEnlargesWrites(t *testing.T) {
 			}
 			withChecks(p, func() {
 				if size := p.WriteSize(1000); (size > throttledBatchSize) != phase.isEnlarged {
-					t.Errorf("after %s, a write has %d events", phase.name, size)
+					t.Errorf("WriteSize(1000) after %s = %d, want enlarged=%t",
+						phase.name, size, phase.isEnlarged)
 				}
 			})
 		}
 	})
 }
 
-// TestOneEntryIsPacedForAWrite: a replica mustn't fall behind on entries that others write.
+// TestOneEntryIsPacedForAWrite checks that at most one log entry is paced per local write, so that
+// a replica doesn't lag behind on entries proposed by other replicas.
 func TestOneEntryIsPacedForAWrite(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := unlimitedPacer(2, new(fakeScheduler))
 		want := func(entry string, events int, isPaced bool) {
 			if got := p.ImportLoop(events) != (Loop{}); got != isPaced {
-				t.Errorf("%s: paced is %t", entry, got)
+				t.Errorf("ImportLoop(%s) paced = %t, want %t", entry, got, isPaced)
 			}
 		}
 		beginWrite := func() (end func()) {
@@ -449,7 +457,7 @@ func TestOneEntryIsPacedForAWrite(t *testing.T) {
 	})
 }
 
-func TestCompactionsRestBesideChecks(t *testing.T) {
+func TestCompactionsThrottledDuringChecks(t *testing.T) {
 	const blocks, perBlock = 100, 100 * time.Microsecond
 	compact := func(p *Pacer) (share float64) {
 		began, loop := time.Now(), p.Loop()
@@ -465,11 +473,13 @@ func TestCompactionsRestBesideChecks(t *testing.T) {
 			p := unlimitedPacer(processors, new(fakeScheduler))
 			withChecks(p, func() {
 				if share := compact(p); share != want {
-					t.Errorf("%d processors: work in %.2f of the time, want %.2f", processors, share, want)
+					t.Errorf("GOMAXPROCS=%d: compaction duty cycle during checks = %.2f, want %.2f",
+						processors, share, want)
 				}
 			})
 			if share := compact(p); share != 1 {
-				t.Errorf("%d processors, after the checks: work in %.2f of the time", processors, share)
+				t.Errorf("GOMAXPROCS=%d: compaction duty cycle without checks = %.2f, want 1",
+					processors, share)
 			}
 		})
 	}
@@ -483,9 +493,9 @@ func TestImportCanceledWhileItRests(t *testing.T) {
 			soon, cancel := context.WithTimeout(t.Context(), maxRest/2)
 			defer cancel()
 			if _, err := p.BeginWrite(soon); !errors.Is(err, context.DeadlineExceeded) {
-				t.Errorf("a write during the rest: %v", err)
+				t.Errorf("BeginWrite() while throttled = %v, want DeadlineExceeded", err)
 			}
-			writingShare(t, p, maxRest) // it blocks for ever if the canceled write kept its turn
+			writingShare(t, p, maxRest) // deadlocks if the canceled write leaked its slot
 		})
 	})
 }

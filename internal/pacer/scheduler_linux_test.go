@@ -8,7 +8,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// TestYieldToNetwork keeps the only processor busy while input arrives for another goroutine.
+// TestYieldToNetwork checks that with GOMAXPROCS=1, a busy goroutine's yields let another goroutine
+// receive its I/O promptly.
 func TestYieldToNetwork(t *testing.T) {
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
 	reader, writer, err := os.Pipe()
@@ -38,18 +39,19 @@ func TestYieldToNetwork(t *testing.T) {
 			s.yieldToNetwork()
 		}
 	}
-	// With runtime.Gosched alone, each message takes thousands.
+	// With plain runtime.Gosched, each message would take thousands of yields.
 	if yields > 20*messages {
-		t.Errorf("%d messages took %d yields", messages, yields)
+		t.Errorf("receiving %d messages took %d yields, want at most 20 per message",
+			messages, yields)
 	}
 }
 
-// TestYieldThread yields on a processor that another thread wants all the time.
+// TestYieldThread checks that yieldThread gives up the CPU to a busy thread pinned to the same CPU.
 func TestYieldThread(t *testing.T) {
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(3))
 	processor := oneProcessor(t)
 	pin := func() {
-		runtime.LockOSThread() // the thread ends with its goroutine
+		runtime.LockOSThread() // the thread exits with the goroutine
 		if err := unix.SchedSetaffinity(0, processor); err != nil {
 			t.Error(err)
 		}
@@ -79,11 +81,11 @@ func TestYieldThread(t *testing.T) {
 		switches <- preemptions() - before
 	}()
 	if n := <-switches; n < 3 {
-		t.Errorf("100 yields let another thread run %d times", n)
+		t.Errorf("100 yieldThread() calls caused %d context switches, want at least 3", n)
 	}
 }
 
-// oneProcessor returns one of the processors on which this process may run.
+// oneProcessor returns a CPU set with a single CPU from this process's affinity mask.
 func oneProcessor(t *testing.T) *unix.CPUSet {
 	t.Helper()
 	var allowed, one unix.CPUSet
@@ -98,9 +100,9 @@ func oneProcessor(t *testing.T) *unix.CPUSet {
 	return &one
 }
 
-// preemptions returns how often this thread has left its processor although it was ready to run.
+// preemptions returns the current thread's number of involuntary context switches.
 func preemptions() int64 {
 	var usage unix.Rusage
-	_ = unix.Getrusage(unix.RUSAGE_THREAD, &usage) // the arguments are valid
+	_ = unix.Getrusage(unix.RUSAGE_THREAD, &usage) // can't fail with these arguments
 	return int64(usage.Nivcsw)                     //nolint:unconvert // 32 bits on some systems
 }

@@ -15,8 +15,8 @@ purposes:
   newsletter: {bases: [consent]}
 `
 
-// TestDeviceWithoutTCF: a string can deny access to the device without tcf, and can't allow it. It
-// is named as ignored wherever it doesn't deny.
+// TestDeviceWithoutTCF checks that a TC string can deny, but never allow, device access for a
+// purpose without a tcf setting. If the string doesn't deny access, it is reported as ignored.
 func TestDeviceWithoutTCF(t *testing.T) {
 	const vendor, publisher = "tcf: {vendor: 755, consent: [1]}", "tcf: {publisher: true}"
 	accept, reject := testtcf.AcceptAll(answered), testtcf.RejectAll(answered)
@@ -64,10 +64,11 @@ func TestDeviceWithoutTCF(t *testing.T) {
 			} {
 				permission := p.Permission(name)
 				if got := a.For(p, permission, june2026).Kind; got != want {
-					t.Errorf("%s: kind %d, want %d", name, got, want)
+					t.Errorf("For(%s).Kind = %d, want %d", name, got, want)
 				}
 				if ignored := a.Ignored(p, permission); (ignored != 0) != (want == consent.SignalNone) {
-					t.Errorf("%s: kind %d, and %q is ignored", name, want, ignored)
+					t.Errorf("Ignored(%s) with signal kind %d = %q, want nonzero if and only if "+
+						"the kind is SignalNone", name, want, ignored)
 				}
 			}
 		})

@@ -10,7 +10,7 @@ import (
 	"github.com/consentd/consentd/tcf"
 )
 
-// evidenceString agrees to everything: N1 of the tests of package tcf.
+// evidenceString is a TC string that consents to everything. It is test vector N1 from package tcf.
 const evidenceString = "CQlH_MAQlH_MAEsACBENAHEsAP_gAEPgAAYgF5wBAABAAgABoAvMC84AgAAgAQAA0AXmAAAA." +
 	"IF5wBAABAAgABoAvMAAA"
 
@@ -32,18 +32,19 @@ func TestEvidence(t *testing.T) {
 		t.Run(tt.name, func(t *testing.T) {
 			got, err := EvidenceOf(&tt.request)
 			if !errors.Is(err, tt.err) {
-				t.Fatalf("error %v, want %v", err, tt.err)
+				t.Fatalf("EvidenceOf() error = %v, want %v", err, tt.err)
 			}
 			if err == nil && (got.TCString != evidenceString || got.Source != "tcf/300" ||
 				got.At.Format("2006-01-02") != "2026-06-01" ||
 				!strings.HasPrefix(got.Reference, "sha256:") || len(got.Reference) != 7+64) {
-				t.Errorf("%+v", got)
+				t.Errorf("EvidenceOf() = %+v, want the TC string, source tcf/300, date 2026-06-01 "+
+					"and a SHA-256 reference", got)
 			}
 		})
 	}
 }
 
-// FuzzEvidence: a string that proves something can be decoded for every permission.
+// FuzzEvidence checks that a TC string that EvidenceOf accepts can also be decoded for a check.
 func FuzzEvidence(f *testing.F) {
 	f.Add(evidenceString, "")
 	f.Add("", "DBACMMA~"+evidenceString+"~CVQVAAAAAACA.YA")
@@ -58,7 +59,8 @@ func FuzzEvidence(f *testing.F) {
 		p := consent.Policy{TCF: consent.TCF{Vendor: 755, Consent: 1 << 3}}
 		signal := answers.Explain(&p, &consent.Permission{TCF: 1 << 3}, evidence.At)
 		if strings.Contains(signal.Why, "is truncated") {
-			t.Errorf("%q is evidence, and can't be read: %+v", evidence.TCString, signal)
+			t.Errorf("EvidenceOf() accepted %q, but Explain() = %+v, want no truncation error",
+				evidence.TCString, signal)
 		}
 	})
 }

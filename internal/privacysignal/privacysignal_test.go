@@ -16,7 +16,7 @@ import (
 	"github.com/consentd/consentd/proto/wire"
 )
 
-// vectors returns the strings of the tests of package tcf, by name.
+// vectors returns the TC strings in package tcf's test data, keyed by name.
 func vectors(tb testing.TB) map[string]string {
 	tb.Helper()
 	file, err := os.ReadFile("../../tcf/testdata/strings.ndjson")
@@ -48,14 +48,14 @@ func newPolicy(tb testing.TB, document string) *consent.Policy {
 }
 
 var (
-	answered  = time.Date(2026, time.June, 1, 0, 0, 0, 0, time.UTC) // of the strings N1 to N6
+	answered  = time.Date(2026, time.June, 1, 0, 0, 0, 0, time.UTC) // the date of strings N1 to N6
 	june2026  = answered.AddDate(0, 0, 14)
 	usOptOut  = "BVQVAAAAAACA.YA"
 	usNothing = "BAAAAAAAAAA"
 )
 
-// TestVendors decides by the strings N1 to N5 for two vendors of the Global Vendor List 7, each
-// purpose of the IAB by a permission of its own.
+// TestVendors checks the decisions for TC strings N1 to N5 and two vendors from Global Vendor List
+// 7. Each IAB purpose maps to a separate permission.
 func TestVendors(t *testing.T) {
 	const (
 		googleAds = "{vendor: 755, consent: [1, 3, 4], interest: [2, 7, 9, 10], " +
@@ -105,13 +105,14 @@ func TestVendors(t *testing.T) {
 				}
 			}
 			if diff := cmp.Diff(want, got); diff != "" {
-				t.Errorf("%s for %s (-want +got):\n%s", name, vendor, diff)
+				t.Errorf("string %s, vendor %s: purposes mismatch (-want +got):\n%s",
+					name, vendor, diff)
 			}
 		}
 	}
 }
 
-// adPolicy has permissions that depend on signals in each way.
+// adPolicy has one permission for each way a permission can depend on signals.
 const adPolicy = `
 tcf: {vendor: 755, consent: [1, 3, 4], interest: [2, 7, 9, 10]}
 purposes:
@@ -122,7 +123,8 @@ purposes:
   newsletter: {bases: [consent]}
 `
 
-// TestSignals has requests, and the signals for the permissions of adPolicy in their order.
+// TestSignals checks the signal that each request produces for the permissions of adPolicy, listed
+// in policy order.
 func TestSignals(t *testing.T) {
 	const none, given, refused, objected, invalid = consent.SignalNone, consent.SignalGiven,
 		consent.SignalRefused, consent.SignalObjected, consent.SignalInvalid
@@ -241,18 +243,19 @@ func TestSignals(t *testing.T) {
 			for i, name := range []string{"ads", "reports", "sale", "both"} {
 				got := a.For(p, p.Permission(name), tt.now)
 				if got.Kind != tt.want[i] {
-					t.Errorf("%s: %+v, want %d", name, got, tt.want[i])
+					t.Errorf("For(%s) = %+v, want kind %d", name, got, tt.want[i])
 				}
 				checkExplained(t, &a, p, p.Permission(name), tt.now)
 			}
 			if got := a.Explain(p, p.Permission("newsletter"), tt.now); got != (consent.Signal{}) {
-				t.Errorf("a permission without signals gets %+v", got)
+				t.Errorf("Explain(newsletter) = %+v, want the zero Signal", got)
 			}
 		})
 	}
 }
 
-// checkExplained checks that Explain returns the signal of For, and gives a reason for every "no".
+// checkExplained checks that Explain returns the same signal as For, with a reason for every kind
+// except SignalNone.
 func checkExplained(
 	t *testing.T, a *Answers, p *consent.Policy, one *consent.Permission, now time.Time,
 ) {
@@ -260,14 +263,16 @@ func checkExplained(
 	got, want := a.Explain(p, one, now), a.For(p, one, now)
 	why := got.Why
 	if got.Why = ""; got != want {
-		t.Errorf("%s: Explain returns %+v, For %+v", one.Name, got, want)
+		t.Errorf("Explain(%s) = %+v, want %+v as returned by For", one.Name, got, want)
 	}
 	if got.Kind != consent.SignalNone && why == "" || strings.Contains(why, "tcf:") {
-		t.Errorf("%s: %+v is explained as %q", one.Name, got, why)
+		t.Errorf("Explain(%s) = %+v with reason %q, want a non-empty reason without \"tcf:\"",
+			one.Name, got, why)
 	}
 }
 
-// TestTimes: the time of an answer never lies in the future, because a "no" may have come after it.
+// TestTimes checks that a signal's timestamp is never in the future, because the person may have
+// opted out since.
 func TestTimes(t *testing.T) {
 	p := newPolicy(t, adPolicy)
 	a := Decode(&wire.Signals{TCString: vectors(t)["N1"]})
@@ -286,12 +291,12 @@ func TestTimes(t *testing.T) {
 			consent.Signal{Kind: consent.SignalInvalid, Until: before}},
 	} {
 		if got := a.For(p, p.Permission("ads"), tt.now); got != tt.want {
-			t.Errorf("%s: %+v, want %+v", tt.name, got, tt.want)
+			t.Errorf("%s: For(ads) = %+v, want %+v", tt.name, got, tt.want)
 		}
 	}
 }
 
-// TestUndisclosedVendor: a refused purpose is refused for vendors that weren't shown, too.
+// TestUndisclosedVendor checks that the refusal of a purpose also applies to undisclosed vendors.
 func TestUndisclosedVendor(t *testing.T) {
 	p := newPolicy(t, strings.Replace(adPolicy, "755", "100", 1))
 	for name, want := range map[string]consent.SignalKind{
@@ -299,13 +304,13 @@ func TestUndisclosedVendor(t *testing.T) {
 	} {
 		a := Decode(&wire.Signals{TCString: vectors(t)[name]})
 		if got := a.Explain(p, p.Permission("ads"), june2026); got.Kind != want {
-			t.Errorf("%s: %+v, want %d", name, got, want)
+			t.Errorf("string %s: Explain(ads) = %+v, want kind %d", name, got, want)
 		}
 	}
 }
 
-// TestPublisher has N6, where the publisher may pursue 1, 5 and 6 by consent, and 2 and 8 by
-// interest.
+// TestPublisher uses TC string N6, which grants the publisher purposes 1, 5 and 6 by consent, and
+// purposes 2 and 8 by legitimate interest.
 func TestPublisher(t *testing.T) {
 	p := newPolicy(t, `
 tcf: {publisher: true}
@@ -326,14 +331,15 @@ purposes:
 		for i, text := range []string{n6, withoutPublisher} {
 			a := Decode(&wire.Signals{TCString: text})
 			if got := a.For(p, p.Permission(name), june2026); got.Kind != want[i] {
-				t.Errorf("%s by %s: %+v, want %d", name, text, got, want[i])
+				t.Errorf("For(%s) with TC string %s = %+v, want kind %d", name, text, got, want[i])
 			}
 			checkExplained(t, &a, p, p.Permission(name), june2026)
 		}
 	}
 }
 
-// TestOneTreatment: where purpose 1 wasn't asked, it isn't allowed, whatever the string says.
+// TestOneTreatment checks that purpose 1 is denied if the person wasn't asked about it, regardless
+// of the string's consent bits.
 func TestOneTreatment(t *testing.T) {
 	const oneTreatmentAt = 200
 	a := Decode(&wire.Signals{TCString: flip(vectors(t)["N1"], oneTreatmentAt)})
@@ -342,12 +348,13 @@ func TestOneTreatment(t *testing.T) {
 		"ads": consent.SignalRefused, "both": consent.SignalGiven,
 	} {
 		if got := a.Explain(p, p.Permission(name), june2026); got.Kind != want {
-			t.Errorf("%s: %+v, want %d", name, got, want)
+			t.Errorf("Explain(%s) = %+v, want kind %d", name, got, want)
 		}
 	}
 }
 
-// TestAnswered: only the person's own "no" is an answer, and it comes before that of the publisher.
+// TestAnswered checks that Answered reports a refusal only if the person refused, and that such a
+// refusal takes precedence over a publisher restriction.
 func TestAnswered(t *testing.T) {
 	const consentsAt, oneTreatmentAt = 152, 200
 	texts := vectors(t)
@@ -368,12 +375,13 @@ func TestAnswered(t *testing.T) {
 		a := Decode(&wire.Signals{TCString: tt.text})
 		if got := a.Answered(p, p.Permission("ads"), june2026); got.Kind != tt.want ||
 			(got.Why == "") != (got.Kind == consent.SignalNone) {
-			t.Errorf("%s: %+v, want %d", tt.name, got, tt.want)
+			t.Errorf("%s: Answered(ads) = %+v, want kind %d and a reason unless the kind is "+
+				"SignalNone", tt.name, got, tt.want)
 		}
 	}
 }
 
-// flip changes a bit of a string in base64url.
+// flip inverts one bit of a base64url string.
 func flip(text string, at int) string {
 	const alphabet, bits = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_", 6
 	i := at / bits
@@ -381,7 +389,7 @@ func flip(text string, at int) string {
 	return text[:i] + alphabet[changed:changed+1] + text[i+1:]
 }
 
-// TestCanada has strings of the IAB's library. Its framework for Canada has no purpose 1.
+// TestCanada uses strings from the IAB's library. TCF Canada has no purpose 1.
 func TestCanada(t *testing.T) {
 	p := newPolicy(t, adPolicy+"  statistics: {bases: [legitimate_interest], tcf: [7]}\n")
 	const none, objected = consent.SignalNone, consent.SignalObjected
@@ -412,13 +420,14 @@ func TestCanada(t *testing.T) {
 		a := Decode(&wire.Signals{GPP: "DBABDA~" + tt.section + ".YAAAAAAAAAA"})
 		for i, of := range []string{"ads", "sale", "statistics", "newsletter"} {
 			if got := a.For(p, p.Permission(of), june2026); got.Kind != tt.want[i] {
-				t.Errorf("%s: %+v for %s, want %d", name, got, of, tt.want[i])
+				t.Errorf("%s: For(%s) = %+v, want kind %d", name, of, got, tt.want[i])
 			}
 		}
 	}
 }
 
-// TestIgnored: a signal without a key in the policy is named, and one with a key isn't.
+// TestIgnored checks that ExplainIgnored reports a signal only if the policy doesn't configure it
+// for the purpose.
 func TestIgnored(t *testing.T) {
 	const gpc = "Global Privacy Control, because the purpose has no gpc: objection"
 	p, agreed := newPolicy(t, adPolicy), vectors(t)["N1"]
@@ -439,12 +448,13 @@ func TestIgnored(t *testing.T) {
 	} {
 		a := Decode(&tt.r)
 		if got := a.ExplainIgnored(p, p.Permission(tt.permission)); got != tt.want {
-			t.Errorf("%+v for %s: %q, want %q", tt.r, tt.permission, got, tt.want)
+			t.Errorf("signals %+v: ExplainIgnored(%s) = %q, want %q",
+				tt.r, tt.permission, got, tt.want)
 		}
 	}
 }
 
-func TestWords(t *testing.T) {
+func TestExplainReasons(t *testing.T) {
 	texts := vectors(t)
 	p := newPolicy(t, adPolicy)
 	for _, tt := range []struct {
@@ -474,19 +484,20 @@ func TestWords(t *testing.T) {
 	} {
 		a := Decode(&tt.r)
 		if got := a.Explain(p, p.Permission(tt.permission), june2026).Why; got != tt.want {
-			t.Errorf("%+v for %s: %q, want %q", tt.r, tt.permission, got, tt.want)
+			t.Errorf("signals %+v: Explain(%s).Why = %q, want %q",
+				tt.r, tt.permission, got, tt.want)
 		}
 	}
 }
 
-// TestManySectionsAreQuick: a string of 8 KiB may have thousands of sections, and a request may
-// list millions of ids. Together they take hardly longer than the ids and one section.
+// TestManySectionsAreQuick checks that decoding time barely grows with the number of sections. An 8
+// KiB string can have thousands of sections, and a request can list millions of section ids.
 func TestManySectionsAreQuick(t *testing.T) {
 	const sections1To5001 = "DBAB6RSM"
 	decode := func(gpp string) (least time.Duration) {
 		r := wire.Signals{GPP: gpp, GPPSID: slices.Repeat([]int32{9999}, 2e6)}
 		least = time.Hour
-		for range 10 { // a busy machine may interrupt some of them
+		for range 10 { // some runs may be preempted on a busy machine
 			began := time.Now()
 			if a := Decode(&r); a.gppErr != nil {
 				t.Fatal(a.gppErr)
@@ -497,11 +508,12 @@ func TestManySectionsAreQuick(t *testing.T) {
 	}
 	one, all := decode("DBABLA~"+usNothing), decode(sections1To5001+strings.Repeat("~", 5001))
 	if all > 100*one+time.Millisecond {
-		t.Errorf("5001 sections take %s, and one takes %s", all, one)
+		t.Errorf("Decode() took %s for 5001 sections and %s for one, want at most 100 times "+
+			"as long", all, one)
 	}
 }
 
-// TestAllocatesNothing guards the hot path.
+// TestAllocatesNothing checks that the hot path doesn't allocate.
 func TestAllocatesNothing(t *testing.T) {
 	p, texts := newPolicy(t, adPolicy), vectors(t)
 	gpp := "DBACMMA~" + texts["N1"] + "~" + usOptOut
@@ -517,7 +529,7 @@ func TestAllocatesNothing(t *testing.T) {
 			}
 		})
 		if allocations != 0 {
-			t.Errorf("%s: %v allocations", name, allocations)
+			t.Errorf("%s: got %v allocations, want 0", name, allocations)
 		}
 	}
 }
@@ -532,8 +544,8 @@ func BenchmarkSignals(b *testing.B) {
 	}
 }
 
-// FuzzDecode reads any strings. Explain has to agree with For, and an unreadable string never
-// agrees to anything.
+// FuzzDecode decodes arbitrary strings. Explain must agree with For, and a malformed string must
+// never grant consent.
 func FuzzDecode(f *testing.F) {
 	p := newPolicy(f, adPolicy)
 	for _, text := range vectors(f) {
@@ -552,7 +564,8 @@ func FuzzDecode(f *testing.F) {
 			signal := a.For(p, one, june2026)
 			if signal.Kind == consent.SignalGiven && (a.tc.err != nil ||
 				signal.At == 0 || signal.At > consent.TimeOf(june2026) || one.TCF == 0) {
-				t.Fatalf("%+v says %+v for %s", r, signal, one.Name)
+				t.Fatalf("signals %+v: For(%s) = %+v, want SignalGiven only for a valid TC string "+
+					"and TCF purpose", r, one.Name, signal)
 			}
 		}
 		r.Vendors = []uint32{2, 755, 800, lastVendor}

@@ -13,8 +13,8 @@ import (
 	"github.com/consentd/consentd/proto/wire"
 )
 
-// TestSignalsAndHistories decides by random strings on random histories, whose events are around
-// the time of the strings. No string turns a recorded denial into ALLOW.
+// TestSignalsAndHistories combines random TC strings with random histories whose events are close
+// to the strings' timestamp. No string may turn a recorded opt-out into ALLOW.
 func TestSignalsAndHistories(t *testing.T) {
 	parsed, err := consent.ParsePolicy([]byte(adPolicy))
 	if err != nil {
@@ -47,36 +47,39 @@ func TestSignalsAndHistories(t *testing.T) {
 		without := consent.Decide(one, record, consent.Question{}, consent.TimeOf(now))
 		switch {
 		case one.TCF == 0 && !one.HonoursGPC && with != without:
-			t.Fatalf("%s depends on signals: %+v, without %+v", one.Name, with, without)
+			t.Fatalf("Decide(%s) with an irrelevant signal = %+v, want %+v",
+				one.Name, with, without)
 		case r.GPC && one.HonoursGPC && with.Allowed:
-			t.Fatalf("%s is allowed in spite of Global Privacy Control", one.Name)
+			t.Fatalf("Decide(%s) with Global Privacy Control = ALLOW, want DENY", one.Name)
 		case !with.Allowed || without.Allowed:
 			return
 		}
 		allowed++
 		for _, e := range history {
 			if e.IsDenial() {
-				t.Fatalf("%+v overrides %+v", signal, e)
+				t.Fatalf("Decide() with signal %+v = ALLOW, want DENY because of the blocking "+
+					"event %+v", signal, e)
 			}
 		}
 		if a.tc.Valid(now) != nil || !a.tc.VendorConsent(p.TCF.Vendor) {
-			t.Fatalf("%s is allowed by %+v", one.Name, r)
+			t.Fatalf("Decide(%s) with signals %+v = ALLOW, want DENY without valid vendor consent",
+				one.Name, r)
 		}
 	}
 	testrapid.Check(t, func(t *rapid.T) {
-		for range 100 { // few cases allow anything, and two calls of Check may have the same seed
+		for range 100 { // ALLOW is rare, and separate Check calls may share a seed
 			check(t)
 		}
 	})
 	if allowed == 0 {
-		t.Error("no string ever allowed anything")
+		t.Error("no generated string resulted in ALLOW, want at least one")
 	}
 }
 
-// oneIn returns true once in n times.
+// oneIn returns true about one time in n.
 func oneIn(t *rapid.T, n int, label string) bool { return rapid.IntRange(1, n).Draw(t, label) == n }
 
-// drawString returns a string as it is, with a changed bit, or cut.
+// drawString returns text unchanged, with one bit flipped, or truncated.
 func drawString(t *rapid.T, text string) string {
 	if text == "" {
 		return text

@@ -30,8 +30,8 @@ const (
 	typeRequireInterest
 )
 
-// mayPursue is a naive implementation of the TCF specification, from the person's choice instead of
-// its encoding. It shares no code with the product.
+// mayPursue is a naive reference implementation of the TCF specification. It works on the person's
+// choices rather than the encoded string, and shares no code with the product.
 func mayPursue(c *testtcf.Choice, id int, v *listedVendor, purpose int, now time.Time) bool {
 	isRestricted := func(kind int) bool {
 		return slices.ContainsFunc(c.Restrictions, func(r testtcf.Restriction) bool {
@@ -76,7 +76,7 @@ var (
 	someListVersion  = rapid.IntRange(160, 163)
 )
 
-// drawMost returns most of some numbers, so that many vendors are allowed.
+// drawMost returns a large random subset of from, so that many vendors are allowed.
 func drawMost(t *rapid.T, from []int, label string) []int {
 	without := rapid.SliceOfN(rapid.SampledFrom(from), 0, 1+len(from)/4).Draw(t, "without "+label)
 	return slices.DeleteFunc(slices.Clone(from), func(n int) bool {
@@ -139,8 +139,9 @@ func flowMap(numbers map[int]int) string {
 	return strings.NewReplacer("map[", "{", "]", "}", " ", ", ", ":", ": ").Replace(fmt.Sprint(numbers))
 }
 
-// TestVendorsFollowTheSpecification compares the allowed vendors of random lists and strings with
-// mayPursue. The tenant is a publisher that has the person's consent, so it denies no vendor.
+// TestVendorsFollowTheSpecification compares the allowed vendors with mayPursue for random vendor
+// lists and TC strings. The tenant is a publisher with the person's consent, so it denies no
+// vendor.
 func TestVendorsFollowTheSpecification(t *testing.T) {
 	allowed, denied := 0, 0
 	testrapid.Check(t, func(t *rapid.T) {
@@ -193,29 +194,31 @@ func TestVendorsFollowTheSpecification(t *testing.T) {
 
 		got := decideVendors(p, "ads", &r, june2026)
 		if diff := cmp.Diff(want, got.Allowed); diff != "" {
-			t.Fatalf("the allowed vendors (-want +got):\n%s", diff)
+			t.Fatalf("allowed vendors mismatch (-want +got):\n%s", diff)
 		}
 		if got.Decision.Allowed != (len(want) == len(ids)) {
-			t.Fatalf("%+v, and %d of %d vendors are allowed", got.Decision, len(want), len(ids))
+			t.Fatalf("Decision = %+v with %d of %d vendors allowed, want ALLOW if and only if "+
+				"all are", got.Decision, len(want), len(ids))
 		}
 
-		// A single vendor's verdict explains the denials, and comes from VendorBasis.
+		// Denials are explained by the per-vendor verdict, which comes from VendorBasis.
 		a := Decode(&r)
 		for _, id := range r.Vendors {
 			f := a.findOther(p.Vendors, int(id), p.Permission("ads"), june2026)
 			if f.denies() == slices.Contains(want, id) {
-				t.Fatalf("vendor %d alone has the verdict %+v", id, f)
+				t.Fatalf("findOther(vendor %d) = %+v, want allowed = %t",
+					id, f, slices.Contains(want, id))
 			}
 		}
 		allowed += len(want)
 		denied += len(ids) - len(want)
 	})
 	if allowed < 100 || denied < 100 {
-		t.Errorf("%d vendors were allowed, and %d denied", allowed, denied)
+		t.Errorf("got %d allowed and %d denied vendors, want at least 100 of each", allowed, denied)
 	}
 }
 
-// decideVendors decides for somebody without a record.
+// decideVendors calls DecideVendors for a person without a record.
 func decideVendors(
 	p *consent.Policy, permission string, r *wire.Signals, now time.Time,
 ) VendorDecision {
@@ -285,18 +288,19 @@ func TestRegisteredVendors(t *testing.T) {
 		tt.r.Vendors = tt.asked
 		got := decideVendors(p, tt.permission, &tt.r, tt.now)
 		if why := got.Signal().Why; !slices.Equal(got.Allowed, tt.allowed) || why != tt.why {
-			t.Errorf("%s: %v, because %q; want %v, because %q", tt.name, got.Allowed, why,
-				tt.allowed, tt.why)
+			t.Errorf("%s: allowed vendors, reason = %v, %q, want %v, %q",
+				tt.name, got.Allowed, why, tt.allowed, tt.why)
 		}
 	}
 
 	all.Vendors = []uint32{52}
 	if got := decideVendors(p, "ads", &all, june2026); got.NextChange != consent.TimeOf(deletion) {
-		t.Errorf("the answer may be cached until %v, after the vendor's deletion", got.NextChange)
+		t.Errorf("NextChange = %v, want the vendor's deletion time %v", got.NextChange, deletion)
 	}
 }
 
-// TestOwnVendorGainedPurpose: the versions in the own vendor's entry apply to checks and records.
+// TestOwnVendorGainedPurpose checks that the "since" versions in the tenant's own vendor entry
+// apply both to checks and to recorded answers.
 func TestOwnVendorGainedPurpose(t *testing.T) {
 	p := newPolicy(t, `
 tcf:
@@ -324,32 +328,33 @@ purposes:
 		permission := p.Permission(tt.permission)
 		checked, recorded := a.For(p, permission, june2026), a.Answered(p, permission, june2026)
 		if checked.Kind != tt.want || recorded.Kind != tt.want {
-			t.Errorf("%s, list %d: For() = %+v, Answered() = %+v, want the kind %v",
+			t.Errorf("%s, list version %d: For() = %+v, Answered() = %+v, want kind %v",
 				tt.permission, tt.listVersion, checked, recorded, tt.want)
 		}
 	}
 }
 
-// TestInterestOfVendorIsNoConsent: a publisher needs consent to pass data on, and the string has no
-// answer to the publisher itself.
-func TestInterestOfVendorIsNoConsent(t *testing.T) {
+// TestVendorInterestIsNotConsent checks that a vendor's legitimate interest doesn't replace the
+// consent that a publisher needs to share data. The TC string has no publisher segment.
+func TestVendorInterestIsNotConsent(t *testing.T) {
 	p := newPolicy(t, "tcf:\n  publisher: true\n  vendors: {12: {interest: [2]}}\n"+
 		"purposes: {basic: {bases: [consent], tcf: [2]}}")
 	choice := testtcf.AcceptAll(answered)
 	r := wire.Signals{TCString: choice.String(), Vendors: []uint32{12}}
 	if got := decideVendors(p, "basic", &r, june2026); got.Reason != consent.ReasonConsent {
-		t.Errorf("after accept all: %v", got.Reason)
+		t.Errorf("Reason after accepting all purposes = %v, want ReasonConsent", got.Reason)
 	}
 
 	choice.Purposes = nil
 	r.TCString = choice.String()
 	if got := decideVendors(p, "basic", &r, june2026); got.Reason != consent.ReasonNoConsent {
-		t.Errorf("without any consent: %v for %v", got.Reason, got.Allowed)
+		t.Errorf("Reason without consent = %v (allowed vendors %v), want ReasonNoConsent",
+			got.Reason, got.Allowed)
 	}
 }
 
-// TestRegistrationsApplyToBothStrings: the TC string in the GPP string differs from the other one,
-// and has an objection to vendor 32. Vendor 12 rests on its legitimate interest in both.
+// TestRegistrationsApplyToBothStrings sends two different TC strings. Only the string embedded in
+// the GPP string objects to vendor 32. Vendor 12 relies on legitimate interest in both.
 func TestRegistrationsApplyToBothStrings(t *testing.T) {
 	p := newPolicy(t, "tcf:\n  publisher: true\n"+
 		"  vendors: {12: {interest: [7]}, 32: {interest: [7]}}\n"+
@@ -362,11 +367,12 @@ func TestRegistrationsApplyToBothStrings(t *testing.T) {
 	}
 
 	if got := decideVendors(p, "reports", &r, june2026); !slices.Equal(got.Allowed, []uint32{12}) {
-		t.Errorf("the vendors %v are allowed, want only 12", got.Allowed)
+		t.Errorf("allowed vendors = %v, want [12]", got.Allowed)
 	}
 }
 
-// TestRegistrationsApplyInCanada: the section for Canada allows vendor 12 the purposes 3 and 4.
+// TestRegistrationsApplyInCanada checks vendor registrations against a Canadian section that grants
+// purposes 3 and 4 to vendor 12.
 func TestRegistrationsApplyInCanada(t *testing.T) {
 	r := wire.Signals{
 		GPP: "DBABDA~BOsdsoAOsdsoAEsABBENCWCAAGAAAAAAAAAYABAAEAA", Vendors: []uint32{12},
@@ -381,12 +387,14 @@ func TestRegistrationsApplyInCanada(t *testing.T) {
 		_, allowed := a.findOthers(p.Vendors, p.Permission("ads"), new(verdict), now)
 		alone := a.findOther(p.Vendors, 12, p.Permission("ads"), now)
 		if allowed.Len() != want || alone.denies() != (want == 0) {
-			t.Errorf("%s: %d allowed, want %d; alone %+v", vendors, allowed.Len(), want, alone)
+			t.Errorf("%s: findOthers() allowed %d vendors, want %d; findOther() = %+v, want it "+
+				"to agree", vendors, allowed.Len(), want, alone)
 		}
 	}
 }
 
-// TestEmptyPublisherSegment: zeros beside an accepting core are the default of a CMP.
+// TestEmptyPublisherSegment checks that an all-zero publisher segment is treated as a CMP default
+// if the core segment grants consent.
 func TestEmptyPublisherSegment(t *testing.T) {
 	p := newPolicy(t, `
 tcf: {publisher: true}
@@ -419,26 +427,27 @@ purposes:
 			"ads": tt.ads, "reports": tt.reports, "cookie": tt.cookie,
 		} {
 			if got := a.Answered(p, p.Permission(name), june2026); got.Kind != want {
-				t.Errorf("%s, %s: %+v, want kind %d", tt.name, name, got, want)
+				t.Errorf("%s: Answered(%s) = %+v, want kind %d", tt.name, name, got, want)
 			}
 		}
 
 		r.Vendors = []uint32{12, 32}
 		got := decideVendors(p, "ads", &r, june2026)
 		if got.Decision.Allowed != (tt.ads == invalid) {
-			t.Errorf("%s: the vendors %v are allowed", tt.name, got.Allowed)
+			t.Errorf("%s: Decision.Allowed = %t (vendors %v), want %t",
+				tt.name, got.Decision.Allowed, got.Allowed, tt.ads == invalid)
 		}
 	}
 }
 
-// TestPublisherSegmentWithCustomPurpose: a CMP that lists a custom purpose is configured to fill
-// the segment, so its zeros are the person's refusal.
+// TestPublisherSegmentWithCustomPurpose checks that zeros in a publisher segment with a custom
+// purpose are a refusal. A CMP that lists a custom purpose is configured to fill in the segment.
 func TestPublisherSegmentWithCustomPurpose(t *testing.T) {
-	const oneCustomPurpose = ".YAAAAAAAAI" // without any consent or interest
+	const oneCustomPurpose = ".YAAAAAAAAI" // no consent or interest bits are set
 	p := newPolicy(t, "tcf: {publisher: true}\npurposes: {ads: {bases: [consent], tcf: [1, 3]}}")
 	a := Decode(&wire.Signals{TCString: testtcf.AcceptAll(answered).String() + oneCustomPurpose})
 
 	if got := a.Answered(p, p.Permission("ads"), june2026); got.Kind != consent.SignalRefused {
-		t.Errorf("%+v, want a refusal", got)
+		t.Errorf("Answered(ads) = %+v, want SignalRefused", got)
 	}
 }

@@ -17,12 +17,12 @@ import (
 	"github.com/consentd/consentd/proto/wire"
 )
 
-// canadaSections allow the vendors 755 or none, and all purposes.
+// canadaSections both allow all purposes. The first allows vendor 755, and the second doesn't.
 var canadaSections = []string{
 	"BQlH_MAQlH_MAAAAAAENAACAAP_AAAAAAAXnACVklGAAAAA", "BQlH_MAQlH_MAAAAAAENAACAAP_AAAAAAAAAYABAAAAAA",
 }
 
-// drawRequest returns a request with random strings in all places.
+// drawRequest returns a request with a random TC string, GPP string and GPC flag.
 func drawRequest(t *rapid.T, texts map[string]string) (r wire.Signals) {
 	texts["none"] = ""
 	kinds := append(slices.Repeat([]string{"N1", "N5"}, len(texts)), slices.Sorted(maps.Keys(texts))...)
@@ -53,8 +53,8 @@ type failer interface {
 	Fatalf(format string, args ...any)
 }
 
-// checkVendors compares the answer to the vendors of a request with those to each of them, for
-// somebody without a record. It returns the ids of the allowed ones.
+// checkVendors checks that DecideVendors agrees with deciding each vendor separately, for a person
+// without a record. It returns the ids of the allowed vendors.
 func checkVendors(
 	t failer, r *wire.Signals, p *consent.Policy, one *consent.Permission, now time.Time,
 ) (allowed []uint32) {
@@ -76,17 +76,18 @@ func checkVendors(
 	}
 	got := a.DecideVendors(p, one, nil, consent.Question{}, consent.Instant(at), now)
 	if diff := cmp.Diff(allowed, got.Allowed); diff != "" {
-		t.Fatalf("%s (-want +got):\n%s", one.Name, diff)
+		t.Fatalf("DecideVendors(%s).Allowed mismatch (-want +got):\n%s", one.Name, diff)
 	}
 	if got.Decision.Allowed != (len(allowed) == len(asked)) {
-		t.Fatalf("%+v, and %d of %d vendors are allowed", got.Decision, len(allowed), len(asked))
+		t.Fatalf("Decision = %+v with %d of %d vendors allowed, want ALLOW if and only if all are",
+			got.Decision, len(allowed), len(asked))
 	}
 	return allowed
 }
 
-// TestVendorsAsSingleOnes asks random requests about lists of vendors. No vendor of a list has more
-// than with any registration of its own in the policy.
-func TestVendorsAsSingleOnes(t *testing.T) {
+// TestVendorListMatchesSingleVendors checks random requests with vendor lists. A vendor that is allowed as
+// part of a list must also be allowed as the policy's own vendor, with any registration.
+func TestVendorListMatchesSingleVendors(t *testing.T) {
 	const all, consentOnly = 1<<12 - 2, 1<<1 | 1<<3 | 1<<4 | 1<<5 | 1<<6
 	p, texts := newPolicy(t, vendorPolicy), vectors(t)
 	testrapid.Check(t, func(t *rapid.T) {
@@ -107,8 +108,8 @@ func TestVendorsAsSingleOnes(t *testing.T) {
 			}
 			f := a.find(&registered, one, now)
 			if f.denies() {
-				t.Fatalf("%s: vendor %d is allowed, and not if registered as %+v: %+v", one.Name, id,
-					registered, f)
+				t.Fatalf("%s: vendor %d is allowed in a list, but find(%+v) = %+v, want no denial",
+					one.Name, id, registered, f)
 			}
 		}
 	})
@@ -127,7 +128,7 @@ func TestBidders(t *testing.T) {
 	for _, tt := range []struct {
 		name, permission string
 		r                wire.Signals
-		want             consent.Reason // both bidders are allowed if it allows, and else none
+		want             consent.Reason // applies to both bidders
 	}{
 		{"all agreed", "ads", wire.Signals{TCString: accepted.String()}, consent.ReasonConsent},
 		{"the own vendor wasn't shown", "ads", wire.Signals{TCString: hidden.String()},
@@ -170,12 +171,14 @@ func TestBidders(t *testing.T) {
 		got := a.DecideVendors(p, p.Permission(tt.permission), nil, consent.Question{},
 			consent.Instant(consent.TimeOf(june2026)), june2026)
 		if got.Reason != tt.want || !slices.Equal(got.Allowed, want) {
-			t.Errorf("%s: %v for %v, want %v for %v", tt.name, got.Reason, got.Allowed, tt.want, want)
+			t.Errorf("%s: reason, allowed vendors = %v, %v, want %v, %v",
+				tt.name, got.Reason, got.Allowed, tt.want, want)
 		}
 	}
 }
 
-// TestNoSectionAndConsent: with gpp_sid -1, a consent on record is no consent to bidders.
+// TestNoSectionAndConsent checks that a recorded consent doesn't extend to bidders when gpp_sid is
+// -1.
 func TestNoSectionAndConsent(t *testing.T) {
 	for settings, want := range map[string]bool{
 		"bases: [consent]": false, "bases: [consent, contract], necessary_for_contract: true": true,
@@ -184,7 +187,7 @@ func TestNoSectionAndConsent(t *testing.T) {
 		p := newPolicy(t, "purposes: {ads: {"+settings+"}}")
 		a := Decode(&wire.Signals{GPPSID: []int32{-1}, Vendors: []uint32{12}})
 		if got := a.hasOneAnswerForAll(p.Permission("ads")); got != want {
-			t.Errorf("%s: the bidders get the permission's answer: %t", settings, got)
+			t.Errorf("hasOneAnswerForAll(%s) = %t, want %t", settings, got, want)
 		}
 	}
 }
@@ -204,12 +207,12 @@ func TestBiddersOfPublisher(t *testing.T) {
 		got := a.DecideVendors(p, p.Permission("ads"), nil, consent.Question{},
 			consent.Instant(consent.TimeOf(june2026)), june2026)
 		if len(got.Allowed) != tt.allowed {
-			t.Errorf("%s: %v are allowed, want %d", name, got.Allowed, tt.allowed)
+			t.Errorf("%s: allowed vendors = %v, want %d vendors", name, got.Allowed, tt.allowed)
 		}
 	}
 }
 
-// TestOldStringOfCanada: a "yes" of 2020 counts for 13 months.
+// TestOldStringOfCanada checks that a Canadian consent string from 2020 is valid for 13 months.
 func TestOldStringOfCanada(t *testing.T) {
 	const agreed = "DBABDA~BOsdsoAOsdsoAEsABBENCWCAAGAAAAAAAAAYABAAEAA"
 	p := newPolicy(t, vendorPolicy)
@@ -218,14 +221,14 @@ func TestOldStringOfCanada(t *testing.T) {
 		now := time.Date(year, time.June, 1, 0, 0, 0, 0, time.UTC)
 		_, allowed := a.findOthers(nil, p.Permission("ads"), new(verdict), now)
 		if allowed.Len() != want {
-			t.Errorf("in %d, %d vendors are allowed, want %d", year, allowed.Len(), want)
+			t.Errorf("year %d: got %d allowed vendors, want %d", year, allowed.Len(), want)
 		}
 	}
 }
 
-// BenchmarkAdRequest measures decoding the signals of an ad request, and deciding its permissions,
-// without and with the registrations of 1,500 vendors. In the updated list, every eighth vendor has
-// gained a purpose since the strings were given.
+// BenchmarkAdRequest measures decoding an ad request's signals and deciding its permissions, with
+// and without 1,500 registered vendors. In the updated list, every eighth vendor has gained a
+// purpose since the strings were created.
 func BenchmarkAdRequest(b *testing.B) {
 	const entry = "{consent: [1, 2, 3, 4, 7, 9, 10]"
 	updated := strings.ReplaceAll(testads.PolicyWithVendors(0), entry, entry+", since: {9: 900}")

@@ -9,16 +9,15 @@ import (
 	"testing"
 )
 
-// A tool in the main module would bring its dependencies into the build of everyone who imports the
-// client.
+// A tool in the main module would add its dependencies to every program that imports the client.
 func TestToolsStayOutOfTheModule(t *testing.T) {
 	main := readModule(t, "go.mod")
 	if len(main.tools) > 0 {
-		t.Errorf("go.mod has tools %v: they belong to tools/go.mod", main.tools)
+		t.Errorf("go.mod declares tools %v, want none: move them to tools/go.mod", main.tools)
 	}
 	tools := readModule(t, "tools/go.mod")
 	if len(tools.tools) == 0 {
-		t.Error("tools/go.mod has no tools")
+		t.Error("tools/go.mod declares no tools, want at least one")
 	}
 	for _, tool := range tools.tools {
 		if isWithin(tool, module) {
@@ -26,15 +25,16 @@ func TestToolsStayOutOfTheModule(t *testing.T) {
 		}
 		home := tools.moduleOf(tool)
 		if home == "" {
-			t.Errorf("tools/go.mod doesn't require the module of %s", tool)
+			t.Errorf("tools/go.mod is missing a requirement for tool %s", tool)
 		}
 		if version, found := main.requires[home]; found {
-			t.Errorf("go.mod requires %s %s, the home of the tool %s", home, version, tool)
+			t.Errorf("go.mod requires %s %s, which provides tool %s, want it only in tools/go.mod",
+				home, version, tool)
 		}
 	}
 }
 
-// A patch release in the go line becomes that of every program that imports the client.
+// A patch version in the go directive would be forced on every program that imports the client.
 func TestModuleAsksForNoPatchRelease(t *testing.T) {
 	text, err := os.ReadFile("go.mod")
 	if err != nil {
@@ -43,13 +43,12 @@ func TestModuleAsksForNoPatchRelease(t *testing.T) {
 	if line := regexp.MustCompile(`(?m)^go .*$`).Find(text); !regexp.MustCompile(
 		`^go \d+\.\d+\.0$`,
 	).Match(line) {
-		t.Errorf(
-			"go.mod says %q: name the first release, and the newest in the toolchain line", line,
-		)
+		t.Errorf("go directive = %q, want a .0 version: put the patch version in the toolchain "+
+			"directive", line)
 	}
 }
 
-// TestRivalsStayOutOfTheModule: rivals are for benchmarks only.
+// TestRivalsStayOutOfTheModule checks that only the benchmark modules depend on competing products.
 func TestRivalsStayOutOfTheModule(t *testing.T) {
 	main := readModule(t, "go.mod")
 	for home, rivals := range map[string][]string{
@@ -66,10 +65,10 @@ func TestRivalsStayOutOfTheModule(t *testing.T) {
 		module := readModule(t, home)
 		for _, rival := range rivals {
 			if module.requires[rival] == "" {
-				t.Errorf("%s doesn't require %s", home, rival)
+				t.Errorf("%s is missing a requirement for %s", home, rival)
 			}
 			if version, found := main.requires[rival]; found {
-				t.Errorf("go.mod requires %s %s, which belongs to %s", rival, version, home)
+				t.Errorf("go.mod requires %s %s, want it only in %s", rival, version, home)
 			}
 		}
 	}
@@ -82,17 +81,15 @@ func TestGeneratorMatchesTheLibrary(t *testing.T) {
 		t, "tools/protoc/go.mod",
 	).requires[library]
 	if runs != "" && runs != generates {
-		t.Errorf(
-			"go.mod requires %s %s, tools/protoc/go.mod %s: move them together", library, runs,
-			generates,
-		)
+		t.Errorf("%s is %s in go.mod and %s in tools/protoc/go.mod, want the same version",
+			library, runs, generates)
 	}
 }
 
 // link matches a Markdown link and its target.
 var link = regexp.MustCompile(`\]\(([^)\s]+)\)`)
 
-// anchors returns those of a page's headings, by the rule of GitHub.
+// anchors returns the anchors that GitHub generates for a page's headings.
 func anchors(page string) (all []string) {
 	for _, heading := range regexp.MustCompile("(?m)^#+ (.*)$").FindAllStringSubmatch(page, -1) {
 		text := regexp.MustCompile(`\[([^]]*)\]\([^)]*\)`).ReplaceAllString(heading[1], "$1")
@@ -102,7 +99,7 @@ func anchors(page string) (all []string) {
 	return all
 }
 
-// TestLinks checks that relative links lead to files of the repository, and to headings in them.
+// TestLinks checks that relative links point to existing files and headings.
 func TestLinks(t *testing.T) {
 	seen := 0
 	for _, name := range filesWithExtensions(t, ".md") {
@@ -118,12 +115,12 @@ func TestLinks(t *testing.T) {
 			text, err := os.ReadFile(target)
 			if _, missing := os.Stat(target); missing != nil || anchor != "" &&
 				(err != nil || !slices.Contains(anchors(string(text)), anchor)) {
-				t.Errorf("%s: the link to %s leads nowhere", name, match[1])
+				t.Errorf("%s: broken link to %s", name, match[1])
 			}
 		}
 	}
 	if seen == 0 {
-		t.Error("found no link")
+		t.Error("found no relative links, want at least one")
 	}
 }
 

@@ -10,7 +10,8 @@ import (
 	"testing"
 )
 
-// releasedPages are named in errors, help texts and alerts of releases, so they can't be renamed.
+// releasedPages can't be renamed, because released error messages, help texts and alerts refer to
+// them.
 var releasedPages = []string{
 	"ads.md", "audiences.md", "cli.md", "comparing.md", "console.md", "decisions.md",
 	"event-reference.md", "grpc.md", "http.md", "lists.md", "performance.md", "policy-keys.md",
@@ -41,7 +42,8 @@ func filesWithExtensions(t *testing.T, extensions ...string) (names []string) {
 		return nil
 	})
 	if err != nil || len(names) == 0 {
-		t.Fatalf("found no files with the extensions %v: %v", extensions, err)
+		t.Fatalf("searching for %v files = %d files, %v, want at least one",
+			extensions, len(names), err)
 	}
 	return names
 }
@@ -63,16 +65,16 @@ func TestIndexListsAllPages(t *testing.T) {
 	}
 }
 
-// TestCitedPagesExist checks the pages and sections that errors, help texts, alerts and
-// configuration files name.
+// TestCitedPagesExist checks that the pages and sections cited in errors, help texts, alerts and
+// configuration files exist.
 func TestCitedPagesExist(t *testing.T) {
 	for _, page := range releasedPages {
 		if _, err := os.Stat("docs/" + page); err != nil {
-			t.Errorf("releases send their users to a page that is gone: %v", err)
+			t.Errorf("page cited by a released version is missing: %v", err)
 		}
 	}
 
-	// A citation is a path, optionally after a quoted heading or before an anchor.
+	// A citation is a path, optionally preceded by a quoted heading or followed by an anchor.
 	citation := regexp.MustCompile(
 		`(?:"([A-Z][\w ,-]*?)\\?" in )?\b((?:docs|deploy)/[\w/-]+\.md)(?:#([\w-]+))?`)
 	lineBreak := regexp.MustCompile(`\n\s*(?:#|//)?\s*`)
@@ -96,6 +98,6 @@ func TestCitedPagesExist(t *testing.T) {
 		}
 	}
 	if citations == 0 {
-		t.Error("found no citation")
+		t.Error("found no citations, want at least one")
 	}
 }

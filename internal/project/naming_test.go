@@ -10,15 +10,15 @@ import (
 )
 
 var (
-	// codeSpan matches a single word of code, and the Go file that it links to.
+	// codeSpan matches a one-word Markdown code span and its optional link to a Go file.
 	codeSpan = regexp.MustCompile("`([\\w./]+)`(?:\\]\\(([\\w/]+\\.go)\\))?")
 	goFile   = regexp.MustCompile(`[\w/]+\.go\b`)
 )
 
-// TestContributingNamesCode: the functions and files that CONTRIBUTING.md and ARCHITECTURE.md name
-// exist, and each linked function is in the file that its link leads to.
+// TestContributingNamesCode checks that the functions and files mentioned in CONTRIBUTING.md and
+// ARCHITECTURE.md exist, and that each link points to the file that declares the function.
 func TestContributingNamesCode(t *testing.T) {
-	declared, packages := map[string]string{}, map[string]bool{} // declared has the files
+	declared, packages := map[string]string{}, map[string]bool{} // declared: name to file
 	for path, file := range goFiles(t) {
 		pkg := file.Name.Name
 		packages[pkg] = true
@@ -54,23 +54,23 @@ func TestContributingNamesCode(t *testing.T) {
 		switch {
 		case strings.HasSuffix(name, ".go"):
 			if strings.Contains(name, "/") && !isFile(name) {
-				t.Errorf("a page names the file %s, which doesn't exist", name)
+				t.Errorf("the docs refer to file %s, which doesn't exist", name)
 			}
 		case file == "" && (!qualified || !packages[pkg]):
 		case declared[name] == "":
-			t.Errorf("a page names %s, which doesn't exist", name)
+			t.Errorf("the docs refer to identifier %s, which doesn't exist", name)
 		case file != "" && declared[name] != file:
-			t.Errorf("a page looks for %s in %s, but it is in %s", name, file, declared[name])
+			t.Errorf("link target for %s = %s, want %s", name, file, declared[name])
 		case file != "":
 			found++
 		}
 	}
 	if found < 10 {
-		t.Errorf("ARCHITECTURE.md links only %d functions: its paths are gone", found)
+		t.Errorf("ARCHITECTURE.md links to %d functions, want at least 10", found)
 	}
 }
 
-// receiverType returns the name of a method's type and a dot, and nothing for a function.
+// receiverType returns a method's receiver type followed by a dot, or "" for a function.
 func receiverType(d *ast.FuncDecl) string {
 	if d.Recv == nil {
 		return ""
@@ -92,11 +92,11 @@ func receiverType(d *ast.FuncDecl) string {
 	}
 }
 
-// TestDesignNamesFiles: the files that a package's DESIGN.md names exist.
+// TestDesignNamesFiles checks that the files mentioned in each package's DESIGN.md exist.
 func TestDesignNamesFiles(t *testing.T) {
 	pages, err := filepath.Glob("*/DESIGN.md")
 	if err != nil || len(pages) == 0 {
-		t.Fatalf("%d pages, %v", len(pages), err)
+		t.Fatalf("Glob(*/DESIGN.md) = %d files, %v, want at least one", len(pages), err)
 	}
 	for _, name := range pages {
 		page, err := os.ReadFile(name)
@@ -106,7 +106,7 @@ func TestDesignNamesFiles(t *testing.T) {
 		for _, match := range goFile.FindAll(page, -1) {
 			file := string(match)
 			if !isFile(file) && !isFile(filepath.Join(filepath.Dir(name), file)) {
-				t.Errorf("%s names %s, which doesn't exist", name, file)
+				t.Errorf("%s refers to file %s, which doesn't exist", name, file)
 			}
 		}
 	}

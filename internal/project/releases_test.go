@@ -17,8 +17,8 @@ import (
 	"github.com/consentd/consentd/cluster/chaos/released"
 )
 
-// TestExportedNamesOfReleases checks a program that uses every exported name of a release, with its
-// type, against today's packages.
+// TestExportedNamesOfReleases generates a program that uses every exported name of a release with
+// its released type, and type-checks the program against the current packages.
 func TestExportedNamesOfReleases(t *testing.T) {
 	for _, commit := range []string{
 		released.First, released.Second, released.Third, released.Fourth, released.Fifth,
@@ -41,9 +41,10 @@ func TestExportedNamesOfReleases(t *testing.T) {
 				t.Fatal(err)
 			}
 			config := types.Config{Importer: today, Error: func(err error) {
-				if e := new(types.Error); errors.As(err, e) && !e.Soft { // soft: unused imports
+				if e := new(types.Error); errors.As(err, e) && !e.Soft { // e.g. unused imports are soft
 					line := strings.Split(program, "\n")[fset.Position(e.Pos).Line-1]
-					t.Errorf("%s: programs built against %s break: %s\n%s", path, commit, e.Msg, line)
+					t.Errorf("%s: incompatible API change since release %s: %s\n%s",
+						path, commit, e.Msg, line)
 				}
 			}}
 			_, _ = config.Check("uses", fset, []*ast.File{file}, nil)
@@ -51,7 +52,8 @@ func TestExportedNamesOfReleases(t *testing.T) {
 	}
 }
 
-// exportData builds the packages in a folder, and returns them and the paths of the public ones.
+// exportData builds the packages in dir. It returns an importer for them and the import paths of
+// the public packages.
 func exportData(t *testing.T, dir string) (packages types.Importer, public []string) {
 	t.Helper()
 	cmd := exec.CommandContext(t.Context(), "go", "list", "-trimpath", "-buildvcs=false", "-export",
@@ -65,7 +67,7 @@ func exportData(t *testing.T, dir string) (packages types.Importer, public []str
 	for line := range strings.Lines(string(out)) {
 		fields := strings.Fields(line)
 		files[fields[0]] = fields[len(fields)-1]
-		hasCode := len(fields) == 4 // else there are only tests
+		hasCode := len(fields) == 4 // false for test-only packages
 		if hasCode && fields[1] != "main" && fields[2] == "false" && !strings.Contains(line, "/internal/") {
 			public = append(public, fields[0])
 		}
@@ -93,7 +95,7 @@ func usesOf(pkg *types.Package) string {
 
 		typed := types.TypeString(types.Default(o.Type()), qualify)
 		typed = strings.ReplaceAll(typed, "#", "") // as in "#rv1 error"
-		// Generic functions are no values, and the types of oneofs aren't exported.
+		// Generic functions can't be used as values, and oneof types aren't exported.
 		if !strings.HasPrefix(typed, "func[") && !strings.Contains(typed, ".is") {
 			fmt.Fprintf(&uses, "var _ %s = %s.%s\n", typed, value, o.Name())
 		}
@@ -111,7 +113,7 @@ func usesOf(pkg *types.Package) string {
 	return "package uses\n" + imports.String() + uses.String()
 }
 
-// useMembers uses the fields and methods of x, a variable of type t.
+// useMembers calls use for each field and method of x, a variable of type t.
 func useMembers(t types.Type, use func(string, types.Object)) {
 	if fields, ok := t.Underlying().(*types.Struct); ok {
 		for field := range fields.Fields() {

@@ -12,7 +12,7 @@ import (
 	"testing"
 )
 
-// productFiles returns the Go files of a folder and its subfolders, without tests.
+// productFiles returns the non-test Go files in a directory and its subdirectories.
 func productFiles(files map[string]*ast.File, folder string) (found []*ast.File) {
 	for name, file := range files {
 		if isWithin(name, folder) && !strings.HasSuffix(name, "_test.go") {
@@ -22,7 +22,7 @@ func productFiles(files map[string]*ast.File, folder string) (found []*ast.File)
 	return found
 }
 
-// stringOf returns the value of a string literal, or of a sum of them. Other operands become %v.
+// stringOf returns the value of a string literal or concatenation. Non-literal operands become %v.
 func stringOf(node ast.Node) (text string, isString bool) {
 	switch n := node.(type) {
 	case *ast.BasicLit:
@@ -39,7 +39,7 @@ func stringOf(node ast.Node) (text string, isString bool) {
 	return "%v", false
 }
 
-// textsOf returns the strings of some files, and the JSON or YAML keys of each of their structs.
+// textsOf returns the string literals in files, and the JSON or YAML keys of each struct.
 func textsOf(files ...*ast.File) (texts []string, objects [][]string) {
 	for _, file := range files {
 		ast.Inspect(file, func(node ast.Node) bool {
@@ -66,8 +66,8 @@ func textsOf(files ...*ast.File) (texts []string, objects [][]string) {
 	return texts, objects
 }
 
-// TestTextsThatProgramsRead fails if a text in testdata/program_texts.txt has changed. That file
-// describes its format.
+// TestTextsThatProgramsRead fails if a string listed in testdata/program_texts.txt has changed in
+// the code. The file documents its own format.
 func TestTextsThatProgramsRead(t *testing.T) {
 	const list = "internal/project/testdata/program_texts.txt"
 	content, err := os.ReadFile(list)
@@ -110,11 +110,11 @@ func TestTextsThatProgramsRead(t *testing.T) {
 				missing = []string{rest}
 			}
 		default:
-			t.Errorf("%s: unknown kind of line: %s", list, line)
+			t.Errorf("%s: unknown directive: %s", list, line)
 		}
 		if len(missing) > 0 {
-			t.Errorf("%s no longer has %q, which programs may read: restore the text. If its code has "+
-				"only moved, correct this line of %s: %s", folder, missing, list, line)
+			t.Errorf("%s is missing %q, which programs may parse: restore it, or if the code has "+
+				"moved, update this line of %s: %s", folder, missing, list, line)
 		}
 	}
 
@@ -126,7 +126,7 @@ func TestTextsThatProgramsRead(t *testing.T) {
 	logLine := regexp.MustCompile(`\blogs? [\w ]*"(\w[^"]*)"`)
 	for _, match := range logLine.FindAllStringSubmatch(joined, -1) {
 		if !slices.Contains(listed, match[1]) {
-			t.Errorf("an alert names the log line %q: add it to %s", match[1], list)
+			t.Errorf("an alert refers to the unlisted log message %q: add it to %s", match[1], list)
 		}
 	}
 }

@@ -40,13 +40,13 @@ func TestClock(t *testing.T) {
 
 		wantLag := onDay(c.readings[len(c.readings)-1]) - onDay(c.want)
 		if clock.Trusted != onDay(c.want) || clock.Lag() != wantLag {
-			t.Errorf("%s: got %+v, want day %d", c.name, clock, c.want)
+			t.Errorf("%s: clock = %+v, want the trusted time on day %d", c.name, clock, c.want)
 		}
 	}
 }
 
-// A clock that jumps by any number of weeks, and never stays wrong for a month, never makes the
-// trusted time pass the true time.
+// The trusted time never gets ahead of the real time if the clock jumps by any number of weeks, as
+// long as each error lasts less than a month.
 func TestClockIsNeverAhead(t *testing.T) {
 	testrapid.Check(t, func(t *rapid.T) {
 		clock, now := StartClock(start), start
@@ -58,7 +58,7 @@ func TestClockIsNeverAhead(t *testing.T) {
 				now += consent.Time(step)
 				clock = clock.Advance(now + consent.Time(weeks)*7*day)
 				if clock.Trusted > now || clock.Lag() < 0 {
-					t.Fatalf("at %s, the clock is %+v", now, clock)
+					t.Fatalf("at %s: clock = %+v, want Trusted <= now and Lag() >= 0", now, clock)
 				}
 			}
 		}

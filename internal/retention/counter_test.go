@@ -13,7 +13,7 @@ func TestCounter(t *testing.T) {
 		refusal("ads", 0), grant("ads", 1), grant("ads", 2, stamped), // deleted
 		grant("ads", 3, stamped, noReference),       // deleted
 		grant("ads", 4, undated),                    // kept
-		grant("ads", 99), grant("ads", 80, undated), // too young
+		grant("ads", 99), grant("ads", 80, undated), // not expired yet
 	} {
 		counter.Add(fold(t, tenant, e))
 	}

@@ -10,9 +10,9 @@ import (
 	"pgregory.net/rapid"
 )
 
-// TestForgettingAllowsNothing gives two worlds the same events and policies, and deletes records in
-// only one of them. Within the two limits, that world never allows more, and a pass changes none of
-// its answers.
+// TestForgettingAllowsNothing applies the same events and policies to two simulated stores, only
+// one of which deletes expired records. Apart from the two documented limitations, that store never
+// allows more than the other, and a retention pass never changes its decisions.
 func TestForgettingAllowsNothing(t *testing.T) {
 	const runsPerCheck = 5
 	deleted := 0
@@ -30,16 +30,16 @@ func TestForgettingAllowsNothing(t *testing.T) {
 
 	t.Logf("%d ids were deleted", deleted)
 	if deleted == 0 {
-		t.Error("no id was deleted, so nothing was tested")
+		t.Error("got 0 deleted ids, want at least 1")
 	}
 }
 
-// histories has the events of two ids, each of which is the alias of the other.
+// histories holds the events of two ids that are aliases of each other.
 type histories [2][]consent.Event
 
 type worlds struct {
 	t      *rapid.T
-	parsed map[string]*consent.Policy // by document; nil if it is invalid
+	parsed map[string]*consent.Policy // keyed by document; nil for an invalid policy
 	tenant *consent.Tenant
 	state  Tenant
 	today  int
@@ -48,12 +48,12 @@ type worlds struct {
 	sent                []consent.Event
 	deleted             int
 
-	// These fields are by id.
+	// These fields are indexed by id.
 	wasDeleted      [2]bool
-	mayMissOriginal [2]bool // it got an untimed consent after its deletion
+	mayMissOriginal [2]bool // received an untimed consent after deletion
 }
 
-// The first choices of a list are the most frequent, and let records expire.
+// The first entries in each list are drawn most often, and allow records to expire.
 var (
 	periodChoices = []string{
 		forgets, forgets, "bases: [consent], expires_after: 30d",
@@ -116,12 +116,12 @@ func (w *worlds) step() {
 	allowed := w.allowed(&w.keeping)
 	for _, question := range w.allowed(&w.forgetting) {
 		if !slices.Contains(allowed, question) && !w.isBeyondLimits(question) {
-			w.t.Fatalf("forgetting allows %s", question)
+			w.t.Fatalf("check of %s = ALLOW with retention, want DENY as without it", question)
 		}
 	}
 }
 
-// isBeyondLimits reports whether one of the limits in the package's comment applies to a check.
+// isBeyondLimits reports whether one of the limitations in the package comment applies to c.
 func (w *worlds) isBeyondLimits(c check) bool {
 	lacksAlias := c.withAlias && w.wasDeleted[1-c.id]
 	return w.mayMissOriginal[c.id] ||
@@ -138,7 +138,7 @@ func (w *worlds) changePolicy() {
 		w.parsed[text] = policy
 	}
 	if policy == nil {
-		return // the settings don't fit the bases
+		return // the settings are invalid for these legal bases
 	}
 
 	next := bind(w.t, w.tenant, policy)
@@ -179,8 +179,9 @@ func (w *worlds) change(e *consent.Event, names ...string) {
 	changes[pick(w.t, "change", names...)](e)
 }
 
-// nameForm gives an event one of few references. Permissions share none: a deleted alias doesn't
-// date the copy of its form that is about a permission without forget_after.
+// nameForm sets an event's form reference to one of a few values. References aren't shared between
+// permissions: once an alias is deleted, it can't supply the original time for a replay of its form
+// under a permission without forget_after.
 func (w *worlds) nameForm(e *consent.Event) {
 	e.Evidence.Reference = fmt.Sprint(e.Scope.Permissions[0], pick(w.t, "form", 1, 2, 3))
 }
@@ -221,7 +222,7 @@ func (w *worlds) records(h *histories) [2]consent.Record {
 	return [2]consent.Record{fold(w.t, w.tenant, h[0]...), fold(w.t, w.tenant, h[1]...)}
 }
 
-// deleteExpired makes a pass as the store does.
+// deleteExpired simulates the store's retention pass.
 func (w *worlds) deleteExpired() {
 	rules := NewRules(w.tenant, w.state.Clock.Trusted)
 	keepsID := func(e consent.Event) bool { return !IsPlain(&e) || IsUndatedConsent(&e) }
@@ -240,12 +241,12 @@ func (w *worlds) deleteExpired() {
 
 		after := slices.DeleteFunc(w.allowed(&w.forgetting), w.isBeyondLimits)
 		if !slices.Equal(before, after) {
-			w.t.Fatalf("the deletion of id %d has changed the answers from %v to %v", id, before, after)
+			w.t.Fatalf("allowed checks after deleting id %d = %v, want %v", id, after, before)
 		}
 	}
 }
 
-// check is a question about one permission.
+// check is a check request for one permission.
 type check struct {
 	id                    int
 	permission            string
@@ -257,7 +258,7 @@ func (c check) String() string {
 		c.permission, c.id, c.withAlias, c.withString)
 }
 
-// allowed returns the checks that a world allows.
+// allowed returns the checks that are allowed given the histories h.
 func (w *worlds) allowed(h *histories) (checks []check) {
 	records := w.records(h)
 	withString := consent.Question{Signal: consent.Signal{Kind: consent.SignalGiven, At: w.now()}}

@@ -12,7 +12,7 @@ const start = consent.Time(1_736_928_060_000)
 
 func onDay(n int) consent.Time { return start + consent.Time(n)*day }
 
-// Settings of purposes.
+// Purpose settings used in the test policies.
 const (
 	forgets   = "bases: [consent], expires_after: 30d, forget_after: 30d"
 	byMail    = "direct_marketing: true, channels: {email: }"
@@ -30,18 +30,18 @@ func document(purposes ...string) string {
 		strings.Join(purposes, "\n  ") + "\n"
 }
 
-// purpose returns a purpose of a document.
+// purpose returns the YAML for one purpose in a policy document.
 func purpose(name string, settings ...string) string {
 	return fmt.Sprintf("%s: {%s}", name, strings.Join(settings, ", "))
 }
 
-// newTenant returns a tenant with a policy of some purposes.
+// newTenant returns a tenant whose policy has the given purposes.
 func newTenant(t failer, purposes ...string) *consent.Tenant {
 	t.Helper()
 	return withPolicy(t, &consent.Tenant{Number: 1}, purposes...)
 }
 
-// withPolicy returns a copy of a tenant with its next policy.
+// withPolicy returns a copy of tenant with a new policy that has the given purposes.
 func withPolicy(t failer, tenant *consent.Tenant, purposes ...string) *consent.Tenant {
 	t.Helper()
 	parsed, err := consent.ParsePolicy([]byte(document(purposes...)))
@@ -60,7 +60,7 @@ func bind(t failer, tenant *consent.Tenant, next *consent.Policy) *consent.Tenan
 	return &consent.Tenant{Number: tenant.Number, Names: names, Policy: policy}
 }
 
-// fold returns the record of some events, and adds their names to the tenant as the store does.
+// fold folds events into a record, and adds their names to the tenant as the store does.
 func fold(t failer, tenant *consent.Tenant, events ...consent.Event) consent.Record {
 	t.Helper()
 	for _, e := range events {
@@ -114,7 +114,7 @@ func ofPurpose(e *consent.Event) {
 
 func atMidnight(e *consent.Event) { e.OccurredAt -= e.OccurredAt % day }
 
-// fromString makes an event the consent in a TC string of its day.
+// fromString turns e into a consent from a TC string created on the same day.
 func fromString(e *consent.Event) {
 	date := e.OccurredAt - e.OccurredAt%day
 	e.Evidence.Method, e.Evidence.Source = consent.MethodBanner, "tcf/300"

@@ -74,7 +74,7 @@ func TestRejects(t *testing.T) {
 		{"undeclared channel, old", grant("ads/app", 9), 50, true},
 	} {
 		if got := state.Rejects(&c.event, tenant.Policy, onDay(c.today)); got != c.want {
-			t.Errorf("%s: got %t, want %t", c.name, got, c.want)
+			t.Errorf("Rejects(%s) = %t, want %t", c.name, got, c.want)
 		}
 	}
 }

@@ -23,7 +23,7 @@ func TestCheckPolicy(t *testing.T) {
 
 	for _, c := range []struct {
 		name    string
-		deleted consent.Event // on day 50
+		deleted consent.Event // deleted on day 50
 		next    []string
 		want    string
 	}{
@@ -75,18 +75,19 @@ func TestCheckPolicy(t *testing.T) {
 	}
 }
 
-// requireFault fails unless an error is a PolicyError with a text, or is nil for the empty text.
+// requireFault checks that err is a PolicyError that contains want, or nil if want is empty.
 func requireFault(t *testing.T, err error, want string) {
 	t.Helper()
 	_, isFault := errors.AsType[*consent.PolicyError](err)
 	switch {
 	case want == "" && err == nil:
 	case want == "" || !isFault || !strings.Contains(err.Error(), want):
-		t.Errorf("got %v, want %q", err, want)
+		t.Errorf("CheckPolicy() = %v, want a PolicyError containing %q (nil if empty)", err, want)
 	}
 }
 
-// The traces outlast the key, so a policy can't become risky in two steps.
+// Traces of deleted records remain after forget_after is removed, so an unsafe policy change can't
+// be made in two steps.
 func TestCheckPolicyAfterKeyIsRemoved(t *testing.T) {
 	const keyless = "bases: [consent], expires_after: 30d"
 	const contract = "bases: [contract], necessary_for_contract: true"
@@ -107,7 +108,8 @@ func TestCheckPolicyAfterKeyIsRemoved(t *testing.T) {
 	}
 }
 
-// The date in the error has to hold for all traces, or the policy is refused again on that day.
+// The date in the error must satisfy all traces, or the policy would be rejected again on that
+// date.
 func TestCheckPolicyNamesOneDate(t *testing.T) {
 	tenant := newTenant(t, purpose("ads", forgets))
 	state := afterDeleting(t, tenant, 50, grant("ads", 5)).
@@ -117,11 +119,12 @@ func TestCheckPolicyNamesOneDate(t *testing.T) {
 	err := state.CheckPolicy(withPolicy(t, tenant, longer), nil, tenant.Policy)
 	requireFault(t, err, "expires_after on or after 2025-03-28")
 	if refused, ok := errors.AsType[*consent.PolicyError](err); ok && len(refused.Faults) > 1 {
-		t.Errorf("got %v, want one fault", refused.Faults)
+		t.Errorf("CheckPolicy() faults = %v, want exactly one", refused.Faults)
 	}
 }
 
-// A restore may remove the name of a trace from the tenant. Its opt-outs would have been kept.
+// A restore may remove a trace's permission name from the tenant. The trace still applies, because
+// the restore would have preserved the deleted opt-outs.
 func TestCheckPolicyWithoutTheName(t *testing.T) {
 	restored := newTenant(t, purpose("news", forgets, byMail))
 	state := afterDeleting(t, new(*restored), 50, refusal("news/mail", 10))
@@ -130,7 +133,7 @@ func TestCheckPolicyWithoutTheName(t *testing.T) {
 	requireFault(t, state.CheckPolicy(next, nil, restored.Policy), "the records of news/mail")
 }
 
-// A clock that is set back must not lock the policy.
+// Setting the clock back must not block policy updates.
 func TestCheckPolicyAfterClockIsSetBack(t *testing.T) {
 	tenant := newTenant(t, purpose("ads", forgets))
 	state := afterDeleting(t, tenant, 50, refusal("ads", 10))

@@ -9,7 +9,8 @@ import (
 func TestExpired(t *testing.T) {
 	const (
 		long = "bases: [consent], expires_after: 30d, forget_after: 90d"
-		// lived is the first instant at which no consent of day 0 allows, whatever its clock was.
+		// lived is the time after which every consent from day 0 has expired, allowing for clock
+		// skew.
 		lived = 30*day + consent.MaxClockSkew
 	)
 	type events = []consent.Event
@@ -21,7 +22,7 @@ func TestExpired(t *testing.T) {
 		name     string
 		purposes []string
 		events   events
-		stays    consent.Time // from day 0
+		stays    consent.Time // retention time, counted from day 0
 	}{
 		{"consent", ads(), events{grant("ads", 0)}, lived},
 		{"refusal", ads(), events{refusal("ads", 0)}, lived},
@@ -89,10 +90,10 @@ func TestExpired(t *testing.T) {
 
 			end := min(start+c.stays, onDay(100*365))
 			if NewRules(tenant, end-1).Expired(record) != nil {
-				t.Errorf("expired before %s", end)
+				t.Errorf("Expired() just before %s = non-nil, want nil", end)
 			}
 			if c.stays != never && NewRules(tenant, end).Expired(record) == nil {
-				t.Errorf("not expired at %s", end)
+				t.Errorf("Expired() at %s = nil, want a footprint", end)
 			}
 		})
 	}
@@ -104,10 +105,10 @@ func TestShortestPeriod(t *testing.T) {
 
 	policy := newTenant(t, plain, long, purpose("ads", forgets)).Policy
 	if got := ShortestPeriod(policy); got != 30*day {
-		t.Errorf("got %d, want 30 days", got)
+		t.Errorf("ShortestPeriod() = %d ms, want 30 days", got)
 	}
 	if IsEnabled(nil) || IsEnabled(newTenant(t, plain).Policy) {
-		t.Error("enabled without the key")
+		t.Error("IsEnabled() without forget_after = true, want false")
 	}
 }
 
@@ -135,7 +136,7 @@ func TestIsPlain(t *testing.T) {
 		{"unknown kind", consent.Event{Kind: 200}, false},
 	} {
 		if got := IsPlain(&c.event); got != c.want {
-			t.Errorf("%s: got %t, want %t", c.name, got, c.want)
+			t.Errorf("IsPlain(%s) = %t, want %t", c.name, got, c.want)
 		}
 	}
 }

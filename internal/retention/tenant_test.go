@@ -10,7 +10,8 @@ import (
 	"pgregory.net/rapid"
 )
 
-// afterDeleting returns the state after the record of each event is deleted on a day.
+// afterDeleting creates one record per event, deletes them all on day n, and returns the resulting
+// state.
 func afterDeleting(t *testing.T, tenant *consent.Tenant, n int, events ...consent.Event) Tenant {
 	t.Helper()
 	state := Tenant{Clock: StartClock(onDay(n))}
@@ -18,7 +19,7 @@ func afterDeleting(t *testing.T, tenant *consent.Tenant, n int, events ...consen
 		record := fold(t, tenant, e)
 		footprint := NewRules(tenant, onDay(n)).Expired(record)
 		if footprint == nil {
-			t.Fatalf("%+v hasn't expired", e)
+			t.Fatalf("Expired(%+v) = nil, want a footprint", e)
 		}
 		state = state.WithDeleted(footprint, tenant.Names, 0, onDay(n))
 	}
@@ -41,10 +42,10 @@ func TestWithDeleted(t *testing.T) {
 		},
 	}
 	if !got.Equal(want) || got.Equal(first) {
-		t.Errorf("got %+v, want %+v", got, want)
+		t.Errorf("WithDeleted() = %+v, want %+v", got, want)
 	}
 	if diff := cmp.Diff(published, first.Traces); diff != "" {
-		t.Errorf("the published traces have changed:\n%s", diff)
+		t.Errorf("WithDeleted() modified the receiver's traces (-want +got):\n%s", diff)
 	}
 }
 
@@ -70,19 +71,20 @@ func TestMergeKeepsTheNewestTraces(t *testing.T) {
 		merged := replaced.Merge(backup)
 
 		if merged.Clock != replaced.Clock || !slices.IsSortedFunc(merged.Traces, compareTraces) {
-			t.Fatalf("got %+v", merged)
+			t.Fatalf("Merge() = %+v, want the receiver's clock and sorted traces", merged)
 		}
 		for _, part := range []Tenant{replaced, backup} {
 			coversDeletions := merged.FirstDeletion != 0 &&
 				merged.FirstDeletion <= part.FirstDeletion && merged.LastDeletion >= part.LastDeletion
 			if part.FirstDeletion != 0 && !coversDeletions {
-				t.Fatalf("%+v lacks deletions of %+v", merged, part)
+				t.Fatalf("Merge() = %+v, want it to cover the deletion times of %+v", merged, part)
 			}
 
 			for _, trace := range part.Traces {
 				i, found := slices.BinarySearchFunc(merged.Traces, trace, compareTraces)
 				if !found || merged.Traces[i].Newest < trace.Newest {
-					t.Fatalf("%+v lacks %+v", merged, trace)
+					t.Fatalf("Merge() = %+v, want it to contain trace %+v or a newer one",
+						merged, trace)
 				}
 			}
 		}
@@ -103,7 +105,7 @@ func TestKnownFrom(t *testing.T) {
 		{"no event", state, consent.MaxTime, onDay(20)},
 	} {
 		if got := c.state.KnownFrom(c.firstRecorded); got != c.want {
-			t.Errorf("%s: got %s, want %s", c.name, got, c.want)
+			t.Errorf("%s: KnownFrom() = %s, want %s", c.name, got, c.want)
 		}
 	}
 }

@@ -39,12 +39,13 @@ func TestParse(t *testing.T) {
 			a, err := Parse(tt.text)
 			if tt.want == "" {
 				if !errors.Is(err, ErrInvalid) {
-					t.Errorf("%v, %v", a, err)
+					t.Errorf("Parse(%q) = %v, %v, want ErrInvalid", tt.text, a, err)
 				}
 				return
 			}
 			if err != nil || a.String() != tt.want || a.IsLocal() != tt.local {
-				t.Errorf("%s, local %t, %v; want %s, %t", a, a.IsLocal(), err, tt.want, tt.local)
+				t.Errorf("Parse(%q) = %s (local: %t), %v, want %s (local: %t)",
+					tt.text, a, a.IsLocal(), err, tt.want, tt.local)
 			}
 		})
 	}
@@ -53,14 +54,14 @@ func TestParse(t *testing.T) {
 func TestParseList(t *testing.T) {
 	list, err := ParseList("n1:1, n2:2,n1:1")
 	if err != nil || len(list) != 2 || list[1].Host != "n2" {
-		t.Errorf("%v, %v", list, err)
+		t.Errorf("ParseList() with a duplicate = %v, %v, want [n1:1 n2:2]", list, err)
 	}
 	if list, err := ParseList("n1:1, "); err != nil || len(list) != 1 {
-		t.Errorf("a comma at the end: %v, %v", list, err)
+		t.Errorf("ParseList() with a trailing comma = %v, %v, want 1 address", list, err)
 	}
 	for _, text := range []string{"", ",", "n1:1,,n2:2"} {
 		if list, err := ParseList(text); !errors.Is(err, ErrInvalid) {
-			t.Errorf("%q: %v, %v", text, list, err)
+			t.Errorf("ParseList(%q) = %v, %v, want ErrInvalid", text, list, err)
 		}
 	}
 }

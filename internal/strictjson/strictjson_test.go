@@ -48,28 +48,29 @@ func TestFaults(t *testing.T) {
 			var fault *Fault
 			err := Unmarshal([]byte(tt.text), new(consentv1.WriteEventsRequest))
 			if !errors.As(err, &fault) {
-				t.Fatalf("error %v, want a fault", err)
+				t.Fatalf("Unmarshal() = %v, want a *Fault", err)
 			}
 			if fault.Field != tt.field || !strings.Contains(fault.Mistake, tt.mistake) {
-				t.Errorf("%q, want %s with %q", fault, tt.field, tt.mistake)
+				t.Errorf("Unmarshal() = %q, want an error for field %s containing %q",
+					fault, tt.field, tt.mistake)
 			}
 			if strings.Contains(fault.Error(), "anna") {
-				t.Errorf("%q repeats the input", fault)
+				t.Errorf("Unmarshal() = %q, want an error that doesn't echo the input", fault)
 			}
 		})
 	}
 }
 
-// TestOneof: fields that exclude each other may not be given together.
+// TestOneof checks that setting two fields of a oneof is an error.
 func TestOneof(t *testing.T) {
 	err := Unmarshal([]byte(`{"segment": {"permission": "a"}, "subjects": {"ids": ["b"]}}`),
 		new(consentv1.CheckSegmentRequest))
 	if err == nil || !strings.Contains(err.Error(), "subjects: set twice, or together with") {
-		t.Errorf("error %v", err)
+		t.Errorf("Unmarshal() with two oneof fields = %v, want a \"set twice\" error", err)
 	}
 }
 
-// TestBothSpellings: requests may have the names of the protos, and those of their JSON.
+// TestBothSpellings checks that requests can use either proto field names or JSON field names.
 func TestBothSpellings(t *testing.T) {
 	want := &consentv1.WriteEventsRequest{RequestId: "a", ValidateOnly: true}
 	for _, text := range []string{
@@ -78,12 +79,12 @@ func TestBothSpellings(t *testing.T) {
 	} {
 		got := new(consentv1.WriteEventsRequest)
 		if err := Unmarshal([]byte(text), got); err != nil || !proto.Equal(got, want) {
-			t.Errorf("%s is read as %v, %v", text, got, err)
+			t.Errorf("Unmarshal(%s) = %v, %v, want %v", text, got, err, want)
 		}
 	}
 }
 
-// TestShortNames: the values of enums may lack their prefix.
+// TestShortNames checks that enum values can omit their prefix.
 func TestShortNames(t *testing.T) {
 	want := &consentv1.WriteEventsRequest{Tenant: "é", Events: []*consentv1.Event{
 		{Kind: consentv1.EventKind_EVENT_KIND_WITHDRAWN},
@@ -92,16 +93,17 @@ func TestShortNames(t *testing.T) {
 	got := new(consentv1.WriteEventsRequest)
 	text := ` {"tenant": "é", "events": [{"kind": "withdrawn" } , {"kind":"OBJECTED","objection":"Profiling"}]}`
 	if err := Unmarshal([]byte(text), got); err != nil || !proto.Equal(got, want) {
-		t.Errorf("%s is read as %v, %v", text, got, err)
+		t.Errorf("Unmarshal(%s) = %v, %v, want %v", text, got, err, want)
 	}
 	for _, kind := range []string{"", "with drawn", "EVENT_KIND_withdrawn"} {
 		if Unmarshal([]byte(`{"events": [{"kind": "`+kind+`"}]}`), got) == nil {
-			t.Errorf("%q is a kind", kind)
+			t.Errorf("Unmarshal() with kind %q succeeded, want an error", kind)
 		}
 	}
 }
 
-// FuzzUnmarshal: whatever can't be read has a fault, which names a field and repeats no id.
+// FuzzUnmarshal checks that invalid input returns a Fault that names a field and doesn't echo any
+// id.
 func FuzzUnmarshal(f *testing.F) {
 	for _, text := range []string{
 		`{"segment": {"permission": "a@b", "form": "SEGMENT_FORM_BITS"}}`,
@@ -115,17 +117,18 @@ func FuzzUnmarshal(f *testing.F) {
 		got, want := new(consentv1.CheckSegmentRequest), new(consentv1.CheckSegmentRequest)
 		err := Unmarshal(text, got)
 		if isWhole := protojson.Unmarshal(text, want) == nil; isWhole && !proto.Equal(got, want) {
-			t.Fatalf("%q: error %v", text, err)
+			t.Fatalf("Unmarshal(%q) = %v, %v, want %v as from protojson", text, got, err, want)
 		}
 		if err == nil {
 			return
 		}
 		var fault *Fault
 		if !errors.As(err, &fault) || fault.Field == "" || fault.Mistake == "" {
-			t.Fatalf("%q: error %v", text, err)
+			t.Fatalf("Unmarshal(%q) = %v, want a *Fault with Field and Mistake set", text, err)
 		}
 		if strings.Contains(fault.Error(), "@") || strings.Contains(fault.Error(), "not a valid") {
-			t.Errorf("%q: the fault is %q", text, fault)
+			t.Errorf("Unmarshal(%q) = %q, want a specific error that doesn't echo an id",
+				text, fault)
 		}
 	})
 }

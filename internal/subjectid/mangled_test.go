@@ -35,13 +35,13 @@ func TestRestore(t *testing.T) {
 			got = ""
 		}
 		if got != want {
-			t.Errorf("%q: %q, want %q", id, got, want)
+			t.Errorf("Restore(%q) = %q, want %q", id, got, want)
 		}
 	}
 }
 
-// TestFloatIsRightOrRounded writes whole numbers in the formats of programs that hold them as
-// floats. None becomes another number, or stays an id of its own.
+// TestFloatIsRightOrRounded formats integer ids as floats, as some programs do. Each id must either
+// be restored exactly or be reported as rounded.
 func TestFloatIsRightOrRounded(t *testing.T) {
 	testrapid.Check(t, func(t *rapid.T) {
 		id := rapid.Int64().Draw(t, "id")
@@ -50,12 +50,13 @@ func TestFloatIsRightOrRounded(t *testing.T) {
 
 		got, _ := Restore(written)
 		if !IsRounded(written) && got != strconv.FormatInt(id, 10) && id != 0 {
-			t.Fatalf("%d, written as %s, is read as %s", id, written, got)
+			t.Fatalf("Restore(%q) = %s, want %d", written, got, id)
 		}
 	})
 }
 
-// FuzzRestore compares the quick test with the whole one, and restores twice.
+// FuzzRestore checks that the mayBeMangled fast path has no false negatives, and that Restore is
+// idempotent.
 func FuzzRestore(f *testing.F) {
 	for _, id := range []string{"16.0", " 1\n", "-1e+16", "9,06123E+17", "1.0E7", "a", "\xff0"} {
 		f.Add(id)
@@ -64,11 +65,11 @@ func FuzzRestore(f *testing.F) {
 		trimmed := strings.TrimFunc(id, isInvisible)
 		whole, _ := readFloat(trimmed)
 		if (whole != "" || trimmed != id && trimmed != "") && !mayBeMangled(id) {
-			t.Errorf("%q is ruled out", id)
+			t.Errorf("mayBeMangled(%q) = false, want true", id)
 		}
 		restored, _ := Restore(id)
 		if again, isChanged := Restore(restored); isChanged {
-			t.Errorf("%q is restored to %q, and then to %q", id, restored, again)
+			t.Errorf("Restore(Restore(%q)) = %q, want %q unchanged", id, again, restored)
 		}
 	})
 }

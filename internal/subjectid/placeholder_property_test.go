@@ -14,7 +14,7 @@ import (
 const kinds = `(?:account|client|contact|cookie|customer|device|email|id|kunde|member|person|` +
 	`phone|subscriber|uid|user|visitor)`
 
-// These expressions specify unsetValue and unescape.
+// These regular expressions are the reference implementations of unsetValue and unescape.
 var (
 	unset = regexp.MustCompile(`(?i)(?:` +
 		`(?:^|\PL)(undefined|0{8}-0{4}-0{4}-0{4}-0{12})|` +
@@ -37,11 +37,11 @@ func compareWithExpressions(t *testing.T, id string) {
 		want = strings.Join(found[1:], "")
 	}
 	if got := unsetValue(id); got != want {
-		t.Fatalf("%+q has the unset value %+q, want %+q", id, got, want)
+		t.Fatalf("unsetValue(%+q) = %+q, want %+q", id, got, want)
 	}
 
 	if got, want := templateIn(id), template.FindString(id); got != want {
-		t.Fatalf("%+q has the template %+q, want %+q", id, got, want)
+		t.Fatalf("templateIn(%+q) = %+q, want %+q", id, got, want)
 	}
 
 	want = escaped.ReplaceAllStringFunc(id, func(code string) string {
@@ -52,11 +52,11 @@ func compareWithExpressions(t *testing.T, id string) {
 		return string([]byte{byte(char)})
 	})
 	if got := unescape(id); got != want {
-		t.Fatalf("%+q is decoded as %+q, want %+q", id, got, want)
+		t.Fatalf("unescape(%+q) = %+q, want %+q", id, got, want)
 	}
 }
 
-// Random ids consist of the parts of one of these lists.
+// idParts holds lists of fragments. Each random id is built from one of the lists.
 var idParts = [][]string{
 	append(strings.Fields(`0 00 - -1 1 . : / = | @ _ + # { } ( ) [ ] < > " ' \ n N a n/ \N null None
 		nil NaN true falſe anonymous user uſer undefined Infinity Array tel Kunde urn:uuid x ü`),
@@ -102,11 +102,11 @@ func TestOrdinaryIDsSkipTemplateExpression(t *testing.T) {
 	for _, format := range testads.IDFormats {
 		for _, id := range format.IDs(2000) {
 			if _, fault := Checkable(id, false); fault != "" {
-				t.Fatalf("%q %s", id, fault)
+				t.Fatalf("Checkable(%q) error = %q, want none", id, fault)
 			}
 			for i := range len(id) {
 				if templateMark.has(id[i]) && mayBeTemplate(id[:i], id[i], id[i+1:]) {
-					t.Fatalf("%q may be a template", id)
+					t.Fatalf("mayBeTemplate(%q) = true, want false", id)
 				}
 			}
 		}

@@ -59,13 +59,13 @@ func TestNormalize(t *testing.T) {
 func TestNormalizeAllocatesNothing(t *testing.T) {
 	for _, id := range []string{"anna.mustermann@example.org", "K-00ABC", "jürgen@müller.de"} {
 		if n := testing.AllocsPerRun(100, func() { Normalize(id, false) }); n != 0 {
-			t.Errorf("%q: %v allocations", id, n)
+			t.Errorf("Normalize(%q) made %v allocations, want 0", id, n)
 		}
 	}
 }
 
-// TestAddressesStayApart: two addresses have one form only if they differ in letter case alone, and
-// the text around an address doesn't change it.
+// TestAddressesStayApart checks that two addresses normalize to the same id only if they differ in
+// case alone, and that surrounding text doesn't affect the extracted address.
 func TestAddressesStayApart(t *testing.T) {
 	address := rapid.StringMatching(`[a-cA-C0%+'=]{1,3}@[a-cA-C-]{1,2}\.[a-cA-C]{2}`)
 	around := rapid.SampledFrom([]string{
@@ -77,21 +77,22 @@ func TestAddressesStayApart(t *testing.T) {
 		form, _ := Normalize(one, false)
 		otherForm, _ := Normalize(other, false)
 		if (form == otherForm) != strings.EqualFold(one, other) {
-			t.Fatalf("%q is %q, and %q is %q", one, form, other, otherForm)
+			t.Fatalf("Normalize(%q) = %q, Normalize(%q) = %q, want equal results exactly if the "+
+				"inputs are equal ignoring case", one, form, other, otherForm)
 		}
 		text := strings.ReplaceAll(around.Draw(t, "around"), "%", one)
 		if found := AddressesIn(text, false); !slices.Equal(found, []string{form}) {
-			t.Fatalf("%q has the addresses %q, want %q", text, found, form)
+			t.Fatalf("AddressesIn(%q) = %q, want [%q]", text, found, form)
 		}
 		if found := AddressesIn(one+", "+other, false); !slices.Contains(found, form) ||
 			!slices.Contains(found, otherForm) {
-			t.Fatalf("%q and %q become %q", one, other, found)
+			t.Fatalf("AddressesIn(%q) = %q, want both addresses", one+", "+other, found)
 		}
 	})
 }
 
-// FuzzNormalize checks that a normalized id stays the same. Otherwise one subject would have
-// two records. So do the addresses in an id, and an id is checked in its normal form.
+// FuzzNormalize checks that Normalize is idempotent, since otherwise one subject would have two
+// records. It also checks that AddressesIn and Checkable return normalized ids.
 func FuzzNormalize(f *testing.F) {
 	for _, seed := range []string{
 		"Anna@X.de", " İ@x ", "ǅ@Ⱥ", "a@b@c", "\u2003a@b\u2003", "ẞ@ß", "Bo <Bo@X.de>", "a%40b",
@@ -103,15 +104,16 @@ func FuzzNormalize(f *testing.F) {
 		once, usable := Normalize(id, false)
 		form, fault := Checkable(id, false)
 		if form != "" && form != once || (form == "") != (fault != "") || !usable && fault == "" {
-			t.Errorf("%q becomes %q, %t, and is checked as %q, %q", id, once, usable, form, fault)
+			t.Errorf("Normalize(%q) = %q, %t, Checkable() = %q, %q, want them to agree",
+				id, once, usable, form, fault)
 		}
 		for _, normal := range append(AddressesIn(id, false), once) {
 			if again, ok := Normalize(normal, false); usable && (!ok || again != normal) {
-				t.Errorf("%q becomes %q, then %q", id, normal, again)
+				t.Errorf("id %q: Normalize(%q) = %q, want it unchanged", id, normal, again)
 			}
 		}
 		if _, again := Checkable(once, false); fault == "" && again != "" {
-			t.Errorf("%q has no fault, and its form %q has %q", id, once, again) // caches request it
+			t.Errorf("id %q is valid, but Checkable(%q) error = %q, want none", id, once, again) // caches request the normalized id
 		}
 	})
 }
@@ -125,10 +127,10 @@ func TestPlainIDs(t *testing.T) {
 				id[at] = byte(c)
 				want := strings.IndexByte("-./0123456789@_`abcdefghijklmnopqrstuvwxyz", byte(c)) >= 0
 				if got := isPlain(string(id), 0); got != want {
-					t.Fatalf("%q: %t, want %t", id, got, want)
+					t.Fatalf("isPlain(%q) = %t, want %t", id, got, want)
 				}
 				if want && strings.ToLower(strings.TrimSpace(string(id))) != string(id) {
-					t.Fatalf("%q isn't in form", id)
+					t.Fatalf("plain id %q isn't lowercase and trimmed", id)
 				}
 			}
 		}
@@ -140,18 +142,18 @@ func TestPunycodeIsNotPlain(t *testing.T) {
 	for length := len(punycodePrefix); length < 40; length++ {
 		plain := strings.Repeat("a-", length)[:length]
 		if !isPlain(plain, 0) {
-			t.Fatalf("%q isn't plain", plain)
+			t.Fatalf("isPlain(%q) = false, want true", plain)
 		}
 		for at := range length - len(punycodePrefix) + 1 {
 			id := plain[:at] + punycodePrefix + plain[at+len(punycodePrefix):]
 			if isPlain(id, 0) {
-				t.Fatalf("%q is plain", id)
+				t.Fatalf("isPlain(%q) = true, want false", id)
 			}
 		}
 	}
 }
 
-// TestLegacyForms converts the canonical form of an address to each other form and back.
+// TestLegacyForms converts a canonical address to each of its legacy forms and back.
 func TestLegacyForms(t *testing.T) {
 	want := []string{"jürgen@xn--mller-kva.de", "ju\u0308rgen@mu\u0308ller.de",
 		"ju\u0308rgen@xn--mller-kva.de"}
@@ -159,16 +161,16 @@ func TestLegacyForms(t *testing.T) {
 	slices.Sort(want)
 	slices.Sort(forms)
 	if !slices.Equal(forms, want) {
-		t.Errorf("the forms are %q, want %q", forms, want)
+		t.Errorf("LegacyForms() = %q, want %q", forms, want)
 	}
 	for _, form := range forms {
 		if got, _ := Normalize(form, false); got != "jürgen@müller.de" {
-			t.Errorf("%q becomes %q", form, got)
+			t.Errorf("Normalize(%q) = %q, want jürgen@müller.de", form, got)
 		}
 	}
 	for _, plain := range []string{"anna@x.de", "K-00ABC", "Müller"} {
 		if forms := LegacyForms(plain); forms != nil {
-			t.Errorf("%q has the forms %q", plain, forms)
+			t.Errorf("LegacyForms(%q) = %q, want nil", plain, forms)
 		}
 	}
 }
@@ -209,22 +211,21 @@ func TestAddressForms(t *testing.T) {
 		{"a@ü@b", nil},
 		{"a ü@b", nil},
 		{"", nil},
-		// Domains that can't be encoded, or that change when decoded and encoded again, aren't
-		// decoded.
+		// A domain isn't decoded if it can't be encoded or doesn't survive a round trip.
 		{"a@xn--example-.org", []string{"a@xn--example-.org"}},
 		{"a@xn--99999999999.org", []string{"a@xn--99999999999.org"}},
 		{"a@ü." + strings.Repeat("x", 252), nil},
 	}
 	for _, tt := range tests {
 		if got := addressForms(tt.address); !slices.Equal(got, tt.want) {
-			t.Errorf("%q has the forms\n%q, want\n%q", tt.address, got, tt.want)
+			t.Errorf("addressForms(%q) = %q, want %q", tt.address, got, tt.want)
 		}
 	}
 }
 
-// TestCanonicalAddressOfEveryLetter checks that an address has the same canonical form in both
-// Unicode normal forms and in both cases, with each letter of every script. It puts several letters
-// into one address, unless one of them keeps the domain from being decoded.
+// TestCanonicalAddressOfEveryLetter checks, for every uppercase and lowercase Unicode letter, that
+// an address has the same canonical form in NFC and NFD. Letters are tested in batches, or
+// individually if one of them prevents decoding the domain.
 func TestCanonicalAddressOfEveryLetter(t *testing.T) {
 	var letters []rune
 	for r := rune(0x80); r <= unicode.MaxRune; r++ {
@@ -243,7 +244,8 @@ func TestCanonicalAddressOfEveryLetter(t *testing.T) {
 	}
 }
 
-// addressWith returns an address with letters in both parts, each after a plain one.
+// addressWith returns an address with the letters in both the local part and the domain, each
+// preceded by an ASCII letter.
 func addressWith(letters []rune) string {
 	var name, host strings.Builder
 	for _, r := range letters {
@@ -263,13 +265,14 @@ func checkCanonicalAddress(t *testing.T, address string) {
 			continue
 		}
 		if name, host, _ := canonicalParts(other); name+"@"+host != want {
-			t.Errorf("%+q is %+q, and %+q is %s@%s", address, want, other, name, host)
+			t.Errorf("address %+q: canonicalParts(%+q) = %s@%s, want %+q",
+				address, other, name, host, want)
 		}
 	}
 }
 
-// TestFormsOfFormsAreTheSame checks that each form of an address has the same forms. Otherwise a
-// record stored under one form couldn't be found by another.
+// TestFormsOfFormsAreTheSame checks that addressForms returns the same set for every form of an
+// address. Otherwise a record stored under one form couldn't be found by another.
 func TestFormsOfFormsAreTheSame(t *testing.T) {
 	part := rapid.StringMatching(`[a-zäöüßéñçøåłα-ω\x{0308}\x{0301}а-я中国-]{1,8}`)
 	testrapid.Check(t, func(t *rapid.T) {
@@ -278,8 +281,8 @@ func TestFormsOfFormsAreTheSame(t *testing.T) {
 		for _, form := range forms {
 			again := addressForms(form)
 			if !slices.Equal(sorted(again), sorted(forms)) && again[0] != forms[0] {
-				t.Fatalf("%+q has the forms %+q, and of these %+q has %+q", address, forms, form,
-					again)
+				t.Fatalf("address %+q: addressForms(%+q) = %+q, want %+q",
+					address, form, again, forms)
 			}
 		}
 	})
@@ -291,12 +294,13 @@ func TestPlainAddressesHaveNoForms(t *testing.T) {
 	for _, address := range []string{"anna.mustermann@mail.example.org", "Anna@Example.org",
 		"K-00ABC"} {
 		if n := testing.AllocsPerRun(100, func() { addressForms(address) }); n != 0 {
-			t.Errorf("%q: %v allocations", address, n)
+			t.Errorf("addressForms(%q) made %v allocations, want 0", address, n)
 		}
 	}
 }
 
-// FuzzAddressForms checks that a canonical form stays the same, and that each form leads to it.
+// FuzzAddressForms checks that every form of an address, including the canonical form, maps to the
+// same canonical form.
 func FuzzAddressForms(f *testing.F) {
 	for _, seed := range []string{"info@bücher.example", "İ@XN--BCHER-KVA", "a@xn--a-.b",
 		"ẞ@\u212b.x", "a@xn--0ca\u0308"} {
@@ -306,10 +310,12 @@ func FuzzAddressForms(f *testing.F) {
 		forms := addressForms(address)
 		for _, form := range forms {
 			if len(form) > MaxBytes || !isAddress(form) {
-				t.Fatalf("%+q has the form %+q", address, form)
+				t.Fatalf("addressForms(%+q) contains %+q, want only valid addresses within "+
+					"MaxBytes", address, form)
 			}
 			if again := addressForms(form); len(again) > 0 && again[0] != forms[0] {
-				t.Fatalf("%+q is %+q, and its form %+q is %+q", address, forms[0], form, again[0])
+				t.Fatalf("address %+q: addressForms(%+q)[0] = %+q, want %+q",
+					address, form, again[0], forms[0])
 			}
 		}
 	})
@@ -411,7 +417,7 @@ func TestPlaceholder(t *testing.T) {
 			"DA39A3EE5E6B4B0D3255BFEF95601890AFD80709"}},
 		{"e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855", []string{
 			"e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855"}},
-		{"", []string{ // unusual ids of people
+		{"", []string{ // unusual but valid ids
 			"5d41402abc4b2a76b9719d911017c592", "D41D8CD98F00B204E9800998ECF8427F",
 			"urn:uuid:f81d4fae-7dec-11d0-a765-00a0c91e6bf6", "urn:customer:7", "Zm9vYmFyCg==",
 			"x9Q-user-", "a-_b-", "Murray", "customer-Murray", "array", "jennifer-Array", "anna_",
@@ -420,12 +426,12 @@ func TestPlaceholder(t *testing.T) {
 			"+49 (30) 1234", "functional", "function-7", "c#7", "#7", "a>b", "undefinedx@example.com",
 			"fred@example.com", "/S/1:2/", "projects/7/users/", "Promise", "Promise Okafor",
 		}},
-		{"", []string{ // names of people
+		{"", []string{ // real names that resemble placeholders
 			"Null@example.com", "anna.null@example.com", "none@example.com", "jennifer-null",
 			"jennifer.null", "Jennifer Null", "a_none", "joan nil", "Nan Smith", "rachel.true",
 			"0@example.com", "anonymous@example.com",
 		}},
-		{"", []string{ // ends of other words
+		{"", []string{ // words that merely end in a placeholder
 			"brennan", "brennan@keenan", "Vanil", "customernone", "nonnull", "predefined",
 			"xundefined", "Jürgennan", "construe", "unanonymous",
 			"plan/a", `CORP\N`, "charity", "user-infinity",
@@ -433,7 +439,7 @@ func TestPlaceholder(t *testing.T) {
 	} {
 		for _, id := range tt.ids {
 			if got := Placeholder(id); got != tt.want {
-				t.Errorf("%q has the placeholder %q, want %q", id, got, tt.want)
+				t.Errorf("Placeholder(%q) = %q, want %q", id, got, tt.want)
 			}
 		}
 	}
@@ -492,13 +498,14 @@ func TestAddressesIn(t *testing.T) {
 		"":                                  nil,
 	} {
 		if got := AddressesIn(id, false); !slices.Equal(got, want) {
-			t.Errorf("%q has the addresses %q, want %q", id, got, want)
+			t.Errorf("AddressesIn(%q) = %q, want %q", id, got, want)
 		}
 	}
 }
 
-// TestAddressesAreNoPlaceholders: an address below a domain that exists is never refused.
-func TestAddressesAreNoPlaceholders(t *testing.T) {
+// TestAddressesAreNotPlaceholders checks that an address with a real top-level domain is never
+// rejected as a placeholder.
+func TestAddressesAreNotPlaceholders(t *testing.T) {
 	part := rapid.OneOf(
 		rapid.SampledFrom([]string{"null", "None", "nil", "NaN", "undefined", "user", "customer"}),
 		rapid.StringMatching(`[A-Za-zäöü0-9]{1,8}`),
@@ -511,7 +518,7 @@ func TestAddressesAreNoPlaceholders(t *testing.T) {
 		dot := rapid.SampledFrom([]string{".", "-", "_", "+"}).Draw(t, "dot")
 		address := strings.Join(name, dot) + "@" + strings.Join(host, ".")
 		if got := Placeholder(address); got != "" {
-			t.Errorf("%q has the placeholder %q", address, got)
+			t.Errorf("Placeholder(%q) = %q, want none", address, got)
 		}
 	})
 }
@@ -531,7 +538,8 @@ func TestCheckable(t *testing.T) {
 		normal, _ := Normalize(id, false)
 		if (fault == "") != (want == "") || !strings.Contains(fault, want) ||
 			fault == "" && form != normal || fault != "" && form != "" {
-			t.Errorf("%q is %q, %q; want the fault %q", id, form, fault, want)
+			t.Errorf("Checkable(%q) = %q, %q, want an error containing %q (none if empty)",
+				id, form, fault, want)
 		}
 	}
 	for _, id := range []string{
@@ -539,13 +547,13 @@ func TestCheckable(t *testing.T) {
 		"5d41402abc4b2a76b9719d911017c592", "D41D8CD98F00B204E9800998ECF8427F",
 	} {
 		if n := testing.AllocsPerRun(100, func() { Checkable(id, false) }); n != 0 {
-			t.Errorf("%q: %v allocations", id, n)
+			t.Errorf("Checkable(%q) made %v allocations, want 0", id, n)
 		}
 	}
 }
 
-// FuzzPlaceholder checks that an id with a placeholder has its text, and that case and spaces
-// around don't matter.
+// FuzzPlaceholder checks that the reported placeholder is a substring of the id, and that case and
+// surrounding whitespace don't matter.
 func FuzzPlaceholder(f *testing.F) {
 	for _, seed := range []string{
 		"customer-undefined", "%!s(<nil>)", "a@null", zeros, "ü (None) ", "user:0", "a-1",
@@ -554,24 +562,25 @@ func FuzzPlaceholder(f *testing.F) {
 	}
 	f.Fuzz(func(t *testing.T, id string) {
 		got := Placeholder(id)
-		if escaped.MatchString(id) { // the placeholder is decoded
+		if escaped.MatchString(id) { // Placeholder returns the unescaped form
 			return
 		}
 		if !strings.Contains(strings.ToLower(id), strings.ToLower(got)) {
-			t.Fatalf("%q has the placeholder %q", id, got)
+			t.Fatalf("Placeholder(%q) = %q, want a substring of the id", id, got)
 		}
-		if template.MatchString(id) || template.MatchString(upper(id)) { // case matters
+		if template.MatchString(id) || template.MatchString(upper(id)) { // templates are case-sensitive
 			return
 		}
 		for _, other := range []string{id + " ", " " + id, upper(id)} {
 			if again := Placeholder(other); !strings.EqualFold(again, got) {
-				t.Errorf("%q has the placeholder %q, and %q has %q", id, got, other, again)
+				t.Errorf("Placeholder(%q) = %q, Placeholder(%q) = %q, want them equal "+
+					"ignoring case", id, got, other, again)
 			}
 		}
 	})
 }
 
-// upper returns text with the letters of ASCII in capitals.
+// upper converts the ASCII letters in text to uppercase.
 func upper(text string) string {
 	return strings.Map(func(r rune) rune {
 		if 'a' <= r && r <= 'z' {

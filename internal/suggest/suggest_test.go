@@ -18,7 +18,7 @@ func TestNearest(t *testing.T) {
 		"x":               "", "": "", "shoe_size": "", strings.Repeat("newsletter", 100): "",
 	} {
 		if got := Nearest(name, names); got != want {
-			t.Errorf("%.40q is taken for %q, want %q", name, got, want)
+			t.Errorf("Nearest(%.40q) = %q, want %q", name, got, want)
 		}
 	}
 	for _, tt := range []struct {
@@ -26,7 +26,7 @@ func TestNearest(t *testing.T) {
 		want     int
 	}{{"", "", 0}, {"", "abc", 3}, {"abc", "", 3}, {"kitten", "sitting", 3}, {"flaw", "lawn", 2}} {
 		if got := distance(tt.from, tt.to); got != tt.want {
-			t.Errorf("from %q to %q is %d, want %d", tt.from, tt.to, got, tt.want)
+			t.Errorf("distance(%q, %q) = %d, want %d", tt.from, tt.to, got, tt.want)
 		}
 	}
 }

@@ -11,13 +11,15 @@ import (
 	"github.com/consentd/consentd/internal/test/testrapid"
 )
 
-// mixedText has runs of ASCII, whole and broken UTF-8 characters, and letters of Windows-1252.
+// mixedText generates a mix of ASCII runs, valid and truncated UTF-8 sequences, and Windows-1252
+// letters.
 var mixedText = rapid.Map(rapid.SliceOfN(rapid.SampledFrom([]string{
 	"a", "1234567", "abcdefgh", "ü", "€", "😀", "\uFFFD", "\xc3", "\xbc", "\xe2\x82", "\xfc",
 	"\xef\xf0\xe8\xe2\xe5",
 }), 0, 20), func(pieces []string) string { return strings.Join(pieces, "") })
 
-// countByCharacter is encodingCounts.add for a whole text, without the fast path for ASCII.
+// countByCharacter is a reference implementation of encodingCounts.add. It takes the whole input at
+// once and has no ASCII fast path.
 func countByCharacter(text string) (c encodingCounts) {
 	for text != "" {
 		r, size := utf8.DecodeRuneInString(text)
@@ -46,14 +48,14 @@ func TestCountsDoNotDependOnParts(t *testing.T) {
 			used := got.add([]byte(text[:cut]), false)
 			got.add([]byte(text[used:]), true)
 			if got != want {
-				t.Fatalf("cut at %d: %+v, want %+v", cut, got, want)
+				t.Fatalf("counts with the input split at byte %d = %+v, want %+v", cut, got, want)
 			}
 		}
 
 		wantEncoding, wantErr := want.encoding()
 		encoding, err := guessEncoding(bufio.NewReaderSize(strings.NewReader(text), 16))
 		if encoding != wantEncoding || (err == nil) != (wantErr == nil) {
-			t.Fatalf("%q, %v, want %q, %v", encoding, err, wantEncoding, wantErr)
+			t.Fatalf("guessEncoding() = %q, %v, want %q, %v", encoding, err, wantEncoding, wantErr)
 		}
 	})
 }
@@ -68,7 +70,7 @@ func TestCellsAreAsValidAsTheirText(t *testing.T) {
 		for cut := range len(text) + 1 {
 			got := IsValid([]string{text[:cut], text[cut:]}, UTF8)
 			if got != utf8.ValidString(text) {
-				t.Fatalf("cut at %d: valid is %t", cut, got)
+				t.Fatalf("IsValid() with the input split at byte %d = %t, want %t", cut, got, !got)
 			}
 		}
 	})

@@ -15,8 +15,8 @@ import (
 	"github.com/consentd/consentd/internal/test/testrapid"
 )
 
-// TestLineEnds compares lines with those of a regular expression, for every kind of line end and
-// buffers that end within a line.
+// TestLineEnds compares line splitting with a regular expression, for every kind of line ending and
+// for reads that end mid-line.
 func TestLineEnds(t *testing.T) {
 	ends := regexp.MustCompile("\r\n|\r|\n")
 	testrapid.Check(t, func(rt *rapid.T) {
@@ -33,16 +33,16 @@ func TestLineEnds(t *testing.T) {
 		l, err := r.Next()
 		for ; err == nil; l, err = r.Next() {
 			if got = append(got, l.Text); l.Number != len(got) {
-				rt.Fatalf("line %d has the number %d", len(got), l.Number)
+				rt.Fatalf("line number = %d, want %d", l.Number, len(got))
 			}
 		}
 		if !errors.Is(err, io.EOF) || !slices.Equal(got, want) {
-			rt.Fatalf("got %q, %v, want %q, of %q", got, err, want, text)
+			rt.Fatalf("lines of %q = %q, %v, want %q, EOF", text, got, err, want)
 		}
 	})
 }
 
-// splitText returns all rows of a text, each as its line number and cells, or its line number and
+// splitText returns the rows in text, each formatted as its line number followed by its cells or
 // error.
 func splitText(t *testing.T, text, delimiter string) []string {
 	t.Helper()
@@ -52,7 +52,7 @@ func splitText(t *testing.T, text, delimiter string) []string {
 	}
 	r := NewRecords(lines, delimiter)
 
-	// All records are read first, so that a record that overwrites an earlier one is noticed.
+	// Read all records first, to detect a record that overwrites an earlier one.
 	var records []Record
 	rec, err := r.Next()
 	for ; err == nil; rec, err = r.Next() {
@@ -99,29 +99,30 @@ func TestRecords(t *testing.T) {
 		{"a last line too long", "a\n" + long, ",", `1 ["a"], 2` + tooLong},
 	} {
 		if got := strings.Join(splitText(t, tt.text, tt.delimiter), ", "); got != tt.want {
-			t.Errorf("%s: got  %s\nwant %s", tt.name, got, tt.want)
+			t.Errorf("%s: records = %s, want %s", tt.name, got, tt.want)
 		}
 	}
 }
 
-// TestStrayQuoteInvalidatesOneRow checks that the lines after a stray quote are read again, however
-// many there are, and in bounded memory.
+// TestStrayQuoteInvalidatesOneRow checks that any number of lines after a stray quote are reparsed,
+// in bounded memory.
 func TestStrayQuoteInvalidatesOneRow(t *testing.T) {
-	// The first quote reaches the second, and neither is near the end.
+	// The quoted field opened by the first quote extends to the second. Neither quote is near the
+	// end of the input.
 	plain := strings.Repeat("row,x\n", 10_000)
 	got := splitText(t, plain+`"`+plain+`"`+strings.Repeat(plain, 4), ",")
 	if len(got) != 60_000 {
-		t.Fatalf("%d rows", len(got))
+		t.Fatalf("got %d rows, want 60000", len(got))
 	}
 	for i, row := range got {
 		if isStray := i == 10_000 || i == 20_000; isStray != strings.Contains(row, "!") {
-			t.Errorf("row %d: %s", i, row)
+			t.Errorf("row %d = %s, want error: %t", i, row, isStray)
 		}
 	}
 }
 
-// TestRecordsRoundTrip writes cells with and without quotes, and reads them again. Long cells
-// exceed maxSharedBytes, and the buffer of the lines.
+// TestRecordsRoundTrip writes quoted and unquoted cells and reads them back. The long cells exceed
+// maxSharedBytes and the line buffer.
 func TestRecordsRoundTrip(t *testing.T) {
 	piece := rapid.SampledFrom([]string{
 		"a", "ü", " ", ",", "→", `"`, `""`, "\n", "\r\n", strings.Repeat("x", maxSharedBytes),
@@ -154,7 +155,7 @@ func TestRecordsRoundTrip(t *testing.T) {
 		}
 
 		if got := splitText(t, text, delimiter); !slices.Equal(got, want) {
-			rt.Fatalf("got %.200q, want %.200q", got, want)
+			rt.Fatalf("records = %.200q, want %.200q", got, want)
 		}
 	})
 }

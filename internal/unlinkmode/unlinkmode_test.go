@@ -6,12 +6,12 @@ import (
 	"github.com/google/go-cmp/cmp"
 )
 
-// TestStoredFormat pins the lists that the ledgers of all releases hold.
+// TestStoredFormat pins the encoding that all released versions store in the ledger.
 func TestStoredFormat(t *testing.T) {
 	stored := map[Mode][]string{Dissolve: nil, Leave: {"anna"}, LeaveAndShare: {"anna", "anna"}}
 	for mode, ids := range stored {
 		if diff := cmp.Diff(ids, Encode(mode, "anna")); diff != "" {
-			t.Errorf("Encode(%d) (-want +got):\n%s", mode, diff)
+			t.Errorf("Encode(%d) mismatch (-want +got):\n%s", mode, diff)
 		}
 		if got := Decode(ids); got != mode {
 			t.Errorf("Decode(%q) = %d, want %d", ids, got, mode)
@@ -19,6 +19,6 @@ func TestStoredFormat(t *testing.T) {
 	}
 
 	if got := Decode(make([]string, 3)); got != LeaveAndShare {
-		t.Errorf("Decode of a longer list = %d, want %d", got, LeaveAndShare)
+		t.Errorf("Decode(3 ids) = %d, want %d", got, LeaveAndShare)
 	}
 }

@@ -7,7 +7,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 )
 
-// TestValues reads one mapping, first with the value that each key needs, then with another.
+// TestValues parses a mapping, first with valid values and then with invalid ones.
 func TestValues(t *testing.T) {
 	read := func(text string) (got []any, faults []string) {
 		var f Faults
@@ -31,18 +31,18 @@ func TestValues(t *testing.T) {
 			faults = append(faults, fault.Path)
 		}
 		if ok != (len(faults) == 0) {
-			t.Errorf("%q is readable: %t, with the faults %q", text, ok, faults)
+			t.Errorf("Object(%q) = %t with errors at %q, want %t", text, ok, faults, !ok)
 		}
 		return got, faults
 	}
 	got, faults := read("text: ' a '\nyes: true\nfor: 2w")
 	if want := []any{"a", true, int64(14 * day)}; !slices.Equal(got, want) || faults != nil {
-		t.Errorf("read %v with the faults %q, want %v", got, faults, want)
+		t.Errorf("values = %v with errors at %q, want %v and no errors", got, faults, want)
 	}
 	_, faults = read("text: 1\nyes: yes\nfor: 2\nlist: [a, a, 5]")
 	if diff := cmp.Diff([]string{"text", "yes", "for", "list[0]", "list[1]", "list[2]"},
 		faults); diff != "" {
-		t.Errorf("the faults (-want +got):\n%s", diff)
+		t.Errorf("error paths mismatch (-want +got):\n%s", diff)
 	}
 }
 
@@ -51,7 +51,7 @@ func TestFormatDuration(t *testing.T) {
 		var f Faults
 		root, _ := f.Root([]byte(text))
 		if millis, _ := f.Duration(root); FormatDuration(millis) != text {
-			t.Errorf("%s becomes %s", text, FormatDuration(millis))
+			t.Errorf("FormatDuration(%d) = %s, want %s", millis, FormatDuration(millis), text)
 		}
 	}
 }

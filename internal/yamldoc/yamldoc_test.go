@@ -6,7 +6,8 @@ import (
 	"testing"
 )
 
-// TestRead checks where documents have a fault, and which have none.
+// TestRead checks that Read accepts valid documents and reports the error position for invalid
+// ones.
 func TestRead(t *testing.T) {
 	for _, tt := range []struct{ name, text, want string }{
 		{"a mapping", "a: 1\n", "root on line 1"},
@@ -35,7 +36,7 @@ func TestRead(t *testing.T) {
 				got = fmt.Sprintf("root on line %d", root.Line)
 			}
 			if !strings.Contains(got, tt.want) {
-				t.Errorf("%s, want %s", got, tt.want)
+				t.Errorf("Read() = %q, want it to contain %q", got, tt.want)
 			}
 		})
 	}
@@ -54,14 +55,14 @@ func TestPairs(t *testing.T) {
 	want := "a1 |b2 |3 invalid key: use a string|" +
 		`a4 the key "a" is already on line 1: remove the duplicate`
 	if text := strings.Join(got, "|"); !ok || text != want {
-		t.Errorf("the pairs are %s, want %s", text, want)
+		t.Errorf("Pairs() = %s, want %s", text, want)
 	}
 	if _, ok := Pairs(pairs[0].Value); ok {
-		t.Error("a number has pairs")
+		t.Error("Pairs(scalar) ok = true, want false")
 	}
 }
 
-// FuzzRead checks that no text ends the process, and that each fault lies within its text.
+// FuzzRead checks that no input crashes the process, and that error positions are within the input.
 func FuzzRead(f *testing.F) {
 	f.Add([]byte("a: {b: [1, x]}\n---\n"))
 	f.Add([]byte("a:\r\n\tb: &c \"d\u2028\"\n*c : e"))
@@ -75,7 +76,8 @@ func FuzzRead(f *testing.F) {
 		}
 		if root != nil || fault.Line < 1 || fault.Line > LineOf(text, len(text)) ||
 			fault.Column < 1 || fault.Message == "" {
-			t.Errorf("%+v in a text of %d lines", fault, LineOf(text, len(text)))
+			t.Errorf("Read() error = %+v, want a message and a position within the input's "+
+				"%d lines", fault, LineOf(text, len(text)))
 		}
 	})
 }

@@ -15,7 +15,7 @@ purposes:
   newsletter: {bases: [consent], direct_marketing: true, channels: {email: {}}}
 `
 
-// Each "no" of a list is recorded, and taken back by the import's number.
+// This example imports the opt-outs in a list, then undoes the import by its number.
 func ExampleImport() {
 	ctx := context.Background()
 	s, err := consenttest.New(policy)

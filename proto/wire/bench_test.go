@@ -10,7 +10,7 @@ import (
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
-// twentyQuestions returns a message of twenty questions, and one with their answers.
+// twentyQuestions returns a message with 20 check requests, and a message with their responses.
 func twentyQuestions() (*Questions, *Answers) {
 	asked, given := &Questions{}, &Answers{}
 	for id := range uint64(20) {
@@ -29,8 +29,8 @@ func twentyQuestions() (*Questions, *Answers) {
 	return asked, given
 }
 
-// BenchmarkMessages compares with the generated code. An iteration is a message of twenty
-// questions, or of their answers.
+// BenchmarkMessages compares this codec with the generated protobuf code. Each iteration encodes or
+// decodes a message with 20 requests or 20 responses.
 func BenchmarkMessages(b *testing.B) {
 	asked, given := twentyQuestions()
 	compareSpeed(b, "questions", asked, asked.message(), new(Questions), func() proto.Message {

@@ -237,7 +237,7 @@ func (a *Answers) add(m *consentv1.StreamCheckResponse) {
 
 func (c *Chunk) set(m *consentv1.CheckSegmentRequest) { *c = Chunk{Other: m} }
 
-// known returns a message without unknown fields.
+// known returns a copy of m without unknown fields.
 func known[G proto.Message](m G) G {
 	if !m.ProtoReflect().IsValid() {
 		return m
@@ -412,7 +412,7 @@ var equal = cmp.Options{
 	cmpopts.IgnoreFields(Question{}, "size"), cmpopts.IgnoreFields(BatchQuestions{}, "names"),
 }
 
-// compare encodes a message here and decodes it by the generated code, and the other way round.
+// compare encodes a message with this codec and decodes it with the generated code, and vice versa.
 func compare(t *rapid.T, ours, read readable, theirs, theirsRead proto.Message) {
 	t.Helper()
 	codec := NewCodec()
@@ -421,10 +421,10 @@ func compare(t *rapid.T, ours, read readable, theirs, theirsRead proto.Message) 
 		t.Fatal(err)
 	}
 	if err := proto.Unmarshal(data.Materialize(), theirsRead); err != nil {
-		t.Fatalf("what is written can't be read: %v", err)
+		t.Fatalf("proto.Unmarshal(codec output): %v", err)
 	}
 	if !proto.Equal(theirs, theirsRead) {
-		t.Errorf("what is written reads otherwise (-want +got):\n%s",
+		t.Errorf("proto.Unmarshal(codec output) mismatch (-want +got):\n%s",
 			cmp.Diff(theirs, theirsRead, protocmp.Transform()))
 	}
 	written, err := proto.Marshal(theirs)
@@ -432,14 +432,15 @@ func compare(t *rapid.T, ours, read readable, theirs, theirsRead proto.Message) 
 		t.Fatal(err)
 	}
 	if err := codec.Unmarshal(mem.BufferSlice{mem.SliceBuffer(written)}, read); err != nil {
-		t.Fatalf("what the generated code writes can't be read: %v", err)
+		t.Fatalf("codec.Unmarshal(proto.Marshal output): %v", err)
 	}
 	if diff := cmp.Diff(ours, read, equal); diff != "" {
-		t.Errorf("what the generated code writes reads otherwise (-want +got):\n%s", diff)
+		t.Errorf("codec.Unmarshal(proto.Marshal output) mismatch (-want +got):\n%s", diff)
 	}
 }
 
-// TestMatchesGeneratedCode in both directions.
+// TestMatchesGeneratedCode checks that encoding and decoding are compatible with the generated
+// protobuf code.
 func TestMatchesGeneratedCode(t *testing.T) {
 	tests := map[string]func(*rapid.T){
 		"question": func(t *rapid.T) {
@@ -482,18 +483,19 @@ func TestMatchesGeneratedCode(t *testing.T) {
 	}
 }
 
-// TestReplySet: the message replaces the whole reply.
+// TestReplySet checks that Set overwrites every field of a Reply.
 func TestReplySet(t *testing.T) {
 	testrapid.Check(t, func(t *rapid.T) {
 		got, want := drawReply(t), drawReply(t)
 		got.Set(want.message())
 		if diff := cmp.Diff(want, got, equal); diff != "" {
-			t.Errorf("(-want +got):\n%s", diff)
+			t.Errorf("Reply after Set() mismatch (-want +got):\n%s", diff)
 		}
 	})
 }
 
-// TestMessagesAreReused: nothing of the previous message remains.
+// TestMessagesAreReused checks that decoding into a reused message leaves no data from the previous
+// one.
 func TestMessagesAreReused(t *testing.T) {
 	testrapid.Check(t, func(t *rapid.T) {
 		questions, answers, batch := new(Questions), new(Answers), new(BatchQuestions)
@@ -505,7 +507,8 @@ func TestMessagesAreReused(t *testing.T) {
 	})
 }
 
-// copyTo decodes the encoding of another message, and compares the encodings of both.
+// copyTo copies a message by encoding and decoding it, and checks that the copy encodes to the same
+// bytes.
 func copyTo(t *rapid.T, to, from readable) {
 	t.Helper()
 	codec := NewCodec()
@@ -518,12 +521,12 @@ func copyTo(t *rapid.T, to, from readable) {
 	}
 	copied, err := codec.Marshal(to)
 	if err != nil || !bytes.Equal(copied.Materialize(), data.Materialize()) {
-		t.Fatalf("%T: %x became %x, error %v", to, data, copied, err)
+		t.Fatalf("Marshal(reused %T) = %x, %v, want %x", to, copied, err, data)
 	}
 }
 
-// TestMaxSize: MaxSize, by which the SDK fills messages, is an upper bound for a question within
-// Questions.
+// TestMaxSize checks that MaxSize is an upper bound on the encoded size of a request within
+// Questions. The SDK relies on it to fill messages.
 func TestMaxSize(t *testing.T) {
 	testrapid.Check(t, func(t *rapid.T) {
 		q := drawQuestions(t)
@@ -532,12 +535,13 @@ func TestMaxSize(t *testing.T) {
 			most += q.List[i].Check.MaxSize()
 		}
 		if data, _ := q.append(nil); len(data) > most {
-			t.Errorf("%d bytes, at most %d were told", len(data), most)
+			t.Errorf("encoded size = %d bytes, want at most the MaxSize() total of %d",
+				len(data), most)
 		}
 	})
 }
 
-// TestNestedTooDeep: questions at a second level of nesting aren't in the list.
+// TestNestedTooDeep checks that requests nested two levels deep set Deep and aren't added to List.
 func TestNestedTooDeep(t *testing.T) {
 	for _, deep := range []bool{false, true} {
 		below := &consentv1.StreamCheckRequest{CorrelationId: 2}
@@ -553,21 +557,21 @@ func TestNestedTooDeep(t *testing.T) {
 		var q Questions
 		if err := q.read(string(data)); err != nil || q.Deep != deep || len(q.List) != 2 ||
 			!q.List[1].None {
-			t.Errorf("%+v, error %v", q, err)
+			t.Errorf("read() = %+v, %v, want 2 entries and Deep = %t", q, err, deep)
 		}
 	}
 }
 
-// TestIgnored takes each part of a question out of what its answer considers.
+// TestIgnored checks that Ignored reports each part of a request that the server didn't consider.
 func TestIgnored(t *testing.T) {
 	ids := []string{"cookie-1", "customer-7"}
 	signals := &Signals{TCString: "C", GPP: "D", GPC: true, Vendors: []uint32{12, 755}}
 	all := ConsideredAll(len(ids), signals)
 	if got := all.Ignored(ids, signals); got != nil {
-		t.Errorf("%q are ignored of an answer to everything", got)
+		t.Errorf("Ignored() with everything considered = %q, want nil", got)
 	}
 	if got := (Considered{}).Ignored(nil, nil); got != nil {
-		t.Errorf("%q are ignored of a plain question", got)
+		t.Errorf("Ignored(nil, nil) = %q, want nil", got)
 	}
 	for name, ignore := range map[string]func(*Considered){
 		"further ids":            func(c *Considered) { c.AlsoKnownAs-- },
@@ -579,7 +583,7 @@ func TestIgnored(t *testing.T) {
 		part := all
 		ignore(&part)
 		if got := part.Ignored(ids, signals); !slices.Equal(got, []string{name}) {
-			t.Errorf("%q are ignored, want %q", got, name)
+			t.Errorf("Ignored() = %q, want [%q]", got, name)
 		}
 	}
 }

@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-// TestResetReleasesMemory: no strings remain after a reset, and no unusually large lists.
+// TestResetReleasesMemory checks that Reset retains no strings and no oversized slices.
 func TestResetReleasesMemory(t *testing.T) {
 	for _, permissions := range []int{1, maxKept + 1} {
 		var questions Questions
@@ -26,14 +26,14 @@ func TestResetReleasesMemory(t *testing.T) {
 			"answers": retained(answers.List), "results": retained(answers.results),
 		} {
 			if held > 0 {
-				t.Errorf("%d permissions: %d %s are held", permissions, held, what)
+				t.Errorf("%d permissions: Reset() retained %d %s, want 0", permissions, held, what)
 			}
 		}
 	}
 }
 
-// retained returns the number of nonzero elements in the memory of a list, or its capacity if that
-// is above maxKept.
+// retained returns the number of nonzero elements in a slice's backing array, or the capacity if it
+// exceeds maxKept.
 func retained[T any](list []T) (held int) {
 	if cap(list) > maxKept {
 		return cap(list)
@@ -46,21 +46,22 @@ func retained[T any](list []T) (held int) {
 	return held
 }
 
-// TestAllocations: decoding allocates once for all strings, and encoding answers never.
+// TestAllocations checks that decoding makes a single allocation for all strings, and that encoding
+// responses doesn't allocate.
 func TestAllocations(t *testing.T) {
 	asked, given := twentyQuestions()
 	data, _ := asked.append(nil)
 	space := make([]byte, 0, 4096)
 	var questions Questions
 	if got := testing.AllocsPerRun(100, func() { _ = questions.read(string(data)) }); got > 1 {
-		t.Errorf("reading 20 questions allocates %v times", got)
+		t.Errorf("decoding 20 requests made %v allocations, want at most 1", got)
 	}
 	data, _ = given.append(nil)
 	var answers Answers
 	if got := testing.AllocsPerRun(100, func() { _ = answers.read(string(data)) }); got > 1 {
-		t.Errorf("reading 20 answers allocates %v times", got)
+		t.Errorf("decoding 20 responses made %v allocations, want at most 1", got)
 	}
 	if got := testing.AllocsPerRun(100, func() { _, _ = given.append(space) }); got > 0 {
-		t.Errorf("writing 20 answers allocates %v times", got)
+		t.Errorf("encoding 20 responses made %v allocations, want 0", got)
 	}
 }

@@ -18,8 +18,8 @@ type countingPacer int
 
 func (c *countingPacer) Pace() { *c++ }
 
-// agreeInParts compares decoding in parts with the generated code. Each field of the data is also
-// tried between large ones, and inside a large nested message.
+// agreeInParts compares UnmarshalPaced with proto.Unmarshal. It also tests data next to large
+// fields and inside a large nested message.
 func agreeInParts(t rapid.TB, data []byte) {
 	t.Helper()
 	field := func(number protowire.Number, content []byte) []byte {
@@ -36,8 +36,8 @@ func agreeInParts(t rapid.TB, data []byte) {
 			want := proto.Clone(got)
 			err, wantErr := UnmarshalPaced(data, got, unpaced{}), proto.Unmarshal(data, want)
 			if (err == nil) != (wantErr == nil) || err == nil && !proto.Equal(got, want) {
-				t.Fatalf("%x as %T: %v, %v; the generated code: %v, %v", data, got, got, err, want,
-					wantErr)
+				t.Fatalf("UnmarshalPaced(%x) into %T = %v, %v, want %v, %v",
+					data, got, got, err, want, wantErr)
 			}
 		}
 	}
@@ -85,15 +85,17 @@ func TestLargeRequestsArePaced(t *testing.T) {
 
 		var calls countingPacer
 		if err := UnmarshalPaced(data, test.into, &calls); err != nil {
-			t.Fatalf("%s: %v", test.name, err)
+			t.Fatalf("UnmarshalPaced(%s): %v", test.name, err)
 		}
 		if calls < test.least || calls > test.most {
-			t.Errorf("%s: %d calls, want %d to %d", test.name, calls, test.least, test.most)
+			t.Errorf("%s: got %d calls to Pace, want %d to %d",
+				test.name, calls, test.least, test.most)
 		}
 	}
 }
 
-// TestLargeRepliesKeepTheirBuffers encodes replies while gRPC still holds an earlier one.
+// TestLargeRepliesKeepTheirBuffers checks that encoding a response doesn't overwrite an earlier
+// buffer that gRPC still holds.
 func TestLargeRepliesKeepTheirBuffers(t *testing.T) {
 	var calls countingPacer
 	replyOf := func(permission string) *BatchReply {
@@ -107,7 +109,8 @@ func TestLargeRepliesKeepTheirBuffers(t *testing.T) {
 	}
 	defer first.Free()
 	if first.Len() <= maxCopiedBytes || calls != 10 {
-		t.Errorf("%d bytes were encoded with %d calls of the pacer", first.Len(), calls)
+		t.Errorf("Marshal() produced %d bytes with %d calls to Pace, want more than %d bytes and "+
+			"10 calls", first.Len(), calls, maxCopiedBytes)
 	}
 
 	before := first.Materialize()
@@ -119,6 +122,6 @@ func TestLargeRepliesKeepTheirBuffers(t *testing.T) {
 		later.Free()
 	}
 	if !bytes.Equal(first.Materialize(), before) {
-		t.Error("a later reply has overwritten the first")
+		t.Error("a later Marshal() overwrote the first response's buffer")
 	}
 }

@@ -14,8 +14,8 @@ import (
 	"go.yaml.in/yaml/v3"
 )
 
-// TestChartAtAPIServer installs and upgrades the chart at a real API server. The controllers create
-// the pods, which have to pass the restricted Pod Security Standard.
+// TestChartAtAPIServer installs and upgrades the chart against a real Kubernetes API server. The
+// controllers create the pods, which must pass the restricted Pod Security Standard.
 func TestChartAtAPIServer(t *testing.T) {
 	c := startControlPlane(t)
 	c.run(t, "kubectl", "apply", "-f", "testdata/prerequisites.yaml")
@@ -39,14 +39,14 @@ func TestChartAtAPIServer(t *testing.T) {
 
 const defaultVoters = "consentd-0 consentd-1 consentd-2"
 
-// installReleasedChart returns the flags with which it has installed the chart of chartRelease.
+// installReleasedChart installs the chart from chartRelease and returns the Helm flags it used.
 func installReleasedChart(t *testing.T, n namespace) []string {
 	t.Helper()
 	archive := filepath.Join(t.TempDir(), "chart.tgz")
 	out, err := exec.CommandContext(t.Context(), "git", "-C", "../..", "archive",
 		"--prefix=consentd/", "--output="+archive, chartRelease+":"+chartFolder).CombinedOutput()
 	if err != nil {
-		t.Fatal(err, string(out))
+		t.Fatalf("git archive: %v\n%s", err, out)
 	}
 
 	flags := []string{"--set=storage.className=ssd,podMonitor.enabled=true," +
@@ -56,8 +56,8 @@ func installReleasedChart(t *testing.T, n namespace) []string {
 	return flags
 }
 
-// asDeployer returns Helm's flag for a user with only the rights that Helm itself needs. That user
-// may list nothing but secrets, in which Helm keeps its releases.
+// asDeployer returns the Helm flag that impersonates a least-privilege user. That user can list
+// only secrets, where Helm stores its releases.
 func asDeployer(t *testing.T, n namespace) string {
 	t.Helper()
 	n.kubectl(t, "create", "role", "objects", "--verb=get,create,update,patch,delete",
@@ -71,20 +71,20 @@ func asDeployer(t *testing.T, n namespace) string {
 	return "--kube-as-user=deployer"
 }
 
-// identities lists the objects of a namespace with their UIDs, which a replaced object loses.
+// identities lists the namespace's objects with their UIDs, which change if an object is recreated.
 func identities(t *testing.T, n namespace) string {
 	t.Helper()
 	return n.kubectl(t, "get", "statefulsets,services,pvc,pdb,networkpolicies", "-o",
 		`jsonpath={range .items[*]}{.kind} {.metadata.name} {.metadata.uid}{"\n"}{end}`)
 }
 
-// expectUpgradeInPlace runs an upgrade, which has to keep all objects and give valid pods.
+// expectUpgradeInPlace checks that upgrade recreates no objects and produces valid pods.
 func expectUpgradeInPlace(t *testing.T, n namespace, upgrade func()) {
 	t.Helper()
 	before := identities(t, n)
 	upgrade()
 	if after := identities(t, n); after != before {
-		t.Errorf("the objects were\n%sand are\n%s", before, after)
+		t.Errorf("objects after the upgrade:\n%swant them unchanged:\n%s", after, before)
 	}
 
 	// No pod becomes ready, so the rolling update replaces only the last one.
@@ -107,11 +107,12 @@ func testUpgrade(t *testing.T, n namespace) {
 	} {
 		err := n.tryHelm(t, "any-name", currentChart, "--set", values)
 		if err == nil || !strings.Contains(err.Error(), "would delete the voters") {
-			t.Errorf("%s: %v", values, err)
+			t.Errorf("helm upgrade --set %s = %v, want an error containing \"would delete the "+
+				"voters\"", values, err)
 		}
 	}
 
-	// Another release doesn't share pods with this one, and doesn't block its upgrades.
+	// A second release must not select the first release's pods or block its upgrades.
 	n.helm(t, "second", currentChart, "--set=fullnameOverride=second,replicas=1")
 	n.helm(t, "any-name", currentChart, "--reuse-values", "--set=learners.replicas=1")
 	n.awaitPods(t, defaultVoters+" consentd-learner-0 second-0")
@@ -140,7 +141,7 @@ func testUpgradeWithReusedValues(t *testing.T, n namespace) {
 	})
 }
 
-// testManifest upgrades an installation without Helm, which Helm then takes over.
+// testManifest upgrades an installation made with kubectl apply, and then has Helm adopt it.
 func testManifest(t *testing.T, n namespace) {
 	t.Helper()
 	released := filepath.Join(t.TempDir(), "consentd.yaml")
@@ -171,7 +172,8 @@ func testAllValues(t *testing.T, n namespace) {
 	var expected map[string]map[string]string
 	text := readFile(t, "testdata/all-values-objects.yaml")
 	if err := yaml.Unmarshal([]byte(text), &expected); err != nil || len(expected) == 0 {
-		t.Fatal("no objects are expected:", err)
+		t.Fatalf("parsing all-values-objects.yaml = %d objects, %v, want at least one",
+			len(expected), err)
 	}
 	for object, fields := range expected {
 		expectFields(t, n, object, fields)
@@ -180,7 +182,8 @@ func testAllValues(t *testing.T, n namespace) {
 
 func testOnlyLearners(t *testing.T, n namespace) {
 	t.Helper()
-	// This is the longest name. A longer one would be refused only in the label of a pod.
+	// This is the maximum name length. Kubernetes would reject a longer name only once it appears
+	// in a pod label.
 	name := strings.Repeat("a", 44)
 	n.helm(t, "us", currentChart, "--set=fullnameOverride="+name,
 		"--set=replicas=0,learners.replicas=1,learners.join={a.example.com:7433}",
@@ -192,7 +195,7 @@ func testOnlyLearners(t *testing.T, n namespace) {
 		"jsonpath={.items[*].metadata.name}")
 	want := "NAME-learner NAME-learner NAME-learner-members NAME-learner NAME-consentd"
 	if got = strings.ReplaceAll(got, name, "NAME"); got != want {
-		t.Errorf("the objects are %s, want %s", got, want)
+		t.Errorf("object names = %q, want %q", got, want)
 	}
 }
 
@@ -226,7 +229,7 @@ func testExamples(t *testing.T, n namespace) {
 	t.Helper()
 	_, err := n.try(t, "kubectl", "run", "unrestricted", "--image=none", "-n", n.name)
 	if err == nil || !strings.Contains(err.Error(), "violates PodSecurity") {
-		t.Fatalf("the namespace doesn't enforce the standard: %v", err)
+		t.Fatalf("kubectl run (unrestricted pod) = %v, want a PodSecurity violation", err)
 	}
 
 	n.kubectl(t, "apply", "-f", currentChart+"/backup-files.yaml")
@@ -238,7 +241,7 @@ func testExamples(t *testing.T, n namespace) {
 		"jsonpath={range .items[*].spec.initContainers[0]}{.name}:{.ports[0].name} {end}")
 }
 
-// expectFields compares the fields of an object, by their JSONPath.
+// expectFields checks an object's fields against the expected values, keyed by JSONPath.
 func expectFields(t *testing.T, n namespace, object string, fields map[string]string) {
 	t.Helper()
 	const separator = "|"
@@ -248,13 +251,14 @@ func expectFields(t *testing.T, n namespace, object string, fields map[string]st
 
 	for i, path := range paths {
 		if got[i] != fields[path] {
-			t.Errorf("%s: %s is %q, want %q", object, path, got[i], fields[path])
+			t.Errorf("%s: %s = %q, want %q", object, path, got[i], fields[path])
 		}
 	}
 }
 
 // expectSelections checks which pods each StatefulSet, Service, disruption budget and network
-// policy selects. The objects of a pool have its name, and a headless Service has "-members" too.
+// policy selects. Objects are named after their pool, with a "-members" suffix for headless
+// Services.
 func expectSelections(t *testing.T, n namespace, podsByName map[string]string) {
 	t.Helper()
 	selectors := n.kubectl(t, "get", "statefulsets,pdb,networkpolicies", "-o",
@@ -267,7 +271,7 @@ func expectSelections(t *testing.T, n namespace, podsByName map[string]string) {
 		name, selector, _ := strings.Cut(line, " ")
 		var labels map[string]string
 		if err := json.Unmarshal([]byte(selector), &labels); err != nil {
-			t.Fatalf("%s: %v", line, err)
+			t.Fatalf("failed to parse the selector in %q: %v", line, err)
 		}
 		var terms []string
 		for key, value := range labels {

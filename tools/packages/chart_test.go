@@ -24,12 +24,12 @@ func helmProgram(t *testing.T) string {
 	t.Helper()
 	const path = "../../.tools/helm"
 	if _, err := os.Stat(path); err != nil && os.Getenv("CI") == "" {
-		t.Skip("Helm is missing: make packages-check provides it")
+		t.Skip("Helm not found: run 'make packages-check' to install it")
 	}
 	return path
 }
 
-// render returns the objects of the chart for values in YAML, or Helm's message.
+// render renders the chart with the given YAML values. On failure it returns Helm's error output.
 func render(t *testing.T, values string) (string, error) {
 	t.Helper()
 	return renderChart(t, currentChart, values)
@@ -70,7 +70,7 @@ func objectsOf[T any](t *testing.T, manifest string) map[string]T {
 }
 
 // TestChartKeepsTheReleasedObjects checks that an installation can be upgraded in place. Kubernetes
-// refuses other selectors and claims, and other names would leave the volumes behind.
+// rejects changes to selectors and volume claims, and renaming objects would orphan the volumes.
 func TestChartKeepsTheReleasedObjects(t *testing.T) {
 	type object struct {
 		Spec struct {
@@ -92,13 +92,13 @@ func TestChartKeepsTheReleasedObjects(t *testing.T) {
 
 	manifest, err := render(t, "image: {tag: latest}")
 	if err != nil {
-		t.Fatal(err, manifest)
+		t.Fatalf("helm template: %v\n%s", err, manifest)
 	}
 	got := objectsOf[object](t, manifest)
 	released := objectsOf[object](t, fileAt(t, "216d0fa3", chartFolder+"/consentd.yaml"))
 
 	if !reflect.DeepEqual(got, released) {
-		t.Errorf("the objects are\n%v\nand were released as\n%v", got, released)
+		t.Errorf("rendered objects:\n%v\nwant the released objects:\n%v", got, released)
 	}
 }
 
@@ -122,8 +122,8 @@ func TestChartWithReleasedDefaults(t *testing.T) {
 		want, wantErr := render(t, values)
 		got, err := renderChart(t, reused, values)
 		if err := errors.Join(err, wantErr); err != nil || got != want {
-			t.Errorf("%s: %v, the reused values give\n%s\nand the new ones\n%s",
-				values, err, got, want)
+			t.Errorf("helm template with values %s and the released defaults: error %v, "+
+				"got:\n%s\nwant:\n%s", values, err, got, want)
 		}
 	}
 }
@@ -135,14 +135,14 @@ func writeTestFile(t *testing.T, path, content string) {
 	}
 }
 
-// TestChartScalesLearnersAlone checks that the number of learners is in no pod's template, so that
-// a change of it restarts no replica.
+// TestChartScalesLearnersAlone checks that no pod template depends on the learner count, so scaling
+// learners doesn't restart any replica.
 func TestChartScalesLearnersAlone(t *testing.T) {
 	type set struct{ Spec struct{ Template any } }
 	withLearners := func(number string) map[string]set {
 		manifest, err := render(t, "learners: {replicas: "+number+"}")
 		if err != nil {
-			t.Fatal(err, manifest)
+			t.Fatalf("helm template: %v\n%s", err, manifest)
 		}
 		return objectsOf[set](t, manifest)
 	}
@@ -150,15 +150,17 @@ func TestChartScalesLearnersAlone(t *testing.T) {
 
 	const voters, learners = "StatefulSet/consentd", "StatefulSet/consentd-learner"
 	if !reflect.DeepEqual(none[voters], many[voters]) {
-		t.Errorf("learners change the voters from\n%v\nto\n%v", none[voters], many[voters])
+		t.Errorf("voter pod template with 30 learners:\n%v\nwant the same as with none:\n%v",
+			many[voters], none[voters])
 	}
 	if one[learners].Spec.Template == nil || !reflect.DeepEqual(one[learners], many[learners]) {
-		t.Errorf("more learners change them from\n%v\nto\n%v", one[learners], many[learners])
+		t.Errorf("learner pod template with 30 learners:\n%v\nwant it non-nil and the same as "+
+			"with 1:\n%v", many[learners], one[learners])
 	}
 }
 
 func TestChartValues(t *testing.T) {
-	// In one entry of a network policy, both selectors have to match.
+	// Both selectors are in the same network policy entry, so a client must match both.
 	const clientPods = `- podSelector: matchLabels: consentd-client: "true" namespaceSelector: `
 
 	for _, test := range []struct{ values, want string }{
@@ -167,7 +169,7 @@ func TestChartValues(t *testing.T) {
 			`kubernetes.io/metadata.name operator: In values: ["shop","007"] ports:`},
 		{"image: {repository: 'r.example:5000/c', tag: '1.10'}", `image: "r.example:5000/c:1.10"`},
 		{"image: {pullSecrets: [pull]}", `imagePullSecrets: - name: "pull"`},
-		{"replicas: 1", `.svc:7435" - --bootstrap-expect=1`}, // serve would refuse --join
+		{"replicas: 1", `.svc:7435" - --bootstrap-expect=1`}, // serve would reject --join
 		{"replicas: 5", "replicas: 5"},
 		{"replicas: 5", `,consentd-4.consentd-members:7433" - --bootstrap-expect=5`},
 		{"storage: {size: 1Ti, className: ssd}", `"ssd" resources: requests: storage: 1Ti`},
@@ -203,10 +205,12 @@ func TestChartValues(t *testing.T) {
 	} {
 		manifest, err := render(t, test.values)
 		if err != nil || !strings.Contains(strings.Join(strings.Fields(manifest), " "), test.want) {
-			t.Errorf("%s: %v, and %q is missing in\n%s", test.values, err, test.want, manifest)
+			t.Errorf("render(%s) error = %v, want a manifest containing %q, got:\n%s",
+				test.values, err, test.want, manifest)
 		}
 		if strings.Contains(manifest, "kind: Secret") {
-			t.Errorf("%s: the chart makes a secret, which a reinstall would replace", test.values)
+			t.Errorf("render(%s) contains a Secret, want none because a reinstall would replace it",
+				test.values)
 		}
 	}
 }
@@ -245,7 +249,8 @@ func TestChartRefusesWrongValues(t *testing.T) {
 		  backups: {enabled: true, className: nfs}}`: "learners write no backups",
 	} {
 		if message, err := render(t, values); err == nil || !strings.Contains(message, want) {
-			t.Errorf("%s: %v, want an error about %s:\n%s", values, err, want, message)
+			t.Errorf("render(%s) = %v, want an error containing %q; output:\n%s",
+				values, err, want, message)
 		}
 	}
 }

@@ -13,14 +13,14 @@ import (
 	"testing"
 )
 
-// TestClientsInstall installs the packages of the clients by the commands in clients/README.md,
-// without a network, and asks each client for its error about a wrong URL.
+// TestClientsInstall installs each client package offline with the commands in clients/README.md.
+// As a smoke test, it checks that each client rejects an invalid URL.
 func TestClientsInstall(t *testing.T) {
 	dist := build(t, "v0.2.0")
 	license, readme := readFile(t, "../../LICENSE"), readFile(t, "../../clients/README.md")
 	for _, tt := range []struct {
 		tool, prepare, run string
-		license            string // where the package manager puts it
+		license            string // path of the installed LICENSE file
 	}{
 		{
 			"pip", "export PIP_NO_INDEX=1 PIP_NO_COMPILE=1 PIP_TARGET=.",
@@ -53,23 +53,25 @@ func TestClientsInstall(t *testing.T) {
 			}
 			install := regexp.MustCompile(`(?m)^    ` + tt.tool + ` .*`).FindString(readme)
 			if install == "" {
-				t.Fatalf("clients/README.md has no command of %s", tt.tool)
+				t.Fatalf("no %s command found in clients/README.md", tt.tool)
 			}
 			if out, err := shell("cp $DIST/consentd-* .\n" + tt.prepare + "\n" + install); err != nil {
-				t.Fatalf("%v\n%s", err, out)
+				t.Fatalf("failed to install the client with %s: %v\n%s", tt.tool, err, out)
 			}
 			if out, err := shell(tt.run); err == nil || !strings.Contains(strings.ToLower(out), "url") {
-				t.Errorf("%v\n%s", err, out)
+				t.Errorf("client with an invalid URL exited with %v, want a URL error; output:\n%s",
+					err, out)
 			}
 			found, _ := filepath.Glob(filepath.Join(project, tt.license))
 			if len(found) != 1 || readFile(t, found[0]) != license {
-				t.Errorf("the license is missing at %s", tt.license)
+				t.Errorf("installed %s is missing or differs from the repository's LICENSE",
+					tt.license)
 			}
 		})
 	}
 }
 
-// TestNPMFiles compares the files of the archive for npm with those that npm would pack.
+// TestNPMFiles checks that the npm archive contains the same files as "npm pack" would include.
 func TestNPMFiles(t *testing.T) {
 	if _, err := exec.LookPath("npm"); err != nil {
 		unavailable(t, "%v", err)
@@ -82,7 +84,7 @@ func TestNPMFiles(t *testing.T) {
 	}
 	var packed []struct{ Files []struct{ Path string } }
 	if err := json.Unmarshal(out, &packed); err != nil || len(packed) != 1 {
-		t.Fatalf("%v\n%s", err, out)
+		t.Fatalf("failed to parse npm pack output as one package: %v\n%s", err, out)
 	}
 	var want []string
 	for _, file := range packed[0].Files {
@@ -90,7 +92,7 @@ func TestNPMFiles(t *testing.T) {
 	}
 	archives, _ := filepath.Glob(filepath.Join(build(t, "v0.2.0"), "consentd-*.tgz"))
 	if len(archives) != 1 {
-		t.Fatalf("%d archives for npm", len(archives))
+		t.Fatalf("got %d npm archives, want 1", len(archives))
 	}
 	out, err = exec.CommandContext(t.Context(), "tar", "-tzf", archives[0]).Output()
 	if err != nil {
@@ -100,15 +102,15 @@ func TestNPMFiles(t *testing.T) {
 	slices.Sort(want)
 	slices.Sort(got)
 	if !slices.Equal(got, want) {
-		t.Errorf("the archive has the files %q, and npm packs %q", got, want)
+		t.Errorf("files in the npm archive = %q, want %q (from npm pack)", got, want)
 	}
 }
 
-// TestJar uses the jar as a named module, and asks the client for its error about a wrong URL.
+// TestJar loads the jar as a named module and checks that the client rejects an invalid URL.
 func TestJar(t *testing.T) {
 	jars, _ := filepath.Glob(filepath.Join(build(t, "v0.2.0"), "consentd-*[0-9].jar"))
 	if len(jars) != 1 {
-		t.Fatalf("found the jars %q, want one", jars)
+		t.Fatalf("built jars = %q, want exactly one", jars)
 	}
 	program := filepath.Join(t.TempDir(), "Shop.java")
 	if err := os.WriteFile(program, []byte(`class Shop {

@@ -26,8 +26,8 @@ type service struct {
 	}
 }
 
-// composeProject stands in for a container engine. Each service gets the image as its root
-// directory, and a network namespace on an isolated bridge.
+// composeProject emulates a container engine. Each service gets the image as its root directory and
+// a network namespace on an isolated bridge.
 type composeProject struct {
 	*machine
 	services map[string]service
@@ -62,10 +62,11 @@ c.erase("user-43")'`)
 			"curl -sf --cacert /keys/app/ca.pem https://"+name+":7434/readyz")
 	}
 	if cli := p.services["cli"]; cli.Build != nil || len(cli.DependsOn) > 0 {
-		t.Errorf("service cli = %+v, want no build or dependency, whose log corrupts a backup", cli)
+		t.Errorf("service cli = %+v, want no build or depends_on (their output would corrupt a "+
+			"backup)", cli)
 	}
 
-	// A second start keeps the keys and the opt-out.
+	// The keys and the opt-out must survive a restart.
 	for _, name := range servers {
 		p.kill(t, name)
 	}
@@ -108,7 +109,8 @@ func newComposeProject(t *testing.T) *composeProject {
 
 	hosts := p.run(t, "cat /etc/hosts")
 	for name, s := range p.services {
-		// The setup service has a whole distribution, so it runs on the machine itself.
+		// The setup service needs a full Linux distribution, so it runs directly on the test
+		// machine.
 		root, script := "", ""
 		if name != "setup" {
 			root = "/pods/" + name
@@ -168,7 +170,7 @@ func (p *composeProject) startService(t *testing.T, name string) {
 		p.consentd(name), strings.Join(p.services[name].Command, " "), name))
 }
 
-// up runs the setup, starts some services, and waits for their health checks.
+// up runs the setup service, starts the named services and waits for their health checks to pass.
 func (p *composeProject) up(t *testing.T, names ...string) {
 	t.Helper()
 	p.run(t, strings.Join(p.services["setup"].Command, " "))

@@ -19,13 +19,13 @@ import (
 	"time"
 )
 
-// controlPlane is a real etcd, kube-apiserver and kube-controller-manager on a loopback address.
-// It has no node, so its pods are admitted and never run.
+// controlPlane is a real etcd, kube-apiserver and kube-controller-manager on a loopback address. It
+// has no nodes, so pods are admitted but never run.
 type controlPlane struct {
 	folder string
 }
 
-// controlPlaneTimeout limits each wait. The API server's start is slow on a busy machine.
+// controlPlaneTimeout is the timeout for each wait. The API server starts slowly on a busy machine.
 const controlPlaneTimeout = 3 * time.Minute
 
 const kubeconfig = `
@@ -37,7 +37,7 @@ clusters: [{name: test, cluster: {server: %q, certificate-authority: apiserver.c
 users: [{name: admin, user: {token: %q}}]
 `
 
-// startControlPlane starts the programs until the test ends.
+// startControlPlane starts the control plane processes and stops them when the test ends.
 func startControlPlane(t *testing.T) *controlPlane {
 	t.Helper()
 	programs := []string{"etcd", "kube-apiserver", "kube-controller-manager", "kubectl"}
@@ -93,14 +93,15 @@ func newSigningKey(t *testing.T) string {
 
 func (c *controlPlane) file(name string) string { return filepath.Join(c.folder, name) }
 
-// command has none of the user's variables, which could name a real cluster.
+// command returns a Cmd with a clean environment, because the user's environment could point at a
+// real cluster.
 func (c *controlPlane) command(ctx context.Context, program string, args ...string) *exec.Cmd {
 	cmd := exec.CommandContext(ctx, program, args...)
 	cmd.Env = []string{"HOME=" + c.folder, "KUBECONFIG=" + c.file("kubeconfig")}
 	return cmd
 }
 
-// start runs a server in the background. A failed test shows the end of its log.
+// start runs a server in the background. If the test fails, it prints the tail of the server's log.
 func (c *controlPlane) start(t *testing.T, program string, args ...string) {
 	t.Helper()
 	var log strings.Builder
@@ -112,14 +113,14 @@ func (c *controlPlane) start(t *testing.T, program string, args ...string) {
 	}
 
 	t.Cleanup(func() {
-		_ = cmd.Wait() // the end of the test's context kills it
+		_ = cmd.Wait() // killed when the test's context is canceled
 		if t.Failed() {
-			t.Logf("%s: %s", program, log.String()[max(0, log.Len()-2000):])
+			t.Logf("tail of the %s log:\n%s", program, log.String()[max(0, log.Len()-2000):])
 		}
 	})
 }
 
-// try runs kubectl or Helm. An error includes the program's message.
+// try runs kubectl or Helm. A returned error includes the program's stderr.
 func (c *controlPlane) try(t *testing.T, program string, args ...string) (string, error) {
 	t.Helper()
 	var message strings.Builder
@@ -141,7 +142,7 @@ func (c *controlPlane) run(t *testing.T, program string, args ...string) string 
 	return out
 }
 
-// await repeats a command of kubectl until it prints a string.
+// await retries a kubectl command until its output equals want.
 func (c *controlPlane) await(t *testing.T, want string, args ...string) {
 	t.Helper()
 	for began := time.Now(); ; time.Sleep(300 * time.Millisecond) {
@@ -150,12 +151,13 @@ func (c *controlPlane) await(t *testing.T, want string, args ...string) {
 			return
 		}
 		if time.Since(began) > controlPlaneTimeout {
-			t.Fatalf("kubectl %s: %v, %q, want %q", strings.Join(args, " "), err, got, want)
+			t.Fatalf("timed out: kubectl %s = %q, %v, want %q",
+				strings.Join(args, " "), got, err, want)
 		}
 	}
 }
 
-// namespace is a namespace that admits only pods of the restricted Pod Security Standard.
+// namespace is a Kubernetes namespace that enforces the restricted Pod Security Standard.
 type namespace struct {
 	*controlPlane
 	name string
@@ -166,7 +168,7 @@ func (c *controlPlane) newNamespace(t *testing.T, name string) namespace {
 	c.run(t, "kubectl", "create", "namespace", name)
 	c.run(t, "kubectl", "label", "namespace", name, "pod-security.kubernetes.io/enforce=restricted")
 
-	// No pod is admitted before a controller has created its account.
+	// Pods aren't admitted until the controller has created the default service account.
 	c.await(t, "serviceaccount/default\n", "get", "serviceaccounts", "-n", name, "-o", "name")
 	return namespace{c, name}
 }

@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-// oneReplica are settings of a cluster of one.
+// oneReplica is a script that configures a single-node cluster.
 const oneReplica = `cat >/etc/consentd/consentd.yaml <<EOF
 data_dir: /var/lib/consentd
 listen: unix:///run/consentd/consentd.sock
@@ -28,14 +28,15 @@ func TestDebianPackage(t *testing.T) {
 
 	m.run(t, "dpkg --install /opt/v0.2.0-rc1/consentd_*.deb")
 	if got := m.run(t, "consentd version"); !strings.Contains(got, "v0.2.0-rc1") {
-		t.Errorf("installed: %s", got)
+		t.Errorf("consentd version = %q, want it to contain v0.2.0-rc1", got)
 	}
 	if got, err := m.try(t, "dpkg --install /opt/v0.2.0/consentd-sidecar_*.deb"); err == nil {
-		t.Errorf("the package of the sidecar replaces the sidecar of this one:\n%s", got)
+		t.Errorf("installing consentd-sidecar over consentd succeeded, want a package "+
+			"conflict:\n%s", got)
 	}
 	m.run(t, "id consentd; systemd-analyze verify /usr/lib/systemd/system/consentd*.service")
 	if log := m.run(t, "cat /var/log/systemctl.log"); log != "daemon-reload\n" {
-		t.Errorf("an installation starts a replica that has no settings:\n%s", log)
+		t.Errorf("systemctl calls during a fresh install = %q, want only daemon-reload", log)
 	}
 	m.run(t, `bash -c '. /usr/share/bash-completion/completions/consentd && complete -p consentd'`)
 
@@ -48,31 +49,32 @@ func TestDebianPackage(t *testing.T) {
 	before := m.run(t, "cat /run/consentd.pid")
 	m.run(t, "dpkg --install /opt/v0.2.0/consentd_*.deb")
 	if after := m.run(t, "cat /run/consentd.pid"); after == before {
-		t.Error("the upgrade didn't restart the replica")
+		t.Error("replica PID is unchanged after the upgrade, want a restart")
 	}
 	if got := m.run(t, addr+`consentd cluster status --wait-healthy
 		consentd subject history anna@example.com`); !strings.Contains(got, "newsletter/email") ||
 		!strings.Contains(got, "v0.2.0 ") {
-		t.Errorf("the upgrade lost the record, or runs the old version:\n%s", got)
+		t.Errorf("status and history after the upgrade:\n%s\nwant v0.2.0 and the "+
+			"newsletter/email event", got)
 	}
 
 	m.run(t, `dpkg --remove consentd
 		test -e /var/lib/consentd
 		grep -q raft /etc/consentd/consentd.yaml`)
 	if _, err := m.try(t, "systemctl is-active consentd"); err == nil {
-		t.Error("the replica runs after the removal of the package")
+		t.Error("service is still active after dpkg --remove, want it stopped")
 	}
 	got := m.run(t, "dpkg --purge consentd && test ! -e /etc/consentd/consentd.yaml")
 	for _, folder := range []string{"/var/lib/consentd remains", "/etc/consentd remains"} {
 		if !strings.Contains(got, folder) {
-			t.Errorf("the end of the package doesn't say that %s:\n%s", folder, got)
+			t.Errorf("dpkg --purge output does not contain %q:\n%s", folder, got)
 		}
 	}
 	m.run(t, "test -e /etc/consentd/pseudonym.key")
 }
 
-// TestDebianPackageAfterInstallationByHand installs the package where the program and a unit were
-// copied to the places that an earlier deploy/README.md named.
+// TestDebianPackageAfterInstallationByHand installs the package over a manual installation, with
+// the binary and systemd unit at the paths from an earlier deploy/README.md.
 func TestDebianPackageAfterInstallationByHand(t *testing.T) {
 	m := newMachine(t, "consentd-1", t.TempDir())
 	build(t, "v0.2.0")
@@ -85,13 +87,14 @@ func TestDebianPackageAfterInstallationByHand(t *testing.T) {
 	got := m.run(t, "dpkg --install --force-confold /opt/v0.2.0/consentd_*.deb")
 	remedy := codeBlock.FindString(got)
 	if remedy == "" {
-		t.Fatalf("nothing tells of the old version:\n%s", got)
+		t.Fatalf("dpkg --install output = %q, want commands to remove the manual installation", got)
 	}
 	m.run(t, remedy)
 	if got := m.run(t, "consentd version; cat /etc/consentd/consentd.yaml"); !strings.Contains(
 		got, "consentd v0.2.0",
 	) || !strings.Contains(got, "# by hand") {
-		t.Errorf("after the remedy:\n%s", got)
+		t.Errorf("version and config after the cleanup = %q, want v0.2.0 and the original config",
+			got)
 	}
 	m.run(t, "test ! -e /etc/systemd/system/consentd.service")
 }

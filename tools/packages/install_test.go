@@ -12,8 +12,8 @@ import (
 	"golang.org/x/mod/zip"
 )
 
-// TestGoInstall publishes the sources on a module proxy on disk, and installs the program from
-// there.
+// TestGoInstall publishes the sources to a file-based module proxy and runs "go install" against
+// it.
 func TestGoInstall(t *testing.T) {
 	const (
 		path    = "github.com/consentd/consentd"
@@ -55,16 +55,16 @@ func TestGoInstall(t *testing.T) {
 	install.Dir = programs
 	install.Env = append(os.Environ(), "GOBIN="+programs, "GOMODCACHE="+t.TempDir(), "GOSUMDB=off",
 		"GOPROXY=file://"+proxy+",file://"+strings.TrimSpace(string(downloaded))+"/cache/download",
-		// As the packages are built, so that both share the cache of compiled dependencies.
+		// Use the same flags as the package build, to share its build cache.
 		"GOFLAGS=-trimpath -modcacherw", "CGO_ENABLED=0", "GOWORK=off")
 	if out, err := install.CombinedOutput(); err != nil {
-		t.Fatalf("%v\n%s", err, out)
+		t.Fatalf("go install: %v\n%s", err, out)
 	}
 	got, err := exec.CommandContext(
 		t.Context(), filepath.Join(programs, "consentd"), "version",
 	).CombinedOutput()
 	if want := "consentd " + version + " (commit 0123456789ab, go"; err != nil ||
 		!strings.HasPrefix(string(got), want) {
-		t.Errorf("%v %s, and not %s…", err, got, want)
+		t.Errorf("consentd version = %q, %v, want prefix %q", got, err, want)
 	}
 }

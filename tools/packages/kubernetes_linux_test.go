@@ -9,25 +9,25 @@ import (
 	"testing"
 )
 
-// The namespaces differ from those of the page, so that no step can rely on these.
+// These namespaces differ from the README's, to catch steps that hardcode a namespace.
 const (
 	replicasNamespace = "legal"
 	shopNamespace     = "store"
 )
 
-// firstDay follows deploy/kubernetes/README.md on a machine.
+// firstDay runs the steps of deploy/kubernetes/README.md on a test machine.
 type firstDay struct {
 	*machine
 
 	page     string
-	shared   string // /mnt of the machine
+	shared   string // mounted at /mnt on the machine
 	replicas []pod
 	shop     pod
 }
 
-// TestKubernetesByThePage runs the commands of the chart's README. Its containers are processes
-// from the images, with the arguments, user and secrets of the rendered chart.
-func TestKubernetesByThePage(t *testing.T) {
+// TestKubernetesGuide runs the commands in the chart's README. Containers are emulated by
+// processes started from the images, with the arguments, user and secrets of the rendered chart.
+func TestKubernetesGuide(t *testing.T) {
 	day := beginFirstDay(t)
 	day.follow(t, "1.", 1)
 	day.follow(t, "2.", 0)
@@ -40,7 +40,7 @@ func TestKubernetesByThePage(t *testing.T) {
 	day.follow(t, "5.", 0, 1)
 	day.startShop(t)
 	if got := day.follow(t, "5.", 2); !strings.Contains(got, "WITHDRAWN") {
-		t.Errorf("after the withdrawal, the sidecar answers:\n%s", got)
+		t.Errorf("sidecar check after the withdrawal = %q, want it to contain WITHDRAWN", got)
 	}
 
 	day.scrapeAsPodMonitor(t)
@@ -54,7 +54,7 @@ func TestKubernetesByThePage(t *testing.T) {
 
 	if got, _ := day.try(t, `tar -xOf /opt/v0.2.0/consentd-sidecar_*_image.tar |
 		grep -ao '"Test":[^]]*'`); !strings.Contains(got, `"CMD","consentd-sidecar","--check-ready"`) {
-		t.Errorf("the image's health check is %q", got)
+		t.Errorf("sidecar image health check = %q, want consentd-sidecar --check-ready", got)
 	}
 }
 
@@ -75,7 +75,7 @@ func beginFirstDay(t *testing.T) *firstDay {
 	return day
 }
 
-// follow runs blocks of commands of a step, as if all steps were typed into one shell.
+// follow runs the given code blocks of a step, as if all steps ran in one shell session.
 func (d *firstDay) follow(t *testing.T, step string, blocks ...int) string {
 	t.Helper()
 	var script []string
@@ -85,15 +85,15 @@ func (d *firstDay) follow(t *testing.T, step string, blocks ...int) string {
 	return d.shell(t, strings.Join(script, "\n"))
 }
 
-// shell runs commands with the variables and in the folder of the earlier ones.
+// shell runs a script with the variables and working directory left by earlier scripts.
 func (d *firstDay) shell(t *testing.T, script string) string {
 	t.Helper()
 	adapt := strings.NewReplacer(
 		"ns=privacy", "ns="+replicasNamespace, "app_ns=shop", "app_ns="+shopNamespace,
-		// The forwarded ports.
+		// Replace forwarded ports with pod addresses.
 		"127.0.0.1:7433", d.address(1)+":7433", "127.0.0.1:7533", d.shop.address+":7433",
 		"# DENY", "|| test $? = 3 #",
-		// Without a requirement, bench fails on a busy machine.
+		// Without a lenient --require, bench fails on a busy machine.
 		"--duration 5s", "--duration 1s --warmup 0s --require 'p50<10s'",
 	)
 
@@ -103,8 +103,8 @@ func (d *firstDay) shell(t *testing.T, script string) string {
 	}, "\n"))
 }
 
-// issueCertificates stands in for cert-manager: it creates the secrets of the installed
-// Certificates, with their names and issuers.
+// issueCertificates emulates cert-manager. It creates the secret for each installed Certificate,
+// using that Certificate's DNS names and issuer.
 func (d *firstDay) issueCertificates(t *testing.T, namespace string) {
 	t.Helper()
 	type secret struct {
@@ -145,7 +145,7 @@ func (d *firstDay) startReplicas(t *testing.T) {
 	manifest := readFile(t, d.shared, replicasNamespace, "chart.yaml")
 	set := objectsOf[workload](t, manifest)["StatefulSet/consentd"].Spec
 	if image := set.Template.Spec.Containers[0].Image; image != "registry.example.com/consentd:0.2.0" {
-		t.Errorf("the replicas have the image %s, which step 1 doesn't copy", image)
+		t.Errorf("replica image = %s, want registry.example.com/consentd:0.2.0 from step 1", image)
 	}
 
 	var shortNames, longNames strings.Builder
@@ -177,8 +177,8 @@ func (d *firstDay) startShop(t *testing.T) {
 	d.await(t, "curl -sf http://"+d.shop.address+":7434/readyz")
 }
 
-// scrapeAsPodMonitor tries the credentials of the installed PodMonitor. On loopback, the metrics
-// need none. So it uses them for the status, which has the same certificate and the same role.
+// scrapeAsPodMonitor verifies the installed PodMonitor's credentials. Metrics need no credentials
+// on loopback, so it tests them with "cluster status", which uses the same certificate and role.
 func (d *firstDay) scrapeAsPodMonitor(t *testing.T) {
 	t.Helper()
 	type secretKey struct{ Name, Key string }
@@ -205,13 +205,14 @@ func (d *firstDay) scrapeAsPodMonitor(t *testing.T) {
 
 		got := d.run(t, "curl -sS http://"+replica.address+":7434/metrics")
 		if !strings.Contains(got, "consentd_backup_interval_seconds 3600") {
-			t.Errorf("%s has no metric of scheduled backups:\n%.500s", replica.name, got)
+			t.Errorf("metrics of %s do not contain \"consentd_backup_interval_seconds "+
+				"3600\":\n%.500s", replica.name, got)
 		}
 	}
 }
 
-// askReleasedSidecar runs a released sidecar.yaml with the new image, in the replicas' namespace.
-// Its answer also shows that the restore has kept Anna's withdrawal.
+// askReleasedSidecar runs a released sidecar.yaml with the new image in the replicas' namespace.
+// Its check also verifies that Anna's withdrawal survived the restore.
 func (d *firstDay) askReleasedSidecar(t *testing.T) {
 	t.Helper()
 	manifest := releasedFile(t, chartFolder+"/sidecar.yaml")
@@ -227,8 +228,8 @@ func (d *firstDay) askReleasedSidecar(t *testing.T) {
 		"--addr unix:///pods/released/run/consentd/consentd.sock | grep WITHDRAWN")
 }
 
-// withdrawAsShop runs the command line in the application's container, with nothing but its
-// variables and secrets.
+// withdrawAsShop records a withdrawal with the CLI, using only the application container's
+// environment and secrets.
 func (d *firstDay) withdrawAsShop(t *testing.T) {
 	t.Helper()
 	const root = "/pods/application"

@@ -9,10 +9,11 @@ import (
 	"time"
 )
 
-// remoteNamespace stands for the replicas' namespace in another Kubernetes cluster.
+// remoteNamespace simulates the replicas' namespace in a second Kubernetes cluster.
 const remoteNamespace = "abroad"
 
-// pool is a StatefulSet of learners.md. Its pods have the loopback addresses from first on.
+// pool is a StatefulSet from learners.md. Its pods use consecutive loopback addresses, starting at
+// first.
 type pool struct {
 	name, namespace, domain string
 	first, size             int
@@ -26,8 +27,8 @@ var (
 
 func (p pool) pod(number int) string { return fmt.Sprint(p.name, "-", number) }
 
-// TestLearnersByThePage runs the commands of the chart's learners.md, with a process for each pod.
-func TestLearnersByThePage(t *testing.T) {
+// TestLearnersGuide runs the commands of the chart's learners.md, with a process for each pod.
+func TestLearnersGuide(t *testing.T) {
 	day := beginFirstDay(t)
 	day.follow(t, "1.", 1)
 	day.follow(t, "2.", 0)
@@ -50,13 +51,13 @@ func TestLearnersByThePage(t *testing.T) {
 	day.expectMembers(t, members)
 	day.expectWithdrawal(t, "anna", learnerPool, voterPool)
 
-	// A learner that is still a member returns without its volume.
+	// A learner that is still a member can rejoin after losing its volume.
 	day.kill(t, learnerPool.pod(0))
 	day.shell(t, "kubectl -n $ns delete pvc data-"+learnerPool.pod(0))
 	day.startPods(t, learnerPool, 0)
 	day.expectMembers(t, members)
 
-	// A removed learner leaves a healthy cluster, and can be added again.
+	// The cluster stays healthy when a learner is removed, and the learner can be added again.
 	remaining := maps.Clone(members)
 	delete(remaining, learnerPool.pod(1))
 	day.kill(t, learnerPool.pod(1))
@@ -97,8 +98,8 @@ func (p pool) localName(number int) string {
 
 func (p pool) advertisedName(number int) string { return p.pod(number) + "." + p.domain }
 
-// hostsOf returns the names that the pods of a Kubernetes cluster can resolve: those of their own
-// cluster, and the advertised ones.
+// hostsOf returns the /etc/hosts entries for a Kubernetes cluster's pods: that cluster's internal
+// names and all advertised names.
 func (d *firstDay) hostsOf(namespace string) string {
 	var hosts strings.Builder
 	for _, p := range []pool{voterPool, learnerPool, remotePool} {
@@ -119,7 +120,8 @@ func (d *firstDay) startPods(t *testing.T, p pool, numbers ...int) {
 	manifest := readFile(t, d.shared, p.namespace, "chart.yaml")
 	set := objectsOf[workload](t, manifest)["StatefulSet/"+p.name].Spec
 	if set.Replicas != p.size || set.ServiceName != p.name+"-members" {
-		t.Fatalf("%s has %d replicas and the service %q", p.name, set.Replicas, set.ServiceName)
+		t.Fatalf("StatefulSet %s has %d replicas and service %q, want %d and %q",
+			p.name, set.Replicas, set.ServiceName, p.size, p.name+"-members")
 	}
 
 	for _, i := range numbers {
@@ -144,7 +146,7 @@ func (d *firstDay) expectMembers(t *testing.T, want map[string]string) {
 			return
 		}
 		if time.Since(began) > time.Minute {
-			t.Fatalf("the members are\n%v\nwant\n%v", got, want)
+			t.Fatalf("timed out waiting for members: got\n%v\nwant\n%v", got, want)
 		}
 	}
 }
@@ -168,7 +170,8 @@ func (d *firstDay) healthyMembers(t *testing.T) map[string]string {
 	return got
 }
 
-// expectWithdrawal records a withdrawal at one pool, and waits until another pool denies by it.
+// expectWithdrawal records a withdrawal through the writer pool and waits until the reader pool
+// returns DENY.
 func (d *firstDay) expectWithdrawal(t *testing.T, person string, writer, reader pool) {
 	t.Helper()
 	call := func(command string, at pool) string {

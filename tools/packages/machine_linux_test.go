@@ -12,14 +12,15 @@ import (
 	"testing"
 )
 
-// machine is a copy of this system, with processes, files and a name of its own. All of it is in
-// memory, and ends with the test. It has a stand-in for systemctl, and shares the network.
+// machine is an in-memory copy of the host with its own processes, files and hostname. It has a
+// fake systemctl, shares the host's network and is destroyed when the test ends.
 type machine struct {
 	root string
 	pid  int
 }
 
-// bootScript makes the copy below the folder $1. The machine lives until its standard input ends.
+// bootScript creates the machine's root file system under $1. The machine runs until its stdin is
+// closed.
 const bootScript = `
 mount --make-rprivate /
 mount -t tmpfs tmpfs "$1"
@@ -40,8 +41,8 @@ cat
 : # the shell stays, because it has to reap processes whose parents have ended
 `
 
-// newMachine boots a machine, which has the built packages in /opt, and a folder that machines
-// share in /mnt. Where that isn't possible, it skips the test, or fails it under CI.
+// newMachine boots a machine with the built packages at /opt and the shared directory at /mnt. If
+// the host doesn't support this, it skips the test, or fails it in CI.
 func newMachine(t *testing.T, name, shared string) *machine {
 	t.Helper()
 	if os.Getuid() != 0 {
@@ -74,7 +75,7 @@ func newMachine(t *testing.T, name, shared string) *machine {
 	}
 	t.Cleanup(func() {
 		stdin.Close()
-		_ = boot.Wait() // the kernel kills what still runs in the machine
+		_ = boot.Wait() // the kernel kills the machine's remaining processes
 	})
 	if line, err := bufio.NewReader(stdout).ReadString('\n'); line != "ready\n" {
 		_, _ = io.Copy(io.Discard, stdout)
@@ -82,7 +83,7 @@ func newMachine(t *testing.T, name, shared string) *machine {
 	}
 	m.pid = boot.Process.Pid
 
-	// A container's /etc/hosts is a mount, which the copy lacks.
+	// In a container, /etc/hosts is a separate mount, so the overlay doesn't include it.
 	m.run(t, "grep -qw localhost /etc/hosts || echo 127.0.0.1 localhost >>/etc/hosts")
 	m.run(t, fmt.Sprintf("echo %s %s >>/etc/hosts", m.address(1), name))
 	return m
@@ -106,12 +107,12 @@ func (m *machine) try(t *testing.T, script string) (string, error) {
 	return string(out), err
 }
 
-// run is try for a script that has to succeed.
+// run is like try, but fails the test if the script fails.
 func (m *machine) run(t *testing.T, script string) string {
 	t.Helper()
 	out, err := m.try(t, script)
 	if err != nil {
-		t.Fatalf("%s: %v\n%s", strings.TrimSpace(script), err, out)
+		t.Fatalf("script failed:\n%s\nerror: %v\noutput:\n%s", strings.TrimSpace(script), err, out)
 	}
 	return out
 }

@@ -13,8 +13,8 @@ import (
 	"time"
 )
 
-// built is the folder with the packages of the tests, one folder for each version. Machines have it
-// as /opt.
+// built is the directory of packages built for the tests, with one subdirectory per version. Test
+// machines mount it at /opt.
 var built string
 
 func TestMain(m *testing.M) {
@@ -43,7 +43,7 @@ func unavailable(t *testing.T, format string, args ...any) {
 	t.Skipf(format, args...)
 }
 
-// build builds the packages of a version for the processor of this machine, once.
+// build builds the given version's packages for the host architecture, unless they already exist.
 func build(t *testing.T, version string) (folder string) {
 	t.Helper()
 	folder = filepath.Join(built, version)
@@ -64,21 +64,21 @@ func buildFrom(t *testing.T, root, out, version string) {
 	}
 }
 
-// TestPackagesAreReproducible builds a second time from a copy of the sources in another folder,
-// with other file times and modes.
+// TestPackagesAreReproducible checks that a copy of the sources with a different path, file times
+// and modes builds identical packages.
 func TestPackagesAreReproducible(t *testing.T) {
 	first, second := build(t, "v0.2.0"), t.TempDir()
 	buildFrom(t, copySources(t), second, "v0.2.0")
 	want, got := readFile(t, first, "SHA256SUMS"), readFile(t, second, "SHA256SUMS")
 	if lines := strings.Count(want, "\n"); lines != 14 {
-		t.Errorf("%d files were built, and 14 are made for linux:\n%s", lines, want)
+		t.Errorf("built %d files for linux, want 14:\n%s", lines, want)
 	}
 	if got != want {
-		t.Errorf("the second build differs:\n%sThe first:\n%s", got, want)
+		t.Errorf("checksums of the second build:\n%swant the first build's:\n%s", got, want)
 	}
 }
 
-// copySources copies the checkout without what git ignores.
+// copySources copies the checkout, excluding git-ignored files.
 func copySources(t *testing.T) (copied string) {
 	t.Helper()
 	copied = t.TempDir()
@@ -88,12 +88,12 @@ func copySources(t *testing.T) (copied string) {
 	list.Dir = "../.."
 	names, err := list.Output()
 	if err != nil {
-		t.Skipf("only a git checkout tells which files are sources: %v", err)
+		t.Skipf("test requires a git checkout: git ls-files: %v", err)
 	}
 	for name := range strings.SplitSeq(strings.TrimSuffix(string(names), "\x00"), "\x00") {
 		content, err := os.ReadFile("../../" + name)
 		if err != nil {
-			continue // removed, or a link to a folder
+			continue // deleted file, or symlink to a directory
 		}
 		path := filepath.Join(copied, name)
 		if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
@@ -106,7 +106,7 @@ func copySources(t *testing.T) (copied string) {
 	return copied
 }
 
-// releasedFile returns a file of the release ea9690f1.
+// releasedFile returns a file's content as of release ea9690f1.
 func releasedFile(t *testing.T, name string) string {
 	t.Helper()
 	return fileAt(t, "ea9690f1", name)
@@ -118,7 +118,7 @@ func fileAt(t *testing.T, release, name string) string {
 		t.Context(), "git", "-C", "../..", "show", release+":"+name,
 	).Output()
 	if err != nil {
-		t.Skipf("the release isn't in this clone: %v", err)
+		t.Skipf("release %s is not available in this clone: %v", release, err)
 	}
 	return string(content)
 }
@@ -132,7 +132,8 @@ func readFile(t *testing.T, elements ...string) string {
 	return string(content)
 }
 
-// TestPackageVersions lists versions as git describe prints them, from old to new.
+// TestPackageVersions converts "git describe" versions, listed oldest first, and checks that dpkg
+// sorts the results in the same order.
 func TestPackageVersions(t *testing.T) {
 	day := time.Date(2027, 1, 2, 3, 4, 5, 0, time.UTC)
 	var versions []string
@@ -152,7 +153,7 @@ func TestPackageVersions(t *testing.T) {
 	} {
 		r := &release{version: of.described, time: of.time}
 		if got := r.packageVersion(); got != of.want {
-			t.Errorf("%s: %s, not %s", of.described, got, of.want)
+			t.Errorf("packageVersion(%s) = %s, want %s", of.described, got, of.want)
 		}
 		versions = append(versions, of.want)
 	}
@@ -165,7 +166,7 @@ func TestPackageVersions(t *testing.T) {
 		if err := exec.CommandContext(
 			t.Context(), dpkg, "--compare-versions", older, "lt", newer,
 		).Run(); err != nil {
-			t.Errorf("%s isn't before %s", older, newer)
+			t.Errorf("dpkg --compare-versions %s lt %s = %v, want success", older, newer, err)
 		}
 	}
 }

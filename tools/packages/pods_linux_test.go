@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-// workload is the part of a StatefulSet or Deployment that the tests follow.
+// workload holds the StatefulSet or Deployment fields that the tests use.
 type workload struct {
 	Spec struct {
 		Replicas    int
@@ -42,16 +42,16 @@ type container struct {
 	} `yaml:"volumeMounts"`
 }
 
-// pod stands in for a pod: it has a loopback address, and a root folder for each container. Its
-// secrets and claims are the folders of testdata/kubernetes.sh.
+// pod emulates a Kubernetes pod with a loopback address and a root directory per container. Its
+// secrets and volume claims are directories created by testdata/kubernetes.sh.
 type pod struct {
 	podSpec
 
 	name, namespace, address string
-	hosts                    string // the names that it can resolve, as in /etc/hosts
+	hosts                    string // content of the pod's /etc/hosts
 }
 
-// unpack returns the script that fills a container's root folder with its image and volumes.
+// unpack returns a script that populates a container's root directory from its image and volumes.
 func (p pod) unpack(c container, root string) string {
 	var script strings.Builder
 	fmt.Fprintf(&script, `mkdir -p %[1]s/etc %[1]s.image
@@ -81,7 +81,7 @@ func (p pod) unpack(c container, root string) string {
 	return script.String()
 }
 
-// command returns the command that runs a container with its variables, user and arguments.
+// command returns the shell command that runs a container with its environment, user and arguments.
 func (p pod) command(c container, root string) string {
 	words := []string{"env"}
 	for _, variable := range c.Env {
@@ -109,7 +109,7 @@ func (m *machine) start(t *testing.T, p pod, c container) {
 		"echo $! >"+root+".pid")
 }
 
-// kill ends the container of a pod, and keeps its volumes.
+// kill kills a pod's container but keeps its volumes.
 func (m *machine) kill(t *testing.T, name string) {
 	t.Helper()
 	pid := "$(cat /pods/" + name + ".pid)"
@@ -117,7 +117,8 @@ func (m *machine) kill(t *testing.T, name string) {
 	m.await(t, "test ! -e /proc/"+pid)
 }
 
-// await repeats a command until it succeeds. After a minute, it fails with the logs of the pods.
+// await retries a command until it succeeds. After a minute, it fails the test and prints the pod
+// logs.
 func (m *machine) await(t *testing.T, command string) {
 	t.Helper()
 	m.run(t, `end=$(($(date +%s) + 60))

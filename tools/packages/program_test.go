@@ -12,7 +12,7 @@ import (
 func TestManualHasAllCommands(t *testing.T) {
 	const flags = "Flags:\n  -h, --help   help\n"
 	helps := map[string]string{
-		// Commands are listed under the titles of their groups, or under cobra's default title.
+		// Commands are listed under their group headings or under cobra's default heading.
 		"--help": "Examples:\n  consentd check ID\n\nUsage:\n  consentd [flags]\n  consentd [command]\n\n" +
 			"Check and record:\n  check   Check\n\nOperate:\n  policy  Manage policies\n\n" +
 			"Additional Commands:\n  help    Help\n\n" + flags,
@@ -39,6 +39,6 @@ func TestManualHasAllCommands(t *testing.T) {
 		".SH CONSENTD", ".SH CONSENTD CHECK", ".SH CONSENTD POLICY", ".SH CONSENTD POLICY APPLY",
 	}
 	if !slices.Equal(got, want) {
-		t.Errorf("the sections are %q, want %q", got, want)
+		t.Errorf("man page sections = %q, want %q", got, want)
 	}
 }

@@ -8,8 +8,8 @@ import (
 	"testing"
 )
 
-// standIns replace what the machines of a test lack: each has a loopback address for itself, and
-// files travel through a shared folder.
+// standIns adapts the guide's commands to the test machines. Each machine listens on its own
+// loopback address, and scp copies through a shared directory.
 const standIns = `
 sed -i -E "s/(0\.0\.0\.0|127\.0\.0\.1):/$(hostname):/" /etc/consentd/*.yaml || true
 scp() {
@@ -23,9 +23,8 @@ scp() {
 }
 `
 
-// TestDeployingByThePage runs the commands of deploy/README.md, as they stand there, on five
-// machines.
-func TestDeployingByThePage(t *testing.T) {
+// TestDeploymentGuide runs the commands in deploy/README.md verbatim on five test machines.
+func TestDeploymentGuide(t *testing.T) {
 	page := readFile(t, "../../deploy/README.md")
 	page = strings.ReplaceAll(page, "amd64", runtime.GOARCH)
 	shared := t.TempDir()
@@ -59,7 +58,7 @@ func TestDeployingByThePage(t *testing.T) {
 	if got := admin.run(
 		t, keys+commands(t, page, "3. Start", 3),
 	); !strings.Contains(got, "REASON_NO_CONSENT") {
-		t.Errorf("HTTP answers %s", got)
+		t.Errorf("HTTP check on the replica = %q, want it to contain REASON_NO_CONSENT", got)
 	}
 
 	admin.run(t, keys+"cp shop.token /mnt/consentd-1/")
@@ -71,12 +70,12 @@ func TestDeployingByThePage(t *testing.T) {
 		got := app.run(t, "cp /mnt/$(hostname)/* /etc/consentd/\n"+standIns+
 			strings.ReplaceAll(commands(t, page, "4. Start", 2), "127.0.0.1", address))
 		if !strings.Contains(got, "REASON_NO_CONSENT") {
-			t.Fatalf("HTTP answers %s", got)
+			t.Fatalf("HTTP check on the sidecar = %q, want it to contain REASON_NO_CONSENT", got)
 		}
 		askFromLanguages(t, app, "http://"+address+":7446")
 		const socket = "unix:///run/consentd-sidecar/http.sock"
 		if settings := app.run(t, "cat /etc/consentd/sidecar.yaml"); !strings.Contains(settings, socket) {
-			t.Errorf("the settings don't name the socket %s:\n%s", socket, settings)
+			t.Errorf("sidecar.yaml does not mention %s:\n%s", socket, settings)
 		}
 		app.run(t, `sed -i 's,^http_listen: .*,http_listen: `+socket+`,' /etc/consentd/sidecar.yaml
 			systemctl restart consentd-sidecar`)
@@ -86,7 +85,7 @@ func TestDeployingByThePage(t *testing.T) {
 	t.Run("released sidecar", func(t *testing.T) { useReleasedSidecar(t, machines["app-2"]) })
 }
 
-// askFromLanguages asks for a permission by the package of each language.
+// askFromLanguages runs a check with the Python, JavaScript and PHP client packages.
 func askFromLanguages(t *testing.T, m *machine, url string) {
 	t.Helper()
 	for program, script := range map[string]string{
@@ -116,12 +115,13 @@ try {
 		}
 		got, err := m.try(t, strings.ReplaceAll(script, "URL", url))
 		if err != nil || strings.TrimSpace(got) != "NO_CONSENT" {
-			t.Errorf("%s gets from %s: %v %s", program, url, err, got)
+			t.Errorf("%s client: check via %s = %q, %v, want NO_CONSENT", program, url, got, err)
 		}
 	}
 }
 
-// checkSize holds the reason for the program of its own: it is small on disk and in memory.
+// checkSize checks that the sidecar stays small on disk and in memory, which is the reason for
+// shipping a separate binary.
 func checkSize(t *testing.T, m *machine) {
 	t.Helper()
 	const maxBytes, maxResident = 21_000_000, 30_000
@@ -129,20 +129,22 @@ func checkSize(t *testing.T, m *machine) {
 	text := m.run(t, `stat -c %s /usr/bin/consentd-sidecar
 		sed -n 's/^VmRSS:\(.*\) kB/\1/p' "/proc/$(cat /run/consentd-sidecar.pid)/status"`)
 	if _, err := fmt.Sscan(text, &bytes, &resident); err != nil {
-		t.Fatalf("%v in %q", err, text)
+		t.Fatalf("failed to parse the size and RSS from %q: %v", text, err)
 	}
-	t.Logf("%d bytes on disk, and %d kB in memory", bytes, resident)
+	t.Logf("sidecar binary: %d bytes, RSS: %d kB", bytes, resident)
 	if bytes > maxBytes || resident > maxResident {
-		t.Errorf("more than %d bytes, or %d kB", maxBytes, maxResident)
+		t.Errorf("sidecar size = %d bytes, RSS = %d kB, want at most %d bytes and %d kB",
+			bytes, resident, maxBytes, maxResident)
 	}
 }
 
-// useReleasedSidecar starts the unit and the settings of ea9690f1 with the new package of
-// consentd, as after an upgrade.
+// useReleasedSidecar simulates an upgrade by running the new consentd package with the sidecar's
+// systemd unit and config from release ea9690f1.
 func useReleasedSidecar(t *testing.T, m *machine) {
 	t.Helper()
 	if settings := m.run(t, "cat /etc/consentd/sidecar.yaml"); strings.Contains(settings, "http_listen") {
-		t.Errorf("an upgrade opens a port for HTTP:\n%s", settings)
+		t.Errorf("sidecar.yaml contains http_listen, want no HTTP port opened by an upgrade:\n%s",
+			settings)
 	}
 	const folder, unit = "deploy/systemd/", "consentd-sidecar.service"
 	m.run(t, "cat >/usr/lib/systemd/system/"+unit+" <<'EOF'\n"+releasedFile(t, folder+unit)+"EOF\n"+
@@ -154,23 +156,25 @@ func useReleasedSidecar(t *testing.T, m *machine) {
 	if got, _ := m.try(t, "consentd check anna@example.com newsletter/email "+addr); !strings.Contains(
 		got, "NO_CONSENT",
 	) {
-		t.Errorf("the check ends with %s", got)
+		t.Errorf("consentd check output = %q, want it to contain NO_CONSENT", got)
 	}
 
-	// The sidecar's own token is for checks alone. With the shop's, a withdrawal is recorded.
+	// The sidecar's own token is used only for checks. Recording a withdrawal requires the shop's
+	// token.
 	const withdraw = "consentd record withdraw anna@example.com newsletter/email " + addr
 	if got, err := m.try(t, withdraw); err == nil {
-		t.Errorf("whoever reaches the sidecar may record a withdrawal:\n%s", got)
+		t.Errorf("consentd record withdraw without a token succeeded, want an error:\n%s", got)
 	}
 	m.run(t, withdraw+"--token-file /mnt/consentd-1/shop.token")
 	if got, _ := m.try(t, "consentd check anna@example.com newsletter/email "+addr); !strings.Contains(
 		got, "WITHDRAWN",
 	) {
-		t.Errorf("after the withdrawal: %s", got)
+		t.Errorf("consentd check after the withdrawal = %q, want it to contain WITHDRAWN", got)
 	}
 }
 
-// certificateRecipe returns the shell functions with which all pages create certificates.
+// certificateRecipe returns the shell functions from docs/security.md that all guides use to create
+// certificates.
 func certificateRecipe(t *testing.T) string {
 	t.Helper()
 	return commands(t, readFile(t, "../../docs/security.md"), "TLS", 0)
@@ -178,14 +182,14 @@ func certificateRecipe(t *testing.T) string {
 
 var codeBlock = regexp.MustCompile(`(?m)(?:^    .*\n|^\n    .*\n)+`)
 
-// commands returns a block of commands from the section of a page with a heading.
+// commands returns the code block at index in the page's section with the given heading.
 func commands(t *testing.T, page, heading string, index int) string {
 	t.Helper()
 	_, section, found := strings.Cut(page, "\n## "+heading)
 	section, _, _ = strings.Cut(section, "\n## ")
 	blocks := codeBlock.FindAllString(section, -1)
 	if !found || len(blocks) <= index {
-		t.Fatalf("%q has %d blocks of commands, and %d are expected", heading, len(blocks), index+1)
+		t.Fatalf("section %q has %d code blocks, want at least %d", heading, len(blocks), index+1)
 	}
 	return blocks[index]
 }

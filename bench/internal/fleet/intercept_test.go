@@ -22,7 +22,7 @@ func TestFoldChanges(t *testing.T) {
 	} {
 		got := foldChanges(watchtest.EncodeBuckets(test.buckets))
 		if want := watchtest.EncodeBuckets(test.want); !bytes.Equal(got, want) {
-			t.Errorf("%s: got %v, want %v", name, got, want)
+			t.Errorf("foldChanges(%s) = %v, want %v", name, got, want)
 		}
 	}
 }
@@ -37,13 +37,13 @@ func TestInvalidBucketsStay(t *testing.T) {
 		"overflow":     binary.AppendUvarint(first, 1<<64-1),
 	} {
 		if got := foldChanges(encoded); !bytes.Equal(got, encoded) {
-			t.Errorf("%s: %v became %v", name, encoded, got)
+			t.Errorf("%s: foldChanges(%v) = %v, want the input unchanged", name, encoded, got)
 		}
 	}
 
 	fill := &consentv1.FillResponse{Bucket: consent.Buckets}
 	if foldFill(fill); fill.GetBucket() != consent.Buckets {
-		t.Errorf("a record's invalid bucket became %d", fill.GetBucket())
+		t.Errorf("foldFill() changed an invalid bucket to %d, want it unchanged", fill.GetBucket())
 	}
 }
 
@@ -54,7 +54,7 @@ func FuzzFoldChanges(f *testing.F) {
 	f.Fuzz(func(t *testing.T, encoded []byte) {
 		once := foldChanges(encoded)
 		if twice := foldChanges(once); !bytes.Equal(once, twice) {
-			t.Errorf("%v became %v, and then %v", encoded, once, twice)
+			t.Errorf("foldChanges(foldChanges(%v)) = %v, want %v", encoded, twice, once)
 		}
 	})
 }

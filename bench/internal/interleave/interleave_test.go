@@ -9,7 +9,7 @@ import (
 	"time"
 )
 
-// sideOf returns a service in this process.
+// sideOf returns an in-process Side that gets each decision from answer.
 func sideOf(answer func(n int) bool) Side {
 	return Side{AtOnce: 1, Ask: func(_ int, subjects []int, allowed []bool) error {
 		for i, n := range subjects {
@@ -23,7 +23,7 @@ func sideOf(answer func(n int) bool) Side {
 func benchmark(t *testing.T, f func(*testing.B)) testing.BenchmarkResult {
 	t.Helper()
 	if runtime.GOOS != "linux" {
-		t.Skip("the processor time of a process is read from /proc")
+		t.Skip("requires Linux: process CPU time is read from /proc")
 	}
 	const name = "test.benchtime"
 	before := flag.Lookup(name).Value.String()
@@ -40,12 +40,13 @@ func TestRounds(t *testing.T) {
 	}).Extra
 	for _, unit := range []string{"-answers/s", "-p99-µs", "-MB"} {
 		if got["ours"+unit] <= 0 {
-			t.Errorf("ours%s is %v", unit, got["ours"+unit])
+			t.Errorf("metric ours%s = %v, want > 0", unit, got["ours"+unit])
 		}
 	}
 }
 
-// TestReport reports calls with ten answers that need as much processor time as those with one.
+// TestReport checks the reported metrics when a batch of ten checks costs the same CPU time as a
+// single check.
 func TestReport(t *testing.T) {
 	var servers []Server
 	var all []standing
@@ -69,21 +70,21 @@ func TestReport(t *testing.T) {
 		"slow-answers/s": 2,
 	} {
 		if got[name] != want {
-			t.Errorf("%s is %v, want %v", name, got[name], want)
+			t.Errorf("metric %s = %v, want %v", name, got[name], want)
 		}
 	}
 	if p99 := got["slow-p99-µs"]; p99 < 999 || p99 > 1001 {
-		t.Errorf("the 99th percentile is %v µs, want 1000", p99)
+		t.Errorf("p99 = %v µs, want 1000", p99)
 	}
 }
 
 func TestUsage(t *testing.T) {
 	if runtime.GOOS != "linux" {
-		t.Skip("the processor time of a process is read from /proc")
+		t.Skip("requires Linux: process CPU time is read from /proc")
 	}
 	before, _ := usage(t, os.Getpid())
 	for after := before; after == before; after, _ = usage(t, os.Getpid()) {
-		_ = after // reading it takes processor time
+		_ = after // polling itself consumes CPU time
 	}
 }
 
@@ -95,7 +96,8 @@ func TestWrongAnswerFailsTheRound(t *testing.T) {
 		})
 	})
 	if got.N != 0 {
-		t.Errorf("a wrong answer isn't noticed in %d rounds: %v", got.N, got.Extra)
+		t.Errorf("Rounds() with wrong decisions completed %d rounds (%v), want a failure",
+			got.N, got.Extra)
 	}
 }
 
@@ -105,11 +107,11 @@ func TestVerify(t *testing.T) {
 	}
 	if err := Verify([]int{0, 1}, []bool{true, true}); err == nil ||
 		!strings.Contains(err.Error(), "subject 1: allowed is true, want false") {
-		t.Errorf("a wrong answer is reported as %v", err)
+		t.Errorf("Verify(wrong decision) = %v, want an error for subject 1", err)
 	}
 }
 
-func TestQuestionsAreAboutDifferentPeople(t *testing.T) {
+func TestRequestsUseDistinctSubjects(t *testing.T) {
 	p, allowed := NewPeople(1000, 100), 0
 	seen := map[string]bool{}
 	for _, n := range p.Order {
@@ -119,6 +121,7 @@ func TestQuestionsAreAboutDifferentPeople(t *testing.T) {
 		}
 	}
 	if len(seen) != 100 || allowed < 30 || allowed > 70 {
-		t.Errorf("%d people are asked about, %d allowed; want 100 and half", len(seen), allowed)
+		t.Errorf("got %d distinct ids with %d allowed, want 100 with 30 to 70 allowed",
+			len(seen), allowed)
 	}
 }

@@ -11,7 +11,8 @@ import (
 	"github.com/consentd/consentd/internal/test/testlong"
 )
 
-// TestDemo runs the demo with few people. It fails if bidders get what somebody doesn't allow.
+// TestDemo runs the demo with a small population. It fails if a bidder receives data that a person
+// hasn't allowed.
 func TestDemo(t *testing.T) {
 	testlong.Skip(t)
 	dir := t.TempDir()
@@ -23,21 +24,22 @@ func TestDemo(t *testing.T) {
 	build(t, "..", o.adserver, ".")
 	var out bytes.Buffer
 	if err := run(t.Context(), o, &out); err != nil {
-		t.Fatalf("%v\n%s", err, out.String())
+		t.Fatalf("run() = %v, want nil; output:\n%s", err, out.String())
 	}
 	for i := range answers {
 		if !strings.Contains(out.String(), answers[i].words) {
 			t.Errorf("the report has no row for %q:\n%s", answers[i].words, out.String())
 		}
 	}
-	// Somebody who agreed to measurement only gets a reason for each. On a busy machine, some
-	// requests have NO_ANSWER beside it.
+	// The "measurement only" row must show a separate reason for each permission. On a busy
+	// machine, it may also show NO_ANSWER.
 	reasons := regexp.MustCompile(`measurement only .*\bSIGNAL_REFUSED\b.*\bCONSENT\b`)
 	if !reasons.Match(out.Bytes()) {
-		t.Errorf("the report lacks a reason for each permission:\n%s", out.String())
+		t.Errorf("report doesn't show SIGNAL_REFUSED and CONSENT in the \"measurement only\" "+
+			"row:\n%s", out.String())
 	}
 
-	// No bidder gets any kind of personal data unless the string allows the ad server too.
+	// Bidders get no personal data unless the consent string also allows the ad server itself.
 	for _, row := range []string{
 		`accepted the bidders, not the ad server +[1-9]\d*( +0){4} .*\bSIGNAL_REFUSED\b`,
 		`accepted, but the ad server wasn't listed +[1-9]\d*( +0){4} .*\bSIGNAL_INVALID\b`,
@@ -55,6 +57,6 @@ func build(t *testing.T, module, to, program string) {
 		"-ldflags=-s -w", "-o", to, program,
 	).CombinedOutput()
 	if err != nil {
-		t.Fatalf("%s can't be built: %v\n%s", program, err, out)
+		t.Fatalf("failed to build %s: %v\n%s", program, err, out)
 	}
 }

@@ -27,7 +27,8 @@ func TestAdaptTheExample(t *testing.T) {
 	commands := regexp.MustCompile(`(?m)^(    .*\n)+`).FindString(section)
 	const clone = "git clone https://github.com/consentd/consentd\n"
 	if !strings.Contains(commands, clone) {
-		t.Fatalf("the page doesn't begin with a clone:\n%s", commands)
+		t.Fatalf("first command block in the README section is missing \"git clone\":\n%s",
+			commands)
 	}
 	commands = strings.Replace(commands, clone, "ln -s '"+sources+"' consentd\n", 1)
 	shell := testexec.CommandContext(t.Context(), "sh", "-ec", commands)
@@ -35,6 +36,6 @@ func TestAdaptTheExample(t *testing.T) {
 	// The directory differs in each run, so Go's build cache only helps with -trimpath.
 	shell.Env = append(os.Environ(), "GOFLAGS=-trimpath", "GOWORK=off")
 	if out, err := shell.CombinedOutput(); err != nil {
-		t.Errorf("%v\n%s", err, out)
+		t.Errorf("README commands failed: %v\n%s", err, out)
 	}
 }

@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// TestChoiceAgreesWithIAB compares strings with those of the IAB's own encoder for the same
-// choices: npm package @iabtechlabtcf/core, version 1.5.21.
+// TestChoiceAgreesWithIAB compares encoded TC strings with the output of the IAB's reference
+// encoder (npm package @iabtechlabtcf/core, version 1.5.21).
 func TestChoiceAgreesWithIAB(t *testing.T) {
 	day, vendors := time.Date(2026, 6, 1, 15, 4, 5, 0, time.UTC), []int{2, 32, 52, 755}
 	for _, test := range []struct {
@@ -30,7 +30,8 @@ func TestChoiceAgreesWithIAB(t *testing.T) {
 		},
 	} {
 		if got := test.choice.String(); got != test.want {
-			t.Errorf("%s:\n got %s\nwant %s", test.name, strings.ReplaceAll(got, ".", "\n     ."),
+			t.Errorf("%s: choice.String() mismatch:\n got %s\nwant %s",
+				test.name, strings.ReplaceAll(got, ".", "\n     ."),
 				strings.ReplaceAll(test.want, ".", "\n     ."))
 		}
 	}

@@ -12,8 +12,8 @@ import (
 	"github.com/consentd/consentd/internal/test/testlong"
 )
 
-// TestShopDemo runs the demo with few visitors. It fails if somebody gets a page that doesn't fit
-// the visitor's answer.
+// TestShopDemo runs the demo with a few visitors. It fails if a page doesn't match the visitor's
+// consent.
 func TestShopDemo(t *testing.T) {
 	testlong.Skip(t)
 	programs := t.TempDir()
@@ -23,20 +23,20 @@ func TestShopDemo(t *testing.T) {
 	}
 	build(t, o.consentd, "../../../cmd/consentd")
 	build(t, o.shop, "..")
-	scratch, err := os.MkdirTemp("", "a demo") // its sockets need a short path
+	scratch, err := os.MkdirTemp("", "a demo") // Unix socket paths must be short
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer os.RemoveAll(scratch)
 	t.Setenv("TMPDIR", scratch)
-	t.Setenv("CONSENTD_CALLERS", "none") // a setting for other servers
+	t.Setenv("CONSENTD_CALLERS", "none") // the demo must ignore this setting
 
 	var out bytes.Buffer
 	if err := run(t.Context(), o, &out); err != nil {
-		t.Fatalf("%v\n%s", err, out.String())
+		t.Fatalf("run() = %v, want nil; output:\n%s", err, out.String())
 	}
 	if left, err := os.ReadDir(scratch); err != nil || len(left) > 0 {
-		t.Errorf("the demo left %v: %v", left, err)
+		t.Errorf("ReadDir(TMPDIR) after the demo = %v, %v, want no files", left, err)
 	}
 	lines := strings.Split(out.String(), "\n")
 	first := len(lines)
@@ -45,12 +45,13 @@ func TestShopDemo(t *testing.T) {
 			first = min(first, i)
 		}
 		if utf8.RuneCountInString(line) > 80 {
-			t.Errorf("line %d doesn't fit a terminal of 80 columns: %s", i+1, line)
+			t.Errorf("output line %d is longer than 80 columns: %s", i+1, line)
 		}
 	}
-	// The command that builds consentd comes before, and takes three lines.
+	// In a terminal, the demo's output follows three lines from building consentd.
 	if first >= 7 || len(lines) > 40 {
-		t.Errorf("the first answer is in line %d of %d:\n%s", first+1, len(lines), out.String())
+		t.Errorf("first response is on line %d of %d, want it within the first 7 of at most 40 "+
+			"lines:\n%s", first+1, len(lines), out.String())
 	}
 }
 
@@ -61,7 +62,7 @@ func build(t *testing.T, to, program string) {
 		program,
 	).CombinedOutput()
 	if err != nil {
-		t.Fatalf("%s can't be built: %v\n%s", program, err, out)
+		t.Fatalf("failed to build %s: %v\n%s", program, err, out)
 	}
 }
 
@@ -94,7 +95,7 @@ func TestWrongPagesAreFound(t *testing.T) {
 			err := p.verify("anna", test.expected)
 			if (err == nil) != (test.error == "") ||
 				err != nil && !strings.Contains(err.Error(), test.error) {
-				t.Errorf("error %v, want %q", err, test.error)
+				t.Errorf("verify() = %v, want error text %q", err, test.error)
 			}
 		})
 	}

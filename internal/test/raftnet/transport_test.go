@@ -7,8 +7,9 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// TestDisconnectedSendsNothing: a replica runs on for a moment after its disk has lost power. As
-// the leader, it would otherwise commit entries that it lacks after its restart.
+// TestDisconnectedSendsNothing checks that a disconnected replica can't send RPCs. A replica keeps
+// running briefly after a simulated power loss, so a leader could otherwise commit entries that are
+// missing after its restart.
 func TestDisconnectedSendsNothing(t *testing.T) {
 	t.Parallel()
 	n := New()
@@ -21,6 +22,7 @@ func TestDisconnectedSendsNothing(t *testing.T) {
 	var response raft.AppendEntriesResponse
 	err := leader.AppendEntries("follower", "", &raft.AppendEntriesRequest{Term: 1}, &response)
 	if !errors.Is(err, ErrRefused) {
-		t.Errorf("the call returned %v, and %+v", err, response)
+		t.Errorf("AppendEntries() after Disconnect = %v (response %+v), want ErrRefused",
+			err, response)
 	}
 }

@@ -7,17 +7,19 @@ import (
 	"github.com/consentd/consentd/tcf"
 )
 
-// TestRequestsAreAsDocumented keeps the benchmarks' requests as docs/performance.md describes them.
+// TestRequestsAreAsDocumented checks that the benchmark requests match their description in
+// docs/performance.md.
 func TestRequestsAreAsDocumented(t *testing.T) {
 	for _, shape := range Shapes {
 		for _, r := range shape.Requests(100) {
 			if n := len(r.TCString); n < 500 || n > 850 || len(r.Vendors) != 50 {
-				t.Fatalf("%s: %d characters, %d vendors", shape.Name, n, len(r.Vendors))
+				t.Fatalf("%s: got a TC string of %d characters and %d vendors, want 500 to "+
+					"850 and 50", shape.Name, n, len(r.Vendors))
 			}
 
 			c, err := tcf.Parse(r.TCString)
 			if err != nil || c.Valid(time.Now()) != nil {
-				t.Fatalf("%s isn't valid: %v", r.TCString, err)
+				t.Fatalf("Parse(%q) error = %v, want a currently valid TC string", r.TCString, err)
 			}
 			restricted := 0
 			for vendor := range 1500 {
@@ -26,7 +28,8 @@ func TestRequestsAreAsDocumented(t *testing.T) {
 				}
 			}
 			if restricted != shape.restricted {
-				t.Fatalf("%+v: %d restricted vendors", shape, restricted)
+				t.Fatalf("%+v: got %d restricted vendors, want %d",
+					shape, restricted, shape.restricted)
 			}
 		}
 	}

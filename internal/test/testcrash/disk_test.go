@@ -9,7 +9,7 @@ import (
 	"github.com/consentd/consentd/internal/test/testwait"
 )
 
-// TestPowerLossAtAnyTime cuts the power again and again while a disk is in use.
+// TestPowerLossAtAnyTime repeatedly simulates power loss while the disk is in use.
 func TestPowerLossAtAnyTime(t *testing.T) {
 	disk := NewDisk()
 	use := func() error {

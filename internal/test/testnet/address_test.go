@@ -14,20 +14,21 @@ import (
 func TestFreeAddress(t *testing.T) {
 	first, second := FreeAddress(t), FreeAddress(t)
 	if first == second {
-		t.Errorf("%s was returned twice", first)
+		t.Errorf("FreeAddress() returned %s twice, want distinct addresses", first)
 	}
 	listener, err := net.Listen("tcp", first)
 	if err != nil {
-		t.Fatalf("the address isn't free: %v", err)
+		t.Fatalf("Listen(%s): %v", first, err)
 	}
 	listener.Close()
 }
 
-// TestAddressesStayFreeDuringForks starts processes meanwhile, as parallel tests do.
+// TestAddressesStayFreeDuringForks calls FreeAddress while other goroutines start processes, as
+// parallel tests do.
 func TestAddressesStayFreeDuringForks(t *testing.T) {
 	testlong.Skip(t)
 	if runtime.GOOS != "linux" {
-		t.Skip("only Linux can shut a listener down")
+		t.Skip("shutting down a listening socket requires Linux")
 	}
 
 	ctx, stop := context.WithCancel(t.Context())

@@ -9,7 +9,7 @@ import (
 	"time"
 )
 
-// dialEcho returns a connection through a new proxy to a server that repeats what it reads.
+// dialEcho connects to an echo server through a new proxy.
 func dialEcho(t *testing.T, roundTrip time.Duration) (*Proxy, net.Conn) {
 	t.Helper()
 	listener, err := net.Listen("tcp", FreeAddress(t))
@@ -41,10 +41,11 @@ func TestProxyAddsRoundTrip(t *testing.T) {
 	_, _ = conn.Write([]byte("ping"))
 	echo := make([]byte, 4)
 	if _, err := io.ReadFull(conn, echo); err != nil || string(echo) != "ping" {
-		t.Fatalf("echo %q, %v", echo, err)
+		t.Fatalf("ReadFull() = %q, %v, want \"ping\"", echo, err)
 	}
 	if took := time.Since(began); took < roundTrip || proxy.Connections() != 1 {
-		t.Errorf("the echo took %v, on %d connections", took, proxy.Connections())
+		t.Errorf("round trip took %v with %d connections, want at least %v with 1",
+			took, proxy.Connections(), roundTrip)
 	}
 }
 
@@ -56,12 +57,12 @@ func TestFrozenProxyHoldsBytesBack(t *testing.T) {
 	echo := make([]byte, 4)
 	_ = conn.SetReadDeadline(time.Now().Add(20 * time.Millisecond))
 	if _, err := conn.Read(echo); !errors.Is(err, os.ErrDeadlineExceeded) {
-		t.Fatalf("frozen: %v, want a timeout", err)
+		t.Fatalf("Read() from a frozen proxy = %v, want a timeout", err)
 	}
 
 	thaw()
 	_ = conn.SetReadDeadline(time.Time{})
 	if _, err := io.ReadFull(conn, echo); err != nil || string(echo) != "ping" {
-		t.Errorf("thawed: echo %q, %v", echo, err)
+		t.Errorf("ReadFull() after unfreezing = %q, %v, want \"ping\"", echo, err)
 	}
 }

@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// chunksEvery returns when a goroutine ended each chunk of a phase.
+// chunksEvery returns evenly spaced end times for one goroutine's chunks in a phase.
 func chunksEvery(first, step time.Duration) []time.Duration {
 	ended := make([]time.Duration, phase)
 	for i := range ended {
@@ -15,7 +15,7 @@ func chunksEvery(first, step time.Duration) []time.Duration {
 	return ended
 }
 
-// TestChunkSize has a first operation that takes much longer than the others.
+// TestChunkSize checks that a very slow first operation doesn't skew the chunk size.
 func TestChunkSize(t *testing.T) {
 	calls := 0
 	size := chunkSize(func(int) {
@@ -24,7 +24,7 @@ func TestChunkSize(t *testing.T) {
 		}
 	})
 	if size < 100 {
-		t.Errorf("a chunk has %d operations that do nothing", size)
+		t.Errorf("chunkSize(no-op) = %d, want at least 100", size)
 	}
 }
 
@@ -51,7 +51,7 @@ func TestShortestWindow(t *testing.T) {
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			if got := shortestWindow(tt.ended, 10); got != tt.want {
-				t.Errorf("%v ns, want %v", got, tt.want)
+				t.Errorf("shortestWindow() = %v ns, want %v", got, tt.want)
 			}
 		})
 	}

@@ -8,7 +8,7 @@ import (
 	"testing"
 )
 
-// TestMergedCells reads a cell that covers three rows, below a header with one that covers two.
+// TestMergedCells reads a merged cell that spans three rows, below a header cell that spans two.
 func TestMergedCells(t *testing.T) {
 	const text = `<worksheet><sheetData><row r="1"><c r="A1"><v>1</v></c></row>` +
 		`<row r="2"><c r="A2"><v>2</v></c></row><row r="3"><c r="B3"><v>3</v></c></row>` +
@@ -17,7 +17,8 @@ func TestMergedCells(t *testing.T) {
 		`<mergeCell ref="A1:B2"/><mergeCell ref="A2:A4"/></mergeCells>`
 	sheet := &Sheet{book: &Workbook{}}
 	if err := sheet.Scan(strings.NewReader(text)); err != nil || !sheet.HasMarks() {
-		t.Fatalf("the hidden row isn't found: %v", err)
+		t.Fatalf("Scan() = %v, HasMarks() = %t, want nil and true for a hidden row",
+			err, sheet.HasMarks())
 	}
 	rows := sheet.Rows(strings.NewReader(text), 1)
 	rows.FillMerged(1)
@@ -28,11 +29,11 @@ func TestMergedCells(t *testing.T) {
 	}
 	want := []string{"1", "2", "2,3", "4hidden", ",5"}
 	if !errors.Is(err, io.EOF) || !slices.Equal(got, want) {
-		t.Errorf("%q, %v, want %q", got, err, want)
+		t.Errorf("rows = %q, %v, want %q, EOF", got, err, want)
 	}
 	cutOff, _, _ := strings.Cut(text, "</sheetData>")
 	_, err = sheet.Rows(strings.NewReader(cutOff), 6).Next()
 	if !errors.Is(err, io.ErrUnexpectedEOF) {
-		t.Errorf("a sheet that ends too early: %v", err)
+		t.Errorf("Next() on a truncated sheet = %v, want io.ErrUnexpectedEOF", err)
 	}
 }
