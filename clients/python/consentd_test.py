@@ -93,16 +93,39 @@ class TestFailover(unittest.TestCase):
         class Hung(Consentd):
             async def _exchange(self, request: Request) -> Reply:
                 attempts.append((request.server.url, round(request.time_left())))
-                if request.server.url == URL:
+                if request.server.url == hung:
                     raise TimeoutError("timed out")
                 return Reply(200)
 
         fallback = "http://127.0.0.1:7446"
         client = Hung(URL, fallbacks=[Consentd(fallback)])
-        for now in 100, 100.1, 100.9:
+        for now, hung in (100, URL), (100.1, URL), (100.9, URL):
             with mock.patch("time.monotonic", return_value=now):
                 run(client._call("/v1/check", "{}", lambda *_: None, timeout=8, rounds=1))
         self.assertEqual(attempts, [(URL, 4), (fallback, 8), (fallback, 8), (fallback, 4)])
+
+    def test_silent_fallback_restores_the_reserve(self) -> None:
+        client = Consentd(URL)
+        client._answered_at = 5
+        client._note_timeout(0, sent=1)
+        client._note_timeout(1, sent=4)
+        self.assertGreater(client._hung_until, 0)
+        client._note_timeout(1, sent=6)
+        self.assertEqual(client._hung_until, 0)
+
+    def test_late_handshake_is_pooled_until_close(self) -> None:
+        for is_closed in False, True:
+            with (Consentd("https://127.0.0.1:7436", timeout=0.05, on_error=id) as client,
+                  mock.patch("consentd._http._Connection") as connection,
+                  mock.patch("threading.Thread") as thread):
+                self.assertFalse(client.allowed("anna", "news"))
+                [idle] = client._idle.values()
+                if is_closed:
+                    client.close()
+
+                thread.call_args.kwargs["target"](*thread.call_args.kwargs["args"])
+                self.assertEqual(connection().sock.close.called, is_closed)
+                self.assertEqual([one.used_at > 0 for one in idle], [] if is_closed else [True])
 
 
 class TestCompare(unittest.TestCase):

@@ -322,6 +322,7 @@ class Client:
         # The server that worked last, and when to try the first one again.
         self._start, self._return_at = 0, 0.0
         self._hung_until = 0.0  # the first server has timed out shortly before
+        self._answered_at = 0.0  # when the last successful request was sent
         self._usable = len(self._servers)  # the servers after these belong to another cluster
         self._behind = timedelta(0)  # how far the local clock lags behind the leader's
 
@@ -391,6 +392,7 @@ class Client:
                 try:
                     result = read(reply.body, reply.sent or sent)
                     self._start = number
+                    self._answered_at = sent
                     if number < self._usable:
                         self._usable = len(self._servers)
                     return result
@@ -419,8 +421,8 @@ class Client:
                 raise error
             if number == 0:  # the slower the failure, the later the next probe
                 self._return_at = time.monotonic() + max(1, 10 * (time.monotonic() - sent))
-                if isinstance(reply.failure, TimeoutError):
-                    self._hung_until = time.monotonic() + _HUNG_INTERVAL
+            if isinstance(reply.failure, TimeoutError):
+                self._note_timeout(number, sent)
             wait = float(reply.retry_after) if reply.retry_after.isdecimal() else 0
             waits.append(math.inf if is_refused else wait)
             untried = [other for other in untried if other < self._usable]
@@ -434,6 +436,13 @@ class Client:
             pause = min(1, random.uniform(1, 2) * max(2 * pause, 0.01))
             untried, waits = self._order(deadline), []
             may_stream = False
+
+    def _note_timeout(self, number: int, sent: float) -> None:
+        """Presumes that the first server hangs, until the fallback is just as silent."""
+        if number == 0:
+            self._hung_until = time.monotonic() + _HUNG_INTERVAL
+        elif self._answered_at < sent:
+            self._hung_until = 0.0
 
     def _order(self, deadline: float) -> list[int]:
         """Returns the server indexes, starting with the last one that worked. Periodically, a
