@@ -27,7 +27,7 @@ func TestChaosInProcess(t *testing.T) {
 	testlong.Skip(t)
 	t.Parallel()
 	report := chaos.NewReport(t, "in one process")
-	for seed := range chaos.Seeds(t, chaos.Runs(t, 2)) {
+	for seed := range chaos.Seeds(t, chaosRuns(t, 2)) {
 		t.Run(fmt.Sprintf("seed %d", seed), func(t *testing.T) {
 			plan := chaos.NewPlan(seed, chaos.Faults(t, chaosFaults), 3, 2500*time.Millisecond)
 			run := report.Begin(t, seed, plan)
@@ -240,4 +240,13 @@ func (r *chaosRun) checkHistory(ops []chaos.Op) error {
 	}
 	err := r.resolveRestore(h)
 	return errors.Join(append(r.unexpected.all, err, chaos.CheckHistory(h), r.compareCaches())...)
+}
+
+// chaosRuns is like chaos.Runs, but defaults to one run in the quick suite.
+func chaosRuns(t *testing.T, runs int) int {
+	t.Helper()
+	if !testlong.Full() {
+		runs = 1
+	}
+	return chaos.Runs(t, runs)
 }

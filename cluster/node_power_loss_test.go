@@ -11,7 +11,6 @@ import (
 	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
-	"github.com/consentd/consentd/cluster/chaos"
 	"github.com/consentd/consentd/cluster/internal/datadir"
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/test/testcrash"
@@ -28,7 +27,7 @@ import (
 // CHAOSRUNS sets the number of disks to test.
 func TestNodeSurvivesPowerLoss(t *testing.T) {
 	testlong.Skip(t)
-	disks, cycles := chaos.Runs(t, 4), 15
+	disks, cycles := chaosRuns(t, 4), 15
 	rng := rand.New(rand.NewPCG(testcrash.Seed(t), 7))
 	lost, kept, unanswered := 0, 0, 0
 	for range disks {

@@ -12,6 +12,7 @@ import (
 	"github.com/consentd/consentd/cluster/chaos/released"
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/test/testexec"
+	"github.com/consentd/consentd/internal/test/testlong"
 	"github.com/consentd/consentd/internal/test/testwait"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/google/go-cmp/cmp"
@@ -102,6 +103,7 @@ func TestCallerOfPolicy(t *testing.T) {
 // then upgrades the old replica. Writes must record their caller regardless of which version is the
 // leader.
 func TestCallersInMixedVersionCluster(t *testing.T) {
+	testlong.SkipUnlessFull(t)
 	t.Parallel()
 	program, err := released.Build(t.Context(), released.Last, t.TempDir())
 	if errors.Is(err, released.ErrNoHistory) {

@@ -13,8 +13,6 @@ import (
 	"strings"
 	"testing"
 	"time"
-
-	"github.com/consentd/consentd/internal/test/testlong"
 )
 
 // Step is one fault in a Plan.
@@ -97,10 +95,10 @@ func Seeds(tb testing.TB, count int) iter.Seq[uint64] {
 	}
 }
 
-// Runs returns the value of CHAOSRUNS. The default is runs, or 1 unless tests run at full length.
+// Runs returns the value of CHAOSRUNS. The default is runs, or 1 in short mode.
 func Runs(tb testing.TB, runs int) int {
 	tb.Helper()
-	if !testlong.Full() {
+	if testing.Short() {
 		runs = 1
 	}
 	return envNumber(tb, "CHAOSRUNS", runs)

@@ -23,6 +23,7 @@ import (
 	"github.com/consentd/consentd/cluster/chaos/released"
 	"github.com/consentd/consentd/internal/localserver"
 	"github.com/consentd/consentd/internal/test/testexec"
+	"github.com/consentd/consentd/internal/test/testlong"
 	"github.com/consentd/consentd/internal/test/testnet"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
@@ -70,6 +71,9 @@ var firstRelease, lastRelease = releaseBuilder(released.First), releaseBuilder(r
 
 func releaseBuilder(commit string) func() (program string, err error) {
 	return sync.OnceValues(func() (string, error) {
+		if !testlong.Full() {
+			return "", fmt.Errorf("%w, and with LONG=1", released.ErrNoHistory)
+		}
 		return released.Build(context.Background(), commit, buildDir)
 	})
 }

@@ -17,7 +17,7 @@ import (
 )
 
 // TestEveryCommand runs each command once against three replicas and a sidecar. It is the smoke
-// test for "make test", which runs the per-command test packages only with LONG=1.
+// test for "make test", which leaves the per-command test packages to "go test ./...".
 func TestEveryCommand(t *testing.T) {
 	t.Parallel()
 	cluster := clitest.Plain.Cluster(t, 3, "--max-staleness=1m")

@@ -14,6 +14,7 @@ import (
 	"github.com/consentd/consentd/cluster/chaos/released"
 	"github.com/consentd/consentd/internal/test/clitest"
 	"github.com/consentd/consentd/internal/test/testexec"
+	"github.com/consentd/consentd/internal/test/testlong"
 	"github.com/consentd/consentd/internal/test/testnet"
 )
 
@@ -22,6 +23,7 @@ var comparedReleases = []string{released.Fifth, released.Sixth, released.Seventh
 
 func releasedSources(t *testing.T, commit string) (dir string) {
 	t.Helper()
+	testlong.SkipUnlessFull(t)
 	dir, err := released.Sources(t.Context(), commit, t.TempDir())
 	if errors.Is(err, released.ErrNoHistory) {
 		t.Skip(err)

@@ -15,11 +15,13 @@ import (
 	"testing"
 
 	"github.com/consentd/consentd/cluster/chaos/released"
+	"github.com/consentd/consentd/internal/test/testlong"
 )
 
 // TestExportedNamesOfReleases generates a program that uses every exported name of a release with
 // its released type, and type-checks the program against the current packages.
 func TestExportedNamesOfReleases(t *testing.T) {
+	testlong.SkipUnlessFull(t)
 	for _, commit := range []string{
 		released.First, released.Second, released.Third, released.Fourth, released.Fifth,
 		released.Sixth, released.Seventh, released.Eighth,

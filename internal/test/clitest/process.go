@@ -19,6 +19,7 @@ import (
 
 	"github.com/consentd/consentd/cluster/chaos/released"
 	"github.com/consentd/consentd/internal/test/testexec"
+	"github.com/consentd/consentd/internal/test/testlong"
 	"github.com/consentd/consentd/internal/test/testnet"
 	"github.com/consentd/consentd/internal/test/testwait"
 )
@@ -48,6 +49,9 @@ var (
 
 func releasedProgram(commit string) Program {
 	return sync.OnceValues(func() (string, error) {
+		if !testlong.Full() {
+			return "", fmt.Errorf("%w, and with LONG=1", released.ErrNoHistory)
+		}
 		return released.Build(context.Background(), commit, Dir)
 	})
 }

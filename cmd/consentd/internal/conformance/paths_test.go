@@ -24,6 +24,8 @@ import (
 	"github.com/consentd/consentd/client"
 	"github.com/consentd/consentd/cmd/consentd/internal/root"
 	"github.com/consentd/consentd/internal/test/clitest"
+	"github.com/consentd/consentd/internal/test/testexec"
+	"github.com/consentd/consentd/internal/test/testlong"
 )
 
 func TestMain(m *testing.M) { clitest.Main(m, root.Main, root.Run) }
@@ -92,9 +94,7 @@ var compileJava = sync.OnceValues(func() ([]byte, error) {
 
 func requireProgram(t *testing.T, name string) {
 	t.Helper()
-	if testing.Short() {
-		t.Skipf("skipping in short mode: runs %s", name)
-	}
+	testlong.SkipUnlessFull(t)
 	if _, err := exec.LookPath(name); err != nil && os.Getenv("CI") != "true" {
 		t.Skip(err)
 	}
@@ -238,7 +238,7 @@ func startDriver(t *testing.T, command []string, config clientConfig) caller {
 		t.Fatal(err)
 	}
 	args := slices.Concat(command[1:], []string{string(encoded)})
-	cmd := exec.CommandContext(t.Context(), command[0], args...)
+	cmd := testexec.CommandContext(t.Context(), command[0], args...)
 	cmd.Env = append(os.Environ(), "PYTHONPATH=../../../../clients/python", "CLASSPATH="+clitest.Dir)
 	cmd.Stderr = t.Output()
 
