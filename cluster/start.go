@@ -395,6 +395,12 @@ func (n *Node) startRaft(ctx context.Context) error {
 	n.onClose(n.stopRaft)
 
 	n.attachToRaft(notifications, progress)
+
+	// Without a peer port, there is no leader to wait for. With one, even a sole member waits: its
+	// data may be an old copy, from before the cluster grew.
+	if n.options.isolated() {
+		return n.transport.Campaign()
+	}
 	return nil
 }
 

@@ -4,6 +4,7 @@
 package raftfix
 
 import (
+	"errors"
 	"fmt"
 	"sync"
 	"sync/atomic"
@@ -92,6 +93,22 @@ func (t *Transport) NewRaft(config *raft.Config, machine raft.BatchingFSM) (*raf
 // SetTrailingLogs sets how many entries Raft keeps after a snapshot.
 func (t *Transport) SetTrailingLogs(entries uint64) error {
 	return t.raft.reload(func(c *raft.ReloadableConfig) { c.TrailingLogs = entries })
+}
+
+// Campaign makes a follower that has never heard from a leader start an election immediately.
+//
+// Raft has no call for that, and makes even a cluster's only member wait for one to two heartbeat
+// timeouts. However, it fires the follower's timer whenever that timeout is lowered.
+func (t *Transport) Campaign() error {
+	t.raft.reloading.Lock()
+	defer t.raft.reloading.Unlock()
+
+	r := t.raft.Load()
+	usual := r.ReloadableConfig()
+	longer := usual
+	longer.HeartbeatTimeout *= 2
+	longer.ElectionTimeout *= 2
+	return errors.Join(r.ReloadConfig(longer), r.ReloadConfig(usual))
 }
 
 // Abdicate stops this replica's heartbeats for the given term, so that the followers elect a new
