@@ -9,32 +9,39 @@ import (
 // memory use.
 const maxIncrementalWords = 256
 
-// skipsPerFold is about how many events can be skipped in the time that folding one takes.
-const skipsPerFold = 16
-
 // IncrementalFold gives the results of FoldLate for a series of events, without refolding the whole
 // history for each. It keeps the record after each timestamp. A new event refolds only from its own
 // time, and only until the record is the same as it was without that event.
 //
 // That is exact only if events affect each other through the record alone. An IncrementalFold
-// therefore supports consents, uses and blocking events, unless one may refer to a consent by its
-// evidence. The id must have no removed events: FoldContext.Erased must find nothing.
+// therefore supports consents, uses, links and blocking events, unless one may refer to a consent
+// by its evidence. The id must have no removed events: FoldContext.Erased must find nothing.
 type IncrementalFold struct {
 	c        FoldContext
-	events   []Event   // the history, followed by the added events
-	instants []instant // in time order
+	events   []Event // the history, followed by the added events
+	instants instants
+	steps    instants // the instants that affect the record: see isInsideRun
 
 	// These sets hold the evidence references of consents, and of events that may refer to one.
 	consents, referrers map[string]bool
 
-	refolded, skipped int
+	refolded int
 }
 
 // instant holds the events with one timestamp.
 type instant struct {
 	at     Time
 	events []int  // indexes in IncrementalFold.events, in ascending order
-	after  Record // the record after these events, without its final header; nil if skipped
+	after  Record // the record after these events, without its final header; only for steps
+}
+
+// instants is a list in time order.
+type instants []*instant
+
+func (list instants) find(at Time) (position int, found bool) {
+	return slices.BinarySearchFunc(list, at, func(i *instant, at Time) int {
+		return cmp.Compare(i.at, at)
+	})
 }
 
 // NewIncrementalFold folds a history, whose record is r. It returns nil if the history isn't
@@ -51,11 +58,12 @@ func NewIncrementalFold(r Record, history []Event, c FoldContext) *IncrementalFo
 	for i := range history {
 		f.insert(i)
 	}
-	if len(history) == 0 || !f.refoldFrom(0) || !f.record().EqualExceptRevision(r) {
+	isFolded := len(history) > 0 && f.refoldAround(f.instants[0].at)
+	if !isFolded || !f.record().EqualExceptRevision(r) {
 		return nil
 	}
 
-	f.refolded, f.skipped = 0, 0
+	f.refolded = 0
 	return f
 }
 
@@ -67,8 +75,8 @@ func (f *IncrementalFold) Add(r Record, event Event) (next Record, outcome LateO
 		return r, LateOutcome{}, false
 	}
 
-	if position, found := f.find(event.OccurredAt); found {
-		sameTime := f.eventsAt(position)
+	if position, found := f.instants.find(event.OccurredAt); found {
+		sameTime := f.eventsAt(f.instants[position])
 		if i := f.c.IndexOfOriginal(sameTime, event); i >= 0 {
 			effect := f.c.exactReplayEffect(r, sameTime, i)
 			return r, LateOutcome{Effect: effect, ReplayOf: f.instants[position].events[i]}, true
@@ -79,27 +87,29 @@ func (f *IncrementalFold) Add(r Record, event Event) (next Record, outcome LateO
 	}
 
 	f.events = append(f.events, event)
-	position := f.insert(len(f.events) - 1)
-	if !f.refoldFrom(position) {
+	changed := f.insert(len(f.events) - 1)
+	if !f.refoldAround(changed.at) {
 		return r, LateOutcome{}, false
 	}
 
 	next = f.record()
-	_, atItsTime := f.foldInstant(position)
+	step, _ := f.steps.find(changed.at)
+	_, atItsTime := f.foldInstant(f.recordBefore(step), changed)
 	effect := f.c.finishLate(r, next, f.events, &event, watchedEvent{effect: atItsTime})
 	return next, LateOutcome{Effect: effect, Keep: true, ReplayOf: -1}, true
 }
 
 // Refolded returns the number of events that the calls of Add have folded, as a measure of their
 // cost.
-func (f *IncrementalFold) Refolded() int { return f.refolded + f.skipped/skipsPerFold }
+func (f *IncrementalFold) Refolded() int { return f.refolded }
 
 // admit reports whether an event is supported together with the earlier ones, and notes its
 // reference.
 func (f *IncrementalFold) admit(e *Event) bool {
 	isConsent := e.Kind == Granted && !e.IsDenial()
 	if !isConsent && e.Kind != Used {
-		return e.Kind.IsDenial() && e.Kind != Erased
+		keepsEarlierEvents := e.Kind != Erased
+		return e.Kind == Linked || (e.Kind.IsDenial() && keepsEarlierEvents)
 	}
 
 	// A use may name a consent. A consent may replay another one, or pass its dates on to it.
@@ -108,7 +118,9 @@ func (f *IncrementalFold) admit(e *Event) bool {
 	if isConsent {
 		refers = e.lacksTime() || e.Terms.isLimited()
 	}
-	if (refers && f.consents[reference]) || (isConsent && f.referrers[reference]) {
+	refersToConsent := refers && f.consents[reference]
+	isReferredTo := isConsent && f.referrers[reference]
+	if refersToConsent || isReferredTo {
 		return false
 	}
 
@@ -121,27 +133,39 @@ func (f *IncrementalFold) admit(e *Event) bool {
 	return true
 }
 
-func (f *IncrementalFold) find(at Time) (position int, found bool) {
-	return slices.BinarySearchFunc(f.instants, at, func(i instant, at Time) int {
-		return cmp.Compare(i.at, at)
-	})
-}
-
-// insert adds f.events[index] to its instant, and returns the position of that instant.
-func (f *IncrementalFold) insert(index int) (position int) {
+// insert adds f.events[index] to its instant, and returns that instant.
+func (f *IncrementalFold) insert(index int) *instant {
 	at := f.events[index].OccurredAt
-	position, found := f.find(at)
+	position, found := f.instants.find(at)
 	if !found {
-		f.instants = slices.Insert(f.instants, position, instant{at: at})
+		f.instants = slices.Insert(f.instants, position, &instant{at: at})
 	}
-	f.instants[position].events = append(f.instants[position].events, index)
-	return position
+	changed := f.instants[position]
+	changed.events = append(changed.events, index)
+
+	// The event may have split or extended a run of opt-outs, which affects both neighbors.
+	for i := max(position-1, 0); i < min(position+2, len(f.instants)); i++ {
+		f.updateStep(i)
+	}
+	return changed
 }
 
-func (f *IncrementalFold) eventsAt(position int) []Event {
-	indexes := f.instants[position].events
-	events := make([]Event, len(indexes))
-	for i, index := range indexes {
+// updateStep adds the instant at a position to f.steps, or removes it.
+func (f *IncrementalFold) updateStep(position int) {
+	current := f.instants[position]
+	step, wasStep := f.steps.find(current.at)
+	switch isStep := !f.isInsideRun(position); {
+	case isStep && !wasStep:
+		f.steps = slices.Insert(f.steps, step, current)
+	case wasStep && !isStep:
+		f.steps = slices.Delete(f.steps, step, step+1)
+		current.after = nil
+	}
+}
+
+func (f *IncrementalFold) eventsAt(current *instant) []Event {
+	events := make([]Event, len(current.events))
+	for i, index := range current.events {
 		events[i] = f.events[index]
 	}
 
@@ -149,34 +173,36 @@ func (f *IncrementalFold) eventsAt(position int) []Event {
 	return events
 }
 
-// refoldFrom updates the records after an instant has changed. It returns false if a record is too
-// large.
-func (f *IncrementalFold) refoldFrom(changed int) bool {
-	// Both neighbors are refolded too, because the change may have split a run of opt-outs.
-	for position := max(changed-1, 0); position < len(f.instants); position++ {
-		known := &f.instants[position].after
-		if f.repeatsOptOut(position) && f.repeatsOptOut(position+1) {
-			*known = nil
-			f.skipped++
-			continue
-		}
-
-		record, _ := f.foldInstant(position)
+// refoldAround updates the records after an event was inserted at a time. It returns false if a
+// record is too large.
+func (f *IncrementalFold) refoldAround(changed Time) bool {
+	// Start one step earlier, because insert may have added that step.
+	first, _ := f.steps.find(changed)
+	for step := max(first-1, 0); step < len(f.steps); step++ {
+		current := f.steps[step]
+		record, _ := f.foldInstant(f.recordBefore(step), current)
 		if len(record) > maxIncrementalWords {
 			return false
 		}
 
-		if position > changed && slices.Equal(record, *known) {
+		hasConverged := current.at > changed && slices.Equal(record, current.after)
+		if hasConverged {
 			break // all later records are unchanged too
 		}
-		*known = record
+		current.after = record
 	}
 	return true
 }
 
+// isInsideRun reports whether an instant lies between two others with the same opt-out. Only the
+// first and the last of such a run affect the record. An import creates long runs, because it
+// writes all opt-outs before the consents.
+func (f *IncrementalFold) isInsideRun(position int) bool {
+	return f.repeatsOptOut(position) && f.repeatsOptOut(position+1)
+}
+
 // repeatsOptOut reports whether an instant and the previous one consist of the same withdrawal or
-// refusal. Only the first and the last of such a run affect the record. An import creates long
-// runs, because it writes all opt-outs before the consents.
+// refusal.
 func (f *IncrementalFold) repeatsOptOut(position int) bool {
 	if position == 0 || position == len(f.instants) {
 		return false
@@ -187,37 +213,43 @@ func (f *IncrementalFold) repeatsOptOut(position int) bool {
 	}
 
 	a, b := &f.events[previous[0]], &f.events[current[0]]
-	return (a.Kind == Withdrawn || a.Kind == Refused) && a.Kind == b.Kind &&
-		slices.Equal(a.Scope.Permissions, b.Scope.Permissions) &&
-		slices.Equal(a.Scope.Purposes, b.Scope.Purposes) &&
-		slices.Equal(a.Scope.Channels, b.Scope.Channels)
+	endsConsents := a.Kind == Withdrawn || a.Kind == Refused
+	return endsConsents && a.Kind == b.Kind && listsSameNames(&a.Scope, &b.Scope)
+}
+
+func listsSameNames(a, b *Scope) bool {
+	return slices.Equal(a.Permissions, b.Permissions) &&
+		slices.Equal(a.Purposes, b.Purposes) &&
+		slices.Equal(a.Channels, b.Channels)
+}
+
+func (f *IncrementalFold) recordBefore(step int) Record {
+	if step == 0 {
+		return nil
+	}
+	return f.steps[step-1].after
 }
 
 // foldInstant returns the record after an instant, and the effect of its last added event.
-func (f *IncrementalFold) foldInstant(position int) (Record, Effect) {
-	var before Record
-	for i := position - 1; i >= 0 && before == nil; i-- {
-		before = f.instants[i].after
-		f.skipped++
-	}
+func (f *IncrementalFold) foldInstant(before Record, current *instant) (Record, Effect) {
 	state := newFoldState(before, grantWords, f.c)
 
-	// A single event with an explicit time needs no timeline.
-	indexes := f.instants[position].events
-	if event := &f.events[indexes[0]]; len(indexes) == 1 && !event.lacksTime() {
+	event := &f.events[current.events[0]]
+	needsTimeline := len(current.events) > 1 || event.lacksTime()
+	if !needsTimeline {
 		f.refolded++
 		effect := state.apply(event)
 		state.keepReference(event)
 		return state.record, effect
 	}
 
-	state.applyAll(f.eventsAt(position), len(indexes)-1)
+	state.applyAll(f.eventsAt(current), len(current.events)-1)
 	return state.record, state.watched[0].effect
 }
 
 // record returns the record of all events.
 func (f *IncrementalFold) record() Record {
-	last := &f.instants[len(f.instants)-1]
+	last := f.steps[len(f.steps)-1]
 	record := slices.Clone(last.after)
 	record.setHeader(last.at, f.c.Index, f.c.Tenant)
 	return record

@@ -26,6 +26,10 @@ func TestIncrementalFoldMatchesFoldLate(t *testing.T) {
 			events = append(events, e)
 		}
 		events = append(events, events[len(events)-5:]...) // exact replays
+		for range rapid.IntRange(0, 3).Draw(t, "links") {
+			at := genStart + Time(rapid.IntRange(0, 20).Draw(t, "day"))*genDay
+			events = append(events, Event{Kind: Linked, OccurredAt: at})
+		}
 
 		repeated := drawScenarioEvent(t, p, []EventKind{Withdrawn, Refused}, genStart)
 		for range rapid.IntRange(0, 30).Draw(t, "repeated opt-outs") {
@@ -59,4 +63,29 @@ func TestIncrementalFoldMatchesFoldLate(t *testing.T) {
 			}
 		}
 	})
+}
+
+// TestIncrementalFoldSkipsRuns checks that the cost of a consent doesn't depend on the number of
+// opt-outs around it.
+func TestIncrementalFoldSkipsRuns(t *testing.T) {
+	cost := func(optOuts int) int {
+		history := make([]Event, optOuts)
+		for i := range history {
+			history[i] = eventOn(Withdrawn, 1, "ads/web")
+			history[i].OccurredAt += Time(2 * i)
+		}
+		late := eventOn(Granted, 1, "ads/web")
+		late.OccurredAt = history[optOuts/2].OccurredAt + 1
+
+		record := FoldHistory(history, genContext)
+		fold := NewIncrementalFold(record, history, genContext)
+		if _, _, ok := fold.Add(record, late); !ok {
+			t.Fatalf("Add(a consent among %d opt-outs) = false, want true", optOuts)
+		}
+		return fold.Refolded()
+	}
+
+	if got, want := cost(1000), cost(10); got != want {
+		t.Errorf("Refolded() with 1000 opt-outs = %d, want %d, as with 10", got, want)
+	}
 }

@@ -90,6 +90,11 @@ func (w *eventWriter) isBackfill(positions []int) bool {
 		return false
 	}
 
+	// A batch would fail, so don't count this history again for each part of a bisected import.
+	if txn.isKnownTooLong(key, s) {
+		return false
+	}
+
 	// Don't batch for a very long history. There, the cost is already limited by the history's
 	// cached summary, and by the leader's dry run of the command.
 	length := s.run.read

@@ -18,18 +18,27 @@ type incrementalFolds map[Key]*consent.IncrementalFold
 func (folds incrementalFolds) begin(
 	txn *entryTxn, key Key, history []consent.Event, foldCtx consent.FoldContext,
 ) {
-	s := txn.subject(key)
 	_, wasTried := folds[key]
-	switch {
-	case wasTried, len(history) < incrementalFactor*txn.minSummarized:
-	case len(history) > maxLateHistory:
+	if !wasTried && canFoldIncrementally(txn, key) {
+		folds[key] = consent.NewIncrementalFold(txn.subject(key).record, history, foldCtx)
+	}
+}
+
+// canFoldIncrementally reports whether a subject's loaded history qualifies for an incremental
+// fold. consent.NewIncrementalFold checks its events.
+func canFoldIncrementally(txn *entryTxn, key Key) bool {
+	switch s := txn.subject(key); {
+	case len(s.history) < incrementalFactor*txn.minSummarized:
+		return false
+	case len(s.history) > maxLateHistory:
 		// The intermediate records would take too much memory.
-	case s.run.leftOut, txn.isOutdated():
-		// loadSkippedRepeats or foldOldReplay may add events to the history.
-	case len(s.newHashes) > 0, txn.hasHashes(key, s):
-		// An event may replay a removed one.
+		return false
+	case txn.isOutdated():
+		// foldOldReplay may add events to the history.
+		return false
 	default:
-		folds[key] = consent.NewIncrementalFold(s.record, history, foldCtx)
+		mayReplayRemoved := len(s.newHashes) > 0 || txn.hasHashes(key, s)
+		return !mayReplayRemoved
 	}
 }
 
@@ -46,8 +55,7 @@ func (folds incrementalFolds) add(txn *entryTxn, f *eventFold, s *pendingSubject
 	txn.budget.refolded += fold.Refolded() - refoldedBefore
 	_ = txn.charge(0) // the error is stored in txn.err
 
-	// A renewed opt-out removes an event from the history, and a new hash may backdate one.
-	if !ok || event.Replaces != 0 || len(s.newHashes) > 0 {
+	if !ok || altersLoadedHistory(event, s) {
 		folds[f.key] = nil
 		return foldOutcome{}
 	}
@@ -58,4 +66,13 @@ func (folds incrementalFolds) add(txn *entryTxn, f *eventFold, s *pendingSubject
 		s.addRecordings(&s.history[outcome.ReplayOf], f.write.recordings(f.position, txn.now)...)
 	}
 	return foldOutcome{effect: outcome.Effect, keep: outcome.Keep, isIncremental: true}
+}
+
+// altersLoadedHistory reports whether folding an event may change the loaded history other than by
+// adding that event. An incremental fold would miss such a change.
+func altersLoadedHistory(event *consent.Event, s *pendingSubject) bool {
+	mayRemoveReplay := event.Replaces != 0 || event.CanBeReplaced()
+	mayBackdate := len(s.newHashes) > 0
+	needsSkippedRepeats := s.run.covers(event.OccurredAt)
+	return mayRemoveReplay || mayBackdate || needsSkippedRepeats
 }

@@ -71,6 +71,11 @@ func (z summarizer) loadOrSummarize(event *consent.Event, foldCtx consent.FoldCo
 		return
 	}
 
+	// A summary that the event can't use would take the budget that the refold needs.
+	if isLate && event.IsDenial() && z.isNewBeforeConsent(event.OccurredAt) {
+		return
+	}
+
 	// If BuildSummaries is partway through this subject, continue its work. A preview must start
 	// afresh, because it doesn't hold the apply lock.
 	var builder *summaryBuilder
@@ -86,6 +91,25 @@ func (z summarizer) loadOrSummarize(event *consent.Event, foldCtx consent.FoldCo
 	if ok && builder.record.EqualExceptRevision(s.record) {
 		s.setSummary(&builder.historySummary)
 	}
+}
+
+// isNewBeforeConsent reports whether the ledger has a consent after the given time, and no event at
+// that time. A blocking event with that time then needs the history: it isn't an exact replay, and
+// must not cancel that consent.
+func (z summarizer) isNewBeforeConsent(at consent.Time) (found bool) {
+	// The search has its own budget, so that it never gets a write rejected. Its errors are
+	// ignored, because the summary or the refold reads the same events.
+	events := eventReader{reader: z.txn.reader, budget: costBudget{isLimited: true}}
+	if len(events.eventsAt(z.key, z.subject.changes, at)) > 0 {
+		return false
+	}
+
+	isConsent := func(kind consent.EventKind) bool { return kind == consent.Granted }
+	events.eachEventFrom(z.key, at, isConsent, func(storedEvent) error {
+		found = true
+		return errStop
+	})
+	return found
 }
 
 // read adds up to limit events from the ledger to the summary, and then the subject's uncommitted
