@@ -65,7 +65,7 @@ func TestSummary(t *testing.T) {
 		},
 	}
 	if diff := cmp.Diff(want, got, cmpopts.EquateEmpty()); diff != "" {
-		t.Error(diff)
+		t.Errorf("Summary mismatch (-want +got):\n%s", diff)
 	}
 	for _, tt := range []struct {
 		o    lists.Options

@@ -143,8 +143,8 @@ func TestDenialReachesKindOfChannel(t *testing.T) {
 	}
 }
 
-// TestConsentOverridesOptOutUntilExpiry checks that a consent overrides an earlier opt-out only until the
-// consent expires.
+// TestConsentOverridesOptOutUntilExpiry checks that a consent overrides an earlier opt-out only
+// until the consent expires.
 func TestConsentOverridesOptOutUntilExpiry(t *testing.T) {
 	w := newFixture(t, addressPolicy)
 	r := FoldHistory([]Event{eventOn(Withdrawn, 2, "news/letterbox"),

@@ -8,8 +8,8 @@ import (
 	"github.com/consentd/consentd/internal/test/testrapid"
 )
 
-// TestBatchDeciderMatchesDecide checks that BatchDecider matches Decide for each subject, regardless of
-// the earlier subjects in the batch.
+// TestBatchDeciderMatchesDecide checks that BatchDecider matches Decide for each subject,
+// regardless of the earlier subjects in the batch.
 func TestBatchDeciderMatchesDecide(t *testing.T) { testrapid.Check(t, compareBatchDecider) }
 
 func FuzzBatchDecider(f *testing.F) { f.Fuzz(rapid.MakeFuzz(compareBatchDecider)) }

@@ -321,9 +321,9 @@ func scopeCases() []conditionCase {
 		{"no proof required", "poll", []Event{grantOn(2, "poll", noProof)}, given},
 		{"no proof required, and erased", "poll", []Event{grantOn(1, "poll"), eventOn(Erased, 2)},
 			"ERASED none"},
-		{"a yes over a restriction", games, []Event{restricted, grantOn(6, games, overrides)},
+		{"a consent after a restriction", games, []Event{restricted, grantOn(6, games, overrides)},
 			given},
-		{"a restriction over such a yes", games, []Event{grantOn(4, games, overrides), restricted},
+		{"a restriction after a consent", games, []Event{grantOn(4, games, overrides), restricted},
 			"RESTRICTED none"},
 	}
 }

@@ -43,7 +43,7 @@ func TestChildsConsentDoesNotServeLaterConsent(t *testing.T) {
 		permission Permission
 		history    []Event
 	}{
-		"it takes no use": {Permission{Once: true}, []Event{
+		"a child's consent absorbs no use": {Permission{Once: true}, []Event{
 			birth, grantOn(2, email), grantOn(12, email), eventOn(Used, 13, email),
 		}},
 		"it overrides no objection": {Permission{ProfilingForMarketing: true}, []Event{

@@ -265,7 +265,7 @@ func TestExplainSignals(t *testing.T) {
 			`signal = "the consent string agrees"`, "string_changed_at = 2024-03-07T09:00:00Z",
 			"last_no = none", "now = 2024-03-31T09:00:00Z",
 		}, 0},
-		{"the record has a no", agreedOn(6), []Event{withdrawal}, false, []string{
+		{"recorded opt-out", agreedOn(6), []Event{withdrawal}, false, []string{
 			`signal = "the consent string agrees"`, "string_changed_at = 2024-03-07T09:00:00Z",
 			"last_no = 2024-03-06T09:00:00Z", "now = 2024-03-31T09:00:00Z",
 		}, 2},

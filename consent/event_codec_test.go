@@ -110,8 +110,8 @@ func TestDecodeEventRejects(t *testing.T) {
 	for _, tt := range []struct{ name, data string }{
 		{"bytes left over", string(whole) + "\x00"},
 		{"another version", "\x03" + string(whole[1:])},
-		{"one of the first version as of the second", "\x02" + string(whole[1:])},
-		{"one of the second version as of the first",
+		{"version 1 event marked as version 2", "\x02" + string(whole[1:])},
+		{"version 2 event marked as version 1",
 			"\x01" + string(AppendEvent(nil, authorised(Attributes{})))[1:]},
 		{"kind zero", "\x01\x00\x02\x00"},
 		{"an unknown kind", "\x01\x14\x02\x00"},
@@ -124,8 +124,8 @@ func TestDecodeEventRejects(t *testing.T) {
 		{"a notice of zero", "\x01\x01\x02\x08\x00"},
 		{"a time of zero", "\x01\x01\x02\x80\x08\x00"},
 		{"a notice too large", "\x01\x01\x02\x08\x80\x80\x80\x80\x10"},
-		{"attributes of nothing", "\x01\x11\x02\x80\x80\x01\x00"},
-		{"yes to nothing", "\x01\x11\x02\x80\x80\x01\x10"},
+		{"empty attributes", "\x01\x11\x02\x80\x80\x01\x00"},
+		{"a value for an unset attribute", "\x01\x11\x02\x80\x80\x01\x10"},
 		{"unknown attributes", "\x01\x11\x02\x80\x80\x01\x80\x40"},
 	} {
 		if e, err := DecodeEvent([]byte(tt.data)); !errors.Is(err, errEvent) {

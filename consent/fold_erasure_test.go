@@ -22,7 +22,7 @@ func TestFoldLateKeepsNoTraceFromBeforeAnErasure(t *testing.T) {
 			Attributes: Attributes{Relationship: RelationshipCustomer}}, false},
 		{"a no", emailEvent(10, Withdrawn), true},
 		{"a void grant", granted(10, preTicked), true},
-		{"what lifts a no", globalEvent(10, ObjectionLifted), true},
+		{"a revocation", globalEvent(10, ObjectionLifted), true},
 		{"the erasure again", globalEvent(20, Erased), false},
 		{"an earlier erasure", globalEvent(15, Erased), true},
 	} {
@@ -46,9 +46,9 @@ func TestKeepProofFor(t *testing.T) {
 		email, phone int64
 		want         []Time
 	}{
-		"by law":        {0, 0, []Time{0, TimeOf(Time(10).Std().AddDate(RetentionYears, 0, 0)), 0}},
-		"only of mails": {3 * year, ProofNotKept, []Time{20 + 3*year, 0, 20 + 3*year}},
-		"a short time":  {0, year, []Time{0, 10 + year, 0}},
+		"by law":       {0, 0, []Time{0, TimeOf(Time(10).Std().AddDate(RetentionYears, 0, 0)), 0}},
+		"emails only":  {3 * year, ProofNotKept, []Time{20 + 3*year, 0, 20 + 3*year}},
+		"a short time": {0, year, []Time{0, 10 + year, 0}},
 	} {
 		policy := &Policy{Permissions: []Permission{
 			{Name: email, Kind: KindEmail, DirectMarketing: true, KeepProofFor: tt.email},

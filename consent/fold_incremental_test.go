@@ -10,8 +10,8 @@ import (
 	"github.com/consentd/consentd/internal/test/testrapid"
 )
 
-// TestIncrementalFoldMatchesFoldLate checks that IncrementalFold matches FoldLate for random events in
-// any order. Unsupported events are skipped so that histories can grow long.
+// TestIncrementalFoldMatchesFoldLate checks that IncrementalFold matches FoldLate for random events
+// in any order. Unsupported events are skipped so that histories can grow long.
 func TestIncrementalFoldMatchesFoldLate(t *testing.T) {
 	testlong.Skip(t)
 	testrapid.Check(t, func(t *rapid.T) {

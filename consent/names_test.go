@@ -39,10 +39,10 @@ func TestValidNames(t *testing.T) {
 	}
 	for _, test := range tests {
 		if err := ValidName(test.text); (err == nil) != test.name {
-			t.Errorf("ValidName(%q) = %v, want valid = %t", test.text, err, test.name)
+			t.Errorf("ValidName(%q) = %v, want error: %t", test.text, err, !test.name)
 		}
 		if err := ValidPermission(test.text); (err == nil) != test.permission {
-			t.Errorf("ValidPermission(%q) = %v, want valid = %t", test.text, err, test.permission)
+			t.Errorf("ValidPermission(%q) = %v, want error: %t", test.text, err, !test.permission)
 		}
 	}
 }

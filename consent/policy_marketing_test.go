@@ -125,8 +125,8 @@ func TestMarketingLaw(t *testing.T) {
 	}
 }
 
-// TestSMSRefusalCoversOtherPurposes checks that refusing SMS for one purpose blocks all SMS based on
-// existing_customer, but doesn't affect email.
+// TestSMSRefusalCoversOtherPurposes checks that refusing SMS for one purpose blocks all SMS based
+// on existing_customer, but doesn't affect email.
 func TestSMSRefusalCoversOtherPurposes(t *testing.T) {
 	w := newFixture(t, marketingPolicy)
 	gb := "GB"

@@ -197,8 +197,8 @@ func TestResidences(t *testing.T) {
 			for _, list := range moves {
 				if code := list[day]; code != "" && !got[code] {
 					t.Fatalf("eachCountry(day %d) = %v, want it to contain %s; model: %v, merged "+
-						"residences: %v, alias residences: %v",
-						day, got, code, moves, r.residences(), records[1].residences())
+						"residences: %v, residences of the last id: %v",
+						day, got, code, moves, r.residences(), records[len(records)-1].residences())
 				}
 			}
 		}

@@ -93,8 +93,8 @@ func TestUsesOutlastOtherIDs(t *testing.T) {
 		reference string
 		there     Event
 	}{
-		"it replays a form":       {"form-1", form},
-		"it may be older than no": {"", eventOn(Withdrawn, 0, email)},
+		"it replays a form":      {"form-1", form},
+		"may predate an opt-out": {"", eventOn(Withdrawn, 0, email)},
 	} {
 		third := grantOn(3, email, noProof)
 		third.Evidence.Reference, third.Stamped = tt.reference, true

@@ -71,7 +71,7 @@ func TestSetScope(t *testing.T) {
 				want = *names
 			}
 			if diff := cmp.Diff(want, e.Scope); diff != "" {
-				t.Error(diff)
+				t.Errorf("SetScope() scope mismatch (-want +got):\n%s", diff)
 			}
 		})
 	}

@@ -57,8 +57,8 @@ func TestSummaryFoldsLikeHistory(t *testing.T) {
 			}
 			if !slices.Equal(got, wantRecord) || effect != wantEffect || (recorded == 0) != wantKeep {
 				t.Fatalf("FoldWithSummary(%+v) mismatch\nhistory: %+v\neffect = %d, want %d; "+
-					"recorded = %d, want zero: %t; record = %x, want %x (-want +got):\n%s",
-					e, history, effect, wantEffect, recorded, wantKeep, []uint64(got),
+					"kept = %t, want %t; record = %x, want %x (-want +got):\n%s",
+					e, history, effect, wantEffect, recorded == 0, wantKeep, []uint64(got),
 					[]uint64(wantRecord), cmp.Diff(wantRecord.Expand(c.Names), got.Expand(c.Names)))
 			}
 			original := l.c.IndexOfOriginal(history, e)

@@ -53,7 +53,7 @@ func TestWithinBound(t *testing.T) {
 		{"almost the bound", bound - 1, bound - 1, true},
 		{"the bound", bound, bound, false},
 		{"the monotonic clock stood still", 0, bound, false},
-		{"it stood still for less, and the bound has passed all the same", bound - 100,
+		{"the bound passes despite a shorter clock pause", bound - 100,
 			bound + 100, false},
 		{"it stood still for a moment", time.Second - 100, time.Second, true},
 		{"the wall clock stood still", bound, 0, false},

@@ -10,8 +10,8 @@ var furtherIDs = Options{
 	Format: CSV, SubjectsOnly: true, Column: "customer", FurtherColumns: []string{"email", "phone"},
 }
 
-// TestAliasColumnValues reads aliases in the formats that people and programs produce. A phone number is
-// accepted only if it is unambiguous. Otherwise the row is rejected.
+// TestAliasColumnValues reads aliases in the formats that people and programs produce. A phone
+// number is accepted only if it is unambiguous. Otherwise the row is rejected.
 func TestAliasColumnValues(t *testing.T) {
 	german := furtherIDs
 	german.Country = "DE"

@@ -9,8 +9,8 @@ import (
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
-// TestOptOutAppliesToAliases reads rows with an email address, a phone number and an opt-out. The opt-out applies
-// to both ids, scoped to the channels that each id is used for.
+// TestOptOutAppliesToAliases reads rows with an email address, a phone number and an opt-out. The
+// opt-out applies to both ids, scoped to the channels that each id is used for.
 func TestOptOutAppliesToAliases(t *testing.T) {
 	const phone = "+491711234567"
 	const both = "a@x.org newsletter/email, " + phone + " newsletter"

@@ -66,9 +66,9 @@ func TestAutoRows(t *testing.T) {
 		{"who signed up, by a status", plain, "Signed up,Status|%,subscribed|%,", "agreed nothing"},
 		{"who came back", plain, "Unsubscribed at,Opted in at|2023-01-02,%", "no+agreed"},
 		{"names that deny", plain, "Not subscribed,Kein Newsletter|yes,|,x|no,", "no no nothing"},
-		{"only the noes", denials, "Newsletter,Created|yes,%|no,%", "nothing no"},
-		{"only the noes, and no time of a yes", denials, "Newsletter|yes", "nothing"},
-		{"only the noes of a bare list", denials, "Name|A", "nothing"},
+		{"only opt-outs", denials, "Newsletter,Created|yes,%|no,%", "nothing no"},
+		{"only opt-outs, and no consent time", denials, "Newsletter|yes", "nothing"},
+		{"only opt-outs of a bare list", denials, "Name|A", "nothing"},
 	} {
 		list := "Email," + strings.ReplaceAll(tt.list, "|", "\na@x.example,")
 		list = strings.ReplaceAll(list, "%", "2024-01-02 03:04:05")

@@ -61,8 +61,8 @@ var consentNames = []string{
 	"Ich möchte den Newsletter erhalten", "Nieuwsbrief", "Newsletter sign-up", "HasOptedIn",
 }
 
-// TestUnrelatedWordInConsentColumnName inserts an unrelated word into the name of a consent column. A "yes" or a date in
-// that column must no longer produce a consent.
+// TestUnrelatedWordInConsentColumnName inserts an unrelated word into the name of a consent column.
+// A "yes" or a date in that column must no longer produce a consent.
 func TestUnrelatedWordInConsentColumnName(t *testing.T) {
 	var others []string
 	eachWord(func(meaning, word string) {
@@ -201,8 +201,9 @@ func TestHarmlessColumns(t *testing.T) {
 	}
 }
 
-// TestRemarkOptOutUsesCurrentTime checks that an opt-out in a remark gets the current time rather than the
-// row's status date. The remark may be newer, so it must override a consent given after that date.
+// TestRemarkOptOutUsesCurrentTime checks that an opt-out in a remark gets the current time rather
+// than the row's status date. The remark may be newer, so it must override a consent given after
+// that date.
 func TestRemarkOptOutUsesCurrentTime(t *testing.T) {
 	for remark, want := range map[string]string{
 		"no mails please": "withdrawn 2026-06-01T12:00:00 newsletter/email undated",

@@ -70,7 +70,7 @@ func TestFileFormats(t *testing.T) {
 	}{
 		{"carriage returns alone, others in quotes",
 			"E-Mail,Notes\ra@x.org,\"one\r\ntwo\"\r\rb@x.org,x\r", 2},
-		{"a header that ends otherwise", "E-Mail,Notes\na@x.org,\"one\ntwo\"\rb@x.org,x\r", 2},
+		{"a header with another line ending", "E-Mail,Notes\na@x.org,\"one\ntwo\"\rb@x.org,x\r", 2},
 		{"line ends of two systems", "E-Mail,Notes\n\n\na@x.org,one\rb@x.org,x\n", 4},
 		{"one column with line ends of two systems", "E-Mail\n\na@x.org\rb@x.org\n", 3},
 		{"the delimiter named in quotes", "\"sep=|\"\nE-Mail|Notes\na@x.org|one\nb@x.org|x\n", 3},
@@ -80,7 +80,7 @@ func TestFileFormats(t *testing.T) {
 			"Abmeldungen, Austritte, Sperren\n\nE-Mail;Notes\na@x.org;one, two\nb@x.org;x\n", 4},
 		{"groups above the columns", "Kontakt,\nE-Mail,Notes\na@x.org,one\nb@x.org,x\n", 3},
 		{"a title with a stray quote", "\"Abgang\" 2026\nE-Mail,Notes\na@x.org,1\nb@x.org,x\n", 3},
-		{"rows without anything", "E-Mail,Notes\n,\na@x.org,one\n , \nb@x.org,x\n,\n", 3},
+		{"empty rows", "E-Mail,Notes\n,\na@x.org,one\n , \nb@x.org,x\n,\n", 3},
 		{"one column under a title", "Abmeldungen 2026\n\nE-Mail\na@x.org\nb@x.org\n", 4},
 		{"an unknown name under a title", "Abmeldungen 2026\nWer\na@x.org\nb@x.org\n", 3},
 		{"no header", "a@x.org,one\nb@x.org,x\n", 1},

@@ -199,8 +199,9 @@ func TestConsentTables(t *testing.T) {
 		for i, yes := range answers {
 			row := must[Row](rt)(list.Next())
 			if len(row.Events) != 1 || slices.ContainsFunc(row.Events, isConsent) != yes {
-				rt.Fatalf("row %d = %s, want one event (consent: %t); list:\n%s",
-					i, formatRow(row), yes, text)
+				rt.Fatalf("row %d = %s: %d events, has consent = %t, want 1, %t; list:\n%s",
+					i, formatRow(row), len(row.Events), slices.ContainsFunc(row.Events, isConsent),
+					yes, text)
 			}
 
 			event := row.Events[0]

@@ -66,7 +66,7 @@ func TestOutputKeepsTheForm(t *testing.T) {
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			if diff := cmp.Diff(tt.want, writeBack(t, "list.csv", tt.text)); diff != "" {
-				t.Error(diff)
+				t.Errorf("writeBack() mismatch (-want +got):\n%s", diff)
 			}
 		})
 	}
@@ -99,7 +99,7 @@ func TestOutputOfWorkbook(t *testing.T) {
 			t.Fatal(err)
 		}
 		if diff := cmp.Diff(append(cells, "no"), row.Fields); diff != "" {
-			t.Error(diff)
+			t.Errorf("Next() fields mismatch (-want +got):\n%s", diff)
 		}
 		for _, q := range r.Questions() {
 			if q.Column != "Formula" { // a formula cell may be flagged

@@ -242,8 +242,8 @@ func TestPhoneColumns(t *testing.T) {
 	}
 }
 
-// TestFreeTextInPhoneColumn checks that only free text, and not the numbers, is flagged for review in a
-// phone number column.
+// TestFreeTextInPhoneColumn checks that only free text, and not the numbers, is flagged for review
+// in a phone number column.
 func TestFreeTextInPhoneColumn(t *testing.T) {
 	for _, name := range []string{"Büro", "Tel. Büro", "Bemerkung"} {
 		for _, phone := range []string{"030 2810001", "+49 30 2810001", "030/2810001"} {

@@ -70,7 +70,8 @@ func TestStreets(t *testing.T) {
 		"c@x.example;2024-01-02;verstorben - Lindenweg 3\n"), "agreed agreed objected")
 }
 
-// TestOptOutColumnWithOtherAddresses reads an opt-out column that contains other people's addresses.
+// TestOptOutColumnWithOtherAddresses reads an opt-out column that contains other people's
+// addresses.
 func TestOptOutColumnWithOtherAddresses(t *testing.T) {
 	for _, tt := range []struct{ column, cell, want string }{
 		{"Abmeldungen:", "b@x.example", "a+granted b+withdrawn b+granted c+withdrawn"},
@@ -90,8 +91,8 @@ func TestOptOutColumnWithOtherAddresses(t *testing.T) {
 	}
 }
 
-// TestOptOutSheetWithoutAddresses checks that a workbook is rejected if its opt-out sheet has names but
-// no addresses.
+// TestOptOutSheetWithoutAddresses checks that a workbook is rejected if its opt-out sheet has names
+// but no addresses.
 func TestOptOutSheetWithoutAddresses(t *testing.T) {
 	list := sheetRows(1, "Nr;E-Mail;Newsletter since", "2;b@x.example;2024-01-02")
 	for _, tt := range []struct{ name, header, want string }{

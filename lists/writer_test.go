@@ -20,11 +20,11 @@ func TestWriter(t *testing.T) {
 	for _, tt := range []struct{ name, file, value, want string }{
 		{"written before", "id,Decision,name\n1,ALLOW,x\n", "=NO", "id,Decision,name\n1,'=NO,x\n"},
 		{"plain", "id,name\n1,x\n", "ALLOW", "id,name,decision\n1,x,ALLOW\n"},
-		{"as it was", "\xef\xbb\xbfid;x\r\n1;\"a;b\"\r\n2;\"x\r\ny\"\r\n3;\"\"\"\"\r\n", "NO",
+		{"unchanged", "\xef\xbb\xbfid;x\r\n1;\"a;b\"\r\n2;\"x\r\ny\"\r\n3;\"\"\"\"\r\n", "NO",
 			"\xef\xbb\xbfid;x;decision\r\n1;\"a;b\";NO\r\n2;\"x\r\ny\";NO\r\n3;\"\"\"\";NO\r\n"},
 		{"Windows-1252 becomes UTF-8 that spreadsheets know", "id;name\n1;M\xfcller\n", "DENY",
 			"\xef\xbb\xbfid;name;decision\n1;Müller;DENY\n"},
-		{"no formula of ours", "id,name\n1,=A1\n", "=LINK()", "id,name,decision\n1,=A1,'=LINK()\n"},
+		{"escaped formula", "id,name\n1,=A1\n", "=LINK()", "id,name,decision\n1,=A1,'=LINK()\n"},
 		{"ids without a header", "c1\nc2", "DENY", "subject,decision\nc1,DENY\nc2,DENY\n"},
 		{"space is kept", "id,name\n1,\" x\"\n", "", "id,name,decision\n1,\" x\",\n"},
 		{"a carriage return in a cell", "id,x\n1,a\rb\n", "", "id,x,decision\n1,\"a\rb\",\n"},

@@ -135,8 +135,8 @@ func dated(events []*consentv1.PersonEvent) string {
 }
 
 // TestDecidedByProperty checks that the events in DecidedBy are sufficient to reproduce the
-// decision, and that each of them is necessary. It uses random histories of people without linked
-// ids.
+// decision, and that each of them is necessary, except for Confirmed and EvidenceAdded events. It
+// uses random histories of people without linked ids.
 func TestDecidedByProperty(t *testing.T) {
 	f, found := newFixture(t), 0
 	testrapid.Check(t, func(t *rapid.T) {
@@ -178,7 +178,7 @@ func TestDecidedByProperty(t *testing.T) {
 					_, without := explain(slices.Concat(decided[:i], decided[i+1:]))
 					if without == all && e.Kind != consent.Confirmed && e.Kind != consent.EvidenceAdded {
 						t.Fatalf("%s: decision %s is unchanged without event %s, want every event "+
-							"in DecidedBy (%s) to be necessary",
+							"in DecidedBy (%s) except Confirmed and EvidenceAdded to be necessary",
 							permission, all, e.Kind, dated(x.GetDecidedBy()))
 					}
 				}

@@ -66,7 +66,7 @@ func newFixture(tb testing.TB) *fixture {
 			tb.Error(err)
 		}
 	})
-	testwait.For(tb, "the node", func() bool { return f.node.Ready() == nil })
+	testwait.For(tb, "the node to be ready", func() bool { return f.node.Ready() == nil })
 	f.client = f.serve(tb, "unix://"+filepath.Join(dir, "s"))
 	return f
 }

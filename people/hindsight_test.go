@@ -273,9 +273,9 @@ func TestStatedAge(t *testing.T) {
 	}
 }
 
-// TestAgeWithGuardianRefusal records an age and a guardian's refusal after an email was sent. The refusal
-// alone causes the denial, but the letter must still state the age, even if it was recorded under a
-// linked id. A person with a stated age of 15 may have been old enough to consent.
+// TestAgeWithGuardianRefusal records an age and a guardian's refusal after an email was sent. The
+// refusal alone causes the denial, but the letter must still state the age, even if it was recorded
+// under a linked id. A person with a stated age of 15 may have been old enough to consent.
 func TestAgeWithGuardianRefusal(t *testing.T) {
 	f := newFixture(t)
 	const ago = -400 // keeps all dates in the past
@@ -528,7 +528,8 @@ func TestSimilar(t *testing.T) {
 	} {
 		got, err := tenant.Similar(t.Context(), typed)
 		if err != nil || slices.Equal(got, []string{clara}) != isNear || !isNear && got != nil {
-			t.Errorf("Similar(%q) = %q, %v, want match: %t", typed, got, err, isNear)
+			t.Errorf("Similar(%q) = %q, %v: has match = %t, want %t (only %q may match)",
+				typed, got, err, got != nil, isNear, clara)
 		}
 	}
 }

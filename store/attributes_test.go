@@ -108,9 +108,9 @@ func TestRetractedWithItsDate(t *testing.T) {
 	}
 }
 
-// TestUndatedReplayOfRevocation records a revocation from one source and a blocking event from another. The first
-// source then replays its revocation without a date, as a nightly job would. The replay has no
-// effect unless that source also sent a blocking event in between.
+// TestUndatedReplayOfRevocation records a revocation from one source and a blocking event from
+// another. The first source then replays its revocation without a date, as a nightly job would. The
+// replay has no effect unless that source also sent a blocking event in between.
 func TestUndatedReplayOfRevocation(t *testing.T) {
 	testlong.Skip(t)
 	t.Parallel()
@@ -235,9 +235,9 @@ func TestAuthorisationCoversKnownConsents(t *testing.T) {
 					}
 				}
 			}
-			check("at once", f.store, nthKey(1))
+			check("after the write", f.store, nthKey(1))
 			f.write(nthKey(1), event(consent.Withdrawn, firstStamp-80*minute, "ads/post"))
-			check("folded again", f.store, nthKey(1))
+			check("after a refold", f.store, nthKey(1))
 			if !f.replaysAlike() {
 				t.Error("replaying the log produced a different state, want the same state")
 			}

@@ -30,7 +30,7 @@ func TestCacheSizeFollowsRecordsAndSpareMemory(t *testing.T) {
 	}
 	wantExtra("without spare memory", 0, 0)
 	wantExtra("with little spare memory", 2*mebibyte, mebibyte)
-	wantExtra("with much spare memory", math.MaxInt, 3*mebibyte)
+	wantExtra("with ample spare memory", math.MaxInt, 3*mebibyte)
 	wantExtra("with too little memory", -2*mebibyte, 2*mebibyte)
 	wantExtra("with far too little memory", -100*mebibyte, 0)
 }

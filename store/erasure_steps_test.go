@@ -24,8 +24,8 @@ func TestLengthAfterSteps(t *testing.T) {
 	}
 }
 
-// TestIncrementalErasureWithFormerLink checks that no step of an incremental erasure reads the full history on
-// behalf of a formerly linked id.
+// TestIncrementalErasureWithFormerLink checks that no step of an incremental erasure reads the full
+// history on behalf of a formerly linked id.
 func TestIncrementalErasureWithFormerLink(t *testing.T) {
 	t.Parallel()
 	l := newLongID(t, Options{erasedAtOnce: 100}, "uses", 200, 0)
@@ -45,8 +45,8 @@ func TestIncrementalErasureWithFormerLink(t *testing.T) {
 	}
 }
 
-// TestIncrementalErasureKeepsGuardianRefusal checks that a guardian's refusal survives an incremental erasure, even if the
-// stripped event is identical to a retracted event.
+// TestIncrementalErasureKeepsGuardianRefusal checks that a guardian's refusal survives an
+// incremental erasure, even if the stripped event is identical to a retracted event.
 func TestIncrementalErasureKeepsGuardianRefusal(t *testing.T) {
 	t.Parallel()
 	f := newFeeder(t, openStore(t, Options{erasedAtOnce: 1}))

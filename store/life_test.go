@@ -123,8 +123,9 @@ func TestLongHistoriesAreNotRefolded(t *testing.T) {
 	}
 }
 
-// TestLongHistoriesMatchAcrossReplicas writes long random histories for one person. A replica without summaries or
-// cached histories must reach the same state, and each served record must match a full merge.
+// TestLongHistoriesMatchAcrossReplicas writes long random histories for one person. A replica
+// without summaries or cached histories must reach the same state, and each served record must
+// match a full merge.
 func TestLongHistoriesMatchAcrossReplicas(t *testing.T) {
 	t.Parallel()
 	testrapid.Check(t, func(rt *rapid.T) {

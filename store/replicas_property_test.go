@@ -281,11 +281,12 @@ func (c *replicaSet) compareEntry(replica *Store, want []Result) {
 
 	for i, p := range c.people {
 		if !slices.Equal(got[i].Effects, want[i].Effects) {
-			c.fail(p, "the effects are %v with a summary, and %v without", got[i].Effects, want[i].Effects)
+			c.fail(p, "effects with a summary = %v, want %v as without",
+				got[i].Effects, want[i].Effects)
 		}
 		for _, id := range p.ids {
 			if record := replica.Record(id, new(Buffer)); !slices.Equal(record, c.record(id)) {
-				c.fail(p, "the record is %x with a summary, and %x without", record, c.record(id))
+				c.fail(p, "record with a summary = %x, want %x as without", record, c.record(id))
 			}
 		}
 	}
@@ -308,7 +309,7 @@ func (c *replicaSet) compareWithHistories(p *syncedPerson) {
 		// Reassigning an id drops the timestamps of its deleted forms until the next fold.
 		folded := c.foldAgain(id, events)
 		if !folded.EqualForDecisions(own) || own.ReassignedAt() == 0 && !folded.EqualFacts(own) {
-			c.fail(p, "the history folds to %x, and the record is %x", folded, own)
+			c.fail(p, "folded history = %x, want the stored record %x", folded, own)
 		}
 	}
 }
@@ -323,7 +324,7 @@ func (c *replicaSet) compareStates() {
 		for _, p := range c.people {
 			for _, id := range p.ids {
 				if diff := cmp.Diff(history(c.tb, c.store, id), history(c.tb, replica, id)); diff != "" {
-					c.fail(p, "the history differs (-without +with a summary):\n%s", diff)
+					c.fail(p, "history mismatch (-without summary +with summary):\n%s", diff)
 				}
 			}
 		}

@@ -277,8 +277,8 @@ func TestWithdrawalAfterARestore(t *testing.T) {
 	}
 }
 
-// TestLostFormKeepsOriginalTimestamp replays a consent that a restore dropped, for a subject with no record in the
-// backup. The consent must keep its original timestamp.
+// TestLostFormKeepsOriginalTimestamp replays a consent that a restore dropped, for a subject with
+// no record in the backup. The consent must keep its original timestamp.
 func TestLostFormKeepsOriginalTimestamp(t *testing.T) {
 	t.Parallel()
 	f := newFeeder(t, openStore(t, Options{}))

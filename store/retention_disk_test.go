@@ -63,7 +63,7 @@ func (f *passFixture) restart() {
 	closeStore(f.tb, f.store)
 	f.store = openStore(f.tb, f.store.options)
 
-	testwait.For(f.tb, "the statistics of the tables", func() bool {
+	testwait.For(f.tb, "the table statistics", func() bool {
 		return f.store.state.Load().ledger.db.Metrics().Table.InitialStatsCollectionComplete
 	})
 }

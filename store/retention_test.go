@@ -429,8 +429,8 @@ func TestPolicyThatNeedsDeletedRecordsChangesNothing(t *testing.T) {
 	f.checkReplicas()
 }
 
-// TestNoRetentionStateWithoutForgetAfter checks that no retention state is stored without forget_after,
-// so that releases without retention can still read the ledger.
+// TestNoRetentionStateWithoutForgetAfter checks that no retention state is stored without
+// forget_after, so that releases without retention can still read the ledger.
 func TestNoRetentionStateWithoutForgetAfter(t *testing.T) {
 	t.Parallel()
 	f := newRetentionFeeder(t)

@@ -73,7 +73,7 @@ func TestBuildSummaries(t *testing.T) {
 	}{
 		{"quiet", nil, true, true},
 		{"further event", new(next(1)), true, true},
-		{"event that takes the study over", new(form(1, 0)), true, false},
+		{"event that takes over the build", new(form(1, 0)), true, false},
 		{"late event", new(granted(consent.MinTime, "newsletter/email")), false, false},
 	} {
 		t.Run(c.name, func(t *testing.T) {
@@ -86,8 +86,9 @@ func TestBuildSummaries(t *testing.T) {
 				}
 			}}
 			if err := f.store.buildSummary(ctx, st, nthKey(1)); err != nil || (pieces > 3) != c.goesOn {
-				t.Fatalf("buildSummary() = %v after %d steps, want nil and (steps > 3) = %t",
-					err, pieces, c.goesOn)
+				t.Fatalf("buildSummary() = %v after %d steps, continued past step 3 = %t, "+
+					"want nil, %t",
+					err, pieces, pieces > 3, c.goesOn)
 			}
 			if isKnown := st.histories.summaries[nthKey(1)] != nil; isKnown != c.isKnown {
 				t.Errorf("summary cached = %t, want %t", isKnown, c.isKnown)

@@ -101,7 +101,7 @@ func TestWritesThatNeedSummaries(t *testing.T) {
 
 	l.stamp += second
 	l.mustApply(longCommands["link"](l))
-	l.checkAccepted("a consent that a login has overtaken", form(1, l.stamp-1))
+	l.checkAccepted("a consent dated before the last login", form(1, l.stamp-1))
 
 	mistake := event(consent.Restricted, l.stamp+1)
 	l.mustApply(l.command(nthKey(1), mistake))

@@ -217,7 +217,7 @@ func TestSegmentsInAnyOrder(t *testing.T) {
 		t.Fatal(err)
 	}
 	if diff := cmp.Diff(contentOf(&want), contentOf(&got)); diff != "" {
-		t.Error(diff)
+		t.Errorf("Parse(reordered segments) mismatch (-want +got):\n%s", diff)
 	}
 }
 

@@ -88,8 +88,8 @@ func drawVendors(t *rapid.T) []uint32 {
 	return ids
 }
 
-// TestAllowedVendorsAgreesWithVendorBasis checks that AllowedVendors agrees with VendorBasis for every
-// vendor and purpose, under each legal basis that the vendor could have registered.
+// TestAllowedVendorsAgreesWithVendorBasis checks that AllowedVendors agrees with VendorBasis for
+// every vendor and purpose, under each legal basis that the vendor could have registered.
 func TestAllowedVendorsAgreesWithVendorBasis(t *testing.T) {
 	allowed, denied := 0, 0
 	testrapid.Check(t, func(t *rapid.T) {

@@ -81,8 +81,8 @@ func TestEachErrorIsFound(t *testing.T) {
 	}
 }
 
-// TestJoinedErrorPrecedence checks the precedence of joined errors: a write's outcome ranks above its
-// cause, and a cause ranks above a deadline error.
+// TestJoinedErrorPrecedence checks the precedence of joined errors: a write's outcome ranks above
+// its cause, and a cause ranks above a deadline error.
 func TestJoinedErrorPrecedence(t *testing.T) {
 	both := errors.Join(consent.ErrNotReady, consent.ErrNotWritten)
 	if got := Of(both).Reason; got != consentv1.ErrorReason_NOT_WRITTEN {

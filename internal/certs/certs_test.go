@@ -25,7 +25,8 @@ func open(tb testing.TB, files *testca.Files, log *logtest.Recorder) *Store {
 	return store
 }
 
-// TestOpenRejectsInvalidFiles checks that Open reports both the file and the cause when it rejects a file.
+// TestOpenRejectsInvalidFiles checks that Open reports both the file and the cause when it rejects
+// a file.
 func TestOpenRejectsInvalidFiles(t *testing.T) {
 	ca := testca.New(t)
 	other := ca.Issue(t, "other")
@@ -40,11 +41,11 @@ func TestOpenRejectsInvalidFiles(t *testing.T) {
 			[]string{"failed to read the private key", "peer.key"}},
 		{"another's key", func(f *testca.Files) error { f.Key = other.Key; return nil },
 			[]string{"don't match", other.Key, "its own key"}},
-		{"a key for all", func(f *testca.Files) error { return os.Chmod(f.Key, 0o644) },
+		{"world-readable key", func(f *testca.Files) error { return os.Chmod(f.Key, 0o644) },
 			[]string{"is readable by every user", "mode 0644", "chmod o= "}},
 		{"no CA", func(f *testca.Files) error { return os.Remove(f.CA) },
 			[]string{"failed to read the CA", "ca.crt"}},
-		{"a key for a CA", func(f *testca.Files) error { f.CA = f.Key; return nil },
+		{"key as the CA file", func(f *testca.Files) error { f.CA = f.Key; return nil },
 			[]string{"has no CA certificate", "peer.key"}},
 	}
 	for _, tt := range tests {
@@ -63,8 +64,8 @@ func TestOpenRejectsInvalidFiles(t *testing.T) {
 	}
 }
 
-// TestGroupReadableKey checks that a group-readable private key is accepted, because a service account
-// may get access through its group.
+// TestGroupReadableKey checks that a group-readable private key is accepted, because a service
+// account may get access through its group.
 func TestGroupReadableKey(t *testing.T) {
 	files := testca.New(t).Issue(t, "api")
 	if err := os.Chmod(files.Key, 0o640); err != nil {

@@ -39,8 +39,8 @@ func (c *movingCache) Look(
 	return c.views[state], c.states[state][id[0]-'a'], nil
 }
 
-// TestLookAllReadsOneRevision checks that LookAll returns records from a single revision. Mixing one
-// ID's old record with the other ID's new record could miss the suppression.
+// TestLookAllReadsOneRevision checks that LookAll returns records from a single revision. Mixing
+// one ID's old record with the other ID's new record could miss the suppression.
 func TestLookAllReadsOneRevision(t *testing.T) {
 	tenant := &consent.Tenant{Name: "shop"}
 	fold := func(r consent.Record, kind consent.EventKind, index uint64) consent.Record {
@@ -79,8 +79,8 @@ func TestLookAllReadsOneRevision(t *testing.T) {
 	}
 }
 
-// TestHeldAllStopsAtPolicyChange checks that HeldAll stops and returns the new view if the policy that
-// normalized the IDs is replaced during the read.
+// TestHeldAllStopsAtPolicyChange checks that HeldAll stops and returns the new view if the policy
+// that normalized the IDs is replaced during the read.
 func TestHeldAllStopsAtPolicyChange(t *testing.T) {
 	old, replaced := &consent.Tenant{Name: "shop"}, &consent.Tenant{Name: "shop"}
 	c := &movingCache{reads: 1, holds: true}

@@ -10,8 +10,8 @@ import (
 	"github.com/consentd/consentd/internal/fileowner"
 )
 
-// TestKeepOwnerSkipsSymlinkTargets follows a symlink in another user's directory as root. The symlink's
-// target must remain owned by root.
+// TestKeepOwnerSkipsSymlinkTargets follows a symlink in another user's directory as root. The
+// symlink's target must remain owned by root.
 func TestKeepOwnerSkipsSymlinkTargets(t *testing.T) {
 	if os.Geteuid() != 0 {
 		t.Skip("changing file ownership requires root")

@@ -10,8 +10,8 @@ import (
 	"github.com/consentd/consentd/consent"
 )
 
-// TestWaitIgnoresEarlierRounds checks that Wait ignores a round that began before the call, and waits
-// for the next round if a round fails.
+// TestWaitIgnoresEarlierRounds checks that Wait ignores a round that began before the call, and
+// waits for the next round if a round fails.
 func TestWaitIgnoresEarlierRounds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		rounds, proven := NewRounds(), make(chan error, 1)

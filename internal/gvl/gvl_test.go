@@ -219,8 +219,8 @@ func TestUpdateErrors(t *testing.T) {
 	}
 }
 
-// TestUpdateRecordsAddedPurposes checks that Update records the GVL version in which a vendor added each
-// purpose.
+// TestUpdateRecordsAddedPurposes checks that Update records the GVL version in which a vendor added
+// each purpose.
 func TestUpdateRecordsAddedPurposes(t *testing.T) {
 	document := []byte("tcf: {publisher: true}\n" + purposes)
 	for i, week := range []struct{ consent, interest, flexible, want string }{

@@ -390,8 +390,8 @@ func TestDistantImports(t *testing.T) {
 	}
 }
 
-// TestOnlySustainedLatencyEnlargesWrites checks that only sustained high latency increases the write
-// size. A temporary latency spike on a busy replica must not loosen the throttle.
+// TestOnlySustainedLatencyEnlargesWrites checks that only sustained high latency increases the
+// write size. A temporary latency spike on a busy replica must not loosen the throttle.
 func TestOnlySustainedLatencyEnlargesWrites(t *testing.T) {
 	const near, far = time.Millisecond, 150 * time.Millisecond
 	synctest.Test(t, func(t *testing.T) {

@@ -206,8 +206,8 @@ func TestVendorsFollowTheSpecification(t *testing.T) {
 		for _, id := range r.Vendors {
 			f := a.findOther(p.Vendors, int(id), p.Permission("ads"), june2026)
 			if f.denies() == slices.Contains(want, id) {
-				t.Fatalf("findOther(vendor %d) = %+v, want allowed = %t",
-					id, f, slices.Contains(want, id))
+				t.Fatalf("findOther(vendor %d) = %+v: allowed = %t, want %t",
+					id, f, !f.denies(), slices.Contains(want, id))
 			}
 		}
 		allowed += len(want)

@@ -85,8 +85,8 @@ func checkVendors(
 	return allowed
 }
 
-// TestVendorListMatchesSingleVendors checks random requests with vendor lists. A vendor that is allowed as
-// part of a list must also be allowed as the policy's own vendor, with any registration.
+// TestVendorListMatchesSingleVendors checks random requests with vendor lists. A vendor that is
+// allowed as part of a list must also be allowed as the policy's own vendor, with any registration.
 func TestVendorListMatchesSingleVendors(t *testing.T) {
 	const all, consentOnly = 1<<12 - 2, 1<<1 | 1<<3 | 1<<4 | 1<<5 | 1<<6
 	p, texts := newPolicy(t, vendorPolicy), vectors(t)
@@ -256,7 +256,7 @@ func benchmarkAdRequest(b *testing.B, name, policy string, shape testads.Shape) 
 			for j := range p.Permissions {
 				d := a.DecideVendors(p, &p.Permissions[j], nil, consent.Question{}, times, now)
 				if len(d.Allowed) == 0 {
-					b.Fatal(d.Decision)
+					b.Fatalf("DecideVendors() = %+v, want an allowed vendor", d.Decision)
 				}
 			}
 		}

@@ -14,7 +14,7 @@ func TestFaults(t *testing.T) {
 	tests := []struct{ name, text, field, mistake string }{
 		{"nothing", " ", "body", "empty input"},
 		{"cut", `{"events": [{"subject": "anna@`, "body", "at column 30"},
-		{"a comma too much", "{\n  \"tenant\": \"a\",\n}", "body", "line 3, column 1"},
+		{"an extra comma", "{\n  \"tenant\": \"a\",\n}", "body", "line 3, column 1"},
 		{"two objects", `{} {}`, "body", "at column 4"},
 		{"bytes", "{\"tenant\": \"\xff\"}", "body", "UTF-8"},
 		{"a list", `[]`, "body", "must be an object"},

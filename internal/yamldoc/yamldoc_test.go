@@ -22,7 +22,7 @@ func TestRead(t *testing.T) {
 		{"an open quote", "a: 1\nb: \"c\n", "invalid YAML"},
 		{"a tab", "a:\n\tb: 1\n", "line 2: invalid YAML near this line: tab used"},
 		{"a tab among spaces", "a:\n  b: 1\n \tc: 1\n", "line 3: invalid YAML near this line: tab"},
-		{"a tab that is right", "a: |\n  b\n  \tc\nd: 1\ne: 1\nf: [\n",
+		{"a valid tab", "a: |\n  b\n  \tc\nd: 1\ne: 1\nf: [\n",
 			"line 7: invalid YAML near this line: did"},
 		{"depth", strings.Repeat("[", 10_001), "line 1: invalid YAML near this line: exceeded"},
 	} {

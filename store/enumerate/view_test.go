@@ -72,7 +72,7 @@ func (v *view) replaysRetracted(s *step) bool {
 		return isSameEvent && (v.isRetracted(v.story[s.target]) || v.ever(func(twin *step) bool {
 			return s.onlyRestricts && isTwin(s, twin) && v.isRetracted(twin)
 		}))
-	case "copy": // the first replay is the original of any later replay
+	case "copy": // retracting an earlier copy also retracts its later duplicates
 		return s.event.Kind != consent.AttributesSet && v.story[:s.index].ever(func(c *step) bool {
 			return c.written == s.written && c.target == s.target && v.isRetracted(c)
 		})

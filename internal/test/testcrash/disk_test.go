@@ -41,5 +41,5 @@ func TestPowerLossAtAnyTime(t *testing.T) {
 			disk.CrashClone(vfs.CrashCloneCfg{})
 		}
 	}()
-	testwait.For(t, "the end of the work on the disk", done.Load)
+	testwait.For(t, "the disk operations to finish", done.Load)
 }

@@ -60,7 +60,7 @@ func TestLinks(t *testing.T) {
 		{"the first to leave ends the link", "ab -b -a", []Link{until('b', 2)}},
 		{"the latest end applies", "ab -b ab -b", []Link{until('b', 4)}},
 		{"a login brings the group back", "ab bc -a ab", []Link{now('b'), now('c')}},
-		{"a reunion doesn't", "ab bc -a -b ab", []Link{now('b'), until('c', 3)}},
+		{"a reunion doesn't restore the group", "ab bc -a -b ab", []Link{now('b'), until('c', 3)}},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			got := New(play(tt.story)).AppendLinks(nil, keyOf('a'))

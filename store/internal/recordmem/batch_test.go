@@ -46,8 +46,8 @@ func TestBatchAgreesWithGet(t *testing.T) {
 	})
 }
 
-// TestBatchIsNeverTornOrStale runs GetBatch on one shard concurrently with Put. No record may be torn,
-// or older than the last version acknowledged before the call.
+// TestBatchIsNeverTornOrStale runs GetBatch on one shard concurrently with Put. No record may be
+// torn, or older than the last version acknowledged before the call.
 func TestBatchIsNeverTornOrStale(t *testing.T) {
 	m := newTestMemory(t)
 	const subjects, puts = consent.BlockSize, 5_000

@@ -135,8 +135,8 @@ func TestMemoryGrows(t *testing.T) {
 	}
 }
 
-// TestGrowthIncrementsShardVersion checks that growing a table increments the shard's version. A reader may
-// still be using the old table, whose memory can now be reused.
+// TestGrowthIncrementsShardVersion checks that growing a table increments the shard's version. A
+// reader may still be using the old table, whose memory can now be reused.
 func TestGrowthIncrementsShardVersion(t *testing.T) {
 	m := newTestMemory(t)
 	m.Put(nthKey(1), []uint64{1})

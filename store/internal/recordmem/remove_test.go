@@ -224,15 +224,15 @@ func (r *racedRemovals) wrongRead() string {
 	r.memory.GetBatch(r.kept, &block)
 	for i, key := range r.kept {
 		if !intact(key, block.Records[i]) {
-			return "GetBatch misses a record"
+			return "GetBatch() missed a stored record"
 		}
 		if !intact(key, r.memory.Get(key, &block.Buffers[i])) {
-			return "Get misses a record"
+			return "Get() missed a stored record"
 		}
 	}
 	for _, key := range removed {
 		if r.memory.Get(key, &block.Buffers[0]) != nil {
-			return "Get finds a removed record"
+			return "Get() returned a removed record"
 		}
 	}
 
@@ -243,11 +243,11 @@ func (r *racedRemovals) wrongRead() string {
 		case intact(key, words):
 			kept++
 		case slices.Contains(removed, key) || !slices.Equal(words, longRecord(key)):
-			return "a scan finds a removed or damaged record"
+			return "scan returned a removed or corrupt record"
 		}
 	}
 	if kept != len(r.kept)/racedShards {
-		return "a scan misses a record"
+		return "scan missed a stored record"
 	}
 	return ""
 }

@@ -14,7 +14,7 @@ import (
 	"github.com/consentd/consentd/internal/test/testrapid"
 )
 
-// TestSpoolIsAQueue compares a spool with a buffer, under any order of writes and reads.
+// TestSpoolIsAQueue checks that a spool behaves like a bytes.Buffer for random writes and reads.
 func TestSpoolIsAQueue(t *testing.T) {
 	testrapid.Check(t, func(t *rapid.T) {
 		options := Options{
