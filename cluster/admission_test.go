@@ -47,8 +47,8 @@ func writeUses(t *testing.T, n *Node, subject string, uses int, number uint64) {
 	}
 }
 
-// TestLongHistoryWritesAreSerialized sends concurrent backdated consents for one id. Each must get a
-// separate log entry, so that no entry reads the history twice.
+// TestLongHistoryWritesAreSerialized sends concurrent backdated consents for one id. Each must get
+// a separate log entry, so that no entry reads the history twice.
 func TestLongHistoryWritesAreSerialized(t *testing.T) {
 	testlong.Skip(t)
 	t.Parallel()
@@ -75,9 +75,9 @@ func TestLongHistoryWritesAreSerialized(t *testing.T) {
 	})
 }
 
-// TestOptOutAdmissionWaitIsBounded checks that writes for other subjects proceed while a long-history
-// command holds the admission slot. For the affected id, opt-outs are still recorded but consents
-// are rejected.
+// TestOptOutAdmissionWaitIsBounded checks that writes for other subjects proceed while a
+// long-history command holds the admission slot. For the affected id, opt-outs are still recorded
+// but consents are rejected.
 func TestOptOutAdmissionWaitIsBounded(t *testing.T) {
 	testlong.Skip(t)
 	t.Parallel()
@@ -185,9 +185,9 @@ func TestErasureOfLongHistory(t *testing.T) {
 	})
 }
 
-// TestBackfillsOfOneIDAreSerialized submits two concurrent backfills for one id. The first makes the
-// history too long for batching, so the second must be rejected: it would refold the history for
-// each event.
+// TestBackfillsOfOneIDAreSerialized submits two concurrent backfills for one id. The first makes
+// the history too long for batching, so the second must be rejected: it would refold the history
+// for each event.
 func TestBackfillsOfOneIDAreSerialized(t *testing.T) {
 	testlong.Skip(t)
 	t.Parallel()

@@ -55,7 +55,7 @@ func TestCompressedBackup(t *testing.T) {
 	altered[len(file)/2] ^= 1
 	for name, damaged := range map[string][]byte{
 		"cut":          file[:len(file)/2],
-		"without end":  file[:len(file)-1],
+		"missing end":  file[:len(file)-1],
 		"only a magic": file[:4],
 		"extended":     append(bytes.Clone(file), "more"...),
 		"twice":        append(bytes.Clone(file), file...),

@@ -63,8 +63,8 @@ var wrongOffsets = []time.Duration{
 	11 * time.Minute, time.Hour, 20 * time.Hour, 30 * years, -time.Hour, -48 * time.Hour,
 }
 
-// TestWritesResumeAfterClockCorrection skews and then corrects the clock of a single replica, with and
-// without restarts. Writes must succeed immediately after the correction.
+// TestWritesResumeAfterClockCorrection skews and then corrects the clock of a single replica, with
+// and without restarts. Writes must succeed immediately after the correction.
 func TestWritesResumeAfterClockCorrection(t *testing.T) {
 	testlong.Skip(t)
 	t.Parallel()
@@ -158,7 +158,7 @@ func TestOneClockOfThreeIsOff(t *testing.T) {
 				checkOwnRequest(t, c.node(id))
 			}
 			off.Store(0)
-			testwait.For(t, "the clock to be right everywhere", func() bool {
+			testwait.For(t, "all clocks to be correct", func() bool {
 				return c.node("n1").clockMonitor.ProblemOf("n1") == "" &&
 					c.node("n2").clockMonitor.ProblemOf("n1") == ""
 			})
@@ -204,7 +204,7 @@ func checkReportedClock(t *testing.T, n *Node, want string) {
 			t.Logf("last status from %s: %v", n.dir.NodeID(), last)
 		}
 	}()
-	testwait.For(t, "the status to blame only the clock of \""+want+"\"", func() bool {
+	testwait.For(t, "the status to report clock skew only on \""+want+"\"", func() bool {
 		var err error
 		if last, err = n.Status(t.Context()); err != nil {
 			t.Fatal(err)
@@ -240,7 +240,7 @@ func TestStartWithWrongClock(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	testwait.For(t, "the term start to be refused", func() bool {
+	testwait.For(t, "the term start to be rejected", func() bool {
 		return len(log.Lines("clock is wrong, refusing all writes")) > 0
 	})
 	if err := n.Ready(); !errors.Is(err, consent.ErrNotReady) {

@@ -213,8 +213,8 @@ func TestFirstWriteMakesAMember(t *testing.T) {
 	}
 }
 
-// TestFailedMemberTransitionIsFatal checks that a disk error during the transition to StateMember is
-// fatal. The replica acknowledges no further writes, even if the disk recovers.
+// TestFailedMemberTransitionIsFatal checks that a disk error during the transition to StateMember
+// is fatal. The replica acknowledges no further writes, even if the disk recovers.
 func TestFailedMemberTransitionIsFatal(t *testing.T) {
 	var fails atomic.Bool
 	fs := errorfs.Wrap(vfs.NewMem(), errorfs.InjectorFunc(func(op errorfs.Op) error {

@@ -110,11 +110,11 @@ func TestElectionsAreExplained(t *testing.T) {
 			t.Error("log has no INFO line with the reason for the initial election")
 		}
 		c.kill(c.leader())
-		testwait.For(t, "an election that is explained", func() bool {
+		testwait.For(t, "the election reason to be logged", func() bool {
 			return explained(slog.LevelInfo, "starting an election: no heartbeat")
 		})
 		c.kill(c.followers()[0])
-		testwait.For(t, "a leader that says why it stops", func() bool {
+		testwait.For(t, "the leader to log why it stepped down", func() bool {
 			return explained(slog.LevelWarn, "stopped leading: no response")
 		})
 	})

@@ -62,7 +62,7 @@ func TestKilledWhileApplying(t *testing.T) {
 			Write: n.spellings.Command(grant(t, "anna")), Rules: consent.NewestRules,
 		})
 		written.Go(func() { _, _ = n.proposals.ProposeEntry(command) })
-		testwait.For(t, "the note about the slow entry", func() bool {
+		testwait.For(t, "the slow entry to be recorded", func() bool {
 			_, err := c.replicas["n1"].fs.Stat(n.dir.Join(slowEntryFile))
 			return err == nil
 		})

@@ -241,7 +241,7 @@ func (b *bootReplica) wantMembers(want ...string) {
 			b.cluster.tb.Logf("members on %s = %v, want %v", b.id, got, want)
 		}
 	}()
-	testwait.For(b.cluster.tb, "the members", func() bool {
+	testwait.For(b.cluster.tb, "the expected members", func() bool {
 		got = nil
 		for _, s := range b.node.servers() {
 			got = append(got, memberText(string(s.ID), s.Suffrage, string(s.Address)))

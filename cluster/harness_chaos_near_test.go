@@ -157,7 +157,7 @@ func (r *chaosRun) compareCaches() error {
 // checkFull retries a fully consistent check until it succeeds.
 func (r *chaosRun) checkFull(c chaos.Checker, subject string) (reply chaos.Reply) {
 	r.tb.Helper()
-	testwait.For(r.tb, "an answer about "+subject, func() bool {
+	testwait.For(r.tb, "a successful check of "+subject, func() bool {
 		ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 		defer cancel()
 		var err error

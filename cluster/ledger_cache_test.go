@@ -16,7 +16,8 @@ func TestSpareForCache(t *testing.T) {
 		{"a small limit", gib / 8, gib / 4, false},
 	} {
 		if spare := spareForCache(tt.used, tt.limit); (spare > 0) != tt.mayGrow {
-			t.Errorf("%s: spareForCache() = %d, want positive: %t", tt.name, spare, tt.mayGrow)
+			t.Errorf("%s: spareForCache() = %d, positive = %t, want %t",
+				tt.name, spare, spare > 0, tt.mayGrow)
 		}
 	}
 }

@@ -89,12 +89,12 @@ func TestCloneWarningClears(t *testing.T) {
 		})
 	}
 	<-clone.start() // The clone is rejected during or shortly after startup.
-	testwait.For(t, "the status to name the clone", warns)
+	testwait.For(t, "the status to report the clone", warns)
 	original.stop()
 	clone.stop()
 	clone.o.DataDir = original.o.DataDir
 	clone.wantReady(clone.start())
-	testwait.For(t, "the warning to end", func() bool { return !warns() })
+	testwait.For(t, "the warning to clear", func() bool { return !warns() })
 }
 
 // backingOffPeers fails calls immediately until the connection is closed, like gRPC during

@@ -238,7 +238,7 @@ func TestOldCopyIsRefused(t *testing.T) {
 				return c.node("n1").notes.LastReport("n3").GetApplied() ==
 					c.node("n1").store.Applied()
 			}
-			testwait.For(t, "n1 to know what n3 has", remembered)
+			testwait.For(t, "n1 to record the state of n3", remembered)
 			c.stop(id)
 			c.start(id)
 			c.waitReady(id)

@@ -99,7 +99,7 @@ func mustChange(tb testing.TB, change func(context.Context, string) error, id st
 			tb.Logf("last error from the membership change for %s: %v", id, failed)
 		}
 	}()
-	testwait.For(tb, "a change of "+id, func() bool {
+	testwait.For(tb, "a membership change for "+id, func() bool {
 		err := change(tb.Context(), id)
 		if err == nil || failed != nil && errors.Is(err, consent.ErrUnknownMember) {
 			return true
@@ -121,7 +121,7 @@ func TestRemovalUnderLoad(t *testing.T) {
 		l.waitMore(t, 20)
 		mustChange(t, c.node(stay[0]).RemoveMember, gone)
 		l.waitMore(t, 20)
-		testwait.For(t, "the other voter to know of the removal", func() bool {
+		testwait.For(t, "the other voter to see the removal", func() bool {
 			return memberIDs(status(t, c.node(stay[1]))) == strings.Join(stay, " ")
 		})
 		c.stop(gone)
@@ -148,7 +148,7 @@ func TestLeaderRemovalUnderLoad(t *testing.T) {
 				}
 				mustChange(t, n.RemoveMember, gone)
 				l.waitMore(t, 20)
-				testwait.For(t, "the learner to know of the removal", func() bool {
+				testwait.For(t, "the learner to see the removal", func() bool {
 					return memberIDs(status(t, c.node("l1"))) == strings.Join(stay, " ")
 				})
 				c.stop(gone)
@@ -173,7 +173,8 @@ func TestTransferUnderLoadLosesNothing(t *testing.T) {
 			}
 			led, err := c.node(c.ids[i%3]).TransferLeadership(t.Context(), to)
 			if err != nil {
-				t.Logf("leadership transfer from %s to %q failed: %v", from, to, err) // an election may interrupt the transfer
+				// An election may interrupt the transfer.
+				t.Logf("leadership transfer from %s to %q failed: %v", from, to, err)
 				continue
 			}
 			if led == from || to != "" && led != to {
@@ -230,7 +231,7 @@ func TestDemotedStaysLearner(t *testing.T) {
 		demoted := c.followers()[1]
 		mustChange(t, c.node(demoted).DemoteMember, demoted)
 		for _, id := range c.ids {
-			testwait.For(t, "the wish on "+id, func() bool {
+			testwait.For(t, "the demotion to be recorded on "+id, func() bool {
 				return c.node(id).store.StaysLearner(demoted)
 			})
 		}
@@ -238,7 +239,7 @@ func TestDemotedStaysLearner(t *testing.T) {
 			return !slices.ContainsFunc(status(t, c.node("l1")).GetMembers(),
 				func(m *consentv1.Member) bool { return !m.GetHealthy() })
 		}
-		testwait.For(t, "all to be healthy", fit)
+		testwait.For(t, "all members to be healthy", fit)
 		mustChange(t, c.node("l1").PromoteMember, demoted)
 		if c.node(c.leader()).store.StaysLearner(demoted) {
 			t.Errorf("StaysLearner(%s) after promotion = true, want false", demoted)
@@ -257,7 +258,7 @@ func TestMembersWithoutALeader(t *testing.T) {
 			}
 		}
 		n := c.node(left)
-		testwait.For(t, "the leader to be missed", func() bool {
+		testwait.For(t, "the status to report no leader", func() bool {
 			return status(t, n).GetLeader() == ""
 		})
 		s := status(t, n)
@@ -295,7 +296,7 @@ func TestStatus(t *testing.T) {
 		leader := c.leader()
 		for _, id := range c.ids {
 			var s *consentv1.GetClusterStatusResponse
-			testwait.For(t, "all to be healthy and current", func() bool {
+			testwait.For(t, "all members to be healthy and caught up", func() bool {
 				s = status(t, c.node(id))
 				return s.GetLeader() == leader &&
 					!slices.ContainsFunc(s.GetMembers(), func(m *consentv1.Member) bool {
@@ -370,7 +371,7 @@ func TestStatusOfAFault(t *testing.T) {
 		began := time.Now().Truncate(time.Second)
 		c.isolate(dead)
 		var s *consentv1.GetClusterStatusResponse
-		testwait.For(t, "the fault to be noticed", func() bool {
+		testwait.For(t, "the fault to be detected", func() bool {
 			s = status(t, c.node(asked))
 			return slices.ContainsFunc(s.GetMembers(), func(m *consentv1.Member) bool {
 				return m.GetId() == dead && m.GetUnhealthySince() != nil
@@ -400,7 +401,7 @@ func TestStatsOfMembers(t *testing.T) {
 			})
 		}
 		leader := c.leader()
-		testwait.For(t, "the leader to look around", func() bool {
+		testwait.For(t, "the leader to report a fault tolerance of 1", func() bool {
 			return c.node(leader).Stats().FailuresTolerated == 1
 		})
 		changes := c.node("l1").Stats().LeaderChanges

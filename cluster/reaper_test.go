@@ -146,7 +146,8 @@ func TestJumpOfClockIsLogged(t *testing.T) {
 		log := l.log.String()
 		hasWarning := strings.Contains(log, "clock jumped")
 		if hasWarning != isLogged || !strings.Contains(log, "subjects=7") {
-			t.Errorf("lag %v: log = %q, want subjects=7 and clock warning = %t", lag, log, isLogged)
+			t.Errorf("lag %v: log = %q, want subjects=7; has clock warning = %t, want %t",
+				lag, log, hasWarning, isLogged)
 		}
 	}
 }

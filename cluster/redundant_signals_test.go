@@ -67,7 +67,7 @@ func TestLaggingReplicaSkipsNoSignal(t *testing.T) {
 			}
 
 			c.heal()
-			testwait.For(t, "the repeat", isAccepted)
+			testwait.For(t, "the repeated signal", isAccepted)
 			c.waitEqual()
 			history := historyOf(t, leader, "cookie")
 			if last := history[len(history)-1].Event.OccurredAt; last < consentedAt {
@@ -99,7 +99,7 @@ func TestUnsettledReplicaFindsNothingRedundant(t *testing.T) {
 		}
 		preview, err := n.Preview(t.Context(), write)
 		if want := agreement == store.Settled; err != nil || preview.Redundant != want {
-			t.Errorf("Preview() with agreement %v = %+v, %v, want Redundant = %t",
+			t.Errorf("Preview() with agreement %v = %+v, %v, want {Redundant:%t}, nil",
 				agreement, preview, err, want)
 		}
 	}

@@ -75,8 +75,8 @@ func TestRestoreThatDoesNotFit(t *testing.T) {
 					name, err, tt.want)
 			}
 			if isEarly := upload.Len() > 0; isEarly != tt.isEarly || n.Stats().Last != last {
-				t.Errorf("%s: got %d unread bytes and %d new entries, want early rejection = %t "+
-					"and no entries", name, upload.Len(), n.Stats().Last-last, tt.isEarly)
+				t.Errorf("%s: rejected early = %t (%d unread bytes), %d new entries, want %t, 0",
+					name, isEarly, upload.Len(), n.Stats().Last-last, tt.isEarly)
 			}
 			if names, err := snapshotFiles(n); err != nil || len(names) > 0 {
 				t.Errorf("%s: snapshotFiles() = %q, %v, want no files", name, names, err)

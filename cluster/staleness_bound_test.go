@@ -72,7 +72,7 @@ func TestChangedStalenessBound(t *testing.T) {
 		}
 		c.waitReady(c.ids...)
 		leader := c.node(c.leader())
-		testwait.For(t, "the former bound to pass", func() bool {
+		testwait.For(t, "the previous bound to expire", func() bool {
 			return leader.EverywhereWithin() == leader.ClusterBound()
 		})
 		if answers == 0 || longest <= 5*time.Second {
@@ -99,7 +99,7 @@ func TestLoweredBoundIsPromisedLater(t *testing.T) {
 		c.start(old)
 		c.waitReady(c.ids...)
 		lowered := time.Now()
-		testwait.For(t, "the former bound to pass", func() bool {
+		testwait.For(t, "the previous bound to expire", func() bool {
 			return c.node(c.leader()).EverywhereWithin() == 2*time.Second
 		})
 		if after := time.Since(lowered); after < 9*time.Second || after > 21*time.Second {

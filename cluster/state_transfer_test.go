@@ -138,8 +138,8 @@ func TestStateTransferWaitsForSlowMember(t *testing.T) {
 	})
 }
 
-// TestLeaderKilledDuringStateTransfer kills the leader during a state transfer. Opt-outs written before and
-// after the kill must survive the retry.
+// TestLeaderKilledDuringStateTransfer kills the leader during a state transfer. Opt-outs written
+// before and after the kill must survive the retry.
 func TestLeaderKilledDuringStateTransfer(t *testing.T) {
 	testlong.Skip(t)
 	t.Parallel()

@@ -157,7 +157,7 @@ func TestCallersInMixedVersionCluster(t *testing.T) {
 	}
 
 	// The previous release uses older rules for writes until every member has reported its version.
-	testwait.For(t, "the last release to know the new members", func() bool {
+	testwait.For(t, "the previous release to see the new members", func() bool {
 		report, err := newer[0].peers.Report(ctx, Peer{ID: "n1", Address: first.peerAddress})
 		started := report.GetOthersStarted()
 		return err == nil && len(started["n2"]) > 0 && len(started["n3"]) > 0

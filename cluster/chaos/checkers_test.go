@@ -140,25 +140,25 @@ func TestCheckersFindFaults(t *testing.T) {
 			"2 times",
 		},
 		{
-			"a write is executed after all",
+			"a rejected write is executed",
 			recorded(func(e map[string][]Event) {
 				e["anna"] = []Event{{Reference: "x"}}
 			}, with(granted, func(o *Op) { o.Outcome, o.Reference = NotDone, "x" })),
 			"reported as not written",
 		},
 		{
-			"a write of nobody",
+			"an event without a write",
 			recorded(func(e map[string][]Event) { e["bert"] = []Event{{Reference: "x"}} }, granted),
 			"only 1 match a write",
 		},
 		{
-			"a write is elsewhere",
+			"a write has another revision",
 			recorded(func(e map[string][]Event) { e["anna"][0].Revision.Index++ }, granted),
 			"different revision or stamp",
 		},
 		{"replicas differ", recorded(func(e map[string][]Event) { delete(e, "anna") },
 			with(granted, func(o *Op) { o.Outcome = Unknown }), withdrawn), "different events"},
-		{"nobody was asked", &History{}, "no recorded events"},
+		{"no replica was read", &History{}, "no recorded events"},
 
 		{
 			"allowed too long", historyOf(granted, withdrawn, check(Fast, 131, 132, 5, true)),
@@ -182,7 +182,7 @@ func TestCheckersFindFaults(t *testing.T) {
 			"different epoch",
 		},
 		{"a revision twice", historyOf(granted, write(Grant, 11, 12, 5)), "doesn't have a higher"},
-		{"a write below", historyOf(granted, write(Grant, 11, 12, 4)), "doesn't have a higher"},
+		{"lower revision", historyOf(granted, write(Grant, 11, 12, 4)), "doesn't have a higher"},
 		{
 			"stamps run backward", historyOf(granted, with(withdrawn, func(o *Op) { o.Stamp = 1 })),
 			"is stamped",
@@ -214,7 +214,7 @@ func TestCheckersFindFaults(t *testing.T) {
 			"older than",
 		},
 		{
-			"older than it says",
+			"older than its reported age",
 			historyOf(granted, withdrawn,
 				with(check(Fast, 50, 51, 5, true), func(o *Op) { o.Age = ms(10) })),
 			"lacks a write acknowledged",
@@ -226,20 +226,20 @@ func TestCheckersFindFaults(t *testing.T) {
 		},
 
 		{
-			"allowed before it was",
+			"allowed below the grant's revision",
 			historyOf(granted, check(Fast, 11, 12, 4, true), withdrawn,
 				with(check(Fast, 13, 14, 4, true), func(o *Op) { o.Upto = 4 })),
 			"exactness: ",
 		},
 		{"denied at a grant", historyOf(granted, check(Fast, 11, 12, 5, false)), "exactness: "},
 		{
-			"denied by what came later",
+			"denied by a later write",
 			historyOf(granted, withdrawn,
 				with(check(Fast, 31, 32, 5, false), func(o *Op) { o.Upto = 6 })),
 			"exactness: ",
 		},
 		{
-			"denied by what had not begun",
+			"denied by a write not yet started",
 			historyOf(granted, withdrawn, check(Fast, 11, 12, 5, false)), "exactness: ",
 		},
 

@@ -43,7 +43,7 @@ func TestDamagedFiles(t *testing.T) {
 		victim.kill()
 		r.replace(victim, r.running()[0])
 	}
-	report.logf(t, "%d damages: %d refused, %d did no harm", damages, refused, right)
+	report.logf(t, "%d corruptions: %d rejected, %d harmless", damages, refused, right)
 	result.Ops, result.Judged = r.load.Recorder.Ops(), true
 	if err := r.checkHistory(result.Ops); err != nil {
 		t.Error(err)
@@ -130,7 +130,7 @@ func (r *run) writeSome(calls int) {
 func (r *run) answersRight(victim *replica) (right bool) {
 	r.t.Helper()
 	leader := r.leaderOrAny()
-	testwait.For(r.t, victim.id+" to answer or to end", func() bool {
+	testwait.For(r.t, victim.id+" to respond or exit", func() bool {
 		if victim.ended() {
 			return true
 		}

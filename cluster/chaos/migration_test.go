@@ -115,7 +115,7 @@ func (m *migration) crashWithDifferentPrefixes() {
 		}
 
 		wanted := m.load.Recorder.Newest().Index + 50
-		testwait.For(m.t, "writes of the old release", func() bool {
+		testwait.For(m.t, "writes on the old release", func() bool {
 			return m.load.Recorder.Newest().Index > wanted
 		})
 	}
@@ -149,7 +149,7 @@ func (m *migration) checkPause(ops []Op) error {
 	v := &violations{checker: "migration"}
 	for i := range ops {
 		if o := &ops[i]; o.Kind == Check && o.Revision.Epoch == m.oldEpoch {
-			v.fault("%s is of the old release's epoch", o)
+			v.fault("%s has the old release's epoch", o)
 		}
 	}
 	return v.err()
@@ -173,7 +173,7 @@ func (m *migration) writeCrowd() {
 			request.Events = append(request.Events, eventOf(grant))
 		}
 
-		testwait.For(m.t, "the crowd to be written", func() bool {
+		testwait.For(m.t, "the bulk write to succeed", func() bool {
 			ctx, cancel := context.WithTimeout(m.t.Context(), 10*time.Second)
 			defer cancel()
 			_, err := m.replicas[0].records.WriteEvents(ctx, request)
@@ -200,7 +200,7 @@ func (m *migration) checkCrowd() error {
 	for i := range 100 {
 		o := m.replicas[i%len(m.replicas)]
 		subject := crowdSubject(m.rng.IntN(crowdSize))
-		testwait.For(m.t, "an answer about "+subject, func() bool {
+		testwait.For(m.t, "a successful check of "+subject, func() bool {
 			ctx, cancel := context.WithTimeout(m.t.Context(), 2*time.Second)
 			defer cancel()
 			reply, err := o.Check(ctx, Question{Subject: subject})

@@ -200,7 +200,10 @@ func (r *run) endFaults() {
 		}
 	}
 	r.joining = nil
-	testwait.For(r.t, "all to be voters again", func() bool { r.promote(); return len(r.demoted) == 0 })
+	testwait.For(r.t, "all replicas to be voters again", func() bool {
+		r.promote()
+		return len(r.demoted) == 0
+	})
 	for _, o := range r.lagging {
 		if o.hasSnapshot() {
 			r.effects[awayPastTheLog]++
@@ -277,7 +280,7 @@ func (r *run) readRecorded() map[string]map[string][]Event {
 	all := map[string]map[string][]Event{}
 	for range rereads {
 		for _, o := range r.replicas {
-			testwait.For(r.t, "what "+o.id+" has recorded", func() bool {
+			testwait.For(r.t, "the recorded events of "+o.id, func() bool {
 				var err error
 				all[o.id], err = o.recordedEvents(r.subjects)
 				return err == nil
@@ -416,7 +419,7 @@ func (r *run) waitLevel(rest time.Duration) {
 	r.t.Helper()
 	var index uint64
 	var since time.Time
-	testwait.For(r.t, "the replicas to stand at the same index", func() bool {
+	testwait.For(r.t, "the replicas to reach the same index", func() bool {
 		if now := r.commonIndex(); now != index {
 			index = now
 			since = time.Now()

@@ -246,12 +246,12 @@ func (b *backupFile) checkTimes(h *History) error {
 		case o.Kind == Check || o.Outcome != Done || o.Revision.Epoch != b.epoch:
 		case o.Return < b.began && o.Revision.Index > b.index:
 			v.fault(
-				"%s was acknowledged before a backup was begun at %.6fs, which only reaches to %d",
+				"%s was acknowledged before a backup began at %.6fs, but the backup ends at %d",
 				o, b.began.Seconds(), b.index,
 			)
 		case o.Call > b.ended && o.Revision.Index <= b.index:
 			v.fault(
-				"%s was written after a backup was whole at %.6fs, which reaches to %d", o,
+				"%s was written after a backup finished at %.6fs, but the backup ends at %d", o,
 				b.ended.Seconds(), b.index,
 			)
 		}

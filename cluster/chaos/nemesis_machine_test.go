@@ -75,7 +75,7 @@ func (r *run) ignoreLog(d *rand.Rand) func() {
 	r.countEffect()
 	return func() {
 		reader.Close()
-		r.checkAlive("nobody read its log", target)
+		r.checkAlive("its log pipe filled up", target)
 	}
 }
 

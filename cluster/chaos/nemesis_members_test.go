@@ -143,7 +143,7 @@ func (r *run) waitRemoved() {
 	if o.process == nil {
 		o.start()
 	}
-	testwait.For(r.t, o.id+", which was removed, to end by itself", o.ended)
+	testwait.For(r.t, o.id+" to exit after its removal", o.ended)
 	if tail := o.logTail(); !o.logsElsewhere && !strings.Contains(tail, "has no replica "+o.id) &&
 		!strings.Contains(tail, "has removed "+o.id) {
 		r.t.Errorf("log of %s doesn't mention its removal:\n%s", o.id, tail)

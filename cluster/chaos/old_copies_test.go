@@ -49,7 +49,7 @@ func TestOldCopies(t *testing.T) {
 			t.Fatal(err)
 		}
 		victim.start()
-		testwait.For(t, victim.id+" to refuse its old data", victim.ended)
+		testwait.For(t, victim.id+" to reject its stale data", victim.ended)
 		command := "consentd cluster remove " + victim.id
 		if tail := victim.logTail(); !strings.Contains(tail, command) && !running {
 			t.Errorf("log of %s doesn't contain %q:\n%s", victim.id, command, tail)
@@ -107,7 +107,7 @@ func (r *run) copyData(of *replica, running bool) (dir string) {
 // waitMember polls one replica's cluster status until the given member satisfies the predicate.
 func (r *run) waitMember(asked, about *replica, wanted func(*consentv1.Member) bool) {
 	r.t.Helper()
-	testwait.For(r.t, about.id+" to be as wanted", func() bool {
+	testwait.For(r.t, about.id+" to reach the expected member status", func() bool {
 		ctx, cancel := context.WithTimeout(r.t.Context(), 2*time.Second)
 		defer cancel()
 		status, err := asked.members.GetClusterStatus(ctx, &consentv1.GetClusterStatusRequest{})

@@ -59,7 +59,7 @@ func TestReport(t *testing.T) {
 		"      2            0  snow",
 	}
 	if diff := cmp.Diff(want, lines[1:]); diff != "" {
-		t.Error(diff)
+		t.Errorf("report mismatch (-want +got):\n%s", diff)
 	}
 }
 

@@ -41,7 +41,7 @@ func withRecorded(h *History, o Op) *History {
 
 func TestCheckersAcceptRestore(t *testing.T) {
 	tests := map[string]*History{
-		"what the backup holds is there, and what came later isn't": restored(
+		"only writes in the backup survive": restored(
 			check(Full, 80, 81, 7, false), // reads the old state
 			// This check started before the restore was acknowledged.
 			check(Fast, 119, 121, 7, false),
@@ -51,16 +51,16 @@ func TestCheckersAcceptRestore(t *testing.T) {
 				o.Outcome, o.Reference = Unknown, "lost"
 			}),
 		),
-		"writes go on": withRecorded(
+		"writes continue": withRecorded(
 			restored(inEpoch(2, check(Full, 150, 151, 25, false))),
 			inEpoch(2, write(Withdraw, 130, 140, 25)),
 		),
-		"a write that was repeated over the restore": withRecorded(
+		"write retried across the restore": withRecorded(
 			restored(check(Full, 96, 97, 9, true)), inEpoch(2, write(Grant, 95, 140, 25)),
 		),
-		"one that the backup holds was repeated over the restore": withRecorded(restored(),
+		"backed-up write retried across the restore": withRecorded(restored(),
 			inEpoch(2, with(write(Grant, 30, 140, 20), func(o *Op) { o.Stamp = 6 }))),
-		"one that was acknowledged before comes late once more": func() *History {
+		"late duplicate of an acknowledged write": func() *History {
 			late := write(Grant, 80, 90, 9)
 			h := withRecorded(
 				restored(late, check(Full, 91, 92, 9, true)), inEpoch(2, write(Grant, 80, 90, 25)),
@@ -98,12 +98,12 @@ func TestCheckersFindFaultsOfARestore(t *testing.T) {
 		want    string
 	}{
 		{
-			"what the backup had to hold is lost",
+			"backup lacks an earlier write",
 			changed(func(h *History) { h.Restore.Began = ms(80); h.Restore.Ended = ms(90) }),
 			"is missing from it",
 		},
 		{
-			"what came after the backup is in it",
+			"backup contains a later write",
 			changed(func(h *History) { h.Restore.Began, h.Restore.Ended = -ms(2), -ms(1) }),
 			"is in it",
 		},
@@ -120,7 +120,7 @@ func TestCheckersFindFaultsOfARestore(t *testing.T) {
 			"more than the staleness bound",
 		},
 		{
-			"the old state said to be the newest",
+			"old state reported as fresh",
 			restored(with(check(Fast, 130, 131, 7, false), func(o *Op) { o.Age = ms(5) })),
 			"lacks a restore",
 		},
@@ -129,7 +129,7 @@ func TestCheckersFindFaultsOfARestore(t *testing.T) {
 			"lacks a restore",
 		},
 		{
-			"the new state before it was asked for",
+			"new state before the restore request",
 			restored(inEpoch(2, check(Fast, 90, 91, 22, true))),
 			"only requested",
 		},
@@ -138,7 +138,7 @@ func TestCheckersFindFaultsOfARestore(t *testing.T) {
 			restored(inEpoch(2, check(Fast, 130, 131, 19, true))), "precedes the restored events",
 		},
 		{
-			"the old state behind the restore's index", restored(check(Fast, 90, 91, 30, false)),
+			"the old state after the restore's index", restored(check(Fast, 90, 91, 30, false)),
 			"follows the restore",
 		},
 		{"written to the old state", restored(write(Grant, 130, 131, 21)), "written to a state"},

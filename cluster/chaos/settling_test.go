@@ -52,7 +52,7 @@ func TestCheckersFindFaultsOfSettling(t *testing.T) {
 		{"an event has another index", misplaced, "different revision"},
 		{"a write of the old epoch is lost", settled(write(Withdraw, 20, 30, 7)), "is lost on"},
 		{"a withdrawal is ignored", settled(inEpoch(2, check(Fast, 300, 301, 22, true))), "no state"},
-		{"the old epoch goes on", settled(check(Fast, 150, 151, 23, false)), "overlaps"},
+		{"the old epoch continues", settled(check(Fast, 150, 151, 23, false)), "overlaps"},
 		{"an index has two epochs", settled(check(Fast, 150, 151, 22, false)), "overlaps"},
 		{"a later write is backdated", withRecorded(settled(), inEpoch(2, backdated)), "is stamped"},
 	}

@@ -216,7 +216,8 @@ func TestFullVolume(t *testing.T) {
 				return nil
 			})
 			if errors.Is(err, syscall.ENOSPC) != tt.isFull {
-				t.Errorf("writeFreeingSpace() = %v, want ENOSPC: %t", err, tt.isFull)
+				t.Errorf("writeFreeingSpace() = %v, is ENOSPC = %t, want %t",
+					err, errors.Is(err, syscall.ENOSPC), tt.isFull)
 			}
 			d.wantLeft(tt.left...)
 		})

@@ -43,13 +43,13 @@ func TestCompareClocks(t *testing.T) {
 			span{-900 * time.Millisecond, 900 * time.Millisecond, true}, ""},
 		{"another is ahead", []any{right, right, h}, 0, span{0, 0, true}, "n3"},
 		{"another is behind", []any{right, right, -h}, 0, span{0, 0, true}, "n3"},
-		{"the own one is ahead", []any{right, -h, -h}, -h, span{-h, -h, true}, "n1"},
+		{"local clock ahead", []any{right, -h, -h}, -h, span{-h, -h, true}, "n1"},
 		{
-			"the own one is behind", []any{right, 2 * h, 2 * h}, 2 * h, span{2 * h, 2 * h, true},
+			"local clock behind", []any{right, 2 * h, 2 * h}, 2 * h, span{2 * h, 2 * h, true},
 			"n1",
 		},
 		{
-			"the own one is behind, and another is down", []any{right, nil, 2 * h}, 0,
+			"local clock behind, one peer down", []any{right, nil, 2 * h}, 0,
 			span{0, 2 * h, false}, "n1 n3",
 		},
 		{
@@ -151,9 +151,9 @@ func TestMajorityTime(t *testing.T) {
 		{"right", 0, 0, 0, 0},
 		{"behind", time.Hour, time.Hour, 0, time.Hour},
 		{"ahead", -time.Hour, -time.Hour, 0, -time.Hour},
-		{"set ahead since", 0, 0, time.Hour, 0},
-		{"set back since", 0, 0, -time.Hour, 0},
-		{"set right since", time.Hour, time.Hour, time.Hour, time.Hour},
+		{"stepped forward", 0, 0, time.Hour, 0},
+		{"stepped back", 0, 0, -time.Hour, 0},
+		{"corrected", time.Hour, time.Hour, time.Hour, time.Hour},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			readings, voters := exactReadings(now, time.Duration(0), tt.ahead, tt.most)

@@ -84,19 +84,19 @@ func TestTimesOfEntries(t *testing.T) {
 	}{
 		{"right", h, false, 0, 0, want{h, h, h, false}},
 		{
-			"set by a moment", h + time.Minute, false, 0, 0,
+			"small clock step", h + time.Minute, false, 0, 0,
 			want{h + time.Minute, h + time.Minute, h + time.Minute, false},
 		},
 		{
-			"a leader before was a moment ahead", h, true, 0, h + time.Second,
+			"previous leader slightly ahead", h, true, 0, h + time.Second,
 			want{h + time.Second + time.Millisecond, h, h, true},
 		},
 		{
-			"a leader before was ahead for less", h, true, 0, h + time.Second/2,
+			"previous leader ahead by less", h, true, 0, h + time.Second/2,
 			want{h + time.Second/2 + time.Millisecond, h, h, false},
 		},
 		{
-			"a leader before was a day ahead", h, true, 0, day,
+			"previous leader a day ahead", h, true, 0, day,
 			want{day + time.Millisecond, h, h, true},
 		},
 		{"one replica is slow", h, true, 2 * h, 0, want{h, h, -h, true}},

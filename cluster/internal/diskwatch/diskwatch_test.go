@@ -32,7 +32,7 @@ func TestBallastRemovalIsRetried(t *testing.T) {
 			t.Errorf("step %+v: Check() = %v, want error: %t", step, err, busy)
 		}
 		if _, err := memory.Stat(ballastFile); (err == nil) != step.ballast {
-			t.Errorf("step %+v: Stat(ballast) = %v, want exists = %t", step, err, step.ballast)
+			t.Errorf("step %+v: Stat(ballast) = %v, want error: %t", step, err, !step.ballast)
 		}
 	}
 }

@@ -194,7 +194,7 @@ func (c *raftCluster) StaysLearner(id string) bool {
 // waitHealthy waits until all members are healthy.
 func (c *raftCluster) waitHealthy() {
 	c.tb.Helper()
-	testwait.For(c.tb, "all to be healthy", func() bool {
+	testwait.For(c.tb, "all members to be healthy", func() bool {
 		r := c.leader().replica.Health(c.tb.Context())
 		return health.CountHealthy(r.Members) == len(r.Members)
 	})
@@ -347,13 +347,13 @@ func TestMembershipRefusals(t *testing.T) {
 			"l1 is a learner, and only a voter can lead: promote it"},
 		{"a learner that trails", 1, "PROMOTE", "l1", behind, consent.ErrMembership,
 			"l1 trails the leader by 5000 entries"},
-		{"a learner that trails in company", 3, "PROMOTE", "l1", behind, consent.ErrMembership,
+		{"lagging learner, three voters", 3, "PROMOTE", "l1", behind, consent.ErrMembership,
 			"l1 trails the leader by 5000 entries: wait until"},
 		{"a dead learner", 1, "PROMOTE", "l1", dead, consent.ErrMembership,
 			"l1 failed to report its status (connection refused)"},
-		{"a stranger", 1, "REMOVE", "n9", nil, consent.ErrUnknownMember,
+		{"unknown member", 1, "REMOVE", "n9", nil, consent.ErrUnknownMember,
 			`expected one of l1, n1, got "n9"`},
-		{"a strange learner", 1, "PROMOTE", "n9", nil, consent.ErrUnknownMember, `got "n9"`},
+		{"unknown learner", 1, "PROMOTE", "n9", nil, consent.ErrUnknownMember, `got "n9"`},
 		{"no id", 1, "ADD", "", nil, consent.ErrMembership, "invalid member"},
 		{"no change", 1, "NONE", "L", nil, consent.ErrMembership, "doesn't support the change"},
 	} {
@@ -433,7 +433,7 @@ func TestTransferToNamedMember(t *testing.T) {
 			return c.leader().self == next
 		})
 		c.must("TRANSFER", "")
-		testwait.For(t, "another to lead", func() bool { return c.leader().self != next })
+		testwait.For(t, "a new leader", func() bool { return c.leader().self != next })
 	})
 }
 
@@ -502,10 +502,14 @@ func TestPromotesHealthyLearners(t *testing.T) {
 		c.alter("l2", func(r *peerv1.ReportResponse) error { r.Ready = false; return nil })
 		c.runPromoters()
 		c.must("ADD", "l0", "l1?", "l2")
-		testwait.For(t, "the promotion", func() bool { return strings.HasPrefix(c.members(), "l0 ") })
+		testwait.For(t, "the promotion", func() bool {
+			return strings.HasPrefix(c.members(), "l0 ")
+		})
 		c.expect("l0 l1? l2? n1 n2 n3")
 		c.alter("l2", nil)
-		testwait.For(t, "another promotion", func() bool { return c.members() == "l0 l1? l2 n1 n2 n3" })
+		testwait.For(t, "another promotion", func() bool {
+			return c.members() == "l0 l1? l2 n1 n2 n3"
+		})
 		c.must("DEMOTE", "l0")
 		c.start("l3")
 		c.must("ADD", "l3")

@@ -61,11 +61,11 @@ func TestRulesGate(t *testing.T) {
 			nextRules, []string{"n3 runs consentd v1", "upgrade"},
 		},
 		{
-			"one is dead that was new", [][]health.Member{{newN2, newN3}, {silent}},
+			"an upgraded member is down", [][]health.Member{{newN2, newN3}, {silent}},
 			nextRules, nil,
 		},
 		{
-			"one went back", [][]health.Member{{newN2, newN3}, {oldN2}},
+			"a member was downgraded", [][]health.Member{{newN2, newN3}, {oldN2}},
 			nextRules, []string{"n2 runs consentd v1"},
 		},
 		{

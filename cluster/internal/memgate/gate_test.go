@@ -143,8 +143,8 @@ func TestLaggingMemberNeedsRoomForItsBacklog(t *testing.T) {
 	c.wantRejected(grant, "850 MiB of 1024 MiB")
 }
 
-// TestRestoreIsNotCountedAsGrowth checks that finishing a large restore isn't counted as growth, because the
-// usage reports already include the restored data.
+// TestRestoreIsNotCountedAsGrowth checks that finishing a large restore isn't counted as growth,
+// because the usage reports already include the restored data.
 func TestRestoreIsNotCountedAsGrowth(t *testing.T) {
 	c := newCluster(t)
 	c.report(700, "n1", "n2", "n3")

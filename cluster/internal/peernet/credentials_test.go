@@ -73,7 +73,7 @@ func (p *muxPair) wantAlive(t *testing.T, by *Mux, alive bool) {
 	by.reverify()
 	for kind, conn := range map[string]net.Conn{"gRPC": p.peers, "Raft": p.rafts} {
 		if err := roundTrip(conn, "still there"); (err == nil) != alive {
-			t.Errorf("roundTrip(%s) = %v, want success = %t", kind, err, alive)
+			t.Errorf("roundTrip(%s) = %v, want error: %t", kind, err, !alive)
 		}
 	}
 }
@@ -87,10 +87,10 @@ func TestExpiredCertificateClosesConnections(t *testing.T) {
 		lifeA, lifeB time.Duration
 		by           func(*muxPair) *Mux
 	}{
-		{"the caller's, at the caller", short, long, func(p *muxPair) *Mux { return p.a }},
-		{"the caller's, at the one called", short, long, func(p *muxPair) *Mux { return p.b }},
-		{"that of the one called, there", long, short, func(p *muxPair) *Mux { return p.b }},
-		{"that of the one called, at the caller", long, short, func(p *muxPair) *Mux {
+		{"client certificate, on the client", short, long, func(p *muxPair) *Mux { return p.a }},
+		{"client certificate, on the server", short, long, func(p *muxPair) *Mux { return p.b }},
+		{"server certificate, on the server", long, short, func(p *muxPair) *Mux { return p.b }},
+		{"server certificate, on the client", long, short, func(p *muxPair) *Mux {
 			return p.a
 		}},
 	}

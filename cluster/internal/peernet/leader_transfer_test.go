@@ -92,7 +92,7 @@ func TestTransferOverMux(t *testing.T) {
 		t.Error("Unresponsive(stalled voter) = false, want true")
 	}
 	goOn()
-	testwait.For(t, "the heir to lead", func() bool {
+	testwait.For(t, "the transfer target to lead", func() bool {
 		for _, r := range rafts { // the leader may have changed
 			if r.id != successor.id && r.State() == raft.Leader {
 				_ = r.transfer.To(successor.id, address) // retried on the next poll

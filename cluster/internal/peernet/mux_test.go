@@ -143,22 +143,22 @@ func TestMuxRefusals(t *testing.T) {
 			warned: "tried to reach node c, but this is b"},
 		{name: "another node under TLS", caller: secured("a"), called: secured("b"), wants: "c",
 			told: `valid for ["b"], not for node c`},
-		{name: "a caller of another name", caller: secured("x"), called: secured("b"),
+		{name: "wrong client name", caller: secured("x"), called: secured("b"),
 			told: "not for node a", warned: "not for node a"},
-		{name: "a pattern for a name", caller: secured("*"), called: secured("b"),
+		{name: "wildcard name", caller: secured("*"), called: secured("b"),
 			told: "not for node a", warned: "not for node a"},
-		{name: "one of another name called", caller: secured("a"), called: secured("x"),
+		{name: "wrong server name", caller: secured("a"), called: secured("x"),
 			told: "not for node b"},
 		{
-			name: "a caller of another CA", caller: Options{TLS: &TLSFiles{
+			name: "untrusted client CA", caller: Options{TLS: &TLSFiles{
 				Cert: otherCA.issue(t, "a").Cert, Key: "", CA: ca.issue(t, "a").CA,
 			}}, called: secured("b"), told: "see its log", warned: "unknown authority",
 		},
-		{name: "one of another CA called", caller: Options{TLS: otherCA.issue(t, "a")},
+		{name: "untrusted server CA", caller: Options{TLS: otherCA.issue(t, "a")},
 			called: secured("b"), told: "unknown authority", warned: "bad certificate"},
-		{name: "an expired caller", caller: secured("a", expired), called: secured("b"),
+		{name: "expired client", caller: secured("a", expired), called: secured("b"),
 			told: "see its log", warned: "expired"},
-		{name: "an expired one called", caller: secured("a"), called: secured("b", expired),
+		{name: "expired server", caller: secured("a"), called: secured("b", expired),
 			told: "expired", warned: "bad certificate"},
 		{name: "plaintext to TLS", called: secured("b"), told: "the other replica doesn't use TLS",
 			warned: "the other replica doesn't use TLS"},
@@ -220,7 +220,7 @@ func TestSetIdentityChecksCertificate(t *testing.T) {
 		{"another name", ca.issue(t, "b"), "not for node a"},
 		{"the name in a host", ca.issue(t, "a.example.org"), "not for node a"},
 		{"expired", ca.issue(t, "a", expired), "expired"},
-		{"good for calling only", ca.issue(t, "a", onlyCalls), "usage"},
+		{"client auth only", ca.issue(t, "a", onlyCalls), "usage"},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
@@ -279,7 +279,7 @@ func TestOpenRefusals(t *testing.T) {
 		{"all addresses without TLS", Options{Listen: ":0"}, "without TLS"},
 		{"all addresses and none to advertise", Options{Listen: ":0", AllowPlaintext: true},
 			"can't reach the address"},
-		{"an address that isn't one", Options{Listen: "127.0.0.1:0", Advertise: "here"},
+		{"invalid address", Options{Listen: "127.0.0.1:0", Advertise: "here"},
 			"use host:port"},
 		{"no valid port", Options{Listen: "127.0.0.1:0", Advertise: "127.0.0.1:0"},
 			"use host:port"},

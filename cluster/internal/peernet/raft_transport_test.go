@@ -122,7 +122,7 @@ func TestRaftOverMux(t *testing.T) {
 			})
 			apply(t, rafts, 100)
 			for _, r := range rafts {
-				testwait.For(t, "all entries everywhere", func() bool {
+				testwait.For(t, "all entries to be replicated", func() bool {
 					return distinct(r.fsm.Logs()) == 101
 				})
 				if address, id := r.LeaderWithID(); string(address) != muxes[string(id)].Address() {
@@ -156,7 +156,7 @@ func wantVisible(t *testing.T, rafts []muxRaft) {
 		began := time.Now()
 		apply(t, rafts, 0)
 		last := waitLeader(t, rafts).AppliedIndex()
-		testwait.For(t, "an entry everywhere", func() bool {
+		testwait.For(t, "an entry to be replicated", func() bool {
 			return !slices.ContainsFunc(rafts, func(r muxRaft) bool {
 				return r.AppliedIndex() < last
 			})
@@ -197,10 +197,10 @@ func TestSnapshotOverMux(t *testing.T) {
 	if err := leader.AddNonvoter("b", raft.ServerAddress(b.Address()), 0, 0).Error(); err != nil {
 		t.Fatal(err)
 	}
-	testwait.For(t, "all entries in the late one", func() bool {
+	testwait.For(t, "the late replica to catch up", func() bool {
 		return len(late.fsm.Logs()) == 100
 	})
-	testwait.For(t, "the snapshot to be noted", func() bool {
+	testwait.For(t, "the snapshot index to be set", func() bool {
 		return late.Stats()["last_snapshot_index"] != "0"
 	})
 }
@@ -223,7 +223,7 @@ func TestLargeEntriesOverMux(t *testing.T) {
 	if err := leader.AddNonvoter("b", raft.ServerAddress(b.Address()), 0, 0).Error(); err != nil {
 		t.Fatal(err)
 	}
-	testwait.For(t, "all entries in the late one", func() bool {
+	testwait.For(t, "the late replica to catch up", func() bool {
 		return len(late.fsm.Logs()) == 10
 	})
 }
@@ -254,7 +254,7 @@ func TestDistantLearner(t *testing.T) {
 	}
 	// The learner writes its log once for each request with new entries.
 	requestsUntilCaughtUp := func() int64 {
-		testwait.For(t, "all entries at the learner", func() bool {
+		testwait.For(t, "the learner to catch up", func() bool {
 			return learner.LastIndex() == leader.LastIndex()
 		})
 		return learner.logs.writes.Swap(0)

@@ -191,7 +191,7 @@ func TestContextOfAProposal(t *testing.T) {
 		go propose(ctx)
 		waitIdle()
 		<-ctx.Done()
-		want("on its way", consent.ErrOutcomeUnknown, context.DeadlineExceeded)
+		want("in flight", consent.ErrOutcomeUnknown, context.DeadlineExceeded)
 
 		for range maxInflightEntries - 1 {
 			go propose(t.Context())
@@ -232,8 +232,8 @@ func TestOutcomes(t *testing.T) {
 			consent.ErrNotWritten,
 		},
 		{"never started", nil, raft.ErrEnqueueTimeout, consent.ErrNotWritten},
-		{"leadership lost on the way", nil, raft.ErrLeadershipLost, consent.ErrOutcomeUnknown},
-		{"shut down on the way", nil, raft.ErrRaftShutdown, consent.ErrOutcomeUnknown},
+		{"leadership lost in flight", nil, raft.ErrLeadershipLost, consent.ErrOutcomeUnknown},
+		{"shut down in flight", nil, raft.ErrRaftShutdown, consent.ErrOutcomeUnknown},
 		{"aborted by a restore", nil, raft.ErrAbortedByRestore, consent.ErrOutcomeUnknown},
 		{"the log failed", nil, disk, consent.ErrOutcomeUnknown},
 		{"the state machine stopped", errors.New("stopped"), nil, consent.ErrOutcomeUnknown},
@@ -273,7 +273,7 @@ func TestProposerCloses(t *testing.T) {
 		_, err := p.do(context.Background(), policyCommand(1), nil)
 		outcome <- err
 	}()
-	testwait.For(t, "the command to wait", func() bool { return len(p.queue) == 1 })
+	testwait.For(t, "the command to be queued", func() bool { return len(p.queue) == 1 })
 	p.close()
 	if _, err := p.do(t.Context(), policyCommand(1), nil); !errors.Is(err, consent.ErrNotWritten) {
 		t.Errorf("do() after close = %v, want ErrNotWritten", err)

@@ -54,7 +54,7 @@ func TestOutcomeRoundTrip(t *testing.T) {
 				t.Fatal(err)
 			}
 			if diff := cmp.Diff(tt.result, got); diff != "" {
-				t.Error(diff)
+				t.Errorf("DecodeOutcome() mismatch (-want +got):\n%s", diff)
 			}
 		})
 	}
@@ -109,7 +109,7 @@ func TestInconclusiveOutcomes(t *testing.T) {
 		"another format":          {outcomeFormat + 1, outcomeWrite, 0, 0, 0},
 		"another kind":            {outcomeFormat, 77},
 		"cut short":               write[:len(write)-1],
-		"a policy's for a write":  policy,
+		"policy for a write":      policy,
 		"an error without number": EncodeOutcome(store.Result{}, errors.New("the moon is full")),
 		"a reason alone":          EncodeOutcome(store.Result{}, consent.ErrNotReady),
 		"a later version's error": {outcomeFormat, outcomeError, 1, 31, 0, 'h', 'm'},
@@ -149,7 +149,8 @@ func FuzzDecodeOutcome(f *testing.F) {
 			t.Errorf("result after a round trip = %+v, %v, want %+v", again, err, result)
 		}
 		if policy != (result.Policy != nil) {
-			t.Errorf("DecodeOutcome() = %+v, want Policy set = %t", result, policy)
+			t.Errorf("DecodeOutcome() = %+v, has policy = %t, want %t",
+				result, result.Policy != nil, policy)
 		}
 	})
 }

@@ -140,25 +140,25 @@ func TestOutcomesOfForwardedCommands(t *testing.T) {
 		asked   int64 // 0 means retries until the deadline
 	}{
 		{"at once", []func(context.Context) ([]byte, error){done}, nil, 1},
-		{"after one that got lost", []func(context.Context) ([]byte, error){lost, done}, nil, 2},
+		{"after a lost attempt", []func(context.Context) ([]byte, error){lost, done}, nil, 2},
 		{
-			"after one that didn't get there",
+			"after an undelivered attempt",
 			[]func(context.Context) ([]byte, error){unreached, done}, nil, 2,
 		},
 		{
-			"after one to whom doesn't lead",
+			"after reaching a non-leader",
 			[]func(context.Context) ([]byte, error){notLeading, notLeading, done}, nil, 3,
 		},
 		{"refused", []func(context.Context) ([]byte, error){refused}, consent.ErrETag, 1},
 		{
-			"refused after one that didn't get there",
+			"rejected after an undelivered attempt",
 			[]func(context.Context) ([]byte, error){unreached, refused}, consent.ErrETag, 2,
 		},
 		{
-			"refused after one that got lost",
+			"rejected after a lost attempt",
 			[]func(context.Context) ([]byte, error){lost, refused}, consent.ErrOutcomeUnknown, 2,
 		},
-		{"the leader has too much to do",
+		{"the leader is overloaded",
 			[]func(context.Context) ([]byte, error){respond(store.Result{}, consent.ErrOverloaded)},
 			consent.ErrOverloaded, 1},
 		{"the leader's disk is full",
@@ -166,7 +166,7 @@ func TestOutcomesOfForwardedCommands(t *testing.T) {
 				respond(store.Result{}, consent.ErrStorageFull),
 			},
 			consent.ErrStorageFull, 1},
-		{"the same after one that got lost",
+		{"disk full after a lost attempt",
 			[]func(context.Context) ([]byte, error){
 				lost, respond(store.Result{}, consent.ErrStorageFull),
 			},
@@ -178,16 +178,16 @@ func TestOutcomesOfForwardedCommands(t *testing.T) {
 			clock.ErrWrong, 1,
 		},
 		{
-			"nobody gets there", []func(context.Context) ([]byte, error){unreached},
+			"leader unreachable", []func(context.Context) ([]byte, error){unreached},
 			consent.ErrNotWritten, 0,
 		},
-		{"nobody leads", []func(context.Context) ([]byte, error){notLeading},
+		{"no leader", []func(context.Context) ([]byte, error){notLeading},
 			election.ErrNotLeading, 0},
 		{
-			"all get lost", []func(context.Context) ([]byte, error){lost},
+			"all attempts lost", []func(context.Context) ([]byte, error){lost},
 			consent.ErrOutcomeUnknown, 0,
 		},
-		{"one got lost, and nobody gets there any more",
+		{"lost attempt, then leader unreachable",
 			[]func(context.Context) ([]byte, error){lost, unreached},
 			consent.ErrOutcomeUnknown, 0},
 	}
@@ -264,18 +264,22 @@ func TestForwardedCommandsShareCalls(t *testing.T) {
 		inflight = append(inflight, <-p.calls)
 	}
 	write() // dequeued, but blocked until an in-flight call returns
-	testwait.For(t, "it to be taken", func() bool { return len(n.forwarder.queue) == 0 })
+	testwait.For(t, "the write to be dequeued", func() bool { return len(n.forwarder.queue) == 0 })
 	for range writers {
 		write()
 	}
-	testwait.For(t, "all to wait", func() bool { return len(n.forwarder.queue) == writers })
+	testwait.For(t, "all writes to be queued", func() bool {
+		return len(n.forwarder.queue) == writers
+	})
 	ctx, cancel := context.WithCancel(t.Context())
 	left := make(chan error, 1)
 	go func() {
 		_, err := n.Commit(ctx, newWrite(t))
 		left <- err
 	}()
-	testwait.For(t, "the last to wait", func() bool { return len(n.forwarder.queue) == writers+1 })
+	testwait.For(t, "the last write to be queued", func() bool {
+		return len(n.forwarder.queue) == writers+1
+	})
 	cancel()
 	if err := <-left; !errors.Is(err, consent.ErrNotWritten) {
 		t.Errorf("Commit() canceled while queued = %v, want ErrNotWritten", err)
@@ -323,9 +327,13 @@ func TestDeadlinesOfASharedCall(t *testing.T) {
 		}
 		// This command is dequeued, but blocks until an in-flight call returns.
 		waiting = append(waiting, outcome(time.Minute))
-		testwait.For(t, "it to be taken", func() bool { return len(n.forwarder.queue) == 0 })
+		testwait.For(t, "the write to be dequeued", func() bool {
+			return len(n.forwarder.queue) == 0
+		})
 		short, long := outcome(400*time.Millisecond), outcome(time.Second)
-		testwait.For(t, "both to wait", func() bool { return len(n.forwarder.queue) == 2 })
+		testwait.For(t, "both writes to be queued", func() bool {
+			return len(n.forwarder.queue) == 2
+		})
 		blockers[0].answer()
 		shared := <-p.calls
 		if len(shared.commands) != 3 {
@@ -395,8 +403,8 @@ func derivedStamp(id consent.RequestID) consent.Time {
 	return consent.Time(id[14])<<8 | consent.Time(id[15])
 }
 
-// TestEncodeCallerWithUnknownMemberVersion encodes a write before a member has reported its version. Adding
-// the caller name must not modify the command, which is reused on retry.
+// TestEncodeCallerWithUnknownMemberVersion encodes a write before a member has reported its
+// version. Adding the caller name must not modify the command, which is reused on retry.
 func TestEncodeCallerWithUnknownMemberVersion(t *testing.T) {
 	n, _ := newFollower(t)
 	ctx := consent.WithCaller(t.Context(), "crm")

@@ -91,7 +91,7 @@ func TestWaitForHeartbeatEnds(t *testing.T) {
 			leader.backoff.term = 100
 		},
 		"Raft shuts down": func(_ *memCluster, leader, _ *memRaft) { leader.Shutdown() },
-		"a heartbeat back": func(_ *memCluster, leader, away *memRaft) {
+		"a heartbeat succeeds": func(_ *memCluster, leader, away *memRaft) {
 			leader.backoff.release(raft.ServerID(away.id))
 		},
 	} {

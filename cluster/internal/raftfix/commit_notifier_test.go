@@ -168,7 +168,7 @@ func TestCommitNotifierSkips(t *testing.T) {
 	}{
 		"the last entry":            {want: 1},
 		"an entry of an older term": {older: 1},
-		"one with others behind it": {before: 1},
+		"not the last entry":        {before: 1},
 		"lost leadership": {end: func(m *memCluster, leader *memRaft) {
 			for _, other := range m.rafts {
 				if other != leader {
@@ -183,7 +183,7 @@ func TestCommitNotifierSkips(t *testing.T) {
 			}
 		}},
 		// A commit message is already in flight to an unresponsive follower.
-		"already on its way": {want: 1, end: func(m *memCluster, leader *memRaft) {
+		"already in flight": {want: 1, end: func(m *memCluster, leader *memRaft) {
 			for _, other := range m.rafts {
 				if other != leader {
 					m.setCut(true, leader, other)
@@ -307,7 +307,7 @@ func TestCommitMessages(t *testing.T) {
 				if !f.send(commitMessage(second, of(2, 2))).Success {
 					f.t.Error("commit message for entry 2 was rejected, want success")
 				}
-				f.wantApplied("told of 2,", "2/2")
+				f.wantApplied("after a commit message for entry 2:", "2/2")
 			}
 		},
 		"out of order": func(f *passiveRaft) {
@@ -315,7 +315,7 @@ func TestCommitMessages(t *testing.T) {
 			f.append(second, 1, 1, 3)
 			f.send(commitMessage(second, of(4, 2)))
 			f.send(commitMessage(second, of(3, 2)))
-			f.wantApplied("told of 4 and then of 3,", "2/2", "3/2", "4/2")
+			f.wantApplied("after commit messages for entries 4 and 3:", "2/2", "3/2", "4/2")
 		},
 		"before the entry": func(f *passiveRaft) {
 			second := requestFrom("n2", 2)
@@ -323,14 +323,14 @@ func TestCommitMessages(t *testing.T) {
 			if f.send(commitMessage(second, of(3, 2))).Success {
 				f.t.Error("commit message for a missing entry succeeded, want it rejected")
 			}
-			f.wantApplied("told of 3 that it lacks,")
+			f.wantApplied("after a commit message for a missing entry:")
 		},
-		"where it has another entry": func(f *passiveRaft) {
+		"conflicting entry": func(f *passiveRaft) {
 			f.append(requestFrom("n2", 2), 1, 1, 2) // only on this replica
 			if f.send(commitMessage(requestFrom("n3", 3), of(3, 3))).Success {
 				f.t.Error("commit message for a conflicting entry succeeded, want it rejected")
 			}
-			f.wantApplied("told of 3 in another term,")
+			f.wantApplied("after a commit message for a conflicting entry:")
 		},
 		"after another leader": func(f *passiveRaft) {
 			second, third := requestFrom("n2", 2), requestFrom("n3", 3)
@@ -341,19 +341,19 @@ func TestCommitMessages(t *testing.T) {
 				f.t.Errorf("send(commit message with a stale term) = %+v, want a rejection "+
 					"with term 3", answer)
 			}
-			f.wantApplied("told of an entry that was taken back,")
+			f.wantApplied("after a commit message for a replaced entry:")
 			if _, id := f.LeaderWithID(); id != "n3" {
 				f.t.Errorf("leader = %s, want n3", id)
 			}
 			f.send(commitMessage(third, of(3, 3)))
-			f.wantApplied("told of the one in its place,", "2/2", "3/3")
+			f.wantApplied("after a commit message for the replacement:", "2/2", "3/3")
 		},
-		"and nothing behind it": func(f *passiveRaft) {
+		"later entries stay uncommitted": func(f *passiveRaft) {
 			f.append(requestFrom("n2", 2), 1, 1, 3) // the next leader's log ends at index 2
 			third := requestFrom("n3", 3)
 			f.append(third, 2, 2, 0)
 			f.send(commitMessage(third, of(2, 2)))
-			f.wantApplied("told of 2 with others behind it,", "2/2")
+			f.wantApplied("after a commit message for entry 2 of 4:", "2/2")
 		},
 	} {
 		t.Run(name, func(t *testing.T) {

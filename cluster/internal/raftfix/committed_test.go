@@ -21,21 +21,21 @@ func TestAppliedEntriesAreNeverReplaced(t *testing.T) {
 		data        string // payload of both entries
 		lost        bool
 	}{
-		{"new ones", 11, 3, 3, "", false},
-		{"the same again", 7, 2, 3, "", false},
-		{"others after the applied ones", 8, 3, 3, "", false},
-		{"another for the last applied one", 7, 3, 3, "", true},
-		{"another for the last applied one, at the end", 6, 3, 3, "", true},
-		{"another one of a former leader", 7, 1, 2, "", false},
-		{"another one with its term", 7, 2, 3, "other", true},
-		{"another one with the term of a former leader", 7, 2, 1, "other", false},
-		{"another one of a new leader", 7, 4, 4, "", true},
-		{"an older one for the last applied one", 7, 1, 3, "", true},
+		{"new entries", 11, 3, 3, "", false},
+		{"duplicate entries", 7, 2, 3, "", false},
+		{"conflict after the applied entries", 8, 3, 3, "", false},
+		{"conflict at the last applied entry", 7, 3, 3, "", true},
+		{"conflict at the last applied entry, at the end", 6, 3, 3, "", true},
+		{"conflict from a former leader", 7, 1, 2, "", false},
+		{"same term, different data", 7, 2, 3, "other", true},
+		{"different data from a former leader", 7, 2, 1, "other", false},
+		{"conflict from a new leader", 7, 4, 4, "", true},
+		{"older term at the last applied entry", 7, 1, 3, "", true},
 		{"entries that a snapshot covers", 5, 2, 3, "", false},
 		{"other contents that a snapshot covers", 5, 2, 3, "other", true},
-		{"an older one for the snapshot's last", 5, 1, 3, "", true},
-		{"perhaps the same that a snapshot covers", 3, 1, 3, "", false},
-		{"others than those that a snapshot covers", 3, 3, 3, "", true},
+		{"older term at the snapshot's last entry", 5, 1, 3, "", true},
+		{"possible duplicates within a snapshot", 3, 1, 3, "", false},
+		{"conflict within a snapshot", 3, 3, 3, "", true},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			f, transport, _ := newTestRequestFilter(t)
@@ -56,8 +56,8 @@ func TestAppliedEntriesAreNeverReplaced(t *testing.T) {
 			case answer := <-answers:
 				if err := <-reported; !test.lost || !errors.Is(err, ErrCommittedLost) ||
 					!errors.Is(answer.Error, err) {
-					t.Errorf("response error = %v, reported error = %v, want ErrCommittedLost: %t",
-						answer.Error, err, test.lost)
+					t.Errorf("response error = %v, reported error = %v, want error: %t "+
+						"(ErrCommittedLost)", answer.Error, err, test.lost)
 				}
 			}
 		})

@@ -35,8 +35,8 @@ func TestQuietClusterKeepsItsLeader(t *testing.T) {
 				before := highest()
 				time.Sleep(2 * time.Minute)
 				if after := highest(); (after == before) != tt.kept {
-					t.Errorf("term went from %d to %d in two idle minutes, want unchanged: %t",
-						before, after, tt.kept)
+					t.Errorf("term went from %d to %d in two idle minutes, unchanged = %t, want %t",
+						before, after, after == before, tt.kept)
 				}
 			})
 		})

@@ -22,7 +22,7 @@ func TestTransferToAStalledVoter(t *testing.T) {
 		"cut off": func(m *memCluster, off bool, l, s, o *memRaft) {
 			m.setCut(off, s, l, o)
 		},
-		"its disk stands still": func(m *memCluster, off bool, _, s, _ *memRaft) {
+		"disk stalled": func(m *memCluster, off bool, _, s, _ *memRaft) {
 			m.setStalled(off, s)
 		},
 	} {

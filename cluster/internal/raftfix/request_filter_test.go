@@ -48,13 +48,13 @@ func TestLateSnapshotIsAnsweredWithoutRaft(t *testing.T) {
 		passed, wantSuccess   bool
 		wantTerm              uint64
 	}{
-		{"before our own", 4, 1, 3, false, true, 3},
-		{"our own", 6, 2, 3, false, true, 3},
+		{"before the local snapshot", 4, 1, 3, false, true, 3},
+		{"at the local snapshot", 6, 2, 3, false, true, 3},
 		{"within the log", 8, 2, 3, false, true, 3},
 		{"at its end", 10, 2, 3, false, true, 3},
 		{"of a newer term", 8, 2, 4, false, true, 4},
 		{"of an older term", 8, 2, 2, false, false, 3},
-		{"instead of what the log has", 8, 3, 3, true, false, 0},
+		{"conflicts with the log", 8, 3, 3, true, false, 0},
 		{"past the log", 11, 2, 3, true, false, 0},
 	}
 	for _, tt := range tests {
@@ -68,15 +68,15 @@ func TestLateSnapshotIsAnsweredWithoutRaft(t *testing.T) {
 			case passed := <-l.Consumer():
 				got, is := passed.Command.(*raft.InstallSnapshotRequest)
 				if !tt.passed || !is || got.LastLogIndex != tt.index || got.Size != 0 {
-					t.Errorf("Raft received %+v, want forwarded = %t (index %d, size 0)",
+					t.Errorf("Raft received %+v: forwarded = true, want %t (index %d, size 0)",
 						passed.Command, tt.passed, tt.index)
 				}
 			case answer := <-answers:
 				got, _ := answer.Response.(*raft.InstallSnapshotResponse)
 				if tt.passed || answer.Error != nil || got.Success != tt.wantSuccess ||
 					got.Term != tt.wantTerm {
-					t.Errorf("filter responded %+v, %v, want forwarded = %t, Success = %t, "+
-						"Term = %d",
+					t.Errorf("filter responded %+v, %v: forwarded = false, want %t "+
+						"(success %t, term %d)",
 						answer.Response, answer.Error, tt.passed, tt.wantSuccess, tt.wantTerm)
 				}
 				if stream.Len() != 0 {
@@ -153,7 +153,7 @@ func (s *truncatingStore) List() ([]*raft.SnapshotMeta, error) {
 func TestInstallSnapshotDuringLocalSnapshot(t *testing.T) {
 	c := &truncatingStore{}
 	l := &requestFilter{logs: c, snapshots: &receivedSnapshots{SnapshotStore: c}}
-	for _, when := range []string{"between the looks", "before both"} {
+	for _, when := range []string{"between the two reads", "before both reads"} {
 		held, err := l.covered(&raft.InstallSnapshotRequest{LastLogIndex: 282, LastLogTerm: 2})
 		if err != nil || !held {
 			t.Errorf("log truncated %s: covered() = %t, %v, want true", when, held, err)

@@ -50,8 +50,8 @@ func TestOnlyPiecesAreCompressed(t *testing.T) {
 		isSmall := len(stored) < len(want.Data)/10
 		isPlain := bytes.Equal(stored, appendEntry(nil, want))
 		if isSmall != tt.isCompressed || isPlain == tt.isCompressed {
-			t.Errorf("%s: %d bytes were stored as %d bytes, want compressed = %t",
-				name, len(want.Data), len(stored), tt.isCompressed)
+			t.Errorf("%s: %d bytes stored as %d: small = %t, encoded = %t, want both %t",
+				name, len(want.Data), len(stored), isSmall, !isPlain, tt.isCompressed)
 		}
 		got := new(raft.Log)
 		if err := decodeEntry(1, stored, got); err != nil || !cmp.Equal(want, got) {

@@ -25,17 +25,17 @@ func TestTruncationGuard(t *testing.T) {
 				t.Errorf("%s: truncateLimit(100) = %d, want %d", when, got, want)
 			}
 		}
-		check("while both are sent", 10)
+		check("with two holds", 10)
 		first()
-		check("right after the first", 10)
+		check("right after the first release", 10)
 		time.Sleep(holdGrace + 1)
-		check("long after the first", 20)
+		check("after the first grace period", 20)
 		if got := h.truncateLimit(15); got != 15 {
 			t.Errorf("truncateLimit(15) = %d, want 15", got)
 		}
 		second()
 		time.Sleep(holdGrace + 1)
-		check("long after both", 100)
+		check("after both grace periods", 100)
 	})
 }
 
@@ -78,7 +78,7 @@ func TestLogRetention(t *testing.T) {
 		{"nothing is retained", 0, nil, false, 51, 51},
 		{"all fits, and some is old", 100 * entry, nil, false, 11, 11},
 		{"a third fits", 20 * entry, nil, false, 35, 45},
-		{"less than what the snapshot doesn't cover", entry, nil, false, 51, 51},
+		{"limit below the entries after the snapshot", entry, nil, false, 51, 51},
 		{"the disk has less space", 100 * entry, little, false, 35, 45},
 		{"the disk is nearly full", 100 * entry, nil, true, 51, 51},
 	}
@@ -213,14 +213,14 @@ func TestBacklogIsKeptWhileAFollowerAdvances(t *testing.T) {
 		for match := uint64(10); match < 1000; match++ {
 			g.NoteReplicated("slow", match, committed)
 			time.Sleep(backlogGrace)
-			check("while it advances", match-1)
+			check("while the follower advances", match-1)
 		}
 		time.Sleep(time.Nanosecond)
-		check("after it has stopped", committed)
+		check("after the follower stalls", committed)
 
 		g.NoteReplicated("slow", 2000, committed)
 		g.NoteReplicated("slow", committed-1, committed)
-		check("after it has caught up", committed)
+		check("after the follower catches up", committed)
 	})
 }
 

@@ -73,7 +73,7 @@ func TestLogStoreKeepsEntries(t *testing.T) {
 			t.Fatal(err)
 		}
 		if diff := cmp.Diff(*want, got); diff != "" {
-			t.Error(diff)
+			t.Errorf("GetLog() mismatch (-want +got):\n%s", diff)
 		}
 	}
 	for _, index := range []uint64{0, 6, 10} {
@@ -443,7 +443,7 @@ func TestEntryRoundTrip(t *testing.T) {
 			t.Fatal(err)
 		}
 		if diff := cmp.Diff(want, got); diff != "" {
-			t.Fatal(diff)
+			t.Fatalf("decodeEntry() mismatch (-want +got):\n%s", diff)
 		}
 	})
 }
@@ -565,7 +565,7 @@ func TestSyncTime(t *testing.T) {
 		commit(time.Second)
 		want("after two slow commits", time.Millisecond)
 		commit(time.Second)
-		want("after three", time.Second)
+		want("after three slow commits", time.Second)
 		go commit(time.Minute)
 		time.Sleep(time.Millisecond)
 		want("at the beginning of a commit", time.Second)

@@ -153,8 +153,8 @@ func TestWALEnds(t *testing.T) {
 	}
 }
 
-// TestCrashBeforeNewWALIsNotCorruption crashes during recovery, after Pebble has flushed the old WAL but
-// before it creates a new one.
+// TestCrashBeforeNewWALIsNotCorruption crashes during recovery, after Pebble has flushed the old
+// WAL but before it creates a new one.
 func TestCrashBeforeNewWALIsNotCorruption(t *testing.T) {
 	fs, _ := crashedLog(t, true, 100, 300)
 	crash := errors.New("crash")

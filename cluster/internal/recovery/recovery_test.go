@@ -20,11 +20,11 @@ func TestDropReplaced(t *testing.T) {
 		own         bool // the snapshot was taken locally
 		kept        bool
 	}{
-		{"the same entry, and others behind it", 5, 12, 4, false, true},
+		{"same entry, followed by others", 5, 12, 4, false, true},
 		{"the same entry at its end", 5, 8, 4, false, true},
 		{"another entry there", 5, 12, 3, false, false},
 		{"ends before", 5, 7, 4, false, false},
-		{"begins behind", 9, 12, 4, false, true},
+		{"begins after", 9, 12, 4, false, true},
 		{"empty", 0, 0, 0, false, true},
 		{"another entry, under an own snapshot", 5, 12, 3, true, true},
 	} {

@@ -47,7 +47,8 @@ func TestCheck(t *testing.T) {
 	} {
 		err := CheckCapacity(restore, tt.members)
 		if errors.Is(err, consent.ErrStorageFull) != (tt.want != nil) {
-			t.Errorf("%s: CheckCapacity() = %v, want ErrStorageFull: %t", name, err, tt.want != nil)
+			t.Errorf("%s: CheckCapacity() = %v, want error: %t (ErrStorageFull)",
+				name, err, tt.want != nil)
 			continue
 		}
 		for _, text := range tt.want {

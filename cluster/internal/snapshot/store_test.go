@@ -30,7 +30,7 @@ func TestSnapshotMarkerRoundTrip(t *testing.T) {
 		t.Fatal(err)
 	}
 	if diff := cmp.Diff(want, got); diff != "" {
-		t.Error(diff)
+		t.Errorf("decodeSnapshot() mismatch (-want +got):\n%s", diff)
 	}
 }
 

@@ -17,9 +17,9 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// TestBoundReplicaDoesNotBootstrap covers a replica that joins a cluster, or promises to join, while
-// discovery is selecting it as the founder. It must not bootstrap a second cluster with the same
-// cluster id.
+// TestBoundReplicaDoesNotBootstrap covers a replica that joins a cluster, or promises to join,
+// while discovery is selecting it as the founder. It must not bootstrap a second cluster with the
+// same cluster id.
 func TestBoundReplicaDoesNotBootstrap(t *testing.T) {
 	t.Parallel()
 	for name, founder := range map[string]string{"joined": "", "promised": "c"} {

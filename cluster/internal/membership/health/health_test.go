@@ -153,9 +153,9 @@ func TestFailuresTolerated(t *testing.T) {
 	}
 }
 
-// TestFullDiskReducesFaultTolerance checks how full disks reduce fault tolerance. A leader with a full disk
-// accepts only blocking events, regardless of the other voters. A follower with a full disk counts
-// as failed.
+// TestFullDiskReducesFaultTolerance checks how full disks reduce fault tolerance. A leader with a
+// full disk accepts only blocking events, regardless of the other voters. A follower with a full
+// disk counts as failed.
 func TestFullDiskReducesFaultTolerance(t *testing.T) {
 	t.Parallel()
 	full := healthyReport(1)
@@ -236,8 +236,8 @@ func TestCheckVoters(t *testing.T) {
 		r := collect(t, without(all, test.dead), test.ids...)
 		err := CheckVoters(r.Voters(test.removed))
 		if (err == nil) != test.fit || err != nil && !errors.Is(err, consent.ErrMembership) {
-			t.Errorf("CheckVoters(%v with %v down, removing %s) = %v, want success = %t (else "+
-				"ErrMembership)", test.ids, test.dead, test.removed, err, test.fit)
+			t.Errorf("CheckVoters(%v with %v down, removing %s) = %v, want error: %t "+
+				"(ErrMembership)", test.ids, test.dead, test.removed, err, !test.fit)
 		}
 	}
 }
