@@ -67,7 +67,7 @@ func BenchmarkHit(b *testing.B) {
 			for i := 0; b.Loop(); i++ {
 				name := names[i%subjects]
 				if c.hasher.key(1, name) == (key{}) || len(held[name]) == 0 || time.Now().IsZero() {
-					b.Fatal()
+					b.Fatal("got a zero key, an empty record or a zero time")
 				}
 			}
 		})

@@ -32,15 +32,15 @@ func TestMemoryStaysWithinLimit(t *testing.T) {
 					h.add(1000)
 				}
 				full, reported := liveHeap()-before, h.c.Stats().Bytes
-				isNear(t, "when it is full", full, allowed)
-				isNear(t, "what Stats says of that", reported, full)
+				isNear(t, "heap of the full cache", full, allowed)
+				isNear(t, "Stats().Bytes of the full cache", reported, full)
 				held := uint64(h.c.Stats().Entries)
 				for h.c.Stats().Evictions < held {
 					h.add(1000)
 				}
 				thrashed := liveHeap() - before
-				isNear(t, "after thrashing", thrashed, allowed)
-				isNear(t, "what Stats says of that", h.c.Stats().Bytes, thrashed)
+				isNear(t, "heap after thrashing", thrashed, allowed)
+				isNear(t, "Stats().Bytes after thrashing", h.c.Stats().Bytes, thrashed)
 			})
 	}
 }

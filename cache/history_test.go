@@ -54,8 +54,8 @@ func (r *historyReplica) fill(_ context.Context, w FillRequest) (FillResult, err
 // Every lookup returns the correct record for its revision, despite concurrent changes, resets and
 // evictions.
 func TestAnswersAreExactInRandomHistories(t *testing.T) {
-	t.Run("as it is", func(t *testing.T) { testHistory(t, false) })
-	t.Run("all through the front", func(t *testing.T) { testHistory(t, true) })
+	t.Run("default", func(t *testing.T) { testHistory(t, false) })
+	t.Run("eager L1 promotion", func(t *testing.T) { testHistory(t, true) })
 }
 
 func testHistory(t *testing.T, eager bool) {

@@ -123,8 +123,8 @@ func TestLargeEntriesAreNotPromoted(t *testing.T) {
 			}
 		}
 		if got := promoted > 0; got != want {
-			t.Errorf("%d-word entry was promoted in %d of 6400 lookups, want any promotion: %t",
-				words, promoted, want)
+			t.Errorf("%d-word entry: promoted = %t (in %d of 6400 lookups), want %t",
+				words, got, promoted, want)
 		}
 	}
 }
@@ -139,5 +139,5 @@ func TestMemoryWithFullL1(t *testing.T) {
 			h.c.l1.put(h.addNext())
 		}
 	}
-	isNear(t, fmt.Sprintf("with %d slots", len(h.c.l1.slots)), liveHeap()-before, MinBytes)
+	isNear(t, fmt.Sprintf("heap with %d slots", len(h.c.l1.slots)), liveHeap()-before, MinBytes)
 }

@@ -97,11 +97,11 @@ var races = []struct {
 	publish  publishFunc
 }{
 	{
-		"a change meets a fill", []uint64{1}, nil, false, 1,
+		"change races with a fill", []uint64{1}, nil, false, 1,
 		func(n testedCache, w *world, s *schedule) { step(n, w, s, 1, 2) },
 	},
 	{
-		"a change meets a hit", []uint64{1}, nil, true, 1,
+		"change races with a hit", []uint64{1}, nil, true, 1,
 		func(n testedCache, w *world, s *schedule) { step(n, w, s, 1, 2) },
 	},
 	{

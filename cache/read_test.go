@@ -114,7 +114,7 @@ func TestErrors(t *testing.T) {
 				return FillResult{}, ctx.Err()
 			}, consent.ErrStale},
 			{
-				"never so far",
+				"revision never reached",
 				func(context.Context, FillRequest) (FillResult, error) {
 					return FillResult{Revision: at(11)}, nil
 				}, consent.ErrStale,
