@@ -36,7 +36,7 @@ func BenchmarkChangeStream(b *testing.B) {
 			for b.Loop() {
 				before, began, first := carried.now(), time.Now(), changed
 				changed = writePaced(b, node, first, perWrite)
-				testwait.For(b, "the changes to be carried", carried.reached)
+				testwait.For(b, "the changes to be delivered", carried.reached)
 				after, changes := carried.now(), float64(changed-first)
 				sent := after.bytes - before.bytes
 				bytes = append(bytes, float64(sent)/changes)

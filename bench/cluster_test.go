@@ -34,7 +34,9 @@ func BenchmarkLeaderKilled(b *testing.B) {
 		load.ignore(leader)
 		killed := time.Now()
 		leader.Kill()
-		testwait.For(b, "a write to be accepted", func() bool { return load.firstAfter(killed) > 0 })
+		testwait.For(b, "a write to be accepted", func() bool {
+			return load.firstAfter(killed) > 0
+		})
 		took = append(took, load.firstAfter(killed))
 		leader.start()
 		leader.awaitReady()

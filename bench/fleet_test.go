@@ -402,7 +402,8 @@ func TestFleetOpenFiles(t *testing.T) {
 		err := bench.CheckOpenFiles(t.Context(), o, limit)
 		isRefused := errors.Is(err, bench.ErrOptions) && strings.Contains(err.Error(), "ulimit -n")
 		if isRefused == isEnough {
-			t.Errorf("CheckOpenFiles(limit %d) = %v, want rejected = %t", limit, err, !isEnough)
+			t.Errorf("CheckOpenFiles(limit %d) = %v, rejected = %t, want %t",
+				limit, err, isRefused, !isEnough)
 		}
 	}
 }

@@ -84,7 +84,7 @@ func newHeldCache(b *testing.B, ids []string) heldCache {
 	h := heldCache{c, &consent.Tenant{Name: tenant, Number: 1, Epoch: at.Epoch}}
 	c.Reset(at, map[string]*consent.Tenant{tenant: h.tenant})
 	c.Prove(time.Now(), time.Hour)
-	testwait.For(b, "all records to be held", func() bool { return h.fillAll(b, ids) })
+	testwait.For(b, "all records to be cached", func() bool { return h.fillAll(b, ids) })
 	return h
 }
 
@@ -239,7 +239,7 @@ func startSidecar(tb testing.TB, transport string) service {
 		State: near, Upstream: replica.conn, Ready: near.Ready,
 		Logger: slog.New(slog.DiscardHandler),
 	})
-	testwait.For(tb, "all records to be held", func() bool { return holdsAll(tb, near, s.ids) })
+	testwait.For(tb, "all records to be cached", func() bool { return holdsAll(tb, near, s.ids) })
 	return s
 }
 

@@ -16,8 +16,8 @@ func TestLateRequests(t *testing.T) {
 		wantLate, byOwn uint64
 	}{
 		{"in time", -time.Second, time.Microsecond, 0, 0},
-		{"the generator", -time.Second, 5 * time.Millisecond, 1, 1},
-		{"the server", 5 * time.Millisecond, 5*time.Millisecond + time.Microsecond, 1, 0},
+		{"generator late", -time.Second, 5 * time.Millisecond, 1, 1},
+		{"server late", 5 * time.Millisecond, 5*time.Millisecond + time.Microsecond, 1, 0},
 		{"both", 5 * time.Millisecond, 10 * time.Millisecond, 1, 1},
 	} {
 		r := new(recorder)

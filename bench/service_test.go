@@ -158,7 +158,7 @@ func awaitReady(tb testing.TB, node *cluster.Node) {
 		select {
 		case <-ticker.C:
 		case <-ctx.Done():
-			tb.Fatal(node.Ready())
+			tb.Fatalf("Ready() after a minute = %v, want nil", node.Ready())
 		}
 	}
 }

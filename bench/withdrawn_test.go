@@ -124,7 +124,7 @@ func withdraw(
 		b.Fatal(err)
 	}
 	for _, s := range clients {
-		testwait.For(b, "a sidecar to allow", func() bool {
+		testwait.For(b, "a sidecar to return ALLOW", func() bool {
 			allowed, err := isAllowed(ctx, s, subject)
 			return err == nil && allowed
 		})

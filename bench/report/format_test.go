@@ -139,7 +139,8 @@ func TestHgrm(t *testing.T) {
 	}
 	if share != 1 || count != 40_000 ||
 		value != max(r.Runs[0].Latency.Max, r.Runs[1].Latency.Max)/1e3 {
-		t.Errorf("last hgrm line = %q, want the maximum latency and a count of 40000", last)
+		t.Errorf("last hgrm line = %q, want the maximum latency, percentile 1 and count 40000",
+			last)
 	}
 }
 

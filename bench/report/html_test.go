@@ -122,7 +122,7 @@ func TestScales(t *testing.T) {
 			[]float64{0, 2_000, 4_000, 6_000, 8_000, 10_000},
 		},
 		{"nothing", linearScale(0, 4), 0, 1, []float64{0, 0.5, 1}},
-		{"next to nothing", linearScale(5e-324, 4), 0, 1, []float64{0, 0.5, 1}},
+		{"near zero", linearScale(5e-324, 4), 0, 1, []float64{0, 0.5, 1}},
 		{"within a power of ten", logScale(81, 99), 80, 100, []float64{80, 100}},
 		{
 			"some powers of ten", logScale(70, 2_400), 50, 5_000,

@@ -91,31 +91,31 @@ func TestJudge(t *testing.T) {
 		want            Verdict
 	}{
 		{"below", "p99<1ms", runs(as), Verdict{Got: 900, Met: true}},
-		{"not below itself", "p99<900us", runs(as), Verdict{Got: 900}},
-		{"at most itself", "p99<=900us", runs(as), Verdict{Got: 900, Met: true}},
+		{"< excludes the limit", "p99<900us", runs(as), Verdict{Got: 900}},
+		{"<= includes the limit", "p99<=900us", runs(as), Verdict{Got: 900, Met: true}},
 		{"above", "rate>=100", runs(as), Verdict{Got: 100, Met: true}},
-		{"not above itself", "rate>100", runs(as), Verdict{Got: 100}},
+		{"> excludes the limit", "rate>100", runs(as), Verdict{Got: 100}},
 		{"server's processor time", "cpu<5us", runs(as), Verdict{Got: 4, Met: true}},
 		{
-			"the scenario's own, a time", "last-allow<20ms", runs(as),
+			"scenario duration metric", "last-allow<20ms", runs(as),
 			Verdict{Got: 19_000, Met: true},
 		},
-		{"the scenario's own, a rate", "max-rate>71", runs(as), Verdict{Got: 70}},
+		{"scenario rate metric", "max-rate>71", runs(as), Verdict{Got: 70}},
 		{"a time isn't a number", "last-allow<20", runs(as), Verdict{Why: "measured in " +
 			"µs: use that unit in the threshold"}},
-		{"the median tells", "p99<1ms", runs(as, func(r *Result) {
+		{"uses the median", "p99<1ms", runs(as, func(r *Result) {
 			r.Latency.P99 = 2000
 		}, func(r *Result) { r.Latency.P99 = 950 }), Verdict{Got: 950, Met: true}},
-		{"the worst count tells", "errors=0", runs(as, func(r *Result) {
+		{"uses the worst count", "errors=0", runs(as, func(r *Result) {
 			r.Errors = 1
 		}), Verdict{Got: 1}},
-		{"the worst share tells", "late<1%", runs(as, func(r *Result) {
+		{"uses the worst ratio", "late<1%", runs(as, func(r *Result) {
 			r.Late = 9
 		}), Verdict{Got: 0.9, Met: true}},
 		{"a share of the answers that were compared", "wrong<1%", runs(func(r *Result) {
 			r.Wrong = 1
 		}), Verdict{Got: 10}},
-		{"a count that has to be reached", "errors>1", runs(func(r *Result) {
+		{"minimum count", "errors>1", runs(func(r *Result) {
 			r.Errors = 5
 		}, as), Verdict{Got: 0}},
 		{"no run", "errors=0", nil, Verdict{Why: "no run completed"}},

@@ -193,7 +193,7 @@ const hitsAtOnce = 256 // lookups per timed batch
 // hitsOf fills a cache with records that contain the expected answer.
 func hitsOf(tb testing.TB, c recordCache) interleave.Side {
 	tb.Helper()
-	testwait.For(tb, "all records to be held", func() bool {
+	testwait.For(tb, "all records to be cached", func() bool {
 		all := true
 		for n, id := range ids {
 			if _, held := c.get(keyOf(id)); !held {
@@ -254,7 +254,7 @@ func ourHits(tb testing.TB) interleave.Side {
 	tb.Helper()
 	c, t := newOurHitCache(tb)
 	ctx := context.Background()
-	testwait.For(tb, "all records to be held", func() bool {
+	testwait.For(tb, "all records to be cached", func() bool {
 		all := true
 		for _, id := range ids {
 			if _, _, held := c.Peek(t, id); !held {
@@ -297,7 +297,7 @@ func TestCaches(t *testing.T) {
 			for n := range 10_000 {
 				small.put(keyOf(ids[n]), answerRecord(n))
 			}
-			testwait.For(t, "the cache to keep to its limit", func() bool {
+			testwait.For(t, "the cache to shrink to its limit", func() bool {
 				return small.entries() <= 1024+1024/10
 			})
 			for _, id := range ids {

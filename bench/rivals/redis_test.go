@@ -61,8 +61,8 @@ func (r redisServer) client(b *testing.B, callers int) *redis.Client {
 	return c
 }
 
-// goRedis gets values with go-redis and a pooled connection for each caller: one GET at a time, or
-// atOnce of them in a pipeline.
+// goRedis reads values with go-redis, using one pooled connection per caller. It sends single GETs
+// if atOnce is 1, and pipelines of atOnce GETs otherwise.
 func (r redisServer) goRedis(b *testing.B, callers, atOnce int) interleave.Side {
 	b.Helper()
 	c, ctx := r.client(b, callers), context.Background()

@@ -66,7 +66,7 @@ func TestEveryOperationIsMeasured(t *testing.T) {
 		}
 	}
 	if regexp.MustCompile("wrong answer|have lost").MatchString(out.String()) {
-		t.Error(&out)
+		t.Errorf("output reports wrong answers or lost data:\n%s", &out)
 	}
 }
 
