@@ -20,9 +20,9 @@ func (s olderState) View(ctx context.Context, c consent.Consistency) (consent.Vi
 	return view, err
 }
 
-// TestClientLearnsBoundFromFirstResponse checks that a new client learns the staleness bound from its first
-// response, even if the bound can't be derived from cache_for. Otherwise the client would assume 2s
-// and return STALE.
+// TestClientLearnsBoundFromFirstResponse checks that a new client learns the staleness bound from
+// its first response, even if the bound can't be derived from cache_for. Otherwise the client would
+// assume 2s and return STALE.
 func TestClientLearnsBoundFromFirstResponse(t *testing.T) {
 	r := newFixture(t, 1, func(o *server.Options) { o.State = olderState{o.State} })
 	r.putPolicy(t, "ads",

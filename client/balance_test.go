@@ -138,7 +138,7 @@ func TestUnreadyReplicas(t *testing.T) {
 				n.setReady(t, false)
 				time.Sleep(2 * time.Second)
 				for range 3 {
-					wantImmediately(t, "long unready", check, c, ErrUnreachable)
+					wantImmediately(t, "during a long outage", check, c, ErrUnreachable)
 					time.Sleep(100 * time.Millisecond)
 				}
 				n.setReady(t, true)

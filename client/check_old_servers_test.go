@@ -88,8 +88,8 @@ func TestOutdatedServers(t *testing.T) {
 							q.Subject, q.Permission = anna, newsletter
 							allowed, err := ask(t.Context(), c, q)
 							if allowed != isNew || (err == nil) != isNew {
-								t.Fatalf("%s with %s = %t, %v, want allowed = %t and an error "+
-									"otherwise", way, name, allowed, err, isNew)
+								t.Fatalf("%s with %s = %t, %v, want %t (with an error if false)",
+									way, name, allowed, err, isNew)
 							}
 							if err != nil {
 								wantError(t, err, "UPGRADE_REPLICAS", codes.FailedPrecondition,

@@ -52,9 +52,9 @@ func TestCheckPeople(t *testing.T) {
 		want   []consent.Reason
 	}{
 		{"no aliases", []string{anna, nobody}, []consent.Reason{yes, consent.ReasonNoConsent}},
-		{"a no under another id", []string{anna + " cookie-1 cookie-9"}, []consent.Reason{no}},
-		{"more ids than a question has", []string{many}, []consent.Reason{yes}},
-		{"a no among them", []string{many + " cookie-9"}, []consent.Reason{no}},
+		{"opt-out under another id", []string{anna + " cookie-1 cookie-9"}, []consent.Reason{no}},
+		{"more ids than fit in a check", []string{many}, []consent.Reason{yes}},
+		{"opt-out among many ids", []string{many + " cookie-9"}, []consent.Reason{no}},
 		{
 			"in another entry", []string{anna + " cookie-1", nobody, "Anna@example.com cookie-9"},
 			[]consent.Reason{no, consent.ReasonNoConsent, no},
@@ -76,7 +76,7 @@ func TestCheckPeople(t *testing.T) {
 				}
 			}
 			if diff := cmp.Diff(tt.want, got); diff != "" {
-				t.Error(diff)
+				t.Errorf("results mismatch (-want +got):\n%s", diff)
 			}
 		})
 	}
@@ -188,7 +188,7 @@ func TestCheckPeopleOnBusyServer(t *testing.T) {
 				chunks, err)
 		}
 		if diff := cmp.Diff([]int{2, 1, 2}, s.batches); diff != "" {
-			t.Error(diff)
+			t.Errorf("batch sizes mismatch (-want +got):\n%s", diff)
 		}
 		chunks, _, err = ask(0)
 		if !errors.Is(err, consent.ErrOverloaded) || len(chunks) != 1 || len(chunks[0]) != 5 ||

@@ -39,8 +39,8 @@ func TestSegmentsOutliveReplicas(t *testing.T) {
 		}
 		for i := range chunk.Subjects {
 			if chunk.Allowed(i) != (seen%2 == 0) {
-				t.Fatalf("subject %d: got reason %v, want allowed = %t",
-					seen, chunk.Reason(i), seen%2 == 0)
+				t.Fatalf("subject %d: Allowed() = %t (%v), want %t",
+					seen, chunk.Allowed(i), chunk.Reason(i), seen%2 == 0)
 			}
 			seen++
 		}
@@ -78,8 +78,8 @@ func TestLongSegments(t *testing.T) {
 		}
 		for i := range chunk.Subjects {
 			if chunk.Allowed(i) != (seen%2 == 0) {
-				t.Fatalf("subject %d: got reason %v, want allowed = %t",
-					seen, chunk.Reason(i), seen%2 == 0)
+				t.Fatalf("subject %d: Allowed() = %t (%v), want %t",
+					seen, chunk.Allowed(i), chunk.Reason(i), seen%2 == 0)
 			}
 			seen++
 		}
@@ -192,7 +192,7 @@ func TestSegmentsReadSlowly(t *testing.T) {
 			t.Helper()
 			write(t, c)
 		},
-		"another does, and the bound passes": func(t *testing.T, c *Client, clock *jumpingClock) {
+		"external withdrawal, bound elapses": func(t *testing.T, c *Client, clock *jumpingClock) {
 			t.Helper()
 			other := dial(t, c.conn.Target())
 			write(t, other)
@@ -245,7 +245,8 @@ func write(t *testing.T, c *Client) {
 	}
 }
 
-// TestSegmentRejectsStaleResponses checks that responses older than the required revision are rejected.
+// TestSegmentRejectsStaleResponses checks that responses older than the required revision are
+// rejected.
 func TestSegmentRejectsStaleResponses(t *testing.T) {
 	resetCallPool(t)
 	synctest.Test(t, func(t *testing.T) {
@@ -260,8 +261,8 @@ func TestSegmentRejectsStaleResponses(t *testing.T) {
 	})
 }
 
-// TestAllowedSubjectsRechecks checks that AllowedSubjects skips subjects who withdrew while the caller was
-// processing earlier subjects.
+// TestAllowedSubjectsRechecks checks that AllowedSubjects skips subjects who withdrew while the
+// caller was processing earlier subjects.
 func TestAllowedSubjectsRechecks(t *testing.T) {
 	s := Segment{Permission: newsletter}
 	for name, check := range map[string]func(*Client, ...string) iter.Seq2[Chunk, error]{
@@ -291,7 +292,7 @@ func TestAllowedSubjectsRechecks(t *testing.T) {
 				t.Helper()
 				write(t, c)
 			}, 1},
-			{"another does, and the answers expire", func(
+			{"external withdrawal, answers expire", func(
 				t *testing.T, c *Client, clock *jumpingClock,
 			) {
 				t.Helper()

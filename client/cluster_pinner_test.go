@@ -73,12 +73,12 @@ func TestOneCluster(t *testing.T) {
 	waitFor := func(counter *checkCounter) {
 		t.Helper()
 		before := counter.asked.Load()
-		testwait.For(t, "an answer of the right cluster", func() bool {
+		testwait.For(t, "a response from the pinned cluster", func() bool {
 			return check() == nil && counter.asked.Load() > before
 		})
 	}
-	testwait.For(t, "an answer", func() bool { return check() == nil })
-	testwait.For(t, "both replicas to name their cluster", func() bool {
+	testwait.For(t, "a successful check", func() bool { return check() == nil })
+	testwait.For(t, "both replicas to report their cluster id", func() bool {
 		return namedClusters(c) == 2
 	})
 	reused.stop(t)
@@ -86,8 +86,10 @@ func TestOneCluster(t *testing.T) {
 	isStale.Store(true)
 	refusal := reused.address + " belongs to cluster other, but this client uses cluster own at " +
 		own.address
-	testwait.For(t, "the refusal", func() bool { return strings.Contains(log.String(), refusal) })
-	testwait.For(t, "no usable replica", func() bool {
+	testwait.For(t, "the rejection to be logged", func() bool {
+		return strings.Contains(log.String(), refusal)
+	})
+	testwait.For(t, "all replicas to become unusable", func() bool {
 		_ = check() // an open stream may still get an answer from the stale replica
 		return c.servers().connectivity != connectivity.Ready
 	})
@@ -95,7 +97,9 @@ func TestOneCluster(t *testing.T) {
 	waitFor(asked)
 
 	own.stop(t)
-	testwait.For(t, "the remedy", func() bool { return apierrors.IsOtherCluster(check()) })
+	testwait.For(t, "a cluster mismatch error", func() bool {
+		return apierrors.IsOtherCluster(check())
+	})
 	if got := askedOther.asked.Load(); got > 0 {
 		t.Errorf("the other cluster got %d checks, want none", got)
 	}
@@ -151,7 +155,7 @@ func TestReplacedCluster(t *testing.T) {
 				_, err := c.Check(t.Context(), Question{Subject: anna, Permission: newsletter})
 				return err
 			}
-			testwait.For(t, "an answer", func() bool {
+			testwait.For(t, "a successful check", func() bool {
 				return check() == nil && namedClusters(c) > 0
 			})
 
@@ -165,10 +169,10 @@ func TestReplacedCluster(t *testing.T) {
 				return
 			}
 
-			testwait.For(t, "a check with the remedy", func() bool {
+			testwait.For(t, "a check to report the cluster mismatch", func() bool {
 				return apierrors.IsOtherCluster(check())
 			})
-			testwait.For(t, "a write with the remedy", func() bool {
+			testwait.For(t, "a write to report the cluster mismatch", func() bool {
 				return apierrors.IsOtherCluster(c.Withdraw(t.Context(), "ben", newsletter))
 			})
 			if !strings.Contains(log.String(), apierrors.OtherClusterRemedy) {
@@ -177,7 +181,7 @@ func TestReplacedCluster(t *testing.T) {
 
 			second.stop(t)
 			serve(first.address, test.first)
-			testwait.For(t, "the recovery", func() bool { return check() == nil })
+			testwait.For(t, "the client to recover", func() bool { return check() == nil })
 		})
 	}
 }
@@ -205,7 +209,7 @@ func TestStartingReplicaOfAnotherCluster(t *testing.T) {
 			return ""
 		}
 	})
-	testwait.For(t, "the remedy", func() bool {
+	testwait.For(t, "a cluster mismatch error", func() bool {
 		_, err := c.Check(t.Context(), Question{Subject: anna, Permission: newsletter})
 		return apierrors.IsOtherCluster(err)
 	})
@@ -231,10 +235,10 @@ func TestClonedReplica(t *testing.T) {
 		_, err := c.Check(t.Context(), Question{Subject: "anna", Permission: newsletter})
 		return err == nil
 	}
-	testwait.For(t, "the refusal", func() bool {
+	testwait.For(t, "the rejection to be logged", func() bool {
 		return strings.Contains(log.String(), clone.address+" and "+own.address+" both run replica n1")
 	})
-	testwait.For(t, "an answer", check)
+	testwait.For(t, "a successful check", check)
 	before := askedClone.asked.Load()
 	for range 50 {
 		check()
@@ -246,5 +250,7 @@ func TestClonedReplica(t *testing.T) {
 		t.Errorf("client rejected one process at two addresses as a clone; log:\n%s", log)
 	}
 	own.stop(t)
-	testwait.For(t, "the change", func() bool { return check() && askedClone.asked.Load() > before })
+	testwait.For(t, "failover to the clone", func() bool {
+		return check() && askedClone.asked.Load() > before
+	})
 }

@@ -179,8 +179,8 @@ func TestDialHasItsOwnTimeout(t *testing.T) {
 			began := time.Now()
 			err := c.Ready(t.Context())
 			if (err == nil) != isReady || time.Since(began) > defaultTimeout {
-				t.Errorf("Ready() during a %s outage = %v after %s, want ready = %t within %s",
-					away, err, time.Since(began), isReady, defaultTimeout)
+				t.Errorf("Ready() during a %s outage = %v after %s (limit %s), want error: %t",
+					away, err, time.Since(began), defaultTimeout, !isReady)
 			}
 			time.Sleep(time.Minute)
 		}

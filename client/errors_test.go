@@ -298,8 +298,8 @@ func (s *statusServer) StreamCheck(
 	}
 }
 
-// TestEveryErrorFailsClosed checks that the client fails closed for every error reason and status code:
-// Allowed returns false, and Check returns an error that works with errors.Is.
+// TestEveryErrorFailsClosed checks that the client fails closed for every error reason and status
+// code: Allowed returns false, and Check returns an error that works with errors.Is.
 func TestEveryErrorFailsClosed(t *testing.T) {
 	resetCallPool(t)
 	synctest.Test(t, func(t *testing.T) {

@@ -81,7 +81,7 @@ func TestPastAnswer(t *testing.T) {
 	write(late)
 	after := moment(t)
 	check("before the withdrawal", pastAnswer(t, c, asked, before), allowed, withdrawn)
-	check("after it", pastAnswer(t, c, asked, after), withdrawn, same)
+	check("after the withdrawal", pastAnswer(t, c, asked, after), withdrawn, same)
 	also := &consentv1.ExplainRequest{Subject: nobody, AlsoKnownAs: []string{anna}}
 	if e := pastAnswer(t, c, also, after); e.GetAnswer().GetReason() != withdrawn ||
 		len(e.GetDeniedBy()) != 1 {

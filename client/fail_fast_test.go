@@ -155,10 +155,10 @@ func TestHangingQuestions(t *testing.T) {
 		{name: "three questions", timeout: 200 * time.Millisecond, unanswered: 3, failsAtOnce: true},
 		{name: "the default time", timeout: defaultTimeout, unanswered: 3, failsAtOnce: true},
 		{name: "two questions", timeout: time.Second, unanswered: 2},
-		{name: "a short hiccup", timeout: 20 * time.Millisecond, unanswered: 10},
-		{name: "a long one", timeout: 20 * time.Millisecond, unanswered: 30, failsAtOnce: true},
+		{name: "short outage", timeout: 20 * time.Millisecond, unanswered: 10},
+		{name: "long outage", timeout: 20 * time.Millisecond, unanswered: 30, failsAtOnce: true},
 		{name: "a second later", timeout: 200 * time.Millisecond, unanswered: 3, pause: time.Second},
-		{name: "a patient caller", timeout: 200 * time.Millisecond, unanswered: 3,
+		{name: "long timeout", timeout: 200 * time.Millisecond, unanswered: 3,
 			patient: time.Second},
 	} {
 		t.Run(tt.name, func(t *testing.T) {

@@ -98,8 +98,8 @@ func TestFallbackWhileSidecarIsAway(t *testing.T) {
 	}
 }
 
-// TestFallbackKeepsMonotonicReads checks monotonic reads: after a failover, the client requires at least the
-// revision of its last response.
+// TestFallbackKeepsMonotonicReads checks monotonic reads: after a failover, the client requires at
+// least the revision of its last response.
 func TestFallbackKeepsMonotonicReads(t *testing.T) {
 	resetCallPool(t)
 	synctest.Test(t, func(t *testing.T) {
@@ -119,8 +119,8 @@ func TestFallbackKeepsMonotonicReads(t *testing.T) {
 	})
 }
 
-// TestNoFallbackOnPermanentError checks that the client doesn't fail over on an error that every server
-// would return.
+// TestNoFallbackOnPermanentError checks that the client doesn't fail over on an error that every
+// server would return.
 func TestNoFallbackOnPermanentError(t *testing.T) {
 	resetCallPool(t)
 	synctest.Test(t, func(t *testing.T) {
@@ -198,7 +198,9 @@ func TestFallbackOfHTTPPort(t *testing.T) {
 	}).address
 	log := new(logtest.Recorder)
 	c := dial(t, listener.Addr().String(), WithFallback(address), WithLogger(log.Logger()))
-	testwait.For(t, "the log", func() bool { return len(log.Lines("not gRPC")) > 0 })
+	testwait.For(t, "the protocol error to be logged", func() bool {
+		return len(log.Lines("not gRPC")) > 0
+	})
 	if !c.Allowed(t.Context(), anna, newsletter) ||
 		len(log.Lines(listener.Addr().String())) != 1 ||
 		len(log.Lines("use the --listen address")) != 1 {
@@ -250,10 +252,10 @@ func TestInvalidFallbacks(t *testing.T) {
 		"no target":           {WithFallback(""), "fallback"},
 		"no TLS":              {WithFallback("n1:7433"), ErrPlaintext.Error()},
 		"a token without TLS": {WithFallback("n1:7433", WithToken("t")), ErrTokenPlaintext.Error()},
-		"an option of calls": {
+		"call option": {
 			WithFallback(sidecar, WithTimeout(time.Second)), "pass other options to Dial",
 		},
-		"a fallback of its own": {
+		"nested fallback": {
 			WithFallback(sidecar, WithFallback(sidecar)), "pass other options to Dial",
 		},
 	} {

@@ -150,12 +150,12 @@ func TestRecordForm(t *testing.T) {
 			wantAnswersAfter: reasons{"research": "CONSENT"},
 		},
 		{
-			name: "double opt-in after a no", earlier: choices{"news/email": false},
+			name: "double opt-in after an opt-out", earlier: choices{"news/email": false},
 			choices: choices{"news/email": true}, wantWrites: 1,
 			wantAnswersAfter: reasons{"news/email": "REFUSED"},
 		},
 		{
-			name: "double opt-in before a later no", later: choices{"news/email": false},
+			name: "double opt-in before an opt-out", later: choices{"news/email": false},
 			choices: choices{"news/email": true}, wantErr: ErrNoEffect, optOutsRecorded: true,
 			wantWrites: 1,
 		},
@@ -173,7 +173,7 @@ func TestRecordForm(t *testing.T) {
 			wantErr: ErrUnknownPermission, wantText: `"adds"`, mustRetry: true, wantWrites: 1,
 		},
 		{
-			name: "invalid name in a no", choices: choices{"Ads!": false, "ads": false},
+			name: "invalid name in an opt-out", choices: choices{"Ads!": false, "ads": false},
 			wantErr: ErrInvalid, mustRetry: true, wantWrites: 1, wantAnswersAfter: onlyOptOut,
 		},
 		{

@@ -131,8 +131,8 @@ func TestNearReadsItsWrites(t *testing.T) {
 	}
 }
 
-// TestNearReadsAreMonotonic checks that reads are monotonic when they alternate between the cache and a
-// replica.
+// TestNearReadsAreMonotonic checks that reads are monotonic when they alternate between the cache
+// and a replica.
 func TestNearReadsAreMonotonic(t *testing.T) {
 	r := newFixture(t, 2)
 	writer, c := r.dial(t), r.dial(t, WithNearCache(nearBytes))
@@ -432,7 +432,7 @@ func TestNearBatches(t *testing.T) {
 			consistency consent.Consistency
 			want        bool
 		}{
-			{"of a subject that is held", []Question{held}, consent.Consistency{}, true},
+			{"cached subject", []Question{held}, consent.Consistency{}, true},
 			{"with another subject", []Question{held, other}, consent.Consistency{}, false},
 			{"fully consistent", []Question{held}, consent.Consistency{Full: true}, false},
 			{

@@ -103,7 +103,7 @@ func TestNamesAreResolvedAgain(t *testing.T) {
 				t.Errorf("%s: resolved addresses = %v, want %v", when, addresses, want)
 			}
 		}
-		wants("at first", "10.0.0.1:7433", "10.0.0.2:7433")
+		wants("initially", "10.0.0.1:7433", "10.0.0.2:7433")
 		time.Sleep(10 * time.Minute)
 		names.set(nil, "10.0.0.1", "10.0.0.2", "10.0.0.3")
 		time.Sleep(maxLookupInterval)

@@ -34,7 +34,7 @@ func underLoad(t *testing.T, c *Client, doing func(checks *atomic.Int64)) {
 				answer, err := c.Check(context.Background(),
 					Question{Subject: subject, Permission: newsletter})
 				if err != nil || answer.Allowed != (subject == anna) {
-					t.Errorf("Check(%s) = %+v, %v, want allowed = %t",
+					t.Errorf("Check(%s) = %+v, %v, want Allowed %t and no error",
 						subject, answer, err, subject == anna)
 					return
 				}

@@ -38,7 +38,7 @@ func TestCallsGoToTheNearestReplicas(t *testing.T) {
 	}{
 		"three regions":  {[]time.Duration{80 * ms, 0, 150 * ms}, []int64{0, 60, 0}},
 		"three zones":    {[]time.Duration{0, ms / 2, ms}, []int64{20, 20, 20}},
-		"two in one":     {[]time.Duration{ms, 40 * ms, 0}, []int64{30, 0, 30}},
+		"two nearby":     {[]time.Duration{ms, 40 * ms, 0}, []int64{30, 0, 30}},
 		"all are remote": {[]time.Duration{150 * ms, 40 * ms, 42 * ms}, []int64{0, 30, 30}},
 	} {
 		t.Run(name, func(t *testing.T) {

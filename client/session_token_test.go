@@ -49,8 +49,8 @@ func TestSessionTokenWithTwoEpochs(t *testing.T) {
 		return consent.Revision{Epoch: epoch, Index: index}
 	}
 	for name, tt := range map[string]struct{ over, want consent.Revision }{
-		"late, of the epoch before": {at(1, 10), at(2, 5)},
-		"of the epoch after":        {at(2, 5), at(1, 11)},
+		"late, from the previous epoch": {at(1, 10), at(2, 5)},
+		"from the next epoch":           {at(2, 5), at(1, 11)},
 	} {
 		t.Run(name, func(t *testing.T) {
 			var w sessionToken

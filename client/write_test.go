@@ -82,7 +82,7 @@ func TestWritesAreRetried(t *testing.T) {
 		want    error // nil if the write succeeds
 	}{
 		{"at once", nil, 1, false, nil},
-		{"all that may pass", []error{
+		{"all transient errors", []error{
 			unavailable("NOT_WRITTEN"), unavailable("OUTCOME_UNKNOWN"), unavailable("NO_LEADER"),
 			unavailable("NOT_READY"),
 			statusWithReason(t, codes.ResourceExhausted, "OVERLOADED"),
@@ -138,7 +138,7 @@ func TestWritesAreRetried(t *testing.T) {
 				var failed *WriteError
 				if !errors.As(err, &failed) || failed.RequestID != ids[0] ||
 					failed.Unknown != tt.unknown {
-					t.Errorf("WriteError = %+v, want RequestID %q and Unknown = %t",
+					t.Errorf("WriteError = %+v, want RequestID %q and Unknown %t",
 						failed, ids[0], tt.unknown)
 				}
 				if errors.Is(err, consent.ErrOutcomeUnknown) != tt.unknown {
@@ -215,7 +215,8 @@ func TestStuckWritesAreSentElsewhere(t *testing.T) {
 		unknown bool
 	}{
 		{"one replica", 0, 1, 700 * time.Millisecond, false},
-		{"one replica, of everywhere", everywhere, 1, 700*time.Millisecond + 2*defaultBound, false},
+		{"one replica, wait everywhere",
+			everywhere, 1, 700*time.Millisecond + 2*defaultBound, false},
 		{"all replicas", 0, 100, 700 * time.Millisecond, true},
 	}
 	for _, tt := range tests {
@@ -249,7 +250,7 @@ func TestStuckWritesAreSentElsewhere(t *testing.T) {
 				synctest.Wait()
 				if errors.Is(err, consent.ErrOutcomeUnknown) != tt.unknown ||
 					(err != nil) != tt.unknown {
-					t.Errorf("Write() = %v, want ErrOutcomeUnknown = %t and no other error",
+					t.Errorf("Write() = %v, want error: %t (only ErrOutcomeUnknown)",
 						err, tt.unknown)
 				}
 				if len(ids) < 2 || len(slices.Compact(ids)) != 1 {

@@ -201,8 +201,8 @@ func (r *fixture) sendLate(
 	}
 }
 
-// TestMixedAttributesWithSlowClock checks that ending a contract takes effect even if the same event also
-// sets a permission-granting attribute and the client's clock is behind.
+// TestMixedAttributesWithSlowClock checks that ending a contract takes effect even if the same
+// event also sets a permission-granting attribute and the client's clock is behind.
 func TestMixedAttributesWithSlowClock(t *testing.T) {
 	testlong.Skip(t)
 	t.Parallel() // one write waits for the staleness bound
@@ -232,8 +232,9 @@ func TestMixedAttributesWithSlowClock(t *testing.T) {
 		ended.Events, ended.WaitFor = slices.Repeat(ended.GetEvents(), tt.events), tt.waitFor
 		reply, err := c.Write(t.Context(), ended)
 		if err != nil || len(reply.GetEffects()) != tt.events || reply.GetEffects()[0] != applied[0] {
-			t.Fatalf("Write() = %d effects, %v, want %d effects starting with APPLIED",
-				len(reply.GetEffects()), err, tt.events)
+			t.Fatalf("Write() = %d effects starting with %v, %v, want %d starting with APPLIED",
+				len(reply.GetEffects()), reply.GetEffects()[:min(1, len(reply.GetEffects()))],
+				err, tt.events)
 		}
 		if c.Allowed(t.Context(), anna, "invoices") {
 			t.Errorf("Allowed() after ending the contract in a %d-event write = true, want false",
@@ -345,10 +346,10 @@ func TestTimestampGrants(t *testing.T) {
 			&consentv1.Event{Kind: consentv1.EventKind_EVENT_KIND_WITHDRAWN}, false, nil},
 		{"the end of an objection", id,
 			&consentv1.Event{Kind: consentv1.EventKind_EVENT_KIND_OBJECTION_LIFTED}, true, nil},
-		{"a guardian's yes", id, &consentv1.Event{
+		{"guardian approval", id, &consentv1.Event{
 			Kind: set, Attributes: &consentv1.Attributes{GuardianAuthorised: &yes},
 		}, true, nil},
-		{"a guardian's no", id, &consentv1.Event{
+		{"guardian refusal", id, &consentv1.Event{
 			Kind: set, Attributes: &consentv1.Attributes{GuardianAuthorised: &no},
 		}, false, nil},
 		{"a birth date", id, &consentv1.Event{
@@ -357,7 +358,7 @@ func TestTimestampGrants(t *testing.T) {
 		{"a former customer", id, &consentv1.Event{Kind: set, Attributes: &consentv1.Attributes{
 			Relationship: former,
 		}}, false, nil},
-		{"a guardian's no to a business", id, &consentv1.Event{
+		{"guardian refusal for a business", id, &consentv1.Event{
 			Kind: set, Attributes: &consentv1.Attributes{GuardianAuthorised: &no, Business: &yes},
 		}, true, &consentv1.Attributes{GuardianAuthorised: &no}},
 		{"a former customer with a birth date", id, &consentv1.Event{

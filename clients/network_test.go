@@ -224,8 +224,8 @@ func TestSlowHeader(t *testing.T) {
 	})
 }
 
-// TestBlackholedIdleConnections checks that every check succeeds after a firewall starts dropping all
-// packets on the client's idle connections.
+// TestBlackholedIdleConnections checks that every check succeeds after a firewall starts dropping
+// all packets on the client's idle connections.
 func TestBlackholedIdleConnections(t *testing.T) {
 	t.Parallel()
 	eachLanguage(t, func(t language) {

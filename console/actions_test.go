@@ -88,8 +88,8 @@ func (b *browser) say(id, action string, fields url.Values) (preview, recorded r
 	return preview, b.post(path, http.StatusOK, confirmed)
 }
 
-// TestBounceFormPreselectsChannel checks that the bounce form preselects the channel that matches the
-// person's ID.
+// TestBounceFormPreselectsChannel checks that the bounce form preselects the channel that matches
+// the person's ID.
 func TestBounceFormPreselectsChannel(t *testing.T) {
 	t.Parallel()
 	c := newClient(t)

@@ -216,7 +216,7 @@ func TestPlot(t *testing.T) {
 		Lines: []string{"M0.0 180.0h1L5.0 72.0M600.0 126.0h1"},
 	}
 	if diff := cmp.Diff(want, got); diff != "" {
-		t.Error(diff)
+		t.Errorf("plot() mismatch (-want +got):\n%s", diff)
 	}
 }
 

@@ -42,8 +42,8 @@ func asEstimates(
 	return err
 }
 
-// TestEstimateWithNoChangesInSample checks that the console doesn't claim that nobody is affected just because a
-// sample contains no changes.
+// TestEstimateWithNoChangesInSample checks that the console doesn't claim that nobody is affected
+// just because a sample contains no changes.
 func TestEstimateWithNoChangesInSample(t *testing.T) {
 	t.Parallel()
 	c := dial(t, newServer(t, nil),

@@ -79,7 +79,7 @@ func newServer(tb testing.TB, known *callers.File) string {
 		tb.Fatal(err)
 	}
 	tb.Cleanup(func() { node.Close() })
-	testwait.For(tb, "the node", func() bool { return node.Ready() == nil })
+	testwait.For(tb, "the replica to be ready", func() bool { return node.Ready() == nil })
 	s, err := server.New(server.Options{
 		State: node, Records: onlyProcess{node}, Policies: node, Cluster: node, Watching: node,
 		Ready: node.Ready, Logger: quiet, Callers: known,

@@ -100,8 +100,8 @@ func TestColumnWithoutIDs(t *testing.T) {
 	page.mustHave(t, "Record this opt-out", "K-4711")
 }
 
-// TestAmbiguousIDColumn checks that the console prompts for an ambiguous ID column, so that opt-outs
-// aren't recorded under row numbers.
+// TestAmbiguousIDColumn checks that the console prompts for an ambiguous ID column, so that
+// opt-outs aren't recorded under row numbers.
 func TestAmbiguousIDColumn(t *testing.T) {
 	t.Parallel()
 	c := newClient(t)

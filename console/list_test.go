@@ -130,7 +130,7 @@ func TestListsOfTabs(t *testing.T) {
 	b.upload(http.StatusBadRequest, "third.csv", twoStatuses, toNewsletter...).mustHave(t, "wait for it")
 	b.console.checks.release(c, nil, nil)
 	b.post("/sign-out", http.StatusOK, nil)
-	testwait.For(t, "the results to be forgotten", func() bool {
+	testwait.For(t, "the results to be discarded", func() bool {
 		b.console.checks.mutex.Lock()
 		defer b.console.checks.mutex.Unlock()
 		return len(b.console.checks.all) == 0

@@ -72,8 +72,8 @@ func events(t *testing.T, c *client.Client, id string) []*consentv1.RecordedEven
 // be off by the duration of one RPC.
 const callTime = time.Second
 
-// TestRetryKeepsOriginalTime checks that an opt-out retried after an outage keeps the timestamp of its first
-// submission.
+// TestRetryKeepsOriginalTime checks that an opt-out retried after an outage keeps the timestamp of
+// its first submission.
 func TestRetryKeepsOriginalTime(t *testing.T) {
 	testlong.Skip(t)
 	t.Parallel()
@@ -108,7 +108,7 @@ func TestRetryKeepsOriginalTime(t *testing.T) {
 				form = failed.fields()
 			}
 			after := time.Now().Add(callTime)
-			testwait.For(t, "a later time", func() bool { return time.Now().After(after) })
+			testwait.For(t, "the clock to advance", func() bool { return time.Now().After(after) })
 			network.down.Store(false)
 			b.post(path, http.StatusOK, form).mustHave(t, "recorded</h1>")
 			list := events(t, c, anna)
@@ -149,7 +149,7 @@ func TestOutageBeforePreview(t *testing.T) {
 	b.post(path, http.StatusServiceUnavailable, fields).
 		mustHave(t, "consentd doesn&#39;t answer", "Nothing is recorded yet. The form is kept")
 	after := time.Now().Add(callTime)
-	testwait.For(t, "a later time", func() bool { return time.Now().After(after) })
+	testwait.For(t, "the clock to advance", func() bool { return time.Now().After(after) })
 	network.down.Store(false)
 	b.post(path, http.StatusOK, b.get(preview, http.StatusOK).fields()).
 		mustHave(t, "The withdrawal is recorded")

@@ -136,8 +136,8 @@ func TestIncompleteFormsRecordNothing(t *testing.T) {
 	}
 }
 
-// TestOptOutDateWithoutTime checks that an opt-out accepts a date without a time, because a postal letter has
-// only a date.
+// TestOptOutDateWithoutTime checks that an opt-out accepts a date without a time, because a postal
+// letter has only a date.
 func TestOptOutDateWithoutTime(t *testing.T) {
 	t.Parallel()
 	b := open(t, newClient(t))

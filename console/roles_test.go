@@ -151,8 +151,8 @@ func TestUnknownRoles(t *testing.T) {
 	page.mustHave(t, `href="/people"`, `href="/policy"`, `href="/cluster"`)
 }
 
-// TestSignInRequiresServerAuthentication checks that the console rejects all sign-ins if the server has authentication
-// disabled.
+// TestSignInRequiresServerAuthentication checks that the console rejects all sign-ins if the server
+// has authentication disabled.
 func TestSignInRequiresServerAuthentication(t *testing.T) {
 	t.Parallel()
 	address := newServer(t, nil)

@@ -128,7 +128,7 @@ func TestShedding(t *testing.T) {
 	if err := errors.Join(check(), batch()); err != nil {
 		t.Errorf("Check() and BatchCheck() after releasing all capacity = %v, want nil", err)
 	}
-	testwait.For(t, "all places to be free", func() bool { return isIdle(gate) })
+	testwait.For(t, "all slots to be released", func() bool { return isIdle(gate) })
 }
 
 // TestBusyCallerDoesNotStarveOthers checks that a caller at its concurrency limit is rejected while

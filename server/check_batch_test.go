@@ -103,8 +103,8 @@ func TestBatchSimilarGoods(t *testing.T) {
 		answer := reply.GetItems()[0].GetResults()[0].GetAnswer()
 		got := answer.GetDecision() == consentv1.Decision_DECISION_ALLOW
 		if got != (asserted.one || asserted.all) {
-			t.Errorf("BatchCheck(SimilarGoods: %+v) = %v, want allowed = %t",
-				asserted, reply.GetItems(), !got)
+			t.Errorf("BatchCheck(SimilarGoods: %+v): allowed = %t, want %t: %v",
+				asserted, got, !got, reply.GetItems())
 		}
 	}
 }

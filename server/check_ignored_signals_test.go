@@ -96,8 +96,8 @@ func TestHiddenDeviceIsSkipped(t *testing.T) {
 	}
 }
 
-// TestResponsesIncludeStalenessBound checks that responses include the staleness bound. It uses an answer with
-// next_change, for which the bound can't be derived from cache_for.
+// TestResponsesIncludeStalenessBound checks that responses include the staleness bound. It uses an
+// answer with next_change, for which the bound can't be derived from cache_for.
 func TestResponsesIncludeStalenessBound(t *testing.T) {
 	r := newRig(t)
 	r.write(t, grant(anna, web))

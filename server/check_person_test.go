@@ -249,8 +249,8 @@ func (m *memoryBackend) suppress(t *testing.T, subject string) {
 	}
 }
 
-// TestOldReplicaResponseIsRejected checks that a sidecar rejects the response of a first-release replica,
-// which ignores aliases and signals and so may miss an opt-out.
+// TestOldReplicaResponseIsRejected checks that a sidecar rejects the response of a first-release
+// replica, which ignores aliases and signals and so may miss an opt-out.
 func TestOldReplicaResponseIsRejected(t *testing.T) {
 	p := newSidecar(t, nothingCached)
 	answer := func() []*consentv1.CheckResult {

@@ -26,11 +26,11 @@ func TestCheckSignals(t *testing.T) {
 			consentv1.Reason_REASON_CONSENT, &consentv1.Considered{TcString: true},
 		},
 		{
-			"a yes before a withdrawal", "withdrawn", nil, &consentv1.Signals{TcString: agreed},
+			"consent before a withdrawal", "withdrawn", nil, &consentv1.Signals{TcString: agreed},
 			consentv1.Reason_REASON_WITHDRAWN, &consentv1.Considered{TcString: true},
 		},
 		{
-			"a yes before the withdrawal of a further id", "nobody", []string{"withdrawn"},
+			"consent before another id's withdrawal", "nobody", []string{"withdrawn"},
 			&consentv1.Signals{Gpp: gppAgreed, GppSid: []int32{2}},
 			consentv1.Reason_REASON_WITHDRAWN, &consentv1.Considered{Gpp: true, AlsoKnownAs: 1},
 		},

@@ -80,7 +80,7 @@ func TestBackupRoundTrip(t *testing.T) {
 		t.Errorf("Restore() received %d bytes, want the original %d-byte backup",
 			len(*r.replica.restored.Load()), len(file))
 	}
-	testwait.For(t, "all places to be free", func() bool {
+	testwait.For(t, "all slots to be released", func() bool {
 		return isIdle(r.server.shared.gate)
 	})
 }
@@ -131,7 +131,7 @@ func TestInterruptedBackup(t *testing.T) {
 		_, err := downloadBackup(background(t), r)
 		wantError(t, err, codes.Internal, "INTERNAL")
 	})
-	t.Run("the caller goes", func(t *testing.T) {
+	t.Run("caller cancels", func(t *testing.T) {
 		ended := make(chan error, 1)
 		r.replica.backUp = func(ctx context.Context, w io.Writer) error {
 			err := endless(ctx, w)

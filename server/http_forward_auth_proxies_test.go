@@ -274,7 +274,7 @@ func checkProxy(t *testing.T, r *httpRig, address string) {
 		}
 	}
 	// After an error, the proxy marks the upstream as down for 1s.
-	testwait.For(t, "the proxy to ask consentd", func() bool {
+	testwait.For(t, "the proxy to call consentd", func() bool {
 		_, reason := visit("customer-1")
 		return strings.Join(reason, "") != ""
 	})
@@ -293,7 +293,7 @@ func checkProxy(t *testing.T, r *httpRig, address string) {
 func checkEnforced(t *testing.T, r *httpRig, address string) {
 	t.Helper()
 	visit := func() int { return visitorStatus(t, address) }
-	testwait.For(t, "the proxy to ask consentd",
+	testwait.For(t, "the proxy to call consentd",
 		func() bool { return visit() == http.StatusForbidden })
 	r.write(t, grant("customer-1", "recommendations/web"))
 	if status := visit(); status != http.StatusOK {

@@ -391,7 +391,7 @@ func TestEveryErrorHasOneInfo(t *testing.T) {
 		consistency                       *consentv1.Consistency
 	}{
 		{"unknown tenant", "nobody", anna, "crm_storage", nil},
-		{"no tenant's name", "Anna@x.de", anna, "crm_storage", nil},
+		{"invalid tenant name", "Anna@x.de", anna, "crm_storage", nil},
 		{"unknown permission", "", anna, "no/such", nil},
 		{"a subject for a permission", "", anna, anna, nil},
 		{"no subject", "", "", "crm_storage", nil},
@@ -402,7 +402,7 @@ func TestEveryErrorHasOneInfo(t *testing.T) {
 			&consentv1.Consistency{Requirement: &consentv1.Consistency_AtLeast{
 				AtLeast: consent.Revision{Epoch: 1, Index: 1}.String(),
 			}}},
-		{"a revision to come", "", anna, "crm_storage",
+		{"future revision", "", anna, "crm_storage",
 			&consentv1.Consistency{Requirement: &consentv1.Consistency_AtLeast{
 				AtLeast: consent.Revision{Epoch: memoryEpoch, Index: 1 << 40}.String(),
 			}}},

@@ -107,7 +107,7 @@ func TestDiscoveryAuthentication(t *testing.T) {
 		client PeersOptions
 		want   string // error substring; empty if the call succeeds
 	}{
-		{name: "both prove themselves", far: true,
+		{name: "mutual TLS", far: true,
 			server: &TLSOptions{Cert: api.Cert, Key: api.Key, Replicas: peerTLS(t, ca, "b")},
 			client: PeersOptions{TLS: peerTLS(t, ca, "a"), RequireTLS: true}},
 		{name: "a server for replicas alone", far: true,

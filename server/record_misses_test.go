@@ -82,7 +82,8 @@ func TestSmallListsFetchTheirMisses(t *testing.T) {
 		t.Helper()
 		wasProxied := strings.Contains(status.Convert(err).Message(), "proxied")
 		if wasProxied != isProxied || !isProxied && err != nil {
-			t.Errorf("%s: error = %v, want proxied = %t", name, err, isProxied)
+			t.Errorf("%s: proxied = %t with error %v, want %t and no error unless proxied",
+				name, wasProxied, err, isProxied)
 		}
 
 		var got []string

@@ -191,14 +191,14 @@ func TestThreeReplicas(t *testing.T) {
 	t.Parallel()
 	leader, followers := startCluster(t)
 	all := append([]*replica{leader}, followers...)
-	t.Run("they agree who they are", func(t *testing.T) { statusAgrees(t, all) })
+	t.Run("replicas agree on membership", func(t *testing.T) { statusAgrees(t, all) })
 	t.Run("their changes are the same", func(t *testing.T) { changesAgree(t, all) })
 	t.Run("a policy is known everywhere at once", func(t *testing.T) { newPoliciesApply(t, all) })
 	t.Run("what one writes the others read", func(t *testing.T) { writesAreRead(t, all) })
-	t.Run("a repeat elsewhere is the same write", func(t *testing.T) { repeatsWriteOnce(t, all) })
-	t.Run("a backup comes back", func(t *testing.T) { backupsRestore(t, leader, followers) })
+	t.Run("retry on another replica is idempotent", func(t *testing.T) { repeatsWriteOnce(t, all) })
+	t.Run("backup and restore", func(t *testing.T) { backupsRestore(t, leader, followers) })
 	t.Run("leadership moves", func(t *testing.T) { leadershipTransfers(t, leader, followers) })
-	t.Run("a leader goes", func(t *testing.T) {
+	t.Run("leader loss", func(t *testing.T) {
 		leaderStops(t, followers[0], []*replica{leader, followers[1]})
 	})
 }

@@ -248,11 +248,13 @@ func wantStatus(t *testing.T, s *status.Status, code codes.Code, reason string) 
 	}
 	if wants := reason == "INVALID_ARGUMENT" ||
 		reason == "INVALID_POLICY"; wants != (len(bad.GetFieldViolations()) > 0) {
-		t.Errorf("BadRequest for %s = %v, want field violations: %t", reason, bad, wants)
+		t.Errorf("BadRequest for %s has field violations = %t, want %t: %v",
+			reason, !wants, wants, bad)
 	}
 	wants := reason == "OVERLOADED" || reason == "RESTORING"
 	if wants != (retry.GetRetryDelay() != nil) {
-		t.Errorf("RetryInfo for %s = %v, want a retry delay: %t", reason, retry, wants)
+		t.Errorf("RetryInfo for %s has a retry delay = %t, want %t: %v",
+			reason, !wants, wants, retry)
 	}
 	if strings.Contains(strings.ToLower(s.Proto().String()), "anna") {
 		t.Errorf("status = %v, want it not to contain the subject id", s)

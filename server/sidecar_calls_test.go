@@ -88,7 +88,7 @@ func TestBatchIsNotSplit(t *testing.T) {
 		subjects []string
 		passed   bool
 	}{
-		{"all is held", []string{"held 1", "held 2"}, false},
+		{"all cached", []string{"held 1", "held 2"}, false},
 		{"one isn't", []string{"held 1", "other", "held 2"}, true},
 		{"an id that can't be used",
 			[]string{"held 1", strings.Repeat("x", consent.MaxSubjectBytes+1)}, false},
@@ -177,7 +177,7 @@ func TestProxiedAnswerAge(t *testing.T) {
 		{name: "older than allowed here", told: 1900 * time.Millisecond,
 			took: 100 * time.Millisecond, kept: second, stale: true},
 		{name: "late", took: 2 * second, stale: true},
-		{name: "of no age", unproven: true, stale: true},
+		{name: "no freshness proof", unproven: true, stale: true},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
@@ -321,7 +321,7 @@ func TestUpstreamFailures(t *testing.T) {
 		read, write          string
 		readWords, saidTwice string
 	}{
-		{"nobody is there", false, "NOT_READY", "NOT_WRITTEN", "no replica can be reached (",
+		{"unreachable", false, "NOT_READY", "NOT_WRITTEN", "no replica can be reached (",
 			"connection refused"},
 		{"the connection is cut", true, "NOT_READY", "OUTCOME_UNKNOWN", "didn't respond (", ""},
 	}
@@ -485,7 +485,7 @@ func TestSidecarTimesOnlyChecks(t *testing.T) {
 func TestSidecarOptions(t *testing.T) {
 	memory := newMemory()
 	for name, o := range map[string]Options{
-		"a state of everything": {State: memory, Upstream: &fakeUpstream{}},
+		"full state": {State: memory, Upstream: &fakeUpstream{}},
 		"records": {
 			State: &memoryCache{State: memory}, Upstream: &fakeUpstream{}, Records: memory,
 		},
@@ -499,8 +499,8 @@ func TestSidecarOptions(t *testing.T) {
 	}
 }
 
-// TestWaitingWritesDoNotCountAsInFlight checks that pending WAIT_FOR_EVERYWHERE writes don't count toward a
-// sidecar's MaxInFlight.
+// TestWaitingWritesDoNotCountAsInFlight checks that pending WAIT_FOR_EVERYWHERE writes don't count
+// toward a sidecar's MaxInFlight.
 func TestWaitingWritesDoNotCountAsInFlight(t *testing.T) {
 	p := newSidecar(t, func(string) bool { return true })
 	begun, release := make(chan struct{}), make(chan struct{})

@@ -102,7 +102,7 @@ func TestUnknownFieldsAreProxied(t *testing.T) {
 			with(m)
 			return m
 		},
-		"a record's demand": func() proto.Message {
+		"GetRecord consistency": func() proto.Message {
 			m := &consentv1.GetRecordRequest{Subject: anna}
 			with(m)
 			return m
@@ -162,7 +162,7 @@ func TestSidecarWaitsForWrites(t *testing.T) {
 		"the bound is known": {
 			2 * time.Second, consentv1.WaitFor_WAIT_FOR_COMMITTED, 2020 * time.Millisecond,
 		},
-		"it isn't yet": {0, consentv1.WaitFor_WAIT_FOR_EVERYWHERE, 0},
+		"the bound is unknown": {0, consentv1.WaitFor_WAIT_FOR_EVERYWHERE, 0},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

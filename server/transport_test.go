@@ -49,7 +49,7 @@ func TestRemovedSocket(t *testing.T) {
 	if err := errors.Join(connect(), os.Remove(path)); err != nil {
 		t.Fatal(err)
 	}
-	testwait.For(t, "another socket", func() bool { return connect() == nil })
+	testwait.For(t, "a new connection to succeed", func() bool { return connect() == nil })
 	if err := s.Drain(background(t)); err != nil {
 		t.Error(err)
 	}

@@ -388,8 +388,8 @@ func TestOlderReadersCanReadEveryPolicy(t *testing.T) {
 		}
 		got := consent.Decide(bound.Permission(permission), record, consent.Question{}, now)
 		if got.Allowed != want {
-			t.Errorf("Decide(%s) with the downgraded policy = %+v, want Allowed = %t",
-				permission, got, want)
+			t.Errorf("Decide(%s).Allowed with the downgraded policy = %t, want %t: %+v",
+				permission, got.Allowed, want, got)
 		}
 	}
 }

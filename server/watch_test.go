@@ -48,7 +48,7 @@ func TestWatchResumes(t *testing.T) {
 		start *consentv1.WatchStart
 		reset consentv1.WatchResetReason
 	}{
-		{"where it was", &consentv1.WatchStart{Epoch: memoryEpoch, Position: 2}, 0},
+		{"previous position", &consentv1.WatchStart{Epoch: memoryEpoch, Position: 2}, 0},
 		{"at the end", &consentv1.WatchStart{Epoch: memoryEpoch, Position: 3}, 0},
 		{"ahead", &consentv1.WatchStart{Epoch: memoryEpoch, Position: 9}, 0},
 		{"too late", &consentv1.WatchStart{Epoch: memoryEpoch, Position: 1},

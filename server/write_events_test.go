@@ -29,7 +29,7 @@ func TestEmptyScope(t *testing.T) {
 		{"no scope", lifted, ``, false},
 		{"null", lifted, `, "scope": null`, false},
 		{"a denial of nothing", withdrawn, `, "scope": {"permissions": []}`, false},
-		{"a denial of everything and a name that can't be", withdrawn,
+		{"opt-out of everything with an invalid name", withdrawn,
 			`, "scope": {"everything": true, "permissions": ["Näme"]}`, false},
 		{"a grant of everything", "EVENT_KIND_GRANTED", `, "scope": {"everything": true}`, true},
 	} {

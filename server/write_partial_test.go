@@ -39,7 +39,7 @@ func newFullReplica(t *testing.T) *fullReplica {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { node.Close() })
-	testwait.For(t, "the replica", func() bool { return node.Ready() == nil })
+	testwait.For(t, "the replica to be ready", func() bool { return node.Ready() == nil })
 
 	if _, _, err := node.PutPolicy(t.Context(), consent.PolicyPut{
 		Tenant: "default", RequestID: newWriteID(),
@@ -89,7 +89,9 @@ func (r *fullReplica) mustWrite(t *testing.T, w consent.Write) consent.WriteResu
 func (r *fullReplica) waitForNextStamp(t *testing.T) {
 	t.Helper()
 	now := consent.TimeOf(time.Now())
-	testwait.For(t, "the clock", func() bool { return consent.TimeOf(time.Now()) > now+1 })
+	testwait.For(t, "the clock to advance", func() bool {
+		return consent.TimeOf(time.Now()) > now+1
+	})
 }
 
 // mustReject sends w while storage is temporarily full, and expects ErrStorageFull with the given

@@ -135,7 +135,7 @@ func TestInvalidRetractions(t *testing.T) {
 		{"no such position", retraction("berta", of(9)), "retraction"},
 		{"no revision", change(func(r *consentv1.Retraction) { r.Revision = "" }),
 			"retraction.revision"},
-		{"no revision of ours", change(func(r *consentv1.Retraction) { r.Revision = "7" }),
+		{"invalid revision", change(func(r *consentv1.Retraction) { r.Revision = "7" }),
 			"retraction.revision"},
 		{"one of several", change(func(r *consentv1.Retraction) { r.Position = nil }),
 			"retraction.position"},

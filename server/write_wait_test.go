@@ -77,7 +77,7 @@ func TestWaitFor(t *testing.T) {
 			2020 * time.Millisecond},
 		{"everywhere, another bound", withdrawal(everywhere), time.Hour, 2 * time.Hour,
 			time.Hour + 36*time.Second},
-		{"everywhere, but only tried", tried, 2 * time.Second, time.Second, 0},
+		{"everywhere, dry run", tried, 2 * time.Second, time.Second, 0},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {

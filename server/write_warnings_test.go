@@ -143,8 +143,8 @@ func (emptyState) Record(
 	return nil, nil
 }
 
-// TestUnknownSubjectsOnLaggingReplica checks that a subject isn't reported as unknown merely because its
-// record hasn't replicated to this replica yet.
+// TestUnknownSubjectsOnLaggingReplica checks that a subject isn't reported as unknown merely
+// because its record hasn't replicated to this replica yet.
 func TestUnknownSubjectsOnLaggingReplica(t *testing.T) {
 	r := newRig(t, func(o *Options) { o.State = emptyState{o.Records.(*memoryBackend)} })
 	r.write(t, grant(anna, web))

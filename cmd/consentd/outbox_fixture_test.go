@@ -318,7 +318,7 @@ func (o *outboxExample) serve(t *testing.T, fault writeFault) *client.Client {
 	node, err := cluster.Open(t.Context(), cluster.Options{InMemory: true})
 	check(err)
 	t.Cleanup(func() { check(node.Close()) })
-	testwait.For(t, "the replica", func() bool { return node.Ready() == nil })
+	testwait.For(t, "the replica to be ready", func() bool { return node.Ready() == nil })
 	o.node = node
 	o.putPolicy(t, "purposes: {ads: {bases: [consent]}, stats: {bases: [consent]}}")
 

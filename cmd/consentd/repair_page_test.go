@@ -240,7 +240,7 @@ func (r *repair) differentRecords() {
 	if err := os.WriteFile(filepath.Join(r.n1.Data, "DIFFERS"), mark, 0o600); err != nil {
 		r.t.Fatal(err)
 	}
-	testwait.For(r.t, "the others to know", func() bool {
+	testwait.For(r.t, "cluster status to report the last copy", func() bool {
 		r.n1.Launch(r.t)
 		r.wantStop(r.n1, "differ")
 		return strings.Contains(clitest.Ask(r.t, r.n2.Addr, "cluster", "status").Stdout, "last copy")
@@ -362,7 +362,7 @@ func (r *repair) withdraw(addr, subject string) {
 // waitAnswer waits until the stdout or stderr of a check contains text.
 func (r *repair) waitAnswer(addr, subject, text string) {
 	r.t.Helper()
-	testwait.For(r.t, addr+" to say "+text+" about "+subject, func() bool {
+	testwait.For(r.t, addr+" to return "+text+" for "+subject, func() bool {
 		got := clitest.Ask(r.t, addr, "check", subject, repairedPermission, "--timeout", "1s")
 		return strings.Contains(got.Stdout+got.Stderr, text)
 	})
@@ -412,7 +412,7 @@ func (r *repair) wantNoDecisions(addr string) {
 // waitStatus waits until the output of "cluster status" contains text, and returns that output.
 func (r *repair) waitStatus(m *clitest.Member, text string) (status string) {
 	r.t.Helper()
-	testwait.For(r.t, "the status to say "+text, func() bool {
+	testwait.For(r.t, "the status to contain "+text, func() bool {
 		status = clitest.Ask(r.t, m.Addr, "cluster", "status").Stdout
 		return strings.Contains(status, text)
 	})

@@ -49,7 +49,7 @@ func startWithCallers(t *testing.T) (addr string, tokens map[string]string) {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { node.Close() })
-	testwait.For(t, "the replica", func() bool { return node.Ready() == nil })
+	testwait.For(t, "the replica to be ready", func() bool { return node.Ready() == nil })
 	services, err := server.New(server.Options{
 		State: node, Records: node, Policies: node, Watching: node, Cluster: node, Callers: file,
 	})

@@ -192,7 +192,7 @@ func TestUsage(t *testing.T) {
 		{"no name", []string{"record", "withdraw", "anna", "news letter"},
 			`invalid permission "news letter": use a name such as newsletter/email`},
 		{
-			"set the unknown", []string{"record", "set", "anna", "shoe_size=42"},
+			"set unknown attribute", []string{"record", "set", "anna", "shoe_size=42"},
 			"doesn't accept shoe_size=",
 		},
 		{
@@ -226,7 +226,7 @@ func TestUsage(t *testing.T) {
 			"f47ac10b-58cc-4372-a567-0e02b2c3d479"}, "must be a UUIDv7"},
 		{"segment without a list", []string{"segment", "newsletter/email"},
 			"missing --in: input FILE or directory"},
-		{"segment without a word", []string{"segment"}, "expected one permission"},
+		{"segment without arguments", []string{"segment"}, "expected one permission"},
 		{"segment without a permission", []string{"segment", "--in", "-"}, "expected one permission"},
 		{"import without a file", []string{"import", "--format", "csv"}, "missing FILE argument"},
 		{
@@ -255,10 +255,11 @@ func TestUsage(t *testing.T) {
 			[]string{"import", "a.csv", "--status", "A=none", "--status", "A=bounced"},
 			"is already defined as none",
 		},
-		{"new consents of no day", []string{"import", "a.csv", "--new-consents"}, "requires --at"},
+		{"new consents without a date",
+			[]string{"import", "a.csv", "--new-consents"}, "requires --at"},
 		{"map", []string{"import", "a.csv", "--format", "csv", "--map", "subject"}, "field=column"},
 		{
-			"map the unknown",
+			"map unknown field",
 			[]string{"import", "a.csv", "--format", "csv", "--map", "shoe=Schuh"}, "unknown field shoe",
 		},
 		{
@@ -303,12 +304,12 @@ func TestUsage(t *testing.T) {
 			"mailchimp or csv",
 		},
 		{
-			"audit of some",
+			"audit only denied",
 			[]string{"audit", "a", "--permission", "p", "--only", "deny", "--out", "b"},
 			"must be allow",
 		},
 		{
-			"audit of some to nowhere",
+			"filtered audit without output",
 			[]string{"audit", "a", "--permission", "p", "--only", "allow"}, "add --out FILE.csv",
 		},
 		{"audit events of csv",
@@ -349,7 +350,7 @@ func TestUsage(t *testing.T) {
 			daemon.AllowNetworkFlag,
 		},
 		{
-			"serve everybody's ops",
+			"serve ops publicly",
 			[]string{
 				"serve", "--data-dir", "d", "--listen", "127.0.0.1:0", "--ops-listen",
 				"0.0.0.0:7434",
@@ -374,7 +375,7 @@ func TestUsage(t *testing.T) {
 			"at most a quarter",
 		},
 		{
-			"a fifth of a replica",
+			"fractional replica count",
 			[]string{"serve", "--data-dir", "d", "--bootstrap-expect", "0.2"},
 			`--bootstrap-expect: invalid number "0.2"`,
 		},
@@ -416,8 +417,8 @@ func TestHelpOfEveryCommand(t *testing.T) {
 	} {
 		got := clitest.Run(t, args...)
 		if got.Code != cli.ExitDone || got.Stdout == "" || got.Stderr != "" {
-			t.Errorf("consentd %s: got exit code %d and stderr %q, want 0 and output on "+
-				"stdout only", strings.Join(args, " "), got.Code, got.Stderr)
+			t.Errorf("consentd %s: got %+v, want exit code 0 and output on stdout only",
+				strings.Join(args, " "), got)
 		}
 	}
 }

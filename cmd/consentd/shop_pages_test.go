@@ -146,8 +146,8 @@ func (v *shopVisitor) newestMail(to string) (m *mail.Message, link string) {
 	text, err := io.ReadAll(m.Body)
 	link = regexp.MustCompile(`http\S+`).FindString(string(text))
 	if err != nil || m.Header.Get("To") != to || link == "" {
-		v.t.Fatalf("got an email to %s, want an email to %s with a link; body: %s",
-			m.Header.Get("To"), to, text)
+		v.t.Fatalf("got an email to %s (read error: %v), want an email to %s with a link; body: %s",
+			m.Header.Get("To"), err, to, text)
 	}
 	return m, link
 }

@@ -13,8 +13,8 @@ import (
 	"github.com/consentd/consentd/console"
 )
 
-// TestCrossOriginForms checks CSRF protection. It submits the console's forms from another origin on
-// the same host while a user is signed in, so the requests carry the session cookie.
+// TestCrossOriginForms checks CSRF protection. It submits the console's forms from another origin
+// on the same host while a user is signed in, so the requests carry the session cookie.
 func TestCrossOriginForms(t *testing.T) {
 	t.Parallel()
 	s := newShop(t)

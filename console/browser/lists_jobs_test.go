@@ -261,7 +261,7 @@ func TestJobsOfPolicy(t *testing.T) {
 	s.record(anna, customer()...)
 	s.record("bert@example.org", customer()[0])
 	s.addCaller("lea.roth", "policy")
-	testwait.For(t, "the replica to know the new caller", func() bool {
+	testwait.For(t, "the replica to load the new caller", func() bool {
 		return consentd(t, "policy", "show", "--addr", s.address, "--token-file",
 			s.tokenFile("lea.roth")).Run() == nil
 	})

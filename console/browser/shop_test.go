@@ -100,7 +100,7 @@ func newShop(t *testing.T) *shop {
 		t.Fatal(err)
 	}
 	t.Cleanup(s.client.Close)
-	testwait.For(t, "the replica", func() bool {
+	testwait.For(t, "the replica to be ready", func() bool {
 		_, err := s.client.Check(t.Context(),
 			client.Question{Subject: anna, Permission: "newsletter/email"})
 		return err == nil
@@ -266,7 +266,7 @@ func (s *shop) officer() *tab {
 	log, stop := start(s.t, s.dir, "console", "--addr", s.address, "--token-file",
 		s.tokenFile("mara.vogel"), "--timezone", "Europe/Berlin", "--timeout", pageTimeout.String())
 	var link []string
-	testwait.For(s.t, "the link", func() bool {
+	testwait.For(s.t, "the console URL", func() bool {
 		text, _ := os.ReadFile(log)
 		link = regexp.MustCompile(`is at (http://\S+) `).FindStringSubmatch(string(text))
 		return link != nil

@@ -96,12 +96,12 @@ func TestAnswerKeepsWhatIsAllowed(t *testing.T) {
 			withIDs(1), "WITHDRAWN", "CONSENT", []string{"IP address"}, 1,
 		},
 		{
-			"a no under the last of many ids",
+			"opt-out under the last of many ids",
 			fakeConsentd{refusals: map[string]string{"s:18": "ad_measurement"}}, withIDs(20),
 			"CONSENT", "WITHDRAWN", []string{"location", "ids", "profile"}, 3,
 		},
 		{
-			"a no under the first of many ids",
+			"opt-out under the first of many ids",
 			fakeConsentd{refusals: map[string]string{"s:1": "ad_measurement"}}, withIDs(20),
 			"CONSENT", "WITHDRAWN", []string{"location", "ids", "profile"}, 3,
 		},

@@ -129,7 +129,7 @@ func TestReadRequestRefuses(t *testing.T) {
 	for name, body := range map[string]string{
 		"nothing":           "",
 		"no JSON":           "id=1",
-		"half of it":        `{"id":"1","imp":[{"id"`,
+		"truncated":         `{"id":"1","imp":[{"id"`,
 		"a list":            "[]",
 		"another type":      `{` + imp + `,"user":{"yob":"old"}}`,
 		"two requests":      `{` + imp + `}{` + imp + `}`,

@@ -110,7 +110,7 @@ func TestPageUsesOnlyWhatIsAllowed(t *testing.T) {
 			"bestsellers", "contextual", []string{noAnswer, noAnswer}, 1,
 		},
 		{
-			"nobody to ask about", "", fakeConsentd{results: []client.Result{yes, yes}},
+			"no visitor id", "", fakeConsentd{results: []client.Result{yes, yes}},
 			"bestsellers", "contextual", nil, 0,
 		},
 	} {
@@ -199,7 +199,7 @@ func TestAnswersAreRecorded(t *testing.T) {
 			diff := cmp.Diff(test.want, c.forms, cmpopts.EquateApproxTime(time.Hour),
 				cmpopts.IgnoreFields(client.Form{}, "Reference"))
 			if w.Code != test.status || diff != "" {
-				t.Errorf("POST /privacy = %d %s, want %d; forms mismatch (-want +got):\n%s",
+				t.Errorf("POST /privacy = %d %s, want %d and matching forms (-want +got):\n%s",
 					w.Code, w.Body, test.status, diff)
 			}
 		})

@@ -145,7 +145,7 @@ func TestEdits(t *testing.T) {
 					t.Fatal(err)
 				}
 				if diff := cmp.Diff(want, string(got)); diff != "" {
-					t.Error(diff)
+					t.Errorf("edited callers file mismatch (-want +got):\n%s", diff)
 				}
 			})
 		}
@@ -186,7 +186,7 @@ func TestEditOtherLayouts(t *testing.T) {
 	}
 	for name, text := range map[string]string{
 		"no text": "", "a comment": "# mine\n", "null": "callers:\n", "nobody": "callers: {}\n",
-		"nobody and a comment": "# mine\ncallers: {}\n", "no newline": "callers: {}",
+		"no callers and a comment": "# mine\ncallers: {}\n", "no newline": "callers: {}",
 		"JSON": `{"callers": {"a": {"roles": ["check"], ` +
 			`"certificate": "a.example"}}}`,
 		"in braces":            "callers: {a: " + entry("[check]") + "}\n",
@@ -213,7 +213,7 @@ func TestEditOtherLayouts(t *testing.T) {
 		"a shared list": func() ([]byte, error) {
 			return AddToken([]byte(shared), "b", newToken, testNow)
 		},
-		"what others share": func() ([]byte, error) { return Remove([]byte(shared), "a", testNow) },
+		"shared entry": func() ([]byte, error) { return Remove([]byte(shared), "a", testNow) },
 		"braces": func() ([]byte, error) {
 			return Remove([]byte("callers: {a: "+entry("check")+"}"), "a", testNow)
 		},

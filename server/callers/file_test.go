@@ -64,7 +64,7 @@ func TestFileIsFollowed(t *testing.T) {
 	}
 	replaceFile(t, path, oneCaller+"  b: {roles: [read], certificate: b}\n")
 	testwait.For(t, "the new caller", func() bool { return f.List().ByName("b") != nil })
-	testwait.For(t, "the signal", func() bool { return isClosed(changed) })
+	testwait.For(t, "the change notification", func() bool { return isClosed(changed) })
 }
 
 // TestBrokenFileKeepsTheCallers checks that the last valid content stays in effect while the file

@@ -49,7 +49,7 @@ func TestHangingFile(t *testing.T) {
 	}
 	expiry := time.Date(2027, 1, 1, 0, 0, 0, 0, time.UTC)
 	now.Store(&expiry)
-	testwait.For(t, "the end of the caller", func() bool { return isClosed(changed) })
+	testwait.For(t, "the caller to expire", func() bool { return isClosed(changed) })
 
 	file := path + ".new"
 	text := []byte("callers:\n  b: {roles: [read], certificate: b}\n")

@@ -36,7 +36,7 @@ func TestParse(t *testing.T) {
 			}
 			want := []string{"crm: check, record", "dpo: read, erase", "shop-web: check"}
 			if diff := cmp.Diff(want, got); diff != "" {
-				t.Error(diff)
+				t.Errorf("parsed callers mismatch (-want +got):\n%s", diff)
 			}
 			dpo := list.ByToken(appToken)
 			if dpo != list.ByName("dpo") || dpo.Tokens() != 1 || list.HasExpired(dpo) ||

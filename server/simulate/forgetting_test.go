@@ -348,7 +348,7 @@ func (p *publisher) compare(day int, v *visitor) {
 	}
 }
 
-// check returns one answer for each combination of request and permission.
+// check returns one answer for each combination of check and permission.
 func (p *publisher) check(
 	tenant string, questions []*consentv1.CheckQuestion, permissions []string,
 ) (answers []*consentv1.Answer) {

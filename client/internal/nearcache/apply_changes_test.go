@@ -67,8 +67,8 @@ func TestReaderPublishes(t *testing.T) {
 	}
 	a, b := rec.tenants["a"], rec.tenants["b"]
 	if a.Number != 1 || a.Epoch != 7 || a.Policy.Version != 1 || b.Number != 2 || b.Policy != nil {
-		t.Errorf("got tenants %+v and %+v, want tenant 1 with policy version 1 and tenant 2 "+
-			"without a policy", a, b)
+		t.Errorf("got tenants %+v and %+v, want tenant 1 in epoch 7 with policy version 1 and "+
+			"tenant 2 without a policy", a, b)
 	}
 	if p := a.Policy.Permission("newsletter"); p == nil || p.ID != 1 || p.PurposeID != 2 ||
 		p.ChannelID != 0 {
@@ -144,7 +144,7 @@ func TestReaderDelaysOtherEpoch(t *testing.T) {
 			-time.Second, 999 * time.Millisecond, consent.Revision{Epoch: 8, Index: 7},
 		},
 		"proven before":                       {-time.Second, time.Second, was},
-		"the ping was sent before the news":   {time.Millisecond, 0, was},
+		"ping sent before the update":         {time.Millisecond, 0, was},
 		"no proof of the replica's own state": {-time.Second, -1, was},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -169,9 +169,9 @@ func TestReaderDelaysOtherEpoch(t *testing.T) {
 	}
 }
 
-// TestReaderEpochNeverRegresses simulates two restores and every combination of lag on four successive
-// streams. The published state must never regress to an earlier epoch, and an up-to-date replica
-// must always advance it to the latest epoch.
+// TestReaderEpochNeverRegresses simulates two restores and every combination of lag on four
+// successive streams. The published state must never regress to an earlier epoch, and an up-to-date
+// replica must always advance it to the latest epoch.
 func TestReaderEpochNeverRegresses(t *testing.T) {
 	epochs := []uint64{7, 9, 8} // a new epoch starts every two seconds
 	newest := func(second int) int { return min(second/2, len(epochs)-1) }
@@ -261,9 +261,9 @@ func TestReaderRejectsInvalidMessages(t *testing.T) {
 			name: "without a number", good: messages(watchtest.Reset(7, 10)),
 			bad: numbered(0, watchtest.Changes(11, nil)), want: errSequence,
 		},
-		{name: "changes of nothing", bad: watchtest.Changes(11, nil), want: errSequence},
-		{name: "a pong of nothing", bad: pongOf(1, 0, 0, time.Second), want: errSequence},
-		{name: "caught up with nothing", bad: watchtest.CaughtUp(), want: errSequence},
+		{name: "changes before reset", bad: watchtest.Changes(11, nil), want: errSequence},
+		{name: "pong before reset", bad: pongOf(1, 0, 0, time.Second), want: errSequence},
+		{name: "caught up before reset", bad: watchtest.CaughtUp(), want: errSequence},
 		{
 			name: "duplicate CaughtUp", good: messages(watchtest.Reset(7, 10),
 				watchtest.CaughtUp()),
@@ -279,7 +279,7 @@ func TestReaderRejectsInvalidMessages(t *testing.T) {
 			want: errSequence,
 		},
 		{
-			name: "on the spot", good: messages(watchtest.Reset(7, 10)),
+			name: "position doesn't advance", good: messages(watchtest.Reset(7, 10)),
 			bad: watchtest.Changes(10, []uint32{1}), want: errSequence,
 		},
 		{
@@ -295,7 +295,7 @@ func TestReaderRejectsInvalidMessages(t *testing.T) {
 			want: errBuckets,
 		},
 		{
-			name: "a bucket too far", good: messages(watchtest.Reset(7, 10)),
+			name: "bucket out of range", good: messages(watchtest.Reset(7, 10)),
 			bad: watchtest.Changes(11, []uint32{1, consent.Buckets}), want: errBuckets,
 		},
 		{
@@ -307,8 +307,8 @@ func TestReaderRejectsInvalidMessages(t *testing.T) {
 			name: "reset back", at: consent.Revision{Epoch: 7, Index: 10},
 			bad: watchtest.Reset(7, 9), want: errSequence,
 		},
-		{name: "reset to no epoch", bad: watchtest.Reset(0, 9), want: errSequence},
-		{name: "reset to nowhere", bad: watchtest.Reset(7, 0), want: errSequence},
+		{name: "reset to epoch 0", bad: watchtest.Reset(0, 9), want: errSequence},
+		{name: "reset to position 0", bad: watchtest.Reset(7, 0), want: errSequence},
 		{
 			name: "parts of two epochs",
 			good: messages(incomplete(watchtest.Reset(7, 10))),
@@ -387,7 +387,7 @@ func TestReaderRejectsInvalidMessages(t *testing.T) {
 		},
 
 		{
-			name: "a pong that nobody waits for", good: messages(watchtest.Reset(7, 10)),
+			name: "unsolicited pong", good: messages(watchtest.Reset(7, 10)),
 			bad: pongOf(4, 10, 0, 1), want: errSequence,
 		},
 		{

@@ -117,7 +117,7 @@ func (r *fixture) wants(position uint64, fresh bool) {
 			v.Revision, age, got, want, fresh)
 	}
 	if err := r.Ready(); (err == nil) != fresh {
-		r.t.Errorf("Ready() = %v, want ready = %t", err, fresh)
+		r.t.Errorf("Ready() = %v, want error: %t", err, !fresh)
 	}
 }
 
@@ -256,7 +256,7 @@ func TestCacheResumesAfterFaults(t *testing.T) {
 			m.PolicyDocument = []byte("purposes: [")
 			s.Send(watchtest.Changes(12, nil, m))
 		},
-		"a reset cut": func(s *watchtest.Stream) {
+		"interrupted reset": func(s *watchtest.Stream) {
 			s.Send(incomplete(watchtest.Reset(8, 50, watchtest.Tenant("other", 1, 1))))
 			s.Over <- nil
 		},
@@ -337,8 +337,8 @@ func TestCacheKeepsAStreamWithPongs(t *testing.T) {
 // must fail over to another replica before going stale.
 func TestCacheReplacesPartitionedReplica(t *testing.T) {
 	for name, age := range map[string]func(time.Duration) time.Duration{
-		"it can prove nothing":          func(time.Duration) time.Duration { return -1 },
-		"it proves an ever older state": func(since time.Duration) time.Duration { return since },
+		"no freshness proof":        func(time.Duration) time.Duration { return -1 },
+		"increasingly stale proofs": func(since time.Duration) time.Duration { return since },
 		"it falls behind": func(since time.Duration) time.Duration {
 			return since * 3 / 4
 		},

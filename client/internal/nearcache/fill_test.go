@@ -148,7 +148,7 @@ func TestCacheRejectsInvalidRecords(t *testing.T) {
 		"cut off":             func(m *consentv1.FillResponse) { m.Record = m.Record[:1] },
 		"too old":             func(m *consentv1.FillResponse) { m.Position = 9 },
 		"of a later position": func(m *consentv1.FillResponse) { m.Record = testRecord(t, 1, 11) },
-		"of no bucket":        func(m *consentv1.FillResponse) { m.Bucket = consent.Buckets },
+		"invalid bucket":      func(m *consentv1.FillResponse) { m.Bucket = consent.Buckets },
 		"of another tenant":   func(m *consentv1.FillResponse) { m.Record = testRecord(t, 2, 4) },
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -193,11 +193,11 @@ func TestCacheRetriesFills(t *testing.T) {
 		times int // number of failed attempts, -1 for all
 		want  error
 	}{
-		{"it lags", statusFor(codes.Unavailable, "STALE"), 1, nil},
-		{"it is about to go", statusFor(codes.Unavailable, "NOT_READY"), 2, nil},
-		{"it is gone", status.Error(codes.Unavailable, "connection refused"), 3, nil},
+		{"server stale", statusFor(codes.Unavailable, "STALE"), 1, nil},
+		{"server not ready", statusFor(codes.Unavailable, "NOT_READY"), 2, nil},
+		{"server down", status.Error(codes.Unavailable, "connection refused"), 3, nil},
 		{
-			"all are gone", status.Error(codes.Unavailable, "connection refused"), -1,
+			"all servers down", status.Error(codes.Unavailable, "connection refused"), -1,
 			consent.ErrNotReady,
 		},
 		{"all lag", statusFor(codes.Unavailable, "STALE"), -1, consent.ErrStale},
@@ -206,7 +206,7 @@ func TestCacheRetriesFills(t *testing.T) {
 			consent.ErrNotReady,
 		},
 		{
-			"it has too much to do", statusFor(codes.ResourceExhausted, "OVERLOADED"), 1,
+			"server overloaded", statusFor(codes.ResourceExhausted, "OVERLOADED"), 1,
 			consent.ErrOverloaded,
 		},
 	}

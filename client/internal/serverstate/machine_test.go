@@ -70,7 +70,7 @@ func TestTransitions(t *testing.T) {
 		"silent connection ends": {
 			{unresponsive(400 * ms), Silent}, {(*Machine).Disconnected, Connecting},
 		},
-		"false alarms double the patience": {
+		"false alarms double the timeout": {
 			{unresponsive(400 * ms), Silent}, {(*Machine).Responded, Healthy},
 			{unresponsive(700 * ms), Suspect}, {unresponsive(800 * ms), Silent},
 			{(*Machine).Responded, Healthy}, {wait(falseAlarmMemory + ms), Healthy},
@@ -148,7 +148,7 @@ func TestOpenBreakersAdmitTrials(t *testing.T) {
 
 		want("open", Set{m, New(0)}, limit, false)
 		want("with a healthy server", Set{m, healthy()}, limit, true)
-		want("a patient caller", Set{m}, 3*limit, true)
+		want("with a long timeout", Set{m}, 3*limit, true)
 
 		time.Sleep(trialInterval)
 		m.TimedOut(began, limit)
@@ -176,13 +176,13 @@ func TestOutage(t *testing.T) {
 
 		first.DialFailed()
 		time.Sleep(time.Minute)
-		want("one is down", 0, false)
+		want("one server is down", 0, false)
 
 		second.AnsweredStale(2 * time.Second)
 		second.Reported(Unready)
-		want("the other is stale", 2*time.Second, false)
+		want("the other server is stale", 2*time.Second, false)
 		time.Sleep(unreadyGrace)
-		want("it stays stale", 3*time.Second, true)
+		want("the server stays stale", 3*time.Second, true)
 
 		s = append(s, New(s.Outage()))
 		want("a new connection", 3*time.Second, false)

@@ -92,7 +92,7 @@ func TestOutputFormats(t *testing.T) {
 }
 `
 	if diff := cmp.Diff(wantJSON, string(json)); diff != "" {
-		t.Error(diff)
+		t.Errorf("JSON output mismatch (-want +got):\n%s", diff)
 	}
 	yaml, err := toYAML(out)
 	if err != nil {
@@ -123,7 +123,7 @@ version: "3"
 none: null
 `
 	if diff := cmp.Diff(wantYAML, string(yaml)); diff != "" {
-		t.Error(diff)
+		t.Errorf("YAML output mismatch (-want +got):\n%s", diff)
 	}
 }
 
@@ -131,6 +131,6 @@ func TestDurationsInLogs(t *testing.T) {
 	var log bytes.Buffer
 	slog.New(new(Context).logFormat()(&log, nil)).Warn("late", "given", 10*time.Second)
 	if got := log.String(); !strings.Contains(got, `"given":"10s"`) {
-		t.Error(got)
+		t.Errorf("log = %q, want it to contain %q", got, `"given":"10s"`)
 	}
 }

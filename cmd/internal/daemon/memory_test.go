@@ -93,7 +93,9 @@ func TestHeapLeavesRoom(t *testing.T) {
 		t.Errorf("memory limit with 2 GB off-heap = %d, want about 7 GB", got)
 	}
 	root.store(withOutside(cgroup, 5e9))
-	testwait.For(t, "a lower limit", func() bool { return isNear(debug.SetMemoryLimit(-1), 4e9) })
+	testwait.For(t, "a lower memory limit", func() bool {
+		return isNear(debug.SetMemoryLimit(-1), 4e9)
+	})
 }
 
 func TestHeapFollowsLaterLimit(t *testing.T) {
@@ -107,10 +109,12 @@ func TestHeapFollowsLaterLimit(t *testing.T) {
 	root.store(files(
 		map[string]string{"proc/self/cgroup": "0::/\n", "sys/fs/cgroup/memory.max": "1000000000\n"},
 	))
-	testwait.For(t, "the added limit", func() bool { return debug.SetMemoryLimit(-1) == 9e8 })
+	testwait.For(t, "the new memory limit", func() bool { return debug.SetMemoryLimit(-1) == 9e8 })
 
 	root.store(files(nil))
-	testwait.For(t, "no limit", func() bool { return debug.SetMemoryLimit(-1) == math.MaxInt64 })
+	testwait.For(t, "the memory limit to be removed", func() bool {
+		return debug.SetMemoryLimit(-1) == math.MaxInt64
+	})
 }
 
 // changingFS is a file system whose contents can be swapped during a test.

@@ -117,7 +117,7 @@ func TestIdentify(t *testing.T) {
 				}
 				if (err == nil) != (tt.want != "") || err != nil &&
 					!errors.Is(err, errUnauthenticated) {
-					t.Errorf("identify() error = %v, want errUnauthenticated: %t",
+					t.Errorf("identify() = %v, want error: %t (only errUnauthenticated)",
 						err, tt.want == "")
 				}
 			}

@@ -77,7 +77,7 @@ func TestEndOfStream(t *testing.T) {
 			c := New()
 			tt.run(c.Stream(t.Context(), streamCheck))
 			if diff := cmp.Diff(tt.want, singles(c)); diff != "" {
-				t.Error(diff)
+				t.Errorf("check counts mismatch (-want +got):\n%s", diff)
 			}
 		})
 	}
@@ -95,7 +95,7 @@ func TestUnknownReasonsShareALabel(t *testing.T) {
 	c := New()
 	c.Unary(t.Context(), check, new(wire.Question), nil, newer.Err())
 	if diff := cmp.Diff(map[string]int64{"OTHER": 1}, singles(c)); diff != "" {
-		t.Error(diff)
+		t.Errorf("check counts mismatch (-want +got):\n%s", diff)
 	}
 }
 
@@ -140,7 +140,7 @@ func TestConcurrentChecksAddUp(t *testing.T) {
 		"answered": 200, "NO_LEADER": 100, "INVALID_ARGUMENT": 100, "CANCELLED": 100,
 	}
 	if diff := cmp.Diff(want, singles(c)); diff != "" {
-		t.Error(diff)
+		t.Errorf("check counts mismatch (-want +got):\n%s", diff)
 	}
 }
 

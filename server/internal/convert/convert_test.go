@@ -157,7 +157,7 @@ func TestMethodsMatchContract(t *testing.T) {
 		}
 		_, inContract := consentv1.Method_name[int32(n)]
 		if err := consent.ValidateEvent(e); (err == nil) != inContract {
-			t.Errorf("ValidateEvent(method %d) = %v, want valid = %t", n, err, inContract)
+			t.Errorf("ValidateEvent(method %d) = %v, want error: %t", n, err, !inContract)
 		}
 	}
 }
@@ -334,8 +334,8 @@ func TestLinkedIDs(t *testing.T) {
 		want  []string
 		field string
 	}{
-		{"of nobody", linked, []string{"app-7", "0"}, nil, "linked[1]"},
-		{"of nobody, after a word", linked, []string{"customer-undefined"}, nil, "linked[0]"},
+		{"placeholder id", linked, []string{"app-7", "0"}, nil, "linked[1]"},
+		{"prefixed placeholder id", linked, []string{"customer-undefined"}, nil, "linked[0]"},
 		{"an address in text", linked, []string{"Bob <bob@example.org>"},
 			[]string{"Bob <bob@example.org>"}, ""},
 		{"normalized, once", linked, []string{" Bob@Example.org", "app-7", "bob@example.org"},
@@ -363,7 +363,8 @@ func TestLinkedIDs(t *testing.T) {
 	}
 }
 
-// TestPlaceholderIDCannotBeLinked checks that a placeholder id such as "0" can be unlinked but not linked.
+// TestPlaceholderIDCannotBeLinked checks that a placeholder id such as "0" can be unlinked but not
+// linked.
 func TestPlaceholderIDCannotBeLinked(t *testing.T) {
 	e := &consentv1.Event{
 		Subject: "0", Kind: consentv1.EventKind_EVENT_KIND_LINKED, Linked: []string{"customer-50"},

@@ -41,7 +41,8 @@ func TestOnlyLargeRequestsAreCounted(t *testing.T) {
 
 		err := newLimiter().CheckJSON(consentv1.RecordService_CountRecords_FullMethodName, request)
 		if IsRefusal(err) != tt.refused || (err != nil) != tt.refused {
-			t.Errorf("CheckJSON(%s) = %v, want rejected = %t", name, err, tt.refused)
+			t.Errorf("CheckJSON(%s) = %v (IsRefusal: %t), want error: %t",
+				name, err, IsRefusal(err), tt.refused)
 		}
 	}
 }

@@ -46,8 +46,8 @@ type loopbackIsLocal struct{ Identity }
 
 func (loopbackIsLocal) IsLocal(addr net.Addr) bool { return addr.(*net.TCPAddr).IP.IsLoopback() }
 
-// TestBodyErrorIsSticky checks that a body parse error is sticky, so that a restore can't mistake the
-// remaining input for the end of the backup.
+// TestBodyErrorIsSticky checks that a body parse error is sticky, so that a restore can't mistake
+// the remaining input for the end of the backup.
 func TestBodyErrorIsSticky(t *testing.T) {
 	routes := routesOfAPI(t)
 	c := &call{
@@ -119,7 +119,8 @@ func TestTokenWithoutTLS(t *testing.T) {
 		request = request.WithContext(withPeer(context.Background(), addressedConn{from: tt.from}))
 		md, err := (&Gateway{identity: loopbackIsLocal{}}).callMetadata(request)
 		if (err != nil) != tt.refused || !tt.refused && md.Get("authorization")[0] != "Bearer a" {
-			t.Errorf("callMetadata(%s) = %v, %v, want rejected = %t", tt.name, md, err, tt.refused)
+			t.Errorf("callMetadata(%s) = %v, %v, want error: %t (and the bearer token on success)",
+				tt.name, md, err, tt.refused)
 		}
 	}
 }

@@ -113,8 +113,8 @@ func TestOpsRoles(t *testing.T) {
 			reply.Body.Close()
 			admitted := reply.StatusCode == http.StatusOK
 			if admitted != (callers.RoleOf(role)&may != 0) {
-				t.Errorf("GET %s with role %s = %d, want allowed = %t",
-					path, role, reply.StatusCode, !admitted)
+				t.Errorf("GET %s with role %s: allowed = %t (status %d), want %t",
+					path, role, admitted, reply.StatusCode, !admitted)
 			}
 		}
 	}

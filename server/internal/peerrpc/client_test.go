@@ -214,7 +214,7 @@ func TestPeers(t *testing.T) {
 	if diff := cmp.Diff(
 		report, must[*peerv1.ReportResponse](t)(r.peers.Report(ctx, r.to)), protocmp.Transform(),
 	); diff != "" {
-		t.Error(diff)
+		t.Errorf("Report() mismatch (-want +got):\n%s", diff)
 	}
 	change := &peerv1.ChangeMembershipRequest{
 		Change: peerv1.MembershipChange_MEMBERSHIP_CHANGE_REMOVE, NodeId: "c",
@@ -223,7 +223,7 @@ func TestPeers(t *testing.T) {
 		t.Fatal(err)
 	}
 	if diff := cmp.Diff(change, r.replica.change, protocmp.Transform()); diff != "" {
-		t.Error(diff)
+		t.Errorf("received change mismatch (-want +got):\n%s", diff)
 	}
 	if n := r.dialed(); n != 1 {
 		t.Errorf("dialed %d connections to one replica, want 1", n)
@@ -299,8 +299,8 @@ func TestPeerErrorRoundTrip(t *testing.T) {
 	failure = errors.New(strings.Repeat("ä", 1<<20))
 	if _, err := r.peers.Propose(t.Context(), r.to, nil); err == nil ||
 		len(err.Error()) > 2*rpcerror.MaxMessageBytes {
-		t.Errorf("Propose() error has %d bytes, want it truncated to at most %d",
-			len(err.Error()), 2*rpcerror.MaxMessageBytes)
+		t.Errorf("Propose() = %.40v (%d bytes), want an error of at most %d bytes",
+			err, len(fmt.Sprint(err)), 2*rpcerror.MaxMessageBytes)
 	}
 	if log := r.log.String(); log != "" {
 		t.Errorf("server log = %q, want it empty", log)
@@ -525,11 +525,11 @@ func TestPeerServerStops(t *testing.T) {
 				cancel()
 			}
 			if err := <-stopped; (err == nil) != patient {
-				t.Errorf("Stop() = %v, want success = %t", err, patient)
+				t.Errorf("Stop() = %v, want error: %t", err, !patient)
 			}
 			if err := <-asked; (err == nil) != patient || errors.Is(err, consent.ErrUnreached) {
-				t.Errorf("in-flight Propose() = %v, want success = %t and no ErrUnreached",
-					err, patient)
+				t.Errorf("in-flight Propose() = %v, want error: %t (never ErrUnreached)",
+					err, !patient)
 			}
 		})
 	}

@@ -133,7 +133,7 @@ func TestWaitForWrite(t *testing.T) {
 		}{
 			"soon reached":  {written(1), time.Hour, 100 * time.Millisecond},
 			"never reached": {written(99), time.Hour, 250 * time.Millisecond},
-			"for a caller in a hurry": {
+			"with a short deadline": {
 				written(99), 300 * time.Millisecond, 150 * time.Millisecond,
 			},
 			"a policy": {

@@ -66,8 +66,8 @@ func TestLocalViewNeverWaits(t *testing.T) {
 	}
 }
 
-// TestUnknownTenantRequiresFreshView checks that only a fresh view returns ErrUnknownTenant, because a
-// stale view may have missed the tenant's creation.
+// TestUnknownTenantRequiresFreshView checks that only a fresh view returns ErrUnknownTenant,
+// because a stale view may have missed the tenant's creation.
 func TestUnknownTenantRequiresFreshView(t *testing.T) {
 	l, state := newLoader()
 	want := func(tenant string, want error) {

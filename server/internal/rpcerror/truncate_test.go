@@ -65,8 +65,8 @@ func TestEveryErrorFitsIntoHeaders(t *testing.T) {
 	})
 }
 
-// TestOmittedViolationsAreCountedOnce checks the count of omitted violations when a list is truncated
-// twice.
+// TestOmittedViolationsAreCountedOnce checks the count of omitted violations when a list is
+// truncated twice.
 func TestOmittedViolationsAreCountedOnce(t *testing.T) {
 	all := make([]*errdetails.BadRequest_FieldViolation, 0, MaxViolations)
 	for i := range MaxViolations {

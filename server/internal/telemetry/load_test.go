@@ -82,12 +82,12 @@ func TestRecentLoad(t *testing.T) {
 		ChecksPerSecond: 150, CheckP50: durationpb.New(25 * time.Microsecond),
 		CheckP99: durationpb.New(100 * time.Microsecond),
 	}, all, protocmp.Transform()); diff != "" {
-		t.Error(diff)
+		t.Errorf("total load mismatch (-want +got):\n%s", diff)
 	}
 	want := []*consentv1.CallerLoad{
 		{Name: "web", RequestsPerSecond: 100}, {Name: "shop", RequestsPerSecond: 10},
 	}
 	if diff := cmp.Diff(want, callers, protocmp.Transform()); diff != "" {
-		t.Error(diff)
+		t.Errorf("per-caller load mismatch (-want +got):\n%s", diff)
 	}
 }

@@ -54,7 +54,7 @@ func TestListen(t *testing.T) {
 		t.Error(err)
 	}
 	if info, err := os.Stat(live); err != nil || info.Mode().Perm() != 0o660 {
-		t.Errorf("Stat(socket) = mode %v, %v, want mode 0660", info.Mode(), err)
+		t.Errorf("Stat(socket) = %+v, %v, want mode 0660", info, err)
 	}
 }
 

@@ -186,8 +186,8 @@ func TestTLSConnections(t *testing.T) {
 			info := <-r.seen
 			caller := strings.Join(info.CertificateNames(), " ")
 			if info.IsEncrypted() != (config != nil) || info.IsReplica() || caller != tt.caller {
-				t.Errorf("ConnInfo = %+v with caller %q, want caller %q, encrypted = %t, not a "+
-					"replica", info, caller, tt.caller, config != nil)
+				t.Errorf("got caller %q, IsEncrypted() = %t, IsReplica() = %t, want %q, %t, false",
+					caller, info.IsEncrypted(), info.IsReplica(), tt.caller, config != nil)
 			}
 		})
 	}

@@ -122,19 +122,19 @@ func TestCheckAtOtherIDs(t *testing.T) {
 		before, later []string
 		want          []string // patterns for the hindsight lines
 	}{
-		{"a no of a linked id", []string{link}, []string{object}, []string{
+		{"opt-out under a linked id", []string{link}, []string{object}, []string{
 			"In hindsight: DENY OBJECTED_MARKETING",
 			"Recorded under .*: objected 2026-05-01T10:00:00Z, .*letters/7",
 		}},
-		{"a link with a no", []string{object}, []string{link}, []string{
+		{"link with an opt-out", []string{object}, []string{link}, []string{
 			"In hindsight: DENY OBJECTED_MARKETING", "Recorded later: linked",
 			"Recorded under .*: objected 2026-05-01T10:00:00Z, .*letters/7",
 		}},
-		{"a link without a no", nil, []string{link}, nil},
+		{"link without an opt-out", nil, []string{link}, nil},
 		{"a link that was taken back", []string{object}, []string{link, unlink + " CUSTOMER"}, nil},
 		{"a link that ended", []string{object, link}, []string{unlink},
 			[]string{"Recorded later: unlinked"}},
-		{"a no that was a mistake", []string{link, "suppress CUSTOMER"}, []string{"retract CUSTOMER"}, []string{
+		{"retraction", []string{link, "suppress CUSTOMER"}, []string{"retract CUSTOMER"}, []string{
 			"In hindsight: ALLOW CONSENT", "Recorded under .*: retracted",
 		}},
 	} {

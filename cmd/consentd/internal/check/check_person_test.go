@@ -51,8 +51,8 @@ func (f *fakePerson) Explain(
 	}, nil
 }
 
-// TestCheckFailsIfServerIgnoresFields checks that the command fails if the server ignores part of the
-// request.
+// TestCheckFailsIfServerIgnoresFields checks that the command fails if the server ignores part of
+// the request.
 func TestCheckFailsIfServerIgnoresFields(t *testing.T) {
 	t.Parallel()
 	all := &consentv1.Considered{AlsoKnownAs: 2, TcString: true, Gpp: true, Gpc: true}
@@ -124,7 +124,7 @@ func TestSignalFlags(t *testing.T) {
 		{"no sections", []string{"--gpp", "D", "--gpp-sid", ""}, nil, "omit the flag"},
 		{"sections by name", []string{"--gpp", "D", "--gpp-sid", "usnat"}, nil,
 			`invalid section "usnat": use numbers, such as 2,7`},
-		{"sections of nothing", []string{"--gpp-sid", "2"}, nil, "--gpp-sid requires --gpp"},
+		{"sections without GPP", []string{"--gpp-sid", "2"}, nil, "--gpp-sid requires --gpp"},
 		{"vendors", []string{"--vendor", "12, 755", "--vendor", "2"},
 			&consentv1.Signals{Vendors: []uint32{12, 755, 2}}, ""},
 		{"no vendor", []string{"--vendor", "0"}, nil, `invalid vendor id "0": use ids`},
@@ -203,7 +203,7 @@ func TestDeniedBy(t *testing.T) {
 	}
 	out := clitest.Decode[Output](t, clitest.Run(t, append(args, "-o", "json")...).Stdout)
 	if diff := cmp.Diff([]string{"1001", "a,b"}, out.Decisions[0].DeniedBy); diff != "" {
-		t.Error(diff)
+		t.Errorf("check DeniedBy mismatch (-want +got):\n%s", diff)
 	}
 }
 

@@ -35,7 +35,7 @@ func TestCheckShape(t *testing.T) {
 	if diff := cmp.Diff(
 		[]string{"decisions", "policy_version", "revision", "subject"}, keys(out),
 	); diff != "" {
-		t.Error(diff)
+		t.Errorf("check JSON keys mismatch (-want +got):\n%s", diff)
 	}
 	decision := out["decisions"].([]any)[0].(map[string]any)
 	want := []string{
@@ -43,11 +43,11 @@ func TestCheckShape(t *testing.T) {
 		"reason",
 	}
 	if diff := cmp.Diff(want, keys(decision)); diff != "" {
-		t.Error(diff)
+		t.Errorf("decision JSON keys mismatch (-want +got):\n%s", diff)
 	}
 	if decision["allowed"] != false || decision["decision"] != "DENY" ||
 		decision["reason"] != "NO_CONSENT" || decision["next_change"] != nil {
-		t.Errorf("decision = %v, want DENY NO_CONSENT without next_change", decision)
+		t.Errorf("decision = %v, want DENY NO_CONSENT with a null next_change", decision)
 	}
 }
 

@@ -154,8 +154,8 @@ func TestNoObjectorInExports(t *testing.T) {
 		}
 		for i, id := range ids {
 			if isAllowed := rows[i][1] == "ALLOW"; isAllowed != slices.Contains(others, id) {
-				r.Fatalf("%s: row for id %d = %q, want allowed = %t; input:\n%s",
-					tool.name, id, rows[i], !isAllowed, list)
+				r.Fatalf("%s: id %d allowed = %t, want %t; row: %q; input:\n%s",
+					tool.name, id, isAllowed, !isAllowed, rows[i], list)
 			}
 		}
 	})

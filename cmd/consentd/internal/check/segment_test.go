@@ -53,7 +53,7 @@ func TestSegment(t *testing.T) {
 		PolicyVersion: 1, ByReason: map[string]int{"LEGITIMATE_INTEREST": 2, "NO_RELATIONSHIP": 1},
 	}
 	if diff := cmp.Diff(want, out); diff != "" {
-		t.Error(diff)
+		t.Errorf("segment output mismatch (-want +got):\n%s", diff)
 	}
 
 	users := clitest.WriteFile(t, "users.csv", "Name;Id\nA;anna\nB;berta\n")
@@ -213,7 +213,7 @@ func TestSegmentWithAliases(t *testing.T) {
 		Revision: consent.Revision{Epoch: 1, Index: 1}.String(),
 	}
 	if diff := cmp.Diff(want, out); diff != "" {
-		t.Error(diff)
+		t.Errorf("segment output mismatch (-want +got):\n%s", diff)
 	}
 	text, err := os.ReadFile(decided)
 	const wantText = "subject,decision,reason\n1001,ALLOW,CONSENT\n1002,DENY,OBJECTED_MARKETING\n" +
@@ -338,7 +338,8 @@ func TestSegmentWarnsOfJSONName(t *testing.T) {
 		got := clitest.Ask(t, addr, "segment", "newsletter/email", "--in", in,
 			"--out", filepath.Join(t.TempDir(), name))
 		if got.Code != cli.ExitDone || strings.Contains(got.Stderr, "not JSON") != want {
-			t.Errorf("segment --out %s = %+v, want success with warning = %t", name, got, want)
+			t.Errorf("segment --out %s: has warning = %t, want %t and exit code 0: %+v",
+				name, strings.Contains(got.Stderr, "not JSON"), want, got)
 		}
 	}
 }

@@ -140,7 +140,7 @@ func TestWatch(t *testing.T) {
 			break
 		}
 		if got != "change ben EXPIRED event" || left == clitest.Timeout/2 { // already expired
-			t.Fatal(got)
+			t.Fatalf("watch output = %q, want a grant to take effect before it expires", got)
 		}
 	}
 
@@ -195,7 +195,7 @@ func TestWatchWithoutBuckets(t *testing.T) {
 		return strings.Contains(out.String(), `"subject":"ben","allowed":false,"reason":"WITHDRAWN"`)
 	})
 	if strings.Count(out.String(), `"change"`) != 1 {
-		t.Error(out.String())
+		t.Errorf("watch output = %q, want exactly one change", out.String())
 	}
 }
 

@@ -186,7 +186,7 @@ func TestClusterStatus(t *testing.T) {
 	if diff := cmp.Diff(
 		expected, clitest.Decode[any](t, clitest.Must(t, addr, "cluster", "status", "-o", "json")),
 	); diff != "" {
-		t.Error(diff)
+		t.Errorf("cluster status JSON mismatch (-want +got):\n%s", diff)
 	}
 	const table = `ID  ROLE     HEALTHY  APPLIED  TRAILS BY  LAST CONTACT  MEMORY              VERSION  ADDRESS        LAST TERM  LAST INDEX
 n1  LEADER   yes      90       0          0s            1.0 GiB of 8.0 GiB  v1       10.0.0.1:7435  -          -
@@ -223,7 +223,7 @@ EXPIRES               WHAT
 2030-03-17T17:48:40Z  certificate of n2 for replicas
 `
 	if diff := cmp.Diff(table, clitest.Must(t, addr, "cluster", "status")); diff != "" {
-		t.Error(diff)
+		t.Errorf("cluster status output mismatch (-want +got):\n%s", diff)
 	}
 }
 
@@ -238,7 +238,7 @@ func TestClusterWithoutLeader(t *testing.T) {
 	}})
 	if got := clitest.Must(t, addr, "cluster", "status"); !strings.Contains(got,
 		"none (writes are unavailable)") || strings.Contains(got, "previous bound") {
-		t.Error(got)
+		t.Errorf("cluster status = %q, want writes unavailable and no previous bound", got)
 	}
 	if m := clitest.Decode[clusterOutput](
 		t, clitest.Must(t, addr, "cluster", "status", "-o", "json"),
@@ -300,7 +300,7 @@ func TestClusterChanges(t *testing.T) {
 				t.Errorf("cluster %q -o json = %s, want %s", tt.args, got, tt.out)
 			}
 			if diff := cmp.Diff(tt.asked, fake.asked, protocmp.Transform()); diff != "" {
-				t.Error(diff)
+				t.Errorf("request mismatch (-want +got):\n%s", diff)
 			}
 			if got := clitest.Must(t, addr, args...); !strings.Contains(got, tt.says) {
 				t.Errorf("cluster %q = %q, want it to contain %q", tt.args, got, tt.says)
@@ -442,7 +442,7 @@ func TestWaitHealthy(t *testing.T) {
 			"must be positive",
 		},
 		{
-			"a time for nothing", unhealthy, []string{"--wait-timeout", "1s"}, cli.ExitUsage,
+			"timeout, no wait", unhealthy, []string{"--wait-timeout", "1s"}, cli.ExitUsage,
 			"--wait-healthy",
 		},
 	}

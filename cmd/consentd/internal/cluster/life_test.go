@@ -19,8 +19,8 @@ import (
 
 func TestMain(m *testing.M) { clitest.Main(m, root.Main, root.Run) }
 
-// TestClusterLifecycle takes a three-process cluster through bootstrap, writes and reads on followers,
-// leader failover and membership changes.
+// TestClusterLifecycle takes a three-process cluster through bootstrap, writes and reads on
+// followers, leader failover and membership changes.
 func TestClusterLifecycle(t *testing.T) {
 	testlong.Skip(t)
 	t.Parallel()

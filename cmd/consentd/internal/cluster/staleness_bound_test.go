@@ -22,7 +22,7 @@ func TestStalenessBoundWithReleases(t *testing.T) {
 	ask := func() string {
 		return clitest.Ask(t, sidecar.Addr, "check", "anna", "newsletter/email", "-o", "json").Stdout
 	}
-	testwait.For(t, "the sidecar to have the bound", func() bool {
+	testwait.For(t, "the sidecar to learn the staleness bound", func() bool {
 		_, metrics := sidecar.Get(t, "/metrics")
 		return strings.Contains(metrics, "consentd_staleness_bound_seconds 20")
 	})

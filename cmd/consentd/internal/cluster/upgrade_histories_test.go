@@ -12,8 +12,8 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 )
 
-// TestMixedVersionHistories writes long random histories to a mixed-version cluster. All replicas must
-// end up with the same state.
+// TestMixedVersionHistories writes long random histories to a mixed-version cluster. All replicas
+// must end up with the same state.
 func TestMixedVersionHistories(t *testing.T) {
 	t.Parallel()
 	c := clitest.LastRelease.Cluster(t, 3)

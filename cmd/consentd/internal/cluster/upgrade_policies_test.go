@@ -15,8 +15,8 @@ import (
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
-// TestMixedVersionPolicies applies policies during and after a rolling upgrade. A sidecar from an older
-// release must enforce a policy that contains unknown keys.
+// TestMixedVersionPolicies applies policies during and after a rolling upgrade. A sidecar from an
+// older release must enforce a policy that contains unknown keys.
 func TestMixedVersionPolicies(t *testing.T) {
 	t.Parallel()
 	c := clitest.LastRelease.Cluster(t, 3)
@@ -59,7 +59,7 @@ func TestMixedVersionPolicies(t *testing.T) {
 		t.Fatalf("policy apply after the upgrade = %+v, want success without a --reason warning",
 			got)
 	}
-	testwait.For(t, "the old sidecar to decide by the new policy", func() bool {
+	testwait.For(t, "the old sidecar to use the new policy", func() bool {
 		return clitest.Ask(t, sidecar.Addr, "check", anna, "newsletter/email").Code == cli.ExitDone
 	})
 	versions, err := (&people.Tenant{Client: dialSDK(t, follower.Addr)}).Versions(t.Context())

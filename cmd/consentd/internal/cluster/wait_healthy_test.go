@@ -72,8 +72,8 @@ func TestWaitRenewedByProgress(t *testing.T) {
 				_, err := pollUntilHealthy(t.Context(), new(cli.Context), limit, read)
 				took := time.Since(began)
 				if took != tt.wantTook || (err == nil) != (tt.wantTook == healthyAfter) {
-					t.Errorf("pollUntilHealthy() = %v after %s, want success = %t after %s",
-						err, took, tt.wantTook == healthyAfter, tt.wantTook)
+					t.Errorf("pollUntilHealthy() = %v after %s, want error: %t after %s",
+						err, took, tt.wantTook != healthyAfter, tt.wantTook)
 				}
 			})
 		})

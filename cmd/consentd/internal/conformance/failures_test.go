@@ -47,7 +47,7 @@ func TestAnswerOutlivesStalenessBound(t *testing.T) {
 		c := p.use(t, replica, clientConfig{URL: p.url(network.Address), Timeout: defaultTimeout})
 
 		network.SetRoundTrip(300 * time.Millisecond)
-		testwait.For(t, "a distant server's answers", func() bool {
+		testwait.For(t, "responses from a remote server", func() bool {
 			return c.check(anna) == allowed && c.filter(anna) == anna
 		})
 

@@ -109,7 +109,7 @@ func (p path) use(t *testing.T, s *server, config clientConfig) caller {
 // requests.
 func (p path) awaitUse(t *testing.T, s *server, c caller) {
 	t.Helper()
-	testwait.For(t, "the use of "+p.name, func() bool {
+	testwait.For(t, "checks to use path "+p.name, func() bool {
 		hasStreams := s.calls(t, "StreamCheck") >= p.streams
 		requests := s.calls(t, "Check")
 
@@ -137,7 +137,7 @@ func (s *server) awaitCounts(t *testing.T, before, more counts) {
 	}
 
 	var got counts
-	testwait.For(t, "the counts of the checks", func() bool {
+	testwait.For(t, "the checks to be counted", func() bool {
 		got = s.counts(t)
 		return got.sum() >= want.sum()
 	})
@@ -166,7 +166,7 @@ func (s *server) settledCounts(t *testing.T, c caller) counts {
 	// have been counted too.
 	before := s.counts(t).rejected
 	c(driverCall{Action: "check", Subject: anna, Permission: "unknown"})
-	testwait.For(t, "the count of a check", func() bool { return s.counts(t).rejected > before })
+	testwait.For(t, "a check to be counted", func() bool { return s.counts(t).rejected > before })
 	return s.counts(t)
 }
 

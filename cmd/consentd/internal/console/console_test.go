@@ -56,7 +56,7 @@ func start(t *testing.T, args ...string) (link string, messages *lockedBuffer, s
 		return <-ended
 	})
 	t.Cleanup(func() { stop() })
-	testwait.For(t, "the link", func() bool {
+	testwait.For(t, "the console URL", func() bool {
 		link = regexp.MustCompile(`https?://\S+`).FindString(messages.String())
 		return link != "" && strings.Contains(messages.String(), "Ctrl-C")
 	})

@@ -115,7 +115,7 @@ func importIntoNewReplica(b *testing.B, args []string) (client, server *os.Proce
 	if err := replica.Start(); err != nil {
 		b.Fatal(err)
 	}
-	testwait.For(b, "the replica", func() bool {
+	testwait.For(b, "the replica to be ready", func() bool {
 		_, err := os.Stat(filepath.Join(dir, "ready"))
 		return err == nil
 	})

@@ -319,8 +319,8 @@ func TestOptOutsComeFirst(t *testing.T) {
 		}
 		hasFailed := result.Code == cli.ExitFailed && strings.Contains(result.Stderr, "line 3: rejected")
 		if hasFailed != (rejectedID == "ben") {
-			t.Errorf("import with %s rejected = %+v, want failure on line 3 = %t",
-				rejectedID, result, !hasFailed)
+			t.Errorf("import with %s rejected: failed on line 3 = %t, want %t: %+v",
+				rejectedID, hasFailed, !hasFailed, result)
 		}
 	}
 }

@@ -304,7 +304,7 @@ func TestAuditKeepsOrder(t *testing.T) {
 	clitest.Must(t, addr, "audit", clitest.WriteFile(t, "list.csv", list.String()), "--permission",
 		"newsletter/email", "--only", "allow", "--out", out)
 	if diff := cmp.Diff(want.String(), readFile(t, out)); diff != "" {
-		t.Error(diff)
+		t.Errorf("audit --out file mismatch (-want +got):\n%s", diff)
 	}
 }
 
@@ -323,7 +323,7 @@ func checkAudited(t *testing.T, path string, out AuditOutput) {
 	}
 	header := rows[0]
 	if diff := cmp.Diff(audit.Columns(), header[len(header)-len(audit.Columns()):]); diff != "" {
-		t.Error(diff)
+		t.Errorf("audit columns mismatch (-want +got):\n%s", diff)
 	}
 	decisions := map[string]int{}
 	decision, reason := slices.Index(header, "decision"), slices.Index(header, "reason")
@@ -367,7 +367,7 @@ func TestAuditOfRecords(t *testing.T) {
 		ByReason: map[string]int{"LEGITIMATE_INTEREST": 1, "NO_RELATIONSHIP": 1},
 	}}
 	if diff := cmp.Diff(want, out); diff != "" {
-		t.Error(diff)
+		t.Errorf("audit output mismatch (-want +got):\n%s", diff)
 	}
 }
 

@@ -46,7 +46,7 @@ func TestImportOtherChannels(t *testing.T) {
 	} {
 		got := clitest.Ask(t, addr, "check", "anna@example.com", permission)
 		if strings.Contains(got.Stdout, "WITHDRAWN") != want {
-			t.Errorf("check %s = %+v, want withdrawn = %t", permission, got, want)
+			t.Errorf("check %s: withdrawn = %t, want %t: %+v", permission, !want, want, got)
 		}
 	}
 }
@@ -64,7 +64,7 @@ func TestImportOtherIDs(t *testing.T) {
 	if got := clitest.Must(t, addr, args...); !strings.Contains(got,
 		`opt-out not recorded for the phone number in 1 row: the phone number has no country`) ||
 		!strings.Contains(got, "--country DE") {
-		t.Error(got)
+		t.Errorf("import output = %q, want an unrecorded opt-out warning and a --country hint", got)
 	}
 	clitest.Must(t, addr, append(args, "--country", "DE")...)
 	for _, question := range [][]string{

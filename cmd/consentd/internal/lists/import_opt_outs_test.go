@@ -46,9 +46,9 @@ func TestLostOptOutFails(t *testing.T) {
 		{"a number as id", events, `{"subject": 3001, "kind": "OBJECTED"}`, true},
 		{"an odd time", events, `{"subject": "b", "kind": "withdrawn", "occurred_at": 17}`, true},
 		{"a further key", ndjson, `{"subject": "b", "kind": "OBJECTED", "x": 1}`, true},
-		{"a cut end", events, `{"subject": "b", "ki`, true},
-		{"a cut start", events, `ject": "b", "kind": "OBJECTED"}`, true},
-		{"a cut consent", events, `{"subject": "b", "kind": "GRANTED", "sc` + event, true},
+		{"truncated end", events, `{"subject": "b", "ki`, true},
+		{"truncated start", events, `ject": "b", "kind": "OBJECTED"}`, true},
+		{"truncated consent", events, `{"subject": "b", "kind": "GRANTED", "sc` + event, true},
 		{"two kinds", events, `{"subject": "b", "kind": "OBJECTED", "kind": "GRANTED"}`, true},
 		{"a misspelt kind", events, `{"subject": "b", "kind": "OBJECT"}`, true},
 		{"no kind", events, `{"subject": "b"}`, true},
@@ -65,7 +65,7 @@ func TestLostOptOutFails(t *testing.T) {
 		{"a faulty consent", events, `{"subject": 3001, "kind": "GRANTED"}`, false},
 		{"a consent without a time", ndjson, `{"subject": "b", "kind": "GRANTED"}`, false},
 		{"a broken address without an opt-out", auto, "b.example.com,0", false},
-		{"a row about nobody", auto, ",2025-01-02", false},
+		{"row without a subject", auto, ",2025-01-02", false},
 	} {
 		want := cli.ExitDone
 		if tt.isLost {
@@ -173,7 +173,8 @@ func TestZoneIsOnlyAskedIfMissing(t *testing.T) {
 			"email,subscribed_at,unsubscribed_at\nal@example.com,"+times)
 		out := clitest.Must(t, addr, importArgs(path, "--dry-run")...)
 		if strings.Contains(out, "--timezone") != wantAsked {
-			t.Errorf("import with times %q = %q, want --timezone hint = %t", times, out, wantAsked)
+			t.Errorf("import with times %q: has --timezone hint = %t, want %t:\n%s",
+				times, !wantAsked, wantAsked, out)
 		}
 	}
 }

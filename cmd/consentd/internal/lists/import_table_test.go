@@ -61,7 +61,8 @@ func TestImportConsentTable(t *testing.T) {
 			first := importRows(table...)
 			if advisesMap := strings.Contains(first, `--map "granted_at=updated_at"`); advisesMap !=
 				(name != "mapped") {
-				t.Errorf("import output = %q, want --map hint = %t", first, !advisesMap)
+				t.Errorf("import output has --map hint = %t, want %t:\n%s",
+					advisesMap, !advisesMap, first)
 			}
 			if out := importRows(table...); !strings.Contains(out, "8 (0 written") {
 				t.Errorf("second import = %q, want 0 of 8 rows written", out)

@@ -296,7 +296,7 @@ func TestOptOutInInvalidRowApplies(t *testing.T) {
 		"addresses_from_sale",
 	}
 	if diff := cmp.Diff(want, keys); diff != "" {
-		t.Error(diff)
+		t.Errorf("import JSON keys mismatch (-want +got):\n%s", diff)
 	}
 	if got := clitest.Ask(
 		t, addr, "check", "anna@example.com", "newsletter/phone",
@@ -334,7 +334,7 @@ func TestInvalidLists(t *testing.T) {
 			"a file that isn't there", append([]string{"import", "nowhere.csv"}, mapped...),
 			"nowhere.csv",
 		},
-		{"a list for nothing", []string{"import", list}, "--permission NAME"},
+		{"missing permission", []string{"import", list}, "--permission NAME"},
 		{"an empty file", append([]string{"import", empty}, mapped...), "empty"},
 		{
 			"a column that isn't there",
@@ -346,13 +346,13 @@ func TestInvalidLists(t *testing.T) {
 				"granted_at=Since",
 			},
 			`no permission "newsletter/mail" (UNKNOWN_PERMISSION): did you mean newsletter/email?`},
-		{"a consent to one",
+		{"grant with a typo",
 			[]string{"record", "grant", "anna@example.com", "crm_storage", "newsleter/email"},
 			`no permission "newsleter/email" (UNKNOWN_PERMISSION): did you mean newsletter/email?`},
-		{"a segment of one", []string{"segment", "crm_storag", "--in", list, "--column", "Mail"},
+		{"segment with typo", []string{"segment", "crm_storag", "--in", list, "--column", "Mail"},
 			`no permission "crm_storag" (UNKNOWN_PERMISSION): did you mean crm_storage?`},
 		{
-			"an audit of one", []string{"audit", list, "--permission", "newsletter/mail"},
+			"audit with a typo", []string{"audit", list, "--permission", "newsletter/mail"},
 			"newsletter/email",
 		},
 		{
@@ -360,7 +360,7 @@ func TestInvalidLists(t *testing.T) {
 			[]string{"audit", list, "--format", "mailchimp", "--permission", "newsletter/email"},
 			"Mailchimp",
 		},
-		{"a list of nobody usable",
+		{"no valid ids",
 			append([]string{"import",
 				clitest.WriteFile(t, "bad.csv", "Mail,Since\nanna@example.com,soon\n"), "--map",
 				"granted_at=Since"}, mapped...), "all rows were rejected"},
@@ -432,8 +432,8 @@ purposes:
 
 		asksForVersion := strings.Contains(got, "3 consents without a notice version")
 		if asksForVersion != needsVersion || strings.Contains(got, "with incomplete proof") {
-			t.Errorf("import for %s = %q, want notice version warning = %t and no proof warning",
-				permission, got, needsVersion)
+			t.Errorf("import for %s: has notice version warning = %t, want %t and no proof "+
+				"warning:\n%s", permission, asksForVersion, needsVersion, got)
 		}
 	}
 }

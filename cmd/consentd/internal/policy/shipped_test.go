@@ -221,12 +221,12 @@ func testRecordedOptOuts(t *testing.T, tn *tenant, permission string, kind, inPo
 		// it took effect.
 		isUnusable := strings.HasPrefix(args, "signal") && tt.denies&inPolicy == 0
 		if got := tn.run(t, "record "+args); (got.Code != cli.ExitDone) != isUnusable {
-			t.Errorf("record %s = %+v, want error = %t", args, got, isUnusable)
+			t.Errorf("record %s = %+v, want error: %t", args, got, isUnusable)
 		}
 
 		answer := tn.check(t, subject, permission, nil)
 		if want := tt.denies&kind == 0; isAllowed(answer) != want {
-			t.Errorf("Check() after %q = %v, want allowed = %t", tt.name, answer, want)
+			t.Errorf("Check() after %q: allowed = %t, want %t: %v", tt.name, !want, want, answer)
 		}
 	}
 }
@@ -238,7 +238,8 @@ func testRefusingSignals(t *testing.T, tn *tenant, permission string, kind useKi
 	for _, tt := range refusingSignals(time.Now()) {
 		answer := tn.check(t, subject, permission, tt.signals)
 		if want := tt.denies&kind == 0; isAllowed(answer) != want {
-			t.Errorf("Check() with signal %q = %v, want allowed = %t", tt.name, answer, want)
+			t.Errorf("Check() with signal %q: allowed = %t, want %t: %v",
+				tt.name, !want, want, answer)
 		}
 		if isAllowed(answer) && len(answer.GetIgnoredSignals()) == 0 {
 			t.Errorf("Check() with signal %q = %v, want the signal in ignored_signals",
@@ -256,7 +257,8 @@ func testEndOfConsent(t *testing.T, tn *tenant, permission string, kind useKind)
 
 	hasEnded := answer.GetReason() == consentv1.Reason_REASON_EXPIRED
 	if want := kind&readsDevice != 0; hasEnded != want || isAllowed(answer) == want {
-		t.Errorf("Check() after 13 months = %v, want expired = %t", answer, want)
+		t.Errorf("Check() after 13 months: expired = %t, allowed = %t, want %t, %t: %v",
+			hasEnded, isAllowed(answer), want, !want, answer)
 	}
 }
 

@@ -255,8 +255,8 @@ func TestPresets(t *testing.T) {
 			for _, history := range [][]consent.Event{nil, agreed} {
 				d := consent.Decide(p, consent.FoldHistory(history, folding), consent.Question{}, now)
 				if d.Allowed != (history != nil) {
-					t.Errorf("preset %s: Decide(%s) = %+v with history %v, want allowed = %t",
-						name, p.Name, d, history, history != nil)
+					t.Errorf("preset %s: Decide(%s).Allowed with history %v = %t, want %t: %+v",
+						name, p.Name, history, d.Allowed, history != nil, d)
 				}
 			}
 		}

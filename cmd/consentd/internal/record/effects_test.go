@@ -93,8 +93,8 @@ func TestAnswersOfEveryVerb(t *testing.T) {
 		denied := clitest.Ask(t, addr, "check", subject, "newsletter/phone",
 			"--fully-consistent").Code == cli.ExitDenied
 		if ended != denied {
-			t.Errorf("record %s: changes = %v, want newsletter/phone revoked = %t",
-				v.name, changes, denied)
+			t.Errorf("record %s: newsletter/phone revoked = %t, want %t; changes: %v",
+				v.name, ended, denied, changes)
 		}
 		isAbout := v.scope == permissionsOnly || v.scope == anyScope
 		for _, held := range out.Answers {
@@ -102,8 +102,8 @@ func TestAnswersOfEveryVerb(t *testing.T) {
 				continue
 			}
 			if isAbout = false; held.Allowed == denied || held.Reason == "" {
-				t.Errorf("record %s: answer = %+v, want allowed = %t with a reason",
-					v.name, held, !denied)
+				t.Errorf("record %s: Allowed = %t, want %t with a reason: %+v",
+					v.name, held.Allowed, !denied, held)
 			}
 		}
 		if isAbout {
@@ -316,7 +316,8 @@ func TestRepeatedConsent(t *testing.T) {
 	}
 }
 
-// TestReplayedUndatedEvents replays undated events after another source has recorded a conflicting event.
+// TestReplayedUndatedEvents replays undated events after another source has recorded a conflicting
+// event.
 func TestReplayedUndatedEvents(t *testing.T) {
 	t.Parallel()
 	addr := clitest.ShareServer(t)
@@ -380,7 +381,8 @@ func TestUnknownSubject(t *testing.T) {
 		"Anna@Example.com": true} {
 		got := clitest.Ask(t, addr, "record", "object", subject, "--all")
 		if isUnknown(got, subject) == known {
-			t.Errorf("record object %s = %+v, want unknown id warning = %t", subject, got, !known)
+			t.Errorf("record object %s: has unknown id warning = %t, want %t: %+v",
+				subject, known, !known, got)
 		}
 	}
 	first := clitest.Ask(t, addr, "record", "set", "new@example.com", "guardian_authorised=false")

@@ -52,9 +52,9 @@ func TestFactFormats(t *testing.T) {
 	}
 }
 
-// TestAttributeWithTruncatedTimestamp sets an attribute with the current time truncated to seconds, as a script
-// would. The event must sort after earlier events, even if a second boundary passes while the
-// command starts.
+// TestAttributeWithTruncatedTimestamp sets an attribute with the current time truncated to seconds,
+// as a script would. The event must sort after earlier events, even if a second boundary passes
+// while the command starts.
 func TestAttributeWithTruncatedTimestamp(t *testing.T) {
 	t.Parallel()
 	for name, tt := range map[string]struct {
@@ -87,16 +87,16 @@ func TestAttributeWithTruncatedTimestamp(t *testing.T) {
 
 				got := event.GetOccurredAt().AsTime()
 				if got.Equal(time.Now()) != tt.movesToNow {
-					t.Errorf("setTime(--at %s) at %s = %s, want moved to now = %t",
-						typed, time.Now().UTC(), got, tt.movesToNow)
+					t.Errorf("setTime(--at %s) at %s = %s: moved to now = %t, want %t",
+						typed, time.Now().UTC(), got, !tt.movesToNow, tt.movesToNow)
 				}
 			})
 		})
 	}
 }
 
-// TestAllFlagSetsScope checks that --all sets Scope.Everything for every event kind that supports it. The
-// server rejects an empty scope on an event that revokes an opt-out.
+// TestAllFlagSetsScope checks that --all sets Scope.Everything for every event kind that supports
+// it. The server rejects an empty scope on an event that revokes an opt-out.
 func TestAllFlagSetsScope(t *testing.T) {
 	t.Parallel()
 	addr, records := startFakeRecords(t)
@@ -152,10 +152,10 @@ func TestRecordedTimes(t *testing.T) {
 		want    string
 		message string
 	}{
-		{"the day of a no", "withdraw|anna|p|--at|2026-07-10", "2026-07-10T23:59:59.999Z",
+		{"date-only opt-out", "withdraw|anna|p|--at|2026-07-10", "2026-07-10T23:59:59.999Z",
 			`--at 2026-07-10 is read as 2026-07-10T23:59:59Z, the end of that day, ` +
 				`as for every opt-out (time zone UTC; set another one with --timezone`},
-		{"the day of a yes", "grant|anna|p|--at|2026-07-10", "2026-07-10T00:00:00Z",
+		{"date-only consent", "grant|anna|p|--at|2026-07-10", "2026-07-10T00:00:00Z",
 			"--at 2026-07-10 is read as 2026-07-10T00:00:00Z (time zone"},
 		{"the day of a void grant", "grant|anna|p|--method|pre_ticked|--at|10.07.2026",
 			"2026-07-10T23:59:59.999Z", "the end of that day"},
@@ -170,21 +170,21 @@ func TestRecordedTimes(t *testing.T) {
 				`(time zone Europe/Berlin, from --timezone)`},
 		{"the zone after the time", "grant|anna|p|--at|10.07.2026 9:00|--timezone|Europe/Berlin",
 			"2026-07-10T07:00:00Z", "+02:00"},
-		{"the day of a no in a zone", "object|anna|--all|--at|2026-07-10|--timezone|Europe/Berlin",
+		{"opt-out date with a zone", "object|anna|--all|--at|2026-07-10|--timezone|Europe/Berlin",
 			"2026-07-10T21:59:59.999Z", "the end of that day"},
-		{"a yes in the hour shown twice",
+		{"consent in ambiguous DST hour",
 			"grant|anna|p|--at|2026-10-25 02:30:00|--timezone|Europe/Berlin",
 			"2026-10-25T00:30:00Z", "T02:30:00+02:00"},
-		{"a no in the hour shown twice",
+		{"opt-out in ambiguous DST hour",
 			"refuse|anna|p|--at|2026-10-25 02:30:00|--timezone|Europe/Berlin",
 			"2026-10-25T01:30:00Z", "T02:30:00+01:00"},
-		{"the day of a guardian's no", "set|anna|guardian_authorised=false|--at|2026-07-10",
+		{"date-only guardian refusal", "set|anna|guardian_authorised=false|--at|2026-07-10",
 			"2026-07-10T23:59:59.999Z", "the end of that day"},
-		{"the day of a guardian's yes", "set|anna|guardian_authorised=true|--at|2026-07-10",
+		{"date-only guardian approval", "set|anna|guardian_authorised=true|--at|2026-07-10",
 			"2026-07-10T00:00:00Z", "--at 2026-07-10 is read as 2026-07-10T00:00:00Z"},
-		{"a no to come", "withdraw|anna|p|--at|2062-07-10", "2062-07-10T23:59:59.999Z",
+		{"future opt-out", "withdraw|anna|p|--at|2062-07-10", "2062-07-10T23:59:59.999Z",
 			"that time is in the future, so it applies from now"},
-		{"a no to come, with its zone", "withdraw|anna|p|--at|2062-07-10T09:00:00Z",
+		{"future opt-out with a zone", "withdraw|anna|p|--at|2062-07-10T09:00:00Z",
 			"2062-07-10T09:00:00Z", "that time is in the future, so it applies from now"},
 	}
 	for _, tt := range tests {

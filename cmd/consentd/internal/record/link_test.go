@@ -68,15 +68,16 @@ func TestLink(t *testing.T) {
 			t, addr, "check", "anna@example.com", "newsletter/phone", "--fully-consistent",
 		)
 		if written := dryRun != "--dry-run"; (denied.Code == cli.ExitDenied) != written {
-			t.Errorf("check after record link %s = %+v, want denied = %t", dryRun, denied, written)
+			t.Errorf("check after record link %s: denied = %t, want %t: %+v",
+				dryRun, !written, written, denied)
 		}
 	}
 	for id, isLinked := range map[string]bool{"anna@example.com": true, "1001": false} {
 		got := clitest.Ask(t, addr, "check", id, "newsletter/phone", "--explain")
 		const says = "Recorded under: a linked id, pseudonym "
 		if strings.Contains(got.Stdout, says) != isLinked {
-			t.Errorf("check %s --explain = %q, want linked id mentioned = %t",
-				id, got.Stdout, isLinked)
+			t.Errorf("check %s --explain: mentions a linked id = %t, want %t:\n%s",
+				id, !isLinked, isLinked, got.Stdout)
 		}
 	}
 	for command, want := range map[string]string{
@@ -97,8 +98,8 @@ func TestLink(t *testing.T) {
 	clitest.Must(t, addr, "check", "anna@example.com", "newsletter/phone", "--fully-consistent")
 }
 
-// TestReportsNewlyAllowedAndDenied checks that recording a link or an attribute reports the permissions that
-// become allowed or denied.
+// TestReportsNewlyAllowedAndDenied checks that recording a link or an attribute reports the
+// permissions that become allowed or denied.
 func TestReportsNewlyAllowedAndDenied(t *testing.T) {
 	t.Parallel()
 	addr := clitest.StartShop(t)

@@ -107,7 +107,7 @@ func TestVerbs(t *testing.T) {
 	slices.Sort(kinds)
 	slices.Sort(want)
 	if diff := cmp.Diff(want, kinds); diff != "" {
-		t.Error(diff)
+		t.Errorf("verbs() event kinds mismatch (-want +got):\n%s", diff)
 	}
 }
 
@@ -215,8 +215,8 @@ func TestUncoveredNames(t *testing.T) {
 		name, remedy, isMissed := strings.Cut(missed, ": ")
 		if isMissed != (got.Code == cli.ExitUncovered) || isMissed == (got.Stderr == "") ||
 			!strings.Contains(got.Stderr, name) || !strings.Contains(got.Stderr, remedy) {
-			t.Errorf("record withdraw %s = exit code %d, stderr %q, want uncovered = %t with %q",
-				args, got.Code, got.Stderr, isMissed, missed)
+			t.Errorf("record withdraw %s: uncovered = %t, want %t with %q: %+v",
+				args, got.Code == cli.ExitUncovered, isMissed, missed, got)
 		}
 		effect := "APPLIED"
 		if isMissed && args != "channels=email,mail" { // that case is partly covered
@@ -266,7 +266,8 @@ func TestAnswersAfterUncoveredName(t *testing.T) {
 			clitest.Ask(t, addr, append(line, "-o", "json")...).Stdout).Answers {
 			shown = append(shown, held.Permission)
 			if held.Allowed != slices.Contains(allowed, held.Permission) {
-				t.Errorf("record %s: answer = %+v, want allowed = %t", args, held, !held.Allowed)
+				t.Errorf("record %s: Allowed = %t, want %t: %+v",
+					args, held.Allowed, !held.Allowed, held)
 			}
 		}
 		slices.Sort(shown)
@@ -516,7 +517,8 @@ func TestFirstRefusalPrintsNoWarning(t *testing.T) {
 	for verb, wantWarning := range warns {
 		got := clitest.Ask(t, addr, "record", verb, verb+"@example.com", "newsletter/email")
 		if got.Code != cli.ExitDone || (got.Stderr != "") != wantWarning {
-			t.Errorf("record %s = %+v, want exit code 0, warning: %t", verb, got, wantWarning)
+			t.Errorf("record %s: has warning = %t, want %t and exit code 0: %+v",
+				verb, got.Stderr != "", wantWarning, got)
 		}
 	}
 }

@@ -247,7 +247,8 @@ func TestWritesForLinkedIDs(t *testing.T) {
 	} {
 		got := clitest.Ask(t, addr, append([]string{"record"}, strings.Fields(args)...)...)
 		if got.Code != cli.ExitDone || strings.Contains(got.Stderr, note) != noted {
-			t.Errorf("record %s = %+v, want success with linked ids note = %t", args, got, noted)
+			t.Errorf("record %s: has linked ids note = %t, want %t and exit code 0: %+v",
+				args, strings.Contains(got.Stderr, note), noted, got)
 		}
 	}
 	name, _ := clitest.FindEvent(t, addr, "1001", "LINKED")

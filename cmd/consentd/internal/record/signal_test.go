@@ -74,7 +74,7 @@ func TestRecordSignalOutput(t *testing.T) {
 		{"ads/web", "REFUSED", "APPLIED", "", ""},
 		{"recommendations/web", "GRANTED", "SUPERSEDED", "", ""},
 	}}, out); diff != "" {
-		t.Error(diff)
+		t.Errorf("record signal output mismatch (-want +got):\n%s", diff)
 	}
 }
 

@@ -47,7 +47,8 @@ func TestServerUnreachable(t *testing.T) {
 	}
 }
 
-// TestAddressParsingIsConsistent checks that all client commands parse server addresses the same way.
+// TestAddressParsingIsConsistent checks that all client commands parse server addresses the same
+// way.
 func TestAddressParsingIsConsistent(t *testing.T) {
 	t.Parallel()
 	list := clitest.WriteFile(t, "list.csv", "email\nanna@example.com\n")

@@ -109,7 +109,7 @@ func TestServerErrorFormatting(t *testing.T) {
 				clitest.Result{Code: tt.code, Stderr: tt.want}, got,
 				cmp.AllowUnexported(clitest.Result{}),
 			); diff != "" {
-				t.Error(diff)
+				t.Errorf("command result mismatch (-want +got):\n%s", diff)
 			}
 		})
 	}

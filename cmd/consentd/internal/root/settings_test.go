@@ -95,7 +95,7 @@ func TestSettingsOfServe(t *testing.T) {
 		"pprof": "true", "max-staleness": "750ms", "policy": "",
 	}
 	if diff := cmp.Diff(want, got); diff != "" {
-		t.Error(diff)
+		t.Errorf("flag values mismatch (-want +got):\n%s", diff)
 	}
 	_, cmd = loadSettings(
 		t, []string{"serve", "--config", file},
@@ -121,7 +121,7 @@ func TestSettingsOfSidecar(t *testing.T) {
 		"upstream": "[n1:7433,n2:7433]", "cache-size": "1GiB", "tenants": "[shop,blog]",
 	}
 	if diff := cmp.Diff(want, got); diff != "" {
-		t.Error(diff)
+		t.Errorf("flag values mismatch (-want +got):\n%s", diff)
 	}
 	_, cmd = loadSettings(
 		t, []string{"sidecar", "--config", file}, []string{"CONSENTD_UPSTREAM=n3:7433"},

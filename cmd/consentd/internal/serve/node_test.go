@@ -229,7 +229,7 @@ func TestCallsWhileStarting(t *testing.T) {
 			}
 		}
 		if ready = checked == nil; !ready && time.Since(began) > clitest.Timeout {
-			t.Fatal(checked)
+			t.Fatalf("Check() after %s = %v, want nil", clitest.Timeout, checked)
 		}
 	}
 	log.WaitReady(t)

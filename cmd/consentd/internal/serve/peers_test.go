@@ -16,8 +16,8 @@ import (
 	"github.com/consentd/consentd/internal/test/clitest"
 )
 
-// TestInvalidPeerFlags runs serve with invalid peer flags. Each case must fail with a clear usage error
-// before anything is opened.
+// TestInvalidPeerFlags runs serve with invalid peer flags. Each case must fail with a clear usage
+// error before anything is opened.
 func TestInvalidPeerFlags(t *testing.T) {
 	const raft = "--raft-listen=127.0.0.1:0"
 	tests := []struct {
@@ -42,7 +42,7 @@ func TestInvalidPeerFlags(t *testing.T) {
 		{"a socket", []string{"--raft-listen", "unix:///run/a.sock"}, "use HOST:PORT"},
 		{"everywhere", []string{"--raft-listen", ":7435"},
 			":7435: set --advertise"},
-		{"everywhere in IPv6", []string{"--raft-listen", "[::]:7435"}, "set --advertise"},
+		{"IPv6 wildcard", []string{"--raft-listen", "[::]:7435"}, "set --advertise"},
 		{"advertise no port", []string{raft, "--advertise", "n1"}, "at which they reach --raft-listen"},
 		{"advertise port 0", []string{raft, "--advertise", "n1:0"}, "at which they reach --raft-listen"},
 		{
@@ -59,21 +59,21 @@ func TestInvalidPeerFlags(t *testing.T) {
 		},
 		{"join nobody", []string{raft, "--join", ""},
 			"--join is empty: set the --listen addresses of the replicas"},
-		{"join nobody alone", []string{"--join="}, "--join is empty"},
-		{"expect nobody", []string{raft, "--bootstrap-expect", "0", "--join", "a:1"},
+		{"only empty join", []string{"--join="}, "--join is empty"},
+		{"expect 0", []string{raft, "--bootstrap-expect", "0", "--join", "a:1"},
 			"--bootstrap-expect must be at least 1. Omit it"},
-		{"expect nobody alone", []string{"--bootstrap-expect", "0"},
+		{"only expect 0", []string{"--bootstrap-expect", "0"},
 			"--bootstrap-expect must be at least 1"},
-		{"expect less than nothing", []string{raft, "--bootstrap-expect", "-1"},
+		{"negative expect", []string{raft, "--bootstrap-expect", "-1"},
 			"--bootstrap-expect -1 must be"},
 		{
-			"alone with others", []string{raft, "--bootstrap-expect", "1", "--join", "a:1"},
+			"expect 1 and join", []string{raft, "--bootstrap-expect", "1", "--join", "a:1"},
 			"can't be combined with --join",
 		},
-		{"too few for", []string{raft, "--bootstrap-expect", "5", "--join", "a:1,b:2"},
+		{"few peers", []string{raft, "--bootstrap-expect", "5", "--join", "a:1,b:2"},
 			"of all replicas in --join, but got 2"},
 		{
-			"half of TLS", []string{raft, "--peer-tls-cert", "c.pem", "--peer-tls-ca", "ca.pem"},
+			"partial TLS", []string{raft, "--peer-tls-cert", "c.pem", "--peer-tls-ca", "ca.pem"},
 			"must be set together",
 		},
 		{"TLS and none", []string{

@@ -124,8 +124,8 @@ func TestServersOutliveTheirLog(t *testing.T) {
 	}
 }
 
-// TestCrashAbortsWithoutCoreDump crashes a server with SIGQUIT and expects it to die from a signal. It
-// must not dump core even though the ulimit allows it, because the dump would contain records.
+// TestCrashAbortsWithoutCoreDump crashes a server with SIGQUIT and expects it to die from a signal.
+// It must not dump core even though the ulimit allows it, because the dump would contain records.
 func TestCrashAbortsWithoutCoreDump(t *testing.T) {
 	testlong.Skip(t)
 	t.Parallel()

@@ -274,8 +274,8 @@ func TestSignalWhileWaiting(t *testing.T) {
 	dir := clitest.ShortDir(t)
 	key := clitest.NewKey(t, dir)
 	for name, args := range map[string][]string{
-		"for others to found with": {"--bootstrap-expect", "3"},
-		"for a cluster to join":    {"--join", "unix://" + filepath.Join(dir, "nobody.sock")},
+		"for bootstrap peers":   {"--bootstrap-expect", "3"},
+		"for a cluster to join": {"--join", "unix://" + filepath.Join(dir, "nobody.sock")},
 	} {
 		t.Run(name, func(t *testing.T) {
 			args := append(

@@ -36,8 +36,8 @@ import (
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
-// TestStandaloneBinary reruns the sidecar tests against the standalone consentd-sidecar binary, which
-// lacks anything that consentd's other imports register.
+// TestStandaloneBinary reruns the sidecar tests against the standalone consentd-sidecar binary,
+// which lacks anything that consentd's other imports register.
 func TestStandaloneBinary(t *testing.T) {
 	testlong.SkipUnlessFull(t)
 	path := filepath.Join(t.TempDir(), "consentd-sidecar")
@@ -149,7 +149,7 @@ func checkConsent(ctx context.Context, conn *grpc.ClientConn) string {
 // consecutive duplicates removed.
 func waitDecision(t *testing.T, conn *grpc.ClientConn, want string) (before []string) {
 	t.Helper()
-	testwait.For(t, "the answer "+want, func() bool {
+	testwait.For(t, "the check to return "+want, func() bool {
 		got := checkConsent(t.Context(), conn)
 		if got != want && (len(before) == 0 || before[len(before)-1] != got) {
 			before = append(before, got)
@@ -182,8 +182,8 @@ func TestSidecarWithoutReplica(t *testing.T) {
 		t.Errorf("GET /readyz = %q, want it to contain \"last confirmed fresh\"", why)
 	}
 	for name, args := range map[string][]string{
-		"a subject that is held":     {"check", clitest.Subject, "newsletter/email"},
-		"one that isn't":             {"check", "bert@example.com", "newsletter/email"},
+		"cached subject":             {"check", clitest.Subject, "newsletter/email"},
+		"uncached subject":           {"check", "bert@example.com", "newsletter/email"},
 		"one whose decision is easy": {"check", clitest.Subject, "crm_storage"},
 		"an explanation":             {"check", clitest.Subject, "newsletter/email", "--explain"},
 		"a record":                   {"subject", "show", clitest.Subject},
@@ -355,7 +355,7 @@ func TestSidecarUsage(t *testing.T) {
 		args  []string
 		words string
 	}{
-		{"nobody to ask", nil, "--upstream: specify the replica addresses, such as n1:7433"},
+		{"no upstream", nil, "--upstream: specify the replica addresses, such as n1:7433"},
 		{"an address without a port", []string{"--upstream", "localhost"}, "host:port"},
 		{"a URL", []string{"--upstream", "http://localhost:7433"}, "host:port"},
 		{"another machine", []string{"--upstream", "192.0.2.1:7433"}, "--allow-plaintext-upstream"},
@@ -412,7 +412,7 @@ func TestSidecarUsage(t *testing.T) {
 			"--upstream",
 		},
 		{
-			"an address of all", []string{"--upstream", "localhost:1", "--listen", "0.0.0.0:0"},
+			"wildcard address", []string{"--upstream", "localhost:1", "--listen", "0.0.0.0:0"},
 			daemon.AllowNetworkFlag,
 		},
 	}
@@ -586,7 +586,7 @@ func TestSidecarCertificateExpires(t *testing.T) {
 // most recent connection attempt.
 func waitErrorText(t *testing.T, addr, words string) {
 	t.Helper()
-	testwait.For(t, "the words "+words, func() bool {
+	testwait.For(t, "an error containing "+words, func() bool {
 		got := clitest.Ask(t, addr, "policy", "list")
 		return got.Code == cli.ExitFailed && strings.Contains(got.Stderr, words) &&
 			strings.Contains(got.Stderr, "NOT_READY")

@@ -74,7 +74,7 @@ func TestInvalidTLSFlags(t *testing.T) {
 		{"half a pair", []string{"--tls-cert", files.Cert}, []string{"--tls-key must be set together"}},
 		{"a CA alone", []string{"--tls-client-ca", files.CA}, []string{"--tls-client-ca requires --tls-cert"}},
 		{"an expired certificate", pair(expired), []string{expired.Cert, "expired at", "renew it"}},
-		{"a key for all", pair(open), []string{open.Key, "every user", "chmod o="}},
+		{"readable key", pair(open), []string{open.Key, "every user", "chmod o="}},
 		{"another's key", []string{"--tls-cert", files.Cert, "--tls-key", expired.Key},
 			[]string{"don't match", "its own key"}},
 		{"no callers file", []string{"--callers", "missing.yaml"}, []string{"missing.yaml"}},

@@ -296,9 +296,9 @@ func TestTraceSampling(t *testing.T) {
 	}
 }
 
-// TestCollectorUnavailable traces every request while the collector is unreachable or hanging, and sends
-// enough checks to overflow the span queue. The failure may be logged at most once. TestMain sets
-// the export timeout to an hour, so the test fails if a check or shutdown blocks on an export.
+// TestCollectorUnavailable traces every request while the collector is unreachable or hanging, and
+// sends enough checks to overflow the span queue. The failure may be logged at most once. TestMain
+// sets the export timeout to an hour, so the test fails if a check or shutdown blocks on an export.
 func TestCollectorUnavailable(t *testing.T) {
 	testlong.Skip(t)
 	t.Parallel()
