@@ -22,6 +22,9 @@ final class Transport {
   private static final int MAX_AGE_SECONDS = 60;
   private static final long OPEN_TIMEOUT_NANOS = SECONDS.toNanos(5);
 
+  /** The echo limit while single checks time out. HAProxy delays each line by more than that. */
+  private static final long OVERLOAD_ECHO_NANOS = MILLISECONDS.toNanos(150);
+
   /** How long an expired stream is used while its successor opens. */
   private static final long GRACE_NANOS = SECONDS.toNanos(1);
 
@@ -40,6 +43,7 @@ final class Transport {
   private boolean isOpeningCancelled;
   private int failedOpenings; // in a row
   private int singleChecks; // since the last attempt to open a stream
+  private int timeouts; // of single checks, since that attempt
   private long fastestNanos; // of the latest run of single checks
 
   Transport(Endpoint endpoint) {
@@ -88,13 +92,22 @@ final class Transport {
 
     CheckStream current = usableStream();
     Exchange response = current == null ? null : check(current, body, waiter, deadline);
-    if (response == null) {
-      response = pool.send(path, body, waiter, deadline);
+    return response == null ? singleCheck(body, waiter, deadline) : response;
+  }
+
+  private Exchange singleCheck(String body, Waiter waiter, long deadline) throws IOException {
+    try {
+      Exchange response = pool.send(Checks.PATH, body, waiter, deadline);
       if (response.status() == 200 && !isOpening) {
         countSingleCheck(System.nanoTime() - response.sentAt());
       }
+      return response;
+    } catch (IOException e) {
+      if (!isOpening && System.nanoTime() - deadline >= 0) {
+        countTimeout();
+      }
+      throw e;
     }
-    return response;
   }
 
   /** Returns null if the stream has ended. The cause may not apply to a single request. */
@@ -143,31 +156,43 @@ final class Transport {
       return null;
     }
     if ((overdue >= 0 || current.isSuspect()) && !isOpening && renewals.tryTake(now)) {
-      startOpening();
+      startOpening(false);
     }
     return current;
   }
 
   private synchronized void countSingleCheck(long took) {
-    if (stream != null && !stream.isRetired()) {
+    if (hasStream()) {
       return;
     }
 
     fastestNanos = singleChecks == 0 ? took : Math.min(fastestNanos, took);
     singleChecks++;
     if (singleChecks >= MIN_BACKOFF << Math.min(failedOpenings, MAX_DOUBLINGS)) {
-      startOpening();
+      startOpening(false);
     }
   }
 
+  /** Single requests can sustain an overload that a stream would end, so timeouts open one too. */
+  private synchronized void countTimeout() {
+    if (!hasStream() && ++timeouts >= MIN_BACKOFF && renewals.tryTake(System.nanoTime())) {
+      startOpening(true);
+    }
+  }
+
+  private boolean hasStream() {
+    return stream != null && !stream.isRetired();
+  }
+
   /** Opens a stream in another thread, so that no check waits for it. */
-  private synchronized void startOpening() {
+  private synchronized void startOpening(boolean isOverloaded) {
     if (!isOpening) {
-      long maxEchoNanos = 2 * fastestNanos + echoMarginNanos;
+      long maxEchoNanos = isOverloaded ? OVERLOAD_ECHO_NANOS : 2 * fastestNanos + echoMarginNanos;
       isOpening = true;
       isOpeningCancelled = false;
       singleChecks = 0;
-      Waiter.startDaemon("consentd-stream", () -> finishOpening(open(maxEchoNanos)));
+      timeouts = 0;
+      Waiter.startDaemon("consentd-stream", () -> finishOpening(open(maxEchoNanos), isOverloaded));
     }
   }
 
@@ -179,10 +204,10 @@ final class Transport {
     }
   }
 
-  private synchronized void finishOpening(CheckStream opened) {
+  private synchronized void finishOpening(CheckStream opened, boolean isOverloaded) {
     CheckStream previous = stream;
     if (opened == null) {
-      failedOpenings++;
+      failedOpenings += isOverloaded ? 0 : 1; // a hung server may well support streams
     } else if (isOpeningCancelled) {
       opened.retire();
     } else {

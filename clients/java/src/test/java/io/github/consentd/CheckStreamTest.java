@@ -5,6 +5,7 @@ import static io.github.consentd.FakeServer.async;
 import static java.nio.charset.StandardCharsets.UTF_8;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
+import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import io.github.consentd.FakeServer.Peer;
@@ -170,6 +171,18 @@ class CheckStreamTest {
         assertEquals(i == checks ? 1 : 0, server.acceptWaiting(), "streams after check " + i);
       }
     }
+  }
+
+  @Test
+  void timeoutsOpenAStreamWithoutBackoff() throws Exception {
+    for (int i = 1; i <= 2 * Transport.MIN_BACKOFF; i++) {
+      assertThrows(IOException.class,
+          () -> transport.send(Checks.PATH, "1", new Waiter(true), System.nanoTime()));
+      awaitOpening();
+      assertEquals(i % Transport.MIN_BACKOFF == 0 ? 1 : 0, server.acceptWaiting(),
+          "streams after timeout " + i);
+    }
+    assertStreamed(open(""));
   }
 
   @Test
