@@ -7,12 +7,15 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/test/testlong"
+	"github.com/consentd/consentd/internal/test/testrapid"
 	"pgregory.net/rapid"
 )
 
 // TestLateOptOutsKeepTheirTime uses a history that is within the limit for late events, but too
 // long to be both summarized and refolded. It ends with a link and identical opt-outs.
 func TestLateOptOutsKeepTheirTime(t *testing.T) {
+	testlong.Skip(t)
 	t.Parallel()
 	const length = MaxUntestedEvents + 100
 	l := newLongID(t, Options{}, "consents", 0, 0)
@@ -31,13 +34,14 @@ func TestLateOptOutsKeepTheirTime(t *testing.T) {
 		got, err := l.limit(l.command(nthKey(1), late...))
 		at, want := got.Write.Events[0].Event.OccurredAt, late[0].OccurredAt
 		if at != want || err != nil {
-			t.Errorf("FitToBudget(%d late events) = time %d, %v, want %d", count, at, err, want)
+			t.Errorf("FitToBudget(%d late events): first OccurredAt = %d, %v, want %d, nil", count, at, err, want)
 		}
 	}
 }
 
 // TestRepeatedRejectionCountsNoEvents covers an import that bisects a rejected write.
 func TestRepeatedRejectionCountsNoEvents(t *testing.T) {
+	testlong.Skip(t)
 	t.Parallel()
 	l := newLongID(t, Options{}, "consents", 0, 0)
 	l.apply(l.importRows(0, nthKey(1), kioskLog(0, 16_000)...))
@@ -77,11 +81,12 @@ func (c *eventScanCounter) NewIter(o *pebble.IterOptions) (*pebble.Iterator, err
 // TestLateEventsAroundSkippedRuns compares a replica with one that always folds whole histories.
 // The late events fall before, into and after runs of identical opt-outs, and among links.
 func TestLateEventsAroundSkippedRuns(t *testing.T) {
+	testlong.Skip(t)
 	t.Parallel()
 	f := newFeeder(t, openStore(t, Options{minSummarized: 1}))
 	f.mustPutPolicy(shopPolicy(t, 1), "")
 
-	rapid.Check(t, func(rt *rapid.T) {
+	testrapid.Check(t, func(rt *rapid.T) {
 		d := drawDice(rt)
 		key, other := nthKey(2*f.index()), nthKey(2*f.index()+1)
 

@@ -38,7 +38,7 @@ func TestReferenceOfMetrics(t *testing.T) {
 			continue
 		}
 		m := metrics[name]
-		page += fmt.Sprintf("| `%s` | %s | %s |\n", name, strings.Join(m.labels, ", "), m.help)
+		page += fmt.Sprintf("| %#q | %s | %s |\n", name, strings.Join(m.labels, ", "), m.help)
 	}
 	testpage.Check(t, "../../../../docs/metrics.md", page, *update)
 }
