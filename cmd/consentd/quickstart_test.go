@@ -173,7 +173,7 @@ func runPageText(t *testing.T, page, last string, wants ...string) {
 	// Raise the examples' 50 ms check timeouts, which a busy machine may exceed.
 	page = strings.NewReplacer(
 		"timeout=0.05", "timeout=30", "timeout: 0.05", "timeout: 30", "timeout: 50 ", "timeout: 30000 ",
-		"50*time.Millisecond", "30*time.Second", "ofMillis(50)", "ofSeconds(30)",
+		"50*time.Millisecond", "30*time.Second", "ofSeconds(5)", "ofSeconds(30)",
 	).Replace(page)
 
 	folder := clitest.ShortDir(t)

@@ -73,7 +73,7 @@ func TestPicture(t *testing.T) {
 
 const anna = "anna.berger@example.org"
 
-// TestPages checks every page for layout and accessibility problems in both languages.
+// TestPages checks the main pages for layout and accessibility problems in both languages.
 func TestPages(t *testing.T) {
 	inBothLanguages(t, func(b *tab) {
 		b.inspectPerson()

@@ -4,7 +4,8 @@ import java.util.*;
 
 public class Shop {
   public static void main(String[] args) {
-    var consentd = Consentd.builder("http://127.0.0.1:7436").timeout(Duration.ofMillis(50)).build();
+    // A service would use 50 ms, but a new JVM needs longer for its first calls.
+    var consentd = Consentd.builder("http://127.0.0.1:7436").timeout(Duration.ofSeconds(5)).build();
 
     // The user saves their settings.
     consentd.recordForm(new Form("user-42", Map.of("recommendations", true, "statistics", false),

@@ -82,7 +82,7 @@ func (m *modelledMemory) Scan(first, _ uint64, f func(Key, []uint64)) error {
 	return nil
 }
 
-// check compares every read method with the model. keys must include every key ever written.
+// check compares lookups and scans with the model. keys must include every key ever written.
 func (m *modelledMemory) check(t *rapid.T, keys []Key) {
 	var block consent.Block
 	for batch := range slices.Chunk(keys, consent.BlockSize) {

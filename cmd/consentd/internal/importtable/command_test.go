@@ -429,6 +429,6 @@ func TestTableWithoutOptOutsIsOneImport(t *testing.T) {
 	number := importJSON(t, addr, path, flags).Number
 	clitest.Must(t, addr, "import-table", "--undo", fmt.Sprint(number))
 	if got := clitest.Must(t, addr, command(path, flags)...); strings.Contains(got, "\n  --undo") {
-		t.Errorf("import-table after an undo = %s, want no earlier import", got)
+		t.Errorf("import-table after an undo = %s, want no --undo hint", got)
 	}
 }

@@ -24,8 +24,9 @@ var update = flag.Bool("update", false, "rewrite docs/metrics.md")
 
 const metricsHeader = "# Replica metrics\n\n" +
 	"A replica serves these metrics at `/metrics` on `--ops-listen`, along with the standard\n" +
-	"`go_*` and `process_*` metrics. Names that end in `_total` are counters. Most labeled\n" +
-	"series appear on first use. See also [Monitoring](../deploy/monitoring/README.md), and the\n" +
+	"`go_*` and `process_*` metrics. Names that end in `_total` are counters, and the series\n" +
+	"of a histogram end in `_bucket`, `_sum` and `_count`. Most labeled series appear on first\n" +
+	"use. See also [Monitoring](../deploy/monitoring/README.md), and the\n" +
 	"[sidecar's metrics](sidecar.md#monitoring).\n\n" +
 	"| Metric | Labels | Description |\n|---|---|---|\n"
 
