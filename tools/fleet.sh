@@ -36,11 +36,12 @@ call() {
 	"$consentd" "$@" --addr "$(address listen)" --ca "$dir/tls.pem" --token-file "$dir/token"
 }
 
-# measure CACHES WRITES MISSES, with both rates per second.
+# measure CACHES WRITES MISSES, with both rates per second. Without a threshold, bench fails if the median latency
+# exceeds 1 ms, as it may at one request per second.
 measure() {
 	echo "== staleness bound $bound, caches $1, writes/s $2, misses/s $3"
 	call bench --scenario fleet --ops "$(address ops_listen)" --duration 15s --no-progress \
-		--caches "$1" --write-rate "$2" --rate "$3"
+		--caches "$1" --write-rate "$2" --rate "$3" --require errors=0
 }
 
 bound=2s # the default
