@@ -30,6 +30,7 @@ type volume struct {
 	Claim struct {
 		Name string `yaml:"claimName"`
 	} `yaml:"persistentVolumeClaim"`
+	EmptyDir *struct{} `yaml:"emptyDir"`
 }
 
 type container struct {
@@ -75,6 +76,9 @@ func (p pod) unpack(c container, root string) string {
 			fmt.Fprintf(&script, "install -m 440 -g 65532 -t %s %s/*\n", target, source)
 		case v.Claim.Name != "":
 			source := path.Join("/mnt", p.namespace, v.Claim.Name)
+			fmt.Fprintf(&script, "install -d -o 65532 %s\nmount --bind %[1]s %s\n", source, target)
+		case v.EmptyDir != nil: // shared by the pod's containers
+			source := path.Join("/pods", p.name+".volumes", v.Name)
 			fmt.Fprintf(&script, "install -d -o 65532 %s\nmount --bind %[1]s %s\n", source, target)
 		}
 	}
