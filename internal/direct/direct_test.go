@@ -125,6 +125,19 @@ func FuzzServerStream(f *testing.F) {
 	})
 }
 
+func TestEndedStreamSendsNothing(t *testing.T) {
+	ctx, endStream := context.WithCancel(t.Context())
+	socket := newScriptedSocket() // accepts writes even after Close
+	stream := &serverStream{conn: newConn(ctx, socket, MaxRequestBytes), ctx: ctx}
+	endStream()
+
+	err := stream.SendMsg(wrapperspb.String("late"))
+	if status.Code(err) != codes.Canceled || socket.written.Len() > 0 {
+		t.Errorf("SendMsg() on an ended stream = %v and wrote %d bytes, want Canceled and 0",
+			err, socket.written.Len())
+	}
+}
+
 // startServer starts a StreamCheck server that responds to each message with the value of the
 // stream's "name" header.
 func startServer(t *testing.T, network, address string) net.Addr {

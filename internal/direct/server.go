@@ -155,11 +155,20 @@ type serverStream struct {
 }
 
 func (s *serverStream) RecvMsg(message any) error  { return statusOf(s.conn.RecvMsg(message)) }
-func (s *serverStream) SendMsg(message any) error  { return statusOf(s.conn.SendMsg(message)) }
 func (s *serverStream) Context() context.Context   { return s.ctx }
 func (*serverStream) SetHeader(metadata.MD) error  { return nil }
 func (*serverStream) SendHeader(metadata.MD) error { return nil }
 func (*serverStream) SetTrailer(metadata.MD)       {}
+
+// SendMsg fails once the stream has ended, as in gRPC, although the socket may still be open. The
+// end of a stream cancels its waiting checks. A client retries them if the connection closes, but
+// would treat a response with that cancellation as final.
+func (s *serverStream) SendMsg(message any) error {
+	if err := s.ctx.Err(); err != nil {
+		return status.FromContextError(err).Err()
+	}
+	return statusOf(s.conn.SendMsg(message))
+}
 
 // statusOf converts a connection error to the equivalent gRPC error.
 func statusOf(err error) error {

@@ -11,9 +11,11 @@ import (
 	"sync/atomic"
 	"syscall"
 	"testing"
+	"time"
 
 	"github.com/consentd/consentd/internal/test/clitest"
 	"github.com/consentd/consentd/internal/test/testlong"
+	"github.com/consentd/consentd/internal/test/testnet"
 	"github.com/consentd/consentd/internal/test/testwait"
 )
 
@@ -239,22 +241,54 @@ func TestDrainingLosesNoCheck(t *testing.T) {
 		sidecar := startSidecar(t, clitest.Checked, replica)
 		c := p.use(t, sidecar, clientConfig{Fallback: p.address(replica), Timeout: patient})
 
-		var hasStopped atomic.Bool
-		var load sync.WaitGroup
-		defer load.Wait()
-		defer hasStopped.Store(true)
-		load.Go(func() {
-			concurrently(2, func(int) {
-				for !hasStopped.Load() && !t.Failed() {
-					expect(t, c.check(anna), allowed)
-					expect(t, c.check(ben), denied)
-				}
-			})
-		})
+		defer startLoad(t, 2, func() {
+			expect(t, c.check(anna), allowed)
+			expect(t, c.check(ben), denied)
+		})()
 
 		sidecar.Stop(t)
 		expect(t, c.check(anna), allowed)
 	})
+}
+
+// TestDrainingLosesNoCacheMiss stops a sidecar while checks wait for a distant replica.
+func TestDrainingLosesNoCacheMiss(t *testing.T) {
+	t.Parallel()
+	replica := startReplica(t, clitest.Checked)
+	forEachPath(t, func(t *testing.T, p path) {
+		upstream := testnet.NewProxy(t, replica.Addr, 100*time.Millisecond)
+		sidecar := &server{httpAddr: newSocket(t)}
+		sidecar.ServerProcess = clitest.Checked.Sidecar(t, upstream.Address,
+			"--http-listen", sidecar.httpAddr)
+		c := p.use(t, sidecar, clientConfig{Fallback: p.address(replica), Timeout: patient})
+
+		const callers = 3
+		var visitors atomic.Int32
+		defer startLoad(t, callers, func() {
+			expect(t, c.check(fmt.Sprint("visitor-", visitors.Add(1))), "NO_CONSENT")
+		})()
+
+		testwait.For(t, "cache misses", func() bool { return visitors.Load() > 2*callers })
+		sidecar.Stop(t)
+	})
+}
+
+// startLoad calls f repeatedly in several goroutines, until stop is called or the test fails.
+func startLoad(t *testing.T, callers int, f func()) (stop func()) {
+	var hasStopped atomic.Bool
+	var load sync.WaitGroup
+	for range callers {
+		load.Go(func() {
+			for !hasStopped.Load() && !t.Failed() {
+				f()
+			}
+		})
+	}
+
+	return func() {
+		hasStopped.Store(true)
+		load.Wait()
+	}
 }
 
 func TestStaleSidecarAnswersNothing(t *testing.T) {
