@@ -25,6 +25,7 @@ from unittest import mock
 from consentd import Answer, Answers, AsyncConsentd, Consentd, ConsentdError, Difference, FormError
 from consentd._aio import _Connection, _Pool
 from consentd._client import Reply, Request, Server, run
+from consentd._http import _handshake
 from consentd._ids import id_of
 from consentd._replies import parse
 from consentd._wire import read_reply, whole_reply
@@ -497,6 +498,21 @@ class TestTime(unittest.TestCase):
             return [(0, 0, 0, "", ("127.0.0.1", port))]
         with mock.patch("threading.Thread.start", side_effect=RuntimeError):
             self.assertTrue(self.ask(Consentd, found, timeout=60)[0])
+
+
+class TestHandshake(unittest.TestCase):
+    def test_first_address_gets_a_quarter_of_the_timeout(self) -> None:
+        """The limit is the same if a busy process runs the thread after the check's deadline."""
+        request = mock.Mock(deadline=time.monotonic() + 0.04)
+        request.time_left.return_value = 0.04
+        with mock.patch("threading.Thread") as thread, self.assertRaises(TimeoutError):
+            _handshake(request, [], mock.Mock(), lambda: None)
+
+        request.time_left.return_value = 0.001
+        with mock.patch("consentd._http._Connection") as connection:
+            thread.call_args.kwargs["target"](*thread.call_args.kwargs["args"])
+        _, _, share_of_a_second = connection.call_args.args
+        self.assertAlmostEqual(share_of_a_second, 0.01)
 
 
 class TestForm(unittest.IsolatedAsyncioTestCase):

@@ -129,7 +129,7 @@ class Server:
     def token(self) -> str:
         """Returns the token or an empty string. It rereads the file after a rotation.
 
-        Reading takes eight system calls, and after each a thread queues for the GIL again.
+        Reading takes several system calls, and after each a thread queues for the GIL again.
         """
         if not self._token_file:
             return ""
