@@ -278,6 +278,7 @@ func (s *faultyServer) ImportEvents(stream consentv1.RecordService_ImportEventsS
 				result.Status = status.New(codes.InvalidArgument, "rejected").Proto()
 			default:
 				s.written <- event.GetKind()
+				result.Effects = []consentv1.Effect{consentv1.Effect_EFFECT_SUPERSEDED}
 			}
 			response.Results = append(response.Results, result)
 		}
@@ -321,6 +322,11 @@ func TestOptOutsComeFirst(t *testing.T) {
 		if hasFailed != (rejectedID == "ben") {
 			t.Errorf("import with %s rejected: failed on line 3 = %t, want %t: %+v",
 				rejectedID, hasFailed, !hasFailed, result)
+		}
+
+		const counts = "opt-outs: 0 written, 0 unchanged, 1 superseded"
+		if hasFailed && !strings.Contains(result.Stderr, counts) {
+			t.Errorf("incomplete import printed %q, want %q", result.Stderr, counts)
 		}
 	}
 }

@@ -73,9 +73,8 @@ func (j *job) write(ctx context.Context) error {
 		return nil
 	}
 
-	j.cli.Messagef("consentd: the import is incomplete: wrote %s with opt-outs and %d with "+
-		"consents. It is safe to retry",
-		cli.CountOf(j.out.OptOuts.Written, "row"), j.out.Consents.Written)
+	j.cli.Messagef("consentd: the import is incomplete. Rows with opt-outs: %s. Rows with "+
+		"consents: %s. It is safe to retry", j.out.OptOuts, j.out.Consents)
 	if j.out.Number != 0 {
 		j.cli.Messagef("consentd: to undo the partial import, add --undo %d", j.out.Number)
 	}
