@@ -253,12 +253,24 @@ func TestSegmentRejectsStaleResponses(t *testing.T) {
 		c, _ := dialMemory(t, oneAddress)
 		s := Segment{Permission: newsletter}
 		s.Consistency.AtLeast = consent.Revision{Epoch: 1, Index: 2}
-		for chunk, err := range c.CheckSegment(t.Context(), s, slices.Values([]string{anna})) {
-			if !errors.Is(err, consent.ErrStale) {
-				t.Errorf("CheckSegment(future revision) = %+v, %v, want ErrStale", chunk, err)
-			}
+		if allowed, err := checkSegmentOfAnna(t, c, s); !errors.Is(err, consent.ErrStale) {
+			t.Errorf("CheckSegment(future revision) = %t, %v, want ErrStale", allowed, err)
 		}
 	})
+}
+
+// checkSegmentOfAnna checks a segment of one subject, and returns its only result.
+func checkSegmentOfAnna(t *testing.T, c *Client, s Segment) (allowed bool, err error) {
+	t.Helper()
+	results := 0
+	for chunk, chunkErr := range c.CheckSegment(t.Context(), s, slices.Values([]string{anna})) {
+		results++
+		allowed, err = chunk.Allowed(0), chunkErr
+	}
+	if results != 1 {
+		t.Fatalf("CheckSegment(anna) yielded %d results, want 1", results)
+	}
+	return allowed, err
 }
 
 // TestAllowedSubjectsRechecks checks that AllowedSubjects skips subjects who withdrew while the
@@ -362,12 +374,10 @@ func TestJobsOutlastRestarts(t *testing.T) {
 				n.setDown(true, 0)
 				time.AfterFunc(away, func() { n.setDown(false, 0) })
 				began := time.Now()
-				for chunk, err := range c.CheckSegment(t.Context(), Segment{Permission: newsletter},
-					slices.Values([]string{anna})) {
-					if !errors.Is(err, want) || chunk.Allowed(0) != (want == nil) {
-						t.Errorf("CheckSegment() error = %v, want %v and ALLOW only on success",
-							err, want)
-					}
+				allowed, err := checkSegmentOfAnna(t, c, Segment{Permission: newsletter})
+				if !errors.Is(err, want) || allowed != (want == nil) {
+					t.Errorf("CheckSegment() = %t, %v, want %t, %v",
+						allowed, err, want == nil, want)
 				}
 				if took := time.Since(began); took > jobTimeout+time.Second {
 					t.Errorf("CheckSegment() took %s, want at most %s",

@@ -223,7 +223,8 @@ func TestDemotedLeaderFollows(t *testing.T) {
 	})
 }
 
-// A demoted voter remains a learner across leader changes until it is promoted manually.
+// Every member records a demotion, so that no later leader promotes the learner automatically. A
+// manual promotion clears that setting.
 func TestDemotedStaysLearner(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

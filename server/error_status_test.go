@@ -109,17 +109,20 @@ func TestPolicyFaultsHaveLines(t *testing.T) {
 	_, err := consent.ParsePolicy([]byte(
 		"purposes:\n  a: {bases: [contract], necessary_for_contract: true}\nnonsense: 1\nmore: 2\n",
 	))
+	var violations []*errdetails.BadRequest_FieldViolation
 	for _, detail := range rpcerror.Status(err).Details() {
 		if bad, ok := detail.(*errdetails.BadRequest); ok {
-			if len(bad.GetFieldViolations()) != 2 {
-				t.Errorf("field violations = %v, want 2", bad.GetFieldViolations())
-			}
-			for i, v := range bad.GetFieldViolations() {
-				if v.GetField() != "document" ||
-					!strings.Contains(v.GetDescription(), fmt.Sprintf("line %d", i+3)) {
-					t.Errorf("violation = %v, want field \"document\" and line %d", v, i+3)
-				}
-			}
+			violations = bad.GetFieldViolations()
+		}
+	}
+
+	if len(violations) != 2 {
+		t.Errorf("field violations = %v, want 2", violations)
+	}
+	for i, v := range violations {
+		line := fmt.Sprintf("line %d", i+3)
+		if v.GetField() != "document" || !strings.Contains(v.GetDescription(), line) {
+			t.Errorf("violation = %v, want field \"document\" and %s", v, line)
 		}
 	}
 }

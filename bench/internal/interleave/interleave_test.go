@@ -7,6 +7,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/consentd/consentd/internal/test/testwait"
 )
 
 // sideOf returns an in-process Side that gets each decision from answer.
@@ -82,10 +84,16 @@ func TestUsage(t *testing.T) {
 	if runtime.GOOS != "linux" {
 		t.Skip("requires Linux: process CPU time is read from /proc")
 	}
-	before, _ := usage(t, os.Getpid())
-	for after := before; after == before; after, _ = usage(t, os.Getpid()) {
-		_ = after // polling itself consumes CPU time
+	before, memory := usage(t, os.Getpid())
+	if memory < 1<<20 || memory > 1<<30 {
+		t.Errorf("usage() memory = %d bytes, want 1 MiB to 1 GiB", memory)
 	}
+
+	// Polling itself consumes CPU time.
+	testwait.For(t, "the CPU time to increase", func() bool {
+		after, _ := usage(t, os.Getpid())
+		return after > before
+	})
 }
 
 func TestWrongAnswerFailsTheRound(t *testing.T) {

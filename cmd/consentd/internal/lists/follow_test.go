@@ -128,7 +128,7 @@ func eventLine(position, kind string, age time.Duration) string {
 func wantAnswer(t *testing.T, addr, reason string) {
 	t.Helper()
 	got := clitest.Ask(t, addr, "check", clitest.Subject, "newsletter/phone", "--fully-consistent")
-	if !strings.Contains(got.Stdout, reason) {
+	if !slices.Contains(strings.Fields(got.Stdout), reason) {
 		t.Errorf("check output = %q, want it to contain %s", got.Stdout, reason)
 	}
 }
@@ -171,10 +171,14 @@ func TestFollow(t *testing.T) {
 	}
 	_, number, _ := strings.Cut(stderr, "--undo ")
 	number, _, _ = strings.Cut(number, ")")
+
+	const withdrawal = "WITHDRAWN"
+	before := clitest.Must(t, addr, "subject", "history", clitest.Subject)
 	clitest.Must(t, addr, "import", "--undo", number)
-	if history := clitest.Must(t, addr, "subject", "history", clitest.Subject); strings.Contains(
-		history, "withdrawn") {
-		t.Errorf("history after the undo = %q, want no withdrawals", history)
+	after := clitest.Must(t, addr, "subject", "history", clitest.Subject)
+	if !strings.Contains(before, withdrawal) || strings.Contains(after, withdrawal) {
+		t.Errorf("history = %q before the undo and %q after, want %s only before",
+			before, after, withdrawal)
 	}
 }
 
