@@ -26,6 +26,9 @@ type fallback struct {
 // WithTLS, WithTokenFile, WithToken and WithPlaintext configure the fallback's connection. The
 // primary target's options don't apply to it, so it is also used if the primary rejects the caller.
 //
+// Check, CheckAll and Filter move to a fallback after half of their timeout. BatchCheck doesn't,
+// because a large batch may need all of that time.
+//
 // Reads stay monotonic across servers: each answer is at least as new as all earlier ones. With
 // fallbacks, a hostname in any target stands for a single server, so list replicas individually.
 func WithFallback(target string, opts ...Option) Option {

@@ -74,7 +74,8 @@ func (j *job) write(ctx context.Context) error {
 	}
 
 	j.cli.Messagef("consentd: the import is incomplete. Rows with opt-outs: %s. Rows with "+
-		"consents: %s. It is safe to retry", j.out.OptOuts, j.out.Consents)
+		"consents: %s. More rows may have been written. It is safe to retry",
+		j.out.OptOuts, j.out.Consents)
 	if j.out.Number != 0 {
 		j.cli.Messagef("consentd: to undo the partial import, add --undo %d", j.out.Number)
 	}
