@@ -19,7 +19,9 @@ import (
 )
 
 // comparedReleases lists the releases whose tests and outputs are compared with the current code.
-var comparedReleases = []string{released.Fifth, released.Sixth, released.Seventh, released.Last}
+var comparedReleases = []string{
+	released.Fifth, released.Sixth, released.Seventh, released.Eighth, released.Ninth,
+}
 
 func releasedSources(t *testing.T, commit string) (dir string) {
 	t.Helper()

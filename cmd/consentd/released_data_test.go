@@ -25,10 +25,10 @@ import (
 func TestReleasedData(t *testing.T) {
 	testlong.Skip(t)
 	t.Parallel()
-	releases := []string{released.First, released.Eighth}
+	releases := []string{released.First, released.Ninth}
 	if testlong.Full() {
 		releases = append(releases, released.Second, released.Third, released.Fourth,
-			released.Fifth, released.Sixth, released.Seventh)
+			released.Fifth, released.Sixth, released.Seventh, released.Eighth)
 	}
 
 	// The releases are tested sequentially, because each needs seven processes.

@@ -44,6 +44,7 @@ var (
 	FifthRelease           = releasedProgram(released.Fifth)
 	SixthRelease           = releasedProgram(released.Sixth)
 	SeventhRelease         = releasedProgram(released.Seventh)
+	EighthRelease          = releasedProgram(released.Eighth)
 	LastRelease            = releasedProgram(released.Last)
 )
 
