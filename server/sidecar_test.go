@@ -70,6 +70,8 @@ func TestThroughASidecar(t *testing.T) {
 	t.Parallel()
 	for name, test := range map[string]func(*testing.T){
 		"Check":                              TestCheck,
+		"FailedOptOuts":                      TestFailedOptOuts,
+		"FailedOptOutsOverGRPC":              TestFailedOptOutsOverGRPC,
 		"AnswersSayAllowed":                  TestAnswersSayAllowed,
 		"PlaceholdersAreRefused":             TestPlaceholdersAreRefused,
 		"CacheForEndsWithExpiry":             TestCacheForEndsWithExpiry,

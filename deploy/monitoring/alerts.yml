@@ -503,16 +503,71 @@ groups:
           runbook: >-
             Increase the memory of the sidecars, or lower --cache-size.
 
+      # Failed opt-outs in the last five minutes. The first value of a series is included in the same way as for checks.
+      - record: job:consentd_opt_outs_failed:increase5m
+        expr: >-
+          sum by (job, reason) (
+            consentd_opt_outs_failed_total and on (job, instance) (time() - process_start_time_seconds < 5 * 60)
+            or consentd_opt_outs_failed_total and (
+              count_over_time(consentd_opt_outs_failed_total[5m])
+              < on (job, instance) group_left () sum by (job, instance) (count_over_time(consentd_build_info[5m]))
+            )
+            or increase(consentd_opt_outs_failed_total[5m])
+          )
+
+      # Clients retry through a leader failover or a restart, so only lasting failures warn. The second part adds the
+      # opt-outs that fail at sidecars or time out, once per job.
       - alert: ConsentdWritesRefused
         expr: >-
-          sum by (job, instance, reason) (increase(consentd_writes_refused_total{reason=~"STORAGE_FULL|NO_LEADER|NOT_WRITTEN|OUTCOME_UNKNOWN|OVERLOADED|REQUEST_ID_EXPIRED|REQUEST_ID_FUTURE|UPGRADE_REPLICAS|INTERNAL"}[5m]))
+          sum by (job, instance, reason) (increase(consentd_writes_refused_total{reason=~"STORAGE_FULL|NO_LEADER|NOT_WRITTEN|OUTCOME_UNKNOWN|OVERLOADED|REQUEST_ID_EXPIRED|REQUEST_ID_FUTURE|UPGRADE_REPLICAS|INTERNAL|UNAUTHENTICATED|PERMISSION_DENIED"}[5m]))
           > 0
+          or on (job, reason)
+          job:consentd_opt_outs_failed:increase5m{reason=~"STORAGE_FULL|NO_LEADER|NOT_WRITTEN|OUTCOME_UNKNOWN|OVERLOADED|INTERNAL|NOT_READY|STALE|RESTORING|DEADLINE_EXCEEDED|CANCELLED"}
+          > 0 and job:consentd_opt_outs_failed:increase5m offset 2m > 0
         for: 5m
         labels: {severity: warn}
         annotations:
-          summary: "{{ $labels.instance }}: writes are failing with {{ $labels.reason }}, possibly including opt-outs"
+          summary: "{{ or $labels.instance $labels.job }}: writes are failing with {{ $labels.reason }}, possibly including opt-outs"
           runbook: >-
-            Look up the reason in docs/errors.md, and make sure that applications retry these writes.
+            Look up the reason in docs/errors.md, and make sure that applications retry these writes. To find the
+            senders, search this job's logs for "opt-out failed", and the logs of the replicas for "refused a call".
+
+      # No retry corrects these errors, so a single one warns, and stays visible for an hour.
+      - alert: ConsentdOptOutsRejected
+        expr: >-
+          max_over_time(job:consentd_opt_outs_failed:increase5m{reason=~"UNAUTHENTICATED|PERMISSION_DENIED|FOREIGN_SITE|INVALID_ARGUMENT|NOT_JSON|WRONG_METHOD|MESSAGE_TOO_LARGE|DEADLINE_TOO_SHORT|REQUEST_ID_EXPIRED|REQUEST_ID_FUTURE|REQUEST_ID_REUSED|UNKNOWN_TENANT|UNKNOWN_PERMISSION|FUTURE_TIME|HISTORY_TOO_LONG|TOO_MANY_LINKS|TOO_MANY_NAMES|EPOCH_CHANGED|IMPORT_UNDONE|UNKNOWN_IMPORT|UNIMPLEMENTED|UPGRADE_REPLICAS|OTHER"}[1h])
+          > 0
+        labels: {severity: warn}
+        annotations: &rejected-opt-outs
+          summary: "{{ $labels.job }}: opt-outs were rejected with {{ $labels.reason }}, so those people may still be allowed"
+          runbook: >-
+            To find the sender, query consentd_opt_outs_failed_total{reason="{{ $labels.reason }}"} > 0, and search the
+            logs of those instances for "opt-out failed". The line has the caller and its address, which may be a
+            sidecar's. {{ if match "UNAUTHENTICATED|PERMISSION_DENIED" $labels.reason -}}
+            Its token is missing, unknown or expired, or lacks the role or tenant. A write through a sidecar needs the
+            application's own token, even if checks don't. Fix the credentials or the callers file.
+            {{- else -}}
+            Look up the reason in docs/errors.md. The error that the sender received has the details.
+            {{- end }} Then have the sender repeat the rejected opt-outs, because consentd hasn't kept them.
+
+      # An application with wrong credentials loses all its opt-outs. One request or burst lasts only five minutes.
+      - alert: ConsentdOptOutsRejected
+        expr: job:consentd_opt_outs_failed:increase5m{reason=~"UNAUTHENTICATED|PERMISSION_DENIED"} > 0
+        for: 15m
+        labels: {severity: page}
+        annotations: *rejected-opt-outs
+
+      - alert: ConsentdOptOutsUncovered
+        expr: max_over_time(job:consentd_opt_outs_failed:increase5m{reason="UNCOVERED"}[1h]) > 0
+        labels: {severity: warn}
+        annotations:
+          summary: "{{ $labels.job }}: opt-outs had a name that no policy declares, so those people may still be allowed"
+          runbook: >-
+            To find the sender, query consentd_opt_outs_failed_total{reason="UNCOVERED"} > 0, and search the logs of
+            those instances for "opt-out failed". The line has the caller, its address, and the kind of name that is
+            unknown. The sender's response has the name itself, and 'consentd tenant list' shows tenants without a
+            policy. Correct a misspelled name, and send those opt-outs again. If the name is right, add it to the
+            policy, and the recorded opt-outs apply. For a signal, add 'gpc: objection' to the policy.
 
       # Memory warnings have their own alerts.
       - alert: ConsentdWarning

@@ -825,3 +825,83 @@ tests:
       - eval_time: 13m
         expr: 'ALERTS{alertname="ConsentdOtherCluster", alertstate="firing"}'
         exp_samples: []
+  # One opt-out with a wrong token creates its series. It warns for an hour, and pages nobody.
+  - interval: 1m
+    input_series:
+      - {series: 'consentd_build_info{job="shop",instance="n1"}', values: '1x90'}
+      - {series: 'consentd_opt_outs_failed_total{job="shop",instance="n1",reason="UNAUTHENTICATED"}', values: '_x10 1x80'}
+    promql_expr_test:
+      - eval_time: 11m
+        expr: 'ALERTS{alertname="ConsentdOptOutsRejected", alertstate="firing"}'
+        exp_samples: [{labels: 'ALERTS{alertname="ConsentdOptOutsRejected", alertstate="firing", job="shop", reason="UNAUTHENTICATED", severity="warn"}', value: 1}]
+      - eval_time: 70m
+        expr: 'ALERTS{alertname="ConsentdOptOutsRejected", alertstate="firing"}'
+        exp_samples: [{labels: 'ALERTS{alertname="ConsentdOptOutsRejected", alertstate="firing", job="shop", reason="UNAUTHENTICATED", severity="warn"}', value: 1}]
+      - eval_time: 80m
+        expr: 'ALERTS{alertname="ConsentdOptOutsRejected", alertstate="firing"}'
+        exp_samples: []
+      - {eval_time: 80m, expr: 'count_over_time(ALERTS{alertstate="firing", severity="page", job="shop"}[80m])', exp_samples: []}
+  # An application keeps sending opt-outs with a wrong token.
+  - interval: 1m
+    input_series:
+      - {series: 'consentd_opt_outs_failed_total{job="shop",instance="n1",reason="UNAUTHENTICATED"}', values: '0+1x20'}
+      - {series: 'consentd_writes_refused_total{job="shop",instance="n1",reason="UNAUTHENTICATED"}', values: '0+1x20'}
+    promql_expr_test:
+      - eval_time: 20m
+        expr: 'ALERTS{alertname="ConsentdOptOutsRejected", alertstate="firing"}'
+        exp_samples:
+          - {labels: 'ALERTS{alertname="ConsentdOptOutsRejected", alertstate="firing", job="shop", reason="UNAUTHENTICATED", severity="warn"}', value: 1}
+          - {labels: 'ALERTS{alertname="ConsentdOptOutsRejected", alertstate="firing", job="shop", reason="UNAUTHENTICATED", severity="page"}', value: 1}
+      - eval_time: 20m
+        expr: 'ALERTS{alertname="ConsentdWritesRefused", alertstate="firing"}'
+        exp_samples: [{labels: 'ALERTS{alertname="ConsentdWritesRefused", alertstate="firing", instance="n1", job="shop", reason="UNAUTHENTICATED", severity="warn"}', value: 1}]
+  # Misspelled and malformed opt-outs never page, however many there are.
+  - interval: 1m
+    input_series:
+      - {series: 'consentd_opt_outs_failed_total{job="shop",instance="n1",reason="UNCOVERED"}', values: '0x10 0+999x30'}
+      - {series: 'consentd_opt_outs_failed_total{job="shop",instance="n1",reason="INVALID_ARGUMENT"}', values: '0+999x40'}
+    promql_expr_test:
+      - eval_time: 10m
+        expr: 'ALERTS{alertname="ConsentdOptOutsUncovered", alertstate="firing"}'
+        exp_samples: []
+      - eval_time: 40m
+        expr: 'ALERTS{alertname="ConsentdOptOutsUncovered", alertstate="firing"}'
+        exp_samples: [{labels: 'ALERTS{alertname="ConsentdOptOutsUncovered", alertstate="firing", job="shop", reason="UNCOVERED", severity="warn"}', value: 1}]
+      - eval_time: 40m
+        expr: 'ALERTS{alertname="ConsentdOptOutsRejected", alertstate="firing"}'
+        exp_samples: [{labels: 'ALERTS{alertname="ConsentdOptOutsRejected", alertstate="firing", job="shop", reason="INVALID_ARGUMENT", severity="warn"}', value: 1}]
+      - {eval_time: 40m, expr: 'count_over_time(ALERTS{alertstate="firing", severity="page", job="shop"}[80m])', exp_samples: []}
+  # An opt-out is uncovered before the first scrape of a new process.
+  - interval: 1m
+    input_series:
+      - {series: 'process_start_time_seconds{job="shop",instance="n1"}', values: '0x10'}
+      - {series: 'consentd_opt_outs_failed_total{job="shop",instance="n1",reason="UNCOVERED"}', values: '1x10'}
+    promql_expr_test:
+      - eval_time: 10m
+        expr: 'ALERTS{alertname="ConsentdOptOutsUncovered", alertstate="firing"}'
+        exp_samples: [{labels: 'ALERTS{alertname="ConsentdOptOutsUncovered", alertstate="firing", job="shop", reason="UNCOVERED", severity="warn"}', value: 1}]
+  # Two sidecars keep failing to forward opt-outs, and raise one warning.
+  - interval: 1m
+    input_series:
+      - {series: 'consentd_opt_outs_failed_total{job="shop",instance="s1",reason="NOT_WRITTEN"}', values: '0+1x15'}
+      - {series: 'consentd_opt_outs_failed_total{job="shop",instance="s2",reason="NOT_WRITTEN"}', values: '0+1x15'}
+    promql_expr_test:
+      - eval_time: 15m
+        expr: 'ALERTS{alertname="ConsentdWritesRefused", alertstate="firing"}'
+        exp_samples: [{labels: 'ALERTS{alertname="ConsentdWritesRefused", alertstate="firing", job="shop", reason="NOT_WRITTEN", severity="warn"}', value: 1}]
+  # A replica counts the same failures twice, and raises one warning.
+  - interval: 1m
+    input_series:
+      - {series: 'consentd_opt_outs_failed_total{job="shop",instance="n1",reason="NO_LEADER"}', values: '0+1x15'}
+      - {series: 'consentd_writes_refused_total{job="shop",instance="n1",reason="NO_LEADER"}', values: '0+1x15'}
+    promql_expr_test:
+      - eval_time: 15m
+        expr: 'ALERTS{alertname="ConsentdWritesRefused", alertstate="firing"}'
+        exp_samples: [{labels: 'ALERTS{alertname="ConsentdWritesRefused", alertstate="firing", instance="n1", job="shop", reason="NO_LEADER", severity="warn"}', value: 1}]
+  # Opt-outs are retried during a leader failover that spans a scrape.
+  - interval: 1m
+    input_series:
+      - {series: 'consentd_build_info{job="shop",instance="n1"}', values: '1x90'}
+      - {series: 'consentd_opt_outs_failed_total{job="shop",instance="n1",reason="OUTCOME_UNKNOWN"}', values: '_x10 3 5x20'}
+    promql_expr_test:
+      - {eval_time: 30m, expr: 'count_over_time(ALERTS{alertstate="firing", job="shop"}[30m])', exp_samples: []}

@@ -9,6 +9,7 @@ import (
 
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/logs"
+	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/server/internal/convert"
 	"github.com/consentd/consentd/server/internal/rpcerror"
 )
@@ -25,8 +26,8 @@ const (
 //
 // It logs each person once per caller and readPeriod. Reads beyond maxLoggedPeople are only
 // counted, because lists have millions of rows. Trade-off: an individual read can't be traced
-// during a bulk job. If the log is full, reads that must be logged are rejected. Reads are logged
-// regardless of the log level.
+// during a bulk job. If the log is full, reads that must be logged are rejected. All entries are
+// logged regardless of the log level.
 type AuditLog struct {
 	log     *slog.Logger
 	mutex   sync.Mutex
@@ -48,8 +49,8 @@ func NewAuditLog(log *slog.Logger) *AuditLog {
 }
 
 // Operation logs a successful call that changed the cluster or a policy, and ignores other calls.
-// request is nil for streaming calls.
-func (l *AuditLog) Operation(ctx context.Context, method string, request any) {
+// request and response are nil for streaming calls.
+func (l *AuditLog) Operation(ctx context.Context, method string, request, response any) {
 	if !methodAccess[method].logged {
 		return
 	}
@@ -57,17 +58,25 @@ func (l *AuditLog) Operation(ctx context.Context, method string, request any) {
 		return
 	}
 
-	attributes := []slog.Attr{
-		slog.String("method", method), slog.String("caller", consent.CallerOf(ctx)),
-	}
+	attributes := []any{"method", method, "caller", consent.CallerOf(ctx)}
 	if member, ok := request.(interface{ GetId() string }); ok && member.GetId() != "" {
-		attributes = append(attributes, slog.String("replica", member.GetId()))
+		attributes = append(attributes, "replica", member.GetId())
 	}
 	if tenant, hasTenant := tenantOf(request); hasTenant {
-		tenant = cmp.Or(tenant, convert.DefaultTenant)
-		attributes = append(attributes, slog.String("tenant", tenant))
+		attributes = append(attributes, "tenant", cmp.Or(tenant, convert.DefaultTenant))
 	}
-	l.log.LogAttrs(ctx, slog.LevelInfo, "administrative call", attributes...)
+
+	switch response := response.(type) {
+	case *consentv1.PutPolicyResponse:
+		attributes = append(attributes,
+			"version", response.GetPolicy().GetVersion(), "changed", response.GetChanged())
+	case *consentv1.SetMaxStalenessResponse:
+		attributes = append(attributes,
+			"max_staleness", response.GetMaxStaleness().AsDuration().String())
+	}
+
+	// The change has been made, so a full log can't fail the call.
+	_ = logs.Always(l.log, "administrative call", attributes...)
 }
 
 // Read logs a read, unless it was already logged in this period. If Read fails, the record must not

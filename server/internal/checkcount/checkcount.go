@@ -17,6 +17,7 @@ import (
 	"github.com/consentd/consentd/internal/stripes"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/proto/wire"
+	"github.com/consentd/consentd/server/internal/rpcerror"
 	"github.com/prometheus/client_golang/prometheus"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/metadata"
@@ -129,7 +130,7 @@ func (c *Counter) Unary(ctx context.Context, method string, request, response an
 // reached the handler. err comes from the transport or the decoder.
 func (c *Counter) Rejected(ctx context.Context, method string, err error) {
 	if s := c.seriesOf(ctx, method); s != nil {
-		s.addUnanswered(reasonOfRejection(err), 1)
+		s.addUnanswered(rpcerror.UnreadableLabel(err), 1)
 	}
 }
 

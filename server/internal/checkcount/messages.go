@@ -95,7 +95,7 @@ func (s *series) addFailure(failure *statuspb.Status) int {
 	if failure == nil {
 		return 0
 	}
-	s.addUnanswered(reasonOf(status.FromProto(failure)), 1)
+	s.addUnanswered(rpcerror.Label(status.FromProto(failure)), 1)
 	return 1
 }
 
@@ -128,35 +128,14 @@ func firstFailure[R interface{ GetStatus() *statuspb.Status }](
 	return nil
 }
 
-// otherReason replaces unknown reasons from newer replicas, to bound the label's cardinality.
-const otherReason = "OTHER"
-
-func reasonOf(s *status.Status) string {
-	if known := apierrors.Named(rpcerror.Reason(s)); known != nil {
-		return known.Reason.String()
-	}
-	return otherReason
-}
-
-func reasonOfError(err error) string { return reasonOf(rpcerror.Status(err)) }
-
-// reasonOfRejection returns the error reason for a request that couldn't be read. gRPC reports
-// decoding errors, such as invalid UTF-8, as INTERNAL. They are the caller's fault, so they are
-// mapped to INVALID_ARGUMENT.
-func reasonOfRejection(err error) string {
-	reason := reasonOfError(err)
-	if reason == consentv1.ErrorReason_INTERNAL.String() {
-		return consentv1.ErrorReason_INVALID_ARGUMENT.String()
-	}
-	return reason
-}
+func reasonOfError(err error) string { return rpcerror.Label(rpcerror.Status(err)) }
 
 // outcomeOf returns "rejected" if the caller has to correct its request or its credentials, and
 // otherwise "failed". Only failed checks use up the error budget.
 func outcomeOf(reason string) string {
 	known := apierrors.Named(reason)
 	switch {
-	case reason == otherReason:
+	case reason == rpcerror.OtherLabel:
 		return "failed"
 	case known == nil:
 		// Only the forward-auth endpoint uses reasons that package apierrors doesn't define. They

@@ -11,6 +11,7 @@
 package decoding
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"strings"
@@ -19,7 +20,6 @@ import (
 	"github.com/consentd/consentd/internal/apierrors"
 	"github.com/consentd/consentd/internal/pacer"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
-	"github.com/consentd/consentd/server/internal/checkcount"
 	"github.com/consentd/consentd/server/internal/convert"
 	"github.com/consentd/consentd/server/internal/listlimit"
 	"github.com/consentd/consentd/server/internal/rpcerror"
@@ -37,8 +37,12 @@ type Options struct {
 	// LimitOf returns the length limit for a repeated field in a method's requests.
 	LimitOf func(method string, list protoreflect.FieldDescriptor) listlimit.Limit
 	Pacer   *pacer.Pacer
-	// Checks is the counter for undecodable checks, which never reach an interceptor.
-	Checks *checkcount.Counter
+	Counter RejectionCounter
+}
+
+// RejectionCounter counts undecodable requests, which never reach an interceptor.
+type RejectionCounter interface {
+	Rejected(ctx context.Context, method string, err error)
 }
 
 // Limiter limits the decoding of one server's requests. It is safe for concurrent use.

@@ -24,7 +24,7 @@ func newLimiter() *Limiter {
 	limitOf := func(string, protoreflect.FieldDescriptor) listlimit.Limit {
 		return listlimit.Limit{Each: 10, Slack: 5, Remedy: "send fewer"}
 	}
-	return NewLimiter(Options{LimitOf: limitOf, Pacer: pacer.New(), Checks: checkcount.New()})
+	return NewLimiter(Options{LimitOf: limitOf, Pacer: pacer.New(), Counter: checkcount.New()})
 }
 
 func TestOnlyLargeRequestsAreCounted(t *testing.T) {

@@ -124,8 +124,8 @@ func (l *Limiter) LimitMethods(service *grpc.ServiceDesc) *grpc.ServiceDesc {
 	return &limited
 }
 
-// limitUnary wraps a handler to enforce the request limits during decoding. Undecodable checks are
-// counted as rejected.
+// limitUnary wraps a handler to enforce the request limits during decoding. Undecodable requests
+// are counted as rejected.
 func (l *Limiter) limitUnary(method string, handler grpc.MethodHandler) grpc.MethodHandler {
 	// The receiver and its bound method are pooled, to save two allocations per check.
 	type pooled struct {
@@ -147,7 +147,7 @@ func (l *Limiter) limitUnary(method string, handler grpc.MethodHandler) grpc.Met
 
 		response, err := handler(service, ctx, p.bound, intercept)
 		if p.failure != nil {
-			l.options.Checks.Rejected(ctx, method, p.failure)
+			l.options.Counter.Rejected(ctx, method, p.failure)
 		}
 
 		p.ctx, p.decode, p.failure = nil, nil, nil

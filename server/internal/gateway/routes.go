@@ -119,10 +119,21 @@ func (g *Gateway) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 
 // reject counts and answers a request that wasn't dispatched to its method.
 func (g *Gateway) reject(w http.ResponseWriter, r *http.Request, err error) {
-	// Look up the path's POST route, so that a wrong method or a rejected preflight also counts as
-	// a rejected check.
-	if target, found := g.routes[r.URL.Path][http.MethodPost]; found {
-		g.services.CountRejected(r.Context(), target.method.Name, err)
+	// Fall back to the path's POST route, so that a wrong method or a rejected preflight also
+	// counts as a rejected check or write.
+	target, found := g.routes[r.URL.Path][r.Method]
+	if !found {
+		target, found = g.routes[r.URL.Path][http.MethodPost]
+	}
+
+	if found {
+		// A call's context identifies the caller, but invalid headers leave only its address.
+		ctx := r.Context()
+		if withCaller, cancel, headerErr := g.callContext(r); headerErr == nil {
+			defer cancel()
+			ctx = withCaller
+		}
+		g.services.CountRejected(ctx, target.method.Name, err)
 	}
 	writeError(w, err)
 }

@@ -73,7 +73,8 @@ func NewCalls(log *slog.Logger, untimed ...string) *Calls {
 		consentv1.ErrorReason_NOT_WRITTEN, consentv1.ErrorReason_OUTCOME_UNKNOWN,
 		consentv1.ErrorReason_OVERLOADED, consentv1.ErrorReason_REQUEST_ID_EXPIRED,
 		consentv1.ErrorReason_REQUEST_ID_FUTURE, consentv1.ErrorReason_UPGRADE_REPLICAS,
-		consentv1.ErrorReason_INTERNAL,
+		consentv1.ErrorReason_INTERNAL, consentv1.ErrorReason_UNAUTHENTICATED,
+		consentv1.ErrorReason_PERMISSION_DENIED,
 	} {
 		refused.WithLabelValues(reason.String())
 	}

@@ -10,6 +10,7 @@ import (
 
 	"github.com/consentd/consentd/cluster"
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/logs"
 )
 
 // policyFile is the file passed to serve --policy.
@@ -107,7 +108,9 @@ func (f *policyFile) apply(ctx context.Context, newest consent.PolicyVersion, re
 		return fmt.Errorf("policy %s hasn't reached this replica yet: %w", f.path, err)
 	}
 
-	f.log.Info("applied the policy file", append(f.logAttrs(applied), "reason", reason)...)
+	// This line is the audit entry of the change.
+	_ = logs.Always(f.log, "applied the policy file",
+		append(f.logAttrs(applied), "reason", reason)...)
 	f.note(applied)
 	return nil
 }
