@@ -23,7 +23,7 @@ add_caller() {
 	cat replica/tls.pem sidecar/tls.pem >"$1/ca.pem"
 }
 rm -f callers/new.yaml
-add_caller sidecar check,follow
+add_caller sidecar check-only,follow
 add_caller app check,record,erase
 add_caller operator operate,policy,read,check,record,erase
 

@@ -91,9 +91,9 @@ Roles:
 Two shorthands expand to the roles that console users need:
   officer    ` + strings.Join(roleShorthands["officer"], ", ") + `
   marketing  ` + strings.Join(roleShorthands["marketing"], ", "),
-		Example: `  consentd caller add shop-web --role check --callers callers.yaml > shop-web.token
+		Example: `  consentd caller add shop-web --role check-only --callers callers.yaml > shop-web.token
   consentd caller add mara --role officer
-  consentd caller add sidecar-7 --role check,follow --expires 2027-06-30
+  consentd caller add sidecar-7 --role check-only,follow --expires 2027-06-30
   consentd caller add crm --role check,record,read --certificate spiffe://shop.example/crm`,
 		Args: callerName,
 	}, f.add)
