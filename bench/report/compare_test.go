@@ -294,3 +294,18 @@ func FuzzParseRegress(f *testing.F) {
 		}
 	})
 }
+
+func TestCompareNeverPassesWrongAnswers(t *testing.T) {
+	limits := []Regress{{Figure: "p99", Limit: 0.05}}
+	correct, wrong := reportWithP99(100, 100, 100), reportWithP99(100, 100, 100)
+	wrong.Runs[1].Wrong = 1
+
+	for name, pair := range map[string][2]*Report{"old": {wrong, correct}, "new": {correct, wrong}} {
+		if _, err := Compare(pair[0], pair[1], limits); !errors.Is(err, ErrIncomparable) {
+			t.Errorf("Compare(wrong answer in the %s report) = %v, want ErrIncomparable", name, err)
+		}
+	}
+	if got, err := Compare(reportWithP99(50, 50, 50), wrong, limits); err != nil || !got.Regressed() {
+		t.Errorf("Compare(slower and wrong) = %+v, %v, want a regression", got, err)
+	}
+}
