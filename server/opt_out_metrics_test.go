@@ -10,6 +10,7 @@ import (
 	"github.com/consentd/consentd/internal/test/testwait"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/google/go-cmp/cmp"
+	"github.com/google/uuid"
 	"google.golang.org/grpc"
 	"google.golang.org/protobuf/types/known/emptypb"
 	"google.golang.org/protobuf/types/known/wrapperspb"
@@ -83,9 +84,13 @@ func TestFailedOptOuts(t *testing.T) {
 		{"one of two misspelled", "POST /v1/events", "", edit(write, `"]`, `", "adds"]`), missed},
 		{"id as permission", "POST /v1/events", "", edit(write, "newsletter", "anna"), missed},
 		{"id as tenant", "POST /v1/events", "", with(`"tenant": "anna"`, write), missed},
+		{"placeholder id", "POST /v1/events", "", edit(write, "anna", "customer-undefined"), missed},
+		{"hidden device", "POST /v1/events", "", edit(write, "anna", uuid.Nil.String()), ""},
 		{"dry run", "POST /v1/events", "", with(`"validate_only": true`, typo), ""},
 
 		{"signal", "POST /v1/signals", "", signal, ""},
+		{"signal for a placeholder", "POST /v1/signals", "", edit(signal, "anna", "null"), missed},
+		{"recorded half of a string", "POST /v1/signals", "", edit(signal, "gpc", "gpp", "true", `"DBACNYA~xx~1YYN"`), ""},
 		{"signal without an id", "POST /v1/signals", "", edit(signal, "anna", ""), invalid},
 		{"signal for no tenant", "POST /v1/signals", "", with(`"tenant": "x"`, signal), "UNKNOWN_TENANT 1"},
 		{"visitor without a signal", "POST /v1/signals", "", edit(signal, "true", "false"), ""},

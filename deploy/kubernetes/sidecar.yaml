@@ -41,7 +41,7 @@ spec:
             - --upstream-tls-ca=/etc/consentd/ca.crt
             # The certificate contains this name, regardless of the namespace.
             - --upstream-tls-server-name=consentd
-            # A token with the roles check and follow. It covers the application's checks, but no other calls.
+            # A token with the roles check-only and follow. It covers the application's checks, but no other calls.
             - --upstream-token-file=/etc/consentd/sidecar.token
             - --listen=unix:///run/consentd/consentd.sock
             # For gRPC libraries that can't use a unix socket, such as Java's.

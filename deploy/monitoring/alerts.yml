@@ -516,7 +516,8 @@ groups:
           )
 
       # Clients retry through a leader failover or a restart, so only lasting failures warn. The second part adds the
-      # opt-outs that fail at sidecars or time out, once per job.
+      # opt-outs that fail at sidecars or time out, once per job. The third covers an application with few opt-outs,
+      # whose errors recur in four periods of five minutes.
       - alert: ConsentdWritesRefused
         expr: >-
           sum by (job, instance, reason) (increase(consentd_writes_refused_total{reason=~"STORAGE_FULL|NO_LEADER|NOT_WRITTEN|OUTCOME_UNKNOWN|OVERLOADED|REQUEST_ID_EXPIRED|REQUEST_ID_FUTURE|UPGRADE_REPLICAS|INTERNAL|UNAUTHENTICATED|PERMISSION_DENIED"}[5m]))
@@ -524,6 +525,8 @@ groups:
           or on (job, reason)
           job:consentd_opt_outs_failed:increase5m{reason=~"STORAGE_FULL|NO_LEADER|NOT_WRITTEN|OUTCOME_UNKNOWN|OVERLOADED|INTERNAL|NOT_READY|STALE|RESTORING|DEADLINE_EXCEEDED|CANCELLED"}
           > 0 and job:consentd_opt_outs_failed:increase5m offset 2m > 0
+          or on (job, reason)
+          count_over_time((job:consentd_opt_outs_failed:increase5m{reason=~"INTERNAL|DEADLINE_EXCEEDED|CANCELLED"} > 0)[3h:5m]) >= 4
         for: 5m
         labels: {severity: warn}
         annotations:
@@ -548,7 +551,8 @@ groups:
             application's own token, even if checks don't. Fix the credentials or the callers file.
             {{- else -}}
             Look up the reason in docs/errors.md. The error that the sender received has the details.
-            {{- end }} Then have the sender repeat the rejected opt-outs, because consentd hasn't kept them.
+            {{- end }} Unless the sender has already retried these opt-outs, have it send them again with their
+            original times.
 
       # An application with wrong credentials loses all its opt-outs. One request or burst lasts only five minutes.
       - alert: ConsentdOptOutsRejected
@@ -561,13 +565,14 @@ groups:
         expr: max_over_time(job:consentd_opt_outs_failed:increase5m{reason="UNCOVERED"}[1h]) > 0
         labels: {severity: warn}
         annotations:
-          summary: "{{ $labels.job }}: opt-outs had a name that no policy declares, so those people may still be allowed"
+          summary: "{{ $labels.job }}: opt-outs had an unknown name or a placeholder id, so those people may still be allowed"
           runbook: >-
             To find the sender, query consentd_opt_outs_failed_total{reason="UNCOVERED"} > 0, and search the logs of
             those instances for "opt-out failed". The line has the caller, its address, and the kind of name that is
             unknown. The sender's response has the name itself, and 'consentd tenant list' shows tenants without a
             policy. Correct a misspelled name, and send those opt-outs again. If the name is right, add it to the
-            policy, and the recorded opt-outs apply. For a signal, add 'gpc: objection' to the policy.
+            policy, and the recorded opt-outs apply. For a signal, add 'gpc: objection' to the policy. An unknown id
+            is a placeholder such as 'undefined', so fix the sender's unset variable.
 
       # Memory warnings have their own alerts.
       - alert: ConsentdWarning

@@ -905,3 +905,11 @@ tests:
       - {series: 'consentd_opt_outs_failed_total{job="shop",instance="n1",reason="OUTCOME_UNKNOWN"}', values: '_x10 3 5x20'}
     promql_expr_test:
       - {eval_time: 30m, expr: 'count_over_time(ALERTS{alertstate="firing", job="shop"}[30m])', exp_samples: []}
+  # An application has few opt-outs, and each one times out.
+  - interval: 1m
+    input_series:
+      - {series: 'consentd_opt_outs_failed_total{job="shop",instance="n1",reason="DEADLINE_EXCEEDED"}', values: '0x12 1x14 2x14 3x14 4x14'}
+    promql_expr_test:
+      - eval_time: 70m
+        expr: 'ALERTS{alertname="ConsentdWritesRefused", alertstate="firing"}'
+        exp_samples: [{labels: 'ALERTS{alertname="ConsentdWritesRefused", alertstate="firing", job="shop", reason="DEADLINE_EXCEEDED", severity="warn"}', value: 1}]
