@@ -99,7 +99,7 @@ func (r *Rules) period(of ruleKey) consent.Time {
 	if affected := affectedBy(r.tenant.Policy, of); len(affected) > 0 {
 		period = 0
 		for _, p := range affected {
-			period = max(period, periodOf(p, of.isOptOut))
+			period = max(period, PeriodOf(p, of.isOptOut))
 		}
 	}
 	r.periods[of] = period
@@ -123,8 +123,8 @@ func affectedBy(policy *consent.Policy, of ruleKey) (affected []*consent.Permiss
 	return affected
 }
 
-// periodOf returns p's retention period, measured from a record's last event.
-func periodOf(p *consent.Permission, hasOptOut bool) consent.Time {
+// PeriodOf returns p's retention period, measured from a record's last event.
+func PeriodOf(p *consent.Permission, hasOptOut bool) consent.Time {
 	isStillNeeded := keyRetainingConsents(p) != "" || (hasOptOut && needsOldOptOuts(p))
 	if p.ForgetAfter == 0 || isStillNeeded {
 		return never

@@ -47,7 +47,7 @@ func (j *job) warnExpired(ctx context.Context) error {
 			case latest.Answer != consenttable.Yes:
 			case latest.HasEnded(now):
 				byTable[p.Name]++
-			case p.ExpiresAfter > 0 && latest.At+consent.Time(p.ExpiresAfter) <= now:
+			case isTooOld(p, now-latest.At):
 				byPolicy[p.Name]++
 			}
 		}
