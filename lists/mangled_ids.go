@@ -92,7 +92,7 @@ func (s *subjectReader) problemOf(id string) string {
 	switch {
 	case (!mayBePhone || strings.Contains(id, ",")) && ungroup(id) != "":
 		return problemGrouped
-	case mongoValue.MatchString(id):
+	case subjectid.IsMongoValue(id):
 		return problemMongo
 	case strings.ContainsFunc(id, isBoxDrawing):
 		return problemBorder
@@ -201,9 +201,6 @@ var quotedID = regexp.MustCompile(`^(?:` + strings.Join([]string{
 	`b'.*'|(?:np\.\w+|UUID|Decimal)\(.*\)`,  // a Python repr
 	`'[0-9]+|#[A-Z/0]+[!?]`,                 // a spreadsheet's text prefix or formula error
 }, "|") + `)$`)
-
-// mongoValue matches a typed value as mongoexport's CSV and the MongoDB shells write it.
-var mongoValue = regexp.MustCompile(`^(?:new )?(?:ObjectI[dD]|(?:Number)?Long|BinData)\(.*\)$`)
 
 // ungroup returns the digits of an integer formatted with thousands separators or a decimal comma.
 // It returns "" for any other text.

@@ -1,6 +1,7 @@
 package subjectid
 
 import (
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -73,6 +74,14 @@ func IsRounded(id string) bool {
 	whole, isExact := readFloat(trimInvisible(id))
 	return whole != "" && !isExact
 }
+
+// IsMongoValue reports whether an id is a typed value as mongoexport's CSV and the MongoDB shells
+// write it.
+func IsMongoValue(id string) bool {
+	return strings.HasSuffix(id, ")") && mongoValue.MatchString(id)
+}
+
+var mongoValue = regexp.MustCompile(`^(?:new )?(?:ObjectI[dD]|(?:Number)?Long|BinData)\(.*\)$`)
 
 // mayBeMangled is a fast filter that rules out almost all ids by inspecting a few bytes.
 func mayBeMangled(id string) bool {

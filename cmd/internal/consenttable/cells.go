@@ -5,6 +5,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/subjectid"
 	"github.com/consentd/consentd/lists"
 )
 
@@ -17,14 +18,19 @@ func isNull(cell string) bool {
 	return false
 }
 
-// parseID returns the id in a cell. It rejects ids that are mangled or invalid in checks, because
-// an opt-out recorded under such an id would never match.
-func parseID(cell string, policy *consent.Policy) (string, *problem) {
+// parseID returns the id in a cell. It rejects ids that are certainly damaged or invalid in checks,
+// because an opt-out recorded under such an id would never match.
+func parseID(cell string) (string, *problem) {
 	switch {
 	case isNull(cell):
 		return "", &problem{what: "missing id", remedy: "exclude the row from the export"}
 	case strings.ContainsRune(cell, utf8.RuneError): // also true for invalid UTF-8
 		return "", &problem{what: "the id isn't valid UTF-8", remedy: "export the table as UTF-8"}
+	case subjectid.IsMongoValue(cell):
+		return "", &problem{
+			what:   "the id is wrapped in a MongoDB type such as ObjectId(...)",
+			remedy: "remove the wrapper, or use mongoexport --type=json",
+		}
 	}
 
 	// pandas writes an integer column as floats (16.0 for 16) if any cell is empty.
@@ -35,11 +41,20 @@ func parseID(cell string, policy *consent.Policy) (string, *problem) {
 			what: "the id " + reason, remedy: "export the original ids as text, or exclude the row",
 		}
 	}
+	return id, nil
+}
+
+// doubtAbout explains why a valid id may be damaged, or returns nil. It can only guess: 1.002 may
+// be a customer number, or a spreadsheet's 1002.
+func doubtAbout(cell string, format cellReader, policy *consent.Policy) *problem {
+	if format.mayBeEscaped(cell) {
+		return &problem{what: "a backslash in the id may be an escape", remedy: exportUnescaped}
+	}
 	if text := lists.IDProblem(cell, policy); text != "" {
 		what, remedy, _ := strings.Cut(text, ": ")
-		return "", &problem{what: "the id " + what, remedy: remedy}
+		return &problem{what: "the id " + what, remedy: remedy}
 	}
-	return id, nil
+	return nil
 }
 
 // Answer is the meaning of a cell in an answer column.

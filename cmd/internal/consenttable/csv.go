@@ -115,19 +115,12 @@ func (r *csvReader) pick(cells []string, record textfile.Record) error {
 	for i, position := range r.positions {
 		cells[i] = record.Cells[position]
 	}
-
-	// PostgreSQL and MySQL write backslash escapes in TSV, and INTO OUTFILE does so in CSV too.
-	id, escape := cells[idColumn], `\\`
-	if r.delimiter == "\t" {
-		escape = `\`
-	}
-	if strings.Contains(id, escape) && !isNull(id) {
-		return &problem{
-			column: r.columns[idColumn].name, what: "a backslash in the id may be an escape",
-			remedy: exportUnescaped,
-		}
-	}
 	return nil
+}
+
+func (r *csvReader) mayBeEscaped(cell string) bool {
+	// PostgreSQL and MySQL write backslash escapes in TSV, and INTO OUTFILE does so in CSV too.
+	return strings.Contains(cell, `\\`) || (r.delimiter == "\t" && strings.Contains(cell, `\`))
 }
 
 // whyMalformed explains a record that doesn't have the header's columns.
@@ -161,5 +154,10 @@ func (r *csvReader) mayHideRows(record textfile.Record) bool {
 	hasRows := func(cell string) bool {
 		return strings.Contains(cell, "\n") && strings.Contains(cell, r.delimiter)
 	}
-	return r.delimiter != "," && r.delimiter != ";" && slices.ContainsFunc(record.Cells, hasRows)
+	if r.delimiter == "," || r.delimiter == ";" || !slices.ContainsFunc(record.Cells, hasRows) {
+		return false
+	}
+
+	// Merged rows have the header's width only if the quotes enclose a whole row's delimiters.
+	return strings.Count(strings.Join(record.Cells, ""), r.delimiter) >= len(r.header)-1
 }

@@ -25,6 +25,8 @@ type cellReader interface {
 	// io.EOF at the end of the file. For a malformed row it returns a *problem, and reading can
 	// continue.
 	next(cells []string) (line int, err error)
+	// mayBeEscaped reports whether a cell may have escapes that next hasn't decoded.
+	mayBeEscaped(cell string) bool
 }
 
 // newCellReader detects a file's format and returns a reader for it, or io.EOF if it is empty.
@@ -36,7 +38,7 @@ func newCellReader(lines *textfile.Lines, parser *rowParser) (_ cellReader, titl
 	}
 
 	columns, text := parser.columns, bytes.TrimSpace(start)
-	objects := &jsonReader{lines, columns, make([]bool, len(columns))}
+	objects := newJSONReader(lines, columns)
 	if bytes.HasPrefix(text, []byte("{")) {
 		return objects, 0, nil
 	}

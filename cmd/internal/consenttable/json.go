@@ -15,7 +15,15 @@ type jsonReader struct {
 	lines   *textfile.Lines
 	columns []column
 	isSet   []bool // for each column, whether the current row has its key
+	// deadEnds has, for each column, a key on its path whose value isn't an object, or "".
+	deadEnds []string
 }
+
+func newJSONReader(lines *textfile.Lines, columns []column) *jsonReader {
+	return &jsonReader{lines, columns, make([]bool, len(columns)), make([]string, len(columns))}
+}
+
+func (*jsonReader) mayBeEscaped(string) bool { return false }
 
 func (r *jsonReader) next(cells []string) (int, error) {
 	var line textfile.Line
@@ -42,6 +50,7 @@ func (r *jsonReader) next(cells []string) (int, error) {
 
 	clear(cells)
 	clear(r.isSet)
+	clear(r.deadEnds)
 	for key, value := range object.ForEach {
 		for i := range r.columns {
 			if err := r.readMember(cells, i, r.columns[i].name, key.Str, value); err != nil {
@@ -49,7 +58,21 @@ func (r *jsonReader) next(cells []string) (int, error) {
 			}
 		}
 	}
-	return line.Number, nil
+	return line.Number, r.checkPaths()
+}
+
+// checkPaths rejects a path that ends early, unless the row also has it as a key with dots. Reading
+// it as a missing field could lose an opt-out, as in double-encoded JSON.
+func (r *jsonReader) checkPaths() error {
+	for i, key := range r.deadEnds {
+		if key != "" && !r.isSet[i] {
+			return &problem{
+				column: r.columns[i].name, what: key + " isn't an object",
+				remedy: "export it as an object or null",
+			}
+		}
+	}
+	return nil
 }
 
 // readMember sets cells[i] if an object's member is at a path, or contains it. A path such as
@@ -61,7 +84,7 @@ func (r *jsonReader) readMember(
 	isParent := isNested && isNamed(key, parent)
 
 	switch {
-	case isNamed(key, path), isParent && value.IsArray(): // cellOf rejects the array
+	case isNamed(key, path):
 		cells[i], err = r.cellOf(i, value)
 	case isParent && value.IsObject():
 		value.ForEach(func(key, value gjson.Result) bool {
@@ -69,11 +92,7 @@ func (r *jsonReader) readMember(
 			return err == nil
 		})
 	case isParent && value.Type != gjson.Null:
-		// Reading it as a missing field could lose an opt-out, as in double-encoded JSON.
-		return &problem{
-			column: r.columns[i].name, what: parent + " isn't an object",
-			remedy: "export it as an object or null",
-		}
+		r.deadEnds[i] = parent
 	}
 	return err
 }
@@ -89,14 +108,14 @@ func (r *jsonReader) cellOf(i int, value gjson.Result) (string, error) {
 	if value.Type != gjson.JSON {
 		return textfile.ValueText(value), nil
 	}
-	if text, isScalar := unwrapExtended(value); isScalar {
+	if text, isScalar := unwrapExtended(value, false); isScalar {
 		return text, nil
 	}
 	return "", &problem{column: c.name, what: "nested value", remedy: "flatten it in the export"}
 }
 
 // unwrapExtended returns the text of a scalar in MongoDB's Extended JSON, such as {"$oid": "5f"}.
-func unwrapExtended(object gjson.Result) (text string, isScalar bool) {
+func unwrapExtended(object gjson.Result, isInDate bool) (text string, isScalar bool) {
 	members := 0
 	for key, value := range object.ForEach {
 		members++
@@ -105,8 +124,12 @@ func unwrapExtended(object gjson.Result) (text string, isScalar bool) {
 		switch key.Str {
 		case "$oid", "$uuid", "$numberInt", "$numberLong", "$numberDouble":
 		case "$date":
+			// A date wraps only a number, which also bounds the recursion.
+			if isInDate {
+				return "", false
+			}
 			if !isScalar {
-				text, isScalar = unwrapExtended(value)
+				text, isScalar = unwrapExtended(value, true)
 			}
 			if millis, err := strconv.ParseInt(text, 10, 64); err == nil {
 				text = time.UnixMilli(millis).UTC().Format(time.RFC3339Nano)

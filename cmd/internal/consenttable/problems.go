@@ -2,6 +2,7 @@ package consenttable
 
 import (
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 	"unicode"
@@ -10,7 +11,7 @@ import (
 	"github.com/consentd/consentd/cmd/internal/cli"
 )
 
-// problem is the reason why a row is invalid.
+// problem is the reason why a row is invalid or doubtful.
 type problem struct {
 	file   string
 	line   int
@@ -28,48 +29,52 @@ func (p *problem) Error() string {
 }
 
 const (
-	maxListedProblems = 30
+	maxListedRemedies = 30
+	doubtsPerRemedy   = 10
 	// maxInvalidRows stops validation early when a wrong flag invalidates every row of a large
 	// file.
 	maxInvalidRows = 10_000
 )
 
-// problems collects a table's invalid rows. It lists only the first row per suggested fix, so that
-// one mistake repeated in many rows doesn't hide the others.
+// problems collects a table's invalid or doubtful rows. It lists only the first rows per suggested
+// fix, so that one mistake repeated in many rows doesn't hide the others.
 type problems struct {
-	listed []listedProblem
-	rows   int
+	perRemedy int
+	groups    []problemGroup
+	rows      int
 }
 
-type listedProblem struct {
-	*problem
-	further int // number of other rows with the same column and remedy
+// problemGroup has the rows with the same column and remedy.
+type problemGroup struct {
+	listed  []*problem
+	further int
 }
 
 func (ps *problems) add(p *problem) {
 	ps.rows++
-	for i := range ps.listed {
-		if first := &ps.listed[i]; first.column == p.column && first.remedy == p.remedy {
-			first.further++
-			return
-		}
-	}
-	if len(ps.listed) < maxListedProblems {
-		ps.listed = append(ps.listed, listedProblem{problem: p})
+	at := slices.IndexFunc(ps.groups, func(g problemGroup) bool {
+		return g.listed[0].column == p.column && g.listed[0].remedy == p.remedy
+	})
+
+	switch {
+	case at >= 0 && len(ps.groups[at].listed) < ps.perRemedy:
+		ps.groups[at].listed = append(ps.groups[at].listed, p)
+	case at >= 0:
+		ps.groups[at].further++
+	case len(ps.groups) < maxListedRemedies:
+		ps.groups = append(ps.groups, problemGroup{listed: []*problem{p}})
 	}
 }
 
-func (ps *problems) Error() string {
+// list returns the listed rows, each after a newline.
+func (ps *problems) list() string {
 	var text strings.Builder
-	fmt.Fprintf(&text, "invalid rows: %d", ps.rows)
-	if ps.rows >= maxInvalidRows {
-		text.WriteString(" or more")
-	}
-
-	for _, p := range ps.listed {
-		fmt.Fprintf(&text, "\n  %s", p.Error())
-		if p.further > 0 {
-			fmt.Fprintf(&text, " (and %d more)", p.further)
+	for _, group := range ps.groups {
+		for _, p := range group.listed {
+			fmt.Fprintf(&text, "\n  %s", p.Error())
+		}
+		if group.further > 0 {
+			fmt.Fprintf(&text, " (and %d more)", group.further)
 		}
 	}
 	return text.String()

@@ -151,7 +151,7 @@ func (p *rowParser) parse(r *row, cells []string) *problem {
 		return nil
 	}
 
-	if r.id, found = parseID(cellAt(cells, idColumn), p.policy); found != nil {
+	if r.id, found = parseID(cellAt(cells, idColumn)); found != nil {
 		return p.withColumn(idColumn, found)
 	}
 

@@ -18,6 +18,8 @@ type Table struct {
 	HasUndated bool
 	// Warnings describes the parts of the input that may have another meaning.
 	Warnings []string
+	// Doubts lists some of the DoubtfulRows, each after a newline.
+	Doubts string
 
 	paths  []string
 	layout *Layout
@@ -33,6 +35,8 @@ type Contents struct {
 	Rows        int      `json:"rows"`
 	Skipped     int      `json:"skipped"`     // rows excluded by --skip
 	Permissions []Counts `json:"permissions"` // permissions in the table, in policy order
+
+	DoubtfulRows int `json:"doubtful_rows"` // valid rows whose id may be damaged
 }
 
 // Counts holds a permission's row counts by answer.

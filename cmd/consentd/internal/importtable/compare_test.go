@@ -285,6 +285,17 @@ not compared:   people who are missing from the table
 	}
 }
 
+func TestCompareQuotesFileNames(t *testing.T) {
+	t.Parallel()
+	path := clitest.WriteFile(t, "a\tb\nc.csv", "id,ads,at\nanna,f,"+monthsAgo(1))
+	args := command(writeTable(t, "id,ads,at"), "--answer ads --chosen-at at --compare")
+
+	got := clitest.Ask(t, startServer(t, policy), append(args, path)...)
+	if want := `a\tb\nc.csv":2`; !strings.Contains(got.Stdout, want) {
+		t.Errorf("--compare = %+v, want %s", got, want)
+	}
+}
+
 // TestCompareFailsOnCheckError checks that --compare fails if its checks fail. The table contains
 // only opt-outs, so fail-closed denials could be mistaken for matches.
 func TestCompareFailsOnCheckError(t *testing.T) {

@@ -31,6 +31,8 @@ func (f *flags) add(set *pflag.FlagSet) {
 	l := &f.layout
 
 	singleVar(set, &l.ID, "id", "`COLUMN` with the person's id")
+	set.BoolVar(&l.LiteralIDs, "literal-ids", false,
+		"declare that ids that look damaged, such as 1.002, are spelled as in your application")
 	set.StringSliceVar(&f.answers, "answer", nil,
 		"`COLUMN` with yes or no, or COLUMN=PERMISSION if the names differ; comma-separated or "+
 			"repeated")

@@ -62,9 +62,12 @@ func (out *output) table(w io.Writer) {
 	}
 
 	fmt.Fprintf(w, "\nrows:\t%d (%d skipped)\n", out.Rows, out.Skipped)
-	if out.DryRun {
+	switch {
+	case out.DryRun && out.DoubtfulRows > 0:
+		fmt.Fprintln(w, "dry run:\tsome ids may be damaged, nothing was written")
+	case out.DryRun:
 		fmt.Fprintln(w, "dry run:\tvalidation passed, nothing was written")
-	} else {
+	default:
 		out.printWrites(w)
 	}
 
