@@ -26,10 +26,11 @@ func newEraseCommand(c *cli.Context, v verb) *cobra.Command {
 erased and what is retained, on which legal ground and until when. Opt-outs are retained so that
 the person isn't contacted again.
 
-Linked ids aren't erased automatically, so list all of the person's ids.`,
+Linked ids aren't erased automatically, so list all of the person's ids. In a script, put --
+before the ids, so that none is mistaken for a flag or a permission.`,
 		Example: v.example(), Args: cli.RequireSubject,
 		RunE: c.WrapRun(func(cmd *cobra.Command, ids []string) error {
-			events, err := flags.erasures(v, ids)
+			events, err := flags.erasures(v, ids, cmd.ArgsLenAtDash() == 0)
 			if err != nil {
 				return err
 			}
@@ -40,8 +41,8 @@ Linked ids aren't erased automatically, so list all of the person's ids.`,
 	return cmd
 }
 
-// erasures returns an erasure for each distinct id.
-func (f *recordFlags) erasures(v verb, ids []string) ([]*consentv1.Event, error) {
+// erasures returns an erasure for each distinct id. areLiteral is set if the ids follow "--".
+func (f *recordFlags) erasures(v verb, ids []string, areLiteral bool) ([]*consentv1.Event, error) {
 	event, err := f.event(v, ids[:1])
 	if err != nil {
 		return nil, err
@@ -51,15 +52,16 @@ func (f *recordFlags) erasures(v verb, ids []string) ([]*consentv1.Event, error)
 	// by mistake.
 	for _, id := range ids[1:] {
 		switch key, value, isDetail := strings.Cut(id, "="); {
+		case strings.TrimSpace(id) == "":
+			return nil, cli.UsageErrorf("one of the ids is empty")
+		case areLiteral:
 		case isDetail:
 			if err := f.setDetail(event, v, key, value); err != nil {
 				return nil, err
 			}
 		case strings.Contains(id, "/") && consent.ValidPermission(strings.ToLower(id)) == nil:
 			return nil, cli.UsageErrorf("record %s applies to the whole person: remove the "+
-				"permission %s, or pass it as the first argument if it is an id", v.name, id)
-		case strings.TrimSpace(id) == "":
-			return nil, cli.UsageErrorf("one of the ids is empty")
+				"permission %s, or put -- before all ids if it is an id", v.name, id)
 		}
 	}
 

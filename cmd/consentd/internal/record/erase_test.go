@@ -1,11 +1,15 @@
 package record_test
 
 import (
+	"fmt"
+	"slices"
 	"strings"
 	"testing"
 	"time"
 
+	"github.com/consentd/consentd/cmd/internal/cli"
 	"github.com/consentd/consentd/internal/test/clitest"
+	"github.com/consentd/consentd/internal/test/testnet"
 )
 
 func TestReceiptNamesErasedAge(t *testing.T) {
@@ -20,6 +24,53 @@ func TestReceiptNamesErasedAge(t *testing.T) {
 		if warns := strings.Contains(receipt, "treated as an adult"); warns != (age < 18) {
 			t.Errorf("erasure receipt at age %d = %q, want \"treated as an adult\" only for "+
 				"a minor", age, receipt)
+		}
+	}
+}
+
+func TestManyIDsUseOneConnection(t *testing.T) {
+	t.Parallel()
+	addr := clitest.StartShop(t)
+
+	for name, tt := range map[string]struct {
+		args      []string
+		ids, code int
+	}{
+		"erase":   {args: []string{"erase"}, ids: 100},
+		"proof":   {args: []string{"erase", "--proof", "tickets/7"}, ids: 5},
+		"dry-run": {args: []string{"erase", "--proof", "tickets/7", "--dry-run"}, ids: 5},
+		"tenant":  {args: []string{"erase", "--tenant", "typo"}, ids: 5, code: cli.ExitUncovered},
+		"link":    {args: []string{"link"}, ids: 5},
+	} {
+		t.Run(name, func(t *testing.T) {
+			args := slices.Concat([]string{"record"}, tt.args)
+			for i := range tt.ids {
+				args = append(args, fmt.Sprintf("%s-%d", name, i))
+			}
+			proxy := testnet.NewProxy(t, addr, 0)
+
+			got := clitest.Ask(t, proxy.Address, args...)
+			if got.Code != tt.code || proxy.Connections() != 1 {
+				t.Errorf("record %v = exit code %d with %d connections, want %d with 1",
+					tt.args, got.Code, proxy.Connections(), tt.code)
+			}
+		})
+	}
+}
+
+func TestEraseTakesAnyIDAfterDashes(t *testing.T) {
+	t.Parallel()
+	addr := clitest.StartShop(t)
+
+	for _, id := range []string{"dXNlcg==", "github/anna", "a=b@example.com"} {
+		got := clitest.Ask(t, addr, "record", "erase", "user-1", id)
+		if got.Code != cli.ExitUsage {
+			t.Errorf("record erase user-1 %s = %+v, want a usage error", id, got)
+		}
+
+		got = clitest.Run(t, "record", "erase", "--addr", addr, "--", "user-1", id)
+		if got.Code != 0 || !strings.Contains(cli.OneLine(got.Stdout), id+" ERASED") {
+			t.Errorf("record erase -- user-1 %s = %+v, want a receipt for the id", id, got)
 		}
 	}
 }
