@@ -15,12 +15,14 @@ import (
 )
 
 // mysqlUsers and mongoUsers load the same consent data as the users table in migrateTables.
+// MySQL also gets an option file that truncates results.
 const (
 	mysqlUsers = `mysql -e "CREATE DATABASE shop; USE shop;
 CREATE TABLE users (user_id bigint, personalization boolean, analytics bit(1), ads_ok boolean,
     updated_at timestamp(6), deleted_at timestamp NULL);
 INSERT INTO users VALUES (1, 1, 0, 1, now(), NULL), (2, 1, NULL, 0, now(), NULL),
-    (3, 1, 1, NULL, now(), now()), (9007199254740993, 0, 1, 0, now(), NULL)"`
+    (3, 1, 1, NULL, now(), now()), (9007199254740993, 0, 1, 0, now(), NULL)"
+printf '%s\n' '[mysql]' safe-updates select-limit=2 > my.cnf`
 
 	mongoUsers = `sed 's/AT/{"$date":"2025-03-21T09:00:00Z"}/g' <<'END' |
 {"user_id":1,"personalization":true,"analytics":false,"ads_ok":true,"updated_at":AT}
@@ -35,7 +37,6 @@ mongoimport --uri "$MONGODB_URI" --collection users`
 // TestMigrateExports runs the export commands of docs/migrate.md against MySQL and MongoDB. Both
 // listen only on a Unix socket.
 func TestMigrateExports(t *testing.T) {
-	const page = "docs/migrate.md"
 	for server, tt := range map[string]struct{ start, load, export string }{
 		"mysqld": {`flags=(--no-defaults --user="$(id -un)" --datadir="$PWD/data")
 			mysqld "${flags[@]}" --initialize-insecure &&
@@ -54,7 +55,7 @@ func TestMigrateExports(t *testing.T) {
 			}
 			dir := clitest.ShortDir(t)
 			settings := "export PATH=$PATH:" + cli.ShellQuote(filepath.Dir(program)) +
-				` MYSQL_UNIX_PORT=$PWD/db.sock` +
+				` MYSQL_UNIX_PORT=$PWD/db.sock MYSQL_HOME=$PWD` +
 				` MONGODB_URI=mongodb://${PWD//\//%2F}%2Fdb.sock/shop` + "\nset -e\n"
 
 			database := testexec.CommandContext(t.Context(), "bash", "-c", settings+tt.start)
@@ -70,12 +71,12 @@ func TestMigrateExports(t *testing.T) {
 
 			policy := clitest.WriteFile(t, "policy.yaml", migratePolicy)
 			addr := clitest.StartServer(t, "--policy", policy)
-			script := settings + pageBlocks(t, page, tt.export)[0] +
-				pageBlocks(t, page, "table=(")[0] + `consentd import-table "${table[@]}"
-				consentd check 1 ads && consentd check 9007199254740993 analytics`
+			script := settings + migrateSteps(t, tt.export, plainFlags, importStep, compareStep) +
+				"consentd check 1 ads && consentd check 9007199254740993 analytics"
 
 			got, err := runScript(t, dir, script, "CONSENTD_ADDR="+addr)
-			if want := fragments(t, page, "text")[0]; err != nil || !strings.Contains(got, want) {
+			want := fragments(t, migratePage, "text")[0]
+			if err != nil || !strings.Contains(got, want) {
 				t.Errorf("runScript(%s) = %s, %v, want output containing:\n%s",
 					script, got, err, want)
 			}
