@@ -4,8 +4,10 @@
 # partition is needed. A crash may have cut the last line off, so a line without an end is dropped.
 
 touch position &&
-	head -n "$(wc -l <position)" position |
-	awk -F: '{ last[NF > 1 ? $1 : ""] = $0 } END { for (p in last) print last[p] }' >position.new &&
+	complete_lines=$(wc -l <position) &&
+	awk -F: -v lines=$((complete_lines)) '
+		NR <= lines { last[NF > 1 ? $1 : ""] = $0 }
+		END { for (p in last) print last[p] }' position >position.new &&
 	mv position.new position || exit
 
 from=$(cat position)

@@ -6,8 +6,9 @@ set -eu
 mkdir -p "$1/lib"
 out=$(realpath "$1")
 cd "$(dirname "$0")/../../.."
-(cd /usr/share/java && realpath grpc-*.jar netty-*.jar perfmark-api.jar protobuf.jar guava.jar gson.jar geronimo-annotation-*.jar) |
-	xargs ln -sft "$out/lib"
+jars=$(cd /usr/share/java && realpath -e grpc-*.jar netty-*.jar perfmark-api.jar protobuf.jar \
+	guava.jar gson.jar geronimo-annotation-*.jar)
+echo "$jars" | xargs ln -sft "$out/lib"
 # Debian's common protos lack ErrorInfo, so this stand-alone program uses the shortened copies in
 # proto/google. In an application, they would shadow proto-google-common-protos: leave them out.
 protoc -I proto --java_out="$out" --plugin=protoc-gen-grpc-java=/usr/bin/grpc_java_plugin --grpc-java_out="$out" \

@@ -39,6 +39,7 @@ The most recent line for an id is its current answer. All answers are printed ag
 changes, and after an interruption such as a lost connection. To fail closed, treat every id as
 denied during an interruption and after the command exits.`,
 		Example: `  consentd watch recommendations/web --ids audience.txt
+  set -o pipefail
   consentd watch newsletter/email --ids users.csv --column email -o ndjson | ./update-mailing-tool`,
 		Args: cli.ExactArgs(1, "expected one permission, such as newsletter/email"),
 		RunE: c.WrapRun(func(cmd *cobra.Command, args []string) error {
