@@ -98,9 +98,9 @@ func (r *csvReader) next(cells []string) (int, error) {
 const (
 	hiddenRows  = "a quoted cell may contain further rows"
 	exportAsCSV = "export only the columns that you need, or use JSON Lines or standard CSV, as " +
-		"from psql --csv or sqlite3 -csv -header"
+		"from psql -X --csv or sqlite3 -csv -header"
 	exportUnescaped = `export JSON Lines, as with mysql -N --raw -e "SELECT JSON_OBJECT('id', ` +
-		`id, ...) FROM ..." or psql -Atc "SELECT row_to_json(t) FROM ... t"`
+		`id, ...) FROM ..." or psql -XAtc "SELECT row_to_json(t) FROM ... t"`
 )
 
 // pick copies the layout's columns from a record to cells. Any error is a *problem.

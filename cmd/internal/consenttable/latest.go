@@ -14,6 +14,7 @@ type Latest struct {
 	Place
 	Answer      Answer
 	At, Expires consent.Time // zero for none
+	IsUndated   bool         // At is only an upper bound for the time of a yes
 }
 
 // HasEnded reports whether the answer is a consent whose end in the table has passed.
@@ -102,6 +103,7 @@ func (t *Table) latestIn(partition *queue) ([][]Latest, error) {
 		next := Latest{Place: t.placeOf(c), Answer: c.answer, Expires: c.expires}
 		if c.answer != None {
 			next.At = consent.TimeOf(c.at)
+			next.IsUndated = c.isUndated
 		}
 
 		for _, permission := range c.permissions {

@@ -29,6 +29,9 @@ func judge(
 	case l.HasEnded(now):
 		// An end date also stops TC strings and other bases, so it must have arrived.
 		return "expired", agreesIf(!r.Allows() && r != consent.ReasonNoConsent)
+	case l.IsUndated && p.ExpiresAfter > 0 && r == consent.ReasonExpired:
+		// Any change to the row makes the yes look recent, but doesn't renew it.
+		return "yes", expired
 	}
 	return "yes", judgeYes(p, r, now-l.At)
 }

@@ -56,6 +56,7 @@ purposes:
 	const now = 20_000 * day
 	yes := consenttable.Latest{Answer: consenttable.Yes}
 	no := consenttable.Latest{Answer: consenttable.No}
+	undated := consenttable.Latest{Answer: consenttable.Yes, IsUndated: true}
 	ended := consenttable.Latest{Answer: consenttable.Yes, Expires: now}
 
 	for name, tt := range map[string]struct {
@@ -67,6 +68,8 @@ purposes:
 	}{
 		"old yes":             {"expiring", yes, 30, consent.ReasonExpired, expired},
 		"lost renewal":        {"expiring", yes, 29, consent.ReasonExpired, disagrees},
+		"updated row":         {"expiring", undated, 1, consent.ReasonExpired, expired},
+		"lost undated yes":    {"expiring", undated, 1, consent.ReasonNoConsent, disagrees},
 		"renewed since":       {"expiring", yes, 30, consent.ReasonConsent, agrees},
 		"withdrawn since":     {"deleting", yes, 90, consent.ReasonWithdrawn, disagrees},
 		"lost old yes":        {"expiring", yes, 90, consent.ReasonNoConsent, disagrees},
