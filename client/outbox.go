@@ -2,14 +2,10 @@ package client
 
 import (
 	"cmp"
-	"context"
 	"encoding/json"
-	"errors"
-	"fmt"
 	"maps"
 	"slices"
 	"strings"
-	"time"
 	"unicode/utf8"
 
 	"github.com/consentd/consentd/consent"
@@ -124,53 +120,4 @@ func PendingChoices(forms []StoredForm) (map[string]bool, error) {
 		maps.Copy(choices, form.Choices)
 	}
 	return choices, nil
-}
-
-// DeliverForms sends an outbox's undelivered forms, which must be ordered oldest first, and returns
-// the IDs of those that are done. Mark them as delivered in that order, and call it again with the
-// rest. It logs failures, and stops early if the context ends. Run only one call at a time.
-func (c *Client) DeliverForms(ctx context.Context, forms []StoredForm) (done []int64) {
-	queued := map[string]bool{}   // people with an earlier form that isn't done
-	optedOut := map[string]bool{} // people with an earlier opt-out in this call
-
-	for _, row := range forms {
-		if ctx.Err() != nil {
-			break
-		}
-
-		stored, err := row.decode()
-		form := Form{
-			Subject: row.Subject, Choices: stored.Choices, SubmittedAt: time.UnixMilli(row.Millis),
-			Reference: fmt.Sprintf("forms/%d", row.ID), Source: stored.Source,
-			Method: stored.Method, NoticeVersion: stored.NoticeVersion,
-		}
-
-		// Until an opt-out is marked as delivered, a crash repeats it, which can cancel this yes.
-		if form.has(true) && (queued[row.Subject] || optedOut[row.Subject]) {
-			queued[row.Subject] = true
-			maps.DeleteFunc(form.Choices, func(_ string, yes bool) bool { return yes })
-		}
-		if form.has(false) {
-			optedOut[row.Subject] = true
-		}
-
-		if err == nil {
-			err = c.RecordForm(ctx, form)
-		}
-		if err != nil {
-			c.warnLog().WarnContext(ctx, "form failed", "id", row.ID, "error", err)
-			queued[row.Subject] = queued[row.Subject] || staysQueued(err)
-		}
-		if !queued[row.Subject] {
-			done = append(done, row.ID)
-		}
-	}
-	return done
-}
-
-// staysQueued reports whether a failed form may succeed later, or once its row or the policy has
-// changed.
-func staysQueued(err error) bool {
-	failed, ok := errors.AsType[*FormError](err)
-	return !ok || failed.MustRetry || errors.Is(err, ErrUnknownPermission)
 }

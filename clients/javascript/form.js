@@ -3,7 +3,7 @@
 'use strict';
 
 const { inspect, types } = process.getBuiltinModule('node:util');
-const { checkOptions, checkPlain, idOf } = require('./checks.js');
+const { checkOptions, checkPlain, idOf, permissionPattern } = require('./checks.js');
 const { ConsentdError, isOutage } = require('./replies.js');
 
 // A retry fails again for these reasons. After FUTURE_TIME, it could undo a later opt-out.
@@ -16,7 +16,6 @@ const methods = ['web_form', 'app', 'email', 'sms', 'phone', 'paper', 'in_person
 const optionNames = ['reference', 'source', 'method', 'submittedAt', 'noticeVersion'];
 const maxClockSkew = 5 * 60_000; // milliseconds
 const maxBytes = 256; // the server's limit for ids and sources
-const permissionPattern = /^[a-z0-9_.-]{1,64}(\/[a-z0-9_.-]{1,64})?$/;
 const defaults = { source: 'settings', method: 'web_form' };
 
 /**
@@ -25,7 +24,8 @@ const defaults = { source: 'settings', method: 'web_form' };
  * @typedef {{subject: string, kind: string, scope: {permissions: string[]}, occurred_at: Date}}
  *   Event
  * @typedef {<T>(events: Event[], read: (response: any) => T,
- *   options: {compare?: boolean, notRetried?: string[]}) => Promise<T>} Write
+ *   options: {compare?: boolean, validateOnly?: boolean, notRetried?: string[]})
+ *   => Promise<T>} Write
  */
 
 /** A form wasn't fully recorded, or one of its consents has no effect. */
@@ -69,7 +69,7 @@ async function recordForm(write, subject, choices, form) {
     if (error.reason === 'UNCOVERED') throw failure(error, false); // the intended name is allowed
     if (error[isOutage]) throw failure(error, !hasNo);
 
-    const [unrecorded] = await writeRefusals(write, events.filter((event) => !isConsent(event)));
+    const unrecorded = await writeRefusals(write, events.filter((event) => !isConsent(event)));
     throw unrecorded ? failure(unrecorded, false) : failure(error, true);
   }
 
@@ -77,6 +77,15 @@ async function recordForm(write, subject, choices, form) {
     const message = `the consent has no effect: ${ineffective.join(', ')}`;
     throw failure(new ConsentdError(message, 'NO_EFFECT'), true);
   }
+}
+
+/**
+ * Validates a choice against the policy, and records nothing.
+ * @type {(write: Write, permission: string, yes: boolean) => Promise<void>}
+ */
+async function probeChoice(write, permission, yes) {
+  const events = eventsOf('outbox-probe', { [permission]: yes }, new Date());
+  await write(events, () => {}, { validateOnly: true, notRetried });
 }
 
 /**
@@ -135,7 +144,7 @@ async function writeForm(write, events, form) {
  * Writes each refusal alone, so that an invalid name doesn't stop the others.
  * @param {Write} write
  * @param {Event[]} refusals
- * @returns {Promise<ConsentdError[]>} the errors
+ * @returns {Promise<ConsentdError | undefined>}
  */
 async function writeRefusals(write, refusals) {
   const errors = [];
@@ -147,7 +156,9 @@ async function writeRefusals(write, refusals) {
       if (error[isOutage]) break;
     }
   }
-  return errors;
+
+  // UNCOVERED must not hide a failed write, because an outbox takes it as an acknowledgement.
+  return errors.find(({ reason }) => reason !== 'UNCOVERED') ?? errors[0];
 }
 
 /** @param {Form} form */
@@ -292,50 +303,4 @@ function pendingChoices(forms) {
   return Object.fromEntries(forms.flatMap((row) => Object.entries(decode(row).choices)));
 }
 
-/**
- * Sends an outbox's forms, and returns the ids of those that are done.
- * @param {Write} write
- * @param {readonly StoredForm[]} forms
- */
-async function deliverForms(write, forms) {
-  const done = [];
-  const queued = new Set(); // people with an earlier form that isn't done
-  const optedOut = new Set(); // people with an earlier opt-out in this call
-
-  for (const row of forms) {
-    const { id, subject, millis } = row;
-    try {
-      const form = decode(row);
-      let choices = Object.entries(form.choices);
-      const noes = choices.filter(([, yes]) => yes === false);
-
-      // Until an opt-out is marked as delivered, a crash repeats it, which can cancel a yes.
-      if (noes.length < choices.length && (queued.has(subject) || optedOut.has(subject))) {
-        queued.add(subject);
-        choices = noes;
-      }
-      if (noes.length > 0) optedOut.add(subject);
-
-      await recordForm(write, subject, Object.fromEntries(choices), {
-        reference: `forms/${id}`, source: form.source, method: form.method,
-        submittedAt: new Date(Number(millis)), noticeVersion: form.notice_version,
-      });
-    } catch (error) {
-      console.warn(`consentd: form ${id}: ${error.message}`);
-      if (staysQueued(error)) queued.add(subject);
-    }
-
-    if (!queued.has(subject)) done.push(id);
-  }
-  return done;
-}
-
-/**
- * Returns whether a form may succeed later, or once its row or the policy has changed.
- * @param {unknown} error
- */
-function staysQueued(error) {
-  return !(error instanceof FormError) || error.mustRetry || error.reason === 'UNKNOWN_PERMISSION';
-}
-
-module.exports = { FormError, deliverForms, encodeForm, pendingChoices, recordForm };
+module.exports = { FormError, decode, encodeForm, pendingChoices, probeChoice, recordForm };

@@ -113,7 +113,7 @@ var amendments = []struct{ file, old, new string }{
 	// The bundling test hardcodes the package files that a bundler would discover.
 	{
 		"clients/javascript/consentd.test.js", "'server.js'].map(wrap)",
-		"'server.js', 'form.js', 'stream.js', 'stream-lines.js'].map(wrap)",
+		"'server.js', 'delivery.js', 'form.js', 'stream.js', 'stream-lines.js'].map(wrap)",
 	},
 	// The package also exports FormError.
 	{

@@ -164,7 +164,7 @@ final class Consentd implements ExtendedClient
         foreach ($differences as $difference) {
             try {
                 if ($difference instanceof ConsentdError) {
-                    Log::unanswered($difference);
+                    Log::unanswered(Names::withoutName($difference));
                 } elseif ($this->onDifference !== null) {
                     ($this->onDifference)($difference);
                 }
@@ -359,6 +359,13 @@ final class Consentd implements ExtendedClient
         ]);
     }
 
+    /** @internal validates a choice against the policy, and records nothing */
+    public function probeChoice(string $permission, bool $yes): void
+    {
+        $form = new Form('outbox-probe', [$permission => $yes], new \DateTimeImmutable());
+        $form->validate($this->write(...));
+    }
+
     public function erase(mixed $subject, mixed ...$otherIds): void
     {
         $ids = [$subject, ...array_values($otherIds)];
@@ -383,6 +390,7 @@ final class Consentd implements ExtendedClient
      */
     private function write(
         array $events, \Closure $read, bool $compare = false, array $notRetried = [],
+        bool $validateOnly = false,
     ): mixed {
         $stamp = sprintf('%012x', self::milliseconds()); // the id is a UUIDv7
         $id = substr_replace("{$stamp}7" . bin2hex(random_bytes(10)), '8', 16, 1);
@@ -390,6 +398,9 @@ final class Consentd implements ExtendedClient
         $request = ['tenant' => $this->tenant, 'request_id' => $id, 'events' => $events];
         if ($compare) {
             $request['compare'] = true;
+        }
+        if ($validateOnly) {
+            $request['validate_only'] = true;
         }
 
         $this->writes++; // a failed write may have been recorded too
@@ -510,6 +521,10 @@ final class Consentd implements ExtendedClient
             return $this->ask('/v1/check', fn (array $common) => [$question + $known + $common],
                 $read, $this->timeout, self::CHECK_ROUNDS, $fullyConsistent);
         } catch (ConsentdError $error) {
+            $isSwapped = fn (mixed $name): bool => Names::lookSwapped($subject, $name);
+            if (array_filter($permissions, $isSwapped) === $permissions) {
+                $error = Names::withoutName($error);
+            }
             $this->countUnanswered($error);
             throw $error;
         }

@@ -64,6 +64,12 @@ final class Form
         }
     }
 
+    /** Validates the choices against the policy, and records nothing. */
+    public function validate(\Closure $write): void
+    {
+        $write($this->events, fn () => null, notRetried: self::NOT_RETRIED, validateOnly: true);
+    }
+
     /** @return list<array<string, mixed>> sorted by permission */
     private static function eventsOf(mixed $subject, mixed $choices, mixed $submittedAt): array
     {
@@ -114,24 +120,29 @@ final class Form
             notRetried: self::NOT_RETRIED);
     }
 
-    /** Writes each refusal alone, so that an invalid name doesn't stop the others. */
+    /**
+     * Writes each refusal alone, so that an invalid name doesn't stop the others. It throws
+     * UNCOVERED only if no write failed, because an outbox takes it as an acknowledgement.
+     */
     private function writeRefusals(\Closure $write): void
     {
-        $firstError = null;
+        $cause = null;
         $refusals = array_filter($this->events, fn (array $event) => !self::isConsent($event));
         foreach ($refusals as $refusal) {
             try {
                 $write([$refusal], fn () => null, notRetried: self::NOT_RETRIED);
             } catch (ConsentdError $error) {
-                $firstError ??= $error;
+                if ($cause === null || $cause->reason === 'UNCOVERED') {
+                    $cause = $error;
+                }
                 if ($error->isOutage) {
                     break;
                 }
             }
         }
 
-        if ($firstError !== null) {
-            throw $this->failure($firstError, optOutsRecorded: false);
+        if ($cause !== null) {
+            throw $this->failure($cause, optOutsRecorded: false);
         }
     }
 

@@ -16,7 +16,6 @@ final class StoredForms
     private const DEFAULTS = [
         'source' => 'settings', 'method' => 'web_form', 'notice_version' => 0, 'token' => '',
     ];
-    private const PERMISSION = '~^[a-z0-9_.-]{1,64}(/[a-z0-9_.-]{1,64})?$~D';
     private const MAX_BYTES = 256; // the server's limit for ids and sources
 
     /**
@@ -77,7 +76,9 @@ final class StoredForms
     }
 
     /**
-     * Sends the forms, and logs failures. Run only one call at a time.
+     * Sends the forms, and logs failures. Run only one call at a time, and keep the client: it
+     * remembers the stuck forms of its last call, and skips them while the policy lacks one of
+     * their permissions.
      *
      * @param iterable<Row> $forms an outbox's undelivered forms, oldest first
      * @return list<int> the ids of the forms that are done. Mark them as delivered in this order,
@@ -85,53 +86,19 @@ final class StoredForms
      */
     public static function deliver(ExtendedClient $consentd, iterable $forms): array
     {
-        $done = [];
-        $queued = []; // people with an earlier form that isn't done
-        $optedOut = []; // people with an earlier opt-out in this call
+        static $heldByClient = new \WeakMap();
 
-        foreach ([...$forms] as $row) { // an open cursor could lock the database during an outage
-            [$id, $subject] = $row;
-            try {
-                $form = self::decode($row);
-                $choices = $form['choices'];
-                $noes = array_filter($choices, fn (mixed $yes): bool => $yes === false);
-
-                // Until an opt-out is marked as delivered, a crash repeats it, which can cancel a
-                // yes.
-                if ($choices !== $noes && ($queued[$subject] ?? $optedOut[$subject] ?? false)) {
-                    $queued[$subject] = true;
-                    $choices = $noes;
-                }
-                if ($noes !== []) {
-                    $optedOut[$subject] = true;
-                }
-
-                $consentd->recordForm(
-                    $subject, $choices, "forms/$id", $form['source'], $form['method'],
-                    $form['submitted_at'], $form['notice_version']);
-            } catch (ConsentdError $error) {
-                error_log("consentd: form $id: {$error->getMessage()}");
-                if (self::staysQueued($error)) {
-                    $queued[$subject] = true;
-                }
-            }
-
-            if (!isset($queued[$subject])) {
-                $done[] = $id;
-            }
-        }
+        $delivery = new Delivery($consentd, $heldByClient[$consentd] ?? []);
+        $done = $delivery->run($forms);
+        $heldByClient[$consentd] = $delivery->held;
         return $done;
     }
 
-    /** Returns whether a form may succeed later, or once its row or the policy has changed. */
-    private static function staysQueued(ConsentdError $error): bool
-    {
-        $isFinal = $error instanceof FormError && !$error->mustRetry;
-        return !$isFinal || $error->reason === 'UNKNOWN_PERMISSION';
-    }
-
-    /** @return array<string, mixed> */
-    private static function decode(array $row): array
+    /**
+     * @internal
+     * @return array<string, mixed>
+     */
+    public static function decode(array $row): array
     {
         [$id, , $text, $millis] = $row;
         $form = json_decode((string) $text, true);
@@ -158,7 +125,7 @@ final class StoredForms
     private static function checkChoices(array $choices): void
     {
         foreach ($choices as $permission => $choice) {
-            if (preg_match(self::PERMISSION, (string) $permission) !== 1) {
+            if (!Names::isValid((string) $permission)) {
                 throw Form::invalid(
                     'permission', $permission, 'a lowercase name, such as newsletter/email');
             }

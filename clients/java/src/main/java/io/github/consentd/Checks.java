@@ -39,8 +39,11 @@ final class Checks {
             });
       });
     } catch (ConsentdException e) {
-      client.reporter.countUnanswered(e);
-      throw e;
+      boolean areSwapped =
+          permissions.stream().allMatch(name -> Names.lookSwapped(subject.id(), name));
+      ConsentdException error = areSwapped ? Names.withoutName(e) : e;
+      client.reporter.countUnanswered(error);
+      throw error;
     }
   }
 

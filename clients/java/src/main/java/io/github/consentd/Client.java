@@ -3,6 +3,8 @@ package io.github.consentd;
 import java.io.Serializable;
 import java.time.Duration;
 import java.util.List;
+import java.util.Map;
+import java.util.concurrent.atomic.AtomicReference;
 import java.util.function.Consumer;
 
 /** The state that all calls of a {@link Consentd} and its views share. */
@@ -31,6 +33,13 @@ final class Client implements Serializable {
   final transient Servers servers;
   final transient Reporter reporter;
   final transient Comparisons comparisons;
+
+  /**
+   * An outbox's queued rows whose opt-outs are acknowledged. Each maps to the choices that must
+   * pass a probe before the row is sent again.
+   */
+  final transient AtomicReference<Map<StoredForm, Map<String, Boolean>>> heldForms =
+      new AtomicReference<>(Map.of());
 
   Client(Options options, Session session) {
     this.options = options;

@@ -233,14 +233,16 @@ public final class Consentd implements AutoCloseable, Serializable {
   }
 
   /**
-   * Sends an outbox's forms, and logs failures. Run only one call at a time.
+   * Sends an outbox's forms, and logs failures. Run only one call at a time, and keep the client:
+   * it remembers the stuck forms of its last call, and skips them while the policy lacks one of
+   * their permissions.
    *
    * @param forms the undelivered forms, oldest first
    * @return the ids of the forms that are done. Mark them as delivered in this order, and call
    *     again with the rest.
    */
   public List<Long> deliverForms(List<StoredForm> forms) {
-    return FormDelivery.deliver(client, forms);
+    return new FormDelivery(client).run(forms);
   }
 
   /**

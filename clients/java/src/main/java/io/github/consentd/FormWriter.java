@@ -4,6 +4,7 @@ import io.github.consentd.Servers.Retry;
 import java.time.Duration;
 import java.time.Instant;
 import java.util.ArrayList;
+import java.util.Comparator;
 import java.util.List;
 import java.util.Map;
 import java.util.SortedMap;
@@ -31,7 +32,8 @@ final class FormWriter {
     Json response;
     try {
       validateConsents();
-      response = Writes.send(client, events(true), hasYes(), Retry.FORM);
+      Map<String, Boolean> flags = hasYes() ? Map.of("compare", true) : Map.of();
+      response = Writes.send(client, events(true), flags, Retry.FORM);
     } catch (ConsentdException e) {
       boolean isOutage = e.isRetryable();
       if (hasNo() && !isOutage) {
@@ -47,6 +49,12 @@ final class FormWriter {
     }
     Writes.warnOfLaterConsents(client, response);
     requireEffect(response);
+  }
+
+  /** Validates a choice against the policy, and records nothing. */
+  static void probeChoice(Client client, String permission, boolean isYes) {
+    var events = List.of(event("outbox-probe", permission, isYes, Instant.now()));
+    Writes.requireCovered(Writes.send(client, events, Map.of("validate_only", true), Retry.FORM));
   }
 
   /** Fails if not even the form's opt-outs can be sent. */
@@ -94,7 +102,7 @@ final class FormWriter {
     var errors = new ArrayList<ConsentdException>();
     for (Map<String, Object> refusal : events(false)) {
       try {
-        Json response = Writes.send(client, List.of(refusal), false, Retry.FORM);
+        Json response = Writes.send(client, List.of(refusal), Map.of(), Retry.FORM);
         Writes.requireCovered(response);
         Writes.warnOfLaterConsents(client, response);
       } catch (ConsentdException e) {
@@ -105,6 +113,8 @@ final class FormWriter {
       }
     }
 
+    // UNCOVERED must not hide a failed write, because an outbox takes it as an acknowledgement.
+    errors.sort(Comparator.comparing(error -> error.reason().equals("UNCOVERED")));
     if (!errors.isEmpty()) {
       throw failure(errors.get(0), false);
     }
@@ -114,11 +124,7 @@ final class FormWriter {
   private List<Map<String, Object>> events(boolean wholeForm) {
     var events = new ArrayList<Map<String, Object>>();
     choices.forEach((permission, isYes) -> {
-      Map<String, Object> event = Json.object(
-          "subject", form.subject,
-          "kind", isYes ? "EVENT_KIND_GRANTED" : "EVENT_KIND_REFUSED",
-          "scope", Json.object("permissions", List.of(permission)),
-          "occurred_at", form.submittedAt);
+      Map<String, Object> event = event(form.subject, permission, isYes, form.submittedAt);
       if (wholeForm) {
         event.put("evidence",
             Event.evidence(form.method, form.source, form.reference, form.noticeVersion));
@@ -128,6 +134,15 @@ final class FormWriter {
       }
     });
     return events;
+  }
+
+  private static Map<String, Object> event(
+      String subject, String permission, boolean isYes, Instant occurredAt) {
+    return Json.object(
+        "subject", subject,
+        "kind", isYes ? "EVENT_KIND_GRANTED" : "EVENT_KIND_REFUSED",
+        "scope", Json.object("permissions", List.of(permission)),
+        "occurred_at", occurredAt);
   }
 
   private void requireEffect(Json response) {

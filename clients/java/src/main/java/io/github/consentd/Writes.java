@@ -20,7 +20,7 @@ final class Writes {
       messages.addAll(event.messages(client.session.now()));
     }
 
-    Json response = send(client, messages, false, Retry.WRITE);
+    Json response = send(client, messages, Map.of(), Retry.WRITE);
     requireCovered(response);
     warnOfLaterConsents(client, response);
 
@@ -43,12 +43,11 @@ final class Writes {
   }
 
   /** Sends a write. Retries have the same request id, so it is recorded at most once. */
-  static Json send(Client client, List<Map<String, Object>> events, boolean compare, Retry retry) {
+  static Json send(
+      Client client, List<Map<String, Object>> events, Map<String, Boolean> flags, Retry retry) {
     Map<String, Object> request = Json.object(
         "tenant", client.options.tenant(), "request_id", newRequestId(), "events", events);
-    if (compare) {
-      request.put("compare", true);
-    }
+    request.putAll(flags);
 
     long deadline = Client.deadlineAfter(client.options.writeTimeout());
     try {
