@@ -24,6 +24,7 @@ import (
 	"github.com/consentd/consentd/internal/test/testnet"
 	"github.com/consentd/consentd/internal/test/testwait"
 	"github.com/consentd/consentd/server"
+	"github.com/consentd/consentd/server/callers"
 )
 
 // outboxExample runs one language's example outbox inside a test application from testdata/outbox.
@@ -53,14 +54,15 @@ func newOutboxExample(t *testing.T, language string) *outboxExample {
 		language: language,
 		folder:   t.TempDir(), grpc: testnet.FreeAddress(t), http: testnet.FreeAddress(t),
 	}
+	o.env = []string{"CONSENTD_TOKEN_FILE=" + writeProgram(t, o.folder, "token", formsToken)}
 	o.appCommand, o.workerCommand = o.install(t, language)
 	return o
 }
 
 // start starts the application, but neither the worker nor the server.
-func (o *outboxExample) start(t *testing.T) {
+func (o *outboxExample) start(t *testing.T, args ...string) {
 	t.Helper()
-	app := o.command(t, o.appCommand)
+	app := o.command(t, slices.Concat(o.appCommand, args))
 	input, err := app.StdinPipe()
 	if err != nil {
 		t.Fatal(err)
@@ -152,16 +154,20 @@ func nodeWithSQLite(t *testing.T) string {
 // command returns a command whose stderr is appended to the log file.
 func (o *outboxExample) command(t *testing.T, words []string) *exec.Cmd {
 	t.Helper()
+	cmd := testexec.Command(words[0], words[1:]...)
+	cmd.Dir, cmd.Stderr = o.folder, o.openLog(t)
+	cmd.Env = append(os.Environ(), o.env...)
+	return cmd
+}
+
+func (o *outboxExample) openLog(t *testing.T) *os.File {
+	t.Helper()
 	log, err := os.OpenFile(filepath.Join(o.folder, "log"), os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { log.Close() })
-
-	cmd := testexec.Command(words[0], words[1:]...)
-	cmd.Dir, cmd.Stderr = o.folder, log
-	cmd.Env = append(os.Environ(), o.env...)
-	return cmd
+	return log
 }
 
 func (o *outboxExample) log(t *testing.T) string {
@@ -299,13 +305,23 @@ func (o *outboxExample) putPolicy(t *testing.T, document string) {
 // insertRow writes to the SQLite table without the client's validation.
 func (o *outboxExample) insertRow(t *testing.T, customer, text string) {
 	t.Helper()
-	mustRun(t, o.folder, lookRuntime(t, "/usr/bin/python3"), "-c", `import sqlite3, sys, time
-with sqlite3.connect("shop.db", timeout=60) as db:
-    db.execute("INSERT INTO forms (customer, choices, submitted_at) VALUES (?, ?, ?)",
-               [*sys.argv[1:], int(time.time() * 1000)])`, customer, text)
+	o.execSQLite(t, "INSERT INTO forms (customer, choices, submitted_at) VALUES (?, ?, ?)",
+		customer, text, fmt.Sprint(time.Now().UnixMilli()))
 }
 
-// serve starts the example's server, and returns a client for it.
+func (o *outboxExample) execSQLite(t *testing.T, statement string, values ...string) {
+	t.Helper()
+	const program = `import sqlite3, sys
+with sqlite3.connect("shop.db", timeout=60) as db:
+    db.execute(sys.argv[1], sys.argv[2:])`
+	mustRun(t, o.folder, lookRuntime(t, "/usr/bin/python3"),
+		append([]string{"-c", program, statement}, values...)...)
+}
+
+// The tokens that the example's server accepts.
+var formsToken, recordOnlyToken = callers.NewToken(), callers.NewToken()
+
+// serve starts the example's server with authentication, and returns a client for it.
 func (o *outboxExample) serve(t *testing.T, fault writeFault) *client.Client {
 	t.Helper()
 	check := func(err error) {
@@ -322,6 +338,12 @@ func (o *outboxExample) serve(t *testing.T, fault writeFault) *client.Client {
 	o.node = node
 	o.putPolicy(t, "purposes: {ads: {bases: [consent]}, stats: {bases: [consent]}}")
 
+	known, err := callers.Parse(fmt.Appendf(nil, `callers:
+  forms: {token_sha256: [%q], roles: [record, check-only]}
+  record-only: {token_sha256: [%q], roles: [record]}`,
+		callers.HashToken(formsToken), callers.HashToken(recordOnlyToken)), time.Now())
+	check(err)
+
 	api, err := server.Listen(t.Context(), o.grpc, server.ListenOptions{})
 	check(err)
 	web, err := server.Listen(t.Context(), o.http, server.ListenOptions{})
@@ -329,7 +351,7 @@ func (o *outboxExample) serve(t *testing.T, fault writeFault) *client.Client {
 	s, err := server.New(server.Options{
 		State: node, Records: faultyRecords{node, fault}, Policies: node, Watching: node,
 		Ready: node.Ready, Logger: slog.New(slog.DiscardHandler),
-		HTTP: &server.HTTPOptions{Listener: web},
+		HTTP: &server.HTTPOptions{Listener: web}, Callers: callers.Fixed(known),
 	})
 	check(err)
 
@@ -341,7 +363,7 @@ func (o *outboxExample) serve(t *testing.T, fault writeFault) *client.Client {
 		check(<-served)
 	})
 
-	sdk, err := client.Dial(t.Context(), o.grpc)
+	sdk, err := client.Dial(t.Context(), o.grpc, client.WithToken(formsToken))
 	check(err)
 	t.Cleanup(sdk.Close)
 	return sdk

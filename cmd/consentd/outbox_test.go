@@ -255,6 +255,15 @@ func TestOutboxNeverDelaysOptOuts(t *testing.T) {
 		o.waitUntilPending(t, "early-yes")
 		wantAnswer(t, sdk, "early-yes", "offers", "CONSENT")
 		wantAnswer(t, sdk, "early-yes", "stats", "CONSENT")
+
+		o.submit(t, "removed", "surveys/email=true", "stats=true")
+		for _, repair := range fragments(t, "docs/outbox.md", "sql")[:2] {
+			o.execSQLite(t, repair)
+		}
+		for _, customer := range []string{"misspelled-no", "removed"} {
+			o.waitUntilPending(t, customer)
+			wantAnswer(t, sdk, customer, "stats", "CONSENT")
+		}
 	})
 }
 

@@ -3,6 +3,7 @@
 
 declare const console: Record<'log' | 'warn' | 'error', (...values: unknown[]) => void>;
 declare const crypto: { randomUUID(): string };
+declare const process: { env: Record<string, string | undefined> };
 declare const require: { (name: string): any; main: unknown };
 
 declare class URLSearchParams {

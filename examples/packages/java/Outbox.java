@@ -1,5 +1,6 @@
 import io.github.consentd.Consentd;
 import io.github.consentd.StoredForm;
+import java.nio.file.Path;
 import java.sql.Connection;
 import java.sql.DriverManager;
 import java.sql.SQLException;
@@ -14,6 +15,8 @@ import java.util.Map;
  * needs a JDBC driver for SQLite:
  *
  * <pre>java -cp consentd.jar:sqlite-jdbc.jar Outbox.java</pre>
+ *
+ * <p>With authentication, set CONSENTD_TOKEN_FILE.
  */
 public final class Outbox {
   private static final System.Logger LOG = System.getLogger("outbox");
@@ -98,7 +101,11 @@ public final class Outbox {
 
   /** Runs the worker. */
   public static void main(String[] args) throws SQLException, InterruptedException {
-    try (var db = connect(); var consentd = Consentd.builder("http://127.0.0.1:7436").build()) {
+    String tokenFile = System.getenv().getOrDefault("CONSENTD_TOKEN_FILE", "");
+    var builder = Consentd.builder("http://127.0.0.1:7436")
+        .tokenFile(tokenFile.isEmpty() ? null : Path.of(tokenFile));
+
+    try (var db = connect(); var consentd = builder.build()) {
       while (true) {
         try {
           deliver(db, consentd);

@@ -1,7 +1,7 @@
 // An outbox that delivers submitted forms to consentd, so that the last click always wins.
 //
 // The application calls store(). Run this file as the worker, in exactly one process. It needs
-// Node 22.13 or later for SQLite.
+// Node 22.13 or later for SQLite. With authentication, set CONSENTD_TOKEN_FILE.
 'use strict';
 
 const { DatabaseSync } = require('node:sqlite');
@@ -63,7 +63,8 @@ async function deliver(consentd) {
 
 /** @type {() => Promise<void>} */
 async function main() {
-  const consentd = new Consentd('http://127.0.0.1:7436');
+  const tokenFile = process.env.CONSENTD_TOKEN_FILE;
+  const consentd = new Consentd('http://127.0.0.1:7436', { tokenFile });
   for (;;) {
     await deliver(consentd).catch((error) => console.error('outbox failed:', error));
     await sleep(1000);

@@ -3,6 +3,7 @@
 // An outbox that delivers submitted forms to consentd, so that the last click always wins.
 //
 // The application calls store(). Run this file as the worker, in exactly one process.
+// With authentication, set CONSENTD_TOKEN_FILE.
 
 declare(strict_types=1);
 
@@ -76,7 +77,8 @@ function deliver(PDO $db, Consentd $consentd): void
 
 if (PHP_SAPI === 'cli' && get_included_files()[0] === __FILE__) {
     $db = connect();
-    $consentd = new Consentd('http://127.0.0.1:7436');
+    $tokenFile = getenv('CONSENTD_TOKEN_FILE') ?: null;
+    $consentd = new Consentd('http://127.0.0.1:7436', tokenFile: $tokenFile);
     while (true) {
         try {
             deliver($db, $consentd);

@@ -1,9 +1,11 @@
 """An outbox that delivers submitted forms to consentd, so that the last click always wins.
 
 The application calls store(). Run this file as the worker, in exactly one process.
+With authentication, set CONSENTD_TOKEN_FILE.
 """
 
 import logging
+import os
 import sqlite3
 import time
 
@@ -55,7 +57,8 @@ def deliver(db: sqlite3.Connection, consentd: Consentd) -> None:
 
 
 def main() -> None:
-    db, consentd = connect(), Consentd("http://127.0.0.1:7436")
+    db = connect()
+    consentd = Consentd("http://127.0.0.1:7436", token_file=os.getenv("CONSENTD_TOKEN_FILE"))
     while True:
         try:
             deliver(db, consentd)

@@ -28,7 +28,8 @@ func main() {
 	db := must(sql.Open("sqlite", "shop.db?_pragma=busy_timeout(5000)"))
 	must(db.Exec(outbox.Schema))
 	if len(os.Args) > 1 {
-		outbox.Run(ctx, db, must(client.Dial(ctx, os.Args[1], client.WithoutWaiting())))
+		token := client.WithTokenFile(os.Getenv("CONSENTD_TOKEN_FILE"))
+		outbox.Run(ctx, db, must(client.Dial(ctx, os.Args[1], token, client.WithoutWaiting())))
 	}
 
 	for lines := bufio.NewScanner(os.Stdin); lines.Scan(); {

@@ -5,6 +5,8 @@
 //
 //	db, err := sql.Open("sqlite", "shop.db?_pragma=busy_timeout(5000)")
 //	_, err = db.Exec(outbox.Schema)
+//	token := client.WithTokenFile(os.Getenv("CONSENTD_TOKEN_FILE"))
+//	consentd, err := client.Dial(ctx, "127.0.0.1:7433", token, client.WithoutWaiting())
 //	go outbox.Run(ctx, db, consentd) // in exactly one process
 //
 // The settings page then calls StoreWithOptions, with its notice version and token.
