@@ -122,6 +122,9 @@ func TestMigratePage(t *testing.T) {
 	if want := fragments(t, migratePage, "text")[0]; !strings.Contains(got, want) {
 		t.Errorf("output of the rehearsal:\n%s\nwant it to contain:\n%s", got, want)
 	}
+	if n := strings.Count(strings.Join(strings.Fields(got), " "), "tenant: rehearsal"); n != 3 {
+		t.Errorf("%d summaries name the tenant, want the dry run, import and comparison:\n%s", n, got)
+	}
 	m.wantReasons(t, "rehearsal", map[string]string{"3": "ERASED ERASED ERASED"})
 	m.wantReasons(t, "default", map[string]string{"3": "NO_CONSENT NO_CONSENT NO_CONSENT"})
 

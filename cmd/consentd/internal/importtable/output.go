@@ -14,7 +14,8 @@ import (
 
 // output is the result of import-table. A dry run reports only the table's contents.
 type output struct {
-	DryRun bool `json:"dry_run"`
+	DryRun bool   `json:"dry_run"`
+	Tenant string `json:"tenant"`
 	consenttable.Contents
 
 	OptOuts  *results `json:"opt_outs,omitempty"`
@@ -62,6 +63,7 @@ func (out *output) table(w io.Writer) {
 	}
 
 	fmt.Fprintf(w, "\nrows:\t%d (%d skipped)\n", out.Rows, out.Skipped)
+	printTenant(w, out.Tenant)
 	switch {
 	case out.DryRun && out.DoubtfulRows > 0:
 		fmt.Fprintln(w, "dry run:\tsome ids may be damaged, nothing was written")
@@ -72,14 +74,22 @@ func (out *output) table(w io.Writer) {
 	}
 
 	if len(out.EarlierImports) > 0 {
-		fmt.Fprintln(w, "\nThe latest earlier imports still apply. If one was a rehearsal, undo "+
-			"it after the final import:")
+		fmt.Fprintln(w, "\nThe latest earlier imports still apply. Undo one only after another "+
+			"import has replaced it:")
 	}
 	for _, earlier := range out.EarlierImports {
 		fmt.Fprintf(w, "  --undo %d (%s)\n", earlier.Number, earlier.BeganAt)
 	}
 	if out.CompareCommand != "" {
 		fmt.Fprintf(w, "\nTo verify the decisions, run:\n  %s\n", out.CompareCommand)
+	}
+}
+
+// printTenant names any tenant but the default, because a forgotten CONSENTD_TENANT can direct a
+// whole migration to its rehearsal.
+func printTenant(w io.Writer, tenant string) {
+	if tenant != cli.DefaultTenant {
+		fmt.Fprintf(w, "tenant:\t%s\n", tenant)
 	}
 }
 

@@ -80,8 +80,8 @@ func (j *job) warnIneffective() {
 	if !j.table.HasUndated || j.layout.UpdatedAt == "" {
 		return
 	}
-	remedy := fmt.Sprintf("If %q is the time of the answer, as in a log, use --chosen-at instead",
-		j.layout.UpdatedAt)
+	remedy := fmt.Sprintf("If %q is the time of the answer, as in a log, use --chosen-at instead. "+
+		"If a person has several accounts, merge them as in docs/migrate.md", j.layout.UpdatedAt)
 	switch {
 	case j.out.DryRun:
 		j.cli.Messagef("consentd: note: with --updated-at, an imported consent never overrides "+
