@@ -57,6 +57,16 @@ func doubtAbout(cell string, format cellReader, policy *consent.Policy) *problem
 	return nil
 }
 
+// withholdMisdirectedConsents removes the consents of a doubtful row whose id is also a float, and
+// says so in the doubt. A consent under 1.000 applies to the id 1, who may have opted out.
+func withholdMisdirectedConsents(r *row, cell string, doubt *problem) {
+	if r.id == strings.TrimSpace(cell) {
+		return
+	}
+	r.granted.permissions = r.granted.permissions[:0]
+	doubt.remedy += ". As a float, it also means the id before its dot, so its consents are left out"
+}
+
 // Answer is the meaning of a cell in an answer column.
 type Answer uint8
 

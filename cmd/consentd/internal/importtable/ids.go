@@ -16,11 +16,11 @@ func (j *job) doubtfulIDs() error {
 
 	outcome, remedy := "", "correct the export"
 	if j.out.OptOuts != nil {
-		outcome = "all rows were written as spelled, but "
+		outcome = "the rows were written, but "
 	}
 	if j.out.Number != 0 {
 		remedy += fmt.Sprintf(", import it with another --proof, and then undo this import with "+
-			"--undo %d", j.out.Number)
+			"--undo %d, and any earlier import of this export", j.out.Number)
 	}
 	return fmt.Errorf("%sthe id may be damaged in %s, and an opt-out under a damaged id misses "+
 		"its person:%s\nIf your application uses these ids as spelled, add --literal-ids. "+

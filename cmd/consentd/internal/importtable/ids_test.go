@@ -88,3 +88,19 @@ func TestLiteralIDsExcludeSureDamage(t *testing.T) {
 	}
 	wantReasons(t, addr, map[string]string{"anna picks": "ALLOW"})
 }
+
+// TestDoubtfulFloatGrantsNothing imports a spreadsheet's 1000 and 2000, which are also floats.
+func TestDoubtfulFloatGrantsNothing(t *testing.T) {
+	t.Parallel()
+	addr := startServer(t, policy)
+	path := writeTable(t, "id,ads,at", "1,f,"+monthsAgo(2), "1.000,t,"+monthsAgo(1),
+		"2.000,f,"+monthsAgo(1), "1.001,t,"+monthsAgo(1), "16.0,t,"+monthsAgo(1))
+
+	got := clitest.Ask(t, addr, command(path, "--answer ads --chosen-at at")...)
+	if got.Code != cli.ExitFailed || !strings.Contains(got.Stderr, "consents are left out") {
+		t.Errorf("import-table = %+v, want exit code 1, and a note on the omitted consent", got)
+	}
+	wantReasons(t, addr, map[string]string{
+		"1 ads": "WITHDRAWN", "2.000 ads": "WITHDRAWN", "1.001 ads": "ALLOW", "16 ads": "ALLOW",
+	})
+}
