@@ -150,11 +150,11 @@ func TestJavaVirtualThreadsShareTLSStream(t *testing.T) {
 	url, ca := serveTLS(t, 0, func(w http.ResponseWriter, r *http.Request) {
 		requests.Add(1)
 		if r.URL.Path == "/v1/check" {
-			time.Sleep(100 * time.Millisecond) // simulate a high-latency server
 			_, _ = io.WriteString(w, yes)
 			return
 		}
 
+		w.Header().Set("Connection", "close")
 		stream := http.NewResponseController(w)
 		_ = stream.EnableFullDuplex()
 		fmt.Fprintln(w)

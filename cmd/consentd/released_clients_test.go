@@ -91,6 +91,8 @@ func replaceClientPackages(t *testing.T, sources string) {
 	}
 }
 
+const javaStreamTest = "clients/java/src/test/java/io/github/consentd/CheckStreamTest.java"
+
 // amendments are patches to released tests, for example where a test expects an error from a call
 // that now succeeds. An amendment must never hide a failure or a changed result of a call that used
 // to work.
@@ -134,13 +136,21 @@ var amendments = []struct{ file, old, new string }{
 		"clients/python/consentd_test.py", "class TestHangingServer(",
 		"@unittest.skip('circuit breaker')\nclass TestHangingServer(",
 	},
-	// The clients reject a slow stream. These tests count streams, so a busy machine must not make
-	// one look slow.
-	{"clients/python/stream_test.py", "\nHEAD = ", "\n_stream.ECHO_SLACK = 60\nHEAD = "},
+	// The clients use a stream only if it has this header. Released servers send it, but these mock
+	// servers don't.
 	{
-		"clients/javascript/stream.test.js", "const { Consentd } =",
-		"performance.now = () => 0; const { Consentd } =",
+		"clients/python/stream_test.py", `HEAD = b"HTTP/1.1 200 OK\r\n`,
+		`HEAD = b"HTTP/1.1 200 OK\r\nConnection: close\r\n`,
 	},
+	{
+		"clients/javascript/stream.test.js", "if (this.buffers) return;",
+		"if (this.buffers) return; response.setHeader('Connection', 'close');",
+	},
+	{javaStreamTest, `chunked\r\n" + headers`, `chunked\r\nConnection: close\r\n" + headers`},
+	// Since 0.9.0, the clients don't time a stream's echo, so internal constructors take no limit.
+	{javaStreamTest, "endpoint, LONG.toNanos()", "endpoint"},
+	{javaStreamTest, "endpoint, -LONG.toNanos()", "endpoint"},
+	{javaStreamTest, "@Test\n  void slowEchoIsRejected", "void slowEchoIsRejected"},
 	// AtExit belongs to the SDK's internal tests. Without it, the server ends with the process.
 	{"client/example_test.go", "client.AtExit = append(client.AtExit, ", "_ = ("},
 }

@@ -79,7 +79,12 @@ func forEachBalancer(t *testing.T, test func(*testing.T, path, startBalancer)) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			forEachTCPPath(t, func(t *testing.T, p path) { test(t, p, start) })
+			forEachTCPPath(t, func(t *testing.T, p path) {
+				if isHTTPProxy := name == "requests" && p.driver != nil; isHTTPProxy {
+					p.streams = 0
+				}
+				test(t, p, start)
+			})
 		})
 	}
 }

@@ -5,8 +5,6 @@ package conformance_test
 
 import (
 	"fmt"
-	"os"
-	"strings"
 	"testing"
 	"time"
 
@@ -20,6 +18,8 @@ import (
 type reverseProxy struct {
 	command []string // the config file path is appended
 	config  string   // format args: listen address, backend address, extra settings
+	// unbuffered has the extra settings with which the proxy forwards each line at once.
+	unbuffered string
 }
 
 var reverseProxies = []reverseProxy{
@@ -34,7 +34,7 @@ listen consentd
     bind %s
     server first %s
     %s
-`},
+`, "option http-no-delay\noption httpclose"},
 	{[]string{"nginx", "-e", "stderr", "-p", ".", "-c"}, `
 daemon off; master_process off; pid nginx.pid; events {}
 http {
@@ -43,7 +43,7 @@ http {
     fastcgi_temp_path tmp; uwsgi_temp_path tmp; scgi_temp_path tmp;
     server { listen %s; location / { proxy_pass http://%s; %s } }
 }
-`},
+`, "proxy_http_version 1.1; proxy_buffering off; proxy_request_buffering off;"},
 }
 
 // start runs the proxy in front of a server, and returns its URL.
@@ -67,23 +67,8 @@ func (r reverseProxy) start(t *testing.T, s *server, settings string) string {
 	return "http://" + address
 }
 
-// documentedSettings returns the proxy's streaming settings from docs/http.md.
-func (r reverseProxy) documentedSettings(t *testing.T) string {
-	page, err := os.ReadFile("../../../../docs/http.md")
-	if err != nil {
-		t.Fatal(err)
-	}
-
-	_, block, _ := strings.Cut(string(page), "```"+r.command[0]+"\n")
-	settings, _, found := strings.Cut(block, "```")
-	if !found {
-		t.Fatalf("docs/http.md has no code block for %s", r.command[0])
-	}
-	return settings
-}
-
-// TestReverseProxies checks that clients fall back to unary requests with a proxy's default
-// settings, which delay or buffer streams, and use a stream with the documented settings.
+// TestReverseProxies checks that clients send unary requests through an HTTP proxy, even if it
+// forwards the ping at once.
 func TestReverseProxies(t *testing.T) {
 	t.Parallel()
 	replica := startReplica(t, clitest.Checked)
@@ -96,24 +81,27 @@ func TestReverseProxies(t *testing.T) {
 					t.Skip("the Go SDK doesn't use the HTTP API")
 				}
 				sidecar := startSidecar(t, clitest.Checked, replica)
-				c := p.connect(t, clientConfig{URL: proxy.start(t, sidecar, ""), Timeout: patient})
-
-				// A client tries a stream within 100 checks, and HAProxy delays it by 400 ms.
-				checks := 0
-				usesStream := within(time.Second, func() bool {
-					for range 12 {
-						expect(t, c.check(anna), allowed)
-						checks++
+				for _, settings := range []string{"", proxy.unbuffered} {
+					url := proxy.start(t, sidecar, settings)
+					c := p.connect(t, clientConfig{URL: url, Timeout: patient})
+					if sidecar.getsStreamedChecks(t, c) {
+						t.Errorf("settings %q: a stream was used, want unary requests", settings)
 					}
-					return sidecar.calls(t, "Check") < checks
-				})
-				if usesStream {
-					t.Fatalf("a stream was used within %d checks, want only unary requests", checks)
 				}
-
-				url := proxy.start(t, sidecar, proxy.documentedSettings(t))
-				p.use(t, sidecar, clientConfig{URL: url, Timeout: patient})
 			})
 		})
 	}
+}
+
+// getsStreamedChecks sends 240 checks, and reports whether any of them arrived on a stream. A
+// client tries a stream within 100 checks.
+func (s *server) getsStreamedChecks(t *testing.T, c caller) bool {
+	checks := s.calls(t, "Check")
+	return within(time.Second, func() bool {
+		for range 12 {
+			expect(t, c.check(anna), allowed)
+			checks++
+		}
+		return s.calls(t, "Check") < checks
+	})
 }
