@@ -10,9 +10,9 @@ import java.net.InetAddress;
 import java.net.ServerSocket;
 import java.net.Socket;
 import java.time.Duration;
-import java.util.ArrayList;
 import java.util.List;
 import java.util.concurrent.Callable;
+import java.util.concurrent.CopyOnWriteArrayList;
 import java.util.concurrent.Future;
 import java.util.concurrent.FutureTask;
 
@@ -30,7 +30,7 @@ final class FakeServer implements Closeable {
   private static final int TIMEOUT_MILLIS = 60_000;
 
   private final ServerSocket listener;
-  private final List<Socket> sockets = new ArrayList<>();
+  private final List<Socket> sockets = new CopyOnWriteArrayList<>();
 
   FakeServer() throws IOException {
     listener = new ServerSocket(0, 999, InetAddress.getByName("127.0.0.1"));
