@@ -292,9 +292,14 @@ func TestSlowFirstAttempt(t *testing.T) {
 					}))
 				server.TLS = &tls.Config{
 					GetConfigForClient: func(*tls.ClientHelloInfo) (*tls.Config, error) {
-						if handshakes.Add(1) > 1 && second == "has no handshake" {
+						switch isHedge := handshakes.Add(1) > 1; {
+						case isHedge && second == "has no handshake":
 							try()
 							<-end
+						case isHedge:
+							// On a busy machine, the client may give up on this handshake, and
+							// never send the hedged request.
+							time.AfterFunc(time.Second, try)
 						}
 						return nil, nil
 					},
