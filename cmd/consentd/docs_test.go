@@ -48,6 +48,7 @@ var foreignFlags = []string{
 	"retry", "retry-delay", "retry-all-errors", "unbuffered", "argjson",
 	"take-ownership", "server-side", "install", "allow-downgrades", "no-interaction", "name",
 	"rm", "wait", "volumes", "key", "profile", "no-deps", "batch", "uri", "collection", "fields",
+	"skip-safe-updates",
 }
 
 // TestMentionedFlagsExist verifies that every flag mentioned in the docs and examples exists.

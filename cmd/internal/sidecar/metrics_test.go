@@ -16,7 +16,7 @@ func TestNearMetricsAreDocumented(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	known := map[string]bool{"consentd_build_info": true}
+	known := map[string]bool{"consentd_build_info": true, "consentd_opt_outs_failed_total": true}
 	metrics := append(nearMetrics(client.NearStats{}, 0, consent.View{}), upstreamMetrics(false)...)
 	for _, m := range metrics {
 		known["consentd_"+m.Name] = true
