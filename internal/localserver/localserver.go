@@ -104,9 +104,16 @@ func (p *Process) Wait(ctx context.Context, isReady func() bool) error {
 	for !isReady() {
 		select {
 		case <-ticker.C:
+			continue
+		case <-p.ended:
+		case <-ctx.Done():
+		}
+
+		// The exit takes precedence, because a caller may cancel the context in response to it.
+		select {
 		case <-p.ended:
 			return fmt.Errorf("%s exited: %s", p.Name, p.Log())
-		case <-ctx.Done():
+		default:
 			return fmt.Errorf("%s isn't ready: %w: %s", p.Name, context.Cause(ctx), p.Log())
 		}
 	}

@@ -1,6 +1,7 @@
 package localserver
 
 import (
+	"context"
 	"fmt"
 	"os"
 	"slices"
@@ -53,5 +54,22 @@ func TestEndBeforeReady(t *testing.T) {
 	err := p.Wait(t.Context(), func() bool { return false })
 	if err == nil || !strings.Contains(err.Error(), "server exited: no such folder") {
 		t.Errorf("Wait() = %v, want an error containing \"server exited: no such folder\"", err)
+	}
+}
+
+func TestWaitReportsExitAfterCancel(t *testing.T) {
+	p := New(t.TempDir(), "server", os.Args[0], "fail")
+	if err := p.Start(); err != nil {
+		t.Fatal(err)
+	}
+	<-p.Ended()
+	ctx, cancel := context.WithCancel(t.Context())
+	cancel()
+
+	for range 50 { // select chooses randomly among its ready cases
+		err := p.Wait(ctx, func() bool { return false })
+		if err == nil || !strings.HasPrefix(err.Error(), "server exited") {
+			t.Fatalf("Wait() = %v, want \"server exited\"", err)
+		}
 	}
 }
