@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"runtime"
 	"slices"
+	"strings"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -317,4 +318,42 @@ func TestPrefetchChangesNothing(t *testing.T) {
 	}
 	c.Close()
 	c.Prefetch(tenant, subjects)
+}
+
+func TestPeekEach(t *testing.T) {
+	const buckets, changed = 16, 5
+	c, tenant := proven(t, func(_ context.Context, w FillRequest) (FillResult, error) {
+		n := uint64(len(w.Subject))
+		bucket := uint32(n % buckets)
+		return FillResult{Revision: w.AtLeast, Bucket: bucket, Record: consent.Record{n}}, nil
+	})
+	subjects := make([]string, 2*MaxPrefetch+3)
+	for i := range subjects {
+		subjects[i] = strings.Repeat("a", i+1)
+	}
+	for _, subject := range subjects[1:] {
+		if _, err := c.Record(t.Context(), tenant, subject); err != nil {
+			t.Fatal(err)
+		}
+		c.store.Wait()
+	}
+	c.Advance(11, []uint32{changed}, nil)
+
+	records, held := make([]consent.Record, len(subjects)), make([]bool, len(subjects))
+	c.PeekEach(tenant, subjects, records, held)
+	for i := range subjects {
+		want := consent.Record{uint64(i + 1)}
+		if i == 0 || (i+1)%buckets == changed {
+			want = nil
+		}
+		if held[i] != (want != nil) || !slices.Equal(records[i], want) {
+			t.Errorf("PeekEach()[%d] = %v, %t, want %v", i, records[i], held[i], want)
+		}
+	}
+
+	c.Advance(12, nil, []*consent.Tenant{shop(7)})
+	c.PeekEach(tenant, subjects, records, held)
+	if slices.Contains(held, true) {
+		t.Errorf("PeekEach(outdated tenant) = %v, want only misses", held)
+	}
 }

@@ -344,3 +344,19 @@ func one(field protoreflect.FieldDescriptor) protoreflect.Value {
 		return protoreflect.ValueOfUint32(1)
 	}
 }
+
+// TestIsPlain tries every byte at every position, with and without overlapping words.
+func TestIsPlain(t *testing.T) {
+	for length := 8; length <= 25; length++ {
+		for position := range length {
+			text := []byte(strings.Repeat(" ", length))
+			for value := range 256 {
+				text[position] = byte(value)
+				want := value >= ' ' && value < 0x80 && value != '\\'
+				if got := isPlain(string(text)); got != want {
+					t.Fatalf("isPlain(%q) = %t, want %t", text, got, want)
+				}
+			}
+		}
+	}
+}
