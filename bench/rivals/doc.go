@@ -1,3 +1,3 @@
-// Package rivals compares consentd with other servers and libraries: see docs/alternatives.md. It
-// is a separate module, so that they don't become dependencies of programs that import consentd.
+// Package rivals compares consentd with other cache and TCF libraries: see bench/results/README.md.
+// It is a separate module, so that they don't become dependencies of programs that import consentd.
 package rivals

@@ -55,7 +55,6 @@ func TestRivalsStayOutOfTheModule(t *testing.T) {
 		"bench/rivals/go.mod": {
 			"github.com/maypok86/otter/v2", "github.com/Yiling-J/theine-go",
 			"github.com/redis/go-redis/v9", "go.etcd.io/etcd/client/v3",
-			"github.com/open-policy-agent/opa",
 		},
 		"bench/peers/go.mod": {
 			"github.com/openfga/go-sdk", "github.com/authzed/authzed-go",
