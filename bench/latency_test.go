@@ -29,9 +29,6 @@ const (
 	latencySubjects = 100_000
 	latencyWarmup   = 500 * time.Millisecond
 	latencyRun      = 2 * time.Second
-	// percentileRun is long enough to measure p99.9: at the lowest rate, ten checks fall above that
-	// percentile.
-	percentileRun = 10 * time.Second
 	// everydayRate is the load, in checks/s, used during bulk jobs and against sidecars.
 	everydayRate = "2000"
 )
@@ -131,50 +128,71 @@ func usualP99(r bench.Result) float64 {
 	return median(all)
 }
 
-// BenchmarkLatencyByRate compares unary calls and the SDK's stream with an empty handler, at three
-// rates. It writes a chart of the whole-run p99 to the file in $CHART.
+// BenchmarkLatencyByRate compares the Go SDK and unary calls with an empty handler, at fixed rates.
+// The four combinations alternate, and each result is the median of their runs. It writes a chart
+// to the file in $CHART.
 func BenchmarkLatencyByRate(b *testing.B) {
 	replica, g := startWithDataset(b)
 	empty, _ := startEmptyHandler(b, replica.Program)
+	sides := []struct{ prefix, scenario, target string }{
+		{"sdk-", "check-stream", replica.socket}, {"sdk-empty-", "check-stream", empty},
+		{"unary-", "check", replica.socket}, {"unary-empty-", "check", empty},
+	}
 
-	var curves []report.RateCurve
-	for _, way := range []struct{ scenario, name string }{
-		{"check", "unary gRPC"}, {"check-stream", "Go SDK stream"},
-	} {
-		own, baseline := map[float64]float64{}, map[float64]float64{}
-		for _, rate := range []float64{1000, 10_000, 30_000} {
-			b.Run(fmt.Sprintf("%s/%.0f", way.scenario, rate), func(b *testing.B) {
-				g, f := generator{b, g.program}, figures{}
-				load := []string{"--scenario", way.scenario, "--rate", fmt.Sprint(rate)}
-				allAllowed := append([]string{"--allowed", "100%"}, load...)
-				for b.Loop() {
-					checks := g.start(g.command(replica.socket, percentileRun, load...))()
-					least := g.start(g.command(empty, percentileRun, allAllowed...))()
-					f.addLatency("", checks)
-					f.addLatency("empty-", least)
-					f.addRatios("", checks, least)
-					f.add("checks/s", checks.Rate)
-					f.add("empty/s", least.Rate)
+	byRate := map[float64]figures{}
+	for _, rate := range []float64{500, 1000, 2000, 5000, 10_000, 20_000} {
+		b.Run(fmt.Sprintf("rate=%.0f", rate), func(b *testing.B) {
+			g, f := generator{b, g.program}, figures{}
+			for b.Loop() {
+				for _, s := range sides {
+					load := []string{
+						"--scenario", s.scenario, "--rate", fmt.Sprint(rate), "--warmup", "200ms",
+					}
+					if s.target == empty {
+						load = append(load, "--allowed", "100%")
+					}
+
+					r := g.start(g.command(s.target, time.Second, load...))()
+					f.add(s.prefix+"p50-µs", r.Latency.P50)
+					f.add(s.prefix+"p99-µs", r.Latency.P99)
+					f.add(s.prefix+"checks/s", r.Rate)
 				}
-				f.reportMedians(b)
-				own[rate], baseline[rate] = median(f["p99-µs"]), median(f["empty-p99-µs"])
-			})
-		}
-		curves = append(curves, report.RateCurve{Name: way.name + ": consentd", Micros: own},
-			report.RateCurve{
-				Name: way.name + ": empty handler", IsBaseline: true, Micros: baseline,
-			})
+			}
+			f.reportMedians(b)
+			byRate[rate] = f
+		})
 	}
 
-	if path := os.Getenv("CHART"); path != "" {
-		var chart bytes.Buffer
-		if err := report.WriteRateChart(&chart, "p99 check latency by rate", curves); err != nil {
-			b.Fatal(err)
-		}
-		if err := os.WriteFile(path, chart.Bytes(), 0o600); err != nil {
+	if path := os.Getenv("CHART"); path != "" && !b.Failed() {
+		if err := writeChart(path, byRate); err != nil {
 			b.Fatal(err)
 		}
 	}
+}
+
+// writeChart draws the results of BenchmarkLatencyByRate.
+func writeChart(path string, byRate map[float64]figures) error {
+	medians := func(unit string) map[float64]float64 {
+		micros := map[float64]float64{}
+		for rate, f := range byRate {
+			micros[rate] = median(f[unit])
+		}
+		return micros
+	}
+	curves := []report.RateCurve{
+		{Name: "Go SDK, p99", Micros: medians("sdk-p99-µs")},
+		{Name: "empty handler, p99", Micros: medians("sdk-empty-p99-µs"), IsBaseline: true},
+		{Name: "unary gRPC, p99", Micros: medians("unary-p99-µs")},
+		{Name: "empty handler, p99", Micros: medians("unary-empty-p99-µs"), IsBaseline: true},
+		{Name: "Go SDK, p50", Micros: medians("sdk-p50-µs")},
+		{Name: "unary gRPC, p50", Micros: medians("unary-p50-µs")},
+	}
+
+	var chart bytes.Buffer
+	if err := report.WriteRateChart(&chart, "Check latency by request rate", curves); err != nil {
+		return err
+	}
+	return os.WriteFile(path, chart.Bytes(), 0o600)
 }
 
 // startEmptyHandler starts the empty handler that "consentd bench verdict" uses as its baseline.

@@ -31,6 +31,7 @@ func TestRateChart(t *testing.T) {
 	}
 	for _, want := range []path{
 		{"line-0", "M66 252h0L704 14"}, {"line-0 baseline", "M66 252h0L704 252"},
+		{"mark", "M66 14H704"},
 	} {
 		if !slices.Contains(chart.Paths, want) {
 			t.Errorf("chart paths = %v, want them to include %v", chart.Paths, want)
