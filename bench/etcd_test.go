@@ -83,7 +83,7 @@ func (d *driver) failOver(way string, c raftCluster) time.Duration {
 func startWriter(b *testing.B) *driver {
 	b.Helper()
 	ids := slices.Repeat([]string{"-"}, languageSubjects)
-	d := launchDriver(b, "go", ids, "recommendations/web", "")
+	d := launchDriver(b, "go", anyCPU, ids, "recommendations/web", "")
 	d.warmupTurns = 2
 	return d
 }

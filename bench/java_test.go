@@ -20,10 +20,8 @@ func BenchmarkJava(b *testing.B) {
 		for _, way := range []string{"single", "check"} {
 			call := driverCall{Way: way, URL: replica.url("http"), Callers: threads}
 			b.Run(fmt.Sprintf("threads=%d/%s", threads, way), func(b *testing.B) {
-				own := *d
-				own.b = b
 				before := preciseCPU(b, d.pids)
-				own.run(call, b.N)
+				d.in(b).run(call, b.N)
 				b.ReportMetric(float64(preciseCPU(b, d.pids)-before)/float64(b.N), "ns/op")
 
 				// Omit allocations, because the client runs in another process.

@@ -32,17 +32,16 @@ import (
 const (
 	languageSubjects = 20_000
 	listLength       = 100 // ids per list; matches the Python and Node drivers
-
-	// Warm-up rounds aren't measured. They give the JIT compilers time to finish.
-	warmupTurns     = 10
-	javaWarmupTurns = 40
 )
+
+// warmupTurns is the number of unmeasured turns. They give the JIT compilers time to finish.
+var warmupTurns = map[string]int{"go": 5, "python": 5, "node": 20, "java": 60}
 
 var drivers = map[string][]string{
 	"go":     {"go", "run", "-C", "rivals", "./driver"}, // the module with third-party clients
 	"python": {"/usr/bin/python3", "-B", "testdata/languages/driver.py"},
 	"node":   {"node", "testdata/languages/driver.js"},
-	"java":   {"java", "testdata/languages/Driver.java"},
+	"java":   {"java", "Driver"},
 }
 
 // BenchmarkListCost compares the combined client and server CPU time for a list of 100 ids and for
@@ -106,16 +105,22 @@ func startHTTPReplicaEvenIfShort(b *testing.B) *httpReplica {
 	for range languageSubjects {
 		r.ids = append(r.ids, uuid.NewString())
 	}
-	for batch := range slices.Chunk(r.ids, 500) {
+	r.allowEven(b, r.ids)
+	return r
+}
+
+// allowEven writes consents for the ids at even indexes.
+func (p *process) allowEven(b *testing.B, ids []string) {
+	b.Helper()
+	for batch := range slices.Chunk(ids, 500) {
 		request := new(consentv1.WriteEventsRequest)
 		for i := 0; i < len(batch); i += 2 {
 			request.Events = append(request.Events, grantOf(batch[i], time.Hour)...)
 		}
-		if _, err := r.records.WriteEvents(b.Context(), request); err != nil {
+		if _, err := p.records.WriteEvents(b.Context(), request); err != nil {
 			b.Fatal(err)
 		}
 	}
-	return r
 }
 
 func (r *httpReplica) url(scheme string) string { return scheme + "://" + r.httpAddress }
@@ -170,12 +175,14 @@ type driver struct {
 
 func startDriver(b *testing.B, language string, replica *httpReplica) *driver {
 	b.Helper()
-	d := launchDriver(b, language, replica.ids, permission, replica.ca)
+	d := launchDriver(b, language, anyCPU, replica.ids, permission, replica.ca)
 	d.pids = append(d.pids, replica.PID())
 	return d
 }
 
-func launchDriver(b *testing.B, language string, subjects []string, permission, ca string) *driver {
+func launchDriver(
+	b *testing.B, language string, cpus cpuList, subjects []string, permission, ca string,
+) *driver {
 	b.Helper()
 	command := drivers[language]
 	if _, err := exec.LookPath(command[0]); err != nil {
@@ -188,11 +195,10 @@ func launchDriver(b *testing.B, language string, subjects []string, permission, 
 	}
 
 	args := slices.Concat(command[1:], []string{ids, permission, ca})
-	cmd := testexec.CommandContext(b.Context(), command[0], args...)
+	program, args := cpus.pin(command[0], args)
+	cmd := testexec.CommandContext(b.Context(), program, args...)
 	cmd.Env = append(os.Environ(), "PYTHONPATH=../clients/python")
-	warmup := warmupTurns
 	if language == "java" {
-		warmup = javaWarmupTurns
 		cmd.Env = append(cmd.Env, "CLASSPATH="+compileJavaClient(b))
 	}
 	cmd.Stderr = os.Stderr
@@ -210,12 +216,19 @@ func launchDriver(b *testing.B, language string, subjects []string, permission, 
 	}
 	b.Cleanup(func() { _ = cmd.Wait() }) // canceling the context kills the process
 	return &driver{
-		b: b, pids: []int{cmd.Process.Pid}, warmupTurns: warmup,
+		b: b, pids: []int{cmd.Process.Pid}, warmupTurns: warmupTurns[language],
 		turns: json.NewEncoder(input), results: json.NewDecoder(output),
 	}
 }
 
-// compileJavaClient returns a directory with the classes of clients/java.
+// in returns the same driver for use in a sub-benchmark.
+func (d *driver) in(b *testing.B) *driver {
+	shared := *d
+	shared.b = b
+	return &shared
+}
+
+// compileJavaClient returns a directory with the classes of clients/java and the driver.
 func compileJavaClient(b *testing.B) string {
 	b.Helper()
 	if _, err := exec.LookPath("javac"); err != nil {
@@ -224,8 +237,10 @@ func compileJavaClient(b *testing.B) string {
 
 	const sources = "../clients/java/src/main/java"
 	classes := b.TempDir()
-	javac := exec.CommandContext(b.Context(), "javac", "-XDstringConcat=inline", "-d", classes,
-		"-sourcepath", sources, sources+"/io/github/consentd/Consentd.java")
+	javac := exec.CommandContext(b.Context(), "javac", "-J-XX:TieredStopAtLevel=1",
+		"-XDstringConcat=inline", "-d", classes,
+		"-sourcepath", sources, sources+"/io/github/consentd/Consentd.java",
+		"testdata/languages/Driver.java")
 	if out, err := javac.CombinedOutput(); err != nil {
 		b.Fatalf("javac failed: %v\n%s", err, out)
 	}

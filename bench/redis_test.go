@@ -3,90 +3,149 @@
 package bench_test
 
 import (
+	"bytes"
 	"fmt"
+	"net"
+	"os/exec"
+	"path/filepath"
 	"slices"
 	"testing"
 	"time"
 
+	"github.com/consentd/consentd/bench/internal/interleave"
+	"github.com/consentd/consentd/internal/test/testexec"
 	"github.com/consentd/consentd/internal/test/testnet"
 )
 
 // BenchmarkRedis compares sidecar checks with a Redis GET of a flag, using each language's standard
-// Redis client. Go uses Unix sockets, and the other languages use TCP. Each iteration runs one
-// round per system. Percentiles cover all calls, and ratios are medians across rounds.
+// Redis client. Each iteration runs one turn per system. Percentiles cover all calls, and ratios
+// are medians across turns.
 //
 // It requires redis-server, Debian's python3-redis, a JDK, and npm install in testdata/languages.
 func BenchmarkRedis(b *testing.B) {
 	replica := startHTTPReplica(b)
-	socket, httpURL := replica.startFilledSidecar(b)
-	unixRedis, tcpRedis := startRedisWithFlags(b, replica.ids)
-	for _, test := range []struct{ language, way, url, redis string }{
-		{"go", "check", socket, unixRedis},
-		{"go", "unary", socket, unixRedis},
-		{"python", "check", httpURL, tcpRedis},
-		{"node", "check", httpURL, tcpRedis},
-		{"java", "check", httpURL, tcpRedis},
-	} {
-		for _, load := range []struct{ callers, calls int }{{1, 1000}, {64, 4000}} {
-			name := fmt.Sprintf("%s/%s/callers=%d", test.language, test.way, load.callers)
-			b.Run(name, func(b *testing.B) {
-				startDriver(b, test.language, replica).compare("redis", load.calls,
-					driverCall{Way: test.way, URL: test.url, Callers: load.callers},
-					driverCall{Way: "redis", URL: test.redis, Callers: load.callers})
+	forEachPlacement(b, func(b *testing.B, p placement) {
+		redis := startRedis(b, p.server, replica.ids)
+		sidecar := replica.startFilledSidecar(b, p.server)
+
+		for _, test := range []struct{ language, way string }{
+			{"go", "check"}, {"go", "unary"},
+			{"python", "check"}, {"node", "check"}, {"java", "check"},
+		} {
+			b.Run(test.language+"/"+test.way, func(b *testing.B) {
+				d := launchDriver(b, test.language, p.client, replica.ids, permission, replica.ca)
+				measure := func(callers, calls int) {
+					b.Run(fmt.Sprintf("callers=%d", callers), func(b *testing.B) {
+						d.in(b).compare("redis", calls,
+							sidecar.call(test.language, test.way, callers),
+							redis.call(test.language, "redis", callers))
+					})
+				}
+
+				measure(1, 500)
+				if p == unpinned {
+					measure(64, 4000)
+				}
 			})
 		}
-	}
+	})
 }
 
 // BenchmarkCandidates is like BenchmarkRedis, but compares filtering a list of ids with MGET, using
 // a single caller. In the "unknown" lists, 20% of the ids are new, so the sidecar must query the
-// replica.
+// replica. The "learner" case sends such lists to a learner instead, which has all records.
 func BenchmarkCandidates(b *testing.B) {
-	const idsPerTurn = 30_000
 	replica := startHTTPReplica(b)
-	unixRedis, tcpRedis := startRedisWithFlags(b, replica.ids)
-	for _, language := range []string{"go", "java"} {
-		for _, list := range []struct {
-			name             string
-			length, newEvery int
-		}{{"cached", 100, 0}, {"cached", 500, 0}, {"unknown", 100, 5}, {"unknown", 500, 5}} {
-			name := fmt.Sprintf("%s/%s/ids=%d", language, list.name, list.length)
-			b.Run(name, func(b *testing.B) {
-				// Use a large cache, so that new ids don't evict cached ids.
-				socket, httpURL := replica.startFilledSidecar(b, "--cache-size", "256MiB")
-				filter := driverCall{
-					Way: "filter", URL: socket, Callers: 1,
-					Length: list.length, NewEvery: list.newEvery,
-				}
-				mget := filter
-				mget.Way, mget.URL = "mget", unixRedis
-				if language == "java" {
-					filter.URL, mget.URL = httpURL, tcpRedis
-				}
+	forEachPlacement(b, func(b *testing.B, p placement) {
+		for _, language := range []string{"go", "java"} {
+			b.Run(language, func(b *testing.B) { compareLists(b, replica, p, language) })
+		}
+	})
+}
 
-				d := startDriver(b, language, replica)
-				d.compare("redis", idsPerTurn/list.length, filter, mget)
+func compareLists(b *testing.B, replica *httpReplica, p placement, language string) {
+	const idsPerTurn = 15_000
+	redis := startRedis(b, p.server, replica.ids)
+	d := launchDriver(b, language, p.client, replica.ids, permission, replica.ca)
+	measure := func(b *testing.B, server endpoints, newEvery int) {
+		for _, length := range []int{100, 500} {
+			b.Run(fmt.Sprintf("ids=%d", length), func(b *testing.B) {
+				filter := server.call(language, "filter", 1)
+				filter.Length, filter.NewEvery = length, newEvery
+				mget := redis.call(language, "mget", 1)
+				mget.Length, mget.NewEvery = length, newEvery
+				d.in(b).compare("redis", idsPerTurn/length, filter, mget)
+
+				// All lists run the same client code, which the JIT has now compiled.
+				d.warmupTurns = warmupTurns["go"]
 			})
 		}
 	}
+
+	// Use a large cache, so that new ids don't evict cached ids.
+	sidecar := replica.startFilledSidecar(b, p.server, "--cache-size", "256MiB")
+	b.Run("cached", func(b *testing.B) { measure(b, sidecar, 0) })
+
+	// The other cases involve a third process, for which a placement has no CPU.
+	if p == unpinned {
+		b.Run("unknown", func(b *testing.B) { measure(b, sidecar, 5) })
+		b.Run("learner", func(b *testing.B) {
+			measure(b, startLearner(b, replica.Program, replica.ids), 5)
+		})
+	}
+}
+
+// endpoints holds the URLs of a server.
+type endpoints struct{ socket, tcp string }
+
+// call returns a call to the server. Go uses the Unix socket, and the other languages use TCP.
+func (e endpoints) call(language, way string, callers int) driverCall {
+	if language == "go" {
+		return driverCall{Way: way, URL: e.socket, Callers: callers}
+	}
+	return driverCall{Way: way, URL: e.tcp, Callers: callers}
+}
+
+// startWithHTTP starts the process with an HTTP listener, and waits until it is ready.
+func (p *process) startWithHTTP(flags ...string) endpoints {
+	p.tb.Helper()
+	address := testnet.FreeAddress(p.tb)
+	p.Args = slices.Concat(p.Args, []string{"--http-listen", address}, flags)
+	p.start()
+	p.awaitReady()
+	return endpoints{p.socket, "http://" + address}
 }
 
 // startFilledSidecar starts a sidecar that has cached all of the replica's ids.
-func (r *httpReplica) startFilledSidecar(b *testing.B, flags ...string) (socket, httpURL string) {
+func (r *httpReplica) startFilledSidecar(b *testing.B, cpus cpuList, flags ...string) endpoints {
 	b.Helper()
-	httpAddress := testnet.FreeAddress(b)
 	sidecar := newSidecar(b, 1, []*process{r.process})
-	sidecar.Args = slices.Concat(sidecar.Args, []string{"--http-listen", httpAddress}, flags)
-	sidecar.start()
-	sidecar.awaitReady()
+	sidecar.Program, sidecar.Args = cpus.pin(sidecar.Program, sidecar.Args)
+	urls := sidecar.startWithHTTP(flags...)
 	fillCache(b, dialSDK(b, sidecar.socket), r.ids)
-	return sidecar.socket, "http://" + httpAddress
+	return urls
 }
 
-func startRedisWithFlags(b *testing.B, ids []string) (unixURL, tcpURL string) {
+// startLearner starts a leader that allows the ids at even indexes, and returns its learner. The
+// cluster is separate from the sidecar's, so that its heartbeats don't disturb other measurements.
+func startLearner(b *testing.B, program string, ids []string) endpoints {
 	b.Helper()
-	return "unix://" + startRedis(b, "unix").withFlags(b, ids).address,
-		"redis://" + startRedis(b, "tcp").withFlags(b, ids).address
+	dir := shortDir(b)
+	key := filepath.Join(dir, "key")
+	run(b, program, "keys", "new", key)
+	newMember := func(name string) *process {
+		path := filepath.Join(dir, name)
+		return newDaemon(b, program, path, "serve", "--node-id", name, "--data-dir", path,
+			"--raft-listen", testnet.FreeAddress(b), "--pseudonym-key-file", key)
+	}
+
+	leader := newMember("leader")
+	leader.startWithHTTP("--policy", "../examples/shop/policy.yaml")
+	leader.allowEven(b, ids)
+
+	learner := newMember("learner")
+	learner.socket = "unix://" + filepath.Join(dir, "s")
+	return learner.startWithHTTP("--learner", "--join", leader.address, "--listen", learner.socket)
 }
 
 // fillCache warms the sidecar's cache by checking every id.
@@ -99,16 +158,36 @@ func fillCache(b *testing.B, s sdk, ids []string) {
 	}
 }
 
-// withFlags stores "1" for the ids at even positions, and "0" for the others.
-func (r redis) withFlags(b *testing.B, ids []string) redis {
+// startRedis starts a server without persistence, or skips the benchmark if Redis isn't installed.
+// It stores "1" for the ids at even indexes, and "0" for the others.
+func startRedis(b *testing.B, cpus cpuList, ids []string) endpoints {
 	b.Helper()
-	c := r.dial(b)
-	for i, id := range ids {
-		if err := c.set(id, fmt.Append(nil, 1-i%2)); err != nil {
-			b.Fatal(err)
-		}
+	if _, err := exec.LookPath("redis-server"); err != nil {
+		b.Skip(err)
 	}
-	return r
+	address := testnet.FreeAddress(b)
+	host, port, err := net.SplitHostPort(address)
+	if err != nil {
+		b.Fatal(err)
+	}
+
+	dir := shortDir(b)
+	socket := filepath.Join(dir, "s")
+	program, args := cpus.pin("redis-server", []string{
+		"--bind", host, "--port", port, "--unixsocket", socket, "--save", "", "--dir", dir,
+	})
+	interleave.Start(b, "unix", socket, program, args...)
+
+	var commands bytes.Buffer
+	for i, id := range ids {
+		fmt.Fprintf(&commands, "SET %s %d\r\n", id, 1-i%2)
+	}
+	load := testexec.Command("redis-cli", "-s", socket, "--pipe")
+	load.Stdin = &commands
+	if out, err := load.CombinedOutput(); err != nil {
+		b.Fatalf("redis-cli failed: %v\n%s", err, out)
+	}
+	return endpoints{"unix://" + socket, "redis://" + address}
 }
 
 // compare measures consentd and a rival in alternating turns, each with the given number of calls.

@@ -87,7 +87,7 @@ public class Driver {
         + ",\"nanoseconds\":" + Arrays.toString(nanoseconds) + "}";
   }
 
-  /** Debian has no Redis client for Java. This connection pool is lock-free and never blocks. */
+  /** Returns a minimal Redis client, whose connection pool is lock-free and never blocks. */
   private static Call redisPool(URI url) {
     var idle = new ConcurrentLinkedDeque<RedisConnection>();
     return ids -> {
