@@ -10,7 +10,7 @@ class ConsentdError extends \RuntimeException
     /** @internal the request was retried until its time or its attempts ran out */
     public bool $isOutage = false;
 
-    /** @internal the server sent the gRPC code UNAVAILABLE */
+    /** @internal the server sent UNAVAILABLE without keep_connection */
     public bool $isUnavailable = false;
 
     /** @internal the sidecar's replicas have become another cluster */

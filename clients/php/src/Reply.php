@@ -190,9 +190,10 @@ final class Reply
     {
         $reason = array_column($status['details'], 'reason')[0] ?? '';
         $metadata = array_column($status['details'], 'metadata');
+        $isHealthy = array_column($metadata, 'keep_connection') !== [];
 
         $error = new ConsentdError($status['message'], $reason, $status['code'] ?? 0);
-        $error->isUnavailable = $error->getCode() === self::UNAVAILABLE;
+        $error->isUnavailable = $error->getCode() === self::UNAVAILABLE && !$isHealthy;
         $error->isOtherCluster = array_column($metadata, 'other_cluster') !== [];
         return $error;
     }

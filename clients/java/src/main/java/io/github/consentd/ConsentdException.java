@@ -13,7 +13,7 @@ public sealed class ConsentdException extends RuntimeException permits FormExcep
   /** Whether the client retries this error until its timeout. */
   private boolean retryable;
 
-  /** Whether the server sent the code UNAVAILABLE. */
+  /** Whether the server sent UNAVAILABLE without keep_connection. */
   private boolean unavailable;
 
   /** Whether the server is a sidecar whose replicas have become another cluster. */
@@ -37,19 +37,21 @@ public sealed class ConsentdException extends RuntimeException permits FormExcep
   static ConsentdException of(Json status) {
     String reason = "";
     boolean otherCluster = false;
+    boolean isHealthy = false;
     for (Json detail : status.get("details").required().list()) {
       if (reason.isEmpty()) {
         reason = detail.get("reason").string();
       }
       otherCluster |= detail.get("metadata").get("other_cluster").is("true");
+      isHealthy |= detail.get("metadata").get("keep_connection").is("true");
     }
 
     long code = status.get("code").integer();
     boolean isOverloaded = code == RESOURCE_EXHAUSTED && !reason.equals("MESSAGE_TOO_LARGE");
     var error = new ConsentdException(reason, status.get("message").required().string());
-    error.unavailable = code == UNAVAILABLE;
+    error.unavailable = code == UNAVAILABLE && !isHealthy;
     error.otherCluster = otherCluster;
-    return error.retryable(isOverloaded || error.unavailable);
+    return error.retryable(isOverloaded || code == UNAVAILABLE);
   }
 
   /**
