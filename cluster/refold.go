@@ -23,7 +23,7 @@ const (
 // leader continues with the remaining records.
 func (n *Node) refold(ctx context.Context) {
 	// Check MayNeedRefold first, because RecordsToRefold scans all records.
-	if !n.leads() || !n.store.MayNeedRefold() || n.rules.Allow(consent.NewestRules) != nil {
+	if !n.Leads() || !n.store.MayNeedRefold() || n.rules.Allow(consent.NewestRules) != nil {
 		return
 	}
 	if n.store.Restoring() {
@@ -66,7 +66,7 @@ func (r *refoldRun) commitAll(ctx context.Context) error {
 		if err := ctx.Err(); err != nil {
 			return err
 		}
-		if !n.leads() {
+		if !n.Leads() {
 			return ErrNotLeading
 		}
 
