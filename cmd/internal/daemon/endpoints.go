@@ -238,7 +238,9 @@ func (f *Endpoints) Close() {
 // ServeOps serves metrics and probes. It starts before the process is ready, so that a supervisor
 // can tell a slow start from a dead process. It authenticates callers if the listener is reachable
 // from other hosts.
-func (f *Endpoints) ServeOps(ready func() error) *http.Server {
+func (f *Endpoints) ServeOps(
+	ready func() error, middleware ...func(http.Handler) http.Handler,
+) *http.Server {
 	o := server.OpsOptions{
 		Gatherer: f.Metrics, Ready: ready, Profiling: f.config.pprof, LogLevel: f.logLevel,
 		Logger: f.Log,
@@ -247,8 +249,13 @@ func (f *Endpoints) ServeOps(ready func() error) *http.Server {
 	if f.Security.Callers != nil && isOnNetwork(listener) {
 		o.Callers, listener = f.Security.Callers, f.Security.TLS.Listener(listener)
 	}
+
+	handler := server.OpsHandler(o)
+	for _, wrap := range middleware {
+		handler = wrap(handler)
+	}
 	ops := &http.Server{
-		Handler: server.OpsHandler(o), ReadHeaderTimeout: 5 * time.Second,
+		Handler: handler, ReadHeaderTimeout: 5 * time.Second,
 		ErrorLog: slog.NewLogLogger(f.Log.Handler(), slog.LevelWarn),
 	}
 	go func() {
