@@ -100,6 +100,7 @@ type Options struct {
 	Expect   int      // the number of initial replicas; 0 if this one only joins
 	Alone    bool     // bootstrap a single-replica cluster
 	Learner  bool     // join as a permanent learner
+	JoinOnly bool     // the operator has forbidden a bootstrap, for messages
 	Isolated bool     // the replica has no peer port
 
 	DiscoveryDelay time.Duration // the initial backoff between discovery rounds
@@ -189,6 +190,9 @@ func (b *Bootstrapper) discoverAndAct(ctx context.Context) (done bool, err error
 	}
 
 	wait := step.wait
+	if b.options.JoinOnly {
+		wait += " (--join-only forbids creating one)"
+	}
 	switch {
 	case len(step.bootstrap) > 0:
 		wait, err = b.bootstrapWith(ctx, step.bootstrap)

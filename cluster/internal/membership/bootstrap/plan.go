@@ -78,6 +78,10 @@ func (d *discovery) foundingAction(isFounder bool) (action, error) {
 			len(cofounders)+1, self, joinNames(cofounders))
 	case missing > 0:
 		wait := fmt.Sprintf("waiting for %d of %d expected replicas", missing, expected)
+		if joiners := d.newJoiners(); len(joiners) > 0 {
+			wait += ", not counting those with --join-only, --learner or no --bootstrap-expect: " +
+				joinNames(joiners)
+		}
 		return action{wait: wait}, nil
 	case !isFounder && cofounders[0].GetNodeId() < self:
 		// The replica with the lowest id becomes the founder. An existing founder continues
@@ -105,6 +109,16 @@ func (d *discovery) newCofounders() ([]peerInfo, error) {
 		}
 	}
 	return cofounders, nil
+}
+
+// newJoiners returns the new replicas that don't take part in a bootstrap.
+func (d *discovery) newJoiners() (joiners []peerInfo) {
+	for _, other := range d.inState(peerv1.NodeState_NODE_STATE_NEW) {
+		if other.GetBootstrapExpect() < 2 {
+			joiners = append(joiners, other)
+		}
+	}
+	return joiners
 }
 
 // waitForFounder makes a new replica wait for the cluster that other replicas are already joining,

@@ -69,7 +69,8 @@ func TestNextAction(t *testing.T) {
 		{"one that expects another number", b, []peerInfo{peer("c", isNew, 5, "", "")},
 			"b expects 3 replicas, and c (api-c) expects 5"},
 		{"one that only joins", b, []peerInfo{peer("c", isNew, 0, "", ""), newPeer("d")},
-			"wait waiting for 1 of 3 expected replicas"},
+			"wait waiting for 1 of 3 expected replicas, not counting those with --join-only, " +
+				"--learner or no --bootstrap-expect: c (api-c)"},
 		{"a member", b, []peerInfo{newPeer("c"), newPeer("d"), peer("e", isMember, 3, "C", "")},
 			"join e"},
 		{"members of two clusters", b,

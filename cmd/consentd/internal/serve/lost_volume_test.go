@@ -52,7 +52,7 @@ func TestJoinOnlyReplicaWaitsAndJoins(t *testing.T) {
 			m.Flags = append(m.Flags, "--join", addr)
 		}
 		m.Launch(t)
-		m.Log.WaitMessage(t, "waiting for a replica that belongs to a cluster")
+		m.Log.WaitMessage(t, "waiting for a replica that belongs to a cluster (--join-only")
 	}
 
 	first.Start(t)
