@@ -380,8 +380,8 @@ func (f *Endpoints) Secure(peers server.PeerTLS) (err error) {
 			return cli.UsageErrorf("--tls-cert: %w", err)
 		}
 	}
-	listeners := append(f.Listeners, f.opsListener, f.http) //nolint:gocritic // temporary
-	if config.Callers == "" && slices.ContainsFunc(listeners, isOnNetwork) {
+	isAPIOnNetwork := slices.ContainsFunc(f.Listeners, isOnNetwork) || isOnNetwork(f.http)
+	if config.Callers == "" && isAPIOnNetwork {
 		f.Log.Warn("no authentication: any machine that reaches this server can read and change "+
 			"every record", "hint", "set --callers, --tls-cert and --tls-key")
 	}

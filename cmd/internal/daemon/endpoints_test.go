@@ -15,6 +15,7 @@ import (
 
 	"github.com/consentd/consentd/cmd/internal/cli"
 	"github.com/consentd/consentd/internal/test/clitest"
+	"github.com/consentd/consentd/internal/test/logtest"
 	"github.com/consentd/consentd/internal/test/testca"
 )
 
@@ -185,4 +186,23 @@ func TestSecurityMetrics(t *testing.T) {
 		t.Errorf("metrics without TLS or authentication = %v, want none", got)
 	}
 	f.Security = secured // so that Close stops reloading the files
+}
+
+func TestOnlyAnOpenAPICausesAWarning(t *testing.T) {
+	for name, tt := range map[string]struct {
+		endpoints *Endpoints
+		want      int
+	}{
+		"gRPC":   {&Endpoints{Listeners: []net.Listener{netListener{}}}, 1},
+		"HTTP":   {&Endpoints{http: netListener{}}, 1},
+		"probes": {&Endpoints{opsListener: netListener{}}, 0},
+	} {
+		var log logtest.Recorder
+		f := tt.endpoints
+		f.config, f.Log, f.Metrics = new(EndpointConfig), log.Logger(), prometheus.NewRegistry()
+		if err := f.Secure(nil); err != nil || len(log.Warnings()) != tt.want {
+			t.Errorf("Secure(%s on the network) = %v with warnings %q, want %d",
+				name, err, log.Warnings(), tt.want)
+		}
+	}
 }
