@@ -120,6 +120,9 @@ func (s *smokeTest) localCommands() {
 		"vendorListVersion": 1, "vendors": {"12": {"id": 12, "name": "A", "purposes": [1]}}}`)
 	s.run("policy vendors "+policy+" "+vendors, "added")
 	s.run("policy validate "+policy, "is valid")
+	for _, example := range []string{"adserver", "shop", "shop-pages"} {
+		s.run("policy test ../../examples/"+example+"/policy_test.yaml", "passed, 0 failed")
+	}
 }
 
 func (s *smokeTest) recordCommands() {

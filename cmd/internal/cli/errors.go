@@ -18,7 +18,7 @@ const (
 	ExitDone   = 0 // success; for check: every answer is ALLOW
 	ExitFailed = 1 // failure; for check: an answer is missing
 	ExitUsage  = 2 // invalid arguments; nothing was done
-	ExitDenied = 3 // check: no errors, and at least one DENY; import-table: a disagreement
+	ExitDenied = 3 // check: at least one DENY; import-table, policy test: an unexpected answer
 
 	// ExitUncovered means that the write succeeded, but a blocking event (with --strict, any event)
 	// uses a name that the policy doesn't define.

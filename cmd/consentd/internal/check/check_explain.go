@@ -98,6 +98,14 @@ func allowedOnlyLinked(explanation *consentv1.Explanation) (ids []linkedOutput) 
 	return ids
 }
 
+// Describe returns the text that check --explain prints for an explanation.
+func Describe(explanation *consentv1.Explanation) string {
+	var text strings.Builder
+	decision := newExplainedDecision(explanation, true)
+	decision.printExplanation(&text, false, false)
+	return strings.TrimSpace(text.String())
+}
+
 // printExplanation prints why a permission is allowed or denied, starting with a summary sentence.
 func (d *decisionOutput) printExplanation(w io.Writer, withSteps, isPast bool) {
 	if d.Error != nil {

@@ -16,6 +16,7 @@ import (
 	"github.com/consentd/consentd/cmd/consentd/internal/importtable"
 	"github.com/consentd/consentd/cmd/consentd/internal/lists"
 	"github.com/consentd/consentd/cmd/consentd/internal/policy"
+	"github.com/consentd/consentd/cmd/consentd/internal/policytest"
 	"github.com/consentd/consentd/cmd/consentd/internal/record"
 	"github.com/consentd/consentd/cmd/consentd/internal/serve"
 	"github.com/consentd/consentd/cmd/internal/cli"
@@ -82,7 +83,8 @@ over the configuration file (--config). See docs/cli.md for exit codes and JSON 
 			check.NewSegmentCommand(c), check.NewWatchCommand(c),
 		}},
 		{"Administration", []*cobra.Command{
-			policy.NewCommand(c), cluster.NewCommand(c), caller.NewCommand(c),
+			policy.NewCommand(c, policytest.NewCommand(c, check.Describe)),
+			cluster.NewCommand(c), caller.NewCommand(c),
 			cluster.NewKeysCommand(c), policy.NewTenantCommand(c), bench.NewCommand(c),
 		}},
 	} {
