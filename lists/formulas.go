@@ -39,7 +39,9 @@ func isFormula(cell string) bool {
 	case '=', '@':
 		return true
 	case '+', '-':
-		return !signedCell.MatchString(trimmed)
+		// Data tables are full of negative numbers, for which the pattern is too slow.
+		isDecimal := strings.TrimLeft(trimmed[1:], "0123456789.") == ""
+		return !isDecimal && !signedCell.MatchString(trimmed)
 	}
 	return cell[0] == '\t' || cell[0] == '\r'
 }
