@@ -118,6 +118,8 @@ func TestCommandsWithOneRole(t *testing.T) {
 		{"operate", "tenant list", cli.ExitDone, ""},
 		{"check", "segment newsletter/email --in " + list + " --column email -o json", cli.ExitDone,
 			""},
+		{"check-only", "segment newsletter/email --keep-columns --in " + list, cli.ExitDone,
+			"0 unusable"},
 		{"read", "check anna newsletter/email --explain -o json", cli.ExitDenied, ""},
 		{"read", "subject history anna", cli.ExitDone, ""},
 		{"read", "audit " + list + " --permission newsletter/email -o json", cli.ExitDone, ""},

@@ -34,7 +34,11 @@ func TestUserPages(t *testing.T) {
 		"cli.md":             {`"allowed": false`, `"cache_for"`, `"type":"answer"`, `"type":"current"`},
 		"policy.md":          {"marketing_without_consent", "PKE"},
 		"event-reference.md": {"EFFECT_APPLIED", "APPLIED", "APPLIED"},
-		"audiences.md":       {"2 ids: 1 allowed, 1 denied", "including the 1 denied"},
+		"audiences.md": {
+			"2 ids: 1 allowed, 1 denied", "customer_id,city\n16,Bonn\n",
+			`{"user":{"id":16},"score":0.9}`, "16::1193::5\n", "\n16\n", "including the 1 denied",
+			"17,DENY,NO_CONSENT", "subject\n16\n",
+		},
 		"decisions.md": {
 			"NO_CONSENT", "LEGITIMATE_INTEREST", "DENY PENDING", "ALLOW CONSENT", "DENY WITHDRAWN",
 		},

@@ -1,0 +1,215 @@
+package check
+
+import (
+	"compress/gzip"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"testing/iotest"
+	"time"
+
+	"github.com/consentd/consentd/client/consenttest"
+	"github.com/consentd/consentd/cmd/internal/cli"
+	"github.com/consentd/consentd/internal/test/clitest"
+)
+
+// keepColumnsArgs returns a command line that filters files with the given contents.
+func keepColumnsArgs(t *testing.T, flags string, files ...string) []string {
+	t.Helper()
+	args := strings.Fields("segment reco --keep-columns " + flags)
+	for _, text := range files {
+		args = append(args, "--in", clitest.WriteFile(t, "part", text))
+	}
+	return args
+}
+
+func gzipped(text string) string {
+	var packed strings.Builder
+	w := gzip.NewWriter(&packed)
+	io.WriteString(w, text)
+	w.Close()
+	return packed.String()
+}
+
+// numberedRows formats a row for each of n ids, starting at 100.
+func numberedRows(format string, n int) string {
+	var rows strings.Builder
+	for i := range n {
+		fmt.Fprintf(&rows, format, 100+i)
+	}
+	return rows.String()
+}
+
+func TestKeepColumns(t *testing.T) {
+	t.Parallel()
+	addr := startWithObjectors(t, 2)
+	clitest.Must(t, addr, "record", "object", "=7", "reco")
+
+	for _, tt := range []struct {
+		name, flags string
+		files       []string
+		want        string
+	}{
+		{"order and repeated ids", "--column id",
+			[]string{"n,id\na,3\nb,2\n\"c,\n\"\"d\",1\n\ne,3\nf,2.0\ng,NA\nh,4,5\ni,'=7\n"},
+			"n,id\na,3\n\"c,\n\"\"d\",1\ne,3\n"},
+		{"nobody allowed", "--column id", []string{"id,n\n2,a\n"}, "id,n\n"},
+		{"delimiter and encoding", "--column id --only allow",
+			[]string{"id;city\r\n1;K\xf6ln\r\n2;Kiel\r\n"}, "id;city\r\n1;K\xf6ln\r\n"},
+		{"no header", "--column 1 --delimiter ::", []string{"1::5\n2::4\n"}, "1::5\n"},
+		{"other columns have no meaning", "--column id",
+			[]string{"id,unsubscribed\n1,yes\n3,perhaps\n,anna@example.org unsubscribed\n"},
+			"id,unsubscribed\n1,yes\n3,perhaps\n"},
+		{"aliases in several files", "--column id --also-column device",
+			[]string{"id,device\n1,\n3,=a\n", gzipped("id,device\n1,2\n4,\n")},
+			"id,device\n3,=a\n4,\n"},
+		{"JSON with different keys", "--column u.id",
+			[]string{
+				`{"u": {"id": 9007199254740993}, "x": [1.0, null, "=<"]}` + "\n" + `{"u":{"id":2}}`,
+				gzipped(`{"y":1}` + "\n" + `{"y":2,"u":{"id":"3"}}`),
+			},
+			`{"u":{"id":9007199254740993},"x":[1.0,null,"=<"]}` + "\n" +
+				`{"y":2,"u":{"id":"3"}}` + "\n"},
+		{"JSON with aliases", "--column id --also-column device",
+			[]string{`[{"id":1}, {"id":3}, {"id":1,"device":2}]`}, `{"id":3}` + "\n"},
+		{"many chunks", "--column id",
+			[]string{"id,n\n" + numberedRows("%d,a\n2,b\n", 30_000)},
+			"id,n\n" + numberedRows("%d,a\n", 30_000)},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			args := keepColumnsArgs(t, tt.flags, tt.files...)
+			for _, name := range []string{"out.csv", "out.jsonl"} {
+				out := filepath.Join(t.TempDir(), name)
+				got := clitest.Ask(t, addr, append(args, "--out", out)...)
+				text, _ := os.ReadFile(out)
+				hasWarning := strings.Contains(got.Stderr, "not JSON")
+				if got.Code != cli.ExitDone || string(text) != tt.want || hasWarning {
+					t.Errorf("%s = %.200q, want %.200q; result: %+v", name, text, tt.want, got)
+				}
+			}
+		})
+	}
+}
+
+func TestKeepColumnsEscapesLikeAudit(t *testing.T) {
+	t.Parallel()
+	addr := clitest.ShareServer(t)
+	policy := interestPolicy +
+		"  orders: {bases: [legitimate_interest], assessment: a, notice_at_collection: true, " +
+		"channels: {email: }}"
+	clitest.Must(t, addr, "policy", "apply", clitest.WriteFile(t, "policy.yaml", policy))
+	list := clitest.WriteFile(t, "list.csv", "id,=n\n=1+1,=A1\n3,-0.5\n4,-1+A1\n5,-inf\n")
+
+	for permission, last := range map[string]string{"reco": "-inf", "orders/email": "'-inf"} {
+		want := "id,'=n\n=1+1,'=A1\n3,-0.5\n4,'-1+A1\n5," + last + "\n"
+		got := clitest.Must(t, addr, "segment", permission, "--in", list, "--column", "id",
+			"--keep-columns")
+		audited := clitest.Must(t, addr, "audit", list, "--permission", permission,
+			"--column", "id", "--format", "csv", "--only", "allow", "--out", "-")
+		if got != want || audited != want {
+			t.Errorf("%s: segment = %q, audit = %q, want %q", permission, got, audited, want)
+		}
+	}
+}
+
+func TestKeepColumnsRefusesDifferentFiles(t *testing.T) {
+	t.Parallel()
+	addr := startWithObjectors(t)
+
+	for _, second := range []string{
+		"user_id,m\n3,a\n", "n,user_id\na,3\n", "user_id\n3\n", "user_id;n\n3;a\n", "3\n",
+		`{"user_id":3,"n":"a"}`,
+	} {
+		got := clitest.Ask(t, addr, keepColumnsArgs(t, "", "user_id,n\n1,a\n", second)...)
+		if got.Code != cli.ExitFailed || got.Stdout != "" ||
+			!strings.Contains(got.Stderr, "filter them separately") {
+			t.Errorf("segment with second file %q = %+v, want a refusal", second, got)
+		}
+	}
+}
+
+func TestSegmentUsageErrorsNameTheFlag(t *testing.T) {
+	t.Parallel()
+	for args, want := range map[string]string{
+		"segment reco a.csv":                             "--in FILE",
+		"segment reco --in a.csv b.csv":                  "--in FILE",
+		"segment reco --in a.csv --keep-columns -o json": "add --out FILE",
+	} {
+		got := clitest.Run(t, strings.Fields(args)...)
+		if got.Code != cli.ExitUsage || !strings.Contains(got.Stderr, want) {
+			t.Errorf("consentd %s = %+v, want a usage error with %q", args, got, want)
+		}
+	}
+}
+
+// TestKeepColumnsFailsHalfWay checks that a failure leaves neither a file nor a partial row.
+func TestKeepColumnsFailsHalfWay(t *testing.T) {
+	t.Parallel()
+	env := clitest.SettingsFor(t, startWithObjectors(t))
+	table := "n,id\n" + numberedRows("some text,customer-%d\n", 20_000)
+	filterTo := func(out string) string {
+		in := io.MultiReader(strings.NewReader(table), iotest.ErrReader(errors.New("disk failed")))
+		args := append(keepColumnsArgs(t, "--column id --in -"), "--out", out)
+		var stdout, stderr strings.Builder
+		code := clitest.RunCommand(t.Context(), args, in, &stdout, &stderr,
+			func() []string { return env })
+		if code != cli.ExitFailed || !strings.Contains(stderr.String(), "disk failed") {
+			t.Errorf("segment --out %s = %d, %q, want the read error", out, code, stderr.String())
+		}
+		return stdout.String()
+	}
+
+	if got := filterTo("-"); !strings.HasSuffix(got, "\n") {
+		t.Errorf("output ends with %q, want a whole row", got[max(0, len(got)-40):])
+	}
+
+	dir := t.TempDir()
+	filterTo(filepath.Join(dir, "out.csv"))
+	if left, err := os.ReadDir(dir); err != nil || len(left) > 0 {
+		t.Errorf("output directory = %v, %v, want no files", left, err)
+	}
+}
+
+// BenchmarkKeepColumns reports the time with --keep-columns as a multiple of the time without it.
+// Every row is allowed, which is the worst case.
+func BenchmarkKeepColumns(b *testing.B) {
+	const rows = 200_000
+	env := []string{"CONSENTD_ADDR=" + consenttest.Start(b, interestPolicy).Addr}
+
+	for _, format := range []struct{ name, header, row string }{
+		{"CSV", "id,item,score,day,city\n", "%[1]d,item-%[1]d,-0.25,2026-07-01,Bonn\n"},
+		{"JSON", "", `{"id":%[1]d,"item":"item-%[1]d","score":-0.25,"city":"Bonn"}` + "\n"},
+	} {
+		b.Run(format.name, func(b *testing.B) {
+			in := filepath.Join(b.TempDir(), "table")
+			table := format.header + numberedRows(format.row, rows)
+			if err := os.WriteFile(in, []byte(table), 0o600); err != nil {
+				b.Fatal(err)
+			}
+
+			args := []string{"segment", "reco", "--in", in, "--column", "id"}
+			measure := func(flags ...string) time.Duration {
+				var stderr strings.Builder
+				began := time.Now()
+				clitest.RunCommand(b.Context(), slices.Concat(args, flags), strings.NewReader(""),
+					io.Discard, &stderr, func() []string { return env })
+				if !strings.Contains(stderr.String(), fmt.Sprint(rows, " allowed")) {
+					b.Fatalf("segment = %q, want %d allowed rows", stderr.String(), rows)
+				}
+				return time.Since(began)
+			}
+
+			var plain, kept time.Duration
+			for b.Loop() {
+				plain += measure()
+				kept += measure("--keep-columns")
+			}
+			b.ReportMetric(float64(kept)/float64(plain), "x-plain")
+		})
+	}
+}
