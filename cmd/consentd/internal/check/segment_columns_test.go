@@ -127,8 +127,27 @@ func TestKeepColumnsRefusesDifferentFiles(t *testing.T) {
 	} {
 		got := clitest.Ask(t, addr, keepColumnsArgs(t, "", "user_id,n\n1,a\n", second)...)
 		if got.Code != cli.ExitFailed || got.Stdout != "" ||
-			!strings.Contains(got.Stderr, "filter them separately") {
+			!strings.Contains(got.Stderr, "pass only matching files") {
 			t.Errorf("segment with second file %q = %+v, want a refusal", second, got)
+		}
+	}
+}
+
+func TestKeepColumnsOfDirectory(t *testing.T) {
+	t.Parallel()
+	addr := startWithObjectors(t)
+
+	for second, want := range map[string]int{
+		"user_id,n\n3,a\n": cli.ExitDone, "": cli.ExitDone, "uid,n\n3,a\n": cli.ExitFailed,
+	} {
+		dir := filepath.Dir(clitest.WriteFile(t, "part-0.csv", "user_id,n\n1,a\n"))
+		if err := os.WriteFile(filepath.Join(dir, "part-1.csv"), []byte(second), 0o600); err != nil {
+			t.Fatal(err)
+		}
+
+		got := clitest.Ask(t, addr, append(keepColumnsArgs(t, "--column user_id"), "--in", dir)...)
+		if got.Code != want {
+			t.Errorf("segment with second part %q = %+v, want exit code %d", second, got, want)
 		}
 	}
 }
