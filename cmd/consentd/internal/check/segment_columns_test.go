@@ -137,17 +137,46 @@ func TestKeepColumnsOfDirectory(t *testing.T) {
 	t.Parallel()
 	addr := startWithObjectors(t)
 
-	for second, want := range map[string]int{
-		"user_id,n\n3,a\n": cli.ExitDone, "": cli.ExitDone, "uid,n\n3,a\n": cli.ExitFailed,
+	const part = "user_id,clicks\n1,5\n"
+	for _, tt := range []struct {
+		name, text string
+		want       int
+	}{
+		{"part-1.csv", part, cli.ExitDone},
+		{"part-1.csv", "", cli.ExitDone},
+		{"_SUCCESS", "", cli.ExitDone},
+		{"README.txt", "The nightly export.\n", cli.ExitDone},
+		{"part-1.csv", "uid,clicks\n3,5\n", cli.ExitFailed},
+		{"part-1.jsonl", `{"uid": 3}`, cli.ExitFailed},
+		{"part-1.csv.bz2", "BZh", cli.ExitFailed},
+		{"more.dat", part, cli.ExitFailed},
 	} {
-		dir := filepath.Dir(clitest.WriteFile(t, "part-0.csv", "user_id,n\n1,a\n"))
-		if err := os.WriteFile(filepath.Join(dir, "part-1.csv"), []byte(second), 0o600); err != nil {
+		dir := filepath.Dir(clitest.WriteFile(t, "part-0.csv", part))
+		if err := os.WriteFile(filepath.Join(dir, tt.name), []byte(tt.text), 0o600); err != nil {
 			t.Fatal(err)
 		}
 
 		got := clitest.Ask(t, addr, append(keepColumnsArgs(t, "--column user_id"), "--in", dir)...)
-		if got.Code != want {
-			t.Errorf("segment with second part %q = %+v, want exit code %d", second, got, want)
+		if got.Code != tt.want {
+			t.Errorf("segment beside %s = %+v, want exit code %d", tt.name, got, tt.want)
+		}
+	}
+}
+
+func TestKeepColumnsCopiesNoRowAsAHeader(t *testing.T) {
+	t.Parallel()
+	addr := startWithObjectors(t)
+
+	for _, tt := range []struct{ flags, table, want string }{
+		{"--column 1", "alice,42\n123,3\n124,4\n125,1\n", ""},
+		{"", "alice\n123\n124\n125\n", ""},
+		{"--column 1", "userId,n\n123,3\n", "userId,n\n123,3\n"},
+		{"--column who", "who,n\n123,3\n", "who,n\n123,3\n"},
+	} {
+		got := clitest.Ask(t, addr, keepColumnsArgs(t, tt.flags, tt.table)...)
+		isRefused := got.Code == cli.ExitFailed && strings.Contains(got.Stderr, "--no-header")
+		if got.Stdout != tt.want || isRefused != (tt.want == "") {
+			t.Errorf("segment %s of %q = %+v, want %q", tt.flags, tt.table, got, tt.want)
 		}
 	}
 }
