@@ -28,7 +28,7 @@ server. The policy's path is relative to the test file:
       events:
         - {kind: GRANTED, ago: 30d, scope: {permissions: [recommendations]}}
       check: {signals: {gpc: true}}
-      expect: {recommendations: DENY}
+      expect: {recommendations: DENY SIGNAL_OBJECTED}
 
 expect maps permissions to ALLOW or DENY, with an optional reason such as DENY EXPIRED. events and
 check are optional, and have the fields of the HTTP API. ago dates an event relative to now. A

@@ -120,6 +120,8 @@ func TestMistakesInATest(t *testing.T) {
 		{"events: [{kind: ERASED, ago: 3 days}]" + denied, "expected a duration"},
 		{"events: [{kind: ERASED, ago: 1d, occurred_at: 2026-01-01T00:00:00Z}]" + denied, "combined"},
 		{"events: [{kind: ERASED, subject: a}, {kind: ERASED, subject: b}]" + denied, "several"},
+		{"events: [{kind: ERASED, subject: anna}], check: {subject: ana}" + denied, `about "ana"`},
+		{"events: [{kind: ERASED, occurred_at: 2262-01-01T00:00:00Z}]" + denied, "future"},
 	} {
 		path := writeTests(t, policy, "expect: {ads: ALLOW}", tt[0])
 		wantOutput(t, path, cli.ExitUsage, "t.yaml:4: tests[1]", tt[1])

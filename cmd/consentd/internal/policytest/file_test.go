@@ -20,7 +20,7 @@ func TestEventsOfTheHTTPAPI(t *testing.T) {
 		want := &consentv1.Event{
 			Subject:    text.Draw(r, "subject"),
 			Kind:       consentv1.EventKind(rapid.Int32Range(1, 22).Draw(r, "kind")),
-			OccurredAt: &timestamppb.Timestamp{Seconds: rapid.Int64Range(0, 1<<32).Draw(r, "time")},
+			OccurredAt: &timestamppb.Timestamp{Seconds: rapid.Int64Range(0, 1<<30).Draw(r, "time")},
 			Scope:      &consentv1.Scope{Permissions: rapid.SliceOf(text).Draw(r, "permissions")},
 			Attributes: &consentv1.Attributes{Business: new(rapid.Bool().Draw(r, "business"))},
 			Evidence: &consentv1.Evidence{
