@@ -63,7 +63,8 @@ func isRejection(err error) bool {
 	_, verification, isUntrusted := strings.Cut(err.Error(), "x509: ")
 	isExpired := strings.Contains(verification, "has expired or is not yet valid")
 	_, alert, _ := strings.Cut(err.Error(), "remote error: tls: ")
-	return isUntrusted && !isExpired || strings.Contains(alert, "certificate")
+	hasNoCertificate := strings.Contains(err.Error(), "does not look like a TLS handshake")
+	return isUntrusted && !isExpired || hasNoCertificate || strings.Contains(alert, "certificate")
 }
 
 // wrap adds the probe to the handler of the operational endpoints.

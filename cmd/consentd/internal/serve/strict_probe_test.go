@@ -36,6 +36,8 @@ func TestStrictProbe(t *testing.T) {
 	replica, down := testnet.FreeAddress(t), testnet.FreeAddress(t)
 	clitest.Plain.StartReplica(t, replica, filepath.Join(t.TempDir(), "data"),
 		"--callers", callers, "--tls-cert", files.Cert, "--tls-key", files.Key).WaitReady(t)
+	plaintext := httptest.NewServer(http.NotFoundHandler())
+	defer plaintext.Close()
 
 	for name, tt := range map[string]struct {
 		upstream, flag, cause string
@@ -48,6 +50,7 @@ func TestStrictProbe(t *testing.T) {
 		"no role follow":      {replica, cannotFollow, "follow", true},
 		"no role for checks":  {replica, cannotCheck, "check-only", true},
 		"other CA":            {down + "," + replica, otherCA, "unknown authority", true},
+		"no TLS":              {plaintext.Listener.Addr().String(), valid, "TLS handshake", true},
 		"wrong name":          {replica, "--upstream-tls-server-name=typo", "not typo", true},
 	} {
 		t.Run(name, func(t *testing.T) {
