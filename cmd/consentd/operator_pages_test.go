@@ -82,7 +82,7 @@ func TestCertificatesOfPages(t *testing.T) {
 	for page, verify := range map[string]string{
 		"deploy/README.md": "openssl verify -x509_strict -verify_hostname consentd-2 " +
 			"-CAfile ca.pem consentd-2/replica.pem",
-		"deploy/kubernetes/README.md": "for host in consentd consentd-0 consentd.$ns.svc " +
+		"deploy/kubernetes/operations.md": "for host in consentd consentd-0 consentd.$ns.svc " +
 			"consentd-learner-6; " +
 			"do openssl verify -x509_strict -verify_hostname $host -CAfile ca.pem tls.pem; done",
 		"docs/security.md": "openssl verify -x509_strict -CAfile callers-ca.pem crm.pem",

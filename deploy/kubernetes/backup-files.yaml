@@ -1,5 +1,5 @@
 # A pod for reading scheduled backups, because the consentd image has neither ls nor cat.
-# README.md has the commands. The chart doesn't install it.
+# repair.md has the commands. The chart doesn't install it.
 apiVersion: v1
 kind: Pod
 metadata:

@@ -1,5 +1,5 @@
 # A cluster of three replicas. "make generate" renders this file from the chart: change templates/ instead.
-# In your own copy, replace the image by that of your registry, as README.md says.
+# In your own copy, replace the image by that of your registry, as operations.md says.
 ---
 # Only pods with the label consentd-client can reach the API, and they still need a token.
 apiVersion: networking.k8s.io/v1
@@ -122,6 +122,13 @@ spec:
         app.kubernetes.io/instance: consentd
         app.kubernetes.io/name: consentd
     spec:
+      securityContext:
+        fsGroup: 65532
+        runAsGroup: 65532
+        runAsNonRoot: true
+        runAsUser: 65532
+        seccompProfile:
+          type: RuntimeDefault
       automountServiceAccountToken: false
       # 5 s of --shutdown-delay, 5 s to transfer leadership, 30 s for in-flight calls, and 15 s to shut down.
       terminationGracePeriodSeconds: 60
@@ -134,16 +141,14 @@ spec:
                 labelSelector:
                   matchLabels:
                     app.kubernetes.io/name: "consentd"
-      securityContext:
-        fsGroup: 65532
-        runAsGroup: 65532
-        runAsNonRoot: true
-        runAsUser: 65532
-        seccompProfile:
-          type: RuntimeDefault
       containers:
         - name: consentd
           image: "consentd:latest"
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities:
+              drop: [ALL]
           args:
             - serve
             - --data-dir=/var/lib/consentd/data
@@ -202,11 +207,6 @@ spec:
             requests:
               cpu: "1"
               memory: 2Gi
-          securityContext:
-            allowPrivilegeEscalation: false
-            readOnlyRootFilesystem: true
-            capabilities:
-              drop: [ALL]
           volumeMounts:
             - name: data
               mountPath: /var/lib/consentd

@@ -1,5 +1,6 @@
 # An application with a native sidecar (Kubernetes 1.29 or later), which is an init container that keeps running. The
-# sidecar starts before the application, and stops after it.
+# sidecar starts before the application, and stops after it. The Kustomize component in sidecar/ adds the same
+# container to an existing Deployment.
 apiVersion: apps/v1
 kind: Deployment
 metadata:
@@ -35,7 +36,7 @@ spec:
           restartPolicy: Always
           args:
             # List every replica by its DNS name. Names are resolved for each connection, so a pod that comes back with
-            # a new address is found immediately. Replicas that aren't ready are skipped.
+            # a new address is found once the DNS cache has expired. Replicas that aren't ready are skipped.
             # "privacy" is the replicas' namespace.
             - --upstream=consentd-0.consentd-members.privacy.svc:7433,consentd-1.consentd-members.privacy.svc:7433,consentd-2.consentd-members.privacy.svc:7433
             - --upstream-tls-ca=/etc/consentd/ca.crt
@@ -58,10 +59,11 @@ spec:
             - name: ops
               containerPort: 7434
           # The application starts when this probe succeeds: once the sidecar can answer checks, or after 30 s, so that
-          # a cluster outage doesn't keep applications from starting.
+          # a cluster outage doesn't keep applications from starting. With "strict", a rejected token, a missing role or
+          # an untrusted certificate keeps the probe failing, which stops the rollout. README.md has the trade-off.
           startupProbe:
             httpGet:
-              path: /startupz
+              path: /startupz?strict
               port: ops
             periodSeconds: 1
             failureThreshold: 60
@@ -90,9 +92,9 @@ spec:
             seccompProfile:
               type: RuntimeDefault
           volumeMounts:
-            - name: consentd
+            - name: consentd-socket
               mountPath: /run/consentd
-            - name: credentials
+            - name: consentd-sidecar
               mountPath: /etc/consentd
               readOnly: true
       containers:
@@ -111,17 +113,17 @@ spec:
             - name: CONSENTD_TOKEN_FILE
               value: /etc/consentd/shop.token
           volumeMounts:
-            - name: consentd
+            - name: consentd-socket
               mountPath: /run/consentd
             - name: shop-credentials
               mountPath: /etc/consentd
               readOnly: true
       volumes:
-        - name: consentd
+        - name: consentd-socket
           emptyDir:
             medium: Memory
             sizeLimit: 1Mi
-        - name: credentials
+        - name: consentd-sidecar
           secret:
             secretName: consentd-sidecar
             defaultMode: 0440

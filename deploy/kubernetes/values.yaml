@@ -3,6 +3,8 @@ image:
   repository: consentd
   # Defaults to the version that the chart was built with.
   tag: ""
+  # Always, IfNotPresent or Never. Leave empty for the Kubernetes default.
+  pullPolicy: ""
   # Names of the secrets that hold the registry credentials.
   pullSecrets: []
 
@@ -11,8 +13,8 @@ image:
 fullnameOverride: ""
 
 # Number of voters. 3 tolerate one failure, 5 tolerate two, and 7 tolerate three. Use 1 for tests,
-# and 0 for a learner-only release. Read "Scale or replace voters" in README.md before you change
-# this for a running cluster.
+# and 0 for a learner-only release. Read "Scale or replace voters" in operations.md before you
+# change this for a running cluster.
 replicas: 3
 
 # Non-voting replicas that answer checks. Read learners.md first.
@@ -88,10 +90,16 @@ joinOnly: false
 # Keeps "helm rollback" safe after an upgrade, until you run "consentd cluster finalize-upgrade".
 holdUpgrade: false
 
+# The replica whose volume the repair pod mounts. Set it only for "helm template", as in repair.md.
+repair: ""
+
 # Additional flags for "consentd serve", such as --require-tenant.
 extraArgs: []
 # Additional environment variables, each with a name and either value or valueFrom.
 extraEnv: []
+# Additional volumes and mounts of the replicas, for example for the file of --tls-client-ca.
+extraVolumes: []
+extraVolumeMounts: []
 
 podAnnotations: {}
 # app.kubernetes.io/name is ignored, because the selectors use it.

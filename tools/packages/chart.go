@@ -15,8 +15,10 @@ const chartFolder = "deploy/kubernetes"
 // chartFiles lists the chart's files other than Chart.yaml. It is an allowlist, so that local keys
 // and callers files aren't packaged.
 var chartFiles = []string{
-	".helmignore", "README.md", "learners.md", "values.yaml", "values.schema.json", "templates/*",
+	".helmignore", "README.md", "operations.md", "repair.md", "learners.md",
+	"values.yaml", "values.schema.json", "templates/*",
 	"consentd.yaml", "sidecar.yaml", "backup-files.yaml",
+	"sidecar/kustomization.yaml", "sidecar/patch.yaml", "sidecar/settings.yaml",
 }
 
 var appVersion = regexp.MustCompile(`(?m)^appVersion: .*$`)

@@ -5,6 +5,7 @@ package main
 import (
 	"encoding/json"
 	"maps"
+	"os"
 	"os/exec"
 	"path/filepath"
 	"slices"
@@ -32,6 +33,7 @@ func TestChartAtAPIServer(t *testing.T) {
 		{"only-learners", testOnlyLearners},
 		{"cert-manager", testCertManager},
 		{"examples", testExamples},
+		{"component", testComponent},
 	} {
 		t.Run(test.name, func(t *testing.T) { test.run(t, c.newNamespace(t, test.name)) })
 	}
@@ -163,6 +165,13 @@ func testAllValues(t *testing.T, n namespace) {
 	t.Helper()
 	n.helm(t, "007", currentChart, "--values=testdata/all-values.yaml")
 	n.awaitPods(t, "no-0 no-1 no-2 no-learner-0 no-learner-1")
+
+	// The test and repair pods must be admitted, but not selected as replicas.
+	pods := filepath.Join(t.TempDir(), "pods.yaml")
+	writeTestFile(t, pods, n.run(t, helmProgram(t), "template", "007", currentChart, "-n", n.name,
+		"--values=testdata/all-values.yaml", "--set=repair=no-learner-1",
+		"-s", "templates/test.yaml", "-s", "templates/repair.yaml"))
+	n.kubectl(t, "create", "-f", pods)
 	expectSelections(t, n, map[string]string{
 		"no": "no-0 no-1 no-2", "no-learner": "no-learner-0 no-learner-1",
 		"no-0": "no-0", "no-1": "no-1", "no-2": "no-2",
@@ -239,6 +248,41 @@ func testExamples(t *testing.T, n namespace) {
 	n.await(t, "consentd:ops consentd:ops ", "get", "pods", "-n", n.name, "-l",
 		"consentd-client=true", "-o",
 		"jsonpath={range .items[*].spec.initContainers[0]}{.name}:{.ports[0].name} {end}")
+}
+
+// testComponent adds the sidecar to existing Deployments, which must keep their own settings.
+func testComponent(t *testing.T, n namespace) {
+	t.Helper()
+	dir := t.TempDir()
+	if err := os.CopyFS(dir+"/sidecar", os.DirFS(currentChart+"/sidecar")); err != nil {
+		t.Fatal(err)
+	}
+	writeTestFile(t, dir+"/deployments.yaml", readFile(t, "testdata/deployments.yaml"))
+	writeTestFile(t, dir+"/kustomization.yaml", "resources: [deployments.yaml]\n"+
+		"components: [sidecar]\nlabels: [{pairs: {app: any}, includeSelectors: true}]")
+	n.kubectl(t, "apply", "-k", dir)
+
+	const (
+		pod     = ".spec.template.spec"
+		mounts  = "/run/consentd /etc/consentd-application"
+		token   = "/etc/consentd-application/token"
+		volumes = "consentd-socket consentd-sidecar consentd-application"
+	)
+	expectFields(t, n, "deployment/full", map[string]string{
+		pod + ".initContainers[*].name":     "consentd migrate",
+		pod + ".containers[0]..mountPath":   "/outbox " + mounts,
+		pod + ".containers[1]..mountPath":   mounts,
+		pod + ".containers[0].env[*].value": "own " + token,
+		pod + ".volumes[*].name":            volumes + " consentd-outbox",
+		pod + ".securityContext":            `{"fsGroup":33,"supplementalGroups":[7,65532]}`,
+	})
+	expectFields(t, n, "deployment/minimal", map[string]string{
+		".spec.template.metadata.labels.consentd-client": "true",
+
+		pod + ".containers[0].env[*].value": token,
+		pod + ".securityContext":            `{"supplementalGroups":[65532]}`,
+	})
+	expectFields(t, n, "deployment/excluded", map[string]string{pod + "..name": "redis"})
 }
 
 // expectFields checks an object's fields against the expected values, keyed by JSONPath.

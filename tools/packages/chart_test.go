@@ -3,6 +3,7 @@ package main
 import (
 	"errors"
 	"io"
+	"maps"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -95,6 +96,9 @@ func TestChartKeepsTheReleasedObjects(t *testing.T) {
 		t.Fatalf("helm template: %v\n%s", err, manifest)
 	}
 	got := objectsOf[object](t, manifest)
+	maps.DeleteFunc(got, func(name string, _ object) bool {
+		return strings.HasPrefix(name, "Pod/consentd-test-") // only "helm test" creates these
+	})
 	released := objectsOf[object](t, fileAt(t, "216d0fa3", chartFolder+"/consentd.yaml"))
 
 	if !reflect.DeepEqual(got, released) {
@@ -159,6 +163,48 @@ func TestChartScalesLearnersAlone(t *testing.T) {
 	}
 }
 
+// TestChartSetsTheNamespace checks that the output of "helm template" goes to the release's
+// namespace, and consentd.yaml to the one that the user passes to kubectl.
+func TestChartSetsTheNamespace(t *testing.T) {
+	type object struct{ Metadata struct{ Namespace string } }
+	rendered, err := render(t,
+		readFile(t, "testdata/all-values.yaml")+"certManager: {enabled: true}\nrepair: no-0")
+	if err != nil {
+		t.Fatalf("helm template: %v\n%s", err, rendered)
+	}
+
+	for want, manifest := range map[string]string{
+		"privacy": rendered, "": readFile(t, currentChart, "consentd.yaml"),
+	} {
+		for name, got := range objectsOf[object](t, manifest) {
+			if got.Metadata.Namespace != want {
+				t.Errorf("namespace of %s = %q, want %q", name, got.Metadata.Namespace, want)
+			}
+		}
+	}
+}
+
+// TestComponentMatchesTheExample checks that both ways to add a sidecar give the same container.
+func TestComponentMatchesTheExample(t *testing.T) {
+	type pod struct {
+		Sidecars []map[string]any `yaml:"initContainers"`
+	}
+	type deployment struct {
+		Spec struct{ Template struct{ Spec pod } }
+	}
+	sidecarOf := func(file, name string) map[string]any {
+		text := readFile(t, currentChart, file)
+		text = strings.ReplaceAll(text, "$(REPLICAS_NAMESPACE)", "privacy")
+		return objectsOf[deployment](t, text)["Deployment/"+name].Spec.Template.Spec.Sidecars[0]
+	}
+
+	got, want := sidecarOf("sidecar/patch.yaml", "any"), sidecarOf("sidecar.yaml", "shop")
+	delete(got, "env") // defines REPLICAS_NAMESPACE
+	if !reflect.DeepEqual(got, want) {
+		t.Errorf("sidecar of the component:\n%v\nwant the example's:\n%v", got, want)
+	}
+}
+
 func TestChartValues(t *testing.T) {
 	// Both selectors are in the same network policy entry, so a client must match both.
 	const clientPods = `- podSelector: matchLabels: consentd-client: "true" namespaceSelector: `
@@ -169,6 +215,14 @@ func TestChartValues(t *testing.T) {
 			`kubernetes.io/metadata.name operator: In values: ["shop","007"] ports:`},
 		{"image: {repository: 'r.example:5000/c', tag: '1.10'}", `image: "r.example:5000/c:1.10"`},
 		{"image: {pullSecrets: [pull]}", `imagePullSecrets: - name: "pull"`},
+		{"image: {pullPolicy: Always}", "imagePullPolicy: Always"},
+		{
+			"{extraVolumes: [{name: own}], extraVolumeMounts: [{name: own, mountPath: /own}]}",
+			"- mountPath: /own name: own volumes:",
+		},
+		{"extraVolumes: [{name: own}]", "- name: own volumeClaimTemplates:"},
+		{"learners: {replicas: 2}", `[ready, "consentd-learner-1.consentd-learner-members:7434"]`},
+		{"repair: consentd-2", "claimName: data-consentd-2"},
 		{"replicas: 1", `.svc:7435" - --bootstrap-expect=1`}, // serve would reject --join
 		{"replicas: 5", "replicas: 5"},
 		{"replicas: 5", `,consentd-4.consentd-members:7433" - --bootstrap-expect=5`},
@@ -194,7 +248,7 @@ func TestChartValues(t *testing.T) {
 		{"serviceAccount: {create: true}", `serviceAccountName: "consentd"`},
 		{"serviceAccount: {name: own}", `serviceAccountName: "own"`},
 		{"podSecurityContext: {runAsUser: null}", "runAsNonRoot: true seccompProfile:"},
-		{"affinity: {podAntiAffinity: {}}", "affinity: podAntiAffinity: {} securityContext:"},
+		{"affinity: {podAntiAffinity: {}}", "affinity: podAntiAffinity: {} containers:"},
 		{"podServices: {enabled: true, type: ClusterIP}", "type: ClusterIP # A replica"},
 		{"podMonitor: {enabled: true}", "any: true"},
 		{
@@ -218,6 +272,8 @@ func TestChartValues(t *testing.T) {
 func TestChartRefusesWrongValues(t *testing.T) {
 	for values, want := range map[string]string{
 		"replicas: 2":                       "replicas",
+		"repair: data-consentd-0":           "unknown replica",
+		"image: {pullPolicy: always}":       "pullPolicy",
 		"replicaCount: 3":                   "replicaCount",
 		"image: {repository: 'consentd:1'}": "repository",
 		"storage: {size: 20GB}":             "size",

@@ -47,10 +47,13 @@ func TestKubernetesGuide(t *testing.T) {
 	day.follow(t, "6.", 0)
 
 	day.await(t, "ls /mnt/"+replicasNamespace+"/consentd-backups/*.backup")
-	day.follow(t, "7.", 0, 1, 2)
+	day.follow(t, "7.", 0, 1)
+	day.page = readFile(t, currentChart, "repair.md")
+	day.shell(t, commands(t, day.page, "All volumes lost", 0)+"test $? = 0")
 
 	day.askReleasedSidecar(t)
 	day.withdrawAsShop(t)
+	day.runTestPod(t)
 
 	if got, _ := day.try(t, `tar -xOf /opt/v0.2.0/consentd-sidecar_*_image.tar |
 		grep -ao '"Test":[^]]*'`); !strings.Contains(got, `"CMD","consentd-sidecar","--check-ready"`) {
@@ -88,11 +91,13 @@ func (d *firstDay) follow(t *testing.T, step string, blocks ...int) string {
 // shell runs a script with the variables and working directory left by earlier scripts.
 func (d *firstDay) shell(t *testing.T, script string) string {
 	t.Helper()
+	const check = "shop check anna@example.com newsletter/email"
 	adapt := strings.NewReplacer(
 		"ns=privacy", "ns="+replicasNamespace, "app_ns=shop", "app_ns="+shopNamespace,
 		// Replace forwarded ports with pod addresses.
 		"127.0.0.1:7433", d.address(1)+":7433", "127.0.0.1:7533", d.shop.address+":7433",
-		"# DENY", "|| test $? = 3 #",
+		// A denial has the exit code 3.
+		check, check+" || test $? = 3",
 		// Without a lenient --require, bench fails on a busy machine.
 		"--duration 5s", "--duration 1s --warmup 0s --require 'p50<10s'",
 	)
@@ -175,6 +180,25 @@ func (d *firstDay) startShop(t *testing.T) {
 	d.shop.podSpec = objectsOf[workload](t, manifest)["Deployment/shop"].Spec.Template.Spec
 	d.start(t, d.shop, d.shop.InitContainers[0])
 	d.await(t, "curl -sf http://"+d.shop.address+":7434/readyz")
+}
+
+// runTestPod runs a pod of "helm test", which must fail once its replica is down.
+func (d *firstDay) runTestPod(t *testing.T) {
+	t.Helper()
+	const root = "/pods/test"
+	manifest := readFile(t, d.shared, replicasNamespace, "chart.yaml")
+	test := pod{
+		podSpec: objectsOf[struct{ Spec podSpec }](t, manifest)["Pod/consentd-test-2"].Spec,
+		hosts:   d.replicas[0].hosts,
+	}
+	command := test.command(test.Containers[0], root)
+	d.run(t, test.unpack(test.Containers[0], root))
+	d.await(t, command)
+
+	d.kill(t, "consentd-2")
+	if out, err := d.try(t, command); err == nil {
+		t.Errorf("test pod of a stopped replica succeeded, want an error; output:\n%s", out)
+	}
 }
 
 // scrapeAsPodMonitor verifies the installed PodMonitor's credentials. Metrics need no credentials

@@ -121,6 +121,7 @@ func (r *release) writeSidecarFiles() error {
 func (r *release) findDocuments() error {
 	for _, pattern := range []string{
 		"docs/*.md", "deploy/README.md", "deploy/*/*.*", chartFolder + "/templates/*",
+		chartFolder + "/sidecar/*.yaml",
 		"CHANGELOG.md", "examples/shop/policy.yaml", "examples/streams/*",
 	} {
 		found, err := fs.Glob(os.DirFS(r.root), pattern)

@@ -155,3 +155,47 @@ defaults, and a missing field was removed on purpose.
   {{- .name | default (.create | default false | ternary (include "consentd.fullname" $) "") }}
 {{- end }}
 {{- end }}
+
+{{- /*
+The settings that a pool's replicas share with their test and repair pods. The argument is a list of
+the root context and the pool.
+*/}}
+{{- define "consentd.podSettings" -}}
+{{- $root := first . }}
+{{- $pool := last . }}
+{{- with include "consentd.serviceAccountName" $root }}
+serviceAccountName: {{ quote . }}
+{{- end }}
+{{- with $pool.priorityClassName }}
+priorityClassName: {{ quote . }}
+{{- end }}
+{{- with $pool.nodeSelector }}
+nodeSelector:
+  {{- include "consentd.stringMap" . | nindent 2 }}
+{{- end }}
+{{- with $pool.tolerations }}
+tolerations:
+  {{- include "consentd.stringValues" . | nindent 2 }}
+{{- end }}
+{{- with $root.Values.image.pullSecrets }}
+imagePullSecrets:
+  {{- range . }}
+  - name: {{ quote . }}
+  {{- end }}
+{{- end }}
+securityContext:
+  {{- include "consentd.podSecurityContext" $root | nindent 2 }}
+{{- end }}
+
+{{- /* The image and security context of every container. */}}
+{{- define "consentd.containerSettings" -}}
+image: "{{ .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}"
+{{- with .Values.image.pullPolicy }}
+imagePullPolicy: {{ . }}
+{{- end }}
+securityContext:
+  allowPrivilegeEscalation: false
+  readOnlyRootFilesystem: true
+  capabilities:
+    drop: [ALL]
+{{- end }}

@@ -5,6 +5,7 @@ apiVersion: v1
 kind: PersistentVolumeClaim
 metadata:
   name: {{ include "consentd.fullname" . }}-backups
+  namespace: {{ quote $.Release.Namespace }}
   labels:
     {{- include "consentd.labels" (list . (include "consentd.fullname" .)) | nindent 4 }}
   annotations:

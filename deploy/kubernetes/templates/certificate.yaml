@@ -20,6 +20,7 @@ apiVersion: cert-manager.io/v1
 kind: Issuer
 metadata:
   name: {{ $name }}-self-signed
+  namespace: {{ quote $.Release.Namespace }}
   labels:
     {{- $labels | nindent 4 }}
 spec:
@@ -30,6 +31,7 @@ apiVersion: cert-manager.io/v1
 kind: Certificate
 metadata:
   name: {{ $ca }}
+  namespace: {{ quote $.Release.Namespace }}
   labels:
     {{- $labels | nindent 4 }}
 spec:
@@ -49,6 +51,7 @@ apiVersion: cert-manager.io/v1
 kind: Issuer
 metadata:
   name: {{ $ca }}
+  namespace: {{ quote $.Release.Namespace }}
   labels:
     {{- $labels | nindent 4 }}
 spec:
@@ -73,6 +76,7 @@ apiVersion: cert-manager.io/v1
 kind: Certificate
 metadata:
   name: {{ quote $name }}
+  namespace: {{ quote $.Release.Namespace }}
   labels:
     {{- $labels | nindent 4 }}
 spec:

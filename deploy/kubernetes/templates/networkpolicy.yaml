@@ -7,6 +7,7 @@ apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
   name: {{ quote .name }}
+  namespace: {{ quote $.Release.Namespace }}
   labels:
     {{- include "consentd.labels" (list $ .name) | nindent 4 }}
 spec:

@@ -10,6 +10,7 @@ apiVersion: v1
 kind: Service
 metadata:
   name: {{ $pod }}
+  namespace: {{ quote $.Release.Namespace }}
   labels:
     {{- include "consentd.labels" (list $ $pool.name) | nindent 4 }}
   {{- with $services.annotations }}

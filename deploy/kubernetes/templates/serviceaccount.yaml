@@ -4,6 +4,7 @@ apiVersion: v1
 kind: ServiceAccount
 metadata:
   name: {{ include "consentd.serviceAccountName" . | quote }}
+  namespace: {{ quote $.Release.Namespace }}
   labels:
     {{- include "consentd.labels" (list . (include "consentd.fullname" .)) | nindent 4 }}
   {{- with $account.annotations }}

@@ -5,6 +5,7 @@ apiVersion: v1
 kind: Service
 metadata:
   name: {{ .name }}-members
+  namespace: {{ quote $.Release.Namespace }}
   labels:
     {{- include "consentd.labels" (list $ .name) | nindent 4 }}
 spec:
@@ -24,6 +25,7 @@ apiVersion: v1
 kind: Service
 metadata:
   name: {{ quote .name }}
+  namespace: {{ quote $.Release.Namespace }}
   labels:
     {{- include "consentd.labels" (list $ .name) | nindent 4 }}
 spec:

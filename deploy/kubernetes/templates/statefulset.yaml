@@ -8,6 +8,7 @@ apiVersion: apps/v1
 kind: StatefulSet
 metadata:
   name: {{ quote .name }}
+  namespace: {{ quote $.Release.Namespace }}
   labels:
     {{- include "consentd.labels" (list $ .name) | nindent 4 }}
 spec:
@@ -34,23 +35,10 @@ spec:
         {{- include "consentd.stringMap" . | nindent 8 }}
       {{- end }}
     spec:
-      {{- with include "consentd.serviceAccountName" $ }}
-      serviceAccountName: {{ quote . }}
-      {{- end }}
+      {{- include "consentd.podSettings" (list $ .) | trim | nindent 6 }}
       automountServiceAccountToken: {{ ($.Values.serviceAccount | default dict).automount | default false }}
       # 5 s of --shutdown-delay, 5 s to transfer leadership, 30 s for in-flight calls, and 15 s to shut down.
       terminationGracePeriodSeconds: 60
-      {{- with .priorityClassName }}
-      priorityClassName: {{ quote . }}
-      {{- end }}
-      {{- with .nodeSelector }}
-      nodeSelector:
-        {{- include "consentd.stringMap" . | nindent 8 }}
-      {{- end }}
-      {{- with .tolerations }}
-      tolerations:
-        {{- include "consentd.stringValues" . | nindent 8 }}
-      {{- end }}
       affinity:
         {{- include "consentd.affinity" . | trim | nindent 8 }}
       {{- if ne .spreadOverZones "none" }}
@@ -62,17 +50,9 @@ spec:
             matchLabels:
               app.kubernetes.io/name: {{ quote .name }}
       {{- end }}
-      {{- with $.Values.image.pullSecrets }}
-      imagePullSecrets:
-        {{- range . }}
-        - name: {{ quote . }}
-        {{- end }}
-      {{- end }}
-      securityContext:
-        {{- include "consentd.podSecurityContext" $ | nindent 8 }}
       containers:
         - name: consentd
-          image: "{{ $.Values.image.repository }}:{{ $.Values.image.tag | default $.Chart.AppVersion }}"
+          {{- include "consentd.containerSettings" $ | nindent 10 }}
           args:
             - serve
             - --data-dir=/var/lib/consentd/data
@@ -154,11 +134,6 @@ spec:
             failureThreshold: 6
           resources:
             {{- toYaml .resources | nindent 12 }}
-          securityContext:
-            allowPrivilegeEscalation: false
-            readOnlyRootFilesystem: true
-            capabilities:
-              drop: [ALL]
           volumeMounts:
             - name: data
               mountPath: /var/lib/consentd
@@ -174,6 +149,9 @@ spec:
             {{- if $hasBackups }}
             - name: backups
               mountPath: /backups
+            {{- end }}
+            {{- with $.Values.extraVolumeMounts }}
+            {{- toYaml . | nindent 12 }}
             {{- end }}
       volumes:
         - name: key
@@ -192,6 +170,9 @@ spec:
         - name: backups
           persistentVolumeClaim:
             claimName: {{ $.Values.backups.existingClaim | default (printf "%s-backups" .name) | quote }}
+        {{- end }}
+        {{- with $.Values.extraVolumes }}
+        {{- toYaml . | nindent 8 }}
         {{- end }}
   volumeClaimTemplates:
     - metadata:

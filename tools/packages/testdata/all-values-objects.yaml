@@ -31,6 +31,11 @@ pod/no-learner-0:
   .spec.containers[0].args[-2:]: --require-tenant --max-in-flight=100
   .spec.containers[0].resources: '{"limits":{"memory":"2Gi"},"requests":{"cpu":"8","memory":"2Gi"}}'
   .spec.volumes..claimName: data-no-learner-0
+pod/no-repair:
+  .spec.nodeSelector: '{"pool":"edge"}'
+  .spec.securityContext.runAsUser: "1000660000"
+  .spec.imagePullSecrets[*].name: "007"
+  .spec.volumes..claimName: data-no-learner-1
 pvc/data-no-learner-0:
   .spec.storageClassName: local
   .spec.resources.requests.storage: 20Gi

@@ -1,6 +1,6 @@
 # Every setting of the chart, with strings that YAML reads as other types unless they are quoted.
 fullnameOverride: "no"
-image: {repository: "r.example:5000/consentd", tag: "1.10", pullSecrets: ["007"]}
+image: {repository: "r.example:5000/consentd", tag: "1.10", pullSecrets: ["007"], pullPolicy: Never}
 applicationNamespaces: [shop, "007"]
 spreadOverZones: preferred
 nodeSelector: {pool: "007", spot: false}
@@ -18,6 +18,8 @@ extraArgs: [--require-tenant]
 extraEnv:
   - {name: PORT, value: 7435}
   - {name: POD_IP, valueFrom: {fieldRef: {fieldPath: status.podIP}}}
+extraVolumes: [{name: "1", emptyDir: {}}]
+extraVolumeMounts: [{name: "1", mountPath: /extra}]
 advertise: $(POD_NAME).eu.example.com:$(PORT)
 podServices:
   enabled: true

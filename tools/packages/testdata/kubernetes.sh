@@ -6,7 +6,7 @@ helm() {
 	if [ "$1 $2" = "upgrade --install" ]; then
 		shift 2
 		/mnt/helm template "$@" >"/mnt/$4/chart.yaml"
-	else
+	elif [ "$1" != test ]; then
 		/mnt/helm "$@"
 	fi
 }
