@@ -19,7 +19,7 @@ kubectl() {
 	printf 'pvc/%s\n' consentd-backups data-other-1 data-consentd-0 data-consentd-1 \
 		data-consentd-2 data-consentd-learner-0
 }
-survivor=consentd-0
+survivor=consentd-0 lost=consentd-2
 `
 
 // TestRepairsDeleteClaimsLast checks which claims each repair deletes, and that a failed step ends
@@ -40,8 +40,11 @@ func TestRepairsDeleteClaimsLast(t *testing.T) {
 		{"Lost writes", 0, merge, "pvc/data-consentd-1"},
 		{"Replica divergence", 0, merge, "pvc/data-consentd-1"},
 		{
-			"Loss of quorum", 1,
-			[]string{"get pvc data", "apply", "wait", "backup -", "inspect", "force-new"},
+			"Loss of quorum", 0,
+			[]string{
+				"get pvc data-consentd-0", "get pvc data-consentd-1", "get pvc data-consentd-learner",
+				"apply", "wait", "backup -", "inspect", "force-new",
+			},
 			"pvc/data-consentd-1 pvc/data-consentd-2 pvc/data-consentd-learner-0",
 		},
 	} {

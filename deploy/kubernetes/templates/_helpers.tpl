@@ -199,3 +199,13 @@ securityContext:
   capabilities:
     drop: [ALL]
 {{- end }}
+
+{{- /*
+An object's metadata.namespace. "helm template" without -n reports the namespace "default", which is
+omitted so that kubectl can still choose one.
+*/}}
+{{- define "consentd.namespace" }}
+{{- if ne .Release.Namespace "default" }}
+  namespace: {{ quote .Release.Namespace }}
+{{- end }}
+{{- end }}

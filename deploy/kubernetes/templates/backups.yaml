@@ -5,7 +5,7 @@ apiVersion: v1
 kind: PersistentVolumeClaim
 metadata:
   name: {{ include "consentd.fullname" . }}-backups
-  namespace: {{ quote $.Release.Namespace }}
+  {{- include "consentd.namespace" $ }}
   labels:
     {{- include "consentd.labels" (list . (include "consentd.fullname" .)) | nindent 4 }}
   annotations:

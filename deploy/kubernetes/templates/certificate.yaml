@@ -20,7 +20,7 @@ apiVersion: cert-manager.io/v1
 kind: Issuer
 metadata:
   name: {{ $name }}-self-signed
-  namespace: {{ quote $.Release.Namespace }}
+  {{- include "consentd.namespace" $ }}
   labels:
     {{- $labels | nindent 4 }}
 spec:
@@ -31,7 +31,7 @@ apiVersion: cert-manager.io/v1
 kind: Certificate
 metadata:
   name: {{ $ca }}
-  namespace: {{ quote $.Release.Namespace }}
+  {{- include "consentd.namespace" $ }}
   labels:
     {{- $labels | nindent 4 }}
 spec:
@@ -51,7 +51,7 @@ apiVersion: cert-manager.io/v1
 kind: Issuer
 metadata:
   name: {{ $ca }}
-  namespace: {{ quote $.Release.Namespace }}
+  {{- include "consentd.namespace" $ }}
   labels:
     {{- $labels | nindent 4 }}
 spec:
@@ -76,7 +76,7 @@ apiVersion: cert-manager.io/v1
 kind: Certificate
 metadata:
   name: {{ quote $name }}
-  namespace: {{ quote $.Release.Namespace }}
+  {{- include "consentd.namespace" $ }}
   labels:
     {{- $labels | nindent 4 }}
 spec:

@@ -5,7 +5,7 @@ apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
   name: {{ quote .name }}
-  namespace: {{ quote $.Release.Namespace }}
+  {{- include "consentd.namespace" $ }}
   labels:
     {{- include "consentd.labels" (list $ .name) | nindent 4 }}
 spec:

@@ -9,7 +9,7 @@ apiVersion: monitoring.coreos.com/v1
 kind: PodMonitor
 metadata:
   name: {{ $name }}
-  namespace: {{ quote $.Release.Namespace }}
+  {{- include "consentd.namespace" $ }}
   labels:
     {{- include "consentd.stringMap" $labels | nindent 4 }}
 spec:
@@ -42,7 +42,7 @@ apiVersion: monitoring.coreos.com/v1
 kind: PodMonitor
 metadata:
   name: {{ $name }}-sidecar
-  namespace: {{ quote $.Release.Namespace }}
+  {{- include "consentd.namespace" $ }}
   labels:
     {{- include "consentd.stringMap" $labels | nindent 4 }}
 spec:

@@ -10,7 +10,7 @@ apiVersion: v1
 kind: Service
 metadata:
   name: {{ $pod }}
-  namespace: {{ quote $.Release.Namespace }}
+  {{- include "consentd.namespace" $ }}
   labels:
     {{- include "consentd.labels" (list $ $pool.name) | nindent 4 }}
   {{- with $services.annotations }}

@@ -15,11 +15,15 @@ apiVersion: v1
 kind: Pod
 metadata:
   name: {{ $repair.name }}
-  namespace: {{ quote $.Release.Namespace }}
+  {{- include "consentd.namespace" $ }}
   labels:
     {{- include "consentd.podLabels" (list $ $repair) | nindent 4 }}
     # A pod that matches its own affinity can also be scheduled when the replica has no pod.
     statefulset.kubernetes.io/pod-name: {{ $replica }}
+  {{- with $pool.podAnnotations }}
+  annotations:
+    {{- include "consentd.stringMap" . | nindent 4 }}
+  {{- end }}
 spec:
   {{- include "consentd.podSettings" (list $ $pool) | trim | nindent 2 }}
   automountServiceAccountToken: false

@@ -4,7 +4,7 @@ apiVersion: v1
 kind: ServiceAccount
 metadata:
   name: {{ include "consentd.serviceAccountName" . | quote }}
-  namespace: {{ quote $.Release.Namespace }}
+  {{- include "consentd.namespace" $ }}
   labels:
     {{- include "consentd.labels" (list . (include "consentd.fullname" .)) | nindent 4 }}
   {{- with $account.annotations }}
