@@ -39,7 +39,7 @@ func NewCommand(c *cli.Context) *cobra.Command {
 		f.command(cobra.Command{
 			Use: "remove NAME", Short: "Remove a caller",
 			Long: "Remove a caller from the callers file. The comment directly above its " +
-				"entry is also removed. Servers reject the caller within a second.",
+				"entry is also removed. Servers reject the caller once they have the new file.",
 			Example: "  consentd caller remove shop-web", Args: callerName,
 		}, f.remove))
 	group.PersistentFlags().StringVar(&f.file, "callers", "", "callers `FILE` that the servers use")
@@ -70,7 +70,7 @@ func (f *callerFlags) addCommand() *cobra.Command {
 		Use: "add NAME", Short: "Add a caller and print its token",
 		Long: `Add a caller to the callers file and print its token. Save the token now: the file
 stores only its hash, so it can't be shown again. The file is created if it doesn't exist, and
-servers that use it accept the new caller within a second.
+servers that use it accept the new caller within a second of receiving it.
 
 With --certificate, no token is created. The caller instead authenticates with a client
 certificate that contains the given name (mTLS).
@@ -130,7 +130,7 @@ can rotate without downtime:
   2. Once every server has the new callers file, move the token to the application's token file.
   3. Run the command again with --revoke-old, which keeps only the newest token and creates none.`,
 		Example: `  consentd caller rotate shop-web > new.token
-  mv new.token shop-web.token   # after a second, or once every server has the callers file
+  mv new.token shop-web.token   # once every server has the callers file
   consentd caller rotate shop-web --revoke-old`,
 		Args: callerName,
 	}, f.rotate)

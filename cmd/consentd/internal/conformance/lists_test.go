@@ -1,5 +1,6 @@
 //go:build unix
 
+//nolint:thelper // the functions for forEachListPath are subtests, not helpers
 package conformance_test
 
 import (
