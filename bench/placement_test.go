@@ -12,7 +12,7 @@ import (
 )
 
 // placement assigns a client and its server to CPUs. A round trip between two CPUs wakes both of
-// them, which on a virtual machine takes several times as long as a whole Redis GET on one CPU.
+// them, so the placement changes the time of a short call.
 type placement struct {
 	name           string
 	client, server cpuList
