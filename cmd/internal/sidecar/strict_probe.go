@@ -60,11 +60,14 @@ func isRejection(err error) bool {
 	}
 
 	// gRPC keeps only the text of a handshake's error.
-	_, verification, isUntrusted := strings.Cut(err.Error(), "x509: ")
+	_, verification, isUnverified := strings.Cut(err.Error(), "x509: ")
 	isExpired := strings.Contains(verification, "has expired or is not yet valid")
+	isUntrusted := isUnverified && !isExpired
+
 	_, alert, _ := strings.Cut(err.Error(), "remote error: tls: ")
-	hasNoCertificate := strings.Contains(err.Error(), "does not look like a TLS handshake")
-	return isUntrusted && !isExpired || hasNoCertificate || strings.Contains(alert, "certificate")
+	isRefusedByReplica := strings.Contains(alert, "certificate")
+	isPlaintext := strings.Contains(err.Error(), "does not look like a TLS handshake")
+	return isUntrusted || isRefusedByReplica || isPlaintext
 }
 
 // wrap adds the probe to the handler of the operational endpoints.
@@ -87,7 +90,7 @@ func (p *strictProbe) wrap(next http.Handler) http.Handler {
 	})
 }
 
-// mistake returns what is known to be wrong with the sidecar's credentials, or nil.
+// mistake returns the error that the sidecar's credentials have caused, or nil.
 func (p *strictProbe) mistake(ctx context.Context) error {
 	notReady := p.ready()
 	p.observe(notReady)
