@@ -1,5 +1,5 @@
 """Tests of batch jobs on tables. They need no server, and use fakes for pandas and Arrow values.
-TestAudiencesPage in cmd/consentd uses the real libraries.
+TestAudiencesPage in cmd/consentd/e2e uses the real libraries.
 """
 
 import asyncio

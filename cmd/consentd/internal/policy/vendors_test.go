@@ -117,7 +117,7 @@ func TestPolicyVendorsErrors(t *testing.T) {
 		"vendor 13 not found":    {policy, list, "--vendor", "12,13"},
 		"lists no vendors yet":   {noVendors, list, "--listed"},
 		"only one of the two":    {"-", "-"},
-		"policy_faulty.yaml:6: ": {"../../testdata/policy_faulty.yaml", list},
+		"policy_faulty.yaml:6: ": {"../../e2e/testdata/policy_faulty.yaml", list},
 	} {
 		got := clitest.Run(t, append([]string{"policy", "vendors"}, args...)...)
 		if got.Code == cli.ExitDone || !strings.Contains(got.Stderr, want) {

@@ -185,7 +185,7 @@ func TestWriteWithoutAnswers(t *testing.T) {
 func TestConsentsOfAnotherPolicy(t *testing.T) {
 	t.Parallel()
 	addr := clitest.StartShop(t)
-	clitest.Must(t, addr, "policy", "apply", "../../testdata/policy_stricter.yaml")
+	clitest.Must(t, addr, "policy", "apply", "../../e2e/testdata/policy_stricter.yaml")
 	clitest.Must(t, addr, "record", "withdraw", "anna@example.com", "--consents-only")
 	clitest.Must(t, addr, "policy", "apply", clitest.ShopPolicy)
 	if got := clitest.Ask(t, addr, "check", "anna@example.com", "newsletter/phone",

@@ -113,7 +113,7 @@ func TestSecondProcess(t *testing.T) {
 		},
 		"a file": {"--data-dir", file, "--listen", "127.0.0.1:0"},
 		"a policy with faults": {"--data-dir", filepath.Join(t.TempDir(), "other"), "--listen",
-			"127.0.0.1:0", "--policy", "../../testdata/policy_faulty.yaml"},
+			"127.0.0.1:0", "--policy", "../../e2e/testdata/policy_faulty.yaml"},
 		"a policy that isn't there": {
 			"--data-dir", filepath.Join(t.TempDir(), "other"), "--listen", "127.0.0.1:0",
 			"--policy", "nowhere.yaml",

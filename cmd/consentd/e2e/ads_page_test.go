@@ -1,0 +1,132 @@
+package e2e
+
+import (
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/consentd/consentd/cmd/internal/cli"
+	"github.com/consentd/consentd/internal/test/clitest"
+	"github.com/consentd/consentd/internal/test/testexec"
+	"github.com/consentd/consentd/internal/test/testlong"
+	"github.com/consentd/consentd/internal/test/testnet"
+	"github.com/consentd/consentd/internal/test/testtcf"
+	"github.com/consentd/consentd/tcf"
+)
+
+// TestAdsPage runs each command in docs/ads.md and compares its output with the trailing comment.
+// All dates are shifted to the last few days, so that the example consent strings don't expire.
+func TestAdsPage(t *testing.T) {
+	testlong.Skip(t)
+	t.Parallel()
+	page, err := os.ReadFile("../../../docs/ads.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	firstDay := time.Date(2026, time.December, 1, 0, 0, 0, 0, time.UTC)
+	text := moveDates(t, string(page), testtcf.Day(time.Now()).AddDate(0, 0, -3).Sub(firstDay))
+
+	program, folder := clitest.Plain.Command(t), t.TempDir()
+	if err := os.Symlink(program.Path, filepath.Join(folder, "consentd")); err != nil {
+		t.Fatal(err)
+	}
+
+	// Start a separate server, because the documented command uses fixed ports.
+	policy := regexp.MustCompile("(?s)```yaml\n(.*?)```").FindStringSubmatch(text)[1]
+	writeAdsFiles(t, folder, policy)
+	httpAddr := testnet.FreeAddress(t)
+	addr := clitest.StartServer(t, "--policy", clitest.WriteFile(t, "policy.yaml", policy),
+		"--http-listen", httpAddr)
+	text = strings.ReplaceAll(text, "127.0.0.1:7436", httpAddr)
+	env := append(slices.Clip(program.Env), "CONSENTD_ADDR="+addr)
+
+	_, examples, _ := strings.Cut(text, "\n## TCF consent strings")
+	lines := regexp.MustCompile(`(?m)^    \S.*(\n        .*)*`).FindAllString(examples, -1)
+	compared := 0
+	for _, line := range lines {
+		command, want, _ := strings.Cut(strings.TrimSpace(line), " # ")
+		if name, _, _ := strings.Cut(command, "="); name == "YES" || name == "NO" {
+			env = append(env, command)
+			continue
+		}
+		if strings.HasSuffix(command, "/vendor-list.json") {
+			continue // The test provides its own vendor list.
+		}
+
+		shell := testexec.CommandContext(t.Context(), "bash", "-c", "PATH=$PWD:$PATH; "+command)
+		shell.Dir, shell.Env = folder, env
+		var messages strings.Builder
+		shell.Stderr = &messages
+		out, err := shell.Output()
+
+		isDenial := strings.HasPrefix(want, "DENY") && shell.ProcessState.ExitCode() == cli.ExitDenied
+		if err != nil && !isDenial {
+			t.Fatalf("command %q failed: %v\n%s%s", command, err, out, &messages)
+		}
+		if want == "" {
+			continue
+		}
+		compared++
+		isJSON := strings.HasPrefix(command, "curl ") && strings.Contains(string(out), want)
+		if got := answerWords(string(out)); got != want && !isJSON {
+			t.Errorf("result of %q = %q, want %q; full output:\n%s", command, got, want, out)
+		}
+	}
+	if compared < 10 {
+		t.Errorf("checked the output of %d commands, want at least 10", compared)
+	}
+}
+
+// writeAdsFiles writes the documented policy and a vendor list that updates one of the policy's
+// vendors.
+func writeAdsFiles(t *testing.T, folder, policy string) {
+	t.Helper()
+	const list = `{"vendorListVersion": 8, "vendors": {"9003": {"id": 9003, "purposes": [1, 3, 4, 7]}}}`
+	for name, content := range map[string]string{"policy.yaml": policy, "vendor-list.json": list} {
+		if err := os.WriteFile(filepath.Join(folder, name), []byte(content), 0o600); err != nil {
+			t.Fatal(err)
+		}
+	}
+}
+
+// answerWords extracts the decision, reason and allowed vendors from the table printed by check.
+// Any other output is returned in full.
+func answerWords(out string) string {
+	header, row, _ := strings.Cut(out, "\n")
+	if !strings.HasPrefix(header, "PERMISSION") {
+		return strings.Join(strings.Fields(out), " ")
+	}
+
+	words := strings.Fields(row)[1:3]
+	if column := strings.Index(header, "ALLOWED VENDORS"); column >= 0 {
+		words = append(words, strings.TrimSpace(row[column:]))
+	}
+	return strings.Join(words, " ")
+}
+
+// moveDates shifts all dates in a page by the given duration, including the dates encoded in TC
+// strings.
+func moveDates(t *testing.T, page string, by time.Duration) string {
+	t.Helper()
+	page = regexp.MustCompile(`\d{4}-\d\d-\d\d`).ReplaceAllStringFunc(page, func(text string) string {
+		date, err := time.Parse(time.DateOnly, text)
+		if err != nil {
+			t.Fatal(err)
+		}
+		return date.Add(by).Format(time.DateOnly)
+	})
+
+	const dateEnd = 13 // A TC string starts with a version and two dates.
+	return regexp.MustCompile(`C[\w.-]{60,}`).ReplaceAllStringFunc(page, func(text string) string {
+		answers, err := tcf.Parse(text)
+		if err != nil {
+			t.Fatal(err)
+		}
+		moved := testtcf.RejectAll(answers.Updated().Add(by)).String()
+		return moved[:dateEnd] + text[dateEnd:]
+	})
+}

@@ -1,0 +1,234 @@
+package e2e
+
+import (
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+
+	"github.com/google/go-cmp/cmp"
+
+	"github.com/consentd/consentd/internal/test/clitest"
+	"github.com/consentd/consentd/internal/test/testexec"
+	"github.com/consentd/consentd/internal/test/testlong"
+	"github.com/consentd/consentd/internal/test/testnet"
+)
+
+// Legitimate interest allows unknown ids, so an id that is mangled by a recipe shows up as allowed.
+const audiencePolicy = `purposes:
+  recommendations: {bases: [legitimate_interest], assessment: LIA-1, notice_at_collection: true}`
+
+// audience contains edge cases that data tools mishandle: an empty cell in an integer column, ids
+// that collide as floats, an invalid id, and a duplicate id.
+const audience = `name,customer_id
+anna,15
+nobody,
+ben,16
+zero,0
+cara,9007199254740993
+dora,9007199254740992
+ben again,16
+`
+
+// checkedAudience holds the expected name, allowed and reason columns after Ben and Cara have
+// objected.
+const checkedAudience = `anna,true,LEGITIMATE_INTEREST
+ben,false,OBJECTED
+ben again,false,OBJECTED
+cara,false,OBJECTED
+dora,true,LEGITIMATE_INTEREST
+nobody,false,
+zero,false,
+`
+
+// realValues tests the Python client with real pandas and NumPy columns and null values.
+// clients/python/tables_test.py uses only fakes.
+const realValues = `
+import numpy as np, pandas as pd
+from consentd import Consentd
+
+client = Consentd("http://127.0.0.1:7436")
+ids = pd.Series([15, None, 16])
+for column in [ids, ids.to_numpy(), np.ma.masked_invalid(ids.to_numpy()), *(
+        ids.astype("Int64").astype(kind) for kind in ("Int64", "Float32", "string", "category"))]:
+    reasons = client.reasons("recommendations", column)
+    assert reasons == ["LEGITIMATE_INTEREST", "NO_ID", "OBJECTED"], (column, reasons)
+    assert [int(one) for one in client.segment("recommendations", column)] == [15], column
+
+for null in pd.NA, pd.NaT, np.nan, np.datetime64("NaT"), np.timedelta64("NaT"), np.ma.masked:
+    assert client.check(null, "recommendations").reason == "NO_ID", null
+
+rounded = pd.Series([2 ** 24 + 1], dtype="float32")
+for column in rounded, rounded.to_numpy(), list(rounded.to_numpy()):
+    assert client.reasons("recommendations", column) == ["NO_ID"], column
+
+pivoted = pd.DataFrame({15: [0.5], 0: [0.7]})
+assert list(client.segment("recommendations", pivoted)) == [15]
+
+try:
+    print(client.reasons("recommendations", ids.to_frame("customer_id")))
+except TypeError as error:
+    assert "pass one column" in str(error), error
+`
+
+// sparkWorker simulates a Spark worker, because Spark takes too long to start. It calls the
+// documented function with a pickled copy of the client and batches of string ids.
+const sparkWorker = `
+import pickle
+
+consentd = pickle.loads(pickle.dumps(consentd))
+table = pd.read_csv("audience.csv", dtype=str).rename(columns={"customer_id": "id"})
+ids = table[["id"]].drop_duplicates()
+ids = ids.astype(object).where(ids.notna(), None)
+
+answers = pd.concat(check(iter([ids[:2], ids[:0], ids[2:]])))
+assert list(answers.columns) == ["id", "reason"], answers
+
+table = table.merge(answers, on="id", how="left")
+table["allowed"] = table["reason"].isin(ALLOWING_REASONS)
+table.to_csv("spark.csv", index=False)
+`
+
+// TestAudiencesPage runs the DuckDB and pandas recipes in docs/audiences.md, and the worker
+// function from the Spark recipe.
+func TestAudiencesPage(t *testing.T) {
+	t.Parallel()
+	lookRuntime(t, "duckdb")
+	python := lookRuntime(t, "/usr/bin/python3")
+	if err := exec.CommandContext(t.Context(), python, "-c", "import pandas").Run(); err != nil {
+		missing(t, "%s has no pandas: .ci/run installs it", python)
+	}
+	job := newAudienceJob(t)
+
+	t.Run("DuckDB", func(t *testing.T) {
+		job.run(t, "duckdb", "-c", "COPY (FROM 'audience.csv') TO 'audience.parquet'")
+		job.run(t, "bash", "-c", audienceRecipe(t, "## DuckDB"))
+		job.wantChecked(t, "checked.parquet")
+	})
+
+	t.Run("pandas", func(t *testing.T) {
+		out := job.run(t, python, "-c", audienceRecipe(t, "## pandas"))
+		if want := "2 rows have no usable id\n"; !strings.HasSuffix(out, want) {
+			t.Errorf("pandas recipe output = %q, want suffix %q", out, want)
+		}
+		job.wantChecked(t, "checked.csv")
+
+		allowed := job.run(t, "cut", "-d,", "-f1", "allowed.csv")
+		if want := "name\nanna\ndora\n"; allowed != want {
+			t.Errorf("names in allowed.csv = %q, want %q", allowed, want)
+		}
+	})
+
+	t.Run("function for Spark", func(t *testing.T) {
+		job.run(t, python, "-c", audienceRecipe(t, "## Spark")+sparkWorker)
+		job.wantChecked(t, "spark.csv")
+	})
+
+	t.Run("values of pandas", func(t *testing.T) {
+		if out := job.run(t, python, "-c", realValues); out != "" {
+			t.Errorf("client.reasons(DataFrame) = %s, want a TypeError", out)
+		}
+	})
+}
+
+// TestAudiencesPageServer starts a server as described in docs/audiences.md and runs the first
+// filtering example against it.
+func TestAudiencesPageServer(t *testing.T) {
+	testlong.Skip(t)
+	t.Parallel()
+	const page = "docs/audiences.md"
+	addr := testnet.FreeAddress(t)
+	script := "set -e\ntrap 'kill $(jobs -p); wait' EXIT\n" +
+		audienceRecipe(t, "## Start a test server") +
+		"until consentd check 16 recommendations 2>&1 | grep -q NO_CONSENT; do\n" +
+		"kill -0 %1; sleep 0.1; done\n" +
+		pageBlocks(t, page, "record grant")[0] + pageBlocks(t, page, "--out answers.csv")[0]
+	script = strings.NewReplacer(
+		"127.0.0.1:7433", addr, "127.0.0.1:7436", testnet.FreeAddress(t),
+	).Replace(script)
+
+	out, err := runScript(t, t.TempDir(), script, "CONSENTD_ADDR="+addr)
+	if err != nil {
+		t.Fatalf("script from docs/audiences.md failed: %v\n%s", err, out)
+	}
+	wantInOrder(t, out, "16,ALLOW,CONSENT", "17,DENY,NO_CONSENT")
+}
+
+// audienceRecipe returns the first code block under the given heading in docs/audiences.md.
+func audienceRecipe(t *testing.T, heading string) string {
+	t.Helper()
+	page, err := os.ReadFile("../../../docs/audiences.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	_, section, _ := strings.Cut(string(page), heading)
+	recipe := regexp.MustCompile("(?s)```[a-z]+\n(.*?)```").FindStringSubmatch(section)
+	if recipe == nil {
+		t.Fatalf("docs/audiences.md has no code block under %q", heading)
+	}
+	return recipe[1]
+}
+
+// audienceJob is a test server and a working directory that contains audience.csv and the Python
+// client.
+type audienceJob struct {
+	folder string
+	api    string // the address of the HTTP API
+	env    []string
+}
+
+func newAudienceJob(t *testing.T) audienceJob {
+	t.Helper()
+	api := testnet.FreeAddress(t)
+	server := clitest.Plain.Replica(t, filepath.Join(t.TempDir(), "data"), "--http-listen", api,
+		"--policy", clitest.WriteFile(t, "policy.yaml", audiencePolicy))
+	for _, id := range []string{"16", "9007199254740993"} {
+		clitest.Must(t, server.Addr, "record", "object", id, "recommendations")
+	}
+
+	folder := t.TempDir()
+	writeProgram(t, folder, "audience.csv", audience)
+	installClient(t, "python", folder)
+
+	program, bin := clitest.Plain.Command(t), t.TempDir()
+	if err := os.Symlink(program.Path, filepath.Join(bin, "consentd")); err != nil {
+		t.Fatal(err)
+	}
+	env := append(program.Environ(), "CONSENTD_ADDR="+server.Addr,
+		"PATH="+bin+":"+os.Getenv("PATH"), "PYTHONDONTWRITEBYTECODE=1")
+	return audienceJob{folder: folder, api: api, env: env}
+}
+
+// run executes a command and returns its stdout. It replaces the documented server address with the
+// test server's address.
+func (j audienceJob) run(t *testing.T, name string, args ...string) string {
+	t.Helper()
+	cmd := testexec.CommandContext(t.Context(), name)
+	for _, arg := range args {
+		cmd.Args = append(cmd.Args, strings.ReplaceAll(arg, "127.0.0.1:7436", j.api))
+	}
+	cmd.Dir, cmd.Env = j.folder, j.env
+	var messages strings.Builder
+	cmd.Stderr = &messages
+
+	out, err := cmd.Output()
+	if err != nil {
+		t.Fatalf("command %s failed: %v\n%s%s", name, err, out, &messages)
+	}
+	return string(out)
+}
+
+// wantChecked compares a file with checkedAudience. It ignores the reason for rows without a valid
+// id, because that differs between recipes.
+func (j audienceJob) wantChecked(t *testing.T, file string) {
+	t.Helper()
+	got := j.run(t, "duckdb", "-list", "-separator", ",", "-noheader", "-c", `
+		SELECT name, allowed, if(name IN ('nobody', 'zero'), '', reason)
+		FROM '`+file+`' ORDER BY name`)
+	if diff := cmp.Diff(checkedAudience, got); diff != "" {
+		t.Errorf("%s mismatch (-want +got):\n%s", file, diff)
+	}
+}

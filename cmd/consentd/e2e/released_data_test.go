@@ -1,0 +1,171 @@
+package e2e
+
+import (
+	"encoding/json"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/google/go-cmp/cmp"
+
+	"github.com/consentd/consentd/cluster/chaos/released"
+	"github.com/consentd/consentd/internal/test/clitest"
+	"github.com/consentd/consentd/internal/test/testlong"
+	"github.com/consentd/consentd/internal/test/testnet"
+)
+
+// TestReleasedData opens data directories and backups written by each release. Every replica must
+// return the same decisions and events as a release does for that data. See
+// testdata/releases/record.sh for how the data is generated.
+func TestReleasedData(t *testing.T) {
+	testlong.Skip(t)
+	t.Parallel()
+	releases := []string{released.First, released.Ninth}
+	if testlong.Full() {
+		releases = append(releases, released.Second, released.Third, released.Fourth,
+			released.Fifth, released.Sixth, released.Seventh, released.Eighth)
+	}
+
+	// The releases are tested sequentially, because each needs seven processes.
+	for _, release := range releases {
+		t.Run(release, func(t *testing.T) {
+			recorded := filepath.Join("testdata", "releases", release)
+			dir := unpackRecorded(t, filepath.Join(recorded, "data.tar.gz"))
+			key := filepath.Join(dir, "pseudonym.key")
+
+			clusters := map[string]*clitest.Cluster{
+				"one":    launchRecorded(t, filepath.Join(dir, "one"), key, 1),
+				"three":  launchRecorded(t, filepath.Join(dir, "three"), key, 3),
+				"backup": launchRecorded(t, t.TempDir(), key, 3),
+			}
+
+			for _, name := range []string{"one", "three", "backup"} {
+				t.Run(name, func(t *testing.T) {
+					members := clusters[name].Members
+					for _, m := range members {
+						m.WaitReady(t)
+					}
+
+					if name == "backup" {
+						backup := filepath.Join(dir, "backup")
+						clitest.Must(t, members[0].Addr, "cluster", "restore", backup)
+					}
+
+					for _, m := range members {
+						checkRecorded(t, m, filepath.Join(recorded, name+".txt"))
+					}
+				})
+			}
+		})
+	}
+}
+
+func unpackRecorded(t *testing.T, archive string) (dir string) {
+	t.Helper()
+	dir = t.TempDir()
+	if out, err := exec.Command("tar", "-xzf", archive, "-C", dir).CombinedOutput(); err != nil {
+		t.Fatalf("failed to unpack %s: %v: %s", archive, err, out)
+	}
+	return dir
+}
+
+// launchRecorded starts replicas on new addresses, using the data directories data/n1, data/n2 and
+// so on.
+func launchRecorded(t *testing.T, data, key string, replicas int) *clitest.Cluster {
+	t.Helper()
+	c := clitest.Plain.NewCluster(t)
+	for range replicas {
+		c.Add(t)
+	}
+
+	for _, m := range c.Members {
+		m.Data = filepath.Join(data, m.ID)
+		m.Flags = []string{"--node-id", m.ID, "--pseudonym-key-file", key}
+		if replicas > 1 {
+			m.Flags = append(m.Flags, "--raft-listen", testnet.FreeAddress(t),
+				"--bootstrap-expect", fmt.Sprint(replicas), "--join", strings.Join(c.Addrs(), ","))
+		}
+		m.Launch(t)
+	}
+	return c
+}
+
+// checkRecorded compares a replica's decisions and events with a golden file.
+func checkRecorded(t *testing.T, m *clitest.Member, file string) {
+	t.Helper()
+	text, err := os.ReadFile(file)
+	if err != nil {
+		t.Fatal(err)
+	}
+	want := strings.Split(strings.TrimSpace(string(text)), "\n")
+
+	var ids []string
+	for _, line := range want {
+		ids = append(ids, strings.Fields(line)[0])
+	}
+
+	ids = slices.Compact(ids)
+	got := describePeople(t, m, ids)
+	if diff := cmp.Diff(want, got); diff != "" {
+		t.Errorf("replica %s: decisions and events mismatch (-want +got):\n%s\nreplica log:\n%s",
+			m.ID, diff, m.Log.Text.String())
+	}
+}
+
+// describePeople returns one line per decision and event, sorted. It omits revisions and positions,
+// because an upgrade may change them.
+func describePeople(t *testing.T, m *clitest.Member, ids []string) (lines []string) {
+	t.Helper()
+	type answers struct {
+		Decisions []struct{ Permission, Decision, Reason string }
+	}
+	type history struct {
+		Events []struct{ Event map[string]any }
+	}
+
+	// A fully consistent check ensures that the replica has applied the whole log.
+	waitForReply[answers](t, m, "check", ids[0], "--fully-consistent")
+
+	for _, id := range ids {
+		for _, d := range waitForReply[answers](t, m, "check", id).Decisions {
+			line := fmt.Sprintf("%s answer %s %s %s", id, d.Permission, d.Decision, d.Reason)
+			lines = append(lines, line)
+		}
+
+		for _, recorded := range waitForReply[history](t, m, "subject", "history", id).Events {
+			e := recorded.Event
+			fields := []any{e["occurred_at"], e["kind"], e["scope"], e["evidence"], e["attributes"]}
+			text, err := json.Marshal(fields)
+			if err != nil {
+				t.Fatal(err)
+			}
+			lines = append(lines, fmt.Sprintf("%s event %s", id, text))
+		}
+	}
+
+	slices.Sort(lines)
+	return lines
+}
+
+// waitForReply retries a command until the replica responds, and returns the decoded output.
+func waitForReply[T any](t *testing.T, m *clitest.Member, args ...string) T {
+	t.Helper()
+	const denied = 3 // exit code of a denied check
+	args = append(args, "-o", "json")
+
+	for began := time.Now(); ; time.Sleep(clitest.PollInterval) {
+		got := clitest.Ask(t, m.Addr, args...)
+		if got.Code == 0 || got.Code == denied {
+			return clitest.Decode[T](t, got.Stdout)
+		}
+		if time.Since(began) > clitest.Timeout {
+			t.Fatalf("timed out waiting for %s to respond to %v: %s\n%s",
+				m.ID, args, got.Stderr, m.Log.Text.String())
+		}
+	}
+}

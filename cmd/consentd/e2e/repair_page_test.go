@@ -1,0 +1,420 @@
+package e2e
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/consentd/consentd/internal/test/clitest"
+	"github.com/consentd/consentd/internal/test/testlong"
+	"github.com/consentd/consentd/internal/test/testnet"
+	"github.com/consentd/consentd/internal/test/testwait"
+	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+)
+
+// repairTests maps each section of docs/repair.md that contains commands to its test.
+var repairTests = map[string]func(*repair){
+	"Replace a failed replica": (*repair).deadReplica,
+	"Loss of quorum":           (*repair).lostMajority,
+	"Lost writes":              (*repair).lostWrites,
+	"Cloned replica":           (*repair).clone,
+	"Replica divergence":       (*repair).differentRecords,
+}
+
+// repairCommands returns the commands in docs/repair.md in order, keyed by section heading.
+func repairCommands(t *testing.T) map[string][]string {
+	t.Helper()
+	page, err := os.ReadFile("../../../docs/repair.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	command := regexp.MustCompile("(?:\n    |`)(consentd cluster [^`\n]*)")
+	commands := map[string][]string{}
+	for _, section := range strings.Split(string(page), "\n## ")[1:] {
+		heading, text, _ := strings.Cut(section, "\n")
+		for _, found := range command.FindAllStringSubmatch(text, -1) {
+			commands[heading] = append(commands[heading], found[1])
+		}
+	}
+	return commands
+}
+
+// TestRepairPage breaks a cluster as each section describes, and runs the section's commands.
+func TestRepairPage(t *testing.T) {
+	testlong.Skip(t)
+	t.Parallel()
+	for heading, commands := range repairCommands(t) {
+		t.Run(heading, func(t *testing.T) {
+			t.Parallel()
+			test, found := repairTests[heading]
+			if !found {
+				t.Fatalf("repairTests has no entry for the section with commands %q", commands)
+			}
+			test(newRepair(t, commands))
+		})
+	}
+}
+
+// TestDiscardLostWrites runs only the last command of the "Lost writes" section, which discards
+// the lost writes instead of recovering them.
+func TestDiscardLostWrites(t *testing.T) {
+	testlong.Skip(t)
+	t.Parallel()
+	commands := repairCommands(t)["Lost writes"]
+	r := newRepair(t, commands[len(commands)-1:])
+	r.forkWithOldCopy()
+	r.outvote()
+	r.waitNoAnswer(r.n2.Addr)
+
+	r.run(r.n1, r.n2, r.commands...)
+	r.waitAnswer(r.n3.Addr, "anna", "ALLOW") // Anna's withdrawal is discarded
+}
+
+// TestLostWritesWithoutMajority lets the only voter that has the withdrawal win the election. The
+// other two voters then shut down.
+func TestLostWritesWithoutMajority(t *testing.T) {
+	testlong.SkipUnlessFull(t)
+	t.Parallel()
+	commands := repairCommands(t)
+	r := newRepair(t, nil)
+	var sharedTerm uint64
+	r.forkWithOldCopy(func() {
+		sharedTerm = r.status(r.n1).Term
+		r.raiseTerm(r.n1, r.n3, sharedTerm+6)
+	})
+	r.raiseTerm(r.n2, r.n3, sharedTerm+1) // n1 has an older term at the index of n2's last entry
+	r.n3.Stop(t)
+	r.n1.Launch(t)
+	r.wantStop(r.n2, "lost acknowledged writes")
+	r.n3.Launch(t)
+	r.wantStop(r.n3, "has seen a newer state")
+	r.waitStatus(r.n1, "force-new --data-dir "+r.n1.Data)
+
+	r.n1.Stop(t)
+	r.run(r.n1, r.n1, commands["Loss of quorum"]...)
+	r.n1.Start(t)
+	r.waitNoAnswer(r.n1.Addr)
+	restore := commands["Lost writes"][:3]
+	r.run(r.n2, r.n1, strings.ReplaceAll(strings.Join(restore, "\n"), "remove n1", "remove n2"))
+	r.replace(r.n2, r.n3)
+	r.waitAnswer(r.n3.Addr, "anna", "WITHDRAWN")
+	r.waitAnswer(r.n3.Addr, "bert", "WITHDRAWN")
+}
+
+// repairedPermission needs a consent, but no double opt-in.
+const repairedPermission = "newsletter/phone"
+
+// repair holds a three-node cluster in which Anna has consented, and the recovery commands to test.
+type repair struct {
+	*clitest.Cluster
+	t          *testing.T
+	n1, n2, n3 *clitest.Member
+	commands   []string
+	forkTerm   uint64 // the last term of n1 before forkWithOldCopy stopped it
+}
+
+func newRepair(t *testing.T, commands []string) *repair {
+	t.Helper()
+	c := clitest.Plain.Cluster(t, 3, "--election-timeout", "500ms") // tolerate a busy machine
+	t.Cleanup(func() { logMembersIfFailed(t, c) })
+	r := &repair{
+		Cluster: c, t: t, n1: c.Members[0], n2: c.Members[1], n3: c.Members[2], commands: commands,
+	}
+	clitest.Must(t, r.n1.Addr, append([]string{"record", "grant", "anna", repairedPermission},
+		clitest.ProofArgs...)...)
+	c.WaitStatus(t, r.n1, "a healthy cluster", clitest.Healthy(3, 3))
+	return r
+}
+
+// logMembersIfFailed prints the log of each member's most recent process if the test failed.
+func logMembersIfFailed(t *testing.T, c *clitest.Cluster) {
+	t.Helper()
+	if !t.Failed() {
+		return
+	}
+	for _, m := range c.Members {
+		m.Kill(t)
+		t.Logf("log of replica %s:\n%s", m.ID, m.Log.Text.String())
+	}
+}
+
+func (r *repair) deadReplica() {
+	r.n2.Kill(r.t)
+	r.withdraw(r.n1.Addr, "anna")
+	r.run(r.n1, r.n1, r.commands...)
+	r.replace(r.n2)
+	r.waitAnswer(r.n2.Addr, "anna", "WITHDRAWN")
+}
+
+// lostMajority restarts two voters from stale copies of their data. Their errors suggest removing
+// them, but that would require a leader.
+func (r *repair) lostMajority() {
+	copies := []string{r.copyData(r.n2), r.copyData(r.n3)}
+	r.withdraw(r.n1.Addr, "anna")
+	r.WaitStatus(r.t, r.n1, "n1 to know that all have it", func(s clitest.ClusterState) bool {
+		return !slices.ContainsFunc(s.Members, func(m clitest.MemberState) bool {
+			return !m.Healthy || *m.Applied != *s.Members[0].Applied
+		})
+	})
+	r.n2.Kill(r.t)
+	r.n3.Kill(r.t)
+	for i, m := range []*clitest.Member{r.n2, r.n3} {
+		m.Data = copies[i]
+		m.Launch(r.t)
+		r.wantStop(m, "is an old copy")
+	}
+	status := r.waitStatus(r.n1, "force-new --data-dir "+r.n1.Data)
+	if strings.Contains(status, "cluster remove") {
+		r.t.Errorf("cluster status suggests \"cluster remove\" although there is no leader:\n%s",
+			status)
+	}
+
+	r.n1.Stop(r.t)
+	r.run(r.n1, r.n1, r.commands...)
+	r.n1.Start(r.t)
+	r.replace(r.n2, r.n3)
+	r.waitAnswer(r.n3.Addr, "anna", "WITHDRAWN")
+}
+
+// lostWrites tests recovery from lost writes with three sidecars: one started before the loss is
+// detected, one started afterwards, and one from release 0.4.0.
+func (r *repair) lostWrites() {
+	r.forkWithOldCopy()
+	upstream := r.n2.Addr + "," + r.n3.Addr
+	older := clitest.FifthRelease
+	if _, err := older(); err != nil { // unavailable with -short or without git history
+		older = clitest.Plain
+	}
+	early, released := clitest.Plain.Sidecar(r.t, upstream), older.Sidecar(r.t, upstream)
+	for _, addr := range []string{r.n2.Addr, early.Addr, released.Addr} {
+		r.waitAnswer(addr, "anna", "ALLOW")
+	}
+
+	r.outvote()
+	late := clitest.Plain.Sidecar(r.t, upstream)
+	for _, addr := range []string{r.n2.Addr, r.n3.Addr, early.Addr, late.Addr} {
+		r.waitNoAnswer(addr)
+		r.withdraw(addr, "carl")
+		clitest.Must(r.t, addr, "subject", "history", "carl")
+		r.wantNoDecisions(addr)
+	}
+	r.waitAnswer(released.Addr, "anna", "STALE")
+	r.n2.WaitStatus(r.t, "/readyz", 200)
+	r.waitStatus(r.n2, "answers no check")
+
+	r.run(r.n1, r.n2, r.commands[:3]...)
+	r.replace(r.n1)
+	for _, addr := range []string{r.n1.Addr, r.n3.Addr, early.Addr, late.Addr, released.Addr} {
+		for _, subject := range []string{"anna", "bert", "carl"} {
+			r.waitAnswer(addr, subject, "WITHDRAWN")
+		}
+	}
+}
+
+func (r *repair) clone() {
+	r.withdraw(r.n1.Addr, "anna")
+	r.waitAnswer(r.n3.Addr, "anna", "WITHDRAWN")
+	clone := *r.n3
+	clone.Data, clone.Addr = r.copyData(r.n3), "unix://"+filepath.Join(r.Dir, "clone.sock")
+
+	r.run(&clone, &clone, r.commands[0])
+	clone.Data = r.t.TempDir()
+	clone.Flags = []string{
+		"--node-id", "n3", "--raft-listen", testnet.FreeAddress(r.t), "--pseudonym-key-file", r.Key,
+	}
+	clone.Start(r.t)
+	r.run(&clone, &clone, r.commands[1:]...)
+	r.waitAnswer(clone.Addr, "anna", "WITHDRAWN")
+}
+
+// differentRecords simulates divergence by writing the marker file directly. A replica normally
+// writes it and stops after two failed comparisons, which take minutes.
+func (r *repair) differentRecords() {
+	r.n1.Stop(r.t)
+	mark := []byte("the records of this replica differ from those of most voters")
+	if err := os.WriteFile(filepath.Join(r.n1.Data, "DIFFERS"), mark, 0o600); err != nil {
+		r.t.Fatal(err)
+	}
+	testwait.For(r.t, "cluster status to report the last copy", func() bool {
+		r.n1.Launch(r.t)
+		r.wantStop(r.n1, "differ")
+		return strings.Contains(clitest.Ask(r.t, r.n2.Addr, "cluster", "status").Stdout, "last copy")
+	})
+	r.waitAnswer(r.n2.Addr, "anna", "ALLOW")
+	r.withdraw(r.n2.Addr, "anna")
+
+	r.run(r.n1, r.n2, r.commands...)
+	r.replace(r.n1)
+	r.waitAnswer(r.n1.Addr, "anna", "WITHDRAWN")
+}
+
+// forkWithOldCopy makes n1 and n3 acknowledge Anna's withdrawal while n2 is down. It then stops n1
+// and rolls n3 back to an old copy of its data. n2 and n3 continue without that withdrawal, and
+// record Bert's.
+func (r *repair) forkWithOldCopy(beforeWithdrawal ...func()) {
+	r.n2.Stop(r.t)
+	old := r.copyData(r.n3)
+
+	// n2 and n3 may reuse n1's terms. If one log then ended at an index and term that the other log
+	// also contains, the logs would appear to match, and only the record comparison would detect
+	// the loss, minutes later. To avoid that, make n1's log longer than theirs before raising its
+	// term.
+	for i := range 40 {
+		r.withdraw(r.n1.Addr, fmt.Sprint("other-", i))
+	}
+	for _, step := range beforeWithdrawal {
+		step()
+	}
+
+	r.withdraw(r.n1.Addr, "anna")
+	r.waitAnswer(r.n1.Addr, "anna", "WITHDRAWN")
+	r.n3.Kill(r.t)
+	r.forkTerm = r.status(r.n1).Term
+	r.n1.Stop(r.t)
+
+	r.n3.Data = old
+	r.n2.Launch(r.t)
+	r.n3.Start(r.t)
+	r.n2.WaitReady(r.t)
+	r.withdraw(r.n2.Addr, "bert")
+	r.waitAnswer(r.n2.Addr, "bert", "WITHDRAWN")
+}
+
+// outvote starts n1 after the other voters have reached a higher term. n1 detects that their log
+// lacks its writes, and shuts down.
+func (r *repair) outvote() {
+	r.raiseTerm(r.n2, r.n3, r.forkTerm+1)
+	r.n1.Launch(r.t)
+	r.wantStop(r.n1, "lost acknowledged writes")
+}
+
+// raiseTerm transfers leadership back and forth between two voters until they reach term.
+func (r *repair) raiseTerm(a, b *clitest.Member, term uint64) {
+	testwait.For(r.t, "a higher term", func() bool {
+		a, b = b, a
+		moved := clitest.Ask(r.t, a.Addr, "cluster", "transfer-leader", a.ID)
+		return moved.Code == 0 && r.status(a).Term >= term
+	})
+}
+
+func (r *repair) status(m *clitest.Member) clitest.ClusterState {
+	return r.WaitStatus(r.t, m, "a status", func(clitest.ClusterState) bool { return true })
+}
+
+// run runs documented commands using one replica's data directory and another replica's address.
+func (r *repair) run(on, asked *clitest.Member, commands ...string) {
+	r.t.Helper()
+	script := strings.NewReplacer(
+		"/var/lib/consentd", on.Data, "n2.example.net:7433", asked.Addr, "force-new", "force-new --yes",
+		"/etc/consentd/pseudonym.key", r.Key,
+	).Replace("set -ex\n" + strings.Join(commands, "\n"))
+	if out, err := runScript(r.t, r.Dir, script, "CONSENTD_ADDR="+asked.Addr); err != nil {
+		r.t.Fatalf("repair commands failed: %v\n%s", err, out)
+	}
+}
+
+// copyData stops a replica, copies its data directory and restarts it. It returns the copy's path.
+func (r *repair) copyData(m *clitest.Member) (dir string) {
+	m.Stop(r.t)
+	dir = filepath.Join(r.t.TempDir(), "copy")
+	if err := os.CopyFS(dir, os.DirFS(m.Data)); err != nil {
+		r.t.Fatal(err)
+	}
+	m.Start(r.t)
+	return dir
+}
+
+// replace starts replicas with empty data directories and waits for three healthy voters.
+func (r *repair) replace(members ...*clitest.Member) {
+	for _, m := range members {
+		m.Data = r.t.TempDir()
+		m.Start(r.t)
+	}
+	r.WaitStatus(r.t, members[0], "three healthy voters", clitest.Healthy(3, 3))
+}
+
+func (r *repair) wantStop(m *clitest.Member, reason string) {
+	r.t.Helper()
+	testwait.For(r.t, m.ID+" to stop", func() bool {
+		select {
+		case <-m.Log.Done:
+			return true
+		default:
+			return false
+		}
+	})
+	if code := m.Wait(r.t); code != 1 || !strings.Contains(m.Log.Text.String(), reason) {
+		r.t.Fatalf("%s exited with code %d, want 1 and %q in the log:\n%s",
+			m.ID, code, reason, m.Log.Text.String())
+	}
+}
+
+func (r *repair) withdraw(addr, subject string) {
+	r.t.Helper()
+	clitest.Must(r.t, addr, "record", "withdraw", subject, repairedPermission)
+}
+
+// waitAnswer waits until the stdout or stderr of a check contains text.
+func (r *repair) waitAnswer(addr, subject, text string) {
+	r.t.Helper()
+	testwait.For(r.t, addr+" to return "+text+" for "+subject, func() bool {
+		got := clitest.Ask(r.t, addr, "check", subject, repairedPermission, "--timeout", "1s")
+		return strings.Contains(got.Stdout+got.Stderr, text)
+	})
+}
+
+func (r *repair) waitNoAnswer(addr string) {
+	r.t.Helper()
+	r.waitAnswer(addr, "anna", "consentd cluster restore lost.backup --replace")
+}
+
+// wantNoDecisions verifies that no variant of a check returns a decision for Anna. It doesn't cover
+// the plain check.
+func (r *repair) wantNoDecisions(addr string) {
+	r.t.Helper()
+	list := clitest.WriteFile(r.t, "ids.txt", "anna\n")
+	past := time.Now().Add(-time.Second).Format(time.RFC3339)
+	for _, command := range [][]string{
+		{"check", "anna", repairedPermission, "--fully-consistent"},
+		{"check", "anna", repairedPermission, "--explain"},
+		{"check", "anna", repairedPermission, "--at", past},
+		{"segment", repairedPermission, "--in", list},
+	} {
+		got := clitest.Ask(r.t, addr, command...)
+		if !strings.Contains(got.Stderr, "answers no check") {
+			r.t.Errorf("%q on %s = %+v, want an error containing \"answers no check\"",
+				command, addr, got)
+		}
+	}
+
+	preview := clitest.Ask(r.t, addr, "record", "withdraw", "anna", repairedPermission, "--dry-run")
+	if strings.Contains(preview.Stdout, "ALLOW") {
+		r.t.Errorf("record withdraw --dry-run on %s printed ALLOW, want no decision:\n%s",
+			addr, preview.Stdout)
+	}
+
+	checks := consentv1.NewPermissionServiceClient(clitest.Dial(r.t, addr))
+	_, err := checks.BatchCheck(r.t.Context(), &consentv1.BatchCheckRequest{
+		Permissions: []string{repairedPermission},
+		Questions:   []*consentv1.CheckQuestion{{Subject: "anna"}},
+	})
+	if !strings.Contains(fmt.Sprint(err), "answers no check") {
+		r.t.Errorf("BatchCheck() on %s = %v, want an error containing \"answers no check\"",
+			addr, err)
+	}
+}
+
+// waitStatus waits until the output of "cluster status" contains text, and returns that output.
+func (r *repair) waitStatus(m *clitest.Member, text string) (status string) {
+	r.t.Helper()
+	testwait.For(r.t, "the status to contain "+text, func() bool {
+		status = clitest.Ask(r.t, m.Addr, "cluster", "status").Stdout
+		return strings.Contains(status, text)
+	})
+	return status
+}

@@ -1,0 +1,57 @@
+package e2e
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+
+	"github.com/consentd/consentd/internal/test/clitest"
+	"github.com/consentd/consentd/internal/test/testlong"
+)
+
+// TestUnknownIDsWarning passes each command a list whose IDs are formatted differently from the
+// recorded IDs. The warning appears only if the tenant has records.
+func TestUnknownIDsWarning(t *testing.T) {
+	testlong.Skip(t)
+	t.Parallel()
+	addr := clitest.StartServer(t, "--policy", clitest.WriteFile(t, "p.yaml", changedIDsPolicy))
+	commands := []string{
+		"segment reco --in FILE", "audit FILE --permission reco",
+		"import FILE --permission reco --all-rows withdrawn --dry-run",
+	}
+	want := func(t *testing.T, ids []string, warning string) {
+		t.Helper()
+		file := clitest.WriteFile(t, "ids.csv", "user_id\n"+strings.Join(ids, "\n")+"\n")
+		for _, command := range commands {
+			got := clitest.Ask(t, addr, strings.Fields(strings.Replace(command, "FILE", file, 1))...)
+			if strings.HasPrefix(command, "import") {
+				got.Stderr = strings.Replace(got.Stderr, "opted-out ids", "ids", 1)
+			}
+			warns := strings.Contains(got.Stderr, "ids look like")
+			if got.Code != 0 || warns != (warning != "") || !strings.Contains(got.Stderr, warning) {
+				t.Errorf("%s = %+v, want success and warning %q", command, got, warning)
+			}
+		}
+	}
+	capitals := make([]string, 1500)
+	for i := range capitals {
+		capitals[i] = fmt.Sprintf("AB-%d", i)
+	}
+
+	want(t, capitals[:2], "") // the tenant has no records yet
+
+	clitest.Must(t, addr, "record", "object", "ab-1", "reco")
+	want(t, []string{"ab-0", "ab-1"}, "")
+	want(t, capitals[:2], `no existing record for 2 of 2 ids (ids look like "AB-0", "AB-1").`)
+	want(t, append([]string{"ab-1"}, capitals[:200]...), "no existing record for 200 of 201 ids")
+	want(t, capitals, "no existing record for 1000 of 1000 sampled ids")
+
+	// The warning is computed before the import creates records for the IDs.
+	file := clitest.WriteFile(t, "left.csv", "user_id\nAB-1\n")
+	got := clitest.Ask(t, addr, "import", file, "--permission", "reco", "--all-rows", "withdrawn")
+	for _, text := range []string{"1 of 1 opted-out id (", "these opt-outs have no effect"} {
+		if !strings.Contains(got.Stderr, text) {
+			t.Errorf("import = %+v, want a warning with %q", got, text)
+		}
+	}
+}
