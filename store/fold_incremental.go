@@ -53,7 +53,7 @@ func (folds incrementalFolds) add(txn *entryTxn, f *eventFold, s *pendingSubject
 	refoldedBefore := fold.Refolded()
 	record, outcome, ok := fold.Add(s.record, *event)
 	txn.budget.refolded += fold.Refolded() - refoldedBefore
-	_ = txn.charge(0) // the error is stored in txn.err
+	_ = txn.checkBudget() // the error is stored in txn.err
 
 	if !ok || altersLoadedHistory(event, s) {
 		folds[f.key] = nil

@@ -41,10 +41,7 @@ const (
 	blockingWait = consent.Time(2 * time.Second / time.Millisecond)
 )
 
-var (
-	errBusy        = errors.New("busy: too many concurrent requests for ids with long histories")
-	errCostChanged = errors.New("a history has grown during admission")
-)
+var errBusy = errors.New("busy: too many concurrent requests for ids with long histories")
 
 func newAdmission() admission {
 	return admission{
@@ -91,67 +88,80 @@ func (p *Pipeline) Admit(
 			return command, nil, consent.ErrLongHistory
 		}
 
-		held := permit{admission: &p.admission}
-		command.Write, err = p.tryAdmit(ctx, asApplied, &cost, weight, until, &held)
-		if err == nil {
-			return command, held.release, nil
-		}
-		held.release()
-
+		attempt, err := p.tryAdmit(ctx, asApplied, cost, weight, until)
 		switch {
-		case errors.Is(err, errCostChanged):
-			// Ask for more than the new cost, so that a growing history can't starve the command.
-			weight = 2 * ordinaryWeight(cost)
 		case errors.Is(err, consent.ErrLongHistory):
 			// Wrapping this error in ErrNotWritten would cause a retry.
 			return command, nil, err
-		default:
+		case err != nil:
 			return command, nil, NotWritten(err)
+		case attempt.isAdmitted:
+			command.Write = attempt.write
+			return command, attempt.permit.release, nil
 		}
+
+		// Ask for more than the new cost, so that a growing history can't starve the command.
+		cost = attempt.newCost
+		weight = 2 * ordinaryWeight(cost)
 	}
 }
 
-// tryAdmit acquires both semaphores for a command, and records the acquired weights in the permit.
-// It returns the write to propose, or nil for an undo command. If the permit turns out to be too
-// small, it updates cost and returns errCostChanged.
+// admissionAttempt is the result of tryAdmit.
+type admissionAttempt struct {
+	isAdmitted bool
+	permit     permit              // held only if the command is admitted
+	write      *store.WriteCommand // the write to propose, or nil for an undo command
+	newCost    store.Cost          // the cost to retry with if the command isn't admitted
+}
+
+// tryAdmit acquires both semaphores for a command. It doesn't admit a command whose cost has
+// outgrown the permit during the wait.
 func (p *Pipeline) tryAdmit(
-	ctx context.Context, command store.Command, cost *store.Cost, weight int, until time.Time,
-	held *permit,
-) (write *store.WriteCommand, err error) {
+	ctx context.Context, command store.Command, cost store.Cost, weight int, until time.Time,
+) (attempt admissionAttempt, err error) {
+	held := permit{admission: &p.admission}
+	defer func() {
+		if !attempt.isAdmitted {
+			held.release()
+		}
+	}()
+
 	limited, cancel := context.WithDeadline(ctx, until)
 	defer cancel()
-	held.long, err = acquire(limited, p.admission.long, longWeight(*cost))
+	held.long, err = acquire(limited, p.admission.long, longWeight(cost))
 	hasTurn := err == nil
-	if !hasTurn && !maySkipQueue(command.Write, *cost, consent.TimeOf(p.clockMonitor.Time())) {
-		return nil, err
+	if !hasTurn && !maySkipQueue(command.Write, cost, consent.TimeOf(p.clockMonitor.Time())) {
+		return admissionAttempt{}, err
 	}
 	if held.ordinary, err = acquire(ctx, p.admission.ordinary, weight); err != nil {
-		return nil, err
+		return admissionAttempt{}, err
 	}
 
 	// Estimate again, because the commands that this one waited for may have extended its
 	// histories.
 	if cost.Reach > 0 {
 		wasLong := cost.Long
-		if *cost, err = p.store.EstimateCost(&command); err != nil {
-			return nil, err
+		if cost, err = p.store.EstimateCost(&command); err != nil {
+			return admissionAttempt{}, err
 		}
-		if ordinaryWeight(*cost) > weight || !maps.Equal(cost.Long, wasLong) {
-			return nil, errCostChanged
+		if ordinaryWeight(cost) > weight || !maps.Equal(cost.Long, wasLong) {
+			return admissionAttempt{newCost: cost}, nil
 		}
 	}
 
+	write := command.Write
 	switch {
 	case !hasTurn:
 		// Use the arrival time as the timestamp. The events then sort last, and can be applied
 		// without reading the history.
-		return command.Write.WithArrivalTimes(*cost), nil
+		write = write.WithArrivalTimes(cost)
 	case cost.ReadsLong:
-		return p.store.FitToBudget(command, *cost, consent.TimeOf(p.clockMonitor.Time()))
-	default:
-		// The command reads no long history, so it needs no trimming to fit the read budget.
-		return command.Write, nil
+		write, err = p.store.FitToBudget(command, cost, consent.TimeOf(p.clockMonitor.Time()))
+		if err != nil {
+			return admissionAttempt{}, err
+		}
 	}
+	return admissionAttempt{isAdmitted: true, permit: held, write: write}, nil
 }
 
 // ordinaryWeight returns the weight that a command must acquire from the ordinary semaphore.
