@@ -110,9 +110,7 @@ func (n *Node) Stats() Stats {
 	stats.setMemory(n.memory)
 
 	for topic := range n.warnings.All() {
-		// refoldWarning only reports the progress of an upgrade, so it shouldn't trigger an alert.
-		isAlert := topic != refoldWarning
-		if isAlert && len(stats.Warnings) < maxWarningTopics {
+		if len(stats.Warnings) < maxWarningTopics {
 			stats.Warnings = append(stats.Warnings, topic)
 		}
 	}

@@ -78,7 +78,7 @@ func TestRecountDuringWrites(t *testing.T) {
 	const ids = 100
 	for _, offset := range []uint64{0, 1} {
 		f := newFeeder(t, openStore(t, Options{}))
-		f.writeOld(grantsOf(0, ids, 1))
+		f.writeInBatches(grantsOf(0, ids))
 		st := f.store.state.Load()
 		st.recordSum.Add(offset)
 

@@ -34,6 +34,12 @@ type oldAnswers struct {
 	Decisions []consent.Decision // in the order of the policy's permissions
 }
 
+// interruptedRefold is the end of an oldLog, after the next release has begun to refold it.
+type interruptedRefold struct {
+	Snapshot []byte // a third of its records are refolded
+	Entry    []byte // the next log entry, which refolds another third
+}
+
 // loadOldLog returns the recorded log for a rules version from FirstRules to SeventhRules. The log
 // for SecondRules has more than 300 records.
 func loadOldLog(tb testing.TB, rules consent.Rules) *oldLog {

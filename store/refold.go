@@ -6,13 +6,11 @@ import (
 	"github.com/consentd/consentd/internal/foldrules"
 )
 
-// A record is computed ("folded") from its events under versioned rules. A release that changes
-// them also supports the previous version, because both releases run during a rolling upgrade. Once
-// all replicas support the new rules, the leader proposes commands that recompute ("refold") all
-// records. A write to a record that is still waiting refolds it at once.
+// A record is computed ("folded") from its events under versioned rules. Records with older rules
+// are recomputed ("refolded") when a state is opened: see migrate.go.
 
 // RefoldCommand refolds the histories of subjects whose records have older rules: see
-// consent.Record.NeedsRefold.
+// consent.Record.NeedsRefold. It occurs only in the logs of earlier releases.
 type RefoldCommand struct {
 	Subjects []Key
 }
@@ -29,8 +27,6 @@ func (txn *entryTxn) rulesOf(subject *pendingSubject) consent.Rules {
 // applyRefold refolds a command's records. It skips records that are up to date, so the command is
 // idempotent and needs no request id.
 func applyRefold(txn *entryTxn, command *RefoldCommand) Result {
-	prefetchRefold(txn, command.Subjects)
-
 	tenants := txn.tenantsByNumber()
 	for _, key := range command.Subjects {
 		refoldOlder(txn, key, tenants)
@@ -90,31 +86,13 @@ func refoldLong(
 	return true
 }
 
-// trackRules sets mayNeedRefold if a record has older rules. It reads the flag first, so that the
-// startup workers don't contend for its cache line.
-func (st *state) trackRules(record consent.Record) {
-	if !st.mayNeedRefold.Load() && record.NeedsRefold(consent.NewestRules) {
-		st.mayNeedRefold.Store(true)
-	}
-}
-
-// MayNeedRefold reports whether any record may have older rules.
-func (s *Store) MayNeedRefold() bool { return s.state.Load().mayNeedRefold.Load() }
-
 // SubjectsToRefold returns up to limit subjects whose records have older rules, in key order,
 // starting after the given key. next is the cursor for the next page, or nil. A page may be empty,
-// because one call scans a limited number of records. Each page must be refolded before the next is
-// requested.
+// because one call scans a limited number of records.
 func (s *Store) SubjectsToRefold(after *Key, limit int) (subjects []Key, next *Key, err error) {
 	err = s.withState(func(st *state) error {
 		subjects, next, err = subjectsToRefold(st.ledger.db, consent.NewestRules, after, limit)
-		if err != nil {
-			return err
-		}
-
-		// Earlier pages have been refolded, so an empty last page means that no records are left.
-		st.mayNeedRefold.Store(next != nil || len(subjects) > 0)
-		return nil
+		return err
 	})
 	return subjects, next, err
 }

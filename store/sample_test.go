@@ -2,6 +2,7 @@ package store
 
 import (
 	"math"
+	"slices"
 	"testing"
 
 	"github.com/consentd/consentd/consent"
@@ -11,9 +12,9 @@ func TestSampleRecords(t *testing.T) {
 	t.Parallel()
 	const large, small = 6000, 20
 	f := newFeeder(t, openStore(t, Options{}))
-	f.writeOld(grantsOf(0, large, 1))
+	f.writeInBatches(grantsOf(0, large))
 	f.mustApply(Command{Write: &WriteCommand{
-		Tenant: "small", RequestID: f.id(), Events: grantsOf(large, large+small, 1),
+		Tenant: "small", RequestID: f.id(), Events: grantsOf(large, large+small),
 	}})
 
 	sample := func(tenant string, steps int) (records int, fraction float64) {
@@ -45,4 +46,23 @@ func TestSampleRecords(t *testing.T) {
 		t.Errorf("SampleRecords(small tenant) = %d records, fraction %g, want a partial sample "+
 			"with fraction %g", records, same, fraction)
 	}
+}
+
+// writeInBatches writes more events than fit into one command.
+func (f *feeder) writeInBatches(events []KeyedEvent) {
+	f.tb.Helper()
+	for batch := range slices.Chunk(events, 1000) {
+		f.mustApply(Command{Write: &WriteCommand{
+			Tenant: testTenant, RequestID: f.id(), Events: batch,
+		}})
+	}
+}
+
+// grantsOf returns a consent for every id in [first, end).
+func grantsOf(first, end uint64) (events []KeyedEvent) {
+	for id := first; id < end; id++ {
+		grant := granted(firstStamp-hour, benchPermissions[0])
+		events = append(events, KeyedEvent{nthKey(id), grant})
+	}
+	return events
 }

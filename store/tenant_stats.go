@@ -79,7 +79,7 @@ func (s *Store) AddTenantStats(
 		pinned := st.ledger.db.NewSnapshot()
 		defer pinned.Close() //nolint:errcheck // closing a snapshot never fails
 
-		subjects, err := newSubjectReader(pinned, adjacent)
+		subjects, err := newSubjectReader(pinned)
 		if err != nil {
 			return err
 		}

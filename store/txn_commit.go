@@ -206,8 +206,6 @@ func (txn *entryTxn) publishRecords() {
 
 // replaceRecord stores a record in memory, and updates derived state such as the checksum.
 func (st *state) replaceRecord(key Key, before, record consent.Record) {
-	st.trackRules(record)
-
 	// Save the old record for the pending restore, which compares the backup with the records as of
 	// its start.
 	if st.pendingRestore != nil {

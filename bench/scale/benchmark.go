@@ -3,7 +3,6 @@
 package main
 
 import (
-	"cmp"
 	"context"
 	"crypto/rand"
 	"encoding/hex"
@@ -66,8 +65,7 @@ func (b *benchmark) close() {
 
 func (b *benchmark) path(name string) string { return filepath.Join(b.dir, name) }
 
-// generate populates the first replica's data directory. It imports the sample with the last
-// release's binary, if available, so that all records need a refold after the upgrade.
+// generate populates the first replica's data directory.
 func (b *benchmark) generate(ctx context.Context) error {
 	err := errors.Join(
 		os.WriteFile(b.path(keyFile), []byte(hex.EncodeToString(b.key[:])+"\n"), 0o600),
@@ -77,8 +75,7 @@ func (b *benchmark) generate(ctx context.Context) error {
 	}
 
 	first := b.members[0]
-	program := cmp.Or(b.earlier, b.program)
-	if err := first.start(ctx, program, "--policy", b.path("policy.yaml")); err != nil {
+	if err := first.start(ctx, b.program, "--policy", b.path("policy.yaml")); err != nil {
 		return err
 	}
 	if err := b.importSample(ctx, first); err != nil {
@@ -90,7 +87,7 @@ func (b *benchmark) generate(ctx context.Context) error {
 
 	// Reset the Raft log. Otherwise new members would replay the import from it, and get only the
 	// sample instead of the full data set.
-	_, err = (&commands{program: program}).run(ctx, "cluster", "force-new", "--yes",
+	_, err = (&commands{program: b.program}).run(ctx, "cluster", "force-new", "--yes",
 		"--data-dir", first.dataDir, "--pseudonym-key-file", b.path(keyFile))
 	if err != nil {
 		return err
@@ -141,10 +138,8 @@ func (b *benchmark) run(ctx context.Context, op operation) (result, error) {
 	took := time.Since(began)
 
 	// Wait for any resulting compactions and snapshots, which are part of the operation's cost.
-	if !op.startsNext {
-		if err := meter.waitUntilQuiet(ctx); err != nil {
-			return result{}, err
-		}
+	if err := meter.waitUntilQuiet(ctx); err != nil {
+		return result{}, err
 	}
 	measured := result{
 		name: op.name, note: note, took: took,

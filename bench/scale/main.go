@@ -1,9 +1,8 @@
 //go:build linux
 
-// Scale benchmarks cluster operations at production size: upgrade refold, adding a replica,
-// startup, backup, policy change, canceled restore and restore. Each runs under a steady load of
-// checks and withdrawals. The replicas are local processes, whose resource usage is read from
-// /proc.
+// Scale benchmarks cluster operations at production size: adding a replica, startup, backup, policy
+// change, canceled restore and restore. Each runs under a steady load of checks and withdrawals.
+// The replicas are local processes, whose resource usage is read from /proc.
 //
 // The exit status is 1 if a check or withdrawal failed or a decision was wrong, and 2 if an
 // operation itself failed. bench/DESIGN.md describes the method.
@@ -23,8 +22,6 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/bench/internal/population"
-	"github.com/consentd/consentd/cluster/chaos/released"
-	"github.com/consentd/consentd/internal/foldrules"
 )
 
 const (
@@ -39,7 +36,6 @@ const (
 // options describe a run.
 type options struct {
 	program  string // the binary to measure
-	earlier  string // the last release's binary; empty to skip the upgrade benchmark
 	dir      string // an empty directory for all data
 	ids      int
 	sample   int
@@ -82,17 +78,6 @@ func run() (isClean bool, err error) {
 		return false, err
 	}
 
-	// An upgrade rebuilds (refolds) the records only if the rules have changed since the last
-	// release. Otherwise there is nothing to measure.
-	if o.only.MatchString(refoldName) && foldrules.Newest > foldrules.Oldest {
-		fmt.Fprintf(os.Stderr, "building the last release, %s\n", released.Last)
-		o.earlier, err = released.Build(ctx, released.Last, o.dir)
-		if errors.Is(err, released.ErrNoHistory) {
-			fmt.Fprintln(os.Stderr, "skipping the upgrade refold, which needs a full clone")
-		} else if err != nil {
-			return false, err
-		}
-	}
 	return measure(ctx, o, os.Stdout, os.Stderr)
 }
 

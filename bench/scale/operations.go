@@ -15,13 +15,10 @@ import (
 )
 
 const (
-	refoldName   = "upgrade refold"
 	restoreName  = "restore"
 	canceledName = "canceled restore"
 
 	backupFile = "backup"
-	// refoldedMessage is logged by the leader when a refold completes.
-	refoldedMessage = "upgraded records of an older version"
 	// cancelAtPercent is the progress at which a restore is interrupted.
 	cancelAtPercent = 70
 )
@@ -31,9 +28,6 @@ type operation struct {
 	name    string
 	prepare func(context.Context) error                    // optional setup, not measured
 	run     func(context.Context) (note string, err error) // the work to measure
-
-	// startsNext means that the next operation starts automatically, so the replicas won't go idle.
-	startsNext bool
 }
 
 // operations returns the selected operations and their prerequisites, in execution order.
@@ -45,12 +39,7 @@ func (b *benchmark) operations() []operation {
 		}
 	}
 
-	// The first replica starts the refold on its own, so the other replicas join afterward.
-	hasRefold := b.earlier != ""
-	add(operation{name: "start alone", run: b.startFirst, startsNext: hasRefold}, true)
-	if hasRefold {
-		add(operation{name: refoldName, run: b.refold}, true)
-	}
+	add(operation{name: "start alone", run: b.startFirst}, true)
 	for _, member := range b.members[1:] {
 		join := func(ctx context.Context) (string, error) { return "", b.addReplica(ctx, member) }
 		add(operation{name: "add a replica", run: join}, true)
@@ -82,13 +71,6 @@ func (b *benchmark) serve(ctx context.Context, member *replica, flags ...string)
 
 func (b *benchmark) startFirst(ctx context.Context) (string, error) {
 	return "", b.serve(ctx, b.first())
-}
-
-// refold waits for the replica's automatic refold to finish.
-func (b *benchmark) refold(ctx context.Context) (string, error) {
-	return "on one replica", waitUntil(ctx, func() (bool, error) {
-		return b.first().hasLogged(refoldedMessage)
-	})
 }
 
 func (b *benchmark) addReplica(ctx context.Context, member *replica) error {

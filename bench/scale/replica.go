@@ -3,10 +3,8 @@
 package main
 
 import (
-	"bytes"
 	"context"
 	"fmt"
-	"os"
 	"path/filepath"
 	"slices"
 	"sync/atomic"
@@ -99,15 +97,6 @@ func (r *replica) err() error {
 	default:
 		return nil
 	}
-}
-
-// hasLogged reports whether the log contains message. It fails if the replica has exited.
-func (r *replica) hasLogged(message string) (bool, error) {
-	log, err := os.ReadFile(r.process.LogFile)
-	if err != nil {
-		return false, err
-	}
-	return bytes.Contains(log, []byte(message)), r.err()
 }
 
 // status returns the cluster's status, or nil if the replica doesn't answer.

@@ -6,6 +6,7 @@
 #   hashes-N-stories.txt   the same for stories that random logs rarely have
 #   upgraded.gob.gz        a snapshot of data by the first to seventh rules, after the refold
 #   rules-N.gob.gz         a log by older rules, with snapshots and answers: see old_logs_test.go
+#   refold-rules-N.gob.gz  the end of that log, partly refolded by the next release
 #
 # Release 216d0fa3 writes the data of the first to fifth rules, 3b83cd23 the data of the sixth, and
 # 3ba410aa the data of the seventh. Each release records the hashes of its own rules: 3ba410aa the

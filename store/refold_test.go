@@ -1,0 +1,67 @@
+package store
+
+import (
+	"bytes"
+	"fmt"
+	"testing"
+
+	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/foldrules"
+	"github.com/google/go-cmp/cmp"
+)
+
+// The migration stops at foldrules.Oldest, and nothing else upgrades a record without a write.
+func TestMigrationReachesNewestFold(t *testing.T) {
+	if foldrules.Oldest != foldrules.Newest {
+		t.Errorf("foldrules.Newest = %d, want %d: stored records would keep the old fold. "+
+			`See "Change the fold" in CONTRIBUTING.md`, foldrules.Newest, foldrules.Oldest)
+	}
+}
+
+// TestInterruptedRefoldOpensWhole opens the data of releases that stopped during a refold. The
+// refold commands of the first release have outdated rules, and those of the second don't.
+func TestInterruptedRefoldOpensWhole(t *testing.T) {
+	t.Parallel()
+	for _, rules := range []consent.Rules{consent.SixthRules, consent.SeventhRules} {
+		old := loadOldLog(t, rules)
+		file := fmt.Sprintf("refold-rules-%d.gob.gz", rules-consent.FirstRules+1)
+		stopped := loadRecorded[interruptedRefold](t, file)
+
+		contents, err := Inspect(bytes.NewReader(stopped.Snapshot))
+		if err != nil || contents.Outdated == 0 || contents.Rules != rules+1 {
+			t.Fatalf("Inspect(%s) = %+v, %v, want old and refolded records", file, contents, err)
+		}
+
+		for source, s := range map[string]*Store{
+			"snapshot":  storeOfSnapshot(t, Options{}, stopped.Snapshot),
+			"directory": openStore(t, Options{FS: writeOldDirectory(t, stopped.Snapshot)}),
+		} {
+			t.Run(file+"/"+source, func(t *testing.T) {
+				checkFullyRefolded(t, s, old)
+
+				results, err := s.Apply(s.Applied()+1, stopped.Entry)
+				if err != nil || len(results) != 1 || results[0].Err != nil {
+					t.Fatalf("Apply(refold) = %+v, %v, want one successful result", results, err)
+				}
+				checkFullyRefolded(t, s, old)
+			})
+		}
+	}
+}
+
+// checkFullyRefolded checks that s has no record left to refold, and has the event counts and
+// decisions that a release recorded for the end of the log.
+func checkFullyRefolded(t *testing.T, s *Store, old *oldLog) {
+	t.Helper()
+	if count, err := s.RecordsToRefold(t.Context()); count != 0 || err != nil {
+		t.Errorf("RecordsToRefold() = %d, %v, want 0, nil", count, err)
+	}
+	command, next, err := s.NextRefold(nil)
+	if err != nil || next != nil || len(command.Subjects) > 0 {
+		t.Errorf("NextRefold(nil) = %v, %v, %v, want an empty last page", command, next, err)
+	}
+
+	if diff := cmp.Diff(old.End.Answers, old.answers(t, s, old.End.Now)); diff != "" {
+		t.Errorf("decisions mismatch (-released +got):\n%s", diff)
+	}
+}
