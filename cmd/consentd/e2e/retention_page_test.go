@@ -55,7 +55,7 @@ func TestRetentionPage(t *testing.T) {
 		consentd policy apply policy.yaml --tenant staging`)
 
 	apply := pageBlocks(t, page, "--dry-run")[0]
-	want := regexp.MustCompile("# (.*)").FindStringSubmatch(apply)[1]
+	want := regexp.MustCompile("a line such as `(.*?)`").FindStringSubmatch(string(text))[1]
 	out := run(apply)
 	for _, want := range []string{want, "forget_after keeps 1 old id", "no longer covers"} {
 		if !strings.Contains(out, want) {
