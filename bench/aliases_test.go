@@ -2,13 +2,10 @@ package bench_test
 
 import (
 	"context"
-	"encoding/base64"
 	"errors"
 	"fmt"
-	"math/big"
 	"net"
 	"path/filepath"
-	"strings"
 	"testing"
 	"time"
 
@@ -106,59 +103,6 @@ func dialAds(b *testing.B) (near sdk, ask func(*client.Signals) func(n int) clie
 			return client.Question{Subject: near.ids[n], Permission: "ads", Signals: s}
 		}
 	}
-}
-
-// BenchmarkVendors compares the per-vendor cost of a 1,000-vendor check with a single-vendor check
-// of the same consent string. Both use the Go SDK's near cache.
-func BenchmarkVendors(b *testing.B) {
-	const vendors = 1000
-	near, ask := dialAds(b)
-	ids := make([]uint32, vendors)
-	for i := range ids {
-		ids[i] = uint32(1 + i)
-	}
-	for name, list := range map[string]string{
-		"bits":   "0" + strings.Repeat("1", vendors),
-		"ranges": fmt.Sprintf("1%012b%s", vendors/50, manyRanges(vendors/50)),
-	} {
-		b.Run(name, func(b *testing.B) {
-			text := stringWithVendors(b, fmt.Sprintf("%016b%s", vendors, list))
-			all := near.times(b, "", ask(&client.Signals{TCString: text, Vendors: ids}))
-			perVendor := func() float64 { return all.measure() / vendors }
-			pairs(b, side{"vendor-ns", perVendor}, near.times(b, "question-ns",
-				ask(&client.Signals{TCString: text, Vendors: ids[:1]})))
-		})
-	}
-}
-
-// manyRanges returns the bit string for n ranges of 49 vendors, separated by gaps of one vendor.
-func manyRanges(n int) string {
-	var ranges strings.Builder
-	for i := range n {
-		fmt.Fprintf(&ranges, "1%016b%016b", 50*i+1, 50*i+49)
-	}
-	return ranges.String()
-}
-
-// stringWithVendors returns tcString with its vendor sections replaced by the given bit string.
-func stringWithVendors(b *testing.B, vendors string) string {
-	b.Helper()
-	const vendorsAt = 213 // in bits
-	head, err := base64.RawURLEncoding.DecodeString(tcString[:36])
-	if err != nil {
-		b.Fatal(err)
-	}
-	var core strings.Builder
-	for _, octet := range head {
-		fmt.Fprintf(&core, "%08b", octet)
-	}
-	encode := func(bits string) string {
-		bits += strings.Repeat("0", 24-len(bits)%24)
-		number, _ := new(big.Int).SetString(bits, 2)
-		return base64.RawURLEncoding.EncodeToString(number.FillBytes(make([]byte, len(bits)/8)))
-	}
-	return encode(core.String()[:vendorsAt]+vendors+vendors+"000000000000") + "." +
-		encode("001"+vendors)
 }
 
 // dialNear returns a near-cache client connected to node over a Unix socket.

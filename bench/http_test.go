@@ -35,29 +35,6 @@ func BenchmarkHTTP(b *testing.B) {
 	}
 }
 
-// BenchmarkForwardAuth compares a reverse proxy's forward-auth request with the equivalent JSON
-// check.
-func BenchmarkForwardAuth(b *testing.B) {
-	listener, dial := listen(b, "unix")
-	o := replicaOptions(startNode(b))
-	o.HTTP = &server.HTTPOptions{Listener: listener}
-	ids := serve(b, "unix", o).ids
-	for _, callers := range []int{1, 64} {
-		b.Run(fmt.Sprintf("callers=%d", callers), func(b *testing.B) {
-			client := httpClient(b, callers, dial)
-			pairs(b, side{"proxy/s", func() float64 {
-				return rate(b, callers, func(_, number int) error {
-					return askAsProxy(b.Context(), client, ids[number%subjects])
-				})
-			}}, side{"json/s", func() float64 {
-				return rate(b, callers, func(_, number int) error {
-					return checkOverHTTP(b.Context(), client, ids[number%subjects])
-				})
-			}})
-		})
-	}
-}
-
 // httpClient returns a client that keeps a connection for each caller.
 func httpClient(
 	b *testing.B, callers int, dial func(context.Context, string) (net.Conn, error),
@@ -71,26 +48,6 @@ func httpClient(
 	}
 	b.Cleanup(transport.CloseIdleConnections)
 	return &http.Client{Transport: transport}
-}
-
-func askAsProxy(ctx context.Context, client *http.Client, id string) error {
-	request, err := http.NewRequestWithContext(ctx, http.MethodGet,
-		"http://consentd/v1/forward-auth?permission="+permission+"&cookie=visitor", http.NoBody)
-	if err != nil {
-		return err
-	}
-	request.Header.Set("Cookie", "visitor="+id)
-	reply, err := client.Do(request)
-	if err != nil {
-		return err
-	}
-	defer reply.Body.Close()
-	reason := reply.Header.Get("Consent-Reason")
-	if reason == "" || strings.HasPrefix(reason, "SUBJECT_") {
-		return fmt.Errorf("got response %s with Consent-Reason %q, want a decision reason",
-			reply.Status, reason)
-	}
-	return nil
 }
 
 func checkOverHTTP(ctx context.Context, client *http.Client, id string) error {

@@ -83,44 +83,6 @@ func newSubjectGrants(tb testing.TB, events int) consent.Write {
 
 func importedSubject(number int64) string { return fmt.Sprintf("subject%d@example.com", number) }
 
-// BenchmarkUndoImport imports a million rows for new subjects and then undoes the import. It
-// reports the ratio of undo time to import time.
-func BenchmarkUndoImport(b *testing.B) {
-	rows := 1_000_000
-	if testing.Short() {
-		rows = 200_000
-	}
-	for _, size := range []int{1, 3} {
-		b.Run(fmt.Sprintf("replicas=%d", size), func(b *testing.B) {
-			c := newRealCluster(b, size)
-			leader, _ := c.leader()
-			client := consentv1.NewRecordServiceClient(leader.dial())
-			var imported, undone time.Duration
-			for b.Loop() {
-				began := time.Now()
-				number := importRows(b, client, rows)
-				imported += time.Since(began)
-				began = time.Now()
-				r := &consentv1.UndoImportRequest{Tenant: "shop", Number: number}
-				for subjects, more := uint64(0), true; more; more = r.GetPageToken() != "" {
-					reply, err := client.UndoImport(b.Context(), r)
-					if err != nil {
-						b.Fatal(err)
-					}
-					r.PageToken = reply.GetNextPageToken()
-					if subjects += reply.GetSubjects(); r.GetPageToken() == "" && subjects != uint64(rows) {
-						b.Fatalf("UndoImport() covered %d subjects, want %d", subjects, rows)
-					}
-				}
-				undone += time.Since(began)
-			}
-			b.ReportMetric(float64(b.N*rows)/imported.Seconds(), "imported/s")
-			b.ReportMetric(float64(b.N*rows)/undone.Seconds(), "undone/s")
-			b.ReportMetric(undone.Seconds()/imported.Seconds(), "undo/import")
-		})
-	}
-}
-
 // importRows imports rows of one event each, and returns the import's number.
 func importRows(
 	tb testing.TB, client consentv1.RecordServiceClient, rows int,

@@ -2,7 +2,6 @@ package consent
 
 import (
 	"errors"
-	"fmt"
 	"slices"
 	"strconv"
 	"strings"
@@ -191,26 +190,5 @@ func TestNamesRunOut(t *testing.T) {
 	}
 	if again, err := full.Add(PurposeName, "p7"); err != nil || again != full {
 		t.Errorf("Add(existing name) on a full table = %v, want nil and the same table", err)
-	}
-}
-
-func BenchmarkNamesID(b *testing.B) {
-	for _, count := range []int{20, 20_000} {
-		b.Run(fmt.Sprint(count), func(b *testing.B) {
-			scope := Scope{Purposes: make([]string, count)}
-			for i := range scope.Purposes {
-				scope.Purposes[i] = fmt.Sprint("purpose_", i)
-			}
-			n, err := (*Names)(nil).AddScope(scope)
-			if err != nil {
-				b.Fatal(err)
-			}
-			b.ReportAllocs()
-			for i := 0; b.Loop(); i++ {
-				if n.ID(PurposeName, scope.Purposes[i%count]) == 0 {
-					b.Fatal("ID(existing name) = 0, want a nonzero ID")
-				}
-			}
-		})
 	}
 }

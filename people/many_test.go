@@ -62,23 +62,3 @@ func TestReadAllStops(t *testing.T) {
 		}
 	}
 }
-
-// BenchmarkReadAll measures exporting people who have no record.
-func BenchmarkReadAll(b *testing.B) {
-	tenant := newFixture(b).tenant(b, drawnPolicy(true, true, 30))
-	tenant.Consistency = nil
-	all := func(yield func(int, []string) bool) {
-		for n := range b.N {
-			if !yield(n, []string{fmt.Sprint("person-", n)}) {
-				return
-			}
-		}
-	}
-	b.ReportAllocs()
-	b.ResetTimer()
-	for _, one := range ReadAll(b.Context(), tenant.Tenant, all) {
-		if one.Err != nil {
-			b.Fatal(one.Err)
-		}
-	}
-}

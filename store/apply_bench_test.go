@@ -2,9 +2,6 @@ package store
 
 import (
 	"fmt"
-	"os"
-	"runtime/debug"
-	"strings"
 	"testing"
 
 	"github.com/consentd/consentd/consent"
@@ -79,92 +76,6 @@ func newConsents(f *feeder, nth nthConsent) []byte {
 
 var benchPermissions = [4]string{
 	"newsletter/email", "newsletter/post", "recommendations/web", "ad_personalization/app",
-}
-
-// feedSubjects writes a record with four permissions for each of n subjects.
-func feedSubjects(f *feeder, n uint64) {
-	f.tb.Helper()
-	var commands []Command
-	for i := range n {
-		commands = append(commands,
-			f.command(nthKey(i), granted(firstStamp-consent.Time(i%1000), benchPermissions[:]...)))
-		if len(commands) == benchEntryEvents || i == n-1 {
-			f.stamp += second
-			if _, err := f.store.Apply(
-				f.store.Applied()+1, EncodeEntry(f.stamp, withRules(commands)),
-			); err != nil {
-				f.tb.Fatal(err)
-			}
-			commands = commands[:0]
-		}
-	}
-}
-
-// BenchmarkOpen reports the startup time per million subjects, and the process's resident memory
-// per subject after startup.
-func BenchmarkOpen(b *testing.B) {
-	for _, n := range openSizes() {
-		b.Run(fmt.Sprint(n), func(b *testing.B) {
-			dir := b.TempDir()
-			s, err := Open(Options{Dir: dir, Logger: discardLogger})
-			if err != nil {
-				b.Fatal(err)
-			}
-			feedSubjects(newFeeder(b, s), uint64(n))
-			closeStore(b, s)
-			resident, records := 0, 0
-			b.ResetTimer()
-			for b.Loop() {
-				if s, err = Open(Options{Dir: dir, Logger: discardLogger}); err != nil {
-					b.Fatal(err)
-				}
-				b.StopTimer()
-				resident, records = settledBytes(b), s.Stats().RecordBytes
-				closeStore(b, s)
-				b.StartTimer()
-			}
-			b.ReportMetric(float64(resident)/float64(n), "process-B/subject")
-			b.ReportMetric(float64(records)/float64(n), "record-B/subject")
-			b.ReportMetric(b.Elapsed().Seconds()/float64(b.N)*1e6/float64(n), "s/million")
-		})
-	}
-}
-
-// settledBytes returns the resident memory once it no longer shrinks. The memory of a closed store
-// is released only by the garbage collector.
-func settledBytes(tb testing.TB) int {
-	tb.Helper()
-	least := residentBytes(tb)
-	for same := 0; same < 5; same++ {
-		if now := residentBytes(tb); now < least-least/100 {
-			least, same = now, 0
-		}
-	}
-	return least
-}
-
-func residentBytes(tb testing.TB) int {
-	tb.Helper()
-	debug.FreeOSMemory()
-	status, err := os.ReadFile("/proc/self/status")
-	if err != nil {
-		tb.Skip("resident memory is read from /proc, which only Linux has")
-	}
-	for line := range strings.Lines(string(status)) {
-		var kilobytes int
-		if _, err := fmt.Sscanf(line, "VmRSS: %d kB", &kilobytes); err == nil {
-			return kilobytes << 10
-		}
-	}
-	tb.Fatal("failed to find VmRSS in /proc/self/status")
-	return 0
-}
-
-func openSizes() []int {
-	if testing.Short() {
-		return []int{1e5}
-	}
-	return []int{1e6, 1e7}
 }
 
 // BenchmarkApplyLinked measures applying one withdrawal per log entry to groups of linked subjects

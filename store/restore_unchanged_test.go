@@ -180,30 +180,3 @@ func TestKeeperStagesStopOnCancel(t *testing.T) {
 		}
 	}
 }
-
-// BenchmarkKeepUnchanged compares the shortcut for unchanged histories with merging each of them.
-func BenchmarkKeepUnchanged(b *testing.B) {
-	f := newFeeder(b, openStore(b, Options{}))
-	for from := uint64(0); from < 20_000; from += 1000 {
-		var commands []Command
-		for i := range uint64(1000) {
-			commands = append(commands, f.command(nthKey(from+i),
-				granted(firstStamp-hour, "games"), event(consent.Withdrawn, firstStamp-minute)))
-		}
-		f.apply(commands...)
-	}
-
-	stream := snapshotOf(b, f.store)
-	keeper, release := keeperFor(b.Context(), b, f.store, stream)
-	defer release()
-	for name, copiedBytes := range map[string]int{"merged": 0, "compared": maxCopiedBytes} {
-		b.Run(name, func(b *testing.B) {
-			keeper.maxCopiedBytes = copiedBytes
-			for b.Loop() {
-				if _, err := keeper.run(true); err != nil {
-					b.Fatal(err)
-				}
-			}
-		})
-	}
-}

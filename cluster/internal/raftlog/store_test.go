@@ -19,7 +19,6 @@ import (
 	"github.com/consentd/consentd/store"
 	"github.com/google/go-cmp/cmp"
 	"github.com/hashicorp/raft"
-	raftbench "github.com/hashicorp/raft/bench"
 	"pgregory.net/rapid"
 )
 
@@ -472,43 +471,6 @@ func FuzzDecodeEntry(f *testing.F) {
 			t.Log("input is a non-canonical encoding of a valid entry")
 		}
 	})
-}
-
-// BenchmarkRaftLogStore runs hashicorp/raft's log store benchmarks on the real file system.
-func BenchmarkRaftLogStore(b *testing.B) {
-	for _, log := range []struct {
-		name string
-		run  func(*testing.B, raft.LogStore)
-	}{
-		{"FirstIndex", raftbench.FirstIndex}, {"LastIndex", raftbench.LastIndex},
-		{"GetLog", raftbench.GetLog},
-		{"StoreLog", raftbench.StoreLog}, {"StoreLogs", raftbench.StoreLogs},
-		{"DeleteRange", raftbench.DeleteRange},
-	} {
-		b.Run(log.name, func(b *testing.B) { log.run(b, benchLog(b)) })
-	}
-	for _, stable := range []struct {
-		name string
-		run  func(*testing.B, raft.StableStore)
-	}{
-		{"Set", raftbench.Set}, {"Get", raftbench.Get}, {"SetUint64", raftbench.SetUint64},
-		{"GetUint64", raftbench.GetUint64},
-	} {
-		b.Run(stable.name, func(b *testing.B) { stable.run(b, benchLog(b)) })
-	}
-}
-
-func benchLog(b *testing.B) *Store {
-	b.Helper()
-	s, err := Open(Options{
-		FS: vfs.Default, Dir: b.TempDir(), Logger: quietLogger{},
-		OnDamage: func(err error) { b.Error(err) },
-	})
-	if err != nil {
-		b.Fatal(err)
-	}
-	b.Cleanup(func() { s.Close() })
-	return s
 }
 
 // An entry with a newer format version returns ErrFormat, regardless of which fields follow the

@@ -320,29 +320,3 @@ func TestReadMethodsExist(t *testing.T) {
 		t.Error("IsReadOnly(unknown method) = true, want false")
 	}
 }
-
-// BenchmarkAuthenticate measures the per-call overhead of authentication.
-func BenchmarkAuthenticate(b *testing.B) {
-	gate := newGate(Options{Callers: callers.Fixed(testCallers(b))})
-	local := peer.NewContext(b.Context(), &peer.Peer{Addr: &net.UnixAddr{}})
-	uri, _ := url.Parse("spiffe://shop.example/crm")
-	secured := peer.NewContext(b.Context(), &peer.Peer{
-		Addr: clientAddr, AuthInfo: overTLS(&x509.Certificate{URIs: []*url.URL{uri}}),
-	})
-	for name, ctx := range map[string]context.Context{
-		"token": metadata.NewIncomingContext(local,
-			metadata.Pairs(tokenHeader, "Bearer check")),
-		"certificate": metadata.NewIncomingContext(secured, metadata.MD{}),
-	} {
-		b.Run(name, func(b *testing.B) {
-			b.ReportAllocs()
-			for b.Loop() {
-				if _, err := gate.Authorize(
-					ctx, consentv1.PermissionService_Check_FullMethodName,
-				); err != nil {
-					b.Fatal(err)
-				}
-			}
-		})
-	}
-}

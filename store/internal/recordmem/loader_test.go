@@ -91,32 +91,6 @@ func TestBulkLoader(t *testing.T) {
 	}
 }
 
-// BenchmarkLoader compares Put and Loader for inserting a million records in key order, as at
-// startup.
-func BenchmarkLoader(b *testing.B) {
-	keys, words := sortedKeys(1_000_000), make([]uint64, benchRecordWords)
-	b.Run("puts", func(b *testing.B) {
-		for b.Loop() {
-			m := New()
-			for _, key := range keys {
-				m.Put(key, words)
-			}
-			m.arena.close()
-		}
-	})
-	b.Run("loader", func(b *testing.B) {
-		for b.Loop() {
-			m := New()
-			l := NewLoader(m)
-			for _, key := range keys {
-				l.Put(key, words)
-			}
-			l.Finish()
-			m.arena.close()
-		}
-	})
-}
-
 // TestLoaderWastesNoMemory checks that loading records at startup uses no more memory than
 // inserting them with Put.
 func TestLoaderWastesNoMemory(t *testing.T) {

@@ -3,7 +3,6 @@ package recordmem
 import (
 	"fmt"
 	"math/rand/v2"
-	"sync"
 	"testing"
 
 	"github.com/consentd/consentd/consent"
@@ -63,31 +62,6 @@ func benchmarkKeys(b *testing.B, from, n int, get func(Key) uint64) {
 	}
 }
 
-// BenchmarkGetBesidePuts reads while a writer replaces records as fast as it can, at least ten
-// times the write rate of a replica.
-func BenchmarkGetBesidePuts(b *testing.B) {
-	const n = 1e6
-	m := loadMemory(n)
-	defer m.arena.close()
-	stop, stopped := make(chan struct{}), make(chan struct{})
-	go func() {
-		defer close(stopped)
-		words := make([]uint64, 16)
-		for i := uint64(0); ; i++ {
-			select {
-			case <-stop:
-				return
-			default:
-				m.Put(nthKey(mix(i)%n), words[:8+i%8])
-			}
-		}
-	}()
-	var buf consent.Buffer
-	benchmarkKeys(b, 0, n, func(key Key) uint64 { return uint64(len(m.Get(key, &buf))) })
-	close(stop)
-	<-stopped
-}
-
 // BenchmarkPut overwrites records in a large Memory with records of varying length.
 func BenchmarkPut(b *testing.B) {
 	for _, n := range benchSizes() {
@@ -98,70 +72,6 @@ func BenchmarkPut(b *testing.B) {
 				m.Put(key, words[:8+key[1]>>61])
 				return 0
 			})
-		})
-		m.arena.close()
-	}
-}
-
-// BenchmarkLoad fills a Memory with concurrent Put calls on disjoint shards. Startup uses a faster
-// path, which BenchmarkLoader measures.
-func BenchmarkLoad(b *testing.B) {
-	const n = 1e6
-	for _, workers := range []int{1, 2, 4} {
-		b.Run(fmt.Sprintf("workers/%d", workers), func(b *testing.B) {
-			for b.Loop() {
-				m := New()
-				var group sync.WaitGroup
-				for worker := range workers {
-					group.Go(func() { loadPart(m, worker, workers, n/workers) })
-				}
-				group.Wait()
-				m.arena.close()
-			}
-			b.ReportMetric(n*float64(b.N)/b.Elapsed().Seconds(), "subjects/s")
-		})
-	}
-}
-
-// loadPart puts n subjects into one of several equal ranges of shards.
-func loadPart(m *Memory, part, parts, n int) {
-	words := make([]uint64, benchRecordWords)
-	for i := range n {
-		key := nthKey(uint64(part*n + i))
-		key[0] = key[0]/uint64(parts) + uint64(part)*((1<<64-1)/uint64(parts))
-		m.Put(key, words)
-	}
-}
-
-// BenchmarkGetBatch compares batched lookups with single lookups of the same keys.
-func BenchmarkGetBatch(b *testing.B) {
-	for _, n := range benchSizes() {
-		m := loadMemory(n)
-		block, keys := new(consent.Block), make([]Key, consent.BlockSize)
-		random := rand.New(rand.NewPCG(1, 2))
-		draw := func() {
-			for i := range keys {
-				keys[i] = nthKey(random.Uint64N(uint64(n)))
-			}
-		}
-		perKey := func(b *testing.B) {
-			b.ReportMetric(float64(b.Elapsed().Nanoseconds())/float64(b.N*len(keys)), "ns/key")
-		}
-		b.Run(fmt.Sprintf("single/%d", n), func(b *testing.B) {
-			for b.Loop() {
-				draw()
-				for i, key := range keys {
-					block.Records[i] = m.Get(key, &block.Buffers[i])
-				}
-			}
-			perKey(b)
-		})
-		b.Run(fmt.Sprintf("batch/%d", n), func(b *testing.B) {
-			for b.Loop() {
-				draw()
-				m.GetBatch(keys, block)
-			}
-			perKey(b)
 		})
 		m.arena.close()
 	}

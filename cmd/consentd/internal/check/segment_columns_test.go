@@ -7,13 +7,10 @@ import (
 	"io"
 	"os"
 	"path/filepath"
-	"slices"
 	"strings"
 	"testing"
 	"testing/iotest"
-	"time"
 
-	"github.com/consentd/consentd/client/consenttest"
 	"github.com/consentd/consentd/cmd/internal/cli"
 	"github.com/consentd/consentd/internal/test/clitest"
 )
@@ -220,44 +217,5 @@ func TestKeepColumnsFailsHalfWay(t *testing.T) {
 	filterTo(filepath.Join(dir, "out.csv"))
 	if left, err := os.ReadDir(dir); err != nil || len(left) > 0 {
 		t.Errorf("output directory = %v, %v, want no files", left, err)
-	}
-}
-
-// BenchmarkKeepColumns reports the time with --keep-columns as a multiple of the time without it.
-// Every row is allowed, which is the worst case.
-func BenchmarkKeepColumns(b *testing.B) {
-	const rows = 200_000
-	env := []string{"CONSENTD_ADDR=" + consenttest.Start(b, interestPolicy).Addr}
-
-	for _, format := range []struct{ name, header, row string }{
-		{"CSV", "id,item,score,day,city\n", "%[1]d,item-%[1]d,-0.25,2026-07-01,Bonn\n"},
-		{"JSON", "", `{"id":%[1]d,"item":"item-%[1]d","score":-0.25,"city":"Bonn"}` + "\n"},
-	} {
-		b.Run(format.name, func(b *testing.B) {
-			in := filepath.Join(b.TempDir(), "table")
-			table := format.header + numberedRows(format.row, rows)
-			if err := os.WriteFile(in, []byte(table), 0o600); err != nil {
-				b.Fatal(err)
-			}
-
-			args := []string{"segment", "reco", "--in", in, "--column", "id"}
-			measure := func(flags ...string) time.Duration {
-				var stderr strings.Builder
-				began := time.Now()
-				clitest.RunCommand(b.Context(), slices.Concat(args, flags), strings.NewReader(""),
-					io.Discard, &stderr, func() []string { return env })
-				if !strings.Contains(stderr.String(), fmt.Sprint(rows, " allowed")) {
-					b.Fatalf("segment = %q, want %d allowed rows", stderr.String(), rows)
-				}
-				return time.Since(began)
-			}
-
-			var plain, kept time.Duration
-			for b.Loop() {
-				plain += measure()
-				kept += measure("--keep-columns")
-			}
-			b.ReportMetric(float64(kept)/float64(plain), "x-plain")
-		})
 	}
 }
