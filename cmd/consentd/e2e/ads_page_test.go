@@ -9,6 +9,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/google/go-cmp/cmp"
+
 	"github.com/consentd/consentd/cmd/internal/cli"
 	"github.com/consentd/consentd/internal/test/clitest"
 	"github.com/consentd/consentd/internal/test/testexec"
@@ -18,7 +20,7 @@ import (
 	"github.com/consentd/consentd/tcf"
 )
 
-// TestAdsPage runs each command in docs/ads.md and compares its output with the trailing comment.
+// TestAdsPage runs each command in docs/ads.md and compares the answers with its text blocks.
 // All dates are shifted to the last few days, so that the example consent strings don't expire.
 func TestAdsPage(t *testing.T) {
 	testlong.Skip(t)
@@ -45,10 +47,10 @@ func TestAdsPage(t *testing.T) {
 	env := append(slices.Clip(program.Env), "CONSENTD_ADDR="+addr)
 
 	_, examples, _ := strings.Cut(text, "\n## TCF consent strings")
-	lines := regexp.MustCompile(`(?m)^    \S.*(\n        .*)*`).FindAllString(examples, -1)
-	compared := 0
-	for _, line := range lines {
-		command, want, _ := strings.Cut(strings.TrimSpace(line), " # ")
+	commands := regexp.MustCompile(`(?m)^    \S.*(\n        .*)*`).FindAllString(examples, -1)
+	var got []string
+	for _, command := range commands {
+		command = strings.TrimSpace(command)
 		if name, _, _ := strings.Cut(command, "="); name == "YES" || name == "NO" {
 			env = append(env, command)
 			continue
@@ -63,21 +65,23 @@ func TestAdsPage(t *testing.T) {
 		shell.Stderr = &messages
 		out, err := shell.Output()
 
-		isDenial := strings.HasPrefix(want, "DENY") && shell.ProcessState.ExitCode() == cli.ExitDenied
+		answer := answerWords(string(out))
+		isDenial := strings.HasPrefix(answer, "DENY") &&
+			shell.ProcessState.ExitCode() == cli.ExitDenied
 		if err != nil && !isDenial {
 			t.Fatalf("command %q failed: %v\n%s%s", command, err, out, &messages)
 		}
-		if want == "" {
-			continue
-		}
-		compared++
-		isJSON := strings.HasPrefix(command, "curl ") && strings.Contains(string(out), want)
-		if got := answerWords(string(out)); got != want && !isJSON {
-			t.Errorf("result of %q = %q, want %q; full output:\n%s", command, got, want, out)
+		if strings.Contains(command, "check ") || strings.Contains(command, "segment ") {
+			got = append(got, answer+"\n")
 		}
 	}
-	if compared < 10 {
-		t.Errorf("checked the output of %d commands, want at least 10", compared)
+
+	want := strings.Join(fragments(t, "docs/ads.md", "text"), "")
+	if diff := cmp.Diff(want, strings.Join(got, "")); diff != "" {
+		t.Errorf("answers mismatch (-page +got):\n%s", diff)
+	}
+	if len(got) < 10 {
+		t.Errorf("checked the output of %d commands, want at least 10", len(got))
 	}
 }
 
@@ -93,12 +97,16 @@ func writeAdsFiles(t *testing.T, folder, policy string) {
 	}
 }
 
-// answerWords extracts the decision, reason and allowed vendors from the table printed by check.
-// Any other output is returned in full.
+// answerWords extracts the decision, reason and allowed vendors from the table printed by check,
+// or the "allowed" field from JSON. Any other output is returned in full.
 func answerWords(out string) string {
+	if allowed := regexp.MustCompile(`"allowed":\w+`).FindString(out); allowed != "" {
+		return allowed
+	}
+
 	header, row, _ := strings.Cut(out, "\n")
 	if !strings.HasPrefix(header, "PERMISSION") {
-		return strings.Join(strings.Fields(out), " ")
+		return strings.TrimSpace(out)
 	}
 
 	words := strings.Fields(row)[1:3]

@@ -58,7 +58,7 @@ func TestRecommenderReadme(t *testing.T) {
 		"examples/shop/", checkout(t)+"/examples/shop/",
 		"127.0.0.1:7433", replica, "127.0.0.1:8080", shop,
 		// Retry the page, because a busy machine may exceed its 50ms timeout for consentd.
-		"curl -b visitor=anna 127.0.0.1:8080  ", "page  ",
+		"curl -b visitor=anna 127.0.0.1:8080\n", "page\n",
 	).Replace(script)
 	const patientPage = "page() { for _ in {1..100}; do " +
 		"curl -s -b visitor=anna %s | grep CONSENT && return; done; }"

@@ -126,7 +126,9 @@ func TestCommandsOfOperators(t *testing.T) {
 		{"docs/cluster.md", "cluster set", "30s"},
 	} {
 		script := "set -e\n" + local.Replace(pageBlocks(t, c.page, c.word)[0])
-		script = strings.ReplaceAll(script, "# DENY", "|| test $? = 3 #")
+		if c.word == "consentd check" {
+			script = strings.TrimSpace(script) + " || test $? = 3" // the exit code of a denial
+		}
 		out, err := runScript(t, folder, script, "CONSENTD_ADDR="+replica.Addr)
 		if err != nil || !strings.Contains(out, c.want) {
 			t.Errorf("%s: script error = %v, want nil and output containing "+
@@ -191,7 +193,6 @@ func TestBenchmarkingPage(t *testing.T) {
 		"--find-max", brief+"--rate 200 --find-max", // too few checks, so the search ends early
 		"--sidecars", brief+"--sidecars",
 		"--repeats 5", brief+"--rate 200 --repeats 3",
-		"# Upgrade the servers.\n", "",
 	)
 	script := local.Replace(strings.Join(pageBlocks(t, page, "consentd bench"), ""))
 	commands := strings.Split(strings.TrimSpace(script), "\n")

@@ -53,11 +53,11 @@ func (s productionSite) run(t *testing.T, script string) string {
 	return out
 }
 
-// start launches a serve or sidecar command without waiting for readiness. The extra flags replace
-// the "…" in the documented command.
+// start launches a serve or sidecar command without waiting for readiness. The extra flags are
+// added to the documented command.
 func (s productionSite) start(t *testing.T, command string, more ...string) *clitest.ServerProcess {
 	t.Helper()
-	args := strings.Fields(strings.ReplaceAll(command, "…", ""))[1:]
+	args := strings.Fields(command)[1:]
 
 	// The process runs in a different working directory, so make file paths absolute.
 	for i, arg := range args {
@@ -137,16 +137,18 @@ func TestCallersOfSecurityPage(t *testing.T) {
 		"consentd caller add crm --role check --certificate spiffe://shop.example/crm "+
 		"--callers callers.yaml")
 
-	local := strings.NewReplacer("10.0.0.1:7433", addr)
+	local := strings.NewReplacer("10.0.0.1:7433", addr, " --data-dir data", "")
 	makeToken, serve, checkByToken := cutAtCommand(t,
 		local.Replace(pageBlocks(t, page, "shop-web.token")[0]), "consentd serve")
 	makeCertificate, serveWithCA, checkByCertificate := cutAtCommand(t,
 		local.Replace(pageBlocks(t, page, "callers-ca.pem")[0]), "consentd serve")
 	site.run(t, certificateRecipe(t)+makeToken+makeCertificate)
 
-	// The second command only adds a flag to the first.
-	serve += strings.TrimPrefix(serveWithCA, "consentd serve")
-	replica := site.start(t, serve, "--data-dir", t.TempDir(), "--policy", clitest.CommonPolicy(t))
+	if !strings.HasPrefix(serveWithCA, strings.TrimSpace(serve)) {
+		t.Fatalf("second serve command = %q, want it to add flags to %q", serveWithCA, serve)
+	}
+	replica := site.start(t, serveWithCA,
+		"--data-dir", t.TempDir(), "--policy", clitest.CommonPolicy(t))
 	replica.WaitReady(t)
 
 	for _, check := range []string{checkByToken, checkByCertificate} {

@@ -25,8 +25,7 @@ purposes:
 var pageCommand = regexp.MustCompile(`(?m)^    (consentd|curl|printf|cat) .*(\n        .*)*`)
 
 // TestUserPages runs the commands in the docs pages whose examples need only a server. Every
-// command must succeed. If a command has a trailing comment, one line of its output must end with
-// the comment's text. Each page's combined output must contain the expected strings in order.
+// command must succeed. Each page's combined output must contain the expected strings in order.
 func TestUserPages(t *testing.T) {
 	testlong.Skip(t)
 	t.Parallel()
@@ -88,20 +87,13 @@ func runUserPage(t *testing.T, page string) (output string) {
 		`"2026-03-15 09:00"`, time.Now().Format(time.RFC3339Nano),
 	)
 	for _, line := range pageCommand.FindAllString(string(text), -1) {
-		command, want, _ := strings.Cut(examples.Replace(line), " # ")
+		command := examples.Replace(line)
 
 		// Exit code 3 indicates a denial, not a failure.
 		out, err := runScript(t, folder, "trap '[ $? = 3 ] || exit 1' ERR\n"+command+"\ntrue",
 			"CONSENTD_ADDR="+addr)
 		if err != nil {
 			t.Fatalf("command %q failed: %v\n%s", command, err, out)
-		}
-
-		// Match only at the end of a line. That selects the decision after an event, not the
-		// decision before it.
-		isJSON := strings.Contains(command, "curl ") && strings.Contains(out, want)
-		if want != "" && !isJSON && !strings.Contains(out, want+"\n") {
-			t.Errorf("output of %q has no line ending in %q:\n%s", command, want, out)
 		}
 		output += out
 	}
