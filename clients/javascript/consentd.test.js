@@ -388,6 +388,22 @@ test('a burst opens its connections a few at a time, and as many as it needs', a
   assert.deepEqual(await answers, Array(100).fill(true));
 });
 
+test('a burst succeeds in a runtime without eventLoopUtilization', async (t) => {
+  Object.defineProperty(performance, 'eventLoopUtilization', { configurable: true });
+  t.after(() => delete performance.eventLoopUtilization);
+
+  // No check is answered until all have arrived, so the connection limit has to grow.
+  const waiting = [];
+  const { url } = await serve(t, (question) => new Promise((resolve) => {
+    waiting.push(() => resolve(allow(question)));
+    if (waiting.length >= 20) for (const answer of waiting) answer();
+  }));
+  const consentd = new client.Consentd(url, { timeout: 60_000 });
+  await Promise.all(Array.from({ length: 20 }, async () => {
+    assert.equal(await consentd.allowed('anna', 'news'), true);
+  }));
+});
+
 test('a connection is reused after a check times out', async (t) => {
   const { server, url } = await serve(t, (question) => sleep(500, allow(question)));
   const ports = [];

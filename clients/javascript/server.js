@@ -72,10 +72,10 @@ class Throttle {
       start();
     }
     if (this.#waiting.size === 0 || this.#timer || this.#limit >= maxSockets) return;
-    const before = performance.eventLoopUtilization();
+    const before = performance.eventLoopUtilization?.(); // not in every runtime
     this.#timer = setTimeout(() => {
       this.#timer = undefined;
-      const { idle } = performance.eventLoopUtilization(before); // in milliseconds
+      const idle = performance.eventLoopUtilization?.(before).idle ?? 0; // in milliseconds
       this.#limit = Math.min(maxSockets, this.#limit + 2 + Math.floor(4 * idle));
       this.#admit();
     }, 5);
