@@ -4,16 +4,18 @@
 # $PORT (default: 7440). Cleans up on exit.
 set -euo pipefail
 
-consentd=$(realpath "$(command -v "${CONSENTD:?set CONSENTD to the binary, or run make demo-cluster}")")
+consentd=$(command -v "${CONSENTD:?set CONSENTD to the binary, or run make demo-cluster}")
+[[ $consentd = /* ]] || consentd=$PWD/$consentd
 cd "$(dirname "$0")"
 scratch=$(mktemp -d)
 port=${PORT:-7440}
 unset CONSENTD_ADDR
 
-declare -A server
+# The process id of each replica, by its number.
+server=()
 stop() {
-	for id in "${!server[@]}"; do
-		kill -TERM "${server[$id]}" 2>/dev/null || true
+	for pid in ${server[*]-}; do
+		kill -TERM "$pid" 2>/dev/null || true
 	done
 	wait
 	rm -rf "$scratch"
@@ -29,8 +31,7 @@ say() { printf '\n%s== %s%s\n' "$bold" "$*" "$plain"; }
 # run COMMAND...: prints a command and runs it. Exit code 3 is a denial, not a failure.
 run() {
 	printf '\n$ consentd'
-	printf ' %s' "${@@Q}" | sed "s/'\([a-zA-Z0-9_./:@=,-]*\)'/\1/g"
-	echo
+	{ printf " '%s'" "$@"; echo; } | sed "s/'\([a-zA-Z0-9_./:@=,-]*\)'/\1/g"
 	"$consentd" "$@" || [ $? = 3 ]
 }
 
@@ -41,12 +42,11 @@ peers() { echo "127.0.0.1:$((port + 10 + $1))"; }
 # start N FLAG...: starts replica N in the background. Its log goes to a file.
 start() {
 	local n=$1
-	shift
-	printf '\n$ consentd serve --node-id n%s --listen %s --raft-listen %s %s\n' "$n" "$(api "$n")" "$(peers "$n")" "$*"
+	printf '\n$ consentd serve --node-id n%s --listen %s --raft-listen %s %s\n' "$n" "$(api "$n")" "$(peers "$n")" "${*:2}"
 	"$consentd" serve --data-dir "$scratch/n$n" --node-id "n$n" --listen "$(api "$n")" --ops-listen 127.0.0.1:0 \
-		--raft-listen "$(peers "$n")" --pseudonym-key-file "$scratch/pseudonym.key" --ready-file "$scratch/n$n.ready" "$@" \
-		2>>"$scratch/n$n.log" &
-	server[n$n]=$!
+		--raft-listen "$(peers "$n")" --pseudonym-key-file "$scratch/pseudonym.key" --ready-file "$scratch/n$n.ready" \
+		"${@:2}" 2>>"$scratch/n$n.log" &
+	server[n]=$!
 }
 
 # ready N...: waits until the replicas are ready.
@@ -54,7 +54,7 @@ ready() {
 	for n in "$@"; do
 		for _ in $(seq 300); do
 			[ -e "$scratch/n$n.ready" ] && break
-			if ! kill -0 "${server[n$n]}" 2>/dev/null; then
+			if ! kill -0 "${server[n]}" 2>/dev/null; then
 				cat "$scratch/n$n.log" >&2
 				exit 1
 			fi
@@ -102,8 +102,8 @@ lost=${leader#n}
 others=$(printf '%s\n' 1 2 3 | grep -v "$lost")
 alive=$(head -n 1 <<<"$others")
 say "Kill the leader, $leader: the other two replicas elect a new one and keep serving"
-kill -KILL "${server[$leader]}"
-{ wait "${server[$leader]}"; } 2>/dev/null || true
+kill -KILL "${server[lost]}"
+{ wait "${server[lost]}"; } 2>/dev/null || true
 rm -f "$scratch/$leader.ready"
 run record withdraw berta@example.com newsletter/email --addr "$(api "$alive")"
 expect WITHDRAWN anna@example.com newsletter/email --addr "$(api "$alive")"

@@ -3,7 +3,8 @@
 # records a double opt-in and its withdrawal. Needs the binary in $CONSENTD, and Go for the last step. Cleans up on exit.
 set -euo pipefail
 
-consentd=$(realpath "$(command -v "${CONSENTD:?set CONSENTD to the binary, or run make demo-lists}")")
+consentd=$(command -v "${CONSENTD:?set CONSENTD to the binary, or run make demo-lists}")
+[[ $consentd = /* ]] || consentd=$PWD/$consentd
 cd "$(dirname "$0")"
 scratch=$(mktemp -d)
 export CONSENTD_ADDR=unix://$scratch/consentd.sock
@@ -26,14 +27,13 @@ say() { printf '\n%s== %s%s\n' "$bold" "$*" "$plain"; }
 # run COMMAND...: prints a command and runs it. Exit code 3 is a denial, not a failure.
 run() {
 	printf '\n$ consentd'
-	printf ' %s' "${@@Q}" | sed "s/'\([a-zA-Z0-9_./:@=-]*\)'/\1/g"
-	echo
+	{ printf " '%s'" "$@"; echo; } | sed "s/'\([a-zA-Z0-9_./:@=-]*\)'/\1/g"
 	"$consentd" "$@" || [ $? = 3 ]
 }
 
 # brief COMMAND...: runs an import without the columns and rejected rows that the audit of the same list has shown.
 brief() {
-	run "$@" 2>&1 | sed -e '/, an export of Mailchimp$/,/^the list says: /{/^the list says: /!d}' -e '/: rejected: /d'
+	run "$@" 2>&1 | sed -e '/, an export of Mailchimp$/,/^the list says: /{/^the list says: /!d;}' -e '/: rejected: /d'
 }
 
 # expect REASON SUBJECT PERMISSION: runs a check, and stops the demo if its reason differs.
