@@ -97,7 +97,8 @@ func (r *run) slowDisk(d *rand.Rand) func() {
 	if err := unix.Stat(r.dir, &disk); err != nil {
 		r.t.Fatal(err)
 	}
-	device := fmt.Sprintf("%d:%d", unix.Major(disk.Dev), unix.Minor(disk.Dev))
+	number := uint64(disk.Dev) //nolint:unconvert // an int32 on macOS
+	device := fmt.Sprintf("%d:%d", unix.Major(number), unix.Minor(number))
 	group := filepath.Join(blockIO, fmt.Sprintf("consentd-chaos-%d-%s", os.Getpid(), target.id))
 	if os.Mkdir(group, 0o755) != nil {
 		return nil
