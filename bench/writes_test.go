@@ -5,7 +5,6 @@ import (
 	"errors"
 	"io"
 	"net"
-	"path/filepath"
 	"sync"
 	"testing"
 	"time"
@@ -13,6 +12,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
 
+	"github.com/consentd/consentd/internal/test/testnet"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
@@ -48,7 +48,7 @@ func (importServer) ImportEvents(stream consentv1.RecordService_ImportEventsServ
 // Imports neither fail nor hold on to streams when there are more callers than the connection's
 // stream limit.
 func TestMoreImportersThanStreams(t *testing.T) {
-	path := filepath.Join(t.TempDir(), "s")
+	path := testnet.SocketPath(t)
 	listener, err := (&net.ListenConfig{}).Listen(t.Context(), "unix", path)
 	if err != nil {
 		t.Fatal(err)

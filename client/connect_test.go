@@ -7,8 +7,6 @@ import (
 	"net"
 	"net/http"
 	"net/http/httptest"
-	"os"
-	"path/filepath"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -140,12 +138,7 @@ func TestRedialInterval(t *testing.T) {
 // target list uses TLS.
 func TestUnixSocketSkipsTLS(t *testing.T) {
 	t.Parallel()
-	dir, err := os.MkdirTemp("", "consentd") // socket paths must be short
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { os.RemoveAll(dir) })
-	socket := filepath.Join(dir, "s")
+	socket := testnet.SocketPath(t)
 	listener, err := (&net.ListenConfig{}).Listen(t.Context(), "unix", socket)
 	if err != nil {
 		t.Fatal(err)

@@ -3,7 +3,6 @@ package client
 import (
 	"context"
 	"errors"
-	"os"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -12,6 +11,7 @@ import (
 	"github.com/consentd/consentd/cluster"
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/checkcore"
+	"github.com/consentd/consentd/internal/test/testnet"
 	"github.com/consentd/consentd/internal/test/testwait"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/server"
@@ -51,16 +51,12 @@ type directLists struct {
 
 func newDirectLists(t *testing.T) *directLists {
 	t.Helper()
-	dir, err := os.MkdirTemp("", "lists") //nolint:usetesting // a socket's path must be short
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { _ = os.RemoveAll(dir) })
 	r := &fixture{node: openNodeWith(t, cluster.Options{MaxStaleness: time.Minute})}
 	r.fill(t)
 
 	d := new(directLists)
-	d.server = r.serve(t, "unix://"+dir+"/s", func(o *server.Options) { o.StatsHandler = &d.traced })
+	d.server = r.serve(t, "unix://"+testnet.SocketPath(t),
+		func(o *server.Options) { o.StatsHandler = &d.traced })
 	d.Client = dial(t, d.server.address)
 	d.awaitDirect(t)
 	return d

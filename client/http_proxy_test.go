@@ -9,12 +9,12 @@ import (
 	"net"
 	"net/http"
 	"os"
-	"path/filepath"
 	"sync"
 	"testing"
 
 	"github.com/consentd/consentd/internal/test/testca"
 	"github.com/consentd/consentd/internal/test/testexec"
+	"github.com/consentd/consentd/internal/test/testnet"
 	"google.golang.org/grpc/attributes"
 	"google.golang.org/grpc/resolver"
 )
@@ -101,7 +101,7 @@ func TestHTTPSProxy(t *testing.T) {
 
 	remote := []Option{WithTLS(secured), WithToken("second")}
 	behindSidecar := []Option{WithToken("first"), WithFallback(down+","+up, remote...)}
-	socket := "unix://" + filepath.Join(t.TempDir(), "s")
+	socket := "unix://" + testnet.SocketPath(t)
 	for name, tt := range map[string]struct {
 		target  string
 		options []Option

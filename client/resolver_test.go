@@ -180,7 +180,7 @@ func TestUnknownHost(t *testing.T) {
 		return nil, &net.DNSError{Err: "no such host", Name: host, IsNotFound: true}
 	}}
 	conn, err := grpc.NewClient("dns:///replicas.example:7433", grpc.WithResolvers(unknown),
-		grpc.WithDefaultServiceConfig(serviceConfig),
+		grpc.WithNoProxy(), grpc.WithDefaultServiceConfig(serviceConfig),
 		grpc.WithTransportCredentials(insecure.NewCredentials()))
 	if err != nil {
 		t.Fatal(err)

@@ -9,8 +9,6 @@ import (
 	"net/http/cookiejar"
 	"net/http/httptest"
 	"net/url"
-	"os"
-	"path/filepath"
 	"regexp"
 	"strings"
 	"testing"
@@ -21,6 +19,7 @@ import (
 	"github.com/consentd/consentd/client"
 	"github.com/consentd/consentd/cluster"
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/test/testnet"
 	"github.com/consentd/consentd/internal/test/testwait"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/server"
@@ -66,11 +65,6 @@ func (onlyProcess) EverywhereWithin() time.Duration { return time.Nanosecond }
 // may be nil.
 func newServer(tb testing.TB, known *callers.File) string {
 	tb.Helper()
-	dir, err := os.MkdirTemp("", "console") // Unix socket paths must be short
-	if err != nil {
-		tb.Fatal(err)
-	}
-	tb.Cleanup(func() { os.RemoveAll(dir) })
 	quiet := slog.New(slog.DiscardHandler)
 	node, err := cluster.Open(tb.Context(), cluster.Options{
 		InMemory: true, Logger: quiet, MaxStaleness: time.Minute, // tolerate a busy machine
@@ -87,7 +81,7 @@ func newServer(tb testing.TB, known *callers.File) string {
 	if err != nil {
 		tb.Fatal(err)
 	}
-	address := "unix://" + filepath.Join(dir, "s")
+	address := "unix://" + testnet.SocketPath(tb)
 	listener, err := server.Listen(tb.Context(), address, server.ListenOptions{})
 	if err != nil {
 		tb.Fatal(err)

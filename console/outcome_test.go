@@ -6,7 +6,6 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"net/url"
-	"path/filepath"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -20,6 +19,7 @@ import (
 
 	"github.com/consentd/consentd/client"
 	"github.com/consentd/consentd/internal/test/testlong"
+	"github.com/consentd/consentd/internal/test/testnet"
 	"github.com/consentd/consentd/internal/test/testwait"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
@@ -179,7 +179,7 @@ func TestServerClock(t *testing.T) {
 // before the client's own timeout.
 func TestSilentServer(t *testing.T) {
 	t.Parallel()
-	listener, err := net.Listen("unix", filepath.Join(t.TempDir(), "s")) // never accepts connections
+	listener, err := net.Listen("unix", testnet.SocketPath(t)) // never accepts connections
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -6,7 +6,6 @@ import (
 	"net"
 	"net/http"
 	"net/url"
-	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
@@ -19,6 +18,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/consentd/consentd/client"
+	"github.com/consentd/consentd/internal/test/testnet"
 	"github.com/consentd/consentd/server/callers"
 )
 
@@ -121,7 +121,7 @@ func (b *browser) checkForms(want string) {
 // TestUnknownRoles signs in against an older server that doesn't report the caller's roles.
 func TestUnknownRoles(t *testing.T) {
 	t.Parallel()
-	listener, err := net.Listen("unix", filepath.Join(t.TempDir(), "s"))
+	listener, err := net.Listen("unix", testnet.SocketPath(t))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"log/slog"
 	"os"
-	"path/filepath"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -18,6 +17,7 @@ import (
 	"github.com/consentd/consentd/cluster"
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/test/testlong"
+	"github.com/consentd/consentd/internal/test/testnet"
 	"github.com/consentd/consentd/internal/test/testwait"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/server"
@@ -48,11 +48,7 @@ type fixture struct {
 
 func newFixture(tb testing.TB) *fixture {
 	tb.Helper()
-	dir, err := os.MkdirTemp("", "people") // Unix socket paths must be short
-	if err != nil {
-		tb.Fatal(err)
-	}
-	tb.Cleanup(func() { os.RemoveAll(dir) })
+	var err error
 	f := &fixture{}
 	f.node, err = cluster.Open(tb.Context(), cluster.Options{
 		InMemory: true, MaxStaleness: time.Minute, // tolerate a loaded test machine
@@ -67,7 +63,7 @@ func newFixture(tb testing.TB) *fixture {
 		}
 	})
 	testwait.For(tb, "the node to be ready", func() bool { return f.node.Ready() == nil })
-	f.client = f.serve(tb, "unix://"+filepath.Join(dir, "s"))
+	f.client = f.serve(tb, "unix://"+testnet.SocketPath(tb))
 	return f
 }
 

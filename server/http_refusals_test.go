@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"net"
 	"net/http"
-	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
@@ -17,6 +16,7 @@ import (
 
 	"github.com/consentd/consentd/internal/test/testca"
 	"github.com/consentd/consentd/internal/test/testlong"
+	"github.com/consentd/consentd/internal/test/testnet"
 	"github.com/consentd/consentd/server/callers"
 	"github.com/consentd/consentd/server/internal/convert"
 	"github.com/consentd/consentd/server/internal/gateway"
@@ -326,7 +326,7 @@ func TestCallersOverTLS(t *testing.T) {
 // TestHTTPOnUnixSocket checks that any Host header is accepted on a Unix socket, which browsers
 // can't connect to.
 func TestHTTPOnUnixSocket(t *testing.T) {
-	path := filepath.Join(t.TempDir(), "s")
+	path := testnet.SocketPath(t)
 	listener := must[net.Listener](t)(Listen(background(t), "unix://"+path, ListenOptions{}))
 	r := newHTTPRig(t, func(o *Options) {
 		_ = o.HTTP.Listener.Close()

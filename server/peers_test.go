@@ -4,13 +4,13 @@ import (
 	"errors"
 	"fmt"
 	"net"
-	"path/filepath"
 	"strings"
 	"testing"
 
 	"github.com/consentd/consentd/cluster"
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/test/testca"
+	"github.com/consentd/consentd/internal/test/testnet"
 	peerv1 "github.com/consentd/consentd/proto/peer/v1"
 )
 
@@ -26,7 +26,7 @@ func TestPeerServerNeedsABackend(t *testing.T) {
 func TestDiscoveryRoundTrip(t *testing.T) {
 	r := newRig(t)
 	tcp := must[net.Listener](t)(Listen(background(t), "127.0.0.1:0", ListenOptions{}))
-	socket := "unix://" + filepath.Join(t.TempDir(), "s")
+	socket := "unix://" + testnet.SocketPath(t)
 	unix := must[net.Listener](t)(Listen(background(t), socket, ListenOptions{}))
 	addresses := []string{tcp.Addr().String(), socket}
 	served := make(chan error, 1)

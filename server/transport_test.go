@@ -6,11 +6,11 @@ import (
 	"errors"
 	"net"
 	"os"
-	"path/filepath"
 	"testing"
 
 	"github.com/consentd/consentd/internal/test/testca"
 	"github.com/consentd/consentd/internal/test/testlong"
+	"github.com/consentd/consentd/internal/test/testnet"
 	"github.com/consentd/consentd/internal/test/testwait"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials"
@@ -34,7 +34,7 @@ func (farConn) RemoteAddr() net.Addr { return &net.TCPAddr{IP: net.IPv4(192, 0, 
 func TestRemovedSocket(t *testing.T) {
 	testlong.Skip(t)
 	t.Parallel()
-	path := filepath.Join(t.TempDir(), "s")
+	path := testnet.SocketPath(t)
 	l := must[net.Listener](t)(Listen(background(t), "unix://"+path, ListenOptions{}))
 	s := must[*Server](t)(New(Options{State: newMemory()}))
 	served := make(chan error, 1)
@@ -69,7 +69,7 @@ func TestUnixSocketWithTLS(t *testing.T) {
 	trusted.AddCert(ca.Certificate)
 	client := &tls.Config{RootCAs: trusted, ServerName: "api.example.org"}
 
-	socket := "unix://" + filepath.Join(t.TempDir(), "s")
+	socket := "unix://" + testnet.SocketPath(t)
 	listener := must[net.Listener](t)(Listen(t.Context(), socket, ListenOptions{}))
 	server := must[*Server](t)(New(Options{
 		State: r.memory, TransportCredentials: secured,

@@ -5,7 +5,6 @@ import (
 	"encoding/json"
 	"net/http"
 	"net/http/httptest"
-	"path/filepath"
 	"strings"
 	"testing"
 	"time"
@@ -15,6 +14,7 @@ import (
 
 	"github.com/consentd/consentd/client"
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/test/testnet"
 )
 
 // fakeConsentd returns the same results for every check.
@@ -150,7 +150,7 @@ func TestBestsellersNeedNoCheck(t *testing.T) {
 // TestShopSellsWithoutConsentd checks that the shop serves a generic page if consentd is
 // unreachable.
 func TestShopSellsWithoutConsentd(t *testing.T) {
-	c, err := client.Dial(t.Context(), "unix://"+filepath.Join(t.TempDir(), "none"),
+	c, err := client.Dial(t.Context(), "unix://"+testnet.SocketPath(t),
 		client.WithTimeout(checkTimeout), client.WithoutWaiting())
 	if err != nil {
 		t.Fatal(err)

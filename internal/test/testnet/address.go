@@ -6,6 +6,7 @@ import (
 	"math/rand/v2"
 	"net"
 	"os"
+	"path/filepath"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -39,6 +40,18 @@ func FreeAddress(tb testing.TB) string {
 			return address
 		}
 	}
+}
+
+// SocketPath returns an unused path for a Unix socket. macOS limits such a path to 103 bytes, and
+// its TMPDIR takes 49, which leaves no room for the test's name that [testing.T.TempDir] adds.
+func SocketPath(tb testing.TB) string {
+	tb.Helper()
+	dir, err := os.MkdirTemp("", "socket")
+	if err != nil {
+		tb.Fatal(err)
+	}
+	tb.Cleanup(func() { _ = os.RemoveAll(dir) })
+	return filepath.Join(dir, "s")
 }
 
 // isFree reports whether a server can listen on an address.

@@ -7,6 +7,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/consentd/consentd/internal/test/testnet"
 )
 
 func TestListen(t *testing.T) {
@@ -15,7 +17,7 @@ func TestListen(t *testing.T) {
 	if err := os.WriteFile(plain, nil, 0o600); err != nil {
 		t.Fatal(err)
 	}
-	live := filepath.Join(dir, "live")
+	live := testnet.SocketPath(t)
 	defer must[net.Listener](t)(Listen(t.Context(), "unix://"+live, ListenOptions{})).Close()
 	tests := []struct {
 		address string
@@ -60,7 +62,7 @@ func TestListen(t *testing.T) {
 
 // TestListenReplacesAStaleSocket listens on a socket file left behind by a killed process.
 func TestListenReplacesAStaleSocket(t *testing.T) {
-	path := filepath.Join(t.TempDir(), "s")
+	path := testnet.SocketPath(t)
 	dead := must[*net.UnixListener](t)(net.ListenUnix("unix", &net.UnixAddr{Name: path}))
 	dead.SetUnlinkOnClose(false)
 	if err := dead.Close(); err != nil {

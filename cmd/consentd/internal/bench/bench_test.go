@@ -16,6 +16,7 @@ import (
 	"github.com/consentd/consentd/cmd/internal/cli"
 	"github.com/consentd/consentd/internal/test/clitest"
 	"github.com/consentd/consentd/internal/test/testlong"
+	"github.com/consentd/consentd/internal/test/testnet"
 )
 
 func TestMain(m *testing.M) {
@@ -359,7 +360,7 @@ func TestBenchUsage(t *testing.T) {
 
 func TestBenchMentionsIgnoredAddr(t *testing.T) {
 	t.Parallel()
-	addr := "unix://" + filepath.Join(t.TempDir(), "s")
+	addr := "unix://" + testnet.SocketPath(t)
 	variable := "CONSENTD_ADDR=" + addr
 	config := clitest.WriteFile(t, "consentd.yaml", "addr: "+addr+"\n")
 

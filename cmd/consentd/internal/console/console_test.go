@@ -15,6 +15,7 @@ import (
 	"github.com/consentd/consentd/cmd/internal/cli"
 	"github.com/consentd/consentd/internal/test/clitest"
 	"github.com/consentd/consentd/internal/test/testca"
+	"github.com/consentd/consentd/internal/test/testnet"
 	"github.com/consentd/consentd/internal/test/testwait"
 )
 
@@ -69,7 +70,7 @@ func TestDeployedSettings(t *testing.T) {
 	t.Parallel()
 	files := testca.New(t).Issue(t, "console.example.net")
 	link, _, _ := start(t, "--config", "../../../../deploy/systemd/console.yaml", "--no-browser",
-		"--addr", "unix://"+t.TempDir()+"/none", "--listen", "127.0.0.1:0",
+		"--addr", "unix://"+testnet.SocketPath(t), "--listen", "127.0.0.1:0",
 		"--ca", files.CA, "--tls-cert", files.Cert, "--tls-key", files.Key)
 	if !strings.HasPrefix(link, "https://console.example.net:") {
 		t.Errorf("console link = %s, want prefix https://console.example.net:", link)
@@ -78,7 +79,7 @@ func TestDeployedSettings(t *testing.T) {
 
 func TestConsoleServesItsLink(t *testing.T) {
 	t.Parallel()
-	link, messages, stop := start(t, "--addr", "unix://"+t.TempDir()+"/none")
+	link, messages, stop := start(t, "--addr", "unix://"+testnet.SocketPath(t))
 	jar, _ := cookiejar.New(nil)
 	browser := http.Client{Jar: jar}
 	address, _, _ := strings.Cut(link, "/open")

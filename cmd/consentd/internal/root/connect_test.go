@@ -22,6 +22,7 @@ import (
 	"github.com/consentd/consentd/cmd/internal/cli"
 	"github.com/consentd/consentd/internal/test/clitest"
 	"github.com/consentd/consentd/internal/test/testca"
+	"github.com/consentd/consentd/internal/test/testnet"
 	"github.com/consentd/consentd/internal/test/testwait"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
@@ -34,7 +35,7 @@ func TestServerUnreachable(t *testing.T) {
 	}
 	listener.Close()
 	for _, addr := range []string{
-		listener.Addr().String(), "unix://" + filepath.Join(t.TempDir(), "none.sock"),
+		listener.Addr().String(), "unix://" + testnet.SocketPath(t),
 	} {
 		got := clitest.Run(t, "check", "anna", "newsletter/email", "--addr", addr)
 		if got.Code != cli.ExitFailed ||
