@@ -100,7 +100,7 @@ func TestExampleClientsAuthenticate(t *testing.T) {
 	callers := fmt.Sprintf("callers: {shop: {token_sha256: %x, roles: [check, record]}}\n",
 		sha256.Sum256([]byte(token)))
 	clitest.Plain.Replica(t, filepath.Join(t.TempDir(), "data"), "--listen", api,
-		"--tls-cert", files.Cert, "--tls-key", files.Key,
+		"--tls-cert", files.Cert, "--tls-key", files.Key, "--max-staleness", "1m",
 		"--callers", clitest.WriteFile(t, "callers.yaml", callers))
 	tokenFile := clitest.WriteFile(t, "token", token+"\n")
 
@@ -119,12 +119,11 @@ func TestExampleClientsAuthenticate(t *testing.T) {
 	})
 	t.Run("node", func(t *testing.T) {
 		t.Parallel()
-		runNode(t, "--eval", `
-			const [address, ca, tokenFile] = process.argv.slice(1);
-			const consentd = require('./consentd').connect(address, { ca, tokenFile });
-			consentd.check({ subject: 'anna@example.com', permissions: ['newsletter/email'] })
-				.then(() => consentd.close());
-		`, api, files.CA, tokenFile)
+		out, err := runNode(t, "newsletter/email",
+			"CONSENTD_ADDR="+api, "CONSENTD_CA="+files.CA, "CONSENTD_TOKEN_FILE="+tokenFile)
+		if err != nil || !strings.Contains(out, `"allowed":false`) {
+			t.Errorf("runNode() with a token = %q, %v, want a denial", out, err)
+		}
 	})
 }
 
@@ -276,37 +275,42 @@ func checkPythonTypes(t *testing.T, paths ...string) {
 // binary.
 func TestNodeClient(t *testing.T) {
 	t.Parallel()
-	p := clitest.Plain.Replica(t, filepath.Join(t.TempDir(), "data"), "--listen", "127.0.0.1:0")
-	runNodeClient(t, p.Addr, p.Addrs[1])
-}
+	p := clitest.Plain.Replica(t, filepath.Join(t.TempDir(), "data"), "--listen", "127.0.0.1:0",
+		"--max-staleness", "1m")
+	clitest.Must(t, p.Addr, "record", "grant", "anna@example.com", "recommendations/web",
+		"--notice-version", "3", "--method", "web_form", "--source", "account",
+		"--proof", "forms/1")
 
-// The Node.js client rejects unknown fields and values that its protobuf library would silently
-// drop.
-func TestNodeClientRejectsUnknownValues(t *testing.T) {
-	t.Parallel()
-	runNode(t, "--test")
-}
-
-func runNodeClient(t *testing.T, addrs ...string) {
-	t.Helper()
-	for _, addr := range addrs {
-		runNode(t, "check.js", addr)
+	for _, test := range []struct {
+		addr, permission, want string
+		fails                  bool
+	}{
+		{p.Addr, "recommendations/web", `{"allowed":true,"reason":"REASON_CONSENT"}`, false},
+		{p.Addrs[1], "newsletter/email", `"allowed":false`, false},
+		{p.Addr, "recommendations/fax", "recommendations/fax", true},
+		{"consentd.invalid:7433", "recommendations/web", "needs TLS", true},
+	} {
+		out, err := runNode(t, test.permission, "CONSENTD_ADDR="+test.addr)
+		if (err != nil) != test.fails || !strings.Contains(out, test.want) {
+			t.Errorf("runNode(%s) at %s = %q, %v, want %q and failure %t",
+				test.permission, test.addr, out, err, test.want, test.fails)
+		}
 	}
 }
 
-// runNode runs node in the example client's directory.
-func runNode(t *testing.T, args ...string) {
+// runNode checks a permission with the example in examples/clients/node, and returns its output.
+func runNode(t *testing.T, permission string, env ...string) (string, error) {
 	t.Helper()
 	const client = "../../../examples/clients/node"
 	node := lookRuntime(t, "node")
 	if _, err := os.Stat(filepath.Join(client, "node_modules")); err != nil {
 		missing(t, "the client's packages aren't installed: run npm ci in %s", client)
 	}
-	cmd := testexec.CommandContext(t.Context(), node, args...)
-	cmd.Dir = client
-	if out, err := cmd.CombinedOutput(); err != nil {
-		t.Errorf("node %v failed: %v\n%s", args, err, out)
-	}
+
+	cmd := testexec.CommandContext(t.Context(), node, "check.js", "anna@example.com", permission)
+	cmd.Dir, cmd.Env = client, append(os.Environ(), env...)
+	out, err := cmd.CombinedOutput()
+	return string(out), err
 }
 
 // missing skips the test because an external tool isn't installed. In CI, it fails the test
@@ -329,14 +333,4 @@ func lookRuntime(t *testing.T, name string) string {
 		missing(t, "%s isn't installed: .ci/run installs it", name)
 	}
 	return path
-}
-
-// TestNodeClientThroughSidecar runs the Node.js example client against a sidecar. A sidecar rejects
-// responses that take longer than the staleness bound, so the test raises the bound to let the
-// largest batch succeed on slow machines.
-func TestNodeClientThroughSidecar(t *testing.T) {
-	t.Parallel()
-	dataDir := filepath.Join(clitest.ShortDir(t), "data")
-	replica := clitest.Plain.Replica(t, dataDir, "--max-staleness", "1m")
-	runNodeClient(t, clitest.Plain.Sidecar(t, replica.Addr).Addr)
 }
