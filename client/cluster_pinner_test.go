@@ -170,7 +170,7 @@ func TestReplacedCluster(t *testing.T) {
 			}
 
 			testwait.For(t, "a check to report the cluster mismatch", func() bool {
-				return apierrors.IsOtherCluster(check())
+				return apierrors.IsOtherCluster(apierrors.WithText(check(), "reworded"))
 			})
 			testwait.For(t, "a write to report the cluster mismatch", func() bool {
 				return apierrors.IsOtherCluster(c.Withdraw(t.Context(), "ben", newsletter))

@@ -116,8 +116,8 @@ func (o ConnOptions) dialOptions(t target, c *shared) []grpc.DialOption {
 
 	options := []grpc.DialOption{
 		grpc.WithTransportCredentials(transport),
-		grpc.WithChainUnaryInterceptor(trackUnary),
-		grpc.WithChainStreamInterceptor(trackStream),
+		grpc.WithChainUnaryInterceptor(c.trackUnary),
+		grpc.WithChainStreamInterceptor(c.trackStream),
 		grpc.WithDefaultServiceConfig(serviceConfig),
 		grpc.WithDisableServiceConfig(), // don't let DNS override the load-balancing policy
 		grpc.WithResolvers(listBuilder{t, o.fallbacks}, dnsBuilder{net.DefaultResolver.LookupHost}),

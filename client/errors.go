@@ -114,7 +114,12 @@ func errorOf(err error) error {
 	if _, isError := err.(*Error); isError || !errors.As(err, &withStatus) {
 		return err
 	}
-	return statusError(withStatus.GRPCStatus())
+
+	e := statusError(withStatus.GRPCStatus())
+	if apierrors.PinnedCluster(err) != "" {
+		e.cause = apierrors.MarkOtherCluster(e.cause)
+	}
+	return e
 }
 
 // itemError converts a per-item status to an error. Even an OK status is an error, because the item
@@ -135,7 +140,7 @@ const largerThanMax = "larger than max"
 
 // statusError converts a gRPC status to an *Error. A status without consentd's error details comes
 // from gRPC or a proxy, so its cause is inferred from the code and message.
-func statusError(s *status.Status) error {
+func statusError(s *status.Status) *Error {
 	e := &Error{status: s, cause: errorsByCode[s.Code()]}
 	if isAny(e.cause, context.DeadlineExceeded, context.Canceled) {
 		e.Reason = apierrors.Of(e.cause).Reason.String()
@@ -179,10 +184,14 @@ func causeOf(info *errdetails.ErrorInfo) error {
 		}
 	}
 
-	if known := apierrors.Named(info.GetReason()); known != nil {
+	switch known := apierrors.Named(info.GetReason()); {
+	case known == nil || known.Err == nil:
+		return nil
+	case metadata[apierrors.OtherClusterKey] != "":
+		return apierrors.MarkOtherCluster(known.Err)
+	default:
 		return known.Err
 	}
-	return nil
 }
 
 // asError converts err to an *Error, so that callers see one error type whether it came from a

@@ -357,3 +357,30 @@ func TestExhaustedResources(t *testing.T) {
 		}
 	}
 }
+
+func TestOtherClusterOfSidecar(t *testing.T) {
+	t.Parallel()
+	for _, test := range []struct {
+		message  string
+		metadata map[string]string
+		want     bool
+	}{
+		{"reworded", map[string]string{"other_cluster": "true"}, true},
+		{"a sidecar of 0.7.0: " + apierrors.OtherClusterRemedy, nil, true},
+		{"stale for another reason", nil, false},
+	} {
+		s, err := status.New(codes.Unavailable, test.message).
+			WithDetails(&errdetails.ErrorInfo{Reason: "STALE", Metadata: test.metadata})
+		if err != nil {
+			t.Fatal(err)
+		}
+
+		err = errorOf(s.Err())
+		if got := apierrors.IsOtherCluster(err); got != test.want {
+			t.Errorf("IsOtherCluster(%v) = %t, want %t", err, got, test.want)
+		}
+		if !errors.Is(err, consent.ErrStale) {
+			t.Errorf("errorOf() = %v, want ErrStale", err)
+		}
+	}
+}

@@ -18,15 +18,17 @@ import (
 )
 
 // errSilent is the error of calls that were aborted because their server was silent.
-var errSilent error = silentError{apierrors.ErrSilent}
+var errSilent error = unavailableError{apierrors.ErrSilent}
 
-// silentError adds a gRPC status to a sentinel.
-type silentError struct{ error }
+// unavailableError adds a gRPC status to an error.
+type unavailableError struct{ error }
 
-func (e silentError) Unwrap() error { return e.error }
+func (e unavailableError) Unwrap() error { return e.error }
 
 // GRPCStatus returns the status Unavailable.
-func (e silentError) GRPCStatus() *status.Status { return status.New(codes.Unavailable, e.Error()) }
+func (e unavailableError) GRPCStatus() *status.Status {
+	return status.New(codes.Unavailable, e.Error())
+}
 
 // callKind says how failure detection treats the calls of a method.
 type callKind uint8
@@ -83,8 +85,24 @@ func abortedError(ctx context.Context, err error) error {
 	return err
 }
 
+// restoreMismatch returns the picker's cluster mismatch error if err is gRPC's copy of it, which
+// has lost its type. gRPC would keep a status error, but would then fail wait-for-ready calls too.
+func (c *shared) restoreMismatch(err error) error {
+	policy := c.lbPolicy.Load()
+	if err == nil || policy == nil {
+		return err
+	}
+
+	if mismatch := policy.cluster.mismatch.Load(); mismatch != nil {
+		if original := (unavailableError{*mismatch}); errors.Is(err, original.GRPCStatus().Err()) {
+			return original
+		}
+	}
+	return err
+}
+
 // trackUnary is an interceptor for unary calls.
-func trackUnary(
+func (c *shared) trackUnary(
 	ctx context.Context, method string, request, reply any, conn *grpc.ClientConn,
 	invoke grpc.UnaryInvoker, opts ...grpc.CallOption,
 ) error {
@@ -92,11 +110,11 @@ func trackUnary(
 	defer call.abort(nil)
 
 	call.isWaiting.Store(true)
-	return abortedError(ctx, invoke(ctx, method, request, reply, conn, opts...))
+	return c.restoreMismatch(abortedError(ctx, invoke(ctx, method, request, reply, conn, opts...)))
 }
 
 // trackStream is an interceptor for streams.
-func trackStream(
+func (c *shared) trackStream(
 	ctx context.Context, desc *grpc.StreamDesc, conn *grpc.ClientConn, method string,
 	begin grpc.Streamer, opts ...grpc.CallOption,
 ) (grpc.ClientStream, error) {
@@ -106,7 +124,7 @@ func trackStream(
 	s, err := begin(ctx, desc, conn, method, append([]grpc.CallOption{release}, opts...)...)
 	if err != nil {
 		defer call.abort(nil)
-		return nil, abortedError(ctx, err)
+		return nil, c.restoreMismatch(abortedError(ctx, err))
 	}
 	return &trackedStream{s, ctx, call}, nil
 }

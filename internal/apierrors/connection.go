@@ -2,7 +2,6 @@ package apierrors
 
 import (
 	"errors"
-	"fmt"
 	"strings"
 )
 
@@ -56,35 +55,4 @@ func ConnectionCause(message string) string {
 		return "no answer from " + ends[strings.LastIndex(ends, ">")+1:]
 	}
 	return cause
-}
-
-// OtherClusterRemedy is the hint appended to a client's cluster mismatch error.
-const OtherClusterRemedy = "start that server with its original data directory, or correct the " +
-	"list of addresses, and replay the opt-outs that other clients have sent to it. If the new " +
-	"cluster is intended, restore its data, and then restart the sidecars and Go applications"
-
-// pinnedPrefix precedes the id of the client's own cluster in an OtherCluster error.
-const pinnedPrefix = "this client uses cluster "
-
-// OtherCluster returns a client's error for a server that isn't in its pinned cluster.
-func OtherCluster(address, cluster, pinnedAddress, pinned string) error {
-	return fmt.Errorf("%s belongs to cluster %s, but "+pinnedPrefix+"%s at %s: %s",
-		address, cluster, pinned, pinnedAddress, OtherClusterRemedy)
-}
-
-// PinnedCluster returns the client's own cluster from an OtherCluster error, and otherwise "".
-func PinnedCluster(err error) string {
-	if !IsOtherCluster(err) {
-		return ""
-	}
-
-	_, rest, _ := strings.Cut(err.Error(), pinnedPrefix)
-	id, _, _ := strings.Cut(rest, " ")
-	return id
-}
-
-// IsOtherCluster reports whether a call failed because the client refuses a server of another
-// cluster. gRPC keeps only the text of such an error.
-func IsOtherCluster(err error) bool {
-	return err != nil && strings.Contains(err.Error(), OtherClusterRemedy)
 }

@@ -63,9 +63,13 @@ func convertError(ctx context.Context, method string, err error, upstream *peer.
 		return err
 	case ctx.Err() != nil:
 		return ctx.Err()
-	default:
-		return upstreamConnectionError(method, err, transport.WasSent(upstream))
 	}
+
+	failure := upstreamConnectionError(method, err, transport.WasSent(upstream))
+	if apierrors.IsOtherCluster(err) {
+		return apierrors.MarkOtherCluster(failure)
+	}
+	return failure
 }
 
 // upstreamConnectionError returns the error for a proxied call whose connection has failed. A read
