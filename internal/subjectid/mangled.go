@@ -12,8 +12,10 @@ import (
 // legitimate interest would allow.
 
 // Rounded is the error text for an id for which IsRounded is true.
-const Rounded = "is a number that a tool has rounded (such as 9.06123E+17), so digits are " +
-	"lost: read and export the ids as text or as integers"
+const Rounded = roundedProblem + ": read and export the ids as text or as integers"
+
+const roundedProblem = "is a number that a tool has rounded (such as 9.06123E+17), so digits " +
+	"are lost"
 
 // maxExactFloat is the smallest integer that a float64 can't distinguish from its successor.
 const maxExactFloat = 1 << 53

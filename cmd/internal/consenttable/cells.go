@@ -35,8 +35,7 @@ func parseID(cell string) (string, *problem) {
 
 	// pandas writes an integer column as floats (16.0 for 16) if any cell is empty.
 	id := consent.RestoreSubject(cell)
-	if _, reason := consent.CheckableSubject(id, false); reason != "" {
-		reason, _, _ = strings.Cut(reason, ": ") // drop the advice, which only applies to checks
+	if _, reason, _ := subjectid.Diagnose(id, false); reason != "" {
 		return "", &problem{
 			what: "the id " + reason, remedy: "export the original ids as text, or exclude the row",
 		}
@@ -51,8 +50,7 @@ func doubtAbout(cell string, format cellReader, policy *consent.Policy) *problem
 		return &problem{what: "a backslash in the id may be an escape", remedy: exportUnescaped}
 	}
 	if text := lists.IDProblem(cell, policy); text != "" {
-		what, remedy, _ := strings.Cut(text, ": ")
-		return &problem{what: "the id " + what, remedy: remedy}
+		return &problem{remedy: "the id " + text}
 	}
 	return nil
 }

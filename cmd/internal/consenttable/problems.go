@@ -17,13 +17,17 @@ type problem struct {
 	line   int
 	column string // empty for the row as a whole
 
-	what, remedy string
+	what   string // empty if remedy also describes the problem
+	remedy string
 }
 
 func (p *problem) Error() string {
 	place := fmt.Sprintf("%s: line %d", p.file, p.line)
 	if p.column != "" {
 		place += fmt.Sprintf(", column %q", p.column)
+	}
+	if p.what == "" {
+		return place + ": " + p.remedy
 	}
 	return fmt.Sprintf("%s: %s: %s", place, p.what, p.remedy)
 }
