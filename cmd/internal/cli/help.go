@@ -106,6 +106,7 @@ func setHelp(root *cobra.Command) {
 			cmd.Example = ""
 		}
 
+		hideRefusedFlags(cmd)
 		usages := groupedFlagUsages(cmd)
 		fmt.Fprintf(cmd.OutOrStdout(), "%s\n\n%s", strings.TrimSpace(text), strings.Replace(
 			cmd.UsageString(), "Flags:\n"+strings.TrimRight(cmd.LocalFlags().FlagUsages(), "\n"),

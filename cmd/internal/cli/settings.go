@@ -41,7 +41,7 @@ func (c *Context) Prepare(root *cobra.Command) {
 			return err
 		}
 		warnMisspelledEnv(c, root, cmd)
-		return nil
+		return checkRefusedFlags(cmd)
 	}
 
 	root.PersistentFlags().StringVar(&c.Config, "config", "", "YAML configuration `FILE`")

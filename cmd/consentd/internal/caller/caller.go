@@ -49,15 +49,12 @@ func NewCommand(c *cli.Context) *cobra.Command {
 // command builds a subcommand with at most one argument. It rejects global flags that are easily
 // confused with the subcommand's flags.
 func (f *callerFlags) command(cmd cobra.Command, run func(name string) error) *cobra.Command {
-	cmd.RunE = f.WrapRun(func(cmd *cobra.Command, args []string) error {
-		err := cli.RefuseClientFlags(cmd, map[string]string{
-			"tenant": "use --tenants for the tenants of the caller",
-			"cert":   "use --certificate for the name in a caller's certificate",
-		})
-		switch {
-		case err != nil:
-			return err
-		case f.file == "":
+	cmd.Annotations = cli.RefusedFlags(map[string]string{
+		"tenant": "use --tenants for the tenants of the caller",
+		"cert":   "use --certificate for the name in a caller's certificate",
+	})
+	cmd.RunE = f.WrapRun(func(_ *cobra.Command, args []string) error {
+		if f.file == "" {
 			return cli.UsageErrorf("no callers file: set --callers FILE or CONSENTD_CALLERS")
 		}
 		return run(strings.Join(args, ""))
@@ -130,7 +127,9 @@ can rotate without downtime:
   2. Once every server has the new callers file, move the token to the application's token file.
   3. Run the command again with --revoke-old, which keeps only the newest token and creates none.`,
 		Example: `  consentd caller rotate shop-web > new.token
-  mv new.token shop-web.token   # once every server has the callers file
+
+Once every server has the callers file:
+  mv new.token shop-web.token
   consentd caller rotate shop-web --revoke-old`,
 		Args: callerName,
 	}, f.rotate)

@@ -21,6 +21,9 @@ func TestHelpOfCommands(t *testing.T) {
 		if !cmd.HasSubCommands() && !cmd.Hidden && cmd.Example == "" {
 			t.Errorf("%s has no example", cmd.CommandPath())
 		}
+		if strings.Contains(cmd.Example, " # ") {
+			t.Errorf("an example of %s has a comment, which zsh would run", cmd.CommandPath())
+		}
 		cmd.LocalFlags().VisitAll(func(flag *pflag.Flag) { known[flag.Name] = true })
 		for _, sub := range cmd.Commands() {
 			walk(sub)
@@ -46,5 +49,17 @@ func TestHelpOfCommands(t *testing.T) {
 			t.Fatalf("%q is missing or out of order in serve --help:\n%s", want, got)
 		}
 		got = after
+	}
+}
+
+func TestHelpOmitsRefusedFlags(t *testing.T) {
+	t.Parallel()
+	for command, want := range map[string]bool{"serve": false, "sidecar": false, "check": true} {
+		_, global, _ := strings.Cut(clitest.Run(t, command, "--help").Stdout, "\nGlobal Flags:\n")
+		for _, flag := range []string{"addr", "ca", "cert", "cert-key", "server-name", "token-file"} {
+			if got := strings.Contains(global, "  --"+flag+" "); got != want {
+				t.Errorf("%s --help lists --%s = %t, want %t", command, flag, got, want)
+			}
+		}
 	}
 }

@@ -52,14 +52,12 @@ lost. Behind a load balancer, set --shutdown-delay.`,
       --tls-cert api.pem --tls-key api.key --callers /etc/consentd/callers.yaml
   consentd serve --config /etc/consentd.yaml`,
 		Args: cli.NoArguments,
+		Annotations: cli.RefusedFlags(map[string]string{
+			"addr": "set the address with --listen", "server-name": "omit it",
+			"ca": "use --tls-client-ca", "cert": "use --tls-cert", "cert-key": "use --tls-key",
+			"token-file": "use --callers",
+		}),
 		RunE: c.WrapRun(func(cmd *cobra.Command, _ []string) error {
-			if err := cli.RefuseClientFlags(cmd, map[string]string{
-				"addr": "set the address with --listen", "server-name": "omit it",
-				"ca": "use --tls-client-ca", "cert": "use --tls-cert", "cert-key": "use --tls-key",
-				"token-file": "use --callers",
-			}); err != nil {
-				return err
-			}
 			if err := s.setDev(cmd); err != nil {
 				return err
 			}
