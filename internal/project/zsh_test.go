@@ -9,7 +9,7 @@ import (
 
 var (
 	// codeBlock matches a fenced block, with its language and contents, or an indented block.
-	codeBlock = regexp.MustCompile("(?m)^ *```(.*)\n((?s:.*?))(?:^ *```$)|^\n((?:    .*\n)+)")
+	codeBlock = regexp.MustCompile("(?m)^ *```(.*)\n((?:.*\n)*?) *```$|^\n((?:    .*\n)+)")
 
 	// commandLine tells commands from the diagrams, output and Go code in blocks without a
 	// language. A block that uses none of these programs needs the language sh to be checked.
