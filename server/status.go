@@ -36,20 +36,20 @@ func (m *statusMapper) ofItem(ctx context.Context, err error) *statuspb.Status {
 // toStatus returns the status for an error, and logs unexpected errors.
 func (m *statusMapper) toStatus(ctx context.Context, method string, err error) *status.Status {
 	result := rpcerror.Status(err)
-	isOtherCluster := apierrors.IsOtherCluster(err)
+	isOtherCluster := result.Code() == codes.Unavailable && apierrors.IsOtherCluster(err)
 
 	// Add the cause, if known, to a generic "not ready" or "stale" error.
 	if result.Message() == consent.ErrNotReady.Error() {
 		if cause := cmp.Or(readview.LostWrites(m.state), m.ready()); cause != nil {
 			result = rpcerror.Status(rpcerror.WithText(consent.ErrNotReady, cause.Error()))
-			isOtherCluster = apierrors.IsOtherCluster(cause)
+			isOtherCluster = isOtherCluster || apierrors.IsOtherCluster(cause)
 		}
 	}
 	if result.Message() == consent.ErrStale.Error() {
 		result = cmp.Or(m.lossStatus(), m.migrationStatus(), m.otherClusterStatus(), result)
 	}
 
-	if result.Code() == codes.Unavailable && isOtherCluster {
+	if isOtherCluster {
 		result = rpcerror.WithFlag(result, apierrors.OtherClusterKey)
 	}
 	if result.Code() == codes.Internal {
