@@ -154,21 +154,29 @@ func (*vagueServer) WriteEvents(
 	return &consentv1.WriteEventsResponse{Revision: "1"}, nil
 }
 
-// The Java client allows a request only if the allowed field is true, and treats a result without
-// an answer field as an error.
-func TestJavaClientFailsClosed(t *testing.T) {
-	t.Parallel()
+// serveMock serves a mock until the test ends, and returns its address.
+func serveMock(t *testing.T, mock consentv1.PermissionServiceServer) string {
+	t.Helper()
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
-	server, vague := grpc.NewServer(), new(vagueServer)
-	consentv1.RegisterPermissionServiceServer(server, vague)
-	consentv1.RegisterRecordServiceServer(server, vague)
-	go server.Serve(listener)
-	defer server.Stop()
 
-	stdout, stderr, err := runJava(t, "CONSENTD_ADDR="+listener.Addr().String())
+	server := grpc.NewServer()
+	consentv1.RegisterPermissionServiceServer(server, mock)
+	if records, ok := mock.(consentv1.RecordServiceServer); ok {
+		consentv1.RegisterRecordServiceServer(server, records)
+	}
+	go server.Serve(listener)
+	t.Cleanup(server.Stop)
+	return listener.Addr().String()
+}
+
+// The Java client allows a request only if the allowed field is true, and treats a result without
+// an answer field as an error.
+func TestJavaClientFailsClosed(t *testing.T) {
+	t.Parallel()
+	stdout, stderr, err := runJava(t, "CONSENTD_ADDR="+serveMock(t, new(vagueServer)))
 	want := strings.Replace(javaDenied, "WITHDRAWN", "CONSENT", 1)
 	if err == nil || stdout != want {
 		t.Errorf("runJava() = %q, %q, %v, want stdout %q and an error", stdout, stderr, err, want)
@@ -280,6 +288,7 @@ func TestNodeClient(t *testing.T) {
 	clitest.Must(t, p.Addr, "record", "grant", "anna@example.com", "recommendations/web",
 		"--notice-version", "3", "--method", "web_form", "--source", "account",
 		"--proof", "forms/1")
+	sidecar := clitest.Plain.Sidecar(t, p.Addr)
 
 	for _, test := range []struct {
 		addr, permission, want string
@@ -287,6 +296,10 @@ func TestNodeClient(t *testing.T) {
 	}{
 		{p.Addr, "recommendations/web", `{"allowed":true,"reason":"REASON_CONSENT"}`, false},
 		{p.Addrs[1], "newsletter/email", `"allowed":false`, false},
+		{sidecar.Addr, "recommendations/web", `"allowed":true`, false},
+		{serveMock(t, staleServer{}), "recommendations/web", "the answer is stale", true},
+		{serveMock(t, new(vagueServer)), "recommendations/web", `"allowed":false`, false},
+		{p.Addr + "-away", "recommendations/web", "CONSENTD_ADDR", true},
 		{p.Addr, "recommendations/fax", "recommendations/fax", true},
 		{"consentd.invalid:7433", "recommendations/web", "needs TLS", true},
 	} {

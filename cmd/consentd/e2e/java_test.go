@@ -14,7 +14,6 @@ import (
 	"testing"
 	"time"
 
-	"google.golang.org/grpc"
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/consentd/consentd/internal/test/clitest"
@@ -93,20 +92,6 @@ func (staleServer) Check(
 	}, nil
 }
 
-func startStaleServer(t *testing.T) (addr string) {
-	t.Helper()
-	listener, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-
-	server := grpc.NewServer()
-	consentv1.RegisterPermissionServiceServer(server, staleServer{})
-	go server.Serve(listener)
-	t.Cleanup(server.Stop)
-	return strings.Replace(listener.Addr().String(), "127.0.0.1", "localhost", 1)
-}
-
 func TestJavaExampleFailsClosed(t *testing.T) {
 	t.Parallel()
 	java := startJavaCalls(t)
@@ -129,7 +114,8 @@ func TestJavaExampleFailsClosed(t *testing.T) {
 	})
 
 	t.Run("a response beyond the staleness bound allows nothing", func(t *testing.T) {
-		java.expect(t, "connect "+startStaleServer(t), "connected")
+		addr := strings.Replace(serveMock(t, staleServer{}), "127.0.0.1", "localhost", 1)
+		java.expect(t, "connect "+addr, "connected")
 		java.expect(t, "check anna offers", "the answer is stale")
 	})
 

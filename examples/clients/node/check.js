@@ -86,7 +86,10 @@ async function main() {
   }
 }
 
-main().catch((/** @type {Error} */ error) => {
+main().catch((/** @type {Error & {code?: unknown}} */ error) => {
   console.error(error.message);
+  if (error.code === grpc.status.UNAVAILABLE) {
+    console.error('Check that the server is ready, and that CONSENTD_ADDR is its gRPC address.');
+  }
   process.exitCode = 1;
 });
