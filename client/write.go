@@ -146,8 +146,8 @@ func (c *Client) Grant(
 }
 
 // Erase erases a person's data when they delete their account (Art. 17 GDPR). Pass every id of
-// the person. The ids are denied afterwards, and their opt-outs are kept. The caller needs the
-// erase role. Retries and errors are as in Write.
+// the person. The ids are denied afterwards, and their opt-outs are kept. The caller needs the role
+// erase-person or erase. Retries and errors are as in Write.
 func (c *Client) Erase(ctx context.Context, subject string, otherIDs ...string) error {
 	request := &consentv1.WriteEventsRequest{}
 	for _, id := range append([]string{subject}, otherIDs...) {

@@ -191,10 +191,10 @@ var neededRoles = map[string][]string{
 	undoList:      {"record"},
 	"try":         {"policy", "read"},
 
-	actionWithdraw: {"record", "refuse"},
-	"object":       {"record", "refuse"},
-	actionProfile:  {"record", "refuse"},
-	"restrict":     {"record", "refuse"},
+	actionWithdraw: {"record", "refuse", "forms"},
+	"object":       {"record", "refuse", "forms"},
+	actionProfile:  {"record", "refuse", "forms"},
+	"restrict":     {"record", "refuse", "forms"},
 	"move":         {"record"},
 	"child":        {"record"},
 	actionCorrect:  {"record"},
@@ -202,7 +202,7 @@ var neededRoles = map[string][]string{
 	"bounce":       {"record"},
 	actionAgain:    {"record"},
 	actionConfirm:  {"record"},
-	actionErase:    {"erase"},
+	actionErase:    {"erase", "erase-person"},
 }
 
 // may reports whether the caller is authorized for an entry of neededRoles. If the roles are

@@ -24,7 +24,7 @@ add_caller() {
 }
 rm -f callers/new.yaml
 add_caller sidecar check-only,follow
-add_caller app check,record,erase
+add_caller app check-only,forms,erase-person
 add_caller operator operate,policy,read,check,record,erase
 
 # 65532 is the image's user. An application's user is unknown, so mounting its volume is what grants access.

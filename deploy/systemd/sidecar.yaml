@@ -4,7 +4,7 @@ upstream:
   - consentd-2:7433
   - consentd-3:7433
 upstream_tls_ca: /etc/consentd/ca.pem
-# The token of a caller with the roles check and follow.
+# The token of a caller with the roles check-only and follow.
 upstream_token_file: /etc/consentd/sidecar.token
 
 # Whoever may use the socket gets checks answered. Everything else needs a token of the caller's own.

@@ -19,17 +19,19 @@ type Roles uint16
 
 // Roles that can be granted to a caller.
 const (
-	Check     Roles = 1 << iota // run checks and record uses
-	Record                      // write and import events, except erasures
-	Refuse                      // write blocking events, except erasures
-	Read                        // read records, histories, explanations and policies
-	Erase                       // erase a subject or a whole tenant
-	Policy                      // manage policies
-	Operate                     // manage the cluster and its backups
-	Follow                      // follow the change stream, as near caches and sidecars do
-	Observe                     // read the cluster status and metrics
-	BackUp                      // take backups
-	CheckOnly                   // run checks, without recording uses
+	Check       Roles = 1 << iota // run checks and record uses
+	Record                        // write and import events, except erasures
+	Refuse                        // write blocking events, except erasures
+	Read                          // read records, histories, explanations and policies
+	Erase                         // erase a subject or a whole tenant
+	Policy                        // manage policies
+	Operate                       // manage the cluster and its backups
+	Follow                        // follow the change stream, as near caches and sidecars do
+	Observe                       // read the cluster status and metrics
+	BackUp                        // take backups
+	CheckOnly                     // run checks, without recording uses
+	Forms                         // write the events of forms and banners, but revoke no opt-out
+	ErasePerson                   // erase named ids, without imports or tenant removal
 )
 
 // clusterRoles are the cluster-wide roles, which can't be limited to tenants.
@@ -38,7 +40,7 @@ const clusterRoles = Operate | Observe | BackUp
 // roleNames is indexed by the bit position in Roles.
 var roleNames = []string{
 	"check", "record", "refuse", "read", "erase", "policy", "operate", "follow", "observe",
-	"back-up", "check-only",
+	"back-up", "check-only", "forms", "erase-person",
 }
 
 // RoleNames returns the names of all roles, as written in a callers file.

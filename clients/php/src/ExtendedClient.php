@@ -29,7 +29,7 @@ interface ExtendedClient extends Client
     ): void;
 
     /**
-     * Erases the records of a person's ids in one write. The caller needs the erase role.
+     * Erases the records of a person's ids in one write. The caller needs the role erase-person.
      *
      * @param string|int $subject
      * @param string|int ...$otherIds

@@ -339,7 +339,7 @@ func (o *outboxExample) serve(t *testing.T, fault writeFault) *client.Client {
 	o.putPolicy(t, "purposes: {ads: {bases: [consent]}, stats: {bases: [consent]}}")
 
 	known, err := callers.Parse(fmt.Appendf(nil, `callers:
-  forms: {token_sha256: [%q], roles: [record, check-only]}
+  forms: {token_sha256: [%q], roles: [check-only, forms]}
   record-only: {token_sha256: [%q], roles: [record]}`,
 		callers.HashToken(formsToken), callers.HashToken(recordOnlyToken)), time.Now())
 	check(err)

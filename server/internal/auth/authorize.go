@@ -64,19 +64,24 @@ func missingRoleError(caller *callers.Caller, action string, needs callers.Roles
 		fmt.Sprintf("caller %q lacks a role: %s requires %s", caller.Name, action, orRoles(needs)))
 }
 
-// orRoles formats a set of alternative roles.
+// orRoles formats a set of alternative roles. The roles for applications come first, because
+// operators tend to grant the first role that an error names.
 func orRoles(r callers.Roles) string {
 	switch r {
-	case callers.Record | callers.Erase:
-		return "record, or erase for erasures"
-	case callers.Record | callers.Refuse | callers.Erase:
+	case importRoles:
 		return "record, refuse for blocking events, or erase for erasures"
+	case importRoles | callers.Forms | callers.ErasePerson:
+		return "forms or record, refuse for blocking events, or erase-person or erase for erasures"
 	}
-	return strings.Join(r.Names(), " or ")
+	names := append((r & narrowRoles).Names(), (r &^ narrowRoles).Names()...)
+	return strings.Join(names, " or ")
 }
 
+// narrowRoles are the roles for applications. Each allows a part of what an older role allows.
+const narrowRoles = callers.CheckOnly | callers.Forms | callers.ErasePerson
+
 func (g *Gate) countRefusal(caller string, needs callers.Roles) {
-	needs &^= callers.CheckOnly // keep the released label values, which alerts match on
+	needs &^= narrowRoles // keep the released label values, which alerts match on
 	g.refused.WithLabelValues(caller, strings.Join(needs.Names(), "|")).Inc()
 }
 

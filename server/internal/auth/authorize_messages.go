@@ -5,7 +5,10 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strings"
 
+	"github.com/consentd/consentd/internal/blocking"
+	"github.com/consentd/consentd/internal/protoevent"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/proto/wire"
 	"github.com/consentd/consentd/server/callers"
@@ -62,10 +65,10 @@ func checkMessage(caller *callers.Caller, message any) (needs callers.Roles, err
 		// Without one, clear the flag instead of rejecting the request, because an optional feature
 		// must never prevent a write.
 		message.Compare = message.GetCompare() && caller.Roles&(anyCheck|callers.Read) != 0
-		return checkEvents(caller, message.GetEvents())
+		return checkEvents(caller, message.GetEvents(), ^callers.Roles(0))
 	case *consentv1.ImportEventsRequest:
 		for _, row := range message.GetRows().GetRows() {
-			if needs, err := checkEvents(caller, row.GetEvents()); err != nil {
+			if needs, err := checkEvents(caller, row.GetEvents(), importRoles); err != nil {
 				return needs, err
 			}
 		}
@@ -78,32 +81,66 @@ func checkMessage(caller *callers.Caller, message any) (needs callers.Roles, err
 	return 0, nil
 }
 
-// checkEvents rejects events that the caller's roles don't allow. On error, it also returns the
-// roles that would allow them.
+// checkEvents rejects events that the caller's roles don't allow. Only the given roles apply, so
+// that a role without imports doesn't widen the imports of another role. On error, it also returns
+// the roles that would allow the events.
 func checkEvents(
-	caller *callers.Caller, events []*consentv1.Event,
+	caller *callers.Caller, events []*consentv1.Event, applicable callers.Roles,
 ) (needs callers.Roles, err error) {
 	for _, event := range events {
-		needs = rolesToWrite(event.GetKind())
+		needs = rolesToWrite(event) & applicable
 		if caller.Roles&needs == 0 {
-			return needs, rpcerror.Public(missingRoleError(caller, "an event of this kind", needs))
+			return needs, rpcerror.Public(missingRoleError(caller, describeEvent(event), needs))
 		}
 	}
 	return 0, nil
 }
 
-// rolesToWrite returns the roles that permit writing events of the given kind. Any one suffices.
-func rolesToWrite(kind consentv1.EventKind) callers.Roles {
-	switch {
-	case kind == consentv1.EventKind_EVENT_KIND_ERASED:
-		return callers.Erase
-	case isBlocking(kind):
-		// Authorization depends only on the event kind. An invalid consent is also a blocking
-		// event, but it requires the record role like any other consent.
-		return callers.Record | callers.Refuse
-	default:
-		return callers.Record
+// rolesToWrite returns the roles that permit writing an event. Any one suffices.
+func rolesToWrite(event *consentv1.Event) callers.Roles {
+	if event.GetKind() == consentv1.EventKind_EVENT_KIND_ERASED {
+		return callers.Erase | callers.ErasePerson
 	}
+
+	roles := callers.Record
+	if isBlocking(event.GetKind()) {
+		// The refuse role depends only on the event kind. An invalid consent is also a blocking
+		// event, but it requires the same role as any other consent.
+		roles |= callers.Refuse
+	}
+	if isFormEvent(event) {
+		roles |= callers.Forms
+	}
+	return roles
+}
+
+// isFormEvent reports whether the forms role covers an event other than an erasure.
+func isFormEvent(event *consentv1.Event) bool {
+	switch kind := event.GetKind(); kind {
+	case consentv1.EventKind_EVENT_KIND_GRANTED, consentv1.EventKind_EVENT_KIND_REQUESTED,
+		consentv1.EventKind_EVENT_KIND_CONFIRMED, consentv1.EventKind_EVENT_KIND_USED,
+		consentv1.EventKind_EVENT_KIND_LINKED:
+		return true
+	case consentv1.EventKind_EVENT_KIND_ATTRIBUTES_SET:
+		// Other attributes can allow a person without a consent, for example as a customer.
+		converted := protoevent.Event(event)
+		return blocking.IsWhole(&converted)
+	case consentv1.EventKind_EVENT_KIND_INVALIDATED:
+		// An invalidation that is dated just before an unlink marks the id as reassigned, which
+		// drops its opt-outs.
+		return false
+	default:
+		return isBlocking(kind)
+	}
+}
+
+// describeEvent names an event in an error, such as "an event of kind erased".
+func describeEvent(event *consentv1.Event) string {
+	kind := strings.ToLower(strings.TrimPrefix(event.GetKind().String(), "EVENT_KIND_"))
+	if event.GetKind() == consentv1.EventKind_EVENT_KIND_ATTRIBUTES_SET && !isFormEvent(event) {
+		return "an event of kind " + kind + " with attributes that aren't all blocking"
+	}
+	return "an event of kind " + kind
 }
 
 // checkTenantAccess rejects a message for a tenant that isn't in caller.Tenants, which must be set.

@@ -27,10 +27,12 @@ type access struct {
 // anyCheck is the set of roles that allow checks.
 const anyCheck = callers.Check | callers.CheckOnly
 
+// importRoles is the set of roles that allow imports.
+const importRoles = callers.Record | callers.Refuse | callers.Erase
+
 // methodAccess lists every RPC. A test keeps it in sync with docs/security.md.
 //
-//   - For WriteEvents and ImportEvents, the required role depends on the event kind: see
-//     checkEvents.
+//   - For WriteEvents and ImportEvents, the required role depends on the event: see rolesToWrite.
 //   - The read role allows PutPolicy only as a dry run: see checkMessage.
 var methodAccess = map[string]access{
 	consentv1.PermissionService_Check_FullMethodName:        {roles: anyCheck, reads: true},
@@ -44,16 +46,14 @@ var methodAccess = map[string]access{
 
 	consentv1.RecordService_RecordUses_FullMethodName: {roles: callers.Check, writes: true},
 	consentv1.RecordService_WriteEvents_FullMethodName: {
-		roles: callers.Record | callers.Refuse | callers.Erase, writes: true,
+		roles: importRoles | callers.Forms | callers.ErasePerson, writes: true,
 	},
-	consentv1.RecordService_RecordSignal_FullMethodName: {roles: callers.Record, writes: true},
-	consentv1.RecordService_ImportEvents_FullMethodName: {
-		roles: callers.Record | callers.Refuse | callers.Erase, writes: true,
+	consentv1.RecordService_RecordSignal_FullMethodName: {
+		roles: callers.Record | callers.Forms, writes: true,
 	},
-	consentv1.RecordService_BeginImport_FullMethodName: {
-		roles: callers.Record | callers.Refuse | callers.Erase, writes: true,
-	},
-	consentv1.RecordService_UndoImport_FullMethodName: {roles: callers.Record, writes: true},
+	consentv1.RecordService_ImportEvents_FullMethodName: {roles: importRoles, writes: true},
+	consentv1.RecordService_BeginImport_FullMethodName:  {roles: importRoles, writes: true},
+	consentv1.RecordService_UndoImport_FullMethodName:   {roles: callers.Record, writes: true},
 	consentv1.RecordService_ListImports_FullMethodName: {
 		roles: callers.Read | callers.Record, reads: true,
 	},

@@ -73,22 +73,27 @@ With --certificate, no token is created. The caller instead authenticates with a
 certificate that contains the given name (mTLS).
 
 Roles:
-  check       run checks, and call RecordUses
-  check-only  only run checks; all replicas and sidecars must run 0.8.0 or later
-  record      record and import events, except erasures
-  refuse      record only blocking events, such as withdrawals and objections
-  read        read records, histories, explanations and policies
-  erase       erase people
-  policy      read and apply policies
-  operate     manage the cluster and its backups (for operators)
-  observe     read the cluster status and metrics
-  back-up     take backups
-  follow      follow the change stream (for sidecars and in-process caches)
+  check-only    only run checks
+  check         run checks, and call RecordUses
+  forms         record forms, opt-outs, links and consent strings, but revoke no opt-out
+  record        record and import events, except erasures, and undo imports
+  refuse        record only blocking events, such as withdrawals and objections
+  read          read records, histories, explanations and policies
+  erase-person  erase named ids
+  erase         erase people, also in imports, and remove tenants
+  policy        read and apply policies
+  operate       manage the cluster and its backups (for operators)
+  observe       read the cluster status and metrics
+  back-up       take backups
+  follow        follow the change stream (for sidecars and in-process caches)
+
+A server rejects a callers file with a role that it doesn't know. All replicas and sidecars must run
+0.8.0 or later for check-only, and 0.10.0 or later for forms and erase-person.
 
 Two shorthands expand to the roles that console users need:
   officer    ` + strings.Join(roleShorthands["officer"], ", ") + `
   marketing  ` + strings.Join(roleShorthands["marketing"], ", "),
-		Example: `  consentd caller add shop-web --role check-only --callers callers.yaml > shop-web.token
+		Example: `  consentd caller add shop-web --role check-only,forms --callers callers.yaml > shop-web.token
   consentd caller add mara --role officer
   consentd caller add sidecar-7 --role check-only,follow --expires 2027-06-30
   consentd caller add crm --role check,record,read --certificate spiffe://shop.example/crm`,
