@@ -21,6 +21,7 @@ import (
 	"google.golang.org/grpc/peer"
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/timestamppb"
 )
 
@@ -50,7 +51,9 @@ func (e *WriteError) Unwrap() []error {
 
 // Write atomically writes 1 to 1,000 events for one tenant, and returns once they are durable. If
 // WaitFor is EVERYWHERE, it also waits until no replica, sidecar or near cache can answer from an
-// older state. The tenant defaults to the client's. Later checks by this client reflect the write.
+// older state. That wait lasts for the staleness bound, and is added to WithWriteTimeout, but not to
+// the context's deadline. The tenant defaults to the client's. Later checks by this client reflect
+// the write.
 //
 // There is one exception to atomicity. With consent.ErrStorageFull, the server still records the
 // blocking events if it can, and the error says so. Retry the whole request later.
@@ -98,7 +101,10 @@ func (c *Client) Write(
 		r = proto.CloneOf(r) // the write may outlive the call
 	}
 
-	write := func(ctx context.Context) (reply *consentv1.WriteEventsResponse, err error) {
+	write := func(
+		ctx context.Context, waitFor consentv1.WaitFor,
+	) (reply *consentv1.WriteEventsResponse, err error) {
+		request.WaitFor = waitFor
 		if len(split.events) > 0 {
 			reply, err = c.writeSplit(ctx, r, request, split)
 		} else {
@@ -107,22 +113,42 @@ func (c *Client) Write(
 		c.logWriteWarnings(request, reply)
 		return reply, err
 	}
-	return c.runWrite(ctx, blocks, write)
+	return runWrite(ctx, c, request, blocks, write)
 }
+
+// writeFunc sends a write with the given WaitFor, and retries it until ctx ends.
+type writeFunc[R any] func(ctx context.Context, waitFor consentv1.WaitFor) (R, error)
 
 // runWrite runs a write within the write timeout. If blocks is set, the write contains a blocking
 // event, and continues even after ctx is canceled.
-func (c *Client) runWrite(
-	ctx context.Context, blocks bool,
-	write func(context.Context) (*consentv1.WriteEventsResponse, error),
-) (*consentv1.WriteEventsResponse, error) {
-	if blocks {
-		return writeDetached(ctx, c, write)
+func runWrite[R writeReply](
+	ctx context.Context, c *Client, request writeRequest, blocks bool, write writeFunc[R],
+) (reply R, err error) {
+	// The write timeout may be shorter than the staleness bound, and a server would then reject the
+	// write. So the client only asks for the commit, and waits by itself.
+	waitFor := request.GetWaitFor()
+	_, hasDeadline := ctx.Deadline()
+	waitsLocally := waitsEverywhere(request) && !hasDeadline && !request.GetValidateOnly()
+	if waitsLocally {
+		waitFor = consentv1.WaitFor_WAIT_FOR_COMMITTED
 	}
 
-	ctx, cancel := withTimeout(ctx, c.o.writeTimeout)
-	defer cancel()
-	return write(ctx)
+	if blocks {
+		reply, err = writeDetached(ctx, c, waitFor, write)
+	} else {
+		limited, cancel := withTimeout(ctx, c.o.writeTimeout)
+		defer cancel()
+		reply, err = write(limited, waitFor)
+	}
+	if err != nil || !waitsLocally {
+		return reply, err
+	}
+
+	if err := awaitEverywhere(ctx, c, reply, write); err != nil {
+		var none R
+		return none, &WriteError{RequestID: request.GetRequestId(), Unknown: true, Err: err}
+	}
+	return reply, nil
 }
 
 // Withdraw records the withdrawal of one or more permissions. To object to everything, use Write.
@@ -224,14 +250,17 @@ func (c *Client) RecordSignal(
 		return nil, err
 	}
 
-	write := func(ctx context.Context) (*consentv1.RecordSignalResponse, error) {
+	write := func(
+		ctx context.Context, waitFor consentv1.WaitFor,
+	) (*consentv1.RecordSignalResponse, error) {
+		request.WaitFor = waitFor
 		reply, err := sendWrite(ctx, c, request, c.records.RecordSignal)
 		if err == nil && dropsObjection(request, reply) {
 			return nil, errObjectionDropped
 		}
 		return reply, err
 	}
-	return writeDetached(ctx, c, write)
+	return runWrite(ctx, c, request, true, write)
 }
 
 var errObjectionDropped = asError(fmt.Errorf("failed to record Global Privacy Control or "+
@@ -287,6 +316,7 @@ type writeRequest interface {
 type writeReply interface {
 	GetRevision() string
 	GetStamp() *timestamppb.Timestamp
+	GetEverywhereWithin() *durationpb.Duration
 }
 
 // sendWrite retries a write until it succeeds, is rejected, or times out.
@@ -334,7 +364,7 @@ func sendWrite[Q writeRequest, R writeReply](
 // If the caller's deadline is much earlier, the call returns, and the write continues in the
 // background.
 func writeDetached[R any](
-	caller context.Context, c *Client, write func(context.Context) (R, error),
+	caller context.Context, c *Client, waitFor consentv1.WaitFor, write writeFunc[R],
 ) (R, error) {
 	end := time.Now().Add(c.o.writeTimeout)
 	deadline, _ := caller.Deadline()
@@ -348,7 +378,7 @@ func writeDetached[R any](
 	})
 	defer stop()
 
-	reply, err := write(ctx)
+	reply, err := write(ctx, waitFor)
 	failed, isWriteError := errors.AsType[*WriteError](err)
 	if !isWriteError {
 		return reply, err
@@ -364,25 +394,20 @@ func writeDetached[R any](
 }
 
 // finishWrite retries a write in the background until the end time, or one second after Close.
-func finishWrite[R any](
-	caller context.Context, c *Client, end time.Time, write func(context.Context) (R, error),
-) {
+// Nobody awaits its response, so it waits only for the commit.
+func finishWrite[R any](caller context.Context, c *Client, end time.Time, write writeFunc[R]) {
 	ctx, cancel := context.WithDeadline(context.WithoutCancel(caller), end)
 	defer cancel()
 	stop := context.AfterFunc(c.streams.ctx, func() { time.AfterFunc(time.Second, cancel) })
 	defer stop()
 
-	if _, err := write(ctx); err != nil {
+	if _, err := write(ctx, consentv1.WaitFor_WAIT_FOR_UNSPECIFIED); err != nil {
 		c.warnLog().Error("opt-out may be lost: record it again", "error", err)
 	}
 }
 
 // errSlowWrite is returned for an attempt that was canceled because another replica may be faster.
 var errSlowWrite = fmt.Errorf("write attempt timed out: %w", ErrUnreachable)
-
-func waitsEverywhere(r writeRequest) bool {
-	return r.GetWaitFor() == consentv1.WaitFor_WAIT_FOR_EVERYWHERE
-}
 
 // writeOnce makes one write attempt. On an error, unknown reports whether the write may have
 // committed. The request counts as sent if gRPC reports a peer, which it does once the call has a

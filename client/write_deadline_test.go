@@ -6,6 +6,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
 // earlyTimer is a context that expires just before other contexts with the same deadline do.
@@ -23,7 +25,9 @@ func TestExpiredWriteIsNotCancelled(t *testing.T) {
 		c := &Client{shared: &shared{}}
 		c.o.writeTimeout = time.Nanosecond
 
-		_, err := writeDetached(earlyTimer{caller}, c, func(ctx context.Context) (bool, error) {
+		_, err := writeDetached(earlyTimer{caller}, c, 0, func(
+			ctx context.Context, _ consentv1.WaitFor,
+		) (bool, error) {
 			<-ctx.Done()
 			return false, ctx.Err()
 		})

@@ -246,7 +246,9 @@ func TestStuckWritesAreSentElsewhere(t *testing.T) {
 				}
 				request := withdrawal(anna)
 				request.WaitFor = tt.waitFor
-				_, err := c.Write(t.Context(), request)
+				ctx, cancel := context.WithTimeout(t.Context(), defaultTimeout)
+				defer cancel()
+				_, err := c.Write(ctx, request)
 				synctest.Wait()
 				if errors.Is(err, consent.ErrOutcomeUnknown) != tt.unknown ||
 					(err != nil) != tt.unknown {

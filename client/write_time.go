@@ -241,7 +241,7 @@ func (c *Client) writeThenParts(
 	// Only the second request waits for propagation. It commits later, so its wait covers the
 	// first.
 	first := proto.CloneOf(request)
-	first.WaitFor = consentv1.WaitFor_WAIT_FOR_COMMITTED
+	first.WaitFor = consentv1.WaitFor_WAIT_FOR_UNSPECIFIED
 	reply, err := sendWrite(ctx, c, first, c.records.WriteEvents)
 	if err != nil {
 		return reply, err
@@ -264,6 +264,7 @@ func (c *Client) writeThenParts(
 
 	split.addEffects(reply.GetEffects(), second.GetEffects())
 	reply.Revision, reply.Stamp = second.GetRevision(), second.GetStamp()
+	reply.EverywhereWithin = second.GetEverywhereWithin()
 	return reply, err
 }
 

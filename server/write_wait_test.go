@@ -93,6 +93,24 @@ func TestWaitFor(t *testing.T) {
 	}
 }
 
+// TestEverywhereWithin checks that only a real write with WAIT_FOR_COMMITTED reports its propagation
+// time.
+func TestEverywhereWithin(t *testing.T) {
+	committed := consentv1.WaitFor_WAIT_FOR_COMMITTED
+	tried := withdrawal(committed)
+	tried.ValidateOnly = true
+
+	for request, want := range map[*consentv1.WriteEventsRequest]time.Duration{
+		withdrawal(committed): 30300 * time.Millisecond, withdrawal(0): 0, tried: 0,
+	} {
+		service := &recordService{sharedState: newWriteCall(t, 30*time.Second).shared}
+		response, err := service.WriteEvents(t.Context(), request)
+		if got := response.GetEverywhereWithin().AsDuration(); err != nil || got != want {
+			t.Errorf("WriteEvents(%v) = everywhere within %s, %v, want %s", request, got, err, want)
+		}
+	}
+}
+
 // TestWaitForRaisedBound raises the staleness bound during a write. The wait must use the bound in
 // effect after the write is applied.
 func TestWaitForRaisedBound(t *testing.T) {

@@ -31,9 +31,9 @@ const (
 type WaitFor int32
 
 const (
-	// Same as COMMITTED.
+	// Same as COMMITTED, but the response has no everywhere_within.
 	WaitFor_WAIT_FOR_UNSPECIFIED WaitFor = 0
-	// Once the write is durable. It takes effect everywhere within the staleness bound.
+	// Once the write is durable. It takes effect everywhere within the response's everywhere_within.
 	WaitFor_WAIT_FOR_COMMITTED WaitFor = 1
 	// Once the write is in effect everywhere, so that no replica, sidecar or in-process cache answers
 	// from older state.
@@ -280,9 +280,12 @@ type WriteEventsResponse struct {
 	// occurred_at. This happens if the sender's clock was a few minutes behind, or if the id has
 	// 10,000 or more events. Such an event also overrides consents up to the later time. Empty with
 	// validate_only.
-	Redated       []uint32 `protobuf:"varint,10,rep,packed,name=redated,proto3" json:"redated,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Redated []uint32 `protobuf:"varint,10,rep,packed,name=redated,proto3" json:"redated,omitempty"`
+	// With wait_for COMMITTED: how long after this response the write is in effect everywhere at the
+	// latest. Waiting that long is equivalent to EVERYWHERE. Unset if the server can't tell.
+	EverywhereWithin *durationpb.Duration `protobuf:"bytes,11,opt,name=everywhere_within,json=everywhereWithin,proto3" json:"everywhere_within,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
 }
 
 func (x *WriteEventsResponse) Reset() {
@@ -381,6 +384,13 @@ func (x *WriteEventsResponse) GetUnclearConfirmations() []uint32 {
 func (x *WriteEventsResponse) GetRedated() []uint32 {
 	if x != nil {
 		return x.Redated
+	}
+	return nil
+}
+
+func (x *WriteEventsResponse) GetEverywhereWithin() *durationpb.Duration {
+	if x != nil {
+		return x.EverywhereWithin
 	}
 	return nil
 }
@@ -1089,8 +1099,10 @@ type RecordSignalResponse struct {
 	// The signals for which nothing was written, because they are malformed or the policy doesn't use
 	// them: "tc_string", "gpp" or "gpc".
 	IgnoredSignals []string `protobuf:"bytes,5,rep,name=ignored_signals,json=ignoredSignals,proto3" json:"ignored_signals,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// As in WriteEventsResponse.
+	EverywhereWithin *durationpb.Duration `protobuf:"bytes,6,opt,name=everywhere_within,json=everywhereWithin,proto3" json:"everywhere_within,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
 }
 
 func (x *RecordSignalResponse) Reset() {
@@ -1154,6 +1166,13 @@ func (x *RecordSignalResponse) GetRequestId() string {
 func (x *RecordSignalResponse) GetIgnoredSignals() []string {
 	if x != nil {
 		return x.IgnoredSignals
+	}
+	return nil
+}
+
+func (x *RecordSignalResponse) GetEverywhereWithin() *durationpb.Duration {
+	if x != nil {
+		return x.EverywhereWithin
 	}
 	return nil
 }
@@ -2911,7 +2930,7 @@ const file_consent_v1_record_service_proto_rawDesc = "" +
 	"\rvalidate_only\x18\x04 \x01(\bB\x03\xe0A\x01R\fvalidateOnly\x123\n" +
 	"\bwait_for\x18\x05 \x01(\x0e2\x13.consent.v1.WaitForB\x03\xe0A\x01R\awaitFor\x12\x1d\n" +
 	"\acompare\x18\x06 \x01(\bB\x03\xe0A\x01R\acompare\x12\x1f\n" +
-	"\bcompared\x18\a \x03(\tB\x03\xe0A\x01R\bcompared\"\x8e\x04\n" +
+	"\bcompared\x18\a \x03(\tB\x03\xe0A\x01R\bcompared\"\xdb\x04\n" +
 	"\x13WriteEventsResponse\x12\x1f\n" +
 	"\brevision\x18\x01 \x01(\tB\x03\xe0A\x03R\brevision\x121\n" +
 	"\aeffects\x18\x02 \x03(\x0e2\x12.consent.v1.EffectB\x03\xe0A\x03R\aeffects\x125\n" +
@@ -2926,7 +2945,8 @@ const file_consent_v1_record_service_proto_rawDesc = "" +
 	"comparison\x128\n" +
 	"\x15unclear_confirmations\x18\t \x03(\rB\x03\xe0A\x03R\x14unclearConfirmations\x12\x1d\n" +
 	"\aredated\x18\n" +
-	" \x03(\rB\x03\xe0A\x03R\aredated\"\x80\x01\n" +
+	" \x03(\rB\x03\xe0A\x03R\aredated\x12K\n" +
+	"\x11everywhere_within\x18\v \x01(\v2\x19.google.protobuf.DurationB\x03\xe0A\x03R\x10everywhereWithin\"\x80\x01\n" +
 	"\n" +
 	"Comparison\x12<\n" +
 	"\bsubjects\x18\x01 \x03(\v2\x1b.consent.v1.ComparedSubjectB\x03\xe0A\x03R\bsubjects\x124\n" +
@@ -2992,14 +3012,15 @@ const file_consent_v1_record_service_proto_rawDesc = "" +
 	"permission\x18\x01 \x01(\tB\x03\xe0A\x03R\n" +
 	"permission\x12.\n" +
 	"\x04kind\x18\x02 \x01(\x0e2\x15.consent.v1.EventKindB\x03\xe0A\x03R\x04kind\x12/\n" +
-	"\x06effect\x18\x03 \x01(\x0e2\x12.consent.v1.EffectB\x03\xe0A\x03R\x06effect\"\xfd\x01\n" +
+	"\x06effect\x18\x03 \x01(\x0e2\x12.consent.v1.EffectB\x03\xe0A\x03R\x06effect\"\xca\x02\n" +
 	"\x14RecordSignalResponse\x12\x1f\n" +
 	"\brevision\x18\x01 \x01(\tB\x03\xe0A\x03R\brevision\x12;\n" +
 	"\brecorded\x18\x02 \x03(\v2\x1a.consent.v1.RecordedSignalB\x03\xe0A\x03R\brecorded\x125\n" +
 	"\x05stamp\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampB\x03\xe0A\x03R\x05stamp\x12\"\n" +
 	"\n" +
 	"request_id\x18\x04 \x01(\tB\x03\xe0A\x03R\trequestId\x12,\n" +
-	"\x0fignored_signals\x18\x05 \x03(\tB\x03\xe0A\x03R\x0eignoredSignals\"\x85\x01\n" +
+	"\x0fignored_signals\x18\x05 \x03(\tB\x03\xe0A\x03R\x0eignoredSignals\x12K\n" +
+	"\x11everywhere_within\x18\x06 \x01(\v2\x19.google.protobuf.DurationB\x03\xe0A\x03R\x10everywhereWithin\"\x85\x01\n" +
 	"\x06Import\x12\x1b\n" +
 	"\x06tenant\x18\x01 \x01(\tB\x03\xe0A\x01R\x06tenant\x12(\n" +
 	"\rvalidate_only\x18\x02 \x01(\bB\x03\xe0A\x01R\fvalidateOnly\x12\x1b\n" +
@@ -3228,19 +3249,19 @@ var file_consent_v1_record_service_proto_goTypes = []any{
 	(*Event)(nil),                 // 37: consent.v1.Event
 	(Effect)(0),                   // 38: consent.v1.Effect
 	(*timestamppb.Timestamp)(nil), // 39: google.protobuf.Timestamp
-	(*PeopleCount)(nil),           // 40: consent.v1.PeopleCount
-	(*Answer)(nil),                // 41: consent.v1.Answer
-	(*SubjectList)(nil),           // 42: consent.v1.SubjectList
-	(*Signals)(nil),               // 43: consent.v1.Signals
-	(EventKind)(0),                // 44: consent.v1.EventKind
-	(*status.Status)(nil),         // 45: google.rpc.Status
-	(*Flip)(nil),                  // 46: consent.v1.Flip
-	(*Estimate)(nil),              // 47: consent.v1.Estimate
-	(*Consistency)(nil),           // 48: consent.v1.Consistency
-	(ObjectionKind)(0),            // 49: consent.v1.ObjectionKind
-	(*Scope)(nil),                 // 50: consent.v1.Scope
-	(*Attributes)(nil),            // 51: consent.v1.Attributes
-	(*durationpb.Duration)(nil),   // 52: google.protobuf.Duration
+	(*durationpb.Duration)(nil),   // 40: google.protobuf.Duration
+	(*PeopleCount)(nil),           // 41: consent.v1.PeopleCount
+	(*Answer)(nil),                // 42: consent.v1.Answer
+	(*SubjectList)(nil),           // 43: consent.v1.SubjectList
+	(*Signals)(nil),               // 44: consent.v1.Signals
+	(EventKind)(0),                // 45: consent.v1.EventKind
+	(*status.Status)(nil),         // 46: google.rpc.Status
+	(*Flip)(nil),                  // 47: consent.v1.Flip
+	(*Estimate)(nil),              // 48: consent.v1.Estimate
+	(*Consistency)(nil),           // 49: consent.v1.Consistency
+	(ObjectionKind)(0),            // 50: consent.v1.ObjectionKind
+	(*Scope)(nil),                 // 51: consent.v1.Scope
+	(*Attributes)(nil),            // 52: consent.v1.Attributes
 }
 var file_consent_v1_record_service_proto_depIdxs = []int32{
 	37, // 0: consent.v1.WriteEventsRequest.events:type_name -> consent.v1.Event
@@ -3250,90 +3271,92 @@ var file_consent_v1_record_service_proto_depIdxs = []int32{
 	8,  // 4: consent.v1.WriteEventsResponse.uncovered:type_name -> consent.v1.UncoveredName
 	7,  // 5: consent.v1.WriteEventsResponse.later_consents:type_name -> consent.v1.LaterConsent
 	4,  // 6: consent.v1.WriteEventsResponse.comparison:type_name -> consent.v1.Comparison
-	5,  // 7: consent.v1.Comparison.subjects:type_name -> consent.v1.ComparedSubject
-	40, // 8: consent.v1.Comparison.opened:type_name -> consent.v1.PeopleCount
-	6,  // 9: consent.v1.ComparedSubject.answers:type_name -> consent.v1.ComparedAnswer
-	41, // 10: consent.v1.ComparedAnswer.before:type_name -> consent.v1.Answer
-	41, // 11: consent.v1.ComparedAnswer.after:type_name -> consent.v1.Answer
-	41, // 12: consent.v1.ComparedAnswer.widest_before:type_name -> consent.v1.Answer
-	41, // 13: consent.v1.ComparedAnswer.widest_after:type_name -> consent.v1.Answer
-	39, // 14: consent.v1.LaterConsent.given_at:type_name -> google.protobuf.Timestamp
-	39, // 15: consent.v1.RecordUsesRequest.used_at:type_name -> google.protobuf.Timestamp
-	42, // 16: consent.v1.RecordUsesRequest.subjects:type_name -> consent.v1.SubjectList
-	43, // 17: consent.v1.RecordSignalRequest.signals:type_name -> consent.v1.Signals
-	39, // 18: consent.v1.RecordSignalRequest.occurred_at:type_name -> google.protobuf.Timestamp
-	0,  // 19: consent.v1.RecordSignalRequest.wait_for:type_name -> consent.v1.WaitFor
-	44, // 20: consent.v1.RecordedSignal.kind:type_name -> consent.v1.EventKind
-	38, // 21: consent.v1.RecordedSignal.effect:type_name -> consent.v1.Effect
-	12, // 22: consent.v1.RecordSignalResponse.recorded:type_name -> consent.v1.RecordedSignal
-	39, // 23: consent.v1.RecordSignalResponse.stamp:type_name -> google.protobuf.Timestamp
-	37, // 24: consent.v1.ImportRow.events:type_name -> consent.v1.Event
-	15, // 25: consent.v1.ImportRows.rows:type_name -> consent.v1.ImportRow
-	14, // 26: consent.v1.ImportEventsRequest.import:type_name -> consent.v1.Import
-	16, // 27: consent.v1.ImportEventsRequest.rows:type_name -> consent.v1.ImportRows
-	38, // 28: consent.v1.ImportRowResult.effects:type_name -> consent.v1.Effect
-	45, // 29: consent.v1.ImportRowResult.status:type_name -> google.rpc.Status
-	18, // 30: consent.v1.ImportEventsResponse.results:type_name -> consent.v1.ImportRowResult
-	8,  // 31: consent.v1.ImportEventsResponse.uncovered:type_name -> consent.v1.UncoveredName
-	39, // 32: consent.v1.ListedImport.began_at:type_name -> google.protobuf.Timestamp
-	39, // 33: consent.v1.ListedImport.undone_at:type_name -> google.protobuf.Timestamp
-	27, // 34: consent.v1.ListImportsResponse.imports:type_name -> consent.v1.ListedImport
-	46, // 35: consent.v1.ListImportsResponse.flips:type_name -> consent.v1.Flip
-	47, // 36: consent.v1.ListImportsResponse.estimate:type_name -> consent.v1.Estimate
-	48, // 37: consent.v1.GetRecordRequest.consistency:type_name -> consent.v1.Consistency
-	1,  // 38: consent.v1.PermissionRecord.state:type_name -> consent.v1.PermissionState
-	39, // 39: consent.v1.PermissionRecord.since:type_name -> google.protobuf.Timestamp
-	39, // 40: consent.v1.PermissionRecord.confirmed_at:type_name -> google.protobuf.Timestamp
-	39, // 41: consent.v1.PermissionRecord.last_used_at:type_name -> google.protobuf.Timestamp
-	39, // 42: consent.v1.PermissionRecord.valid_from:type_name -> google.protobuf.Timestamp
-	39, // 43: consent.v1.PermissionRecord.expires_at:type_name -> google.protobuf.Timestamp
-	44, // 44: consent.v1.Mark.kind:type_name -> consent.v1.EventKind
-	49, // 45: consent.v1.Mark.objection:type_name -> consent.v1.ObjectionKind
-	50, // 46: consent.v1.Mark.scope:type_name -> consent.v1.Scope
-	39, // 47: consent.v1.Mark.at:type_name -> google.protobuf.Timestamp
-	30, // 48: consent.v1.SubjectRecord.permissions:type_name -> consent.v1.PermissionRecord
-	31, // 49: consent.v1.SubjectRecord.marks:type_name -> consent.v1.Mark
-	51, // 50: consent.v1.SubjectRecord.attributes:type_name -> consent.v1.Attributes
-	39, // 51: consent.v1.SubjectRecord.erased_at:type_name -> google.protobuf.Timestamp
-	39, // 52: consent.v1.SubjectRecord.suppressed_at:type_name -> google.protobuf.Timestamp
-	39, // 53: consent.v1.SubjectRecord.restricted_at:type_name -> google.protobuf.Timestamp
-	39, // 54: consent.v1.SubjectRecord.newest_event_at:type_name -> google.protobuf.Timestamp
-	39, // 55: consent.v1.SubjectRecord.authorised_until:type_name -> google.protobuf.Timestamp
-	39, // 56: consent.v1.SubjectRecord.linked_at:type_name -> google.protobuf.Timestamp
-	31, // 57: consent.v1.SubjectRecord.linked_denials:type_name -> consent.v1.Mark
-	32, // 58: consent.v1.GetRecordResponse.record:type_name -> consent.v1.SubjectRecord
-	52, // 59: consent.v1.GetRecordResponse.age:type_name -> google.protobuf.Duration
-	48, // 60: consent.v1.ListEventsRequest.consistency:type_name -> consent.v1.Consistency
-	37, // 61: consent.v1.RecordedEvent.event:type_name -> consent.v1.Event
-	39, // 62: consent.v1.RecordedEvent.stamp:type_name -> google.protobuf.Timestamp
-	39, // 63: consent.v1.RecordedEvent.retained_until:type_name -> google.protobuf.Timestamp
-	39, // 64: consent.v1.RecordedEvent.retracted_at:type_name -> google.protobuf.Timestamp
-	35, // 65: consent.v1.ListEventsResponse.events:type_name -> consent.v1.RecordedEvent
-	2,  // 66: consent.v1.RecordService.WriteEvents:input_type -> consent.v1.WriteEventsRequest
-	9,  // 67: consent.v1.RecordService.RecordUses:input_type -> consent.v1.RecordUsesRequest
-	11, // 68: consent.v1.RecordService.RecordSignal:input_type -> consent.v1.RecordSignalRequest
-	17, // 69: consent.v1.RecordService.ImportEvents:input_type -> consent.v1.ImportEventsRequest
-	20, // 70: consent.v1.RecordService.BeginImport:input_type -> consent.v1.BeginImportRequest
-	22, // 71: consent.v1.RecordService.UndoImport:input_type -> consent.v1.UndoImportRequest
-	26, // 72: consent.v1.RecordService.ListImports:input_type -> consent.v1.ListImportsRequest
-	24, // 73: consent.v1.RecordService.CountRecords:input_type -> consent.v1.CountRecordsRequest
-	29, // 74: consent.v1.RecordService.GetRecord:input_type -> consent.v1.GetRecordRequest
-	34, // 75: consent.v1.RecordService.ListEvents:input_type -> consent.v1.ListEventsRequest
-	3,  // 76: consent.v1.RecordService.WriteEvents:output_type -> consent.v1.WriteEventsResponse
-	10, // 77: consent.v1.RecordService.RecordUses:output_type -> consent.v1.RecordUsesResponse
-	13, // 78: consent.v1.RecordService.RecordSignal:output_type -> consent.v1.RecordSignalResponse
-	19, // 79: consent.v1.RecordService.ImportEvents:output_type -> consent.v1.ImportEventsResponse
-	21, // 80: consent.v1.RecordService.BeginImport:output_type -> consent.v1.BeginImportResponse
-	23, // 81: consent.v1.RecordService.UndoImport:output_type -> consent.v1.UndoImportResponse
-	28, // 82: consent.v1.RecordService.ListImports:output_type -> consent.v1.ListImportsResponse
-	25, // 83: consent.v1.RecordService.CountRecords:output_type -> consent.v1.CountRecordsResponse
-	33, // 84: consent.v1.RecordService.GetRecord:output_type -> consent.v1.GetRecordResponse
-	36, // 85: consent.v1.RecordService.ListEvents:output_type -> consent.v1.ListEventsResponse
-	76, // [76:86] is the sub-list for method output_type
-	66, // [66:76] is the sub-list for method input_type
-	66, // [66:66] is the sub-list for extension type_name
-	66, // [66:66] is the sub-list for extension extendee
-	0,  // [0:66] is the sub-list for field type_name
+	40, // 7: consent.v1.WriteEventsResponse.everywhere_within:type_name -> google.protobuf.Duration
+	5,  // 8: consent.v1.Comparison.subjects:type_name -> consent.v1.ComparedSubject
+	41, // 9: consent.v1.Comparison.opened:type_name -> consent.v1.PeopleCount
+	6,  // 10: consent.v1.ComparedSubject.answers:type_name -> consent.v1.ComparedAnswer
+	42, // 11: consent.v1.ComparedAnswer.before:type_name -> consent.v1.Answer
+	42, // 12: consent.v1.ComparedAnswer.after:type_name -> consent.v1.Answer
+	42, // 13: consent.v1.ComparedAnswer.widest_before:type_name -> consent.v1.Answer
+	42, // 14: consent.v1.ComparedAnswer.widest_after:type_name -> consent.v1.Answer
+	39, // 15: consent.v1.LaterConsent.given_at:type_name -> google.protobuf.Timestamp
+	39, // 16: consent.v1.RecordUsesRequest.used_at:type_name -> google.protobuf.Timestamp
+	43, // 17: consent.v1.RecordUsesRequest.subjects:type_name -> consent.v1.SubjectList
+	44, // 18: consent.v1.RecordSignalRequest.signals:type_name -> consent.v1.Signals
+	39, // 19: consent.v1.RecordSignalRequest.occurred_at:type_name -> google.protobuf.Timestamp
+	0,  // 20: consent.v1.RecordSignalRequest.wait_for:type_name -> consent.v1.WaitFor
+	45, // 21: consent.v1.RecordedSignal.kind:type_name -> consent.v1.EventKind
+	38, // 22: consent.v1.RecordedSignal.effect:type_name -> consent.v1.Effect
+	12, // 23: consent.v1.RecordSignalResponse.recorded:type_name -> consent.v1.RecordedSignal
+	39, // 24: consent.v1.RecordSignalResponse.stamp:type_name -> google.protobuf.Timestamp
+	40, // 25: consent.v1.RecordSignalResponse.everywhere_within:type_name -> google.protobuf.Duration
+	37, // 26: consent.v1.ImportRow.events:type_name -> consent.v1.Event
+	15, // 27: consent.v1.ImportRows.rows:type_name -> consent.v1.ImportRow
+	14, // 28: consent.v1.ImportEventsRequest.import:type_name -> consent.v1.Import
+	16, // 29: consent.v1.ImportEventsRequest.rows:type_name -> consent.v1.ImportRows
+	38, // 30: consent.v1.ImportRowResult.effects:type_name -> consent.v1.Effect
+	46, // 31: consent.v1.ImportRowResult.status:type_name -> google.rpc.Status
+	18, // 32: consent.v1.ImportEventsResponse.results:type_name -> consent.v1.ImportRowResult
+	8,  // 33: consent.v1.ImportEventsResponse.uncovered:type_name -> consent.v1.UncoveredName
+	39, // 34: consent.v1.ListedImport.began_at:type_name -> google.protobuf.Timestamp
+	39, // 35: consent.v1.ListedImport.undone_at:type_name -> google.protobuf.Timestamp
+	27, // 36: consent.v1.ListImportsResponse.imports:type_name -> consent.v1.ListedImport
+	47, // 37: consent.v1.ListImportsResponse.flips:type_name -> consent.v1.Flip
+	48, // 38: consent.v1.ListImportsResponse.estimate:type_name -> consent.v1.Estimate
+	49, // 39: consent.v1.GetRecordRequest.consistency:type_name -> consent.v1.Consistency
+	1,  // 40: consent.v1.PermissionRecord.state:type_name -> consent.v1.PermissionState
+	39, // 41: consent.v1.PermissionRecord.since:type_name -> google.protobuf.Timestamp
+	39, // 42: consent.v1.PermissionRecord.confirmed_at:type_name -> google.protobuf.Timestamp
+	39, // 43: consent.v1.PermissionRecord.last_used_at:type_name -> google.protobuf.Timestamp
+	39, // 44: consent.v1.PermissionRecord.valid_from:type_name -> google.protobuf.Timestamp
+	39, // 45: consent.v1.PermissionRecord.expires_at:type_name -> google.protobuf.Timestamp
+	45, // 46: consent.v1.Mark.kind:type_name -> consent.v1.EventKind
+	50, // 47: consent.v1.Mark.objection:type_name -> consent.v1.ObjectionKind
+	51, // 48: consent.v1.Mark.scope:type_name -> consent.v1.Scope
+	39, // 49: consent.v1.Mark.at:type_name -> google.protobuf.Timestamp
+	30, // 50: consent.v1.SubjectRecord.permissions:type_name -> consent.v1.PermissionRecord
+	31, // 51: consent.v1.SubjectRecord.marks:type_name -> consent.v1.Mark
+	52, // 52: consent.v1.SubjectRecord.attributes:type_name -> consent.v1.Attributes
+	39, // 53: consent.v1.SubjectRecord.erased_at:type_name -> google.protobuf.Timestamp
+	39, // 54: consent.v1.SubjectRecord.suppressed_at:type_name -> google.protobuf.Timestamp
+	39, // 55: consent.v1.SubjectRecord.restricted_at:type_name -> google.protobuf.Timestamp
+	39, // 56: consent.v1.SubjectRecord.newest_event_at:type_name -> google.protobuf.Timestamp
+	39, // 57: consent.v1.SubjectRecord.authorised_until:type_name -> google.protobuf.Timestamp
+	39, // 58: consent.v1.SubjectRecord.linked_at:type_name -> google.protobuf.Timestamp
+	31, // 59: consent.v1.SubjectRecord.linked_denials:type_name -> consent.v1.Mark
+	32, // 60: consent.v1.GetRecordResponse.record:type_name -> consent.v1.SubjectRecord
+	40, // 61: consent.v1.GetRecordResponse.age:type_name -> google.protobuf.Duration
+	49, // 62: consent.v1.ListEventsRequest.consistency:type_name -> consent.v1.Consistency
+	37, // 63: consent.v1.RecordedEvent.event:type_name -> consent.v1.Event
+	39, // 64: consent.v1.RecordedEvent.stamp:type_name -> google.protobuf.Timestamp
+	39, // 65: consent.v1.RecordedEvent.retained_until:type_name -> google.protobuf.Timestamp
+	39, // 66: consent.v1.RecordedEvent.retracted_at:type_name -> google.protobuf.Timestamp
+	35, // 67: consent.v1.ListEventsResponse.events:type_name -> consent.v1.RecordedEvent
+	2,  // 68: consent.v1.RecordService.WriteEvents:input_type -> consent.v1.WriteEventsRequest
+	9,  // 69: consent.v1.RecordService.RecordUses:input_type -> consent.v1.RecordUsesRequest
+	11, // 70: consent.v1.RecordService.RecordSignal:input_type -> consent.v1.RecordSignalRequest
+	17, // 71: consent.v1.RecordService.ImportEvents:input_type -> consent.v1.ImportEventsRequest
+	20, // 72: consent.v1.RecordService.BeginImport:input_type -> consent.v1.BeginImportRequest
+	22, // 73: consent.v1.RecordService.UndoImport:input_type -> consent.v1.UndoImportRequest
+	26, // 74: consent.v1.RecordService.ListImports:input_type -> consent.v1.ListImportsRequest
+	24, // 75: consent.v1.RecordService.CountRecords:input_type -> consent.v1.CountRecordsRequest
+	29, // 76: consent.v1.RecordService.GetRecord:input_type -> consent.v1.GetRecordRequest
+	34, // 77: consent.v1.RecordService.ListEvents:input_type -> consent.v1.ListEventsRequest
+	3,  // 78: consent.v1.RecordService.WriteEvents:output_type -> consent.v1.WriteEventsResponse
+	10, // 79: consent.v1.RecordService.RecordUses:output_type -> consent.v1.RecordUsesResponse
+	13, // 80: consent.v1.RecordService.RecordSignal:output_type -> consent.v1.RecordSignalResponse
+	19, // 81: consent.v1.RecordService.ImportEvents:output_type -> consent.v1.ImportEventsResponse
+	21, // 82: consent.v1.RecordService.BeginImport:output_type -> consent.v1.BeginImportResponse
+	23, // 83: consent.v1.RecordService.UndoImport:output_type -> consent.v1.UndoImportResponse
+	28, // 84: consent.v1.RecordService.ListImports:output_type -> consent.v1.ListImportsResponse
+	25, // 85: consent.v1.RecordService.CountRecords:output_type -> consent.v1.CountRecordsResponse
+	33, // 86: consent.v1.RecordService.GetRecord:output_type -> consent.v1.GetRecordResponse
+	36, // 87: consent.v1.RecordService.ListEvents:output_type -> consent.v1.ListEventsResponse
+	78, // [78:88] is the sub-list for method output_type
+	68, // [68:78] is the sub-list for method input_type
+	68, // [68:68] is the sub-list for extension type_name
+	68, // [68:68] is the sub-list for extension extendee
+	0,  // [0:68] is the sub-list for field type_name
 }
 
 func init() { file_consent_v1_record_service_proto_init() }

@@ -20,6 +20,7 @@ import (
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/server/internal/readview"
 	"github.com/consentd/consentd/server/internal/rpcerror"
+	"google.golang.org/protobuf/types/known/durationpb"
 )
 
 // clockDriftParts sets the clock drift margin to 1/100 of the staleness bound.
@@ -105,6 +106,27 @@ func (w *Waiter) propagationTime() (time.Duration, error) {
 		return 0, consent.ErrNotReady
 	}
 	return bound + bound/clockDriftParts, nil
+}
+
+// Within returns the longest time until a committed write is in effect everywhere, for a caller
+// that waits by itself. It returns nil unless the request sets WAIT_FOR_COMMITTED, and if this
+// replica doesn't learn the staleness bound at the write's revision soon.
+func (w *Waiter) Within(
+	ctx context.Context, r Write, revision consent.Revision,
+) *durationpb.Duration {
+	if r.GetWaitFor() != consentv1.WaitFor_WAIT_FOR_COMMITTED || r.GetValidateOnly() {
+		return nil
+	}
+
+	// The staleness bound may have been raised just before the write.
+	if _, err := w.views.ViewSoon(ctx, revision); err != nil {
+		return nil
+	}
+	takes, err := w.propagationTime()
+	if err != nil {
+		return nil
+	}
+	return durationpb.New(takes)
 }
 
 // Wait blocks until the write that produced response is in effect everywhere. If ctx is done first,

@@ -10,10 +10,10 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 	"github.com/google/uuid"
-	"google.golang.org/genproto/googleapis/rpc/errdetails"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/consentd/consentd/cmd/internal/cli"
@@ -345,91 +345,29 @@ func TestRequestID(t *testing.T) {
 	}
 }
 
-// slowServer rejects WAIT_FOR_EVERYWHERE unless the deadline is more than a minute away.
-type slowServer struct {
+// waitingServer reports each write. If it is asked to wait, it fails as under a long staleness bound.
+type waitingServer struct {
 	consentv1.UnimplementedRecordServiceServer
-	written chan written
+	written chan *consentv1.WriteEventsRequest
 }
 
-// written is a request with the time left until its deadline.
-type written struct {
-	request *consentv1.WriteEventsRequest
-	left    time.Duration
-}
-
-func (s slowServer) WriteEvents(
-	ctx context.Context, r *consentv1.WriteEventsRequest,
+func (s waitingServer) WriteEvents(
+	_ context.Context, r *consentv1.WriteEventsRequest,
 ) (*consentv1.WriteEventsResponse, error) {
-	deadline, _ := ctx.Deadline()
-	if r.GetValidateOnly() && r.GetWaitFor() == consentv1.WaitFor_WAIT_FOR_UNSPECIFIED {
-		return withdrawnAnswer(true), nil
+	if r.GetWaitFor() == consentv1.WaitFor_WAIT_FOR_EVERYWHERE && !r.GetValidateOnly() {
+		return nil, status.Error(codes.InvalidArgument, "the deadline is too short")
 	}
-	w := written{r, time.Until(deadline)}
-	if r.GetWaitFor() == consentv1.WaitFor_WAIT_FOR_EVERYWHERE && !r.GetValidateOnly() &&
-		w.left <= time.Minute {
-		refused, err := status.New(
-			codes.InvalidArgument, "the deadline is too short",
-		).WithDetails(&errdetails.ErrorInfo{
-			Domain: "consentd", Reason: "DEADLINE_TOO_SHORT",
-			Metadata: map[string]string{"takes": "1m0s"},
-		})
-		if err != nil {
-			return nil, err
-		}
-		return nil, refused.Err()
-	}
-	s.written <- w
-	return withdrawnAnswer(false), nil
+	s.written <- r
+	return &consentv1.WriteEventsResponse{
+		Revision: clitest.FakeRevision, Effects: []consentv1.Effect{consentv1.Effect_EFFECT_APPLIED},
+		EverywhereWithin: durationpb.New(time.Millisecond),
+	}, nil
 }
 
-// withdrawnAnswer returns the response to a withdrawal. If changes is false, it simulates a retry,
-// which changes no decision.
-func withdrawnAnswer(changes bool) *consentv1.WriteEventsResponse {
-	denied := &consentv1.Answer{
-		Decision: consentv1.Decision_DECISION_DENY, Reason: consentv1.Reason_REASON_WITHDRAWN,
-	}
-	before := denied
-	reply := &consentv1.WriteEventsResponse{
-		Revision: clitest.FakeRevision,
-		Effects:  []consentv1.Effect{consentv1.Effect_EFFECT_APPLIED},
-	}
-	if changes {
-		before = &consentv1.Answer{
-			Allowed: true, Decision: consentv1.Decision_DECISION_ALLOW,
-			Reason: consentv1.Reason_REASON_CONSENT,
-		}
-		reply.UnknownSubjects = []uint32{0}
-	}
-	reply.Comparison = &consentv1.Comparison{Subjects: []*consentv1.ComparedSubject{{
-		Subject: "anna", Answers: []*consentv1.ComparedAnswer{{
-			Permission: "newsletter/email", Before: before, WidestBefore: before,
-			After: denied, WidestAfter: denied,
-		}},
-	}}}
-	return reply
-}
-
-// TestEverywhereComparesBefore simulates an --everywhere write that outlasts the SDK's per-replica
-// timeout and is retried. The retry changes nothing, but the command must still report the original
-// change.
-func TestEverywhereComparesBefore(t *testing.T) {
-	t.Parallel()
-	addr := clitest.StartFake(t, func(s *grpc.Server) {
-		consentv1.RegisterRecordServiceServer(s, slowServer{written: make(chan written, 1)})
-	})
-	got := clitest.Run(t, "record", "withdraw", "anna", "newsletter/email", "--everywhere", "--addr",
-		addr)
-	if !strings.Contains(got.Stdout, "ALLOW CONSENT") ||
-		!strings.Contains(got.Stderr, "check the id") {
-		t.Errorf("record withdraw --everywhere = %+v, want the previous ALLOW and an unknown id "+
-			"warning", got)
-	}
-}
-
-// TestEverywhere uses --everywhere with every kind of event. The wait is added to the timeout.
+// TestEverywhere uses --everywhere with every kind of event. The command must wait by itself.
 func TestEverywhere(t *testing.T) {
 	t.Parallel()
-	server := slowServer{written: make(chan written, 1)}
+	server := waitingServer{written: make(chan *consentv1.WriteEventsRequest, 1)}
 	addr := clitest.StartFake(t, func(s *grpc.Server) {
 		consentv1.RegisterRecordServiceServer(s,
 			server)
@@ -448,22 +386,17 @@ func TestEverywhere(t *testing.T) {
 		for _, tt := range []struct {
 			flags []string
 			wait  consentv1.WaitFor
-			least time.Duration
 		}{
-			{nil, consentv1.WaitFor_WAIT_FOR_UNSPECIFIED, 0},
-			{[]string{"--everywhere"}, consentv1.WaitFor_WAIT_FOR_EVERYWHERE, time.Minute},
-			{[]string{"--everywhere", "--dry-run"}, consentv1.WaitFor_WAIT_FOR_EVERYWHERE, 0},
+			{nil, consentv1.WaitFor_WAIT_FOR_UNSPECIFIED},
+			{[]string{"--everywhere"}, consentv1.WaitFor_WAIT_FOR_COMMITTED},
+			{[]string{"--everywhere", "--dry-run"}, consentv1.WaitFor_WAIT_FOR_EVERYWHERE},
 		} {
 			if got := clitest.Run(t, append(args, tt.flags...)...); got.Code != cli.ExitDone {
 				t.Fatalf("record %s %v: exit code = %d, want 0:\n%s",
 					v.name, tt.flags, got.Code, got.Stderr)
 			}
-			got := <-server.written
-			if got.request.GetWaitFor() != tt.wait || got.left <= tt.least ||
-				got.left > tt.least+30*time.Second {
-				t.Errorf("record %s %v: wait_for = %v, timeout = %s, want %v and %s plus at "+
-					"most 30s",
-					v.name, tt.flags, got.request.GetWaitFor(), got.left, tt.wait, tt.least)
+			if got := (<-server.written).GetWaitFor(); got != tt.wait {
+				t.Errorf("record %s %v: wait_for = %v, want %v", v.name, tt.flags, got, tt.wait)
 			}
 		}
 	}
