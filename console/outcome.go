@@ -3,7 +3,9 @@ package console
 import (
 	"context"
 	"errors"
+	"fmt"
 	"html/template"
+	"math"
 	"net/http"
 	"net/url"
 	"sync"
@@ -15,6 +17,7 @@ import (
 
 	"github.com/consentd/consentd/client"
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/ctxsleep"
 	"github.com/consentd/consentd/people"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
@@ -43,6 +46,9 @@ type outcome struct {
 	Reply *consentv1.WriteEventsResponse
 	// Receipt is the erasure receipt. It is nil if the caller lacks the read role.
 	Receipt *people.Receipt
+	// everywhereAt is when the write is in effect everywhere, by the local clock. It is zero if the
+	// server didn't say.
+	everywhereAt time.Time
 }
 
 // Done returns the heading of the result page. It depends on the recorded event, because the "Stop
@@ -89,9 +95,39 @@ func (r *request) record(events []*consentv1.Event) error {
 	// The write continues if the browser disconnects, or the page times out.
 	select {
 	case <-o.begin(r):
+		o.awaitEverywhere(r.Context())
 	case <-r.Context().Done():
 	}
 	return r.showAttempt(o)
+}
+
+// awaitEverywhere waits until a recorded write is in effect everywhere, if that happens before the
+// page's deadline. Under a longer staleness bound, the result page names the remaining time instead.
+func (o *outcome) awaitEverywhere(ctx context.Context) {
+	o.mutex.Lock()
+	at := o.everywhereAt
+	o.mutex.Unlock()
+
+	if deadline, _ := ctx.Deadline(); at.Before(deadline) {
+		_ = ctxsleep.For(ctx, time.Until(at)) // the write is recorded in any case
+	}
+}
+
+// Propagation returns the result page's sentence about when the write is in effect everywhere.
+func (o *outcome) Propagation() phrase {
+	left := time.Until(o.everywhereAt)
+	switch {
+	case o.everywhereAt.IsZero():
+		return phrase{}
+	case left <= 0:
+		return phrase{"It is in effect everywhere.", "Es wirkt überall."}
+	}
+
+	seconds := max(2, int(math.Ceil(left.Seconds()))) // the sentences use the plural
+	return phrase{
+		fmt.Sprintf("It usually takes effect at once, and everywhere within %d seconds.", seconds),
+		fmt.Sprintf("Es wirkt meist sofort, und spätestens in %d Sekunden überall.", seconds),
+	}
 }
 
 // showAttempt responds to a form according to the state of its write.
@@ -180,18 +216,22 @@ func (o *outcome) begin(r *request) <-chan struct{} {
 			o.Receipt = receipt
 			o.Events = stamped(events, reply)
 		}
+		if within := reply.GetEverywhereWithin(); within != nil {
+			o.everywhereAt = time.Now().Add(within.AsDuration())
+		}
 		close(ended)
 	}()
 	return ended
 }
 
-// write writes events under the form's request id, and waits until they apply everywhere.
+// write writes events under the form's request id. It waits only for the commit, because the
+// staleness bound may be longer than a page can wait.
 func (o *outcome) write(
 	ctx context.Context, r *request, events []*consentv1.Event,
 ) (*consentv1.WriteEventsResponse, *people.Receipt, error) {
 	return r.write(ctx, &consentv1.WriteEventsRequest{
 		RequestId: o.RequestID, Events: events, Compare: true,
-		WaitFor: consentv1.WaitFor_WAIT_FOR_EVERYWHERE,
+		WaitFor: consentv1.WaitFor_WAIT_FOR_COMMITTED,
 	})
 }
 

@@ -15,6 +15,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/consentd/consentd/client"
@@ -252,5 +253,34 @@ func TestOldPreview(t *testing.T) {
 	b.post(path, http.StatusOK, fresh.fields()).mustHave(t, "The consent is recorded")
 	if !isAllowed(t, c, "newsletter/post") {
 		t.Error("isAllowed(newsletter/post) after confirming the fresh preview = false, want true")
+	}
+}
+
+// TestResultSaysWhenItIsEverywhere covers a staleness bound that a page can wait for, and a longer
+// one.
+func TestResultSaysWhenItIsEverywhere(t *testing.T) {
+	t.Parallel()
+	for within, want := range map[time.Duration]string{
+		50 * time.Millisecond: "It is in effect everywhere.",
+		time.Hour:             "It usually takes effect at once, and everywhere within 3",
+	} {
+		setBound := grpc.WithChainUnaryInterceptor(func(
+			ctx context.Context, method string, request, reply any, conn *grpc.ClientConn,
+			call grpc.UnaryInvoker, options ...grpc.CallOption,
+		) error {
+			err := call(ctx, method, request, reply, conn, options...)
+			written, _ := reply.(*consentv1.WriteEventsResponse)
+			if written.GetEverywhereWithin() != nil {
+				written.EverywhereWithin = durationpb.New(within)
+			}
+			return err
+		})
+		c := dial(t, newServer(t, nil), client.WithDialOptions(setBound))
+		write(t, c, grant(time.Hour, "newsletter/email"))
+
+		b := open(t, c)
+		path := b.find(anna).path + "/record/withdraw"
+		form := b.post(path, http.StatusOK, url.Values{"scope": {"*"}}).fields()
+		b.post(path, http.StatusOK, form).mustHave(t, "The withdrawal is recorded", want)
 	}
 }
