@@ -6,11 +6,16 @@ import (
 	"strings"
 	"testing"
 
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/consentd/consentd/client"
 	"github.com/consentd/consentd/cluster"
 	"github.com/consentd/consentd/cmd/internal/cli"
 	"github.com/consentd/consentd/internal/test/clitest"
 	"github.com/consentd/consentd/internal/test/testlong"
 	"github.com/consentd/consentd/internal/test/testwait"
+	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/server"
 	"github.com/consentd/consentd/server/callers"
 )
@@ -107,7 +112,8 @@ func TestCommandsWithOneRole(t *testing.T) {
 		{"erase", "record erase anna", cli.ExitDone, unseen},
 		{"refuse", "record object anna --all --marketing", cli.ExitDone, unseen},
 		{"refuse", "record grant anna newsletter/email", cli.ExitFailed, "requires forms or record ("},
-		{"refuse", "import " + list + " --permission newsletter/email", cli.ExitDone, ""}, // the list contains an opt-out
+		{"refuse", "import " + list + " --permission newsletter/email", cli.ExitDone,
+			"skipped the check of the id format"}, // the list contains an opt-out
 		{"check", "check anna newsletter/email -o json", cli.ExitDenied, ""},
 		{"check", "check anna newsletter/pigeon", cli.ExitFailed, "UNKNOWN_PERMISSION"},
 		{"check", "check anna", cli.ExitFailed, "no permissions specified"},
@@ -149,7 +155,9 @@ func TestCommandsWithOneRole(t *testing.T) {
 				t.Errorf("Run() = %+v, want exit code %d and stderr containing %q",
 					got, tt.code, tt.stderr)
 			}
-			if got.Code == cli.ExitDone && !strings.Contains(tt.args, "--consents-only") &&
+			namesCause := strings.Contains(tt.args, "--consents-only") ||
+				strings.Contains(tt.stderr, "skipped")
+			if got.Code == cli.ExitDone && !namesCause &&
 				strings.Contains(got.Stderr, "PERMISSION_DENIED") {
 				t.Errorf("stderr of a successful command contains PERMISSION_DENIED:\n%s",
 					got.Stderr)
@@ -185,6 +193,47 @@ func TestSidecarWithToken(t *testing.T) {
 	} {
 		if got := asRole(sidecar.Addr, tt.role, strings.Fields(tt.args)...); got.Code != tt.code {
 			t.Errorf("%s with role %q = %+v, want exit code %d", tt.args, tt.role, got, tt.code)
+		}
+	}
+}
+
+// TestCountAtSidecarUsesEitherToken uses a sidecar whose token is limited to one tenant.
+func TestCountAtSidecarUsesEitherToken(t *testing.T) {
+	testlong.Skip(t)
+	t.Parallel()
+	list := filepath.Join(t.TempDir(), "callers.yaml")
+	token := func(name string, flags ...string) string {
+		args := append([]string{"caller", "add", name, "--callers", list}, flags...)
+		return clitest.WriteFile(t, "token", clitest.Run(t, args...).Stdout)
+	}
+	own := token("sidecar", "--role", "check-only,follow", "--tenants", "default")
+	forms, admin := token("shop", "--role", "forms"), token("admin", "--role", "policy,record")
+
+	addr := clitest.Plain.Replica(t, t.TempDir(), "--callers", list).Addr
+	clitest.Must(t, addr, "policy", "apply", clitest.ShopPolicy, "--tenant=b", "--token-file", admin)
+	sidecar := clitest.Plain.Sidecar(t, addr, "--upstream-token-file", own, "--tenants", "default")
+
+	for _, tt := range []struct {
+		tenant, token string
+		want          codes.Code
+	}{
+		{"default", "", codes.OK},
+		{"default", forms, codes.OK},
+		{"b", admin, codes.OK},
+		{"b", forms, codes.PermissionDenied},
+		{"b", "", codes.Unauthenticated},
+	} {
+		sdk, err := client.Dial(t.Context(), sidecar.Addr, client.WithTokenFile(tt.token),
+			client.WithTimeout(clitest.Timeout))
+		if err != nil {
+			t.Fatal(err)
+		}
+		_, err = consentv1.NewRecordServiceClient(sdk.Conn()).CountRecords(t.Context(),
+			&consentv1.CountRecordsRequest{Tenant: tt.tenant, Subjects: []string{"anna"}})
+		sdk.Close()
+
+		if status.Code(err) != tt.want {
+			t.Errorf("CountRecords(%s) with token %q = %v, want %s", tt.tenant, tt.token, err, tt.want)
 		}
 	}
 }

@@ -55,3 +55,35 @@ func TestUnknownIDsWarning(t *testing.T) {
 		}
 	}
 }
+
+// TestSkippedChecksAreReported imports without the input or the role that a safety check needs.
+func TestSkippedChecksAreReported(t *testing.T) {
+	testlong.Skip(t)
+	t.Parallel()
+	addr, tokens := startWithCallers(t)
+	clitest.Must(t, addr, "policy", "apply", clitest.WriteFile(t, "p.yaml", changedIDsPolicy),
+		"--token-file", tokens["policy"])
+
+	const optOut = `{"subject": "anna", "kind": "withdrawn", "occurred_at": "2026-01-10T09:00:00Z"}`
+	table := clitest.WriteFile(t, "left.csv", "id,referrer\n1,anna\n")
+	consents := clitest.WriteFile(t, "new.csv", "user_id\nben\n")
+	for _, tt := range []struct{ role, args, stdin, want string }{
+		{"record", "import - --format ndjson", optOut, "the check needs a file as input"},
+		{
+			"refuse", "import " + table + " --permission reco --all-rows withdrawn --column id", "",
+			"skipped the check of the id format",
+		},
+		{
+			"record", "import " + consents + " --permission reco --all-rows granted --at 2026-01-10" +
+				checklistProof,
+			"", "skipped the check for an earlier import",
+		},
+	} {
+		got := clitest.Call{Args: strings.Fields(tt.args), Stdin: tt.stdin, Env: []string{
+			"CONSENTD_ADDR=" + addr, "CONSENTD_TOKEN_FILE=" + tokens[tt.role],
+		}}.Run(t)
+		if got.Code != 0 || strings.Count(got.Stderr, tt.want) != 1 {
+			t.Errorf("%s as %s = %+v, want success and one warning %q", tt.args, tt.role, got, tt.want)
+		}
+	}
+}

@@ -7,6 +7,9 @@ import (
 	"strconv"
 	"strings"
 
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
 	"github.com/consentd/consentd/client"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
@@ -50,7 +53,7 @@ func (s *IDSample) IsFull() bool { return len(s.ids) == SampleSize }
 // ReportUnknownIDs warns if at most 1 % of a list's ids have a record, although the tenant has
 // records. This catches id mismatches that parsing can't detect, such as hashes or a wrong column.
 //
-// The lookup is best effort: if it fails, nothing is printed.
+// If the lookup fails, the command continues with a warning.
 func (c *Context) ReportUnknownIDs(
 	ctx context.Context, server *client.Client, sample *IDSample, use SampleUse,
 ) {
@@ -62,14 +65,29 @@ func (c *Context) ReportUnknownIDs(
 
 	reply, err := consentv1.NewRecordServiceClient(server.Conn()).CountRecords(ctx,
 		&consentv1.CountRecordsRequest{Tenant: c.NamedTenant(), Subjects: sample.ids})
+	if err != nil {
+		// A tenant without a policy has no records to compare, and commands report that themselves.
+		if status.Code(err) != codes.NotFound {
+			cause, _ := c.ErrorText(err)
+			c.ReportSkippedIDCheck(cause, use)
+		}
+		return
+	}
+
 	known := int(reply.GetWithRecord())
-	if err != nil || !reply.GetTenantHasRecords() || 100*known > len(sample.ids) {
+	if !reply.GetTenantHasRecords() || 100*known > len(sample.ids) {
 		return
 	}
 
 	c.Messagef("consentd: warning: no existing record for %s (ids look like %s). If your "+
 		"application uses a different id format, %s",
 		sample.unknownText(known, use.noun), sample.examples(), use.consequence)
+}
+
+// ReportSkippedIDCheck warns that ReportUnknownIDs couldn't compare a list's ids with the records.
+func (c *Context) ReportSkippedIDCheck(cause string, use SampleUse) {
+	c.Messagef("consentd: warning: skipped the check of the id format. If your application uses a "+
+		"different id format, %s. Cause: %s", use.consequence, cause)
 }
 
 // unknownText returns the number of ids without a record, such as "995 of 1000 sampled ids".

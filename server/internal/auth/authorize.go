@@ -2,6 +2,7 @@ package auth
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"strings"
@@ -20,6 +21,9 @@ var (
 	// errUnknownToken is returned for a token that isn't in the callers file.
 	errUnknownToken = fmt.Errorf("%w: unknown token: check the token file, or create a new token "+
 		"with 'consentd caller rotate'", errUnauthenticated)
+	// errNoForwardedToken is returned for a call that a sidecar forwarded without a token.
+	errNoForwardedToken = fmt.Errorf("%w: this call requires a token, because it came through a "+
+		"sidecar: send a token, or call a replica directly", errUnauthenticated)
 	// errPermission is returned for a call that the caller's roles or tenants don't cover.
 	errPermission = rpcerror.WithText(apierrors.ErrPermissionDenied, "permission denied")
 )
@@ -95,8 +99,10 @@ func (g *Gate) refuse(
 	}
 
 	// If the client marked the call as optional, count the rejection under a separate label and
-	// don't log it, so that it triggers no alert.
-	if caller != nil && len(metadata.ValueFromIncomingContext(ctx, optionalCallHeader)) > 0 {
+	// don't log it, so that it triggers no alert. That includes an application that checks at a
+	// sidecar without a token, but not a wrong token.
+	isLegitimate := caller != nil || errors.Is(why, errNoForwardedToken)
+	if isLegitimate && len(metadata.ValueFromIncomingContext(ctx, optionalCallHeader)) > 0 {
 		g.refused.WithLabelValues(name, "extra").Inc()
 		return
 	}

@@ -114,6 +114,9 @@ func (m *proxiedMethod) forwardUnary(ctx context.Context, request proto.Message)
 	if r, isRead := request.(readRequest); isRead {
 		return response, m.read(ctx, m.Name, r, response)
 	}
+	if m.Name == consentv1.RecordService_CountRecords_FullMethodName {
+		return response, m.countRecords(ctx, request, response)
+	}
 
 	// For WAIT_FOR_EVERYWHERE, either the replica or this sidecar's interceptor waits for
 	// propagation. The interceptor waits if wait_for is still EVERYWHERE when this function

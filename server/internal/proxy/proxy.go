@@ -13,8 +13,8 @@
 //
 // # Credentials
 //
-// A sidecar forwards checks with its own connection-level credentials, after authorizing the caller
-// itself. All other calls are forwarded with the original caller's token.
+// A sidecar forwards checks and CountRecords with its own connection-level credentials, after
+// authorizing the caller itself. Other calls are forwarded with the original caller's token.
 //
 // # Retries
 //

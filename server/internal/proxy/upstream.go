@@ -49,10 +49,8 @@ func convertError(ctx context.Context, method string, err error, upstream *peer.
 		return nil
 	}
 
-	code := status.Code(err)
-	isRefused := code == codes.Unauthenticated || code == codes.PermissionDenied
 	switch {
-	case isRefused && usesSidecarCredentials[method]:
+	case isRefusal(err) && usesSidecarCredentials[method]:
 		// The replica rejected the sidecar's credentials, not the caller's.
 		return rpcerror.WithText(consent.ErrNotReady, "the replicas rejected this sidecar's "+
 			"credentials ("+
@@ -70,6 +68,12 @@ func convertError(ctx context.Context, method string, err error, upstream *peer.
 		return apierrors.MarkOtherCluster(failure)
 	}
 	return failure
+}
+
+// isRefusal reports whether a replica rejected a call for its credentials.
+func isRefusal(err error) bool {
+	code := status.Code(err)
+	return code == codes.Unauthenticated || code == codes.PermissionDenied
 }
 
 // upstreamConnectionError returns the error for a proxied call whose connection has failed. A read
@@ -114,7 +118,23 @@ func (p *Proxy) invoke(
 	if err != nil {
 		return err
 	}
+	return p.send(ctx, method, request, response)
+}
 
+// countRecords serves CountRecords to every caller that may check here, because commands verify the
+// ids of a segment with it. It uses the sidecar's credentials, like a check. If those don't cover
+// the tenant, the caller's token may.
+func (p *Proxy) countRecords(ctx context.Context, request, response proto.Message) error {
+	const method = consentv1.RecordService_CountRecords_FullMethodName
+	if err := p.send(auth.AsOptional(ctx), method, request, response); !isRefusal(err) {
+		return err
+	}
+	return p.invoke(ctx, method, request, response)
+}
+
+// send makes a unary call to a replica. It uses the sidecar's credentials, unless ctx has forwarded
+// ones.
+func (p *Proxy) send(ctx context.Context, method string, request, response proto.Message) error {
 	return retryRead(ctx, method, func(upstream *peer.Peer) error {
 		return p.upstream.Invoke(ctx, method, request, response, callOptions(upstream)...)
 	})

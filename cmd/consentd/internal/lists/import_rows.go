@@ -74,9 +74,10 @@ type importRun struct {
 	progress        *cli.Progress
 	out             ImportOutput
 	proofGaps       proofGaps
-	unversioned     int // consents without a notice version, where the policy may need one
-	withoutEvent    int // usable rows with neither a consent nor an opt-out
-	ignored         int // rows with lists.Row.Ignored
+	unversioned     int  // consents without a notice version, where the policy may need one
+	withoutEvent    int  // usable rows with neither a consent nor an opt-out
+	ignored         int  // rows with lists.Row.Ignored
+	skippedIDCheck  bool // warnUnknownIDs couldn't run, and the user doesn't know yet
 }
 
 // errRestored is returned if a backup was restored during the import.
@@ -188,6 +189,8 @@ func (i *importRun) printBlockedSubscribers(ctx context.Context, server *client.
 		return nil
 	}
 	if canRewind, err := i.list.Rewind(); !canRewind {
+		i.cli.Messagef("warning: skipped the list of existing subscribers that this import opts " +
+			"out, which needs a file as input")
 		return err
 	}
 
@@ -257,7 +260,7 @@ func (i *importRun) countUnversioned(ctx context.Context, server *client.Client)
 }
 
 // warnNewProof warns if an earlier import recorded the same consents with a different proof. It
-// samples one person's history, if the caller has read access.
+// samples one person's history, which needs the read role.
 func (i *importRun) warnNewProof(ctx context.Context, server *client.Client) {
 	if i.out.Number == 0 || i.proofGaps.sample == "" {
 		return
@@ -265,7 +268,14 @@ func (i *importRun) warnNewProof(ctx context.Context, server *client.Client) {
 	ctx, cancel := context.WithTimeout(cli.ExtraCall(ctx), i.cli.Timeout) // histories can be long
 	defer cancel()
 	tenant := people.Tenant{Client: server, Name: i.cli.NamedTenant()}
-	history, _, _ := tenant.Events(ctx, i.proofGaps.sample, people.AtLeast(i.out.Revision), false)
+	history, _, err := tenant.Events(ctx, i.proofGaps.sample, people.AtLeast(i.out.Revision), false)
+	if err != nil {
+		cause, _ := i.cli.ErrorText(err)
+		i.cli.Messagef("warning: skipped the check for an earlier import of these consents with "+
+			"another --proof. Cause: %s", cause)
+		return
+	}
+
 	earlier := map[consent.EventID]string{} // proof references from other imports
 	for _, e := range history {
 		event := people.EventOf(e.GetEvent())
@@ -464,6 +474,7 @@ func (i *importRun) add(summary *importer.Summary, row *importer.Row) {
 	//nolint:gosec // non-negative count
 	i.progress.Show(uint64(summary.Rows), summary.Done, summary.Total)
 
+	i.warnSkippedIDCheck(row.Events)
 	if len(row.Ignored) > 0 {
 		i.ignored++
 	}

@@ -15,18 +15,10 @@ const maxSampledRows = 20_000
 
 // warnUnknownIDs warns if almost none of the first opted-out ids has a record, which suggests a
 // wrong id format. It must run before the import creates those records.
-//
-// Rows with a consent are skipped, because they are expected to be new people.
 func (i *importRun) warnUnknownIDs(ctx context.Context, server *client.Client) error {
 	if canRewind, err := i.list.Rewind(); !canRewind {
+		i.skippedIDCheck = true
 		return err
-	}
-
-	isOptOut := func(e *consentv1.Event) bool {
-		return consent.EventKind(e.GetKind()).IsDenial() //nolint:gosec // the kinds match
-	}
-	isConsent := func(e *consentv1.Event) bool {
-		return e.GetKind() == consentv1.EventKind_EVENT_KIND_GRANTED
 	}
 
 	var sample cli.IDSample
@@ -35,7 +27,7 @@ func (i *importRun) warnUnknownIDs(ctx context.Context, server *client.Client) e
 		if err != nil { // EOF, or an error that the import will report
 			break
 		}
-		if slices.ContainsFunc(row.Events, isOptOut) && !slices.ContainsFunc(row.Events, isConsent) {
+		if needsRecord(row.Events) {
 			sample.Add(row.Subject)
 		}
 	}
@@ -43,4 +35,27 @@ func (i *importRun) warnUnknownIDs(ctx context.Context, server *client.Client) e
 
 	_, err := i.list.Rewind()
 	return err
+}
+
+// warnSkippedIDCheck warns, at the first row that warnUnknownIDs would have sampled, that the input
+// couldn't be read in advance.
+func (i *importRun) warnSkippedIDCheck(events []*consentv1.Event) {
+	if !i.skippedIDCheck || !needsRecord(events) {
+		return
+	}
+	i.skippedIDCheck = false
+	i.progress.Clear()
+	i.cli.ReportSkippedIDCheck("the check needs a file as input", cli.OptOutsHaveNoEffect)
+}
+
+// needsRecord reports whether a row opts out an id that should already have a record. A row with a
+// consent is expected to be a new person.
+func needsRecord(events []*consentv1.Event) bool {
+	isOptOut := func(e *consentv1.Event) bool {
+		return consent.EventKind(e.GetKind()).IsDenial() //nolint:gosec // the kinds match
+	}
+	isConsent := func(e *consentv1.Event) bool {
+		return e.GetKind() == consentv1.EventKind_EVENT_KIND_GRANTED
+	}
+	return slices.ContainsFunc(events, isOptOut) && !slices.ContainsFunc(events, isConsent)
 }
