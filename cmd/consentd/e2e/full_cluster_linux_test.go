@@ -5,13 +5,11 @@ import (
 	"encoding/base64"
 	"encoding/binary"
 	"fmt"
-	"html"
 	"io"
 	"net/http"
 	"net/http/cookiejar"
 	"net/http/httptest"
 	"net/url"
-	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -309,8 +307,6 @@ func viaFollow(addr string) writePath {
 	}
 }
 
-var hiddenField = regexp.MustCompile(`<input type="hidden" name="([^"]+)" value="([^"]*)">`)
-
 // viaConsole submits the console form for editing attributes, then confirms the preview.
 func viaConsole(sdk *client.Client) writePath {
 	return func(t *testing.T, subject string) string {
@@ -342,12 +338,7 @@ func viaConsole(sdk *client.Client) writePath {
 		const form = "application/x-www-form-urlencoded"
 		_, person := post(t, browser, site.URL+"/people", form, "subject="+subject)
 		preview, _ := post(t, browser, person+"/record/fact", form, "contract=no&country=DE")
-		fields := url.Values{}
-		for _, field := range hiddenField.FindAllStringSubmatch(preview, -1) {
-			fields.Add(field[1], html.UnescapeString(field[2]))
-		}
-
-		page, _ := post(t, browser, person+"/record/fact", form, fields.Encode())
+		page, _ := post(t, browser, person+"/record/fact", form, consoleFields(preview).Encode())
 		if strings.Contains(page, "Nothing was recorded") {
 			t.Error("console page contains \"Nothing was recorded\", want the opt-out recorded")
 		}

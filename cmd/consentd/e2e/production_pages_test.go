@@ -17,7 +17,10 @@ import (
 
 // productionSite is a directory with the keys, certificates and callers file described in
 // deploy/README.md.
-type productionSite struct{ folder string }
+type productionSite struct {
+	folder  string
+	program clitest.Program // runs the servers; the default is clitest.Plain
+}
 
 // newProductionSite creates the site's files. The certificates are valid for all addresses in
 // addrs.
@@ -66,7 +69,40 @@ func (s productionSite) start(t *testing.T, command string, more ...string) *cli
 		}
 	}
 	args = append(args, "--ops-listen", "127.0.0.1:0")
-	return clitest.Plain.Start(t, "", append(args, more...)...)
+	if s.program == nil {
+		s.program = clitest.Plain
+	}
+	return s.program.Start(t, "", append(args, more...)...)
+}
+
+// serveCommands returns the command of docs/operating.md for a replica at each address.
+func serveCommands(t *testing.T, addrs []string) (commands []string) {
+	t.Helper()
+	_, serve, _ := cutAtCommand(t,
+		pageBlocks(t, "docs/operating.md", "--bootstrap-expect")[0], "consentd serve")
+
+	for i, addr := range addrs {
+		node, raft := fmt.Sprint("n", i+1), testnet.FreeAddress(t)
+		local := strings.NewReplacer(
+			"n1.example.net:7433,n2.example.net:7433,n3.example.net:7433", strings.Join(addrs, ","),
+			"10.0.0.1:7433", addr, "10.0.0.1:7435", raft, "n1.example.net:7435", raft,
+			"--node-id n1", "--node-id="+node, "/var/lib/consentd", t.TempDir(),
+			"/etc/consentd/replica", node+"/replica", "/etc/consentd/", "",
+		)
+		commands = append(commands, local.Replace(serve))
+	}
+	return commands
+}
+
+// sidecarCommands returns the commands of docs/sidecar.md that create a sidecar's token and start
+// the sidecar.
+func sidecarCommands(t *testing.T, upstream, socket string) (addCaller, sidecar string) {
+	t.Helper()
+	addCaller, sidecar, _ = cutAtCommand(t,
+		pageBlocks(t, "docs/sidecar.md", "--upstream-token-file")[0], "consentd sidecar")
+	local := strings.NewReplacer("n1:7433,n2:7433,n3:7433", upstream,
+		"unix:///run/consentd-sidecar/consentd.sock", socket, "127.0.0.1:7446", "127.0.0.1:0")
+	return addCaller, local.Replace(sidecar)
 }
 
 // cutAtCommand splits a script around the named command. The returned command includes its
@@ -88,23 +124,13 @@ func TestClusterAndSidecarOfPages(t *testing.T) {
 	addrs := []string{testnet.FreeAddress(t), testnet.FreeAddress(t), testnet.FreeAddress(t)}
 	site := newProductionSite(t, addrs...)
 	socket := "unix://" + filepath.Join(site.folder, "sidecar.sock")
-	addCaller, sidecar, _ := cutAtCommand(t,
-		pageBlocks(t, "docs/sidecar.md", "--upstream-token-file")[0], "consentd sidecar")
+	all := strings.Join(addrs, ",")
+	addCaller, sidecar := sidecarCommands(t, all, socket)
 	site.run(t, addCaller)
 
-	all := strings.Join(addrs, ",")
-	_, serve, _ := cutAtCommand(t,
-		pageBlocks(t, "docs/operating.md", "--bootstrap-expect")[0], "consentd serve")
 	var replicas []*clitest.ServerProcess
-	for i, addr := range addrs {
-		node, raft := fmt.Sprint("n", i+1), testnet.FreeAddress(t)
-		local := strings.NewReplacer(
-			"n1.example.net:7433,n2.example.net:7433,n3.example.net:7433", all,
-			"10.0.0.1:7433", addr, "10.0.0.1:7435", raft, "n1.example.net:7435", raft,
-			"--node-id n1", "--node-id="+node, "/var/lib/consentd", t.TempDir(),
-			"/etc/consentd/replica", node+"/replica", "/etc/consentd/", "",
-		)
-		replicas = append(replicas, site.start(t, local.Replace(serve)))
+	for _, serve := range serveCommands(t, addrs) {
+		replicas = append(replicas, site.start(t, serve))
 	}
 	for _, replica := range replicas {
 		replica.WaitReady(t)
@@ -116,9 +142,7 @@ func TestClusterAndSidecarOfPages(t *testing.T) {
 		"consentd record withdraw anna@example.com newsletter/email"+remote+"shop.token\n"+
 		"consentd record erase ben@example.com"+remote+"shop.token")
 
-	local := strings.NewReplacer("n1:7433,n2:7433,n3:7433", all,
-		"unix:///run/consentd-sidecar/consentd.sock", socket, "127.0.0.1:7446", "127.0.0.1:0")
-	site.start(t, local.Replace(sidecar)).WaitReady(t)
+	site.start(t, sidecar).WaitReady(t)
 
 	out := site.run(t, "consentd check anna@example.com newsletter/email --addr "+socket)
 	if !strings.Contains(out, "WITHDRAWN") {
