@@ -45,6 +45,7 @@ var (
 	SixthRelease           = releasedProgram(released.Sixth)
 	SeventhRelease         = releasedProgram(released.Seventh)
 	EighthRelease          = releasedProgram(released.Eighth)
+	NinthRelease           = releasedProgram(released.Ninth)
 	LastRelease            = releasedProgram(released.Last)
 )
 

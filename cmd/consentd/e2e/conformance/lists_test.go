@@ -97,12 +97,13 @@ func (p path) useWithFallback(t *testing.T, sidecar, fallback *server) caller {
 	return c
 }
 
+// TestListsAtOlderServer uses 0.8.0, which accepts direct connections for checks but not for lists.
 func TestListsAtOlderServer(t *testing.T) {
 	testlong.SkipUnlessFull(t)
 	t.Parallel()
-	replica := startReplica(t, clitest.LastRelease)
+	replica := startReplica(t, clitest.NinthRelease)
 	forEachListPath(t, func(t *testing.T, p path) {
-		sidecar := startSidecar(t, clitest.LastRelease, replica)
+		sidecar := startSidecar(t, clitest.NinthRelease, replica)
 		c := p.useForLists(t, sidecar, clientConfig{Timeout: patient})
 
 		p.awaitUse(t, sidecar, c)
