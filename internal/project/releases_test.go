@@ -24,7 +24,7 @@ func TestExportedNamesOfReleases(t *testing.T) {
 	testlong.SkipUnlessFull(t)
 	for _, commit := range []string{
 		released.First, released.Second, released.Third, released.Fourth, released.Fifth,
-		released.Sixth, released.Seventh, released.Eighth, released.Ninth,
+		released.Sixth, released.Seventh, released.Eighth, released.Ninth, released.Tenth,
 	} {
 		sources, err := released.Sources(t.Context(), commit, t.TempDir())
 		if errors.Is(err, released.ErrNoHistory) {

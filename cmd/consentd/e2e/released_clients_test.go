@@ -21,6 +21,7 @@ import (
 // comparedReleases lists the releases whose tests and outputs are compared with the current code.
 var comparedReleases = []string{
 	released.Fifth, released.Sixth, released.Seventh, released.Eighth, released.Ninth,
+	released.Tenth,
 }
 
 func releasedSources(t *testing.T, commit string) (dir string) {
@@ -47,7 +48,7 @@ func TestReleasedClientTests(t *testing.T) {
 		t.Run(commit, func(t *testing.T) {
 			sources := releasedSources(t, commit)
 			replaceClientPackages(t, sources)
-			amendReleasedTests(t, sources)
+			amendReleasedTests(t, commit, sources)
 			overlay := writeOverlay(t, sources)
 
 			t.Run("examples of the Go SDK", func(t *testing.T) {
@@ -93,10 +94,13 @@ func replaceClientPackages(t *testing.T, sources string) {
 
 const javaStreamTest = "clients/java/src/test/java/io/github/consentd/CheckStreamTest.java"
 
+// amendment replaces text in a file of a release, if the file has that text.
+type amendment struct{ file, old, new string }
+
 // amendments are patches to released tests, for example where a test expects an error from a call
 // that now succeeds. An amendment must never hide a failure or a changed result of a call that used
 // to work.
-var amendments = []struct{ file, old, new string }{
+var amendments = []amendment{
 	// Since 0.5.0, large integers are valid IDs. Only large floats lose precision.
 	{"clients/python/consentd_test.py", "1.5, 1 << 53,", "1.5, 2.0 ** 53,"},
 	{"clients/python/consentd_test.py", "True, -1 << 53,", "True, -2.0 ** 53,"},
@@ -136,6 +140,13 @@ var amendments = []struct{ file, old, new string }{
 		"clients/python/consentd_test.py", "class TestHangingServer(",
 		"@unittest.skip('circuit breaker')\nclass TestHangingServer(",
 	},
+	// AtExit belongs to the SDK's internal tests. Without it, the server ends with the process.
+	{"client/example_test.go", "client.AtExit = append(client.AtExit, ", "_ = ("},
+}
+
+// streamAmendments apply only to releases before 0.9.0. Later mock servers omit the header on
+// purpose, to simulate a proxy.
+var streamAmendments = []amendment{
 	// The clients use a stream only if it has this header. Released servers send it, but these mock
 	// servers don't.
 	{
@@ -151,13 +162,16 @@ var amendments = []struct{ file, old, new string }{
 	{javaStreamTest, "endpoint, LONG.toNanos()", "endpoint"},
 	{javaStreamTest, "endpoint, -LONG.toNanos()", "endpoint"},
 	{javaStreamTest, "@Test\n  void slowEchoIsRejected", "void slowEchoIsRejected"},
-	// AtExit belongs to the SDK's internal tests. Without it, the server ends with the process.
-	{"client/example_test.go", "client.AtExit = append(client.AtExit, ", "_ = ("},
 }
 
-func amendReleasedTests(t *testing.T, sources string) {
+func amendReleasedTests(t *testing.T, commit, sources string) {
 	t.Helper()
-	for _, a := range amendments {
+	patches := amendments
+	if slices.Index(comparedReleases, commit) < slices.Index(comparedReleases, released.Tenth) {
+		patches = slices.Concat(amendments, streamAmendments)
+	}
+
+	for _, a := range patches {
 		path := filepath.Join(sources, a.file)
 		if _, err := os.Stat(path); err == nil {
 			writeText(t, path, strings.ReplaceAll(readText(t, path), a.old, a.new))

@@ -25,10 +25,10 @@ import (
 func TestReleasedData(t *testing.T) {
 	testlong.Skip(t)
 	t.Parallel()
-	releases := []string{released.First, released.Ninth}
+	releases := []string{released.First, released.Tenth}
 	if testlong.Full() {
 		releases = append(releases, released.Second, released.Third, released.Fourth,
-			released.Fifth, released.Sixth, released.Seventh, released.Eighth)
+			released.Fifth, released.Sixth, released.Seventh, released.Eighth, released.Ninth)
 	}
 
 	// The releases are tested sequentially, because each needs seven processes.
