@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/client/internal/serverstate"
-	"github.com/consentd/consentd/internal/apierrors"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/balancer"
 	"google.golang.org/grpc/connectivity"
@@ -31,8 +30,6 @@ type replica struct {
 	// outdatedUntil is the time, in Unix nanoseconds, until which checks with aliases or signals
 	// avoid this replica because its version is too old.
 	outdatedUntil atomic.Int64
-	// leads is set if the replica answered the last write on this connection as the leader.
-	leads atomic.Bool
 
 	mu       sync.Mutex
 	inFlight map[*trackedCall]struct{}
@@ -56,7 +53,6 @@ func (r *replica) onConnectivity(s connectivity.State) {
 		r.health.DialFailed()
 	case connectivity.Ready:
 		r.outdatedUntil.Store(0) // the replica may have restarted with a newer version
-		r.leads.Store(false)
 		r.health.Connected(time.Since(r.dialedAt))
 		r.monitor.Store(newMonitor(r))
 	}
@@ -130,13 +126,6 @@ func (r *replica) hasAlternative(condition func(serverstate.State) bool) bool {
 		}
 	}
 	return false
-}
-
-// noteWrite updates the leader hint after a write. Any error clears the hint, because a retry by a
-// sidecar's caller is a new call, whose route doesn't know which replica has failed.
-func (r *replica) noteWrite(end balancer.DoneInfo) {
-	_, isMarked := end.Trailer[apierrors.LeaderTrailer]
-	r.leads.Store(isMarked && end.Err == nil)
 }
 
 // The following methods do nothing for a nil replica. A call has no replica before its first

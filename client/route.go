@@ -10,7 +10,6 @@ import (
 
 	"github.com/consentd/consentd/client/internal/nearcache"
 	"github.com/consentd/consentd/client/internal/serverstate"
-	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"google.golang.org/grpc/balancer"
 )
 
@@ -58,7 +57,7 @@ func (r *route) replica() *replica {
 }
 
 // picker selects a server by health state, then target priority, then round-trip time. Ties are
-// broken round robin, except that writes prefer the leader.
+// broken round robin.
 type picker struct {
 	replicas []*replica // routable when the picker was made; not empty
 	turn     *atomic.Uint32
@@ -68,11 +67,17 @@ type picker struct {
 func (p *picker) Pick(info balancer.PickInfo) (balancer.PickResult, error) {
 	call, _ := info.Ctx.Value(callKey{}).(*trackedCall)
 	route := routeOf(info.Ctx)
-	isWrite := info.FullMethodName == consentv1.RecordService_WriteEvents_FullMethodName
 
 	var space [8]*replica
 	best := p.appendBest(space[:0], route)
-	chosen := p.breakTie(best, call, isWrite)
+
+	// Pick a random server for a long-lived stream. With round robin, all clients would rotate in
+	// step, which preserves an uneven distribution.
+	turn := p.turn.Add(1)
+	if call != nil && call.kind.isLongLived() {
+		turn = rand.Uint32()
+	}
+	chosen := best[turn%uint32(len(best))] //nolint:gosec // few servers
 
 	if route != nil {
 		route.last.Store(chosen)
@@ -82,34 +87,8 @@ func (p *picker) Pick(info balancer.PickInfo) (balancer.PickResult, error) {
 		return balancer.PickResult{SubConn: chosen.SubConn}, nil
 	}
 	chosen.addCall(call)
-	done := func(end balancer.DoneInfo) {
-		chosen.removeCall(call)
-		if isWrite {
-			chosen.noteWrite(end)
-		}
-	}
+	done := func(balancer.DoneInfo) { chosen.removeCall(call) }
 	return balancer.PickResult{SubConn: chosen.SubConn, Done: done}, nil
-}
-
-// breakTie chooses among equally good servers. call may be nil.
-func (p *picker) breakTie(best []*replica, call *trackedCall, isWrite bool) *replica {
-	// A follower would have to forward the write. The turn doesn't advance, so that other calls
-	// stay evenly spread.
-	if isWrite {
-		for _, r := range best {
-			if r.leads.Load() {
-				return r
-			}
-		}
-	}
-
-	// Pick a random server for a long-lived stream. With round robin, all clients would rotate in
-	// step, which preserves an uneven distribution.
-	turn := p.turn.Add(1)
-	if call != nil && call.kind.isLongLived() {
-		turn = rand.Uint32()
-	}
-	return best[turn%uint32(len(best))] //nolint:gosec // few servers
 }
 
 // appendBest appends the lowest-cost servers, keeping only the nearest of them. It appends at least

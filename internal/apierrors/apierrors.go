@@ -45,10 +45,6 @@ const ClientsHeader = "consentd-clients"
 // load on the replicas.
 const ProbeHeader = "consentd-probe"
 
-// LeaderTrailer marks the leader's response to WriteEvents. It is only a routing hint, because
-// every replica accepts writes. Sidecars and replicas up to 0.8.0 never send it.
-const LeaderTrailer = "consentd-leader"
-
 // LostWritesKey is the metadata key that marks a STALE error as consent.ErrLostWrites. There is no
 // separate reason, because released clients already handle STALE.
 const LostWritesKey = "lost_writes"
