@@ -1,6 +1,7 @@
 package server
 
 import (
+	"fmt"
 	"net/http"
 	"regexp"
 	"strings"
@@ -118,6 +119,60 @@ func TestFailedOptOuts(t *testing.T) {
 			t.Logf("response: %.300s", body)
 			r.wantFailedOptOuts(t, tt.want)
 		})
+	}
+}
+
+// TestFailedBlockingEvents covers the events whose kind doesn't say whether they block.
+func TestFailedBlockingEvents(t *testing.T) {
+	attributes := func(fields string) string {
+		return `"kind": "attributes_set", "evidence": {"source": "crm"}, ` +
+			`"attributes": {` + fields + `}`
+	}
+	consentBy := func(method string) string {
+		return `"kind": "granted", "scope": {"permissions": ["recommendations/web"]}, ` +
+			`"evidence": {"method": "METHOD_` + method + `", "source": "crm"}`
+	}
+	const (
+		write = `{"events": [{"subject": "%s", %s}]}`
+		rows  = `{"import": {}}` + "\n" + `{"rows": {"rows": [{"row": 1, "events": ` +
+			`[{"subject": "%s", %s}]}]}}`
+	)
+
+	for name, event := range map[string]struct {
+		fields string
+		blocks bool
+	}{
+		"end of a contract":   {attributes(`"contract_active": false`), true},
+		"guardian's refusal":  {attributes(`"guardian_authorised": false`), true},
+		"partly blocking":     {attributes(`"country": "DE", "business": false`), true},
+		"former customer":     {attributes(`"relationship": "RELATIONSHIP_FORMER_CUSTOMER"`), true},
+		"pre-ticked consent":  {consentBy("PRE_TICKED"), true},
+		"bought consent":      {consentBy("BOUGHT_LIST"), true},
+		"start of a contract": {attributes(`"contract_active": true`), false},
+		"country":             {attributes(`"country": "DE"`), false},
+		"valid consent":       {consentBy("WEB_FORM"), false},
+	} {
+		for _, tt := range []struct{ name, path, token, format, id, want string }{
+			{"accepted", "/v1/events", "record", write, "anna", ""},
+			{"wrong token", "/v1/events", "wrong", write, "anna", "UNAUTHENTICATED 1"},
+			{"placeholder id", "/v1/events", "record", write, "undefined", "UNCOVERED 1"},
+			{"rejected row", "/v1/imports", "record", rows, "", "INVALID_ARGUMENT 1"},
+		} {
+			t.Run(name+"/"+tt.name, func(t *testing.T) {
+				r := newHTTPRig(t, withCallers(t))
+				body := fmt.Sprintf(tt.format, tt.id, event.fields)
+				request := r.request(t, http.MethodPost, tt.path, body)
+				request.Header.Set("Authorization", "Bearer "+tt.token)
+
+				_, response := r.do(t, request)
+				t.Logf("response: %.300s", response)
+				if event.blocks {
+					r.wantFailedOptOuts(t, tt.want)
+				} else {
+					r.wantFailedOptOuts(t, "")
+				}
+			})
+		}
 	}
 }
 

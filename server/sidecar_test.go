@@ -70,6 +70,7 @@ func TestThroughASidecar(t *testing.T) {
 	t.Parallel()
 	for name, test := range map[string]func(*testing.T){
 		"Check":                              TestCheck,
+		"FailedBlockingEvents":               TestFailedBlockingEvents,
 		"FailedOptOuts":                      TestFailedOptOuts,
 		"FailedOptOutsOverGRPC":              TestFailedOptOutsOverGRPC,
 		"AnswersSayAllowed":                  TestAnswersSayAllowed,
