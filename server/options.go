@@ -80,6 +80,9 @@ type HTTPOptions struct {
 	Listener net.Listener
 	// AllowOrigins lists the origins that may use the API, such as https://shop.example.
 	AllowOrigins []string
+	// IsStopping reports whether the process is about to exit, although Options.Ready may still
+	// succeed. Errors then don't ask clients to keep their connections. Default: never.
+	IsStopping func() bool
 }
 
 func (o *Options) validate() error {

@@ -399,7 +399,9 @@ func (f *Endpoints) NewServer(o server.Options) (*server.Server, error) {
 		o.TransportCredentials = f.Security.TLS
 	}
 	if f.http != nil {
-		o.HTTP = &server.HTTPOptions{Listener: f.http, AllowOrigins: f.config.httpOrigins}
+		o.HTTP = &server.HTTPOptions{
+			Listener: f.http, AllowOrigins: f.config.httpOrigins, IsStopping: f.Stopping.Load,
+		}
 		if f.config.Cert != "" { // remote callers must use TLS
 			o.HTTP.Listener = f.Security.TLS.Listener(f.http)
 		}

@@ -52,6 +52,8 @@ type Services interface {
 	CountRejectedVisitor(reason string)
 	// IsServing reports whether the server's health is SERVING.
 	IsServing(ctx context.Context) bool
+	// IsStopping reports whether the process is about to exit. A sidecar is then still SERVING.
+	IsStopping() bool
 	// HandlePanic logs a recovered panic and returns the error to send to the client.
 	HandlePanic(ctx context.Context, value any) error
 }

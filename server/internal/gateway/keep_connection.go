@@ -19,7 +19,10 @@ const keepConnectionKey = "keep_connection"
 func (c *call) markIfHealthy(s *status.Status) *status.Status {
 	// A ready server sends STALE if it lacks the caller's revision, which another server may have.
 	isStale := rpcerror.Reason(s) == consentv1.ErrorReason_STALE.String()
-	if s.Code() != codes.Unavailable || isStale || !c.services.IsServing(c.ctx) {
+	if s.Code() != codes.Unavailable || isStale {
+		return s
+	}
+	if !c.services.IsServing(c.ctx) || c.services.IsStopping() {
 		return s
 	}
 

@@ -20,6 +20,7 @@ type fixedHealth struct {
 }
 
 func (h fixedHealth) IsServing(context.Context) bool { return h.isServing }
+func (fixedHealth) IsStopping() bool                 { return false }
 
 func TestOnlyHealthyServerKeepsConnections(t *testing.T) {
 	otherCluster := rpcerror.WithFlag(rpcerror.Status(consent.ErrNotReady), "other_cluster").Err()

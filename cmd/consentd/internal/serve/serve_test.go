@@ -1,6 +1,7 @@
 package serve
 
 import (
+	"io"
 	"net/http"
 	"os"
 	"path/filepath"
@@ -214,6 +215,40 @@ func TestSidecarOutlivesItsApplication(t *testing.T) {
 	p.Signal(t, syscall.SIGTERM) // a second signal exits immediately
 	p.Wait(t)
 	clitest.Checked.Sidecar(t, replica, "--shutdown-delay", "100ms").Stop(t)
+}
+
+// TestStoppingSidecarReleasesItsClients uses a sidecar that has lost its replica, but is still
+// fresh. Its failed writes have keep_connection only until the shutdown begins.
+func TestStoppingSidecarReleasesItsClients(t *testing.T) {
+	testlong.Skip(t)
+	t.Parallel()
+	replica := clitest.Checked.Replica(t, filepath.Join(t.TempDir(), "data"), "--max-staleness=1h")
+	p := clitest.Checked.StartSidecar(t, replica.Addr,
+		"--shutdown-delay", "1h", "--http-listen", "127.0.0.1:0")
+	url := "http://" + p.Log.WaitReady(t).HTTPListen + "/v1/events"
+	replica.Kill(t)
+
+	wantKept := func(want bool) {
+		t.Helper()
+		const write = `{"events": [{"subject": "anna", "kind": "suppressed"}]}`
+		response, err := http.Post(url, "application/json", strings.NewReader(write))
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer response.Body.Close()
+
+		body, _ := io.ReadAll(response.Body)
+		isKept := strings.Contains(string(body), "keep_connection")
+		if response.StatusCode != http.StatusServiceUnavailable || isKept != want {
+			t.Errorf("POST /v1/events = %d %s, want 503 with keep_connection: %t",
+				response.StatusCode, body, want)
+		}
+	}
+
+	wantKept(true)
+	p.Signal(t, syscall.SIGTERM)
+	p.Log.WaitMessage(t, "shutting down, still accepting calls")
+	wantKept(false)
 }
 
 // TestShutdownDelayEnds checks for a graceful shutdown after the delay.
