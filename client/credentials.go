@@ -215,6 +215,15 @@ func (c *tokenCredentials) GetRequestMetadata(
 		return nil, nil
 	}
 
+	header, err := c.currentHeader()
+	if token, isWanted := ctx.Value(sentTokenKey{}).(*sentToken); isWanted {
+		*token = sentToken{source: c, value: header[tokenHeader]}
+	}
+	return header, err
+}
+
+// currentHeader returns the header with the token, after reloading the file if that is due.
+func (c *tokenCredentials) currentHeader() (map[string]string, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.path != "" && (c.header == nil || time.Since(c.checkedAt) >= tokenInterval) {
@@ -275,4 +284,23 @@ func isUnchanged(before, now os.FileInfo) bool {
 
 func tokenHeaders(token string) map[string]string {
 	return map[string]string{tokenHeader: "Bearer " + token}
+}
+
+// sentToken is the token that opened a stream. The server authorizes all of the stream's requests
+// with it. The zero value stands for a stream without a token.
+type sentToken struct {
+	source *tokenCredentials
+	value  string
+}
+
+// sentTokenKey is the context key of a *sentToken, which the credentials of a call fill in.
+type sentTokenKey struct{}
+
+// isReplaced reports whether a new call would send another token.
+func (t sentToken) isReplaced() bool {
+	if t.source == nil {
+		return false
+	}
+	header, _ := t.source.currentHeader() // fails only before the first token
+	return header[tokenHeader] != t.value
 }
