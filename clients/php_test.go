@@ -120,6 +120,37 @@ func TestPHPTokenFile(t *testing.T) {
 	}
 }
 
+// TestPHPReplacedToken checks that the next request has the new token. The other clients test this
+// with their streams.
+func TestPHPReplacedToken(t *testing.T) {
+	testlong.Skip(t)
+	t.Parallel()
+	lookFor(t, "php", "php")
+	var tokens []string
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		tokens = append(tokens, r.Header.Get("Authorization"))
+		_, _ = io.WriteString(w, yes)
+	}))
+	defer server.Close()
+
+	out, err := exec.CommandContext(t.Context(), "php", "-r", `
+		spl_autoload_register(
+			fn ($name) => require 'php/src/' . basename(strtr($name, '\\', '/')) . '.php');
+		$consentd = new Consentd\Consentd($argv[1], $argv[2], timeout: 60);
+		foreach (['old', 'new'] as $token) {
+			file_put_contents($argv[2], $token);
+			$consentd->allowed('anna', 'news/email');
+		}`, server.URL, filepath.Join(t.TempDir(), "token")).CombinedOutput()
+	if err != nil || len(out) > 0 {
+		t.Fatalf("php = %q, %v, want no output", out, err)
+	}
+
+	server.Close() // waits for the handler
+	if diff := cmp.Diff([]string{"Bearer old", "Bearer new"}, tokens); diff != "" {
+		t.Errorf("tokens mismatch (-want +got):\n%s", diff)
+	}
+}
+
 // TestPHPIds checks that only strings and numbers are accepted as ids. PHP would otherwise coerce
 // an array to the string "Array".
 func TestPHPIds(t *testing.T) {
