@@ -1,0 +1,105 @@
+package eventcount
+
+import (
+	"log/slog"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/google/go-cmp/cmp"
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/privacysignal"
+	"github.com/consentd/consentd/internal/test/logtest"
+)
+
+// nonzero returns the counts above zero, by kind or cause.
+func nonzero(t *testing.T, c *Counter) map[string]float64 {
+	t.Helper()
+	registry := prometheus.NewPedanticRegistry()
+	registry.MustRegister(c)
+	families, err := registry.Gather()
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	counts := map[string]float64{}
+	for _, family := range families {
+		for _, series := range family.GetMetric() {
+			if n := series.GetCounter().GetValue(); n > 0 {
+				counts[series.GetLabel()[0].GetValue()] = n
+			}
+		}
+	}
+	return counts
+}
+
+// A new kind that may allow fails this test until its cause is decided.
+func TestEveryKindThatMayAllowIsClassified(t *testing.T) {
+	endsNoOptOut := map[consent.EventKind]bool{
+		consent.Granted: true, consent.Confirmed: true, consent.EvidenceAdded: true,
+		consent.AttributesSet: true, consent.Deliverable: true,
+	}
+	for kind := range New(slog.Default()).byKind {
+		event := &consent.Event{Kind: kind}
+		want := event.MayAllow() && !endsNoOptOut[kind]
+		if got := causeOf(event) == Revocation; got != want {
+			t.Errorf("causeOf(%s) == Revocation is %t, want %t", kind, got, want)
+		}
+	}
+}
+
+func TestChangedBannerChoiceIsNotDestructive(t *testing.T) {
+	fromString := consent.Evidence{Method: consent.MethodBanner, Source: privacysignal.SourceTCF}
+	for kind, want := range map[consent.EventKind]Cause{
+		consent.ObjectionLifted: "", consent.Unsuppressed: Revocation, consent.Erased: Erasure,
+	} {
+		if got := causeOf(&consent.Event{Kind: kind, Evidence: fromString}); got != want {
+			t.Errorf("causeOf(%s from a TC string) = %q, want %q", kind, got, want)
+		}
+	}
+}
+
+func TestOnlyAppliedEventsAreDestructive(t *testing.T) {
+	c := New(slog.New(slog.DiscardHandler))
+	const unknown = consent.EventKind(200)
+	kinds := []consent.EventKind{consent.Erased, consent.Unsuppressed, consent.Withdrawn, unknown}
+	effects := []consent.Effect{consent.Applied, consent.Unchanged, consent.Superseded}
+	for _, kind := range kinds {
+		for _, effect := range effects {
+			c.AddEvent(t.Context(), "shop", &consent.Event{Kind: kind}, effect)
+		}
+	}
+
+	want := map[string]float64{
+		"erased": 3, "unsuppressed": 3, "withdrawn": 3, "erasure": 1, "revocation": 1,
+	}
+	if diff := cmp.Diff(want, nonzero(t, c)); diff != "" {
+		t.Errorf("counts (-want +got):\n%s", diff)
+	}
+}
+
+func TestLogNamesEachCallerAtEachDoubling(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		log := new(logtest.Recorder)
+		c := New(slog.New(slog.NewTextHandler(log, &slog.HandlerOptions{Level: slog.LevelError})))
+		job := consent.WithCaller(t.Context(), "job")
+		for range 1000 {
+			c.AddChange(job, "shop", Erasure)
+		}
+		c.AddChange(consent.WithCaller(t.Context(), "app"), "shop", Erasure)
+		time.Sleep(logPeriod)
+		c.AddChange(job, "shop", Erasure)
+
+		for text, want := range map[string]int{
+			"caller=job": 11,
+			"cause=erasure caller=job tenant=shop count=512": 1,
+			"cause=erasure caller=app tenant=shop count=1":   1,
+		} {
+			if got := len(log.Lines(text)); got != want {
+				t.Errorf("got %d lines with %q, want %d; log:\n%s", got, text, want, log)
+			}
+		}
+	})
+}
