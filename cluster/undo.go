@@ -9,8 +9,10 @@ import (
 	"slices"
 
 	"github.com/consentd/consentd/cluster/internal/nodeerr"
+	"github.com/consentd/consentd/cluster/internal/proposal"
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/apierrors"
+	"github.com/consentd/consentd/internal/eventcount"
 	"github.com/consentd/consentd/store"
 	"golang.org/x/sync/errgroup"
 )
@@ -308,8 +310,13 @@ func (u importUndo) undoAndDescribe(
 // commit undoes the import for the given subjects, and waits until that is applied locally. It
 // skips subjects whose histories are too long.
 func (u importUndo) commit(ctx context.Context, subjects []store.Key) (consent.Revision, error) {
+	if err := u.node.checkRunning(); err != nil {
+		return consent.Revision{}, proposal.NotWritten(err)
+	}
+
 	command := &store.ImportCommand{Tenant: u.tenant, Number: u.number, Subjects: subjects}
-	result, err := u.node.commit(ctx, store.Command{Import: command})
+	result, err := u.node.proposals.CommitDestructive(ctx, store.Command{Import: command},
+		u.tenant, eventcount.ImportUndo)
 
 	// Split the command if the histories are too long. The recursion ends when no subjects are
 	// left.

@@ -12,6 +12,7 @@ import (
 	"github.com/consentd/consentd/cluster/internal/election"
 	"github.com/consentd/consentd/cluster/internal/nodeerr"
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/eventcount"
 	"github.com/consentd/consentd/internal/writetrace"
 	"github.com/consentd/consentd/store"
 	"github.com/hashicorp/raft"
@@ -59,7 +60,7 @@ type batcher struct {
 type Pending struct {
 	ctx     context.Context
 	encoded []byte
-	command *store.Command    // nil unless the command is forwarded
+	command *store.Command    // the command before encoding
 	release func()            // called once the command has its result, or is dropped
 	state   atomic.Int32      // commandQueued, commandSubmitted or commandAbandoned
 	done    chan store.Result // buffered, so delivery never blocks
@@ -276,6 +277,7 @@ type proposer struct {
 	apply      func(entry []byte) raft.ApplyFuture
 	entryClock *clock.EntryClock
 	progress   *Progress
+	counter    *eventcount.Counter
 }
 
 func newProposer(
@@ -303,11 +305,16 @@ func (p *proposer) submitEntry(batch []*Pending) (wait func() ([]store.Result, e
 
 	return func() ([]store.Result, error) {
 		results, err := waitResults(future, len(batch))
+		if err != nil {
+			return nil, err
+		}
+
 		// Trace only successful entries, because a failed one may have no index.
-		if err == nil && trace.isTraced() {
+		if trace.isTraced() {
 			trace.addEntry(p.progress, future.Index())
 		}
-		return results, err
+		p.countWritten(batch, results, future)
+		return results, nil
 	}
 }
 

@@ -22,6 +22,7 @@ import (
 	"github.com/consentd/consentd/cluster/internal/raftconf"
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/apierrors"
+	"github.com/consentd/consentd/internal/eventcount"
 	"github.com/consentd/consentd/internal/freshness"
 	"github.com/consentd/consentd/store"
 	"github.com/hashicorp/raft"
@@ -91,7 +92,7 @@ type Peers interface {
 	Propose(ctx context.Context, leader raftconf.Peer, commands [][]byte) ([][]byte, error)
 }
 
-// Options configure a Pipeline. All fields are required.
+// Options configure a Pipeline. All fields but Counter are required.
 type Options struct {
 	Replica  Replica
 	Store    *store.Store
@@ -100,6 +101,7 @@ type Options struct {
 	FailStop *failstop.Guard
 	Warnings *health.Warnings
 	Logger   *slog.Logger
+	Counter  *eventcount.Counter
 
 	Apply      func(entry []byte) raft.ApplyFuture // passes an entry to Raft
 	Progress   *Progress
@@ -131,6 +133,7 @@ func New(o Options) *Pipeline {
 		ruleSet:      o.Rules,
 	}
 	p.proposer.progress = o.Progress
+	p.proposer.counter = o.Counter
 	p.forwarder.submit = p.submitRemote
 	return p
 }
@@ -374,7 +377,7 @@ func (p *Pipeline) Propose(
 	if command.Write != nil {
 		p.countEvents(ctx, command.Write)
 	}
-	queued, err := p.proposer.enqueue(ctx, encoded, nil, release)
+	queued, err := p.proposer.enqueue(ctx, encoded, new(command), release)
 	isQueued = err == nil
 	return queued, err
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/consentd/consentd/cluster"
 	"github.com/consentd/consentd/cmd/internal/daemon"
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/eventcount"
 	"github.com/consentd/consentd/server"
 )
 
@@ -137,7 +138,11 @@ func (r *replica) start(ctx context.Context, node *cluster.Node) (ready bool, er
 	if err := r.peering.serve(node, r.Log, r.Metrics, r.served); err != nil {
 		return false, err
 	}
-	if running, err := r.runNode(ctx, node); err != nil || !running {
+
+	// Register the counter before any write is possible, so that its series start at zero.
+	counter := eventcount.New(r.Log)
+	r.Metrics.MustRegister(counter)
+	if running, err := r.runNode(eventcount.With(ctx, counter), node); err != nil || !running {
 		return false, err
 	}
 	r.Export(func() []daemon.Metric {
