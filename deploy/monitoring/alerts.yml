@@ -574,6 +574,44 @@ groups:
             policy, and the recorded opt-outs apply. For a signal, add 'gpc: objection' to the policy. An unknown id
             is a placeholder such as 'undefined', so fix the sender's unset variable.
 
+      # Destructive changes in the last hour. increase() misses those before the first scrape of a process, so the full
+      # value is used if the process is younger than the window, unless the increase across its restart is larger.
+      - record: job_cause:consentd_destructive_changes:increase1h
+        expr: >-
+          sum by (job, cause) (
+            increase(consentd_destructive_changes_total[1h]) > consentd_destructive_changes_total
+            or consentd_destructive_changes_total and on (job, instance) (time() - process_start_time_seconds < 60 * 60)
+            or increase(consentd_destructive_changes_total[1h])
+          )
+
+      # The thresholds are events per hour. Set them to about twice the count of your busiest ordinary hour.
+      - alert: ConsentdBulkChange
+        expr: >-
+          job_cause:consentd_destructive_changes:increase1h{cause="erasure"} > 500
+          or job_cause:consentd_destructive_changes:increase1h{cause="revocation"} > 100
+          or job_cause:consentd_destructive_changes:increase1h{cause=~"tenant_removal|import_undo"} > 0
+        labels: {severity: warn}
+        annotations:
+          summary: >-
+            {{ $labels.job }}: {{ if eq $labels.cause "erasure" }}about {{ $value | printf "%.0f" }} ids were erased
+            {{- else if eq $labels.cause "revocation" }}about {{ $value | printf "%.0f" }} events may have revoked opt-outs
+            {{- else if eq $labels.cause "tenant_removal" }}a tenant was removed or purged
+            {{- else }}an import was undone{{ end }} in the last hour
+          runbook: >-
+            To find the caller and the tenant, search the logs of all replicas for "destructive changes". If the change
+            wasn't intended, stop the job that makes it, and save a copy of the last backup from before it. Don't remove
+            a token that also sends opt-outs. {{ if eq $labels.cause "erasure" -}}
+            The erased people are denied, and consentd keeps their opt-outs. A restore doesn't undo an erasure. Never
+            use --drop-denials for that, because it discards all newer opt-outs.
+            {{- else if eq $labels.cause "revocation" -}}
+            People who opted out may be allowed, so pause the tenant's campaigns until you have retracted the events.
+            {{- else if eq $labels.cause "tenant_removal" -}}
+            A removal erases everyone, but keeps their opt-outs. A purge deletes the opt-outs too, so keep the tenant's
+            applications stopped, and don't apply its policy or restore a backup yet.
+            {{- else -}}
+            The import's opt-outs no longer apply, so pause the tenant's campaigns until you have imported it again.
+            {{- end }} For the repair, follow "Bulk changes" in deploy/monitoring/README.md.
+
       # Memory warnings have their own alerts.
       - alert: ConsentdWarning
         expr: consentd_warning{about!~"memory is .*"} == 1

@@ -913,3 +913,90 @@ tests:
       - eval_time: 70m
         expr: 'ALERTS{alertname="ConsentdWritesRefused", alertstate="firing"}'
         exp_samples: [{labels: 'ALERTS{alertname="ConsentdWritesRefused", alertstate="firing", job="shop", reason="DEADLINE_EXCEEDED", severity="warn"}', value: 1}]
+  # One request erases 1,000 people, and the warning lasts an hour. Scrapes are offset from evaluations.
+  - interval: 47s
+    input_series:
+      - {series: 'consentd_destructive_changes_total{job="shop",instance="n1",cause="erasure"}', values: '0x12 1000x100'}
+      - {series: 'consentd_destructive_changes_total{job="shop",instance="n2",cause="erasure"}', values: '0x113'}
+      - {series: 'consentd_destructive_changes_total{job="shop",instance="n3",cause="erasure"}', values: '0x113'}
+    promql_expr_test:
+      - eval_time: 10m
+        expr: 'ALERTS{alertname="ConsentdBulkChange", alertstate="firing"}'
+        exp_samples: []
+      - eval_time: 11m
+        expr: 'ALERTS{alertname="ConsentdBulkChange", alertstate="firing"}'
+        exp_samples: [{labels: 'ALERTS{alertname="ConsentdBulkChange", alertstate="firing", job="shop", cause="erasure", severity="warn"}', value: 1}]
+      - eval_time: 68m
+        expr: 'ALERTS{alertname="ConsentdBulkChange", alertstate="firing"}'
+        exp_samples: [{labels: 'ALERTS{alertname="ConsentdBulkChange", alertstate="firing", job="shop", cause="erasure", severity="warn"}', value: 1}]
+      - eval_time: 72m
+        expr: 'ALERTS{alertname="ConsentdBulkChange", alertstate="firing"}'
+        exp_samples: []
+  # Each of the other causes raises its own warning.
+  - interval: 1m
+    input_series:
+      - {series: 'consentd_destructive_changes_total{job="shop",instance="n1",cause="revocation"}', values: '0x10 200x10'}
+      - {series: 'consentd_destructive_changes_total{job="shop",instance="n2",cause="tenant_removal"}', values: '0x10 1x10'}
+      - {series: 'consentd_destructive_changes_total{job="shop",instance="n3",cause="import_undo"}', values: '0x10 1x10'}
+    promql_expr_test:
+      - eval_time: 10m
+        expr: 'ALERTS{alertname="ConsentdBulkChange", alertstate="firing"}'
+        exp_samples: []
+      - eval_time: 12m
+        expr: 'ALERTS{alertname="ConsentdBulkChange", alertstate="firing"}'
+        exp_samples: [{labels: 'ALERTS{alertname="ConsentdBulkChange", alertstate="firing", job="shop", cause="revocation", severity="warn"}', value: 1},
+          {labels: 'ALERTS{alertname="ConsentdBulkChange", alertstate="firing", job="shop", cause="tenant_removal", severity="warn"}', value: 1},
+          {labels: 'ALERTS{alertname="ConsentdBulkChange", alertstate="firing", job="shop", cause="import_undo", severity="warn"}', value: 1}]
+  # A shop erases 7,200 ids and revokes 1,440 opt-outs a day. Its leader restarts, and another replica takes over.
+  - interval: 1m
+    input_series:
+      - {series: 'consentd_destructive_changes_total{job="shop",instance="n1",cause="erasure"}', values: '90000+5x70 _ 0x70'}
+      - {series: 'consentd_destructive_changes_total{job="shop",instance="n1",cause="revocation"}', values: '9000+1x70 _ 0x70'}
+      - {series: 'consentd_destructive_changes_total{job="shop",instance="n1",cause="import_undo"}', values: '3x70 _ 0x70'}
+      - {series: 'process_start_time_seconds{job="shop",instance="n1"}', values: '-999999x70 _ 4290x70'}
+      - {series: 'consentd_destructive_changes_total{job="shop",instance="n2",cause="erasure"}', values: '7000x70 7005+5x70'}
+      - {series: 'consentd_destructive_changes_total{job="shop",instance="n2",cause="revocation"}', values: '0x70 1+1x70'}
+      - {series: 'process_start_time_seconds{job="shop",instance="n2"}', values: '-999999x141'}
+    promql_expr_test:
+      - {eval_time: 140m, expr: 'count_over_time(ALERTS{alertname="ConsentdBulkChange"}[140m])', exp_samples: []}
+  # A loop erases one person every six seconds, under three leaders in turn.
+  - interval: 1m
+    input_series:
+      - {series: 'consentd_destructive_changes_total{job="shop",instance="n1",cause="erasure"}', values: '0+10x20 200x40'}
+      - {series: 'consentd_destructive_changes_total{job="shop",instance="n2",cause="erasure"}', values: '0x20 10+10x19 200x20'}
+      - {series: 'consentd_destructive_changes_total{job="shop",instance="n3",cause="erasure"}', values: '0x40 10+10x20'}
+    promql_expr_test:
+      - eval_time: 45m
+        expr: 'ALERTS{alertname="ConsentdBulkChange", alertstate="firing"}'
+        exp_samples: []
+      - eval_time: 55m
+        expr: 'ALERTS{alertname="ConsentdBulkChange", alertstate="firing"}'
+        exp_samples: [{labels: 'ALERTS{alertname="ConsentdBulkChange", alertstate="firing", job="shop", cause="erasure", severity="warn"}', value: 1}]
+  # A restart resets the counter, but doesn't clear the warning.
+  - interval: 1m
+    input_series:
+      - {series: 'consentd_destructive_changes_total{job="shop",instance="n1",cause="erasure"}', values: '0x10 1000x2 _ 0x20'}
+      - {series: 'process_start_time_seconds{job="shop",instance="n1"}', values: '-999999x13 _ 870x20'}
+    promql_expr_test:
+      - eval_time: 30m
+        expr: 'ALERTS{alertname="ConsentdBulkChange", alertstate="firing"}'
+        exp_samples: [{labels: 'ALERTS{alertname="ConsentdBulkChange", alertstate="firing", job="shop", cause="erasure", severity="warn"}', value: 1}]
+  # The changes come before the first scrape of a process. On n2, they also hide the counter reset.
+  - interval: 1m
+    input_series:
+      - {series: 'consentd_destructive_changes_total{job="shop",instance="n1",cause="erasure"}', values: '_x10 1000x10'}
+      - {series: 'process_start_time_seconds{job="shop",instance="n1"}', values: '_x10 570x10'}
+      - {series: 'consentd_destructive_changes_total{job="shop",instance="n2",cause="import_undo"}', values: '2x9 2x10'}
+      - {series: 'process_start_time_seconds{job="shop",instance="n2"}', values: '-999999x9 570x10'}
+    promql_expr_test:
+      - eval_time: 9m
+        expr: 'ALERTS{alertname="ConsentdBulkChange", alertstate="firing"}'
+        exp_samples: []
+      - eval_time: 10m
+        expr: 'ALERTS{alertname="ConsentdBulkChange", alertstate="firing"}'
+        exp_samples: [{labels: 'ALERTS{alertname="ConsentdBulkChange", alertstate="firing", job="shop", cause="erasure", severity="warn"}', value: 1},
+          {labels: 'ALERTS{alertname="ConsentdBulkChange", alertstate="firing", job="shop", cause="import_undo", severity="warn"}', value: 1}]
+      - eval_time: 20m
+        expr: 'ALERTS{alertname="ConsentdBulkChange", alertstate="firing"}'
+        exp_samples: [{labels: 'ALERTS{alertname="ConsentdBulkChange", alertstate="firing", job="shop", cause="erasure", severity="warn"}', value: 1},
+          {labels: 'ALERTS{alertname="ConsentdBulkChange", alertstate="firing", job="shop", cause="import_undo", severity="warn"}', value: 1}]
