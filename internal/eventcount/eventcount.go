@@ -169,17 +169,3 @@ func (c *Counter) Collect(metrics chan<- prometheus.Metric) {
 	c.events.Collect(metrics)
 	c.changes.Collect(metrics)
 }
-
-type contextKey struct{}
-
-// With returns a context that passes c to cluster.Node.Start. Unlike an option, it keeps the
-// Counter out of the public API.
-func With(ctx context.Context, c *Counter) context.Context {
-	return context.WithValue(ctx, contextKey{}, c)
-}
-
-// Of returns the Counter set by With, or nil.
-func Of(ctx context.Context) *Counter {
-	c, _ := ctx.Value(contextKey{}).(*Counter)
-	return c
-}

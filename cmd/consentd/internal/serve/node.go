@@ -12,7 +12,6 @@ import (
 	"github.com/consentd/consentd/cluster"
 	"github.com/consentd/consentd/cmd/internal/daemon"
 	"github.com/consentd/consentd/consent"
-	"github.com/consentd/consentd/internal/eventcount"
 	"github.com/consentd/consentd/server"
 )
 
@@ -121,7 +120,7 @@ func (r *replica) nodeOptions() cluster.Options {
 		Version: r.cli.Version.Version, BootstrapExpect: s.peers.bootstrapExpect, Join: s.peers.join,
 		Learner: s.peers.learner, LogRetentionBytes: int64(s.logRetention),
 		Backups: s.backups, Listen: r.ReadyOutput().Listen, Memory: daemon.Memory,
-		HoldUpgrade: s.holdUpgrade, JoinOnly: s.peers.joinOnly,
+		HoldUpgrade: s.holdUpgrade, JoinOnly: s.peers.joinOnly, Registerer: r.Metrics,
 	}
 	if r.Security.TLS != nil {
 		o.CertificateExpires = r.Security.TLS.CertificateExpires
@@ -138,11 +137,7 @@ func (r *replica) start(ctx context.Context, node *cluster.Node) (ready bool, er
 	if err := r.peering.serve(node, r.Log, r.Metrics, r.served); err != nil {
 		return false, err
 	}
-
-	// Register the counter before any write is possible, so that its series start at zero.
-	counter := eventcount.New(r.Log)
-	r.Metrics.MustRegister(counter)
-	if running, err := r.runNode(eventcount.With(ctx, counter), node); err != nil || !running {
+	if running, err := r.runNode(ctx, node); err != nil || !running {
 		return false, err
 	}
 	r.Export(func() []daemon.Metric {
