@@ -16,8 +16,8 @@ import (
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
-// TestSwitchToNarrowRoles upgrades the checklist's deployment from 0.9.0, and then narrows the roles
-// of an application that keeps sending opt-outs and erasures.
+// TestSwitchToNarrowRoles upgrades the checklist's deployment from the last release, and then
+// narrows the roles of an application that keeps sending opt-outs and erasures.
 func TestSwitchToNarrowRoles(t *testing.T) {
 	t.Parallel()
 	site := newChecklistSite(t)
