@@ -56,6 +56,8 @@ class Undeclared(Refused):
 def call(path: str, message: dict[str, Any]) -> Any:
     """Returns consentd's reply. An exception means that there is none."""
     headers = {"Content-Type": "application/json"}
+    if token_file := os.getenv("CONSENTD_TOKEN_FILE"):
+        headers["Authorization"] = "Bearer " + Path(token_file).read_text().strip()
     request = urllib.request.Request(CONSENTD + path, json.dumps(message).encode(), headers)
     try:
         with http.open(request, timeout=10) as reply:

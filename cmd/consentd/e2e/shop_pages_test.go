@@ -17,6 +17,7 @@ import (
 
 	"github.com/consentd/consentd/internal/test/clitest"
 	"github.com/consentd/consentd/internal/test/testexec"
+	"github.com/consentd/consentd/internal/test/testlong"
 	"github.com/consentd/consentd/internal/test/testnet"
 	"github.com/consentd/consentd/internal/test/testwait"
 )
@@ -30,6 +31,7 @@ type shopVisitor struct {
 	mails string // directory of sent emails
 	api   string // consentd URL used by the shop
 	addr  string // consentd address used by the CLI
+	token string // path of the shop's token file, if it has one
 
 	server  *clitest.ServerProcess
 	restart func() // restarts consentd
@@ -68,7 +70,7 @@ func (v *shopVisitor) startShop() {
 	defer log.Close()
 	shop := testexec.Command(lookRuntime(v.t, "/usr/bin/python3"), program)
 	shop.Dir, shop.Stderr = v.mails, log
-	shop.Env = append(os.Environ(), "CONSENTD_URL="+v.api,
+	shop.Env = append(os.Environ(), "CONSENTD_URL="+v.api, "CONSENTD_TOKEN_FILE="+v.token,
 		"SHOP_URL="+strings.TrimSuffix(v.home, "/"), "SHOP_SECRET=secret")
 	if err := shop.Start(); err != nil {
 		v.t.Fatal(err)
@@ -170,6 +172,33 @@ func (v *shopVisitor) want(subject, permission, decision string) {
 		got := clitest.Ask(v.t, v.addr, "check", subject, permission, "--similar-goods")
 		answer := strings.Join(strings.Fields(got.Stdout), " ")
 		return strings.Contains(answer, " "+permission+" "+decision+" ")
+	})
+}
+
+// TestShopPagesWithFormsToken runs a double opt-in and an unsubscribe with the checklist's roles.
+func TestShopPagesWithFormsToken(t *testing.T) {
+	testlong.Skip(t)
+	t.Parallel()
+	const anna = "anna@example.com"
+	list, api := filepath.Join(t.TempDir(), "callers.yaml"), testnet.FreeAddress(t)
+	added := clitest.Run(t, "caller", "add", "shop", "--role", "check-only,forms", "--callers", list)
+	v := &shopVisitor{
+		t: t, home: "http://" + testnet.FreeAddress(t) + "/", mails: t.TempDir(),
+		api: "http://" + api, token: clitest.WriteFile(t, "shop.token", added.Stdout),
+	}
+	addr := clitest.Plain.Replica(t, t.TempDir(), "--http-listen", api, "--callers", list,
+		"--policy", shopPages+"policy.yaml").Addr
+	v.startShop()
+
+	v.submit(v.home, http.StatusOK, url.Values{"address": {anna}, "news": {"on"}})
+	_, confirm := v.newestMail(anna)
+	v.submit(confirm, http.StatusOK, nil)
+	welcome, _ := v.newestMail(anna)
+	v.submit(strings.Trim(welcome.Header.Get("List-Unsubscribe"), "<>"), http.StatusOK, nil)
+
+	testwait.For(t, "the withdrawal", func() bool {
+		got := clitest.Ask(t, addr, "check", anna, "newsletter/email", "--token-file", v.token)
+		return strings.Contains(got.Stdout, "WITHDRAWN")
 	})
 }
 
