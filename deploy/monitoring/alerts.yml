@@ -599,17 +599,18 @@ groups:
             {{- else }}an import was undone{{ end }} in the last hour
           runbook: >-
             To find the caller and the tenant, search the logs of all replicas for "destructive changes". If the change
-            wasn't intended, stop the job that makes it, and save a copy of the last backup from before it. Don't remove
-            a token that also sends opt-outs. {{ if eq $labels.cause "erasure" -}}
+            was intended, do nothing. Otherwise, stop the job that makes it, and save a copy of the last backup from
+            before it. Don't remove a token that also sends opt-outs. {{ if eq $labels.cause "erasure" -}}
             The erased people are denied, and consentd keeps their opt-outs. A restore doesn't undo an erasure. Never
             use --drop-denials for that, because it discards all newer opt-outs.
             {{- else if eq $labels.cause "revocation" -}}
             People who opted out may be allowed, so pause the tenant's campaigns until you have retracted the events.
             {{- else if eq $labels.cause "tenant_removal" -}}
             A removal erases everyone, but keeps their opt-outs. A purge deletes the opt-outs too, so keep the tenant's
-            applications stopped, and don't apply its policy or restore a backup yet.
+            applications stopped until you have restored a backup and replayed the newer opt-outs. Don't apply its policy.
             {{- else -}}
-            The import's opt-outs no longer apply, so pause the tenant's campaigns until you have imported it again.
+            The import's opt-outs no longer apply, so pause the tenant's campaigns. Import the file again only if that
+            import was correct.
             {{- end }} For the repair, follow "Bulk changes" in deploy/monitoring/README.md.
 
       # Memory warnings have their own alerts.
