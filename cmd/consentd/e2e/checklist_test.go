@@ -19,20 +19,20 @@ import (
 
 // checklistJobs has the job of each row in the checklist's table of roles, by the row's first cell.
 var checklistJobs = map[string]func(*checklistCaller){
-	"Run checks, filter segments, or use shadow mode":              runChecks,
-	"Record forms, or deliver an outbox":                           recordForms,
-	"Delete accounts":                                              deleteAccounts,
-	"Record sales, other attributes, or revoked opt-outs":          recordOtherEvents,
-	"Run checks and record uses":                                   recordUses,
-	"Troubleshoot an answer with `check --explain`":                troubleshoot,
-	"Run a sidecar or an in-process cache":                         followChanges,
-	"Migrate consents":                                             migrateConsents,
-	"Rehearse the migration, limited by `--tenants rehearsal`":     rehearseMigration,
-	"Operate the cluster, apply policies, and purge the rehearsal": operateCluster,
-	"Scrape metrics":                                               observeCluster,
-	"Take backups":                                                 takeBackups,
-	"Benchmark, limited by `--tenants bench`":                      runBenchmark,
-	"Use the console for data protection":                          useConsole,
+	"Run checks, filter segments, or use shadow mode":                          runChecks,
+	"Record forms, or deliver an outbox":                                       recordForms,
+	"Delete accounts":                                                          deleteAccounts,
+	"Record birth dates, sales, unlinks or revoked opt-outs, or import events": recordOtherEvents,
+	"Run checks and record uses":                                               recordUses,
+	"Troubleshoot an answer with `check --explain`, or audit a list":           troubleshoot,
+	"Run a sidecar or an in-process cache":                                     followChanges,
+	"Migrate consents":                                                         migrateConsents,
+	"Rehearse the migration, limited by `--tenants rehearsal`":                 rehearseMigration,
+	"Operate the cluster, apply policies, and purge the rehearsal":             operateCluster,
+	"Scrape metrics":                                                           observeCluster,
+	"Take backups":                                                             takeBackups,
+	"Benchmark, limited by `--tenants bench`":                                  runBenchmark,
+	"Use the console for data protection":                                      useConsole,
 }
 
 // checklistRow is a row of the checklist's table of roles.
@@ -208,6 +208,14 @@ func recordOtherEvents(c *checklistCaller) {
 	c.run("record object "+anna+" recommendations --at 2026-01-11", "APPLIED")
 	c.run("record lift-objection "+anna+" recommendations", "APPLIED")
 	c.wantReason(anna, "recommendations", "LEGITIMATE_INTEREST")
+
+	c.run("record set "+anna+" birth_date=2020-01-10", "APPLIED")
+	c.run("record link "+anna+" "+c.id("phone"), "APPLIED")
+	c.run("record invalidate "+c.id("phone")+" --all", "APPLIED")
+	c.run("record unlink "+c.id("phone"), "APPLIED")
+
+	line := `{"subject": "%s", "kind": "withdrawn", "occurred_at": "2026-01-12T09:00:00Z"}`
+	c.run("import "+clitest.WriteFile(c.T, "events.ndjson", fmt.Sprintf(line, anna)), "1 written")
 }
 
 func recordUses(c *checklistCaller) {
@@ -226,6 +234,9 @@ func troubleshoot(c *checklistCaller) {
 	c.run("check objector recommendations --explain", "objected", cli.ExitDenied)
 	c.run("check objector recommendations --steps", "OBJECTED", cli.ExitDenied)
 	c.run("subject history objector", "OBJECTED")
+
+	list := clitest.WriteFile(c.T, "list.csv", "user_id\nobjector\n")
+	c.run("audit --permission recommendations "+list, "OBJECTED")
 }
 
 func followChanges(c *checklistCaller) {

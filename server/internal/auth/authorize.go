@@ -75,7 +75,8 @@ func orRoles(r callers.Roles) string {
 	case importRoles:
 		return "record, refuse for blocking events, or erase for erasures"
 	case importRoles | callers.Forms | callers.ErasePerson:
-		return "forms or record, refuse for blocking events, or erase-person or erase for erasures"
+		return "a role that covers its events: forms for forms and opt-outs, erase-person for " +
+			"erasures, or record for all other events"
 	}
 	names := append((r & narrowRoles).Names(), (r &^ narrowRoles).Names()...)
 	return strings.Join(names, " or ")
