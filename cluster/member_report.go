@@ -14,6 +14,7 @@ import (
 	peerv1 "github.com/consentd/consentd/proto/peer/v1"
 	"github.com/consentd/consentd/store"
 	"github.com/hashicorp/raft"
+	"google.golang.org/protobuf/proto"
 )
 
 // Report returns this replica's status for peer health checks. LastContactMs is -1 if it has never
@@ -57,6 +58,7 @@ func (n *Node) Report(context.Context) (*peerv1.ReportResponse, error) {
 		ElectionTimeoutMs: n.options.tuning.electionTimeout.Milliseconds(),
 		OwnMaxStalenessMs: n.options.MaxStaleness.Milliseconds(),
 	}
+	report.RequiresAuthentication = proto.Bool(n.options.RequiresAuthentication)
 	n.hold.FillReport(report)
 	n.notes.FillReport(report, n.servers())
 	report.Warnings = n.reportedWarnings()

@@ -34,6 +34,9 @@ func (n *Node) Status(ctx context.Context) (*consentv1.GetClusterStatusResponse,
 	if loss := n.LostWrites(); loss != nil {
 		status.Warnings = append(status.Warnings, loss.Error())
 	}
+	if warning := cluster.PartialAuthentication(); warning != "" {
+		status.Warnings = append(status.Warnings, warning)
+	}
 
 	var lastBackup int64 // the newest backup of any member, in seconds since the Unix epoch
 	advice := n.adviseForceNew(&cluster)

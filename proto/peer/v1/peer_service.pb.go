@@ -590,9 +590,11 @@ type ReportResponse struct {
 	// The free space below which it rejects writes. Zero if unknown.
 	DiskFloorBytes int64 `protobuf:"varint,50,opt,name=disk_floor_bytes,json=diskFloorBytes,proto3" json:"disk_floor_bytes,omitempty"`
 	// Set even while no restore is pending. Unset if the replica's version doesn't report it.
-	Restore       *RestoreState `protobuf:"bytes,51,opt,name=restore,proto3" json:"restore,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Restore *RestoreState `protobuf:"bytes,51,opt,name=restore,proto3" json:"restore,omitempty"`
+	// Its API rejects unknown callers. Unset if the replica's version doesn't report it.
+	RequiresAuthentication *bool `protobuf:"varint,52,opt,name=requires_authentication,json=requiresAuthentication,proto3,oneof" json:"requires_authentication,omitempty"`
+	unknownFields          protoimpl.UnknownFields
+	sizeCache              protoimpl.SizeCache
 }
 
 func (x *ReportResponse) Reset() {
@@ -868,6 +870,13 @@ func (x *ReportResponse) GetRestore() *RestoreState {
 		return x.Restore
 	}
 	return nil
+}
+
+func (x *ReportResponse) GetRequiresAuthentication() bool {
+	if x != nil && x.RequiresAuthentication != nil {
+		return *x.RequiresAuthentication
+	}
+	return false
 }
 
 // RestoreState says how far a replica is with the pending restore. Both fields are zero if none is
@@ -1670,7 +1679,7 @@ const file_peer_v1_peer_service_proto_rawDesc = "" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x19\n" +
 	"\bbegan_us\x18\x02 \x01(\x03R\abeganUs\x12\x17\n" +
 	"\atook_us\x18\x03 \x01(\x03R\x06tookUs\"\x0f\n" +
-	"\rReportRequest\"\xe5\f\n" +
+	"\rReportRequest\"\xbf\r\n" +
 	"\x0eReportResponse\x12\x12\n" +
 	"\x04term\x18\x01 \x01(\x04R\x04term\x12\x1d\n" +
 	"\n" +
@@ -1711,7 +1720,8 @@ const file_peer_v1_peer_service_proto_rawDesc = "" +
 	"\vfirst_start\x18, \x01(\fR\n" +
 	"firstStart\x12(\n" +
 	"\x10disk_floor_bytes\x182 \x01(\x03R\x0ediskFloorBytes\x12/\n" +
-	"\arestore\x183 \x01(\v2\x15.peer.v1.RestoreStateR\arestore\x1a@\n" +
+	"\arestore\x183 \x01(\v2\x15.peer.v1.RestoreStateR\arestore\x12<\n" +
+	"\x17requires_authentication\x184 \x01(\bH\x00R\x16requiresAuthentication\x88\x01\x01\x1a@\n" +
 	"\x12OthersAppliedEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\x04R\x05value:\x028\x01\x1a@\n" +
@@ -1720,7 +1730,8 @@ const file_peer_v1_peer_service_proto_rawDesc = "" +
 	"\x05value\x18\x02 \x01(\fR\x05value:\x028\x01\x1aB\n" +
 	"\x14UnhealthySinceSEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\x03R\x05value:\x028\x01\"I\n" +
+	"\x05value\x18\x02 \x01(\x03R\x05value:\x028\x01B\x1a\n" +
+	"\x18_requires_authentication\"I\n" +
 	"\fRestoreState\x12\x18\n" +
 	"\apercent\x18\x01 \x01(\rR\apercent\x12\x1f\n" +
 	"\vbuilt_epoch\x18\x02 \x01(\x06R\n" +
@@ -1893,6 +1904,7 @@ func file_peer_v1_peer_service_proto_init() {
 	if File_peer_v1_peer_service_proto != nil {
 		return
 	}
+	file_peer_v1_peer_service_proto_msgTypes[8].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{

@@ -1,6 +1,7 @@
 package health
 
 import (
+	"fmt"
 	"net"
 	"slices"
 	"strings"
@@ -54,6 +55,30 @@ func (m *Member) Status(leader string, flaws ...string) *consentv1.Member {
 		status.LastContact = durationpb.New(time.Duration(ms) * time.Millisecond)
 	}
 	return status
+}
+
+// PartialAuthentication returns a warning if some members require authentication and others don't,
+// or "". It doesn't make a member unhealthy, because a rolling restart that enables authentication
+// passes through this state.
+func (c *Cluster) PartialAuthentication() string {
+	var enabled, disabled []string
+	for i := range c.Members {
+		switch m := &c.Members[i]; {
+		case m.Report == nil || m.Report.RequiresAuthentication == nil:
+			// The setting of an unreachable or older member is unknown.
+		case m.Report.GetRequiresAuthentication():
+			enabled = append(enabled, m.ID)
+		default:
+			disabled = append(disabled, m.ID)
+		}
+	}
+	if len(enabled) == 0 || len(disabled) == 0 {
+		return ""
+	}
+
+	return fmt.Sprintf("authentication is enabled on %s, but not on %s: anyone who can connect to "+
+		"a replica without it can read and change every record, and control the cluster. Start "+
+		"every replica with --callers", strings.Join(enabled, ", "), strings.Join(disabled, ", "))
 }
 
 // Addressed appends --addr with the running members' addresses to a stopped member's recovery

@@ -121,6 +121,7 @@ func (r *replica) nodeOptions() cluster.Options {
 		Learner: s.peers.learner, LogRetentionBytes: int64(s.logRetention),
 		Backups: s.backups, Listen: r.ReadyOutput().Listen, Memory: daemon.Memory,
 		HoldUpgrade: s.holdUpgrade, JoinOnly: s.peers.joinOnly, Registerer: r.Metrics,
+		RequiresAuthentication: r.Security.Callers != nil,
 	}
 	if r.Security.TLS != nil {
 		o.CertificateExpires = r.Security.TLS.CertificateExpires
