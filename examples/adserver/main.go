@@ -35,7 +35,8 @@ func run(ctx context.Context, args []string) error {
 		"consentd address: host:port or unix:///path")
 	listen := flags.String("listen", "127.0.0.1:8080", "listen address for bid requests")
 	file := flags.String("bidders", "bidders.json", "the file with the bidders")
-	cache := flags.Int64("near-cache", 64<<20, "size of the in-process cache in bytes")
+	cache := flags.Int64("near-cache", 64<<20,
+		"size of the in-process cache in bytes, or 0 to send every check to --addr")
 	if err := flags.Parse(args); err != nil {
 		return err
 	}

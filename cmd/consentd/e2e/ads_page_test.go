@@ -21,16 +21,11 @@ import (
 )
 
 // TestAdsPage runs each command in docs/ads.md and compares the answers with its text blocks.
-// All dates are shifted to the last few days, so that the example consent strings don't expire.
+// TestReplicaPoolOfAdsPage covers the last section, which needs a cluster.
 func TestAdsPage(t *testing.T) {
 	testlong.Skip(t)
 	t.Parallel()
-	page, err := os.ReadFile("../../../docs/ads.md")
-	if err != nil {
-		t.Fatal(err)
-	}
-	firstDay := time.Date(2026, time.December, 1, 0, 0, 0, 0, time.UTC)
-	text := moveDates(t, string(page), testtcf.Day(time.Now()).AddDate(0, 0, -3).Sub(firstDay))
+	text := adsPageOfToday(t)
 
 	program, folder := clitest.Plain.Command(t), t.TempDir()
 	if err := os.Symlink(program.Path, filepath.Join(folder, "consentd")); err != nil {
@@ -47,6 +42,7 @@ func TestAdsPage(t *testing.T) {
 	env := append(slices.Clip(program.Env), "CONSENTD_ADDR="+addr)
 
 	_, examples, _ := strings.Cut(text, "\n## TCF consent strings")
+	examples, _, _ = strings.Cut(examples, "\n## Deploy an ad server")
 	commands := regexp.MustCompile(`(?m)^    \S.*(\n        .*)*`).FindAllString(examples, -1)
 	var got []string
 	for _, command := range commands {
@@ -83,6 +79,15 @@ func TestAdsPage(t *testing.T) {
 	if len(got) < 10 {
 		t.Errorf("checked the output of %d commands, want at least 10", len(got))
 	}
+}
+
+// adsPageOfToday returns docs/ads.md with all dates shifted to the last few days, so that the
+// example consent strings don't expire.
+func adsPageOfToday(t *testing.T) string {
+	t.Helper()
+	firstDay := time.Date(2026, time.December, 1, 0, 0, 0, 0, time.UTC)
+	shift := testtcf.Day(time.Now()).AddDate(0, 0, -3).Sub(firstDay)
+	return moveDates(t, readCheckout(t, "docs/ads.md"), shift)
 }
 
 // writeAdsFiles writes the documented policy and a vendor list that updates one of the policy's
