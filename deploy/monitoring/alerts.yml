@@ -155,7 +155,8 @@ groups:
           summary: "{{ $labels.job }}: {{ $value | humanizePercentage }} of checks take over 10 ms, and may miss their deadlines"
           runbook: &slow-checks >-
             A sidecar is slow if its cache misses wait for a distant or overloaded replica: see the dashboard panels
-            "Round trip to the replica" and "Cache hit ratio". Add a learner near the sidecars, or raise --cache-size.
+            "Round trip to the replica" and "Cache hit ratio". Raise --cache-size, or add a learner on a dedicated
+            machine in the sidecars' region. For mostly uncached ids, see "Deploy an ad server" in docs/ads.md.
             CPU saturation, CPU throttling and fully consistent checks slow down both sidecars and replicas. To find the
             instances, query topk(5, rate(consentd_check_seconds_sum[5m]) / rate(consentd_check_seconds_count[5m])).
 
