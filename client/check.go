@@ -250,20 +250,20 @@ func (c *Client) checkOnce(
 	// Fully consistent checks may block for a long time, and a stream allows only a few of them, so
 	// use a unary call.
 	useUnary := c.o.unary || required.Full
-	began := c.o.now()
 	if !useUnary {
 		r, err = c.streams.check(ctx, deadline, c.requestTenant, q, permissions, required)
 		useUnary = c.needsUnaryCall(r.revision, err, required)
 	}
 	if useUnary {
-		began = c.o.now()
+		sentAt := c.o.now()
 		r, err = c.checkUnary(ctx, deadline, q, permissions, required)
+		r.sentAt = sentAt
 	}
 	if err != nil {
 		return reply{}, err
 	}
 
-	err = c.setAge(&r.dataState, required, began)
+	err = c.setAge(&r.dataState, required, r.sentAt)
 	return r, err
 }
 

@@ -151,7 +151,7 @@ func isOldData(err error) bool {
 // noteCheck passes the result of a check to the circuit breaker of its server.
 func (c *Client) noteCheck(r *replica, err error, began time.Time, limit time.Duration) {
 	switch {
-	case r == nil, errors.Is(err, context.Canceled):
+	case r == nil, errors.Is(err, context.Canceled), errors.Is(err, errBacklog):
 		// This result says nothing about server health.
 	case !isTimeout(err):
 		r.noteAnswer()

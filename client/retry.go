@@ -133,8 +133,9 @@ var (
 	errStaleInTransit = errors.New("the response took too long")
 	// errLate describes an errStaleInTransit that a slow replica caused, rather than the caller or
 	// a clock jump.
-	errLate = errors.New("responses take longer than the staleness bound: send smaller batches, " +
-		"and use CheckSegment for segments. If the caller has a max_checks_per_second, raise it")
+	errLate = errors.New("the server is overloaded, and its responses take longer than the " +
+		"staleness bound: reduce the load, add capacity, or raise the caller's " +
+		"max_checks_per_second if it has one. For a segment, use CheckSegment")
 )
 
 // lateError reports an answer that arrived too late. It matches consent.ErrOverloaded, because an

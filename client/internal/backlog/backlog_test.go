@@ -1,0 +1,97 @@
+package backlog
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+)
+
+func TestHasTime(t *testing.T) {
+	const ms = time.Millisecond
+	for name, tt := range map[string]struct {
+		latency, rtt, left time.Duration
+		want               bool
+	}{
+		"no answer yet":     {0, 0, ms, true},
+		"short queue":       {20 * ms, 0, 50 * ms, true},
+		"long queue":        {30 * ms, 0, 50 * ms, false},
+		"distant server":    {160 * ms, 150 * ms, 200 * ms, true},
+		"distant and busy":  {180 * ms, 150 * ms, 200 * ms, false},
+		"after a pause":     {3 * time.Second, 0, 2 * time.Second, true},
+		"overestimated RTT": {30 * ms, time.Second, 20 * ms, false},
+	} {
+		b := New()
+		b.NoteLatency(tt.latency)
+		if got := b.HasTime(tt.left, tt.rtt); got != tt.want {
+			t.Errorf("%s: HasTime(%s, %s) = %t, want %t", name, tt.left, tt.rtt, got, tt.want)
+		}
+	}
+}
+
+func TestRetiredStreamsAreLimited(t *testing.T) {
+	for checks, want := range map[int]int{600: 5, 1: maxRetiredChecks / minStreamChecks} {
+		b := New()
+		var weights []int64
+		for weight, ok := b.TryRetire(checks); ok; weight, ok = b.TryRetire(checks) {
+			weights = append(weights, weight)
+		}
+		if len(weights) != want {
+			t.Fatalf("TryRetire(%d) succeeded %d times, want %d", checks, len(weights), want)
+		}
+
+		b.Release(weights[0])
+		if _, ok := b.TryRetire(checks); !ok {
+			t.Errorf("TryRetire(%d) after Release = false, want true", checks)
+		}
+	}
+}
+
+// TestWaitIsFair also cancels the first caller and one in the middle, which must not stall the rest.
+func TestWaitIsFair(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := New()
+		impatient, cancel := context.WithCancel(t.Context())
+		var hasRoom atomic.Bool
+		var served []int
+		var callers sync.WaitGroup
+		for i, ctx := range []context.Context{
+			impatient, t.Context(), impatient, t.Context(), t.Context(),
+		} {
+			callers.Go(func() {
+				_ = b.Wait(ctx, func() bool {
+					if hasRoom.Load() {
+						served = append(served, i)
+					}
+					return hasRoom.Load()
+				})
+			})
+			synctest.Wait()
+		}
+
+		cancel()
+		synctest.Wait()
+		hasRoom.Store(true)
+		b.NoteRoom()
+		callers.Wait()
+
+		if want := []int{1, 3, 4}; !slices.Equal(served, want) || !b.IsEmpty() {
+			t.Errorf("served %v, IsEmpty() = %t, want %v and true", served, b.IsEmpty(), want)
+		}
+	})
+}
+
+func TestWaitIsLimited(t *testing.T) {
+	b := New()
+	b.waiting.Store(maxWaiting)
+	if err := b.Wait(t.Context(), func() bool { return true }); !errors.Is(err, ErrFull) {
+		t.Errorf("Wait() = %v, want ErrFull", err)
+	}
+	if got := b.waiting.Load(); got != maxWaiting {
+		t.Errorf("waiting callers after the rejection = %d, want %d", got, maxWaiting)
+	}
+}
