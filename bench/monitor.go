@@ -97,6 +97,7 @@ func (r *run) result(figures []Figure) (*Result, error) {
 	}
 	if ran > 0 {
 		result.Rate = float64(total.answered) / ran
+		result.RateAfterTimeout = float64(total.afterTimeout) / ran
 		result.Units = float64(total.answeredUnits) / ran
 		result.Client.Share = result.Client.CPUSeconds / ran / float64(runtime.GOMAXPROCS(0))
 	}

@@ -44,6 +44,7 @@ type counters struct {
 	checked, wrong                  uint64
 	generatorLate                   uint64            // requests sent late despite an idle worker
 	answered, answeredUnits         uint64            // completed within the measured window
+	afterTimeout                    uint64            // answered, but too long after it was due
 	errorKinds                      map[string]uint64 // number of errors by kind
 	longest                         time.Duration     // latency of the slowest failed request
 }
@@ -58,6 +59,7 @@ func (c *counters) add(o counters) {
 	c.wrong += o.wrong
 	c.answered += o.answered
 	c.answeredUnits += o.answeredUnits
+	c.afterTimeout += o.afterTimeout
 	c.longest = max(c.longest, o.longest)
 	for kind, n := range o.errorKinds {
 		if c.errorKinds == nil {

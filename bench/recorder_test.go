@@ -3,6 +3,7 @@ package bench
 import (
 	"context"
 	"testing"
+	"testing/synctest"
 	"time"
 )
 
@@ -77,4 +78,38 @@ func TestPaceSendsOverdueRequests(t *testing.T) {
 	if len(r.queue) != requests {
 		t.Errorf("pace queued %d requests, want %d", len(r.queue), requests)
 	}
+}
+
+// A request's timeout starts when it is sent, so a request that waited in the generator can succeed
+// after its caller would have given up.
+func TestRatesUnderOverload(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		o := Options{
+			Rate: 5, Arrivals: Even, Duration: time.Second, Timeout: 50 * time.Millisecond,
+		}
+		r := (&load{o: &o, scenario: &Scenario{}}).newRun(o, 0)
+		r.recorders = []*recorder{new(recorder)}
+		r.began = time.Now().Add(-o.Duration / 2)
+		r.ended = r.began.Add(o.Duration)
+
+		for _, request := range []struct {
+			waited time.Duration
+			err    error
+		}{
+			{0, nil}, {o.Timeout, nil}, {2 * o.Timeout, nil},
+			{0, errNoAnswer}, {2 * o.Timeout, errNoAnswer},
+		} {
+			caller := func(context.Context, uint64) outcome { return outcome{err: request.err} }
+			r.execute(caller, 0, timestamps{due: time.Now().Add(-request.waited)}, r.recorders[0])
+		}
+
+		got, err := r.result(nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if got.Offered != 5 || got.Rate != 3 || got.RateAfterTimeout != 1 {
+			t.Errorf("offered, answered, answered after the timeout = %v, %v, %v; want 5, 3, 1",
+				got.Offered, got.Rate, got.RateAfterTimeout)
+		}
+	})
 }

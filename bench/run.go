@@ -279,8 +279,12 @@ func (r *run) execute(caller callerFunc, i uint64, at timestamps, to *recorder) 
 	if r.inWindow(at.answered.Sub(r.began)) {
 		to.count(func(c *counters) {
 			c.answeredUnits += o.units
-			if o.err == nil {
-				c.answered++
+			if o.err != nil {
+				return
+			}
+			c.answered++
+			if at.answered.Sub(at.due) > r.o.Timeout {
+				c.afterTimeout++
 			}
 		})
 	}

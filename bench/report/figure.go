@@ -16,6 +16,12 @@ const (
 	unitRequests = "" // a number of requests
 )
 
+// Metrics that put the rate in context. They aren't in Figures, so comparisons leave them out.
+const (
+	figureOffered = "offered"      // open loop only; includes dropped requests
+	figureInTime  = "rate-in-time" // answered within the timeout of the scheduled start
+)
+
 // A standardFigure is measured in every scenario.
 type standardFigure struct {
 	name       string
@@ -84,6 +90,13 @@ func (r Result) standardFigure(name string) (f standardFigure, found bool) {
 func (r Result) measured(name string) (value float64, unit string, found bool) {
 	if f, found := r.standardFigure(name); found {
 		return f.value, f.unit, f.isMeasured
+	}
+
+	switch name {
+	case figureOffered:
+		return r.Offered, "/s", r.Offered > 0
+	case figureInTime:
+		return r.Rate - r.RateAfterTimeout, "/s", r.Seconds > 0
 	}
 
 	at := slices.IndexFunc(r.Extra, func(f Figure) bool { return f.Name == name })

@@ -228,7 +228,8 @@ var ErrSchema = errors.New("unsupported report schema")
 // metric across the runs. ReadReport parses the output and ignores that summary.
 func WriteJSON(w io.Writer, r *Report) error {
 	summary := map[string]Spread{}
-	for _, name := range append(Figures(), r.extraNames()...) {
+	names := append(Figures(), figureOffered, figureInTime)
+	for _, name := range append(names, r.extraNames()...) {
 		if s, _, found := r.Spread(name); found {
 			summary[name] = s
 		}

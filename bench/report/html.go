@@ -50,7 +50,9 @@ func WriteHTML(w io.Writer, r *Report) error {
 func (r *Report) headlines() []shownFigure {
 	var all []shownFigure
 	shown := r.shownFigures()
-	for _, name := range []string{"rate", "units", "p50", "p99", "p99.9", "errors", "cpu"} {
+	for _, name := range []string{
+		figureOffered, "rate", figureInTime, "units", "p50", "p99", "p99.9", "errors", "cpu",
+	} {
 		for _, f := range shown {
 			if f.Name == name {
 				all = append(all, f)

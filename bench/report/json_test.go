@@ -46,6 +46,9 @@ func TestJSONSummarizes(t *testing.T) {
 	if diff := cmp.Diff(Spread{9997, 9996, 9998, 3}, got.Summary["rate"]); diff != "" {
 		t.Errorf("rate summary mismatch (-want +got):\n%s", diff)
 	}
+	if diff := cmp.Diff(Spread{10_000, 10_000, 10_000, 3}, got.Summary["offered"]); diff != "" {
+		t.Errorf("offered summary mismatch (-want +got):\n%s", diff)
+	}
 	if _, found := got.Summary["last-allow"]; !found {
 		t.Error("summary is missing the scenario-specific metric last-allow")
 	}

@@ -88,6 +88,9 @@ type Result struct {
 	Wrong    uint64            `json:"wrong"`               // answers that differ from the data set
 	Checked  uint64            `json:"checked"`             // answers compared with the data set
 	Latency  Latency           `json:"latency"`
+	// The part of Rate that was answered more than the timeout after its scheduled start. A
+	// request's timeout starts when it is sent, so it excludes the wait in the load generator.
+	RateAfterTimeout float64 `json:"rate_after_timeout,omitempty"`
 	// Medians of per-interval percentiles, which exclude short pauses. Set only by a search for the
 	// maximum rate, and by a comparison with an empty handler.
 	Usual  *Latency `json:"usual_latency,omitempty"`

@@ -224,8 +224,15 @@ func (r *Report) shownFigures() []shownFigure {
 	units := sanitize(r.Runs[0].Unit)
 	oneUnit := strings.TrimSuffix(units, "s")
 	differsFromRate := func(run Result) bool { return run.Units != run.Rate }
+	answeredAfterTimeout := func(run Result) bool { return run.RateAfterTimeout > 0 }
 	for _, f := range (Result{}).standardFigures() {
 		switch {
+		case f.name == "rate":
+			add(figureOffered, "requests offered")
+			add(f.name, f.label)
+			if slices.ContainsFunc(r.Runs, answeredAfterTimeout) {
+				add(figureInTime, "answered in time")
+			}
 		case f.name == "units":
 			if units != "" && slices.ContainsFunc(r.Runs, differsFromRate) {
 				add(f.name, units)

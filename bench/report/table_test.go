@@ -21,6 +21,7 @@ func TestTable(t *testing.T) {
 	closed.Runs[0].Unit, closed.Runs[0].Units = "decisions", 999_800
 	closed.Environment, closed.Runs[0].Extra = Environment{}, nil
 	closed.Runs[0].Server = nil
+	closed.Runs[0].Offered = 0
 	short := sampleReport(0)
 	short.Settings.Repeats, short.Interrupted = 3, true
 	fleet := sampleReport(1)
@@ -102,5 +103,55 @@ func TestWriteRefusesUnknownFormats(t *testing.T) {
 	err := Write(new(bytes.Buffer), "yaml", sampleReport(1))
 	if err == nil || !strings.Contains(err.Error(), "use one of table, json") {
 		t.Errorf("Write(yaml) = %v, want an error that lists the valid formats", err)
+	}
+}
+
+func TestOfferedAndAnsweredRates(t *testing.T) {
+	for _, test := range []struct {
+		name                        string
+		offered, rate, afterTimeout float64
+		want                        string // the first rows of the table
+	}{
+		{"closed loop", 0, 900, 0, "requests answered 900/s latency"},
+		{"open loop", 900, 900, 0, "requests offered 900/s requests answered 900/s latency"},
+		{"outage", 900, 0, 0, "requests offered 900/s requests answered 0/s latency"},
+		{
+			"backlog", 900, 600, 200,
+			"requests offered 900/s requests answered 600/s answered in time 400/s latency",
+		},
+	} {
+		t.Run(test.name, func(t *testing.T) {
+			r := sampleReport(1)
+			run := &r.Runs[0]
+			run.Offered, run.Rate, run.Units = test.offered, test.rate, test.rate
+			run.RateAfterTimeout = test.afterTimeout
+
+			got := strings.Join(strings.Fields(strings.Join(r.figureLines(), " ")), " ")
+			if !strings.HasPrefix(got, test.want) {
+				t.Errorf("figureLines() = %q, want the prefix %q", got, test.want)
+			}
+
+			got = ""
+			for _, f := range r.headlines() {
+				got += f.Label + " " + quantityText(f.Spread.Median, f.Unit) + " "
+			}
+			if !strings.HasPrefix(got, test.want) {
+				t.Errorf("headlines() = %q, want the prefix %q", got, test.want)
+			}
+		})
+	}
+}
+
+func TestThresholdOnRateInTime(t *testing.T) {
+	r := sampleReport(1)
+	r.Runs[0].Rate, r.Runs[0].RateAfterTimeout = 600, 200
+	for text, want := range map[string]bool{"rate-in-time>=400": true, "rate-in-time>400": false} {
+		thresholds, err := ParseThresholds(text)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if r.Judge(thresholds); r.Met() != want {
+			t.Errorf("Judge(%s) = %+v, want met = %t", text, r.Verdicts, want)
+		}
 	}
 }
