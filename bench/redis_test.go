@@ -51,6 +51,38 @@ func BenchmarkRedis(b *testing.B) {
 	})
 }
 
+// BenchmarkUncached is like BenchmarkRedis, but no check is a cache hit, and Redis is on TCP. The
+// Go SDK calls a replica over TCP, or a sidecar on its Unix socket. "Known" ids are in the data
+// set, and "new" ids are never repeated.
+func BenchmarkUncached(b *testing.B) {
+	replica := startHTTPReplica(b)
+	redis := startRedis(b, anyCPU, replica.ids)
+	sidecar := replica.startFilledSidecar(b, anyCPU)
+	d := launchDriver(b, "go", anyCPU, replica.ids, permission, replica.ca)
+
+	for _, test := range []struct {
+		name, url string
+		newEvery  int
+	}{
+		{"replica/known", replica.address, 0},
+		{"replica/new", replica.address, 1},
+		{"sidecar/new", sidecar.socket, 1},
+	} {
+		measure := func(callers, calls int) {
+			b.Run(fmt.Sprintf("%s/callers=%d", test.name, callers), func(b *testing.B) {
+				check := driverCall{
+					Way: "check", URL: test.url, Callers: callers, NewEvery: test.newEvery,
+				}
+				get := check
+				get.Way, get.URL = "redis", redis.tcp
+				d.in(b).compare("redis", calls, check, get)
+			})
+		}
+		measure(1, 500)
+		measure(64, 4000)
+	}
+}
+
 // BenchmarkCandidates is like BenchmarkRedis, but compares filtering a list of ids with MGET, using
 // a single caller. In the "unknown" lists, 20% of the ids are new, so the sidecar must query the
 // replica. The "learner" case sends such lists to a learner instead, which has all records.

@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"errors"
 	"strings"
 	"time"
 
@@ -49,11 +50,17 @@ func (w way) connectToConsentd(ctx context.Context, permission string) (*target,
 }
 
 func (w way) connectToRedis() *target {
-	path := strings.TrimPrefix(w.URL, "unix://")
-	c := redis.NewClient(&redis.Options{Network: "unix", Addr: path, PoolSize: w.Callers})
+	network, address, _ := strings.Cut(w.URL, "://")
+	if network == "redis" {
+		network = "tcp"
+	}
+	c := redis.NewClient(&redis.Options{Network: network, Addr: address, PoolSize: w.Callers})
 	if w.Way == "redis" {
 		return &target{measured: func(ctx context.Context, ids []string) (int, error) {
 			flag, err := c.Get(ctx, ids[0]).Result()
+			if errors.Is(err, redis.Nil) {
+				return 0, nil // an unknown id is denied
+			}
 			return oneIf(flag == "1"), err
 		}}
 	}
