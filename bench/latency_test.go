@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"fmt"
+	"io"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -50,9 +51,21 @@ func (g generator) command(target string, duration time.Duration, more ...string
 
 // start starts a command, and returns a function that waits for its result.
 func (g generator) start(command []string) (wait func() bench.Result) {
+	finish := g.startAllowingErrors(command, os.Stderr)
+	return func() bench.Result {
+		r := finish()
+		if r.Errors > 0 {
+			g.b.Fatalf("%q reported the errors %v, want none", command, r.ErrorsBy)
+		}
+		return r
+	}
+}
+
+// startAllowingErrors is like start, but requests may fail. Answers must still be right.
+func (g generator) startAllowingErrors(command []string, stderr io.Writer) func() bench.Result {
 	var out bytes.Buffer
 	cmd := testexec.CommandContext(g.b.Context(), command[0], command[1:]...)
-	cmd.Stdout, cmd.Stderr = &out, os.Stderr
+	cmd.Stdout, cmd.Stderr = &out, stderr
 	if err := cmd.Start(); err != nil {
 		g.b.Fatal(err)
 	}
@@ -63,9 +76,8 @@ func (g generator) start(command []string) (wait func() bench.Result) {
 		if err != nil {
 			g.b.Fatalf("failed to read the report of %q: %v", command, err)
 		}
-		if r.Wrong() > 0 || r.Runs[0].Errors > 0 {
-			g.b.Fatalf("%q reported %d wrong decisions and %d errors, want none",
-				command, r.Wrong(), r.Runs[0].Errors)
+		if r.Wrong() > 0 {
+			g.b.Fatalf("%q reported %d wrong decisions, want none", command, r.Wrong())
 		}
 		return r.Runs[0]
 	}
