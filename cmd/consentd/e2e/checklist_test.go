@@ -135,10 +135,10 @@ func runChecks(c *checklistCaller) {
 	// Without --column, the command confirms its choice of the id column with the records.
 	table := clitest.WriteFile(c.T, "audience.csv", "customer_id,city\nobjector,Bonn\n17,Kiel\n")
 	for flags, want := range map[string]string{
-		"": "17\n", " --keep-columns": "customer_id,city\n17,Kiel\n",
+		"": "17\n", "--keep-columns": "customer_id,city\n17,Kiel\n",
 	} {
-		if got := c.run("segment recommendations --in "+table+flags, ""); got != want {
-			c.Errorf("segment%s = %q, want %q", flags, got, want)
+		if got := c.run("segment recommendations --in "+table+" "+flags, ""); got != want {
+			c.Errorf("segment %s = %q, want %q", flags, got, want)
 		}
 	}
 	misspelled := clitest.WriteFile(c.T, "ids.txt", "OBJECTOR\n")
