@@ -109,6 +109,11 @@ var amendments = []amendment{
 		"clients/python/tables_test.py", "for call in self.client.segment, self.client.reasons:",
 		"for call in [self.client.reasons]:",
 	},
+	// Since 0.10.0, a check waits for room on a full stream. Single requests fed the overload.
+	{
+		"clients/python/stream_test.py", `[["stream"], ["stream"], ["single"]]`,
+		`[["stream"], ["stream"], ["stream"]]`,
+	},
 	// Comparisons are dropped after a fixed one-second timeout, so on an overloaded machine the
 	// test would wait for them forever. Since 0.7.0, the test includes its own workaround.
 	{
