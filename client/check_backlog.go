@@ -17,6 +17,16 @@ import (
 var errBacklog = asError(apierrors.WithText(consent.ErrOverloaded, "the server is overloaded: "+
 	"too many checks are waiting for answers. Send fewer checks, or add capacity"))
 
+// rejectionPause keeps callers that check in a loop from spinning on errBacklog, which would take
+// the CPU time that the other checks need.
+const rejectionPause = 5 * time.Millisecond
+
+// timeLeft returns the time until the call's deadline. Every check has one.
+func (c *call) timeLeft(ctx context.Context) time.Duration {
+	left, _ := timeLeft(ctx, c.deadline)
+	return left
+}
+
 // placement is the result of putting a call on a stream.
 type placement struct {
 	stream   *checkStream
@@ -44,7 +54,7 @@ func (p *streamPool) placeInTurn(
 	defer cancel()
 
 	waitErr := p.backlog.Wait(limited, func() bool {
-		if s := p.current.Load(); s != nil && !s.hasTimeFor(ctx, c) {
+		if s := p.current.Load(); s != nil && !s.hasTime(c.timeLeft(ctx)) {
 			err = errBacklog
 			return true
 		}
@@ -78,7 +88,7 @@ func (p *streamPool) tryPlace(
 		c.sentAt = p.now()
 		mustSend, err := s.enqueue(c, required)
 		if errors.Is(err, errStreamFull) {
-			err = s.retire(s.hasTimeFor(ctx, c))
+			err = s.retire(c.timeLeft(ctx))
 		}
 		if !errors.Is(err, errDraining) {
 			return placement{s, mustSend}, err
@@ -87,20 +97,19 @@ func (p *streamPool) tryPlace(
 	}
 }
 
-// hasTimeFor reports whether a call that joins the backlog is likely to be answered in time.
-func (s *checkStream) hasTimeFor(ctx context.Context, c *call) bool {
+// hasTime reports whether a call that joins the backlog is likely to be answered in the time left.
+func (s *checkStream) hasTime(left time.Duration) bool {
 	var rtt time.Duration
 	if s.replica != nil {
 		rtt = s.replica.health.RTT()
 	}
-	left, isLimited := timeLeft(ctx, c.deadline)
-	return !isLimited || s.pool.backlog.HasTime(left, rtt)
+	return s.pool.backlog.HasTime(s.pool.now(), left, rtt)
 }
 
 // retire drains a full stream, so that a new one takes its place, and returns errDraining. It
 // returns errBacklog instead if the call that needs the room has no time, and errStreamFull if
 // too many streams are retired.
-func (s *checkStream) retire(hasTime bool) error {
+func (s *checkStream) retire(left time.Duration) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
@@ -109,11 +118,11 @@ func (s *checkStream) retire(hasTime bool) error {
 		return errDraining
 	case s.awaited == 0:
 		// All callers have given up, so the stream ends at once, and needs no capacity.
-	case !hasTime:
+	case !s.hasTime(left):
 		return errBacklog
 	default:
 		var ok bool
-		if s.retiredWeight, ok = s.pool.backlog.TryRetire(s.awaited); !ok {
+		if s.retiredWeight, ok = s.pool.backlog.TryRetire(s.awaited, left); !ok {
 			return errStreamFull
 		}
 	}

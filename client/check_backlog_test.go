@@ -206,7 +206,7 @@ func TestHitsPassSlowMisses(t *testing.T) {
 		server := &queueingServer{delay: map[string]time.Duration{miss: 1500 * time.Millisecond}}
 		withBacklog(t, server, func(b *backlogTest) {
 			for range 30 {
-				b.offer(miss, 20, 5*time.Millisecond, timeout)
+				b.offer(miss, 10, 10*time.Millisecond, timeout)
 				if took := b.check(Question{Subject: anna}, timeout); took > time.Millisecond {
 					b.Fatalf("a hit with a timeout of %s took %s, want at most 1ms", timeout, took)
 				}

@@ -340,7 +340,7 @@ func (b *retryBackoff) next(err error) time.Duration {
 
 // nextRead returns the delay before the next attempt of a check, and whether to make it.
 func (b *retryBackoff) nextRead(err error) (delay time.Duration, retry bool) {
-	if !apierrors.Question.After(err) {
+	if !apierrors.Question.After(err) || errors.Is(err, errBacklog) {
 		return 0, false
 	}
 

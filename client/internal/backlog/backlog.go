@@ -24,6 +24,9 @@ const (
 	// maxRetiredChecks limits the checks on retired streams. Together with the current stream, they
 	// stay below the number of concurrent calls that a server admits from one caller by default.
 	maxRetiredChecks = 3072
+	// checkTime is what a check may cost a busy server. A short deadline lowers the limit to the
+	// checks that fit into it, because a burst fills the streams before any answer can warn of that.
+	checkTime = 50 * time.Microsecond
 	// minStreamChecks is the least that a retired stream counts, which limits the number of streams
 	// if checks are large.
 	minStreamChecks = 64
@@ -32,6 +35,8 @@ const (
 	// maxLatency caps the latency that HasTime expects. A longer one comes from a pause of the
 	// server, after which the backlog clears quickly.
 	maxLatency = time.Second / 2
+	// A peak of the latency shrinks by a millisecond in every decayTime milliseconds.
+	decayTime = 8
 )
 
 // ErrFull is returned if too many checks are waiting.
@@ -39,7 +44,11 @@ var ErrFull = errors.New("too many checks are waiting")
 
 // Backlog is the state of one client's backlog. It is safe for concurrent use.
 type Backlog struct {
-	latency atomic.Int64 // of the most recent check that was answered in time, in nanoseconds
+	// calmAt is when the highest recent latency will have decayed to zero, in nanoseconds since
+	// epoch. The last latency alone is often far too low, because it may belong to a cache hit.
+	calmAt atomic.Int64
+	epoch  time.Time
+
 	retired atomic.Int64 // checks that retired streams had when they became full
 
 	waiting atomic.Int64  // callers in Wait
@@ -48,26 +57,34 @@ type Backlog struct {
 }
 
 // New returns an empty backlog.
-func New() *Backlog {
-	return &Backlog{turn: make(chan struct{}, 1), room: make(chan struct{}, 1)}
+func New(now time.Time) *Backlog {
+	return &Backlog{epoch: now, turn: make(chan struct{}, 1), room: make(chan struct{}, 1)}
 }
 
-// NoteLatency records how long a check took from its sending to its answer.
-func (b *Backlog) NoteLatency(latency time.Duration) { b.latency.Store(int64(latency)) }
+// NoteAnswer records the latency of a check that was answered in time. Late answers don't count,
+// because cache hits must pass the misses of a replica that is too slow for all of them.
+// Concurrent calls may overwrite each other's results, which the next answer corrects.
+func (b *Backlog) NoteAnswer(sentAt, now time.Time) {
+	latency := min(now.Sub(sentAt), maxLatency)
+	if calmAt := int64(now.Sub(b.epoch) + decayTime*latency); calmAt > b.calmAt.Load() {
+		b.calmAt.Store(calmAt)
+	}
+}
 
 // HasTime reports whether a check with the given time left can afford to join the backlog. It must
-// allow for twice the current queueing delay, because that delay is still growing. rtt is the
+// allow for twice the recent queueing delay, because that delay is still growing. rtt is the
 // network's part of the latency, which doesn't grow.
-func (b *Backlog) HasTime(left, rtt time.Duration) bool {
-	latency := min(time.Duration(b.latency.Load()), maxLatency)
+func (b *Backlog) HasTime(now time.Time, left, rtt time.Duration) bool {
+	latency := (time.Duration(b.calmAt.Load()) - now.Sub(b.epoch)) / decayTime
 	return left >= latency+max(latency-rtt, 0)
 }
 
-// TryRetire reserves capacity for a full stream with a number of checks. If it succeeds, the caller
-// must pass the weight to Release when the stream has ended.
-func (b *Backlog) TryRetire(checks int) (weight int64, ok bool) {
+// TryRetire reserves capacity for a full stream with a number of awaited checks, to make room for a
+// check with the given time left. If it succeeds, the caller must pass the weight to Release when
+// the stream has ended.
+func (b *Backlog) TryRetire(checks int, left time.Duration) (weight int64, ok bool) {
 	weight = int64(max(checks, minStreamChecks))
-	if b.retired.Add(weight) > maxRetiredChecks {
+	if b.retired.Add(weight) > min(maxRetiredChecks, int64(left/checkTime)) {
 		b.retired.Add(-weight)
 		return 0, false
 	}

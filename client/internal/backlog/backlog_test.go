@@ -25,19 +25,52 @@ func TestHasTime(t *testing.T) {
 		"after a pause":     {3 * time.Second, 0, 2 * time.Second, true},
 		"overestimated RTT": {30 * ms, time.Second, 20 * ms, false},
 	} {
-		b := New()
-		b.NoteLatency(tt.latency)
-		if got := b.HasTime(tt.left, tt.rtt); got != tt.want {
+		sent := time.Now()
+		b, now := New(sent), sent.Add(tt.latency)
+		b.NoteAnswer(sent, now)
+		if got := b.HasTime(now, tt.left, tt.rtt); got != tt.want {
 			t.Errorf("%s: HasTime(%s, %s) = %t, want %t", name, tt.left, tt.rtt, got, tt.want)
 		}
 	}
 }
 
+// TestPeakLatencyCounts asks for a check with 50 ms left. All times are in milliseconds.
+func TestPeakLatencyCounts(t *testing.T) {
+	type answer struct{ sent, answered int }
+	for name, tt := range map[string]struct {
+		answers []answer
+		now     int
+		want    bool
+	}{
+		"a quick answer after a slow one": {[]answer{{0, 40}, {40, 42}}, 42, false},
+		"the peak has decayed":            {[]answer{{0, 40}}, 200, true},
+	} {
+		epoch := time.Now()
+		at := func(ms int) time.Time { return epoch.Add(time.Duration(ms) * time.Millisecond) }
+		b := New(epoch)
+		for _, a := range tt.answers {
+			b.NoteAnswer(at(a.sent), at(a.answered))
+		}
+		if got := b.HasTime(at(tt.now), 50*time.Millisecond, 0); got != tt.want {
+			t.Errorf("%s: HasTime() = %t, want %t", name, got, tt.want)
+		}
+	}
+}
+
 func TestRetiredStreamsAreLimited(t *testing.T) {
-	for checks, want := range map[int]int{600: 5, 1: maxRetiredChecks / minStreamChecks} {
-		b := New()
+	for _, tt := range []struct {
+		checks int
+		left   time.Duration
+		want   int
+	}{
+		{600, time.Second, 5},
+		{600, 50 * time.Millisecond, 1},
+		{1, time.Second, maxRetiredChecks / minStreamChecks},
+	} {
+		checks, want := tt.checks, tt.want
+		b := New(time.Now())
 		var weights []int64
-		for weight, ok := b.TryRetire(checks); ok; weight, ok = b.TryRetire(checks) {
+		for weight, ok := b.TryRetire(checks, tt.left); ok; weight, ok = b.TryRetire(checks, tt.left) {
 			weights = append(weights, weight)
 		}
 		if len(weights) != want {
@@ -45,7 +78,7 @@ func TestRetiredStreamsAreLimited(t *testing.T) {
 		}
 
 		b.Release(weights[0])
-		if _, ok := b.TryRetire(checks); !ok {
+		if _, ok := b.TryRetire(checks, tt.left); !ok {
 			t.Errorf("TryRetire(%d) after Release = false, want true", checks)
 		}
 	}
@@ -54,7 +87,7 @@ func TestRetiredStreamsAreLimited(t *testing.T) {
 // TestWaitIsFair also cancels the first caller and one in the middle, which must not stall the rest.
 func TestWaitIsFair(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := New()
+		b := New(time.Now())
 		impatient, cancel := context.WithCancel(t.Context())
 		var hasRoom atomic.Bool
 		var served []int
@@ -86,7 +119,7 @@ func TestWaitIsFair(t *testing.T) {
 }
 
 func TestWaitIsLimited(t *testing.T) {
-	b := New()
+	b := New(time.Now())
 	b.waiting.Store(maxWaiting)
 	if err := b.Wait(t.Context(), func() bool { return true }); !errors.Is(err, ErrFull) {
 		t.Errorf("Wait() = %v, want ErrFull", err)
