@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"net"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -16,6 +17,8 @@ import (
 	"github.com/consentd/consentd/internal/test/testlong"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/health"
+	"google.golang.org/grpc/test/bufconn"
 )
 
 // queueingServer models a server's capacity in the simulated time of a synctest bubble.
@@ -267,4 +270,31 @@ func TestOversizedCheckIsUnary(t *testing.T) {
 	if unary := server.unary.Load(); err != nil || !answer.Allowed || unary != 1 {
 		t.Errorf("Check() = %+v, %v with %d unary calls, want ALLOW with 1", answer, err, unary)
 	}
+}
+
+// TestBacklogFailsOver has several streams to a server that answers no check.
+func TestBacklogFailsOver(t *testing.T) {
+	resetCallPool(t)
+	synctest.Test(t, func(t *testing.T) {
+		listeners := map[string]*bufconn.Listener{}
+		for address, server := range map[string]*queueingServer{
+			sidecar: {delay: map[string]time.Duration{anna: time.Hour}}, oneAddress: {},
+		} {
+			listeners[address] = bufconn.Listen(1 << 20)
+			serveOn(t, listeners[address], health.NewServer(), func(g *grpc.Server) {
+				consentv1.RegisterPermissionServiceServer(g, server)
+			})
+		}
+		dialer := grpc.WithContextDialer(func(ctx context.Context, to string) (net.Conn, error) {
+			return listeners[to].DialContext(ctx)
+		})
+		b := &backlogTest{
+			T: t, client: dial(t, sidecar, WithFallback(oneAddress), WithDialOptions(dialer)),
+		}
+		synctest.Wait() // for both connections
+
+		b.check(Question{Subject: "cached"}, time.Second)
+		b.offer(anna, 1000, time.Millisecond, 400*time.Millisecond)
+		b.wantNoFailure()
+	})
 }

@@ -29,12 +29,15 @@ const (
 	checkTime = 50 * time.Microsecond
 	// minStreamChecks is the least that a retired stream counts, which limits the number of streams
 	// if checks are large.
-	minStreamChecks = 64
+	minStreamChecks = 16
 	// maxWaiting limits the waiting checks, and so their memory and the time to recover.
 	maxWaiting = 1 << 15
 	// maxLatency caps the latency that HasTime expects. A longer one comes from a pause of the
 	// server, after which the backlog clears quickly.
 	maxLatency = time.Second / 2
+	// maxGrowth is the most that the latency is expected to grow: the time for two full streams.
+	// Without it, a sidecar's round trip to a distant replica would count as a growing queue.
+	maxGrowth = 1200 * checkTime
 	// A peak of the latency shrinks by a millisecond in every decayTime milliseconds.
 	decayTime = 8
 )
@@ -72,11 +75,12 @@ func (b *Backlog) NoteAnswer(sentAt, now time.Time) {
 }
 
 // HasTime reports whether a check with the given time left can afford to join the backlog. It must
-// allow for twice the recent queueing delay, because that delay is still growing. rtt is the
-// network's part of the latency, which doesn't grow.
+// allow for the recent queueing delay to double. rtt is the network's part of the latency, which
+// doesn't grow.
 func (b *Backlog) HasTime(now time.Time, left, rtt time.Duration) bool {
 	latency := (time.Duration(b.calmAt.Load()) - now.Sub(b.epoch)) / decayTime
-	return left >= latency+max(latency-rtt, 0)
+	growth := min(max(latency-rtt, 0), maxGrowth)
+	return left >= latency+growth
 }
 
 // TryRetire reserves capacity for a full stream with a number of awaited checks, to make room for a

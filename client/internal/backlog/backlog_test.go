@@ -22,6 +22,7 @@ func TestHasTime(t *testing.T) {
 		"long queue":        {30 * ms, 0, 50 * ms, false},
 		"distant server":    {160 * ms, 150 * ms, 200 * ms, true},
 		"distant and busy":  {180 * ms, 150 * ms, 200 * ms, false},
+		"distant upstream":  {160 * ms, 0, 250 * ms, true},
 		"after a pause":     {3 * time.Second, 0, 2 * time.Second, true},
 		"overestimated RTT": {30 * ms, time.Second, 20 * ms, false},
 	} {
