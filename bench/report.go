@@ -11,6 +11,7 @@ import (
 	"strings"
 
 	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 
 	"github.com/consentd/consentd/bench/report"
@@ -170,6 +171,9 @@ func firstWords(file string, n int) string {
 func (l *load) serverInfo(ctx context.Context) string {
 	ctx, cancel := context.WithTimeout(ctx, l.o.Timeout)
 	defer cancel()
+
+	// Mark the call as optional, so that the server doesn't log its rejection.
+	ctx = metadata.AppendToOutgoingContext(ctx, "consentd-extra", "1")
 	cluster, err := consentv1.NewClusterServiceClient(l.conns[0]).GetClusterStatus(
 		ctx, &consentv1.GetClusterStatusRequest{},
 	)

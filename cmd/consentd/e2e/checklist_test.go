@@ -304,7 +304,8 @@ func takeBackups(c *checklistCaller) {
 }
 
 func runBenchmark(c *checklistCaller) {
-	c.run("bench --subjects 20 --rate 100 --duration 200ms --warmup 0s --require wrong=0", "p99")
+	c.run("bench --subjects 20 --rate 100 --duration 200ms --warmup 0s --require wrong=0 --html "+
+		filepath.Join(c.TempDir(), "report.html"), "p99")
 }
 
 func useConsole(c *checklistCaller) {
