@@ -98,8 +98,8 @@ func TestGetCaller(t *testing.T) {
 	}
 	reply := must[*consentv1.GetCallerResponse](t)(
 		newRig(t).callers.GetCaller(background(t), &consentv1.GetCallerRequest{}))
-	if reply.GetName() != "" || len(reply.GetRoles()) != 11 {
-		t.Errorf("GetCaller() without authentication = %v, want no name and all 11 roles", reply)
+	if reply.GetName() != "" || len(reply.GetRoles()) != 13 {
+		t.Errorf("GetCaller() without authentication = %v, want no name and all 13 roles", reply)
 	}
 }
 

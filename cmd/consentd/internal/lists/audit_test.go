@@ -244,6 +244,13 @@ func TestAuditAsksOlderServers(t *testing.T) {
 		t.Errorf("audit output = %s, want %d ALLOW rows and 1 REJECTED row", written, (rows+2)/3)
 	}
 	got := clitest.Call{Args: args, Env: append(env, "CONSENTD_ADDR="+older)}.Run(t)
+
+	// The older server can't count records, so the audit warns that it skipped a check.
+	warning := regexp.MustCompile(`consentd: warning: skipped the check of the id format.*\n`)
+	if !warning.MatchString(got.Stderr) {
+		t.Errorf("audit stderr = %q, want a warning about the skipped check", got.Stderr)
+	}
+	got.Stderr = warning.ReplaceAllString(got.Stderr, "")
 	if diff := cmp.Diff(want, got, cmp.AllowUnexported(clitest.Result{})); diff != "" {
 		t.Errorf("audit result mismatch (-current server +older server):\n%s", diff)
 	}
