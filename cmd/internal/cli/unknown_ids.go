@@ -24,7 +24,7 @@ type SampleUse struct{ noun, consequence string }
 // Predefined SampleUse values.
 var (
 	// OptOutsMissed is used when checking a list.
-	OptOutsMissed = SampleUse{"id", "their opt-outs are missed"}
+	OptOutsMissed = SampleUse{"id", "existing opt-outs are missed"}
 	// OptOutsHaveNoEffect is used when importing opt-outs.
 	OptOutsHaveNoEffect = SampleUse{"opted-out id", "these opt-outs have no effect"}
 )
