@@ -221,7 +221,7 @@ func (c *Client) checkRemote(
 		r, err = c.checkOnce(ctx, attemptEnd, q, permissions, required)
 		hadHalfTime := attemptEnd != deadline
 		if hadHalfTime && errors.Is(err, context.DeadlineExceeded) && ctx.Err() == nil {
-			c.streams.leave(cmp.Or(stream, c.streams.current.Load()))
+			c.streams.leave(cmp.Or(r.stream, stream, c.streams.current.Load()))
 			err = errFirstAttemptTimeout
 		}
 		attemptEnd = deadline
@@ -260,7 +260,7 @@ func (c *Client) checkOnce(
 		r.sentAt = sentAt
 	}
 	if err != nil {
-		return reply{}, err
+		return reply{stream: r.stream}, err
 	}
 
 	err = c.setAge(&r.dataState, required, r.sentAt)

@@ -43,6 +43,9 @@ func (p *streamPool) place(
 			return placed, err
 		}
 	}
+	if !p.backlog.IsWorthWaiting(c.timeLeft(ctx)) {
+		return placement{}, errBacklog
+	}
 	return p.placeInTurn(ctx, c, required)
 }
 

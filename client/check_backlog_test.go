@@ -189,6 +189,18 @@ func TestOverloadDoesNotCollapse(t *testing.T) {
 	})
 }
 
+// TestShortDeadlineDoesNotWait fills the streams before any answer has shown the server's latency.
+func TestShortDeadlineDoesNotWait(t *testing.T) {
+	const deadline = 50 * time.Millisecond
+	server := &queueingServer{delay: map[string]time.Duration{anna: 2 * deadline}}
+	withBacklog(t, server, func(b *backlogTest) {
+		b.offer(anna, 2000, time.Millisecond, deadline)
+		if took := b.check(Question{Subject: anna}, deadline); took > rejectionPause {
+			b.Errorf("Check() behind full streams took %s, want at most %s", took, rejectionPause)
+		}
+	})
+}
+
 // TestLongWaitDoesNotCollapse overloads a server until the wait exceeds the checks' deadline.
 func TestLongWaitDoesNotCollapse(t *testing.T) {
 	testlong.SkipUnlessFull(t)
@@ -245,7 +257,7 @@ func TestCloseEndsTheBacklog(t *testing.T) {
 	withBacklog(t, server, func(b *backlogTest) {
 		b.offer(anna, 5000, time.Millisecond, defaultTimeout)
 
-		b.check(Question{Subject: anna}, 50*time.Millisecond)
+		b.check(Question{Subject: anna}, 400*time.Millisecond)
 		err := *b.lastError.Load()
 		if !errors.Is(err, context.DeadlineExceeded) || !errors.Is(err, consent.ErrOverloaded) {
 			b.Errorf("Check() behind a backlog = %v, want DeadlineExceeded and ErrOverloaded", err)

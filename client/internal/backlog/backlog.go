@@ -6,8 +6,8 @@
 //
 //   - A check is rejected if it is unlikely to be answered before its deadline. Otherwise the queue
 //     would grow until the server answers only checks whose callers have given up.
-//   - Retired streams have a limited capacity. Beyond it, checks wait in order, and cost nothing
-//     while they wait.
+//   - Retired streams have a limited capacity. Beyond it, checks wait in order, if their deadline
+//     allows for all the checks ahead of them.
 //
 // Unary calls are no alternative. They take three times the CPU time, so each one would lengthen
 // the backlog.
@@ -115,6 +115,12 @@ func (b *Backlog) NoteRoom() {
 // IsEmpty reports whether no check is waiting. Otherwise, a new check must call Wait, so that it
 // doesn't starve the earlier ones.
 func (b *Backlog) IsEmpty() bool { return b.waiting.Load() == 0 }
+
+// IsWorthWaiting reports whether the checks ahead are likely to be answered in the time left.
+// Waiting takes more CPU time than a rejection, which a saturated client can't spare.
+func (b *Backlog) IsWorthWaiting(left time.Duration) bool {
+	return time.Duration(maxRetiredChecks+b.waiting.Load())*checkTime <= left
+}
 
 // Wait waits for the caller's turn. It then calls try, and again after each NoteRoom, until try
 // returns true. It returns ErrFull or the context's error if that doesn't happen.
