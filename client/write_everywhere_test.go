@@ -63,8 +63,8 @@ func everywhere(kind consentv1.EventKind) *consentv1.WriteEventsRequest {
 	return request
 }
 
-// TestEverywhereUnderAnyBound has bounds below and above the write timeout. A current server must not
-// have to reject the write, because it counts a rejection as a failed opt-out.
+// TestEverywhereUnderAnyBound has bounds below and above the write timeout. A current server must
+// not have to reject the write, because it counts a rejection as a failed opt-out.
 func TestEverywhereUnderAnyBound(t *testing.T) {
 	for _, takes := range []time.Duration{2 * time.Second, 10 * time.Second, time.Hour} {
 		for _, kind := range []consentv1.EventKind{

@@ -374,10 +374,15 @@ func (s *columnSurvey) mayMissObjectors() bool {
 // plausibleRivals returns the names of the other likely id columns. It returns nil if any guessed
 // id has a record. If no lookup was possible, nothing has ruled out any candidate.
 func (s *columnSurvey) plausibleRivals() (names []string) {
+	if s.known != 0 {
+		return nil
+	}
+
 	isUnchecked := s.lookup.cannotCount && s.lookup.cannotCheck
 	for _, r := range s.rivals {
 		name := s.file.candidateName(r.column)
-		if (r.isPlausible || isUnchecked) && s.known == 0 && !slices.Contains(names, name) {
+		mayHoldIDs := r.isPlausible || isUnchecked
+		if mayHoldIDs && !slices.Contains(names, name) {
 			names = append(names, name)
 		}
 	}

@@ -85,7 +85,7 @@ func TestRetiredStreamsAreLimited(t *testing.T) {
 	}
 }
 
-// TestWaitIsFair also cancels the first caller and one in the middle, which must not stall the rest.
+// TestWaitIsFair also cancels the first caller and one in the middle. The rest must not stall.
 func TestWaitIsFair(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := New(time.Now())

@@ -345,7 +345,8 @@ func TestRequestID(t *testing.T) {
 	}
 }
 
-// waitingServer reports each write. If it is asked to wait, it fails as under a long staleness bound.
+// waitingServer reports each write. If it is asked to wait, it fails as under a long staleness
+// bound.
 type waitingServer struct {
 	consentv1.UnimplementedRecordServiceServer
 	written chan *consentv1.WriteEventsRequest
