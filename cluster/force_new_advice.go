@@ -4,12 +4,14 @@ import (
 	"cmp"
 	"fmt"
 	"path/filepath"
+	"regexp"
 	"slices"
 
 	"github.com/consentd/consentd/cluster/internal/datadir"
 	"github.com/consentd/consentd/cluster/internal/membership/health"
 	"github.com/consentd/consentd/cluster/internal/membership/peerstate"
 	"github.com/consentd/consentd/cluster/internal/raftconf"
+	"github.com/consentd/consentd/internal/repair"
 	peerv1 "github.com/consentd/consentd/proto/peer/v1"
 )
 
@@ -58,9 +60,8 @@ func (n *Node) adviseForceNew(h *health.Cluster) forceNewAdvice {
 
 	const newest = "has the newest log of the reachable voters, but no quorum without"
 	steps := fmt.Sprintf("stop %s, run 'consentd cluster force-new %s' on its machine, and start "+
-		"it again. Then replace the other replicas: run any recovery commands that the status "+
-		"lists for them, and start them with empty data directories, never with the old ones",
-		survivor.ID, flags)
+		"it again. Then replace each other replica, and never start it with its old data. %s",
+		survivor.ID, flags, repair.MergeFirst(repair.Merge(repair.AnyDirectory)))
 
 	switch {
 	case len(answering)+len(silent) < majority:
@@ -85,16 +86,25 @@ func (n *Node) adviseForceNew(h *health.Cluster) forceNewAdvice {
 // offlineFlags returns the CLI flags for accessing a stopped replica's data. It omits the key file
 // if it is the default.
 func offlineFlags(dataDir, keyPath string) string {
-	flags := "--data-dir " + absolutePath(dataDir)
+	flags := "--data-dir " + pathArgument(dataDir)
 	if keyPath == "" || keyPath == filepath.Join(dataDir, datadir.KeyFile) {
 		return flags
 	}
-	return flags + " --pseudonym-key-file " + absolutePath(keyPath)
+	return flags + " --pseudonym-key-file " + pathArgument(keyPath)
 }
 
 // offlineFlags returns the CLI flags for accessing this replica's data while it is stopped.
 func (n *Node) offlineFlags() string {
 	return offlineFlags(n.options.DataDir, n.options.PseudonymKeyFile)
+}
+
+// shellSpecial matches the characters that a shell might interpret.
+var shellSpecial = regexp.MustCompile(`[^\pL\pN_./:@+-]`)
+
+// pathArgument formats a path for a command in a message. It uses backslashes, because messages
+// put the whole command in quotes.
+func pathArgument(path string) string {
+	return shellSpecial.ReplaceAllString(filepath.ToSlash(absolutePath(path)), `\$0`)
 }
 
 // absolutePath returns the absolute form of path, or path itself on error.

@@ -89,8 +89,8 @@ func TestOldCopiesOfDisks(t *testing.T) {
 			c.wantLastCopy("n1", !how.snapshots)
 			c.stop("n1")
 			if _, err := Open(t.Context(), c.replicas["n1"].o); !errors.Is(err, ErrDataDir) ||
-				!strings.Contains(err.Error(), "backup lost.backup") {
-				t.Errorf("Open(n1) = %v, want ErrDataDir with backup instructions", err)
+				!strings.Contains(err.Error(), "cluster merge --data-dir") {
+				t.Errorf("Open(n1) = %v, want ErrDataDir with the merge command", err)
 			}
 			c.wantLastCopy("n1", !how.snapshots)
 
@@ -166,9 +166,9 @@ func TestLastCopiesWithoutMajority(t *testing.T) {
 				continue
 			}
 			stop := m.GetStopped()
-			if !stop.GetHasLastCopy() || len(stop.GetCommands()) != 2 || slices.ContainsFunc(
+			if !stop.GetHasLastCopy() || len(stop.GetCommands()) != 1 || slices.ContainsFunc(
 				stop.GetCommands(), func(s string) bool { return strings.Contains(s, "remove") }) {
-				t.Errorf("%s: Stopped = %v, want HasLastCopy and 2 commands other than remove",
+				t.Errorf("%s: Stopped = %v, want HasLastCopy and 1 command other than remove",
 					m.GetId(), stop)
 			}
 		}
@@ -209,7 +209,7 @@ func (c *testCluster) wantLastCopy(id string, longLogs bool) {
 		})
 		remove := "consentd cluster remove " + id
 		if commands := stop.GetCommands(); !stop.GetHasLastCopy() ||
-			longLogs && stop.GetMissingSince() == nil || len(commands) < 3 || commands[len(commands)-1] != remove {
+			longLogs && stop.GetMissingSince() == nil || len(commands) != 2 || commands[len(commands)-1] != remove {
 			c.tb.Errorf("%s: StopOf(%s) = %v, want HasLastCopy and recovery commands ending "+
 				"with remove", other, id, stop)
 		}
@@ -258,10 +258,12 @@ func TestOldCopyIsRefused(t *testing.T) {
 					err)
 			}
 			stop := c.node("n1").notes.StopOf("n3")
-			if stop.GetHasLastCopy() || !slices.Equal(stop.GetCommands(),
-				[]string{"consentd cluster remove n3"}) {
-				t.Errorf("StopOf(n3) = %v, want only the remove command and HasLastCopy unset",
-					stop)
+			want := []string{
+				"consentd cluster merge " + offlineFlags(r.o.DataDir, r.o.PseudonymKeyFile),
+				"consentd cluster remove n3",
+			}
+			if stop.GetHasLastCopy() || !slices.Equal(stop.GetCommands(), want) {
+				t.Errorf("StopOf(n3) = %v, want %q and HasLastCopy unset", stop, want)
 			}
 			r.fs = newest
 			c.start(id)

@@ -3,6 +3,7 @@ package cluster
 import (
 	"context"
 	"errors"
+	"time"
 
 	"github.com/consentd/consentd/cluster/internal/election"
 	"github.com/consentd/consentd/cluster/internal/membership/stopnotice"
@@ -32,7 +33,7 @@ func (n *Node) confirmStart(ctx context.Context, members []raft.Server) error {
 	case err == nil:
 		return nil
 	case errors.Is(err, raftfix.ErrCommittedLost):
-		n.stopWithLastCopy(n.stops.LostWrites(err))
+		n.stopWithLastCopy(n.stops.LastCopy(err, time.Time{}))
 		return n.failStop.Err()
 	default:
 		return n.stops.RefuseCopy(err)

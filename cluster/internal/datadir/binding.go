@@ -5,6 +5,7 @@ import (
 	"strings"
 
 	"github.com/consentd/consentd/cluster/internal/nodeerr"
+	"github.com/consentd/consentd/internal/repair"
 )
 
 // State is a replica's progress toward membership. It only moves forward.
@@ -35,8 +36,9 @@ func (b Binding) RefuseOther(id string) error {
 			"that replica is gone, restart %s with an empty data directory",
 			id, b.ClusterID, b.Founder, id)
 	}
-	return nodeerr.Refuse("%s belongs to cluster %s: to move it, remove it from that cluster and "+
-		"restart it with an empty data directory", id, b.ClusterID)
+	return nodeerr.Refuse("%s belongs to cluster %s. %s. Otherwise, to move the replica, remove it "+
+		"from that cluster, and stop it. %s", id, b.ClusterID, repair.OtherCluster("ADDR"),
+		repair.MergeFirst(repair.Merge(repair.AnyDirectory)))
 }
 
 // encode returns the lines of FORMAT that hold the binding.

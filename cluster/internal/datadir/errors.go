@@ -7,6 +7,7 @@ import (
 	"syscall"
 
 	"github.com/consentd/consentd/cluster/internal/nodeerr"
+	"github.com/consentd/consentd/internal/repair"
 	"github.com/consentd/consentd/store"
 )
 
@@ -18,10 +19,12 @@ import (
 var ErrUnusable = errors.New("the data directory can't be used")
 
 // repairAdvice is the advice for a damaged data directory.
-const repairAdvice = "move the data directory away, and keep its pseudonym.key. In a cluster, " +
-	"run 'consentd cluster remove' and restart the replica with an empty directory. For a single " +
-	"replica, start with a directory that contains only that key, and run 'consentd cluster " +
-	"restore' with the newest backup"
+const repairAdvice = "the data can't be merged, so any opt-out that only this replica has is " +
+	"lost. Move the data directory away, and keep its pseudonym.key. In a cluster, run 'consentd " +
+	"cluster remove' and restart the replica with an empty directory. That loses nothing, unless " +
+	"other voters have also lost data or run on old copies. For a single replica, start with a " +
+	"directory that contains only that key, run 'consentd cluster restore' with the newest " +
+	"backup, and replay the opt-outs since that backup"
 
 // ErrDamaged indicates a damaged data directory. Its message tells the operator how to recover.
 var ErrDamaged = errors.New(repairAdvice)
@@ -43,7 +46,7 @@ func repairHint(err error) (failure, advice string) {
 		return "the disk is read-only",
 			"it may be failing, so first back up its data with 'consentd cluster backup FILE " +
 				"--data-dir DIR --pseudonym-key-file KEY', which needs no writable disk. Then " +
-				"repair or replace it"
+				"repair it. If you replace it, run '" + repair.Merge("FILE") + "'"
 	case nodeerr.IsAny(err, syscall.ENOENT, syscall.EISDIR, syscall.ENOTDIR):
 		return "the data directory is damaged", repairAdvice
 	default:

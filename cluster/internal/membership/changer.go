@@ -473,9 +473,9 @@ func checkAdd(existing *health.Member, add *peerv1.ChangeMembershipRequest) erro
 			add.GetAddress())
 	case existing.Voter && !add.GetBound():
 		return nodeerr.Refuse("%s is a voter, but was started at %s with an empty data "+
-			"directory. If the data of %s is lost, run 'consentd cluster remove %s' on another "+
-			"replica, and start this one again", existing.ID, add.GetAddress(), existing.ID,
-			existing.ID)
+			"directory: check that its volume is mounted. If the data of %s is lost or already "+
+			"merged, run 'consentd cluster remove %s' on another replica, and start this one "+
+			"again", existing.ID, add.GetAddress(), existing.ID, existing.ID)
 	default:
 		// The member is unreachable at its known address. Accept the request, which comes from a
 		// member that has moved, or from a learner.

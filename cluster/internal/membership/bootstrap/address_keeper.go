@@ -11,6 +11,7 @@ import (
 	"github.com/consentd/consentd/cluster/internal/peernet"
 	"github.com/consentd/consentd/cluster/internal/raftconf"
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/repair"
 	peerv1 "github.com/consentd/consentd/proto/peer/v1"
 	"github.com/hashicorp/raft"
 )
@@ -132,7 +133,8 @@ func (k *AddressKeeper) logWait(cause error) {
 		reason = "waiting for a replica to create the cluster"
 		fields = []any{
 			"replica", binding.Founder,
-			"hint", "if it is lost, empty the data directories of all replicas, and start again",
+			"hint", "if it is lost, restart this replica with an empty data directory: it has no " +
+				"records yet",
 		}
 	case binding.State == datadir.StateJoining:
 		reason = "waiting for the cluster's leader"
@@ -144,9 +146,9 @@ func (k *AddressKeeper) logWait(cause error) {
 
 func (k *AddressKeeper) removedError() error {
 	b := k.bootstrap
-	return fmt.Errorf("%w: cluster %s has no replica %s, which may have been removed. To add it "+
-		"again, start it with an empty data directory",
-		membership.ErrRemoved, b.dir.Binding().ClusterID, b.dir.NodeID())
+	return fmt.Errorf("%w: cluster %s has no replica %s, which may have been removed. %s",
+		membership.ErrRemoved, b.dir.Binding().ClusterID, b.dir.NodeID(),
+		repair.MergeFirst(b.options.MergeCommand))
 }
 
 // register asks the leader to ensure that the configuration lists this replica at its current

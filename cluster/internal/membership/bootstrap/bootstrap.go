@@ -94,6 +94,8 @@ type Options struct {
 	Instance []byte   // distinguishes two processes with the same node id
 	KeyCheck [16]byte // the pseudonym key's check value
 	KeyFile  string   // the key file's path, for messages
+	// MergeCommand merges this replica's data into the running cluster. Messages show it.
+	MergeCommand string
 
 	// The following fields control how a new replica creates or joins a cluster.
 	Join     []string // API addresses of replicas, which may include this replica's own

@@ -14,6 +14,7 @@ import (
 	"github.com/consentd/consentd/cluster/internal/nodeerr"
 	"github.com/consentd/consentd/cluster/internal/raftconf"
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/repair"
 	peerv1 "github.com/consentd/consentd/proto/peer/v1"
 	"github.com/hashicorp/raft"
 )
@@ -196,7 +197,8 @@ func (b *Bootstrapper) CheckClusterID(ctx context.Context) error {
 
 	foreign := answers[i]
 	return fmt.Errorf("%w: %s belongs to cluster %s, but --join address %s belongs to cluster "+
-		"%s: move the directory away to join that cluster, or correct --join. After 'consentd "+
-		"cluster force-new', stop all replicas of the old cluster", datadir.ErrUnusable,
-		b.dir.Path(), own, foreign.api, foreign.GetClusterId())
+		"%s. If that address is wrong, correct --join. %s. Otherwise, this replica has to join "+
+		"the running cluster. %s", datadir.ErrUnusable, b.dir.Path(), own, foreign.api,
+		foreign.GetClusterId(), repair.OtherCluster(foreign.api),
+		repair.MergeFirst(b.options.MergeCommand))
 }

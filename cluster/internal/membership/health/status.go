@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/consentd/consentd/internal/repair"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/timestamppb"
@@ -93,8 +94,8 @@ func (c *Cluster) Addressed(commands []string) []string {
 
 	addressed := slices.Clone(commands)
 	for i, command := range commands {
-		isOffline := strings.Contains(command, " --data-dir ")
-		if !isOffline && !strings.Contains(command, " --addr ") && len(addresses) > 0 {
+		needsServer := repair.IsMerge(command) || !strings.Contains(command, " --data-dir ")
+		if needsServer && !strings.Contains(command, " --addr ") && len(addresses) > 0 {
 			addressed[i] += " --addr " + strings.Join(addresses, ",")
 		}
 	}

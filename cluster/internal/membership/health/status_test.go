@@ -24,6 +24,7 @@ func TestAddressed(t *testing.T) {
 		{remove, "n2:7435", []string{"localhost:7433"}, ""},
 		{remove + " --addr n3:7433", "n2:7435", []string{":7433"}, ""},
 		{"consentd cluster backup lost.backup --data-dir data", "n2:7435", []string{":7433"}, ""},
+		{"consentd cluster merge --data-dir data", "n2:7435", []string{":7433"}, " --addr n2:7433"},
 	} {
 		stopped, running := Member{}, Member{Report: &peerv1.ReportResponse{Listen: tt.listen}}
 		stopped.Address, running.Address = "n1:7435", tt.peer

@@ -12,6 +12,7 @@ import (
 	"github.com/consentd/consentd/cluster/internal/raftfix"
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/apierrors"
+	"github.com/consentd/consentd/internal/repair"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	peerv1 "github.com/consentd/consentd/proto/peer/v1"
 )
@@ -27,15 +28,16 @@ func DescribeStop(s *consentv1.MemberStop) string {
 		}
 	}
 
-	if commands := s.GetCommands(); len(commands) > 0 {
-		text += ". Run '" + strings.Join(commands, "', then '") + "' on its machine, and " +
-			"start it with an empty data directory and the same pseudonym key"
-		if s.GetHasLastCopy() {
-			text += ". Don't repeat the restore later: it would undo consents given since"
-		}
-		text += ". If there is no leader, follow the advice in 'consentd cluster status' first"
+	commands := s.GetCommands()
+	switch {
+	case len(commands) == 0:
+		return text
+	case repair.IsMerge(commands[0]) && !s.GetHasLastCopy():
+		text += ". " + repair.MergeFirst(commands...)
+	default:
+		text += ". " + repair.Steps(commands...)
 	}
-	return text
+	return text + ". If there is no leader, follow the advice in 'consentd cluster status' instead"
 }
 
 // NeedsReplacement reports whether a member has stopped permanently, and can only rejoin with an
@@ -78,10 +80,10 @@ func describeLoss(id string, stop *consentv1.MemberStop) string {
 		since = " since " + stop.GetMissingSince().AsTime().Format(time.RFC3339)
 	}
 
-	return fmt.Sprintf("%s, and answers no checks until they are restored or abandoned. Stop %s, "+
-		"and on its machine run once: '%s'. If its data is gone, first record the withdrawals%s "+
-		"again, and then run '%s --gone-for-good'. These commands need a leader",
-		raftfix.ErrCommittedLost, id, strings.Join(commands, "', then '"), since, removal)
+	return fmt.Sprintf("%s, and answers no checks until they are merged or abandoned. Stop %s. "+
+		"%s. If its data is gone, first record the withdrawals%s again, and then run '%s "+
+		"--gone-for-good'. These commands need a leader",
+		raftfix.ErrCommittedLost, id, repair.Steps(commands...), since, removal)
 }
 
 // CarryLosses copies the stop notices that report lost writes from a replica's data directory to

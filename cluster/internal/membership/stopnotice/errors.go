@@ -12,8 +12,8 @@ import (
 	"github.com/consentd/consentd/cluster/internal/membership"
 	"github.com/consentd/consentd/cluster/internal/membership/clonecheck"
 	"github.com/consentd/consentd/cluster/internal/membership/peerstate"
-	"github.com/consentd/consentd/cluster/internal/raftfix"
 	"github.com/consentd/consentd/cluster/internal/raftlog"
+	"github.com/consentd/consentd/internal/repair"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	peerv1 "github.com/consentd/consentd/proto/peer/v1"
 	"github.com/hashicorp/raft"
@@ -34,40 +34,19 @@ func (e *Error) Unwrap() error { return e.cause }
 // this replica from the cluster.
 func (n *Notifier) replaceError(cause error, commands ...string) *Error {
 	return &Error{cause, &peerv1.StoppedMember{Stop: &consentv1.MemberStop{
-		Error: cause.Error(), Commands: append(commands, n.command("remove "+n.dir.NodeID())),
+		Error: cause.Error(), Commands: append(commands, n.removeCommand()),
 	}}}
 }
 
-// LostWrites returns the fatal error for a replica that holds acknowledged writes missing from the
-// leader's log. The recovery commands restore the replica's data into the cluster.
-func (n *Notifier) LostWrites(cause error) *Error {
-	return n.lastCopyError(cause,
-		"consentd cluster backup lost.backup "+n.options.OfflineFlags,
-		n.command("restore lost.backup --replace"))
-}
-
-// DifferentRecords returns the fatal error for a replica that has diverged from the quorum. Its
-// recovery commands restore a backup of the replica, and then a backup of the cluster. A restore
-// never drops blocking events, so the result is the cluster's consents plus the blocking events
-// from both. agreedAt is when the records last matched, or zero if unknown.
-func (n *Notifier) DifferentRecords(cause error, agreedAt time.Time) *Error {
-	stop := n.lastCopyError(cause,
-		n.command("backup now.backup"),
-		"consentd cluster backup other.backup "+n.options.OfflineFlags,
-		n.command("restore other.backup --replace"),
-		n.command("restore now.backup --replace"))
-
-	if !agreedAt.IsZero() {
-		stop.note.Stop.MissingSince = timestamppb.New(agreedAt)
-	}
-	return stop
-}
-
-// lastCopyError returns the fatal error for a replica that may hold the only copy of acknowledged
-// writes.
-func (n *Notifier) lastCopyError(cause error, commands ...string) *Error {
-	stop := n.replaceError(cause, commands...)
+// LastCopy returns the fatal error for a replica that may hold the only copy of acknowledged
+// writes, because the leader's log lacks them, or because the records have diverged. since is when
+// the records last matched, or zero if unknown.
+func (n *Notifier) LastCopy(cause error, since time.Time) *Error {
+	stop := n.replaceError(cause, n.MergeCommand())
 	stop.note.Stop.HasLastCopy = true
+	if !since.IsZero() {
+		stop.note.Stop.MissingSince = timestamppb.New(since)
+	}
 	return stop
 }
 
@@ -78,17 +57,19 @@ const positionLine = "\napplied up to entry %d of term %d, written at %d\n"
 // RefuseCopy adds recovery advice to the error for a cloned (membership.ErrRemoved) or rolled-back
 // (clonecheck.ErrOldCopy) data directory. It persists the error, so that later starts fail too.
 func (n *Notifier) RefuseCopy(cause error) error {
-	var err error
-	if errors.Is(cause, membership.ErrRemoved) {
-		err = fmt.Errorf("%w. To use this copy as a test server, run 'consentd cluster backup "+
-			"FILE %s', start with an empty data directory and without --join and "+
-			"--bootstrap-expect, and restore FILE. If this is the original replica, stop its "+
-			"clone, run 'consentd cluster remove %s', and start with an empty data directory",
-			cause, n.options.OfflineFlags, n.dir.NodeID())
-	} else {
-		err = n.replaceError(cause)
-	}
+	err := n.copyError(cause)
 	return errors.Join(err, n.dir.Write(datadir.LastCopyFile, err.Error()))
+}
+
+// copyError adds recovery advice to the cause of RefuseCopy.
+func (n *Notifier) copyError(cause error) error {
+	if !errors.Is(cause, membership.ErrRemoved) {
+		return n.replaceError(cause, n.MergeCommand())
+	}
+	return fmt.Errorf("%w. To use this copy as a test server, run 'consentd cluster backup "+
+		"FILE %s', start with an empty data directory and without --join and "+
+		"--bootstrap-expect, and restore FILE. If this is the original replica, stop its clone. %s",
+		cause, n.options.OfflineFlags, repair.MergeFirst(n.MergeCommand(), n.removeCommand()))
 }
 
 // MarkLastCopy marks the data directory as possibly holding the only copy of some writes. It saves
@@ -123,23 +104,14 @@ func (n *Notifier) CheckLastCopy() error {
 	}
 	reason, _, _ := strings.Cut(text, ". ") // strip the recovery commands
 
-	// If the directory was rejected as a clone or an outdated copy, it holds no lost writes, so the
-	// error needs no commands to restore them.
-	if why, isClone := strings.CutPrefix(text, membership.ErrRemoved.Error()); isClone {
-		return fmt.Errorf("%w%s", membership.ErrRemoved, why)
-	}
-	if why, isOldCopy := strings.CutPrefix(reason, clonecheck.ErrOldCopy.Error()); isOldCopy {
-		return n.replaceError(fmt.Errorf("%w%s", clonecheck.ErrOldCopy, why))
+	for _, refusal := range []error{membership.ErrRemoved, clonecheck.ErrOldCopy} {
+		if why, isCopy := strings.CutPrefix(reason, refusal.Error()); isCopy {
+			return n.copyError(fmt.Errorf("%w%s", refusal, why))
+		}
 	}
 
 	// Any other message was written by MarkLastCopy, after lost writes or divergence.
-	cause := fmt.Errorf("%w: %s", datadir.ErrUnusable, reason)
-	var stop *Error
-	if strings.HasPrefix(reason, raftfix.ErrCommittedLost.Error()) {
-		stop = n.LostWrites(cause)
-	} else {
-		stop = n.DifferentRecords(cause, time.Time{})
-	}
+	stop := n.LastCopy(fmt.Errorf("%w: %s", datadir.ErrUnusable, reason), time.Time{})
 
 	// If the file contains no valid log position, leave the fields at 0, meaning unknown.
 	if i := strings.LastIndex(text, "\napplied"); i >= 0 {
@@ -149,15 +121,23 @@ func (n *Notifier) CheckLastCopy() error {
 	return stop
 }
 
-// command formats a 'consentd cluster' command for the operator. It adds --addr with the other
-// replicas' addresses, because this replica will be stopped when the command runs.
-func (n *Notifier) command(arguments string) string {
-	text := "consentd cluster " + arguments
+// MergeCommand returns the command that merges this replica's data into the running cluster.
+func (n *Notifier) MergeCommand() string {
+	return n.addressed(repair.Merge(n.options.OfflineFlags))
+}
+
+func (n *Notifier) removeCommand() string {
+	return n.addressed("consentd cluster remove " + n.dir.NodeID())
+}
+
+// addressed adds --addr with the other replicas' addresses to a command, because this replica will
+// be stopped when the command runs.
+func (n *Notifier) addressed(command string) string {
 	others := slices.DeleteFunc(slices.Clone(n.options.Join), n.isOwnAPIAddress)
-	if len(others) > 0 {
-		text += " --addr " + strings.Join(others, ",")
+	if len(others) == 0 {
+		return command
 	}
-	return text
+	return command + " --addr " + strings.Join(others, ",")
 }
 
 // isOwnAPIAddress reports whether address matches this replica's advertised host and one of its API

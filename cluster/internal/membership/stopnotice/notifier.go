@@ -5,7 +5,7 @@
 // A replica that stops itself notifies the other members before it exits. Otherwise only its own
 // log would have the reason, and a replica with the last copy of acknowledged writes would look
 // like any dead replica. The other members persist the reason, show it in the cluster status, and
-// refuse to remove such a replica until a backup of its data has been restored.
+// refuse to remove such a replica until its data has been merged.
 package stopnotice
 
 import (
@@ -116,7 +116,7 @@ func (n *Notifier) stopNote(err error) *peerv1.StoppedMember {
 	case hasCommands:
 		note = stop.note
 	case errors.Is(err, datadir.ErrDamaged):
-		// A damaged directory doesn't recover, so the replica has to be replaced.
+		// A damaged directory neither recovers nor can be merged, so the replica is only replaced.
 		note = n.replaceError(err).note
 	default:
 		// Give no recovery commands for other failures, such as a full or hung disk, which may be

@@ -35,8 +35,8 @@ func TestCommandsWorkElsewhere(t *testing.T) {
 	} {
 		t.Run(fmt.Sprint(i), func(t *testing.T) {
 			n := New(Options{Listen: test.listen, Join: test.join, Address: "127.0.0.1:7435"})
-			if got := n.command("remove n1"); got != test.want {
-				t.Errorf("command(\"remove n1\") = %q, want %q", got, test.want)
+			if got := n.addressed("consentd cluster remove n1"); got != test.want {
+				t.Errorf("addressed() = %q, want %q", got, test.want)
 			}
 		})
 	}
@@ -51,7 +51,7 @@ func TestStopErrorSurvivesRestart(t *testing.T) {
 		applied uint64
 	}{
 		"lost writes": {func(n *Notifier, log *raftlog.Store) error {
-			return n.MarkLastCopy(n.LostWrites(raftfix.ErrCommittedLost), log, 7)
+			return n.MarkLastCopy(n.LastCopy(raftfix.ErrCommittedLost, time.Time{}), log, 7)
 		}, datadir.ErrUnusable, 7},
 		"an old copy": {func(n *Notifier, _ *raftlog.Store) error {
 			return n.RefuseCopy(clonecheck.ErrOldCopy)

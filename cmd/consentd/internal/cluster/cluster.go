@@ -14,6 +14,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/consentd/consentd/cmd/internal/cli"
+	"github.com/consentd/consentd/internal/repair"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
@@ -22,7 +23,8 @@ func NewCommand(c *cli.Context) *cobra.Command {
 	group := cli.NewGroup("cluster", "Manage a cluster: members, backups, restores",
 		newClusterStatusCommand(c), newClusterSetCommand(c), newClusterRemoveCommand(c),
 		newClusterBackupCommand(c), newClusterRestoreCommand(c), newClusterInspectCommand(c),
-		newClusterForceNewCommand(c), newClusterFinalizeUpgradeCommand(c),
+		newClusterMergeCommand(c), newClusterForceNewCommand(c),
+		newClusterFinalizeUpgradeCommand(c),
 		clusterCommand(c, cobra.Command{
 			Use: "join ADDR ...", Short: "Join a new replica to a cluster",
 			Long: `Join a replica that was started without --join to an existing cluster. Set
@@ -161,10 +163,11 @@ func newClusterRemoveCommand(c *cli.Context) *cobra.Command {
 	remove := clusterCommand(c, cobra.Command{
 		Use: "remove ID", Short: "Remove a replica from the cluster",
 		Long: `Remove a replica from the cluster. The replica's process exits, and its data
-directory can't be reused. To add the replica back, start it with an empty data directory.
+directory can't be reused. That directory may hold opt-outs that the cluster lacks, so run
+'consentd cluster merge' before you delete it. To add the replica back, start it with an empty one.
 
-If a stopped replica may hold the only copy of acknowledged writes, the command refuses to remove
-it until those writes are restored. The error message lists the commands for that.
+If a stopped replica is known to hold the only copy of acknowledged writes, the command refuses to
+remove it until its data is merged. The error message lists the commands for that.
 
 If that replica's disk is lost, --gone-for-good forces the removal and abandons the writes. A
 cluster that stopped answering checks because of them then resumes, so record the missing
@@ -186,6 +189,9 @@ withdrawals again first. 'consentd cluster status' shows the time from which wri
 			sentence += "\nwarning: acknowledged writes since " + since + " are missing, " +
 				"including withdrawals: replay them from your application logs before you " +
 				"contact anyone"
+		} else {
+			sentence += "\nUnless its data is lost or already merged: " +
+				repair.MergeFirst(repair.Merge(repair.AnyDirectory))
 		}
 		return out, sentence, err
 	})

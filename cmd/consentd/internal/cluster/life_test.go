@@ -338,7 +338,7 @@ func TestForeignDirectory(t *testing.T) {
 		"127.0.0.1:0", "--join", first.Addr,
 	}, foreign.Flags...)...)
 	for _, want := range []string{
-		"the data directory can't be used", own, first.Addr, "move the directory away",
+		"the data directory can't be used", own, first.Addr, "cluster merge --data-dir",
 	} {
 		if got.Code != cli.ExitFailed ||
 			!strings.Contains(got.Stderr[strings.LastIndex(got.Stderr, "consentd: "):], want) {

@@ -72,42 +72,20 @@ func restore(
 	ctx context.Context, c *cli.Context, path string, first *consentv1.RestoreRequest,
 ) error {
 	isKept := first.Replace && !first.DropDenials
-	// This call also fails early on bad credentials, so that lostConnection can treat a later
-	// UNAVAILABLE as a dropped connection.
-	now, err := cli.AskCluster(ctx, c, consentv1.ClusterServiceClient.GetClusterStatus,
-		&consentv1.GetClusterStatusRequest{})
-	if err != nil {
+	reply, err := restoreFile(ctx, c, path, first)
+	switch {
+	case errors.Is(err, errNotUploaded):
+		return fmt.Errorf("%w: restore again", err)
+	case errors.Is(err, errUnknownOutcome):
+		return fmt.Errorf("%w: restore again with --replace", err)
+	case err != nil && ctx.Err() != nil:
+		c.Messagef("consentd: restore interrupted. If it had reached the final step, it may " +
+			"still complete: check the replica's log for \"restored a backup\"")
+		return err
+	case err != nil:
 		return err
 	}
-	if isKept && now.GetRules() < uint32(consent.ThirdRules) {
-		return errors.New("restoring would lose the opt-outs recorded since the backup, because " +
-			"a replica runs an older version: upgrade all replicas (see 'consentd cluster " +
-			"status'), or accept the loss with --drop-denials")
-	}
-	in, size, err := c.OpenInput(path)
-	if err != nil {
-		return err
-	}
-	defer in.Close() //nolint:errcheck // read-only
-	progress := c.NewProgress()
 
-	// Decompress the backup for servers before 0.5.0, which may not support compression.
-	file := &backupInput{from: in, size: size, progress: progress}
-	var upload io.Reader = file
-	if now.GetRules() < uint32(consent.SeventhRules) {
-		upload = cluster.UncompressBackup(file)
-	} else {
-		first.SizeBytes = size
-	}
-	reply, err := sendBackup(ctx, c, upload, first, progress)
-	progress.Clear()
-	if err != nil {
-		if isInterrupted := ctx.Err() != nil; isInterrupted {
-			c.Messagef("consentd: restore interrupted. If it had reached the final step, it may " +
-				"still complete: check the replica's log for \"restored a backup\"")
-		}
-		return err
-	}
 	out := restoreOutput{
 		Revision: reply.GetRevision(), Subjects: reply.GetSubjects(), Tenants: reply.GetTenants(),
 		BackedUpAt: cli.OutputTime(reply.GetBackedUpAt()), Kept: reply.GetDenialsKept(),
@@ -134,6 +112,43 @@ func restore(
 		fmt.Fprintf(w, missing, cli.TimeCell(reply.GetBackedUpAt()))
 		printRestored(w, reply)
 	})
+}
+
+// restoreFile restores a backup with the options in the first message, and shows the progress.
+func restoreFile(
+	ctx context.Context, c *cli.Context, path string, first *consentv1.RestoreRequest,
+) (*consentv1.RestoreResponse, error) {
+	// This call also fails early on bad credentials, so that lostConnection can treat a later
+	// UNAVAILABLE as a dropped connection.
+	now, err := cli.AskCluster(ctx, c, consentv1.ClusterServiceClient.GetClusterStatus,
+		&consentv1.GetClusterStatusRequest{})
+	if err != nil {
+		return nil, err
+	}
+	keepsDenials := first.Replace && !first.DropDenials
+	if keepsDenials && now.GetRules() < uint32(consent.ThirdRules) {
+		return nil, errors.New("restoring would lose the opt-outs recorded since the backup, " +
+			"because a replica runs an older version: upgrade all replicas (see 'consentd " +
+			"cluster status'), or accept the loss with --drop-denials")
+	}
+
+	in, size, err := c.OpenInput(path)
+	if err != nil {
+		return nil, err
+	}
+	defer in.Close() //nolint:errcheck // read-only
+	progress := c.NewProgress()
+	defer progress.Clear()
+
+	// Decompress the backup for servers before 0.5.0, which may not support compression.
+	file := &backupInput{from: in, size: size, progress: progress}
+	var upload io.Reader = file
+	if now.GetRules() < uint32(consent.SeventhRules) {
+		upload = cluster.UncompressBackup(file)
+	} else {
+		first.SizeBytes = size
+	}
+	return sendBackup(ctx, c, upload, first, progress)
 }
 
 // printRestored prints the policies that a restore affected, and the people for whom it turned a
@@ -223,6 +238,12 @@ func sendBackup(
 	return reply, lostConnection(err, c.Addr, isUploaded)
 }
 
+// These errors state the outcome of an interrupted restore. The command adds the remedy.
+var (
+	errNotUploaded    = errors.New("nothing was restored")
+	errUnknownOutcome = errors.New("the outcome of the restore is unknown")
+)
+
 // lostConnection converts a connection error to an error that states the restore's outcome. Other
 // errors and nil are returned unchanged.
 func lostConnection(err error, addr string, isUploaded bool) error {
@@ -231,11 +252,10 @@ func lostConnection(err error, addr string, isUploaded bool) error {
 	case failed.Code() != codes.Unavailable || reason != "":
 		return err
 	case !isUploaded:
-		return fmt.Errorf("the connection to %s was lost during the upload, so nothing was restored: "+
-			"restore again", addr)
+		return fmt.Errorf("the connection to %s was lost during the upload, so %w", addr,
+			errNotUploaded)
 	default:
-		return fmt.Errorf("the connection to %s was lost, so the outcome of the restore is "+
-			"unknown: restore again with --replace", addr)
+		return fmt.Errorf("the connection to %s was lost, so %w", addr, errUnknownOutcome)
 	}
 }
 
@@ -320,9 +340,8 @@ func (w *restoreWatch) observe(status *consentv1.GetClusterStatusResponse, now t
 	}
 
 	if limit := w.limit + w.verifyAllowance; now.Sub(w.movedAt) > limit {
-		return fmt.Errorf("the restore has made no progress for %s, so its outcome is "+
-			"unknown: check 'consentd cluster status' and the replicas' logs, and "+
-			"restore again with --replace", limit)
+		return fmt.Errorf("there was no progress for %s (see 'consentd cluster status' and the "+
+			"replicas' logs), so %w", limit, errUnknownOutcome)
 	}
 	return nil
 }

@@ -14,6 +14,7 @@ import (
 
 	"github.com/consentd/consentd/cmd/internal/cli"
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/repair"
 	"github.com/consentd/consentd/internal/serveraddr"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
@@ -157,7 +158,7 @@ func (s *stopOutput) text(w io.Writer, id string, hasLeader bool) {
 	for _, command := range s.Commands {
 		fmt.Fprintf(w, "    %s\n", command)
 	}
-	fmt.Fprintf(w, "Then start %s with an empty data directory and the same pseudonym key\n", id)
+	fmt.Fprintf(w, "Then start %s %s\n", id, repair.StartEmpty)
 }
 
 func newClusterOutput(reply *consentv1.GetClusterStatusResponse) clusterOutput {
