@@ -28,7 +28,7 @@ func TestRepairsDeleteClaimsLast(t *testing.T) {
 	page := readFile(t, currentChart, "repair.md")
 	functions := repairStubs + commands(t, page, "Back up a stopped replica", 0)
 	deletion := regexp.MustCompile(`delete( pvc/\S+)+`)
-	merge := []string{"backup before", "backup -", "inspect", "restore consentd-1", "remove"}
+	merge := []string{"backup -", "inspect", "merge consentd-1", "remove"}
 
 	for _, test := range []struct {
 		heading string
@@ -37,8 +37,7 @@ func TestRepairsDeleteClaimsLast(t *testing.T) {
 		claims  string
 	}{
 		{"Replace a failed replica", 0, []string{"backup", "remove"}, "pvc/data-consentd-1"},
-		{"Lost writes", 0, merge, "pvc/data-consentd-1"},
-		{"Replica divergence", 0, merge, "pvc/data-consentd-1"},
+		{"Merge a data directory", 0, merge, "pvc/data-consentd-1"},
 		{
 			"Loss of quorum", 0,
 			[]string{
