@@ -197,6 +197,7 @@ func (s *smokeTest) clusterCommands(cluster *clitest.Cluster) {
 		{"backup " + backup, "smoke.backup"},
 		{"inspect " + backup, "default"},
 		{"restore " + backup + " --replace", "restored"},
+		{"merge " + backup + " --yes --work-dir " + cluster.Dir, "merged"},
 		{"transfer-leader n1", "n1"},
 		{"demote n3", "n3"},
 		{"promote n3", "n3"},

@@ -19,11 +19,12 @@ import (
 
 // repairTests maps each section of docs/repair.md that contains commands to its test.
 var repairTests = map[string]func(*repair){
+	"Merge a data directory":   (*repair).mergeByPage,
 	"Replace a failed replica": (*repair).deadReplica,
 	"Loss of quorum":           (*repair).lostMajority,
-	"Lost writes":              (*repair).lostWrites,
+	"Cluster mismatch":         (*repair).emptyClusterByPage,
+	"Lost writes":              (*repair).discardLostWrites,
 	"Cloned replica":           (*repair).clone,
-	"Replica divergence":       (*repair).differentRecords,
 }
 
 // repairCommands returns the commands in docs/repair.md in order, keyed by section heading.
@@ -60,28 +61,12 @@ func TestRepairPage(t *testing.T) {
 	}
 }
 
-// TestDiscardLostWrites runs only the last command of the "Lost writes" section, which discards
-// the lost writes instead of recovering them.
-func TestDiscardLostWrites(t *testing.T) {
-	testlong.Skip(t)
-	t.Parallel()
-	commands := repairCommands(t)["Lost writes"]
-	r := newRepair(t, commands[len(commands)-1:])
-	r.forkWithOldCopy()
-	r.outvote()
-	r.waitNoAnswer(r.n2.Addr)
-
-	r.run(r.n1, r.n2, r.commands...)
-	r.waitAnswer(r.n3.Addr, "anna", "ALLOW") // Anna's withdrawal is discarded
-}
-
 // TestLostWritesWithoutMajority lets the only voter that has the withdrawal win the election. The
 // other two voters then shut down.
 func TestLostWritesWithoutMajority(t *testing.T) {
 	testlong.SkipUnlessFull(t)
 	t.Parallel()
-	commands := repairCommands(t)
-	r := newRepair(t, nil)
+	r := newRepair(t, repairCommands(t)["Loss of quorum"])
 	var sharedTerm uint64
 	r.forkWithOldCopy(func() {
 		sharedTerm = r.status(r.n1).Term
@@ -96,11 +81,12 @@ func TestLostWritesWithoutMajority(t *testing.T) {
 	r.waitStatus(r.n1, "force-new --data-dir "+r.n1.Data)
 
 	r.n1.Stop(t)
-	r.run(r.n1, r.n1, commands["Loss of quorum"]...)
+	r.run(r.n1, r.n1, r.commands...)
 	r.n1.Start(t)
 	r.waitNoAnswer(r.n1.Addr)
-	restore := commands["Lost writes"][:3]
-	r.run(r.n2, r.n1, strings.ReplaceAll(strings.Join(restore, "\n"), "remove n1", "remove n2"))
+	for _, m := range []*clitest.Member{r.n2, r.n3} {
+		r.run(m, r.n1, repairCommands(t)["Merge a data directory"][0])
+	}
 	r.replace(r.n2, r.n3)
 	r.waitAnswer(r.n3.Addr, "anna", "WITHDRAWN")
 	r.waitAnswer(r.n3.Addr, "bert", "WITHDRAWN")
@@ -109,13 +95,15 @@ func TestLostWritesWithoutMajority(t *testing.T) {
 // repairedPermission needs a consent, but no double opt-in.
 const repairedPermission = "newsletter/phone"
 
-// repair holds a three-node cluster in which Anna has consented, and the recovery commands to test.
+// repair holds a three-node cluster in which Anna and Dora have consented, and the recovery
+// commands to test.
 type repair struct {
 	*clitest.Cluster
 	t          *testing.T
 	n1, n2, n3 *clitest.Member
 	commands   []string
-	forkTerm   uint64 // the last term of n1 before forkWithOldCopy stopped it
+	optOuts    []string // the ids of optOut
+	forkTerm   uint64   // the last term of n1 before forkWithOldCopy stopped it
 }
 
 func newRepair(t *testing.T, commands []string) *repair {
@@ -125,8 +113,8 @@ func newRepair(t *testing.T, commands []string) *repair {
 	r := &repair{
 		Cluster: c, t: t, n1: c.Members[0], n2: c.Members[1], n3: c.Members[2], commands: commands,
 	}
-	clitest.Must(t, r.n1.Addr, append([]string{"record", "grant", "anna", repairedPermission},
-		clitest.ProofArgs...)...)
+	r.grant(r.n1.Addr, "anna")
+	r.grant(r.n1.Addr, "dora")
 	c.WaitStatus(t, r.n1, "a healthy cluster", clitest.Healthy(3, 3))
 	return r
 }
@@ -143,6 +131,30 @@ func logMembersIfFailed(t *testing.T, c *clitest.Cluster) {
 	}
 }
 
+func (r *repair) mergeByPage() {
+	r.diverge()
+	r.run(r.n1, r.n2, r.commands...)
+	r.replace(r.n1)
+	r.wantNothingLost()
+}
+
+func (r *repair) emptyClusterByPage() {
+	volumes := r.restartWithoutVolumes()
+	r.run(r.n2, r.n2, r.commands[0])
+	r.restartOn(volumes)
+	r.run(r.n2, r.n2, r.commands[1:]...)
+	r.wantNothingLost()
+}
+
+func (r *repair) discardLostWrites() {
+	r.forkWithOldCopy()
+	r.outvote()
+	r.waitNoAnswer(r.n2.Addr)
+
+	r.run(r.n1, r.n2, r.commands...)
+	r.waitAnswer(r.n3.Addr, "anna", "ALLOW") // Anna's withdrawal is discarded
+}
+
 func (r *repair) deadReplica() {
 	r.n2.Kill(r.t)
 	r.withdraw(r.n1.Addr, "anna")
@@ -156,11 +168,7 @@ func (r *repair) deadReplica() {
 func (r *repair) lostMajority() {
 	copies := []string{r.copyData(r.n2), r.copyData(r.n3)}
 	r.withdraw(r.n1.Addr, "anna")
-	r.WaitStatus(r.t, r.n1, "n1 to know that all have it", func(s clitest.ClusterState) bool {
-		return !slices.ContainsFunc(s.Members, func(m clitest.MemberState) bool {
-			return !m.Healthy || *m.Applied != *s.Members[0].Applied
-		})
-	})
+	r.waitReplicated()
 	r.n2.Kill(r.t)
 	r.n3.Kill(r.t)
 	for i, m := range []*clitest.Member{r.n2, r.n3} {
@@ -181,41 +189,6 @@ func (r *repair) lostMajority() {
 	r.waitAnswer(r.n3.Addr, "anna", "WITHDRAWN")
 }
 
-// lostWrites tests recovery from lost writes with three sidecars: one started before the loss is
-// detected, one started afterwards, and one from release 0.4.0.
-func (r *repair) lostWrites() {
-	r.forkWithOldCopy()
-	upstream := r.n2.Addr + "," + r.n3.Addr
-	older := clitest.FifthRelease
-	if _, err := older(); err != nil { // unavailable with -short or without git history
-		older = clitest.Plain
-	}
-	early, released := clitest.Plain.Sidecar(r.t, upstream), older.Sidecar(r.t, upstream)
-	for _, addr := range []string{r.n2.Addr, early.Addr, released.Addr} {
-		r.waitAnswer(addr, "anna", "ALLOW")
-	}
-
-	r.outvote()
-	late := clitest.Plain.Sidecar(r.t, upstream)
-	for _, addr := range []string{r.n2.Addr, r.n3.Addr, early.Addr, late.Addr} {
-		r.waitNoAnswer(addr)
-		r.withdraw(addr, "carl")
-		clitest.Must(r.t, addr, "subject", "history", "carl")
-		r.wantNoDecisions(addr)
-	}
-	r.waitAnswer(released.Addr, "anna", "STALE")
-	r.n2.WaitStatus(r.t, "/readyz", 200)
-	r.waitStatus(r.n2, "answers no check")
-
-	r.run(r.n1, r.n2, r.commands[:3]...)
-	r.replace(r.n1)
-	for _, addr := range []string{r.n1.Addr, r.n3.Addr, early.Addr, late.Addr, released.Addr} {
-		for _, subject := range []string{"anna", "bert", "carl"} {
-			r.waitAnswer(addr, subject, "WITHDRAWN")
-		}
-	}
-}
-
 func (r *repair) clone() {
 	r.withdraw(r.n1.Addr, "anna")
 	r.waitAnswer(r.n3.Addr, "anna", "WITHDRAWN")
@@ -232,27 +205,6 @@ func (r *repair) clone() {
 	r.waitAnswer(clone.Addr, "anna", "WITHDRAWN")
 }
 
-// differentRecords simulates divergence by writing the marker file directly. A replica normally
-// writes it and stops after two failed comparisons, which take minutes.
-func (r *repair) differentRecords() {
-	r.n1.Stop(r.t)
-	mark := []byte("the records of this replica differ from those of most voters")
-	if err := os.WriteFile(filepath.Join(r.n1.Data, "DIFFERS"), mark, 0o600); err != nil {
-		r.t.Fatal(err)
-	}
-	testwait.For(r.t, "cluster status to report the last copy", func() bool {
-		r.n1.Launch(r.t)
-		r.wantStop(r.n1, "differ")
-		return strings.Contains(clitest.Ask(r.t, r.n2.Addr, "cluster", "status").Stdout, "last copy")
-	})
-	r.waitAnswer(r.n2.Addr, "anna", "ALLOW")
-	r.withdraw(r.n2.Addr, "anna")
-
-	r.run(r.n1, r.n2, r.commands...)
-	r.replace(r.n1)
-	r.waitAnswer(r.n1.Addr, "anna", "WITHDRAWN")
-}
-
 // forkWithOldCopy makes n1 and n3 acknowledge Anna's withdrawal while n2 is down. It then stops n1
 // and rolls n3 back to an old copy of its data. n2 and n3 continue without that withdrawal, and
 // record Bert's.
@@ -264,9 +216,7 @@ func (r *repair) forkWithOldCopy(beforeWithdrawal ...func()) {
 	// also contains, the logs would appear to match, and only the record comparison would detect
 	// the loss, minutes later. To avoid that, make n1's log longer than theirs before raising its
 	// term.
-	for i := range 40 {
-		r.withdraw(r.n1.Addr, fmt.Sprint("other-", i))
-	}
+	r.optOut(r.n1.Addr, 40)
 	for _, step := range beforeWithdrawal {
 		step()
 	}
@@ -287,10 +237,10 @@ func (r *repair) forkWithOldCopy(beforeWithdrawal ...func()) {
 
 // outvote starts n1 after the other voters have reached a higher term. n1 detects that their log
 // lacks its writes, and shuts down.
-func (r *repair) outvote() {
+func (r *repair) outvote() (fatal string) {
 	r.raiseTerm(r.n2, r.n3, r.forkTerm+1)
 	r.n1.Launch(r.t)
-	r.wantStop(r.n1, "lost acknowledged writes")
+	return r.wantStop(r.n1, "lost acknowledged writes")
 }
 
 // raiseTerm transfers leadership back and forth between two voters until they reach term.
@@ -302,30 +252,51 @@ func (r *repair) raiseTerm(a, b *clitest.Member, term uint64) {
 	})
 }
 
+// waitReplicated waits until n1 knows that all members have applied all writes.
+func (r *repair) waitReplicated() {
+	r.WaitStatus(r.t, r.n1, "n1 to know that all have it", func(s clitest.ClusterState) bool {
+		return !slices.ContainsFunc(s.Members, func(m clitest.MemberState) bool {
+			return !m.Healthy || *m.Applied != *s.Members[0].Applied
+		})
+	})
+}
+
 func (r *repair) status(m *clitest.Member) clitest.ClusterState {
 	return r.WaitStatus(r.t, m, "a status", func(clitest.ClusterState) bool { return true })
 }
 
 // run runs documented commands using one replica's data directory and another replica's address.
-func (r *repair) run(on, asked *clitest.Member, commands ...string) {
+// It confirms every prompt, and returns the output.
+func (r *repair) run(on, asked *clitest.Member, commands ...string) string {
 	r.t.Helper()
+	data := "'" + on.Data + "'"
 	script := strings.NewReplacer(
-		"/var/lib/consentd", on.Data, "n2.example.net:7433", asked.Addr, "force-new", "force-new --yes",
-		"/etc/consentd/pseudonym.key", r.Key,
-	).Replace("set -ex\n" + strings.Join(commands, "\n"))
-	if out, err := runScript(r.t, r.Dir, script, "CONSENTD_ADDR="+asked.Addr); err != nil {
-		r.t.Fatalf("repair commands failed: %v\n%s", err, out)
+		"/var/lib/consentd", data, "--data-dir DIR", "--data-dir "+data,
+		"/etc/consentd/pseudonym.key", r.Key, "n2.example.net:7433", asked.Addr,
+		"cluster force-new", "cluster force-new --yes", "cluster merge", "cluster merge --yes",
+	).Replace("set -e\n" + strings.Join(commands, "\n"))
+
+	out, err := runScript(r.t, r.Dir, script, "CONSENTD_ADDR="+asked.Addr)
+	if err != nil {
+		r.t.Fatalf("repair commands failed: %v\n%s\n%s", err, script, out)
 	}
+	return out
 }
 
 // copyData stops a replica, copies its data directory and restarts it. It returns the copy's path.
 func (r *repair) copyData(m *clitest.Member) (dir string) {
 	m.Stop(r.t)
-	dir = filepath.Join(r.t.TempDir(), "copy")
-	if err := os.CopyFS(dir, os.DirFS(m.Data)); err != nil {
+	dir = r.copyOf(m.Data)
+	m.Start(r.t)
+	return dir
+}
+
+// copyOf copies the data directory of a stopped replica.
+func (r *repair) copyOf(data string) (dir string) {
+	dir = filepath.Join(r.t.TempDir(), "old copy") // messages have to quote the space
+	if err := os.CopyFS(dir, os.DirFS(data)); err != nil {
 		r.t.Fatal(err)
 	}
-	m.Start(r.t)
 	return dir
 }
 
@@ -338,7 +309,8 @@ func (r *repair) replace(members ...*clitest.Member) {
 	r.WaitStatus(r.t, members[0], "three healthy voters", clitest.Healthy(3, 3))
 }
 
-func (r *repair) wantStop(m *clitest.Member, reason string) {
+// wantStop waits for a replica to exit for a reason, and returns its fatal error.
+func (r *repair) wantStop(m *clitest.Member, reason string) string {
 	r.t.Helper()
 	testwait.For(r.t, m.ID+" to stop", func() bool {
 		select {
@@ -352,6 +324,14 @@ func (r *repair) wantStop(m *clitest.Member, reason string) {
 		r.t.Fatalf("%s exited with code %d, want 1 and %q in the log:\n%s",
 			m.ID, code, reason, m.Log.Text.String())
 	}
+	log := m.Log.Text.String()
+	return log[strings.LastIndex(log, "consentd: "):]
+}
+
+func (r *repair) grant(addr, subject string) {
+	r.t.Helper()
+	clitest.Must(r.t, addr, append([]string{"record", "grant", subject, repairedPermission},
+		clitest.ProofArgs...)...)
 }
 
 func (r *repair) withdraw(addr, subject string) {
@@ -370,7 +350,7 @@ func (r *repair) waitAnswer(addr, subject, text string) {
 
 func (r *repair) waitNoAnswer(addr string) {
 	r.t.Helper()
-	r.waitAnswer(addr, "anna", "consentd cluster restore lost.backup --replace")
+	r.waitAnswer(addr, "anna", "consentd cluster merge --data-dir")
 }
 
 // wantNoDecisions verifies that no variant of a check returns a decision for Anna. It doesn't cover
