@@ -109,8 +109,8 @@ func (r *repair) outdatedVoters() {
 // removedVoter removes the only voter that has some opt-outs while it is down, and then starts it.
 func (r *repair) removedVoter() {
 	r.runOnOldCopies()
-	output := clitest.Must(r.t, r.n2.Addr, "cluster", "remove", "n1")
-	r.wantSame(advisedCommands(output), []string{"consentd cluster merge --data-dir DIR"})
+	removal := clitest.Ask(r.t, r.n2.Addr, "cluster", "remove", "n1")
+	r.wantSame(advisedCommands(removal.Stderr), []string{"consentd cluster merge --data-dir DIR"})
 
 	r.n1.Launch(r.t)
 	r.run(r.n1, r.n1, advisedCommands(r.wantStop(r.n1, "may have been removed"))...)

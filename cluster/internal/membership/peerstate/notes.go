@@ -324,7 +324,7 @@ func endLastCopyIfRestored(note *peerv1.StoppedMember) {
 	}
 
 	stop.HasLastCopy = false
-	stop.Error += ". Its writes were restored"
+	stop.Error += ". Its writes were restored. If a merge did that, let it finish first"
 
 	// Keep only the last recovery command, which removes the member.
 	stop.Commands = stop.GetCommands()[max(0, len(stop.GetCommands())-1):]

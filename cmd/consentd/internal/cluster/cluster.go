@@ -189,9 +189,10 @@ withdrawals again first. 'consentd cluster status' shows the time from which wri
 			sentence += "\nwarning: acknowledged writes since " + since + " are missing, " +
 				"including withdrawals: replay them from your application logs before you " +
 				"contact anyone"
-		} else {
-			sentence += "\nUnless its data is lost or already merged: " +
-				repair.MergeFirst(repair.Merge(repair.AnyDirectory))
+		} else if err == nil {
+			// The cluster can't know whether a stopped replica has writes that the others have lost.
+			c.Messagef("note: if %s has data that you haven't merged, it may include opt-outs that "+
+				"the cluster lacks. %s", args[0], repair.Steps(repair.Merge(repair.AnyDirectory)))
 		}
 		return out, sentence, err
 	})
