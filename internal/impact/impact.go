@@ -3,6 +3,7 @@
 package impact
 
 import (
+	"cmp"
 	"fmt"
 	"reflect"
 
@@ -60,17 +61,14 @@ func (c People) Opening() string {
 	return fmt.Sprintf("%s become allowed; %d of them after an earlier opt-out", c, c.Refused)
 }
 
-// MostPermissive returns the check parameters that are most likely to result in an ALLOW.
-func MostPermissive() consent.Question {
-	return consent.Question{SubjectType: consent.Business, SimilarGoods: true}
-}
-
 // comparedPermission holds the old and new versions of a permission. One of them may be nil.
 type comparedPermission struct {
 	name     string
 	from, to *consent.Permission
 	isSame   bool
 	retitled bool // the title changed without a new notice, so old consents stay valid
+	// questions are the check parameters that may yield different answers.
+	questions []consent.Question
 }
 
 // New returns a Comparison of an old and a new policy, which may be identical or nil. Each policy
@@ -102,12 +100,16 @@ func (c *Comparison) addPair(name string, from, to *consent.Policy) {
 		p.retitled = !reflect.DeepEqual(p.from.Titles, p.to.Titles) &&
 			p.from.NoticeCurrent == p.to.NoticeCurrent
 	}
+	if dependsOnQuestion(p.from) || dependsOnQuestion(p.to) {
+		questions := Questions()
+		p.questions = questions[:]
+	}
 	c.pairs = append(c.pairs, p)
 }
 
-// Add compares a person's answers before and after the change. The two records may be equal. If q
-// shows no difference, the comparison is repeated with the MostPermissive check. Add returns the
-// first newly allowed permission, or "".
+// Add compares a person's answers before and after the change. The two records may be equal. It
+// compares q first and then the other Questions, and counts at most one gain and one loss for each
+// permission. Add returns the first newly allowed permission, or "".
 func (c *Comparison) Add(
 	before, after consent.Record, q consent.Question, now consent.Time,
 ) (opened string) {
@@ -127,14 +129,21 @@ func (c *Comparison) Add(
 			c.Retitled[p.name]++
 		}
 
-		if flip.From.Allows() == flip.To.Allows() {
-			flip, _ = p.decide(before, after, MostPermissive(), now)
-		}
-		if flip.From.Allows() != flip.To.Allows() {
-			c.Flips[flip] = c.Flips[flip].with(hasOptOut)
-			if opened == "" && flip.To.Allows() {
-				opened = flip.Permission
+		var changed flips
+		changed.add(flip)
+		for _, other := range p.questions {
+			if other != q {
+				flip, _ = p.decide(before, after, other, now)
+				changed.add(flip)
 			}
+		}
+
+		if changed.loss != (Flip{}) {
+			c.Flips[changed.loss] = c.Flips[changed.loss].with(hasOptOut)
+		}
+		if changed.gain != (Flip{}) {
+			c.Flips[changed.gain] = c.Flips[changed.gain].with(hasOptOut)
+			opened = cmp.Or(opened, p.name)
 		}
 	}
 
@@ -142,6 +151,18 @@ func (c *Comparison) Add(
 		c.Opened = c.Opened.with(hasOptOut)
 	}
 	return opened
+}
+
+// flips holds the first change of a person's permission in each direction. Either may be zero.
+type flips struct{ gain, loss Flip }
+
+func (f *flips) add(flip Flip) {
+	switch before, after := flip.From.Allows(), flip.To.Allows(); {
+	case after && !before:
+		f.gain = cmp.Or(f.gain, flip)
+	case before && !after:
+		f.loss = cmp.Or(f.loss, flip)
+	}
 }
 
 func (p *comparedPermission) decide(
