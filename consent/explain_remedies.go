@@ -46,12 +46,11 @@ func (eval *evaluation) remedy(id ruleID, basis Basis) (Remedy, string) {
 	}
 
 	// Asking for consent is itself a form of contact. It must not be suggested after an opt-out, or
-	// over the denied channel. Web and app channels are exempt from the latter, because they send
-	// no messages.
+	// over the denied channel. The latter applies only to channels that send messages.
 	if eval.isOptedOut() {
 		return RemedyDontContact, dontContact
 	}
-	if kind := eval.permission.Kind; kind != KindWeb && kind != KindApp {
+	if eval.permission.Kind.isOutbound() {
 		advice += ". Don't send the consent request over this channel"
 	}
 	return remedy, advice + "."

@@ -124,6 +124,10 @@ func TestExplainAdvice(t *testing.T) {
 	} {
 		wantLines(t, x.explain(permission), "What to do: Ask for consent", end)
 	}
+
+	clitest.Must(t, x.addr, "policy", "apply",
+		clitest.WriteFile(t, "policy.yaml", "purposes: {statistics: {bases: [consent]}}"))
+	wantLines(t, x.explain("statistics"), "What to do: Ask for consent", "an allowed channel.$")
 }
 
 // TestExplainWhenToAsk checks that the table and JSON outputs show when a person may be asked for
