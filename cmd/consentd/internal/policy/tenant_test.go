@@ -42,7 +42,7 @@ func TestTenantRemove(t *testing.T) {
 	}
 	got := clitest.Run(t, append(remove, "--yes", "-o", "json")...)
 	for _, kept := range []string{"has 2 ids with 2 events", "  1 blocking event, ",
-		"  1 proof of consent to marketing by phone"} {
+		"  1 proof of consent, until ", "keep_proof_for"} {
 		if !strings.Contains(got.Stderr, kept) {
 			t.Errorf("tenant remove stderr = %q, want it to contain %q", got.Stderr, kept)
 		}
