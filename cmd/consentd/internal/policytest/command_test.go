@@ -85,6 +85,17 @@ func TestDefaults(t *testing.T) {
 	wantOutput(t, writeTests(t, policy, repeated...), cli.ExitDone, "110 tests passed, 0 failed")
 }
 
+func TestAgoDatesAnAssumedSale(t *testing.T) {
+	const customers = "purposes: {offers: {direct_marketing: true, bases: [existing_customer], " +
+		"customer_for: 2y, channels: {email: }}}"
+	const sale = "events: [{kind: ATTRIBUTES_SET, %s sale_day_assumed: true, attributes: " +
+		"{relationship: CUSTOMER, address_from_sale: true, opt_out_notice_given: true}}], " +
+		"check: {similar_goods: true}, expect: {offers/email: %s}"
+	path := writeTests(t, customers, fmt.Sprintf(sale, "", "ALLOW"),
+		fmt.Sprintf(sale, "ago: 1y,", "ALLOW"), fmt.Sprintf(sale, "ago: 3y,", "DENY"))
+	wantOutput(t, path, cli.ExitDone, "3 tests passed")
+}
+
 func TestLoosenedPolicyFails(t *testing.T) {
 	tests := []string{
 		"events: [{kind: GRANTED, ago: 2y, scope: {permissions: [ads]}}], expect: {ads: DENY}",
@@ -122,6 +133,7 @@ func TestMistakesInATest(t *testing.T) {
 		{"events: [{kind: ERASED, subject: a}, {kind: ERASED, subject: b}]" + denied, "several"},
 		{"events: [{kind: ERASED, subject: anna}], check: {subject: ana}" + denied, `about "ana"`},
 		{"events: [{kind: ERASED, occurred_at: 2262-01-01T00:00:00Z}]" + denied, "future"},
+		{"events: [{kind: ERASED, ago: 99y}]" + denied, "before 1980"},
 	} {
 		path := writeTests(t, policy, "expect: {ads: ALLOW}", tt[0])
 		wantOutput(t, path, cli.ExitUsage, "t.yaml:4: tests[1]", tt[1])

@@ -73,7 +73,10 @@ func (s *sandbox) applyPolicy(ctx context.Context) error {
 func (s *sandbox) write(ctx context.Context, e event) ([]*consentv1.UncoveredName, error) {
 	// Wait for the next millisecond, because events with the same time ignore their listed order.
 	time.Sleep(time.Until(s.lastWrite.Add(time.Millisecond)))
-	if e.GetOccurredAt() == nil && !e.GetSaleDayAssumed() {
+
+	// Only an event without a time can assume the day of a sale. With ago, that is the sale's day.
+	assumesToday := e.GetSaleDayAssumed() && e.ago == 0
+	if e.GetOccurredAt() == nil && !assumesToday {
 		e.OccurredAt = timestamppb.New(time.Now().Add(-e.ago))
 	}
 	if e.GetEvidence() == nil {
