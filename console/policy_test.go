@@ -113,7 +113,7 @@ func TestComparePolicies(t *testing.T) {
 		"<ins class=\"in\">+ # checked</ins>",
 		"<del class=\"out\">-     channels: {email: {}, post: {expires_after: 2y}}</del>")
 	b.get("/policy/compare?from=3&to=1", http.StatusOK).mustHave(t, "between version 1 and 3",
-		"The permissions are the same", "+ # checked")
+		"The settings are the same", "+ # checked")
 	b.get("/policy/compare?from=2&to=2", http.StatusOK).mustHave(t, "Both have the same lines")
 	for _, query := range []string{"from=0&to=2", "from=1&to=4", "to=x", "to=1"} {
 		b.get("/policy/compare?"+query, http.StatusNotFound)
@@ -167,6 +167,23 @@ func TestPreviewStoresNothing(t *testing.T) {
 		url.Values{"document": {"purposes: {x: {bases: [consnet]}}"}}).
 		mustHave(t, "line 1: purposes.x.bases[0]")
 	b.get("/policy", http.StatusOK).mustHave(t, "Policy version 1,")
+}
+
+// TestChangesBeyondRecordsAreShown previews and applies changes that no stored record shows.
+func TestChangesBeyondRecordsAreShown(t *testing.T) {
+	t.Parallel()
+	c := newClient(t)
+	putPolicy(t, c, "purposes: {ads: {bases: [consent], gpc: objection}}")
+	const looser = "keep_case: true\ncontroller: <b>\npurposes: {ads: {bases: [vital_interest]}}"
+	want := []string{
+		"<code>gpc</code>", "<code>keep_case</code>", "&lt;b&gt;", "may no longer be found",
+		"Now allowed for everybody without a record: Ads",
+	}
+
+	b := open(t, c)
+	b.post("/policy/try", http.StatusOK, url.Values{"document": {looser}}).mustHave(t, want...)
+	putPolicy(t, c, looser)
+	b.get("/policy/compare", http.StatusOK).mustHave(t, want...)
 }
 
 // TestTextsOfNoticeDecideNothing checks that changing only the location of a notice text doesn't

@@ -22,6 +22,15 @@ const (
 	maxRefusedNames = 5
 )
 
+// PolicyEffects returns the counts of PutPolicy for a version that was stored without this server.
+// policy is that version's parsed document. It uses about half of the time until ctx's deadline,
+// and estimates if that isn't enough. The result is empty if counting fails.
+func (s *Server) PolicyEffects(
+	ctx context.Context, tenant string, version int64, policy *consent.Policy,
+) *consentv1.PutPolicyResponse {
+	return (&policyService{sharedState: s.shared}).recount(ctx, tenant, version, true, policy)
+}
+
 // countAffected is a best-effort comparePolicies. The result is an estimate if time runs out, and
 // empty if the comparison fails.
 func (s *policyService) countAffected(
@@ -54,6 +63,8 @@ func (s *policyService) comparePolicies(
 	if err != nil {
 		return err
 	}
+
+	response.AllParametersCompared = true
 	tenant := view.Tenants[response.GetPolicy().GetTenant()]
 	if tenant == nil { // a new tenant has no records
 		response.Opened = &consentv1.PeopleCount{}

@@ -310,7 +310,7 @@ type PutPolicyRequest struct {
 	RequestId string `protobuf:"bytes,4,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
 	// Dry run: count the recorded ids whose decisions would change, without storing the policy.
 	ValidateOnly bool `protobuf:"varint,5,opt,name=validate_only,json=validateOnly,proto3" json:"validate_only,omitempty"`
-	// The check parameters that validate_only assumes.
+	// The check parameters that validate_only compares first. They select the reasons in flips.
 	SubjectType  SubjectType `protobuf:"varint,6,opt,name=subject_type,json=subjectType,proto3,enum=consent.v1.SubjectType" json:"subject_type,omitempty"`
 	SimilarGoods bool        `protobuf:"varint,7,opt,name=similar_goods,json=similarGoods,proto3" json:"similar_goods,omitempty"`
 	// Why the policy is changing, as one line of up to 500 bytes. It is stored permanently with the
@@ -592,9 +592,12 @@ type PutPolicyResponse struct {
 	// includes permissions for which the sample found nobody.
 	Estimate *Estimate `protobuf:"bytes,9,opt,name=estimate,proto3" json:"estimate,omitempty"`
 	// Set if the policy has forget_after.
-	Retention     *RetentionEffects `protobuf:"bytes,10,opt,name=retention,proto3" json:"retention,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Retention *RetentionEffects `protobuf:"bytes,10,opt,name=retention,proto3" json:"retention,omitempty"`
+	// True if the counts cover every combination of subject_type and similar_goods. Older servers
+	// compare only the requested combination, and a business with similar goods.
+	AllParametersCompared bool `protobuf:"varint,11,opt,name=all_parameters_compared,json=allParametersCompared,proto3" json:"all_parameters_compared,omitempty"`
+	unknownFields         protoimpl.UnknownFields
+	sizeCache             protoimpl.SizeCache
 }
 
 func (x *PutPolicyResponse) Reset() {
@@ -695,6 +698,13 @@ func (x *PutPolicyResponse) GetRetention() *RetentionEffects {
 		return x.Retention
 	}
 	return nil
+}
+
+func (x *PutPolicyResponse) GetAllParametersCompared() bool {
+	if x != nil {
+		return x.AllParametersCompared
+	}
+	return false
 }
 
 // RetentionEffects counts the ids that a policy's forget_after would delete now.
@@ -1082,7 +1092,7 @@ const file_consent_v1_policy_service_proto_rawDesc = "" +
 	"\n" +
 	"permission\x18\x01 \x01(\tB\x03\xe0A\x03R\n" +
 	"permission\x12\x1b\n" +
-	"\x06people\x18\x02 \x01(\x03B\x03\xe0A\x03R\x06people\"\xe6\x03\n" +
+	"\x06people\x18\x02 \x01(\x03B\x03\xe0A\x03R\x06people\"\xa3\x04\n" +
 	"\x11PutPolicyResponse\x12/\n" +
 	"\x06policy\x18\x01 \x01(\v2\x12.consent.v1.PolicyB\x03\xe0A\x03R\x06policy\x12\x1d\n" +
 	"\achanged\x18\x02 \x01(\bB\x03\xe0A\x03R\achanged\x12+\n" +
@@ -1094,7 +1104,8 @@ const file_consent_v1_policy_service_proto_rawDesc = "" +
 	"\x10without_sale_day\x18\b \x01(\x03B\x03\xe0A\x03R\x0ewithoutSaleDay\x125\n" +
 	"\bestimate\x18\t \x01(\v2\x14.consent.v1.EstimateB\x03\xe0A\x03R\bestimate\x12?\n" +
 	"\tretention\x18\n" +
-	" \x01(\v2\x1c.consent.v1.RetentionEffectsB\x03\xe0A\x03R\tretention\"\x86\x02\n" +
+	" \x01(\v2\x1c.consent.v1.RetentionEffectsB\x03\xe0A\x03R\tretention\x12;\n" +
+	"\x17all_parameters_compared\x18\v \x01(\bB\x03\xe0A\x03R\x15allParametersCompared\"\x86\x02\n" +
 	"\x10RetentionEffects\x12.\n" +
 	"\x10deleted_subjects\x18\x01 \x01(\x03B\x03\xe0A\x03R\x0fdeletedSubjects\x12.\n" +
 	"\x10untimed_consents\x18\x02 \x01(\x03B\x03\xe0A\x03R\x0funtimedConsents\x12(\n" +

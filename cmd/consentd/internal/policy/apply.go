@@ -11,7 +11,9 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/consentd/consentd/cmd/internal/cli"
+	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/impact"
+	"github.com/consentd/consentd/internal/policydiff"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
@@ -29,8 +31,9 @@ func newPolicyApplyCommand(c *cli.Context) *cobra.Command {
 		Long: `Apply a policy to the tenant, effective immediately. The command is idempotent:
 reapplying the current policy changes nothing.
 
-The output shows how many people get a different decision, and warns if any change from DENY to
-ALLOW. These counts are stored with the policy version. Use --dry-run to preview them.
+The output lists the changed settings, and counts the stored ids that get a different decision
+today. It warns if one of them, or a person without a record, changes from DENY to ALLOW. The counts
+are stored with the policy version. Use --dry-run for a preview.
 
 If --timeout is too short to examine every id, the counts are estimated from a random sample and
 labeled as estimates. A sample can miss a change that affects only a few people.`,
@@ -42,7 +45,7 @@ labeled as estimates. A sample can miss a change that affects only a few people.
 		}),
 	}
 	cmd.Flags().BoolVar(&f.dryRun, "dry-run", false,
-		"count the decisions that would change, without applying the policy")
+		"show what would change, without applying the policy")
 	cmd.Flags().StringVar(&f.etag, "etag", "",
 		"apply only if the newest version has this `ETAG`, or with \"none\", only if there is no "+
 			"policy yet")
@@ -73,6 +76,11 @@ type applyOutput struct {
 	Estimate *estimateOutput `json:"estimate,omitzero"` // set if all counts are estimates
 
 	Retention *retentionOutput `json:"retention,omitzero"` // set if the policy has forget_after
+
+	// Changes is null if the policy is unchanged, or the previous version can't be read.
+	Changes *policydiff.Diff `json:"changes"`
+	// AllParametersCompared is false if an older server counted, or nothing was counted.
+	AllParametersCompared bool `json:"all_parameters_compared"`
 }
 
 // retentionOutput mirrors consentv1.RetentionEffects.
@@ -138,14 +146,11 @@ func applyPolicy(ctx context.Context, c *cli.Context, f *policyFlags, path strin
 	for _, warning := range out.Warnings {
 		c.Messagef("warning: %s", warning.Format(path))
 	}
-	out.warnOfEffects(c, reply)
-
-	// Report added and removed permissions even if the tenant has no records.
 	if out.Changed {
-		after := reply.GetPolicy().GetPermissions()
-		if err := out.comparePermissions(ctx, c, after, f.dryRun); err != nil {
+		if err := out.compare(ctx, c, policy, reply.GetPolicy().GetPermissions()); err != nil {
 			return err
 		}
+		out.warnOfEffects(c, reply)
 	}
 
 	if f.reason != "" && !f.dryRun {
@@ -183,52 +188,18 @@ func putPolicy(
 
 // warnOfEffects warns about potentially unintended effects of the policy change.
 func (out *applyOutput) warnOfEffects(c *cli.Context, reply *consentv1.PutPolicyResponse) {
-	switch {
-	case out.Changed && out.Opened == nil:
+	for _, warning := range append(out.Changes.Warnings(), out.Changes.CountWarnings(reply)...) {
+		c.Messagef("warning: %s", warning)
+	}
+	if out.Opened == nil {
 		c.Messagef("warning: failed to count changes from DENY to ALLOW: the server is too " +
 			"old, or --timeout is too short")
-	case out.Changed && out.Opened.Number > 0:
-		text := out.Opened.Opening()
-		if out.Estimate != nil {
-			text = "an estimated " + text
-		}
-		if names := reply.GetOpened().GetRefusedNames(); len(names) > 0 {
-			text += ": " + strings.Join(names, ", ")
-		}
-		c.Messagef("warning: %s", text)
-	case out.Changed && out.Estimate != nil:
-		c.Messagef("warning: no changes from DENY to ALLOW found, but sampling may have missed "+
-			"up to %s",
-			impact.People{Number: out.Estimate.MayMiss})
-	}
-
-	if n := reply.GetWithoutSaleDay(); n > 0 {
-		c.Messagef("warning: %s with no last sale date. The policy sets customer_for, so they "+
-			"don't count as existing customers until you record last_sale=DATE", out.peopleText(n))
 	}
 
 	if out.Retention != nil && out.DryRun {
 		c.Messagef("warning: once forget_after deletes a record, replay detection no longer " +
 			"covers its events. You also can't add a legal basis to the affected permissions. " +
 			"See docs/retention.md")
-	}
-
-	for _, r := range out.Retitled {
-		c.Messagef("warning: the title of %s changed, but its notice version didn't, so existing "+
-			"consents from %s remain valid. If the purpose has changed, raise notice.current and "+
-			"notice.min_material", r.Permission, out.peopleText(r.People))
-	}
-}
-
-// peopleText returns a count of people, with a label if it is an estimate.
-func (out *applyOutput) peopleText(count int64) string {
-	switch {
-	case out.Estimate == nil:
-		return impact.People{Number: count}.String()
-	case count == 0:
-		return "people outside the sample"
-	default:
-		return "an estimated " + impact.People{Number: count}.String()
 	}
 }
 
@@ -261,27 +232,40 @@ func (out *applyOutput) printRetention(w io.Writer) {
 	}
 }
 
-// comparePermissions diffs the new policy's permissions against the previous version. A dry run
-// includes the differences in its output. A real run warns about removed permissions.
-func (out *applyOutput) comparePermissions(
-	ctx context.Context, c *cli.Context, after []string, dryRun bool,
+// compare compares the new policy with the version before it. That version is immutable, and is the
+// one that the server compared, even if somebody has applied another policy since.
+func (out *applyOutput) compare(
+	ctx context.Context, c *cli.Context, policy *consent.Policy, permissions []string,
 ) error {
-	var before []string
+	var stored *consentv1.Policy
+	var err error
 	if out.Version > 1 {
-		var err error
-		before, err = c.Permissions(ctx, out.Version-1)
-
-		// Outside a dry run, the policy has already been applied, so this error isn't fatal.
-		if err != nil && dryRun {
-			return err
-		}
+		stored, err = c.Policy(ctx, out.Version-1)
+	}
+	// Outside a dry run, the policy has already been applied, so this error isn't fatal.
+	if err != nil && out.DryRun {
+		return err
 	}
 
-	removed := cli.Without(before, after)
-	if dryRun {
-		out.Added = cli.Without(after, before)
+	var before *consent.Policy
+	if stored != nil {
+		before, err = consent.ParsePolicy([]byte(stored.GetDocument()))
+	}
+	if err == nil {
+		out.Changes = policydiff.Compare(before, policy)
+	} else {
+		c.Messagef("warning: failed to list the changed settings: compare the file with "+
+			"'consentd policy show --tenant %s --version %d'. Reading that version failed: %v",
+			out.Tenant, out.Version-1, err)
+	}
+
+	// The server's lists of permissions are valid even if only a newer release can parse a policy.
+	removed := cli.Without(stored.GetPermissions(), permissions)
+	if out.DryRun {
+		out.Added = cli.Without(permissions, stored.GetPermissions())
 		out.Removed = removed
-	} else if len(removed) > 0 {
+	}
+	if len(removed) > 0 && (!out.DryRun || out.Changes == nil) {
 		c.Messagef("removed permissions (checks for them will fail): %s",
 			strings.Join(removed, ", "))
 	}
@@ -295,7 +279,7 @@ func newApplyOutput(reply *consentv1.PutPolicyResponse, dryRun bool) applyOutput
 		Revision: policy.GetRevision(), Changed: reply.GetChanged(), DryRun: dryRun,
 		Subjects: reply.GetSubjects(), Flips: []flipOutput{}, Added: []string{},
 		Removed: []string{}, Opened: cli.PeopleOutput(reply.GetOpened()),
-		Retitled: []retitledOutput{},
+		Retitled: []retitledOutput{}, AllParametersCompared: reply.GetAllParametersCompared(),
 	}
 	if e := reply.GetEstimate(); e != nil {
 		out.Estimate = &estimateOutput{
@@ -349,30 +333,43 @@ func (out *applyOutput) table(w io.Writer) {
 			out.Version, out.Tenant, out.ETag, out.Revision)
 	}
 
-	if len(out.Added) > 0 {
-		fmt.Fprintf(w, "new permissions: %s\n", strings.Join(out.Added, ", "))
+	// A first policy has only new permissions, so they are of interest only in a preview.
+	if out.Changes != nil && (out.DryRun || !out.Changes.IsFirst()) {
+		fmt.Fprintln(w, strings.Join(out.Changes.Lines(), "\n"))
 	}
-	if len(out.Removed) > 0 {
-		fmt.Fprintf(w,
-			"removed permissions (checks for them would fail): %s\n",
-			strings.Join(out.Removed, ", "))
-	}
-
 	out.printRetention(w)
-
-	if out.Estimate != nil {
-		out.printEstimate(w)
-		return
-	}
 
 	subjects := cli.CountOf(out.Subjects, "id")
 	switch {
+	case out.Estimate != nil:
+		out.printGaps(w)
+		out.printEstimate(w)
 	case len(out.Flips) > 0:
+		out.printGaps(w)
 		fmt.Fprintf(w, "changed decisions (%s examined):\n", subjects)
 		out.flipTable(w, "")
 	case out.DryRun:
-		fmt.Fprintf(w, "no decision would change (%s examined)\n", subjects)
+		out.printGaps(w)
+		fmt.Fprintf(w, "no stored id would change between ALLOW and DENY today (%s examined)\n",
+			subjects)
 	}
+}
+
+// printGaps says which effects of the changed settings the counts leave out.
+func (out *applyOutput) printGaps(w io.Writer) {
+	changes := out.Changes
+	if changes != nil && changes.IsFirst() {
+		return
+	}
+
+	gaps := "later dates, checks with aliases or signals"
+	if !out.AllParametersCompared {
+		gaps += ", some combinations of --business and --similar-goods (older server)"
+	}
+	if changes != nil && changes.ChangesIDs() {
+		gaps += ", the effect of keep_case"
+	}
+	fmt.Fprintf(w, "not examined: %s\n", gaps)
 }
 
 // printEstimate prints the sample size and the estimated decision changes.
@@ -384,7 +381,7 @@ func (out *applyOutput) printEstimate(w io.Writer) {
 		100*e.SampledFraction, cli.CountOf(e.MayMiss, "id"))
 
 	if len(out.Flips) == 0 {
-		fmt.Fprintln(w, "no decision changes in the sample")
+		fmt.Fprintln(w, "no decision changes in the sample today")
 		return
 	}
 	fmt.Fprintf(w, "changed decisions (estimated for about %s):\n", cli.CountOf(out.Subjects, "id"))

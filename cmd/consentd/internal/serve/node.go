@@ -227,10 +227,11 @@ func (r *replica) applyPolicy(ctx context.Context, node *cluster.Node) error {
 		r.mayHaveLostData = false // a retry doesn't warn again
 	}
 
-	f := policyFile{
+	r.policyFile = policyFile{
 		node: node, log: r.Log, path: r.config.policy, tenant: r.cli.Tenant(), document: r.policy,
+		created: r.policyFile.created,
 	}
-	return f.applyIfDue(ctx)
+	return r.policyFile.applyIfDue(ctx)
 }
 
 // warnOfNewCluster warns if the policy file will be the cluster's first policy. Checks then stop

@@ -2,15 +2,20 @@ package serve
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"errors"
 	"fmt"
 	"log/slog"
+	"strings"
+	"time"
 
 	"github.com/consentd/consentd/cluster"
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/logs"
+	"github.com/consentd/consentd/internal/policydiff"
+	"github.com/consentd/consentd/server"
 )
 
 // policyFile is the file passed to serve --policy.
@@ -27,6 +32,10 @@ type policyFile struct {
 	path     string
 	tenant   string
 	document []byte
+
+	// created is the version that this process may have created from the file, or 0. It outlives a
+	// retry, which can find the file already in effect.
+	created int64
 }
 
 // policyNode is the subset of the node's methods that policyFile uses.
@@ -86,9 +95,13 @@ func (f *policyFile) apply(ctx context.Context, newest consent.PolicyVersion, re
 	if err != nil {
 		return err
 	}
-	applied, _, err := f.node.PutPolicy(ctx, consent.PolicyPut{
+	applied, changed, err := f.node.PutPolicy(ctx, consent.PolicyPut{
 		Tenant: f.tenant, RequestID: id, Document: f.document, ETag: newest.ETag,
 	})
+	if changed || errors.Is(err, consent.ErrOutcomeUnknown) {
+		f.created = newest.Version + 1
+	}
+
 	switch {
 	case errors.Is(err, consent.ErrETag):
 		return fmt.Errorf("%w: another policy was applied concurrently: %w",
@@ -113,6 +126,62 @@ func (f *policyFile) apply(ctx context.Context, newest consent.PolicyVersion, re
 		append(f.logAttrs(applied), "reason", reason)...)
 	f.note(applied)
 	return nil
+}
+
+// countTimeout limits the count of a policy's effects, which is an estimate if it takes longer.
+const countTimeout = 10 * time.Minute
+
+// logChanges logs what the file changed, with the warnings of `policy apply`. It reads every
+// record, so it runs after the replica is ready. Only the replica that applied the file logs them.
+func (f *policyFile) logChanges(ctx context.Context, services *server.Server) {
+	if f.created == 0 {
+		return
+	}
+
+	log := f.log.With(f.logAttrs(consent.PolicyVersion{Version: f.created})...)
+	warn := func(warnings ...string) {
+		for _, warning := range warnings {
+			log.Warn("review the policy change", "warning", warning)
+		}
+	}
+
+	before, err := f.parsedVersion(ctx, f.created-1)
+	after, otherErr := f.parsedVersion(ctx, f.created)
+	if err := cmp.Or(err, otherErr); err != nil {
+		log.Warn("failed to list the changes of the policy", "error", err)
+		return
+	}
+
+	diff := policydiff.Compare(before, after)
+	warn(diff.Warnings()...)
+	if len(diff.Removed) > 0 {
+		warn("removed permissions (checks for them will fail): " + strings.Join(diff.Removed, ", "))
+	}
+	if !diff.IsFirst() {
+		_ = logs.Always(log, "policy changed", "changes", diff.Lines())
+	}
+
+	ctx, cancel := context.WithTimeout(ctx, countTimeout)
+	defer cancel()
+	counts := services.PolicyEffects(ctx, f.tenant, f.created, after)
+	warn(diff.CountWarnings(counts)...)
+	if counts.GetSubjects() > 0 {
+		log.Info("compared today's decisions of stored ids", "ids", counts.GetSubjects(),
+			"newly_allowed", counts.GetOpened().GetPeople(),
+			"estimated", counts.GetEstimate() != nil)
+	}
+}
+
+// parsedVersion returns a stored version of the policy, or nil for version 0.
+func (f *policyFile) parsedVersion(ctx context.Context, version int64) (*consent.Policy, error) {
+	if version == 0 {
+		return nil, nil
+	}
+	stored, err := f.node.Policy(ctx, f.tenant, version)
+	if err != nil {
+		return nil, err
+	}
+	return consent.ParsePolicyBy(stored.Document, stored.Rules)
 }
 
 // decide decides whether to apply a file that differs from the newest policy.

@@ -11,6 +11,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -94,6 +95,9 @@ type replica struct {
 
 	// mayHaveLostData is set if the data directory is new, but the pseudonym key isn't.
 	mayHaveLostData bool
+
+	policyFile policyFile
+	background sync.WaitGroup // work that must end before the node is closed
 }
 
 func serve(ctx context.Context, c *cli.Context, s *serveConfig) error {
@@ -133,10 +137,15 @@ func serve(ctx context.Context, c *cli.Context, s *serveConfig) error {
 		return err // skip Close, which may hang on a failed node
 	}
 
+	closeNode := func() error {
+		r.background.Wait()
+		return node.Close()
+	}
+
 	// Order matters. Keep serving peers for as long as the node runs. Remove the ready file before
 	// closing the node, because a new process may then start and write its own.
 	err = errors.Join(err, r.peering.stop(), r.RemoveReadyFile(),
-		closeWithin(closeTimeout, node.Close), r.peering.close())
+		closeWithin(closeTimeout, closeNode), r.peering.close())
 	r.Log.Info("stopped")
 	return err
 }
@@ -238,6 +247,11 @@ func (r *replica) run(ctx context.Context, node *cluster.Node, services *server.
 
 	r.clients.ready.Store(true)
 	services.UpdateHealth()
+
+	untilStop, stop := context.WithCancel(ctx)
+	defer stop()
+	r.background.Go(func() { r.policyFile.logChanges(untilStop, services) })
+
 	if err := errors.Join(r.AnnounceReady(), r.printDev()); err != nil {
 		return errors.Join(err, r.shutDown(node, services))
 	}
