@@ -107,7 +107,8 @@ groups:
             or job_call:consentd_checks_failed:ratio5m > 0.5
           )
         for: 2m
-        labels: {severity: page}
+        # replica_job lets alertmanager.yml match a fleet of sidecars with its cluster.
+        labels: {severity: page, replica_job: &replica-job '{{ reReplaceAll "-sidecar[^/]*$" "" $labels.job }}'}
         annotations:
           summary: '{{ $labels.job }}: {{ $value | printf "%.0f" }} checks failed with {{ $labels.reason }} in 5 minutes, and applications treat them as denials'
           runbook: >-
@@ -186,11 +187,11 @@ groups:
         annotations: &rejected-checks
           summary: '{{ $labels.job }}: {{ $value | printf "%.0f" }} checks were rejected with {{ $labels.reason }} in 5 minutes, and applications treat them as denials'
           runbook: >-
-            {{ if eq $labels.reason "UNKNOWN_PERMISSION" -}}
-            An application checks a permission that the policy doesn't declare. The name is misspelled, or a new policy
-            has renamed or removed it. Find the name in the application's error, and correct it or add it to the policy.
-            {{- else if eq $labels.reason "UNKNOWN_TENANT" -}}
-            An application uses a tenant that doesn't exist. Correct the name, or apply a policy for the tenant.
+            {{ if match "UNKNOWN_PERMISSION|UNKNOWN_TENANT" $labels.reason -}}
+            An application checks a permission or tenant that no policy declares. First rule out lost data with "Lost
+            data" in deploy/monitoring/README.md, because a policy on an empty cluster allows people who have objected.
+            Otherwise the name is misspelled or new, or a policy change has removed it. Correct the name in the
+            application, or apply a policy that declares it.
             {{- else if eq $labels.reason "FOREIGN_SITE" -}}
             HTTP requests carry the Host or Origin header of another site. Correct the address in the application or
             proxy, or allow the site with --http-allow-origin.
@@ -270,11 +271,59 @@ groups:
         annotations:
           summary: "{{ $labels.job }}: sidecars fail closed, because their replicas now belong to another cluster ({{ $value }} affected)"
           runbook: >-
-            A replica has probably restarted without its volume, and lacks all opt-outs. The sidecars' logs name its
-            address. Start it with its original data directory, and the sidecars recover. Don't restart them before
-            that, or they will use the empty cluster. If the new cluster is intended, restore the backup into it, replay
-            the opt-outs, and then restart the sidecars and Go applications. Otherwise, replay the opt-outs that other
-            clients have sent to the empty cluster.
+            The replicas have probably restarted without their volumes, and lack all opt-outs. The sidecars' logs name
+            their addresses. Don't restart the sidecars, or they will use the empty cluster. Back up the running
+            cluster, stop ALL replicas, start them on their original data directories, and run 'consentd cluster merge
+            FILE' with that backup: see docs/repair.md#cluster-mismatch. The sidecars then recover. If the addresses
+            belong to another deployment, correct --upstream, and merge nothing. If the new cluster is intended,
+            finish its restore or repair, and then follow docs/repair.md#restart-the-clients.
+
+      # The next two rules record the leader's position and cluster by job, so that they outlast instance labels and
+      # outages of up to a week. The value of the second rule is the time at which the cluster had a leader.
+      - record: job:consentd_leader_applied_index:max
+        expr: max by (job) (consentd_applied_index and on (job, instance) consentd_raft_leader == 1)
+      - record: job_cluster:consentd_has_leader:timestamp
+        expr: time() * group by (job, cluster_id) (consentd_cluster_info and on (job, instance) consentd_raft_leader == 1)
+
+      # Exists for a minute after the data has gone backwards. A small cluster soon overtakes its former index, so the
+      # alert remembers this moment instead of waiting for a lasting condition.
+      #
+      # The first part finds a log that lacks applied entries. It uses the last index, because the applied index is low
+      # during a replay. It includes the followers, because a deposed leader lags. The offset covers the time between
+      # the scrapes of two replicas. Replicas before 0.10.0 export no cluster id, and have only this part.
+      #
+      # The second part finds a cluster that has replaced another. A cluster that returns within a day is the repair.
+      - record: job_cluster:consentd_data_went_backwards:info
+        expr: >-
+          group by (job, cluster_id) (
+            (job_cluster:consentd_has_leader:timestamp or on (job) job:consentd_leader_applied_index:max)
+            and on (job) (
+              max by (job) (consentd_raft_last_index unless on (job, instance) consentd_raft_leader_known == 0)
+              < last_over_time(job:consentd_leader_applied_index:max[7d] offset 1m)
+            )
+            or (job_cluster:consentd_has_leader:timestamp unless last_over_time(job_cluster:consentd_has_leader:timestamp[1d] offset 1m))
+            and on (job) (
+              topk by (job) (1, last_over_time(job_cluster:consentd_has_leader:timestamp[7d] offset 1m))
+              unless job_cluster:consentd_has_leader:timestamp
+            )
+          )
+
+      # The page lasts a day, or until another cluster has replaced the affected one.
+      - alert: ConsentdDataWentBackwards
+        expr: >-
+          last_over_time(job_cluster:consentd_data_went_backwards:info[1d])
+          unless last_over_time(job_cluster:consentd_has_leader:timestamp[1d])
+          < on (job) group_left () max by (job) (last_over_time(job_cluster:consentd_has_leader:timestamp[1d]))
+        labels: {severity: page}
+        annotations:
+          summary: "{{ $labels.job }} runs on empty or older data, so people who have opted out may be allowed"
+          runbook: >-
+            The replicas have probably started without their volumes, or on outdated copies. Don't apply a policy,
+            restart clients or delete a data directory. If the original directories exist, back up the running cluster,
+            stop ALL replicas, start them on those directories, and run 'consentd cluster merge FILE' with that backup:
+            see docs/repair.md#cluster-mismatch. Otherwise follow "Lost data" in deploy/monitoring/README.md. This alert
+            also fires after a deliberate new cluster, such as 'consentd cluster force-new' or a restore into empty
+            replicas. It lasts up to a day, so silence it once the data is complete.
 
       - alert: ConsentdLastCopy
         expr: max by (job, member) (consentd_member_has_last_copy) == 1
@@ -283,12 +332,10 @@ groups:
           summary: "{{ $labels.job }}: acknowledged writes, possibly opt-outs, are missing, and exist only on the stopped replica {{ $labels.member }}"
           runbook: >-
             Keep the disk of {{ $labels.member }}. 'consentd cluster status' shows the reason, and the repair commands
-            with your addresses. If a replica ran on an outdated disk copy, run these on the machine of
-            {{ $labels.member }}, where ADDR is another replica: 'systemctl stop consentd', 'consentd cluster backup
-            lost.backup --data-dir /var/lib/consentd --pseudonym-key-file /etc/consentd/pseudonym.key', 'consentd
-            cluster restore lost.backup --replace --addr ADDR' and 'consentd cluster remove {{ $labels.member }} --addr
-            ADDR'. Until then, all checks fail. After a replica divergence, the cluster keeps answering instead, and may
-            allow people who have opted out.
+            with your addresses. Merge the replica's data with 'consentd cluster merge --data-dir DIR', remove the
+            replica, and then start it empty: see docs/repair.md#merge-a-data-directory. Until then, all checks fail.
+            After a replica divergence, the cluster keeps answering instead, and may allow people who have opted out. If
+            the directory is unreadable, the opt-outs that only it holds are lost until your applications replay them.
 
       - alert: ConsentdReplicaStopped
         expr: max by (job, member) (consentd_member_stopped) == 1 unless max by (job, member) (consentd_member_has_last_copy) == 1
@@ -297,9 +344,10 @@ groups:
         annotations:
           summary: "{{ $labels.job }}: {{ $labels.member }} has shut itself down and needs repair"
           runbook: >-
-            Run 'consentd cluster status' for the reason and the fix, such as freeing disk space. If a file is corrupt,
-            run 'consentd cluster remove {{ $labels.member }}', and start the replica with an empty data directory and
-            the same pseudonym key.
+            Run 'consentd cluster status' for the reason and the fix, such as freeing disk space. If the replica can't
+            run on its data again, merge that data with 'consentd cluster merge --data-dir DIR', remove the replica, and
+            then start it empty: see docs/repair.md#merge-a-data-directory. Never merge another deployment's directory.
+            If the directory is unreadable, any opt-outs that only it holds are lost until your applications replay them.
 
       - alert: ConsentdNotScraped
         expr: >-
@@ -330,25 +378,42 @@ groups:
       - alert: ConsentdNoLeader
         expr: max by (job) (consentd_raft_leader) < 1
         for: 90s
-        labels: {severity: page}
+        labels: {severity: page, replica_job: *replica-job}
         annotations:
           summary: "{{ $labels.job }} has no leader: all writes fail, including opt-outs"
           runbook: >-
             The cluster has lost its quorum: most voters are down, partitioned or too slow. Run 'consentd cluster status
             --addr ADDRESSES' with all replica addresses, and start any voters that are down. If they are running,
             restore connectivity between their --raft-listen ports. Elections wait for the disk, so if a voter's disk is
-            slow, stop other I/O on it or start a voter that is down.
+            slow, stop other I/O on it or start a voter that is down. If most voters can't start, keep their data
+            directories, and follow docs/repair.md#loss-of-quorum.
 
+      # ConsentdChecksFail outlasts an outage by five minutes. In alertmanager.yml, this alert inhibits that late page.
+      - alert: ConsentdQuorumWasLost
+        expr: >-
+          group by (job) (last_over_time(ALERTS{alertname="ConsentdNoLeader", alertstate="firing"}[7m]))
+          and on (job) consentd_raft_leader
+          unless on (job) ALERTS{alertname="ConsentdNoLeader", alertstate="firing"}
+        labels: {severity: warn, replica_job: *replica-job}
+        annotations:
+          summary: "{{ $labels.job }} recently had no leader, and rejected all opt-outs meanwhile"
+          runbook: >-
+            Make sure that applications have retried the opt-outs that failed during the outage. Run 'consentd cluster
+            status' to find any replica that is still down.
+
+      # Only the leader knows the number. The other replicas report -1.
       - alert: ConsentdNoVoterMayFail
-        expr: max by (job) (consentd_failures_tolerated) < 1 and max by (job) (consentd_voters) > 1
+        expr: max by (job) (consentd_failures_tolerated) == 0 and max by (job) (consentd_voters) > 1
         for: 5m
         labels: {severity: page}
         annotations:
           summary: "{{ $labels.job }}: quorum at risk, because one more voter failure would stop all writes"
           runbook: >-
-            Run 'consentd cluster status' to find the unhealthy replica and the reason. Restart it, or add a new replica
-            and remove the old one with 'consentd cluster remove'. A two-voter cluster never tolerates a failure, so add
-            a third voter.
+            Run 'consentd cluster status' to find the unhealthy replica and the reason, and restart it. To replace it
+            instead, merge its data with 'consentd cluster merge --data-dir DIR', remove it, and then start it empty:
+            see docs/repair.md#merge-a-data-directory. If the directory is unreadable, any opt-outs that only it holds
+            are lost until your applications replay them. A two-voter cluster never tolerates a failure, so add a third
+            voter.
 
       - alert: ConsentdMemberNotScraped
         expr: max by (job) (consentd_members) > count by (job) (consentd_members)
@@ -358,12 +423,13 @@ groups:
           summary: "{{ $labels.job }}: a replica has no metrics, so alerts don't cover it"
           runbook: >-
             Run 'consentd cluster status' to see whether the replica is running. If so, add its --ops-listen address to
-            this job. If it is permanently gone, run 'consentd cluster remove'.
+            this job. If it won't run again, merge its data before you remove it or start it empty: see
+            docs/repair.md#merge-a-data-directory.
 
       - alert: ConsentdStale
         expr: consentd_fresh == 0 unless on (job, instance) instance:consentd_sidecar:info
         for: 90s
-        labels: {severity: page}
+        labels: {severity: page, replica_job: *replica-job}
         annotations:
           summary: "{{ $labels.instance }} is stale: all its checks fail with STALE"
           runbook: >-
@@ -373,7 +439,7 @@ groups:
       - alert: ConsentdStale
         expr: max by (job) (job_problem:consentd_sidecars_unhealthy:ratio{problem="stale"}) > 0.1
         for: 1m
-        labels: {severity: page, role: sidecar}
+        labels: {severity: page, role: sidecar, replica_job: *replica-job}
         annotations:
           summary: "{{ $labels.job }}: {{ $value | humanizePercentage }} of sidecars are stale, and their checks fail with STALE"
           runbook: >-
@@ -430,8 +496,8 @@ groups:
         annotations:
           summary: "{{ $labels.instance }}: replicas have diverged, so one of them may be missing an opt-out"
           runbook: >-
-            Run 'consentd cluster status' to find the divergent replicas. Then follow "Replica divergence" in
-            docs/repair.md, so that no opt-out is lost.
+            Run 'consentd cluster status' to find the divergent replicas. Merge the data of each with 'consentd cluster
+            merge --data-dir DIR', remove it, and then start it empty: see docs/repair.md#replica-divergence.
 
       - alert: ConsentdDiskFull
         expr: consentd_storage_full == 1 or consentd_disk_free_bytes < 2^30
@@ -555,10 +621,14 @@ groups:
             {{- end }} Unless the sender has already retried these opt-outs, have it send them again with their
             original times.
 
-      # An application with wrong credentials loses all its opt-outs. One request or burst lasts only five minutes.
+      # An application with wrong credentials loses all its opt-outs, however few it sends. One request or burst stays in
+      # the recorded series for four or five minutes, so 12 minutes take three of them, or a lasting failure.
       - alert: ConsentdOptOutsRejected
-        expr: job:consentd_opt_outs_failed:increase5m{reason=~"UNAUTHENTICATED|PERMISSION_DENIED"} > 0
-        for: 15m
+        expr: >-
+          max_over_time(job:consentd_opt_outs_failed:increase5m{reason=~"UNAUTHENTICATED|PERMISSION_DENIED"}[30m]) > 0
+          and on (job) count_over_time(
+            (sum by (job) (job:consentd_opt_outs_failed:increase5m{reason=~"UNAUTHENTICATED|PERMISSION_DENIED"}) > 0)[1h:1m]
+          ) >= 12
         labels: {severity: page}
         annotations: *rejected-opt-outs
 
@@ -571,9 +641,10 @@ groups:
             To find the sender, query consentd_opt_outs_failed_total{reason="UNCOVERED"} > 0, and search the logs of
             those instances for "opt-out failed". The line has the caller, its address, and the kind of name that is
             unknown. The sender's response has the name itself, and 'consentd tenant list' shows tenants without a
-            policy. Correct a misspelled name, and send those opt-outs again. If the name is right, add it to the
-            policy, and the recorded opt-outs apply. For a signal, add 'gpc: objection' to the policy. An unknown id
-            is a placeholder such as 'undefined', so fix the sender's unset variable.
+            policy. Correct a misspelled name, and send those opt-outs again. If the name is right, first rule out lost
+            data with "Lost data" in deploy/monitoring/README.md. Then add the name to the policy, and the recorded
+            opt-outs apply. For a signal, add 'gpc: objection' to the policy. An unknown id is a placeholder such as
+            'undefined', so fix the sender's unset variable.
 
       # Destructive changes in the last hour. increase() misses those before the first scrape of a process, so the full
       # value is used if the process is younger than the window, unless the increase across its restart is larger.

@@ -107,7 +107,7 @@ tests:
     promql_expr_test:
       - eval_time: 2m
         expr: 'ALERTS{alertname="ConsentdNoLeader", alertstate="firing"}'
-        exp_samples: [{labels: 'ALERTS{alertname="ConsentdNoLeader", alertstate="firing", job="shop", severity="page"}', value: 1}]
+        exp_samples: [{labels: 'ALERTS{alertname="ConsentdNoLeader", alertstate="firing", job="shop", replica_job="shop", severity="page"}', value: 1}]
   - interval: 30s
     input_series:
       - {series: 'consentd_raft_leader{job="shop",instance="n1"}', values: '0x20'}
@@ -156,7 +156,7 @@ tests:
     promql_expr_test:
       - eval_time: 5m
         expr: 'ALERTS{alertname="ConsentdStale", alertstate="firing"}'
-        exp_samples: [{labels: 'ALERTS{alertname="ConsentdStale", alertstate="firing", instance="n1", job="shop", severity="page"}', value: 1}]
+        exp_samples: [{labels: 'ALERTS{alertname="ConsentdStale", alertstate="firing", instance="n1", job="shop", replica_job="shop", severity="page"}', value: 1}]
   - interval: 30s
     input_series:
       - {series: 'consentd_fresh{job="shop",instance="n1"}', values: '1x5 0 1x20'}
@@ -551,7 +551,7 @@ tests:
         exp_samples: []
       - eval_time: 64m
         expr: 'ALERTS{alertname="ConsentdChecksFail", alertstate="firing"}'
-        exp_samples: [{labels: 'ALERTS{alertname="ConsentdChecksFail", alertstate="firing", call="check", job="shop", reason="STALE", severity="page"}', value: 1}]
+        exp_samples: [{labels: 'ALERTS{alertname="ConsentdChecksFail", alertstate="firing", call="check", job="shop", reason="STALE", replica_job="shop", severity="page"}', value: 1}]
       - eval_time: 71m
         expr: 'ALERTS{alertname="ConsentdChecksFail", alertstate="firing"}'
         exp_samples: []
@@ -579,7 +579,7 @@ tests:
     promql_expr_test:
       - eval_time: 10m
         expr: 'ALERTS{alertname="ConsentdChecksFail", alertstate="firing"}'
-        exp_samples: [{labels: 'ALERTS{alertname="ConsentdChecksFail", alertstate="firing", call="batch", job="shop", reason="OVERLOADED", severity="page"}', value: 1}]
+        exp_samples: [{labels: 'ALERTS{alertname="ConsentdChecksFail", alertstate="firing", call="batch", job="shop", reason="OVERLOADED", replica_job="shop", severity="page"}', value: 1}]
   # A single burst creates its series, which never increases. In the job "new", the burst precedes the first scrape of a process.
   # In the job "old", Prometheus begins to scrape a process whose failures are long past.
   - interval: 1m
@@ -597,8 +597,8 @@ tests:
     promql_expr_test:
       - eval_time: 13m
         expr: 'ALERTS{alertname="ConsentdChecksFail", alertstate="firing"}'
-        exp_samples: [{labels: 'ALERTS{alertname="ConsentdChecksFail", alertstate="firing", call="check", job="shop", reason="INTERNAL", severity="page"}', value: 1},
-          {labels: 'ALERTS{alertname="ConsentdChecksFail", alertstate="firing", call="check", job="new", reason="INTERNAL", severity="page"}', value: 1}]
+        exp_samples: [{labels: 'ALERTS{alertname="ConsentdChecksFail", alertstate="firing", call="check", job="shop", reason="INTERNAL", replica_job="shop", severity="page"}', value: 1},
+          {labels: 'ALERTS{alertname="ConsentdChecksFail", alertstate="firing", call="check", job="new", reason="INTERNAL", replica_job="new", severity="page"}', value: 1}]
       - eval_time: 13m
         expr: 'ALERTS{alertname="ConsentdChecksRejected", alertstate="firing"}'
         exp_samples: [{labels: 'ALERTS{alertname="ConsentdChecksRejected", alertstate="firing", call="batch", job="shop", reason="UNKNOWN_PERMISSION", severity="page"}', value: 1},
@@ -691,7 +691,7 @@ tests:
         exp_samples: [{labels: 'ALERTS{alertname="ConsentdChecksSlow", alertstate="firing", job="far", severity="page"}', value: 1}]
       - eval_time: 13m
         expr: 'ALERTS{alertname="ConsentdChecksFail", alertstate="firing"}'
-        exp_samples: [{labels: 'ALERTS{alertname="ConsentdChecksFail", alertstate="firing", call="check", job="shop", reason="DEADLINE_EXCEEDED", severity="page"}', value: 1}]
+        exp_samples: [{labels: 'ALERTS{alertname="ConsentdChecksFail", alertstate="firing", call="check", job="shop", reason="DEADLINE_EXCEEDED", replica_job="shop", severity="page"}', value: 1}]
   # Of ten sidecars, one is down, one is stale, and one is short of memory. Only their metrics identify them.
   - interval: 1m
     input_series:
@@ -765,7 +765,7 @@ tests:
         exp_samples: [{labels: 'ALERTS{alertname="ConsentdDown", alertstate="firing", job="consentd-apps", role="sidecar", severity="page"}', value: 1}]
       - eval_time: 15m
         expr: 'ALERTS{alertname="ConsentdStale", alertstate="firing"}'
-        exp_samples: [{labels: 'ALERTS{alertname="ConsentdStale", alertstate="firing", job="consentd-apps", role="sidecar", severity="page"}', value: 1}]
+        exp_samples: [{labels: 'ALERTS{alertname="ConsentdStale", alertstate="firing", job="consentd-apps", role="sidecar", replica_job="consentd-apps", severity="page"}', value: 1}]
       - eval_time: 15m
         expr: 'ALERTS{alertname="ConsentdMemoryFull", alertstate="firing"}'
         exp_samples: [{labels: 'ALERTS{alertname="ConsentdMemoryFull", alertstate="firing", job="consentd-apps", role="sidecar", severity="page"}', value: 1}]
@@ -780,7 +780,7 @@ tests:
     promql_expr_test:
       - eval_time: 3m
         expr: 'ALERTS{alertname="ConsentdStale", alertstate="firing"}'
-        exp_samples: [{labels: 'ALERTS{alertname="ConsentdStale", alertstate="firing", job="consentd-apps", role="sidecar", severity="page"}', value: 1}]
+        exp_samples: [{labels: 'ALERTS{alertname="ConsentdStale", alertstate="firing", job="consentd-apps", role="sidecar", replica_job="consentd-apps", severity="page"}', value: 1}]
   # A rollout: at each moment, another new pod is still starting.
   - interval: 1m
     input_series:
@@ -825,6 +825,40 @@ tests:
       - eval_time: 13m
         expr: 'ALERTS{alertname="ConsentdOtherCluster", alertstate="firing"}'
         exp_samples: []
+  # A replica restarts without its volume. TestAlertForDataThatWentBackwards has more cases.
+  - interval: 1m
+    input_series:
+      - {series: 'consentd_cluster_info{job="shop",instance="n1",cluster_id="old"}', values: '1x2 stale'}
+      - {series: 'consentd_cluster_info{job="shop",instance="n1",cluster_id="new"}', values: '_x3 1x3'}
+      - {series: 'consentd_raft_leader{job="shop",instance="n1"}', values: '1x6'}
+      - {series: 'consentd_raft_last_index{job="shop",instance="n1"}', values: '50x2 3x3'}
+      - {series: 'consentd_applied_index{job="shop",instance="n1"}', values: '50x2 3x3'}
+    promql_expr_test:
+      - eval_time: 2m
+        expr: 'ALERTS{alertname="ConsentdDataWentBackwards", alertstate="firing"}'
+        exp_samples: []
+      - eval_time: 6m
+        expr: 'ALERTS{alertname="ConsentdDataWentBackwards", alertstate="firing"}'
+        exp_samples: [{labels: 'ALERTS{alertname="ConsentdDataWentBackwards", alertstate="firing", cluster_id="new", job="shop", severity="page"}', value: 1}]
+  # The quorum is lost for nine minutes. It isn't "at risk" meanwhile, and the warning outlasts the sidecar's page.
+  - interval: 1m
+    input_series:
+      - {series: 'consentd_raft_leader{job="ns/consentd",instance="n1"}', values: '1 0x8 1x10'}
+      - {series: 'consentd_failures_tolerated{job="ns/consentd",instance="n1"}', values: '1 -1x8 1x10'}
+      - {series: 'consentd_voters{job="ns/consentd",instance="n1"}', values: '3x20'}
+      - {series: 'consentd_checks_total{job="ns/consentd-sidecar",instance="a",call="check",forwarded="false",outcome="failed",reason="STALE"}', values: '0+60x11 660x9'}
+    promql_expr_test:
+      - eval_time: 9m
+        expr: 'ALERTS{alertname="ConsentdQuorumWasLost", alertstate="firing"}'
+        exp_samples: []
+      - eval_time: 15m
+        expr: 'ALERTS{alertname="ConsentdChecksFail", alertstate="firing"}'
+        exp_samples: [{labels: 'ALERTS{alertname="ConsentdChecksFail", alertstate="firing", call="check", job="ns/consentd-sidecar", reason="STALE", replica_job="ns/consentd", severity="page"}', value: 1}]
+      - eval_time: 16m
+        expr: 'ALERTS{alertname="ConsentdQuorumWasLost", alertstate="firing"}'
+        exp_samples: [{labels: 'ALERTS{alertname="ConsentdQuorumWasLost", alertstate="firing", job="ns/consentd", replica_job="ns/consentd", severity="warn"}', value: 1}]
+      - {eval_time: 18m, expr: 'ALERTS{alertstate="firing", replica_job="ns/consentd"}', exp_samples: []}
+      - {eval_time: 18m, expr: 'count_over_time(ALERTS{alertname="ConsentdNoVoterMayFail"}[18m])', exp_samples: []}
   # One opt-out with a wrong token creates its series. It warns for an hour, and pages nobody.
   - interval: 1m
     input_series:

@@ -162,8 +162,8 @@ var (
 	ErrUnreachable = WithText(consent.ErrNotReady, "no ready replica could be reached: try "+
 		"again, or run 'consentd cluster status'")
 	ErrInvalid           = errors.New("invalid request: check its fields")
-	ErrUnknownPermission = errors.New("the policy doesn't declare this permission: correct its " +
-		"name, or add it to the policy")
+	ErrUnknownPermission = errors.New("the policy doesn't declare this permission: " +
+		unknownPermissionHint)
 	ErrDeadlineTooShort = errors.New("the deadline is too short for the write to take effect " +
 		"everywhere: increase the timeout")
 	ErrUnauthenticated = errors.New("unknown caller: use a token or a certificate that is in the " +
@@ -187,6 +187,11 @@ var (
 		"disconnected: resume from the last position")
 )
 
+// A cluster that has lost its data lacks the policy too. With only the policy back, it would allow
+// people who have objected.
+const unknownPermissionHint = "correct the name. If it worked before, rule out lost data. If it " +
+	"is new, add it to the policy"
+
 // UnknownPermission returns an ErrUnknownPermission. The message includes the name only if it is
 // syntactically valid, because any other text may be a subject's id.
 func UnknownPermission(name string) error {
@@ -194,8 +199,8 @@ func UnknownPermission(name string) error {
 		return WithText(ErrUnknownPermission, "the policy doesn't declare this permission, and "+
 			"its name is invalid: use a name such as newsletter/email or crm_storage")
 	}
-	return WithText(ErrUnknownPermission, fmt.Sprintf("the policy doesn't declare %q: correct the "+
-		"name, or add it to the policy", name))
+	return WithText(ErrUnknownPermission,
+		fmt.Sprintf("the policy doesn't declare %q: %s", name, unknownPermissionHint))
 }
 
 // Of returns the first Table entry that matches err according to errors.Is, or nil.

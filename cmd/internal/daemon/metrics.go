@@ -15,8 +15,8 @@ import (
 type Metric = struct {
 	Name, Help string
 	// Value is a number, a bool, a time.Duration or time.Time (exported in seconds), or a
-	// Histogram. Labeled series use callerTimes, a map[string]bool by member, or a []string of
-	// warning topics. Nil and the zero time are omitted.
+	// Histogram. Labeled series use callerTimes, a ClusterID, a map[string]bool by member, or a
+	// []string of warning topics. Nil and the zero time are omitted.
 	Value any
 }
 
@@ -27,6 +27,9 @@ type Histogram struct {
 	AtMost map[time.Duration]uint64
 }
 
+// ClusterID is exported as a constant 1 with the label "cluster_id". An empty id is omitted.
+type ClusterID string
+
 // callerTimes holds a timestamp per caller, exported with the label "caller".
 type callerTimes map[string]time.Time
 
@@ -35,6 +38,8 @@ func describe(m Metric) *prometheus.Desc {
 	switch m.Value.(type) {
 	case callerTimes:
 		labels = []string{"caller"}
+	case ClusterID:
+		labels = []string{"cluster_id"}
 	case map[string]bool:
 		labels = []string{"member"}
 	case []string:
@@ -81,6 +86,10 @@ func collect(m Metric, metrics chan<- prometheus.Metric) {
 	case callerTimes:
 		for caller, at := range value {
 			metrics <- prometheus.MustNewConstMetric(describe(m), kind, number(at), caller)
+		}
+	case ClusterID:
+		if value != "" {
+			metrics <- prometheus.MustNewConstMetric(describe(m), kind, 1, string(value))
 		}
 	case map[string]bool:
 		for member, is := range value {

@@ -218,18 +218,23 @@ func TestSidecarUnitStartsOrFails(t *testing.T) {
 
 const monitoring = "../../../../deploy/monitoring/"
 
-// promtool runs promtool in the monitoring directory. Outside CI, the test is skipped if promtool
-// isn't installed.
-func promtool(t *testing.T, stdin string, args ...string) {
+// lookTool returns a program's path. Outside CI, the test is skipped if it isn't installed.
+func lookTool(t *testing.T, name, debianPackage string) string {
 	t.Helper()
-	path, err := exec.LookPath("promtool")
+	path, err := exec.LookPath(name)
 	if err != nil && os.Getenv("CI") == "" {
-		t.Skip("promtool not found: install the Debian package prometheus")
+		t.Skipf("%s not found: install the Debian package %s", name, debianPackage)
 	}
 	if err != nil {
 		t.Fatal(err)
 	}
-	cmd := testexec.Command(path, args...)
+	return path
+}
+
+// promtool runs promtool in the monitoring directory.
+func promtool(t *testing.T, stdin string, args ...string) {
+	t.Helper()
+	cmd := testexec.Command(lookTool(t, "promtool", "prometheus"), args...)
 	cmd.Dir, cmd.Stdin = monitoring, strings.NewReader(stdin)
 	if out, err := cmd.CombinedOutput(); err != nil {
 		t.Errorf("promtool %s: %v\n%s", strings.Join(args, " "), err, out)

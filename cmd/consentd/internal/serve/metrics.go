@@ -6,7 +6,7 @@ import (
 )
 
 // nodeMetrics returns the metrics of a replica's node.
-func nodeMetrics(s cluster.Stats) []daemon.Metric {
+func nodeMetrics(s cluster.Stats, clusterID string) []daemon.Metric {
 	var freeBytes any
 	if s.FreeBytes >= 0 {
 		freeBytes = s.FreeBytes
@@ -25,6 +25,8 @@ func nodeMetrics(s cluster.Stats) []daemon.Metric {
 		{"clock_offset_seconds", "Lower bound in seconds on this replica's clock skew relative " +
 			"to a majority of replicas. Positive if its clock is ahead.", s.ClockOffset},
 
+		{"cluster_info", "A constant 1, labeled by the id of this replica's cluster. Absent " +
+			"until the replica belongs to a cluster.", daemon.ClusterID(clusterID)},
 		{"members", "Number of replicas in the cluster.", s.Members},
 		{"voters", "Number of voters in the cluster.", s.Voters},
 		{"member_stopped", "Whether a member has stopped itself and reported a reason, which " +

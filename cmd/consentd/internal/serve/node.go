@@ -143,7 +143,7 @@ func (r *replica) start(ctx context.Context, node *cluster.Node) (ready bool, er
 	}
 	r.Export(func() []daemon.Metric {
 		stats := node.Stats()
-		return slices.Concat(nodeMetrics(stats), memoryMetrics(stats))
+		return slices.Concat(nodeMetrics(stats, node.ClusterID()), memoryMetrics(stats))
 	})
 
 	began := time.Now()
