@@ -292,7 +292,8 @@ groups:
       # during a replay. It includes the followers, because a deposed leader lags. The offset covers the time between
       # the scrapes of two replicas. Replicas before 0.10.0 export no cluster id, and have only this part.
       #
-      # The second part finds a cluster that has replaced another. A cluster that returns within a day is the repair.
+      # The second part finds a cluster other than the job's previous one. It exempts a cluster that returns within a
+      # day, because that is the repair.
       - record: job_cluster:consentd_data_went_backwards:info
         expr: >-
           group by (job, cluster_id) (
@@ -301,11 +302,10 @@ groups:
               max by (job) (consentd_raft_last_index unless on (job, instance) consentd_raft_leader_known == 0)
               < last_over_time(job:consentd_leader_applied_index:max[7d] offset 1m)
             )
-            or (job_cluster:consentd_has_leader:timestamp unless last_over_time(job_cluster:consentd_has_leader:timestamp[1d] offset 1m))
-            and on (job) (
-              topk by (job) (1, last_over_time(job_cluster:consentd_has_leader:timestamp[7d] offset 1m))
-              unless job_cluster:consentd_has_leader:timestamp
-            )
+            or job_cluster:consentd_has_leader:timestamp
+            and on (job) last_over_time(job_cluster:consentd_has_leader:timestamp[7d] offset 1m)
+            unless topk by (job) (1, last_over_time(job_cluster:consentd_has_leader:timestamp[7d] offset 1m))
+            unless last_over_time(job_cluster:consentd_has_leader:timestamp[1d] offset 1m)
           )
 
       # The page lasts a day, or until another cluster has replaced the affected one.
@@ -571,6 +571,7 @@ groups:
             Increase the memory of the sidecars, or lower --cache-size.
 
       # Failed opt-outs in the last five minutes. The first value of a series is included in the same way as for checks.
+      # The third part keeps that value for the whole window if a restart removes the series.
       - record: job:consentd_opt_outs_failed:increase5m
         expr: >-
           sum by (job, reason) (
@@ -579,6 +580,8 @@ groups:
               count_over_time(consentd_opt_outs_failed_total[5m])
               < on (job, instance) group_left () sum by (job, instance) (count_over_time(consentd_build_info[5m]))
             )
+            or max_over_time(consentd_opt_outs_failed_total[5m]) and on (job, instance) consentd_build_info offset 5m
+            unless consentd_opt_outs_failed_total offset 5m
             or increase(consentd_opt_outs_failed_total[5m])
           )
 

@@ -1,11 +1,12 @@
 package serve
 
 import (
-	"encoding/json"
 	"fmt"
-	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
+
+	yamlv3 "go.yaml.in/yaml/v3"
 
 	"github.com/consentd/consentd/internal/test/clitest"
 	"github.com/consentd/consentd/internal/test/testlong"
@@ -13,44 +14,53 @@ import (
 
 // timelines is a promtool test in which each scenario is a job, so that all share one run.
 type timelines struct {
-	Interval string           `json:"interval"`
-	Series   []map[string]any `json:"input_series"`
-	Queries  []map[string]any `json:"promql_expr_test"`
+	Interval string
+	Series   []map[string]string `yaml:"input_series"`
+	Queries  []map[string]string `yaml:"promql_expr_test"`
 }
 
 // add adds a series. The values are in promtool's notation.
 func (l *timelines) add(metric, job, labels, values string) {
-	l.Series = append(l.Series, map[string]any{
+	l.Series = append(l.Series, map[string]string{
 		"series": fmt.Sprintf("%s{job=%q,%s}", metric, job, labels), "values": values,
 	})
 }
 
-// expect requires that the query selects exactly the given jobs at a time.
+// expect requires that the query selects exactly the given jobs at a time. A failure lists only the
+// jobs that differ.
 func (l *timelines) expect(at, query string, jobs []string) {
-	var samples []map[string]any
+	wanted := fmt.Sprint("wanted_", len(l.Queries))
 	for _, job := range jobs {
-		labels := fmt.Sprintf("{job=%q}", job)
-		samples = append(samples, map[string]any{"labels": labels, "value": 1})
+		l.add(wanted, job, "", "1x200")
 	}
-	l.Queries = append(l.Queries, map[string]any{
-		"eval_time": at, "expr": "group by (job) (" + query + ")", "exp_samples": samples,
-	})
+	for _, expr := range []string{
+		wanted + " unless on (job) " + query, query + " unless on (job) " + wanted,
+	} {
+		l.Queries = append(l.Queries, map[string]string{"eval_time": at, "expr": expr})
+	}
 }
 
-// run evaluates the shipped rules at the given interval.
-func (l *timelines) run(t *testing.T, every string) {
+// run evaluates the shipped rules at the given interval. To save time, it skips the rules that
+// don't mention the topic.
+func (l *timelines) run(t *testing.T, every, topic string) {
 	t.Helper()
-	rules, err := filepath.Abs(monitoring + "alerts.yml")
-	if err != nil {
-		t.Fatal(err)
+	write := func(name string, content map[string]any) string {
+		text, err := yamlv3.Marshal(content)
+		if err != nil {
+			t.Fatal(err)
+		}
+		return clitest.WriteFile(t, name, string(text))
 	}
-	text, err := json.Marshal(map[string]any{
-		"rule_files": []string{rules}, "evaluation_interval": every, "tests": []any{l},
+
+	rules := slices.DeleteFunc(readAlerts(t), func(r alertRule) bool {
+		return !strings.Contains(r.Expr, topic)
 	})
-	if err != nil {
-		t.Fatal(err)
-	}
-	promtool(t, "", "test", "rules", clitest.WriteFile(t, "test.yml", string(text)))
+	rulesFile := write("rules.yml", map[string]any{
+		"groups": []map[string]any{{"name": topic, "rules": rules}},
+	})
+	promtool(t, "", "test", "rules", write("test.yml", map[string]any{
+		"rule_files": []string{rulesFile}, "evaluation_interval": every, "tests": []any{l},
+	}))
 }
 
 // addReplicas adds the scrapes of replicas n1, n2 and so on. A scrape is "-" for a replica that is
@@ -128,7 +138,7 @@ func TestAlertForDataThatWentBackwards(t *testing.T) {
 
 	l.expect("9m", wentBackwards, paged)
 	l.expect("9m", "max_over_time("+wentBackwards+"[9m])", append(paged, "repaired"))
-	l.run(t, "30s")
+	l.run(t, "30s", "leader")
 }
 
 // TestAlertForDataThatWentBackwardsOverDays has one scrape every six hours.
@@ -145,7 +155,7 @@ func TestAlertForDataThatWentBackwardsOverDays(t *testing.T) {
 
 	l.expect("72h", wentBackwards, []string{"empty", "outdated", "abandoned cluster"})
 	l.expect("84h", wentBackwards, nil)
-	l.run(t, "6h")
+	l.run(t, "6h", "leader")
 }
 
 // rejections describes how the rejected opt-outs of one application reach the counters.
@@ -221,5 +231,5 @@ func TestAlertForRejectedOptOuts(t *testing.T) {
 	const page = `ALERTS{alertname="ConsentdOptOutsRejected", alertstate="firing", severity="page"}`
 	l.expect("66m", page, steady)
 	l.expect("66m", "max_over_time("+page+"[66m])", steady)
-	l.run(t, "1m")
+	l.run(t, "1m", "opt_outs_failed")
 }

@@ -243,8 +243,8 @@ func promtool(t *testing.T, stdin string, args ...string) {
 
 // alertRule is a rule of alerts.yml. A recording rule has no Alert.
 type alertRule struct {
-	Alert, Expr string
-	Annotations map[string]string
+	Alert, Record, Expr, For string            `yaml:",omitempty"`
+	Labels, Annotations      map[string]string `yaml:",omitempty"`
 }
 
 func readAlerts(t *testing.T) (rules []alertRule) {
