@@ -25,7 +25,7 @@ func TestAliasColumnValues(t *testing.T) {
 		{"1001;anna@example.org;+491713920001", furtherIDs, "1001 anna@example.org +491713920001"},
 		{"1001; ;", furtherIDs, "1001"},
 		{"1001;Anna <anna@example.org>;", furtherIDs, "1001 anna@example.org"},
-		{"1001;anna@example.org, a.vogt@example.org;", furtherIDs, "several aliases in one cell"},
+		{"1001;anna@example.org a.vogt@example.org;", furtherIDs, "several aliases in one cell"},
 		{";anna@example.org;", furtherIDs, "missing id"},
 		{"1001;" + strings.Repeat("x", 300) + ";", furtherIDs, "id is too long"},
 		{"1001; 2002 ;", furtherIDs, "1001  2002  2002"},
@@ -46,13 +46,12 @@ func TestAliasColumnValues(t *testing.T) {
 		{"1001;;0171 3920003 (office)", german, number},
 		{"1001;;mobil 0171 3920003", german, number},
 		{"1001;;Tel. +49 (0)171 3920003 privat", german, number},
-		{"1001;;0171-3920003, Anna", german, number},
+		{"1001;;0171-3920003, Anna", german, number + " 0171-3920003 Anna"},
 		{"1001;;(büro) 030 23125-014", german, "1001 +493023125014"},
 		{"1001;;work [0171 3920003]", german, number},
 		{"1001;;call me", german, other},
 		{"1001;;0171 3920003 after 18h", german, number},
 		{"1001;;0171 3920003 or 0171 3920004", german, several},
-		{"1001;;0171 3920003, 0171 3920004", german, several},
 		{"1001;;0171 392XXXX", german, other},
 		{"1001;;030 231250OO", german, other},
 		{"1001;;030 231250**", german, other},
@@ -71,6 +70,123 @@ func TestAliasColumnValues(t *testing.T) {
 	german.FurtherColumns = []string{"Tel. Büro"}
 	row := readList(t, german, "customer;Tel. Büro\n1001;030 2810001 (Zentrale)\n")[0]
 	equal(t, "a name with an unknown word", row.AlsoKnownAs, []string{"+49302810001"})
+}
+
+// TestAliasReadings reads cells that have more than one reading.
+func TestAliasReadings(t *testing.T) {
+	const uuid = "6D92078A-8246-4BA4-AE5B-76104861E7DC"
+	long := strings.Repeat("x", 200)
+	for _, tt := range []struct {
+		column, country, cell string
+		want                  string // ids joined by bars, or "error: " and a substring
+	}{
+		{"device", "", "a, b;a", "a, b;a|a|b"},
+		{"device", "", "101,102", "101,102|101102|101|102"},
+		{"device", "", "1,2.0,", "1,2.0,|1|2.0|2"},
+		{"device", "", `{"a b@x.org",NULL,"x,y"}`, "b@x.org|ab@x.org|x,y|x|y"},
+		{"device", "", "a@x.org,d1", "a@x.org|d1"},
+		{"device", "", `["a",7,null]`, `["a",7,null]|a|7`},
+		{"device", "", "{{a,b},{c,undefined}}", "a|b|c"},
+		{"device", "", "{NULL}", ""},
+		{"device", "", "[]", ""},
+		{"device", "", long + "," + long + "y", long + "|" + long + "y"},
+		{"device", "", "Vogt, 12 Main St, -", "Vogt, 12 Main St, -|Vogt|12 Main St"},
+		{"device", "", "a," + long + long, "error: too long"},
+		{"device", "", "{a,9.06123E+17}", "error: rounded"},
+		{"device", "", "4,91711E+11", "error: rounded"},
+		{"device", "", "{{user.id}}", "error: unset variable"},
+		{"device", "", "[1, 2, ...]", "error: missing value"},
+		{"device", "", `[{"id":"a"}]`, "error: quotes or brackets"},
+		{"device", "", `["a","b`, "error: quotes or brackets"},
+		{"Mobile Device ID", "", uuid, uuid},
+		{"Mobile Device ID", "", "{" + uuid + "}", "{" + uuid + "}|" + uuid},
+		{"phone", "", "{+491713920001,+491713920002}",
+			"{+491713920001,+491713920002}|+491713920001|+491713920002"},
+		{"phone", "DE", "0171 3920003, 0171 392XXXX", "error: unexpected text"},
+		{"phone", "DE", "4,91711E+11", "error: rounded"},
+		{"msisdn", "", "(650) 555-0104", "(650) 555-0104"},
+		{"msisdn", "us", "6505550104.0", "6505550104.0|6505550104|+16505550104"},
+		{"msisdn", "US", "6505 550104", "6505 550104|+16505550104"},
+		{"msisdn", "US", "work 650-555-0104", "work 650-555-0104|+16505550104"},
+		{"msisdn", "ES", "612 345 678", "612 345 678|612345678|+34612345678"},
+		{"msisdn", "DE", "4921123456", "4921123456|+494921123456|+4921123456"},
+		{"msisdn", "US", "412", "412"},
+		{"msisdn", "UK", "07400 123456", "error: unknown country"},
+	} {
+		o := Options{Format: CSV, SubjectsOnly: true, Column: "id", Country: tt.country,
+			FurtherColumns: []string{tt.column}}
+		quoted := `"` + strings.ReplaceAll(tt.cell, `"`, `""`) + `"`
+		row := readList(t, o, "id,"+tt.column+"\nu1,"+quoted+"\n")[0]
+
+		if problem, isError := strings.CutPrefix(tt.want, "error: "); isError {
+			hasText(t, tt.cell, row.Err, problem)
+			continue
+		}
+		equal(t, tt.cell, row.Err, nil)
+		equal(t, tt.cell, strings.Join(row.AlsoKnownAs, "|"), tt.want)
+	}
+}
+
+func TestLiteralAliases(t *testing.T) {
+	o := Options{Format: CSV, SubjectsOnly: true, Column: "id", Country: "US",
+		FurtherColumns: []string{"a", "b"}, LiteralAliases: true}
+	row := readList(t, o, "id;a;b\nu1;Vogt, Anna;6505550104\n")[0]
+	equal(t, "aliases", row.AlsoKnownAs, []string{"Vogt, Anna", "6505550104"})
+}
+
+func TestRepeatedColumnNames(t *testing.T) {
+	const list = "email,email,uid,email\na@x.org,b@x.org,u1,c@x.org\n"
+	o := Options{Format: CSV, SubjectsOnly: true, Column: "uid", FurtherColumns: []string{"email"}}
+	all := []string{"a@x.org", "b@x.org", "c@x.org"}
+	equal(t, "aliases", readList(t, o, list)[0].AlsoKnownAs, all)
+
+	o.Column = "email"
+	hasText(t, "id column", listError(t, o, list), "a position instead of the name, such as 1")
+
+	o.Column = "1"
+	equal(t, "aliases", readList(t, o, list)[0].AlsoKnownAs, all[1:])
+}
+
+func TestPartsWithoutAliasColumn(t *testing.T) {
+	o := Options{Format: CSV, SubjectsOnly: true, Column: "uid", FurtherColumns: []string{"device"}}
+	const with, without = `{"uid":"u1","device":"d1"}`, `{"uid":"u2"}`
+	const table, narrow = "uid,device\nu1,d1\n", "uid\nu2\n"
+
+	for name, tt := range map[string]struct {
+		paths    []string
+		warnings int
+	}{
+		"JSON parts": {[]string{writeZIP(t, "a.json", without, "b.json", with)}, 0},
+		"JSON files": {[]string{writeList(t, "a.json", without), writeList(t, "b.json", with)}, 0},
+		"CSV parts":  {[]string{writeZIP(t, "a.csv", narrow, "b.csv", table)}, 1},
+	} {
+		r := openList(t, o, tt.paths...)
+		equal(t, name+": rows", len(readAll(t, r)), 2)
+		equal(t, name+": warnings", len(r.Warnings()), tt.warnings)
+	}
+
+	const notFound = `column "device" not found`
+	hasText(t, "no part",
+		openError(t, o, writeZIP(t, "a.json", without, "b.json", without)), notFound)
+	hasText(t, "a named table",
+		openError(t, o, writeList(t, "a.csv", table), writeList(t, "b.csv", narrow)), notFound)
+
+	o.Column = "1"
+	hasText(t, "a part without a header",
+		openError(t, o, writeZIP(t, "a.csv", table, "b.csv", "17,d2\n")), notFound)
+}
+
+func TestEvenRowsCauseNoWarning(t *testing.T) {
+	for list, column := range map[string]string{
+		"Title\n\nuid,n\n1,\n\n2,a\n(2 rows)\n": "uid",
+		`{"uid":1}` + "\n" + `{"uid":2,"n":1}`:  "uid",
+		"17,4,5\n18,4\n19,4,5,6\n":              "1",
+	} {
+		o := Options{Format: CSV, SubjectsOnly: true, KeepBlank: true, Column: column}
+		r := openList(t, o, writeList(t, "list", list))
+		readAll(t, r)
+		equal(t, list, strings.Join(r.Warnings(), "\n"), "")
+	}
 }
 
 func TestInvalidAliasColumns(t *testing.T) {

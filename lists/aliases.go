@@ -3,13 +3,11 @@ package lists
 import (
 	"cmp"
 	"errors"
-	"regexp"
 	"slices"
 	"strings"
 	"unicode"
 
 	"github.com/consentd/consentd/consent"
-	"github.com/consentd/consentd/internal/subjectid"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
@@ -190,86 +188,3 @@ func (b *eventBuilder) copyDenials(row *Row, id string, isGeneral bool) {
 		}
 	}
 }
-
-// readAlias returns the alias in a cell, or nothing for an empty cell, a missing-value marker or
-// an all-zero advertising id. Aliases only add opt-outs, so it returns every form under which the
-// alias may be stored. An invalid cell is an error, because the alias's opt-outs would be missed.
-func (s *subjectReader) readAlias(cells []string) ([]string, error) {
-	cell := strings.TrimSpace(cells[s.column])
-	if cell == "" || isMissingID(cell) || subjectid.IsHiddenDevice(cell) {
-		return nil, nil
-	}
-	if s.isPhone && !isPlainAddress(cell) && !isHash(cell) {
-		return s.readAliasPhone(cell)
-	}
-	if digits := ungroup(cell); digits != "" {
-		return []string{cell, digits}, nil
-	}
-
-	found, err := s.read(cells)
-	if err != nil {
-		return nil, err
-	}
-	if len(found) > 1 {
-		return nil, rowError(reasonSeveralSubjects, "several aliases in one cell: put each in "+
-			"a separate column")
-	}
-
-	// For a mangled alias such as "16.0", also return "16". Older servers don't do that for
-	// aliases.
-	restored, _ := subjectid.Restore(found[0])
-	return slices.Compact([]string{found[0], restored}), nil
-}
-
-// readAliasPhone returns the phone number in cell, both verbatim and in E.164 format.
-func (s *subjectReader) readAliasPhone(cell string) ([]string, error) {
-	if isNull(cell) {
-		return nil, nil
-	}
-	if err := checkSubject(cell); err != nil {
-		return nil, err
-	}
-	if number, err := parsePhone(cell, s.country); err == nil {
-		return slices.Compact([]string{cell, number}), nil
-	}
-	found, err := findPhones(cell, s.country)
-	switch {
-	case len(found) > 1:
-		err = errSeveralPhones
-	case errors.Is(err, errNoPhone), strings.Contains(cell, "@"):
-		err = errBesidePhone
-	}
-	return found, err
-}
-
-// HasFurtherColumns reports whether Options.FurtherColumns names a column.
-func (r *Reader) HasFurtherColumns() bool { return len(r.options.FurtherColumns) > 0 }
-
-// UnusedIDColumns returns the columns whose names suggest that they hold ids, but that neither
-// Options.Column nor Options.FurtherColumns selects. It considers only files that are read for
-// their ids alone, not for events.
-func (r *Reader) UnusedIDColumns() (names []string) {
-	for _, f := range r.files {
-		l, isList := f.layout.(*subjectLayout)
-		if !isList {
-			continue
-		}
-		readers := subjectReadersOf(l)
-		for i, name := range f.header {
-			used := slices.ContainsFunc(readers,
-				func(s subjectReader) bool { return column(i) == s.column })
-			mayBeID := !namesOtherPerson(name) &&
-				(roleOfName(name).in(subjectRoles) || idName.MatchString(foldName(name)))
-			if !used && mayBeID && !slices.Contains(names, name) {
-				names = append(names, name)
-			}
-		}
-	}
-	return names
-}
-
-// idName matches the names of customer and account id columns, as normalized by foldName.
-var idName = regexp.MustCompile(`^(?:customer|kunden?|user|` +
-	`(?:customer|client|kunden?|klant|member|mitglieds?|user|benutzer|nutzer|account|subscriber|` +
-	`contact|person|cookie|device|visitor|distinct|anonymous|userpseudo)` +
-	`(?:id|uid|uuid|no|nr|num|number|nummer)|id|uid|uuid)$`)

@@ -413,14 +413,17 @@ func (r *objectReader) isFlattened(name string) bool {
 
 // readItems stores an array in one cell as a comma-separated list, and rejects nested values. With
 // SubjectsOnly, it stores any non-empty array as raw JSON instead. With DenialsOnly, it stores raw
-// JSON if the array has nested values, or holds several ids.
+// JSON if the array has nested values, or holds several ids. Several aliases are always stored as
+// raw JSON, because an alias may contain a comma.
 func (r *objectReader) readItems(row *textfile.Record, array gjson.Result, name string) error {
 	o := r.options
 	var items []string
 	for _, item := range array.ForEach {
 		isNested := item.Type == gjson.JSON
+		isSecond := len(items) == 1
 		switch {
-		case o.SubjectsOnly, o.DenialsOnly && (isNested || len(items) > 0 && r.holdsIDs(name)):
+		case o.SubjectsOnly, isSecond && r.holdsAliases(name),
+			o.DenialsOnly && (isNested || isSecond && r.holdsIDs(name)):
 			return r.set(row, name, array.Raw)
 		case isNested:
 			return fmt.Errorf("%s contains an unsupported nested array: export the "+
@@ -431,11 +434,15 @@ func (r *objectReader) readItems(row *textfile.Record, array gjson.Result, name 
 	return r.set(row, name, strings.Join(items, ", "))
 }
 
-// holdsIDs reports whether the key name may be the id column or an alias column.
+// holdsIDs reports whether the key name may be the id column.
 func (r *objectReader) holdsIDs(name string) bool {
-	isNamed := func(column string) bool { return normalizeName(column) == normalizeName(name) }
-	return isSubjectName(name) || isNamed(r.options.Column) ||
-		slices.ContainsFunc(r.options.FurtherColumns, isNamed)
+	return isSubjectName(name) || normalizeName(r.options.Column) == normalizeName(name)
+}
+
+// holdsAliases reports whether the key name is an alias column.
+func (r *objectReader) holdsAliases(name string) bool {
+	return slices.ContainsFunc(r.options.FurtherColumns,
+		func(column string) bool { return normalizeName(column) == normalizeName(name) })
 }
 
 func scalarText(value json.Token) string {

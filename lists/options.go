@@ -132,8 +132,13 @@ type Options struct {
 	// Column selects the id column by name, or else by position, such as "1". If it is empty, the
 	// column is guessed: see Reader.ConfirmColumn.
 	Column string
-	// FurtherColumns lists the alias columns, which populate Row.AlsoKnownAs.
+	// FurtherColumns lists the alias columns, which populate Row.AlsoKnownAs. A name selects all
+	// columns that have it. A cell such as "a,b" yields itself and its parts. With Country, a phone
+	// number in any of these columns also yields its E.164 form.
 	FurtherColumns []string
+	// LiteralAliases reads each alias cell as one id, and as a phone number only in a phone column.
+	// Set it if aliases do more than add opt-outs, because another reading may be another person.
+	LiteralAliases bool
 	// Delimiter separates the cells of CSV. If it is 0, it is detected for each file: a comma,
 	// semicolon, tab, pipe or control character.
 	Delimiter rune

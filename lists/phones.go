@@ -42,9 +42,8 @@ func parsePhone(cell, country string) (string, error) {
 		return "", err
 	}
 	country = strings.ToUpper(country)
-	if country != "" && !phonenumbers.GetSupportedRegions()[country] {
-		return "", rowError(reasonUnusableSubject,
-			"unknown country %s for phone numbers: use a code such as DE", quoteValue(country))
+	if err := checkPhoneCountry(country); err != nil {
+		return "", err
 	}
 
 	if text[0] == '+' {
@@ -68,6 +67,43 @@ func parsePhone(cell, country string) (string, error) {
 		return "", errNoPhone
 	}
 	return "", errNoCountry
+}
+
+// checkPhoneCountry returns an error for an uppercase country code that has no phone numbers.
+func checkPhoneCountry(country string) error {
+	if country == "" || phonenumbers.GetSupportedRegions()[country] {
+		return nil
+	}
+	return rowError(reasonUnusableSubject,
+		"unknown country %s for phone numbers: use a code such as DE", quoteValue(country))
+}
+
+// phoneReadings returns every phone number, in E.164 form, that a cell of any column may stand for.
+// It fails only if the cell is written like a phone number, and the country is unknown.
+func phoneReadings(cell, country string) ([]string, error) {
+	country = strings.ToUpper(country)
+	number, err := parsePhone(cell, country)
+
+	switch {
+	case err == nil:
+		return []string{number}, nil
+	case errors.Is(err, errAmbiguousPhone):
+		text, _ := cleanPhone(cell)
+		national, _ := e164(text, country, phonenumbers.IsValidNumber)
+		return []string{national, "+" + phoneDigits(text)}, nil
+	case hasPhoneDigits(cell) && isOnePhone(cell) && checkPhoneCountry(country) != nil:
+		return nil, err
+	case strings.Contains(cell, " "): // the number may have a label, such as "(office)"
+		found, _ := findPhones(cell, country)
+		return found, nil
+	}
+	return nil, nil
+}
+
+// isOnePhone reports whether a cell is written like a single phone number, valid or not.
+func isOnePhone(cell string) bool {
+	_, err := cleanPhone(cell)
+	return err == nil
 }
 
 // parseInternationalPhone parses a number that starts with +. It accepts any number of plausible

@@ -75,6 +75,7 @@ type Reader struct {
 	seen       map[uint64]struct{} // hashes of the ids so far
 	seed       maphash.Seed
 	duplicates uint64 // rows with an id that was seen before
+	uneven     unevenRows
 
 	// copiesJSON appends each object's raw JSON as an extra cell. NewCopyWriter sets it.
 	copiesJSON bool
@@ -127,6 +128,9 @@ func open(sources []source, o Options) (*Reader, error) {
 		if err := r.addInspected(from); err != nil {
 			return nil, errors.Join(err, r.Close())
 		}
+	}
+	if err := r.checkAliasColumns(); err != nil {
+		return nil, errors.Join(err, r.Close())
 	}
 	for _, f := range r.files {
 		f.positions = r.mergeHeader(f.header)
@@ -242,6 +246,13 @@ func (r *Reader) Header() []string { return slices.Clone(r.header) }
 // Duplicates returns the number of valid rows read so far that repeat an earlier row's id.
 func (r *Reader) Duplicates() uint64 { return r.duplicates }
 
+// Warnings describes the irregularities that may hide an opt-out, although the rows were read. Call
+// it after the last row.
+func (r *Reader) Warnings() []string {
+	return slices.DeleteFunc([]string{r.absentAliasWarning(), r.uneven.warning()},
+		func(warning string) bool { return warning == "" })
+}
+
 // Progress returns the number of bytes read so far, and the size of all lists. The total is 0 if it
 // isn't known.
 func (r *Reader) Progress() (done, total int64) {
@@ -311,6 +322,9 @@ func (r *Reader) completeRow(row *Row, f *file) {
 	row.File = f.fullName()
 	row.List = f.list
 	row.Number = r.number
+	if table, isTable := r.rows.(*tableRows); isTable && table.isUneven {
+		r.uneven.add(row)
+	}
 
 	// Reorder the cells to match the common header.
 	if row.Fields != nil && len(r.files) > 1 {
@@ -375,6 +389,7 @@ func (r *Reader) Rewind() (bool, error) {
 	}
 	err := r.closeRows()
 	r.current, r.number, r.read, r.duplicates = 0, 0, 0, 0
+	r.uneven = unevenRows{}
 	clear(r.seen)
 	return err == nil, err
 }

@@ -27,6 +27,8 @@ type subjectReader struct {
 	columnGiven bool
 	// isPhone is set if the column's name identifies phone numbers.
 	isPhone bool
+	// isLiteral is Options.LiteralAliases, in an alias column.
+	isLiteral bool
 
 	name      string // the column name; "" if the file has no header
 	isAlone   bool   // the file has no other column, so a separator may have been missed
@@ -58,8 +60,12 @@ func (f *file) newSubjectReader(o *Options, c column) subjectReader {
 // element, even on error. It may alias cells, so callers must not modify it. All commands parse
 // their id columns with this function.
 func (s *subjectReader) read(cells []string) ([]string, error) {
-	cell := cells[s.column]
-	whole := s.wholeCell(cells)
+	return s.readCell(s.wholeCell(cells))
+}
+
+// readCell is like read for the cell whole[0].
+func (s *subjectReader) readCell(whole []string) ([]string, error) {
+	cell := whole[0]
 	text := strings.TrimSpace(cell)
 	if isPlainAddress(text) {
 		return whole, checkSubject(cell)
@@ -78,7 +84,7 @@ func (s *subjectReader) read(cells []string) ([]string, error) {
 			return found, checkSubject(slices.MaxFunc(found, byLength))
 		}
 	}
-	return s.readWithoutAddress(cells)
+	return s.readWithoutAddress(whole)
 }
 
 // wholeCell returns the id cell as a one-element slice, without allocating.
@@ -87,9 +93,8 @@ func (s *subjectReader) wholeCell(cells []string) []string {
 }
 
 // readWithoutAddress handles an id cell that holds phone numbers or an opaque id.
-func (s *subjectReader) readWithoutAddress(cells []string) ([]string, error) {
-	cell := cells[s.column]
-	whole := s.wholeCell(cells)
+func (s *subjectReader) readWithoutAddress(whole []string) ([]string, error) {
+	cell := whole[0]
 	if err := checkSubject(cell); err != nil {
 		return whole, err
 	}
@@ -200,25 +205,6 @@ func newSubjectLayout(o *Options, f *file) (*subjectLayout, error) {
 		return nil, err
 	}
 	return &subjectLayout{subjects: f.newSubjectReader(o, subject)}, nil
-}
-
-// addAliasColumns adds a reader for each of Options.FurtherColumns to subjects.
-func (f *file) addAliasColumns(o *Options, subjects *subjectReader) error {
-	for _, name := range o.FurtherColumns {
-		c, err := requireColumn(f.header, name)
-		if err != nil {
-			return err
-		}
-		if c == subjects.column {
-			return optionError(OptionColumn, reasonSeveralSubjects, "column %s can't be both "+
-				"the id column and an alias column", quoteValue(name))
-		}
-		further := f.newSubjectReader(o, c)
-		further.columnGiven = true
-		further.channel = "" // aliases needn't match the list's channel
-		subjects.aliases = append(subjects.aliases, further)
-	}
-	return nil
 }
 
 // findListedSubject returns the id column. It reads the rows only if the names are ambiguous.

@@ -2,6 +2,7 @@ package lists
 
 import (
 	"cmp"
+	"fmt"
 	"slices"
 	"strings"
 	"unicode/utf8"
@@ -25,6 +26,50 @@ type tableRows struct {
 	escaped  []subjectReader // id columns whose spreadsheet escape (a leading ') is removed
 
 	hasEnded bool // the row count footer was read
+	isUneven bool // the last row had more or fewer cells than the header
+}
+
+// unevenRows counts the rows that are wider or narrower than their header. An unquoted delimiter or
+// line break moves ids to other columns.
+type unevenRows struct {
+	count int
+	file  string // of the first row
+	line  int
+}
+
+func (u *unevenRows) add(row *Row) {
+	if u.count == 0 {
+		u.file, u.line = row.File, row.Line
+	}
+	u.count++
+}
+
+// warning describes the rows, or returns "" if there are none.
+func (u *unevenRows) warning() string {
+	if u.count == 0 {
+		return ""
+	}
+
+	rows := "1 row has"
+	if u.count > 1 {
+		rows = fmt.Sprintf("%d rows have", u.count)
+	}
+	return fmt.Sprintf("%s more or fewer cells than the header, first in line %d of %s. An id in "+
+		"the wrong column may hide an opt-out: quote the cells that contain a delimiter or a line "+
+		"break", rows, u.line, u.file)
+}
+
+// isUneven reports whether a record has more or fewer cells than the file's format requires.
+func (f *file) isUneven(rec textfile.Record) bool {
+	switch {
+	case len(rec.Cells) == f.width(), rec.Err != nil, isBlank(rec):
+		return false
+	case f.sheet != nil:
+		return false // a sheet omits the empty cells at the end of a row
+	}
+
+	// Rows that start with the id may have any length if there is no header: see widenHeader.
+	return !f.noHeader || parsePosition(f.options.Column) != 0
 }
 
 // width returns the number of columns in the table itself, excluding those derived from key=value
@@ -38,6 +83,7 @@ func (t *tableRows) next(row *Row) error {
 			return err
 		}
 		if t.isRow(rec) {
+			t.isUneven = t.file.isUneven(rec)
 			t.read(row, rec)
 			row.addUnescapedIDs()
 			row.LostOptOut = row.LostOptOut || t.file.hidesOptOut(row)
@@ -129,7 +175,7 @@ func (t *tableRows) readCells(row *Row, cells []string) {
 	}
 
 	for i := range t.subjects.aliases {
-		ids, err := t.subjects.aliases[i].readAlias(cells)
+		ids, err := t.subjects.aliases[i].readAliases(cells)
 		row.AlsoKnownAs = append(row.AlsoKnownAs, ids...)
 		row.Err = cmp.Or(row.Err, err)
 	}
@@ -140,7 +186,8 @@ func (t *tableRows) readCells(row *Row, cells []string) {
 // Such an opt-out is recorded for that address, not for the row's person.
 func (t *tableRows) readByLayout(row *Row, cells []string) {
 	t.file.layout.read(row, cells)
-	if row.Subject != "" && len(t.optOutColumns) == 0 {
+	mayNameOthers := row.Subject == "" || len(t.optOutColumns) > 0
+	if t.file.options.SubjectsOnly || !mayNameOthers {
 		return
 	}
 

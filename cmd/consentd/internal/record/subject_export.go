@@ -42,6 +42,7 @@ type exportFlags struct {
 func newSubjectExportCommand(c *cli.Context) *cobra.Command {
 	f := &exportFlags{language: "en", options: lists.Options{
 		Format: lists.CSV, SubjectsOnly: true, Unmarked: true, Stdin: c.Stdin,
+		LiteralAliases: true, // an export discloses the records of the aliases
 	}}
 	cmd := &cobra.Command{
 		Use:   "export SUBJECT",

@@ -1,0 +1,203 @@
+package lists
+
+import (
+	"cmp"
+	"errors"
+	"slices"
+	"strings"
+
+	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/subjectid"
+	"github.com/consentd/consentd/lists/internal/idlist"
+)
+
+// This file reads the cells of alias columns. Aliases only add opt-outs, so an ambiguous cell needs
+// no guess: every reading of it is an alias. A cell that may hold an unreadable alias is an error,
+// because that alias's opt-outs would be missed.
+
+var errSeveralAliases = rowError(reasonSeveralSubjects,
+	"several aliases in one cell: put each in a separate column")
+
+// readAliases returns every form under which the aliases in a row's cell may be stored.
+func (s *subjectReader) readAliases(cells []string) ([]string, error) {
+	whole := s.wholeCell(cells)
+	cell := strings.TrimSpace(whole[0])
+	if s.isLiteral || !idlist.MayBeList(cell) {
+		return s.readAlias(whole)
+	}
+
+	ids, err := s.readAliasList(cell)
+	seen := make(map[string]bool, len(ids))
+	return slices.DeleteFunc(ids, func(id string) bool {
+		isRepeated := seen[id]
+		seen[id] = true
+		return isRepeated
+	}), err
+}
+
+// readAliasList reads a trimmed cell both as one alias and as a list of aliases.
+func (s *subjectReader) readAliasList(cell string) ([]string, error) {
+	parts, isWellFormed := idlist.Split(cell)
+	parts = slices.DeleteFunc(parts, isMissingPart)
+
+	ids, err := s.readAlias([]string{cell})
+	err = cmp.Or(err, checkAliases(ids...))
+	isOneAlias := err == nil
+	if !isOneAlias {
+		if !isWellFormed || isDamagedValue(cell, parts) {
+			return nil, err
+		}
+
+		// A list needn't be a valid id, but checks accept many that lists reject, such as "1,2".
+		ids = slices.DeleteFunc(append([]string{cell}, ids...),
+			func(id string) bool { return checkAliases(id) != nil })
+	}
+
+	for _, part := range parts {
+		found, err := s.readAliasPart(part)
+		switch {
+		case err == nil:
+			ids = append(ids, found...)
+		case isOneAlias && s.isOrdinaryText(part, err):
+			ids = append(ids, part)
+		default:
+			return nil, err
+		}
+	}
+	return ids, nil
+}
+
+// readAliasPart reads one part of a list. A quoted part may itself be a list.
+func (s *subjectReader) readAliasPart(part string) ([]string, error) {
+	// The length limit also bounds the recursion.
+	text := strings.TrimSpace(part)
+	if idlist.MayBeList(text) && len(text) <= consent.MaxSubjectBytes {
+		return s.readAliasList(text)
+	}
+
+	ids, err := s.readAlias([]string{part})
+	if err != nil && !errors.Is(err, errSeveralAliases) {
+		return nil, err
+	}
+	return ids, checkAliases(ids...)
+}
+
+// isMissingPart reports whether a part of a list stands for no id, such as NULL or undefined.
+func isMissingPart(part string) bool {
+	part = strings.TrimSpace(part)
+	switch {
+	case idlist.MayBeList(part), strings.Contains(part, "@"):
+		return false // the part may contain an id in addition to a placeholder
+	case part == "...":
+		return false // a tool has omitted ids
+	}
+	return isMissingID(part) || strings.Trim(part, punctuation) == "" ||
+		subjectid.Placeholder(consent.RestoreSubject(part)) != ""
+}
+
+// isDamagedValue reports whether a cell only resembles a list of these parts, and has lost its id.
+func isDamagedValue(cell string, parts []string) bool {
+	// Examples are 4,91711E+11 and {{user.id}}.
+	isRounded := subjectid.IsRounded(cell)
+	isTemplate := len(parts) == 1 && !strings.ContainsAny(cell, ",;") &&
+		subjectid.Placeholder(cell) != ""
+	return isRounded || isTemplate
+}
+
+// isOrdinaryText reports whether a part that failed with err hides no other id than itself. An
+// example is the name in "0171 3920003, Anna", which isn't a phone number.
+func (s *subjectReader) isOrdinaryText(part string, err error) bool {
+	isMangled := errors.Is(err, errDamagedID) && !joinsNumbers(part) && part != s.name
+	return !isMangled && checkAliases(part) == nil
+}
+
+// checkAliases returns an error if checks reject one of the ids.
+func checkAliases(ids ...string) error {
+	for _, id := range ids {
+		if _, fault := consent.CheckableSubject(id, false); fault != "" {
+			return rowError(reasonUnusableSubject, "the id %s", fault)
+		}
+	}
+	return nil
+}
+
+// readAlias returns the forms of the single alias in whole[0]. It returns nothing for an empty
+// cell, a missing-value marker or an all-zero advertising id.
+func (s *subjectReader) readAlias(whole []string) ([]string, error) {
+	cell := strings.TrimSpace(whole[0])
+	if cell == "" || isMissingID(cell) || subjectid.IsHiddenDevice(cell) {
+		return nil, nil
+	}
+	if s.isPhone && !isPlainAddress(cell) && !isHash(cell) && !isUUID(cell) {
+		return s.readAliasPhone(cell)
+	}
+
+	ids, err := s.readAliasID(whole)
+	if s.country == "" || s.isLiteral || !mayBePhone(cell) {
+		return ids, err
+	}
+
+	numbers, phoneErr := phoneReadings(cell, s.country)
+	if len(numbers) > 0 && errors.Is(err, errDamagedID) && isOnePhone(cell) {
+		// A phone number such as 6505 550104 only resembles a mangled id.
+		ids, err = []string{cell}, nil
+	}
+	return slices.Compact(append(ids, numbers...)), cmp.Or(err, phoneErr)
+}
+
+// readAliasID returns the email address or opaque id in whole[0].
+func (s *subjectReader) readAliasID(whole []string) ([]string, error) {
+	cell := strings.TrimSpace(whole[0])
+	if digits := ungroup(cell); digits != "" {
+		return []string{cell, digits}, nil
+	}
+
+	found, err := s.readCell(whole)
+	if err != nil {
+		return nil, err
+	}
+	if len(found) > 1 {
+		return found, errSeveralAliases
+	}
+
+	// For a mangled alias such as "16.0", also return "16". Older servers don't do that for
+	// aliases.
+	restored, _ := subjectid.Restore(found[0])
+	return slices.Compact([]string{found[0], restored}), nil
+}
+
+// readAliasPhone returns the phone number in cell, both verbatim and in E.164 format.
+func (s *subjectReader) readAliasPhone(cell string) ([]string, error) {
+	if isNull(cell) {
+		return nil, nil
+	}
+	if err := checkSubject(cell); err != nil {
+		return nil, err
+	}
+	if number, err := parsePhone(cell, s.country); err == nil {
+		return slices.Compact([]string{cell, number}), nil
+	}
+	found, err := findPhones(cell, s.country)
+	switch {
+	case len(found) > 1:
+		err = errSeveralPhones
+	case errors.Is(err, errNoPhone), strings.Contains(cell, "@"):
+		err = errBesidePhone
+	}
+	return found, err
+}
+
+// isUUID reports whether text is a UUID with hyphens, in any case.
+func isUUID(text string) bool {
+	return len(text) == len(subjectid.HiddenDevice) && strings.Count(text, "-") == 4 &&
+		isHash(strings.ReplaceAll(text, "-", ""))
+}
+
+// mayBePhone is a fast filter that rules out addresses, hashes, UUIDs and ids such as dev-4,
+// because parsing a phone number takes longer than a check.
+func mayBePhone(cell string) bool {
+	if isPlainID(cell) {
+		return isDigit(cell[0]) && len(cell) < 32
+	}
+	return len(cell) <= consent.MaxSubjectBytes && !strings.Contains(cell, "@")
+}

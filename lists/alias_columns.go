@@ -1,0 +1,117 @@
+package lists
+
+import (
+	"fmt"
+	"regexp"
+	"slices"
+)
+
+// This file finds the columns that Options.FurtherColumns names.
+
+// addAliasColumns adds a reader for each of Options.FurtherColumns to subjects.
+//
+// A part of an export may lack a column, because exporters omit empty keys. That isn't an error
+// here, or the part would be skipped with all its people: see Reader.checkAliasColumns.
+func (f *file) addAliasColumns(o *Options, subjects *subjectReader) error {
+	f.absentAliases = nil
+	for _, name := range o.FurtherColumns {
+		columns := selectColumns(f.header, name)
+		switch {
+		case len(columns) == 0 && !f.mayBePart():
+			return columnNotFound(f.header, name)
+		case len(columns) == 0:
+			f.absentAliases = append(f.absentAliases, name)
+		case len(columns) == 1 && columns[0] == subjects.column:
+			return optionError(OptionColumn, reasonSeveralSubjects, "column %s can't be both "+
+				"the id column and an alias column", quoteValue(name))
+		}
+
+		for _, c := range columns {
+			if c == subjects.column {
+				continue
+			}
+			further := f.newSubjectReader(o, c)
+			further.columnGiven = true
+			further.channel = "" // aliases needn't match the list's channel
+			further.isLiteral = o.LiteralAliases
+			subjects.aliases = append(subjects.aliases, further)
+		}
+	}
+	return nil
+}
+
+// mayBePart reports whether a file with an id column may be one part of a larger export.
+func (f *file) mayBePart() bool {
+	switch {
+	case f.isObjects:
+		return true
+	case !f.isInGroup, f.isAuxiliary():
+		return false
+	}
+
+	// Any text passes for a list without a header, so only the caller can say that it has ids.
+	return !f.noHeader || f.options.Column != ""
+}
+
+// checkAliasColumns returns an error if a file lacks an alias column that no other file has either,
+// or that it may have without a name.
+func (r *Reader) checkAliasColumns() error {
+	isFound := map[string]bool{}
+	for _, f := range r.files {
+		for _, name := range f.absentAliases {
+			isFound[name] = isFound[name] || slices.ContainsFunc(r.files,
+				func(other *file) bool { return len(selectColumns(other.header, name)) > 0 })
+
+			mayBeUnnamed := f.noHeader && parsePosition(name) == noColumn
+			if !isFound[name] || mayBeUnnamed {
+				return f.wrapError(columnNotFound(f.header, name), len(r.files))
+			}
+		}
+	}
+	return nil
+}
+
+// absentAliasWarning describes the tables that lack an alias column, or returns "". The column may
+// have another name there. JSON needs no warning, because any object may omit a key.
+func (r *Reader) absentAliasWarning() string {
+	tables := slices.DeleteFunc(slices.Clone(r.files),
+		func(f *file) bool { return f.isObjects || len(f.absentAliases) == 0 })
+	if len(tables) == 0 {
+		return ""
+	}
+	return fmt.Sprintf("%s has no column %s (such files: %d). If the aliases are in another "+
+		"column, their opt-outs are missed: rename that column", tables[0].fullName(),
+		quoteValue(tables[0].absentAliases[0]), len(tables))
+}
+
+// HasFurtherColumns reports whether Options.FurtherColumns names a column.
+func (r *Reader) HasFurtherColumns() bool { return len(r.options.FurtherColumns) > 0 }
+
+// UnusedIDColumns returns the columns whose names suggest that they hold ids, but that neither
+// Options.Column nor Options.FurtherColumns selects. It considers only files that are read for
+// their ids alone, not for events.
+func (r *Reader) UnusedIDColumns() (names []string) {
+	for _, f := range r.files {
+		l, isList := f.layout.(*subjectLayout)
+		if !isList {
+			continue
+		}
+		readers := subjectReadersOf(l)
+		for i, name := range f.header {
+			used := slices.ContainsFunc(readers,
+				func(s subjectReader) bool { return column(i) == s.column })
+			mayBeID := !namesOtherPerson(name) &&
+				(roleOfName(name).in(subjectRoles) || idName.MatchString(foldName(name)))
+			if !used && mayBeID && !slices.Contains(names, name) {
+				names = append(names, name)
+			}
+		}
+	}
+	return names
+}
+
+// idName matches the names of customer and account id columns, as normalized by foldName.
+var idName = regexp.MustCompile(`^(?:customer|kunden?|user|` +
+	`(?:customer|client|kunden?|klant|member|mitglieds?|user|benutzer|nutzer|account|subscriber|` +
+	`contact|person|cookie|device|visitor|distinct|anonymous|userpseudo)` +
+	`(?:id|uid|uuid|no|nr|num|number|nummer)|id|uid|uuid)$`)
