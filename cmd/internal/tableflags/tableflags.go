@@ -41,6 +41,20 @@ func AddFurther(flags *pflag.FlagSet, o *lists.Options) {
 		"`COLUMN` with aliases (other ids of the same person); repeatable")
 }
 
+// AddAliasCountry adds --country, bound to o, for a command that reads phone numbers only as
+// aliases.
+func AddAliasCountry(flags *pflag.FlagSet, o *lists.Options) {
+	flags.StringVar(&o.Country, "country", "",
+		"default country for phone numbers in --also-column, such as DE")
+}
+
+// ReportWarnings prints the warnings of a list that was read to its end.
+func ReportWarnings(c *cli.Context, list *lists.Reader) {
+	for _, warning := range list.Warnings() {
+		c.Messagef("consentd: warning: %s", cli.OneLine(warning))
+	}
+}
+
 // ValidateOnly returns a usage error for an invalid value of --only.
 func ValidateOnly(value string) error {
 	if value != "" && !strings.EqualFold(value, "allow") {

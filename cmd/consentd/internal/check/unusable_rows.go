@@ -1,14 +1,20 @@
 package check
 
 import (
+	"cmp"
 	"errors"
+	"strings"
 
 	"github.com/consentd/consentd/cmd/internal/cli"
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/lists"
 )
 
 // maxNamedRows is the maximum number of unusable rows that are reported individually.
 const maxNamedRows = 10
+
+var errOtherRow = errors.New("can't check all opt-outs: the server rejected the id, or another " +
+	"row of this person is invalid")
 
 // messenger prints messages on standard error.
 type messenger interface {
@@ -34,6 +40,28 @@ func (u *unusableRows) reportRest() {
 		u.to.Messagef("consentd: skipped %s with errors. For details, run "+
 			"'consentd segment --out FILE.csv'", cli.CountOf(rest, "more row"))
 	}
+}
+
+// rowProblem returns the reason why a row can't be checked with all its aliases, or nil.
+func rowProblem(row *lists.Row) error {
+	if row.Err != nil {
+		return row.Err
+	}
+
+	err := refusedID(row.Subject)
+	for _, id := range row.AlsoKnownAs {
+		err = cmp.Or(err, refusedID(id))
+	}
+	return err
+}
+
+// lacksID reports whether an unusable row has no id at all, as opposed to an unreadable one.
+func (r *segmentRow) lacksID() bool {
+	// A JSON export without any key, such as [], is read as a list with one id per line.
+	isEmptyJSON := r.subject != "" && strings.Trim(r.subject, "[]{}, ") == ""
+
+	why, found := errors.AsType[*lists.RowError](r.err)
+	return isEmptyJSON || (found && why.Reason() == "NO_SUBJECT")
 }
 
 // refusedID returns an error if the server would reject the id.

@@ -1,7 +1,6 @@
 package check
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"io"
@@ -37,7 +36,10 @@ change because of an event such as a withdrawal, the passage of time, or a new p
 
 The most recent line for an id is its current answer. All answers are printed again when the file
 changes, and after an interruption such as a lost connection. To fail closed, treat every id as
-denied during an interruption and after the command exits.`,
+denied during an interruption and after the command exits.
+
+If people have several ids, pass the alias columns with --also-column. An opt-out under any of a
+person's ids applies.`,
 		Example: `  consentd watch recommendations/web --ids audience.txt
   set -o pipefail
   consentd watch newsletter/email --ids users.csv --column email -o ndjson | ./update-mailing-tool`,
@@ -50,6 +52,8 @@ denied during an interruption and after the command exits.`,
 	cmd.Flags().StringArrayVar(&list.paths, "ids", nil,
 		"`FILE` of ids, one per line or in a CSV column, or - for standard input; repeatable")
 	tableflags.Add(cmd.Flags(), &list.options)
+	tableflags.AddFurther(cmd.Flags(), &list.options)
+	tableflags.AddAliasCountry(cmd.Flags(), &list.options)
 	cobra.CheckErr(cmd.MarkFlagRequired("ids"))
 	q.AddSubject(cmd)
 	return cmd
@@ -184,12 +188,14 @@ type watchList struct {
 	options  lists.Options
 	use      audit.ColumnUse
 	subjects []string
+	people   watchPeople   // nil without alias columns
 	files    []os.FileInfo // as of the last read; nil for standard input
 	checked  time.Time
 }
 
 // errEscapedID is returned for an id whose leading apostrophe may have been added by a spreadsheet.
-// Opt-outs may be recorded with or without the apostrophe, but watch can track only one form.
+// Opt-outs may be recorded with or without the apostrophe, but without alias columns, watch tracks
+// only one form.
 var errEscapedID = errors.New("ambiguous id: the leading apostrophe may be a spreadsheet escape " +
 	"character. Export the ids unescaped, so that no opt-out is missed")
 
@@ -222,9 +228,11 @@ func (l *watchList) read(ctx context.Context, list *lists.Reader) error {
 	if err := tableflags.ConfirmColumn(ctx, l.cli, list, l.use); err != nil {
 		return err
 	}
-	if columns := list.UnusedIDColumns(); len(columns) > 0 {
-		l.cli.Messagef("consentd: ignoring possible aliases in %s. To apply their opt-outs, "+
-			"link them with 'consentd record link'", strings.Join(columns, ", "))
+	l.cli.ReportUnusedIDs(list.UnusedIDColumns())
+
+	var people watchPeople
+	if list.HasFurtherColumns() {
+		people = watchPeople{}
 	}
 
 	var subjects []string
@@ -233,17 +241,16 @@ func (l *watchList) read(ctx context.Context, list *lists.Reader) error {
 	for {
 		row, err := list.Next()
 		if errors.Is(err, io.EOF) {
-			unusable.reportRest()
-			l.cli.ReportHashes(list.HashedColumns())
-			l.subjects = subjects
-			return nil
+			break
 		}
 		if err != nil {
 			return err
 		}
 
-		row.Err = cmp.Or(row.Err, refusedID(row.Subject))
-		if row.Err == nil && len(row.AlsoKnownAs) > 0 {
+		row.Err = rowProblem(&row)
+		if people != nil {
+			people.add(&row)
+		} else if row.Err == nil && len(row.AlsoKnownAs) > 0 {
 			row.Err = errEscapedID
 		}
 		if row.Err != nil {
@@ -257,6 +264,13 @@ func (l *watchList) read(ctx context.Context, list *lists.Reader) error {
 			subjects = append(subjects, subject)
 		}
 	}
+
+	unusable.reportRest()
+	l.cli.ReportHashes(list.HashedColumns())
+	tableflags.ReportWarnings(l.cli, list)
+
+	l.subjects, l.people = slices.DeleteFunc(subjects, people.isUnusable), people
+	return nil
 }
 
 // changed reloads the list if a file has changed, and reports whether it did. An invalid file is

@@ -3,6 +3,7 @@ package check
 import (
 	"context"
 	"errors"
+	"iter"
 	"slices"
 	"time"
 
@@ -15,7 +16,7 @@ import (
 //
 // The watcher uses the SDK's near cache only to learn which buckets of subjects have changed. It
 // caches no records: replicas answer all checks, and return each subject's bucket. Memory use is 5
-// bytes per subject, plus the id.
+// bytes per subject, plus the id and its aliases.
 //
 // Older replicas return no buckets. Any change then triggers a recheck of the whole list, throttled
 // to a 20 % duty cycle.
@@ -30,11 +31,10 @@ type watcher struct {
 	tenant     *consent.Tenant
 	position   uint64           // log index that the answers reflect
 	reasons    []consent.Reason // per subject; 0 before the first answer
-	buckets    []uint32         // each subject's bucket in the change stream
-	hasBuckets bool             // buckets is filled in for every subject
-	// restoredBuckets holds a second bucket for each mangled id: that of the repaired id, such as
-	// "16" for "16.0". Opt-outs under either id apply. It is nil if the list has no mangled ids.
-	restoredBuckets []uint32
+	buckets    []uint32         // each subject's bucket in the change stream; nil with aliases
+	hasBuckets bool             // the buckets of all ids are known
+	// otherBuckets holds the buckets of the other ids that affect a subject's answer: see otherIDs.
+	otherBuckets []otherBucket
 	// next holds, per group of watchGroupSize subjects, the earliest time at which an answer may
 	// change without an event. Zero means never.
 	next []consent.Time
@@ -42,6 +42,12 @@ type watcher struct {
 	// End time and duration of the last full recheck.
 	readAllAt   time.Time
 	readAllTook time.Duration
+}
+
+// otherBucket is the bucket of an id that affects the answer for a subject.
+type otherBucket struct {
+	subject int
+	bucket  uint32
 }
 
 const (
@@ -76,10 +82,9 @@ func (w *watcher) begin(ctx context.Context) error {
 	}
 	n := len(w.list.subjects)
 	w.tenant = view.Tenants[w.tenantName]
-	w.reasons, w.buckets = make([]consent.Reason, n), make([]uint32, n)
-	w.restoredBuckets = nil
-	if slices.ContainsFunc(w.list.subjects, isChanged) {
-		w.restoredBuckets = make([]uint32, n)
+	w.reasons = make([]consent.Reason, n)
+	if w.list.people == nil {
+		w.buckets = make([]uint32, n)
 	}
 	w.next = make([]consent.Time, (n+watchGroupSize-1)/watchGroupSize)
 	if err := w.readAll(ctx, view, causeNone); err != nil {
@@ -148,11 +153,7 @@ func (w *watcher) readChanged(ctx context.Context) error {
 
 	var changed []int
 	if hasEvents && w.hasBuckets {
-		for i := range w.buckets {
-			if w.lastChange(i) > w.position {
-				changed = append(changed, i)
-			}
-		}
+		changed = w.changedSubjects()
 		w.position = view.Revision.Index
 	}
 	if err := w.read(ctx, view, changed, causeEvent); err != nil {
@@ -180,40 +181,62 @@ func (w *watcher) takeDue(now consent.Time) []int {
 	return due
 }
 
-// lastChange returns the log index of the last change that may affect the subject.
-func (w *watcher) lastChange(subject int) uint64 {
-	last := w.near.LastChange(w.buckets[subject])
-	if w.restoredBuckets == nil || !isChanged(w.list.subjects[subject]) {
-		return last
+// changedSubjects returns the indexes of the subjects that an event after w.position may affect.
+func (w *watcher) changedSubjects() (changed []int) {
+	for subject, bucket := range w.buckets {
+		if w.near.LastChange(bucket) > w.position {
+			changed = append(changed, subject)
+		}
 	}
-	return max(last, w.near.LastChange(w.restoredBuckets[subject]))
-}
-
-func isChanged(id string) bool {
-	_, changed := subjectid.Restore(id)
-	return changed
-}
-
-// readRestoredBuckets checks the repaired form of each mangled id to learn its bucket, and stores
-// that in w.restoredBuckets.
-func (w *watcher) readRestoredBuckets(ctx context.Context) error {
-	var subjects []int
-	var ids []string
-	for i, id := range w.list.subjects {
-		if restored, changed := subjectid.Restore(id); changed {
-			subjects, ids = append(subjects, i), append(ids, restored)
+	for _, other := range w.otherBuckets {
+		if w.near.LastChange(other.bucket) > w.position {
+			changed = append(changed, other.subject)
 		}
 	}
 
+	slices.Sort(changed)
+	return slices.Compact(changed)
+}
+
+// otherIDs returns the ids that affect a subject's answer, but have no bucket in that answer. They
+// are the aliases, and the repaired form of a mangled id, such as "16" for "16.0". An answer with
+// aliases has no bucket at all, so the subject is then included.
+func (w *watcher) otherIDs(subject string) (ids []string) {
+	spellings := []string{subject}
+	if w.list.people != nil {
+		ids = append(w.list.people.aliasesOf(subject), subject)
+		spellings = ids
+	}
+
+	for _, id := range spellings {
+		if restored, changed := subjectid.Restore(id); changed {
+			ids = append(ids, restored)
+		}
+	}
+	return ids
+}
+
+// readOtherBuckets checks each subject's other ids to learn their buckets.
+func (w *watcher) readOtherBuckets(ctx context.Context) error {
+	var ids []string
+	w.otherBuckets = nil
+	for i, subject := range w.list.subjects {
+		for _, id := range w.otherIDs(subject) {
+			ids = append(ids, id)
+			w.otherBuckets = append(w.otherBuckets, otherBucket{subject: i})
+		}
+	}
+
+	unread := w.otherBuckets
 	for chunk, err := range w.server.CheckSegment(ctx, w.question, slices.Values(ids)) {
 		if err != nil {
 			return err
 		}
 		w.hasBuckets = w.hasBuckets && chunk.Buckets != nil
 		for i, bucket := range chunk.Buckets {
-			w.restoredBuckets[subjects[i]] = bucket
+			unread[i].bucket = bucket
 		}
-		subjects = subjects[len(chunk.Asked()):]
+		unread = unread[len(chunk.Asked()):]
 	}
 	return nil
 }
@@ -226,7 +249,7 @@ func (w *watcher) readAll(ctx context.Context, view consent.View, cause watchCau
 		all[i] = i
 	}
 	began := time.Now()
-	if err := w.readRestoredBuckets(ctx); err != nil {
+	if err := w.readOtherBuckets(ctx); err != nil {
 		return err
 	}
 	err := w.read(ctx, view, all, cause)
@@ -239,18 +262,8 @@ func (w *watcher) readAll(ctx context.Context, view consent.View, cause watchCau
 func (w *watcher) read(
 	ctx context.Context, view consent.View, subjects []int, cause watchCause,
 ) error {
-	question := w.question
-	question.Consistency.AtLeast = view.Revision
-	ids := func(yield func(string) bool) {
-		for _, i := range subjects {
-			if !yield(w.list.subjects[i]) {
-				return
-			}
-		}
-	}
-
 	answered := 0
-	for chunk, err := range w.server.CheckSegment(ctx, question, ids) {
+	for chunk, err := range w.check(ctx, view, subjects) {
 		if err != nil {
 			return err
 		}
@@ -265,6 +278,32 @@ func (w *watcher) read(
 	return nil
 }
 
+// check returns the answers for the subjects with the given indexes.
+func (w *watcher) check(
+	ctx context.Context, view consent.View, subjects []int,
+) iter.Seq2[client.Chunk, error] {
+	question := w.question
+	question.Consistency.AtLeast = view.Revision
+	ids := func(yield func(string) bool) {
+		for _, i := range subjects {
+			if !yield(w.list.subjects[i]) {
+				return
+			}
+		}
+	}
+	if w.list.people == nil {
+		return w.server.CheckSegment(ctx, question, ids)
+	}
+
+	return w.server.CheckPeople(ctx, question, func(yield func(string, []string) bool) {
+		for id := range ids {
+			if !yield(id, w.list.people.aliasesOf(id)) {
+				return
+			}
+		}
+	})
+}
+
 // applyChunk stores a chunk's answers, and prints any that are new or changed. subjects[0] is the
 // index of the chunk's first id.
 func (w *watcher) applyChunk(chunk *client.Chunk, subjects []int, cause watchCause) error {
@@ -277,10 +316,10 @@ func (w *watcher) applyChunk(chunk *client.Chunk, subjects []int, cause watchCau
 			*next = chunk.NextChange
 		}
 
-		if chunk.Buckets == nil {
-			w.hasBuckets = false
-		} else {
+		if chunk.Buckets != nil {
 			w.buckets[subject] = chunk.Buckets[i]
+		} else if w.list.people == nil {
+			w.hasBuckets = false
 		}
 
 		reason := chunk.Reason(i)

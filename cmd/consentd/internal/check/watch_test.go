@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -58,12 +59,12 @@ func startWatch(t *testing.T, addr string, args ...string) *runningWatch {
 			w.lines <- line
 		}
 	}()
-	w.end = func() clitest.Result {
+	w.end = sync.OnceValue(func() clitest.Result {
 		cancel()
 		for range w.lines { // drain so that the command doesn't block
 		}
 		return clitest.Result{Code: <-ended, Stderr: stderr.String()}
-	}
+	})
 	return w
 }
 
