@@ -10,8 +10,14 @@ import (
 // UndoneImport reports the progress of an undo.
 type UndoneImport struct {
 	Subjects uint64 // number of people whose events were reverted
-	// NowAllowed and NowDenied count the changed answers, one per subject and permission.
+	// NowAllowed and NowDenied count the changed answers, one per subject and permission. They
+	// include linked ids, and checks with any options.
 	NowAllowed, NowDenied uint64
+	// Flips lists the same answers by permission and reason. Each page adds its own elements.
+	Flips []*consentv1.Flip
+	// Undercounted is set if more answers may have changed, because the server is too old to count
+	// them all, or because a page was retried and its first response is lost.
+	Undercounted bool
 	// LaterRows are the rows whose subjects have events recorded after the import began. Those
 	// events still apply.
 	LaterRows []uint64
@@ -32,9 +38,11 @@ func (c *Client) UndoImport(
 	r := &consentv1.UndoImportRequest{Tenant: c.requestTenant, Number: number}
 	for {
 		var reply *consentv1.UndoImportResponse
+		attempts := 0
 		epoch := c.session.revision().Epoch
 		page, cancel := context.WithTimeout(ctx, undoPageTimeout)
 		err := c.Retry(page, func(ctx context.Context) (err error) { // the call is idempotent
+			attempts++
 			reply, err = c.records.UndoImport(ctx, r)
 			return err
 		})
@@ -50,6 +58,8 @@ func (c *Client) UndoImport(
 		undone.Subjects += reply.GetSubjects()
 		undone.NowAllowed += reply.GetNowAllowed()
 		undone.NowDenied += reply.GetNowDenied()
+		undone.Flips = append(undone.Flips, reply.GetFlips()...)
+		undone.Undercounted = undone.Undercounted || attempts > 1 || !reply.GetAllChecksCompared()
 		undone.LaterRows = append(undone.LaterRows, reply.GetLaterRows()...)
 		if progress != nil {
 			progress(undone)

@@ -231,8 +231,14 @@ func (u importUndo) beginPage(ctx context.Context, isFirst bool) (consent.Revisi
 func (u importUndo) undoPage(
 	ctx context.Context, subjects []store.ImportedSubject,
 ) ([]consent.UndoneSubject, []consent.Revision, error) {
+	// A command also changes the records of linked ids, which may belong to another command. So read
+	// all records before the first command, and again after the last.
+	undone, linked, err := u.readPage(subjects)
+	if err != nil {
+		return nil, nil, err
+	}
+
 	commands := (len(subjects) + undosPerCommand - 1) / undosPerCommand
-	undone := make([]consent.UndoneSubject, len(subjects))
 	revisions := make([]consent.Revision, commands)
 
 	group, ctx := errgroup.WithContext(ctx)
@@ -249,7 +255,48 @@ func (u importUndo) undoPage(
 	if err := group.Wait(); err != nil {
 		return nil, nil, err
 	}
+
+	for i := range undone {
+		undone[i].After = u.node.copyRecord(subjects[i].Key)
+		for j, key := range linked[i] {
+			undone[i].Linked[j].After = u.node.copyRecord(key)
+		}
+	}
 	return undone, revisions, nil
+}
+
+// readPage returns each subject with its records before the undo, and the keys of its Linked
+// records.
+func (u importUndo) readPage(
+	subjects []store.ImportedSubject,
+) (undone []consent.UndoneSubject, linked [][]store.Key, _ error) {
+	isListed := make(map[store.Key]bool, len(subjects))
+	for _, subject := range subjects {
+		isListed[subject.Key] = true
+	}
+
+	undone = make([]consent.UndoneSubject, len(subjects))
+	linked = make([][]store.Key, len(subjects))
+	for i, subject := range subjects {
+		undone[i] = consent.UndoneSubject{Row: subject.Row, Before: u.node.copyRecord(subject.Key)}
+		if !undone[i].Before.HasLinks() {
+			continue
+		}
+
+		keys, err := u.node.store.LinkedKeys(subject.Key)
+		if err != nil {
+			return nil, nil, err
+		}
+		for _, key := range keys {
+			if !isListed[key] {
+				isListed[key] = true
+				linked[i] = append(linked[i], key)
+				undone[i].Linked = append(undone[i].Linked,
+					consent.RecordChange{Before: u.node.copyRecord(key)})
+			}
+		}
+	}
+	return undone, linked, nil
 }
 
 // errUndoIncomplete is returned at the end of an undo that skipped subjects.
@@ -275,15 +322,11 @@ func (u importUndo) nextPage(subjects []store.ImportedSubject, limit int) (strin
 	return formatPageToken(&subjects[len(subjects)-1].Key), nil
 }
 
-// undoAndDescribe reverts one batch of subjects, and stores the per-subject results in undone.
+// undoAndDescribe reverts one batch of subjects, and sets their HasLater in undone.
 func (u importUndo) undoAndDescribe(
 	ctx context.Context, subjects []store.ImportedSubject, undone []consent.UndoneSubject,
 ) (consent.Revision, error) {
 	keys := keysOf(subjects)
-	for i, key := range keys {
-		undone[i] = consent.UndoneSubject{Row: subjects[i].Row, Before: u.node.copyRecord(key)}
-	}
-
 	revision, err := u.commit(ctx, keys)
 	if err != nil {
 		return revision, err
@@ -291,9 +334,9 @@ func (u importUndo) undoAndDescribe(
 
 	// Look for events recorded after the import, skipping subjects that have no events left.
 	var withEvents []int // indexes into keys
+	var buffer consent.Buffer
 	for i, key := range keys {
-		undone[i].After = u.node.copyRecord(key)
-		if undone[i].After.Newest() != consent.MinTime {
+		if u.node.store.Record(key, &buffer).Newest() != consent.MinTime {
 			withEvents = append(withEvents, i)
 		}
 	}

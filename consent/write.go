@@ -46,6 +46,9 @@ type UndoneSubject struct {
 	Row           uint64 // the subject's row in the import; 0 if it isn't known
 	Before, After Record
 	HasLater      bool // the subject has events from after the import began, which are kept
+	// Linked holds the records of linked ids that aren't on the same page of the undo. A page lists
+	// each of them once.
+	Linked []RecordChange
 }
 
 // ListedImport describes an import. Number identifies the import, and is the time at which it

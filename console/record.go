@@ -16,6 +16,7 @@ import (
 
 	"github.com/consentd/consentd/client"
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/answerdiff"
 	"github.com/consentd/consentd/people"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
@@ -390,12 +391,13 @@ func describeChanges(words *people.Renderer, compared *consentv1.Comparison) (li
 	for _, s := range compared.GetSubjects() {
 		next := changes{ID: s.GetSubject(), IDs: 1}
 		for _, a := range s.GetAnswers() {
+			widestBefore, widestAfter := answerdiff.Widest(a)
 			c := change{
 				words.Answer(people.Answer{
-					Permission: a.GetPermission(), Usual: a.GetBefore(), Widest: a.GetWidestBefore(),
+					Permission: a.GetPermission(), Usual: a.GetBefore(), Widest: widestBefore,
 				}),
 				words.Answer(people.Answer{
-					Permission: a.GetPermission(), Usual: a.GetAfter(), Widest: a.GetWidestAfter(),
+					Permission: a.GetPermission(), Usual: a.GetAfter(), Widest: widestAfter,
 				}),
 			}
 			if c.Before.Allowed != c.After.Allowed || c.Before.Partly != c.After.Partly {

@@ -61,7 +61,8 @@ func TestUndoImport(t *testing.T) {
 	r.memory.undone = []consent.UndoneSubject{
 		{Row: 1, Before: denied, After: allowed}, {Row: 2, Before: denied, After: denied},
 		{Row: 3, Before: allowed, After: nil, HasLater: true},
-		{Row: 4, Before: allowed, After: denied}, {HasLater: true},
+		{Row: 4, Before: allowed, After: denied},
+		{HasLater: true, Linked: []consent.RecordChange{{Before: denied, After: allowed}}},
 	}
 	got, err := r.records.UndoImport(background(t), &consentv1.UndoImportRequest{
 		Number: memoryImport,
@@ -70,10 +71,11 @@ func TestUndoImport(t *testing.T) {
 		t.Fatal(err)
 	}
 	want := &consentv1.UndoImportResponse{
-		Subjects: 5, NowAllowed: 1, NowDenied: 2, LaterRows: []uint64{3},
-		Revision: got.GetRevision(),
+		Subjects: 5, NowAllowed: 2, NowDenied: 2, LaterRows: []uint64{3},
+		Revision: got.GetRevision(), AllChecksCompared: true,
 	}
-	if diff := cmp.Diff(want, got, protocmp.Transform()); diff != "" {
+	withoutFlips := protocmp.IgnoreFields(want, "flips")
+	if diff := cmp.Diff(want, got, protocmp.Transform(), withoutFlips); diff != "" {
 		t.Errorf("UndoImport() mismatch (-want +got):\n%s", diff)
 	}
 	if !strings.Contains(r.log.String(), "undoing an import") {

@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/answerdiff"
 	"github.com/consentd/consentd/internal/impact"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
@@ -77,7 +78,7 @@ func comparedIDs(
 func protoComparison(
 	preview *consent.WriteResult, policy *consent.Policy, spellings map[string]string,
 ) *consentv1.Comparison {
-	response := &consentv1.Comparison{}
+	response := &consentv1.Comparison{AllChecksCompared: true}
 	compared := impact.New(policy, policy)
 	total := 0
 	for _, change := range preview.Records {
@@ -107,9 +108,8 @@ func protoComparison(
 	return response
 }
 
-// comparedAnswers returns a record's answers before and after a write, for both the default and the
-// most permissive check options. It covers all permissions for an id in the request, and only the
-// changed ones for a linked id.
+// comparedAnswers returns a record's answers before and after a write. It covers all permissions
+// for an id in the request, and only the changed ones for a linked id.
 func comparedAnswers(
 	change consent.RecordChange, policy *consent.Policy, now consent.Time,
 ) (list []*consentv1.ComparedAnswer) {
@@ -130,22 +130,45 @@ func comparedAnswers(
 
 			NeedsConfirmation: p.DoubleOptIn,
 		}
+		answer.OtherChecks = otherChecks(answer, p, change, now)
 
-		gains := becomesAllowed(answer.Before, answer.After) ||
-			becomesAllowed(answer.WidestBefore, answer.WidestAfter)
-		loses := becomesAllowed(answer.After, answer.Before) ||
-			becomesAllowed(answer.WidestAfter, answer.WidestBefore)
+		gains := answerdiff.Gains(answer)
 		if gains {
 			answer.HadOptedOut = new(change.Before.HasOptedOutOf(p, now))
 		}
-		if change.Subject != "" || gains || loses {
+		if change.Subject != "" || gains || answerdiff.Loses(answer) {
 			list = append(list, answer)
 		}
 	}
 	return list
 }
 
-// becomesAllowed reports whether the first answer denies, and the second allows.
-func becomesAllowed(first, second *consentv1.Answer) bool {
-	return !first.GetAllowed() && second.GetAllowed()
+// otherChecks returns the checks that allow before or after a write, except for those with the same
+// decisions as the default or the widest check in listed.
+func otherChecks(
+	listed *consentv1.ComparedAnswer, p *consent.Permission, change consent.RecordChange,
+	now consent.Time,
+) (checks []*consentv1.ComparedCheck) {
+	type decisions struct{ before, after bool }
+	omitted := []decisions{
+		{false, false},
+		{listed.GetBefore().GetAllowed(), listed.GetAfter().GetAllowed()},
+		{listed.GetWidestBefore().GetAllowed(), listed.GetWidestAfter().GetAllowed()},
+	}
+
+	for _, q := range impact.Questions() {
+		if q == (consent.Question{}) || q == impact.MostPermissive() {
+			continue
+		}
+
+		before := consent.Decide(p, change.Before, q, now)
+		after := consent.Decide(p, change.After, q, now)
+		if !slices.Contains(omitted, decisions{before.Allowed, after.Allowed}) {
+			checks = append(checks, &consentv1.ComparedCheck{
+				SubjectType: consentv1.SubjectType(q.SubjectType), SimilarGoods: q.SimilarGoods,
+				Before: protoAnswer(before), After: protoAnswer(after),
+			})
+		}
+	}
+	return checks
 }

@@ -12,6 +12,7 @@ import (
 
 	"github.com/consentd/consentd/client"
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/answerdiff"
 	"github.com/consentd/consentd/lists"
 	"github.com/consentd/consentd/people"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
@@ -173,14 +174,8 @@ func (c *comparison) ask(ctx context.Context) error {
 
 // count adds a person to the totals if the decision for one of their ids changes.
 func (c *comparison) count(person, id string, answer *consentv1.ComparedAnswer) {
-	before, after := answer.GetBefore().GetAllowed(), answer.GetAfter().GetAllowed()
-	if before == after {
-		// A check with default options is unaffected. Also compare one with the most permissive
-		// options, since the import may only affect marketing for goods similar to those that the
-		// person bought.
-		before, after = answer.GetWidestBefore().GetAllowed(), answer.GetWidestAfter().GetAllowed()
-	}
-	if before == after {
+	gains, loses := answerdiff.Gains(answer), answerdiff.Loses(answer)
+	if !gains && !loses {
 		return
 	}
 
@@ -190,9 +185,11 @@ func (c *comparison) count(person, id string, answer *consentv1.ComparedAnswer) 
 		c.changed[answer.GetPermission()] = changed
 	}
 
-	if !after {
+	if loses {
 		changed.denied.add(person)
 		c.blocked = append(c.blocked, id)
+	}
+	if !gains {
 		return
 	}
 

@@ -4,9 +4,11 @@ import (
 	"cmp"
 	"context"
 	"hash/maphash"
+	"slices"
 
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/textfile"
+	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
 // Latest is a person's latest answer about one permission.
@@ -38,6 +40,63 @@ const partitionAnswers = 100_000
 func (t *Table) EachLatest(
 	ctx context.Context, visit func(*consent.Permission, []Latest) error,
 ) error {
+	return t.eachPartition(ctx, func(partition *queue) error {
+		batches, err := t.latestIn(partition)
+		if err != nil {
+			return err
+		}
+		for permission, batch := range batches {
+			if len(batch) == 0 {
+				continue
+			}
+			if err := visit(&t.policy.Permissions[permission], batch); err != nil {
+				return err
+			}
+		}
+		return nil
+	})
+}
+
+// EachConsenting calls visit for each id that has a consent, in no particular order. It passes all
+// events of that id, with the opt-outs first, as in an import. It needs memory and a temporary file
+// like EachLatest.
+func (t *Table) EachConsenting(
+	ctx context.Context, visit func(id string, events []*consentv1.Event) error,
+) error {
+	return t.eachPartition(ctx, func(partition *queue) error {
+		byID := map[string][]choice{}
+		for c, err := range partition.all() {
+			if err != nil {
+				return err
+			}
+			kept := *c
+			kept.permissions = slices.Clone(c.permissions)
+			byID[c.id] = append(byID[c.id], kept)
+		}
+
+		for id, choices := range byID {
+			if !slices.ContainsFunc(choices, func(c choice) bool { return c.answer == Yes }) {
+				continue
+			}
+
+			var events []*consentv1.Event
+			for _, answer := range [...]Answer{No, Yes} {
+				for i := range choices {
+					if choices[i].answer == answer {
+						events = append(events, t.importRow(&choices[i]).GetEvents()...)
+					}
+				}
+			}
+			if err := visit(id, events); err != nil {
+				return err
+			}
+		}
+		return nil
+	})
+}
+
+// eachPartition partitions the choices by id in a temporary file, and visits each partition.
+func (t *Table) eachPartition(ctx context.Context, visit func(*queue) error) error {
 	answers := 0
 	for _, counts := range t.Permissions {
 		answers += counts.Consents + counts.OptOuts + counts.Unanswered
@@ -51,17 +110,8 @@ func (t *Table) EachLatest(
 	}
 
 	for i := range partitions {
-		batches, err := t.latestIn(&partitions[i])
-		if err := cmp.Or(err, ctx.Err()); err != nil {
+		if err := cmp.Or(visit(&partitions[i]), ctx.Err()); err != nil {
 			return err
-		}
-		for permission, batch := range batches {
-			if len(batch) == 0 {
-				continue
-			}
-			if err := visit(&t.policy.Permissions[permission], batch); err != nil {
-				return err
-			}
 		}
 	}
 	return nil
@@ -77,7 +127,6 @@ func (t *Table) partition(ctx context.Context, partitions []queue) error {
 			}
 
 			c.id, _ = consent.NormalizeSubject(c.id, t.policy.KeepCase) // parseID has validated it
-			c.proof = ""
 			index := maphash.String(seed, c.id) % uint64(len(partitions))
 			if err := partitions[index].add(c); err != nil {
 				return err

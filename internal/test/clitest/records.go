@@ -111,3 +111,24 @@ func WithdrawalLine(scope string) string {
 	return `{"subject": "anna@example.com", "kind": "EVENT_KIND_WITHDRAWN", ` +
 		`"occurred_at": "2026-01-10T09:00:00Z", "scope": {` + scope + "}}\n"
 }
+
+// StartConsumerShop starts a server at which offers/email allows customers only in a check for a
+// consumer with similar goods. The permission picks rests on a legitimate interest.
+func StartConsumerShop(t *testing.T) (addr string) {
+	t.Helper()
+	return StartServer(t, "--policy", WriteFile(t, "policy.yaml", `
+marketing_without_consent:
+  default: IT
+  by_country: {IT: {email: {consumers: existing_customer, source: Art. 130(4) Codice privacy}}}
+purposes:
+  offers: {direct_marketing: true, bases: [consent, existing_customer], channels: {email: }}
+  picks: {bases: [legitimate_interest], assessment: LIA-1, notice_at_collection: true}
+`))
+}
+
+// RecordCustomer records the attributes that the basis existing_customer requires.
+func RecordCustomer(t *testing.T, addr, subject string) {
+	t.Helper()
+	Must(t, addr, "record", "set", subject, "relationship=customer", "address_from_sale=true",
+		"opt_out_notice_given=true", "--at", "2024-01-10")
+}

@@ -400,9 +400,12 @@ type Comparison struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
 	Subjects []*ComparedSubject     `protobuf:"bytes,1,rep,name=subjects,proto3" json:"subjects,omitempty"`
 	// The people for whom the write changes an answer to ALLOW.
-	Opened        *PeopleCount `protobuf:"bytes,2,opt,name=opened,proto3" json:"opened,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Opened *PeopleCount `protobuf:"bytes,2,opt,name=opened,proto3" json:"opened,omitempty"`
+	// Every combination of subject_type and similar_goods was compared. Older servers leave this
+	// unset, and compare only the default and the widest check.
+	AllChecksCompared bool `protobuf:"varint,3,opt,name=all_checks_compared,json=allChecksCompared,proto3" json:"all_checks_compared,omitempty"`
+	unknownFields     protoimpl.UnknownFields
+	sizeCache         protoimpl.SizeCache
 }
 
 func (x *Comparison) Reset() {
@@ -447,6 +450,13 @@ func (x *Comparison) GetOpened() *PeopleCount {
 		return x.Opened
 	}
 	return nil
+}
+
+func (x *Comparison) GetAllChecksCompared() bool {
+	if x != nil {
+		return x.AllChecksCompared
+	}
+	return false
 }
 
 // ComparedSubject holds the compared answers for one id.
@@ -527,7 +537,7 @@ type ComparedAnswer struct {
 	Permission string                 `protobuf:"bytes,1,opt,name=permission,proto3" json:"permission,omitempty"`
 	Before     *Answer                `protobuf:"bytes,2,opt,name=before,proto3" json:"before,omitempty"`
 	After      *Answer                `protobuf:"bytes,3,opt,name=after,proto3" json:"after,omitempty"`
-	// The answers to the most permissive check, which is for a business and similar goods.
+	// The answers to a check for a business and similar goods, which usually allows the most.
 	WidestBefore *Answer `protobuf:"bytes,4,opt,name=widest_before,json=widestBefore,proto3" json:"widest_before,omitempty"`
 	WidestAfter  *Answer `protobuf:"bytes,5,opt,name=widest_after,json=widestAfter,proto3" json:"widest_after,omitempty"`
 	// Before the write, the person had opted out of this permission and hadn't consented again. Set
@@ -536,8 +546,11 @@ type ComparedAnswer struct {
 	// The permission requires a double opt-in, so a new consent allows it only after its
 	// confirmation. Until then, the answer may keep the reason of an earlier denial.
 	NeedsConfirmation bool `protobuf:"varint,7,opt,name=needs_confirmation,json=needsConfirmation,proto3" json:"needs_confirmation,omitempty"`
-	unknownFields     protoimpl.UnknownFields
-	sizeCache         protoimpl.SizeCache
+	// The checks with other options that allow before or after the write, unless the default or the
+	// widest check has the same decisions. For example, a country may exempt only consumers.
+	OtherChecks   []*ComparedCheck `protobuf:"bytes,8,rep,name=other_checks,json=otherChecks,proto3" json:"other_checks,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ComparedAnswer) Reset() {
@@ -619,6 +632,82 @@ func (x *ComparedAnswer) GetNeedsConfirmation() bool {
 	return false
 }
 
+func (x *ComparedAnswer) GetOtherChecks() []*ComparedCheck {
+	if x != nil {
+		return x.OtherChecks
+	}
+	return nil
+}
+
+// ComparedCheck holds the answers to a check with the given options, before and after a write.
+type ComparedCheck struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	SubjectType   SubjectType            `protobuf:"varint,1,opt,name=subject_type,json=subjectType,proto3,enum=consent.v1.SubjectType" json:"subject_type,omitempty"`
+	SimilarGoods  bool                   `protobuf:"varint,2,opt,name=similar_goods,json=similarGoods,proto3" json:"similar_goods,omitempty"`
+	Before        *Answer                `protobuf:"bytes,3,opt,name=before,proto3" json:"before,omitempty"`
+	After         *Answer                `protobuf:"bytes,4,opt,name=after,proto3" json:"after,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ComparedCheck) Reset() {
+	*x = ComparedCheck{}
+	mi := &file_consent_v1_record_service_proto_msgTypes[5]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ComparedCheck) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ComparedCheck) ProtoMessage() {}
+
+func (x *ComparedCheck) ProtoReflect() protoreflect.Message {
+	mi := &file_consent_v1_record_service_proto_msgTypes[5]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ComparedCheck.ProtoReflect.Descriptor instead.
+func (*ComparedCheck) Descriptor() ([]byte, []int) {
+	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{5}
+}
+
+func (x *ComparedCheck) GetSubjectType() SubjectType {
+	if x != nil {
+		return x.SubjectType
+	}
+	return SubjectType_SUBJECT_TYPE_UNSPECIFIED
+}
+
+func (x *ComparedCheck) GetSimilarGoods() bool {
+	if x != nil {
+		return x.SimilarGoods
+	}
+	return false
+}
+
+func (x *ComparedCheck) GetBefore() *Answer {
+	if x != nil {
+		return x.Before
+	}
+	return nil
+}
+
+func (x *ComparedCheck) GetAfter() *Answer {
+	if x != nil {
+		return x.After
+	}
+	return nil
+}
+
 // LaterConsent is a consent that was given after an opt-out from the same permission.
 type LaterConsent struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -632,7 +721,7 @@ type LaterConsent struct {
 
 func (x *LaterConsent) Reset() {
 	*x = LaterConsent{}
-	mi := &file_consent_v1_record_service_proto_msgTypes[5]
+	mi := &file_consent_v1_record_service_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -644,7 +733,7 @@ func (x *LaterConsent) String() string {
 func (*LaterConsent) ProtoMessage() {}
 
 func (x *LaterConsent) ProtoReflect() protoreflect.Message {
-	mi := &file_consent_v1_record_service_proto_msgTypes[5]
+	mi := &file_consent_v1_record_service_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -657,7 +746,7 @@ func (x *LaterConsent) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LaterConsent.ProtoReflect.Descriptor instead.
 func (*LaterConsent) Descriptor() ([]byte, []int) {
-	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{5}
+	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *LaterConsent) GetEvent() uint32 {
@@ -699,7 +788,7 @@ type UncoveredName struct {
 
 func (x *UncoveredName) Reset() {
 	*x = UncoveredName{}
-	mi := &file_consent_v1_record_service_proto_msgTypes[6]
+	mi := &file_consent_v1_record_service_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -711,7 +800,7 @@ func (x *UncoveredName) String() string {
 func (*UncoveredName) ProtoMessage() {}
 
 func (x *UncoveredName) ProtoReflect() protoreflect.Message {
-	mi := &file_consent_v1_record_service_proto_msgTypes[6]
+	mi := &file_consent_v1_record_service_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -724,7 +813,7 @@ func (x *UncoveredName) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UncoveredName.ProtoReflect.Descriptor instead.
 func (*UncoveredName) Descriptor() ([]byte, []int) {
-	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{6}
+	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *UncoveredName) GetKind() string {
@@ -765,7 +854,7 @@ type RecordUsesRequest struct {
 
 func (x *RecordUsesRequest) Reset() {
 	*x = RecordUsesRequest{}
-	mi := &file_consent_v1_record_service_proto_msgTypes[7]
+	mi := &file_consent_v1_record_service_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -777,7 +866,7 @@ func (x *RecordUsesRequest) String() string {
 func (*RecordUsesRequest) ProtoMessage() {}
 
 func (x *RecordUsesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_consent_v1_record_service_proto_msgTypes[7]
+	mi := &file_consent_v1_record_service_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -790,7 +879,7 @@ func (x *RecordUsesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecordUsesRequest.ProtoReflect.Descriptor instead.
 func (*RecordUsesRequest) Descriptor() ([]byte, []int) {
-	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{7}
+	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *RecordUsesRequest) GetTenant() string {
@@ -851,7 +940,7 @@ type RecordUsesResponse struct {
 
 func (x *RecordUsesResponse) Reset() {
 	*x = RecordUsesResponse{}
-	mi := &file_consent_v1_record_service_proto_msgTypes[8]
+	mi := &file_consent_v1_record_service_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -863,7 +952,7 @@ func (x *RecordUsesResponse) String() string {
 func (*RecordUsesResponse) ProtoMessage() {}
 
 func (x *RecordUsesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_consent_v1_record_service_proto_msgTypes[8]
+	mi := &file_consent_v1_record_service_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -876,7 +965,7 @@ func (x *RecordUsesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecordUsesResponse.ProtoReflect.Descriptor instead.
 func (*RecordUsesResponse) Descriptor() ([]byte, []int) {
-	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{8}
+	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *RecordUsesResponse) GetRevision() string {
@@ -945,7 +1034,7 @@ type RecordSignalRequest struct {
 
 func (x *RecordSignalRequest) Reset() {
 	*x = RecordSignalRequest{}
-	mi := &file_consent_v1_record_service_proto_msgTypes[9]
+	mi := &file_consent_v1_record_service_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -957,7 +1046,7 @@ func (x *RecordSignalRequest) String() string {
 func (*RecordSignalRequest) ProtoMessage() {}
 
 func (x *RecordSignalRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_consent_v1_record_service_proto_msgTypes[9]
+	mi := &file_consent_v1_record_service_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -970,7 +1059,7 @@ func (x *RecordSignalRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecordSignalRequest.ProtoReflect.Descriptor instead.
 func (*RecordSignalRequest) Descriptor() ([]byte, []int) {
-	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{9}
+	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *RecordSignalRequest) GetTenant() string {
@@ -1037,7 +1126,7 @@ type RecordedSignal struct {
 
 func (x *RecordedSignal) Reset() {
 	*x = RecordedSignal{}
-	mi := &file_consent_v1_record_service_proto_msgTypes[10]
+	mi := &file_consent_v1_record_service_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1049,7 +1138,7 @@ func (x *RecordedSignal) String() string {
 func (*RecordedSignal) ProtoMessage() {}
 
 func (x *RecordedSignal) ProtoReflect() protoreflect.Message {
-	mi := &file_consent_v1_record_service_proto_msgTypes[10]
+	mi := &file_consent_v1_record_service_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1062,7 +1151,7 @@ func (x *RecordedSignal) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecordedSignal.ProtoReflect.Descriptor instead.
 func (*RecordedSignal) Descriptor() ([]byte, []int) {
-	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{10}
+	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *RecordedSignal) GetPermission() string {
@@ -1107,7 +1196,7 @@ type RecordSignalResponse struct {
 
 func (x *RecordSignalResponse) Reset() {
 	*x = RecordSignalResponse{}
-	mi := &file_consent_v1_record_service_proto_msgTypes[11]
+	mi := &file_consent_v1_record_service_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1119,7 +1208,7 @@ func (x *RecordSignalResponse) String() string {
 func (*RecordSignalResponse) ProtoMessage() {}
 
 func (x *RecordSignalResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_consent_v1_record_service_proto_msgTypes[11]
+	mi := &file_consent_v1_record_service_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1132,7 +1221,7 @@ func (x *RecordSignalResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecordSignalResponse.ProtoReflect.Descriptor instead.
 func (*RecordSignalResponse) Descriptor() ([]byte, []int) {
-	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{11}
+	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *RecordSignalResponse) GetRevision() string {
@@ -1197,7 +1286,7 @@ type Import struct {
 
 func (x *Import) Reset() {
 	*x = Import{}
-	mi := &file_consent_v1_record_service_proto_msgTypes[12]
+	mi := &file_consent_v1_record_service_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1209,7 +1298,7 @@ func (x *Import) String() string {
 func (*Import) ProtoMessage() {}
 
 func (x *Import) ProtoReflect() protoreflect.Message {
-	mi := &file_consent_v1_record_service_proto_msgTypes[12]
+	mi := &file_consent_v1_record_service_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1222,7 +1311,7 @@ func (x *Import) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Import.ProtoReflect.Descriptor instead.
 func (*Import) Descriptor() ([]byte, []int) {
-	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{12}
+	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *Import) GetTenant() string {
@@ -1266,7 +1355,7 @@ type ImportRow struct {
 
 func (x *ImportRow) Reset() {
 	*x = ImportRow{}
-	mi := &file_consent_v1_record_service_proto_msgTypes[13]
+	mi := &file_consent_v1_record_service_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1278,7 +1367,7 @@ func (x *ImportRow) String() string {
 func (*ImportRow) ProtoMessage() {}
 
 func (x *ImportRow) ProtoReflect() protoreflect.Message {
-	mi := &file_consent_v1_record_service_proto_msgTypes[13]
+	mi := &file_consent_v1_record_service_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1291,7 +1380,7 @@ func (x *ImportRow) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImportRow.ProtoReflect.Descriptor instead.
 func (*ImportRow) Descriptor() ([]byte, []int) {
-	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{13}
+	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *ImportRow) GetRow() uint64 {
@@ -1318,7 +1407,7 @@ type ImportRows struct {
 
 func (x *ImportRows) Reset() {
 	*x = ImportRows{}
-	mi := &file_consent_v1_record_service_proto_msgTypes[14]
+	mi := &file_consent_v1_record_service_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1330,7 +1419,7 @@ func (x *ImportRows) String() string {
 func (*ImportRows) ProtoMessage() {}
 
 func (x *ImportRows) ProtoReflect() protoreflect.Message {
-	mi := &file_consent_v1_record_service_proto_msgTypes[14]
+	mi := &file_consent_v1_record_service_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1343,7 +1432,7 @@ func (x *ImportRows) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImportRows.ProtoReflect.Descriptor instead.
 func (*ImportRows) Descriptor() ([]byte, []int) {
-	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{14}
+	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *ImportRows) GetRows() []*ImportRow {
@@ -1366,7 +1455,7 @@ type ImportEventsRequest struct {
 
 func (x *ImportEventsRequest) Reset() {
 	*x = ImportEventsRequest{}
-	mi := &file_consent_v1_record_service_proto_msgTypes[15]
+	mi := &file_consent_v1_record_service_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1378,7 +1467,7 @@ func (x *ImportEventsRequest) String() string {
 func (*ImportEventsRequest) ProtoMessage() {}
 
 func (x *ImportEventsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_consent_v1_record_service_proto_msgTypes[15]
+	mi := &file_consent_v1_record_service_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1391,7 +1480,7 @@ func (x *ImportEventsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImportEventsRequest.ProtoReflect.Descriptor instead.
 func (*ImportEventsRequest) Descriptor() ([]byte, []int) {
-	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{15}
+	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *ImportEventsRequest) GetMessage() isImportEventsRequest_Message {
@@ -1451,7 +1540,7 @@ type ImportRowResult struct {
 
 func (x *ImportRowResult) Reset() {
 	*x = ImportRowResult{}
-	mi := &file_consent_v1_record_service_proto_msgTypes[16]
+	mi := &file_consent_v1_record_service_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1463,7 +1552,7 @@ func (x *ImportRowResult) String() string {
 func (*ImportRowResult) ProtoMessage() {}
 
 func (x *ImportRowResult) ProtoReflect() protoreflect.Message {
-	mi := &file_consent_v1_record_service_proto_msgTypes[16]
+	mi := &file_consent_v1_record_service_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1476,7 +1565,7 @@ func (x *ImportRowResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImportRowResult.ProtoReflect.Descriptor instead.
 func (*ImportRowResult) Descriptor() ([]byte, []int) {
-	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{16}
+	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *ImportRowResult) GetRow() uint64 {
@@ -1519,7 +1608,7 @@ type ImportEventsResponse struct {
 
 func (x *ImportEventsResponse) Reset() {
 	*x = ImportEventsResponse{}
-	mi := &file_consent_v1_record_service_proto_msgTypes[17]
+	mi := &file_consent_v1_record_service_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1531,7 +1620,7 @@ func (x *ImportEventsResponse) String() string {
 func (*ImportEventsResponse) ProtoMessage() {}
 
 func (x *ImportEventsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_consent_v1_record_service_proto_msgTypes[17]
+	mi := &file_consent_v1_record_service_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1544,7 +1633,7 @@ func (x *ImportEventsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImportEventsResponse.ProtoReflect.Descriptor instead.
 func (*ImportEventsResponse) Descriptor() ([]byte, []int) {
-	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{17}
+	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *ImportEventsResponse) GetResults() []*ImportRowResult {
@@ -1591,7 +1680,7 @@ type BeginImportRequest struct {
 
 func (x *BeginImportRequest) Reset() {
 	*x = BeginImportRequest{}
-	mi := &file_consent_v1_record_service_proto_msgTypes[18]
+	mi := &file_consent_v1_record_service_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1603,7 +1692,7 @@ func (x *BeginImportRequest) String() string {
 func (*BeginImportRequest) ProtoMessage() {}
 
 func (x *BeginImportRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_consent_v1_record_service_proto_msgTypes[18]
+	mi := &file_consent_v1_record_service_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1616,7 +1705,7 @@ func (x *BeginImportRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BeginImportRequest.ProtoReflect.Descriptor instead.
 func (*BeginImportRequest) Descriptor() ([]byte, []int) {
-	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{18}
+	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *BeginImportRequest) GetTenant() string {
@@ -1636,7 +1725,7 @@ type BeginImportResponse struct {
 
 func (x *BeginImportResponse) Reset() {
 	*x = BeginImportResponse{}
-	mi := &file_consent_v1_record_service_proto_msgTypes[19]
+	mi := &file_consent_v1_record_service_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1648,7 +1737,7 @@ func (x *BeginImportResponse) String() string {
 func (*BeginImportResponse) ProtoMessage() {}
 
 func (x *BeginImportResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_consent_v1_record_service_proto_msgTypes[19]
+	mi := &file_consent_v1_record_service_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1661,7 +1750,7 @@ func (x *BeginImportResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BeginImportResponse.ProtoReflect.Descriptor instead.
 func (*BeginImportResponse) Descriptor() ([]byte, []int) {
-	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{19}
+	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *BeginImportResponse) GetNumber() uint64 {
@@ -1684,7 +1773,7 @@ type UndoImportRequest struct {
 
 func (x *UndoImportRequest) Reset() {
 	*x = UndoImportRequest{}
-	mi := &file_consent_v1_record_service_proto_msgTypes[20]
+	mi := &file_consent_v1_record_service_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1696,7 +1785,7 @@ func (x *UndoImportRequest) String() string {
 func (*UndoImportRequest) ProtoMessage() {}
 
 func (x *UndoImportRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_consent_v1_record_service_proto_msgTypes[20]
+	mi := &file_consent_v1_record_service_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1709,7 +1798,7 @@ func (x *UndoImportRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UndoImportRequest.ProtoReflect.Descriptor instead.
 func (*UndoImportRequest) Descriptor() ([]byte, []int) {
-	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{20}
+	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *UndoImportRequest) GetTenant() string {
@@ -1738,7 +1827,8 @@ type UndoImportResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The number of ids for which events were reverted.
 	Subjects uint64 `protobuf:"varint,1,opt,name=subjects,proto3" json:"subjects,omitempty"`
-	// The number of answers, one per id and permission, that are now ALLOW.
+	// The number of answers, one per id and permission, that are now ALLOW for any options of a
+	// check. It includes linked ids.
 	NowAllowed uint64 `protobuf:"varint,2,opt,name=now_allowed,json=nowAllowed,proto3" json:"now_allowed,omitempty"`
 	// The number of answers that are now DENY.
 	NowDenied uint64 `protobuf:"varint,3,opt,name=now_denied,json=nowDenied,proto3" json:"now_denied,omitempty"`
@@ -1748,13 +1838,18 @@ type UndoImportResponse struct {
 	// Empty once the whole import has been undone.
 	NextPageToken string `protobuf:"bytes,5,opt,name=next_page_token,json=nextPageToken,proto3" json:"next_page_token,omitempty"`
 	Revision      string `protobuf:"bytes,6,opt,name=revision,proto3" json:"revision,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	// The answers in now_allowed and now_denied, by permission and reason.
+	Flips []*Flip `protobuf:"bytes,7,rep,name=flips,proto3" json:"flips,omitempty"`
+	// As in Comparison. Older servers count only the default check, omit linked ids, and return no
+	// flips.
+	AllChecksCompared bool `protobuf:"varint,8,opt,name=all_checks_compared,json=allChecksCompared,proto3" json:"all_checks_compared,omitempty"`
+	unknownFields     protoimpl.UnknownFields
+	sizeCache         protoimpl.SizeCache
 }
 
 func (x *UndoImportResponse) Reset() {
 	*x = UndoImportResponse{}
-	mi := &file_consent_v1_record_service_proto_msgTypes[21]
+	mi := &file_consent_v1_record_service_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1766,7 +1861,7 @@ func (x *UndoImportResponse) String() string {
 func (*UndoImportResponse) ProtoMessage() {}
 
 func (x *UndoImportResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_consent_v1_record_service_proto_msgTypes[21]
+	mi := &file_consent_v1_record_service_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1779,7 +1874,7 @@ func (x *UndoImportResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UndoImportResponse.ProtoReflect.Descriptor instead.
 func (*UndoImportResponse) Descriptor() ([]byte, []int) {
-	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{21}
+	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *UndoImportResponse) GetSubjects() uint64 {
@@ -1824,6 +1919,20 @@ func (x *UndoImportResponse) GetRevision() string {
 	return ""
 }
 
+func (x *UndoImportResponse) GetFlips() []*Flip {
+	if x != nil {
+		return x.Flips
+	}
+	return nil
+}
+
+func (x *UndoImportResponse) GetAllChecksCompared() bool {
+	if x != nil {
+		return x.AllChecksCompared
+	}
+	return false
+}
+
 type CountRecordsRequest struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Tenant string                 `protobuf:"bytes,1,opt,name=tenant,proto3" json:"tenant,omitempty"`
@@ -1835,7 +1944,7 @@ type CountRecordsRequest struct {
 
 func (x *CountRecordsRequest) Reset() {
 	*x = CountRecordsRequest{}
-	mi := &file_consent_v1_record_service_proto_msgTypes[22]
+	mi := &file_consent_v1_record_service_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1847,7 +1956,7 @@ func (x *CountRecordsRequest) String() string {
 func (*CountRecordsRequest) ProtoMessage() {}
 
 func (x *CountRecordsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_consent_v1_record_service_proto_msgTypes[22]
+	mi := &file_consent_v1_record_service_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1860,7 +1969,7 @@ func (x *CountRecordsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CountRecordsRequest.ProtoReflect.Descriptor instead.
 func (*CountRecordsRequest) Descriptor() ([]byte, []int) {
-	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{22}
+	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *CountRecordsRequest) GetTenant() string {
@@ -1889,7 +1998,7 @@ type CountRecordsResponse struct {
 
 func (x *CountRecordsResponse) Reset() {
 	*x = CountRecordsResponse{}
-	mi := &file_consent_v1_record_service_proto_msgTypes[23]
+	mi := &file_consent_v1_record_service_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1901,7 +2010,7 @@ func (x *CountRecordsResponse) String() string {
 func (*CountRecordsResponse) ProtoMessage() {}
 
 func (x *CountRecordsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_consent_v1_record_service_proto_msgTypes[23]
+	mi := &file_consent_v1_record_service_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1914,7 +2023,7 @@ func (x *CountRecordsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CountRecordsResponse.ProtoReflect.Descriptor instead.
 func (*CountRecordsResponse) Descriptor() ([]byte, []int) {
-	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{23}
+	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *CountRecordsResponse) GetWithRecord() uint32 {
@@ -1948,7 +2057,7 @@ type ListImportsRequest struct {
 
 func (x *ListImportsRequest) Reset() {
 	*x = ListImportsRequest{}
-	mi := &file_consent_v1_record_service_proto_msgTypes[24]
+	mi := &file_consent_v1_record_service_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1960,7 +2069,7 @@ func (x *ListImportsRequest) String() string {
 func (*ListImportsRequest) ProtoMessage() {}
 
 func (x *ListImportsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_consent_v1_record_service_proto_msgTypes[24]
+	mi := &file_consent_v1_record_service_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1973,7 +2082,7 @@ func (x *ListImportsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListImportsRequest.ProtoReflect.Descriptor instead.
 func (*ListImportsRequest) Descriptor() ([]byte, []int) {
-	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{24}
+	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *ListImportsRequest) GetTenant() string {
@@ -2033,7 +2142,7 @@ type ListedImport struct {
 
 func (x *ListedImport) Reset() {
 	*x = ListedImport{}
-	mi := &file_consent_v1_record_service_proto_msgTypes[25]
+	mi := &file_consent_v1_record_service_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2045,7 +2154,7 @@ func (x *ListedImport) String() string {
 func (*ListedImport) ProtoMessage() {}
 
 func (x *ListedImport) ProtoReflect() protoreflect.Message {
-	mi := &file_consent_v1_record_service_proto_msgTypes[25]
+	mi := &file_consent_v1_record_service_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2058,7 +2167,7 @@ func (x *ListedImport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListedImport.ProtoReflect.Descriptor instead.
 func (*ListedImport) Descriptor() ([]byte, []int) {
-	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{25}
+	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *ListedImport) GetNumber() uint64 {
@@ -2110,14 +2219,16 @@ type ListImportsResponse struct {
 	// With number: the decisions that an undo would change now, including those of linked ids.
 	Flips []*Flip `protobuf:"bytes,3,rep,name=flips,proto3" json:"flips,omitempty"`
 	// Set if flips and the import's subjects are estimates. See allow_estimate.
-	Estimate      *Estimate `protobuf:"bytes,4,opt,name=estimate,proto3" json:"estimate,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Estimate *Estimate `protobuf:"bytes,4,opt,name=estimate,proto3" json:"estimate,omitempty"`
+	// With number: as in Comparison.
+	AllChecksCompared bool `protobuf:"varint,5,opt,name=all_checks_compared,json=allChecksCompared,proto3" json:"all_checks_compared,omitempty"`
+	unknownFields     protoimpl.UnknownFields
+	sizeCache         protoimpl.SizeCache
 }
 
 func (x *ListImportsResponse) Reset() {
 	*x = ListImportsResponse{}
-	mi := &file_consent_v1_record_service_proto_msgTypes[26]
+	mi := &file_consent_v1_record_service_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2129,7 +2240,7 @@ func (x *ListImportsResponse) String() string {
 func (*ListImportsResponse) ProtoMessage() {}
 
 func (x *ListImportsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_consent_v1_record_service_proto_msgTypes[26]
+	mi := &file_consent_v1_record_service_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2142,7 +2253,7 @@ func (x *ListImportsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListImportsResponse.ProtoReflect.Descriptor instead.
 func (*ListImportsResponse) Descriptor() ([]byte, []int) {
-	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{26}
+	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *ListImportsResponse) GetImports() []*ListedImport {
@@ -2173,6 +2284,13 @@ func (x *ListImportsResponse) GetEstimate() *Estimate {
 	return nil
 }
 
+func (x *ListImportsResponse) GetAllChecksCompared() bool {
+	if x != nil {
+		return x.AllChecksCompared
+	}
+	return false
+}
+
 type GetRecordRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Tenant        string                 `protobuf:"bytes,1,opt,name=tenant,proto3" json:"tenant,omitempty"`
@@ -2184,7 +2302,7 @@ type GetRecordRequest struct {
 
 func (x *GetRecordRequest) Reset() {
 	*x = GetRecordRequest{}
-	mi := &file_consent_v1_record_service_proto_msgTypes[27]
+	mi := &file_consent_v1_record_service_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2196,7 +2314,7 @@ func (x *GetRecordRequest) String() string {
 func (*GetRecordRequest) ProtoMessage() {}
 
 func (x *GetRecordRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_consent_v1_record_service_proto_msgTypes[27]
+	mi := &file_consent_v1_record_service_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2209,7 +2327,7 @@ func (x *GetRecordRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetRecordRequest.ProtoReflect.Descriptor instead.
 func (*GetRecordRequest) Descriptor() ([]byte, []int) {
-	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{27}
+	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *GetRecordRequest) GetTenant() string {
@@ -2253,7 +2371,7 @@ type PermissionRecord struct {
 
 func (x *PermissionRecord) Reset() {
 	*x = PermissionRecord{}
-	mi := &file_consent_v1_record_service_proto_msgTypes[28]
+	mi := &file_consent_v1_record_service_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2265,7 +2383,7 @@ func (x *PermissionRecord) String() string {
 func (*PermissionRecord) ProtoMessage() {}
 
 func (x *PermissionRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_consent_v1_record_service_proto_msgTypes[28]
+	mi := &file_consent_v1_record_service_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2278,7 +2396,7 @@ func (x *PermissionRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PermissionRecord.ProtoReflect.Descriptor instead.
 func (*PermissionRecord) Descriptor() ([]byte, []int) {
-	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{28}
+	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *PermissionRecord) GetPermission() string {
@@ -2365,7 +2483,7 @@ type Mark struct {
 
 func (x *Mark) Reset() {
 	*x = Mark{}
-	mi := &file_consent_v1_record_service_proto_msgTypes[29]
+	mi := &file_consent_v1_record_service_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2377,7 +2495,7 @@ func (x *Mark) String() string {
 func (*Mark) ProtoMessage() {}
 
 func (x *Mark) ProtoReflect() protoreflect.Message {
-	mi := &file_consent_v1_record_service_proto_msgTypes[29]
+	mi := &file_consent_v1_record_service_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2390,7 +2508,7 @@ func (x *Mark) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Mark.ProtoReflect.Descriptor instead.
 func (*Mark) Descriptor() ([]byte, []int) {
-	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{29}
+	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *Mark) GetKind() EventKind {
@@ -2449,7 +2567,7 @@ type SubjectRecord struct {
 
 func (x *SubjectRecord) Reset() {
 	*x = SubjectRecord{}
-	mi := &file_consent_v1_record_service_proto_msgTypes[30]
+	mi := &file_consent_v1_record_service_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2461,7 +2579,7 @@ func (x *SubjectRecord) String() string {
 func (*SubjectRecord) ProtoMessage() {}
 
 func (x *SubjectRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_consent_v1_record_service_proto_msgTypes[30]
+	mi := &file_consent_v1_record_service_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2474,7 +2592,7 @@ func (x *SubjectRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SubjectRecord.ProtoReflect.Descriptor instead.
 func (*SubjectRecord) Descriptor() ([]byte, []int) {
-	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{30}
+	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *SubjectRecord) GetPermissions() []*PermissionRecord {
@@ -2575,7 +2693,7 @@ type GetRecordResponse struct {
 
 func (x *GetRecordResponse) Reset() {
 	*x = GetRecordResponse{}
-	mi := &file_consent_v1_record_service_proto_msgTypes[31]
+	mi := &file_consent_v1_record_service_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2587,7 +2705,7 @@ func (x *GetRecordResponse) String() string {
 func (*GetRecordResponse) ProtoMessage() {}
 
 func (x *GetRecordResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_consent_v1_record_service_proto_msgTypes[31]
+	mi := &file_consent_v1_record_service_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2600,7 +2718,7 @@ func (x *GetRecordResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetRecordResponse.ProtoReflect.Descriptor instead.
 func (*GetRecordResponse) Descriptor() ([]byte, []int) {
-	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{31}
+	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *GetRecordResponse) GetRecord() *SubjectRecord {
@@ -2649,7 +2767,7 @@ type ListEventsRequest struct {
 
 func (x *ListEventsRequest) Reset() {
 	*x = ListEventsRequest{}
-	mi := &file_consent_v1_record_service_proto_msgTypes[32]
+	mi := &file_consent_v1_record_service_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2661,7 +2779,7 @@ func (x *ListEventsRequest) String() string {
 func (*ListEventsRequest) ProtoMessage() {}
 
 func (x *ListEventsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_consent_v1_record_service_proto_msgTypes[32]
+	mi := &file_consent_v1_record_service_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2674,7 +2792,7 @@ func (x *ListEventsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListEventsRequest.ProtoReflect.Descriptor instead.
 func (*ListEventsRequest) Descriptor() ([]byte, []int) {
-	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{32}
+	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *ListEventsRequest) GetTenant() string {
@@ -2750,7 +2868,7 @@ type RecordedEvent struct {
 
 func (x *RecordedEvent) Reset() {
 	*x = RecordedEvent{}
-	mi := &file_consent_v1_record_service_proto_msgTypes[33]
+	mi := &file_consent_v1_record_service_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2762,7 +2880,7 @@ func (x *RecordedEvent) String() string {
 func (*RecordedEvent) ProtoMessage() {}
 
 func (x *RecordedEvent) ProtoReflect() protoreflect.Message {
-	mi := &file_consent_v1_record_service_proto_msgTypes[33]
+	mi := &file_consent_v1_record_service_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2775,7 +2893,7 @@ func (x *RecordedEvent) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecordedEvent.ProtoReflect.Descriptor instead.
 func (*RecordedEvent) Descriptor() ([]byte, []int) {
-	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{33}
+	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *RecordedEvent) GetEvent() *Event {
@@ -2867,7 +2985,7 @@ type ListEventsResponse struct {
 
 func (x *ListEventsResponse) Reset() {
 	*x = ListEventsResponse{}
-	mi := &file_consent_v1_record_service_proto_msgTypes[34]
+	mi := &file_consent_v1_record_service_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2879,7 +2997,7 @@ func (x *ListEventsResponse) String() string {
 func (*ListEventsResponse) ProtoMessage() {}
 
 func (x *ListEventsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_consent_v1_record_service_proto_msgTypes[34]
+	mi := &file_consent_v1_record_service_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2892,7 +3010,7 @@ func (x *ListEventsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListEventsResponse.ProtoReflect.Descriptor instead.
 func (*ListEventsResponse) Descriptor() ([]byte, []int) {
-	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{34}
+	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *ListEventsResponse) GetEvents() []*RecordedEvent {
@@ -2946,16 +3064,17 @@ const file_consent_v1_record_service_proto_rawDesc = "" +
 	"\x15unclear_confirmations\x18\t \x03(\rB\x03\xe0A\x03R\x14unclearConfirmations\x12\x1d\n" +
 	"\aredated\x18\n" +
 	" \x03(\rB\x03\xe0A\x03R\aredated\x12K\n" +
-	"\x11everywhere_within\x18\v \x01(\v2\x19.google.protobuf.DurationB\x03\xe0A\x03R\x10everywhereWithin\"\x80\x01\n" +
+	"\x11everywhere_within\x18\v \x01(\v2\x19.google.protobuf.DurationB\x03\xe0A\x03R\x10everywhereWithin\"\xb5\x01\n" +
 	"\n" +
 	"Comparison\x12<\n" +
 	"\bsubjects\x18\x01 \x03(\v2\x1b.consent.v1.ComparedSubjectB\x03\xe0A\x03R\bsubjects\x124\n" +
-	"\x06opened\x18\x02 \x01(\v2\x17.consent.v1.PeopleCountB\x03\xe0A\x03R\x06opened\"\xa4\x01\n" +
+	"\x06opened\x18\x02 \x01(\v2\x17.consent.v1.PeopleCountB\x03\xe0A\x03R\x06opened\x123\n" +
+	"\x13all_checks_compared\x18\x03 \x01(\bB\x03\xe0A\x03R\x11allChecksCompared\"\xa4\x01\n" +
 	"\x0fComparedSubject\x12\x1d\n" +
 	"\asubject\x18\x01 \x01(\tB\x03\xe0A\x03R\asubject\x12\x1a\n" +
 	"\x06is_new\x18\x02 \x01(\bB\x03\xe0A\x03R\x05isNew\x12\x1b\n" +
 	"\x06linked\x18\x03 \x01(\bB\x03\xe0A\x03R\x06linked\x129\n" +
-	"\aanswers\x18\x04 \x03(\v2\x1a.consent.v1.ComparedAnswerB\x03\xe0A\x03R\aanswers\"\x83\x03\n" +
+	"\aanswers\x18\x04 \x03(\v2\x1a.consent.v1.ComparedAnswerB\x03\xe0A\x03R\aanswers\"\xc6\x03\n" +
 	"\x0eComparedAnswer\x12#\n" +
 	"\n" +
 	"permission\x18\x01 \x01(\tB\x03\xe0A\x03R\n" +
@@ -2965,8 +3084,14 @@ const file_consent_v1_record_service_proto_rawDesc = "" +
 	"\rwidest_before\x18\x04 \x01(\v2\x12.consent.v1.AnswerB\x03\xe0A\x03R\fwidestBefore\x12:\n" +
 	"\fwidest_after\x18\x05 \x01(\v2\x12.consent.v1.AnswerB\x03\xe0A\x03R\vwidestAfter\x12,\n" +
 	"\rhad_opted_out\x18\x06 \x01(\bB\x03\xe0A\x03H\x00R\vhadOptedOut\x88\x01\x01\x122\n" +
-	"\x12needs_confirmation\x18\a \x01(\bB\x03\xe0A\x03R\x11needsConfirmationB\x10\n" +
-	"\x0e_had_opted_out\"\x8a\x01\n" +
+	"\x12needs_confirmation\x18\a \x01(\bB\x03\xe0A\x03R\x11needsConfirmation\x12A\n" +
+	"\fother_checks\x18\b \x03(\v2\x19.consent.v1.ComparedCheckB\x03\xe0A\x03R\votherChecksB\x10\n" +
+	"\x0e_had_opted_out\"\xda\x01\n" +
+	"\rComparedCheck\x12?\n" +
+	"\fsubject_type\x18\x01 \x01(\x0e2\x17.consent.v1.SubjectTypeB\x03\xe0A\x03R\vsubjectType\x12(\n" +
+	"\rsimilar_goods\x18\x02 \x01(\bB\x03\xe0A\x03R\fsimilarGoods\x12/\n" +
+	"\x06before\x18\x03 \x01(\v2\x12.consent.v1.AnswerB\x03\xe0A\x03R\x06before\x12-\n" +
+	"\x05after\x18\x04 \x01(\v2\x12.consent.v1.AnswerB\x03\xe0A\x03R\x05after\"\x8a\x01\n" +
 	"\fLaterConsent\x12\x19\n" +
 	"\x05event\x18\x01 \x01(\rB\x03\xe0A\x03R\x05event\x12#\n" +
 	"\n" +
@@ -3054,7 +3179,7 @@ const file_consent_v1_record_service_proto_rawDesc = "" +
 	"\x06tenant\x18\x01 \x01(\tB\x03\xe0A\x01R\x06tenant\x12\x1b\n" +
 	"\x06number\x18\x02 \x01(\x04B\x03\xe0A\x02R\x06number\x12\"\n" +
 	"\n" +
-	"page_token\x18\x03 \x01(\tB\x03\xe0A\x01R\tpageToken\"\xf1\x01\n" +
+	"page_token\x18\x03 \x01(\tB\x03\xe0A\x01R\tpageToken\"\xd3\x02\n" +
 	"\x12UndoImportResponse\x12\x1f\n" +
 	"\bsubjects\x18\x01 \x01(\x04B\x03\xe0A\x03R\bsubjects\x12$\n" +
 	"\vnow_allowed\x18\x02 \x01(\x04B\x03\xe0A\x03R\n" +
@@ -3064,7 +3189,9 @@ const file_consent_v1_record_service_proto_rawDesc = "" +
 	"\n" +
 	"later_rows\x18\x04 \x03(\x04B\x03\xe0A\x03R\tlaterRows\x12+\n" +
 	"\x0fnext_page_token\x18\x05 \x01(\tB\x03\xe0A\x03R\rnextPageToken\x12\x1f\n" +
-	"\brevision\x18\x06 \x01(\tB\x03\xe0A\x03R\brevision\"S\n" +
+	"\brevision\x18\x06 \x01(\tB\x03\xe0A\x03R\brevision\x12+\n" +
+	"\x05flips\x18\a \x03(\v2\x10.consent.v1.FlipB\x03\xe0A\x03R\x05flips\x123\n" +
+	"\x13all_checks_compared\x18\b \x01(\bB\x03\xe0A\x03R\x11allChecksCompared\"S\n" +
 	"\x13CountRecordsRequest\x12\x1b\n" +
 	"\x06tenant\x18\x01 \x01(\tB\x03\xe0A\x01R\x06tenant\x12\x1f\n" +
 	"\bsubjects\x18\x02 \x03(\tB\x03\xe0A\x02R\bsubjects\"o\n" +
@@ -3085,12 +3212,13 @@ const file_consent_v1_record_service_proto_rawDesc = "" +
 	"\tundone_at\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampB\x03\xe0A\x03R\bundoneAt\x12\x1b\n" +
 	"\x06caller\x18\x04 \x01(\tB\x03\xe0A\x03R\x06caller\x12\x1f\n" +
 	"\bsubjects\x18\x05 \x01(\x04B\x03\xe0A\x03R\bsubjects\x12(\n" +
-	"\rmore_subjects\x18\x06 \x01(\bB\x03\xe0A\x03R\fmoreSubjects\"\xdf\x01\n" +
+	"\rmore_subjects\x18\x06 \x01(\bB\x03\xe0A\x03R\fmoreSubjects\"\x94\x02\n" +
 	"\x13ListImportsResponse\x127\n" +
 	"\aimports\x18\x01 \x03(\v2\x18.consent.v1.ListedImportB\x03\xe0A\x03R\aimports\x12+\n" +
 	"\x0fnext_page_token\x18\x02 \x01(\tB\x03\xe0A\x03R\rnextPageToken\x12+\n" +
 	"\x05flips\x18\x03 \x03(\v2\x10.consent.v1.FlipB\x03\xe0A\x03R\x05flips\x125\n" +
-	"\bestimate\x18\x04 \x01(\v2\x14.consent.v1.EstimateB\x03\xe0A\x03R\bestimate\"\x8e\x01\n" +
+	"\bestimate\x18\x04 \x01(\v2\x14.consent.v1.EstimateB\x03\xe0A\x03R\bestimate\x123\n" +
+	"\x13all_checks_compared\x18\x05 \x01(\bB\x03\xe0A\x03R\x11allChecksCompared\"\x8e\x01\n" +
 	"\x10GetRecordRequest\x12\x1b\n" +
 	"\x06tenant\x18\x01 \x01(\tB\x03\xe0A\x01R\x06tenant\x12\x1d\n" +
 	"\asubject\x18\x02 \x01(\tB\x03\xe0A\x02R\asubject\x12>\n" +
@@ -3207,7 +3335,7 @@ func file_consent_v1_record_service_proto_rawDescGZIP() []byte {
 }
 
 var file_consent_v1_record_service_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_consent_v1_record_service_proto_msgTypes = make([]protoimpl.MessageInfo, 35)
+var file_consent_v1_record_service_proto_msgTypes = make([]protoimpl.MessageInfo, 36)
 var file_consent_v1_record_service_proto_goTypes = []any{
 	(WaitFor)(0),                  // 0: consent.v1.WaitFor
 	(PermissionState)(0),          // 1: consent.v1.PermissionState
@@ -3216,147 +3344,154 @@ var file_consent_v1_record_service_proto_goTypes = []any{
 	(*Comparison)(nil),            // 4: consent.v1.Comparison
 	(*ComparedSubject)(nil),       // 5: consent.v1.ComparedSubject
 	(*ComparedAnswer)(nil),        // 6: consent.v1.ComparedAnswer
-	(*LaterConsent)(nil),          // 7: consent.v1.LaterConsent
-	(*UncoveredName)(nil),         // 8: consent.v1.UncoveredName
-	(*RecordUsesRequest)(nil),     // 9: consent.v1.RecordUsesRequest
-	(*RecordUsesResponse)(nil),    // 10: consent.v1.RecordUsesResponse
-	(*RecordSignalRequest)(nil),   // 11: consent.v1.RecordSignalRequest
-	(*RecordedSignal)(nil),        // 12: consent.v1.RecordedSignal
-	(*RecordSignalResponse)(nil),  // 13: consent.v1.RecordSignalResponse
-	(*Import)(nil),                // 14: consent.v1.Import
-	(*ImportRow)(nil),             // 15: consent.v1.ImportRow
-	(*ImportRows)(nil),            // 16: consent.v1.ImportRows
-	(*ImportEventsRequest)(nil),   // 17: consent.v1.ImportEventsRequest
-	(*ImportRowResult)(nil),       // 18: consent.v1.ImportRowResult
-	(*ImportEventsResponse)(nil),  // 19: consent.v1.ImportEventsResponse
-	(*BeginImportRequest)(nil),    // 20: consent.v1.BeginImportRequest
-	(*BeginImportResponse)(nil),   // 21: consent.v1.BeginImportResponse
-	(*UndoImportRequest)(nil),     // 22: consent.v1.UndoImportRequest
-	(*UndoImportResponse)(nil),    // 23: consent.v1.UndoImportResponse
-	(*CountRecordsRequest)(nil),   // 24: consent.v1.CountRecordsRequest
-	(*CountRecordsResponse)(nil),  // 25: consent.v1.CountRecordsResponse
-	(*ListImportsRequest)(nil),    // 26: consent.v1.ListImportsRequest
-	(*ListedImport)(nil),          // 27: consent.v1.ListedImport
-	(*ListImportsResponse)(nil),   // 28: consent.v1.ListImportsResponse
-	(*GetRecordRequest)(nil),      // 29: consent.v1.GetRecordRequest
-	(*PermissionRecord)(nil),      // 30: consent.v1.PermissionRecord
-	(*Mark)(nil),                  // 31: consent.v1.Mark
-	(*SubjectRecord)(nil),         // 32: consent.v1.SubjectRecord
-	(*GetRecordResponse)(nil),     // 33: consent.v1.GetRecordResponse
-	(*ListEventsRequest)(nil),     // 34: consent.v1.ListEventsRequest
-	(*RecordedEvent)(nil),         // 35: consent.v1.RecordedEvent
-	(*ListEventsResponse)(nil),    // 36: consent.v1.ListEventsResponse
-	(*Event)(nil),                 // 37: consent.v1.Event
-	(Effect)(0),                   // 38: consent.v1.Effect
-	(*timestamppb.Timestamp)(nil), // 39: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),   // 40: google.protobuf.Duration
-	(*PeopleCount)(nil),           // 41: consent.v1.PeopleCount
-	(*Answer)(nil),                // 42: consent.v1.Answer
-	(*SubjectList)(nil),           // 43: consent.v1.SubjectList
-	(*Signals)(nil),               // 44: consent.v1.Signals
-	(EventKind)(0),                // 45: consent.v1.EventKind
-	(*status.Status)(nil),         // 46: google.rpc.Status
-	(*Flip)(nil),                  // 47: consent.v1.Flip
-	(*Estimate)(nil),              // 48: consent.v1.Estimate
-	(*Consistency)(nil),           // 49: consent.v1.Consistency
-	(ObjectionKind)(0),            // 50: consent.v1.ObjectionKind
-	(*Scope)(nil),                 // 51: consent.v1.Scope
-	(*Attributes)(nil),            // 52: consent.v1.Attributes
+	(*ComparedCheck)(nil),         // 7: consent.v1.ComparedCheck
+	(*LaterConsent)(nil),          // 8: consent.v1.LaterConsent
+	(*UncoveredName)(nil),         // 9: consent.v1.UncoveredName
+	(*RecordUsesRequest)(nil),     // 10: consent.v1.RecordUsesRequest
+	(*RecordUsesResponse)(nil),    // 11: consent.v1.RecordUsesResponse
+	(*RecordSignalRequest)(nil),   // 12: consent.v1.RecordSignalRequest
+	(*RecordedSignal)(nil),        // 13: consent.v1.RecordedSignal
+	(*RecordSignalResponse)(nil),  // 14: consent.v1.RecordSignalResponse
+	(*Import)(nil),                // 15: consent.v1.Import
+	(*ImportRow)(nil),             // 16: consent.v1.ImportRow
+	(*ImportRows)(nil),            // 17: consent.v1.ImportRows
+	(*ImportEventsRequest)(nil),   // 18: consent.v1.ImportEventsRequest
+	(*ImportRowResult)(nil),       // 19: consent.v1.ImportRowResult
+	(*ImportEventsResponse)(nil),  // 20: consent.v1.ImportEventsResponse
+	(*BeginImportRequest)(nil),    // 21: consent.v1.BeginImportRequest
+	(*BeginImportResponse)(nil),   // 22: consent.v1.BeginImportResponse
+	(*UndoImportRequest)(nil),     // 23: consent.v1.UndoImportRequest
+	(*UndoImportResponse)(nil),    // 24: consent.v1.UndoImportResponse
+	(*CountRecordsRequest)(nil),   // 25: consent.v1.CountRecordsRequest
+	(*CountRecordsResponse)(nil),  // 26: consent.v1.CountRecordsResponse
+	(*ListImportsRequest)(nil),    // 27: consent.v1.ListImportsRequest
+	(*ListedImport)(nil),          // 28: consent.v1.ListedImport
+	(*ListImportsResponse)(nil),   // 29: consent.v1.ListImportsResponse
+	(*GetRecordRequest)(nil),      // 30: consent.v1.GetRecordRequest
+	(*PermissionRecord)(nil),      // 31: consent.v1.PermissionRecord
+	(*Mark)(nil),                  // 32: consent.v1.Mark
+	(*SubjectRecord)(nil),         // 33: consent.v1.SubjectRecord
+	(*GetRecordResponse)(nil),     // 34: consent.v1.GetRecordResponse
+	(*ListEventsRequest)(nil),     // 35: consent.v1.ListEventsRequest
+	(*RecordedEvent)(nil),         // 36: consent.v1.RecordedEvent
+	(*ListEventsResponse)(nil),    // 37: consent.v1.ListEventsResponse
+	(*Event)(nil),                 // 38: consent.v1.Event
+	(Effect)(0),                   // 39: consent.v1.Effect
+	(*timestamppb.Timestamp)(nil), // 40: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),   // 41: google.protobuf.Duration
+	(*PeopleCount)(nil),           // 42: consent.v1.PeopleCount
+	(*Answer)(nil),                // 43: consent.v1.Answer
+	(SubjectType)(0),              // 44: consent.v1.SubjectType
+	(*SubjectList)(nil),           // 45: consent.v1.SubjectList
+	(*Signals)(nil),               // 46: consent.v1.Signals
+	(EventKind)(0),                // 47: consent.v1.EventKind
+	(*status.Status)(nil),         // 48: google.rpc.Status
+	(*Flip)(nil),                  // 49: consent.v1.Flip
+	(*Estimate)(nil),              // 50: consent.v1.Estimate
+	(*Consistency)(nil),           // 51: consent.v1.Consistency
+	(ObjectionKind)(0),            // 52: consent.v1.ObjectionKind
+	(*Scope)(nil),                 // 53: consent.v1.Scope
+	(*Attributes)(nil),            // 54: consent.v1.Attributes
 }
 var file_consent_v1_record_service_proto_depIdxs = []int32{
-	37, // 0: consent.v1.WriteEventsRequest.events:type_name -> consent.v1.Event
+	38, // 0: consent.v1.WriteEventsRequest.events:type_name -> consent.v1.Event
 	0,  // 1: consent.v1.WriteEventsRequest.wait_for:type_name -> consent.v1.WaitFor
-	38, // 2: consent.v1.WriteEventsResponse.effects:type_name -> consent.v1.Effect
-	39, // 3: consent.v1.WriteEventsResponse.stamp:type_name -> google.protobuf.Timestamp
-	8,  // 4: consent.v1.WriteEventsResponse.uncovered:type_name -> consent.v1.UncoveredName
-	7,  // 5: consent.v1.WriteEventsResponse.later_consents:type_name -> consent.v1.LaterConsent
+	39, // 2: consent.v1.WriteEventsResponse.effects:type_name -> consent.v1.Effect
+	40, // 3: consent.v1.WriteEventsResponse.stamp:type_name -> google.protobuf.Timestamp
+	9,  // 4: consent.v1.WriteEventsResponse.uncovered:type_name -> consent.v1.UncoveredName
+	8,  // 5: consent.v1.WriteEventsResponse.later_consents:type_name -> consent.v1.LaterConsent
 	4,  // 6: consent.v1.WriteEventsResponse.comparison:type_name -> consent.v1.Comparison
-	40, // 7: consent.v1.WriteEventsResponse.everywhere_within:type_name -> google.protobuf.Duration
+	41, // 7: consent.v1.WriteEventsResponse.everywhere_within:type_name -> google.protobuf.Duration
 	5,  // 8: consent.v1.Comparison.subjects:type_name -> consent.v1.ComparedSubject
-	41, // 9: consent.v1.Comparison.opened:type_name -> consent.v1.PeopleCount
+	42, // 9: consent.v1.Comparison.opened:type_name -> consent.v1.PeopleCount
 	6,  // 10: consent.v1.ComparedSubject.answers:type_name -> consent.v1.ComparedAnswer
-	42, // 11: consent.v1.ComparedAnswer.before:type_name -> consent.v1.Answer
-	42, // 12: consent.v1.ComparedAnswer.after:type_name -> consent.v1.Answer
-	42, // 13: consent.v1.ComparedAnswer.widest_before:type_name -> consent.v1.Answer
-	42, // 14: consent.v1.ComparedAnswer.widest_after:type_name -> consent.v1.Answer
-	39, // 15: consent.v1.LaterConsent.given_at:type_name -> google.protobuf.Timestamp
-	39, // 16: consent.v1.RecordUsesRequest.used_at:type_name -> google.protobuf.Timestamp
-	43, // 17: consent.v1.RecordUsesRequest.subjects:type_name -> consent.v1.SubjectList
-	44, // 18: consent.v1.RecordSignalRequest.signals:type_name -> consent.v1.Signals
-	39, // 19: consent.v1.RecordSignalRequest.occurred_at:type_name -> google.protobuf.Timestamp
-	0,  // 20: consent.v1.RecordSignalRequest.wait_for:type_name -> consent.v1.WaitFor
-	45, // 21: consent.v1.RecordedSignal.kind:type_name -> consent.v1.EventKind
-	38, // 22: consent.v1.RecordedSignal.effect:type_name -> consent.v1.Effect
-	12, // 23: consent.v1.RecordSignalResponse.recorded:type_name -> consent.v1.RecordedSignal
-	39, // 24: consent.v1.RecordSignalResponse.stamp:type_name -> google.protobuf.Timestamp
-	40, // 25: consent.v1.RecordSignalResponse.everywhere_within:type_name -> google.protobuf.Duration
-	37, // 26: consent.v1.ImportRow.events:type_name -> consent.v1.Event
-	15, // 27: consent.v1.ImportRows.rows:type_name -> consent.v1.ImportRow
-	14, // 28: consent.v1.ImportEventsRequest.import:type_name -> consent.v1.Import
-	16, // 29: consent.v1.ImportEventsRequest.rows:type_name -> consent.v1.ImportRows
-	38, // 30: consent.v1.ImportRowResult.effects:type_name -> consent.v1.Effect
-	46, // 31: consent.v1.ImportRowResult.status:type_name -> google.rpc.Status
-	18, // 32: consent.v1.ImportEventsResponse.results:type_name -> consent.v1.ImportRowResult
-	8,  // 33: consent.v1.ImportEventsResponse.uncovered:type_name -> consent.v1.UncoveredName
-	39, // 34: consent.v1.ListedImport.began_at:type_name -> google.protobuf.Timestamp
-	39, // 35: consent.v1.ListedImport.undone_at:type_name -> google.protobuf.Timestamp
-	27, // 36: consent.v1.ListImportsResponse.imports:type_name -> consent.v1.ListedImport
-	47, // 37: consent.v1.ListImportsResponse.flips:type_name -> consent.v1.Flip
-	48, // 38: consent.v1.ListImportsResponse.estimate:type_name -> consent.v1.Estimate
-	49, // 39: consent.v1.GetRecordRequest.consistency:type_name -> consent.v1.Consistency
-	1,  // 40: consent.v1.PermissionRecord.state:type_name -> consent.v1.PermissionState
-	39, // 41: consent.v1.PermissionRecord.since:type_name -> google.protobuf.Timestamp
-	39, // 42: consent.v1.PermissionRecord.confirmed_at:type_name -> google.protobuf.Timestamp
-	39, // 43: consent.v1.PermissionRecord.last_used_at:type_name -> google.protobuf.Timestamp
-	39, // 44: consent.v1.PermissionRecord.valid_from:type_name -> google.protobuf.Timestamp
-	39, // 45: consent.v1.PermissionRecord.expires_at:type_name -> google.protobuf.Timestamp
-	45, // 46: consent.v1.Mark.kind:type_name -> consent.v1.EventKind
-	50, // 47: consent.v1.Mark.objection:type_name -> consent.v1.ObjectionKind
-	51, // 48: consent.v1.Mark.scope:type_name -> consent.v1.Scope
-	39, // 49: consent.v1.Mark.at:type_name -> google.protobuf.Timestamp
-	30, // 50: consent.v1.SubjectRecord.permissions:type_name -> consent.v1.PermissionRecord
-	31, // 51: consent.v1.SubjectRecord.marks:type_name -> consent.v1.Mark
-	52, // 52: consent.v1.SubjectRecord.attributes:type_name -> consent.v1.Attributes
-	39, // 53: consent.v1.SubjectRecord.erased_at:type_name -> google.protobuf.Timestamp
-	39, // 54: consent.v1.SubjectRecord.suppressed_at:type_name -> google.protobuf.Timestamp
-	39, // 55: consent.v1.SubjectRecord.restricted_at:type_name -> google.protobuf.Timestamp
-	39, // 56: consent.v1.SubjectRecord.newest_event_at:type_name -> google.protobuf.Timestamp
-	39, // 57: consent.v1.SubjectRecord.authorised_until:type_name -> google.protobuf.Timestamp
-	39, // 58: consent.v1.SubjectRecord.linked_at:type_name -> google.protobuf.Timestamp
-	31, // 59: consent.v1.SubjectRecord.linked_denials:type_name -> consent.v1.Mark
-	32, // 60: consent.v1.GetRecordResponse.record:type_name -> consent.v1.SubjectRecord
-	40, // 61: consent.v1.GetRecordResponse.age:type_name -> google.protobuf.Duration
-	49, // 62: consent.v1.ListEventsRequest.consistency:type_name -> consent.v1.Consistency
-	37, // 63: consent.v1.RecordedEvent.event:type_name -> consent.v1.Event
-	39, // 64: consent.v1.RecordedEvent.stamp:type_name -> google.protobuf.Timestamp
-	39, // 65: consent.v1.RecordedEvent.retained_until:type_name -> google.protobuf.Timestamp
-	39, // 66: consent.v1.RecordedEvent.retracted_at:type_name -> google.protobuf.Timestamp
-	35, // 67: consent.v1.ListEventsResponse.events:type_name -> consent.v1.RecordedEvent
-	2,  // 68: consent.v1.RecordService.WriteEvents:input_type -> consent.v1.WriteEventsRequest
-	9,  // 69: consent.v1.RecordService.RecordUses:input_type -> consent.v1.RecordUsesRequest
-	11, // 70: consent.v1.RecordService.RecordSignal:input_type -> consent.v1.RecordSignalRequest
-	17, // 71: consent.v1.RecordService.ImportEvents:input_type -> consent.v1.ImportEventsRequest
-	20, // 72: consent.v1.RecordService.BeginImport:input_type -> consent.v1.BeginImportRequest
-	22, // 73: consent.v1.RecordService.UndoImport:input_type -> consent.v1.UndoImportRequest
-	26, // 74: consent.v1.RecordService.ListImports:input_type -> consent.v1.ListImportsRequest
-	24, // 75: consent.v1.RecordService.CountRecords:input_type -> consent.v1.CountRecordsRequest
-	29, // 76: consent.v1.RecordService.GetRecord:input_type -> consent.v1.GetRecordRequest
-	34, // 77: consent.v1.RecordService.ListEvents:input_type -> consent.v1.ListEventsRequest
-	3,  // 78: consent.v1.RecordService.WriteEvents:output_type -> consent.v1.WriteEventsResponse
-	10, // 79: consent.v1.RecordService.RecordUses:output_type -> consent.v1.RecordUsesResponse
-	13, // 80: consent.v1.RecordService.RecordSignal:output_type -> consent.v1.RecordSignalResponse
-	19, // 81: consent.v1.RecordService.ImportEvents:output_type -> consent.v1.ImportEventsResponse
-	21, // 82: consent.v1.RecordService.BeginImport:output_type -> consent.v1.BeginImportResponse
-	23, // 83: consent.v1.RecordService.UndoImport:output_type -> consent.v1.UndoImportResponse
-	28, // 84: consent.v1.RecordService.ListImports:output_type -> consent.v1.ListImportsResponse
-	25, // 85: consent.v1.RecordService.CountRecords:output_type -> consent.v1.CountRecordsResponse
-	33, // 86: consent.v1.RecordService.GetRecord:output_type -> consent.v1.GetRecordResponse
-	36, // 87: consent.v1.RecordService.ListEvents:output_type -> consent.v1.ListEventsResponse
-	78, // [78:88] is the sub-list for method output_type
-	68, // [68:78] is the sub-list for method input_type
-	68, // [68:68] is the sub-list for extension type_name
-	68, // [68:68] is the sub-list for extension extendee
-	0,  // [0:68] is the sub-list for field type_name
+	43, // 11: consent.v1.ComparedAnswer.before:type_name -> consent.v1.Answer
+	43, // 12: consent.v1.ComparedAnswer.after:type_name -> consent.v1.Answer
+	43, // 13: consent.v1.ComparedAnswer.widest_before:type_name -> consent.v1.Answer
+	43, // 14: consent.v1.ComparedAnswer.widest_after:type_name -> consent.v1.Answer
+	7,  // 15: consent.v1.ComparedAnswer.other_checks:type_name -> consent.v1.ComparedCheck
+	44, // 16: consent.v1.ComparedCheck.subject_type:type_name -> consent.v1.SubjectType
+	43, // 17: consent.v1.ComparedCheck.before:type_name -> consent.v1.Answer
+	43, // 18: consent.v1.ComparedCheck.after:type_name -> consent.v1.Answer
+	40, // 19: consent.v1.LaterConsent.given_at:type_name -> google.protobuf.Timestamp
+	40, // 20: consent.v1.RecordUsesRequest.used_at:type_name -> google.protobuf.Timestamp
+	45, // 21: consent.v1.RecordUsesRequest.subjects:type_name -> consent.v1.SubjectList
+	46, // 22: consent.v1.RecordSignalRequest.signals:type_name -> consent.v1.Signals
+	40, // 23: consent.v1.RecordSignalRequest.occurred_at:type_name -> google.protobuf.Timestamp
+	0,  // 24: consent.v1.RecordSignalRequest.wait_for:type_name -> consent.v1.WaitFor
+	47, // 25: consent.v1.RecordedSignal.kind:type_name -> consent.v1.EventKind
+	39, // 26: consent.v1.RecordedSignal.effect:type_name -> consent.v1.Effect
+	13, // 27: consent.v1.RecordSignalResponse.recorded:type_name -> consent.v1.RecordedSignal
+	40, // 28: consent.v1.RecordSignalResponse.stamp:type_name -> google.protobuf.Timestamp
+	41, // 29: consent.v1.RecordSignalResponse.everywhere_within:type_name -> google.protobuf.Duration
+	38, // 30: consent.v1.ImportRow.events:type_name -> consent.v1.Event
+	16, // 31: consent.v1.ImportRows.rows:type_name -> consent.v1.ImportRow
+	15, // 32: consent.v1.ImportEventsRequest.import:type_name -> consent.v1.Import
+	17, // 33: consent.v1.ImportEventsRequest.rows:type_name -> consent.v1.ImportRows
+	39, // 34: consent.v1.ImportRowResult.effects:type_name -> consent.v1.Effect
+	48, // 35: consent.v1.ImportRowResult.status:type_name -> google.rpc.Status
+	19, // 36: consent.v1.ImportEventsResponse.results:type_name -> consent.v1.ImportRowResult
+	9,  // 37: consent.v1.ImportEventsResponse.uncovered:type_name -> consent.v1.UncoveredName
+	49, // 38: consent.v1.UndoImportResponse.flips:type_name -> consent.v1.Flip
+	40, // 39: consent.v1.ListedImport.began_at:type_name -> google.protobuf.Timestamp
+	40, // 40: consent.v1.ListedImport.undone_at:type_name -> google.protobuf.Timestamp
+	28, // 41: consent.v1.ListImportsResponse.imports:type_name -> consent.v1.ListedImport
+	49, // 42: consent.v1.ListImportsResponse.flips:type_name -> consent.v1.Flip
+	50, // 43: consent.v1.ListImportsResponse.estimate:type_name -> consent.v1.Estimate
+	51, // 44: consent.v1.GetRecordRequest.consistency:type_name -> consent.v1.Consistency
+	1,  // 45: consent.v1.PermissionRecord.state:type_name -> consent.v1.PermissionState
+	40, // 46: consent.v1.PermissionRecord.since:type_name -> google.protobuf.Timestamp
+	40, // 47: consent.v1.PermissionRecord.confirmed_at:type_name -> google.protobuf.Timestamp
+	40, // 48: consent.v1.PermissionRecord.last_used_at:type_name -> google.protobuf.Timestamp
+	40, // 49: consent.v1.PermissionRecord.valid_from:type_name -> google.protobuf.Timestamp
+	40, // 50: consent.v1.PermissionRecord.expires_at:type_name -> google.protobuf.Timestamp
+	47, // 51: consent.v1.Mark.kind:type_name -> consent.v1.EventKind
+	52, // 52: consent.v1.Mark.objection:type_name -> consent.v1.ObjectionKind
+	53, // 53: consent.v1.Mark.scope:type_name -> consent.v1.Scope
+	40, // 54: consent.v1.Mark.at:type_name -> google.protobuf.Timestamp
+	31, // 55: consent.v1.SubjectRecord.permissions:type_name -> consent.v1.PermissionRecord
+	32, // 56: consent.v1.SubjectRecord.marks:type_name -> consent.v1.Mark
+	54, // 57: consent.v1.SubjectRecord.attributes:type_name -> consent.v1.Attributes
+	40, // 58: consent.v1.SubjectRecord.erased_at:type_name -> google.protobuf.Timestamp
+	40, // 59: consent.v1.SubjectRecord.suppressed_at:type_name -> google.protobuf.Timestamp
+	40, // 60: consent.v1.SubjectRecord.restricted_at:type_name -> google.protobuf.Timestamp
+	40, // 61: consent.v1.SubjectRecord.newest_event_at:type_name -> google.protobuf.Timestamp
+	40, // 62: consent.v1.SubjectRecord.authorised_until:type_name -> google.protobuf.Timestamp
+	40, // 63: consent.v1.SubjectRecord.linked_at:type_name -> google.protobuf.Timestamp
+	32, // 64: consent.v1.SubjectRecord.linked_denials:type_name -> consent.v1.Mark
+	33, // 65: consent.v1.GetRecordResponse.record:type_name -> consent.v1.SubjectRecord
+	41, // 66: consent.v1.GetRecordResponse.age:type_name -> google.protobuf.Duration
+	51, // 67: consent.v1.ListEventsRequest.consistency:type_name -> consent.v1.Consistency
+	38, // 68: consent.v1.RecordedEvent.event:type_name -> consent.v1.Event
+	40, // 69: consent.v1.RecordedEvent.stamp:type_name -> google.protobuf.Timestamp
+	40, // 70: consent.v1.RecordedEvent.retained_until:type_name -> google.protobuf.Timestamp
+	40, // 71: consent.v1.RecordedEvent.retracted_at:type_name -> google.protobuf.Timestamp
+	36, // 72: consent.v1.ListEventsResponse.events:type_name -> consent.v1.RecordedEvent
+	2,  // 73: consent.v1.RecordService.WriteEvents:input_type -> consent.v1.WriteEventsRequest
+	10, // 74: consent.v1.RecordService.RecordUses:input_type -> consent.v1.RecordUsesRequest
+	12, // 75: consent.v1.RecordService.RecordSignal:input_type -> consent.v1.RecordSignalRequest
+	18, // 76: consent.v1.RecordService.ImportEvents:input_type -> consent.v1.ImportEventsRequest
+	21, // 77: consent.v1.RecordService.BeginImport:input_type -> consent.v1.BeginImportRequest
+	23, // 78: consent.v1.RecordService.UndoImport:input_type -> consent.v1.UndoImportRequest
+	27, // 79: consent.v1.RecordService.ListImports:input_type -> consent.v1.ListImportsRequest
+	25, // 80: consent.v1.RecordService.CountRecords:input_type -> consent.v1.CountRecordsRequest
+	30, // 81: consent.v1.RecordService.GetRecord:input_type -> consent.v1.GetRecordRequest
+	35, // 82: consent.v1.RecordService.ListEvents:input_type -> consent.v1.ListEventsRequest
+	3,  // 83: consent.v1.RecordService.WriteEvents:output_type -> consent.v1.WriteEventsResponse
+	11, // 84: consent.v1.RecordService.RecordUses:output_type -> consent.v1.RecordUsesResponse
+	14, // 85: consent.v1.RecordService.RecordSignal:output_type -> consent.v1.RecordSignalResponse
+	20, // 86: consent.v1.RecordService.ImportEvents:output_type -> consent.v1.ImportEventsResponse
+	22, // 87: consent.v1.RecordService.BeginImport:output_type -> consent.v1.BeginImportResponse
+	24, // 88: consent.v1.RecordService.UndoImport:output_type -> consent.v1.UndoImportResponse
+	29, // 89: consent.v1.RecordService.ListImports:output_type -> consent.v1.ListImportsResponse
+	26, // 90: consent.v1.RecordService.CountRecords:output_type -> consent.v1.CountRecordsResponse
+	34, // 91: consent.v1.RecordService.GetRecord:output_type -> consent.v1.GetRecordResponse
+	37, // 92: consent.v1.RecordService.ListEvents:output_type -> consent.v1.ListEventsResponse
+	83, // [83:93] is the sub-list for method output_type
+	73, // [73:83] is the sub-list for method input_type
+	73, // [73:73] is the sub-list for extension type_name
+	73, // [73:73] is the sub-list for extension extendee
+	0,  // [0:73] is the sub-list for field type_name
 }
 
 func init() { file_consent_v1_record_service_proto_init() }
@@ -3369,18 +3504,18 @@ func file_consent_v1_record_service_proto_init() {
 	file_consent_v1_permission_service_proto_init()
 	file_consent_v1_policy_service_proto_init()
 	file_consent_v1_record_service_proto_msgTypes[4].OneofWrappers = []any{}
-	file_consent_v1_record_service_proto_msgTypes[15].OneofWrappers = []any{
+	file_consent_v1_record_service_proto_msgTypes[16].OneofWrappers = []any{
 		(*ImportEventsRequest_Import)(nil),
 		(*ImportEventsRequest_Rows)(nil),
 	}
-	file_consent_v1_record_service_proto_msgTypes[33].OneofWrappers = []any{}
+	file_consent_v1_record_service_proto_msgTypes[34].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_consent_v1_record_service_proto_rawDesc), len(file_consent_v1_record_service_proto_rawDesc)),
 			NumEnums:      2,
-			NumMessages:   35,
+			NumMessages:   36,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

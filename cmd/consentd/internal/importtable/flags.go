@@ -72,7 +72,8 @@ func (f *flags) add(set *pflag.FlagSet) {
 		"treat every consent as confirmed by a double opt-in")
 
 	set.BoolVar(&f.dryRun, "dry-run", false,
-		"validate the table and print the counts per permission, without writing")
+		"validate the table, and count its answers and the opt-outs that it would override, "+
+			"without writing; with --undo, show which answers would change")
 	set.BoolVar(&f.compare, "compare", false,
 		"compare each person's latest answer with consentd's decision, without writing")
 	set.StringVar(&f.undo, "undo", "",

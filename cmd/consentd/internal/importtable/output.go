@@ -12,11 +12,13 @@ import (
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
-// output is the result of import-table. A dry run reports only the table's contents.
+// output is the result of import-table.
 type output struct {
 	DryRun bool   `json:"dry_run"`
 	Tenant string `json:"tenant"`
 	consenttable.Contents
+
+	Overrides *overrides `json:"overridden_opt_outs,omitempty"` // set in a dry run
 
 	OptOuts  *results `json:"opt_outs,omitempty"`
 	Consents *results `json:"consents,omitempty"`
@@ -64,6 +66,9 @@ func (out *output) table(w io.Writer) {
 
 	fmt.Fprintf(w, "\nrows:\t%d (%d skipped)\n", out.Rows, out.Skipped)
 	printTenant(w, out.Tenant)
+	if out.Overrides != nil {
+		out.Overrides.print(w)
+	}
 	switch {
 	case out.DryRun && out.DoubtfulRows > 0:
 		fmt.Fprintln(w, "dry run:\tsome ids may be damaged, nothing was written")

@@ -71,6 +71,7 @@ columns. You can map these fields:
   consentd import list.csv --permission newsletter/email --map subject=Mail --map granted_at="Opt-in"
   consentd import events.ndjson --format ndjson
   consentd import - --follow < events > positions
+  consentd import --undo 1798000000000 --dry-run
   consentd import --undo 1798000000000`,
 		RunE: c.WrapRun(func(cmd *cobra.Command, args []string) error {
 			if cmd.Flags().Changed("undo") {
@@ -104,7 +105,7 @@ columns. You can map these fields:
 		"input encoding: utf-8, windows-1252 or utf-16 (default: auto-detect)")
 
 	flags.BoolVar(&f.dryRun, "dry-run", false,
-		"show what would be recorded and which answers would change, without writing")
+		"show which answers the import or --undo would change, without writing")
 	flags.BoolVar(&f.strict, "strict", false,
 		"exit with code 4 if an event uses a name that no policy defines; always on for blocking "+
 			"events")
@@ -227,9 +228,12 @@ func importList(ctx context.Context, c *cli.Context, f *importFlags, paths []str
 // undoImport undoes an import. Given the original list and flags, it also prints the ids of people
 // whose later events remain. The server can't, because it stores only pseudonyms.
 func undoImport(ctx context.Context, c *cli.Context, f *importFlags, paths []string) error {
-	number, err := undo.ParseNumber(f.undo, f.dryRun)
+	number, err := undo.ParseNumber(f.undo)
 	if err != nil {
 		return err
+	}
+	if f.dryRun {
+		return undo.Preview(ctx, c, number)
 	}
 
 	// Open the list before the undo, so that a wrong file name changes nothing.

@@ -14,6 +14,7 @@ import (
 	"github.com/consentd/consentd/client"
 	"github.com/consentd/consentd/cmd/internal/cli"
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/answerdiff"
 	"github.com/consentd/consentd/lists"
 	"github.com/consentd/consentd/lists/importer"
 	"github.com/consentd/consentd/people"
@@ -232,10 +233,7 @@ func (i *importRun) printBlockedSubscribers(ctx context.Context, server *client.
 
 // losesPermission reports whether a write revokes a permission for an existing subject.
 func losesPermission(person *consentv1.ComparedSubject) bool {
-	becomesDenied := func(answer *consentv1.ComparedAnswer) bool {
-		return answer.GetWidestBefore().GetAllowed() && !answer.GetWidestAfter().GetAllowed()
-	}
-	return !person.GetIsNew() && slices.ContainsFunc(person.GetAnswers(), becomesDenied)
+	return !person.GetIsNew() && slices.ContainsFunc(person.GetAnswers(), answerdiff.Loses)
 }
 
 // countUnversioned returns the number of a list's consents that lack a notice version which the

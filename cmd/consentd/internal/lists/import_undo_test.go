@@ -1,16 +1,19 @@
 package lists
 
 import (
+	"context"
 	"fmt"
 	"strings"
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
+	"google.golang.org/grpc"
 
 	"github.com/consentd/consentd/cmd/internal/cli"
 	"github.com/consentd/consentd/cmd/internal/undo"
 	"github.com/consentd/consentd/internal/test/clitest"
 	"github.com/consentd/consentd/lists/importer"
+	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
 // TestUndoImport imports a list as withdrawn by mistake, undoes the import, and imports the list
@@ -61,7 +64,10 @@ func TestUndoImport(t *testing.T) {
 	}
 	again := clitest.Decode[undo.Output](t, clitest.Must(t, addr, "import", "--undo", number, "-o",
 		"json"))
-	want := undo.Output{Number: first.Number, Complete: true, Later: []importer.LaterRow{}}
+	want := undo.Output{
+		Number: first.Number, Complete: true, Later: []importer.LaterRow{},
+		Changes: importer.Changes{Permissions: []importer.Change{}},
+	}
 	if diff := cmp.Diff(want, again); diff != "" {
 		t.Errorf("second undo mismatch (-want +got):\n%s", diff)
 	}
@@ -107,10 +113,6 @@ func TestUndoWithAnotherList(t *testing.T) {
 			}
 		})
 	}
-	got := clitest.Ask(t, addr, "import", "--undo", "12", "--dry-run")
-	if got.Code != cli.ExitUsage {
-		t.Errorf("import --undo --dry-run = %+v, want a usage error", got)
-	}
 }
 
 // TestUndoUnknownImport checks the errors for imports that can't be undone.
@@ -124,10 +126,93 @@ func TestUndoUnknownImport(t *testing.T) {
 		"12":                      {cli.ExitFailed, "predate an upgrade"},
 		"AQAAAAAAAAAFAAAAAAAAAAc": {cli.ExitUsage, "older versions"},
 	} {
-		got := clitest.Ask(t, addr, "import", "--undo", number)
-		if got.Code != want.code || !strings.Contains(got.Stderr, want.text) {
-			t.Errorf("import --undo %s = %+v, want exit code %d and %q",
-				number, got, want.code, want.text)
+		for _, dryRun := range []string{"--dry-run", "--dry-run=false"} {
+			got := clitest.Ask(t, addr, "import", "--undo", number, dryRun)
+			if got.Code != want.code || !strings.Contains(got.Stderr, want.text) {
+				t.Errorf("import --undo %s %s = %+v, want exit code %d and %q",
+					number, dryRun, got, want.code, want.text)
+			}
+		}
+	}
+}
+
+// TestUndoCountsEveryAnswer previews and undoes the objections of 300 ids, which take two commands.
+// The ids are linked in pairs, and ten pairs also to a customer outside the import.
+func TestUndoCountsEveryAnswer(t *testing.T) {
+	t.Parallel()
+	addr := clitest.StartConsumerShop(t)
+
+	const pairs, customers = 150, 10
+	var events, list strings.Builder
+	list.WriteString("Email\n")
+	for i := range pairs {
+		fmt.Fprintf(&list, "a%d@example.com\nb%[1]d@example.com\n", i)
+		fmt.Fprintf(&events, `{"subject":"a%d@example.com","kind":"linked",`+
+			`"linked":["b%[1]d@example.com"],"occurred_at":"2024-01-10T00:00:00Z"}`+"\n", i)
+	}
+	clitest.Must(t, addr, "import", clitest.WriteFile(t, "links.ndjson", events.String()),
+		"--format", "ndjson")
+	for i := range customers {
+		id := fmt.Sprint("customer-", i)
+		clitest.RecordCustomer(t, addr, id)
+		clitest.Must(t, addr, "record", "link", id, fmt.Sprintf("a%d@example.com", i))
+	}
+
+	path := clitest.WriteFile(t, "list.csv", list.String())
+	for permission, people := range map[string]int{
+		"offers/email": customers, "picks": 2*pairs + customers,
+	} {
+		number := fmt.Sprint(clitest.Decode[ImportOutput](t, clitest.Must(t, addr, "import", path,
+			"--permission", permission, "--all-rows", "objected", "-o", "json")).Number)
+
+		// The undo finds the same answers only if its dry runs wrote nothing.
+		want := fmt.Sprintf("%s: %d people become allowed; %[2]d of them after", permission, people)
+		for _, run := range []struct{ command, summary string }{
+			{"import --dry-run", "%d answers would change: %[1]d to ALLOW, 0 to DENY"},
+			{"import-table --dry-run", "%d answers would change: %[1]d to ALLOW, 0 to DENY"},
+			{"import", "%d answers changed: %[1]d now ALLOW, 0 now DENY"},
+		} {
+			got := clitest.Ask(t, addr, append(strings.Fields(run.command), "--undo", number)...)
+			summary := fmt.Sprintf(run.summary, people)
+			if !strings.Contains(got.Stdout, summary) || !strings.Contains(got.Stdout, want) ||
+				got.Stderr != "" {
+				t.Errorf("%s --undo = %+v, want %q and %q", run.command, got, summary, want)
+			}
+		}
+	}
+}
+
+// oldUndoer answers like a release that counts fewer answers, and has time only for a sample.
+type oldUndoer struct {
+	consentv1.UnimplementedRecordServiceServer
+}
+
+func (oldUndoer) ListImports(
+	context.Context, *consentv1.ListImportsRequest,
+) (*consentv1.ListImportsResponse, error) {
+	return &consentv1.ListImportsResponse{Estimate: &consentv1.Estimate{MayMiss: 29}}, nil
+}
+
+func (oldUndoer) UndoImport(
+	context.Context, *consentv1.UndoImportRequest,
+) (*consentv1.UndoImportResponse, error) {
+	return &consentv1.UndoImportResponse{Subjects: 1, Revision: "AQAAAAAAAAAFAAAAAAAAAAc"}, nil
+}
+
+// TestUndoAdmitsGaps checks that an undo and its dry run claim no more than the server examined.
+func TestUndoAdmitsGaps(t *testing.T) {
+	t.Parallel()
+	addr := clitest.StartFake(t, func(s *grpc.Server) {
+		consentv1.RegisterRecordServiceServer(s, oldUndoer{})
+	})
+	for flags, want := range map[string]string{
+		"--dry-run":         "may miss changes for up to 29 ids",
+		"--dry-run -o json": `"incomplete": true`,
+		"-o json":           `"incomplete": true`,
+	} {
+		got := clitest.Ask(t, addr, strings.Fields("import --undo 7 "+flags)...)
+		if !strings.Contains(got.Stdout, want) || !strings.Contains(got.Stderr, "too old") {
+			t.Errorf("import --undo %s = %+v, want %q and a warning", flags, got, want)
 		}
 	}
 }

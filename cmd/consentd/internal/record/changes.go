@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/consentd/consentd/cmd/internal/cli"
+	"github.com/consentd/consentd/internal/answerdiff"
 	"github.com/consentd/consentd/people"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
@@ -43,8 +44,8 @@ type answerOutput struct {
 	isNamed       bool   // the event names the permission, possibly with a typo
 }
 
-// answer holds the results of a default check (usual), and of a check with the most permissive
-// flags, --business and --similar-goods (widest).
+// answer holds the results of a default check (usual), and of a check with --business,
+// --similar-goods or both (widest): see answerdiff.Widest.
 type answer struct{ usual, widest *consentv1.Answer }
 
 // text formats the default check's result. If the most permissive check turns DENY into ALLOW or
@@ -122,8 +123,8 @@ func (w *recordWrite) compare(
 		for _, compared := range person.GetAnswers() {
 			out := newAnswerOutput(subject, compared)
 			out.isNamed = slices.Contains(meant, out.Permission) || w.refersTo(out.Permission)
-			if answerText(out.before.widest) != answerText(out.after.widest) {
-				changes = append(changes, out.change())
+			if answerText(compared.GetWidestBefore()) != answerText(compared.GetWidestAfter()) {
+				changes = append(changes, newChangeOutput(subject, compared))
 			}
 
 			hasChanged := out.before.text() != out.after.text()
@@ -166,36 +167,35 @@ func (w *recordWrite) refersTo(permission string) bool {
 
 func newAnswerOutput(subject string, compared *consentv1.ComparedAnswer) answerOutput {
 	after := compared.GetAfter()
+	widestBefore, widestAfter := answerdiff.Widest(compared)
 	return answerOutput{
 		Subject: subject, Permission: compared.GetPermission(), Allowed: isAllowed(after),
 		Decision: cli.DecisionName(after.GetDecision()), Reason: cli.NameOf(after.GetReason()),
-		before: answer{compared.GetBefore(), compared.GetWidestBefore()},
-		after:  answer{after, compared.GetWidestAfter()},
+		before: answer{compared.GetBefore(), widestBefore},
+		after:  answer{after, widestAfter},
 	}
 }
 
-// change returns the result of the most permissive check, before and after the event.
-func (o *answerOutput) change() changeOutput {
-	from, to := o.before.widest, o.after.widest
+// newChangeOutput returns the results of a check with --business and --similar-goods.
+func newChangeOutput(subject string, compared *consentv1.ComparedAnswer) changeOutput {
+	from, to := compared.GetWidestBefore(), compared.GetWidestAfter()
 	return changeOutput{
-		Subject: o.Subject, Permission: o.Permission,
+		Subject: subject, Permission: compared.GetPermission(),
 		From: cli.DecisionName(from.GetDecision()), FromReason: cli.NameOf(from.GetReason()),
 		To: cli.DecisionName(to.GetDecision()), ToReason: cli.NameOf(to.GetReason()),
 	}
 }
 
-// reportOpened prints the permissions that a link, unlink, retraction or attribute newly allows or
-// denies. These events name no permissions, and may affect the person's other ids.
+// reportOpened prints the permissions that a write newly allows or denies, for all of the person's
+// ids.
 func reportOpened(c *cli.Context, w *recordWrite) {
-	switch w.events[0].GetKind() {
-	case consentv1.EventKind_EVENT_KIND_LINKED, consentv1.EventKind_EVENT_KIND_UNLINKED,
-		consentv1.EventKind_EVENT_KIND_RETRACTED, consentv1.EventKind_EVENT_KIND_ATTRIBUTES_SET:
-	default:
+	comparison := w.reply.GetComparison()
+	if comparison == nil || !w.needsSummary() {
 		return
 	}
 
 	var opened, closed []string
-	subjects := w.reply.GetComparison().GetSubjects()
+	subjects := comparison.GetSubjects()
 	for _, s := range subjects {
 		for _, a := range s.GetAnswers() {
 			name := a.GetPermission()
@@ -203,25 +203,49 @@ func reportOpened(c *cli.Context, w *recordWrite) {
 				name += " for " + cmp.Or(s.GetSubject(), "other linked ids")
 			}
 
-			was := answer{a.GetBefore(), a.GetWidestBefore()}.mayAllow()
-			is := answer{a.GetAfter(), a.GetWidestAfter()}.mayAllow()
+			mayStillAllow := answer{a.GetAfter(), a.GetWidestAfter()}.mayAllow()
 			switch {
-			case is && !was:
+			case answerdiff.Gains(a) && !slices.Contains(opened, name):
 				opened = append(opened, name)
-			case was && !is:
+			case answerdiff.Loses(a) && !mayStillAllow && !slices.Contains(closed, name):
 				closed = append(closed, name)
 			}
 		}
 	}
 
-	opened, closed = slices.Compact(opened), slices.Compact(closed)
 	if len(closed) > 0 {
 		c.Messagef("consentd: no longer allowed: %s", joinNames(closed))
 	}
 	if len(opened) > 0 {
-		c.Messagef("consentd: %s: %s",
-			cli.PeopleOutput(w.reply.GetComparison().GetOpened()).Opening(), joinNames(opened))
+		c.Messagef("consentd: %s: %s", cli.PeopleOutput(comparison.GetOpened()).Opening(),
+			joinNames(opened))
 	}
+	if w.flags.dryRun && !comparison.GetAllChecksCompared() {
+		c.Messagef("consentd: warning: more answers may change: %s", answerdiff.OldServer)
+	}
+}
+
+// needsSummary reports whether a write's effects need a summary in addition to the table.
+func (w *recordWrite) needsSummary() bool {
+	switch w.events[0].GetKind() {
+	case consentv1.EventKind_EVENT_KIND_LINKED, consentv1.EventKind_EVENT_KIND_UNLINKED,
+		consentv1.EventKind_EVENT_KIND_RETRACTED, consentv1.EventKind_EVENT_KIND_ATTRIBUTES_SET:
+		// These events name no permissions.
+		return true
+	case consentv1.EventKind_EVENT_KIND_OBJECTION_LIFTED,
+		consentv1.EventKind_EVENT_KIND_UNSUPPRESSED, consentv1.EventKind_EVENT_KIND_UNRESTRICTED,
+		consentv1.EventKind_EVENT_KIND_DELIVERABLE, consentv1.EventKind_EVENT_KIND_GROUNDS_RECORDED:
+		// The user previews a revocation to learn how many people it allows.
+		if w.flags.dryRun {
+			return true
+		}
+	}
+
+	// The table omits the ids that the command doesn't name.
+	return slices.ContainsFunc(w.reply.GetComparison().GetSubjects(),
+		func(s *consentv1.ComparedSubject) bool {
+			return s.GetSubject() == "" && slices.ContainsFunc(s.GetAnswers(), answerdiff.Gains)
+		})
 }
 
 // warnBroadWithdrawal lists the permissions that --all revoked but --consents-only would have kept.
@@ -280,11 +304,14 @@ func reportUnknown(c *cli.Context, w *recordWrite) {
 
 // printAnswers prints the answers before and after an event. If there are too many, permissions
 // that the event names come first, and then those that were allowed before.
-func printAnswers(w io.Writer, held []answerOutput) {
-	if held == nil {
+func printAnswers(w io.Writer, held []answerOutput, dryRun bool) {
+	switch {
+	case held == nil:
 		return
-	}
-	if len(held) == 0 {
+	case len(held) == 0 && dryRun:
+		fmt.Fprintln(w, "no answer would change")
+		return
+	case len(held) == 0:
 		fmt.Fprintln(w, "no answer changed")
 		return
 	}

@@ -3,6 +3,7 @@ package record
 import (
 	"context"
 	"fmt"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -481,6 +482,27 @@ purposes:
 	} {
 		if !strings.Contains(got, want) {
 			t.Errorf("record withdraw = %q, want it to contain %q", got, want)
+		}
+	}
+}
+
+// TestDryRunIsMarked checks that standard output alone tells a dry run from a write.
+func TestDryRunIsMarked(t *testing.T) {
+	t.Parallel()
+	addr := clitest.StartServer(t, "--policy", clitest.WriteFile(t, "policy.yaml", `purposes:
+  ads: {bases: [consent], gpc: objection}
+`))
+	for _, command := range []string{"erase anna", "withdraw ben ads", "signal cara --gpc"} {
+		args := strings.Fields("record " + command + " --dry-run")
+		table := clitest.Must(t, addr, args...)
+		if marked := regexp.MustCompile(`APPLIED.*dry run`).FindAllString(table, -1); marked == nil ||
+			len(marked) != strings.Count(table, "APPLIED") {
+			t.Errorf("consentd %v = %q, want each APPLIED marked as a dry run", args, table)
+		}
+
+		out := clitest.Decode[map[string]any](t, clitest.Must(t, addr, append(args, "-o", "json")...))
+		if out["dry_run"] != true {
+			t.Errorf("consentd %v -o json = %v, want dry_run", args, out)
 		}
 	}
 }

@@ -228,3 +228,39 @@ purposes:
 	run("record set anna.new@example.com" + sale)
 	check(cli.ExitDenied, "anna.new@example.com newsletter/email --similar-goods")
 }
+
+// TestRevocationsNameEveryAllowedID revokes each kind of blocking event for a customer, who has a
+// linked address. The dry run must count both ids, and the write must mention the linked one.
+func TestRevocationsNameEveryAllowedID(t *testing.T) {
+	t.Parallel()
+	addr := clitest.StartConsumerShop(t)
+	for _, tt := range []struct{ block, revoke, scope string }{
+		{"object", "lift-objection", "offers/email"},
+		{"suppress", "unsuppress", ""},
+		{"restrict", "unrestrict", ""},
+	} {
+		id, address := tt.block, tt.block+"@example.com"
+		record := func(verb, more string) clitest.Result {
+			return clitest.Ask(t, addr,
+				strings.Fields("record "+verb+" "+id+" "+tt.scope+" "+more)...)
+		}
+		clitest.RecordCustomer(t, addr, id)
+		clitest.RecordCustomer(t, addr, address)
+		record(tt.block, "--at 2024-02-10")
+
+		got := record(tt.revoke, "--dry-run")
+		if !strings.Contains(got.Stderr, "1 person becomes allowed") ||
+			!strings.Contains(got.Stdout, "(ALLOW EXISTING_CUSTOMER with --similar-goods)") {
+			t.Errorf("record %s --dry-run = %+v, want the customer allowed", tt.revoke, got)
+		}
+
+		clitest.Must(t, addr, "record", "link", id, address, "--at", "2024-01-10")
+		for _, dryRun := range []string{"--dry-run", ""} {
+			got := record(tt.revoke, dryRun)
+			if !strings.Contains(got.Stderr, "2 people become allowed") ||
+				!strings.Contains(got.Stderr, "offers/email for other linked ids") {
+				t.Errorf("record %s %s = %+v, want the linked id allowed", tt.revoke, dryRun, got)
+			}
+		}
+	}
+}

@@ -23,6 +23,7 @@ import (
 
 // signalOutput is the output of record signal.
 type signalOutput struct {
+	DryRun   bool             `json:"dry_run,omitzero"`
 	Revision string           `json:"revision"`
 	Recorded []recordedSignal `json:"recorded"`
 	// IgnoredSignals lists the signals for which no event was written.
@@ -107,7 +108,7 @@ func recordSignal(
 
 	out := signalOutput{
 		Revision: reply.GetRevision(), Recorded: []recordedSignal{},
-		IgnoredSignals: reply.GetIgnoredSignals(),
+		IgnoredSignals: reply.GetIgnoredSignals(), DryRun: f.dryRun,
 	}
 
 	held, settable, err := answersToSignal(ctx, c, request.GetSubject(), reply)
@@ -164,8 +165,8 @@ func (out *signalOutput) table(w io.Writer) {
 
 	fmt.Fprint(w, "PERMISSION\tKIND\tEFFECT\tANSWER\n")
 	for _, r := range out.Recorded {
-		fmt.Fprintf(w, "%s\t%s\t%s\t%s\n", r.Permission, r.Kind, r.Effect,
-			cli.OrDash(strings.TrimSpace(r.Decision+" "+r.Reason)))
+		fmt.Fprintf(w, "%s\t%s\t%s\t%s%s\n", r.Permission, r.Kind, r.Effect,
+			cli.OrDash(strings.TrimSpace(r.Decision+" "+r.Reason)), dryRunCell(out.DryRun))
 	}
 	fmt.Fprintf(w, "\nat revision %s\n", out.Revision)
 }

@@ -1,0 +1,50 @@
+package store
+
+import (
+	"testing"
+
+	"github.com/consentd/consentd/consent"
+)
+
+// TestRestoreReportsNewlyAllowed restores a backup whose second policy adds a legitimate interest.
+// One id has a consent in the backup. The replaced state knows only another id, which has opted out
+// of the newsletter.
+func TestRestoreReportsNewlyAllowed(t *testing.T) {
+	t.Parallel()
+	const first = `purposes:
+  statistics: {bases: [consent]}
+  newsletter: {direct_marketing: true, bases: [consent], channels: {email: }}
+`
+	policies := []string{first, first +
+		"  picks: {bases: [legitimate_interest], assessment: LIA-1, notice_at_collection: true}\n"}
+	start := func(versions int) *feeder {
+		f := newFeeder(t, openStore(t, Options{}))
+		for _, policy := range policies[:versions] {
+			f.mustPutPolicy([]byte(policy), "")
+		}
+		return f
+	}
+
+	from := start(len(policies))
+	from.write(nthKey(1), granted(0, "statistics"))
+	stream := snapshotOf(t, from.store)
+
+	for versions, want := range []struct {
+		name             string
+		allowed, refused uint64
+	}{
+		{"a new cluster, where nothing was denied yet", 0, 0},
+		{"an older policy, so both ids gain a permission", 2, 1},
+		{"the same policy, so only the consent is new", 1, 0},
+	} {
+		f := start(versions)
+		f.stamp = from.stamp
+		f.write(nthKey(2), event(consent.Withdrawn, 0, "newsletter/email"))
+
+		got := f.replace(t, restoredEpoch, stream)
+		if got.Allowed != want.allowed || got.Refused != want.refused {
+			t.Errorf("%s: report = %+v, want Allowed %d and Refused %d",
+				want.name, got, want.allowed, want.refused)
+		}
+	}
+}
