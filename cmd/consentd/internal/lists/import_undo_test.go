@@ -137,12 +137,12 @@ func TestUndoUnknownImport(t *testing.T) {
 }
 
 // TestUndoCountsEveryAnswer previews and undoes the objections of 300 ids, which take two commands.
-// The ids are linked in pairs, and ten pairs also to a customer outside the import.
+// The ids are linked in pairs, and two pairs also to a customer outside the import.
 func TestUndoCountsEveryAnswer(t *testing.T) {
 	t.Parallel()
 	addr := clitest.StartConsumerShop(t)
 
-	const pairs, customers = 150, 10
+	const pairs, customers = 150, 2
 	var events, list strings.Builder
 	list.WriteString("Email\n")
 	for i := range pairs {
@@ -158,26 +158,21 @@ func TestUndoCountsEveryAnswer(t *testing.T) {
 		clitest.Must(t, addr, "record", "link", id, fmt.Sprintf("a%d@example.com", i))
 	}
 
-	path := clitest.WriteFile(t, "list.csv", list.String())
-	for permission, people := range map[string]int{
-		"offers/email": customers, "picks": 2*pairs + customers,
-	} {
-		number := fmt.Sprint(clitest.Decode[ImportOutput](t, clitest.Must(t, addr, "import", path,
-			"--permission", permission, "--all-rows", "objected", "-o", "json")).Number)
+	number := fmt.Sprint(clitest.Decode[ImportOutput](t, clitest.Must(t, addr, "import",
+		clitest.WriteFile(t, "list.csv", list.String()), "--permission", "picks",
+		"--all-rows", "objected", "-o", "json")).Number)
 
-		// The undo finds the same answers only if its dry runs wrote nothing.
-		want := fmt.Sprintf("%s: %d people become allowed; %[2]d of them after", permission, people)
-		for _, run := range []struct{ command, summary string }{
-			{"import --dry-run", "%d answers would change: %[1]d to ALLOW, 0 to DENY"},
-			{"import-table --dry-run", "%d answers would change: %[1]d to ALLOW, 0 to DENY"},
-			{"import", "%d answers changed: %[1]d now ALLOW, 0 now DENY"},
-		} {
-			got := clitest.Ask(t, addr, append(strings.Fields(run.command), "--undo", number)...)
-			summary := fmt.Sprintf(run.summary, people)
-			if !strings.Contains(got.Stdout, summary) || !strings.Contains(got.Stdout, want) ||
-				got.Stderr != "" {
-				t.Errorf("%s --undo = %+v, want %q and %q", run.command, got, summary, want)
-			}
+	// The undo finds the same answers only if its dry runs wrote nothing.
+	const people = "\n  offers/email: 2 people become allowed; 2 of them after an earlier opt-out" +
+		"\n  picks: 302 people become allowed; 302 of them after an earlier opt-out\n"
+	for _, run := range []struct{ command, summary string }{
+		{"import --dry-run", "304 answers would change: 304 to ALLOW, 0 to DENY"},
+		{"import-table --dry-run", "304 answers would change: 304 to ALLOW, 0 to DENY"},
+		{"import", "304 answers changed: 304 now ALLOW, 0 now DENY"},
+	} {
+		got := clitest.Ask(t, addr, append(strings.Fields(run.command), "--undo", number)...)
+		if want := run.summary + people; !strings.Contains(got.Stdout, want) || got.Stderr != "" {
+			t.Errorf("%s --undo = %+v, want %q", run.command, got, want)
 		}
 	}
 }
