@@ -54,7 +54,7 @@ func (j *job) findOverrides(ctx context.Context) *overrides {
 			return nil
 		}
 		err := found.compare(ctx, j, events, ids)
-		progress.Renew(0, 0, func() string { return "compared " + cli.CountOf(found.compared, "id") })
+		progress.Renew(0, 0, func() string { return fmt.Sprint("compared ", found.compared) })
 		events, ids = nil, 0
 		return err
 	}

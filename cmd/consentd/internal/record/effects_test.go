@@ -495,13 +495,13 @@ func TestDryRunIsMarked(t *testing.T) {
 	for _, command := range []string{"erase anna", "withdraw ben ads", "signal cara --gpc"} {
 		args := strings.Fields("record " + command + " --dry-run")
 		table := clitest.Must(t, addr, args...)
-		if marked := regexp.MustCompile(`APPLIED.*dry run`).FindAllString(table, -1); marked == nil ||
-			len(marked) != strings.Count(table, "APPLIED") {
+		marked := regexp.MustCompile(`APPLIED.*dry run`).FindAllString(table, -1)
+		if marked == nil || len(marked) != strings.Count(table, "APPLIED") {
 			t.Errorf("consentd %v = %q, want each APPLIED marked as a dry run", args, table)
 		}
 
-		out := clitest.Decode[map[string]any](t, clitest.Must(t, addr, append(args, "-o", "json")...))
-		if out["dry_run"] != true {
+		text := clitest.Must(t, addr, append(args, "-o", "json")...)
+		if out := clitest.Decode[map[string]any](t, text); out["dry_run"] != true {
 			t.Errorf("consentd %v -o json = %v, want dry_run", args, out)
 		}
 	}
