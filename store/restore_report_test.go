@@ -1,6 +1,7 @@
 package store
 
 import (
+	"slices"
 	"testing"
 
 	"github.com/consentd/consentd/consent"
@@ -32,10 +33,14 @@ func TestRestoreReportsNewlyAllowed(t *testing.T) {
 	for versions, want := range []struct {
 		name             string
 		allowed, refused uint64
+		withoutRecord    []AllowedSubject
 	}{
-		{"a new cluster, where nothing was denied yet", 0, 0},
-		{"an older policy, so both ids gain a permission", 2, 1},
-		{"the same policy, so only the consent is new", 1, 0},
+		{"a new cluster, where nothing was denied yet", 0, 0, nil},
+		{
+			"an older policy, so everybody gains a permission", 2, 1,
+			[]AllowedSubject{{Tenant: testTenant, Permission: "picks"}},
+		},
+		{"the same policy, so only the consent is new", 1, 0, nil},
 	} {
 		f := start(versions)
 		f.stamp = from.stamp
@@ -45,6 +50,10 @@ func TestRestoreReportsNewlyAllowed(t *testing.T) {
 		if got.Allowed != want.allowed || got.Refused != want.refused {
 			t.Errorf("%s: report = %+v, want Allowed %d and Refused %d",
 				want.name, got, want.allowed, want.refused)
+		}
+		if !slices.Equal(got.WithoutRecord, want.withoutRecord) {
+			t.Errorf("%s: WithoutRecord = %v, want %v", want.name, got.WithoutRecord,
+				want.withoutRecord)
 		}
 	}
 }

@@ -1,6 +1,10 @@
 package impact
 
-import "github.com/consentd/consentd/consent"
+import (
+	"slices"
+
+	"github.com/consentd/consentd/consent"
+)
 
 // Questions returns every combination of check parameters, the default first. A preview must
 // compare all of them, because no single one allows the most: a country's rules may favor consumers
@@ -18,6 +22,25 @@ func Questions() [4]consent.Question {
 // Questions may allow a person whom these parameters deny.
 func MostPermissive() consent.Question {
 	return consent.Question{SubjectType: consent.Business, SimilarGoods: true}
+}
+
+// WithoutRecord returns the permissions that a person without a record gains and loses by a change
+// of policy, sorted. Neither list is nil. These answers don't depend on the time.
+func WithoutRecord(from, to *consent.Policy) (allowed, denied []string) {
+	compared := New(from, to)
+	compared.Add(nil, nil, consent.Question{}, consent.MinTime)
+
+	allowed, denied = []string{}, []string{}
+	for flip := range compared.Flips {
+		if flip.To.Allows() {
+			allowed = append(allowed, flip.Permission)
+		} else {
+			denied = append(denied, flip.Permission)
+		}
+	}
+	slices.Sort(allowed)
+	slices.Sort(denied)
+	return allowed, denied
 }
 
 // dependsOnQuestion reports whether check parameters can affect a permission, which may be nil.

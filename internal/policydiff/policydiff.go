@@ -43,7 +43,7 @@ func Compare(before, after *consent.Policy) *Diff {
 		Added: namesOnlyIn(after, before), Removed: namesOnlyIn(before, after),
 		Settings: []Change{}, before: before, after: after,
 	}
-	d.compareWithoutRecord()
+	d.AllowedWithoutRecord, d.DeniedWithoutRecord = impact.WithoutRecord(before, after)
 	if before == nil {
 		return d
 	}
@@ -66,23 +66,6 @@ func namesOnlyIn(policy, other *consent.Policy) []string {
 		}
 	}
 	return names
-}
-
-// compareWithoutRecord compares the answers for an empty record. They don't depend on the time.
-func (d *Diff) compareWithoutRecord() {
-	compared := impact.New(d.before, d.after)
-	compared.Add(nil, nil, consent.Question{}, consent.MinTime)
-
-	d.AllowedWithoutRecord, d.DeniedWithoutRecord = []string{}, []string{}
-	for flip := range compared.Flips {
-		if flip.To.Allows() {
-			d.AllowedWithoutRecord = append(d.AllowedWithoutRecord, flip.Permission)
-		} else {
-			d.DeniedWithoutRecord = append(d.DeniedWithoutRecord, flip.Permission)
-		}
-	}
-	slices.Sort(d.AllowedWithoutRecord)
-	slices.Sort(d.DeniedWithoutRecord)
 }
 
 // comparePermissions adds the changes of the permissions that both policies declare. Permissions

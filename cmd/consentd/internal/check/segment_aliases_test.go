@@ -102,7 +102,13 @@ func TestSegmentWithoutUsableRows(t *testing.T) {
 		}
 	}
 
-	clitest.Must(t, addr, "segment", "reco", "--in", clitest.WriteFile(t, "empty.json", "[]\n"))
+	for name, text := range map[string]string{"empty.json": "[]\n", "empty.csv": ""} {
+		in, out := clitest.WriteFile(t, name, text), clitest.WriteFile(t, "out.txt", "earlier")
+		clitest.Must(t, addr, "segment", "reco", "--in", in, "--out", out)
+		if got, err := os.ReadFile(out); err != nil || len(got) > 0 {
+			t.Errorf("output of segment for %s = %q, %v, want an empty file", name, got, err)
+		}
+	}
 }
 
 func TestCommandsWarnOfUnevenRows(t *testing.T) {

@@ -9,6 +9,8 @@ import (
 
 	"github.com/consentd/consentd/cluster"
 	"github.com/consentd/consentd/cmd/internal/cli"
+	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/policydiff"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
@@ -32,6 +34,8 @@ type policyChange struct {
 	Tenant string `json:"tenant"`
 	Before int64  `json:"before"` // 0 if the tenant had no policy
 	After  int64  `json:"after"`
+	// Changes describes the differences. It is empty if the two versions couldn't be read.
+	Changes []string `json:"changes"`
 }
 
 // newMergeOutput describes a merge. own is the cluster's backup, and reply is the response to its
@@ -55,35 +59,53 @@ func newMergeOutput(
 	}
 
 	for _, policy := range reply.GetPolicies() {
-		change := policyChange{policy.GetTenant(), policy.GetBackup(), policy.GetAfter()}
-		if !change.keepsDocument(ctx, c) {
+		if change, isChanged := comparePolicy(ctx, c, policy); isChanged {
 			out.Policies = append(out.Policies, change)
 		}
 	}
 	return out
 }
 
-// keepsDocument reports whether both versions are known to have the same text. If the two sides
-// have different histories, the cluster's own policy may come back under a new number.
-func (p policyChange) keepsDocument(ctx context.Context, c *cli.Context) bool {
-	if p.Before == p.After || p.Before == 0 {
-		return p.Before == p.After
+// comparePolicy compares a tenant's policy in the cluster's backup with the one after its restore.
+// If they can't be read, it assumes a change.
+func comparePolicy(
+	ctx context.Context, c *cli.Context, restored *consentv1.ReplacedPolicy,
+) (change policyChange, isChanged bool) {
+	change = policyChange{restored.GetTenant(), restored.GetBackup(), restored.GetAfter(), []string{}}
+	if change.Before == change.After || change.Before == 0 {
+		return change, change.Before != change.After
 	}
 
-	var documents []string
-	err := c.Call(ctx, func(ctx context.Context, server *cli.Connection) error {
-		for _, version := range []int64{p.Before, p.After} {
-			reply, err := server.Policies.GetPolicy(ctx, &consentv1.GetPolicyRequest{
-				Tenant: p.Tenant, Version: version,
-			})
-			if err != nil {
-				return err
-			}
-			documents = append(documents, reply.GetPolicy().GetDocument())
+	before, beforeErr := readPolicy(ctx, c, change.Tenant, change.Before)
+	after, afterErr := readPolicy(ctx, c, change.Tenant, change.After)
+	if beforeErr != nil || afterErr != nil {
+		return change, true
+	}
+
+	// If the two sides have different histories, the cluster's own policy may come back under a new
+	// version number.
+	diff := policydiff.Compare(before, after)
+	change.Changes = diff.Lines()
+	for _, warning := range diff.Warnings() {
+		change.Changes = append(change.Changes, "warning: "+warning)
+	}
+	return change, len(diff.Added)+len(diff.Removed)+len(diff.Settings) > 0
+}
+
+func readPolicy(
+	ctx context.Context, c *cli.Context, tenant string, version int64,
+) (policy *consent.Policy, err error) {
+	err = c.Call(ctx, func(ctx context.Context, server *cli.Connection) error {
+		reply, err := server.Policies.GetPolicy(ctx, &consentv1.GetPolicyRequest{
+			Tenant: tenant, Version: version,
+		})
+		if err != nil {
+			return err
 		}
-		return nil
+		policy, err = consent.ParsePolicy([]byte(reply.GetPolicy().GetDocument()))
+		return err
 	})
-	return err == nil && documents[0] == documents[1]
+	return policy, err
 }
 
 func (o *mergeOutput) text(w io.Writer) {
@@ -107,5 +129,8 @@ func (o *mergeOutput) text(w io.Writer) {
 		fmt.Fprintf(w, "tenant %s: the policy changed to the source's newer one, as version %d. "+
 			"To revert: consentd policy show --tenant %[1]s --version %[3]d | "+
 			"consentd policy apply - --tenant %[1]s\n", p.Tenant, p.After, p.Before)
+		for _, line := range p.Changes {
+			fmt.Fprintf(w, "  %s\n", cli.OneLine(line))
+		}
 	}
 }

@@ -352,7 +352,9 @@ func TestMergeNamesChanges(t *testing.T) {
 	apply(m.source, "purged", "first")
 
 	out := m.mustFinish(m.cluster)
-	want := []policyChange{{"purged", 0, 1}, {"theirs", 1, 2}}
+	want := []policyChange{{"purged", 0, 1, []string{}}, {"theirs", 1, 2, []string{
+		"new permissions: newer", "removed permissions (checks for them fail): first",
+	}}}
 	if diff := cmp.Diff(want, out.Policies); diff != "" {
 		t.Errorf("changed policies (-want +got):\n%s", diff)
 	}

@@ -66,6 +66,7 @@ type restoreOutput struct {
 	PeopleAllowed uint64       `json:"people_allowed"`
 	PeopleRefused uint64       `json:"people_refused"`
 	Allowed       []cli.Object `json:"allowed"`
+	WithoutRecord []cli.Object `json:"allowed_without_record"`
 }
 
 func restore(
@@ -91,6 +92,7 @@ func restore(
 		BackedUpAt: cli.OutputTime(reply.GetBackedUpAt()), Kept: reply.GetDenialsKept(),
 		Policies: cli.MessageOutputs(reply.GetPolicies()), PeopleAllowed: reply.GetPeopleAllowed(),
 		PeopleRefused: reply.GetPeopleRefused(), Allowed: cli.MessageOutputs(reply.GetAllowed()),
+		WithoutRecord: cli.MessageOutputs(reply.GetAllowedWithoutRecord()),
 	}
 	return c.Print(out, func(w io.Writer) {
 		fmt.Fprintf(w, "restored %s in %s as of %s (revision %s)\n",
@@ -171,6 +173,11 @@ func printRestored(w io.Writer, reply *consentv1.RestoreResponse) {
 				p.GetTenant(), p.GetAfter(), p.GetBackup())
 		}
 	}
+	for _, p := range reply.GetAllowedWithoutRecord() {
+		fmt.Fprintf(w, "tenant %s: everybody without a record becomes allowed: %s\n", p.GetTenant(),
+			p.GetPermission())
+	}
+
 	if reply.GetPeopleAllowed() == 0 {
 		return
 	}
