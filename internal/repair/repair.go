@@ -9,11 +9,18 @@ import "strings"
 // StartEmpty is the last step of every repair. It follows "start it" or "start n1".
 const StartEmpty = "with an empty data directory and the same pseudonym key"
 
+// OtherDeployment is the warning before any merge across clusters.
+const OtherDeployment = "Never merge data of another deployment, such as staging"
+
+// MismatchGuide refers to the manual's section about a cluster mismatch.
+const MismatchGuide = "see \"Cluster mismatch\" in docs/repair.md"
+
 // RestartClients is the step after the creation of a new cluster.
 const RestartClients = "restart the clients that docs/repair.md lists under \"Restart the clients\""
 
-// AnyDirectory stands for the flags of a data directory on another machine.
-const AnyDirectory = "--data-dir DIR"
+// AnyDirectory stands for the flags of a merge on another machine. They include an address, because
+// the default is that of the stopped replica.
+const AnyDirectory = "--data-dir DIR --addr ADDR"
 
 const merge = "consentd cluster merge"
 
@@ -38,8 +45,8 @@ func MergeFirst(commands ...string) string {
 // address is that of a replica of the running cluster.
 func OtherCluster(address string) string {
 	addr := " --addr " + address
-	return "Never merge data of another deployment, such as staging. If the running cluster " +
-		"started empty by mistake, run 'consentd cluster backup new.backup" + addr + "', stop " +
-		"all replicas, start them on their original data directories, run '" +
-		Merge("new.backup") + addr + "', and replay the opt-outs since that backup"
+	return OtherDeployment + ". If the running cluster started empty by mistake, run " +
+		"'consentd cluster backup new.backup" + addr + "', stop all replicas, start them on " +
+		"their original data directories, run '" + Merge("new.backup") + addr + "', and replay " +
+		"the opt-outs since that backup. If some of those directories are lost, " + MismatchGuide
 }

@@ -21,8 +21,8 @@ var ErrUnusable = errors.New("the data directory can't be used")
 // repairAdvice is the advice for a damaged data directory.
 const repairAdvice = "the data can't be merged, so any opt-out that only this replica has is " +
 	"lost. Move the data directory away, and keep its pseudonym.key. In a cluster, run 'consentd " +
-	"cluster remove' and restart the replica with an empty directory. That loses nothing, unless " +
-	"other voters have also lost data or run on old copies. For a single replica, start with a " +
+	"cluster remove ID' and restart the replica with an empty directory. That loses nothing, " +
+	"unless other voters have lost data or run on old copies. For a single replica, start with a " +
 	"directory that contains only that key, run 'consentd cluster restore' with the newest " +
 	"backup, and replay the opt-outs since that backup"
 

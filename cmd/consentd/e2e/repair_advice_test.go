@@ -110,7 +110,9 @@ func (r *repair) outdatedVoters() {
 func (r *repair) removedVoter() {
 	r.runOnOldCopies()
 	removal := clitest.Ask(r.t, r.n2.Addr, "cluster", "remove", "n1")
-	r.wantSame(advisedCommands(removal.Stderr), []string{"consentd cluster merge --data-dir DIR"})
+	r.wantSame(advisedCommands(removal.Stderr), []string{
+		"consentd cluster merge --data-dir DIR --addr ADDR",
+	})
 
 	r.n1.Launch(r.t)
 	r.run(r.n1, r.n1, advisedCommands(r.wantStop(r.n1, "may have been removed"))...)

@@ -273,6 +273,7 @@ func (r *repair) run(on, asked *clitest.Member, commands ...string) string {
 	script := strings.NewReplacer(
 		"/var/lib/consentd", data, "--data-dir DIR", "--data-dir "+data,
 		"/etc/consentd/pseudonym.key", r.Key, "n2.example.net:7433", asked.Addr,
+		"--addr ADDR", "--addr "+asked.Addr,
 		"cluster force-new", "cluster force-new --yes", "cluster merge", "cluster merge --yes",
 	).Replace("set -e\n" + strings.Join(commands, "\n"))
 

@@ -198,7 +198,8 @@ func (b *Bootstrapper) CheckClusterID(ctx context.Context) error {
 	foreign := answers[i]
 	return fmt.Errorf("%w: %s belongs to cluster %s, but --join address %s belongs to cluster "+
 		"%s. If that address is wrong, correct --join. %s. Otherwise, this replica has to join "+
-		"the running cluster. %s", datadir.ErrUnusable, b.dir.Path(), own, foreign.api,
+		"the running cluster. %s. If 'consentd cluster status' lists %s, remove that member "+
+		"before the start", datadir.ErrUnusable, b.dir.Path(), own, foreign.api,
 		foreign.GetClusterId(), repair.OtherCluster(foreign.api),
-		repair.MergeFirst(b.options.MergeCommand))
+		repair.MergeFirst(b.options.MergeCommand), b.dir.NodeID())
 }

@@ -191,8 +191,8 @@ withdrawals again first. 'consentd cluster status' shows the time from which wri
 				"contact anyone"
 		} else if err == nil {
 			// The cluster can't know whether a stopped replica has writes that the others have lost.
-			c.Messagef("note: if %s has data that you haven't merged, it may include opt-outs that "+
-				"the cluster lacks. %s", args[0], repair.Steps(repair.Merge(repair.AnyDirectory)))
+			c.Messagef("note: if %s has readable data that you haven't merged, it may include "+
+				"opt-outs that the cluster lacks. %s", args[0], repair.Steps(repair.Merge(repair.AnyDirectory)))
 		}
 		return out, sentence, err
 	})

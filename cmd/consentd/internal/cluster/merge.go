@@ -38,8 +38,8 @@ source may be from an earlier cluster with the same pseudonym key, and isn't cha
 the backup is read from standard input.
 
 The command backs up the cluster, restores the source, and then restores that backup. No opt-out is
-lost. In between, checks use the source's consents, and new consents are rejected or discarded, so
-replay them afterwards. Run one merge at a time.
+lost, unless its import was undone on either side. In between, checks use the source's consents, and
+new consents are rejected or discarded, so replay them afterwards. Run one merge at a time.
 
 If the command is interrupted, run it again with the same --work-dir. Until it succeeds, the backup
 there may be the only copy of the cluster's consents.`,
@@ -58,7 +58,7 @@ there may be the only copy of the cluster's consents.`,
 	}
 	m.stopped.add(cmd, "merge the stopped replica in `DIR` instead of a backup")
 	cmd.Flags().StringVar(&m.workDir, "work-dir", ".",
-		"`DIR` for two temporary backups; it must outlive an interrupted merge")
+		"`DIR` for temporary backups; it must outlive an interrupted merge")
 	cmd.Flags().BoolVar(&m.yes, "yes", false, "skip the confirmation prompt")
 	return cmd
 }
@@ -109,7 +109,7 @@ func (m *merge) restoreBoth(
 		return nil, err
 	}
 
-	m.c.Messagef("%s", m.costText(source, clusterID, files.earlier))
+	m.c.Messagef("%s", costText(source, clusterID, files.earlier))
 	if err := m.c.Confirm("Merge it into cluster "+clusterID+"?", m.yes); err != nil {
 		return nil, err
 	}
@@ -221,10 +221,9 @@ func (m *merge) explain(err error, files *mergeFiles) error {
 			words = append(words, cli.ShellQuote(word))
 		}
 		return fmt.Errorf("%s\nThe merge is unfinished. No opt-out is lost, but checks may use "+
-			"the source's consents. Keep %s, which has the cluster's consents. If the source is "+
-			"gone, merge that file. Otherwise, run this again in the same directory:\n"+
-			"    consentd %s",
-			text, files.saved, strings.Join(words, " "))
+			"the source's consents. Keep %s, which has the cluster's consents, and run this again "+
+			"in the same directory:\n    consentd %s\nIf the source is gone or was piped, merge "+
+			"its copy instead: %s", text, files.saved, strings.Join(words, " "), files.source)
 	case errors.Is(err, cli.ErrNotConfirmed):
 		return err
 	default:
@@ -234,21 +233,22 @@ func (m *merge) explain(err error, files *mergeFiles) error {
 
 // costText describes a merge before its confirmation. earlier is the cluster's backup that an
 // interrupted run has left, or nil.
-func (m *merge) costText(
-	source *cluster.BackupInfo, clusterID string, earlier *cluster.BackupInfo,
-) string {
+func costText(source *cluster.BackupInfo, clusterID string, earlier *cluster.BackupInfo) string {
 	text := fmt.Sprintf(`source: %s in %s of cluster %s, as of %s
-The merge adds the source's opt-outs and other restrictions, but not its consents. The newer policy
-of each tenant stays. The merge restores the cluster twice, which has these costs:
+The merge adds the source's opt-outs and other restrictions, but not its consents. It also takes the
+source's newer policies, birth dates, countries and undone imports, which may allow more.
+The merge restores the cluster twice, so run one merge at a time. It has these costs:
   - Between the restores, checks use the source's consents instead of the cluster's.
   - Until the end, opt-outs are recorded, but consents and other writes are rejected or discarded.
   - Every replica needs memory and disk for a second copy of the data.
-  - Revisions from before the merge are rejected.`,
+  - Revisions from before the merge are rejected.
+  - After an interruption, only a run with the same --work-dir brings the cluster's consents back.`,
 		cli.CountOf(source.Subjects, "id"), cli.CountOf(len(source.Tenants), "tenant"),
 		source.ClusterID, cli.TimeText(source.MadeAt))
 
 	if source.ClusterID != clusterID {
-		text += "\nwarning: the source is from another cluster. " + repair.OtherCluster(m.c.Addr)
+		text += "\nThe source is from another cluster. " + repair.OtherDeployment + ". If the " +
+			"source has the real data and this cluster doesn't, " + repair.MismatchGuide
 	}
 	if earlier != nil {
 		text += fmt.Sprintf("\nwarning: an earlier merge was interrupted. If the cluster has "+

@@ -20,7 +20,7 @@ import (
 // cluster, so that any later merge into that cluster finds the consents that an interrupted one has
 // replaced, and cleans up after it.
 type mergeFiles struct {
-	saved  string // the cluster's backup, which is the only file to outlive a failed run
+	saved  string // the cluster's backup, which exists while a merge is unfinished
 	source string // the source's backup
 	fresh  string // the cluster's backup, until it replaces saved
 	part   string // any backup, until it is verified
@@ -120,10 +120,13 @@ func (f *mergeFiles) removeSaved() error {
 
 func (f *mergeFiles) syncDir() error { return durable.SyncDir(vfs.Default, filepath.Dir(f.saved)) }
 
-// close removes all files but the cluster's backup. It ignores errors, because the next merge
-// overwrites these files.
+// close removes the files that an unfinished merge doesn't need. It ignores errors, because the
+// next merge overwrites these files.
 func (f *mergeFiles) close() {
-	for _, path := range []string{f.source, f.fresh, f.part, f.lockPath} {
+	if !f.hasSaved() {
+		_ = os.Remove(f.source)
+	}
+	for _, path := range []string{f.fresh, f.part, f.lockPath} {
 		_ = os.Remove(path)
 	}
 	_ = f.lock.Close()

@@ -245,7 +245,7 @@ func TestInterruptedMerge(t *testing.T) {
 					!strings.Contains(got.Stderr, "    consentd cluster merge "+m.backup) {
 					t.Fatalf("cluster merge = %+v, want the command that finishes it", got)
 				}
-				m.wantFiles(1)
+				m.wantFiles(2)
 			}
 			m.record(m.cluster, "withdraw carl", "grant emil")
 
@@ -263,25 +263,24 @@ func TestInterruptedMerge(t *testing.T) {
 	}
 }
 
-// TestMergeWithoutItsSource follows the advice for an interrupted merge whose source is gone.
+// TestMergeWithoutItsSource follows the advice for an interrupted merge of a source that is gone.
 func TestMergeWithoutItsSource(t *testing.T) {
 	t.Parallel()
-	m := newMerging(t)
-	m.record(m.cluster, "grant anna", "grant bert")
-	m.record(m.source, "withdraw bert")
-	m.run(m.proxy(failAt(beforeSecondRestore, io.ErrClosedPipe)), "--yes")
+	for _, step := range []int{beforeFirstRestore, beforeSecondRestore} {
+		m := newMerging(t)
+		m.record(m.cluster, "grant anna", "grant bert")
+		m.record(m.source, "withdraw bert")
+		m.run(m.proxy(failAt(step, io.ErrClosedPipe)), "--yes")
 
-	// A rejection must not remove the only copy of the cluster's consents.
-	full := clitest.StatusError(t, codes.ResourceExhausted, "STORAGE_FULL", "disk full")
-	m.run(m.proxy(failAt(beforeFirstRestore, full)), "--yes")
-	saved, err := filepath.Glob(filepath.Join(m.workDir, "*"))
-	if err != nil || len(saved) != 1 {
-		t.Fatalf("files in --work-dir = %q, %v, want the cluster's backup", saved, err)
+		// A rejection must not remove the only copy of the cluster's consents.
+		full := clitest.StatusError(t, codes.ResourceExhausted, "STORAGE_FULL", "disk full")
+		got := m.run(m.proxy(failAt(beforeFirstRestore, full)), "--yes")
+
+		_, source, _ := strings.Cut(strings.TrimSpace(got.Stderr), "merge its copy instead: ")
+		clitest.Must(t, m.cluster, "cluster", "merge", source, "--work-dir", m.workDir, "--yes")
+		m.wantFiles(0)
+		m.wantReasons(map[string]string{"anna": "ALLOW", "bert": "WITHDRAWN"})
 	}
-
-	clitest.Must(t, m.cluster, "cluster", "merge", saved[0], "--work-dir", m.workDir, "--yes")
-	m.wantFiles(0)
-	m.wantReasons(map[string]string{"anna": "ALLOW", "bert": "WITHDRAWN"})
 }
 
 func TestMergeWaitsForPendingRestore(t *testing.T) {
@@ -333,7 +332,7 @@ func TestRefusedMerge(t *testing.T) {
 	m.wantReasons(map[string]string{"anna": "ALLOW"})
 }
 
-// TestMergeNamesChanges gives each side a newer policy for one tenant, and the source a tenant more.
+// TestMergeNamesChanges gives each side a newer policy for one tenant. Only the source has a third.
 func TestMergeNamesChanges(t *testing.T) {
 	t.Parallel()
 	m := newMerging(t)
