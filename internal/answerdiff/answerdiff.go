@@ -5,6 +5,7 @@ package answerdiff
 import (
 	"slices"
 
+	"github.com/consentd/consentd/consent"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
@@ -19,6 +20,23 @@ func Gains(a *consentv1.ComparedAnswer) bool {
 // Loses reports whether the write turns any check of the permission from ALLOW to DENY.
 func Loses(a *consentv1.ComparedAnswer) bool {
 	return usual(a).loses() || slices.ContainsFunc(withOptions(a), pair.loses)
+}
+
+// OverridesOptOut reports whether the write allows the permission despite an opt-out, or replaces
+// an opt-out with another reason, such as UNCONFIRMED. It misses an opt-out behind another denial.
+func OverridesOptOut(a *consentv1.ComparedAnswer) bool {
+	isReplaced := isOptOut(a.GetBefore()) && !isOptOut(a.GetAfter())
+	return isReplaced || (a.GetHadOptedOut() && Gains(a))
+}
+
+func isOptOut(a *consentv1.Answer) bool {
+	switch consent.Reason(a.GetReason()) {
+	case consent.ReasonWithdrawn, consent.ReasonRefused, consent.ReasonObjected,
+		consent.ReasonObjectedMarketing, consent.ReasonSuppressed, consent.ReasonErased:
+		return true
+	default:
+		return false
+	}
 }
 
 // Widest returns the answers to show beside those of the default check. It prefers a check that

@@ -390,7 +390,7 @@ func TestTableWarnings(t *testing.T) {
 		{"a,1,NEW, b,NULL,NEW,", "ads", ""},
 		{"a,f,, a,t,NEW,", "ads --at " + monthsAgo(0), "cancel every consent up to --at"},
 		{"a,t,NEW,", "stats", ""},
-		{"a,t,NEW,", "billing", "will have no effect"},
+		{"a,t,NEW,", "billing", "won't allow its use"},
 		{optOuts(19), "ads", ""},
 		{optOuts(20), "ads", "no existing record for 20 of 20 opted-out ids"},
 	} {

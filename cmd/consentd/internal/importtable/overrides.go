@@ -10,12 +10,11 @@ import (
 	"github.com/consentd/consentd/cmd/internal/consenttable"
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/answerdiff"
-	"github.com/consentd/consentd/internal/impact"
 	"github.com/consentd/consentd/people"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
-// overrides counts the people whom the table's consents would allow despite a recorded opt-out.
+// overrides counts the ids for which the table's consents would override a recorded opt-out.
 type overrides struct {
 	People map[string]int `json:"people"` // by permission, including linked ids
 	// Incomplete is set if some consents weren't compared with the recorded opt-outs.
@@ -123,7 +122,7 @@ func (o *overrides) compare(ctx context.Context, j *job, events []*consentv1.Eve
 	}
 	for _, subject := range comparison.GetSubjects() {
 		for _, answer := range subject.GetAnswers() {
-			if answer.GetHadOptedOut() && answerdiff.Gains(answer) {
+			if answerdiff.OverridesOptOut(answer) {
 				o.People[answer.GetPermission()]++
 			}
 		}
@@ -131,11 +130,18 @@ func (o *overrides) compare(ctx context.Context, j *job, events []*consentv1.Eve
 	return nil
 }
 
+func (o *overrides) warn(c *cli.Context) {
+	for _, name := range cli.ByCount(o.People) {
+		c.Messagef("consentd: warning: the import would override the opt-out from %s for %s", name,
+			cli.CountOf(o.People[name], "id"))
+	}
+}
+
 func (o *overrides) print(w io.Writer) {
 	const label = "recorded opt-outs:\t"
 	for _, name := range cli.ByCount(o.People) {
-		fmt.Fprintf(w, label+"%s: %s who had opted out would become allowed\n", name,
-			impact.People{Number: int64(o.People[name])})
+		fmt.Fprintf(w, label+"%s: would be overridden for %s\n", name,
+			cli.CountOf(o.People[name], "id"))
 	}
 
 	switch {
@@ -145,6 +151,12 @@ func (o *overrides) print(w io.Writer) {
 		fmt.Fprintf(w, label+"only partly checked, so the import may override others (%s)\n",
 			o.cause)
 	case len(o.People) == 0:
-		fmt.Fprintln(w, label+"nobody who had opted out would become allowed")
+		fmt.Fprintln(w, label+"no override found in today's answers")
+	}
+
+	// An answer has only one reason, so the comparison doesn't show these opt-outs.
+	if o.compared > 0 {
+		fmt.Fprintln(w,
+			"not counted:\topt-outs behind another denial, such as a bounce or restriction")
 	}
 }

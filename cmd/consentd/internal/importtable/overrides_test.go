@@ -10,7 +10,11 @@ import (
 	"github.com/consentd/consentd/internal/test/clitest"
 )
 
-const overridingFlags = "--answer analytics --chosen-at at --dry-run"
+const (
+	overridingFlags = "--answer analytics --chosen-at at --dry-run"
+	noOverrides     = "no override found in today's answers"
+	hiddenOptOuts   = " not counted: opt-outs behind another denial, such as a bounce or restriction"
+)
 
 // TestDryRunCountsOverrides previews a log that needs several comparisons. Only Anna's opt-out and
 // the one under Ben's linked id end up overridden.
@@ -27,25 +31,50 @@ func TestDryRunCountsOverrides(t *testing.T) {
 	}
 	args := command(writeTable(t, lines...), overridingFlags)
 
-	wantLine := func(want string) {
+	wantLine := func(want, warning string) {
 		t.Helper()
 		got := clitest.Ask(t, addr, args...)
 		if !strings.Contains(cli.OneLine(got.Stdout), "opt-outs: "+want+" dry run:") ||
-			got.Stderr != "" {
-			t.Errorf("import-table --dry-run = %+v, want only %q", got, want)
+			got.Stderr != warning {
+			t.Errorf("import-table --dry-run = %+v, want only %q and %q", got, want, warning)
 		}
 	}
-	wantLine("nobody who had opted out would become allowed")
+	wantLine(noOverrides, "")
 
 	clitest.Must(t, addr, "record", "link", "ben", "ben@example.com", "--at", monthsAgo(9))
 	clitest.Must(t, addr, "record", "withdraw", "dora", "analytics", "--at", monthsAgo(1))
-	wantLine("nobody who had opted out would become allowed")
+	wantLine(noOverrides+hiddenOptOuts, "")
 
 	for _, id := range []string{"anna@example.com", "ben@example.com", "cara"} {
 		clitest.Must(t, addr, "record", "withdraw", id, "analytics", "--at", monthsAgo(6))
 	}
-	wantLine("analytics: 2 people who had opted out would become allowed")
+	wantLine("analytics: would be overridden for 2 ids"+hiddenOptOuts,
+		"consentd: warning: the import would override the opt-out from analytics for 2 ids\n")
 	wantReasons(t, addr, map[string]string{"anna@example.com analytics": "WITHDRAWN"})
+}
+
+// TestDryRunWithOtherDenials previews consents that override a withdrawal, but allow nothing yet.
+func TestDryRunWithOtherDenials(t *testing.T) {
+	t.Parallel()
+	addr := startServer(t, policy)
+	for _, tt := range []struct{ id, block, flags, want string }{
+		{"anna@example.com", "undeliverable --all", "--confirmed", noOverrides},
+		{"ben@example.com", "restrict", "--confirmed", noOverrides},
+		{"cara@example.com", "", "", "news/email: would be overridden for 1 id"},
+	} {
+		clitest.Must(t, addr, "record", "withdraw", tt.id, "news/email", "--at", monthsAgo(6))
+		if tt.block != "" {
+			clitest.Must(t, addr, strings.Fields("record "+tt.block+" "+tt.id)...)
+		}
+
+		path := writeTable(t, "id,ok,at", tt.id+",true,"+monthsAgo(3))
+		got := clitest.Ask(t, addr,
+			command(path, "--answer ok=news/email --chosen-at at --dry-run "+tt.flags)...)
+		if want := tt.want + hiddenOptOuts; !strings.Contains(cli.OneLine(got.Stdout), want) ||
+			strings.Contains(got.Stderr, "no effect") {
+			t.Errorf("import-table --dry-run for %s = %+v, want %q", tt.id, got, want)
+		}
+	}
 }
 
 // TestDryRunWithoutReadRole uses a token that can read the policy, but no answers.

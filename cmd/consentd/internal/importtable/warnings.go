@@ -68,11 +68,12 @@ func (j *job) warnExpired(ctx context.Context) error {
 	return nil
 }
 
-// warnIneffective prints a warning for imported consents that won't take effect.
+// warnIneffective prints a warning for imported consents that won't allow their permission. Such a
+// consent may still override an opt-out.
 func (j *job) warnIneffective() {
 	for _, counts := range j.out.Permissions {
 		if reason := j.whyIneffective(counts.Permission); reason != "" && counts.Consents > 0 {
-			j.cli.Messagef("consentd: warning: %s to %s will have no effect: %s",
+			j.cli.Messagef("consentd: warning: %s to %s won't allow its use: %s",
 				cli.CountOf(counts.Consents, "consent"), counts.Permission, reason)
 		}
 	}
@@ -94,8 +95,8 @@ func (j *job) warnIneffective() {
 	}
 }
 
-// whyIneffective explains why the table's consents to the named permission have no effect under the
-// policy. It returns "" if they may take effect.
+// whyIneffective explains why the table's consents to the named permission can't allow it under the
+// policy. It returns "" if they may allow it.
 func (j *job) whyIneffective(name string) string {
 	permission := j.policy.Permission(name)
 
