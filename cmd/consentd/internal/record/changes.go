@@ -194,35 +194,53 @@ func reportOpened(c *cli.Context, w *recordWrite) {
 		return
 	}
 
-	var opened, closed []string
-	subjects := comparison.GetSubjects()
-	for _, s := range subjects {
-		for _, a := range s.GetAnswers() {
-			name := a.GetPermission()
-			if len(subjects) > 1 {
-				name += " for " + cmp.Or(s.GetSubject(), "other linked ids")
-			}
-
-			mayStillAllow := answer{a.GetAfter(), a.GetWidestAfter()}.mayAllow()
-			switch {
-			case answerdiff.Gains(a) && !slices.Contains(opened, name):
-				opened = append(opened, name)
-			case answerdiff.Loses(a) && !mayStillAllow && !slices.Contains(closed, name):
-				closed = append(closed, name)
-			}
-		}
+	if closed := changedPermissions(comparison, deniesAllChecks); closed != "" {
+		c.Messagef("consentd: no longer allowed: %s", closed)
 	}
-
-	if len(closed) > 0 {
-		c.Messagef("consentd: no longer allowed: %s", joinNames(closed))
-	}
-	if len(opened) > 0 {
-		c.Messagef("consentd: %s: %s", cli.PeopleOutput(comparison.GetOpened()).Opening(),
-			joinNames(opened))
+	if opened := changedPermissions(comparison, answerdiff.Gains); opened != "" {
+		// The server counts each id as a person, but these ids usually belong to the same one.
+		count := strings.Replace(cli.PeopleOutput(comparison.GetOpened()).Opening(),
+			"people", "ids", 1)
+		c.Messagef("consentd: %s: %s", count, opened)
 	}
 	if w.flags.dryRun && !comparison.GetAllChecksCompared() {
 		c.Messagef("consentd: warning: more answers may change: %s", answerdiff.OldServer)
 	}
+}
+
+// deniesAllChecks reports whether a write revokes a permission, even for the most permissive check.
+func deniesAllChecks(a *consentv1.ComparedAnswer) bool {
+	return answerdiff.Loses(a) && !answer{a.GetAfter(), a.GetWidestAfter()}.mayAllow()
+}
+
+// changedPermissions lists the permissions with a matching answer. If the comparison has several
+// ids, the list is grouped by id. The ids that the command doesn't name share one group.
+func changedPermissions(
+	comparison *consentv1.Comparison, matches func(*consentv1.ComparedAnswer) bool,
+) string {
+	var ids []string
+	byID := map[string][]string{}
+	for _, s := range comparison.GetSubjects() {
+		id := s.GetSubject()
+		for _, a := range s.GetAnswers() {
+			if !matches(a) || slices.Contains(byID[id], a.GetPermission()) {
+				continue
+			}
+			if byID[id] == nil {
+				ids = append(ids, id)
+			}
+			byID[id] = append(byID[id], a.GetPermission())
+		}
+	}
+
+	groups := make([]string, len(ids))
+	for i, id := range ids {
+		groups[i] = joinNames(byID[id])
+		if len(comparison.GetSubjects()) > 1 {
+			groups[i] = fmt.Sprintf("%s (%s)", cmp.Or(id, "other linked ids"), groups[i])
+		}
+	}
+	return joinNames(groups)
 }
 
 // needsSummary reports whether a write's effects need a summary in addition to the table.

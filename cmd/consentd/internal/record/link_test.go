@@ -105,10 +105,10 @@ func TestReportsNewlyAllowedAndDenied(t *testing.T) {
 	addr := clitest.StartShop(t)
 	clitest.Must(t, addr, "record", "object", "1001", "--all")
 	for _, test := range []struct{ args, says string }{
-		{"link 1001 anna@example.com", "no longer allowed: newsletter/post for " +
-			"anna@example.com, newsletter/phone for anna@example.com"},
+		{"link 1001 anna@example.com", "no longer allowed: " +
+			"anna@example.com (newsletter/post, newsletter/phone)\n"},
 		{"unlink 1001 anna@example.com", "1 person becomes allowed after an earlier opt-out: " +
-			"newsletter/post for anna@example.com, newsletter/phone for anna@example.com"},
+			"anna@example.com (newsletter/post, newsletter/phone)\n"},
 		{"set anna@example.com birth_date=2015-01-01",
 			"no longer allowed: newsletter/post, newsletter/phone"},
 		{"set anna@example.com birth_date=1980-01-01", "1 person becomes allowed"},
@@ -257,8 +257,9 @@ func TestRevocationsNameEveryAllowedID(t *testing.T) {
 		clitest.Must(t, addr, "record", "link", id, address, "--at", "2024-01-10")
 		for _, dryRun := range []string{"--dry-run", ""} {
 			got := record(tt.revoke, dryRun)
-			if !strings.Contains(got.Stderr, "2 people become allowed") ||
-				!strings.Contains(got.Stderr, "offers/email for other linked ids") {
+			if !strings.Contains(got.Stderr, "2 ids become allowed") ||
+				!strings.Contains(got.Stderr, "other linked ids (offers/email") ||
+				strings.Count(got.Stderr, "linked ids") != 1 {
 				t.Errorf("record %s %s = %+v, want the linked id allowed", tt.revoke, dryRun, got)
 			}
 		}

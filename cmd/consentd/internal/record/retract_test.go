@@ -133,8 +133,8 @@ func TestUnlinkIDs(t *testing.T) {
 	back := changeOutput{
 		"6001", "newsletter/post", "DENY", "OBJECTED_MARKETING", "ALLOW", "LEGITIMATE_INTEREST",
 	}
-	const opened = "2 people become allowed; 2 of them after an earlier opt-out: " +
-		"newsletter/post for 6001, newsletter/post for other linked ids"
+	const opened = "2 ids become allowed; 2 of them after an earlier opt-out: " +
+		"6001 (newsletter/post), other linked ids (newsletter/post)\n"
 	for _, got := range []clitest.Result{trial, clitest.Ask(t, addr, unlink...)} {
 		out := clitest.Decode[Output](t, got.Stdout)
 		if !slices.Contains(out.Changes, back) || len(out.Effects) != 1 ||
