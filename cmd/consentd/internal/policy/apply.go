@@ -352,6 +352,18 @@ func (out *applyOutput) table(w io.Writer) {
 		out.printGaps(w)
 		fmt.Fprintf(w, "no stored id would change between ALLOW and DENY today (%s examined)\n",
 			subjects)
+		out.printReminder(w)
+	}
+}
+
+// printReminder keeps a comparison without changed decisions from reading as an all-clear.
+func (out *applyOutput) printReminder(w io.Writer) {
+	changes := out.Changes
+	if changes == nil || changes.IsFirst() {
+		return
+	}
+	if len(changes.Settings)+len(changes.Added)+len(changes.Removed) > 0 {
+		fmt.Fprintln(w, "the changes listed above may still have other effects: review them")
 	}
 }
 
@@ -382,6 +394,7 @@ func (out *applyOutput) printEstimate(w io.Writer) {
 
 	if len(out.Flips) == 0 {
 		fmt.Fprintln(w, "no decision changes in the sample today")
+		out.printReminder(w)
 		return
 	}
 	fmt.Fprintf(w, "changed decisions (estimated for about %s):\n", cli.CountOf(out.Subjects, "id"))

@@ -37,6 +37,12 @@ func TestApplyListsChanges(t *testing.T) {
 	}
 
 	wantQuiet("purposes: {ads: {bases: [consent], gpc: objection}, aid: {bases: [vital_interest]}}")
+	const review = "examined)\nthe changes listed above may still have other effects: review them\n"
+	const withoutGPC = "purposes: {ads: {bases: [consent]}, aid: {bases: [vital_interest]}}"
+	if got := apply(withoutGPC, "--dry-run").Stdout; !strings.HasSuffix(got, review) {
+		t.Errorf("policy apply --dry-run without gpc = %q, want it to end with %q", got, review)
+	}
+
 	const looser = "keep_case: true\n" +
 		"purposes: {ads: {bases: [vital_interest]}, b: {bases: [consent]}}"
 	wantTexts(t, "JSON", apply(looser, "--dry-run", "-o", "json").Stdout,
@@ -54,6 +60,9 @@ func TestApplyListsChanges(t *testing.T) {
 		}
 	}
 	wantQuiet(looser)
+	if got := apply(looser+" # comment", "--dry-run").Stdout; strings.Contains(got, "review") {
+		t.Errorf("policy apply --dry-run with a new comment = %q, want nothing to review", got)
+	}
 }
 
 // TestApplyAdmitsGaps uses an older server that fails to return the previous policy.
