@@ -69,6 +69,7 @@ type comparison struct {
 	// of the row that it came from.
 	events   []*consentv1.Event
 	personOf map[string]string
+	batches  int // the number of dry runs so far
 
 	changed    map[string]*changedPeople // by permission
 	blocked    []string
@@ -159,9 +160,11 @@ func (c *comparison) ask(ctx context.Context) error {
 	}
 	c.incomplete = c.incomplete || reply.GetComparison() == nil
 
+	c.batches++
 	for i, subject := range reply.GetComparison().GetSubjects() {
-		// The server can't return linked ids in plain text, so count them under a placeholder.
-		person := cmp.Or(c.personOf[subject.GetSubject()], fmt.Sprint("linked ", i))
+		// The server can't return linked ids in plain text, so count them under a placeholder. An
+		// id that changes in several batches counts in each of them.
+		person := cmp.Or(c.personOf[subject.GetSubject()], fmt.Sprint("linked ", c.batches, i))
 		for _, answer := range subject.GetAnswers() {
 			c.count(person, subject.GetSubject(), answer)
 		}
