@@ -25,11 +25,12 @@ func Loses(a *consentv1.ComparedAnswer) bool {
 // OverridesOptOut reports whether the write allows the permission despite an opt-out, or replaces
 // an opt-out with another reason, such as UNCONFIRMED. It misses an opt-out behind another denial.
 func OverridesOptOut(a *consentv1.ComparedAnswer) bool {
-	isReplaced := isOptOut(a.GetBefore()) && !isOptOut(a.GetAfter())
+	isReplaced := IsOptOut(a.GetBefore()) && !IsOptOut(a.GetAfter())
 	return isReplaced || (a.GetHadOptedOut() && Gains(a))
 }
 
-func isOptOut(a *consentv1.Answer) bool {
+// IsOptOut reports whether the reason of an answer is an opt-out.
+func IsOptOut(a *consentv1.Answer) bool {
 	switch consent.Reason(a.GetReason()) {
 	case consent.ReasonWithdrawn, consent.ReasonRefused, consent.ReasonObjected,
 		consent.ReasonObjectedMarketing, consent.ReasonSuppressed, consent.ReasonErased:
