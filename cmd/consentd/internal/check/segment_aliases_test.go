@@ -69,6 +69,22 @@ func TestWatchWithAliases(t *testing.T) {
 	w.want(t, "change 3 OBJECTED event", "change 3.0 OBJECTED event")
 }
 
+func TestWatchDeniesPersonWithNewUnusableRow(t *testing.T) {
+	t.Parallel()
+	addr := startWithObjectors(t)
+	const rows = "uid,dev\nv1,va\nv2,\n"
+	list := clitest.WriteFile(t, "ids.csv", rows+"removed,\n")
+	w := startWatch(t, addr, "reco", "--ids", list, "--column", "uid", "--also-column", "dev")
+	defer w.end()
+	w.waitFor(t, "current")
+
+	changed := clitest.WriteFile(t, "ids.csv", rows+"v1,4.91711E+11\n")
+	if err := os.Rename(changed, list); err != nil {
+		t.Fatal(err)
+	}
+	w.want(t, "answer v1 NO_ID", "answer v2 LEGITIMATE_INTEREST", "current")
+}
+
 func TestSegmentWithoutUsableRows(t *testing.T) {
 	t.Parallel()
 	addr := startWithObjectors(t, 2)

@@ -189,6 +189,7 @@ type watchList struct {
 	use      audit.ColumnUse
 	subjects []string
 	people   watchPeople   // nil without alias columns
+	rejected []string      // the subjects that the last read dropped because of an unusable row
 	files    []os.FileInfo // as of the last read; nil for standard input
 	checked  time.Time
 }
@@ -269,6 +270,8 @@ func (l *watchList) read(ctx context.Context, list *lists.Reader) error {
 	l.cli.ReportHashes(list.HashedColumns())
 	tableflags.ReportWarnings(l.cli, list)
 
+	l.rejected = slices.DeleteFunc(slices.Clone(l.subjects),
+		func(subject string) bool { return !people.isUnusable(subject) })
 	l.subjects, l.people = slices.DeleteFunc(subjects, people.isUnusable), people
 	return nil
 }

@@ -1,6 +1,7 @@
 package check
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"iter"
@@ -122,7 +123,7 @@ func (w *watcher) follow(ctx context.Context) error {
 			return errStreamClosed
 		}
 		if w.list.changed(ctx) {
-			return errListChanged
+			return cmp.Or(w.out.reject(w.list.rejected), errListChanged)
 		}
 
 		if err := w.readChanged(ctx); err != nil {

@@ -59,7 +59,21 @@ func (o *watchOutput) flush() error { return outputError(o.lines.Flush()) }
 
 // answer prints an initial answer or, if cause is set, a change.
 func (o *watchOutput) answer(subject string, reason consent.Reason, cause watchCause) error {
-	name, allowed := cli.NameOf(consentv1.Reason(reason)), reason.Allows()
+	return o.print(subject, cli.NameOf(consentv1.Reason(reason)), reason.Allows(), cause)
+}
+
+// reject denies subjects that can no longer be checked, so that their last line doesn't allow them.
+// The reason is the one that the client packages return for an invalid id.
+func (o *watchOutput) reject(subjects []string) error {
+	for _, subject := range subjects {
+		if err := o.print(subject, "NO_ID", false, causeNone); err != nil {
+			return err
+		}
+	}
+	return o.flush()
+}
+
+func (o *watchOutput) print(subject, name string, allowed bool, cause watchCause) error {
 	if o.cli.Format != cli.FormatTable {
 		kind := "answer"
 		if cause != causeNone {

@@ -45,7 +45,11 @@ func (all watchPeople) add(row *lists.Row) {
 
 // isUnusable reports whether a subject must get no answer, because an opt-out could be missed.
 func (all watchPeople) isUnusable(subject string) bool {
-	return all != nil && all[personKey(subject)].unusable
+	if all == nil {
+		return false
+	}
+	p := all[personKey(subject)]
+	return p != nil && p.unusable
 }
 
 // aliasesOf returns the distinct other ids of a subject's person.
