@@ -22,17 +22,47 @@ var errSeveralAliases = rowError(reasonSeveralSubjects,
 func (s *subjectReader) readAliases(cells []string) ([]string, error) {
 	whole := s.wholeCell(cells)
 	cell := strings.TrimSpace(whole[0])
-	if s.isLiteral || !idlist.MayBeList(cell) {
+	mayBeTuple := !s.isPhone && strings.HasSuffix(cell, ")") // such as Set(a)
+	if s.isLiteral || (!mayBeTuple && !idlist.MayBeList(cell)) {
 		return s.readAlias(whole)
 	}
 
 	ids, err := s.readAliasList(cell)
+	if err == nil && strings.ContainsAny(cell, `()[]"'`) {
+		ids, err = s.appendEnclosed(ids, cell)
+	}
+
 	seen := make(map[string]bool, len(ids))
 	return slices.DeleteFunc(ids, func(id string) bool {
 		isRepeated := seen[id]
 		seen[id] = true
 		return isRepeated
 	}), err
+}
+
+// appendEnclosed appends the aliases between the parentheses, brackets and quotes of a cell.
+func (s *subjectReader) appendEnclosed(ids []string, cell string) ([]string, error) {
+	isRead := make(map[string]bool, len(ids))
+	for _, id := range ids {
+		isRead[id] = true
+	}
+
+	for _, piece := range idlist.Pieces(cell) {
+		if isRead[piece] || isMissingPart(piece) {
+			continue
+		}
+
+		// A piece may be mere syntax, so an error matters only if an id has lost characters.
+		found, err := s.readAlias([]string{piece})
+		if err != nil {
+			if subjectid.IsRounded(piece) || strings.HasSuffix(piece, "...") {
+				return nil, err
+			}
+			found = append(found, piece)
+		}
+		ids = append(ids, slices.DeleteFunc(found, isRefusedAlias)...)
+	}
+	return ids, nil
 }
 
 // readAliasList reads a trimmed cell both as one alias and as a list of aliases.
@@ -49,8 +79,7 @@ func (s *subjectReader) readAliasList(cell string) ([]string, error) {
 		}
 
 		// A list needn't be a valid id, but checks accept many that lists reject, such as "1,2".
-		ids = slices.DeleteFunc(append([]string{cell}, ids...),
-			func(id string) bool { return checkAliases(id) != nil })
+		ids = slices.DeleteFunc(append([]string{cell}, ids...), isRefusedAlias)
 	}
 
 	for _, part := range parts {
@@ -97,11 +126,18 @@ func isMissingPart(part string) bool {
 
 // isDamagedValue reports whether a cell only resembles a list of these parts, and has lost its id.
 func isDamagedValue(cell string, parts []string) bool {
-	// Examples are 4,91711E+11 and {{user.id}}.
-	isRounded := subjectid.IsRounded(cell)
-	isTemplate := len(parts) == 1 && !strings.ContainsAny(cell, ",;") &&
-		subjectid.Placeholder(cell) != ""
-	return isRounded || isTemplate
+	switch {
+	case subjectid.IsRounded(cell): // 4,91711E+11
+		return true
+	case strings.Contains(cell, "[object "): // JavaScript has printed an object
+		return true
+	case len(parts) == 0, strings.ContainsAny(cell, ",;"), subjectid.Placeholder(cell) == "":
+		return false
+	}
+
+	// {{user.id}} is a template, but {ABC} is also an array of one id.
+	isArray := cell == "{"+parts[0]+"}" || cell == "["+parts[0]+"]"
+	return !isArray || !isPlainID(parts[0])
 }
 
 // isOrdinaryText reports whether a part that failed with err hides no other id than itself. An
@@ -121,6 +157,8 @@ func checkAliases(ids ...string) error {
 	return nil
 }
 
+func isRefusedAlias(id string) bool { return checkAliases(id) != nil }
+
 // readAlias returns the forms of the single alias in whole[0]. It returns nothing for an empty
 // cell, a missing-value marker or an all-zero advertising id.
 func (s *subjectReader) readAlias(whole []string) ([]string, error) {
@@ -135,6 +173,11 @@ func (s *subjectReader) readAlias(whole []string) ([]string, error) {
 	ids, err := s.readAliasID(whole)
 	if s.country == "" || s.isLiteral || !mayBePhone(cell) {
 		return ids, err
+	}
+
+	// An invalid number only adds a check. It must not excuse a mangled id, though.
+	if numbers, ok := s.plan.Readings(cell); ok && err == nil {
+		return append(ids, numbers...), nil
 	}
 
 	numbers, phoneErr := phoneReadings(cell, s.country)

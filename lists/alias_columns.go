@@ -4,6 +4,9 @@ import (
 	"fmt"
 	"regexp"
 	"slices"
+	"strings"
+
+	"github.com/consentd/consentd/lists/internal/dialplan"
 )
 
 // This file finds the columns that Options.FurtherColumns names.
@@ -34,6 +37,7 @@ func (f *file) addAliasColumns(o *Options, subjects *subjectReader) error {
 			further.columnGiven = true
 			further.channel = "" // aliases needn't match the list's channel
 			further.isLiteral = o.LiteralAliases
+			further.plan = dialplan.For(strings.ToUpper(further.country))
 			subjects.aliases = append(subjects.aliases, further)
 		}
 	}
@@ -71,17 +75,17 @@ func (r *Reader) checkAliasColumns() error {
 	return nil
 }
 
-// absentAliasWarning describes the tables that lack an alias column, or returns "". The column may
-// have another name there. JSON needs no warning, because any object may omit a key.
+// absentAliasWarning describes the files that lack an alias column, or returns "". The column may
+// have another name there.
 func (r *Reader) absentAliasWarning() string {
-	tables := slices.DeleteFunc(slices.Clone(r.files),
-		func(f *file) bool { return f.isObjects || len(f.absentAliases) == 0 })
-	if len(tables) == 0 {
+	parts := slices.DeleteFunc(slices.Clone(r.files),
+		func(f *file) bool { return len(f.absentAliases) == 0 })
+	if len(parts) == 0 {
 		return ""
 	}
 	return fmt.Sprintf("%s has no column %s (such files: %d). If the aliases are in another "+
-		"column, their opt-outs are missed: rename that column", tables[0].fullName(),
-		quoteValue(tables[0].absentAliases[0]), len(tables))
+		"column, their opt-outs are missed: rename that column", parts[0].fullName(),
+		quoteValue(parts[0].absentAliases[0]), len(parts))
 }
 
 // HasFurtherColumns reports whether Options.FurtherColumns names a column.

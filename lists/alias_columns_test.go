@@ -1,8 +1,18 @@
 package lists
 
 import (
+	"fmt"
+	"maps"
+	"slices"
+	"strconv"
 	"strings"
 	"testing"
+
+	"github.com/nyaruka/phonenumbers"
+	"pgregory.net/rapid"
+
+	"github.com/consentd/consentd/internal/test/testrapid"
+	"github.com/consentd/consentd/lists/internal/dialplan"
 )
 
 // furtherIDs configures one subject column and two alias columns.
@@ -98,6 +108,16 @@ func TestAliasReadings(t *testing.T) {
 		{"device", "", "[1, 2, ...]", "error: missing value"},
 		{"device", "", `[{"id":"a"}]`, "error: quotes or brackets"},
 		{"device", "", `["a","b`, "error: quotes or brackets"},
+		{"device", "", "[Pixel 7, b]", "[Pixel 7, b]|Pixel 7|b"},
+		{"device", "", "[Pixel 7]", "[Pixel 7]|Pixel 7|Pixel|7"},
+		{"device", "", "[nan 1001. 1002.]", "error: quotes or brackets"},
+		{"device", "", "[object Object]", "error: unset variable"},
+		{"device", "", "[object Object],[object Object]", "error: unset variable"},
+		{"device", "", "{ABC}", "ABC"},
+		{"device", "", "[ABC]", "ABC"},
+		{"device", "", "(x,9.06123E+17)", "error: rounded"},
+		{"device", "", "(x, ...)", "error: missing value"},
+		{"device", "", "(650) 555-0104;o'b", "(650) 555-0104;o'b|(650) 555-0104|o'b"},
 		{"Mobile Device ID", "", uuid, uuid},
 		{"Mobile Device ID", "", "{" + uuid + "}", "{" + uuid + "}|" + uuid},
 		{"phone", "", "{+491713920001,+491713920002}",
@@ -127,6 +147,73 @@ func TestAliasReadings(t *testing.T) {
 	}
 }
 
+func TestEnclosedAliases(t *testing.T) {
+	o := Options{Format: CSV, SubjectsOnly: true, Column: "id", Country: "US",
+		FurtherColumns: []string{"device"}}
+	for _, form := range []string{
+		`{"(%s,ios)"}`, `{"(\"%s\",ios)"}`, "{(%s)}", "('x', '%s')", `("%s", "x")`, "(x,%s)",
+		"Set(x, %s)", "Set(%s)", "Row(id='%s', n=1)", "x,[%s]", "[(%s), x]",
+	} {
+		for alias, want := range map[string]string{
+			"bad-1": "bad-1", "bad 1": "bad 1", "(650) 555-0104": "+16505550104",
+		} {
+			cell := fmt.Sprintf(form, alias)
+			row := readList(t, o, "id,device\nu1,\""+strings.ReplaceAll(cell, `"`, `""`)+"\"\n")[0]
+			if row.Err != nil || !slices.Contains(row.AlsoKnownAs, want) {
+				t.Errorf("aliases of %s = %q, %v, want %q", cell, row.AlsoKnownAs, row.Err, want)
+			}
+		}
+	}
+}
+
+func TestNumericAliasIsNotParsed(t *testing.T) {
+	allocations := func(country string) float64 {
+		o := Options{Format: CSV, SubjectsOnly: true, Column: "id", Country: country,
+			FurtherColumns: []string{"num"}}
+		r := openList(t, o, writeList(t, "list", "id,num\n"+strings.Repeat("u1,10345678\n", 200)))
+		return testing.AllocsPerRun(100, func() { _, _ = r.Next() })
+	}
+	for _, country := range []string{"DE", "US"} {
+		if got := allocations(country) - allocations(""); got > 4 {
+			t.Errorf("additional allocations per row for %s = %v, want at most 4", country, got)
+		}
+	}
+}
+
+// TestDialPlanMissesNoNumber compares the shortcut for digits with the phonenumbers library.
+func TestDialPlanMissesNoNumber(t *testing.T) {
+	plans := map[string]*dialplan.Plan{}
+	for country := range phonenumbers.GetSupportedRegions() {
+		plans[country] = dialplan.For(country)
+	}
+	countries := slices.Sorted(maps.Keys(plans))
+
+	testrapid.Check(t, func(t *rapid.T) {
+		prefix := rapid.StringMatching(`[0189]?[0-9]?`).Draw(t, "prefix")
+		digits := rapid.StringMatching(`[0-9]{2,14}`).Draw(t, "digits")
+		first := rapid.IntRange(0, 15).Draw(t, "first")
+
+		for i := first; i < len(countries); i += 16 {
+			country := countries[i]
+			code := strconv.Itoa(phonenumbers.GetCountryCodeForRegion(country))
+			valid := phonenumbers.GetNationalSignificantNumber(
+				phonenumbers.GetExampleNumber(country))
+
+			for _, cell := range []string{
+				digits, code + digits, valid, prefix + valid, code + prefix + valid,
+				prefix + code + valid, valid[min(len(valid)-1, len(digits)):],
+			} {
+				got, ok := plans[country].Readings(cell)
+				want, _ := phoneReadings(cell, country)
+				isMissed := func(number string) bool { return !slices.Contains(got, number) }
+				if ok && slices.ContainsFunc(want, isMissed) {
+					t.Fatalf("Readings(%q) in %s = %q, want %q", cell, country, got, want)
+				}
+			}
+		}
+	})
+}
+
 func TestLiteralAliases(t *testing.T) {
 	o := Options{Format: CSV, SubjectsOnly: true, Column: "id", Country: "US",
 		FurtherColumns: []string{"a", "b"}, LiteralAliases: true}
@@ -152,17 +239,14 @@ func TestPartsWithoutAliasColumn(t *testing.T) {
 	const with, without = `{"uid":"u1","device":"d1"}`, `{"uid":"u2"}`
 	const table, narrow = "uid,device\nu1,d1\n", "uid\nu2\n"
 
-	for name, tt := range map[string]struct {
-		paths    []string
-		warnings int
-	}{
-		"JSON parts": {[]string{writeZIP(t, "a.json", without, "b.json", with)}, 0},
-		"JSON files": {[]string{writeList(t, "a.json", without), writeList(t, "b.json", with)}, 0},
-		"CSV parts":  {[]string{writeZIP(t, "a.csv", narrow, "b.csv", table)}, 1},
+	for name, paths := range map[string][]string{
+		"JSON parts": {writeZIP(t, "a.json", without, "b.json", with)},
+		"JSON files": {writeList(t, "a.json", without), writeList(t, "b.json", with)},
+		"CSV parts":  {writeZIP(t, "a.csv", narrow, "b.csv", table)},
 	} {
-		r := openList(t, o, tt.paths...)
+		r := openList(t, o, paths...)
 		equal(t, name+": rows", len(readAll(t, r)), 2)
-		equal(t, name+": warnings", len(r.Warnings()), tt.warnings)
+		equal(t, name+": warnings", len(r.Warnings()), 1)
 	}
 
 	const notFound = `column "device" not found`

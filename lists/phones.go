@@ -60,8 +60,10 @@ func parsePhone(cell, country string) (string, error) {
 	}
 
 	digits := phoneDigits(text)
-	if number, err := e164("+"+digits, "", isMobile); err == nil && len(digits) >= 11 {
-		return number, nil
+	if len(digits) >= 11 {
+		if number, err := e164("+"+digits, "", isMobile); err == nil {
+			return number, nil
+		}
 	}
 	if country != "" || len(digits) < 5 {
 		return "", errNoPhone
@@ -124,15 +126,14 @@ func parseNationalPhone(text, country string) (string, error) {
 	if !strings.HasPrefix(digits, strconv.Itoa(phonenumbers.GetCountryCodeForRegion(country))) {
 		return national, err
 	}
-	if mobile, none := e164("+"+digits, "", isMobile); none == nil {
-		return mobile, nil
-	}
-	coded, none := e164("+"+digits, "", phonenumbers.IsValidNumber)
-	if none != nil || coded == national {
+
+	number, invalid := phonenumbers.Parse("+"+digits, "")
+	if invalid != nil || !phonenumbers.IsValidNumber(number) {
 		return national, err
 	}
-	if national == "" {
-		return coded, none
+	coded := phonenumbers.Format(number, phonenumbers.E164)
+	if national == "" || national == coded || isMobile(number) {
+		return coded, nil
 	}
 	return "", errAmbiguousPhone
 }

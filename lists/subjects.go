@@ -9,6 +9,7 @@ import (
 	"strings"
 	"unicode"
 
+	"github.com/consentd/consentd/lists/internal/dialplan"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
@@ -29,6 +30,8 @@ type subjectReader struct {
 	isPhone bool
 	// isLiteral is Options.LiteralAliases, in an alias column.
 	isLiteral bool
+	// plan is the dial plan of the country, in an alias column. It may be nil.
+	plan *dialplan.Plan
 
 	name      string // the column name; "" if the file has no header
 	isAlone   bool   // the file has no other column, so a separator may have been missed

@@ -4,6 +4,7 @@ package idlist
 
 import (
 	"encoding/json"
+	"regexp"
 	"strings"
 	"unicode"
 )
@@ -36,6 +37,7 @@ func Split(cell string) (parts []string, isWellFormed bool) {
 	// gives them a meaning.
 	if s.inBrackets {
 		s.separators += "[]"
+		s.maySpaceItems = !strings.Contains(cell, ",")
 	}
 	if s.inBrackets || strings.HasPrefix(cell, "{") {
 		s.quotes += "'"
@@ -52,12 +54,48 @@ func Split(cell string) (parts []string, isWellFormed bool) {
 	return s.parts, !s.isMalformed && s.depth == 0
 }
 
+// Pieces returns the non-blank texts between the separators, parentheses, brackets and quotes of a
+// cell, at any depth. It needs no valid syntax, so a piece may also be a word such as Set.
+func Pieces(cell string) (pieces []string) {
+	s := splitter{separators: ",;{}[]()", quotes: `"'`}
+	add := func(piece string) {
+		if strings.TrimSpace(piece) != "" {
+			pieces = append(pieces, piece)
+		}
+	}
+
+	for rest := trimStart(cell); rest != ""; rest = trimStart(rest) {
+		if value, after, isQuoted := s.cutQuoted(rest); isQuoted {
+			add(value)
+			pieces, rest = append(pieces, Pieces(value)...), after
+			continue
+		}
+
+		bare := unquotedText.FindString(rest)
+		add(strings.Trim(strings.TrimSpace(bare), s.quotes))
+		rest = rest[max(len(bare), 1):]
+	}
+
+	// Quotes may also follow other text, as in id='a'.
+	for _, quoted := range quotedText.FindAllString(cell, -1) {
+		add(quoted[1 : len(quoted)-1])
+	}
+	return pieces
+}
+
+var (
+	// unquotedText ends at a separator. It includes an area code, as in (650) 555-0104.
+	unquotedText = regexp.MustCompile(`^(?:\(\+?[0-9]+\)[ .-]*[0-9]|[^,;{}\[\]()])*`)
+	quotedText   = regexp.MustCompile(`"(?:[^"\\]|\\.)*"|'(?:[^'\\]|\\.)*'`)
+)
+
 func trimStart(text string) string { return strings.TrimLeftFunc(text, unicode.IsSpace) }
 
 // splitter is the state of Split.
 type splitter struct {
 	separators, quotes string
 	inBrackets         bool
+	maySpaceItems      bool // the cell is an array without commas
 
 	parts       []string
 	depth       int  // the number of open arrays
@@ -96,6 +134,13 @@ func (s *splitter) addPart(text string) (rest string) {
 	if strings.TrimSpace(part) != "" {
 		s.parts = append(s.parts, part)
 	}
+
+	// [a b] is one item in DuckDB, and two in Go. Without a letter, it is rather a phone number.
+	if s.maySpaceItems && !isQuoted && strings.ContainsFunc(part, unicode.IsLetter) {
+		if words := strings.Fields(part); len(words) > 1 {
+			s.parts = append(s.parts, words...)
+		}
+	}
 	return rest
 }
 
@@ -105,8 +150,8 @@ func (s *splitter) isFragment(part string) bool {
 	case strings.Contains(part, `"`), strings.IndexByte(s.quotes, part[0]) >= 0:
 		// A quote isn't closed, or is followed by other text, as in {"key": 1}.
 		return true
-	case s.inBrackets && strings.ContainsFunc(part, unicode.IsSpace):
-		// NumPy separates the items with spaces, as in [1 2].
+	case s.maySpaceItems && spacedNumbers.MatchString(part):
+		// NumPy separates the items with spaces, and may round them, as in [1.e+17 2.e+17].
 		return true
 	}
 
@@ -114,6 +159,8 @@ func (s *splitter) isFragment(part string) bool {
 	return strings.Count(part, "(") != strings.Count(part, ")") ||
 		strings.Count(part, "[") != strings.Count(part, "]")
 }
+
+var spacedNumbers = regexp.MustCompile(`^(?:nan|[0-9.e-][0-9.e+-]*)(?:\s+(?:nan|[0-9.e+-]+))+$`)
 
 // cutQuoted returns the unquoted value at the start of text. It returns false unless a separator or
 // the end of the text follows the closing quote.

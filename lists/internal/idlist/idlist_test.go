@@ -29,6 +29,9 @@ var examples = []struct {
 	{"{a,b", "a|b", false},
 	{"a},{b", "a|b", false},
 	{"[1 2]", "1 2", false},
+	{"[a 7, 1 2]", "a 7|1 2", true},
+	{"[a 7]", "a 7|a|7", true},
+	{"[+49 30 123]", "+49 30 123", true},
 	{"['a''b']", "'a''b'", false},
 	{"(1, 2)", "(1|2)", false},
 	{"${user}", "$|user", false},
@@ -77,6 +80,13 @@ func TestSplitRestoresExportedIDs(t *testing.T) {
 				t.Fatalf("Split(%q) = %q, %t, want %q, true", cell, got, isWellFormed, want)
 			}
 		}
+
+		tuple := "Set(" + strings.Trim(string(array), "[]") + ")"
+		for _, item := range items {
+			if got := Pieces(tuple); !slices.Contains(got, item) {
+				t.Fatalf("Pieces(%q) = %q, want %q among them", tuple, got, item)
+			}
+		}
 	})
 }
 
@@ -90,6 +100,10 @@ func FuzzSplit(f *testing.F) {
 	isBlank := func(part string) bool { return strings.TrimSpace(part) == "" }
 	f.Fuzz(func(t *testing.T, cell string) {
 		cell = strings.TrimSpace(strings.ToValidUTF8(cell, "?"))
+		if pieces := Pieces(cell); slices.ContainsFunc(pieces, isBlank) {
+			t.Fatalf("Pieces(%q) = %q, want no blank piece", cell, pieces)
+		}
+
 		got, isWellFormed := Split(cell)
 		if slices.ContainsFunc(got, isBlank) {
 			t.Fatalf("Split(%q) = %q, want no blank part", cell, got)
