@@ -208,8 +208,9 @@ func (c *testCluster) wantLastCopy(id string, longLogs bool) {
 			return stop != nil
 		})
 		remove := "consentd cluster remove " + id
-		if commands := stop.GetCommands(); !stop.GetHasLastCopy() ||
-			longLogs && stop.GetMissingSince() == nil || len(commands) != 2 || commands[len(commands)-1] != remove {
+		commands := stop.GetCommands()
+		lacksTime := longLogs && stop.GetMissingSince() == nil
+		if !stop.GetHasLastCopy() || lacksTime || len(commands) != 2 || commands[1] != remove {
 			c.tb.Errorf("%s: StopOf(%s) = %v, want HasLastCopy and recovery commands ending "+
 				"with remove", other, id, stop)
 		}

@@ -231,8 +231,8 @@ func (u importUndo) beginPage(ctx context.Context, isFirst bool) (consent.Revisi
 func (u importUndo) undoPage(
 	ctx context.Context, subjects []store.ImportedSubject,
 ) ([]consent.UndoneSubject, []consent.Revision, error) {
-	// A command also changes the records of linked ids, which may belong to another command. So read
-	// all records before the first command, and again after the last.
+	// A command also changes the records of linked ids, which may belong to another command. So
+	// read all records before the first command, and again after the last.
 	undone, linked, err := u.readPage(subjects)
 	if err != nil {
 		return nil, nil, err

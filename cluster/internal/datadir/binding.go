@@ -36,8 +36,8 @@ func (b Binding) RefuseOther(id string) error {
 			"that replica is gone, restart %s with an empty data directory",
 			id, b.ClusterID, b.Founder, id)
 	}
-	return nodeerr.Refuse("%s belongs to cluster %s. %s. Otherwise, to move the replica, remove it "+
-		"from that cluster, and stop it. %s", id, b.ClusterID, repair.OtherCluster("ADDR"),
+	return nodeerr.Refuse("%s belongs to cluster %s. %s. Otherwise, to move the replica, remove "+
+		"it from that cluster, and stop it. %s", id, b.ClusterID, repair.OtherCluster("ADDR"),
 		repair.MergeFirst(repair.Merge(repair.AnyDirectory)))
 }
 

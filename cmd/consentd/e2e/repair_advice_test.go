@@ -147,7 +147,8 @@ func (r *repair) lostWrites() {
 	r.waitStatus(r.n2, "answers no check")
 
 	// The last command of the error is only for a replica without its data.
-	commands := advisedCommands(clitest.Ask(r.t, r.n2.Addr, "check", "anna", repairedPermission).Stderr)
+	check := clitest.Ask(r.t, r.n2.Addr, "check", "anna", repairedPermission)
+	commands := advisedCommands(check.Stderr)
 	commands = commands[:len(commands)-1]
 	r.wantSame(commands, advisedCommands(fatal))
 	r.run(r.n1, r.n2, commands...)
@@ -188,8 +189,8 @@ func (r *repair) diverge() (fatal string) {
 	mark := []byte("the records of this replica differ from those of most voters")
 	err := os.WriteFile(filepath.Join(r.n1.Data, "DIFFERS"), mark, 0o600)
 	for _, database := range []string{"log", "ledger", "snapshots"} {
-		path := filepath.Join(r.n1.Data, database)
-		err = errors.Join(err, os.RemoveAll(path), os.Rename(filepath.Join(other.Data, database), path))
+		from, to := filepath.Join(other.Data, database), filepath.Join(r.n1.Data, database)
+		err = errors.Join(err, os.RemoveAll(to), os.Rename(from, to))
 	}
 	if err != nil {
 		r.t.Fatal(err)
@@ -198,7 +199,8 @@ func (r *repair) diverge() (fatal string) {
 	testwait.For(r.t, "cluster status to report the last copy", func() bool {
 		r.n1.Launch(r.t)
 		fatal = r.wantStop(r.n1, "differ")
-		return strings.Contains(clitest.Ask(r.t, r.n2.Addr, "cluster", "status").Stdout, "last copy")
+		status := clitest.Ask(r.t, r.n2.Addr, "cluster", "status")
+		return strings.Contains(status.Stdout, "last copy")
 	})
 	r.optOut(r.n2.Addr, 10)
 	r.grant(r.n2.Addr, "emil")

@@ -190,9 +190,10 @@ withdrawals again first. 'consentd cluster status' shows the time from which wri
 				"including withdrawals: replay them from your application logs before you " +
 				"contact anyone"
 		} else if err == nil {
-			// The cluster can't know whether a stopped replica has writes that the others have lost.
+			// The cluster can't know whether a stopped replica has writes that it has lost.
 			c.Messagef("note: if %s has readable data that you haven't merged, it may include "+
-				"opt-outs that the cluster lacks. %s", args[0], repair.Steps(repair.Merge(repair.AnyDirectory)))
+				"opt-outs that the cluster lacks. %s", args[0],
+				repair.Steps(repair.Merge(repair.AnyDirectory)))
 		}
 		return out, sentence, err
 	})

@@ -71,7 +71,10 @@ func newMergeOutput(
 func comparePolicy(
 	ctx context.Context, c *cli.Context, restored *consentv1.ReplacedPolicy,
 ) (change policyChange, isChanged bool) {
-	change = policyChange{restored.GetTenant(), restored.GetBackup(), restored.GetAfter(), []string{}}
+	change = policyChange{
+		Tenant: restored.GetTenant(), Before: restored.GetBackup(), After: restored.GetAfter(),
+		Changes: []string{},
+	}
 	if change.Before == change.After || change.Before == 0 {
 		return change, change.Before != change.After
 	}

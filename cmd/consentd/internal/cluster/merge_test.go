@@ -187,11 +187,12 @@ func forward[T any](receive func() (*T, error), send func(*T) error) error {
 func TestMerge(t *testing.T) {
 	t.Parallel()
 	m := newMerging(t)
-	m.record(m.source, "withdraw returned", "withdraw twice", "grant theirs", "grant ours-withdrawn")
+	m.record(m.source, "withdraw returned", "withdraw twice", "grant theirs",
+		"grant ours-withdrawn")
 	m.record(m.cluster, "grant ours", "grant withdrawn", "grant erased", "grant returned",
 		"grant twice", "grant alias", "grant child", "grant early", "grant late",
-		"grant erased-late", "withdraw ours-withdrawn",
-		"object lifted", "lift-objection lifted", "grant lifted", "grant objector", "object objector")
+		"grant erased-late", "withdraw ours-withdrawn", "object lifted", "lift-objection lifted",
+		"grant lifted", "grant objector", "object objector")
 	m.record(m.source, "withdraw withdrawn", "erase erased", "link alias linked",
 		"suppress linked", "set child birth_date=2020-01-01", "lift-objection objector")
 
@@ -213,7 +214,8 @@ func TestMerge(t *testing.T) {
 		"twice": "WITHDRAWN", "late": "WITHDRAWN", "erased-late": "DENY", "meanwhile": "NO_CONSENT",
 	}
 	m.wantReasons(want)
-	if out.Added == 0 || len(out.Policies)+len(out.Tenants) > 0 || out.ReplayFrom > out.ReplayUntil {
+	namesChanges := len(out.Policies)+len(out.Tenants) > 0
+	if out.Added == 0 || namesChanges || out.ReplayFrom > out.ReplayUntil {
 		t.Errorf("cluster merge = %+v, want added events, a period, and nothing else", out)
 	}
 
@@ -313,7 +315,7 @@ func TestRefusedMerge(t *testing.T) {
 		code int
 		want []string
 	}{
-		{m.run(m.cluster), cli.ExitUsage, []string{"use the source's consents", "staging", "--yes"}},
+		{m.run(m.cluster), cli.ExitUsage, []string{"source's consents", "staging", "--yes"}},
 		{stranger.run(m.cluster, "--yes"), cli.ExitFailed, []string{"pseudonym key", unchanged}},
 		{m.run(m.proxy(failAt(beforeFirstRestore, full)), "--yes"), cli.ExitFailed,
 			[]string{"disk full", unchanged}},
@@ -325,7 +327,7 @@ func TestRefusedMerge(t *testing.T) {
 	} {
 		lacks := func(text string) bool { return !strings.Contains(test.got.Stderr, text) }
 		if test.got.Code != test.code || slices.ContainsFunc(test.want, lacks) {
-			t.Errorf("cluster merge = %+v, want exit code %d and %q", test.got, test.code, test.want)
+			t.Errorf("cluster merge = %+v, want code %d and %q", test.got, test.code, test.want)
 		}
 	}
 	m.wantFiles(0)
