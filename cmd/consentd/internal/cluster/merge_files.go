@@ -10,10 +10,8 @@ import (
 	"os"
 	"path/filepath"
 
-	"github.com/cockroachdb/pebble/v2/vfs"
-
 	"github.com/consentd/consentd/cluster"
-	"github.com/consentd/consentd/internal/durable"
+	"github.com/consentd/consentd/internal/workdir"
 )
 
 // mergeFiles are the files of a merge in its work directory. Their names depend only on the
@@ -28,8 +26,7 @@ type mergeFiles struct {
 	// earlier describes the saved backup of an interrupted run. It is nil if there was none.
 	earlier *cluster.BackupInfo
 
-	lockPath string
-	lock     io.Closer
+	unlock func()
 }
 
 // openMergeFiles locks a cluster's files in a directory. The caller must close them.
@@ -40,16 +37,15 @@ func openMergeFiles(dir, clusterID string) (*mergeFiles, error) {
 	}
 	f := &mergeFiles{
 		saved: prefix + ".backup", source: prefix + ".source", fresh: prefix + ".fresh",
-		part: prefix + ".part", lockPath: prefix + ".lock",
+		part: prefix + ".part",
 	}
 
-	f.lock, err = vfs.Default.Lock(f.lockPath)
-	if _, isFileError := errors.AsType[*fs.PathError](err); isFileError {
-		return nil, fmt.Errorf("%w: set --work-dir to a writable directory", err)
+	f.unlock, err = workdir.Lock(prefix + ".lock")
+	if errors.Is(err, workdir.ErrLocked) {
+		return nil, fmt.Errorf("%w: wait for that merge to end", err)
 	}
 	if err != nil {
-		return nil, fmt.Errorf("failed to lock %s: %w: wait for the merge that is running",
-			f.lockPath, err)
+		return nil, fmt.Errorf("%w: set --work-dir to a writable directory", err)
 	}
 
 	if f.earlier, err = inspectIfExists(f.saved); err != nil {
@@ -97,11 +93,7 @@ func (f *mergeFiles) saveCluster(
 	if f.earlier != nil && f.earlier.Epoch != fresh.Epoch {
 		return f.earlier, nil
 	}
-
-	if err := os.Rename(f.fresh, f.saved); err != nil {
-		return nil, err
-	}
-	return fresh, f.syncDir()
+	return fresh, workdir.Rename(f.fresh, f.saved)
 }
 
 // hasSaved reports whether the cluster's backup exists.
@@ -111,14 +103,7 @@ func (f *mergeFiles) hasSaved() bool {
 }
 
 // removeSaved durably removes the cluster's backup, so that no later merge returns to it.
-func (f *mergeFiles) removeSaved() error {
-	if err := os.Remove(f.saved); err != nil {
-		return err
-	}
-	return f.syncDir()
-}
-
-func (f *mergeFiles) syncDir() error { return durable.SyncDir(vfs.Default, filepath.Dir(f.saved)) }
+func (f *mergeFiles) removeSaved() error { return workdir.Remove(f.saved) }
 
 // close removes the files that an unfinished merge doesn't need. It ignores errors, because the
 // next merge overwrites these files.
@@ -126,8 +111,7 @@ func (f *mergeFiles) close() {
 	if !f.hasSaved() {
 		_ = os.Remove(f.source)
 	}
-	for _, path := range []string{f.fresh, f.part, f.lockPath} {
-		_ = os.Remove(path)
-	}
-	_ = f.lock.Close()
+	_ = os.Remove(f.fresh)
+	_ = os.Remove(f.part)
+	f.unlock()
 }
