@@ -7,7 +7,7 @@ import (
 	"github.com/consentd/consentd/consent"
 )
 
-// TestRestoreReportsNewlyAllowed restores a backup whose second policy adds a legitimate interest.
+// TestRestoreReportsNewlyAllowed restores a backup with a legitimate interest in a second policy.
 // One id has a consent in the backup. The replaced state knows only another id, which has opted out
 // of the newsletter.
 func TestRestoreReportsNewlyAllowed(t *testing.T) {

@@ -188,7 +188,7 @@ var (
 )
 
 // A cluster that has lost its data lacks the policy too. With only the policy back, it would allow
-// people who have objected.
+// objectors.
 const unknownPermissionHint = "correct the name. If it worked before, rule out lost data. If it " +
 	"is new, add it to the policy"
 

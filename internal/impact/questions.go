@@ -19,7 +19,7 @@ func Questions() [4]consent.Question {
 }
 
 // MostPermissive returns the check parameters that are most likely to result in an ALLOW. Other
-// Questions may allow a person whom these parameters deny.
+// Questions may return ALLOW where these parameters return DENY.
 func MostPermissive() consent.Question {
 	return consent.Question{SubjectType: consent.Business, SimilarGoods: true}
 }
