@@ -45,7 +45,12 @@ func TestSameStateAsRelease(t *testing.T) {
 	for name, snapshot := range starts {
 		eachRecording(t, name, func(t *testing.T, rules consent.Rules, hashes string) {
 			t.Helper()
-			for seed, want := range strings.Split(hashes, "\n\n") {
+			hashesBySeed := strings.Split(hashes, "\n\n")
+			if !testlong.Full() {
+				hashesBySeed = hashesBySeed[:1]
+			}
+
+			for seed, want := range hashesBySeed {
 				got, err := randomlog.Hashes(rules, uint64(seed), snapshot)
 				if err != nil {
 					t.Fatal(err)
