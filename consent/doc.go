@@ -58,11 +58,12 @@
 // depend on the order of arrival, so a late withdrawal has the same result as a prompt one.
 //
 // All other events are folded in time order. If timestamps are equal, blocking events are folded
-// last, and so win. The four fold functions must produce the same results:
+// last, and so win. The five ways to fold must produce the same results:
 //
 //   - [Fold] applies an event that is newer than the record, without reading the history.
 //   - [FoldLate] refolds the whole history, so it accepts out-of-order events.
 //   - [FoldTogether] refolds the history once for a batch of events.
+//   - [IncrementalFold] refolds only the part of the history that each event affects.
 //   - [FoldWithSummary] uses a summary instead of a history that is too long to read. If it reports
 //     that the summary is insufficient, the caller falls back to FoldLate.
 //
@@ -160,8 +161,8 @@
 //	fold*      the fold; begin with fold.go, fold_marks.go and fold_grants.go
 //	summary*   the same fold without the history
 //
-// For replays, read fold_replay_dating.go first. DESIGN.md covers rejected alternatives, trade-offs
-// and limits.
+// For replays, read fold_replay_dating.go first. DESIGN.md lists every file, and covers rejected
+// alternatives, trade-offs and limits.
 //
 // Programs that use package client import this package for its reasons, obligations and errors.
 package consent

@@ -1,7 +1,9 @@
 package project_test
 
 import (
+	"fmt"
 	"go/ast"
+	"io/fs"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -107,6 +109,31 @@ func TestDesignNamesFiles(t *testing.T) {
 			file := string(match)
 			if !isFile(file) && !isFile(filepath.Join(filepath.Dir(name), file)) {
 				t.Errorf("%s refers to file %s, which doesn't exist", name, file)
+			}
+		}
+	}
+}
+
+// TestFileMapsAreComplete checks that the two large flat packages list all their files, and that the
+// CLI lists all its packages.
+func TestFileMapsAreComplete(t *testing.T) {
+	for _, tt := range []struct{ dir, heading, pattern, entry string }{
+		{"consent", "Files", "*.go", "`%s`"},
+		{"store", "Files", "*.go", "`%s`"},
+		{"cmd", "Packages", "internal/[a-z]*", "](%s)"},
+		{"cmd", "Packages", "consentd/internal/[a-z]*", "](%s)"},
+	} {
+		_, fileMap, _ := strings.Cut(readText(t, tt.dir+"/DESIGN.md"), "\n## "+tt.heading+"\n")
+		fileMap, _, _ = strings.Cut(fileMap, "\n## ")
+
+		names, err := fs.Glob(os.DirFS(tt.dir), tt.pattern)
+		if err != nil || len(names) == 0 {
+			t.Fatalf("Glob(%s/%s) = %q, %v, want a match", tt.dir, tt.pattern, names, err)
+		}
+		for _, name := range names {
+			isExempt := name == "doc.go" || strings.HasSuffix(name, "_test.go")
+			if !isExempt && !strings.Contains(fileMap, fmt.Sprintf(tt.entry, name)) {
+				t.Errorf("%s/DESIGN.md lacks %s: add it under %q", tt.dir, name, tt.heading)
 			}
 		}
 	}
