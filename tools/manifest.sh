@@ -1,7 +1,7 @@
 #!/bin/sh
 # Prints deploy/kubernetes/consentd.yaml: the chart with its default values.
 set -eu
-objects=$(.tools/helm template consentd deploy/kubernetes -n default --skip-tests --set image.tag=latest)
+objects=$(.tools/helm template consentd deploy/kubernetes -n default --set image.tag=latest)
 
 echo '# A cluster of three replicas. "make generate" renders this file from the chart: change templates/ instead.'
 echo '# In your own copy, replace the image by that of your registry, as operations.md says.'

@@ -29,6 +29,8 @@ func TestChartAtAPIServer(t *testing.T) {
 		{"upgrade", testUpgrade},
 		{"reused-values", testUpgradeWithReusedValues},
 		{"manifest", testManifest},
+		{"template", testTemplate},
+		{"helm-test", testHelmTest},
 		{"all-values", testAllValues},
 		{"only-learners", testOnlyLearners},
 		{"cert-manager", testCertManager},
@@ -161,6 +163,44 @@ func testManifest(t *testing.T, n namespace) {
 	n.helm(t, "consentd", currentChart, flags...)
 }
 
+// testTemplate applies the output of "helm template" twice, as a user without rights to pods.
+func testTemplate(t *testing.T, n namespace) {
+	t.Helper()
+	asDeployer(t, n)
+	manifest := filepath.Join(t.TempDir(), "objects.yaml")
+	for _, pool := range []string{"first", "second"} {
+		writeTestFile(t, manifest, n.run(t, helmProgram(t), "template", "consentd", currentChart,
+			"-n", n.name, "--set=nodeSelector.pool="+pool))
+		n.kubectl(t, "apply", "-f", manifest, "--as=deployer")
+	}
+	n.awaitPods(t, defaultVoters)
+}
+
+// testHelmTest checks that a first installation has its tests, in a new namespace and with rights to
+// only one namespace. No pod runs here, so "helm test" could succeed only if it had no tests.
+func testHelmTest(t *testing.T, n namespace) {
+	t.Helper()
+	created := namespace{n.controlPlane, n.name + "-created"}
+	created.helm(t, "consentd", currentChart, "--create-namespace")
+	n.helm(t, "consentd", currentChart, asDeployer(t, n))
+
+	for _, installed := range []namespace{created, n} {
+		installed.awaitPods(t, defaultVoters)
+		out, err := n.try(t, helmProgram(t), "test", "consentd", "-n", installed.name, "--timeout=1s")
+		if err == nil {
+			t.Fatalf("helm test in %s succeeded, want an error:\n%s", installed.name, out)
+		}
+		installed.awaitPods(t, defaultVoters+" consentd-test-0")
+	}
+
+	n.helm(t, "consentd", currentChart, "--reuse-values", "--set=learners.replicas=2")
+	hooks := n.run(t, helmProgram(t), "get", "hooks", "consentd", "-n", n.name)
+	const want = `[ready, "consentd-learner-1.consentd-learner-members:7434"]`
+	if !strings.Contains(hooks, want) {
+		t.Errorf("hooks after an upgrade:\n%swant a test with the arguments %s", hooks, want)
+	}
+}
+
 func testAllValues(t *testing.T, n namespace) {
 	t.Helper()
 	n.helm(t, "007", currentChart, "--values=testdata/all-values.yaml")
@@ -169,7 +209,7 @@ func testAllValues(t *testing.T, n namespace) {
 	// The test and repair pods must be admitted, but not selected as replicas.
 	pods := filepath.Join(t.TempDir(), "pods.yaml")
 	writeTestFile(t, pods, n.run(t, helmProgram(t), "template", "007", currentChart, "-n", n.name,
-		"--values=testdata/all-values.yaml", "--set=repair=no-learner-1",
+		"--values=testdata/all-values.yaml", "--set=repair=no-learner-1", withTestPods,
 		"-s", "templates/test.yaml", "-s", "templates/repair.yaml"))
 	n.kubectl(t, "create", "-f", pods)
 	expectSelections(t, n, map[string]string{

@@ -1,3 +1,9 @@
+{{- /*
+"helm template | kubectl apply" must not create these pods, because a second apply can't change them.
+Helm knows kinds, such as v1/Pod, only when it has asked an API server. Unlike lookup, this condition
+needs neither a permission nor an existing namespace.
+*/}}
+{{- if .Capabilities.APIVersions.Has "v1/Pod" }}
 {{- range $pool := include "consentd.pools" . | fromJsonArray }}
 {{- /* Under the pool's name, the services and the disruption budget would select these pods. */}}
 {{- $test := merge (dict "name" (printf "%s-test" .name) "role" "test") $pool }}
@@ -25,5 +31,6 @@ spec:
       resources:
         requests: {cpu: 10m, memory: 64Mi}
         limits: {memory: 128Mi}
+{{- end }}
 {{- end }}
 {{- end }}

@@ -5,7 +5,7 @@
 helm() {
 	if [ "$1 $2" = "upgrade --install" ]; then
 		shift 2
-		/mnt/helm template "$@" >"/mnt/$4/chart.yaml"
+		/mnt/helm template "$@" --api-versions v1/Pod >"/mnt/$4/chart.yaml"
 	elif [ "$1" != test ]; then
 		/mnt/helm "$@"
 	fi
