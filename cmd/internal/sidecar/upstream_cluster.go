@@ -15,12 +15,10 @@ import (
 // upstreamCluster detects when the upstream cluster has been replaced by a different one.
 type upstreamCluster struct{ conn *grpc.ClientConn }
 
-func (u upstreamCluster) metrics() []daemon.Metric { return upstreamMetrics(u.isReplaced()) }
-
-func upstreamMetrics(isReplaced bool) []daemon.Metric {
+func (u upstreamCluster) metrics() []daemon.Metric {
 	return []daemon.Metric{
 		{"upstream_cluster_mismatch", "Whether all reachable replicas belong to another cluster " +
-			"than the one that the sidecar has used (1 for yes, 0 for no).", isReplaced},
+			"than the one that the sidecar has used (1 for yes, 0 for no).", u.isReplaced()},
 	}
 }
 

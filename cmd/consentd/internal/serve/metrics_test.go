@@ -5,14 +5,16 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+
+	"github.com/consentd/consentd/internal/test/testpage"
 )
 
 // TestMetricsAreDocumented checks that the help text of each replica metric is a sentence, and that
 // all metrics mentioned in the operations docs exist.
 func TestMetricsAreDocumented(t *testing.T) {
 	helps := map[string]string{}
-	for name, m := range replicaMetrics(t) {
-		helps[name] = m.help
+	for name, m := range testpage.Metrics(t, replicaRegistry(t)) {
+		helps[name] = m.Help
 	}
 	for name, help := range helps {
 		if strings.HasPrefix(name, "consentd_") && !strings.HasSuffix(help, ".") {
