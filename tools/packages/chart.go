@@ -12,27 +12,36 @@ import (
 // chartFolder is the Helm chart's path, relative to the repository root.
 const chartFolder = "deploy/kubernetes"
 
-// chartFiles lists the chart's files other than Chart.yaml. It is an allowlist, so that local keys
-// and callers files aren't packaged.
+// chartFiles lists the chart's files that are packaged unchanged. It is an allowlist, so that local
+// keys and callers files aren't packaged.
 var chartFiles = []string{
 	".helmignore", "README.md", "operations.md", "repair.md", "learners.md",
-	"values.yaml", "values.schema.json", "templates/*",
+	"values.schema.json", "templates/*",
 	"consentd.yaml", "sidecar.yaml", "backup-files.yaml",
 	"sidecar/kustomization.yaml", "sidecar/patch.yaml", "sidecar/settings.yaml",
 }
 
-var appVersion = regexp.MustCompile(`(?m)^appVersion: .*$`)
+var (
+	appVersion      = regexp.MustCompile(`(?m)^appVersion: .*$`)
+	imageRepository = regexp.MustCompile(`(?m)^  repository: consentd$`)
+)
 
 // writeChart packages the Helm chart without invoking Helm. It avoids the conventional name,
 // consentd-VERSION.tgz, which the npm package uses.
 func (r *release) writeChart() error {
-	folder := filepath.Join(r.root, chartFolder)
-	description, err := r.describeChart(folder)
+	description, err := r.editChartFile("Chart.yaml", appVersion,
+		fmt.Sprintf("appVersion: %q", r.plainVersion()))
+	if err != nil {
+		return err
+	}
+	values, err := r.editChartFile("values.yaml", imageRepository,
+		"  repository: "+path.Join(r.registry, "consentd"))
 	if err != nil {
 		return err
 	}
 
-	entries := []entry{{name: "consentd/Chart.yaml", source: description, mode: 0o644}}
+	folder := filepath.Join(r.root, chartFolder)
+	entries := []entry{description, values}
 	for _, pattern := range chartFiles {
 		names, err := fs.Glob(os.DirFS(folder), pattern)
 		if err != nil {
@@ -50,14 +59,16 @@ func (r *release) writeChart() error {
 	return r.writeTarGz("consentd_"+r.plainVersion()+"_chart.tgz", entries)
 }
 
-// describeChart writes a Chart.yaml that names the images of this release, and returns its path.
-func (r *release) describeChart(folder string) (string, error) {
-	text, err := os.ReadFile(filepath.Join(folder, "Chart.yaml"))
+// editChartFile returns an archive entry for a copy of a chart file, with one line replaced.
+func (r *release) editChartFile(name string, old *regexp.Regexp, line string) (entry, error) {
+	text, err := os.ReadFile(filepath.Join(r.root, chartFolder, name))
 	if err != nil {
-		return "", err
+		return entry{}, err
 	}
-	text = appVersion.ReplaceAllLiteral(text, fmt.Appendf(nil, "appVersion: %q", r.plainVersion()))
+	if !old.Match(text) {
+		return entry{}, fmt.Errorf("%s has no line that matches %s", name, old)
+	}
 
-	description := filepath.Join(r.scratch, "Chart.yaml")
-	return description, os.WriteFile(description, text, 0o600)
+	edited := entry{name: "consentd/" + name, source: filepath.Join(r.scratch, name), mode: 0o644}
+	return edited, os.WriteFile(edited.source, old.ReplaceAllLiteral(text, []byte(line)), 0o600)
 }

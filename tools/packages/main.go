@@ -30,6 +30,7 @@ type release struct {
 	time    time.Time // commit time
 	targets []platform
 
+	registry  string   // where the images will be published, or empty
 	documents []string // documentation files, relative to root
 }
 
@@ -57,6 +58,8 @@ func run(ctx context.Context, args []string) (err error) {
 	flags.StringVar(&r.out, "out", "../../dist", "the folder for the packages; it is emptied first")
 	flags.StringVar(&r.version, "version", "", "the version, as git describe prints it")
 	flags.StringVar(&r.commit, "commit", "", "the commit")
+	flags.StringVar(&r.registry, "registry", "",
+		"the registry of the chart's default image, such as ghcr.io/consentd (default: none)")
 	seconds := flags.Int64("time", 0, "the time of the commit, in seconds since 1970")
 	platforms := flags.String("platforms", defaultPlatforms, "the platforms to build for")
 	if err := flags.Parse(args); err != nil {
