@@ -66,7 +66,7 @@ jobs:
           skopeo login --authfile "$credentials" --username "$GITHUB_ACTOR" --password-stdin "$REGISTRY_HOST" <<<"$GH_TOKEN"
 
           for image in consentd consentd-sidecar; do
-            skopeo copy --authfile "$credentials" --all --preserve-digests --retry-times 3 --digestfile digest \
+            skopeo copy --authfile "$credentials" --all --retry-times 3 --digestfile digest \
               "oci-archive:dist/${image}_${version}_image.tar" "docker://$registry/$image:$version"
             echo "$image=$(cat digest)" >>"$GITHUB_OUTPUT"
           done
