@@ -686,7 +686,7 @@ groups:
             {{- else -}}
             The import's opt-outs no longer apply, so pause the tenant's campaigns. Import the file again only if that
             import was correct.
-            {{- end }} For the repair, follow "Bulk changes" in deploy/monitoring/README.md.
+            {{- end }} For the repair, follow "Bulk changes" in deploy/monitoring/reference.md.
 
       # Memory warnings have their own alerts.
       - alert: ConsentdWarning

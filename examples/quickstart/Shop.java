@@ -8,20 +8,20 @@ public class Shop {
     var consentd = Consentd.builder("http://127.0.0.1:7436").timeout(Duration.ofSeconds(5)).build();
 
     // The user saves their settings.
-    consentd.recordForm(new Form("user-42", Map.of("recommendations", true, "statistics", false),
+    consentd.recordForm(new Form("user-42", Map.of("recommendations/web", true, "statistics", false),
         "forms/1", "settings", Method.WEB_FORM, Instant.now()));
 
     // On each request:
-    if (consentd.allowed("user-42", "recommendations")) {
+    if (consentd.allowed("user-42", "recommendations/web")) {
       System.out.println("Chosen for you");
     }
 
     // The settings page shows the current choices.
-    var current = consentd.checkAll("user-42", List.of("recommendations", "statistics"));
+    var current = consentd.checkAll("user-42", List.of("recommendations/web", "statistics"));
     System.out.println("statistics: " + (current.get("statistics").allowed() ? "on" : "off"));
 
     // A ranking service filters its candidates.
-    for (String id : consentd.filter("recommendations", List.of("user-41", "user-42"))) {
+    for (String id : consentd.filter("recommendations/web", List.of("user-41", "user-42"))) {
       System.out.println("allowed: " + id);
     }
 

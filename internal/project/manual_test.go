@@ -13,9 +13,11 @@ import (
 // releasedPages can't be renamed, because released error messages, help texts and alerts refer to
 // them.
 var releasedPages = []string{
-	"ads.md", "audiences.md", "cli.md", "comparing.md", "console.md", "decisions.md",
-	"event-reference.md", "grpc.md", "http.md", "lists.md", "performance.md", "policy-keys.md",
-	"policy.md", "proxies.md", "quickstart.md", "repair.md", "security.md", "shop.md",
+	"ads.md", "alternatives.md", "audiences.md", "benchmarking.md", "capacity.md", "cli.md",
+	"cluster.md", "comparing.md", "console.md", "decisions.md", "errors.md", "event-reference.md",
+	"events.md", "grpc.md", "http.md", "lists.md", "migrate.md", "performance.md", "policy-keys.md",
+	"policy.md", "proxies.md", "quickstart.md", "repair.md", "retention.md", "scaling.md",
+	"security.md", "shop.md", "upgrading.md",
 }
 
 func readText(t *testing.T, name string) string {
@@ -99,5 +101,20 @@ func TestCitedPagesExist(t *testing.T) {
 	}
 	if citations == 0 {
 		t.Error("found no citations, want at least one")
+	}
+}
+
+// TestGuidesUseOnePermissionName rejects commands and calls that the README's server would reject,
+// because they name its purpose without the channel.
+func TestGuidesUseOnePermissionName(t *testing.T) {
+	withoutChannel := regexp.MustCompile(
+		`["']recommendations["']|consentd (check|record|segment) .*\brecommendations\s`)
+	for _, page := range filesWithExtensions(t, ".md") {
+		if page == "docs/decisions.md" { // a reference with its own policy
+			continue
+		}
+		if found := withoutChannel.FindString(readText(t, page)); found != "" {
+			t.Errorf("%s has %s, want recommendations/web", page, found)
+		}
 	}
 }

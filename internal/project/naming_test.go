@@ -107,6 +107,9 @@ func TestDesignNamesFiles(t *testing.T) {
 		}
 		for _, match := range goFile.FindAll(page, -1) {
 			file := string(match)
+			if file == "last_release.go" { // exists only while a release has a version gate
+				continue
+			}
 			if !isFile(file) && !isFile(filepath.Join(filepath.Dir(name), file)) {
 				t.Errorf("%s refers to file %s, which doesn't exist", name, file)
 			}

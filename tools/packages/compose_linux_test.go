@@ -33,25 +33,25 @@ type composeProject struct {
 	services map[string]service
 }
 
-// TestCompose runs the commands of deploy/compose.yaml, its guide and the README's "docker run".
+// TestCompose runs the commands of deploy/compose.yaml and its guide, including "docker run".
 func TestCompose(t *testing.T) {
 	p := newComposeProject(t)
 	servers := []string{"consentd-1", "consentd-2", "consentd-3", "sidecar"}
 	p.up(t, servers...)
 
-	guide := readFile(t, "../../deploy/README.md")
+	guide := readFile(t, "../../deploy/compose.md")
 	p.run(t, strings.NewReplacer(
 		"docker compose up --wait", "", "docker compose run --rm -T cli", p.consentd("cli"),
-	).Replace(commands(t, guide, "Docker Compose", 0)))
+	).Replace(commands(t, guide, "Start a cluster", 0)))
 	check := strings.NewReplacer(
 		"docker compose cp setup:", "cp -r ", "curl", inNetwork("sidecar")+"curl",
-	).Replace(commands(t, guide, "Docker Compose", 1))
+	).Replace(commands(t, guide, "Start a cluster", 1))
 	p.await(t, "("+check+") | grep NO_CONSENT")
 
 	p.run(t, "PYTHONPATH=$(echo /opt/v0.2.0/consentd-*.whl) "+inNetwork("cli")+`python3 -c '
 import datetime, consentd
 c = consentd.Consentd("https://sidecar:7436", token_file="/keys/app/token", ca="/keys/app/ca.pem")
-c.record_form("user-42", {"recommendations": False}, reference="forms/1", source="settings",
+c.record_form("user-42", {"recommendations/web": False}, reference="forms/1", source="settings",
     method="web_form", submitted_at=datetime.datetime.now(datetime.timezone.utc))
 c.erase("user-43")'`)
 	p.await(t, inNetwork("cli")+"curl -s --cacert /keys/app/ca.pem --json {} "+
@@ -96,7 +96,7 @@ func newComposeProject(t *testing.T) *composeProject {
 		t.Fatal(err)
 	}
 	dev := regexp.MustCompile(`docker run .* (serve .*)`).FindStringSubmatch(
-		readFile(t, "../../README.md"))
+		readFile(t, "../../deploy/compose.md"))
 	config.Services["consentd"] = service{Command: strings.Fields(dev[1])}
 
 	p := &composeProject{newMachine(t, "engine", t.TempDir()), config.Services}

@@ -35,7 +35,8 @@ func TestKubernetesGuide(t *testing.T) {
 	day.issueCertificates(t, replicasNamespace)
 	day.follow(t, "3.", 4)
 	day.startReplicas(t)
-	day.follow(t, "4.", 0, 1)
+	day.follow(t, "4.", 0, 1, 2)
+	day.run(t, "grep CONSENTD_JOIN_ONLY /mnt/"+replicasNamespace+"/chart.yaml")
 
 	day.follow(t, "5.", 0, 1)
 	day.startShop(t)
@@ -91,7 +92,7 @@ func (d *firstDay) follow(t *testing.T, step string, blocks ...int) string {
 // shell runs a script with the variables and working directory left by earlier scripts.
 func (d *firstDay) shell(t *testing.T, script string) string {
 	t.Helper()
-	const check = "shop check anna@example.com newsletter/email"
+	const check = "shop check anna@example.com recommendations/web"
 	adapt := strings.NewReplacer(
 		"ns=privacy", "ns="+replicasNamespace, "app_ns=shop", "app_ns="+shopNamespace,
 		// Replace forwarded ports with pod addresses.
@@ -248,7 +249,7 @@ func (d *firstDay) askReleasedSidecar(t *testing.T) {
 	d.run(t, "cp -r /mnt/"+shopNamespace+"/consentd-sidecar /mnt/"+replicasNamespace)
 	d.start(t, released, released.InitContainers[0])
 
-	d.await(t, "consentd check anna@example.com newsletter/email "+
+	d.await(t, "consentd check anna@example.com recommendations/web "+
 		"--addr unix:///pods/released/run/consentd/consentd.sock | grep WITHDRAWN")
 }
 
@@ -261,9 +262,9 @@ func (d *firstDay) withdrawAsShop(t *testing.T) {
 	application.Image = "consentd"
 	d.run(t, d.shop.unpack(application, root))
 
-	application.Args = []string{"record", "withdraw", "ben@example.com", "newsletter/email"}
+	application.Args = []string{"record", "withdraw", "ben@example.com", "recommendations/web"}
 	d.run(t, d.shop.command(application, root))
 
-	application.Args = []string{"check", "ben@example.com", "newsletter/email"}
+	application.Args = []string{"check", "ben@example.com", "recommendations/web"}
 	d.await(t, d.shop.command(application, root)+" | grep 'DENY.*WITHDRAWN'")
 }

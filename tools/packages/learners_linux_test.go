@@ -176,7 +176,7 @@ func (d *firstDay) expectWithdrawal(t *testing.T, person string, writer, reader 
 	t.Helper()
 	call := func(command string, at pool) string {
 		return fmt.Sprintf("(. /mnt/variables; cd $PWD; consentd %s %s@example.com "+
-			"newsletter/email --token-file shop.token --addr %s:7433)",
+			"recommendations/web --token-file shop.token --addr %s:7433)",
 			command, person, d.address(at.first))
 	}
 	d.await(t, call("record withdraw", writer))

@@ -120,9 +120,10 @@ func (r *release) writeSidecarFiles() error {
 // findDocuments lists the manual and the examples that it links to.
 func (r *release) findDocuments() error {
 	for _, pattern := range []string{
-		"docs/*.md", "deploy/README.md", "deploy/*/*.*", chartFolder + "/templates/*",
+		"docs/*.md", "deploy/*.md", "deploy/*/*.*", chartFolder + "/templates/*",
 		chartFolder + "/sidecar/*.yaml",
 		"CHANGELOG.md", "examples/shop/policy.yaml", "examples/streams/*",
+		"examples/shop-pages/README.md", "bench/results/README.md", "clients/DESIGN.md",
 	} {
 		found, err := fs.Glob(os.DirFS(r.root), pattern)
 		if err != nil {

@@ -88,10 +88,13 @@ func TestReleaseWorkflow(t *testing.T) {
 		pullImage(t, publisher, registry, program, version)
 	}
 
+	pullChart := commands(t, readFile(t, currentChart, "operations.md"), "Install a published", 0)
+	publisher.run(t, "version="+version+
+		regexp.MustCompile(`registry=\S+`).ReplaceAllLiteralString(pullChart, "registry="+registry))
+
 	const printImage = ` | sed -n 's/^ *image: "\(.*\)"/\1/p'`
 	for chart, want := range map[string]string{
-		"oci://" + registry + "/charts/consentd --version " + version: registry + "/consentd:" + version,
-
+		"consentd-cluster/chart":                registry + "/consentd:" + version,
 		filepath.Join(builder.dir, chartFolder): "consentd:" + version,
 	} {
 		if got := publisher.run(t, "helm template consentd "+chart+printImage); got != want {

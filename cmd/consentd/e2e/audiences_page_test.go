@@ -18,7 +18,8 @@ import (
 
 // Legitimate interest allows unknown ids, so an id that is mangled by a recipe shows up as allowed.
 const audiencePolicy = `purposes:
-  recommendations: {bases: [legitimate_interest], assessment: LIA-1, notice_at_collection: true}`
+  recommendations: {bases: [legitimate_interest], assessment: LIA-1, notice_at_collection: true,
+    channels: {web: }}`
 
 // audience contains edge cases that data tools mishandle: an empty cell in an integer column, ids
 // that collide as floats, an invalid id, and a duplicate id.
@@ -53,22 +54,22 @@ client = Consentd("http://127.0.0.1:7436")
 ids = pd.Series([15, None, 16])
 for column in [ids, ids.to_numpy(), np.ma.masked_invalid(ids.to_numpy()), *(
         ids.astype("Int64").astype(kind) for kind in ("Int64", "Float32", "string", "category"))]:
-    reasons = client.reasons("recommendations", column)
+    reasons = client.reasons("recommendations/web", column)
     assert reasons == ["LEGITIMATE_INTEREST", "NO_ID", "OBJECTED"], (column, reasons)
-    assert [int(one) for one in client.segment("recommendations", column)] == [15], column
+    assert [int(one) for one in client.segment("recommendations/web", column)] == [15], column
 
 for null in pd.NA, pd.NaT, np.nan, np.datetime64("NaT"), np.timedelta64("NaT"), np.ma.masked:
-    assert client.check(null, "recommendations").reason == "NO_ID", null
+    assert client.check(null, "recommendations/web").reason == "NO_ID", null
 
 rounded = pd.Series([2 ** 24 + 1], dtype="float32")
 for column in rounded, rounded.to_numpy(), list(rounded.to_numpy()):
-    assert client.reasons("recommendations", column) == ["NO_ID"], column
+    assert client.reasons("recommendations/web", column) == ["NO_ID"], column
 
 pivoted = pd.DataFrame({15: [0.5], 0: [0.7]})
-assert list(client.segment("recommendations", pivoted)) == [15]
+assert list(client.segment("recommendations/web", pivoted)) == [15]
 
 try:
-    print(client.reasons("recommendations", ids.to_frame("customer_id")))
+    print(client.reasons("recommendations/web", ids.to_frame("customer_id")))
 except TypeError as error:
     assert "pass one column" in str(error), error
 `
@@ -142,18 +143,48 @@ func TestAudiencesPageServer(t *testing.T) {
 	addr := testnet.FreeAddress(t)
 	script := "set -e\ntrap 'kill $(jobs -p); wait' EXIT\n" +
 		audienceRecipe(t, "## Start a test server") +
-		"until consentd check 16 recommendations 2>&1 | grep -q NO_CONSENT; do\n" +
+		"until consentd check 16 recommendations/web 2>&1 | grep -q NO_CONSENT; do\n" +
 		"kill -0 %1; sleep 0.1; done\n" +
 		pageBlocks(t, page, "record grant")[0] + pageBlocks(t, page, "--out answers.csv")[0]
 	script = strings.NewReplacer(
 		"127.0.0.1:7433", addr, "127.0.0.1:7436", testnet.FreeAddress(t),
 	).Replace(script)
 
-	out, err := runScript(t, t.TempDir(), script, "CONSENTD_ADDR="+addr)
+	out, err := runScript(t, t.TempDir(), script,
+		"CONSENTD_ADDR="+addr, "CONSENTD_OPS_LISTEN=127.0.0.1:0")
 	if err != nil {
 		t.Fatalf("script from docs/audiences.md failed: %v\n%s", err, out)
 	}
 	wantInOrder(t, out, "16,ALLOW,CONSENT", "17,DENY,NO_CONSENT")
+}
+
+// TestAudiencesPageInProduction runs the page's job with its token and TLS, while two of its three
+// addresses are down. In an outage, the job must not use the file of the earlier run.
+func TestAudiencesPageInProduction(t *testing.T) {
+	t.Parallel()
+	const page = "docs/audiences.md"
+	addr := testnet.FreeAddress(t)
+	site := newProductionSite(t, addr)
+	writePolicy, _, _ := strings.Cut(audienceRecipe(t, "## Start a test server"), "consentd serve")
+	site.run(t, writePolicy+pageBlocks(t, page, "caller add")[0])
+
+	replica := site.start(t, "consentd serve --policy policy.yaml --callers callers.yaml "+
+		"--tls-cert n1/replica.pem --tls-key n1/replica.key", "--listen", addr, "--data-dir", t.TempDir())
+	replica.WaitReady(t)
+	site.run(t, "export CONSENTD_CA=ca.pem CONSENTD_TOKEN_FILE=shop.token CONSENTD_ADDR="+addr+"\n"+
+		pageBlocks(t, page, "record grant")[0])
+
+	job := strings.NewReplacer("consentd-1:7433", testnet.FreeAddress(t),
+		"consentd-2:7433", addr, "consentd-3:7433", testnet.FreeAddress(t),
+	).Replace(pageBlocks(t, page, "--token-file")[0])
+	if out := site.run(t, job); !strings.HasSuffix(out, "customer_id,city\n16,Bonn\n") {
+		t.Errorf("output of the job = %q, want only the row of customer 16", out)
+	}
+
+	replica.Stop(t)
+	if out, err := runScript(t, site.folder, job); err == nil || strings.Contains(out, "Bonn") {
+		t.Errorf("job during an outage = %q, %v, want an error and no row", out, err)
+	}
 }
 
 // audienceRecipe returns the first code block under the given heading in docs/audiences.md.
@@ -186,7 +217,7 @@ func newAudienceJob(t *testing.T) audienceJob {
 	server := clitest.Plain.Replica(t, filepath.Join(t.TempDir(), "data"), "--http-listen", api,
 		"--policy", clitest.WriteFile(t, "policy.yaml", audiencePolicy))
 	for _, id := range []string{"16", "9007199254740993"} {
-		clitest.Must(t, server.Addr, "record", "object", id, "recommendations")
+		clitest.Must(t, server.Addr, "record", "object", id, "recommendations/web")
 	}
 
 	folder := t.TempDir()

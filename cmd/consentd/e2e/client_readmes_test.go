@@ -187,10 +187,10 @@ func TestPreferencePageInJavaScript(t *testing.T) {
 		form url.Values
 		want string
 	}{
-		{url.Values{"on": {"recommendations"}}, `{"recommendations":true,"statistics":false}`},
+		{url.Values{"on": {"recommendations/web"}}, `{"recommendations/web":true,"statistics":false}`},
 		{
-			url.Values{"on": {"statistics"}, "was_on": {"recommendations"}},
-			`{"recommendations":false,"statistics":true}`,
+			url.Values{"on": {"statistics"}, "was_on": {"recommendations/web"}},
+			`{"recommendations/web":false,"statistics":true}`,
 		},
 	} {
 		postPage(t, home, save.form)
@@ -212,12 +212,12 @@ func TestPreferencePageInJavaScript(t *testing.T) {
 		on   string
 		want bool
 	}{
-		{first, "recommendations", true}, {second, "", false}, {first, "recommendations", false},
-		{second, "recommendations", true}, {second, "", false},
+		{first, "recommendations/web", true}, {second, "", false}, {first, "recommendations/web", false},
+		{second, "recommendations/web", true}, {second, "", false},
 	} {
 		save.page.Set("on", save.on)
 		postPage(t, home, save.page)
-		got := strings.Contains(postPage(t, home, nil), "was_on value=recommendations")
+		got := strings.Contains(postPage(t, home, nil), "was_on value=recommendations/web")
 		if got != save.want {
 			t.Errorf("checked after save %d (%v) = %t, want %t", i, save.page, got, save.want)
 		}
@@ -248,7 +248,7 @@ func TestSignUpFormInPHP(t *testing.T) {
 		t.Errorf("page without consent = %q, want it to contain bestsellers", got)
 	}
 	yes := hiddenFields(t, home)
-	yes.Set("recommendations", "on")
+	yes.Set("recommendations/web", "on")
 	postPage(t, home, yes)
 	testwait.For(t, "a personalized page", func() bool {
 		return strings.Contains(postPage(t, home, nil), "Chosen for you")

@@ -16,6 +16,7 @@ const sweepPolicy = `
 notice: {current: %[1]d, min_material: %[1]d}
 purposes:
   recommendations:
+    channels: {web: }
     bases: [consent]
     profiling_for_marketing: true
 `
@@ -63,13 +64,13 @@ func TestDeletingProfilesPage(t *testing.T) {
 	installClient(t, "python", folder)
 
 	for _, id := range []string{"agreed", "withdrew", "erased", "restricted"} {
-		clitest.Must(t, addr, "record", "grant", id, "recommendations", "--notice-version", "1",
+		clitest.Must(t, addr, "record", "grant", id, "recommendations/web", "--notice-version", "1",
 			"--method", "web_form", "--source", "account", "--proof", "forms/"+id)
 	}
 	for _, event := range []string{
-		"withdraw withdrew recommendations", "refuse refused recommendations",
-		"object objected recommendations", "object no-ads --all --marketing", "erase erased",
-		"restrict restricted", "withdraw restricted recommendations",
+		"withdraw withdrew recommendations/web", "refuse refused recommendations/web",
+		"object objected recommendations/web", "object no-ads --all --marketing", "erase erased",
+		"restrict restricted", "withdraw restricted recommendations/web",
 		"restrict suppressed", "suppress suppressed",
 	} {
 		clitest.Must(t, addr, strings.Fields("record "+event)...)
@@ -99,14 +100,14 @@ func TestDeletingProfilesPage(t *testing.T) {
 
 	sweep("outage", "ConsentdError", "",
 		api+`"`, testnet.FreeAddress(t)+`", timeout=0.2`, "timeout=30", "timeout=0.2")
-	sweep("misspelled permission", "UNKNOWN_PERMISSION", "", "recommendations", "recomendations")
+	sweep("misspelled permission", "UNKNOWN_PERMISSION", "", "recommendations/web", "recomendations")
 	sweep("crash", "exit status 9", "refused withdrew", "\nids =", crashSweep+"ids =")
 
 	const optedOut = "erased no-ads objected refused suppressed withdrew"
 	sweep("run after the crash", "deleted: 4 unusable ids: 2", optedOut)
 
 	clitest.Must(t, addr, "policy", "apply", policy(2))
-	wantInOrder(t, clitest.Ask(t, addr, "check", "agreed", "recommendations").Stdout,
+	wantInOrder(t, clitest.Ask(t, addr, "check", "agreed", "recommendations/web").Stdout,
 		"NOTICE_OUTDATED")
 	sweep("notice change", "deleted: 0", optedOut)
 

@@ -49,7 +49,7 @@ var foreignFlags = []string{
 	"take-ownership", "server-side", "install", "allow-downgrades", "no-interaction", "name",
 	"rm", "wait", "volumes", "key", "profile", "no-deps", "batch", "uri", "collection", "fields",
 	"skip-safe-updates",
-	"cascade", "ignore-not-found", "logs", "overwrite", "set", "skip-tests",
+	"cascade", "ignore-not-found", "logs", "overwrite", "set", "skip-tests", "untar", "version",
 }
 
 // TestMentionedFlagsExist verifies that every flag mentioned in the docs and examples exists.

@@ -231,7 +231,7 @@ func testUnreadableTombstone(t *testing.T, broker string) {
 func testKafkaLag(t *testing.T, broker string) {
 	t.Helper()
 	s, kafka := newKafkaShop(t, broker)
-	command := pageBlocks(t, "docs/streams.md", "./kafka.sh lag")[0]
+	command := pageBlocks(t, "examples/streams/README.md", "./kafka.sh lag")[0]
 	want := func(pattern string) {
 		t.Helper()
 		s.run("set +e; export BROKERS=" + kafka.addr + "\n" + command)
@@ -265,8 +265,8 @@ func testKafkaLogin(t *testing.T, broker string) {
 		c.IPAddresses = []net.IP{net.IPv4(127, 0, 0, 1)}
 	})
 	s, kafka := newKafkaShop(t, broker, files.Cert, files.Key, "PASSWORD")
-	settings := fragments(t, "docs/streams.md", "properties")[0]
-	kafka.command = strings.Replace(pageBlocks(t, "docs/streams.md", "KCAT_CONFIG=")[0],
+	settings := fragments(t, "examples/streams/README.md", "properties")[0]
+	kafka.command = strings.Replace(pageBlocks(t, "examples/streams/README.md", "KCAT_CONFIG=")[0],
 		"kafka.example:9093", kafka.addr, 1)
 
 	t.Log("scenario: the broker's certificate is signed by an untrusted CA")

@@ -61,7 +61,7 @@ func (s *movingShop) set(subscribed bool, customers ...int) {
 
 func customer(n int) string { return fmt.Sprintf("customer-%d@example.com", n) }
 
-// export writes the table to a CSV file in the format described in docs/streams.md.
+// export writes the table to a CSV file in the format described in examples/streams/README.md.
 func (s *movingShop) export() {
 	s.t.Helper()
 	list := "Email,Newsletter since,Unsubscribed at\n"
@@ -77,7 +77,7 @@ func (s *movingShop) export() {
 	}
 }
 
-// follow starts the consumer script from docs/streams.md.
+// follow starts the consumer script from examples/streams/README.md.
 func (s *movingShop) follow() {
 	s.t.Helper()
 	s.consumer = exec.Command("bash", "-c", "PATH=$PWD:$PATH\n"+s.log.recipe(s.t))
@@ -168,7 +168,7 @@ func compared(t *testing.T, replica *clitest.ServerProcess) (total int) {
 	return total
 }
 
-// TestMigrateShop migrates a shop to consentd following docs/streams.md and docs/comparing.md, once
+// TestMigrateShop migrates a shop to consentd following examples/streams/README.md and docs/comparing.md, once
 // for each message source.
 func TestMigrateShop(t *testing.T) {
 	t.Parallel()
@@ -242,7 +242,7 @@ func (s *movingShop) move() {
 	s.export()
 	s.set(false, 1, 4)
 	s.set(true, 0, 5, 20)
-	s.run(pageBlocks(t, "docs/streams.md", "customers.csv")[0])
+	s.run(pageBlocks(t, "examples/streams/README.md", "customers.csv")[0])
 	if found := s.compare(); len(found) != 5 { // five changes since the export
 		t.Errorf("compare() before consuming the messages = %q, want 5 differences", found)
 	}
@@ -288,7 +288,7 @@ func (s *movingShop) move() {
 	}
 }
 
-// TestUnreadableMessages feeds the recipes in docs/streams.md messages that jq can't parse as a
+// TestUnreadableMessages feeds the recipes in examples/streams/README.md messages that jq can't parse as a
 // customer update. Any such message could be an opt-out, so the import must stop without advancing
 // past it.
 func TestUnreadableMessages(t *testing.T) {

@@ -118,7 +118,7 @@ func TestCommandsOfOperators(t *testing.T) {
 		"unix:///run/consentd-sidecar/consentd.sock", sidecar.Addr,
 		"pprof/profile", "pprof/profile?seconds=1", "curl ", "curl --fail ")
 	for _, c := range []struct{ page, word, want string }{
-		{"docs/sidecar.md", "consentd check", "NO_CONSENT"},
+		{"docs/sidecar.md", "consentd check", " NO_CONSENT"},
 		{"docs/sidecar.md", "curl", `"allowed":false`},
 		{"docs/operating.md", "curl", "log-level=DEBUG pprof=true"},
 		{"docs/capacity.md", "records_bytes", "consentd_ledger_bytes"},
@@ -126,7 +126,7 @@ func TestCommandsOfOperators(t *testing.T) {
 		{"docs/cluster.md", "cluster set", "30s"},
 	} {
 		script := "set -e\n" + local.Replace(pageBlocks(t, c.page, c.word)[0])
-		if c.word == "consentd check" {
+		if strings.Contains(script, "consentd check") {
 			script = strings.TrimSpace(script) + " || test $? = 3" // the exit code of a denial
 		}
 		out, err := runScript(t, folder, script, "CONSENTD_ADDR="+replica.Addr)

@@ -1,6 +1,7 @@
 package e2e
 
 import (
+	"fmt"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -39,7 +40,7 @@ func TestReadmeProgram(t *testing.T) {
 			if err != nil { log.Fatal(err) }
 		`+fragments(t, "README.md", "go")[0]+"}")
 
-	runPage(t, "../README.md", "\n## Usage", "\n### Check", `go run -C "$CONSENTD" `+program,
+	runPage(t, "../README.md", "\n## Usage", "\n### Filter", `go run -C "$CONSENTD" `+program,
 		"Chosen for you")
 }
 
@@ -58,8 +59,8 @@ func TestReadmeBenchmark(t *testing.T) {
 	}
 }
 
-// TestGettingStarted runs the quickstart in each language. For Python, it continues with the
-// commands in docs/events.md and docs/checks.md.
+// TestGettingStarted runs the quickstart in each language, and then the same program with the
+// sidecar and the token of docs/checks.md. For Python, it continues to the end of the reading path.
 func TestGettingStarted(t *testing.T) {
 	t.Parallel()
 	quickstart := inlineExamples(t, readCheckout(t, "docs/quickstart.md"))
@@ -78,27 +79,58 @@ func TestGettingStarted(t *testing.T) {
 		t.Run(language, func(t *testing.T) {
 			t.Parallel()
 			lookRuntime(t, runtime)
-			page := section("1. Start a server") + section(language) + section("3. See why")
-			wants := []string{"Chosen for you\nstatistics: off\nallowed: user-42\n", "ERASED"}
+			const output = "Chosen for you\nstatistics: off\nallowed: "
+			page := section("1. Start a server") + section(language) + section("3. See why") +
+				"\n    kill %1; wait\n\n" + readCheckout(t, "docs/checks.md") +
+				rerunWithToken(t, language)
+			wants := []string{
+				output + "user-42\n", "ERASED",
+				"NO_CONSENT", "ALLOW CONSENT", "WITHDRAWN", output + "user-45\n",
+			}
 
 			var last string
 			if language == "Python" {
-				page += readCheckout(t, "docs/events.md") + readCheckout(t, "docs/checks.md")
+				page += readCheckout(t, "docs/events.md")
 
 				// The copied worker needs the test's address too. runPageText substitutes that
 				// address into the replacement part of this sed command.
 				page = strings.Replace(page, "python3 outbox.py &",
 					"sed -i.old 's/127[.]0[.]0[.]1:7436/127.0.0.1:7436/' outbox.py; python3 outbox.py &", 1)
-				wants = append(wants, "NO_CONSENT", "ALLOW CONSENT", "WITHDRAWN", "user-7 is allowed")
+				wants = append(wants, "user-7 is allowed", "order_updates/app  DENY")
 				last = `for try in $(seq 600); do
-					consentd check user-7 recommendations --addr "unix://$PWD/consentd.sock" &>last &&
+					consentd check user-7 recommendations/web &>last &&
 						echo user-7 is allowed && break
 					sleep 0.1
-				done`
+				done
+				export CONSENTD_TOKEN_FILE=operator.token
+				echo '` + fragments(t, "docs/policy.md", "yaml")[0] + "' >policy.yaml\n" +
+					strings.Join(pageBlocks(t, "docs/policy.md", "policy apply"), "") +
+					"consentd check user-7 order_updates/app --fully-consistent --token-file shop.token"
 			}
 			runPageText(t, page, last+"\ntrue", wants...)
 		})
 	}
+}
+
+// rerunWithToken returns a command block that runs the quickstart's program with a new id, and with
+// the client option that docs/checks.md lists for the language.
+func rerunWithToken(t *testing.T, language string) string {
+	t.Helper()
+	row := regexp.MustCompile(`(?m)^\| [\w, ]*\b` + language + "\\b[\\w, ]* \\| `(.*token.*)` \\|$")
+	option := row.FindStringSubmatch(readCheckout(t, "docs/checks.md"))
+	if option == nil {
+		t.Fatalf("docs/checks.md has no token option for %s", language)
+	}
+
+	program := map[string]struct{ file, edit, run string }{
+		"Go":         {"shop.go", "s/client.WithTimeout/%s, &/", "go run shop.go"},
+		"Python":     {"shop.py", "s/timeout=/%s, &/", "python3 shop.py"},
+		"Java":       {"Shop.java", "s/[.]build()/%s&/", "rm classes/Shop*; java -cp classes Shop.java"},
+		"JavaScript": {"shop.mjs", "s/timeout:/%s, &/", "node shop.mjs"},
+		"PHP":        {"shop.php", "s/timeout:/%s, &/", "php shop.php"},
+	}[language]
+	return fmt.Sprintf("\n    sed -i.old -e s/user-42/user-45/g -e %q %s\n    %s\n\n",
+		fmt.Sprintf(program.edit, option[1]), program.file, program.run)
 }
 
 // TestPagesQuoteTheirPrograms checks that snippets in the docs match the tested example programs.
@@ -167,7 +199,7 @@ func runPageText(t *testing.T, page, last string, wants ...string) {
 		"bin/", "",
 		"127.0.0.1:7433", replica, "127.0.0.1:7436", api,
 		"127.0.0.1:7434", testnet.FreeAddress(t), "127.0.0.1:7444", testnet.FreeAddress(t),
-		"127.0.0.1:7446", testnet.FreeAddress(t),
+		"127.0.0.1:7533", testnet.FreeAddress(t), "127.0.0.1:7534", testnet.FreeAddress(t),
 	).Replace(page)
 
 	// Raise the examples' 50 ms check timeouts, which a busy machine may exceed.

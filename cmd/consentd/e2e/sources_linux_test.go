@@ -20,7 +20,7 @@ import (
 	"github.com/consentd/consentd/internal/test/testwait"
 )
 
-// changeLog is one of the event sources in docs/streams.md. A shop writes each customer update to
+// changeLog is one of the event sources in examples/streams/README.md. A shop writes each customer update to
 // it.
 type changeLog interface {
 	// recipe returns the commands that record the changes.
@@ -34,7 +34,7 @@ type changeLog interface {
 func installRecipes(t *testing.T) string {
 	t.Helper()
 	return "CONSENTD='" + checkout(t) + "'\n" +
-		pageBlocks(t, "docs/streams.md", "examples/streams/*")[0]
+		pageBlocks(t, "examples/streams/README.md", "examples/streams/*")[0]
 }
 
 func message(t *testing.T, email string, subscribed bool, at time.Time) []byte {
@@ -54,7 +54,7 @@ type fileLog struct {
 
 func (*fileLog) recipe(t *testing.T) string {
 	t.Helper()
-	return "exec " + pageBlocks(t, "docs/streams.md", "./file.sh")[0]
+	return "exec " + pageBlocks(t, "examples/streams/README.md", "./file.sh")[0]
 }
 
 func (l *fileLog) write(t *testing.T, email string, subscribed bool, at time.Time) {
@@ -114,7 +114,7 @@ func (l *kafkaLog) stop() {
 
 func (l *kafkaLog) recipe(t *testing.T) string {
 	t.Helper()
-	recipe := pageBlocks(t, "docs/streams.md", "./kafka.sh")[0]
+	recipe := pageBlocks(t, "examples/streams/README.md", "./kafka.sh")[0]
 	return "exec env POLL_SECONDS=0.5 " + strings.ReplaceAll(recipe, "127.0.0.1:9092", l.addr)
 }
 
@@ -209,7 +209,7 @@ func startDatabase(t *testing.T, folder string, customers map[string]subscriptio
 func (l *databaseLog) createTriggers(t *testing.T) {
 	t.Helper()
 	l.run(t, "cp '"+checkout(t)+"/examples/streams/postgres.sql' .\n"+
-		pageBlocks(t, "docs/streams.md", "-f postgres.sql")[0])
+		pageBlocks(t, "examples/streams/README.md", "-f postgres.sql")[0])
 }
 
 func (l *databaseLog) stop() {
@@ -238,7 +238,7 @@ func (l *databaseLog) sql(t *testing.T, statements string) (output string) {
 
 func (l *databaseLog) recipe(t *testing.T) string {
 	t.Helper()
-	recipe := pageBlocks(t, "docs/streams.md", "./postgres.sh")[0]
+	recipe := pageBlocks(t, "examples/streams/README.md", "./postgres.sh")[0]
 	return l.settings() + "exec env POLL_SECONDS=0.1 " + recipe
 }
 

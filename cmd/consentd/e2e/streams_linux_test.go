@@ -16,7 +16,7 @@ import (
 	"github.com/consentd/consentd/internal/test/testwait"
 )
 
-// These tests run the recipes of docs/streams.md in situations that can lose an opt-out.
+// These tests run the recipes of examples/streams in situations that can lose an opt-out.
 
 // want waits until the change log has been consumed, and then checks the decision for each
 // name@example.com.

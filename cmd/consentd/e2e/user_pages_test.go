@@ -69,11 +69,12 @@ func runUserPage(t *testing.T, page string) (output string) {
 
 	policy := userPagesPolicy
 	if page == "audiences.md" {
-		policy = "purposes: {recommendations: {bases: [consent], expires_after: 13mo}}"
+		policy = "purposes: {recommendations: {bases: [consent], channels: {web: }}}"
 	}
 	api, folder := testnet.FreeAddress(t), t.TempDir()
 	addr := clitest.StartServer(t, "--policy", clitest.WriteFile(t, "p.yaml", policy),
 		"--http-listen", api)
+	writeProgram(t, folder, "policy.yaml", policy)
 	writeProgram(t, folder, "subscribers.txt", "anna@example.com\n")
 
 	examples := strings.NewReplacer(
@@ -100,9 +101,10 @@ func runUserPage(t *testing.T, page string) (output string) {
 	return output
 }
 
-// TestShopPageCommands starts the shop as described in docs/shop.md and sends the example event.
+// TestShopPageCommands starts the shop as described in its README and sends the example event.
 func TestShopPageCommands(t *testing.T) {
 	t.Parallel()
+	const page = "examples/shop-pages/README.md"
 	python := lookRuntime(t, "/usr/bin/python3")
 	lookRuntime(t, "openssl")
 	checkout, err := filepath.Abs("../../..")
@@ -111,9 +113,9 @@ func TestShopPageCommands(t *testing.T) {
 	}
 
 	script := "set -e\ntrap 'kill $(jobs -p); wait' EXIT\n" +
-		pageBlocks(t, "docs/shop.md", "consentd serve")[0] +
+		pageBlocks(t, page, "consentd serve")[0] +
 		"curl -sSf --retry 60 --retry-delay 1 --retry-all-errors $CONSENTD_URL/healthz $SHOP_URL\n" +
-		pageBlocks(t, "docs/shop.md", "curl")[0]
+		pageBlocks(t, page, "curl")[0]
 	script = strings.NewReplacer("python3", python, "127.0.0.1:7436", testnet.FreeAddress(t),
 		"127.0.0.1:8000", testnet.FreeAddress(t)).Replace(script)
 

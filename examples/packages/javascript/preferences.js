@@ -10,7 +10,7 @@ const outbox = require('./outbox.js');
 const consentd = new Consentd('http://127.0.0.1:7436');
 
 /** @type {Record<string, string>} */
-const labels = { recommendations: 'Choose products for me', statistics: 'Count my visits' };
+const labels = { 'recommendations/web': 'Choose products for me', statistics: 'Count my visits' };
 const names = Object.keys(labels);
 const noticeVersion = 1; // of the text on this page
 

@@ -3,8 +3,9 @@
 
 # helm renders what it would install.
 helm() {
-	if [ "$1 $2" = "upgrade --install" ]; then
-		shift 2
+	if [ "$1" = upgrade ]; then
+		shift
+		[ "$1" != --install ] || shift
 		/mnt/helm template "$@" --api-versions v1/Pod >"/mnt/$4/chart.yaml"
 	elif [ "$1" != test ]; then
 		/mnt/helm "$@"

@@ -24,6 +24,7 @@ func TestMetricsAreDocumented(t *testing.T) {
 	for _, page := range []string{
 		"docs/cluster.md", "docs/operating.md", "docs/capacity.md", "docs/backup.md",
 		"docs/repair.md", "docs/security.md", "deploy/monitoring/README.md",
+		"deploy/monitoring/reference.md",
 	} {
 		text, err := os.ReadFile("../../../../" + page)
 		if err != nil {
