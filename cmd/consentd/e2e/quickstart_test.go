@@ -102,10 +102,9 @@ func TestGettingStarted(t *testing.T) {
 						echo user-7 is allowed && break
 					sleep 0.1
 				done
-				export CONSENTD_TOKEN_FILE=operator.token
 				echo '` + fragments(t, "docs/policy.md", "yaml")[0] + "' >policy.yaml\n" +
 					strings.Join(pageBlocks(t, "docs/policy.md", "policy apply"), "") +
-					"consentd check user-7 order_updates/app --fully-consistent --token-file shop.token"
+					"consentd check user-7 order_updates/app --fully-consistent"
 			}
 			runPageText(t, page, last+"\ntrue", wants...)
 		})

@@ -79,6 +79,7 @@ func runUserPage(t *testing.T, page string) (output string) {
 
 	examples := strings.NewReplacer(
 		"127.0.0.1:7436", api,
+		" --token-file operator.token", "", // this server has no callers
 		// watch runs until it is stopped.
 		"-o ndjson", "-o ndjson >lines & until grep -qs current lines; do kill -0 $! || exit; "+
 			"sleep 0.05; done; kill $!; wait $!; cat lines",
