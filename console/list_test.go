@@ -88,6 +88,19 @@ func TestListAsksForProof(t *testing.T) {
 	b.get(page.path, http.StatusNotFound)
 }
 
+// The lists of an ended session are removed asynchronously. A request that arrives first must not
+// keep them in memory.
+func TestNewSessionAdoptsNoUnimportedList(t *testing.T) {
+	t.Parallel()
+	b := open(t, newClient(t))
+	page := b.result(b.upload(http.StatusOK, "list.csv", twoStatuses, toNewsletter...))
+
+	checks := &b.console.checks
+	checks.update(func() { checks.all[0].unwatch() }) // delays the removal indefinitely
+	b.openLink()
+	b.get(page.path, http.StatusNotFound)
+}
+
 func TestListQuestions(t *testing.T) {
 	t.Parallel()
 	b := open(t, newClient(t))

@@ -242,7 +242,9 @@ func (l *listChecks) update(change func()) {
 // previous session. The caller holds the mutex.
 func (l *listChecks) of(owner *session) (own []*listCheck) {
 	for _, c := range l.all {
-		if c.owner.work != owner.work {
+		// detachSession runs asynchronously, so it may not have removed such a check yet.
+		isAbandoned := c.owner != owner && c.stop == nil && len(c.recorded) == 0
+		if c.owner.work != owner.work || isAbandoned {
 			continue
 		}
 		if own = append(own, c); c.owner != owner && c.stop == nil && owner.ended.Err() == nil {
