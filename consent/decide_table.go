@@ -317,8 +317,11 @@ func (eval *evaluation) matches(id ruleID, basis Basis) bool {
 //
 // It must not be inlined. The caller would then hold the address as a number, which the runtime
 // doesn't update when it moves the stack. Later conditions would use the old stack's memory.
+// For the same reason, it must call nothing, not even the checks that -race adds.
 //
 //go:noinline
+//go:nocheckptr
+//go:norace
 func noescape(eval *evaluation) *evaluation {
 	address := uintptr(unsafe.Pointer(eval))
 	return *(**evaluation)(unsafe.Pointer(&address))
