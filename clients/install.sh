@@ -17,6 +17,11 @@ repository() {
 repository init --quiet --initial-branch main
 repository add "$source"
 repository commit --quiet --message test
+# Only the tag has the client, so a command that ignores it fails.
+tag=v0.0.1
+repository tag "$tag"
+repository read-tree --empty
+repository commit --quiet --message later
 export GIT_CONFIG_COUNT=1 GIT_CONFIG_KEY_0=url.file://$temporary/git.insteadOf GIT_CONFIG_VALUE_0=$address
 
 # readme prints the commands of the README that match a pattern.
@@ -41,7 +46,7 @@ javascript)
 php*)
 	export COMPOSER_ALLOW_SUPERUSER=1 COMPOSER_HOME=$temporary
 	if [ "$1" = php ]; then
-		sed -n '/^```json/,/^```/{/^```/!p}' "$source/README.md" >composer.json
+		sed -n '/^```json/,/^```/{/^```/!p}' "$source/README.md" | sed "s/TAG/$tag/" >composer.json
 		composer install --quiet --no-interaction
 	else
 		export COMPOSER_DISABLE_NETWORK=1 CONSENTD=$checkout
