@@ -14,6 +14,7 @@ import (
 	"github.com/consentd/consentd/cluster/chaos"
 	"github.com/consentd/consentd/internal/test/testexec"
 	"github.com/consentd/consentd/internal/test/testlong"
+	"github.com/consentd/consentd/internal/test/testrace"
 )
 
 // bugAttempts is the maximum number of runs allowed to detect a bug. Most bugs surface in the first
@@ -23,6 +24,7 @@ const bugAttempts = 60
 // TestBugsFit checks that the code compiles with the deliberate bugs. In short mode, it only checks
 // that the wrapped functions exist.
 func TestBugsFit(t *testing.T) {
+	testrace.Skip(t)
 	t.Parallel()
 	overlay := writeBugs(t)
 	if !testlong.Full() {

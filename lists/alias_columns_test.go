@@ -11,6 +11,7 @@ import (
 	"github.com/nyaruka/phonenumbers"
 	"pgregory.net/rapid"
 
+	"github.com/consentd/consentd/internal/test/testrace"
 	"github.com/consentd/consentd/internal/test/testrapid"
 	"github.com/consentd/consentd/lists/internal/dialplan"
 )
@@ -167,6 +168,7 @@ func TestEnclosedAliases(t *testing.T) {
 }
 
 func TestNumericAliasIsNotParsed(t *testing.T) {
+	testrace.Skip(t)
 	allocations := func(country string) float64 {
 		o := Options{Format: CSV, SubjectsOnly: true, Column: "id", Country: country,
 			FurtherColumns: []string{"num"}}

@@ -7,6 +7,7 @@ import (
 
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/test/testlong"
+	"github.com/consentd/consentd/internal/test/testrace"
 	"github.com/consentd/consentd/internal/test/testrapid"
 	"pgregory.net/rapid"
 )
@@ -28,6 +29,7 @@ func kioskLog(from, to int) (events []consent.Event) {
 // TestLateEventsShareOneFold checks that the late events in one write share a single fold. The
 // history is long enough that a second fold would exceed the cost budget.
 func TestLateEventsShareOneFold(t *testing.T) {
+	testrace.Skip(t)
 	testlong.Skip(t)
 	t.Parallel()
 	const length = MaxUntestedEvents + 1000

@@ -8,6 +8,7 @@ import (
 
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/test/testlong"
+	"github.com/consentd/consentd/internal/test/testrace"
 	"github.com/consentd/consentd/internal/test/testrapid"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
@@ -114,6 +115,7 @@ func TestErasedInSteps(t *testing.T) {
 // TestReplayedOptOut simulates a stuck client that keeps replaying one withdrawal. Later operations
 // on the same id must not load the whole history into memory.
 func TestReplayedOptOut(t *testing.T) {
+	testrace.Skip(t)
 	testlong.Skip(t)
 	// Loading the full history would allocate four times the limit. The limit leaves room for the
 	// ledger's own allocations.

@@ -15,6 +15,7 @@ import (
 	"github.com/consentd/consentd/internal/foldrules"
 	"github.com/consentd/consentd/internal/test/testcrash"
 	"github.com/consentd/consentd/internal/test/testlong"
+	"github.com/consentd/consentd/internal/test/testrace"
 	"github.com/google/go-cmp/cmp"
 )
 
@@ -87,6 +88,7 @@ func TestMigrationAnswersAsLastRelease(t *testing.T) {
 }
 
 func TestOldTailKeepsEventsAndAnswers(t *testing.T) {
+	testrace.Skip(t)
 	testlong.Skip(t)
 	t.Parallel()
 	eachOldLog(t, func(t *testing.T, old *oldLog) {
@@ -196,6 +198,7 @@ func countOutdated(t *testing.T, fs vfs.FS) int {
 }
 
 func TestOwnStateSettlesAllPrefixes(t *testing.T) {
+	testrace.Skip(t)
 	testlong.Skip(t)
 	t.Parallel()
 	eachOldLog(t, func(t *testing.T, old *oldLog) {

@@ -12,6 +12,7 @@ import (
 	"github.com/consentd/consentd/internal/foldrules"
 	"github.com/consentd/consentd/internal/test/randomlog"
 	"github.com/consentd/consentd/internal/test/testlong"
+	"github.com/consentd/consentd/internal/test/testrace"
 	"github.com/consentd/consentd/store"
 	"github.com/google/go-cmp/cmp"
 )
@@ -39,6 +40,7 @@ func eachRecording(t *testing.T, name string, test func(*testing.T, consent.Rule
 // TestSameStateAsRelease applies random logs. Each log must produce the same state as in the
 // release with the same rules version, or replicas would diverge after an upgrade.
 func TestSameStateAsRelease(t *testing.T) {
+	testrace.Skip(t)
 	t.Parallel()
 	starts := map[string][]byte{"empty": nil, "upgraded": store.LoadUpgradedSnapshot(t)}
 
@@ -66,6 +68,7 @@ func TestSameStateAsRelease(t *testing.T) {
 // TestSameStoriesAsRelease is like TestSameStateAsRelease, but covers scenarios that random logs
 // rarely produce, such as unlinks around an invalidation and very long histories.
 func TestSameStoriesAsRelease(t *testing.T) {
+	testrace.Skip(t)
 	testlong.Skip(t)
 	t.Parallel()
 	eachRecording(t, "stories", func(t *testing.T, rules consent.Rules, want string) {

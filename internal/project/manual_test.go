@@ -8,6 +8,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/consentd/consentd/internal/test/testrace"
 )
 
 // releasedPages can't be renamed, because released error messages, help texts and alerts refer to
@@ -70,6 +72,7 @@ func TestIndexListsAllPages(t *testing.T) {
 // TestCitedPagesExist checks that the pages and sections cited in errors, help texts, alerts and
 // configuration files exist.
 func TestCitedPagesExist(t *testing.T) {
+	testrace.Skip(t)
 	for _, page := range releasedPages {
 		if _, err := os.Stat("docs/" + page); err != nil {
 			t.Errorf("page cited by a released version is missing: %v", err)

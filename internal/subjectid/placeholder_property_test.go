@@ -9,6 +9,7 @@ import (
 
 	"github.com/consentd/consentd/internal/test/testads"
 	"github.com/consentd/consentd/internal/test/testlong"
+	"github.com/consentd/consentd/internal/test/testrace"
 )
 
 const kinds = `(?:account|client|contact|cookie|customer|device|email|id|kunde|member|person|` +
@@ -76,6 +77,7 @@ func randomID(r *rand.Rand) string {
 }
 
 func TestPlaceholdersMatchExpressions(t *testing.T) {
+	testrace.Skip(t)
 	ids := 300_000
 	if !testlong.Full() {
 		ids = 20_000

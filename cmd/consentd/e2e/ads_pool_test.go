@@ -14,6 +14,7 @@ import (
 	"github.com/consentd/consentd/internal/test/testexec"
 	"github.com/consentd/consentd/internal/test/testlong"
 	"github.com/consentd/consentd/internal/test/testnet"
+	"github.com/consentd/consentd/internal/test/testrace"
 	"github.com/consentd/consentd/internal/test/testwait"
 )
 
@@ -57,6 +58,7 @@ func run(ctx context.Context) error {
 // TestReplicaPoolOfAdsPage runs the ad server of docs/ads.md against three replicas with TLS and
 // tokens, and kills each of them in turn.
 func TestReplicaPoolOfAdsPage(t *testing.T) {
+	testrace.Skip(t)
 	testlong.Skip(t)
 	t.Parallel()
 	const page = "docs/ads.md"

@@ -14,6 +14,7 @@ import (
 	"github.com/consentd/consentd/internal/test/testexec"
 	"github.com/consentd/consentd/internal/test/testlong"
 	"github.com/consentd/consentd/internal/test/testnet"
+	"github.com/consentd/consentd/internal/test/testrace"
 )
 
 // Legitimate interest allows unknown ids, so an id that is mangled by a recipe shows up as allowed.
@@ -95,6 +96,7 @@ table.to_csv("spark.csv", index=False)
 // TestAudiencesPage runs the DuckDB and pandas recipes in docs/audiences.md, and the worker
 // function from the Spark recipe.
 func TestAudiencesPage(t *testing.T) {
+	testrace.Skip(t)
 	t.Parallel()
 	lookRuntime(t, "duckdb")
 	python := lookRuntime(t, "/usr/bin/python3")

@@ -13,6 +13,7 @@ import (
 	"github.com/consentd/consentd/internal/test/clitest"
 	"github.com/consentd/consentd/internal/test/testexec"
 	"github.com/consentd/consentd/internal/test/testnet"
+	"github.com/consentd/consentd/internal/test/testrace"
 	"github.com/consentd/consentd/internal/test/testwait"
 )
 
@@ -176,6 +177,7 @@ func TestServerForTests(t *testing.T) {
 }
 
 func TestPreferencePageInJavaScript(t *testing.T) {
+	testrace.Skip(t)
 	t.Parallel()
 	node, page := nodeWithSQLite(t), testnet.FreeAddress(t)
 	host, port, _ := strings.Cut(page, ":")

@@ -22,6 +22,7 @@ import (
 	"github.com/consentd/consentd/internal/test/testexec"
 	"github.com/consentd/consentd/internal/test/testlong"
 	"github.com/consentd/consentd/internal/test/testnet"
+	"github.com/consentd/consentd/internal/test/testrace"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
@@ -69,6 +70,7 @@ func runJava(t *testing.T, env ...string) (stdout, stderr string, err error) {
 
 // TestJavaClient runs the Java example client against the real binary.
 func TestJavaClient(t *testing.T) {
+	testrace.Skip(t)
 	t.Parallel()
 	server := clitest.Plain.Replica(t, filepath.Join(t.TempDir(), "data"), "--listen",
 		"127.0.0.1:0")
@@ -89,6 +91,7 @@ func TestJavaClient(t *testing.T) {
 // TestExampleClientsAuthenticate runs the example clients against a server with TLS and
 // authentication. The Java client is also run without a token.
 func TestExampleClientsAuthenticate(t *testing.T) {
+	testrace.Skip(t)
 	testlong.Skip(t)
 	t.Parallel()
 	api := testnet.FreeAddress(t)

@@ -13,6 +13,7 @@ import (
 	"github.com/consentd/consentd/internal/test/testexec"
 	"github.com/consentd/consentd/internal/test/testlong"
 	"github.com/consentd/consentd/internal/test/testnet"
+	"github.com/consentd/consentd/internal/test/testrace"
 )
 
 // TestShopReadme runs the import commands in examples/shop/README.md. The README's tables are
@@ -41,6 +42,7 @@ func TestShopReadme(t *testing.T) {
 
 // TestRecommenderReadme runs the manual walkthrough in examples/recommender/README.md.
 func TestRecommenderReadme(t *testing.T) {
+	testrace.Skip(t)
 	t.Parallel()
 	lookRuntime(t, "curl")
 	const page = "examples/recommender/README.md"
@@ -88,6 +90,7 @@ func TestClientsReadme(t *testing.T) {
 // TestDemoScripts runs the scripts behind "make demo-lists" and "make demo-cluster". The scripts
 // fail on any unexpected result.
 func TestDemoScripts(t *testing.T) {
+	testrace.Skip(t)
 	testlong.SkipUnlessFull(t)
 	t.Parallel()
 	for _, demo := range []string{"shop", "cluster"} {

@@ -10,11 +10,13 @@ import (
 	"github.com/consentd/consentd/internal/test/clitest"
 	"github.com/consentd/consentd/internal/test/testexec"
 	"github.com/consentd/consentd/internal/test/testnet"
+	"github.com/consentd/consentd/internal/test/testrace"
 )
 
 // TestJavaReadme runs the quickstart, with the README's other snippets appended to its main method.
 // The tests in clients cover the Maven build.
 func TestJavaReadme(t *testing.T) {
+	testrace.Skip(t)
 	t.Parallel()
 	java, javac := lookRuntime(t, "java"), lookRuntime(t, "javac")
 	readme, policy := readReadme(t, "java")

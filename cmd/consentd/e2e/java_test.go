@@ -19,6 +19,7 @@ import (
 	"github.com/consentd/consentd/internal/test/clitest"
 	"github.com/consentd/consentd/internal/test/testexec"
 	"github.com/consentd/consentd/internal/test/testnet"
+	"github.com/consentd/consentd/internal/test/testrace"
 	"github.com/consentd/consentd/internal/test/testwait"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
@@ -156,6 +157,7 @@ func startBrokenServer(t *testing.T) (addr string, connections *atomic.Int32) {
 // TestForwardAuthRecipe runs the Java function in docs/http.md. By default, Java would mangle the
 // non-ASCII ID of Jürgen, who has objected, into the ID of an unknown subject.
 func TestForwardAuthRecipe(t *testing.T) {
+	testrace.Skip(t)
 	t.Parallel()
 	java := lookRuntime(t, "java")
 	api := testnet.FreeAddress(t)

@@ -14,6 +14,7 @@ import (
 
 	"github.com/consentd/consentd/internal/test/clitest"
 	"github.com/consentd/consentd/internal/test/testlong"
+	"github.com/consentd/consentd/internal/test/testrace"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"golang.org/x/sys/unix"
 )
@@ -21,6 +22,7 @@ import (
 // TestLargeRequestsUnderMemoryCap checks that oversized requests are rejected before they are
 // decoded. Decoding them would exceed the memory limit and kill the process.
 func TestLargeRequestsUnderMemoryCap(t *testing.T) {
+	testrace.Skip(t)
 	testlong.Skip(t)
 	t.Parallel()
 	dir := clitest.ShortDir(t)

@@ -16,6 +16,7 @@ import (
 	"github.com/consentd/consentd/cmd/internal/cli"
 	"github.com/consentd/consentd/internal/test/clitest"
 	"github.com/consentd/consentd/internal/test/testexec"
+	"github.com/consentd/consentd/internal/test/testrace"
 	"github.com/consentd/consentd/internal/test/testwait"
 )
 
@@ -292,6 +293,7 @@ func (s *movingShop) move() {
 // customer update. Any such message could be an opt-out, so the import must stop without advancing
 // past it.
 func TestUnreadableMessages(t *testing.T) {
+	testrace.Skip(t)
 	t.Parallel()
 	lookRuntime(t, "jq")
 	folder := clitest.ShortDir(t)

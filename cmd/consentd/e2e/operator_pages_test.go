@@ -13,6 +13,7 @@ import (
 	"github.com/consentd/consentd/internal/test/testexec"
 	"github.com/consentd/consentd/internal/test/testlong"
 	"github.com/consentd/consentd/internal/test/testnet"
+	"github.com/consentd/consentd/internal/test/testrace"
 )
 
 // pageBlocks returns the command blocks in a documentation page that contain word.
@@ -167,6 +168,7 @@ done`
 // TestBenchmarkingPage runs the commands in docs/benchmarking.md at low load against a sidecar
 // and a replica with authentication enabled. The commands use only the documented token.
 func TestBenchmarkingPage(t *testing.T) {
+	testrace.Skip(t)
 	testlong.Skip(t)
 	t.Parallel()
 	const page = "docs/benchmarking.md"

@@ -17,6 +17,7 @@ import (
 	"testing"
 
 	"github.com/consentd/consentd/internal/test/testexec"
+	"github.com/consentd/consentd/internal/test/testrace"
 )
 
 // fragments returns the fenced code blocks in a page that are tagged with language.
@@ -56,6 +57,7 @@ func mustRun(t *testing.T, folder, command string, args ...string) string {
 
 // TestTypesOfPythonExamples type-checks the Python examples and the README snippets.
 func TestTypesOfPythonExamples(t *testing.T) {
+	testrace.Skip(t)
 	t.Parallel()
 	folder := t.TempDir()
 	lines := fragments(t, "clients/python/README.md", "python")
@@ -189,6 +191,7 @@ func personalize() {}
 
 // TestTypesOfSDKPage type-checks the Go snippets in docs/sdk.md against the SDK.
 func TestTypesOfSDKPage(t *testing.T) {
+	testrace.Skip(t)
 	t.Parallel()
 	goTool := lookRuntime(t, "go")
 

@@ -10,6 +10,7 @@ import (
 	"github.com/consentd/consentd/internal/test/clitest"
 	"github.com/consentd/consentd/internal/test/testlong"
 	"github.com/consentd/consentd/internal/test/testnet"
+	"github.com/consentd/consentd/internal/test/testrace"
 )
 
 // These tests run the documented production commands, with loopback addresses in place of the hosts
@@ -120,6 +121,7 @@ func cutAtCommand(t *testing.T, block, name string) (before, command, after stri
 // TestClusterAndSidecarOfPages bootstraps the cluster from docs/operating.md and queries it through
 // the sidecar from docs/sidecar.md.
 func TestClusterAndSidecarOfPages(t *testing.T) {
+	testrace.Skip(t)
 	t.Parallel()
 	addrs := []string{testnet.FreeAddress(t), testnet.FreeAddress(t), testnet.FreeAddress(t)}
 	site := newProductionSite(t, addrs...)
@@ -153,6 +155,7 @@ func TestClusterAndSidecarOfPages(t *testing.T) {
 // TestCallersOfSecurityPage starts a server as described in docs/security.md, and authenticates to
 // it with a token and with a client certificate.
 func TestCallersOfSecurityPage(t *testing.T) {
+	testrace.Skip(t)
 	t.Parallel()
 	const page = "docs/security.md"
 	addr := testnet.FreeAddress(t)

@@ -14,6 +14,7 @@ import (
 	"github.com/consentd/consentd/internal/test/testexec"
 	"github.com/consentd/consentd/internal/test/testlong"
 	"github.com/consentd/consentd/internal/test/testnet"
+	"github.com/consentd/consentd/internal/test/testrace"
 )
 
 // pageBlock matches either an indented command block or a program listing with its file name.
@@ -30,6 +31,7 @@ func TestReadme(t *testing.T) {
 
 // TestReadmeProgram runs the README's program against the README's server.
 func TestReadmeProgram(t *testing.T) {
+	testrace.Skip(t)
 	testlong.Skip(t)
 	t.Parallel()
 	program := writeProgram(t, t.TempDir(), "main.go", `package main
@@ -47,6 +49,7 @@ func TestReadmeProgram(t *testing.T) {
 // TestReadmeBenchmark runs the README's benchmark briefly. Any verdict is accepted, because other
 // tests keep the machine busy.
 func TestReadmeBenchmark(t *testing.T) {
+	testrace.Skip(t)
 	testlong.Skip(t)
 	t.Parallel()
 	command := pageBlocks(t, "README.md", "consentd bench")[0]
@@ -62,6 +65,7 @@ func TestReadmeBenchmark(t *testing.T) {
 // TestGettingStarted runs the quickstart in each language, and then the same program with the
 // sidecar and the token of docs/checks.md. For Python, it continues to the end of the reading path.
 func TestGettingStarted(t *testing.T) {
+	testrace.Skip(t)
 	t.Parallel()
 	quickstart := inlineExamples(t, readCheckout(t, "docs/quickstart.md"))
 	section := func(heading string) string {
@@ -155,6 +159,7 @@ func TestPagesQuoteTheirPrograms(t *testing.T) {
 
 // TestComparing runs the commands in docs/comparing.md.
 func TestComparing(t *testing.T) {
+	testrace.Skip(t)
 	t.Parallel()
 	runPage(t, "comparing.md", "", "\nOnly `visitor-1` gets",
 		"consentd check visitor-3 ad_personalization --explain || true\n",

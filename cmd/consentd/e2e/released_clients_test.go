@@ -16,6 +16,7 @@ import (
 	"github.com/consentd/consentd/internal/test/testexec"
 	"github.com/consentd/consentd/internal/test/testlong"
 	"github.com/consentd/consentd/internal/test/testnet"
+	"github.com/consentd/consentd/internal/test/testrace"
 )
 
 // comparedReleases lists the releases whose tests and outputs are compared with the current code.
@@ -44,6 +45,7 @@ func releasedSources(t *testing.T, commit string) (dir string) {
 // The test isn't parallel, because the released tests have one-second timeouts, and this package's
 // compilers and JVMs can starve a process of CPU time for that long.
 func TestReleasedClientTests(t *testing.T) {
+	testrace.Skip(t)
 	for _, commit := range comparedReleases {
 		t.Run(commit, func(t *testing.T) {
 			sources := releasedSources(t, commit)
@@ -298,6 +300,7 @@ try {
 
 // TestReleasedClientPackages runs each release's client packages against the current server.
 func TestReleasedClientPackages(t *testing.T) {
+	testrace.Skip(t)
 	t.Parallel()
 	for _, commit := range comparedReleases {
 		t.Run(commit, func(t *testing.T) {

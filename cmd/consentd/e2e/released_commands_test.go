@@ -12,6 +12,7 @@ import (
 
 	"github.com/consentd/consentd/cluster/chaos/released"
 	"github.com/consentd/consentd/internal/test/clitest"
+	"github.com/consentd/consentd/internal/test/testrace"
 	"github.com/consentd/consentd/internal/test/testwait"
 )
 
@@ -81,6 +82,7 @@ purposes:
 // TestReleasedCommands runs the scripts with each release, and expects the same results from the
 // current server with both the released CLI and the current CLI.
 func TestReleasedCommands(t *testing.T) {
+	testrace.Skip(t)
 	t.Parallel()
 	for _, commit := range comparedReleases {
 		t.Run(commit, func(t *testing.T) {

@@ -17,12 +17,14 @@ import (
 	"github.com/consentd/consentd/internal/test/clitest"
 	"github.com/consentd/consentd/internal/test/testlong"
 	"github.com/consentd/consentd/internal/test/testnet"
+	"github.com/consentd/consentd/internal/test/testrace"
 )
 
 // TestReleasedData opens data directories and backups written by each release. Every replica must
 // return the same decisions and events as a release does for that data. See
 // testdata/releases/record.sh for how the data is generated.
 func TestReleasedData(t *testing.T) {
+	testrace.Skip(t)
 	testlong.Skip(t)
 	t.Parallel()
 	releases := []string{released.First, released.Tenth}

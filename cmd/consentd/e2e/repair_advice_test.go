@@ -12,12 +12,14 @@ import (
 
 	"github.com/consentd/consentd/internal/test/clitest"
 	"github.com/consentd/consentd/internal/test/testlong"
+	"github.com/consentd/consentd/internal/test/testrace"
 	"github.com/consentd/consentd/internal/test/testwait"
 )
 
 // TestRepairAdvice breaks a cluster, runs the commands of the message that the operator sees, and
 // counts the opt-outs.
 func TestRepairAdvice(t *testing.T) {
+	testrace.Skip(t)
 	testlong.Skip(t)
 	t.Parallel()
 	for name, follow := range map[string]func(*repair){

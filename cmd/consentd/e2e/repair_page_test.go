@@ -13,6 +13,7 @@ import (
 	"github.com/consentd/consentd/internal/test/clitest"
 	"github.com/consentd/consentd/internal/test/testlong"
 	"github.com/consentd/consentd/internal/test/testnet"
+	"github.com/consentd/consentd/internal/test/testrace"
 	"github.com/consentd/consentd/internal/test/testwait"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
@@ -47,6 +48,7 @@ func repairCommands(t *testing.T) map[string][]string {
 
 // TestRepairPage breaks a cluster as each section describes, and runs the section's commands.
 func TestRepairPage(t *testing.T) {
+	testrace.Skip(t)
 	testlong.Skip(t)
 	t.Parallel()
 	for heading, commands := range repairCommands(t) {
@@ -64,6 +66,7 @@ func TestRepairPage(t *testing.T) {
 // TestLostWritesWithoutMajority lets the only voter that has the withdrawal win the election. The
 // other two voters then shut down.
 func TestLostWritesWithoutMajority(t *testing.T) {
+	testrace.Skip(t)
 	testlong.SkipUnlessFull(t)
 	t.Parallel()
 	r := newRepair(t, repairCommands(t)["Loss of quorum"])

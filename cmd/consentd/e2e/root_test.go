@@ -22,6 +22,7 @@ import (
 	"github.com/consentd/consentd/cmd/internal/daemon"
 	"github.com/consentd/consentd/internal/test/clitest"
 	"github.com/consentd/consentd/internal/test/testlong"
+	"github.com/consentd/consentd/internal/test/testrace"
 )
 
 func TestMain(m *testing.M) { clitest.Main(m, root.Main, root.Run) }
@@ -509,6 +510,7 @@ func TestJourneyThroughSidecar(t *testing.T) {
 
 // TestCommandsOfReleases checks that every released command and flag still exists.
 func TestCommandsOfReleases(t *testing.T) {
+	testrace.Skip(t)
 	t.Parallel()
 	for name, release := range map[string]clitest.Program{"first": clitest.FirstRelease,
 		"second": clitest.SecondRelease} {

@@ -19,6 +19,7 @@ import (
 	"github.com/consentd/consentd/internal/test/testexec"
 	"github.com/consentd/consentd/internal/test/testlong"
 	"github.com/consentd/consentd/internal/test/testnet"
+	"github.com/consentd/consentd/internal/test/testrace"
 	"github.com/consentd/consentd/internal/test/testwait"
 )
 
@@ -340,6 +341,7 @@ func TestShopPagesPolicy(t *testing.T) {
 
 // TestShopPagesTypes checks the type annotations of the example.
 func TestShopPagesTypes(t *testing.T) {
+	testrace.Skip(t)
 	t.Parallel()
 	mypy := lookRuntime(t, "mypy")
 	out, err := exec.CommandContext(t.Context(), mypy, "--strict", "--cache-dir", os.DevNull,

@@ -13,6 +13,7 @@ import (
 
 	"github.com/consentd/consentd/internal/test/clitest"
 	"github.com/consentd/consentd/internal/test/testexec"
+	"github.com/consentd/consentd/internal/test/testrace"
 	"github.com/consentd/consentd/internal/test/testwait"
 )
 
@@ -304,6 +305,7 @@ func (l *databaseLog) begin(t *testing.T, statements string) (commit func()) {
 
 // TestDatabaseRecipeOnSubscriber fills the table by logical replication from another server.
 func TestDatabaseRecipeOnSubscriber(t *testing.T) {
+	testrace.Skip(t)
 	t.Parallel()
 	s := newMovingShop(t)
 	crm, database := startDatabase(t, clitest.ShortDir(t), nil), startDatabase(t, s.folder, nil)

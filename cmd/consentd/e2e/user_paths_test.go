@@ -13,6 +13,7 @@ import (
 
 	"github.com/consentd/consentd/internal/test/clitest"
 	"github.com/consentd/consentd/internal/test/testlong"
+	"github.com/consentd/consentd/internal/test/testrace"
 )
 
 func wantFileType(t *testing.T, path string, want fs.FileMode) {
@@ -127,6 +128,7 @@ func TestReadyFileReplacesNoOtherFile(t *testing.T) {
 // TestNoKeyIsMadeBehindALink checks that serve doesn't create a key through a dangling symlink,
 // which occurs when the key's volume isn't mounted yet.
 func TestNoKeyIsMadeBehindALink(t *testing.T) {
+	testrace.Skip(t)
 	t.Parallel()
 	link, _ := newLink(t)
 	wantRefusal(t, "link to a missing file",
@@ -134,6 +136,7 @@ func TestNoKeyIsMadeBehindALink(t *testing.T) {
 }
 
 func TestServerKeepsAFileInPlaceOfItsSocket(t *testing.T) {
+	testrace.Skip(t)
 	t.Parallel()
 	socket := filepath.Join(clitest.ShortDir(t), "socket")
 	p := clitest.Plain.Replica(t, filepath.Join(t.TempDir(), "data"), "--listen", "unix://"+socket)
@@ -175,6 +178,7 @@ func TestCallersFileBehindALink(t *testing.T) {
 }
 
 func TestServerKeepsLinksAndPipes(t *testing.T) {
+	testrace.Skip(t)
 	testlong.Skip(t)
 	t.Parallel()
 	data := filepath.Join(t.TempDir(), "data")

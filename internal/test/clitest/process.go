@@ -10,7 +10,6 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"runtime/debug"
 	"slices"
 	"strings"
 	"sync"
@@ -21,6 +20,7 @@ import (
 	"github.com/consentd/consentd/internal/test/testexec"
 	"github.com/consentd/consentd/internal/test/testlong"
 	"github.com/consentd/consentd/internal/test/testnet"
+	"github.com/consentd/consentd/internal/test/testrace"
 	"github.com/consentd/consentd/internal/test/testwait"
 )
 
@@ -60,8 +60,7 @@ func releasedProgram(commit string) Program {
 
 // buildPlain uses the flags of released.Build, so that both share Go's build cache.
 func buildPlain() (string, error) {
-	build, _ := debug.ReadBuildInfo()
-	if !slices.Contains(build.Settings, debug.BuildSetting{Key: "-race", Value: "true"}) {
+	if !testrace.Enabled() {
 		return Checked()
 	}
 	path := filepath.Join(Dir, "consentd")

@@ -15,6 +15,7 @@ import (
 	"github.com/consentd/consentd/internal/test/clitest"
 	"github.com/consentd/consentd/internal/test/testlong"
 	"github.com/consentd/consentd/internal/test/testnet"
+	"github.com/consentd/consentd/internal/test/testrace"
 )
 
 func TestMain(m *testing.M) { clitest.Main(m, root.Main, root.Run) }
@@ -257,6 +258,7 @@ func TestJoinByCommand(t *testing.T) {
 
 // TestClusterRefusals checks that a misconfigured replica fails to start and reports the reason.
 func TestClusterRefusals(t *testing.T) {
+	testrace.Skip(t)
 	testlong.Skip(t)
 	t.Parallel()
 	c := clitest.Plain.NewCluster(t)

@@ -12,6 +12,7 @@ import (
 
 	"github.com/consentd/consentd/internal/test/clitest"
 	"github.com/consentd/consentd/internal/test/testlong"
+	"github.com/consentd/consentd/internal/test/testrace"
 	"github.com/consentd/consentd/internal/test/testwait"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
@@ -26,6 +27,7 @@ const (
 // TestKillDuringDeletions kills a follower and the leader while ids are being deleted. The next
 // leader must finish the deletion, and all replicas must converge.
 func TestKillDuringDeletions(t *testing.T) {
+	testrace.Skip(t)
 	testlong.Skip(t)
 	t.Parallel()
 	for name, begin := range map[string]func(t *testing.T, addr string){

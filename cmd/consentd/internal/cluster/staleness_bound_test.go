@@ -6,12 +6,14 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/internal/test/clitest"
+	"github.com/consentd/consentd/internal/test/testrace"
 	"github.com/consentd/consentd/internal/test/testwait"
 )
 
 // TestStalenessBoundWithReleases changes the staleness bound in a mixed-version cluster. A sidecar
 // from an older release must adopt the new bound.
 func TestStalenessBoundWithReleases(t *testing.T) {
+	testrace.Skip(t)
 	t.Parallel()
 	c := clitest.LastRelease.Cluster(t, 3)
 	all := strings.Join(c.Addrs(), ",")

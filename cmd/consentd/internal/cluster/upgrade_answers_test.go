@@ -8,6 +8,7 @@ import (
 
 	"github.com/consentd/consentd/cmd/consentd/internal/check"
 	"github.com/consentd/consentd/internal/test/clitest"
+	"github.com/consentd/consentd/internal/test/testrace"
 	"github.com/consentd/consentd/internal/test/testwait"
 )
 
@@ -81,6 +82,7 @@ var upgradeCases = []upgradeCase{
 // TestAnswersAfterAnUpgrade upgrades the data of older releases and checks the decisions before and
 // after.
 func TestAnswersAfterAnUpgrade(t *testing.T) {
+	testrace.Skip(t)
 	t.Parallel()
 	for name, release := range map[string]clitest.Program{"first": clitest.FirstRelease,
 		"second": clitest.SecondRelease} {

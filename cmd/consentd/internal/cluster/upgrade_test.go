@@ -21,6 +21,7 @@ import (
 	"github.com/consentd/consentd/cmd/consentd/internal/record"
 	"github.com/consentd/consentd/cmd/internal/cli"
 	"github.com/consentd/consentd/internal/test/clitest"
+	"github.com/consentd/consentd/internal/test/testrace"
 	"github.com/consentd/consentd/internal/test/testwait"
 	"github.com/consentd/consentd/store"
 )
@@ -272,6 +273,7 @@ func decision(t *testing.T, addr, subject, permission string) string {
 // upgrade. Its events must also survive if this version imports the same list and undoes that
 // import.
 func TestUndoAfterAnUpgrade(t *testing.T) {
+	testrace.Skip(t)
 	t.Parallel()
 	for name, release := range map[string]clitest.Program{"first": clitest.FirstRelease,
 		"second": clitest.SecondRelease} {
@@ -327,6 +329,7 @@ func testUndoAfterAnUpgrade(t *testing.T, release clitest.Program) {
 // backup. After that restore, several events share a revision and position. A sidecar from the
 // first release must apply the retraction.
 func TestRetractAfterAnUpgrade(t *testing.T) {
+	testrace.Skip(t)
 	t.Parallel()
 	c := clitest.FirstRelease.NewCluster(t)
 	m := c.Add(t, "--bootstrap-expect", "1")

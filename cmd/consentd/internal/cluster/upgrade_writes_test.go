@@ -8,6 +8,7 @@ import (
 
 	"github.com/consentd/consentd/cmd/consentd/internal/check"
 	"github.com/consentd/consentd/internal/test/clitest"
+	"github.com/consentd/consentd/internal/test/testrace"
 	"github.com/consentd/consentd/internal/test/testwait"
 )
 
@@ -94,6 +95,7 @@ var halfWayCases = []struct{ commands []string }{
 // mixed-version cluster. That replica must never allow a permission that a fresh cluster on this
 // version denies.
 func TestMixedVersionWrites(t *testing.T) {
+	testrace.Skip(t)
 	t.Parallel()
 	reference := clitest.Plain.NewCluster(t).Add(t, "--bootstrap-expect", "1")
 	reference.Start(t)

@@ -9,12 +9,14 @@ import (
 	"github.com/consentd/consentd/cmd/internal/cli"
 	"github.com/consentd/consentd/internal/test/clitest"
 	"github.com/consentd/consentd/internal/test/testlong"
+	"github.com/consentd/consentd/internal/test/testrace"
 	"github.com/consentd/consentd/internal/test/testtcf"
 )
 
 // TestSignalsOfFifthRelease records TC strings on a 0.4.0 replica, and records them again after an
 // upgrade.
 func TestSignalsOfFifthRelease(t *testing.T) {
+	testrace.Skip(t)
 	testlong.SkipUnlessFull(t)
 	t.Parallel()
 	data := filepath.Join(t.TempDir(), "data")

@@ -10,6 +10,7 @@ import (
 
 	"github.com/consentd/consentd/internal/test/clitest"
 	"github.com/consentd/consentd/internal/test/testlong"
+	"github.com/consentd/consentd/internal/test/testrace"
 )
 
 // timelines is a promtool test in which each scenario is a job, so that all share one run.
@@ -208,6 +209,7 @@ func (l *timelines) addRejections(job string, r rejections, isRejected func(minu
 }
 
 func TestAlertForRejectedOptOuts(t *testing.T) {
+	testrace.Skip(t)
 	testlong.Skip(t)
 	t.Parallel()
 	l := timelines{Interval: "30s"}

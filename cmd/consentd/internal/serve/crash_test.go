@@ -21,6 +21,7 @@ import (
 	"github.com/consentd/consentd/cmd/internal/cli"
 	"github.com/consentd/consentd/internal/test/clitest"
 	"github.com/consentd/consentd/internal/test/testlong"
+	"github.com/consentd/consentd/internal/test/testrace"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
@@ -202,6 +203,7 @@ var damages = []struct {
 // TestStartWithDamagedFiles applies a sample of corruptions to the files of a data directory. The
 // replica must either start with all acknowledged data, or report the damaged file and a remedy.
 func TestStartWithDamagedFiles(t *testing.T) {
+	testrace.Skip(t)
 	testlong.Skip(t)
 	t.Parallel()
 	whole := filepath.Join(t.TempDir(), "data")

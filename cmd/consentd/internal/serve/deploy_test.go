@@ -25,6 +25,7 @@ import (
 	"github.com/consentd/consentd/internal/test/testca"
 	"github.com/consentd/consentd/internal/test/testexec"
 	"github.com/consentd/consentd/internal/test/testlong"
+	"github.com/consentd/consentd/internal/test/testrace"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
@@ -263,6 +264,7 @@ func readAlerts(t *testing.T) (rules []alertRule) {
 // TestAlerts runs the unit tests of the alerting rules. Each alert needs both a firing and a
 // non-firing test case.
 func TestAlerts(t *testing.T) {
+	testrace.Skip(t)
 	testlong.Skip(t)
 	t.Parallel()
 	tests, err := os.ReadFile(monitoring + "alerts_test.yml")

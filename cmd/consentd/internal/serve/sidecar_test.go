@@ -32,6 +32,7 @@ import (
 	"github.com/consentd/consentd/internal/test/testexec"
 	"github.com/consentd/consentd/internal/test/testlong"
 	"github.com/consentd/consentd/internal/test/testnet"
+	"github.com/consentd/consentd/internal/test/testrace"
 	"github.com/consentd/consentd/internal/test/testwait"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
@@ -39,6 +40,7 @@ import (
 // TestStandaloneBinary reruns the sidecar tests against the standalone consentd-sidecar binary,
 // which lacks anything that consentd's other imports register.
 func TestStandaloneBinary(t *testing.T) {
+	testrace.Skip(t)
 	testlong.SkipUnlessFull(t)
 	path := filepath.Join(t.TempDir(), "consentd-sidecar")
 	if out, err := exec.CommandContext(t.Context(), "go", "build", "-buildvcs=false",
