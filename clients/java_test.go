@@ -21,11 +21,14 @@ import (
 	"testing"
 	"time"
 
+	"google.golang.org/protobuf/types/known/durationpb"
+
 	"github.com/consentd/consentd/client/consenttest"
 	"github.com/consentd/consentd/internal/test/testca"
 	"github.com/consentd/consentd/internal/test/testexec"
 	"github.com/consentd/consentd/internal/test/testlong"
 	"github.com/consentd/consentd/internal/test/testwait"
+	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
 const javaSources = "java/src/main/java/io/github/consentd/"
@@ -111,6 +114,13 @@ func TestJava(t *testing.T) {
 	t.Parallel()
 	installJava(t)
 	server := consenttest.Start(t, "purposes: {news: {bases: [consent]}, ads: {bases: [consent]}}")
+
+	// Under the race detector, a list of 50,000 ids can take longer than the default bound.
+	_, err := consentv1.NewClusterServiceClient(server.Conn()).SetMaxStaleness(t.Context(),
+		&consentv1.SetMaxStalenessRequest{MaxStaleness: durationpb.New(time.Minute)})
+	if err != nil {
+		t.Fatal(err)
+	}
 
 	if err := maven("surefire:test", "-Dconsentd.url="+server.URL); err != nil {
 		t.Error(err)

@@ -15,7 +15,6 @@ import (
 	"github.com/consentd/consentd/internal/foldrules"
 	"github.com/consentd/consentd/internal/test/testcrash"
 	"github.com/consentd/consentd/internal/test/testlong"
-	"github.com/consentd/consentd/internal/test/testrace"
 	"github.com/google/go-cmp/cmp"
 )
 
@@ -88,7 +87,6 @@ func TestMigrationAnswersAsLastRelease(t *testing.T) {
 }
 
 func TestOldTailKeepsEventsAndAnswers(t *testing.T) {
-	testrace.Skip(t)
 	testlong.Skip(t)
 	t.Parallel()
 	eachOldLog(t, func(t *testing.T, old *oldLog) {
@@ -198,7 +196,6 @@ func countOutdated(t *testing.T, fs vfs.FS) int {
 }
 
 func TestOwnStateSettlesAllPrefixes(t *testing.T) {
-	testrace.Skip(t)
 	testlong.Skip(t)
 	t.Parallel()
 	eachOldLog(t, func(t *testing.T, old *oldLog) {

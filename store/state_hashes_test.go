@@ -11,7 +11,6 @@ import (
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/test/randomlog"
 	"github.com/consentd/consentd/internal/test/testlong"
-	"github.com/consentd/consentd/internal/test/testrace"
 )
 
 var (
@@ -26,7 +25,6 @@ var (
 // After changing unreleased rules, regenerate the hashes with -record-hashes. To compare two
 // commits thoroughly, record with a larger -hashed-logs on one commit, and test on the other.
 func TestStateOfRandomLogs(t *testing.T) {
-	testrace.Skip(t)
 	testlong.Skip(t)
 	t.Parallel()
 

@@ -52,13 +52,14 @@ func TestMain(m *testing.M) {
 var binary = sync.OnceValues(func() (string, error) {
 	path := filepath.Join(buildDir, "consentd")
 	// Omitting debug symbols halves the link time.
-	args := []string{"build", "-buildvcs=false", "-ldflags=-s -w", "-o", path}
+	build := exec.Command("go", "build", "-buildvcs=false", "-ldflags=-s -w", "-o", path)
 	if raceDetector {
-		args = append(args, "-race")
+		build.Args = append(build.Args, "-race")
+		build.Env = append(os.Environ(), "CGO_ENABLED=1")
 	}
-	out, err := exec.Command(
-		"go", append(args, "github.com/consentd/consentd/cmd/consentd")...,
-	).CombinedOutput()
+	build.Args = append(build.Args, "github.com/consentd/consentd/cmd/consentd")
+
+	out, err := build.CombinedOutput()
 	if err != nil {
 		err = fmt.Errorf("go build: %w: %s", err, out)
 	}

@@ -18,6 +18,7 @@ var (
 	concurrency = regexp.MustCompile(`^(go|.*\.(Go|AfterFunc|Serve|NewServer)` +
 		`|(synctest|httptest|consenttest|watchtest|testparallel)\.\w+` +
 		`|clitest\.(Checked|Start\w+|\w+Server)` +
+		`|cluster\.Open|client\.(Dial|New\w*)|testnet\.\w*Proxy` +
 		`|((server|cluster|console)\.)?New)$`)
 )
 

@@ -13,7 +13,6 @@ import (
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/test/clitest"
 	"github.com/consentd/consentd/internal/test/testlong"
-	"github.com/consentd/consentd/internal/test/testrace"
 )
 
 const changedIDsPolicy = `
@@ -208,7 +207,6 @@ func TestRetryWithChangedID(t *testing.T) {
 // TestChangedIDsOfFifthRelease upgrades data that release 0.4.0 recorded under float-formatted ids.
 // It also queries a 0.4.0 sidecar, which reads only one form of each id.
 func TestChangedIDsOfFifthRelease(t *testing.T) {
-	testrace.Skip(t)
 	testlong.SkipUnlessFull(t)
 	t.Parallel()
 	data, policy := filepath.Join(t.TempDir(), "data"), clitest.WriteFile(t, "p.yaml", changedIDsPolicy)

@@ -20,7 +20,6 @@ import (
 	"github.com/consentd/consentd/cmd/internal/cli"
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/test/clitest"
-	"github.com/consentd/consentd/internal/test/testrace"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
@@ -261,7 +260,6 @@ func TestRestoreAtAnOlderVersion(t *testing.T) {
 
 // TestBackup backs up one cluster and restores the file in another.
 func TestBackup(t *testing.T) {
-	testrace.Skip(t)
 	t.Parallel()
 	c := clitest.Plain.NewCluster(t)
 	first := c.Add(t)

@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/internal/test/clitest"
-	"github.com/consentd/consentd/internal/test/testrace"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"google.golang.org/protobuf/types/known/timestamppb"
 )
@@ -16,7 +15,6 @@ import (
 // TestMixedVersionHistories writes long random histories to a mixed-version cluster. All replicas
 // must end up with the same state.
 func TestMixedVersionHistories(t *testing.T) {
-	testrace.Skip(t)
 	t.Parallel()
 	c := clitest.LastRelease.Cluster(t, 3)
 	c.WaitStatus(t, c.Members[0], "a cluster of three", clitest.Healthy(3, 3))

@@ -10,7 +10,6 @@ import (
 
 	"github.com/consentd/consentd/cmd/internal/cli"
 	"github.com/consentd/consentd/internal/test/clitest"
-	"github.com/consentd/consentd/internal/test/testrace"
 	"github.com/consentd/consentd/internal/test/testwait"
 	"github.com/consentd/consentd/people"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
@@ -19,7 +18,6 @@ import (
 // TestMixedVersionPolicies applies policies during and after a rolling upgrade. A sidecar from an
 // older release must enforce a policy that contains unknown keys.
 func TestMixedVersionPolicies(t *testing.T) {
-	testrace.Skip(t)
 	t.Parallel()
 	c := clitest.LastRelease.Cluster(t, 3)
 	upgraded, old := c.Members[0], c.Members[1]
