@@ -1,4 +1,4 @@
-# Three replicas and a sidecar on one machine, with TLS and tokens. See "Docker Compose" in README.md.
+# Three replicas and a sidecar on one machine, with TLS and tokens. See compose.md.
 name: consentd
 
 x-consentd: &consentd

@@ -60,7 +60,7 @@ spec:
               containerPort: 7434
           # The application starts when this probe succeeds: once the sidecar can answer checks, or after 30 s, so that
           # a cluster outage doesn't keep applications from starting. With "strict", a rejected token, a missing role or
-          # an untrusted certificate keeps the probe failing, which stops the rollout. README.md has the trade-off.
+          # an untrusted certificate keeps the probe failing, which stops the rollout. operations.md has the trade-off.
           startupProbe:
             httpGet:
               path: /startupz?strict

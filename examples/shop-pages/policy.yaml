@@ -1,4 +1,4 @@
-# The permissions of docs/shop.md.
+# The permissions of README.md.
 # Where a # has no space behind it, the line is optional: remove the # to use it.
 notice: {current: 1, min_material: 1}
 

@@ -1,4 +1,4 @@
-"""The pages of a shop on which people say yes or no to its mails. docs/shop.md describes them."""
+"""The pages of a shop on which people say yes or no to its mails. README.md describes them."""
 
 import hashlib
 import hmac

@@ -1,5 +1,5 @@
 # Adds the sidecar to every Deployment that doesn't have the label consentd-client: "false".
-# ../README.md shows how to use it.
+# ../operations.md shows how to use it.
 apiVersion: kustomize.config.k8s.io/v1alpha1
 kind: Component
 resources: [settings.yaml]

@@ -1,7 +1,7 @@
 # Each country's rules for advertising without consent, and its age of consent.
 # "consentd policy template" prints these lines verbatim, so this is the file for a lawyer to review.
 #
-# Each block is one country, in the format of marketing_without_consent in docs/policy.md. The comment above a line says
+# Each block is one country, in the format of marketing_without_consent in docs/policy-keys.md. The comment above a line says
 # how it was verified. A line requires consent if no source was checked, or if a register must be consulted first.
 # Countries that have only a "law" get the lines of the first block.
 
