@@ -9,6 +9,7 @@ import (
 	"io"
 	"log"
 	"math"
+	"net"
 	"net/http"
 	"net/http/httptest"
 	"os"
@@ -211,7 +212,8 @@ type mockServer struct {
 }
 
 type seenRequest struct {
-	path, body, connection, token, timeout string
+	path, body, token, timeout string
+	connection                 net.Conn
 }
 
 var callPath = regexp.MustCompile(`^/(\d+)/\w+(-fallback)?`)
@@ -227,7 +229,7 @@ func (m *mockServer) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	m.mu.Lock()
 	before := len(m.calls[call])
 	m.calls[call] = append(m.calls[call], seenRequest{
-		path: strings.TrimPrefix(r.URL.Path, call), body: string(body), connection: r.RemoteAddr,
+		path: strings.TrimPrefix(r.URL.Path, call), body: string(body), connection: connectionOf(r),
 		token: r.Header.Get("Authorization"), timeout: r.Header.Get("Grpc-Timeout"),
 	})
 	m.mu.Unlock()
@@ -294,7 +296,8 @@ func TestClients(t *testing.T) {
 				other: elsewhere.URL, calls: map[string][]seenRequest{},
 			}
 			mock.cases, _ = readCases(t)
-			plain, secured := httptest.NewServer(mock), httptest.NewUnstartedServer(mock)
+			plain, secured := serveConnections(mock.ServeHTTP), httptest.NewUnstartedServer(mock)
+			secured.Config.ConnContext = withConnection
 			defer plain.Close()
 			secured.Config.ErrorLog = log.New(io.Discard, "", 0) // silence certificate errors
 			secured.StartTLS()
@@ -339,7 +342,7 @@ func (m *mockServer) checkRequests(t *testing.T, c *testCase, server *exchange, 
 	if server.Requests != nil && len(seen) != *server.Requests {
 		t.Errorf("%s: %s sent %d requests, want %d", c.Name, call, len(seen), *server.Requests)
 	}
-	connections := map[string]bool{}
+	connections := map[net.Conn]bool{}
 	for _, request := range seen {
 		if !milliseconds.MatchString(request.timeout) {
 			t.Errorf("%s: %s sent timeout %q, want a positive number of milliseconds",

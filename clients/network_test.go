@@ -231,17 +231,17 @@ func TestBlackholedIdleConnections(t *testing.T) {
 	eachLanguage(t, func(t language) {
 		var forgotten atomic.Bool
 		var old sync.Map
-		server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		server := serveConnections(func(w http.ResponseWriter, r *http.Request) {
 			_, _ = io.Copy(io.Discard, r.Body)
 			if !forgotten.Load() {
-				old.Store(r.RemoteAddr, true)
+				old.Store(connectionOf(r), true)
 				time.Sleep(50 * time.Millisecond) // force one connection per check
-			} else if _, isOld := old.Load(r.RemoteAddr); isOld {
+			} else if _, isOld := old.Load(connectionOf(r)); isOld {
 				<-r.Context().Done()
 				return
 			}
 			_, _ = io.WriteString(w, yes)
-		}))
+		})
 		t.Cleanup(server.CloseClientConnections)
 		client := t.start(server.URL, "6", "")
 

@@ -269,14 +269,14 @@ func TestPHPHangingConnection(t *testing.T) {
 	t.Parallel()
 	runner := install(t, "php")
 	var used sync.Map
-	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	server := serveConnections(func(w http.ResponseWriter, r *http.Request) {
 		_, _ = io.Copy(io.Discard, r.Body)
-		if _, again := used.LoadOrStore(r.RemoteAddr, true); again {
+		if _, again := used.LoadOrStore(connectionOf(r), true); again {
 			<-r.Context().Done()
 			return
 		}
 		_, _ = io.WriteString(w, `{"revision": "AQ", "effects": ["EFFECT_APPLIED"]}`)
-	}))
+	})
 	defer server.Close()
 	command := exec.CommandContext(t.Context(), "php", "-r", `require 'vendor/autoload.php';
 		$consentd = new Consentd\Consentd($argv[1], writeTimeout: 2);

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"io"
 	"net/http"
-	"net/http/httptest"
 	"os"
 	"os/exec"
 	"strings"
@@ -92,9 +91,9 @@ asyncio.run(main())
 			var used sync.Map
 			var opened atomic.Int64
 			allOpen := make(chan struct{}) // closed once all 20 connections are open
-			server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			server := serveConnections(func(w http.ResponseWriter, r *http.Request) {
 				_, _ = io.Copy(io.Discard, r.Body)
-				if _, again := used.LoadOrStore(r.RemoteAddr, true); again {
+				if _, again := used.LoadOrStore(connectionOf(r), true); again {
 					<-r.Context().Done()
 					return
 				}
@@ -106,7 +105,7 @@ asyncio.run(main())
 					_, _ = io.WriteString(w, `{"revision": "AQ", "effects": ["EFFECT_APPLIED"]}`)
 				case <-r.Context().Done():
 				}
-			}))
+			})
 			defer server.Close()
 			runPython(t, "-c", program, server.URL)
 		})
