@@ -250,11 +250,14 @@ func TestBulkOperationsAreCounted(t *testing.T) {
 	clitest.Must(t, addr, "cluster", "restore", backup, "--replace")
 	check("a restore that keeps erasures", eventCounts{})
 
-	const policy = "purposes: {ads: {bases: [consent], expires_after: 7d, forget_after: 30d}}"
-	clitest.Must(t, addr, "policy", "apply", clitest.WriteFile(t, "policy.yaml", policy),
-		"--tenant", "cookies")
+	// Setting forget_after starts a retention scan, so the record has to exist by then.
+	const ads = "purposes:\n  ads:\n    bases: [consent]\n    expires_after: 7d\n"
+	keeping := clitest.WriteFile(t, "keeping.yaml", ads)
+	forgetting := clitest.WriteFile(t, "forgetting.yaml", ads+"    forget_after: 30d\n")
+	clitest.Must(t, addr, "policy", "apply", keeping, "--tenant", "cookies")
 	clitest.Must(t, addr, "record", "withdraw", "anna", "ads", "--at", "2020-01-01",
 		"--tenant", "cookies")
+	clitest.Must(t, addr, "policy", "apply", forgetting, "--tenant", "cookies")
 	replica.WaitMetric(t, "consentd_subjects_deleted_total 1")
 	check("retention", eventCounts{"withdrawn": 1})
 
