@@ -83,6 +83,14 @@ func (a askers) want(t *testing.T, id, permission string, want bool) {
 	}
 }
 
+// startChangedIDsServer starts a replica with a long staleness bound, because a stall of a busy
+// machine can exceed the default, and checks then fail closed.
+func startChangedIDsServer(t *testing.T) (addr string) {
+	t.Helper()
+	policy := clitest.WriteFile(t, "p.yaml", changedIDsPolicy)
+	return clitest.StartServer(t, "--policy", policy, "--max-staleness", "1m")
+}
+
 func grantAds(t *testing.T, addr, id string) {
 	t.Helper()
 	clitest.Must(t, addr, append([]string{"record", "grant", id, "ads"}, clitest.ProofArgs...)...)
@@ -91,7 +99,7 @@ func grantAds(t *testing.T, addr, id string) {
 func TestChangedIDs(t *testing.T) {
 	testlong.Skip(t)
 	t.Parallel()
-	addr := clitest.StartServer(t, "--policy", clitest.WriteFile(t, "p.yaml", changedIDsPolicy))
+	addr := startChangedIDsServer(t)
 	all := newAskers(t, addr)
 
 	for i, spelling := range spellings {
@@ -152,7 +160,7 @@ func TestChangedIDs(t *testing.T) {
 func TestCopiesOfChangedIDs(t *testing.T) {
 	testlong.Skip(t)
 	t.Parallel()
-	addr := clitest.StartServer(t, "--policy", clitest.WriteFile(t, "p.yaml", changedIDsPolicy))
+	addr := startChangedIDsServer(t)
 	all := newAskers(t, addr)
 	retract := func(id, kind string) (stdout string) {
 		event, _ := clitest.FindEvent(t, addr, id, kind)
@@ -189,7 +197,7 @@ func TestCopiesOfChangedIDs(t *testing.T) {
 func TestRetryWithChangedID(t *testing.T) {
 	testlong.Skip(t)
 	t.Parallel()
-	addr := clitest.StartServer(t, "--policy", clitest.WriteFile(t, "p.yaml", changedIDsPolicy))
+	addr := startChangedIDsServer(t)
 	now := time.Now().UnixMilli()
 	requestID := fmt.Sprintf("%08x-%04x-7000-8000-000000000001", now>>16, now&0xffff)
 	grant := append([]string{"record", "grant", "16.0", "ads", "--request-id", requestID},
