@@ -9,7 +9,7 @@ import (
 
 type connectionKey struct{}
 
-// serveConnections starts a server whose handler can call connectionOf.
+// serveConnections starts a server, and stores each connection in the context of its requests.
 func serveConnections(handler http.HandlerFunc) *httptest.Server {
 	server := httptest.NewUnstartedServer(handler)
 	server.Config.ConnContext = withConnection
