@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 	"testing"
 
@@ -218,6 +219,8 @@ func (r *repair) runOnOldCopies() {
 	}
 	copies := []string{r.copyOf(r.n2.Data), r.copyOf(r.n3.Data)}
 	r.restartOn([]string{r.n1.Data, r.n2.Data, r.n3.Data})
+	r.waitRestartRecorded(r.n2)
+	r.waitRestartRecorded(r.n3)
 	r.optOut(r.n1.Addr, 10)
 	r.waitReplicated()
 	for _, m := range r.Members {
@@ -229,6 +232,22 @@ func (r *repair) runOnOldCopies() {
 	r.n3.Start(r.t)
 	r.n2.WaitReady(r.t)
 	r.optOut(r.n2.Addr, 15)
+}
+
+// waitRestartRecorded waits until n1 has stored the second start of m, which is its evidence
+// against an older copy. A healthy cluster doesn't imply that: m needs only one witness to become
+// ready, and retries the other once per second.
+func (r *repair) waitRestartRecorded(m *clitest.Member) {
+	r.t.Helper()
+	starts, err := os.ReadFile(filepath.Join(m.Data, "starts"))
+	if err != nil {
+		r.t.Fatal(err)
+	}
+
+	testwait.For(r.t, "n1 to record the restart of "+m.ID, func() bool {
+		notes, err := os.ReadFile(filepath.Join(r.n1.Data, "members.rules"))
+		return err == nil && strings.Contains(string(notes), strconv.Quote(string(starts)))
+	})
 }
 
 // restartWithoutVolumes starts an empty cluster, and returns the original data directories. Each
