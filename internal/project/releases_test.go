@@ -25,6 +25,7 @@ func TestExportedNamesOfReleases(t *testing.T) {
 	for _, commit := range []string{
 		released.First, released.Second, released.Third, released.Fourth, released.Fifth,
 		released.Sixth, released.Seventh, released.Eighth, released.Ninth, released.Tenth,
+		released.Eleventh,
 	} {
 		sources, err := released.Sources(t.Context(), commit, t.TempDir())
 		if errors.Is(err, released.ErrNoHistory) {

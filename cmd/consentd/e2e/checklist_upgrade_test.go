@@ -16,8 +16,8 @@ import (
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
-// TestSwitchToNarrowRoles upgrades the checklist's deployment from the last release, and then
-// narrows the roles of an application that keeps sending opt-outs and erasures.
+// TestSwitchToNarrowRoles upgrades the checklist's deployment from 0.9.0, which lacks the narrow
+// roles. It then narrows the roles of an application that keeps sending opt-outs and erasures.
 func TestSwitchToNarrowRoles(t *testing.T) {
 	t.Parallel()
 	site := newChecklistSite(t)
@@ -31,7 +31,7 @@ func TestSwitchToNarrowRoles(t *testing.T) {
 	}
 
 	setCallers(strings.NewReplacer("forms", "record", "erase-person", "erase").Replace(narrow))
-	site.program = clitest.LastRelease
+	site.program = clitest.TenthRelease
 	site.startServers(t)
 
 	shop := site.caller(t, "shop", site.sidecarAddr)

@@ -22,7 +22,7 @@ import (
 // comparedReleases lists the releases whose tests and outputs are compared with the current code.
 var comparedReleases = []string{
 	released.Fifth, released.Sixth, released.Seventh, released.Eighth, released.Ninth,
-	released.Tenth,
+	released.Tenth, released.Eleventh,
 }
 
 func releasedSources(t *testing.T, commit string) (dir string) {

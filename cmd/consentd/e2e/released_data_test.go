@@ -27,10 +27,11 @@ func TestReleasedData(t *testing.T) {
 	testrace.Skip(t)
 	testlong.Skip(t)
 	t.Parallel()
-	releases := []string{released.First, released.Tenth}
+	releases := []string{released.First, released.Eleventh}
 	if testlong.Full() {
 		releases = append(releases, released.Second, released.Third, released.Fourth,
-			released.Fifth, released.Sixth, released.Seventh, released.Eighth, released.Ninth)
+			released.Fifth, released.Sixth, released.Seventh, released.Eighth, released.Ninth,
+			released.Tenth)
 	}
 
 	// The releases are tested sequentially, because each needs seven processes.

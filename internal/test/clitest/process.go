@@ -46,6 +46,7 @@ var (
 	SeventhRelease         = releasedProgram(released.Seventh)
 	EighthRelease          = releasedProgram(released.Eighth)
 	NinthRelease           = releasedProgram(released.Ninth)
+	TenthRelease           = releasedProgram(released.Tenth)
 	LastRelease            = releasedProgram(released.Last)
 )
 
