@@ -95,10 +95,11 @@ func (s *Store) mayBeYoung(index uint64) bool {
 func (s *Store) NewestWithin(maxBytes uint64) (entries uint64) {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
-	if s.db == nil || s.first == 0 {
+	first, last := s.Bounds()
+	if s.db == nil || first == 0 {
 		return 1
 	}
-	return s.last - s.firstWithin(s.first, s.last-1, maxBytes) + 1
+	return last - s.firstWithin(first, last-1, maxBytes) + 1
 }
 
 // firstWithin returns the first index in [lowest, highest] from which the rest of the log fits into

@@ -114,12 +114,13 @@ func TestLogRetention(t *testing.T) {
 	if err := s.DeleteRange(1, 50); err != nil {
 		t.Fatal(err)
 	}
-	if s.first < 35 || s.first > 45 || s.last != 60 {
-		t.Errorf("log bounds = [%d, %d], want about [40, 60]", s.first, s.last)
+	first, last := s.Bounds()
+	if first < 35 || first > 45 || last != 60 {
+		t.Errorf("log bounds = [%d, %d], want about [40, 60]", first, last)
 	}
 	s.RetainAfter(45)
 	s.options.Retention.DiskFull = func() bool { return true }
-	if at := s.truncateAt(s.first, 50); at != 50 {
+	if at := s.truncateAt(first, 50); at != 50 {
 		t.Errorf("truncateAt() with retained entries on a full disk = %d, want 50", at)
 	}
 }

@@ -3,6 +3,7 @@ package raftlog
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -42,6 +43,10 @@ const (
 // Store is Raft's log and stable store. Writes are synced before they return.
 //
 // It implements raft.LogStore, raft.MonotonicLogStore and raft.StableStore.
+//
+// Reads never wait for a write's disk I/O. The freshness proof reads the term, the bounds and the
+// last entry, so a read that waited for a slow sync would fail checks. The locks that writers hold
+// during I/O are, in lock order: entriesMu, mu for reading, and commitMu. Readers take only mu.
 type Store struct {
 	options   Options
 	beforeAck func() error // called after each write that Raft may acknowledge
@@ -57,12 +62,20 @@ type Store struct {
 	commitMu sync.Mutex // serializes commits, which checkWAL relies on
 	syncs    syncTimes
 
-	// mu is held for reading while db is in use, and for writing to close it and to change first
-	// and last.
-	mu          sync.RWMutex
-	db          *pebble.DB // nil once closed
-	first, last uint64     // 0 if there are no entries
+	// entriesMu serializes StoreLogs and Discard, including their updates of recent and bounds.
+	// Otherwise Discard could publish bounds that lack a new entry, or that include an unsynced
+	// one: Pebble's iterators see a batch before its sync.
+	entriesMu sync.Mutex
+	bounds    atomic.Pointer[indexRange]
+
+	// mu is held for reading while db is in use, even during a sync. Only Close may lock it for
+	// writing, because a waiting writer blocks all new readers.
+	mu sync.RWMutex
+	db *pebble.DB // nil once closed
 }
+
+// indexRange has the indexes of the oldest and the newest entry, 0 if there are none.
+type indexRange struct{ first, last uint64 }
 
 // Options configure a log.
 type Options struct {
@@ -175,9 +188,8 @@ func (s *Store) LastIndex() (uint64, error) {
 
 // Bounds returns the indexes of the oldest and the newest entry, 0 if there are none.
 func (s *Store) Bounds() (first, last uint64) {
-	s.mu.RLock()
-	defer s.mu.RUnlock()
-	return s.first, s.last
+	bounds := s.bounds.Load()
+	return bounds.first, bounds.last
 }
 
 // GetLog returns an entry, or raft.ErrLogNotFound. The newest entries come from memory.
@@ -222,18 +234,20 @@ func (s *Store) StoreLogs(entries []*raft.Log) error {
 		return nil
 	}
 
+	s.entriesMu.Lock()
+	defer s.entriesMu.Unlock()
+
 	err := s.commitForAck(func(batch *pebble.Batch) error { return s.addEntries(batch, entries) })
 	if err != nil {
 		return fmt.Errorf("storing %d log entries from %d: %w", len(entries), entries[0].Index, err)
 	}
 	s.recent.add(entries)
 
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.first == 0 {
-		s.first = entries[0].Index
-	}
-	s.last = max(s.last, entries[len(entries)-1].Index)
+	first, last := s.Bounds()
+	s.bounds.Store(&indexRange{
+		first: cmp.Or(first, entries[0].Index),
+		last:  max(last, entries[len(entries)-1].Index),
+	})
 	return nil
 }
 
@@ -297,6 +311,8 @@ func (s *Store) DeleteRange(lowest, highest uint64) error {
 
 // Discard removes entries at either end of the log, ignoring Retention.
 func (s *Store) Discard(lowest, highest uint64) error {
+	s.entriesMu.Lock()
+	defer s.entriesMu.Unlock()
 	s.recent.remove(lowest, highest)
 
 	err := s.commit(func(batch *pebble.Batch) error {
@@ -411,10 +427,11 @@ func (s *Store) Verify(from uint64, visit func(*raft.Log) error) error {
 	return nil
 }
 
-// loadBounds reads the indexes of the oldest and the newest entry from the database.
+// loadBounds reads the indexes of the oldest and the newest entry from the database. The caller
+// holds s.entriesMu, unless it is Open.
 func (s *Store) loadBounds() error {
-	s.mu.Lock()
-	defer s.mu.Unlock()
+	s.mu.RLock()
+	defer s.mu.RUnlock()
 	if s.db == nil {
 		return errLogClosed
 	}
@@ -426,16 +443,18 @@ func (s *Store) loadBounds() error {
 		return err
 	}
 
-	s.first, s.last = 0, 0
+	var bounds indexRange
 	if it.First() {
-		s.first = indexOf(it.Key())
+		bounds.first = indexOf(it.Key())
 	}
 	if it.Last() {
-		s.last = indexOf(it.Key())
+		bounds.last = indexOf(it.Key())
 	}
 	if err := errors.Join(it.Error(), it.Close()); err != nil {
 		return fmt.Errorf("reading the log's first and last index: %w", store.WithCorruptFile(err))
 	}
+
+	s.bounds.Store(&bounds)
 	return nil
 }
 
@@ -468,7 +487,7 @@ func (s *Store) commitForAck(fill func(*pebble.Batch) error) error {
 }
 
 // SetBeforeAck sets a hook that runs after a write is stored and before Raft can acknowledge it to
-// other replicas. It must be called before Raft starts.
+// other replicas. It must be called before Raft starts. The hook must not write entries.
 func (s *Store) SetBeforeAck(f func() error) { s.beforeAck = f }
 
 // runBeforeAck runs the beforeAck hook, if set.

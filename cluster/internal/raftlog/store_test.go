@@ -314,7 +314,7 @@ type logState struct{ last, term uint64 }
 
 func (w *logWriter) check(t *testing.T, s *Store, cycle int) {
 	t.Helper()
-	first, last := s.first, s.last
+	first, last := s.Bounds()
 	if last < w.kept.last || first > w.truncated+1 {
 		t.Fatalf("cycle %d: log bounds = [%d, %d], want them to cover [%d, %d]",
 			cycle, first, last, w.truncated+1, w.kept.last)
@@ -383,7 +383,8 @@ func (w *logWriter) step(t *testing.T, s *Store, step int) {
 	case 1:
 		if w.kept.last > 20 {
 			w.truncated = max(w.truncated, w.kept.last-20)
-			err = s.DeleteRange(s.first, w.truncated)
+			first, _ := s.Bounds()
+			err = s.DeleteRange(first, w.truncated)
 		}
 	default:
 		logs := make([]*raft.Log, step)

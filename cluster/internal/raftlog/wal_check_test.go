@@ -98,7 +98,7 @@ func lastAfter(t *testing.T, fs *testcrash.Disk, path string, at int) (last uint
 	if err != nil {
 		return 0, err
 	}
-	last = s.last
+	_, last = s.Bounds()
 	return last, s.Close()
 }
 
