@@ -39,15 +39,18 @@ type survivorKeeper struct {
 	progress *restoreProgress
 
 	backupReader *backupReader
+	merge        *mergeFilter // nil in a restore
 
 	// These default to the constants of the same names, and tests override them. A maxCopiedBytes
 	// of 0 disables the fast path that skips unchanged histories.
 	keepBatch, maxCopiedBytes int
 
 	txn     *entryTxn         // the current batch of subjects
-	kept    uint64            // number of kept events, excluding links and retractions
 	tenants map[uint32]string // tenant names by number, as before the restore
 	hashed  []Key             // the subjects whose hashes keepEvidence has copied
+
+	kept         uint64 // number of kept events, excluding links and retractions
+	keptConsents uint64 // how many of the kept events are consents
 
 	// The subject most recently passed to add, its record in the backup, and its next event
 	// ordinal.
@@ -86,14 +89,7 @@ func (s *Store) newSurvivorKeeper(
 // run copies the events and policies that are missing from the restored state and may cause a
 // denial. If keep is false, it only compares the policies.
 func (k *survivorKeeper) run(keep bool) (report RestoreReport, err error) {
-	defer func() {
-		// Pre-restore records that were evicted from memory are read from disk. A failed read
-		// looked like a missing record, so report it now.
-		err = errors.Join(err, k.backupReader.rewind(), k.from.memory.Err())
-		if k.txn != nil {
-			_ = k.txn.batch.Close() // discard the uncommitted batch after an error
-		}
-	}()
+	defer func() { err = errors.Join(err, k.close()) }()
 
 	if err := k.finishPurges(); err != nil {
 		return report, err
@@ -103,17 +99,35 @@ func (k *survivorKeeper) run(keep bool) (report RestoreReport, err error) {
 	if err != nil || !keep {
 		return report, err
 	}
-
-	stages := []func() error{
-		k.keepRetention, k.keepEvidence, k.keepImports, k.keepEvents, k.applyCopiedHashes,
+	if err := k.keepRetention(); err != nil {
+		return report, err
 	}
+
+	err = k.keepHistories()
+	report.Kept, report.KeptConsents = k.kept, k.keptConsents
+	return report, err
+}
+
+// keepHistories copies the hashes, the imports and the events. The policies must be in place.
+func (k *survivorKeeper) keepHistories() error {
+	stages := []func() error{k.keepEvidence, k.keepImports, k.keepEvents, k.applyCopiedHashes}
 	for _, stage := range stages {
 		if err := errors.Join(stage(), k.backupReader.rewind()); err != nil {
-			return report, err
+			return err
 		}
 	}
-	report.Kept = k.kept
-	return report, nil
+	return nil
+}
+
+// close releases the keeper's resources. An error means that the restored state is incomplete.
+func (k *survivorKeeper) close() error {
+	if k.txn != nil {
+		_ = k.txn.batch.Close() // discard the uncommitted batch after an error
+	}
+
+	// Pre-restore records that were evicted from memory are read from disk. A failed read looked
+	// like a missing record, so report it now.
+	return errors.Join(k.backupReader.rewind(), k.from.memory.Err())
 }
 
 // keepRetention copies the bookkeeping about expired and deleted records into the restored state.
@@ -247,6 +261,7 @@ func (k *survivorKeeper) add(subject Key, history []storedEvent, first, end int)
 	chunk := history[first:end]
 	plain := k.blankUndone(history)
 
+	isForgotten := k.isForgotten(subject)
 	replaced, restored := k.recordsOf(subject)
 	if k.from.retention.IsPurged(replaced.Tenant()) {
 		return nil
@@ -259,8 +274,13 @@ func (k *survivorKeeper) add(subject Key, history []storedEvent, first, end int)
 	}
 
 	survivors := survivorsIn(plain, replaced, k.backup, first, end)
+	if k.merge != nil {
+		hasLostOptOuts := isForgotten || k.merge.isPurged(replaced.Tenant())
+		survivors = toMerge(txn, subject, survivors, plain, hasLostOptOuts)
+	}
+
 	isShort := len(chunk) < k.chunkLength()
-	if len(survivors) == 0 && isShort && hasSameFacts(replaced, restored) {
+	if len(survivors) == 0 && isShort && (isForgotten || hasSameFacts(replaced, restored)) {
 		return txn.err
 	}
 	if isFirstChunk {
@@ -277,7 +297,7 @@ func (k *survivorKeeper) add(subject Key, history []storedEvent, first, end int)
 	named := retractionsIn(history)
 	for i := range chunk {
 		event := chunk[i].event
-		if _, found := inBackup[event.ID()]; !found {
+		if _, found := inBackup[event.ID()]; !found && !isForgotten {
 			why := consent.Removal{HasRetraction: named.has(event)}
 			keepHashes(txn, subject, s, event, why, chunk[i].recordedAt)
 		}
@@ -423,10 +443,26 @@ func (k *survivorKeeper) writeSurvivor(
 
 	// A rejected event doesn't stop the restore. For example, a link may exceed the limit on linked
 	// ids once it is combined with the backup's links.
-	_, err := w.apply(txn)
-	if err == nil && !event.Kind.ChangesLinks() {
-		k.kept++
+	s := txn.subject(k.subject)
+	changes := len(s.changes)
+	if _, err := w.apply(txn); err != nil || event.Kind.ChangesLinks() {
+		return
 	}
+
+	// The fold drops an event that an erasure covers, or that an earlier restore has copied.
+	if isStored := len(s.changes) > changes; !isStored {
+		return
+	}
+
+	k.kept++
+	if isConsent(&event) {
+		k.keptConsents++
+	}
+}
+
+// isConsent reports whether an event is a consent that may allow something.
+func isConsent(event *consent.Event) bool {
+	return event.Kind == consent.Granted && !event.IsDenial()
 }
 
 // takeTimesOf sets the transaction's clock, so that a copied event keeps the times at which it
@@ -690,7 +726,7 @@ func (k *survivorKeeper) keepEvidence() error {
 		if err := k.pace(copyingHashes, subject); err != nil {
 			return err
 		}
-		if k.isPurged(subject) {
+		if k.isPurged(subject) || k.isForgotten(subject) {
 			return nil
 		}
 

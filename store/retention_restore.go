@@ -63,6 +63,15 @@ func (k *survivorKeeper) isPurged(subject Key) bool {
 	return k.from.retention.IsPurged(replaced.Tenant())
 }
 
+// isForgotten is like mergeFilter.isForgotten, but looks up the subject's record.
+func (k *survivorKeeper) isForgotten(subject Key) bool {
+	if k.merge == nil {
+		return false
+	}
+	replaced, _ := k.recordsOf(subject)
+	return k.merge.isForgotten(subject, replaced)
+}
+
 // mergeRetention merges the replaced state's retention metadata into txn. The restored state must
 // already contain the policies that were carried over.
 func mergeRetention(replaced *replacedState, txn *entryTxn) error {

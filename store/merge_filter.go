@@ -1,0 +1,161 @@
+package store
+
+import (
+	"cmp"
+	"errors"
+	"slices"
+
+	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/retention"
+)
+
+// mergeFilter finds the data of a merge's source that the cluster has deleted, by a purge or by
+// retention. A restore needs no such filter, because it keeps data from the newer state. Its maps
+// are keyed by the source's tenant numbers.
+type mergeFilter struct {
+	purged map[uint32]bool
+	expiry map[uint32]*retention.Rules // the cluster's rules, bound to the source's names
+
+	histories *deletionReader // reads the source
+	err       error           // the first failed read
+}
+
+// newMergeFilter returns a filter that the caller must close.
+func newMergeFilter(source *replacedState, cluster *state) (*mergeFilter, error) {
+	f := &mergeFilter{purged: map[uint32]bool{}, expiry: map[uint32]*retention.Rules{}}
+
+	for name, theirs := range source.tenants {
+		isPurged, err := hasPurged(cluster, source, theirs)
+		if err != nil {
+			return nil, err
+		}
+		f.purged[theirs.Number] = isPurged
+
+		ours := cluster.tenants()[name]
+		if ours == nil || !retention.IsEnabled(ours.Policy) {
+			continue
+		}
+
+		// Binding fails if the source has too many names. Its ids then count as unexpired.
+		if policy, names, err := ours.Policy.Bind(0, theirs.Names); err == nil {
+			now := cluster.retention.Load().Tenants[ours.Number].Clock.Trusted
+			tenant := &consent.Tenant{Policy: policy, Names: names}
+			f.expiry[theirs.Number] = retention.NewRules(tenant, now)
+		}
+	}
+
+	var err error
+	f.histories, err = newDeletionReader(source.snapshot.pinned)
+	return f, err
+}
+
+// hasPurged reports whether the cluster has purged a tenant of the source.
+//
+// A purge leaves only the tenant's number. A source that started empty numbers its tenants
+// independently, so the number may have belonged to another tenant. That is certain if the
+// cluster's tenant of the same name is the older one, because a recreated tenant is newer.
+func hasPurged(cluster *state, source *replacedState, theirs *consent.Tenant) (bool, error) {
+	if !cluster.retention.Load().IsPurged(theirs.Number) {
+		return false, nil
+	}
+
+	ours := cluster.tenants()[theirs.Name]
+	if ours == nil || ours.Policy == nil || theirs.Policy == nil {
+		return true, nil
+	}
+
+	ourFirst, ourErr := readPolicy(cluster.ledger.db, policyRef{ours.Number, 1}, 0)
+	theirFirst, theirErr := readPolicy(source.snapshot.pinned, policyRef{theirs.Number, 1}, 0)
+	return ourFirst.PutAt > theirFirst.PutAt, cmp.Or(ourErr, theirErr)
+}
+
+// close returns an error if a history couldn't be read.
+func (f *mergeFilter) close() error { return errors.Join(f.err, f.histories.close()) }
+
+// isPurged reports whether the cluster has purged the source's tenant with the given number.
+func (f *mergeFilter) isPurged(tenant uint32) bool { return f.purged[tenant] }
+
+// isForgotten reports whether the cluster's retention would delete an id as the source has it. A
+// merge must store no hashes for such an id, because retention never deletes an id with hashes.
+func (f *mergeFilter) isForgotten(subject Key, record consent.Record) bool {
+	if len(record) == 0 {
+		return false
+	}
+	rules := f.expiry[record.Tenant()]
+	if rules == nil || rules.Expired(record) == nil {
+		return false
+	}
+
+	history, err := f.histories.read(subject, record)
+	f.err = cmp.Or(f.err, err)
+	return err == nil && history.isPlain && !history.hasUndatedConsent
+}
+
+// toMerge removes the survivors that a merge must not add to the cluster's history of a subject.
+// sent is the source's history. hasLostOptOuts is set if the cluster has deleted the subject's
+// events, including any opt-outs that overrode the source's consents.
+func toMerge(
+	txn *entryTxn, subject Key, survivors []consent.Survivor, sent []consent.Event,
+	hasLostOptOuts bool,
+) []consent.Survivor {
+	var known *knownReplays
+	return slices.DeleteFunc(survivors, func(s consent.Survivor) bool {
+		if !sent[s.Of].CanBeReplaced() {
+			return hasLostOptOuts && isConsent(&s.Event)
+		}
+
+		if known == nil {
+			known = readKnownReplays(txn, subject)
+		}
+		return known.hasPruned(&sent[s.Of])
+	})
+}
+
+// knownReplays describes the links and attributes in the cluster's history of a subject.
+type knownReplays struct {
+	times   map[consent.EventID][]consent.Time // by contentOf, in ascending order
+	unlinks []consent.Time
+}
+
+// contentOf identifies the events that link the same ids, or set the same attributes.
+func contentOf(e *consent.Event) consent.EventID {
+	content := consent.Event{Kind: e.Kind, Attributes: e.Attributes, Linked: e.Linked}
+	return content.ID()
+}
+
+func readKnownReplays(txn *entryTxn, subject Key) *knownReplays {
+	known := &knownReplays{times: map[consent.EventID][]consent.Time{}}
+	first := eventKey(nil, subject, eventPosition{})
+	txn.eachEvent(first, nil, func(stored storedEvent) error {
+		switch e := stored.event; {
+		case e.Kind == consent.Unlinked:
+			known.unlinks = append(known.unlinks, stored.at)
+		case e.CanBeReplaced():
+			content := contentOf(e)
+			known.times[content] = append(known.times[content], stored.at)
+		}
+		return nil
+	})
+	return known
+}
+
+// hasPruned reports whether an event is a replay that replayPruner removes from the history.
+//
+// A CRM sends Anna's wrong birth date every night, and the cluster keeps the first and the last of
+// these events. Both are retracted. An old backup has a third one, which must not come back.
+func (k *knownReplays) hasPruned(e *consent.Event) bool {
+	times := k.times[contentOf(e)]
+	next, isStored := slices.BinarySearch(times, e.OccurredAt)
+	if isBetweenReplays := next > 0 && next < len(times); isStored || !isBetweenReplays {
+		return false
+	}
+
+	if e.Kind == consent.Linked {
+		interrupts := func(at consent.Time) bool { return times[next-1] <= at && at <= times[next] }
+		return !slices.ContainsFunc(k.unlinks, interrupts)
+	}
+
+	// The time of a guardian's refusal may matter: see replayPruner.isNeededRefusal.
+	authorized := e.Attributes.GuardianAuthorised
+	return authorized == nil || *authorized
+}

@@ -1,0 +1,291 @@
+package store
+
+import (
+	"bytes"
+	"fmt"
+	"slices"
+	"testing"
+
+	"github.com/google/go-cmp/cmp"
+	"pgregory.net/rapid"
+
+	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/test/testlong"
+	"github.com/consentd/consentd/internal/test/testrapid"
+)
+
+// forkedSubjects is the number of ids in a fork. Few ids make the histories interact.
+const forkedSubjects = 3
+
+// fork is a cluster and the source of a merge, which share a clock and the start of their logs.
+type fork struct {
+	cluster, source *feeder
+	writes          []forkedWrite
+}
+
+// forkedWrite is a write that one side of a fork, or both, have received.
+type forkedWrite struct {
+	stamp               consent.Time
+	events              []KeyedEvent
+	inCluster, inSource bool
+	target              int // for a retraction, the index of the retracted write
+}
+
+func newFork(t *testing.T, rt *rapid.T) *fork {
+	t.Helper()
+	f := &fork{cluster: newFeederFor(t, rt), source: newFeederFor(t, rt)}
+	f.cluster.putRestored(0)
+	f.source.putRestored(0)
+	return f
+}
+
+// write sends a write to its sides, at the fork's next timestamp.
+func (f *fork) write(w forkedWrite) {
+	w.stamp = max(f.cluster.stamp, f.source.stamp)
+	if w.inCluster {
+		w.applyTo(f.cluster)
+	}
+	if w.inSource {
+		w.applyTo(f.source)
+	}
+
+	f.writes = append(f.writes, w)
+	f.cluster.stamp, f.source.stamp = w.stamp+second, w.stamp+second
+}
+
+func (w *forkedWrite) applyTo(f *feeder) {
+	f.stamp = w.stamp
+	f.apply(Command{Write: &WriteCommand{
+		Tenant: testTenant, RequestID: f.id(), Events: slices.Clone(w.events),
+	}})
+}
+
+// grow adds common writes, and then writes that only one side receives.
+func (f *fork) grow(rt *rapid.T, draw func(*rapid.T, *forkedWrite)) {
+	common := rapid.IntRange(0, 8).Draw(rt, "common writes")
+	for i := range common + rapid.IntRange(1, 14).Draw(rt, "separate writes") {
+		w := forkedWrite{inCluster: true, inSource: true}
+		if i >= common {
+			w.inSource = rapid.Bool().Draw(rt, "to the source")
+			w.inCluster = !w.inSource
+		}
+		draw(rt, &w)
+		f.write(w)
+	}
+}
+
+func drawForkedKey(rt *rapid.T) Key {
+	return nthKey(rapid.Uint64Range(1, forkedSubjects).Draw(rt, "subject"))
+}
+
+// drawRetraction makes w retract an event that all of its sides have, and that accept selects. It
+// returns false if there is none.
+func (f *fork) drawRetraction(rt *rapid.T, w *forkedWrite, accept func(*consent.Event) bool) bool {
+	side := f.cluster
+	if w.inSource {
+		side = f.source
+	}
+	key := drawForkedKey(rt)
+	events := slices.DeleteFunc(history(side.tb, side.store, key), func(e consent.RecordedEvent) bool {
+		return !accept(&e.Event) || e.RetainedUntil != 0
+	})
+	if len(events) == 0 {
+		return false
+	}
+
+	of := rapid.SampledFrom(events).Draw(rt, "retracted event")
+	w.target = slices.IndexFunc(f.writes, func(w forkedWrite) bool {
+		return w.stamp+second == of.Stamp
+	})
+	w.events = []KeyedEvent{{key, consent.Event{
+		Kind: consent.Retracted, Retraction: consent.Retraction{Of: of.Event.ID()},
+	}}}
+	return true
+}
+
+// drawModeled draws one of the writes that the model knows. Every consent has its own proof.
+func (f *fork) drawModeled(rt *rapid.T, w *forkedWrite) {
+	key := drawForkedKey(rt)
+	permission := rapid.SampledFrom([]string{"news/email", "catalogue/post"}).Draw(rt, "permission")
+	kind := rapid.SampledFrom([]consent.EventKind{
+		consent.Granted, consent.Granted, consent.Granted, consent.Withdrawn, consent.Withdrawn,
+		consent.Objected, consent.ObjectionLifted, consent.Suppressed, consent.Unsuppressed,
+		consent.Erased, consent.AttributesSet, consent.Linked, consent.Retracted,
+	}).Draw(rt, "kind")
+
+	e := event(kind, 0, permission)
+	switch kind {
+	case consent.Granted:
+		e = granted(0, "news/email")
+		e.Evidence.Reference = fmt.Sprint("form-", len(f.writes))
+		if rapid.Bool().Draw(rt, "an end date") {
+			e.Terms.ExpiresAt = firstStamp + rapid.SampledFrom([]consent.Time{30 * second, hour}).
+				Draw(rt, "end")
+		}
+	case consent.Suppressed, consent.Unsuppressed, consent.Erased:
+		e.Scope = consent.Scope{}
+	case consent.AttributesSet:
+		year := rapid.SampledFrom([]uint16{1980, 2020}).Draw(rt, "born")
+		e = consent.Event{Kind: kind}
+		e.Attributes.BirthDate = &consent.Date{Year: year, Month: 1, Day: 1}
+	case consent.Linked:
+		w.events = linkEvents(0, nthKey(1), nthKey(2))
+		return
+	case consent.Retracted:
+		isAnswer := func(e *consent.Event) bool {
+			return e.Kind == consent.Granted || e.Kind == consent.Withdrawn
+		}
+		if f.drawRetraction(rt, w, isAnswer) {
+			return
+		}
+		e.Kind = consent.Refused
+	default:
+	}
+	w.events = []KeyedEvent{{key, e}}
+}
+
+// isMerged is the model: it reports whether the merged state must reflect the write at index i.
+func (f *fork) isMerged(i int) bool {
+	w := f.writes[i]
+	if w.inCluster {
+		return true
+	}
+
+	isRetracted := slices.ContainsFunc(f.writes, func(other forkedWrite) bool {
+		return other.events[0].Event.Kind == consent.Retracted && other.target == i
+	})
+	switch e := w.events[0].Event; e.Kind {
+	case consent.ObjectionLifted, consent.Unsuppressed:
+		return false
+	case consent.Retracted:
+		return f.writes[w.target].events[0].Event.Kind == consent.Granted
+	case consent.Granted:
+		return e.Terms.ExpiresAt != 0 && !isRetracted && !f.isErasedInSource(i)
+	case consent.AttributesSet:
+		return !f.isErasedInSource(i)
+	default:
+		return !isRetracted
+	}
+}
+
+// isErasedInSource reports whether the source has erased the subject of a write after it.
+func (f *fork) isErasedInSource(i int) bool {
+	key := f.writes[i].events[0].Key
+	return slices.ContainsFunc(f.writes[i:], func(w forkedWrite) bool {
+		return w.inSource && w.events[0].Key == key && w.events[0].Event.Kind == consent.Erased
+	})
+}
+
+// openStream returns a feeder whose store has the state of a snapshot stream.
+func openStream(t *testing.T, rt *rapid.T, stream []byte) *feeder {
+	t.Helper()
+	f := newFeederFor(t, rt)
+	if err := f.store.Restore(bytes.NewReader(stream)); err != nil {
+		rt.Fatal(err)
+	}
+	return f
+}
+
+// forkedHistories returns the events of each id of a fork.
+func (f *feeder) forkedHistories() map[Key][]consent.Event {
+	histories := map[Key][]consent.Event{}
+	for n := range uint64(forkedSubjects) {
+		for _, recorded := range history(f.tb, f.store, nthKey(n+1)) {
+			histories[nthKey(n+1)] = append(histories[nthKey(n+1)], recorded.Event)
+		}
+	}
+	return histories
+}
+
+// TestMergerAgainstModel compares a Merger's result with a store that has received the cluster's
+// writes and the source's restrictions as ordinary writes, in their original order.
+func TestMergerAgainstModel(t *testing.T) {
+	testlong.Skip(t)
+	t.Parallel()
+	testrapid.Check(t, func(rt *rapid.T) {
+		f := newFork(t, rt)
+		f.grow(rt, f.drawModeled)
+
+		model := newFeederFor(t, rt)
+		model.putRestored(0)
+		for i := range f.writes {
+			if f.isMerged(i) {
+				f.writes[i].applyTo(model)
+			}
+		}
+
+		stream, _ := mergeStreams(t, snapshotOf(t, f.cluster.store), snapshotOf(t, f.source.store))
+		now := f.cluster.stamp + minute
+		got := openStream(t, rt, stream).answers(forkedSubjects, now)
+		if diff := cmp.Diff(model.answers(forkedSubjects, now), got); diff != "" {
+			rt.Fatalf("allowed permissions (-model +merged):\n%s", diff)
+		}
+	})
+}
+
+// drawAny draws a write of any kind, including replays.
+func (f *fork) drawAny(rt *rapid.T, w *forkedWrite) {
+	switch what := rapid.IntRange(0, 9).Draw(rt, "what"); {
+	case what == 0:
+		w.events = linkEvents(0, nthKey(1), nthKey(rapid.Uint64Range(2, 3).Draw(rt, "alias")))
+	case what == 1 && f.drawRetraction(rt, w, func(*consent.Event) bool { return true }):
+	default:
+		w.events = []KeyedEvent{{drawForkedKey(rt), drawAnyFact(rt)}}
+	}
+}
+
+// TestMergeOfOwnBackupChangesNothing merges an older backup of the cluster, which has nothing to add.
+func TestMergeOfOwnBackupChangesNothing(t *testing.T) {
+	testlong.Skip(t)
+	t.Parallel()
+	testrapid.Check(t, func(rt *rapid.T) {
+		f := newFork(t, rt)
+		f.grow(rt, func(rt *rapid.T, w *forkedWrite) {
+			w.inSource = w.inCluster && w.inSource
+			w.inCluster = true
+			f.drawAny(rt, w)
+		})
+
+		now := f.cluster.stamp + minute
+		histories, answers := f.cluster.forkedHistories(), f.cluster.answers(forkedSubjects, now)
+		report := f.cluster.merge(snapshotOf(t, f.source.store))
+		if diff := cmp.Diff(answers, f.cluster.answers(forkedSubjects, now)); diff != "" {
+			rt.Fatalf("allowed permissions (-before +after):\n%s", diff)
+		}
+		if diff := cmp.Diff(histories, f.cluster.forkedHistories()); diff != "" {
+			rt.Fatalf("histories (-before +after):\n%s", diff)
+		}
+		if report.Added != 0 {
+			rt.Fatalf("merge added %d events, want 0", report.Added)
+		}
+	})
+}
+
+// TestMergeIsIdempotent checks that the restore of a Merger's result installs exactly that result,
+// and that a second merge changes nothing.
+func TestMergeIsIdempotent(t *testing.T) {
+	testlong.Skip(t)
+	t.Parallel()
+	testrapid.Check(t, func(rt *rapid.T) {
+		f := newFork(t, rt)
+		f.grow(rt, f.drawAny)
+		source := snapshotOf(t, f.source.store)
+		stream, _ := mergeStreams(t, snapshotOf(t, f.cluster.store), source)
+		want := openStream(t, rt, stream)
+		now := f.cluster.stamp + minute
+
+		for _, merge := range []string{"first", "second"} {
+			report := f.cluster.merge(source)
+			answers := f.cluster.answers(forkedSubjects, now)
+			if diff := cmp.Diff(want.answers(forkedSubjects, now), answers); diff != "" {
+				rt.Fatalf("allowed permissions after the %s merge (-want +got):\n%s", merge, diff)
+			}
+			if diff := cmp.Diff(want.forkedHistories(), f.cluster.forkedHistories()); diff != "" {
+				rt.Fatalf("histories after the %s merge (-want +got):\n%s", merge, diff)
+			}
+			if merge == "second" && report.Added != 0 {
+				rt.Fatalf("second merge added %d events, want 0", report.Added)
+			}
+		}
+	})
+}
