@@ -53,6 +53,7 @@ var streamKinds = map[string]callKind{
 	consentv1.RecordService_ImportEvents_FullMethodName:    bulk,
 	consentv1.ClusterService_BackUp_FullMethodName:         bulk,
 	consentv1.ClusterService_Restore_FullMethodName:        bulk,
+	consentv1.ClusterService_Merge_FullMethodName:          bulk,
 }
 
 func (k callKind) isLongLived() bool { return k == idle || k == changes }

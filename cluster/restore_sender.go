@@ -2,10 +2,12 @@ package cluster
 
 import (
 	"context"
+	"crypto/sha256"
 	"errors"
 	"fmt"
 	"io"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/consentd/consentd/cluster/internal/nodeerr"
@@ -13,6 +15,7 @@ import (
 	"github.com/consentd/consentd/cluster/internal/restore"
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/apierrors"
+	"github.com/consentd/consentd/internal/eventcount"
 	peerv1 "github.com/consentd/consentd/proto/peer/v1"
 	"github.com/consentd/consentd/store"
 	"github.com/hashicorp/raft"
@@ -38,6 +41,8 @@ type restoreSender struct {
 	rules   consent.Rules        // rules version used to apply the restore
 	command store.RestoreCommand // the template of the next command
 	members *restore.Barrier
+	// dropsDenials makes the last step count as a destructive change.
+	dropsDenials bool
 
 	report store.RestoreReport // set once the new state is built
 }
@@ -63,6 +68,31 @@ func (s *restoreSender) send(ctx context.Context, stream io.Reader) (consent.Rev
 		return consent.Revision{}, err
 	}
 	return s.finish(ctx)
+}
+
+// sendState replicates the snapshot stream that state writes, and sets the command's checksum.
+func (s *restoreSender) sendState(ctx context.Context, state io.WriterTo) error {
+	sum := sha256.New()
+	err := pipe(state, func(stream io.Reader) error {
+		return s.sendPieces(ctx, io.TeeReader(stream, sum))
+	})
+
+	s.command.Sum = [sha256.Size]byte(sum.Sum(nil))
+	return err
+}
+
+// pipe calls read with the bytes that from writes, and returns once both have ended.
+func pipe(from io.WriterTo, read func(io.Reader) error) error {
+	reader, writer := io.Pipe()
+	var writing sync.WaitGroup
+	writing.Go(func() {
+		_, err := from.WriteTo(writer)
+		_ = writer.CloseWithError(err) // always returns nil
+	})
+	defer writing.Wait()
+	defer reader.Close() //nolint:errcheck // always returns nil; unblocks the writer
+
+	return read(reader)
 }
 
 // sendPieces sends a stream in entries of restoreChunk bytes. The last entry may be shorter.
@@ -213,7 +243,13 @@ func (s *restoreSender) step(
 	command := s.command
 	command.Step = step
 	command.Piece = piece
-	result, err := s.node.commit(ctx, store.Command{Restore: &command, Rules: s.rules})
+	proposed := store.Command{Restore: &command, Rules: s.rules}
+
+	if s.dropsDenials && step == store.RestoreFinish {
+		result, err := s.node.proposals.CommitDestructive(ctx, proposed, "", eventcount.DropDenials)
+		return result.Revision, err
+	}
+	result, err := s.node.commit(ctx, proposed)
 	return result.Revision, err
 }
 

@@ -11,6 +11,7 @@ import (
 	"github.com/consentd/consentd/cluster/internal/restore"
 	"github.com/consentd/consentd/internal/ctxsleep"
 	peerv1 "github.com/consentd/consentd/proto/peer/v1"
+	"github.com/consentd/consentd/store"
 	"github.com/hashicorp/raft"
 )
 
@@ -21,6 +22,18 @@ const (
 	// reclaimInterval is how often a replica checks whether a restore has ended.
 	reclaimInterval = 500 * time.Millisecond
 )
+
+// sizeOfState estimates the size of a restore of the state with the given statistics.
+func sizeOfState(stats store.Stats) restore.Size {
+	ledger := int64(stats.DiskBytes) //nolint:gosec // non-negative size
+	return restore.Size{Stream: ledger, Records: int64(stats.RecordBytes), Ledger: ledger}
+}
+
+// streamBound overestimates the length of a state's stream, which is known only once it is sent.
+// Progress reports need a total.
+func streamBound(size restore.Size) uint64 {
+	return uint64(2*size.Ledger + size.Records) //nolint:gosec // non-negative size
+}
 
 // admitRestore returns consent.ErrStorageFull if any reachable member lacks capacity for the
 // restore. stored is the upload's size on the local disk.

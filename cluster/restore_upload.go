@@ -16,6 +16,9 @@ import (
 	"github.com/consentd/consentd/store"
 )
 
+var errBackupKey = fmt.Errorf("%w: pseudonym key mismatch: restore the backup into a new cluster "+
+	"that uses the original key file", consent.ErrBackup)
+
 // storedBackup is a verified backup, spooled to local disk for a restore.
 type storedBackup struct {
 	file *restore.Spool // the compressed backup
@@ -129,8 +132,7 @@ func (n *Node) verifyUpload(upload io.Reader, backup *storedBackup) error {
 		return err
 	}
 	if reader.Origin().KeyCheck != n.pseudonyms.CheckValue() {
-		return fmt.Errorf("%w: pseudonym key mismatch: restore the backup into a new cluster "+
-			"that uses the original key file", consent.ErrBackup)
+		return errBackupKey
 	}
 
 	sum := sha256.New()
@@ -148,27 +150,33 @@ func (n *Node) verifyUpload(upload io.Reader, backup *storedBackup) error {
 	return nil
 }
 
+// scratchStore returns the options of a temporary store, and a function that removes its directory.
+// If the process is killed, the next startup removes it.
+func (n *Node) scratchStore(purpose string) (options store.Options, remove func()) {
+	name := fmt.Sprintf("%s-%016x", purpose, randomEpoch())
+	dir := n.dir.FS().PathJoin(n.dir.Join(datadir.OfflineDir), name)
+
+	// Count disk I/O as progress, because the work has phases without any input or output.
+	options = n.storeOptions(dir)
+	options.FS = activeFS{options.FS, &n.restoreActivity}
+	return options, func() { _ = n.dir.FS().RemoveAll(dir) }
+}
+
 // migrateBackup consumes a backup, and returns a copy without outdated records.
 func (n *Node) migrateBackup(ctx context.Context, old *storedBackup) (*storedBackup, error) {
-	// If the process is killed, datadir.OfflineDir is cleaned up at the next startup.
-	name := fmt.Sprintf("restore-%016x", randomEpoch())
-	scratch := n.dir.FS().PathJoin(n.dir.Join(datadir.OfflineDir), name)
-	defer func() { _ = n.dir.FS().RemoveAll(scratch) }()
+	options, removeScratch := n.scratchStore("restore")
+	defer removeScratch()
 
-	// Count disk I/O as progress, because the migration has phases without any input or output.
-	options := n.storeOptions(scratch)
-	options.FS = activeFS{options.FS, &n.restoreActivity}
-
-	migrated, pipe := io.Pipe()
+	migrated, out := io.Pipe()
 	var migrating sync.WaitGroup
 	migrating.Go(func() {
 		// Copy the header to the output unchanged.
 		in := UncompressBackup(n.diskGuardedReader(ctx, old.file))
-		if err := backups.SkipHeader(io.TeeReader(in, pipe)); err != nil {
-			_ = pipe.CloseWithError(err) // always returns nil
+		if err := backups.SkipHeader(io.TeeReader(in, out)); err != nil {
+			_ = out.CloseWithError(err) // always returns nil
 			return
 		}
-		_ = pipe.CloseWithError(store.MigrateStream(options, in, pipe))
+		_ = out.CloseWithError(store.MigrateStream(options, in, out))
 	})
 	defer migrating.Wait()
 	defer migrated.Close() //nolint:errcheck // always returns nil; unblocks the writer

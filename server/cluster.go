@@ -231,7 +231,7 @@ func (s *clusterService) ListTenants(
 		return nil, rpcerror.Public(err)
 	}
 
-	response := &consentv1.ListTenantsResponse{}
+	response := &consentv1.ListTenantsResponse{Revision: view.Revision.String()}
 	for _, name := range slices.Sorted(maps.Keys(view.Tenants)) {
 		response.Tenants = append(response.Tenants,
 			&consentv1.TenantSummary{Name: name, HasPolicy: view.Tenants[name].Policy != nil})

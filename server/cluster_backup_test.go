@@ -55,6 +55,16 @@ func uploadBackup(
 	return stream.CloseAndRecv()
 }
 
+// uploadSource merges a backup.
+func uploadSource(ctx context.Context, r *rig, file string) (*consentv1.MergeResponse, error) {
+	stream, err := r.cluster.Merge(ctx)
+	if err != nil {
+		return nil, err
+	}
+	_ = stream.Send(&consentv1.MergeRequest{Chunk: []byte(file)}) // CloseAndRecv returns the cause
+	return stream.CloseAndRecv()
+}
+
 // TestBackupRoundTrip downloads and restores a backup that is written in chunks of varying size.
 func TestBackupRoundTrip(t *testing.T) {
 	r := newRig(t)
@@ -181,7 +191,13 @@ func TestDrainEndsIncompleteRestore(t *testing.T) {
 	}
 }
 
-func TestDrainFinishesRestore(t *testing.T) {
+func TestDrainFinishesUpload(t *testing.T) {
+	for _, method := range []string{"Restore", "Merge"} {
+		t.Run(method, func(t *testing.T) { testDrainFinishes(t, method) })
+	}
+}
+
+func testDrainFinishes(t *testing.T, method string) {
 	r := newRig(t)
 	begun, release := make(chan struct{}), make(chan struct{})
 	r.replica.restore = func() {
@@ -189,10 +205,7 @@ func TestDrainFinishesRestore(t *testing.T) {
 		<-release
 	}
 	done := make(chan error, 1)
-	go func() {
-		_, err := uploadBackup(background(t), r, true, "a whole backup")
-		done <- err
-	}()
+	go func() { done <- everyClusterCall(r, "", "", "a whole backup")[method](background(t)) }()
 	<-begun
 	drained := make(chan error, 1)
 	go func() {

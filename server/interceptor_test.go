@@ -254,6 +254,10 @@ func everyClusterCall(r *rig, name, address, file string) map[string]func(contex
 			_, err := uploadBackup(ctx, r, true, file)
 			return err
 		},
+		"Merge": func(ctx context.Context) error {
+			_, err := uploadSource(ctx, r, file)
+			return err
+		},
 		"Introduce": func(ctx context.Context) error {
 			_, err := r.discovery.Introduce(ctx, &peerv1.IntroduceRequest{})
 			return err

@@ -146,7 +146,7 @@ func TestThroughASidecar(t *testing.T) {
 		"BackupRoundTrip":                    TestBackupRoundTrip,
 		"InterruptedBackup":                  TestInterruptedBackup,
 		"DrainEndsIncompleteRestore":         TestDrainEndsIncompleteRestore,
-		"DrainFinishesRestore":               TestDrainFinishesRestore,
+		"DrainFinishesUpload":                TestDrainFinishesUpload,
 		"RestoreCancelled":                   TestRestoreCancelled,
 		"RequireTenant":                      TestRequireTenant,
 		"RequireTenantOfOneQuestion":         TestRequireTenantOfOneQuestion,

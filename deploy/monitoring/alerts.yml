@@ -664,13 +664,14 @@ groups:
         expr: >-
           job_cause:consentd_destructive_changes:increase1h{cause="erasure"} > 500
           or job_cause:consentd_destructive_changes:increase1h{cause="revocation"} > 100
-          or job_cause:consentd_destructive_changes:increase1h{cause=~"tenant_removal|import_undo"} > 0
+          or job_cause:consentd_destructive_changes:increase1h{cause=~"tenant_removal|import_undo|drop_denials"} > 0
         labels: {severity: warn}
         annotations:
           summary: >-
             {{ $labels.job }}: {{ if eq $labels.cause "erasure" }}about {{ $value | printf "%.0f" }} ids were erased
             {{- else if eq $labels.cause "revocation" }}about {{ $value | printf "%.0f" }} events may have revoked opt-outs
             {{- else if eq $labels.cause "tenant_removal" }}a tenant was removed or purged
+            {{- else if eq $labels.cause "drop_denials" }}a restore discarded the opt-outs since its backup
             {{- else }}an import was undone{{ end }} in the last hour
           runbook: >-
             To find the caller and the tenant, search the logs of all replicas for "destructive changes". If the change
@@ -683,6 +684,9 @@ groups:
             {{- else if eq $labels.cause "tenant_removal" -}}
             A removal erases everyone, but keeps their opt-outs. A purge deletes the opt-outs too, so keep the tenant's
             applications stopped until you have restored a backup and replayed the newer opt-outs. Don't apply its policy.
+            {{- else if eq $labels.cause "drop_denials" -}}
+            People who opted out since that backup may be allowed, so pause all campaigns. Merge the newest backup from
+            before the restore with 'consentd cluster merge FILE', and replay the opt-outs since then.
             {{- else -}}
             The import's opt-outs no longer apply, so pause the tenant's campaigns. Import the file again only if that
             import was correct.

@@ -972,6 +972,7 @@ tests:
       - {series: 'consentd_destructive_changes_total{job="shop",instance="n1",cause="revocation"}', values: '0x10 200x10'}
       - {series: 'consentd_destructive_changes_total{job="shop",instance="n2",cause="tenant_removal"}', values: '0x10 1x10'}
       - {series: 'consentd_destructive_changes_total{job="shop",instance="n3",cause="import_undo"}', values: '0x10 1x10'}
+      - {series: 'consentd_destructive_changes_total{job="shop",instance="n3",cause="drop_denials"}', values: '0x10 1x10'}
     promql_expr_test:
       - eval_time: 10m
         expr: 'ALERTS{alertname="ConsentdBulkChange", alertstate="firing"}'
@@ -980,6 +981,7 @@ tests:
         expr: 'ALERTS{alertname="ConsentdBulkChange", alertstate="firing"}'
         exp_samples: [{labels: 'ALERTS{alertname="ConsentdBulkChange", alertstate="firing", job="shop", cause="revocation", severity="warn"}', value: 1},
           {labels: 'ALERTS{alertname="ConsentdBulkChange", alertstate="firing", job="shop", cause="tenant_removal", severity="warn"}', value: 1},
+          {labels: 'ALERTS{alertname="ConsentdBulkChange", alertstate="firing", job="shop", cause="drop_denials", severity="warn"}', value: 1},
           {labels: 'ALERTS{alertname="ConsentdBulkChange", alertstate="firing", job="shop", cause="import_undo", severity="warn"}', value: 1}]
   # A shop erases 7,200 ids and revokes 1,440 opt-outs a day. Its leader restarts, and another replica takes over.
   - interval: 1m

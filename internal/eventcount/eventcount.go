@@ -2,8 +2,8 @@
 // It also logs who makes those changes.
 //
 // Only one replica counts each change, so the counts of a cluster can be summed. Changes are
-// counted where they are proposed, not where they are applied. A log replay, a snapshot, a restore
-// and retention therefore count nothing.
+// counted where they are proposed, not where they are applied. A log replay, a snapshot, a backup's
+// events and retention therefore count nothing.
 package eventcount
 
 import (
@@ -25,12 +25,13 @@ import (
 // Cause is a category of destructive changes. The alert ConsentdBulkChange matches its values.
 type Cause string
 
-// The causes. Erasures and revocations are counted in events, and the other two in commands.
+// The causes. Erasures and revocations are counted in events, and the others in commands.
 const (
 	Erasure       Cause = "erasure"
 	Revocation    Cause = "revocation"
 	TenantRemoval Cause = "tenant_removal"
 	ImportUndo    Cause = "import_undo"
+	DropDenials   Cause = "drop_denials"
 )
 
 // causeOf returns the cause under which an event counts, or "" if it isn't destructive.
@@ -94,7 +95,8 @@ func New(log *slog.Logger) *Counter {
 			Name: "consentd_destructive_changes_total",
 			Help: "Total number of changes that delete data or may end an opt-out, by cause. " +
 				"erasure and revocation count events that changed a record. tenant_removal and " +
-				"import_undo count the steps of those operations. One replica counts each change.",
+				"import_undo count the steps of those operations. drop_denials counts the " +
+				"restores that discard opt-outs. One replica counts each change.",
 		}, []string{"cause"}),
 		byKind: map[consent.EventKind]prometheus.Counter{},
 		log:    log,
@@ -106,7 +108,7 @@ func New(log *slog.Logger) *Counter {
 			c.byKind[kind] = c.events.WithLabelValues(kind.String())
 		}
 	}
-	for _, cause := range []Cause{Erasure, Revocation, TenantRemoval, ImportUndo} {
+	for _, cause := range []Cause{Erasure, Revocation, TenantRemoval, ImportUndo, DropDenials} {
 		c.changes.WithLabelValues(string(cause))
 	}
 	return c

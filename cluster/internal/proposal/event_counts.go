@@ -37,9 +37,9 @@ func (p *proposer) countWritten(batch []*Pending, results []store.Result, entry 
 	}
 }
 
-// CommitDestructive is like Commit, for one step of a tenant's removal or an import's undo. It
-// counts the step unless it definitely wasn't applied. The leader can't count these steps, because
-// a forwarded removal looks like any other write.
+// CommitDestructive is like Commit, for one step of a tenant's removal or an import's undo, or for
+// the last step of a restore that drops opt-outs. It counts the step unless it definitely wasn't
+// applied. The leader can't count these steps, because they look like other commands.
 func (p *Pipeline) CommitDestructive(
 	ctx context.Context, command store.Command, tenant string, cause eventcount.Cause,
 ) (store.Result, error) {

@@ -45,6 +45,8 @@ type Size struct {
 	// IsLowerBound is true if the backup hasn't been read yet, so the real sizes may be much
 	// larger.
 	IsLowerBound bool
+	// Merger is the member that still has to compute a merged state, which takes another ledger.
+	Merger string
 }
 
 // Resources describes a member's memory and disk space, in bytes.
@@ -88,9 +90,13 @@ func (s Size) memory() int64 {
 	return s.Records + min(minWorkingMemory+2*s.Stream, maxWorkingMemory)
 }
 
-func (s Size) disk() int64 {
+func (s Size) disk(m Resources) int64 {
 	pieces := s.Ledger * compressedPercent / 100
-	return s.Ledger + pieces + min(s.Stream, maxWorkingDisk)
+	needed := s.Ledger + pieces + min(s.Stream, maxWorkingDisk)
+	if isMerger := s.Merger != "" && m.ID == s.Merger; isMerger {
+		needed += s.Ledger
+	}
+	return needed
 }
 
 // memoryShortage describes a member's lack of memory, or returns "" if it has enough.
@@ -123,12 +129,12 @@ func usableMemory(limit int64) int64 { return limit - memlimit.Reserve(limit)/re
 
 // diskShortage describes a member's lack of disk space, or returns "" if it has enough.
 func (s Size) diskShortage(m Resources) string {
-	missing := s.disk() + m.DiskFloor - m.DiskFree
+	missing := s.disk(m) + m.DiskFloor - m.DiskFree
 	if !m.DiskKnown || missing <= 0 {
 		return ""
 	}
 	return fmt.Sprintf("Replica %s needs %s of disk space, but has %s free, and keeps %s free "+
-		"for opt-outs: free %s or more there, or enlarge its disk", m.ID, s.amount(s.disk()),
+		"for opt-outs: free %s or more there, or enlarge its disk", m.ID, s.amount(s.disk(m)),
 		mebibytes(m.DiskFree), mebibytes(m.DiskFloor), mebibytes(missing))
 }
 

@@ -114,3 +114,17 @@ func TestMeter(t *testing.T) {
 		}
 	}
 }
+
+func TestMergerNeedsAnotherLedger(t *testing.T) {
+	merge := Size{Stream: 400 * mib, Ledger: 300 * mib, Merger: "n1"}
+	var members []Resources
+	for _, id := range []string{"n1", "n2"} {
+		members = append(members, Resources{ID: id, DiskKnown: true, DiskFree: 606 * mib})
+	}
+
+	err := CheckCapacity(merge, members)
+	if err == nil || !strings.Contains(err.Error(), "n1 needs about 906 MiB") ||
+		strings.Contains(err.Error(), "n2") {
+		t.Errorf("CheckCapacity() = %v, want only n1 to need 300 MiB more", err)
+	}
+}

@@ -36,18 +36,19 @@ var (
 	Checked Program = os.Executable
 	// Plain is built without the race detector, for tests of output and data rather than
 	// concurrency.
-	Plain          Program = sync.OnceValues(buildPlain)
-	FirstRelease           = releasedProgram(released.First)
-	SecondRelease          = releasedProgram(released.Second)
-	ThirdRelease           = releasedProgram(released.Third)
-	FourthRelease          = releasedProgram(released.Fourth)
-	FifthRelease           = releasedProgram(released.Fifth)
-	SixthRelease           = releasedProgram(released.Sixth)
-	SeventhRelease         = releasedProgram(released.Seventh)
-	EighthRelease          = releasedProgram(released.Eighth)
-	NinthRelease           = releasedProgram(released.Ninth)
-	TenthRelease           = releasedProgram(released.Tenth)
-	LastRelease            = releasedProgram(released.Last)
+	Plain           Program = sync.OnceValues(buildPlain)
+	FirstRelease            = releasedProgram(released.First)
+	SecondRelease           = releasedProgram(released.Second)
+	ThirdRelease            = releasedProgram(released.Third)
+	FourthRelease           = releasedProgram(released.Fourth)
+	FifthRelease            = releasedProgram(released.Fifth)
+	SixthRelease            = releasedProgram(released.Sixth)
+	SeventhRelease          = releasedProgram(released.Seventh)
+	EighthRelease           = releasedProgram(released.Eighth)
+	NinthRelease            = releasedProgram(released.Ninth)
+	TenthRelease            = releasedProgram(released.Tenth)
+	EleventhRelease         = releasedProgram(released.Eleventh)
+	LastRelease             = releasedProgram(released.Last)
 )
 
 func releasedProgram(commit string) Program {

@@ -32,6 +32,7 @@ const (
 	ClusterService_TakeSnapshot_FullMethodName       = "/consent.v1.ClusterService/TakeSnapshot"
 	ClusterService_BackUp_FullMethodName             = "/consent.v1.ClusterService/BackUp"
 	ClusterService_Restore_FullMethodName            = "/consent.v1.ClusterService/Restore"
+	ClusterService_Merge_FullMethodName              = "/consent.v1.ClusterService/Merge"
 	ClusterService_RemoveTenant_FullMethodName       = "/consent.v1.ClusterService/RemoveTenant"
 	ClusterService_PurgeTenant_FullMethodName        = "/consent.v1.ClusterService/PurgeTenant"
 	ClusterService_ListTenants_FullMethodName        = "/consent.v1.ClusterService/ListTenants"
@@ -73,6 +74,10 @@ type ClusterServiceClient interface {
 	// epoch. An incomplete file changes nothing. Neither does a backup that doesn't fit in a
 	// replica's memory or on its disk, which is rejected with STORAGE_FULL.
 	Restore(ctx context.Context, opts ...grpc.CallOption) (grpc.ClientStreamingClient[RestoreRequest, RestoreResponse], error)
+	// Merge adds a backup's opt-outs, other restrictions and newer policies to the cluster's data,
+	// and starts a new epoch. It is atomic and idempotent. While it runs, only blocking events are
+	// accepted. A merge that doesn't fit in a replica's memory or on its disk fails with STORAGE_FULL.
+	Merge(ctx context.Context, opts ...grpc.CallOption) (grpc.ClientStreamingClient[MergeRequest, MergeResponse], error)
 	// RemoveTenant erases all people in a tenant, one page per call, as if by an erased event for
 	// each. Data that must be retained by law is kept.
 	RemoveTenant(ctx context.Context, in *RemoveTenantRequest, opts ...grpc.CallOption) (*RemoveTenantResponse, error)
@@ -214,6 +219,19 @@ func (c *clusterServiceClient) Restore(ctx context.Context, opts ...grpc.CallOpt
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
 type ClusterService_RestoreClient = grpc.ClientStreamingClient[RestoreRequest, RestoreResponse]
 
+func (c *clusterServiceClient) Merge(ctx context.Context, opts ...grpc.CallOption) (grpc.ClientStreamingClient[MergeRequest, MergeResponse], error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	stream, err := c.cc.NewStream(ctx, &ClusterService_ServiceDesc.Streams[2], ClusterService_Merge_FullMethodName, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	x := &grpc.GenericClientStream[MergeRequest, MergeResponse]{ClientStream: stream}
+	return x, nil
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type ClusterService_MergeClient = grpc.ClientStreamingClient[MergeRequest, MergeResponse]
+
 func (c *clusterServiceClient) RemoveTenant(ctx context.Context, in *RemoveTenantRequest, opts ...grpc.CallOption) (*RemoveTenantResponse, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(RemoveTenantResponse)
@@ -280,6 +298,10 @@ type ClusterServiceServer interface {
 	// epoch. An incomplete file changes nothing. Neither does a backup that doesn't fit in a
 	// replica's memory or on its disk, which is rejected with STORAGE_FULL.
 	Restore(grpc.ClientStreamingServer[RestoreRequest, RestoreResponse]) error
+	// Merge adds a backup's opt-outs, other restrictions and newer policies to the cluster's data,
+	// and starts a new epoch. It is atomic and idempotent. While it runs, only blocking events are
+	// accepted. A merge that doesn't fit in a replica's memory or on its disk fails with STORAGE_FULL.
+	Merge(grpc.ClientStreamingServer[MergeRequest, MergeResponse]) error
 	// RemoveTenant erases all people in a tenant, one page per call, as if by an erased event for
 	// each. Data that must be retained by law is kept.
 	RemoveTenant(context.Context, *RemoveTenantRequest) (*RemoveTenantResponse, error)
@@ -331,6 +353,9 @@ func (UnimplementedClusterServiceServer) BackUp(*BackUpRequest, grpc.ServerStrea
 }
 func (UnimplementedClusterServiceServer) Restore(grpc.ClientStreamingServer[RestoreRequest, RestoreResponse]) error {
 	return status.Error(codes.Unimplemented, "method Restore not implemented")
+}
+func (UnimplementedClusterServiceServer) Merge(grpc.ClientStreamingServer[MergeRequest, MergeResponse]) error {
+	return status.Error(codes.Unimplemented, "method Merge not implemented")
 }
 func (UnimplementedClusterServiceServer) RemoveTenant(context.Context, *RemoveTenantRequest) (*RemoveTenantResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method RemoveTenant not implemented")
@@ -542,6 +567,13 @@ func _ClusterService_Restore_Handler(srv interface{}, stream grpc.ServerStream) 
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
 type ClusterService_RestoreServer = grpc.ClientStreamingServer[RestoreRequest, RestoreResponse]
 
+func _ClusterService_Merge_Handler(srv interface{}, stream grpc.ServerStream) error {
+	return srv.(ClusterServiceServer).Merge(&grpc.GenericServerStream[MergeRequest, MergeResponse]{ServerStream: stream})
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type ClusterService_MergeServer = grpc.ClientStreamingServer[MergeRequest, MergeResponse]
+
 func _ClusterService_RemoveTenant_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(RemoveTenantRequest)
 	if err := dec(in); err != nil {
@@ -661,6 +693,11 @@ var ClusterService_ServiceDesc = grpc.ServiceDesc{
 		{
 			StreamName:    "Restore",
 			Handler:       _ClusterService_Restore_Handler,
+			ClientStreams: true,
+		},
+		{
+			StreamName:    "Merge",
+			Handler:       _ClusterService_Merge_Handler,
 			ClientStreams: true,
 		},
 	},

@@ -94,6 +94,7 @@ var methodAccess = map[string]access{
 		roles: callers.Operate | callers.BackUp, logged: true, reads: true,
 	},
 	consentv1.ClusterService_Restore_FullMethodName:      operation,
+	consentv1.ClusterService_Merge_FullMethodName:        operation,
 	consentv1.ClusterService_RemoveTenant_FullMethodName: {roles: callers.Erase, logged: true},
 	consentv1.ClusterService_PurgeTenant_FullMethodName:  operation,
 	consentv1.ClusterService_ListTenants_FullMethodName:  {roles: callers.Operate, reads: true},
@@ -135,3 +136,9 @@ func IsReadOnly(method string) bool { return methodAccess[method].reads }
 
 // IsWrite reports whether a method changes records or policies.
 func IsWrite(method string) bool { return methodAccess[method].writes }
+
+// IsUpload reports whether a method receives a backup.
+func IsUpload(method string) bool {
+	return method == consentv1.ClusterService_Restore_FullMethodName ||
+		method == consentv1.ClusterService_Merge_FullMethodName
+}

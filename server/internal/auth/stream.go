@@ -40,9 +40,9 @@ func (s *Stream) RecvMsg(message any) error {
 		return err
 	}
 
-	// Unlike other streams, a restore isn't closed when its caller loses access, so reauthorize on
+	// Unlike other streams, an upload isn't closed when its caller loses access, so reauthorize on
 	// every message.
-	if s.call.method == consentv1.ClusterService_Restore_FullMethodName {
+	if IsUpload(s.call.method) {
 		if err := s.reauthorize(); err != nil {
 			return err
 		}

@@ -1,10 +1,13 @@
 package cluster
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io"
+	"math"
+	"os"
 	"strings"
 	"time"
 
@@ -14,18 +17,11 @@ import (
 
 	"github.com/consentd/consentd/cluster"
 	"github.com/consentd/consentd/cmd/internal/cli"
+	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/ctxsleep"
 	"github.com/consentd/consentd/internal/repair"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
-
-// A merge is two restores, each of which keeps the opt-outs that it replaces:
-//
-//  1. The restore of the source leaves the source's consents, and the opt-outs of both sides.
-//  2. The restore of the cluster's own backup leaves the cluster's consents, and the same opt-outs.
-//
-// So no step can lose an opt-out, and every step can be repeated. Between the restores, only that
-// backup has the cluster's consents: see mergeFiles.
 
 func newClusterMergeCommand(c *cli.Context) *cobra.Command {
 	m := &merge{c: c}
@@ -37,12 +33,8 @@ the running cluster. The cluster keeps its own consents, and the newer policy of
 source may be from an earlier cluster with the same pseudonym key, and isn't changed. If FILE is -,
 the backup is read from standard input.
 
-The command backs up the cluster, restores the source, and then restores that backup. No opt-out is
-lost, unless its import was undone on either side. In between, checks use the source's consents, and
-new consents are rejected or discarded, so replay them afterwards. Run one merge at a time.
-
-If the command is interrupted, run it again with the same --work-dir. Until it succeeds, the backup
-there may be the only copy of the cluster's consents.`,
+The merge is atomic, and safe to repeat. While it runs, checks use the cluster's own data, opt-outs
+are recorded, and other writes are rejected with RESTORING.`,
 		Example: `  consentd cluster merge --data-dir /var/lib/consentd --addr n2.example.net:7433
   consentd cluster merge last.backup --yes`,
 		Args: func(_ *cobra.Command, args []string) error {
@@ -57,8 +49,7 @@ there may be the only copy of the cluster's consents.`,
 		RunE: c.WrapRun(func(cmd *cobra.Command, _ []string) error { return m.run(cmd.Context()) }),
 	}
 	m.stopped.add(cmd, "merge the stopped replica in `DIR` instead of a backup")
-	cmd.Flags().StringVar(&m.workDir, "work-dir", ".",
-		"`DIR` for temporary backups; it must outlive an interrupted merge")
+	cmd.Flags().StringVar(&m.workDir, "work-dir", ".", "`DIR` for a temporary copy of the source")
 	cmd.Flags().BoolVar(&m.yes, "yes", false, "skip the confirmation prompt")
 	return cmd
 }
@@ -72,67 +63,108 @@ type merge struct {
 	yes     bool
 }
 
-func (m *merge) run(ctx context.Context) (err error) {
+func (m *merge) run(ctx context.Context) error {
+	clusterID, epoch, err := m.identifyCluster(ctx)
+	if err != nil {
+		return err
+	}
+	if err := m.checkLeftover(clusterID, epoch); err != nil {
+		return err
+	}
+
+	// The source is read before the prompt and for each attempt, which a pipe wouldn't allow.
+	copied, remove, err := createTemporary(m.workDir)
+	if err != nil {
+		return fmt.Errorf("%w: set --work-dir to a writable directory", err)
+	}
+	defer remove()
+	source, err := m.copySource(ctx, copied)
+	if err != nil {
+		return m.explain(err, isUnchangedText)
+	}
+
+	m.c.Messagef("%s", costText(source, clusterID))
+	if err := m.c.Confirm("Merge it into cluster "+clusterID+"?", m.yes); err != nil {
+		return err
+	}
+
+	began := time.Now()
+	reply, err := m.sendWhenIdle(ctx, io.NewSectionReader(copied, 0, source.Bytes))
+	switch {
+	case status.Code(err) == codes.Unimplemented:
+		return m.tooOld()
+	case isRejection(err):
+		return m.explain(err, isUnchangedText)
+	case err != nil:
+		return m.explain(err, "The cluster has lost nothing, and has either all of the source or "+
+			"none. Keep the source, and merge it again")
+	}
+
+	out := newMergeOutput(ctx, m.c, source, began, reply)
+	return m.c.Print(out, func(w io.Writer) {
+		out.text(w)
+		printAllowed(w, reply)
+	})
+}
+
+// identifyCluster returns the cluster's id and its current epoch, or an error if it can't merge.
+func (m *merge) identifyCluster(ctx context.Context) (id string, epoch uint64, err error) {
 	now, err := cli.AskCluster(ctx, m.c, consentv1.ClusterServiceClient.GetClusterStatus,
 		&consentv1.GetClusterStatusRequest{})
 	if err != nil {
-		return err
+		return "", 0, err
 	}
 	if now.GetClusterId() == "" {
-		return fmt.Errorf("%s isn't in a cluster yet: set --addr to a running member", m.c.Addr)
+		return "", 0, fmt.Errorf("%s isn't in a cluster yet: set --addr to a running member",
+			m.c.Addr)
 	}
 
-	files, err := openMergeFiles(m.workDir, now.GetClusterId())
-	if err != nil {
-		return err
+	// Unlike the status, this list is fully consistent. It has had a revision since 0.11.0.
+	tenants, err := cli.AskCluster(ctx, m.c, consentv1.ClusterServiceClient.ListTenants,
+		&consentv1.ListTenantsRequest{})
+	if err != nil && status.Code(err) != codes.Unimplemented {
+		return "", 0, m.explain(err, isUnchangedText)
 	}
-	defer files.close()
+	if tenants.GetRevision() == "" {
+		return "", 0, m.tooOld()
+	}
 
-	out, err := m.restoreBoth(ctx, files, now.GetClusterId())
-	if err != nil {
-		return m.explain(err, files)
-	}
-	if err := files.removeSaved(); err != nil {
-		return fmt.Errorf("the merge is complete, but a later one would reuse its backup: "+
-			"delete that file: %w", err)
-	}
-	return m.c.Print(out, out.text)
+	revision, err := consent.ParseRevision(tenants.GetRevision())
+	return now.GetClusterId(), revision.Epoch, err
 }
 
-// restoreBoth saves both backups, and restores them. After an error, the cluster's backup remains
-// only if the cluster may have changed.
-func (m *merge) restoreBoth(
-	ctx context.Context, files *mergeFiles, clusterID string,
-) (*mergeOutput, error) {
-	source, err := files.saveSource(ctx, func(w io.Writer) error { return m.writeSource(ctx, w) })
+// createTemporary creates a file in dir, and returns a function that closes and removes it. Except
+// on Windows, the file has no name, so even a killed command leaves no personal data behind.
+func createTemporary(dir string) (file *os.File, remove func(), err error) {
+	file, err = os.CreateTemp(dir, "consentd-merge-*.tmp")
+	if err != nil {
+		return nil, nil, err
+	}
+
+	hasName := os.Remove(file.Name()) != nil
+	return file, func() {
+		_ = file.Close() // the content is no longer needed
+		if hasName {
+			_ = os.Remove(file.Name())
+		}
+	}, nil
+}
+
+// copySource writes the source to an empty file as a compressed backup, and verifies that copy.
+func (m *merge) copySource(ctx context.Context, to *os.File) (*cluster.BackupInfo, error) {
+	// Closing the file ends the copy and its verification after Ctrl-C.
+	defer context.AfterFunc(ctx, func() { _ = to.Close() })()
+
+	compressed, err := cluster.CompressBackup(to)
 	if err != nil {
 		return nil, err
 	}
-
-	m.c.Messagef("%s", costText(source, clusterID, files.earlier))
-	if err := m.c.Confirm("Merge it into cluster "+clusterID+"?", m.yes); err != nil {
-		return nil, err
+	if err := cmp.Or(m.writeSource(ctx, compressed), compressed.Close()); err != nil {
+		return nil, cmp.Or(ctx.Err(), err)
 	}
 
-	m.c.Messagef("step 1 of 3: backing up the cluster")
-	own, err := files.saveCluster(ctx, func(w io.Writer) error {
-		return receiveBackup(ctx, m.c, w)
-	})
-	if err != nil {
-		return nil, err
-	}
-
-	m.c.Messagef("step 2 of 3: restoring the source")
-	if err := m.restoreSource(ctx, files, source, own); err != nil {
-		return nil, err
-	}
-
-	m.c.Messagef("step 3 of 3: restoring the cluster's consents")
-	reply, err := m.restore(ctx, files.saved)
-	if err != nil {
-		return nil, err
-	}
-	return newMergeOutput(ctx, m.c, source, own, reply), nil
+	source, err := cluster.Inspect(io.NewSectionReader(to, 0, math.MaxInt64))
+	return source, cmp.Or(ctx.Err(), err)
 }
 
 // writeSource writes the source as an uncompressed backup.
@@ -156,28 +188,41 @@ func (m *merge) writeSource(ctx context.Context, w io.Writer) error {
 	return err
 }
 
-// restoreSource runs the first restore. If the cluster is certainly unchanged after an error, it
-// removes the cluster's backup.
-func (m *merge) restoreSource(
-	ctx context.Context, files *mergeFiles, source, own *cluster.BackupInfo,
-) (err error) {
-	isUnchanged := source.KeyCheck != own.KeyCheck
-	if isUnchanged {
-		err = errors.New("the source has another pseudonym key than the cluster, so none of " +
-			"its ids would match: check the source and --addr")
-	} else {
-		_, err = m.restore(ctx, files.source)
-		isUnchanged = isRejection(err)
-	}
+// sendWhenIdle merges a backup. It waits for another restore or merge to end, because that of a
+// killed replica stays pending until the cluster aborts it.
+func (m *merge) sendWhenIdle(
+	ctx context.Context, source *io.SectionReader,
+) (*consentv1.MergeResponse, error) {
+	for hasWaited := false; ; hasWaited = true {
+		reply, err := m.send(ctx, io.NewSectionReader(source, 0, source.Size()))
+		reason, _ := cli.StatusDetails(status.Convert(err))
+		if reason != consentv1.ErrorReason_RESTORING.String() {
+			return reply, err
+		}
 
-	// An interrupted run may have changed the cluster, even after this run's backup.
-	if isUnchanged && files.earlier == nil {
-		return errors.Join(err, files.removeSaved())
+		if !hasWaited {
+			m.c.Messagef("waiting for another restore or merge to end")
+		}
+		if err := ctxsleep.For(ctx, restorePollInterval); err != nil {
+			return nil, err
+		}
 	}
-	return err
 }
 
-// isRejection reports whether the cluster has certainly not applied a failed restore.
+func (m *merge) send(
+	ctx context.Context, source *io.SectionReader,
+) (*consentv1.MergeResponse, error) {
+	progress := m.c.NewProgress()
+	defer progress.Clear()
+
+	input := &backupInput{from: source, size: source.Size(), progress: progress}
+	request := func(chunk []byte) *consentv1.MergeRequest {
+		return &consentv1.MergeRequest{Chunk: chunk, SizeBytes: source.Size()}
+	}
+	return sendBackup(ctx, m.c, input, progress, consentv1.ClusterServiceClient.Merge, request)
+}
+
+// isRejection reports whether the cluster has certainly not applied a failed merge.
 func isRejection(err error) bool {
 	switch status.Code(err) {
 	case codes.FailedPrecondition, codes.ResourceExhausted, codes.PermissionDenied,
@@ -188,72 +233,37 @@ func isRejection(err error) bool {
 	}
 }
 
-// restore restores a backup, and keeps the opt-outs. It waits for another restore to end, because
-// the restore of an interrupted run stays pending until the cluster aborts it.
-func (m *merge) restore(ctx context.Context, path string) (*consentv1.RestoreResponse, error) {
-	for hasWaited := false; ; hasWaited = true {
-		reply, err := restoreFile(ctx, m.c, path, &consentv1.RestoreRequest{Replace: true})
-		reason, _ := cli.StatusDetails(status.Convert(err))
-		if reason != consentv1.ErrorReason_RESTORING.String() {
-			return reply, err
-		}
+const isUnchangedText = "The cluster is unchanged, and the source isn't merged"
 
-		if !hasWaited {
-			m.c.Messagef("waiting for another restore to end")
-		}
-		if err := ctxsleep.For(ctx, restorePollInterval); err != nil {
-			return nil, err
-		}
-	}
-}
-
-// explain adds the state of the cluster to an error, and the way to finish the merge.
-func (m *merge) explain(err error, files *mergeFiles) error {
-	if _, isUsage := errors.AsType[*cli.ExitError](err); isUsage && !files.hasSaved() {
+// explain adds the state of the cluster to an error. An error with an exit code stays as it is.
+func (m *merge) explain(err error, state string) error {
+	if _, isUsage := errors.AsType[*cli.ExitError](err); isUsage {
 		return err
 	}
-
 	text, _ := m.c.ErrorText(err)
-	switch {
-	case files.hasSaved():
-		var words []string
-		for _, word := range m.c.Args {
-			words = append(words, cli.ShellQuote(word))
-		}
-		return fmt.Errorf("%s\nThe merge is unfinished. No opt-out is lost, but checks may use "+
-			"the source's consents. Keep %s, which has the cluster's consents, and run this again "+
-			"in the same directory:\n    consentd %s\nIf the source is gone or was piped, merge "+
-			"its copy instead: %s", text, files.saved, strings.Join(words, " "), files.source)
-	case errors.Is(err, cli.ErrNotConfirmed):
-		return err
-	default:
-		return fmt.Errorf("%s\nThe cluster is unchanged, and the source isn't merged", text)
-	}
+	return fmt.Errorf("%s\n%s", text, state)
 }
 
-// costText describes a merge before its confirmation. earlier is the cluster's backup that an
-// interrupted run has left, or nil.
-func costText(source *cluster.BackupInfo, clusterID string, earlier *cluster.BackupInfo) string {
+func (m *merge) tooOld() error {
+	return fmt.Errorf("the server at %s is too old to merge: upgrade it to 0.11.0 or later, or "+
+		"set --addr to one that is upgraded\n%s", m.c.Addr, isUnchangedText)
+}
+
+// costText describes a merge before its confirmation.
+func costText(source *cluster.BackupInfo, clusterID string) string {
 	text := fmt.Sprintf(`source: %s in %s of cluster %s, as of %s
-The merge adds the source's opt-outs and other restrictions, but not its consents. It also takes the
-source's newer policies, birth dates, countries and undone imports, which may allow more.
-The merge restores the cluster twice, so run one merge at a time. It has these costs:
-  - Between the restores, checks use the source's consents instead of the cluster's.
-  - Until the end, opt-outs are recorded, but consents and other writes are rejected or discarded.
+The merge adds the source's opt-outs and other restrictions. It also takes the source's newer
+policies, birth dates, countries, undone imports, and consents with a start or end date, which may
+allow more. It has these costs:
+  - Until the end, opt-outs are recorded, but consents and other writes are rejected.
   - Every replica needs memory and disk for a second copy of the data.
-  - Revisions from before the merge are rejected.
-  - After an interruption, only a run with the same --work-dir brings the cluster's consents back.`,
+  - Revisions from before the merge are rejected.`,
 		cli.CountOf(source.Subjects, "id"), cli.CountOf(len(source.Tenants), "tenant"),
 		source.ClusterID, cli.TimeText(source.MadeAt))
 
 	if source.ClusterID != clusterID {
 		text += "\nThe source is from another cluster. " + repair.OtherDeployment + ". If the " +
 			"source has the real data and this cluster doesn't, " + repair.MismatchGuide
-	}
-	if earlier != nil {
-		text += fmt.Sprintf("\nwarning: an earlier merge was interrupted. If the cluster has "+
-			"been restored since %s, this merge returns to the consents of that time",
-			earlier.MadeAt.UTC().Format(time.RFC3339))
 	}
 	return text
 }

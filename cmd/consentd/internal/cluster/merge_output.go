@@ -14,19 +14,22 @@ import (
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
-// mergeOutput is the result of a merge.
+// mergeOutput is the result of a merge. See consentv1.MergeResponse for its counts and tenants.
 type mergeOutput struct {
 	Revision      string `json:"revision"`
 	SourceCluster string `json:"source_cluster_id"`
 	SourceAsOf    string `json:"source_as_of"`
-	// Added counts the restricting events from the source, and those that arrived during the merge.
-	Added uint64 `json:"denials_added"`
-	// The cluster has discarded the consents that it received in this period.
+	Added         uint64 `json:"denials_added"`
+	AddedConsents uint64 `json:"consents_added"`
+	// The cluster may have rejected consents in this period. It has lost none that it acknowledged.
 	ReplayFrom  string `json:"replay_from"`
 	ReplayUntil string `json:"replay_until"`
-	// Tenants lists the tenants that only the source had.
-	Tenants  []string       `json:"tenants_added"`
-	Policies []policyChange `json:"policies_changed"`
+
+	Tenants         []string        `json:"tenants_added"`
+	PurgedTenants   []string        `json:"tenants_purged"`
+	Policies        []policyChange  `json:"policies_changed"`
+	SkippedPolicies []skippedPolicy `json:"policies_skipped"`
+	allowedOutput
 }
 
 // policyChange is a policy that the merge has replaced with the source's newer one.
@@ -38,61 +41,67 @@ type policyChange struct {
 	Changes []string `json:"changes"`
 }
 
-// newMergeOutput describes a merge. own is the cluster's backup, and reply is the response to its
-// restore.
+// skippedPolicy is a policy of the source that differs from the cluster's, which stays.
+type skippedPolicy struct {
+	Tenant string `json:"tenant"`
+	Source int64  `json:"source_version"`
+	Kept   int64  `json:"kept_version"`
+	Reason string `json:"reason"`
+}
+
+// newMergeOutput describes a merge that has just ended.
 func newMergeOutput(
-	ctx context.Context, c *cli.Context, source, own *cluster.BackupInfo,
-	reply *consentv1.RestoreResponse,
+	ctx context.Context, c *cli.Context, source *cluster.BackupInfo, began time.Time,
+	reply *consentv1.MergeResponse,
 ) *mergeOutput {
 	out := &mergeOutput{
-		Revision: reply.GetRevision(), Added: reply.GetDenialsKept(),
+		Revision:      reply.GetRevision(),
 		SourceCluster: source.ClusterID, SourceAsOf: cli.TimeText(source.MadeAt),
-		ReplayFrom: cli.TimeText(own.MadeAt), ReplayUntil: cli.TimeText(time.Now()),
-		Tenants: []string{}, Policies: []policyChange{},
+		Added: reply.GetDenialsAdded(), AddedConsents: reply.GetConsentsAdded(),
+		ReplayFrom: cli.TimeText(began), ReplayUntil: cli.TimeText(time.Now()),
+
+		// An empty list must not become null in JSON.
+		Tenants:       append([]string{}, reply.GetTenantsAdded()...),
+		PurgedTenants: append([]string{}, reply.GetTenantsPurged()...),
+		Policies:      []policyChange{}, SkippedPolicies: []skippedPolicy{},
+		allowedOutput: newAllowedOutput(reply),
 	}
 
-	for _, tenant := range source.Tenants {
-		hasName := func(other cluster.BackupTenant) bool { return other.Name == tenant.Name }
-		if !slices.ContainsFunc(own.Tenants, hasName) {
-			out.Tenants = append(out.Tenants, tenant.Name)
+	for _, p := range reply.GetPolicies() {
+		if p.GetSkippedBecause() != "" {
+			out.SkippedPolicies = append(out.SkippedPolicies, skippedPolicy{
+				Tenant: p.GetTenant(), Source: p.GetSource(), Kept: p.GetBefore(),
+				Reason: p.GetSkippedBecause(),
+			})
+			continue
 		}
-	}
 
-	for _, policy := range reply.GetPolicies() {
-		if change, isChanged := comparePolicy(ctx, c, policy); isChanged {
-			out.Policies = append(out.Policies, change)
-		}
+		out.Policies = append(out.Policies, policyChange{
+			Tenant: p.GetTenant(), Before: p.GetBefore(), After: p.GetAfter(),
+			Changes: append([]string{}, policyChanges(ctx, c, p)...),
+		})
 	}
 	return out
 }
 
-// comparePolicy compares a tenant's policy in the cluster's backup with the one after its restore.
-// If they can't be read, it assumes a change.
-func comparePolicy(
-	ctx context.Context, c *cli.Context, restored *consentv1.ReplacedPolicy,
-) (change policyChange, isChanged bool) {
-	change = policyChange{
-		Tenant: restored.GetTenant(), Before: restored.GetBackup(), After: restored.GetAfter(),
-		Changes: []string{},
+// policyChanges describes how a policy of the source differs from the one that it has replaced. It
+// returns nil if they can't be read, because the merge has succeeded regardless.
+func policyChanges(ctx context.Context, c *cli.Context, applied *consentv1.MergedPolicy) []string {
+	if applied.GetBefore() == 0 {
+		return nil
 	}
-	if change.Before == change.After || change.Before == 0 {
-		return change, change.Before != change.After
-	}
-
-	before, beforeErr := readPolicy(ctx, c, change.Tenant, change.Before)
-	after, afterErr := readPolicy(ctx, c, change.Tenant, change.After)
+	before, beforeErr := readPolicy(ctx, c, applied.GetTenant(), applied.GetBefore())
+	after, afterErr := readPolicy(ctx, c, applied.GetTenant(), applied.GetAfter())
 	if beforeErr != nil || afterErr != nil {
-		return change, true
+		return nil
 	}
 
-	// If the two sides have different histories, the cluster's own policy may come back under a new
-	// version number.
 	diff := policydiff.Compare(before, after)
-	change.Changes = diff.Lines()
+	changes := diff.Lines()
 	for _, warning := range diff.Warnings() {
-		change.Changes = append(change.Changes, "warning: "+warning)
+		changes = append(changes, "warning: "+warning)
 	}
-	return change, len(diff.Added)+len(diff.Removed)+len(diff.Settings) > 0
+	return changes
 }
 
 func readPolicy(
@@ -112,17 +121,43 @@ func readPolicy(
 }
 
 func (o *mergeOutput) text(w io.Writer) {
-	fmt.Fprintf(w, "merged: added %s (opt-outs and other restrictions, including those recorded "+
-		"during the merge)\n", cli.CountOf(o.Added, "event"))
-	fmt.Fprintf(w, "replay the consents that the cluster received from %s to %s\n",
-		o.ReplayFrom, o.ReplayUntil)
-	fmt.Fprintf(w, "if the source had consents that the cluster lacks, replay them too, up to %s\n",
-		o.SourceAsOf)
-
-	for _, tenant := range o.Tenants {
-		fmt.Fprintf(w, "tenant %s came back from the source, without its consents. If you had "+
-			"purged it, purge it again: consentd tenant remove %[1]s --purge\n", tenant)
+	fmt.Fprintf(w, "merged: added %s (opt-outs and other restrictions)\n",
+		cli.CountOf(o.Added, "event"))
+	if o.AddedConsents > 0 {
+		fmt.Fprintf(w, "these include %s with a start or end date\n",
+			cli.CountOf(o.AddedConsents, "consent"))
 	}
+	fmt.Fprintf(w, "replay the consents that only the source had, if any, up to %s\n", o.SourceAsOf)
+	fmt.Fprintf(w, "retry the writes that were rejected with RESTORING, if any, from %s to %s\n",
+		o.ReplayFrom, o.ReplayUntil)
+
+	o.printTenants(w)
+	o.printPolicies(w)
+	if o.PeopleAllowed == 0 && len(o.WithoutRecord) == 0 {
+		fmt.Fprintln(w, "people who become allowed: 0")
+	}
+}
+
+func (o *mergeOutput) printTenants(w io.Writer) {
+	for _, tenant := range o.Tenants {
+		fmt.Fprintf(w, "tenant %s: added from the source. If you had purged it, purge it again: "+
+			"consentd tenant remove %[1]s --purge\n", tenant)
+	}
+
+	for _, tenant := range o.PurgedTenants {
+		if isRecreated := !slices.Contains(o.Tenants, tenant); isRecreated {
+			fmt.Fprintf(w, "tenant %s: has the opt-outs and attributes from before its purge "+
+				"again, but not the consents\n", tenant)
+		}
+	}
+}
+
+func (o *mergeOutput) printPolicies(w io.Writer) {
+	for _, p := range o.SkippedPolicies {
+		fmt.Fprintf(w, "tenant %s: kept policy version %d, and skipped the source's version %d: %s\n",
+			p.Tenant, p.Kept, p.Source, p.Reason)
+	}
+
 	for _, p := range o.Policies {
 		if p.Before == 0 {
 			fmt.Fprintf(w, "tenant %s: now has the source's policy, as version %d\n", p.Tenant,

@@ -1,12 +1,14 @@
 package cluster
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"io"
 	"io/fs"
 	"os"
 	"path/filepath"
+	"reflect"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -19,6 +21,8 @@ import (
 
 	"github.com/consentd/consentd/cmd/internal/cli"
 	"github.com/consentd/consentd/internal/test/clitest"
+	"github.com/consentd/consentd/internal/test/testexec"
+	"github.com/consentd/consentd/internal/test/testlong"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
@@ -95,27 +99,25 @@ func (m *merging) wantReasons(want map[string]string) {
 	}
 }
 
-// restoreProxy forwards the calls of a merge, and calls a hook before and after each restore.
-type restoreProxy struct {
+// mergeProxy forwards the calls of a merge, and calls a hook before and after each Merge call.
+type mergeProxy struct {
 	consentv1.UnimplementedClusterServiceServer
 	to    consentv1.ClusterServiceClient
 	steps atomic.Int32
 	hook  func(step int) error
 }
 
-// The steps of a merge, as a restoreProxy counts them.
+// The steps of a merge, as a mergeProxy counts them.
 const (
-	beforeFirstRestore = iota + 1
-	afterFirstRestore
-	beforeSecondRestore
-	afterSecondRestore
+	beforeMerge = iota + 1
+	afterMerge
 )
 
-// proxy returns the address of a restoreProxy for the cluster. An error of the hook fails the call.
+// proxy returns the address of a mergeProxy for the cluster. An error of the hook fails the call.
 func (m *merging) proxy(hook func(step int) error) string {
 	to := consentv1.NewClusterServiceClient(clitest.Dial(m.t, m.cluster))
 	return clitest.StartFake(m.t, func(s *grpc.Server) {
-		consentv1.RegisterClusterServiceServer(s, &restoreProxy{to: to, hook: hook})
+		consentv1.RegisterClusterServiceServer(s, &mergeProxy{to: to, hook: hook})
 	})
 }
 
@@ -129,29 +131,25 @@ func failAt(failing int, err error) func(int) error {
 	}
 }
 
-func (p *restoreProxy) GetClusterStatus(
+func (p *mergeProxy) GetClusterStatus(
 	ctx context.Context, request *consentv1.GetClusterStatusRequest,
 ) (*consentv1.GetClusterStatusResponse, error) {
 	return p.to.GetClusterStatus(ctx, request)
 }
 
-func (p *restoreProxy) BackUp(
-	request *consentv1.BackUpRequest, out grpc.ServerStreamingServer[consentv1.BackUpResponse],
-) error {
-	in, err := p.to.BackUp(out.Context(), request)
-	if err != nil {
-		return err
-	}
-	return forward(in.Recv, out.Send)
+func (p *mergeProxy) ListTenants(
+	ctx context.Context, request *consentv1.ListTenantsRequest,
+) (*consentv1.ListTenantsResponse, error) {
+	return p.to.ListTenants(ctx, request)
 }
 
-func (p *restoreProxy) Restore(
-	in grpc.ClientStreamingServer[consentv1.RestoreRequest, consentv1.RestoreResponse],
+func (p *mergeProxy) Merge(
+	in grpc.ClientStreamingServer[consentv1.MergeRequest, consentv1.MergeResponse],
 ) error {
 	if err := p.hook(int(p.steps.Add(1))); err != nil {
 		return err
 	}
-	out, err := p.to.Restore(in.Context())
+	out, err := p.to.Merge(in.Context())
 	if err != nil {
 		return err
 	}
@@ -183,7 +181,7 @@ func forward[T any](receive func() (*T, error), send func(*T) error) error {
 	}
 }
 
-// TestMerge covers what either side has, and what arrives while the source's consents apply.
+// TestMerge covers what either side has, and what arrives while the command runs.
 func TestMerge(t *testing.T) {
 	t.Parallel()
 	m := newMerging(t)
@@ -198,12 +196,11 @@ func TestMerge(t *testing.T) {
 
 	out := m.mustFinish(m.proxy(func(step int) error {
 		switch step {
-		case beforeFirstRestore:
-			m.record(m.cluster, "withdraw early")
-		case beforeSecondRestore:
-			// The source's old withdrawal applies now, which must not make this one redundant.
-			m.record(m.cluster, "withdraw twice", "withdraw late", "erase erased-late",
-				"grant meanwhile")
+		case beforeMerge:
+			m.record(m.cluster, "withdraw early", "grant meanwhile")
+			m.wantFiles(0) // a killed command leaves no copy of the source
+		case afterMerge:
+			m.record(m.cluster, "withdraw twice", "withdraw late", "erase erased-late")
 		}
 		return nil
 	}))
@@ -211,7 +208,7 @@ func TestMerge(t *testing.T) {
 		"ours": "ALLOW", "returned": "ALLOW", "lifted": "ALLOW", "theirs": "NO_CONSENT",
 		"withdrawn": "WITHDRAWN", "ours-withdrawn": "WITHDRAWN", "objector": "DENY",
 		"erased": "DENY", "alias": "SUPPRESSED", "child": "DENY", "early": "WITHDRAWN",
-		"twice": "WITHDRAWN", "late": "WITHDRAWN", "erased-late": "DENY", "meanwhile": "NO_CONSENT",
+		"twice": "WITHDRAWN", "late": "WITHDRAWN", "erased-late": "DENY", "meanwhile": "ALLOW",
 	}
 	m.wantReasons(want)
 	namesChanges := len(out.Policies)+len(out.Tenants) > 0
@@ -219,69 +216,189 @@ func TestMerge(t *testing.T) {
 		t.Errorf("cluster merge = %+v, want added events, a period, and nothing else", out)
 	}
 
-	// The advised replay works, and a second merge changes nothing.
-	m.record(m.cluster, "grant meanwhile")
-	want["meanwhile"] = "ALLOW"
 	if again := m.mustFinish(m.cluster); again.Added != 0 {
 		t.Errorf("second cluster merge added %d events, want 0", again.Added)
 	}
 	m.wantReasons(want)
 }
 
-// TestInterruptedMerge loses the connection at each step, twice, and then runs the command again.
+// TestInterruptedMerge loses the connection at each step, and then runs the command elsewhere.
 func TestInterruptedMerge(t *testing.T) {
 	t.Parallel()
-	for name, step := range map[string]int{
-		"before the first restore": beforeFirstRestore, "after the first": afterFirstRestore,
-		"before the second": beforeSecondRestore, "after the second": afterSecondRestore,
-	} {
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			m := newMerging(t)
-			m.record(m.cluster, "grant anna", "grant bert", "grant carl")
-			m.record(m.source, "withdraw bert", "grant dora")
+	m := newMerging(t)
+	m.record(m.cluster, "grant anna", "grant bert")
+	m.record(m.source, "withdraw bert", "grant dora")
+	for _, step := range []int{beforeMerge, afterMerge} {
+		got := m.run(m.proxy(failAt(step, status.Error(codes.Internal, "lost"))), "--yes")
+		if got.Code != cli.ExitFailed || !strings.Contains(got.Stderr, "merge it again") {
+			t.Fatalf("cluster merge = %+v, want advice to repeat it", got)
+		}
+		m.wantFiles(0)
+		m.wantReasons(map[string]string{"anna": "ALLOW", "dora": "NO_CONSENT"})
+	}
 
-			for range 2 {
-				got := m.run(m.proxy(failAt(step, status.Error(codes.Internal, "lost"))), "--yes")
-				if got.Code != cli.ExitFailed || !strings.Contains(got.Stderr, "unfinished") ||
-					!strings.Contains(got.Stderr, "    consentd cluster merge "+m.backup) {
-					t.Fatalf("cluster merge = %+v, want the command that finishes it", got)
-				}
-				m.wantFiles(2)
-			}
-			m.record(m.cluster, "withdraw carl", "grant emil")
+	m.workDir = t.TempDir()
+	m.mustFinish(m.cluster)
+	m.wantReasons(map[string]string{"anna": "ALLOW", "bert": "WITHDRAWN"})
+}
 
-			// The saved backup lacks Emil, so it may be reused only after a restore.
-			emil := "NO_CONSENT"
-			if step == beforeFirstRestore {
-				emil = "ALLOW"
-			}
-			m.mustFinish(m.cluster)
-			m.wantReasons(map[string]string{
-				"anna": "ALLOW", "bert": "WITHDRAWN", "carl": "WITHDRAWN", "dora": "NO_CONSENT",
-				"emil": emil,
-			})
-		})
+// wantOutput checks that a command has printed all texts, and has exited with the given code.
+func wantOutput(t *testing.T, got clitest.Result, code int, texts ...string) {
+	t.Helper()
+	lacks := func(text string) bool { return !strings.Contains(got.Stdout+got.Stderr, text) }
+	if got.Code != code || slices.ContainsFunc(texts, lacks) {
+		t.Errorf("command = %+v, want code %d and %q", got, code, texts)
 	}
 }
 
-// TestMergeWithoutItsSource follows the advice for an interrupted merge of a source that is gone.
-func TestMergeWithoutItsSource(t *testing.T) {
+// leaveBackup backs up the cluster as the merge of 0.10.0 did, and returns the file's path.
+func (m *merging) leaveBackup() string {
+	m.t.Helper()
+	now := clitest.Decode[struct {
+		ID string `json:"cluster_id"`
+	}](m.t, clitest.Must(m.t, m.cluster, "cluster", "status", "-o", "json"))
+
+	path := filepath.Join(m.workDir, "consentd-merge-"+now.ID+".backup")
+	clitest.Must(m.t, m.cluster, "cluster", "backup", path)
+	return path
+}
+
+// A merge of 0.10.0 was interrupted before its first restore, twice.
+func TestMergeMarksLeftoverAsObsolete(t *testing.T) {
 	t.Parallel()
-	for _, step := range []int{beforeFirstRestore, beforeSecondRestore} {
+	m := newMerging(t)
+	m.record(m.source, "withdraw bert")
+
+	for i, suffix := range []string{".obsolete", ".obsolete.obsolete"} {
+		leftover := m.leaveBackup()
+		before := readTree(t, m.workDir)[leftover]
+		m.record(m.cluster, "grant anna")
+
+		wantOutput(t, m.run(m.cluster, "--yes"), cli.ExitDone, leftover+suffix)
+		if !bytes.Equal(before, readTree(t, m.workDir)[leftover+suffix]) {
+			t.Errorf("%s differs from the backup, want it only renamed", leftover+suffix)
+		}
+		m.wantFiles(i + 1)
+	}
+	m.wantReasons(map[string]string{"anna": "ALLOW", "bert": "WITHDRAWN"})
+}
+
+// A merge of 0.10.0 was interrupted between its restores. The test follows both choices.
+func TestMergeStopsAtLeftover(t *testing.T) {
+	t.Parallel()
+	for choice, anna := range map[string]string{"consentd": "ALLOW", "mv": "NO_CONSENT"} {
 		m := newMerging(t)
 		m.record(m.cluster, "grant anna", "grant bert")
 		m.record(m.source, "withdraw bert")
-		m.run(m.proxy(failAt(step, io.ErrClosedPipe)), "--yes")
+		leftover := m.leaveBackup()
+		clitest.Must(t, m.source, "cluster", "backup", m.backup)
+		clitest.Must(t, m.cluster, "cluster", "restore", m.backup, "--replace")
 
-		// A rejection must not remove the only copy of the cluster's consents.
-		full := clitest.StatusError(t, codes.ResourceExhausted, "STORAGE_FULL", "disk full")
-		got := m.run(m.proxy(failAt(beforeFirstRestore, full)), "--yes")
+		before := readTree(t, m.workDir)
+		got := m.run(m.cluster, "--yes")
+		wantOutput(t, got, cli.ExitFailed, leftover, "discards the consents since")
+		if !cmp.Equal(before, readTree(t, m.workDir)) {
+			t.Error("cluster merge changed --work-dir, want the same files")
+		}
 
-		_, source, _ := strings.Cut(strings.TrimSpace(got.Stderr), "merge its copy instead: ")
-		clitest.Must(t, m.cluster, "cluster", "merge", source, "--work-dir", m.workDir, "--yes")
-		m.wantFiles(0)
-		m.wantReasons(map[string]string{"anna": "ALLOW", "bert": "WITHDRAWN"})
+		_, advice, _ := strings.Cut(got.Stderr, "\n    "+choice+" ")
+		advice, _, _ = strings.Cut(advice, "\n")
+		for command := range strings.SplitSeq(choice+" "+advice, " && ") {
+			switch words := strings.Fields(command); words[0] {
+			case "mv":
+				if err := os.Rename(words[1], words[2]); err != nil {
+					t.Fatal(err)
+				}
+			default:
+				clitest.Must(t, m.cluster, words[1:]...)
+			}
+		}
+
+		wantOutput(t, m.run(m.cluster, "--yes"), cli.ExitDone)
+		m.wantFiles(1)
+		m.wantReasons(map[string]string{"anna": anna, "bert": "WITHDRAWN"})
+	}
+}
+
+func TestMergeStopsAtDamagedLeftover(t *testing.T) {
+	t.Parallel()
+	m := newMerging(t)
+	leftover := m.leaveBackup()
+	if err := os.Truncate(leftover, 100); err != nil {
+		t.Fatal(err)
+	}
+
+	wantOutput(t, m.run(m.cluster, "--yes"), cli.ExitFailed, "failed to read", "mv "+leftover)
+	m.wantFiles(1)
+}
+
+// TestMergeWithOldRelease pairs the CLI and the server of 0.10.0 with the current ones.
+func TestMergeWithOldRelease(t *testing.T) {
+	testlong.SkipUnlessFull(t)
+	t.Parallel()
+	m := newMerging(t)
+	m.record(m.cluster, "grant anna", "grant bert")
+	m.record(m.source, "withdraw bert")
+
+	// An old server would restore a backup into its empty cluster, if it were asked to.
+	old := clitest.EleventhRelease.Replica(t, filepath.Join(t.TempDir(), "data"),
+		"--pseudonym-key-file", m.key)
+	tenants := clitest.Must(t, old.Addr, "tenant", "list")
+	wantOutput(t, m.run(old.Addr, "--yes"), cli.ExitFailed, "upgrade it to 0.11.0", "is unchanged")
+	if after := clitest.Must(t, old.Addr, "tenant", "list"); after != tenants {
+		t.Errorf("tenants of the old server = %q, want %q", after, tenants)
+	}
+
+	program, err := clitest.EleventhRelease()
+	if err != nil {
+		t.Fatal(err)
+	}
+	printed, err := testexec.Command(program, "cluster", "merge", m.backup, "--yes", "-o", "json",
+		"--work-dir", m.workDir, "--addr", m.cluster).Output()
+	if err != nil {
+		t.Fatalf("cluster merge of 0.10.0 = %v, want success", err)
+	}
+	m.wantReasons(map[string]string{"anna": "ALLOW", "bert": "WITHDRAWN"})
+
+	current := clitest.Decode[map[string]any](t, m.run(m.cluster, "--yes", "-o", "json").Stdout)
+	for key, value := range clitest.Decode[map[string]any](t, string(printed)) {
+		if reflect.TypeOf(current[key]) != reflect.TypeOf(value) {
+			t.Errorf("JSON key %s = %#v, want the type of %#v", key, current[key], value)
+		}
+	}
+}
+
+// The source's later birth date makes Anna an adult, and its consent with an end date is added.
+func TestMergeCountsWhoBecomesAllowed(t *testing.T) {
+	t.Parallel()
+	m := newMerging(t)
+	m.record(m.cluster, "grant anna", "set anna birth_date=2020-01-01")
+	wantOutput(t, m.run(m.cluster, "--yes"), cli.ExitDone, "people who become allowed: 0")
+
+	m.record(m.source, "set anna birth_date=1980-01-01", "grant bert expires_at=2090-01-01")
+	wantOutput(t, m.run(m.cluster, "--yes", "-o", "json"), cli.ExitDone, `"denials_added": 2`,
+		`"consents_added": 1`, `"people_allowed": 2`)
+
+	m.record(m.source, "grant carl expires_at=2090-01-01")
+	wantOutput(t, m.run(m.cluster, "--yes"), cli.ExitDone, "include 1 consent", calls+" of tenant")
+}
+
+// A restore keeps a consent with an end date, and must not call it an opt-out or missing.
+func TestRestoreReportsKeptConsents(t *testing.T) {
+	t.Parallel()
+	m := newMerging(t)
+	m.record(m.cluster, "withdraw anna")
+	clitest.Must(t, m.cluster, "cluster", "backup", m.backup)
+	m.record(m.cluster, "grant anna expires_at=2090-01-01", "grant bert", "withdraw carl")
+
+	restore := []string{"cluster", "restore", m.backup, "--replace"}
+	wantOutput(t, clitest.Ask(t, m.cluster, restore...), cli.ExitDone, "kept 2 events",
+		"these include 1 consent,", "retract them", "unless they have a start or end date")
+	m.wantReasons(map[string]string{"anna": "ALLOW", "bert": "NO_CONSENT", "carl": "WITHDRAWN"})
+
+	printed := clitest.Must(t, m.cluster, append(restore, "-o", "json")...)
+	if out := clitest.Decode[restoreOutput](t, printed); out.Kept != 2 || out.KeptConsents != 1 {
+		t.Errorf("cluster restore = %+v, want 2 kept events with 1 consent", out)
 	}
 }
 
@@ -290,11 +407,11 @@ func TestMergeWaitsForPendingRestore(t *testing.T) {
 	m := newMerging(t)
 	m.record(m.source, "withdraw bert")
 	pending := clitest.StatusError(t, codes.Unavailable, "RESTORING", "restoring")
-	m.mustFinish(m.proxy(failAt(beforeFirstRestore, pending)))
+	m.mustFinish(m.proxy(failAt(beforeMerge, pending)))
 	m.wantReasons(map[string]string{"bert": "WITHDRAWN"})
 }
 
-// TestRefusedMerge checks that a failure before the first restore changes nothing.
+// TestRefusedMerge checks that a rejection changes nothing.
 func TestRefusedMerge(t *testing.T) {
 	t.Parallel()
 	m := newMerging(t)
@@ -315,20 +432,19 @@ func TestRefusedMerge(t *testing.T) {
 		code int
 		want []string
 	}{
-		{m.run(m.cluster), cli.ExitUsage, []string{"source's consents", "staging", "--yes"}},
+		{m.run(m.cluster), cli.ExitUsage, []string{"are rejected", "staging", "--yes"}},
 		{stranger.run(m.cluster, "--yes"), cli.ExitFailed, []string{"pseudonym key", unchanged}},
-		{m.run(m.proxy(failAt(beforeFirstRestore, full)), "--yes"), cli.ExitFailed,
+		{m.run(m.proxy(failAt(beforeMerge, full)), "--yes"), cli.ExitFailed,
 			[]string{"disk full", unchanged}},
+		{m.run(m.proxy(failAt(beforeMerge, status.Error(codes.Unimplemented, "?"))), "--yes"),
+			cli.ExitFailed, []string{"upgrade it to 0.11.0", unchanged}},
 		{merge(clitest.WriteFile(t, "notes", "text")), cli.ExitFailed, []string{unchanged}},
 		{merge("--data-dir", t.TempDir()), cli.ExitFailed, []string{unchanged}},
 		{merge(m.backup, "--work-dir", m.backup), cli.ExitFailed, []string{"set --work-dir"}},
 		{merge(m.backup, "--data-dir", "data"), cli.ExitUsage, []string{"either"}},
 		{merge(), cli.ExitUsage, []string{"either"}},
 	} {
-		lacks := func(text string) bool { return !strings.Contains(test.got.Stderr, text) }
-		if test.got.Code != test.code || slices.ContainsFunc(test.want, lacks) {
-			t.Errorf("cluster merge = %+v, want code %d and %q", test.got, test.code, test.want)
-		}
+		wantOutput(t, test.got, test.code, test.want...)
 	}
 	m.wantFiles(0)
 	m.wantReasons(map[string]string{"anna": "ALLOW"})
@@ -359,6 +475,12 @@ func TestMergeNamesChanges(t *testing.T) {
 	if diff := cmp.Diff(want, out.Policies); diff != "" {
 		t.Errorf("changed policies (-want +got):\n%s", diff)
 	}
+	skipped := []skippedPolicy{{"ours", 3, 2, "the cluster's policy was applied later"}}
+	if diff := cmp.Diff(skipped, out.SkippedPolicies); diff != "" {
+		t.Errorf("skipped policies (-want +got):\n%s", diff)
+	}
+	wantOutput(t, m.run(m.cluster, "--yes"), cli.ExitDone,
+		"tenant ours: kept policy version 2, and skipped the source's version 3")
 	if !slices.Equal(out.Tenants, []string{"purged"}) {
 		t.Errorf("added tenants = %q, want purged", out.Tenants)
 	}

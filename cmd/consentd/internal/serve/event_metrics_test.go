@@ -89,7 +89,7 @@ func TestWrittenEventsAreCounted(t *testing.T) {
 	records := consentv1.NewRecordServiceClient(clitest.Dial(t, addr))
 	check := watchEventCounts(t, replica)
 
-	const causes = 4
+	const causes = 5
 	kinds := len(consentv1.EventKind_name) - 1 // all but UNSPECIFIED
 	if got := sumEventCounts(t, replica); len(got) != kinds+causes {
 		t.Errorf("series at startup = %v, want %d kinds and %d causes", got, kinds, causes)
@@ -249,6 +249,12 @@ func TestBulkOperationsAreCounted(t *testing.T) {
 	check("a write", eventCounts{"erased": 5, "erasure": 5})
 	clitest.Must(t, addr, "cluster", "restore", backup, "--replace")
 	check("a restore that keeps erasures", eventCounts{})
+	clitest.Must(t, addr, "cluster", "merge", backup, "--work-dir", t.TempDir(), "--yes")
+	check("a merge", eventCounts{})
+	clitest.Ask(t, addr, "cluster", "restore", clitest.ShopPolicy, "--replace", "--drop-denials")
+	check("a rejected restore", eventCounts{})
+	clitest.Must(t, addr, "cluster", "restore", backup, "--replace", "--drop-denials")
+	check("a restore that drops opt-outs", eventCounts{"drop_denials": 1})
 
 	// Setting forget_after starts a retention scan, so the record has to exist by then.
 	const ads = "purposes:\n  ads:\n    bases: [consent]\n    expires_after: 7d\n"

@@ -1,0 +1,73 @@
+package cluster
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"net/url"
+	"os"
+	"path/filepath"
+
+	"github.com/consentd/consentd/cluster"
+	"github.com/consentd/consentd/cmd/internal/cli"
+)
+
+// The merge of 0.10.0 backed up the cluster, restored the source, and then restored that backup. If
+// it was interrupted in between, the backup in its work directory is the only copy of the cluster's
+// consents. So that file is never deleted, and only the operator decides whether to restore it.
+
+// checkLeftover returns an error if an interrupted merge of 0.10.0 may have replaced the cluster's
+// consents. If it certainly hasn't, checkLeftover marks its backup as obsolete.
+func (m *merge) checkLeftover(clusterID string, epoch uint64) error {
+	name := "consentd-merge-" + url.PathEscape(clusterID) + ".backup"
+	path, err := filepath.Abs(filepath.Join(m.workDir, name))
+	if err != nil {
+		return err
+	}
+
+	file, err := os.Open(path) //nolint:gosec // in the operator's directory
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	if err != nil {
+		return fmt.Errorf("%w: set --work-dir to a readable directory", err)
+	}
+	leftover, err := cluster.Inspect(file)
+	_ = file.Close() // read-only
+
+	obsolete := unusedName(path, ".obsolete")
+	moveAway := "mv " + cli.ShellQuote(path) + " " + cli.ShellQuote(obsolete)
+	if err != nil {
+		return fmt.Errorf("failed to read %s, which an interrupted merge of 0.10.0 has left: %w. "+
+			"If the cluster lacks consents, restore its newest backup with --replace. Then move "+
+			"the file away, and merge again:\n    %s", path, err, moveAway)
+	}
+
+	// Every restore starts a new epoch.
+	if leftover.Epoch != epoch {
+		return fmt.Errorf(`an interrupted merge of 0.10.0 has left %s, and the cluster has been restored since.
+That file may be the only copy of the cluster's consents. Choose one, and then merge again:
+  - Restore it. That keeps all opt-outs, but discards the consents since %s:
+    consentd cluster restore %s --replace --addr %s && %s
+  - If the cluster already has the right consents, move it away:
+    %[5]s`, path, cli.TimeText(leftover.MadeAt), cli.ShellQuote(path), cli.ShellQuote(m.c.Addr),
+			moveAway)
+	}
+
+	if err := os.Rename(path, obsolete); err != nil {
+		return fmt.Errorf("%w: move that file away, and merge again", err)
+	}
+	m.c.Messagef("an interrupted merge of 0.10.0 has left a backup, but the cluster still has its "+
+		"consents: renamed it to %s", obsolete)
+	return nil
+}
+
+// unusedName appends suffix to path until no file has that name.
+func unusedName(path, suffix string) string {
+	for {
+		path += suffix
+		if _, err := os.Lstat(path); err != nil {
+			return path
+		}
+	}
+}
