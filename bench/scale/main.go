@@ -18,6 +18,7 @@ import (
 	"os/signal"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"syscall"
 	"time"
 
@@ -44,9 +45,9 @@ type options struct {
 	baseline time.Duration  // how long to measure the load with no operation running
 }
 
-// hasRestore reports whether a selected operation restores a backup.
+// hasRestore reports whether a selected operation restores or merges a backup.
 func (o options) hasRestore() bool {
-	return o.only.MatchString(restoreName) || o.only.MatchString(canceledName)
+	return slices.ContainsFunc([]string{restoreName, canceledName, mergeName}, o.only.MatchString)
 }
 
 func main() {

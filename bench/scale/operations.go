@@ -3,12 +3,14 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"os"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/consentd/consentd/bench/internal/population"
 	"github.com/consentd/consentd/internal/ctxsleep"
@@ -16,6 +18,7 @@ import (
 
 const (
 	restoreName  = "restore"
+	mergeName    = "merge"
 	canceledName = "canceled restore"
 
 	backupFile = "backup"
@@ -54,6 +57,7 @@ func (b *benchmark) operations() []operation {
 	add(operation{name: "policy change", run: b.changePolicy}, false)
 	add(operation{name: canceledName, run: b.cancelRestore}, false)
 	add(operation{name: restoreName, run: b.restore}, false)
+	add(operation{name: mergeName, run: b.merge}, false)
 	return list
 }
 
@@ -129,6 +133,28 @@ func (b *benchmark) restoreArgs() []string {
 func (b *benchmark) restore(ctx context.Context) (string, error) {
 	_, err := b.commands.run(ctx, b.restoreArgs()...)
 	return "", err
+}
+
+// merge merges the cluster's own backup, and measures how long consents are rejected.
+func (b *benchmark) merge(ctx context.Context) (string, error) {
+	args := b.atFirst("cluster", "merge", b.path(backupFile), "--work-dir", b.path(""), "--yes")
+	command, err := b.commands.start(ctx, args...)
+	if err != nil {
+		return "", err
+	}
+
+	var began, ended time.Time
+	err = waitUntil(ctx, func() (bool, error) {
+		if b.first().hasPendingRestore(ctx) {
+			ended = time.Now()
+			began = cmp.Or(began, ended)
+		}
+		return command.hasEnded(), nil
+	})
+	_, outcome := command.wait()
+
+	rejected := ended.Sub(began).Round(100 * time.Millisecond)
+	return "consents were rejected for " + rejected.String(), errors.Join(err, outcome)
 }
 
 // cancelRestore interrupts a restore as Ctrl-C does, and waits until no replica has it pending.

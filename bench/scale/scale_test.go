@@ -59,6 +59,7 @@ func TestEveryOperationIsMeasured(t *testing.T) {
 
 	for _, name := range []string{
 		"add a replica", "load only", "start", "backup", "policy change", canceledName, restoreName,
+		mergeName,
 	} {
 		const timesAndPeaks = ` +[\d.]+ +[\d.]+ +[1-9]\d*/[1-9]\d* +\d+/\d+ `
 		if !regexp.MustCompile(`(?m)^` + name + timesAndPeaks).MatchString(out.String()) {
