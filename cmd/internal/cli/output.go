@@ -204,6 +204,11 @@ func ParseEnum[E interface {
 	return E(value.Number()), nil
 }
 
+const (
+	timeLayout         = "2006-01-02T15:04:05.999Z07:00"
+	sortableTimeLayout = "2006-01-02T15:04:05.000Z07:00"
+)
+
 // OutputTime formats a time as RFC 3339 in UTC with milliseconds. It returns nil for nil.
 func OutputTime(t *timestamppb.Timestamp) *string {
 	if t == nil {
@@ -213,7 +218,7 @@ func OutputTime(t *timestamppb.Timestamp) *string {
 }
 
 // TimeText formats a time as RFC 3339 in UTC with milliseconds.
-func TimeText(t time.Time) string { return t.UTC().Format("2006-01-02T15:04:05.999Z07:00") }
+func TimeText(t time.Time) string { return t.UTC().Format(timeLayout) }
 
 // DurationText formats d in time.Duration notation, such as 1.75s.
 func DurationText(d *durationpb.Duration) string { return d.AsDuration().String() }
@@ -311,7 +316,13 @@ func (o Object) MarshalJSON() ([]byte, error) {
 
 // MessageOutput converts a protobuf message to output with the original field names. Enum values
 // have no prefix. Unset fields are left out, except plain booleans.
-func MessageOutput(m proto.Message) Object {
+func MessageOutput(m proto.Message) Object { return messageOutput(m, timeLayout) }
+
+// SortableOutput is like MessageOutput, but keeps the trailing zeros of timestamps, so that they
+// compare correctly as strings. Otherwise 09:00:00Z would sort after 09:00:00.5Z.
+func SortableOutput(m proto.Message) Object { return messageOutput(m, sortableTimeLayout) }
+
+func messageOutput(m proto.Message, layout string) Object {
 	var out Object
 	reflected := m.ProtoReflect()
 	fields := reflected.Descriptor().Fields()
@@ -324,12 +335,12 @@ func MessageOutput(m proto.Message) Object {
 		}
 		value := reflected.Get(field)
 		if !field.IsList() {
-			out = append(out, Member{string(field.Name()), valueOutput(field, value)})
+			out = append(out, Member{string(field.Name()), valueOutput(field, value, layout)})
 			continue
 		}
 		list := make([]any, value.List().Len())
 		for i := range list {
-			list[i] = valueOutput(field, value.List().Get(i))
+			list[i] = valueOutput(field, value.List().Get(i), layout)
 		}
 		out = append(out, Member{string(field.Name()), list})
 	}
@@ -345,7 +356,7 @@ func MessageOutputs[M proto.Message](list []M) []Object {
 	return out
 }
 
-func valueOutput(field protoreflect.FieldDescriptor, value protoreflect.Value) any {
+func valueOutput(field protoreflect.FieldDescriptor, value protoreflect.Value, layout string) any {
 	switch field.Kind() {
 	case protoreflect.EnumKind:
 		return enumName(field.Enum(), value.Enum())
@@ -354,11 +365,11 @@ func valueOutput(field protoreflect.FieldDescriptor, value protoreflect.Value) a
 	case protoreflect.MessageKind:
 		switch m := value.Message().Interface().(type) {
 		case *timestamppb.Timestamp:
-			return TimeText(m.AsTime())
+			return m.AsTime().Format(layout)
 		case *durationpb.Duration:
 			return DurationText(m)
 		default:
-			return MessageOutput(m)
+			return messageOutput(m, layout)
 		}
 	}
 	return value.Interface()
