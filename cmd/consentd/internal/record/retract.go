@@ -22,6 +22,9 @@ type retractFlags struct {
 	recordFlags
 	reason, author string
 	eventAt        timeflag.Instant
+
+	eventFiles []string // paths from --events
+	yes        bool
 }
 
 func newRetractCommand(c *cli.Context) *cobra.Command {
@@ -35,11 +38,20 @@ if the id has only one event at that revision.
 
 The history keeps both the event and its retraction, and a retraction can itself be retracted.
 Retracting an erasure lifts its suppression but doesn't restore the erased data, which you must
-record again.`,
-		Example: "  consentd record retract user-42 AQAAAAAAAAAFAAAAAAAAAAc/0 --reason \"wrong " +
-			"user\"",
-		Args: requireSubjectAndEvent,
+record again.
+
+To retract many events, pass lines of 'consentd subject history --ids' with --events. The command
+validates the whole file, counts who becomes allowed or denied, and asks for confirmation. It skips
+events that are already retracted, so you can rerun it after an interruption. It requires the roles
+read and record.`,
+		Example: `  consentd record retract user-42 AQAAAAAAAAAFAAAAAAAAAAc/0 --reason "wrong user"
+  consentd record retract --events wrong.ndjson --reason "bad deploy" --dry-run`,
+		Args: flags.checkArgs,
 		RunE: c.WrapRun(func(cmd *cobra.Command, args []string) error {
+			if len(flags.eventFiles) > 0 {
+				return retractFile(cmd.Context(), c, flags)
+			}
+
 			retraction, err := flags.retraction(args[1])
 			if err != nil {
 				return err
@@ -58,6 +70,10 @@ record again.`,
 	cmd.Flags().Func("event-at",
 		"`time` of the event; required if several events have the same revision and "+
 			"position", flags.eventAt.Set)
+	cmd.Flags().StringArrayVar(&flags.eventFiles, "events", nil,
+		"`FILE` with the lines of 'consentd subject history --ids' to retract, or - for standard "+
+			"input")
+	cmd.Flags().BoolVar(&flags.yes, "yes", false, "with --events, don't ask for confirmation")
 	flags.times.AddFlag(cmd.Flags(), "UTC")
 	flags.addWrite(cmd.Flags())
 	return cmd
@@ -65,7 +81,28 @@ record again.`,
 
 const eventNameHelp = "revision and position, as 'consentd subject history' lists them"
 
-// requireSubjectAndEvent checks the arguments of record retract.
+// checkArgs checks the arguments of record retract, and rejects the flags of its other form.
+func (f *retractFlags) checkArgs(cmd *cobra.Command, args []string) error {
+	switch {
+	case len(f.eventFiles) == 0 && f.yes:
+		return cli.UsageErrorf("--yes requires --events")
+	case len(f.eventFiles) == 0:
+		return requireSubjectAndEvent(cmd, args)
+	case len(f.eventFiles) > 1:
+		return cli.UsageErrorf("--events accepts one file: concatenate the files")
+	case len(args) > 0:
+		return cli.UsageErrorf("--events can't be combined with SUBJECT")
+	}
+
+	for _, flag := range []string{"event-at", "timezone", "request-id", "everywhere"} {
+		if cmd.Flags().Changed(flag) {
+			return cli.UsageErrorf("--%s applies only to a single event: omit it with --events",
+				flag)
+		}
+	}
+	return nil
+}
+
 func requireSubjectAndEvent(cmd *cobra.Command, args []string) error {
 	if len(args) > 2 {
 		return cli.UsageErrorf("expected one id and one event: %s", eventNameHelp)
@@ -82,17 +119,13 @@ func requireSubjectAndEvent(cmd *cobra.Command, args []string) error {
 // retraction builds a retraction of the event that the user identified on the command line.
 // eventName has the form REVISION or REVISION/POSITION.
 func (f *retractFlags) retraction(eventName string) (*consentv1.Retraction, error) {
-	if strings.TrimSpace(f.reason) == "" {
-		return nil, cli.UsageErrorf(`missing --reason: describe the mistake, such as ` +
-			`--reason "wrong user"`)
-	}
-	author, err := retractionAuthor(f.author)
+	retraction, err := f.newRetraction()
 	if err != nil {
 		return nil, err
 	}
 
 	revision, position, hasPosition := strings.Cut(eventName, "/")
-	retraction := &consentv1.Retraction{Revision: revision, Reason: f.reason, Author: author}
+	retraction.Revision = revision
 	if !f.eventAt.IsZero() {
 		at := f.times.Parse("--event-at ", f.eventAt, timeflag.EarliestTime)
 		retraction.EventOccurredAt = timestamppb.New(at)
@@ -105,6 +138,16 @@ func (f *retractFlags) retraction(eventName string) (*consentv1.Retraction, erro
 		retraction.Position = new(uint32(number))
 	}
 	return retraction, nil
+}
+
+// newRetraction returns a retraction with a reason and an author, but without an event.
+func (f *retractFlags) newRetraction() (*consentv1.Retraction, error) {
+	if strings.TrimSpace(f.reason) == "" {
+		return nil, cli.UsageErrorf(`missing --reason: describe the mistake, such as ` +
+			`--reason "wrong user"`)
+	}
+	author, err := retractionAuthor(f.author)
+	return &consentv1.Retraction{Reason: f.reason, Author: author}, err
 }
 
 func newUnlinkCommand(c *cli.Context, v verb) *cobra.Command {

@@ -147,15 +147,25 @@ func printMarks(w io.Writer, marks []*consentv1.Mark) {
 }
 
 func newSubjectHistoryCommand(c *cli.Context) *cobra.Command {
-	var retained bool
-	var q cli.CheckFlags
+	f := &historyFlags{}
 	cmd := &cobra.Command{
-		Use:     "history SUBJECT",
-		Short:   "Show an id's events, oldest first (the audit log of writes)",
-		Example: "  consentd subject history user-42 -o json", Args: oneSubject,
+		Use:   "history SUBJECT",
+		Short: "Show an id's events, oldest first (the audit log of writes)",
+		Long: `Show an id's events, oldest first (the audit log of writes).
+
+To list the events of many ids, use --ids. It prints one line of JSON per event, in the order of
+the ids, and reads fully consistent data by default. Filter the lines, and pass them to 'consentd
+record retract --events' to undo a bad deploy.`,
+		Example: `  consentd subject history user-42 -o json
+  consentd subject history --ids customers.csv --column email > all.ndjson`,
+		Args: f.checkArgs,
 		RunE: c.WrapRun(func(cmd *cobra.Command, args []string) error {
+			if len(f.ids) > 0 {
+				return listHistories(cmd.Context(), c, f)
+			}
+
 			events, revision, err := timeflag.History(
-				cmd.Context(), c, args[0], q.Consistency(), retained)
+				cmd.Context(), c, args[0], f.Consistency(), f.retained)
 			if err != nil {
 				return err
 			}
@@ -169,9 +179,11 @@ func newSubjectHistoryCommand(c *cli.Context) *cobra.Command {
 			return c.Print(out, func(w io.Writer) { printHistory(w, events) })
 		}),
 	}
-	cmd.Flags().BoolVar(&retained, "include-retained", false,
+	cmd.Flags().BoolVar(&f.retained, "include-retained", false,
 		"include records that were retained after an erasure (Sec. 7a UWG)")
-	q.AddConsistency(cmd)
+	cmd.Flags().StringArrayVar(&f.ids, "ids", nil, idsUsage)
+	cmd.Flags().StringVar(&f.column, "column", "", "id column of the CSV file")
+	f.AddConsistency(cmd)
 	return cmd
 }
 

@@ -26,6 +26,9 @@ const (
 	exportJSON = "json"
 )
 
+const idsUsage = "`FILE` of ids, one per line or in a CSV column, or - for standard input; " +
+	"repeatable"
+
 // exportFlags are the flags of subject export.
 type exportFlags struct {
 	cli.CheckFlags
@@ -89,8 +92,7 @@ of JSON per person.`,
 		"`language` of the HTML export: "+strings.Join(people.Languages(), " or "))
 	flags.Func("timezone", "time `zone` of the HTML export, such as Europe/Berlin (default: UTC)",
 		f.zone.Set)
-	flags.StringArrayVar(&f.ids, "ids", nil,
-		"`FILE` of ids, one per line or in a CSV column, or - for standard input; repeatable")
+	flags.StringArrayVar(&f.ids, "ids", nil, idsUsage)
 	flags.StringVar(&f.options.Column, "column", "", "id column of the CSV file")
 	flags.StringArrayVar(&f.options.FurtherColumns, "also-column", nil,
 		"CSV `COLUMN` with aliases (other ids of the same person); repeatable")

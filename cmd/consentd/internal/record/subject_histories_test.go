@@ -1,0 +1,118 @@
+package record
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"testing"
+
+	"google.golang.org/grpc/codes"
+
+	"github.com/consentd/consentd/cmd/internal/cli"
+	"github.com/consentd/consentd/internal/test/clitest"
+	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+)
+
+// TestListHistories lists more ids than one buffer holds, in an order of the user's choice.
+func TestListHistories(t *testing.T) {
+	t.Parallel()
+	s := newBulkShop(t)
+	ids := numberedIDs(bufferedHistories + 20)
+	s.writeEach(ids, grantOf)
+	s.writeEach(ids, withdrawalOf)
+	slices.Reverse(ids)
+
+	file := "name,customer\nx," + strings.Join(append(ids, ids[0], "nobody"), "\nx,") + "\n"
+	got := clitest.Call{
+		Args:  strings.Fields("subject history --ids - --column customer"),
+		Stdin: file, Env: append(clitest.SettingsFor(t, s.addr), "CONSENTD_OUTPUT=yaml"),
+	}.Run(t)
+	wantResult(t, got, cli.ExitDone, "no events found for 1 of the ids")
+
+	var listed, want []string
+	for line := range strings.Lines(got.Stdout) {
+		event := clitest.Decode[listedEvent](t, line)
+		listed = append(listed, event.Subject+" "+event.Event.Kind)
+	}
+	for _, id := range ids {
+		want = append(want, id+" GRANTED", id+" WITHDRAWN")
+	}
+	if !slices.Equal(listed, want) {
+		t.Errorf("subject history --ids = %q, want %q", listed, want)
+	}
+}
+
+func TestListHistoriesWithInvalidRow(t *testing.T) {
+	t.Parallel()
+	s := newBulkShop(t)
+	s.write(grantOf("anna"), grantOf("ben"))
+
+	list := clitest.WriteFile(t, "ids.txt", "anna\nundefined\nben\n")
+	got := clitest.Ask(t, s.addr, "subject", "history", "--ids", list)
+	wantResult(t, got, cli.ExitFailed, "ids.txt:2: ", "the listing lacks 1 invalid row")
+	if lines := strings.Count(got.Stdout, "\n"); lines != 2 {
+		t.Errorf("subject history --ids printed %d lines, want 2", lines)
+	}
+
+	onlyHeader := clitest.WriteFile(t, "ids.csv", "name,email\n")
+	got = clitest.Ask(t, s.addr, "subject", "history", "--ids", onlyHeader)
+	wantResult(t, got, cli.ExitFailed, "no ids found")
+}
+
+// TestPartialListingFails ends a listing at its last id, after its first lines were printed.
+func TestPartialListingFails(t *testing.T) {
+	t.Parallel()
+	s := newBulkShop(t)
+	ids := numberedIDs(bufferedHistories + 1)
+	s.write(grantOf(ids[0]))
+	list := clitest.WriteFile(t, "ids.txt", strings.Join(ids, "\n"))
+
+	for _, tt := range []struct {
+		name, says string
+		fail       func(interrupt func()) error
+	}{
+		{"error", fmt.Sprintf("ids.txt:%d: denied", len(ids)), func(func()) error {
+			return clitest.StatusError(t, codes.PermissionDenied, "PERMISSION_DENIED", "denied")
+		}},
+		{"Ctrl-C", "interrupted", func(interrupt func()) error { interrupt(); return nil }},
+	} {
+		ctx, interrupt := context.WithCancel(t.Context())
+		var isStale atomic.Bool
+		proxy := s.proxy(func(_ context.Context, request any) error {
+			read := request.(*consentv1.ListEventsRequest)
+			if !read.GetConsistency().GetFullyConsistent() {
+				isStale.Store(true)
+			}
+			if read.GetSubject() == ids[len(ids)-1] {
+				return tt.fail(interrupt)
+			}
+			return nil
+		})
+
+		var stdout, stderr strings.Builder
+		code := clitest.RunCommand(ctx, []string{"subject", "history", "--ids", list}, nil,
+			&stdout, &stderr, func() []string { return clitest.SettingsFor(t, proxy) })
+		interrupt()
+
+		got := clitest.Result{Code: code, Stdout: stdout.String(), Stderr: stderr.String()}
+		wantResult(t, got, cli.ExitFailed, tt.says, "the listing is incomplete")
+		if isStale.Load() {
+			t.Errorf("%s: a read wasn't fully consistent", tt.name)
+		}
+	}
+}
+
+func TestListHistoriesUsage(t *testing.T) {
+	for args, says := range map[string]string{
+		"":                    "expected the person's id",
+		"anna --column email": "--column requires --ids",
+		"anna --ids f":        "--ids can't be combined with SUBJECT",
+		"--ids f -o table":    "omit -o table",
+		"--ids f -o yaml":     "omit -o yaml",
+	} {
+		got := clitest.Run(t, strings.Fields("subject history "+args)...)
+		wantResult(t, got, cli.ExitUsage, says)
+	}
+}
