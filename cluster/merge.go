@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"io"
@@ -102,7 +103,16 @@ func (m *merge) unpack(ctx context.Context, options store.Options) (err error) {
 	}
 
 	m.merger, err = store.NewMerger(ctx, options, stream)
-	return err
+	return m.causeOf(ctx, err)
+}
+
+// causeOf returns the cancellation or the full disk that has ended a guarded stream. The store
+// reports either as a damaged stream. Other errors and nil are returned unchanged.
+func (m *merge) causeOf(ctx context.Context, err error) error {
+	if !errors.Is(err, store.ErrSnapshot) {
+		return err
+	}
+	return cmp.Or(ctx.Err(), m.node.space.Err(), err)
 }
 
 // admit estimates the size of the merged state, and checks that it fits every member. It runs
@@ -164,7 +174,7 @@ func (m *merge) combine(ctx context.Context, first uint64) error {
 	err = pipe(own, func(stream io.Reader) (err error) {
 		guarded := n.diskGuardedReader(ctx, stream)
 		m.report, merged, err = m.merger.Merge(ctx, guarded, m.sender.rules)
-		return err
+		return m.causeOf(ctx, err)
 	})
 	if err := errors.Join(err, own.Close()); err != nil {
 		return err
@@ -194,11 +204,11 @@ func (m *merge) log(revision consent.Revision) {
 func (m *merge) response(revision consent.Revision) *consentv1.MergeResponse {
 	restored := &m.sender.report
 	return &consentv1.MergeResponse{
-		Revision:      revision.String(),
-		DenialsAdded:  m.report.Added,
-		ConsentsAdded: m.report.AddedConsents,
-		TenantsAdded:  m.report.AddedTenants,
-		TenantsPurged: m.report.PurgedTenants,
+		Revision:               revision.String(),
+		DenialsAdded:           m.report.Added,
+		ConsentsAdded:          m.report.AddedConsents,
+		TenantsAdded:           m.report.AddedTenants,
+		TenantsWithoutConsents: m.report.WithoutConsents,
 		Policies: mapped(m.report.Policies, func(p store.MergedPolicy) *consentv1.MergedPolicy {
 			return &consentv1.MergedPolicy{
 				Tenant: p.Tenant, Source: p.Source, Before: p.Before, After: p.After,

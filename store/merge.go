@@ -29,8 +29,9 @@ type MergeReport struct {
 	Added, AddedConsents uint64
 	// AddedTenants lists the tenants that only the source had, sorted.
 	AddedTenants []string
-	// PurgedTenants lists the source's tenants that the cluster had purged, sorted.
-	PurgedTenants []string
+	// WithoutConsents lists the source's tenants that the cluster may have purged, sorted. None of
+	// their consents is added.
+	WithoutConsents []string
 	// Policies lists the source's policies that differ from the cluster's, sorted by tenant.
 	Policies []MergedPolicy
 }
@@ -137,8 +138,8 @@ func mergeStates(k *survivorKeeper) (report MergeReport, err error) {
 		if before[name] == nil {
 			report.AddedTenants = append(report.AddedTenants, name)
 		}
-		if filter.isPurged(k.from.tenants[name].Number) {
-			report.PurgedTenants = append(report.PurgedTenants, name)
+		if filter.mayBePurged(k.from.tenants[name].Number) {
+			report.WithoutConsents = append(report.WithoutConsents, name)
 		}
 	}
 	return report, nil

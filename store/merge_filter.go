@@ -13,8 +13,8 @@ import (
 // retention. A restore needs no such filter, because it keeps data from the newer state. Its maps
 // are keyed by the source's tenant numbers.
 type mergeFilter struct {
-	purged map[uint32]bool
-	expiry map[uint32]*retention.Rules // the cluster's rules, bound to the source's names
+	purgedBy map[uint32]consent.Time     // see latestPurge
+	expiry   map[uint32]*retention.Rules // the cluster's rules, bound to the source's names
 
 	histories *deletionReader // reads the source
 	err       error           // the first failed read
@@ -22,14 +22,14 @@ type mergeFilter struct {
 
 // newMergeFilter returns a filter that the caller must close.
 func newMergeFilter(source *replacedState, cluster *state) (*mergeFilter, error) {
-	f := &mergeFilter{purged: map[uint32]bool{}, expiry: map[uint32]*retention.Rules{}}
+	f := &mergeFilter{purgedBy: map[uint32]consent.Time{}, expiry: map[uint32]*retention.Rules{}}
 
 	for name, theirs := range source.tenants {
-		isPurged, err := hasPurged(cluster, source, theirs)
+		purgedBy, err := latestPurge(cluster, source, theirs)
 		if err != nil {
 			return nil, err
 		}
-		f.purged[theirs.Number] = isPurged
+		f.purgedBy[theirs.Number] = purgedBy
 
 		ours := cluster.tenants()[name]
 		if ours == nil || !retention.IsEnabled(ours.Policy) {
@@ -49,31 +49,40 @@ func newMergeFilter(source *replacedState, cluster *state) (*mergeFilter, error)
 	return f, err
 }
 
-// hasPurged reports whether the cluster has purged a tenant of the source.
+// latestPurge returns the latest time at which the cluster may have purged a tenant of the source,
+// or 0 if it certainly hasn't.
 //
-// A purge leaves only the tenant's number. A source that started empty numbers its tenants
-// independently, so the number may have belonged to another tenant. That is certain if the
-// cluster's tenant of the same name is the older one, because a recreated tenant is newer.
-func hasPurged(cluster *state, source *replacedState, theirs *consent.Tenant) (bool, error) {
-	if !cluster.retention.Load().IsPurged(theirs.Number) {
-		return false, nil
+// A purge leaves only the tenant's number, and a source from an earlier cluster has other numbers.
+// So any purge may have been that of this tenant, unless the cluster has had a tenant of that name
+// for as long as the source.
+func latestPurge(
+	cluster *state, source *replacedState, theirs *consent.Tenant,
+) (consent.Time, error) {
+	if len(cluster.retention.Load().Purged) == 0 || theirs.Policy == nil {
+		return 0, nil
 	}
 
-	ours := cluster.tenants()[theirs.Name]
-	if ours == nil || ours.Policy == nil || theirs.Policy == nil {
-		return true, nil
+	latest := cluster.meta.stamp
+	if ours := cluster.tenants()[theirs.Name]; ours != nil && ours.Policy != nil {
+		ourFirst, err := readPolicy(cluster.ledger.db, policyRef{ours.Number, 1}, 0)
+		if err != nil {
+			return 0, err
+		}
+		latest = ourFirst.PutAt
 	}
 
-	ourFirst, ourErr := readPolicy(cluster.ledger.db, policyRef{ours.Number, 1}, 0)
-	theirFirst, theirErr := readPolicy(source.snapshot.pinned, policyRef{theirs.Number, 1}, 0)
-	return ourFirst.PutAt > theirFirst.PutAt, cmp.Or(ourErr, theirErr)
+	theirFirst, err := readPolicy(source.snapshot.pinned, policyRef{theirs.Number, 1}, 0)
+	if err != nil || latest <= theirFirst.PutAt {
+		return 0, err
+	}
+	return latest, nil
 }
 
 // close returns an error if a history couldn't be read.
 func (f *mergeFilter) close() error { return errors.Join(f.err, f.histories.close()) }
 
-// isPurged reports whether the cluster has purged the source's tenant with the given number.
-func (f *mergeFilter) isPurged(tenant uint32) bool { return f.purged[tenant] }
+// mayBePurged reports whether the cluster may have purged the source's tenant with that number.
+func (f *mergeFilter) mayBePurged(tenant uint32) bool { return f.purgedBy[tenant] != 0 }
 
 // isForgotten reports whether the cluster's retention would delete an id as the source has it. A
 // merge must store no hashes for such an id, because retention never deletes an id with hashes.
@@ -91,10 +100,10 @@ func (f *mergeFilter) isForgotten(subject Key, record consent.Record) bool {
 	return err == nil && history.isPlain && !history.hasUndatedConsent
 }
 
-// toMerge removes the survivors that a merge must not add to the cluster's history of a subject.
-// sent is the source's history. hasLostOptOuts is set if the cluster has deleted the subject's
-// events, including any opt-outs that overrode the source's consents.
-func toMerge(
+// withoutDeleted removes the survivors that a merge must not bring back. sent is the source's
+// history. hasLostOptOuts is set if the cluster may have deleted the subject's events, including
+// any opt-outs that overrode the source's consents.
+func withoutDeleted(
 	txn *entryTxn, subject Key, survivors []consent.Survivor, sent []consent.Event,
 	hasLostOptOuts bool,
 ) []consent.Survivor {

@@ -62,6 +62,9 @@ func (m policyMerger) mergePolicy(theirs *consent.Tenant) (_ MergedPolicy, diffe
 		return MergedPolicy{}, false, err
 	}
 
+	// A tenant that was created again may begin with the same versions as the purged one.
+	diverges = diverges || own.Version != 0 && k.merge.mayBePurged(theirs.Number)
+
 	merged := MergedPolicy{
 		Tenant: theirs.Name, Source: source.Version, Before: own.Version, After: own.Version,
 	}
@@ -94,8 +97,9 @@ func (m policyMerger) copyVersions(
 			return 0, err
 		}
 
-		// The restore of the merged state would bring back a policy that was stored later.
-		policy.PutAt = max(policy.PutAt, own.PutAt)
+		// The copy must not predate the cluster's policy, which the restore of the merged state
+		// would then bring back. Nor may it predate a purge, which the next merge would then miss.
+		policy.PutAt = max(policy.PutAt, own.PutAt, k.merge.purgedBy[theirs.Number])
 
 		txn := k.begin()
 		if next, err := withPolicy(txn, txn.tenant(theirs.Name), &policy); err == nil {
@@ -113,9 +117,6 @@ func (m policyMerger) reasonToSkip(
 	k := m.keeper
 	if own.Version == 0 {
 		return "", nil
-	}
-	if k.merge.isPurged(theirs.Number) {
-		return "the tenant was purged and created again", nil
 	}
 
 	if diverges {

@@ -116,19 +116,22 @@ func TestMergeSkipsConsentsOfPurgedTenant(t *testing.T) {
 		f.write(withdrawn, event(consent.Withdrawn, 0, "ads"))
 		f.purge()
 		want := MergeReport{
-			Added: 1, AddedTenants: []string{testTenant}, PurgedTenants: []string{testTenant},
+			Added: 1, AddedTenants: []string{testTenant}, WithoutConsents: []string{testTenant},
 			Policies: []MergedPolicy{{Tenant: testTenant, Source: 2, After: 2}},
 		}
 		if isRecreated {
 			f.mustPutPolicy([]byte(forgettingPolicy), "")
 			want.AddedTenants = nil
 			want.Policies = []MergedPolicy{
-				{testTenant, 2, 1, 1, "the tenant was purged and created again"},
+				{testTenant, 2, 1, 1, "the cluster's policy was applied later"},
 			}
 		}
 
 		if diff := cmp.Diff(want, f.merge(old)); diff != "" {
 			t.Errorf("recreated = %t: report (-want +got):\n%s", isRecreated, diff)
+		}
+		if again := f.merge(old); again.Added != 0 {
+			t.Errorf("recreated = %t: second merge added %d events, want 0", isRecreated, again.Added)
 		}
 		got := []consent.Reason{f.decide(withdrawn, "ads"), f.decide(objector, "stats")}
 		if !slices.Equal(got, []consent.Reason{consent.ReasonNoConsent, consent.ReasonObjected}) {
@@ -137,8 +140,36 @@ func TestMergeSkipsConsentsOfPurgedTenant(t *testing.T) {
 	}
 }
 
-// A source that started empty may use the number of a tenant that the cluster has purged.
-func TestMergeIgnoresPurgeOfAnotherTenant(t *testing.T) {
+// A source from an earlier cluster numbers its tenants differently. Its later policy still applies.
+func TestMergeFindsPurgeUnderAnotherNumber(t *testing.T) {
+	t.Parallel()
+	source := newRetentionFeeder(t)
+	source.giveUntilTomorrow(nthKey(1))
+
+	cluster := &retentionFeeder{feeder: newFeeder(t, openStore(t, Options{Changes: fewChanges}))}
+	cluster.stamp = source.stamp
+	cluster.mustApply(Command{Policy: &PolicyCommand{
+		Tenant: "other", RequestID: cluster.id(), Document: []byte(keepingPolicy),
+	}})
+	cluster.mustPutPolicy([]byte(forgettingPolicy), "")
+	cluster.purge()
+	cluster.mustPutPolicy([]byte(forgettingPolicy), "")
+
+	source.stamp = cluster.stamp
+	source.mustPutPolicy([]byte(keepingPolicy), "")
+	cluster.stamp = source.stamp
+	report := cluster.merge(snapshotOf(t, source.store))
+
+	if got := cluster.decide(nthKey(1), "ads"); got != consent.ReasonNoConsent {
+		t.Errorf("decision = %v, want NO_CONSENT", got)
+	}
+	if diff := cmp.Diff([]MergedPolicy{{testTenant, 2, 1, 2, ""}}, report.Policies); diff != "" {
+		t.Errorf("reported policies (-want +got):\n%s", diff)
+	}
+}
+
+// A tenant that is newer than all of the cluster's purges keeps its consents with an end date.
+func TestMergeIgnoresEarlierPurge(t *testing.T) {
 	t.Parallel()
 	cluster := newRetentionFeeder(t)
 	cluster.purge()

@@ -39,7 +39,10 @@ type survivorKeeper struct {
 	progress *restoreProgress
 
 	backupReader *backupReader
-	merge        *mergeFilter // nil in a restore
+
+	// merge is nil in a restore, whose result must be the same on the replicas of all releases. Only
+	// one replica runs a merge, so the code behind this field may change freely.
+	merge *mergeFilter
 
 	// These default to the constants of the same names, and tests override them. A maxCopiedBytes
 	// of 0 disables the fast path that skips unchanged histories.
@@ -275,8 +278,8 @@ func (k *survivorKeeper) add(subject Key, history []storedEvent, first, end int)
 
 	survivors := survivorsIn(plain, replaced, k.backup, first, end)
 	if k.merge != nil {
-		hasLostOptOuts := isForgotten || k.merge.isPurged(replaced.Tenant())
-		survivors = toMerge(txn, subject, survivors, plain, hasLostOptOuts)
+		hasLostOptOuts := isForgotten || k.merge.mayBePurged(replaced.Tenant())
+		survivors = withoutDeleted(txn, subject, survivors, plain, hasLostOptOuts)
 	}
 
 	isShort := len(chunk) < k.chunkLength()

@@ -685,8 +685,8 @@ groups:
             A removal erases everyone, but keeps their opt-outs. A purge deletes the opt-outs too, so keep the tenant's
             applications stopped until you have restored a backup and replayed the newer opt-outs. Don't apply its policy.
             {{- else if eq $labels.cause "drop_denials" -}}
-            People who opted out since that backup may be allowed, so pause all campaigns. Merge the newest backup from
-            before the restore with 'consentd cluster merge FILE', and replay the opt-outs since then.
+            People who opted out since that backup may be allowed, so pause all campaigns. Restore the newest backup from
+            before that restore with --replace alone, and replay the writes since then, opt-outs first.
             {{- else -}}
             The import's opt-outs no longer apply, so pause the tenant's campaigns. Import the file again only if that
             import was correct.

@@ -297,7 +297,7 @@ func (p *Pipeline) withRestoreProgress(refusal error, accepted string) error {
 		return refusal
 	}
 
-	cause := fmt.Sprintf("a backup is being restored (%d %%)", percent)
+	cause := fmt.Sprintf("a backup is being restored or merged (%d %%)", percent)
 	if p.store.Agreement() != store.Settled {
 		// Post-upgrade state transfers also use the restore mechanism, so don't mention a backup.
 		cause = "a replica is sending its records to the others after an upgrade"

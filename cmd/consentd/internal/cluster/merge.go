@@ -46,7 +46,10 @@ are recorded, and other writes are rejected with RESTORING.`,
 			m.file = strings.Join(args, "")
 			return nil
 		},
-		RunE: c.WrapRun(func(cmd *cobra.Command, _ []string) error { return m.run(cmd.Context()) }),
+		RunE: c.WrapRun(func(cmd *cobra.Command, _ []string) error {
+			m.globalFlags = changedFlags(cmd.InheritedFlags())
+			return m.run(cmd.Context())
+		}),
 	}
 	m.stopped.add(cmd, "merge the stopped replica in `DIR` instead of a backup")
 	cmd.Flags().StringVar(&m.workDir, "work-dir", ".", "`DIR` for a temporary copy of the source")
@@ -61,6 +64,8 @@ type merge struct {
 	stopped offlineFlags
 	workDir string
 	yes     bool
+
+	globalFlags string // the address and the credentials, for the commands in messages
 }
 
 func (m *merge) run(ctx context.Context) error {
@@ -245,8 +250,8 @@ func (m *merge) explain(err error, state string) error {
 }
 
 func (m *merge) tooOld() error {
-	return fmt.Errorf("the server at %s is too old to merge: upgrade it to 0.11.0 or later, or "+
-		"set --addr to one that is upgraded\n%s", m.c.Addr, isUnchangedText)
+	return fmt.Errorf("the server at %s is too old to merge: upgrade it to 0.11.0 or later, "+
+		"or set --addr to an upgraded replica\n%s", m.c.Addr, isUnchangedText)
 }
 
 // costText describes a merge before its confirmation.

@@ -7,6 +7,9 @@ import (
 	"net/url"
 	"os"
 	"path/filepath"
+	"strings"
+
+	"github.com/spf13/pflag"
 
 	"github.com/consentd/consentd/cluster"
 	"github.com/consentd/consentd/cmd/internal/cli"
@@ -35,6 +38,13 @@ func (m *merge) checkLeftover(clusterID string, epoch uint64) error {
 	leftover, err := cluster.Inspect(file)
 	_ = file.Close() // read-only
 
+	// That merge also saved its source, which may have been piped.
+	source := strings.TrimSuffix(path, ".backup") + ".source"
+	if _, err := os.Stat(source); err == nil {
+		m.c.Messagef("%s is the source of an interrupted merge: merge it too, unless you still "+
+			"have its original, and then delete it", source)
+	}
+
 	obsolete := unusedName(path, ".obsolete")
 	moveAway := "mv " + cli.ShellQuote(path) + " " + cli.ShellQuote(obsolete)
 	if err != nil {
@@ -45,20 +55,20 @@ func (m *merge) checkLeftover(clusterID string, epoch uint64) error {
 
 	// Every restore starts a new epoch.
 	if leftover.Epoch != epoch {
-		return fmt.Errorf(`an interrupted merge of 0.10.0 has left %s, and the cluster has been restored since.
-That file may be the only copy of the cluster's consents. Choose one, and then merge again:
-  - Restore it. That keeps all opt-outs, but discards the consents since %s:
-    consentd cluster restore %s --replace --addr %s && %s
-  - If the cluster already has the right consents, move it away:
-    %[5]s`, path, cli.TimeText(leftover.MadeAt), cli.ShellQuote(path), cli.ShellQuote(m.c.Addr),
-			moveAway)
+		return fmt.Errorf(`an interrupted merge of 0.10.0 has left %s.
+The cluster may have the consents of that merge's source, and this file the only copy of its own.
+Choose one, and then merge again:
+  - Restore the file. That keeps all opt-outs, but discards the consents since %s, so replay them:
+    consentd cluster restore %s --replace%s && %s
+  - If the consents from just before that time are in the cluster, move the file away:
+    %[5]s`, path, cli.TimeText(leftover.MadeAt), cli.ShellQuote(path), m.globalFlags, moveAway)
 	}
 
 	if err := os.Rename(path, obsolete); err != nil {
 		return fmt.Errorf("%w: move that file away, and merge again", err)
 	}
-	m.c.Messagef("an interrupted merge of 0.10.0 has left a backup, but the cluster still has its "+
-		"consents: renamed it to %s", obsolete)
+	m.c.Messagef("an interrupted merge of 0.10.0 has left a backup, but the cluster still has "+
+		"its consents: renamed it to %s, which you may delete", obsolete)
 	return nil
 }
 
@@ -70,4 +80,14 @@ func unusedName(path, suffix string) string {
 			return path
 		}
 	}
+}
+
+// changedFlags returns the flags that the user has set, each with a leading space.
+func changedFlags(flags *pflag.FlagSet) (text string) {
+	flags.VisitAll(func(flag *pflag.Flag) {
+		if flag.Changed {
+			text += " " + cli.ShellQuote("--"+flag.Name+"="+flag.Value.String())
+		}
+	})
+	return text
 }

@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"io"
-	"slices"
 	"time"
 
 	"github.com/consentd/consentd/cluster"
@@ -26,7 +25,7 @@ type mergeOutput struct {
 	ReplayUntil string `json:"replay_until"`
 
 	Tenants         []string        `json:"tenants_added"`
-	PurgedTenants   []string        `json:"tenants_purged"`
+	WithoutConsents []string        `json:"tenants_without_consents"`
 	Policies        []policyChange  `json:"policies_changed"`
 	SkippedPolicies []skippedPolicy `json:"policies_skipped"`
 	allowedOutput
@@ -61,9 +60,9 @@ func newMergeOutput(
 		ReplayFrom: cli.TimeText(began), ReplayUntil: cli.TimeText(time.Now()),
 
 		// An empty list must not become null in JSON.
-		Tenants:       append([]string{}, reply.GetTenantsAdded()...),
-		PurgedTenants: append([]string{}, reply.GetTenantsPurged()...),
-		Policies:      []policyChange{}, SkippedPolicies: []skippedPolicy{},
+		Tenants:         append([]string{}, reply.GetTenantsAdded()...),
+		WithoutConsents: append([]string{}, reply.GetTenantsWithoutConsents()...),
+		Policies:        []policyChange{}, SkippedPolicies: []skippedPolicy{},
 		allowedOutput: newAllowedOutput(reply),
 	}
 
@@ -144,11 +143,9 @@ func (o *mergeOutput) printTenants(w io.Writer) {
 			"consentd tenant remove %[1]s --purge\n", tenant)
 	}
 
-	for _, tenant := range o.PurgedTenants {
-		if isRecreated := !slices.Contains(o.Tenants, tenant); isRecreated {
-			fmt.Fprintf(w, "tenant %s: has the opt-outs and attributes from before its purge "+
-				"again, but not the consents\n", tenant)
-		}
+	for _, tenant := range o.WithoutConsents {
+		fmt.Fprintf(w, "tenant %s: added no consents, because the cluster may have purged it\n",
+			tenant)
 	}
 }
 
@@ -160,8 +157,8 @@ func (o *mergeOutput) printPolicies(w io.Writer) {
 
 	for _, p := range o.Policies {
 		if p.Before == 0 {
-			fmt.Fprintf(w, "tenant %s: now has the source's policy, as version %d\n", p.Tenant,
-				p.After)
+			fmt.Fprintf(w, "tenant %s: now has the source's policy, as version %d. It answered no "+
+				"checks before, so the people whom it allows aren't counted\n", p.Tenant, p.After)
 			continue
 		}
 		fmt.Fprintf(w, "tenant %s: the policy changed to the source's newer one, as version %d. "+

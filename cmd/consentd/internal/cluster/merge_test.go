@@ -293,10 +293,14 @@ func TestMergeStopsAtLeftover(t *testing.T) {
 		leftover := m.leaveBackup()
 		clitest.Must(t, m.source, "cluster", "backup", m.backup)
 		clitest.Must(t, m.cluster, "cluster", "restore", m.backup, "--replace")
+		source := strings.TrimSuffix(leftover, ".backup") + ".source"
+		clitest.Must(t, m.source, "cluster", "backup", source)
 
 		before := readTree(t, m.workDir)
-		got := m.run(m.cluster, "--yes")
-		wantOutput(t, got, cli.ExitFailed, leftover, "discards the consents since")
+		token := clitest.WriteFile(t, "token", "unused")
+		got := m.run(m.cluster, "--yes", "--token-file", token)
+		wantOutput(t, got, cli.ExitFailed, leftover, source, "discards the consents since",
+			"--token-file="+token)
 		if !cmp.Equal(before, readTree(t, m.workDir)) {
 			t.Error("cluster merge changed --work-dir, want the same files")
 		}
@@ -315,7 +319,7 @@ func TestMergeStopsAtLeftover(t *testing.T) {
 		}
 
 		wantOutput(t, m.run(m.cluster, "--yes"), cli.ExitDone)
-		m.wantFiles(1)
+		m.wantFiles(2)
 		m.wantReasons(map[string]string{"anna": anna, "bert": "WITHDRAWN"})
 	}
 }

@@ -138,8 +138,8 @@ func printKept(w io.Writer, reply *consentv1.RestoreResponse, keepsRestrictions 
 	}
 
 	// A server before 0.11.0 doesn't count the consents, so only their count is conditional.
-	fmt.Fprintf(w, "kept %s not in the backup (opt-outs and other blocking events, birth dates "+
-		"and other attributes, and consents with a start or end date)\n", kept)
+	fmt.Fprintf(w, "kept %s not in the backup (opt-outs, other restrictions, birth dates, and "+
+		"consents with a start or end date), and any newer links and retractions\n", kept)
 	if consents := reply.GetConsentsKept(); consents > 0 {
 		fmt.Fprintf(w, "these include %s, which may still override earlier opt-outs\n",
 			cli.CountOf(consents, "consent"))
