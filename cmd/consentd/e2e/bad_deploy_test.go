@@ -3,8 +3,11 @@ package e2e
 import (
 	"fmt"
 	"math/rand/v2"
+	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -38,6 +41,9 @@ const (
 	onStatistics      = `"scope": {"permissions": ["statistics"]}`
 )
 
+// linkToCookie is the real link that an application records at each login.
+var linkToCookie = action{"LINKED", `"linked": ["cookie-of-SUBJECT"]`}
+
 // legitimateActions has the real events of every kind that a bug writes, and other opt-outs.
 func legitimateActions() []action {
 	childsBirth := time.Now().AddDate(-10, 0, 0).Format(time.DateOnly)
@@ -51,7 +57,7 @@ func legitimateActions() []action {
 		{"OBJECTED", `"scope": {"permissions": ["ads/web"]}`},
 		{"OBJECTION_LIFTED", onStatistics},
 		{"ATTRIBUTES_SET", `"attributes": {"birth_date": "` + childsBirth + `"}`},
-		{"LINKED", `"linked": ["cookie-of-SUBJECT"]`},
+		linkToCookie,
 		{"SUPPRESSED", `"scope": {}`},
 		{"ERASED", `"scope": {}`},
 	}
@@ -198,6 +204,9 @@ func (d *deploy) runBug(bug action) {
 	}
 	for _, id := range affected {
 		d.write("crm", id, bug, cli.DefaultTenant)
+		if bug.kind == "LINKED" {
+			d.write("crm", id, linkToCookie, cli.DefaultTenant, controlTenant)
+		}
 		d.act(1, bug.kind)
 	}
 }
@@ -215,8 +224,13 @@ func (d *deploy) followPage(kind, began, ended string) {
 	d.t.Helper()
 	blocks := pageBlocks(d.t, "docs/repair.md", "wrong.ndjson")
 	script := "set -e\n" + strings.TrimSpace(strings.Join(blocks, "")) + " --yes"
+	selection := strconv.Quote(kind)
+	if kind == "LINKED" {
+		selection += " " + linkCondition(d.t)
+	}
 	for example, actual := range map[string]string{
-		"WITHDRAWN": kind, "2026-11-24T09:00:00.000Z": began, "2026-11-24T10:30:00.000Z": ended,
+		`"WITHDRAWN"`:              selection,
+		"2026-11-24T09:00:00.000Z": began, "2026-11-24T10:30:00.000Z": ended,
 	} {
 		if !strings.Contains(script, example) {
 			d.t.Fatalf("the page's commands lack %s:\n%s", example, script)
@@ -225,7 +239,7 @@ func (d *deploy) followPage(kind, began, ended string) {
 	}
 
 	folder := d.t.TempDir()
-	writeProgram(d.t, folder, "ids.txt", strings.Join(d.people, "\n")+"\nguest\n")
+	writeProgram(d.t, folder, "ids.txt", strings.Join(d.ids(), "\n"))
 	out, err := runScript(d.t, folder, script, append(clitest.SettingsFor(d.t, d.addr),
 		"CONSENTD_TOKEN_FILE="+clitest.WriteFile(d.t, "token", d.tokens["repairer"]))...)
 	d.t.Logf("%s\n%s", script, out)
@@ -234,15 +248,29 @@ func (d *deploy) followPage(kind, began, ended string) {
 	}
 }
 
-// wrongAnswers lists the checks whose decision or reason differs between the tenants.
-func (d *deploy) wrongAnswers() (wrong []string) {
-	d.t.Helper()
+// linkCondition returns the condition that the page adds to the filter for wrong links, if any.
+func linkCondition(t *testing.T) string {
+	t.Helper()
+	page, err := os.ReadFile("../../../docs/repair.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	return regexp.MustCompile(`and \.subject == "\w+"`).FindString(string(page))
+}
+
+// ids returns every id that the application writes under.
+func (d *deploy) ids() []string {
 	ids := append(slices.Clone(d.people), "guest")
 	for _, id := range d.people {
 		ids = append(ids, "cookie-of-"+id)
 	}
+	return ids
+}
 
-	for _, id := range ids {
+// wrongAnswers lists the checks whose decision or reason differs between the tenants.
+func (d *deploy) wrongAnswers() (wrong []string) {
+	d.t.Helper()
+	for _, id := range d.ids() {
 		got, want := d.answers(cli.DefaultTenant, id), d.answers(controlTenant, id)
 		for i, permission := range deployPermissions {
 			if got[i] != want[i] {

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"strings"
 	"time"
 
 	"github.com/consentd/consentd/cmd/internal/cli"
@@ -52,15 +53,12 @@ type linesOfID struct {
 	lines []eventLine
 }
 
-const keepLinesWhole = "pass whole lines of 'consentd subject history --ids', as jq's select " +
-	"prints them"
-
 // readEventLines parses a tenant's events file, and returns its ids in the order of their first
-// lines. It also accepts indented objects and one array of objects, because jq prints both.
-func readEventLines(in io.Reader, tenant string) ([]linesOfID, error) {
+// lines. It also accepts indented objects, which jq prints without -c.
+func readEventLines(in io.Reader, file, tenant string) ([]linesOfID, error) {
 	values, err := jsonValues(in)
 	if err != nil {
-		return nil, err
+		return nil, fmt.Errorf("%s: %w", file, err)
 	}
 
 	var ids []linesOfID
@@ -70,13 +68,13 @@ func readEventLines(in io.Reader, tenant string) ([]linesOfID, error) {
 		if errors.Is(err, io.EOF) {
 			break
 		}
-		if err != nil {
-			return nil, err
+		if err != nil { // the error begins with "line 2: "
+			return nil, fmt.Errorf("%s:%s", file, strings.TrimPrefix(err.Error(), "line "))
 		}
 
 		id, ref, err := parseEventLine(value, tenant)
 		if err != nil {
-			return nil, fmt.Errorf("line %d: %w", number, err)
+			return nil, fmt.Errorf("%s:%d: %w", file, number, err)
 		}
 		if _, found := indexOf[id]; !found {
 			indexOf[id] = len(ids)
@@ -87,8 +85,8 @@ func readEventLines(in io.Reader, tenant string) ([]linesOfID, error) {
 	}
 
 	if len(ids) == 0 {
-		return nil, errors.New("no events: check the filter's caller, kind and times. Kinds are " +
-			"uppercase, and times are in UTC")
+		return nil, fmt.Errorf("%s: no events: check the filter's caller, kind and times. Kinds "+
+			"are uppercase, and times are in UTC", file)
 	}
 	return ids, nil
 }
@@ -110,9 +108,7 @@ func jsonValues(in io.Reader) (*textfile.Values, error) {
 	if err != nil {
 		return nil, err
 	}
-	start, err = text.Start()
-	isArray := bytes.HasPrefix(bytes.TrimSpace(start), []byte("["))
-	return textfile.NewValues(text, isArray), err
+	return textfile.NewValues(text, false), nil
 }
 
 // parseEventLine returns the id and the event that a line identifies. It ignores the other fields,
@@ -131,25 +127,15 @@ func parseEventLine(value []byte, tenant string) (id string, _ eventRef, _ error
 	revision, revisionErr := consent.ParseRevision(line.Revision)
 	occurredAt, timeErr := time.Parse(time.RFC3339, line.Event.OccurredAt)
 
-	var problem string
-	switch {
-	case decodeErr != nil:
-		problem = "not an event"
-	case line.Subject == "":
-		problem = "missing subject"
-	case line.Tenant == "":
-		problem = "missing tenant"
-	case line.Revision == "" || revisionErr != nil:
-		problem = "missing or invalid revision"
-	case line.Position == nil:
-		problem = "missing position"
-	case timeErr != nil:
-		problem = "missing or invalid event.occurred_at"
-	case line.Tenant != tenant:
+	hasFields := line.Subject != "" && line.Tenant != "" && line.Revision != "" &&
+		line.Position != nil
+	if !hasFields || errors.Join(decodeErr, revisionErr, timeErr) != nil {
+		return "", eventRef{}, errors.New("not an event: pass whole lines of 'consentd subject " +
+			"history --ids', as jq's select prints them")
+	}
+	if line.Tenant != tenant {
 		return "", eventRef{}, fmt.Errorf("the event belongs to tenant %q, not %q: set --tenant, "+
 			"and use one file per tenant", line.Tenant, tenant)
-	default:
-		return line.Subject, eventRef{revision, *line.Position, consent.TimeOf(occurredAt)}, nil
 	}
-	return "", eventRef{}, fmt.Errorf("%s: %s", problem, keepLinesWhole)
+	return line.Subject, eventRef{revision, *line.Position, consent.TimeOf(occurredAt)}, nil
 }

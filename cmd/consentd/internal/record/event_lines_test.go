@@ -37,9 +37,6 @@ var savedForms = map[string]func(string) string{
 		}
 		return indented.String()
 	},
-	"jq -s": func(text string) string {
-		return "[" + strings.Join(slices.Collect(strings.Lines(text)), ",") + "]"
-	},
 }
 
 func drawEvent(t *rapid.T) *consentv1.RecordedEvent {
@@ -75,7 +72,7 @@ func TestEventLinesRoundTrip(t *testing.T) {
 		}
 
 		for name, save := range savedForms {
-			got, err := readEventLines(strings.NewReader(save(string(listing))), "shop")
+			got, err := readEventLines(strings.NewReader(save(string(listing))), "f", "shop")
 			if err != nil || len(got) != len(ids) {
 				t.Fatalf("readEventLines(%s) = %v, %v, want %d ids", name, got, err, len(ids))
 			}
@@ -90,7 +87,7 @@ func TestEventLinesRoundTrip(t *testing.T) {
 
 		end := rapid.IntRange(1, len(listing)-1).Draw(t, "end")
 		isWholeLine := listing[end] == '\n' || listing[end-1] == '\n'
-		_, err := readEventLines(bytes.NewReader(listing[:end]), "shop")
+		_, err := readEventLines(bytes.NewReader(listing[:end]), "f", "shop")
 		if (err == nil) != isWholeLine {
 			t.Fatalf("readEventLines(%q) = %v, want an error: %t", listing[:end], err, !isWholeLine)
 		}
@@ -126,7 +123,7 @@ func FuzzReadEventLines(f *testing.F) {
 	}
 
 	f.Fuzz(func(t *testing.T, file []byte) {
-		ids, err := readEventLines(bytes.NewReader(file), "shop")
+		ids, err := readEventLines(bytes.NewReader(file), "f", "shop")
 		if (err == nil) != (len(ids) > 0) {
 			t.Fatalf("readEventLines = %v, %v, want either ids or an error", ids, err)
 		}

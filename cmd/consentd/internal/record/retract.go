@@ -41,9 +41,9 @@ Retracting an erasure lifts its suppression but doesn't restore the erased data,
 record again.
 
 To retract many events, pass lines of 'consentd subject history --ids' with --events. The command
-validates the whole file, counts who becomes allowed or denied, and asks for confirmation. It skips
-events that are already retracted, so you can rerun it after an interruption. It requires the roles
-read and record.`,
+validates the whole file, counts the ids that become allowed or denied, including linked ids, and
+asks for confirmation. It skips events that are already retracted, so you can rerun it after an
+interruption. It requires the roles read and record.`,
 		Example: `  consentd record retract user-42 AQAAAAAAAAAFAAAAAAAAAAc/0 --reason "wrong user"
   consentd record retract --events wrong.ndjson --reason "bad deploy" --dry-run`,
 		Args: flags.checkArgs,

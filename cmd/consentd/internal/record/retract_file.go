@@ -22,9 +22,6 @@ import (
 //     and whether it is already retracted, so a rerun needs no saved state.
 //  2. It previews the retractions of each group of linked ids.
 //  3. It retracts each group's events in one atomic write.
-//
-// Batches of unrelated ids would need fewer calls. But a comparison doesn't name the linked ids
-// that change, so they couldn't be attributed to a person, and one invalid id would void it.
 
 // maxHistoryReads limits the events that a write makes the server read: each retraction reads its
 // id's whole history. The server would reject a larger write, but only after seconds.
@@ -41,35 +38,32 @@ type fileRetraction struct {
 	template *consentv1.Retraction // the reason and the author
 }
 
-// target is an id with its events that are still to be retracted.
+// target is an id with its events in the file.
 type target struct {
-	id      string
-	events  []targetEvent
-	links   []targetLink
-	skipped []targetEvent // already retracted
+	id     string
+	events []targetEvent
 
 	historyLength int
+	links         []string       // the links in the history that aren't retracted yet
+	blockedAt     []consent.Time // the times of the blocking events, including those of linked ids
 }
 
-// only returns a group that consists of some events of the id.
+// only returns a group that consists of some events of the id. It is empty without events.
 func (t *target) only(events []targetEvent) []*target {
+	if len(events) == 0 {
+		return nil
+	}
 	return []*target{{id: t.id, events: events, historyLength: t.historyLength}}
 }
 
 // targetEvent is a line with the facts from the history.
 type targetEvent struct {
 	eventLine
-	kind       consentv1.EventKind
-	isBlocking bool
-	link       string // the same under each id of a link; empty for other kinds
-	stamp      consent.Time
-}
-
-// targetLink is a link in an id's history that isn't retracted yet.
-type targetLink struct {
-	name   string
-	size   int  // the number of its ids
-	isKept bool // the file doesn't list it
+	kind        consentv1.EventKind
+	isBlocking  bool
+	isRetracted bool
+	link        string // the same under each id of a link; empty for other kinds
+	stamp       consent.Time
 }
 
 // retractFile runs record retract --events.
@@ -127,11 +121,7 @@ func (r *fileRetraction) read(path string) ([]linesOfID, error) {
 	if path == "-" {
 		r.file = "standard input"
 	}
-	ids, err := readEventLines(in, r.cli.Tenant())
-	if err != nil {
-		return nil, fmt.Errorf("%s: %w", r.file, err)
-	}
-	return ids, nil
+	return readEventLines(in, r.file, r.cli.Tenant())
 }
 
 // plan validates the file against the server, and returns the groups to write and their effect.
@@ -147,25 +137,52 @@ func (r *fileRetraction) plan(
 	}
 
 	summary := newRetractSummary(targets)
+	for _, t := range targets {
+		t.events = slices.DeleteFunc(t.events, func(e targetEvent) bool { return e.isRetracted })
+	}
 	targets = slices.DeleteFunc(targets, func(t *target) bool { return len(t.events) == 0 })
-	groups := groupByLinks(targets, func(targetLink) bool { return true })
 
+	groups, err := r.previewAll(ctx, groupBy(targets, possibleLinks), summary)
+	return groups, summary, err
+}
+
+// previewAll adds the effect of the groups to the summary, and returns the groups to write. A group
+// that can't be compared is divided into its directly linked ids, which are previewed again.
+func (r *fileRetraction) previewAll(
+	ctx context.Context, groups [][]*target, summary *retractSummary,
+) (previewed [][]*target, _ error) {
 	previews := newPass(r.cli, "comparing answers", len(groups))
 	defer previews.Clear()
 
 	var counting sync.Mutex
-	err = previews.run(ctx, len(groups), func(ctx context.Context, i int) error {
-		comparison, isAtomic, err := r.preview(ctx, groups[i])
-		if err != nil {
+	var divided [][]*target
+	err := previews.run(ctx, len(groups), func(ctx context.Context, i int) error {
+		parts := groupBy(groups[i], directLinks)
+		response, err := r.send(ctx, groups[i], true)
+		if errors.Is(err, errTooLarge) && len(parts) == 1 {
+			response, err = r.previewLarge(ctx, groups[i])
+		}
+		if err != nil && !errors.Is(err, errTooLarge) {
 			return err
 		}
 
 		counting.Lock()
 		defer counting.Unlock()
-		summary.addPreview(groups[i], comparison, isAtomic)
+		if response.GetComparison() == nil && len(parts) > 1 {
+			divided = append(divided, parts...)
+		} else {
+			previewed = append(previewed, groups[i])
+			summary.addPreview(len(groups[i]), response.GetComparison())
+		}
 		return nil
 	})
-	return groups, summary, err
+	if err != nil || len(divided) == 0 {
+		return previewed, err
+	}
+
+	summary.Incomplete = true
+	divided, err = r.previewAll(ctx, divided, summary)
+	return append(previewed, divided...), err
 }
 
 // lookUpAll finds every line's event. The error names the file's first unknown event.
@@ -177,15 +194,22 @@ func (r *fileRetraction) lookUpAll(ctx context.Context, ids []linesOfID) ([]*tar
 	targets := make([]*target, len(ids))
 	unknownByID := make([][]int, len(ids))
 	err := reads.run(ctx, len(ids), func(ctx context.Context, i int) error {
-		history, revision, err := tenant.Events(ctx, ids[i].id, cli.FullyConsistent(), false)
-		if err == nil {
-			err = checkEpoch(ids[i].lines[0].revision, revision)
-		}
+		id, line := ids[i].id, ids[i].lines[0].number
+		history, _, err := tenant.Events(ctx, id, cli.FullyConsistent(), false)
 		if err != nil {
-			return lineError(r.cli, r.file, ids[i].lines[0].number, err)
+			return lineError(r.cli, r.file, line, err)
 		}
 		targets[i], unknownByID[i] = lookUp(ids[i], history)
-		return nil
+		if len(targets[i].links) == 0 {
+			targets[i].blockedAt = nil // only a linked id can share an event
+			return nil
+		}
+
+		record, err := tenant.Record(ctx, id, cli.FullyConsistent())
+		for _, mark := range record.GetLinkedDenials() {
+			targets[i].blockedAt = append(targets[i].blockedAt, timeOf(mark.GetAt()))
+		}
+		return err
 	})
 	if err != nil {
 		return nil, err
@@ -193,20 +217,10 @@ func (r *fileRetraction) lookUpAll(ctx context.Context, ids []linesOfID) ([]*tar
 
 	if unknown := slices.Concat(unknownByID...); len(unknown) > 0 {
 		return nil, fmt.Errorf("%s:%d: event not found in the id's history (%s in all), for "+
-			"example after an erasure: list and filter the events again", r.file,
-			slices.Min(unknown), cli.CountOf(len(unknown), "unknown event"))
+			"example after an erasure, a restore or a merge: list and filter the events again",
+			r.file, slices.Min(unknown), cli.CountOf(len(unknown), "unknown event"))
 	}
 	return targets, nil
-}
-
-// checkEpoch fails if a listed revision is from another epoch than the server's current revision.
-func checkEpoch(listed consent.Revision, current string) error {
-	revision, err := consent.ParseRevision(current)
-	if err == nil && revision.Epoch != listed.Epoch {
-		return errors.New("the event was listed before a restore or a merge, or on another " +
-			"cluster: list and filter the events again")
-	}
-	return err
 }
 
 // lookUp matches an id's lines with its history. It also returns the numbers of the lines that
@@ -224,23 +238,20 @@ func lookUp(of linesOfID, history []*consentv1.RecordedEvent) (_ *target, unknow
 		line, isListed := unmatched[ref]
 		delete(unmatched, ref)
 
-		isRetracted := recorded.GetRetractedAt() != nil
-		if name := recorded.GetLink(); name != "" && !isRetracted {
-			t.links = append(t.links, targetLink{name, int(recorded.GetLinkedIds()) + 1, !isListed})
-		}
-		if !isListed {
-			continue
-		}
-
 		event := targetEvent{
 			eventLine: line, kind: recorded.GetEvent().GetKind(),
-			isBlocking: timeflag.IsDenial(recorded.GetEvent()),
-			link:       recorded.GetLink(), stamp: consent.TimeOf(recorded.GetStamp().AsTime()),
+			isBlocking:  timeflag.IsDenial(recorded.GetEvent()),
+			isRetracted: recorded.GetRetractedAt() != nil,
+			link:        recorded.GetLink(), stamp: timeOf(recorded.GetStamp()),
 		}
-		if isRetracted {
-			t.skipped = append(t.skipped, event)
-		} else {
+		if isListed {
 			t.events = append(t.events, event)
+		}
+		if event.link != "" && !event.isRetracted {
+			t.links = append(t.links, event.link)
+		}
+		if event.isBlocking && !event.isRetracted {
+			t.blockedAt = append(t.blockedAt, ref.occurredAt)
 		}
 	}
 
@@ -253,9 +264,10 @@ func lookUp(of linesOfID, history []*consentv1.RecordedEvent) (_ *target, unknow
 // refOf returns the reference to an event in a history.
 func refOf(recorded *consentv1.RecordedEvent) eventRef {
 	revision, _ := consent.ParseRevision(recorded.GetRevision()) // the zero value matches no line
-	occurredAt := consent.TimeOf(recorded.GetEvent().GetOccurredAt().AsTime())
-	return eventRef{revision, recorded.GetPosition(), occurredAt}
+	return eventRef{revision, recorded.GetPosition(), timeOf(recorded.GetEvent().GetOccurredAt())}
 }
+
+func timeOf(t *timestamppb.Timestamp) consent.Time { return consent.TimeOf(t.AsTime()) }
 
 // checkKinds rejects a file that lists both retractions and other events. Suppose that a filter
 // selects only by time. After a repair, it also selects that repair's retractions, and a second run
@@ -264,7 +276,7 @@ func (r *fileRetraction) checkKinds(targets []*target) error {
 	retractionLine := 0
 	hasOtherKinds := false
 	for _, t := range targets {
-		for _, event := range slices.Concat(t.events, t.skipped) {
+		for _, event := range t.events {
 			if event.kind == consentv1.EventKind_EVENT_KIND_RETRACTED {
 				retractionLine = cmp.Or(retractionLine, event.number)
 			} else {
@@ -281,21 +293,34 @@ func (r *fileRetraction) checkKinds(targets []*target) error {
 	return nil
 }
 
-// groupByLinks partitions ids into the groups that the selected links connect. The spellings of an
-// address, such as Anna@example.com and anna@example.com, are in one group too.
-func groupByLinks(targets []*target, connects func(targetLink) bool) (groups [][]*target) {
-	// An edge is either a link's name or a normalized id.
-	type edge struct{ link, id string }
-	edgesOf := func(t *target) []edge {
-		edges := []edge{{id: normalizedID(t.id)}}
-		for _, link := range t.links {
-			if connects(link) {
-				edges = append(edges, edge{link: link.name})
-			}
-		}
-		return edges
-	}
+// edge connects the ids that have it. Exactly one field is set.
+type edge struct {
+	id, link  string
+	blockedAt consent.Time
+}
 
+// directLinks connects the ids of a link, and the spellings of an address.
+func directLinks(t *target) []edge {
+	edges := []edge{{id: normalizedID(t.id)}}
+	for _, link := range t.links {
+		edges = append(edges, edge{link: link})
+	}
+	return edges
+}
+
+// possibleLinks also connects an address and a phone number that are linked through a customer
+// number outside the file. No response names a person's ids, but those ids share their blocking
+// events. Unrelated ids with events of the same time only make a group larger.
+func possibleLinks(t *target) []edge {
+	edges := directLinks(t)
+	for _, at := range t.blockedAt {
+		edges = append(edges, edge{blockedAt: at})
+	}
+	return edges
+}
+
+// groupBy partitions ids into the groups that their edges connect.
+func groupBy(targets []*target, edgesOf func(*target) []edge) (groups [][]*target) {
 	members := map[edge][]*target{}
 	for _, t := range targets {
 		for _, e := range edgesOf(t) {
@@ -342,23 +367,23 @@ func (r *fileRetraction) writeGroups(ctx context.Context, groups [][]*target) er
 	})
 }
 
-// preview validates the retractions of a group, and reports whether they fit in one write. The
-// comparison is nil if they don't, because each preview starts from the current state.
-func (r *fileRetraction) preview(
+// previewLarge validates the retractions of a group that needs several writes. It returns
+// errTooLarge unless the first write has the whole effect, because each preview starts from the
+// current state.
+func (r *fileRetraction) previewLarge(
 	ctx context.Context, group []*target,
-) (_ *consentv1.Comparison, isAtomic bool, _ error) {
-	response, err := r.send(ctx, group, true)
-	if !errors.Is(err, errTooLarge) {
-		return response.GetComparison(), true, err
-	}
-
+) (*consentv1.WriteEventsResponse, error) {
 	// One retraction shows whether an id's history is too long for any.
 	for _, t := range group {
 		if _, err := r.send(ctx, t.only(t.events[:1]), true); err != nil {
-			return nil, false, err
+			return nil, err
 		}
 	}
-	return nil, false, nil
+
+	if originals, copies := splitCopies(group); len(copies) > 0 {
+		return r.send(ctx, originals, true)
+	}
+	return nil, errTooLarge
 }
 
 // write retracts the events of a group, in one write if they fit.
@@ -367,11 +392,37 @@ func (r *fileRetraction) write(ctx context.Context, group []*target) error {
 		return err
 	}
 
-	first, second := halves(group)
+	first, second := splitCopies(group)
+	if len(second) == 0 {
+		first, second = halves(group)
+	}
 	if err := r.write(ctx, first); err != nil {
 		return err
 	}
 	return r.write(ctx, second)
+}
+
+// splitCopies keeps each link only under the id with the shortest history, and returns its copies
+// under the other ids separately. A link ends when one id has retracted it, so retracting the
+// copies afterwards changes no answer.
+func splitCopies(group []*target) (originals, copies []*target) {
+	byLength := func(a, b *target) int { return cmp.Compare(a.historyLength, b.historyLength) }
+	owners := map[eventKey]*target{}
+	for _, t := range slices.SortedStableFunc(slices.Values(group), byLength) {
+		var own, copied []targetEvent
+		for _, event := range t.events {
+			key := keyOf(t, event)
+			owners[key] = cmp.Or(owners[key], t)
+			if event.link != "" && owners[key] != t {
+				copied = append(copied, event)
+			} else {
+				own = append(own, event)
+			}
+		}
+		originals = append(originals, t.only(own)...)
+		copies = append(copies, t.only(copied)...)
+	}
+	return originals, copies
 }
 
 // halves splits a group between its ids, or a single id between its events. Blocking events come

@@ -2,6 +2,7 @@ package record
 
 import (
 	"context"
+	"fmt"
 	"path/filepath"
 	"regexp"
 	"slices"
@@ -31,8 +32,8 @@ func wantSummary(t *testing.T, got, want retractSummary) {
 	}
 }
 
-func peopleByPhone(n int) changedPeople {
-	return changedPeople{People: n, Permissions: map[string]int{byPhone: n}}
+func idsByPhone(n int) changedIDs {
+	return changedIDs{IDs: n, Permissions: map[string]int{byPhone: n}}
 }
 
 // TestRetractFile previews, retracts and reruns a file, and then undoes its retractions.
@@ -48,16 +49,17 @@ func TestRetractFile(t *testing.T) {
 	want := retractSummary{
 		DryRun: true, Events: 4, IDs: 4, OptOuts: 2, Erasures: 1,
 		Kinds:   map[string]int{"WITHDRAWN": 2, "ERASED": 1, "GRANTED": 1},
-		Allowed: peopleByPhone(2), Denied: peopleByPhone(1),
+		Allowed: idsByPhone(2), Denied: idsByPhone(1),
 	}
 	wantSummary(t, s.summary(wrong, "--dry-run"), want)
 	const wantTable = "to retract: 4 events of 4 ids WITHDRAWN 2 ERASED 1 GRANTED 1 " +
-		"already retracted: 0 people who become allowed: 2 newsletter/phone 2 " +
-		"people who become denied: 1 newsletter/phone 1"
+		"opt-outs: 2 erasures: 1 already retracted: 0 ids that become allowed: 2 " +
+		"newsletter/phone 2 ids that become denied: 1 newsletter/phone 1"
 	if got := cli.OneLine(s.retract(wrong, "--dry-run").Stdout); got != wantTable {
 		t.Errorf("record retract --dry-run = %q, want %q", got, wantTable)
 	}
-	wantResult(t, s.retract(wrong), cli.ExitUsage, "there is no terminal: add --yes")
+	wantResult(t, s.retract(wrong), cli.ExitUsage, "there is no terminal: add --yes",
+		"record birth dates and countries again")
 	s.wantRetractions(0, ids...)
 
 	want.DryRun = false
@@ -108,18 +110,19 @@ func TestMalformedFileChangesNothing(t *testing.T) {
 
 	for _, tt := range []struct{ name, file, says string }{
 		{"empty", "", "wrong.ndjson: no events: check the filter"},
-		{"empty array", "[]\n", "no events"},
+		{"array", "[]\n", "wrong.ndjson:1: not an event"},
 		{"gzip", "\x1f\x8b\x08", "save the lines as uncompressed UTF-8"},
-		{"truncated", anna + ben[:len(ben)/2], "line 2: invalid JSON"},
-		{"message", anna + "consentd: interrupted\n", "line 2: invalid JSON"},
-		{"filter without select", anna + "true\n", "line 2: not an event: pass whole lines"},
-		{"null", anna + "null\n", "line 2: missing subject"},
-		{"no tenant", replaced(`"tenant"`, `"x"`), "line 2: missing tenant"},
-		{"no revision", replaced(`"revision"`, `"x"`), "line 2: missing or invalid revision"},
-		{"bad revision", replaced(`"revision":"`, `$0!`), "line 2: missing or invalid revision"},
-		{"no position", replaced(`"position"`, `"x"`), "line 2: missing position"},
-		{"no time", replaced(`"occurred_at"`, `"x"`), "line 2: missing or invalid event.occ"},
-		{"other tenant", replaced(`"default"`, `"b"`), `line 2: the event belongs to tenant "b"`},
+		{"truncated", anna + ben[:len(ben)/2], "wrong.ndjson:2: invalid JSON"},
+		{"message", anna + "consentd: interrupted\n", "wrong.ndjson:2: invalid JSON"},
+		{"filter without select", anna + "true\n", "wrong.ndjson:2: not an event: pass whole"},
+		{"null", anna + "null\n", ":2: not an event"},
+		{"no subject", replaced(`"subject"`, `"x"`), ":2: not an event"},
+		{"no tenant", replaced(`"tenant"`, `"x"`), ":2: not an event"},
+		{"no revision", replaced(`"revision"`, `"x"`), ":2: not an event"},
+		{"bad revision", replaced(`"revision":"`, `$0!`), ":2: not an event"},
+		{"no position", replaced(`"position"`, `"x"`), ":2: not an event"},
+		{"no time", replaced(`"occurred_at"`, `"x"`), ":2: not an event"},
+		{"other tenant", replaced(`"default"`, `"b"`), `:2: the event belongs to tenant "b"`},
 		{"other id", replaced(`"ben"`, `"carla"`), "wrong.ndjson:2: event not found"},
 		{"other position", replaced(`"position":\d+`, `"position":7`), ":2: event not found"},
 		{"other time", replaced(`"occurred_at":"\d+`, `"occurred_at":"2020`), ":2: event not"},
@@ -151,58 +154,118 @@ func TestRejectedPreviewChangesNothing(t *testing.T) {
 	s.wantRetractions(0, "anna", "ben")
 }
 
-// TestRetractFileCountsPeople checks the counts for linked ids against the actual answers.
-func TestRetractFileCountsPeople(t *testing.T) {
+// TestErrorOfWholeFileNamesNoLine uses errors that no change to the file would fix.
+func TestErrorOfWholeFileNamesNoLine(t *testing.T) {
+	t.Parallel()
+	s := newBulkShop(t)
+	s.write(grantOf("anna"))
+	wrong := s.list("", "anna")
+	denying := s.proxy(func(context.Context, any) error {
+		return clitest.StatusError(t, codes.PermissionDenied, "PERMISSION_DENIED", "missing role")
+	})
+
+	for says, got := range map[string]clitest.Result{
+		"reason":       s.retract(wrong, "--yes", "--reason", strings.Repeat("x", 600)),
+		"missing role": clitest.Ask(t, denying, s.retractArgs(wrong, "--yes")...),
+	} {
+		if !strings.Contains(got.Stderr, says) || strings.Contains(got.Stderr, "wrong.ndjson") {
+			t.Errorf("stderr = %q, want %q without a line", got.Stderr, says)
+		}
+	}
+}
+
+// TestRetractFileCountsLinkedIDs checks the counts for linked ids against the actual answers.
+func TestRetractFileCountsLinkedIDs(t *testing.T) {
 	t.Parallel()
 	type events = []*consentv1.Event
+	viaB := events{linkOf("a", "b"), linkOf("b", "c")}
+	grants := events{grantOf("a"), grantOf("b"), grantOf("c")}
+	toGuest := events{linkOf("a", "guest"), linkOf("b", "guest"), linkOf("c", "guest")}
+	grantedAt, withdrawnAt := time.Now().Add(-2*time.Hour), time.Now().Add(-time.Hour)
+	for _, grant := range grants {
+		grant.OccurredAt = timestamppb.New(grantedAt)
+	}
+	sameTime := func(id string) *consentv1.Event { return withdrawalAt(id, withdrawnAt) }
+
 	for _, tt := range []struct {
-		name           string
-		right, wrong   events
-		ids, allowedID string
-		partlyCompared int
+		name, kind, listed string
+		events             events
 	}{
-		{
-			name:  "both ids have a wrong opt-out",
-			right: events{grantOf("a"), grantOf("b"), linkOf("a", "b")},
-			wrong: events{withdrawalOf("a"), withdrawalOf("b")}, ids: "a b", allowedID: "a",
-		},
-		{
-			name:  "a chain of links",
-			right: events{grantOf("a"), grantOf("c"), linkOf("a", "b"), linkOf("b", "c")},
-			wrong: events{withdrawalOf("a"), withdrawalOf("b"), withdrawalOf("c")},
-			ids:   "a c b", allowedID: "c",
-		},
-		{
-			name:  "only an unlisted id has the consent",
-			right: events{grantOf("b"), linkOf("a", "b")},
-			wrong: events{withdrawalOf("a")}, ids: "a", allowedID: "b", partlyCompared: 1,
-		},
-		{
-			name:  "two spellings",
-			right: events{grantOf("a@example.com")}, wrong: events{withdrawalOf("a@example.com")},
-			ids: "a@example.com A@example.com", allowedID: "a@example.com",
-		},
+		{"both ids have a wrong opt-out", "WITHDRAWN", "a b", slices.Concat(grants,
+			events{linkOf("a", "b"), withdrawalOf("a"), withdrawalOf("b")})},
+		{"a chain of links", "WITHDRAWN", "a c b", slices.Concat(grants, viaB,
+			events{withdrawalOf("a"), withdrawalOf("b"), withdrawalOf("c")})},
+		{"opt-outs linked by an unlisted id", "WITHDRAWN", "a c", slices.Concat(grants, viaB,
+			events{withdrawalOf("a"), withdrawalOf("c")})},
+		{"opt-outs of the same time", "WITHDRAWN", "a c",
+			slices.Concat(grants, viaB, events{sameTime("a"), sameTime("c")})},
+		{"consents linked by an unlisted id", "GRANTED", "a c", slices.Concat(grants, viaB)},
+		{"only an unlisted id has the consent", "WITHDRAWN", "a",
+			events{grantOf("b"), linkOf("a", "b"), withdrawalOf("a")}},
+		{"two spellings", "WITHDRAWN", "a@example.com A@example.com",
+			events{grantOf("a@example.com"), withdrawalOf("a@example.com")}},
+		{"only the hub is listed", "LINKED", "guest",
+			slices.Concat(grants, toGuest, events{withdrawalOf("a")})},
+		{"the hub is unlisted", "LINKED", "a b c",
+			slices.Concat(grants, toGuest, events{withdrawalOf("a")})},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			t.Parallel()
 			s := newBulkShop(t)
-			s.write(tt.right...)
-			s.write(tt.wrong...)
-			s.wantAllowed(tt.allowedID, false)
+			for _, event := range tt.events {
+				s.write(event)
+			}
+			countAllowed := func() (n int) {
+				for _, id := range []string{"a", "b", "c", "a@example.com"} {
+					if s.check(id).Code == cli.ExitDone {
+						n++
+					}
+				}
+				return n
+			}
 
-			n := len(tt.wrong)
-			got := s.summary(s.list("WITHDRAWN", strings.Fields(tt.ids)...), "--yes")
-			wantSummary(t, got, retractSummary{
-				Events: n, IDs: n, OptOuts: n, Kinds: map[string]int{"WITHDRAWN": n},
-				Allowed: peopleByPhone(1), PartlyCompared: tt.partlyCompared,
-			})
-			s.wantAllowed(tt.allowedID, true)
+			before := countAllowed()
+			got := s.retract(s.list(tt.kind, strings.Fields(tt.listed)...), "--yes")
+			gained := countAllowed() - before
+			if gained == 0 {
+				t.Fatalf("the retraction has changed no answer: %+v", got)
+			}
+			wantCounts(t, got, max(gained, 0), max(-gained, 0))
 		})
 	}
 }
 
+// wantCounts checks that a retraction has printed exact counts, and no warning.
+func wantCounts(t *testing.T, got clitest.Result, allowed, denied int) {
+	t.Helper()
+	want := fmt.Sprintf(`become allowed: %d\b.* become denied: %d\b`, allowed, denied)
+	if !regexp.MustCompile(want).MatchString(cli.OneLine(got.Stdout)) || got.Stderr != "" {
+		t.Errorf("record retract --events = %+v, want only %s", got, want)
+	}
+}
+
+// TestRetractEventsOfSameTime dates all wrong opt-outs alike, so that their time can't tell the
+// customers apart.
+func TestRetractEventsOfSameTime(t *testing.T) {
+	testlong.Skip(t)
+	t.Parallel()
+	s := newBulkShop(t)
+	ids := numberedIDs(maxWriteEvents + 1)
+	s.writeEach(ids, grantOf)
+	s.writeEach(ids, func(id string) *consentv1.Event { return linkOf(id, "cookie-"+id) })
+	at := time.Now()
+	s.writeEach(ids, func(id string) *consentv1.Event { return withdrawalAt(id, at) })
+
+	got := s.retract(s.list("WITHDRAWN", ids...), "--yes")
+	want := fmt.Sprintf("become allowed: at least %d ", len(ids))
+	if !strings.Contains(cli.OneLine(got.Stdout), want) || got.Stderr != "" {
+		t.Errorf("record retract --events = %+v, want only %q", got, want)
+	}
+	s.wantRetractions(len(ids), ids...)
+}
+
 // TestRetractLinksToHub retracts the links of customers to one id, through which they share the
-// first customer's opt-out.
+// first customer's opt-out. Each customer has logged in twice, and each link has two lines.
 func TestRetractLinksToHub(t *testing.T) {
 	t.Parallel()
 	customers := numberedIDs(20)
@@ -213,22 +276,32 @@ func TestRetractLinksToHub(t *testing.T) {
 
 	s := newBulkShop(t)
 	s.writeEach(customers, grantOf)
-	s.writeEach(customers, func(id string) *consentv1.Event { return linkOf(id, "guest") })
+	for range 2 {
+		s.writeEach(customers, func(id string) *consentv1.Event { return linkOf(id, "guest") })
+	}
 	s.write(withdrawalOf(customers[0]))
 
-	want := retractSummary{
-		DryRun: true, Events: n, IDs: n, Kinds: map[string]int{"LINKED": n},
-		Allowed: peopleByPhone(n - 1), PartlyCompared: n,
-	}
-	wantSummary(t, s.summary(s.list("LINKED", customers...), "--dry-run"), want)
-	wantResult(t, s.retract(s.list("LINKED", "guest"), "--dry-run"), cli.ExitDone,
-		"more answers may change: ids outside the file are linked to 1 id")
-
-	// With the hub, the file lists each link twice.
-	want.DryRun, want.IDs, want.PartlyCompared = false, n+1, 0
-	wantSummary(t, s.summary(s.list("LINKED", append(customers, "guest")...), "--yes"), want)
+	wrong := s.list("LINKED", append([]string{"guest"}, customers...)...)
+	wantCounts(t, s.retract(wrong, "--yes"), n-1, 0)
 	s.wantAllowed(customers[0], false)
 	s.wantAllowed(customers[n-1], true)
+	wantSummary(t, s.summary(wrong, "--yes"), retractSummary{AlreadyRetracted: 2 * n})
+}
+
+// TestRecordLostRepeatAgain follows docs/repair.md for a real opt-out that repeated a wrong one.
+func TestRecordLostRepeatAgain(t *testing.T) {
+	t.Parallel()
+	s := newBulkShop(t)
+	grant, dated := grantOf("anna"), withdrawalAt("anna", time.Now().Add(-24*time.Hour))
+	grant.OccurredAt = timestamppb.New(time.Now().Add(-48 * time.Hour))
+	s.write(grant, dated)
+	s.write(dated)
+	s.summary(s.list("WITHDRAWN", "anna"), "--yes")
+
+	s.write(dated)
+	s.wantAllowed("anna", true)
+	clitest.Must(t, s.addr, "record", "withdraw", "anna", byPhone)
+	s.wantAllowed("anna", false)
 }
 
 // TestRetractFileReportsMissingComparison uses an id that writes accept, but checks don't.
@@ -236,19 +309,15 @@ func TestRetractFileReportsMissingComparison(t *testing.T) {
 	t.Parallel()
 	s := newBulkShop(t)
 	s.write(grantOf("anna"), withdrawalOf("undefined"))
-	history, err := s.records.ListEvents(t.Context(),
-		&consentv1.ListEventsRequest{Subject: "undefined"})
-	if err != nil {
-		t.Fatal(err)
-	}
-	lines, _ := eventLines(cli.DefaultTenant, "undefined", history.GetEvents())
 
-	got := s.retract(s.list("", "anna")+string(lines), "--dry-run", "-o", "json")
-	wantResult(t, got, cli.ExitDone, "more answers may change: failed to compare 1 id")
-	summary := clitest.Decode[retractSummary](t, got.Stdout)
-	if summary.NotCompared != 1 || summary.Denied.People != 1 {
-		t.Errorf("summary = %+v, want 1 id not compared, and 1 person denied", summary)
+	got := s.retract(s.list("", "anna", "undefined"), "--yes")
+	wantResult(t, got, cli.ExitDone, "more answers may change")
+	for _, want := range []string{"allowed: at least 0", "denied: at least 1"} {
+		if !strings.Contains(cli.OneLine(got.Stdout), want) {
+			t.Errorf("record retract --events = %q, want %q", got.Stdout, want)
+		}
 	}
+	s.wantRetractions(2, "anna", "undefined")
 }
 
 // TestRetractFileAfterRestore retracts one of two opt-outs that a restore has copied.
@@ -263,7 +332,7 @@ func TestRetractFileAfterRestore(t *testing.T) {
 	clitest.Must(t, s.addr, "cluster", "restore", backup, "--replace")
 
 	wantResult(t, s.retract(outdated, "--yes"), cli.ExitFailed,
-		"wrong.ndjson:1: the event was listed before a restore or a merge")
+		"wrong.ndjson:1: event not found", "a restore or a merge")
 
 	fresh := s.list("WITHDRAWN", "anna")
 	stampOf := func(line string) string { return clitest.Decode[listedEvent](t, line).Stamp }
@@ -340,7 +409,7 @@ func TestRetractManyEventsOfOneID(t *testing.T) {
 		return nil
 	})
 	got := clitest.Ask(t, proxy, s.retractArgs(s.list("", "anna"), "--yes")...)
-	wantResult(t, got, cli.ExitDone, "too many events to compare for 1 id")
+	wantResult(t, got, cli.ExitDone, "more answers may change")
 	s.wantRetractions(grants+1, "anna")
 }
 
@@ -396,7 +465,7 @@ func TestRetractFileAfterKill(t *testing.T) {
 
 	wantSummary(t, s.summary(wrong, "--yes"), retractSummary{
 		Events: half, IDs: half, OptOuts: half, Kinds: map[string]int{"WITHDRAWN": half},
-		AlreadyRetracted: half, Allowed: peopleByPhone(half),
+		AlreadyRetracted: half, Allowed: idsByPhone(half),
 	})
 	s.wantRetractions(len(ids), ids...)
 }

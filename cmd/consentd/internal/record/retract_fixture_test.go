@@ -6,9 +6,11 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/google/uuid"
 	"google.golang.org/grpc"
+	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/consentd/consentd/cmd/internal/cli"
 	"github.com/consentd/consentd/internal/test/clitest"
@@ -67,6 +69,12 @@ func withdrawalOf(id string) *consentv1.Event {
 		Subject: id, Kind: consentv1.EventKind_EVENT_KIND_WITHDRAWN,
 		Scope: &consentv1.Scope{Permissions: []string{byPhone}},
 	}
+}
+
+func withdrawalAt(id string, at time.Time) *consentv1.Event {
+	event := withdrawalOf(id)
+	event.OccurredAt = timestamppb.New(at)
+	return event
 }
 
 func linkOf(id, other string) *consentv1.Event {
@@ -129,9 +137,14 @@ func (s *bulkShop) summary(lines, flag string) retractSummary {
 	return clitest.Decode[retractSummary](s.t, out)
 }
 
+func (s *bulkShop) check(id string) clitest.Result {
+	s.t.Helper()
+	return clitest.Ask(s.t, s.addr, "check", id, byPhone, "--fully-consistent")
+}
+
 func (s *bulkShop) wantAllowed(id string, want bool) {
 	s.t.Helper()
-	got := clitest.Ask(s.t, s.addr, "check", id, byPhone, "--fully-consistent")
+	got := s.check(id)
 	if got.Code == cli.ExitFailed || (got.Code == cli.ExitDone) != want {
 		s.t.Errorf("check %s = %+v, want allowed: %t", id, got, want)
 	}
@@ -166,6 +179,12 @@ func (p *recordProxy) ListEvents(
 		return nil, err
 	}
 	return p.to.ListEvents(ctx, r)
+}
+
+func (p *recordProxy) GetRecord(
+	ctx context.Context, r *consentv1.GetRecordRequest,
+) (*consentv1.GetRecordResponse, error) {
+	return p.to.GetRecord(ctx, r)
 }
 
 func (p *recordProxy) WriteEvents(

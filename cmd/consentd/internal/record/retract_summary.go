@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"io"
 	"slices"
+	"strconv"
 
 	"github.com/consentd/consentd/cmd/internal/cli"
 	"github.com/consentd/consentd/consent"
@@ -24,41 +25,31 @@ type retractSummary struct {
 
 	AlreadyRetracted int `json:"already_retracted"`
 
-	Allowed changedPeople `json:"become_allowed"`
-	Denied  changedPeople `json:"become_denied"`
+	Allowed changedIDs `json:"become_allowed"`
+	Denied  changedIDs `json:"become_denied"`
+	// Incomplete is set if more answers may change.
+	Incomplete bool `json:"incomplete,omitzero"`
 
-	// NotCompared counts the ids whose answers are unknown. NotAtomic counts those among them that
-	// need several writes.
-	NotCompared int `json:"ids_not_compared"`
-	NotAtomic   int `json:"ids_not_atomic"`
-	// PartlyCompared counts the ids that have a link to an id outside the file.
-	PartlyCompared int `json:"ids_partly_compared"`
-
-	isServerOld bool // some kinds of checks weren't compared
+	notCompared int // the number of ids whose answers are unknown
 }
 
-// changedPeople counts the people whose answers change in one direction.
-type changedPeople struct {
-	People      int            `json:"people"`
+// changedIDs counts the ids whose answers change in one direction, including linked ids.
+type changedIDs struct {
+	IDs         int            `json:"ids"`
 	Permissions map[string]int `json:"permissions"`
 }
 
-// add counts one person, given the answers under all of their ids.
-func (p *changedPeople) add(
+// add counts one id, if any of its answers changes.
+func (c *changedIDs) add(
 	answers []*consentv1.ComparedAnswer, changes func(*consentv1.ComparedAnswer) bool,
 ) {
-	changed := map[string]bool{}
 	for _, answer := range answers {
 		if changes(answer) {
-			changed[answer.GetPermission()] = true
+			c.Permissions[answer.GetPermission()]++
 		}
 	}
-
-	for permission := range changed {
-		p.Permissions[permission]++
-	}
-	if len(changed) > 0 {
-		p.People++
+	if slices.ContainsFunc(answers, changes) {
+		c.IDs++
 	}
 }
 
@@ -66,8 +57,8 @@ func (p *changedPeople) add(
 func newRetractSummary(targets []*target) *retractSummary {
 	s := &retractSummary{
 		Kinds:   map[string]int{},
-		Allowed: changedPeople{Permissions: map[string]int{}},
-		Denied:  changedPeople{Permissions: map[string]int{}},
+		Allowed: changedIDs{Permissions: map[string]int{}},
+		Denied:  changedIDs{Permissions: map[string]int{}},
 	}
 
 	ids := map[string]bool{}
@@ -75,11 +66,12 @@ func newRetractSummary(targets []*target) *retractSummary {
 	skipped := map[eventKey]bool{}
 	for _, t := range targets {
 		for _, event := range t.events {
-			ids[normalizedID(t.id)] = true
-			pending[keyOf(t, event)] = event.kind
-		}
-		for _, event := range t.skipped {
-			skipped[keyOf(t, event)] = true
+			if event.isRetracted {
+				skipped[keyOf(t, event)] = true
+			} else {
+				ids[normalizedID(t.id)] = true
+				pending[keyOf(t, event)] = event.kind
+			}
 		}
 	}
 
@@ -115,105 +107,46 @@ func keyOf(t *target, event targetEvent) eventKey {
 	return eventKey{id: normalizedID(t.id), ref: event.eventRef}
 }
 
-// addPreview counts the changed answers of a group of linked ids.
-func (s *retractSummary) addPreview(
-	group []*target, comparison *consentv1.Comparison, isAtomic bool,
-) {
-	if !isAtomic {
-		s.NotAtomic += len(group)
-	}
+// addPreview counts the changed answers of a group of ids. The comparison may be nil.
+func (s *retractSummary) addPreview(ids int, comparison *consentv1.Comparison) {
 	if comparison == nil {
-		s.NotCompared += len(group)
-		return
+		s.notCompared += ids
 	}
+	s.Incomplete = s.Incomplete || !comparison.GetAllChecksCompared()
 
-	s.PartlyCompared += countLinkedToOthers(group)
-	s.isServerOld = s.isServerOld || !comparison.GetAllChecksCompared()
-	for _, answers := range answersByPerson(group, comparison) {
-		s.Allowed.add(answers, answerdiff.Gains)
-		s.Denied.add(answers, answerdiff.Loses)
+	for _, id := range comparison.GetSubjects() {
+		s.Allowed.add(id.GetAnswers(), answerdiff.Gains)
+		s.Denied.add(id.GetAnswers(), answerdiff.Loses)
 	}
 }
 
-// answersByPerson returns the compared answers of each person in a group. The links that remain
-// decide who is a person: customers who were linked to "guest" by mistake are many people.
-func answersByPerson(
-	group []*target, comparison *consentv1.Comparison,
-) (byPerson [][]*consentv1.ComparedAnswer) {
-	// The ids outside the file have no name, and share the key "".
-	byID := map[string][]*consentv1.ComparedAnswer{}
-	for _, compared := range comparison.GetSubjects() {
-		byID[compared.GetSubject()] = append(byID[compared.GetSubject()], compared.GetAnswers()...)
-	}
-
-	for _, person := range groupByLinks(group, func(link targetLink) bool { return link.isKept }) {
-		var answers []*consentv1.ComparedAnswer
-		for _, t := range person {
-			answers = append(answers, byID[t.id]...)
-		}
-		byPerson = append(byPerson, answers)
-	}
-
-	// If all links remain, the ids outside the file belong to the group's only person. Otherwise
-	// they may be other people, whom their own groups already count.
-	if !slices.ContainsFunc(group, (*target).retractsLink) {
-		byPerson[0] = append(byPerson[0], byID[""]...)
-	}
-	return byPerson
-}
-
-func (t *target) retractsLink() bool {
-	return slices.ContainsFunc(t.links, func(link targetLink) bool { return !link.isKept })
-}
-
-// countLinkedToOthers returns how many ids of a group have a link to an id outside it. That id may
-// connect several groups. If each has a wrong opt-out, no preview shows the person as allowed.
-func countLinkedToOthers(group []*target) (count int) {
-	idsByLink := map[string]map[string]bool{}
-	for _, t := range group {
-		for _, link := range t.links {
-			if idsByLink[link.name] == nil {
-				idsByLink[link.name] = map[string]bool{}
-			}
-			idsByLink[link.name][normalizedID(t.id)] = true
-		}
-	}
-
-	leavesGroup := func(link targetLink) bool { return len(idsByLink[link.name]) < link.size }
-	for _, t := range group {
-		if slices.ContainsFunc(t.links, leavesGroup) {
-			count++
-		}
-	}
-	return count
-}
-
-// warn reports what the counts of people leave out.
+// warn reports the effects that the counts leave out.
 func (s *retractSummary) warn(c *cli.Context) {
-	const incomplete = "consentd: warning: more answers may change: "
-	if s.NotAtomic > 0 {
-		c.Messagef(incomplete+"too many events to compare for %s. They need several writes, so "+
-			"checks may briefly see a partial repair", cli.CountOf(s.NotAtomic, "id"))
+	if s.notCompared > 0 {
+		c.Messagef("consentd: warning: more answers may change: failed to compare %s. An id is "+
+			"invalid for checks, the server is overloaded, or a person's events need several "+
+			"writes, between which checks see a partial repair", cli.CountOf(s.notCompared, "id"))
 	}
-	if n := s.NotCompared - s.NotAtomic; n > 0 {
-		c.Messagef(incomplete+"failed to compare %s: an id is invalid for checks, checks are "+
-			"failing, or the server is overloaded", cli.CountOf(n, "id"))
+	if s.Erasures > 0 {
+		c.Messagef("consentd: warning: retractions don't restore erased data: record birth dates " +
+			"and countries again, or children are treated as adults")
 	}
-	if s.PartlyCompared > 0 {
-		c.Messagef(incomplete+"ids outside the file are linked to %s in it",
-			cli.CountOf(s.PartlyCompared, "id"))
+}
+
+// count formats a number of changed ids, which may be a lower bound.
+func (s *retractSummary) count(changed changedIDs) string {
+	if s.Incomplete {
+		return fmt.Sprintf("at least %d", changed.IDs)
 	}
-	if s.isServerOld {
-		c.Messagef(incomplete+"%s", answerdiff.OldServer)
-	}
+	return strconv.Itoa(changed.IDs)
 }
 
 // question returns the prompt before the first write.
 func (s *retractSummary) question() string {
-	return fmt.Sprintf("Retract %s of %s, including %s and %s? People who become allowed: %d, "+
-		"denied: %d.", cli.CountOf(s.Events, "event"), cli.CountOf(s.IDs, "id"),
+	return fmt.Sprintf("Retract %s of %s, including %s and %s? Ids that become allowed: %s, "+
+		"denied: %s.", cli.CountOf(s.Events, "event"), cli.CountOf(s.IDs, "id"),
 		cli.CountOf(s.OptOuts, "opt-out"), cli.CountOf(s.Erasures, "erasure"),
-		s.Allowed.People, s.Denied.People)
+		s.count(s.Allowed), s.count(s.Denied))
 }
 
 func (s *retractSummary) printTable(w io.Writer) {
@@ -224,10 +157,11 @@ func (s *retractSummary) printTable(w io.Writer) {
 	fmt.Fprintf(w, "%s:\t%s of %s\n", label, cli.CountOf(s.Events, "event"),
 		cli.CountOf(s.IDs, "id"))
 	cli.PrintCounts(w, s.Kinds)
+	fmt.Fprintf(w, "opt-outs:\t%d\nerasures:\t%d\n", s.OptOuts, s.Erasures)
 	fmt.Fprintf(w, "already retracted:\t%d\n", s.AlreadyRetracted)
 
-	fmt.Fprintf(w, "people who become allowed:\t%d\n", s.Allowed.People)
+	fmt.Fprintf(w, "ids that become allowed:\t%s\n", s.count(s.Allowed))
 	cli.PrintCounts(w, s.Allowed.Permissions)
-	fmt.Fprintf(w, "people who become denied:\t%d\n", s.Denied.People)
+	fmt.Fprintf(w, "ids that become denied:\t%s\n", s.count(s.Denied))
 	cli.PrintCounts(w, s.Denied.Permissions)
 }

@@ -62,9 +62,14 @@ func TestRetractFilePrompt(t *testing.T) {
 	args := s.retractArgs(s.list("WITHDRAWN ERASED", ids...) + s.list("GRANTED", "ben"))
 
 	wantResult(t, runOnTerminal(t, s.addr, "no\n", args...), cli.ExitFailed,
-		"Retract 4 events of 4 ids, including 2 opt-outs and 1 erasure? People who become "+
+		"Retract 4 events of 4 ids, including 2 opt-outs and 1 erasure? Ids that become "+
 			"allowed: 1, denied: 1. Type yes", "not confirmed")
 	s.wantRetractions(0, ids...)
+
+	// Checks reject this id, so its answers can't be compared.
+	s.write(withdrawalOf("null"))
+	wantResult(t, runOnTerminal(t, s.addr, "no\n", s.retractArgs(s.list("", "null"))...),
+		cli.ExitFailed, "allowed: at least 0, denied: at least 0.")
 
 	wantResult(t, runOnTerminal(t, s.addr, "yes\n", args...), cli.ExitDone)
 	s.wantRetractions(4, ids...)

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/spf13/cobra"
 	"golang.org/x/sync/errgroup"
@@ -14,8 +15,11 @@ import (
 	"github.com/consentd/consentd/cmd/consentd/internal/timeflag"
 	"github.com/consentd/consentd/cmd/internal/cli"
 	"github.com/consentd/consentd/cmd/internal/tableflags"
+	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/subjectid"
 	"github.com/consentd/consentd/lists"
 	"github.com/consentd/consentd/people"
+	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
 const (
@@ -74,23 +78,32 @@ func listHistories(ctx context.Context, c *cli.Context, f *historyFlags) error {
 	}
 	defer server.Close()
 
-	events, unknown, err := f.printHistories(ctx, c, timeflag.PeopleOf(c, server), ids)
+	events, known, err := f.printHistories(ctx, c, timeflag.PeopleOf(c, server), ids)
 	if err != nil {
 		c.Messagef("consentd: the listing is incomplete: discard it, and rerun the command")
 		return err
 	}
 
-	c.Messagef("consentd: listed %s of %s", cli.CountOf(events, "event"),
-		cli.CountOf(len(ids), "id"))
-	if unknown > 0 {
-		c.Messagef("consentd: no events found for %d of the ids: check --column and --tenant",
-			unknown)
+	c.Messagef("consentd: listed %s of %s", cli.CountOf(events, "event"), cli.CountOf(known, "id"))
+	if events == 0 {
+		c.Messagef("consentd: no events found: check --column and --tenant")
 	}
 	if invalid > 0 {
 		return fmt.Errorf("the listing lacks %s: correct or delete each one, and rerun the command",
 			cli.CountOf(invalid, "invalid row"))
 	}
 	return nil
+}
+
+// unnamedColumn is the name that package lists gives the column of a file without a header.
+const unnamedColumn = "subject"
+
+// isPlaceholder reports whether an id stands for a missing value, such as "null". Lists reject such
+// ids, but the server accepts the opt-outs that a bug writes under them.
+func isPlaceholder(id string) bool {
+	optOut := &consentv1.Event{Subject: id, Kind: consentv1.EventKind_EVENT_KIND_SUPPRESSED}
+	_, isAccepted := consent.NormalizeSubject(id, false)
+	return isAccepted && lists.CheckOptOut(optOut) != nil && !subjectid.IsRounded(id)
 }
 
 // readIDs returns the distinct ids of the lists, and the number of invalid rows.
@@ -104,12 +117,28 @@ func (f *historyFlags) readIDs(c *cli.Context) (ids []listedID, invalid int, _ e
 	}
 	defer list.Close() //nolint:errcheck // read-only
 
+	// The header of a single column may be an id, such as "user". A real header has no events.
 	isListed := map[string]bool{}
+	for _, schema := range list.Schemas() {
+		if f.column == "" && len(schema.Unused) == 1 && schema.Unused[0] != unnamedColumn {
+			isListed[schema.Unused[0]] = true
+			ids = append(ids, listedID{schema.Unused[0], schema.File, 1})
+		}
+	}
+
+	file := ""
 	for row := range exportRows(list, 0) {
+		followsTitle := row.File != file && row.Line > 2 && len(list.Header()) == 1
+		if followsTitle {
+			c.Messagef("%s:%d: warning: earlier lines were read as a title: move any ids among "+
+				"them to the end", row.File, row.Line)
+		}
+		file = row.File
+
 		switch {
 		case row.listErr != nil:
 			return nil, 0, row.listErr
-		case row.Err != nil:
+		case row.Err != nil && !isPlaceholder(row.Subject):
 			c.Messagef("%s:%d: %v", row.File, row.Line, row.Err)
 			invalid++
 		case !isListed[row.Subject]:
@@ -130,10 +159,10 @@ func (f *historyFlags) readIDs(c *cli.Context) (ids []listedID, invalid int, _ e
 }
 
 // printHistories prints the events in the order of the ids. It returns the number of events, and
-// the number of ids without any.
+// the number of ids that have any.
 func (f *historyFlags) printHistories(
 	ctx context.Context, c *cli.Context, tenant *people.Tenant, ids []listedID,
-) (events, unknown int, _ error) {
+) (events, known int, _ error) {
 	// A stale replica would omit the newest events, which would then escape their retraction.
 	required := cmp.Or(f.Consistency(), cli.FullyConsistent())
 
@@ -165,18 +194,25 @@ func (f *historyFlags) printHistories(
 
 		for _, text := range texts {
 			events += bytes.Count(text, []byte("\n"))
-			if len(text) == 0 {
-				unknown++
+			if len(text) > 0 {
+				known++
 			}
 		}
 	}
-	return events, unknown, nil
+	return events, known, nil
 }
 
-// lineError adds a position in an input file to the error of a call. The result doesn't wrap err,
-// because cli.Context.Report would then print only the server's message.
+// lineError adds a position in an input file to the error of a call, if that line's id has caused
+// it. The result then doesn't wrap err, because cli.Context.Report would print only the server's
+// message.
 func lineError(c *cli.Context, file string, line int, err error) error {
-	text, _ := c.ErrorText(err)
+	text, isInvalid := c.ErrorText(err)
+	isInvalidID := isInvalid && strings.HasPrefix(text, "subject")
+	exceedsLimit := errors.Is(err, consent.ErrLongHistory) ||
+		errors.Is(err, consent.ErrTooManyLinks)
+	if !isInvalidID && !exceedsLimit {
+		return err
+	}
 	return fmt.Errorf("%s:%d: %s", file, line, text)
 }
 

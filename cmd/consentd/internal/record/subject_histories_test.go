@@ -2,7 +2,6 @@ package record
 
 import (
 	"context"
-	"fmt"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -29,7 +28,9 @@ func TestListHistories(t *testing.T) {
 		Args:  strings.Fields("subject history --ids - --column customer"),
 		Stdin: file, Env: append(clitest.SettingsFor(t, s.addr), "CONSENTD_OUTPUT=yaml"),
 	}.Run(t)
-	wantResult(t, got, cli.ExitDone, "no events found for 1 of the ids")
+	if got.Code != cli.ExitDone || strings.Contains(got.Stderr, "no events") {
+		t.Errorf("exit code = %d, stderr = %q, want no advice", got.Code, got.Stderr)
+	}
 
 	var listed, want []string
 	for line := range strings.Lines(got.Stdout) {
@@ -49,7 +50,7 @@ func TestListHistoriesWithInvalidRow(t *testing.T) {
 	s := newBulkShop(t)
 	s.write(grantOf("anna"), grantOf("ben"))
 
-	list := clitest.WriteFile(t, "ids.txt", "anna\nundefined\nben\n")
+	list := clitest.WriteFile(t, "ids.txt", "anna\n1.23457E+15\nben\n")
 	got := clitest.Ask(t, s.addr, "subject", "history", "--ids", list)
 	wantResult(t, got, cli.ExitFailed, "ids.txt:2: ", "the listing lacks 1 invalid row")
 	if lines := strings.Count(got.Stdout, "\n"); lines != 2 {
@@ -59,6 +60,44 @@ func TestListHistoriesWithInvalidRow(t *testing.T) {
 	onlyHeader := clitest.WriteFile(t, "ids.csv", "name,email\n")
 	got = clitest.Ask(t, s.addr, "subject", "history", "--ids", onlyHeader)
 	wantResult(t, got, cli.ExitFailed, "no ids found")
+
+	titled := clitest.WriteFile(t, "ids.txt", "test user\nno user\nanna@example.com\n")
+	got = clitest.Ask(t, s.addr, "subject", "history", "--ids", titled)
+	wantResult(t, got, cli.ExitDone, "ids.txt:3: warning: earlier lines were read as a title")
+
+	unknown := clitest.WriteFile(t, "ids.txt", "nobody\n")
+	got = clitest.Ask(t, s.addr, "subject", "history", "--ids", unknown)
+	wantResult(t, got, cli.ExitDone, "no events found: check --column and --tenant")
+}
+
+// TestListMadeUpIDs lists ids that look like missing values or headers, at each end of a list.
+func TestListMadeUpIDs(t *testing.T) {
+	t.Parallel()
+	s := newBulkShop(t)
+	madeUp := []string{
+		"null", "undefined", "None", "0", "anonymous", "-", "N/A", "[object Object]", "user",
+		"customer", "id", "email", "guest", "test user",
+	}
+	s.writeEach(append([]string{"1", "column 1"}, madeUp...), withdrawalOf)
+
+	for _, other := range []string{"customer-1", "anna@example.com"} {
+		s.write(withdrawalOf(other))
+		for _, id := range madeUp {
+			for _, ids := range [][]string{{id, other}, {other, id}, {"", id, other}, {id}} {
+				list := clitest.WriteFile(t, "ids.txt", strings.Join(ids, "\n"))
+				got := clitest.Ask(t, s.addr, "subject", "history", "--ids", list)
+
+				var listed []string
+				for line := range strings.Lines(got.Stdout) {
+					listed = append(listed, clitest.Decode[listedEvent](t, line).Subject)
+				}
+				want := slices.DeleteFunc(ids, func(id string) bool { return id == "" })
+				if got.Code != cli.ExitDone || !slices.Equal(listed, want) {
+					t.Errorf("subject history --ids = %q, %q, want %q", listed, got.Stderr, want)
+				}
+			}
+		}
+	}
 }
 
 // TestPartialListingFails ends a listing at its last id, after its first lines were printed.
@@ -73,7 +112,7 @@ func TestPartialListingFails(t *testing.T) {
 		name, says string
 		fail       func(interrupt func()) error
 	}{
-		{"error", fmt.Sprintf("ids.txt:%d: denied", len(ids)), func(func()) error {
+		{"error", "consentd: denied", func(func()) error {
 			return clitest.StatusError(t, codes.PermissionDenied, "PERMISSION_DENIED", "denied")
 		}},
 		{"Ctrl-C", "interrupted", func(interrupt func()) error { interrupt(); return nil }},
