@@ -456,3 +456,57 @@ func TestFirstRefusalPrintsNoWarning(t *testing.T) {
 		}
 	}
 }
+
+// TestObjectionThatLeavesAPermissionAllowed checks the warning for each kind and scope, and that
+// its advice denies the permission.
+func TestObjectionThatLeavesAPermissionAllowed(t *testing.T) {
+	t.Parallel()
+	const policy = `purposes:
+  picks: {bases: [consent], channels: {web: }}
+  offers: {direct_marketing: true, bases: [consent, existing_customer], channels: {email: }}
+  orders: {direct_marketing: false, bases: [contract], necessary_for_contract: true}
+`
+	addr := clitest.StartServer(t, "--policy", clitest.WriteFile(t, "policy.yaml", policy))
+	const profiling, marketing = ". An objection to profiling", ". An objection to marketing"
+
+	for i, tt := range []struct{ args, want string }{
+		{"object picks/web objection=profiling", "picks/web" + profiling},
+		{"object picks/web --marketing", "picks/web" + marketing},
+		{"object picks/web --marketing --dry-run -o json", "picks/web" + marketing},
+		{"object picks --marketing", "picks/web" + marketing},
+		{"object purposes=picks --marketing", "picks/web" + marketing},
+		{"object picks/web offers/email --marketing", "picks/web" + marketing},
+		{"object offers/email objection=profiling", "offers/email" + profiling},
+		{"object orders", "orders. A person can't object to the basis CONTRACT"},
+		{"object picks/web", ""},
+		{"object picks/web --at 2024-02-01", ""}, // the later consent has its own message
+		{"object offers/email --marketing", ""},
+		{"object channels=web --marketing", ""},
+		{"object --all --marketing", ""},
+		{"suppress", ""},
+	} {
+		subject := fmt.Sprint("user-", i)
+		clitest.RecordCustomer(t, addr, subject)
+		clitest.Must(t, addr, "record", "set", subject, "contract_active=true")
+		clitest.Must(t, addr, append([]string{"record", "grant", subject, "picks/web"},
+			clitest.ProofArgs...)...)
+
+		args := slices.Insert(strings.Fields("record "+tt.args), 2, subject)
+		got := clitest.Ask(t, addr, args...)
+		_, warning, _ := strings.Cut(got.Stderr, "still allowed after this objection: ")
+		isExpected := strings.HasPrefix(warning, tt.want) && (warning == "") == (tt.want == "")
+		if got.Code != cli.ExitDone || !isExpected {
+			t.Errorf("consentd %v = %+v, want success with the warning %q", args, got, tt.want)
+		}
+	}
+
+	// The key also applies the objections that were recorded without it.
+	classified := strings.Replace(policy, "picks: {", "picks: {profiling_for_marketing: true, ", 1)
+	clitest.Must(t, addr, "policy", "apply", clitest.WriteFile(t, "policy.yaml", classified))
+	for _, subject := range []string{"user-0", "user-1"} {
+		got := clitest.Ask(t, addr, "check", subject, "picks/web", "--fully-consistent")
+		if got.Code != cli.ExitDenied {
+			t.Errorf("check %s with profiling_for_marketing = %+v, want DENY", subject, got)
+		}
+	}
+}
