@@ -101,6 +101,35 @@ func TestBounceFormPreselectsChannel(t *testing.T) {
 	}
 }
 
+// TestOptOutThatLeavesAPermissionAllowed checks the note on the preview and on the result page.
+func TestOptOutThatLeavesAPermissionAllowed(t *testing.T) {
+	t.Parallel()
+	c := newClient(t)
+	putPolicy(t, c, actionsPolicy+"  invoices: {bases: [legal_obligation], statute: Sec. 147 AO}\n")
+	b := open(t, c)
+
+	for _, tt := range []struct {
+		action string
+		fields url.Values
+		want   bool
+	}{
+		{"withdraw", url.Values{"scope": {"invoices", "offers/post"}}, true},
+		{"withdraw", url.Values{"scope": {"newsletter/post"}}, false},
+		{"withdraw", url.Values{"scope": {everything}}, false},
+		{"object", url.Values{"kind": {"marketing"}}, false},
+	} {
+		preview, recorded := b.say(anna, tt.action, tt.fields)
+		for _, page := range []reply{preview, recorded} {
+			_, note, got := strings.Cut(page.text, "This stays allowed all the same")
+			note, _, _ = strings.Cut(note, "</ul>")
+			if got != tt.want || (got && strings.Count(note, "<li>") != 1) {
+				t.Errorf("%s %v has the note %q, want a note about invoices: %t",
+					tt.action, tt.fields, note, tt.want)
+			}
+		}
+	}
+}
+
 // TestMisspeltNewAddress checks that a person isn't linked to an address with a likely typo.
 func TestMisspeltNewAddress(t *testing.T) {
 	t.Parallel()

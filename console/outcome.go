@@ -340,8 +340,9 @@ func showOutcome(r *request) error {
 
 	data := struct {
 		*outcome
-		Words   *people.Renderer
-		Missing []missing
+		Words     *people.Renderer
+		Missing   []missing
+		Remaining []people.AnswerText // see stillAllowed
 		// Unconfirmed is a URL query that prefills the form for confirming the recorded consents.
 		Unconfirmed template.URL
 		New         *person // the person's new address
@@ -360,6 +361,7 @@ func showOutcome(r *request) error {
 		data.Denied = len(file.Subjects[0].Denied)
 	}
 
+	data.Remaining = stillAllowed(data.Words, o.Reply, o.Events[0])
 	data.Missing = findMissing(data.Words, o.Reply, o.Events)
 	unconfirmed := url.Values{}
 	for _, m := range data.Missing {

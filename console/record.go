@@ -294,8 +294,9 @@ type previewData struct {
 	Sent      url.Values                     // the form's fields, which the confirmation sends again
 	Changes   []changes
 	Missing   []missing
-	NewID     string // id that the person will be linked with
-	IsUnknown bool   // the person has no record, so the form asks for confirmation
+	Remaining []people.AnswerText // see stillAllowed
+	NewID     string              // id that the person will be linked with
+	IsUnknown bool                // the person has no record, so the form asks for confirmation
 	// IsUnclear is set if the decisions are unavailable. An opt-out can still be recorded.
 	IsUnclear bool
 	Mistake   string
@@ -352,7 +353,34 @@ func (r *request) preview(status int, events []*consentv1.Event, mistake string)
 
 	data.Changes = describeChanges(data.Words, reply.GetComparison())
 	data.Missing = findMissing(data.Words, reply, events)
+	data.Remaining = stillAllowed(data.Words, reply, events[0])
 	return r.render(status, "preview", data)
+}
+
+// stillAllowed returns the permissions that an opt-out names, but leaves allowed, such as those on
+// a contract. It omits permissions with a later consent, which the page lists separately.
+func stillAllowed(
+	words *people.Renderer, reply *consentv1.WriteEventsResponse, event *consentv1.Event,
+) (list []people.AnswerText) {
+	subjects := reply.GetComparison().GetSubjects()
+	if !people.EventOf(event).IsDenial() || len(subjects) == 0 {
+		return nil
+	}
+
+	for _, a := range subjects[0].GetAnswers() {
+		name := a.GetPermission()
+		_, widest := answerdiff.Widest(a)
+		isNamed := slices.Contains(event.GetScope().GetPermissions(), name)
+		isAllowed := a.GetAfter().GetAllowed() || widest.GetAllowed()
+		hasLaterConsent := slices.ContainsFunc(reply.GetLaterConsents(),
+			func(later *consentv1.LaterConsent) bool { return later.GetPermission() == name })
+
+		if isNamed && isAllowed && !hasLaterConsent {
+			answer := people.Answer{Permission: name, Usual: a.GetAfter(), Widest: widest}
+			list = append(list, words.Answer(answer))
+		}
+	}
+	return list
 }
 
 // isBlocking reports whether event is a blocking event or records a guardian's refusal.
