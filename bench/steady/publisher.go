@@ -36,9 +36,17 @@ const policyFormat = `purposes:
     forget_after: %[2]dd
     channels: {web: }
   recommendations:
-    {bases: [consent], terminal_equipment: true, expires_after: %[1]dd, forget_after: %[2]dd}
+    bases: [consent]
+    direct_marketing: false
+    terminal_equipment: true
+    expires_after: %[1]dd
+    forget_after: %[2]dd
   measurement:
-    {bases: [consent], terminal_equipment: true, expires_after: %[1]dd, forget_after: %[2]dd}
+    bases: [consent]
+    direct_marketing: false
+    terminal_equipment: true
+    expires_after: %[1]dd
+    forget_after: %[2]dd
 `
 
 // publisher applies cookie banner events directly to a store, without Raft. Visitors' choices have

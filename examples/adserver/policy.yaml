@@ -28,6 +28,7 @@ purposes:
 
   ad_measurement:
     description: Counting who saw an ad, and clicked. Bidders get the full IP address.
+    direct_marketing: false
     terminal_equipment: true
     bases: [consent]
     expires_after: 13mo

@@ -48,9 +48,14 @@ func Policy(measurementExpiry string) string {
     terminal_equipment: true
     expires_after: 13mo
     channels: {web: }
-  recommendations: {bases: [consent], terminal_equipment: true, expires_after: 13mo}
+  recommendations:
+    bases: [consent]
+    direct_marketing: false
+    terminal_equipment: true
+    expires_after: 13mo
   measurement:
     bases: [consent]
+    direct_marketing: false
     terminal_equipment: true
     expires_after: ` + measurementExpiry + `
   newsletter:

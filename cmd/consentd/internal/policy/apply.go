@@ -146,6 +146,8 @@ func applyPolicy(ctx context.Context, c *cli.Context, f *policyFlags, path strin
 	for _, warning := range out.Warnings {
 		c.Messagef("warning: %s", warning.Format(path))
 	}
+	warnUnclassified(c, path, policy, document)
+
 	if out.Changed {
 		if err := out.compare(ctx, c, policy, reply.GetPolicy().GetPermissions()); err != nil {
 			return err

@@ -36,7 +36,8 @@ func TestApplyListsChanges(t *testing.T) {
 		}
 	}
 
-	wantQuiet("purposes: {ads: {bases: [consent], gpc: objection}, aid: {bases: [vital_interest]}}")
+	wantQuiet("purposes: {ads: {bases: [consent], direct_marketing: false, gpc: objection}, " +
+		"aid: {bases: [vital_interest]}}")
 	const review = "examined)\nthe changes listed above may still have other effects: review them\n"
 	const withoutGPC = "purposes: {ads: {bases: [consent]}, aid: {bases: [vital_interest]}}"
 	if got := apply(withoutGPC, "--dry-run").Stdout; !strings.HasSuffix(got, review) {
@@ -44,7 +45,7 @@ func TestApplyListsChanges(t *testing.T) {
 	}
 
 	const looser = "keep_case: true\n" +
-		"purposes: {ads: {bases: [vital_interest]}, b: {bases: [consent]}}"
+		"purposes: {ads: {bases: [vital_interest]}, b: {bases: [consent], direct_marketing: false}}"
 	wantTexts(t, "JSON", apply(looser, "--dry-run", "-o", "json").Stdout,
 		`"key": "gpc"`, `"before": "objection"`, `"flips": []`, `"people": 0`)
 

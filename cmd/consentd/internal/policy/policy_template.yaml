@@ -71,6 +71,7 @@ purposes:
 
   statistics:
     description: Counts visits with cookies
+    direct_marketing: false
     terminal_equipment: true
     bases: [consent]
     expires_after: 1y

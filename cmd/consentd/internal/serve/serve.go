@@ -190,8 +190,13 @@ func (r *replica) prepare(ctx context.Context) (err error) {
 		if err != nil {
 			return err
 		}
+
+		const mistake = "probable mistake in the policy"
 		for _, warning := range cli.FaultOutputs(policy.Warnings) {
-			r.Log.Warn("probable mistake in the policy", "warning", warning.Format(r.config.policy))
+			r.Log.Warn(mistake, "warning", warning.Format(r.config.policy))
+		}
+		if warning := cli.UnclassifiedWarning(policy, r.policy); warning != "" {
+			r.Log.Warn(mistake, "warning", r.config.policy+": "+warning)
 		}
 	}
 
@@ -413,6 +418,7 @@ purposes:
     expires_after: 13mo
     channels: {web: , app: }
   statistics:
+    direct_marketing: false
     terminal_equipment: true
     bases: [consent]
     expires_after: 13mo
