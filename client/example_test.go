@@ -28,7 +28,7 @@ purposes:
     channels:
       email: {bases: [consent]}
       post: {bases: [consent]}
-  ads: {bases: [consent], tcf: [3, 4]}
+  ads: {bases: [consent], profiling_for_marketing: true, gpc: objection, tcf: [3, 4]}
 tcf: {vendor: 755, consent: [1, 3, 4]}
 `
 

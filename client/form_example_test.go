@@ -12,7 +12,8 @@ import (
 // A user consents and later opts out. A late retry of the first form doesn't undo the opt-out.
 func ExampleClient_RecordForm() {
 	ctx := context.Background()
-	c, err := consenttest.New("purposes: {recommendations: {bases: [consent]}}")
+	c, err := consenttest.New(`purposes:
+  recommendations: {bases: [consent], profiling_for_marketing: true, gpc: objection}`)
 	if err != nil {
 		fmt.Println(err)
 		return
@@ -41,7 +42,8 @@ func ExampleClient_RecordForm() {
 // A user deletes their account.
 func ExampleClient_Erase() {
 	ctx := context.Background()
-	c, err := consenttest.New("purposes: {recommendations: {bases: [consent]}}")
+	c, err := consenttest.New(`purposes:
+  recommendations: {bases: [consent], profiling_for_marketing: true, gpc: objection}`)
 	if err != nil {
 		fmt.Println(err)
 		return

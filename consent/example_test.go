@@ -45,7 +45,8 @@ func noonOf(day int) consent.Time {
 
 // Anna consents, and withdraws. Then a CRM replays her consent without its date.
 func Example() {
-	policy, err := consent.ParsePolicy([]byte("purposes: {newsletter: {bases: [consent]}}"))
+	policy, err := consent.ParsePolicy(
+		[]byte("purposes: {newsletter: {bases: [consent], direct_marketing: true}}"))
 	if err != nil {
 		panic(err)
 	}

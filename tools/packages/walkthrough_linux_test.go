@@ -91,12 +91,13 @@ func askFromLanguages(t *testing.T, m *machine, url string) {
 	for program, script := range map[string]string{
 		"python3": `PYTHONPATH=$(echo /opt/v0.2.0/consentd-*.whl) python3 -c '
 from consentd import Consentd
-print(Consentd("URL").check("anna@example.com", "newsletter/email").reason)'`,
+print(Consentd("URL").check("anna@example.com", "recommendations/web").reason)'`,
 		"node": `mkdir -p /node/node_modules/consentd && cd /node
 tar -xmzf /opt/v0.2.0/consentd-*.tgz --strip-components=1 -C node_modules/consentd
 node -e '(async () => {
 	try {
-		await new (require("consentd").Consentd)("URL").check("anna@example.com", "newsletter/email");
+		const { Consentd } = require("consentd");
+		await new Consentd("URL").check("anna@example.com", "recommendations/web");
 	} catch (error) {
 		console.log(error.reason);
 	}
@@ -104,7 +105,7 @@ node -e '(async () => {
 		"php": `mkdir -p /php && cd /php && python3 -m zipfile -e /opt/v0.2.0/consentd-php-*.zip .
 php -r 'spl_autoload_register(fn ($class) => require "src/" . substr($class, 9) . ".php");
 try {
-	(new Consentd\Consentd("URL"))->check("anna@example.com", "newsletter/email");
+	(new Consentd\Consentd("URL"))->check("anna@example.com", "recommendations/web");
 } catch (Consentd\Denied $denied) {
 	echo $denied->reason;
 }'`,
@@ -153,22 +154,19 @@ func useReleasedSidecar(t *testing.T, m *machine) {
 		`chgrp consentd /etc/consentd/* && chmod 640 /etc/consentd/*
 		systemctl enable --now consentd-sidecar`)
 	const addr = "--addr unix:///run/consentd-sidecar/consentd.sock "
-	if got, _ := m.try(t, "consentd check anna@example.com newsletter/email "+addr); !strings.Contains(
-		got, "NO_CONSENT",
-	) {
+	const check = "consentd check anna@example.com recommendations/web " + addr
+	if got, _ := m.try(t, check); !strings.Contains(got, "NO_CONSENT") {
 		t.Errorf("consentd check output = %q, want it to contain NO_CONSENT", got)
 	}
 
 	// The sidecar's own token is used only for checks. Recording a withdrawal requires the shop's
 	// token.
-	const withdraw = "consentd record withdraw anna@example.com newsletter/email " + addr
+	const withdraw = "consentd record withdraw anna@example.com recommendations/web " + addr
 	if got, err := m.try(t, withdraw); err == nil {
 		t.Errorf("consentd record withdraw without a token succeeded, want an error:\n%s", got)
 	}
 	m.run(t, withdraw+"--token-file /mnt/consentd-1/shop.token")
-	if got, _ := m.try(t, "consentd check anna@example.com newsletter/email "+addr); !strings.Contains(
-		got, "WITHDRAWN",
-	) {
+	if got, _ := m.try(t, check); !strings.Contains(got, "WITHDRAWN") {
 		t.Errorf("consentd check after the withdrawal = %q, want it to contain WITHDRAWN", got)
 	}
 }

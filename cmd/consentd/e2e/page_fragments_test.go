@@ -157,8 +157,8 @@ func TestPHPReadmeSnippets(t *testing.T) {
 	php, program := lookRuntime(t, "php"), firstProgram(t, "php")
 	program.text += phpNames
 	for _, lines := range fragments(t, "clients/php/README.md", "php")[1:] {
-		if strings.Contains(lines, "fallbacks:") {
-			// This snippet connects to remote hosts, so compile it without running it.
+		if strings.Contains(lines, "fallbacks:") || strings.Contains(lines, "newsletter/email") {
+			// This snippet needs remote hosts or another policy, so compile it without running it.
 			lines = "if (false) {\n" + lines + "}\n"
 		}
 		program.text += lines
