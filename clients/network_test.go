@@ -28,8 +28,9 @@ import (
 )
 
 // askers are programs that run permission checks. Their arguments are the URL, the per-check
-// timeout in seconds and the CA file. Each input line specifies a number of checks and whether to
-// run them concurrently. The program prints the number allowed and the elapsed milliseconds.
+// timeout in seconds, the CA file and the token file. Each input line specifies a number of checks
+// and whether to run them concurrently. The program prints the number allowed and the elapsed
+// milliseconds.
 var askers = map[string][]string{
 	"threads": {runners["python"][0], "-B", "-c", pythonAsker, "threads"},
 	"gevent":  {runners["python"][0], "-B", "-c", pythonAsker, "gevent"},
@@ -37,8 +38,8 @@ var askers = map[string][]string{
 	"uvloop":  {runners["python"][0], "-B", "-c", pythonAsker, "uvloop"},
 	"javascript": {"node", "-e", `
 const { Consentd } = require('./javascript/consentd.js');
-const [, , url, timeout, ca] = process.argv;
-const consentd = new Consentd(url, { timeout: timeout * 1000, ca, onError() {} });
+const [, , url, timeout, ca, tokenFile] = process.argv;
+const consentd = new Consentd(url, { timeout: timeout * 1000, ca, tokenFile, onError() {} });
 const ask = () => consentd.allowed('anna', 'news/email');
 (async () => {
   for await (const line of require('readline').createInterface({ input: process.stdin })) {
@@ -57,8 +58,9 @@ const ask = () => consentd.allowed('anna', 'news/email');
 	"php": {"php", "-d", "error_log=/dev/null", "-r", `
 spl_autoload_register(
     fn ($name) => require 'php/src/' . basename(strtr($name, '\\', '/')) . '.php');
-[, , $url, $timeout, $ca] = $argv;
-$consentd = new Consentd\Consentd($url, ca: $ca ?: null, timeout: (float) $timeout);
+[, , $url, $timeout, $ca, $tokenFile] = $argv;
+$consentd = new Consentd\Consentd(
+    $url, tokenFile: $tokenFile ?: null, ca: $ca ?: null, timeout: (float) $timeout);
 while ($line = fgets(STDIN)) {
     $began = hrtime(true);
     for ($i = $allowed = 0; $i < (int) $line; $i++) {
@@ -71,7 +73,7 @@ $consentd->close();`, "php"},
 
 const pythonAsker = `
 import sys
-way, url, timeout, ca = sys.argv[1:]
+way, url, timeout, ca, token_file = sys.argv[1:]
 if way == "gevent":
     from gevent import monkey
     monkey.patch_all()
@@ -80,7 +82,9 @@ from concurrent.futures import ThreadPoolExecutor
 sys.path.insert(0, "python")
 from consentd import AsyncConsentd, Consentd
 
-options = {"timeout": float(timeout), "ca": ca or None, "on_error": lambda error: None}
+options = {
+    "timeout": float(timeout), "ca": ca or None, "token_file": token_file or None,
+    "on_error": lambda error: None}
 
 async def ask_awaiting(client, number, together):
     if together:
@@ -134,11 +138,16 @@ func eachLanguage(t *testing.T, test func(language)) {
 	}
 }
 
-// start starts the program.
+// start starts the program without a token.
 func (t language) start(url, timeout, ca string) asker {
 	t.Helper()
+	return t.startWithToken(url, timeout, ca, "")
+}
+
+func (t language) startWithToken(url, timeout, ca, tokenFile string) asker {
+	t.Helper()
 	program := testexec.Command(t.command[0],
-		append(slices.Clone(t.command[1:]), url, timeout, ca)...)
+		append(slices.Clone(t.command[1:]), url, timeout, ca, tokenFile)...)
 	program.Stderr = t.Output()
 	input, err := program.StdinPipe()
 	if err != nil {

@@ -49,6 +49,7 @@ final class Server
         $left = max(1, (int) ($seconds * 1000));
         $headers = ['Content-Type: application/json', "Grpc-Timeout: {$left}m", 'Expect:'];
         if ($this->tokenFile !== null) { // reread for each request, to pick up rotations
+            self::refresh($this->tokenFile);
             $text = @file_get_contents($this->tokenFile);
             if ($text === false) {
                 return [0, 0, "can't read the token: " . error_get_last()['message']];
@@ -113,8 +114,7 @@ final class Server
     private function connections(): \CurlMultiHandle
     {
         $state = '';
-        if ($this->ca !== null && is_file($this->ca)) {
-            clearstatcache(true, $this->ca);
+        if ($this->ca !== null && self::refresh($this->ca)) {
             $state = implode(' ', array_map(fn (string $of) => $of($this->ca),
                 ['fileinode', 'filesize', 'filemtime']));
         }
@@ -123,6 +123,24 @@ final class Server
             $this->connections[getmypid()] = [$state, $connections = curl_multi_init()];
         }
         return $connections;
+    }
+
+    /**
+     * Makes PHP see the current version of a file, and returns whether the file exists.
+     *
+     * PHP caches the targets of links for two minutes, and Kubernetes updates a Secret by swapping
+     * a link. The application's includes need that cache too, so it is cleared only if it leads to
+     * another file than the operating system does.
+     */
+    private static function refresh(string $file): bool
+    {
+        clearstatcache();
+        $inodeOf = fn (string|false $path) => $path && is_file($path) ? fileinode($path) : false;
+        $cached = $inodeOf(realpath($file));
+        if ($cached === false || $cached !== $inodeOf($file)) {
+            clearstatcache(true);
+        }
+        return is_file($file);
     }
 
     /**

@@ -17,6 +17,7 @@ final class Asker {
     Consentd consentd = Consentd.builder(args[0])
         .timeout(Duration.parse("PT" + args[1] + "S"))
         .caFile(args[2].isEmpty() ? null : Path.of(args[2]))
+        .tokenFile(args[3].isEmpty() ? null : Path.of(args[3]))
         .onError(error -> { })
         .build();
     Callable<Boolean> check = () -> consentd.allowed("anna", "news/email");
