@@ -15,7 +15,8 @@ import (
 )
 
 // TestOutboxOnPostgreSQL runs the property test with the schema and program from the docs, behind
-// PgBouncer.
+// PgBouncer. The database has the encoding that initdb chooses on a machine without a locale, under
+// which psycopg returns text as bytes by default.
 func TestOutboxOnPostgreSQL(t *testing.T) {
 	testlong.Skip(t)
 	t.Parallel()
@@ -24,7 +25,7 @@ func TestOutboxOnPostgreSQL(t *testing.T) {
 	if exec.CommandContext(t.Context(), python, "-c", "import psycopg").Run() != nil {
 		missing(t, "psycopg isn't installed: .ci/run installs it")
 	}
-	database := startEmptyDatabase(t, clitest.ShortDir(t))
+	database := startEmptyDatabase(t, clitest.ShortDir(t), "--encoding=SQL_ASCII", "--no-locale")
 	database.sql(t, fragments(t, page, "sql")[0])
 
 	o := newOutboxExample(t, "python")
@@ -35,6 +36,9 @@ func TestOutboxOnPostgreSQL(t *testing.T) {
 	o.start(t)
 
 	testLastClickWins(t, o)
+
+	o.submit(t, "zoë", "ads=false")
+	o.waitUntilPending(t, "zoë")
 
 	o.submit(t, "repaired", "adds=false", "surveys/email=true")
 	repairs := fragments(t, "docs/outbox.md", "sql")

@@ -152,7 +152,7 @@ type databaseLog struct {
 
 // startEmptyDatabase starts PostgreSQL on a Unix socket in a directory. PostgreSQL refuses to run
 // as root, so under root the server and the directory use an unprivileged user.
-func startEmptyDatabase(t *testing.T, folder string) *databaseLog {
+func startEmptyDatabase(t *testing.T, folder string, initFlags ...string) *databaseLog {
 	t.Helper()
 	lookRuntime(t, "psql")
 	programs, err := filepath.Glob("/usr/lib/postgresql/*/bin") // Debian's install location
@@ -172,8 +172,8 @@ func startEmptyDatabase(t *testing.T, folder string) *databaseLog {
 		cmd.Dir, cmd.SysProcAttr.Credential = folder, account
 		return cmd
 	}
-	if out, err := program("initdb", "-D", "database", "-A", "trust", "-U", "shop", "--no-sync").
-		CombinedOutput(); err != nil {
+	initFlags = append(initFlags, "-D", "database", "-A", "trust", "-U", "shop", "--no-sync")
+	if out, err := program("initdb", initFlags...).CombinedOutput(); err != nil {
 		t.Fatalf("initdb failed: %v\n%s", err, out)
 	}
 	l := &databaseLog{
