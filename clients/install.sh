@@ -40,8 +40,9 @@ javascript)
 	eval "$(readme '(git clone|npm install .*/consentd/clients)')"
 	cp "$source/types.ts" .
 	cp types.ts types.mts
-	tsc --noEmit --strict --target es2022 --lib es2022 --moduleResolution node types.ts
-	tsc --noEmit --strict --target es2022 --lib es2022 --module nodenext types.ts types.mts
+	check_types() { tsc --noEmit --strict --exactOptionalPropertyTypes --target es2022 --lib es2022 "$@"; }
+	check_types --moduleResolution node types.ts
+	check_types --module nodenext types.ts types.mts
 	;;
 php*)
 	export COMPOSER_ALLOW_SUPERUSER=1 COMPOSER_HOME=$temporary

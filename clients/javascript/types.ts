@@ -44,6 +44,33 @@ async function save(consentd: Consentd): Promise<number[]> {
   return consentd.filter('ads', [42, null], { fullyConsistent: true });
 }
 
+// Optional fields accept undefined under exactOptionalPropertyTypes, which tsc --init sets.
+async function omit(consentd: Consentd, none: undefined): Promise<void> {
+  new Consentd('http://127.0.0.1:7436', {
+    tokenFile: none, ca: none, tenant: none, timeout: none, writeTimeout: none, fallbacks: none,
+    onError: none, onDifference: none,
+  });
+  await consentd.allowed('anna', 'ads', {
+    alsoKnownAs: none, signals: none, similarGoods: none, fullyConsistent: none, signal: none,
+  });
+  await consentd.allowed('anna', 'ads', {
+    signals: { tc_string: none, gpp: none, gpp_sid: none, gpc: none, vendors: none },
+  });
+  consentd.segment('ads', ['anna'], { similarGoods: none, timeout: none, signal: none });
+  await consentd.recordForm('anna', { ads: true }, {
+    reference: 'forms/1', source: 'settings', method: 'app', submittedAt: new Date(),
+    noticeVersion: none,
+  });
+  Consentd.encodeForm(
+    'anna', { ads: true }, { source: none, method: none, noticeVersion: none, token: none }, []);
+  await consentd.record('anna', 'withdrawn', 'ads', { evidence: none });
+  await consentd.record('anna', 'withdrawn', 'ads', {
+    evidence: { notice_version: none, method: none, source: none, reference: none },
+  });
+  // @ts-expect-error: without its time, an old event would be recorded as new
+  await consentd.record('anna', 'granted', 'ads', { occurred_at: none });
+}
+
 // Mocks may omit ignoredSignals.
 const mocks: (Answer | Denied)[] = [
   { reason: 'CONSENT', obligations: [] }, new Denied('news/email', 'WITHDRAWN')];
