@@ -175,13 +175,30 @@ func (c *Client) Grant(
 // the person. The ids are denied afterwards, and their opt-outs are kept. The caller needs the role
 // erase-person or erase. Retries and errors are as in Write.
 func (c *Client) Erase(ctx context.Context, subject string, otherIDs ...string) error {
+	return c.erase(ctx, nil, append([]string{subject}, otherIDs...))
+}
+
+// EraseAt is like Erase, but sends the time of the erasure. Use it if a sync may still send the
+// person's old sales (see docs/requests.md#erasure). A consent that is newer than that time stays
+// valid, and is logged.
+func (c *Client) EraseAt(
+	ctx context.Context, occurredAt time.Time, subject string, otherIDs ...string,
+) error {
+	if occurredAt.IsZero() {
+		return invalid("occurredAt", "is zero: pass the time of the erasure")
+	}
+	return c.erase(ctx, timestamppb.New(occurredAt), append([]string{subject}, otherIDs...))
+}
+
+func (c *Client) erase(ctx context.Context, occurredAt *timestamppb.Timestamp, ids []string) error {
 	request := &consentv1.WriteEventsRequest{}
-	for _, id := range append([]string{subject}, otherIDs...) {
+	for _, id := range ids {
 		if id == "" {
 			return invalid("subject", "is empty: pass the person's id")
 		}
-		request.Events = append(request.Events,
-			&consentv1.Event{Subject: id, Kind: consentv1.EventKind_EVENT_KIND_ERASED})
+		request.Events = append(request.Events, &consentv1.Event{
+			Subject: id, Kind: consentv1.EventKind_EVENT_KIND_ERASED, OccurredAt: occurredAt,
+		})
 	}
 
 	reply, err := c.Write(ctx, request)

@@ -40,7 +40,9 @@ javascript)
 	eval "$(readme '(git clone|npm install .*/consentd/clients)')"
 	cp "$source/types.ts" .
 	cp types.ts types.mts
-	check_types() { tsc --noEmit --strict --exactOptionalPropertyTypes --target es2022 --lib es2022 "$@"; }
+	check_types() {
+		tsc --noEmit --strict --exactOptionalPropertyTypes --target es2022 --lib es2022 "$@"
+	}
 	check_types --moduleResolution node types.ts
 	check_types --module nodenext types.ts types.mts
 	;;

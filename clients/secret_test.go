@@ -128,7 +128,8 @@ func TestSwappedSecret(t *testing.T) {
 	eachLanguage(t, func(t language) {
 		secret := mountSecret(t.T, http.HandlerFunc(
 			func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, yes) }))
-		app := t.startWithToken(secret.server.URL, "30", secret.path("ca.crt"), secret.path("token"))
+		app := t.startWithToken(
+			secret.server.URL, "30", secret.path("ca.crt"), secret.path("token"))
 
 		secret.update(t.T, func(when string) {
 			if allowed, _ := app.ask(1, "alone"); allowed != 1 {

@@ -53,6 +53,9 @@ async function call(consentd, method, test) {
     case 'erase':
       await consentd.erase(...test.subjects);
       return 'recorded';
+    case 'erase_at':
+      await consentd.eraseAt(test.occurred_at && new Date(test.occurred_at), ...test.subjects);
+      return 'recorded';
     case 'withdraw':
       await consentd.withdraw(subject, test.permissions);
       return 'recorded';

@@ -39,6 +39,7 @@ async function save(consentd: Consentd): Promise<number[]> {
   // @ts-expect-error: a checkbox's value isn't a boolean
   await consentd.recordForm(42, { ads: 'off' }, form);
   await consentd.erase(42, 'cookie-81');
+  await consentd.eraseAt(new Date(), 42, 'cookie-81');
   // @ts-expect-error: a single id would be iterated as characters
   await consentd.filter('ads', 'anna');
   return consentd.filter('ads', [42, null], { fullyConsistent: true });

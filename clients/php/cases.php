@@ -85,6 +85,10 @@ function call(Consentd $consentd, string $method, array $case): string
         case 'erase':
             $consentd->erase(...$case['subjects']);
             return 'recorded';
+        case 'erase_at':
+            $time = $case['occurred_at'] ? new DateTimeImmutable($case['occurred_at']) : null;
+            $consentd->eraseAt($time, ...$case['subjects']);
+            return 'recorded';
         case 'withdraw':
             $consentd->withdraw($subject, $case['permissions']);
             return 'recorded';

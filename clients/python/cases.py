@@ -66,13 +66,14 @@ def call(consentd: Any, method: str, case: dict[str, Any]) -> str:
         return "recorded"
     if method == "record_form":
         form = FORM | case.get("form", {})
-        if text := form["submitted_at"]:
-            form["submitted_at"] = datetime.strptime(
-                text, "%Y-%m-%dT%H:%M:%S.%f%z" if "." in text else "%Y-%m-%dT%H:%M:%S%z")
+        form["submitted_at"] = parse_time(form["submitted_at"])
         consentd.record_form(subject, case["choices"], **form)
         return "recorded"
     if method == "erase":
         consentd.erase(*case["subjects"])
+        return "recorded"
+    if method == "erase_at":
+        consentd.erase_at(parse_time(case["occurred_at"]), *case["subjects"])
         return "recorded"
     if method == "withdraw":
         consentd.withdraw(subject, case["permissions"])
@@ -95,6 +96,12 @@ def call(consentd: Any, method: str, case: dict[str, Any]) -> str:
     if method == "answer":
         return f"allowed {describe(answer)}" if answer else "denied"
     return f"{'allowed' if answer else 'denied'} {describe(answer)}"
+
+
+def parse_time(text: str | None) -> datetime | None:
+    if text is None:
+        return None
+    return datetime.strptime(text, f"%Y-%m-%dT%H:%M:%S{'.%f' if '.' in text else ''}%z")
 
 
 def describe(answer: Answer) -> str:

@@ -247,8 +247,8 @@ class TestAnswers(unittest.TestCase):
         client = AsyncConsentd(URL)
         mocks = mock.create_autospec(client), mock.create_autospec(AsyncConsentd)
         for name in (
-            "allowed", "answer", "answers", "check", "check_all", "erase", "filter", "record",
-            "record_form", "withdraw",
+            "allowed", "answer", "answers", "check", "check_all", "erase", "erase_at", "filter",
+            "record", "record_form", "withdraw",
         ):
             method = getattr(client, name)
             with self.subTest(name):

@@ -368,8 +368,32 @@ final class Consentd implements ExtendedClient
 
     public function erase(mixed $subject, mixed ...$otherIds): void
     {
-        $ids = [$subject, ...array_values($otherIds)];
-        $events = array_map(fn (mixed $id) => self::event($id, 'erased', []), $ids);
+        $this->writeErasure([$subject, ...array_values($otherIds)], []);
+    }
+
+    /**
+     * Like erase(), but sends the time of the erasure. Use it if a sync may still send the person's
+     * old sales (see docs/requests.md#erasure). A consent that is newer than that time stays valid,
+     * and is reported to onError.
+     *
+     * @param \DateTimeInterface $occurredAt
+     * @param string|int $subject
+     * @param string|int ...$otherIds
+     * @throws ConsentdError if the erasure may not have been recorded
+     */
+    public function eraseAt(mixed $occurredAt, mixed $subject, mixed ...$otherIds): void
+    {
+        $fields = ['occurred_at' => Form::inUtc('occurredAt', $occurredAt)];
+        $this->writeErasure([$subject, ...array_values($otherIds)], $fields);
+    }
+
+    /**
+     * @param list<mixed> $ids
+     * @param array<string, string> $fields
+     */
+    private function writeErasure(array $ids, array $fields): void
+    {
+        $events = array_map(fn (mixed $id) => self::event($id, 'erased', []) + $fields, $ids);
         $this->write($events, fn () => null);
     }
 

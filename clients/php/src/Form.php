@@ -81,12 +81,8 @@ final class Form
         if (!is_array($choices)) {
             throw self::invalid('choices', $choices, 'an array');
         }
-        if (!$submittedAt instanceof \DateTimeInterface) {
-            throw self::invalid('submittedAt', $submittedAt, 'a DateTimeInterface');
-        }
 
-        $occurredAt = \DateTimeImmutable::createFromInterface($submittedAt)
-            ->setTimezone(new \DateTimeZone('UTC'))->format('Y-m-d\TH:i:s.u\Z');
+        $occurredAt = self::inUtc('submittedAt', $submittedAt);
         ksort($choices, SORT_STRING);
 
         $events = [];
@@ -213,6 +209,16 @@ final class Form
     {
         $shown = is_scalar($value) ? var_export($value, true) : get_debug_type($value);
         return new ConsentdError("invalid $name $shown: must be $expected", 'INVALID_ARGUMENT');
+    }
+
+    /** Returns the time in the argument $name in the format of the API. */
+    public static function inUtc(string $name, mixed $time): string
+    {
+        if (!$time instanceof \DateTimeInterface) {
+            throw self::invalid($name, $time, 'a DateTimeInterface');
+        }
+        return \DateTimeImmutable::createFromInterface($time)
+            ->setTimezone(new \DateTimeZone('UTC'))->format('Y-m-d\TH:i:s.u\Z');
     }
 
     private function failure(ConsentdError $cause, bool $optOutsRecorded): FormError

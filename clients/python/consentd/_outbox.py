@@ -6,8 +6,7 @@ from contextlib import suppress
 from datetime import datetime, timedelta, timezone
 from typing import Any, get_args
 
-from ._calls import Method
-from ._form import _invalid
+from ._calls import Method, _invalid
 from ._ids import Id, id_of
 from ._names import PERMISSION
 from ._replies import ConsentdError

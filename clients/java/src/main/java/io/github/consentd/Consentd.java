@@ -4,6 +4,7 @@ import java.io.File;
 import java.io.Serializable;
 import java.nio.file.Path;
 import java.time.Duration;
+import java.time.Instant;
 import java.util.ArrayList;
 import java.util.Collection;
 import java.util.Collections;
@@ -268,6 +269,26 @@ public final class Consentd implements AutoCloseable, Serializable {
   public void erase(String subject, String... otherIds) {
     Writes.record(client,
         join(subject, otherIds).stream().map(id -> Event.of(id, Event.Kind.ERASED)).toList());
+  }
+
+  /**
+   * Like {@link #erase}, but sends the time of the erasure. Use it if a sync may still send the
+   * person's old sales (see docs/requests.md#erasure). A consent that is newer than that time stays
+   * valid, and is passed to {@link Builder#onError}.
+   *
+   * @param occurredAt the time of the erasure
+   * @param subject the person's id
+   * @param otherIds the person's other ids
+   * @throws ConsentdException if the erasure may not be recorded. Keep it, and send it again.
+   */
+  public void eraseAt(Instant occurredAt, String subject, String... otherIds) {
+    if (occurredAt == null) {
+      throw new ConsentdException(
+          "INVALID_ARGUMENT", "occurredAt is null: pass the time of the erasure");
+    }
+
+    Writes.record(client, join(subject, otherIds).stream()
+        .map(id -> Event.of(id, Event.Kind.ERASED).withOccurredAt(occurredAt)).toList());
   }
 
   /**

@@ -152,6 +152,8 @@ final class Cases {
         consentd.withdraw(id(), names.get(0), rest(names));
       }
       case "erase" -> consentd.erase(subjects().get(0), rest(subjects()));
+      case "erase_at" ->
+          consentd.eraseAt(time(test.get("occurred_at")), subjects().get(0), rest(subjects()));
       default -> throw new AssertionError("unknown call " + method);
     }
   }
@@ -219,12 +221,14 @@ final class Cases {
     arguments.putAll(fields(test.get("form")));
     var form = new Json(arguments);
 
-    String time = form.get("submitted_at").string();
-    Instant submittedAt = time.isEmpty() ? null : OffsetDateTime.parse(time).toInstant();
     return new Form(id(), (Map<String, Boolean>) test.get("choices").value(),
         form.get("reference").string(), form.get("source").string(),
-        method(form.get("method").string()), submittedAt)
+        method(form.get("method").string()), time(form.get("submitted_at")))
         .withNoticeVersion((int) form.get("notice_version").integer());
+  }
+
+  private static Instant time(Json text) {
+    return text.string().isEmpty() ? null : OffsetDateTime.parse(text.string()).toInstant();
   }
 
   private static Method method(String name) {
