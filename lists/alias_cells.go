@@ -93,6 +93,11 @@ func (s *subjectReader) readAliasList(cell string) ([]string, error) {
 			return nil, err
 		}
 	}
+
+	// The parts of 12,345 are probably other people's ids, but the cell may also be a real list.
+	if digits := ungroup(cell); digits != "" && !slices.Equal(parts, []string{digits}) {
+		s.hasSplitNumber = true
+	}
 	return ids, nil
 }
 

@@ -1,9 +1,11 @@
 package lists
 
 import (
+	"cmp"
 	"fmt"
 	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/consentd/consentd/lists/internal/dialplan"
@@ -13,8 +15,8 @@ import (
 
 // addAliasColumns adds a reader for each of Options.FurtherColumns to subjects.
 //
-// A part of an export may lack a column, because exporters omit empty keys. That isn't an error
-// here, or the part would be skipped with all its people: see Reader.checkAliasColumns.
+// A missing column in a part of an export isn't an error here, or the part would be skipped with
+// all its people. Reader.checkAliasColumns reports it instead.
 func (f *file) addAliasColumns(o *Options, subjects *subjectReader) error {
 	f.absentAliases = nil
 	for _, name := range o.FurtherColumns {
@@ -57,8 +59,8 @@ func (f *file) mayBePart() bool {
 	return !f.noHeader || f.options.Column != ""
 }
 
-// checkAliasColumns returns an error if a file lacks an alias column that no other file has either,
-// or that it may have without a name.
+// checkAliasColumns returns an error if a file lacks an alias column. Only JSON may lack a key that
+// another file has, because exporters omit empty keys.
 func (r *Reader) checkAliasColumns() error {
 	isFound := map[string]bool{}
 	for _, f := range r.files {
@@ -66,8 +68,7 @@ func (r *Reader) checkAliasColumns() error {
 			isFound[name] = isFound[name] || slices.ContainsFunc(r.files,
 				func(other *file) bool { return len(selectColumns(other.header, name)) > 0 })
 
-			mayBeUnnamed := f.noHeader && parsePosition(name) == noColumn
-			if !isFound[name] || mayBeUnnamed {
+			if !isFound[name] || !f.isObjects {
 				return f.wrapError(columnNotFound(f.header, name), len(r.files))
 			}
 		}
@@ -86,6 +87,23 @@ func (r *Reader) absentAliasWarning() string {
 	return fmt.Sprintf("%s has no column %s (such files: %d). If the aliases are in another "+
 		"column, their opt-outs are missed: rename that column", parts[0].fullName(),
 		quoteValue(parts[0].absentAliases[0]), len(parts))
+}
+
+// groupedAliasWarning describes the first alias column in which a number such as 12,345 was also
+// read as a list, or returns "".
+func (r *Reader) groupedAliasWarning() string {
+	for _, f := range r.files {
+		for _, s := range subjectReadersOf(f.layout) {
+			if !s.hasSplitNumber {
+				continue
+			}
+			return fmt.Sprintf("column %s of %s may have numbers with a thousands separator. An "+
+				"alias such as 12,345 is also checked as 12 and 345, so other people's opt-outs "+
+				"may deny its row: export plain numbers, or write lists in braces, as in {12,345}",
+				quoteValue(cmp.Or(s.name, strconv.Itoa(int(s.column)+1))), f.fullName())
+		}
+	}
+	return ""
 }
 
 // HasFurtherColumns reports whether Options.FurtherColumns names a column.

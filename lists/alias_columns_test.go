@@ -244,7 +244,6 @@ func TestPartsWithoutAliasColumn(t *testing.T) {
 	for name, paths := range map[string][]string{
 		"JSON parts": {writeZIP(t, "a.json", without, "b.json", with)},
 		"JSON files": {writeList(t, "a.json", without), writeList(t, "b.json", with)},
-		"CSV parts":  {writeZIP(t, "a.csv", narrow, "b.csv", table)},
 	} {
 		r := openList(t, o, paths...)
 		equal(t, name+": rows", len(readAll(t, r)), 2)
@@ -254,12 +253,31 @@ func TestPartsWithoutAliasColumn(t *testing.T) {
 	const notFound = `column "device" not found`
 	hasText(t, "no part",
 		openError(t, o, writeZIP(t, "a.json", without, "b.json", without)), notFound)
+	hasText(t, "a CSV part",
+		openError(t, o, writeZIP(t, "a.csv", narrow, "b.csv", table)), notFound)
+	hasText(t, "a renamed column",
+		openError(t, o, writeZIP(t, "a.csv", table, "b.csv", "uid,device_id\nu2,d2\n")), notFound)
 	hasText(t, "a named table",
 		openError(t, o, writeList(t, "a.csv", table), writeList(t, "b.csv", narrow)), notFound)
 
 	o.Column = "1"
 	hasText(t, "a part without a header",
 		openError(t, o, writeZIP(t, "a.csv", table, "b.csv", "17,d2\n")), notFound)
+}
+
+func TestGroupedAliasWarning(t *testing.T) {
+	o := Options{Format: CSV, SubjectsOnly: true, Column: "uid", FurtherColumns: []string{"n"}}
+	for cell, want := range map[string]int{
+		"12,345": 1, "1,234,567.00": 1, "1,00,200": 1, "12,000": 1, `["12,345"]`: 1,
+		"12345": 0, "12.345": 0, "1002,0": 0,
+		"{12,345}": 0, "[12,345]": 0, "12, 345": 0, "12;345": 0, "7,12": 0,
+	} {
+		row := `u1,"` + strings.ReplaceAll(cell, `"`, `""`) + "\"\n"
+		list := "uid,n\n" + row + row
+		r := openList(t, o, writeList(t, "a.csv", list), writeList(t, "b.csv", list))
+		readAll(t, r)
+		equal(t, "warnings for "+cell, len(r.Warnings()), want)
+	}
 }
 
 func TestEvenRowsCauseNoWarning(t *testing.T) {

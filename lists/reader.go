@@ -246,11 +246,11 @@ func (r *Reader) Header() []string { return slices.Clone(r.header) }
 // Duplicates returns the number of valid rows read so far that repeat an earlier row's id.
 func (r *Reader) Duplicates() uint64 { return r.duplicates }
 
-// Warnings describes the irregularities that may hide an opt-out, although the rows were read. Call
-// it after the last row.
+// Warnings describes the irregularities that may hide an opt-out or apply it to the wrong person,
+// although the rows were read. Call it after the last row.
 func (r *Reader) Warnings() []string {
-	return slices.DeleteFunc([]string{r.absentAliasWarning(), r.uneven.warning()},
-		func(warning string) bool { return warning == "" })
+	warnings := []string{r.absentAliasWarning(), r.groupedAliasWarning(), r.uneven.warning()}
+	return slices.DeleteFunc(warnings, func(warning string) bool { return warning == "" })
 }
 
 // Progress returns the number of bytes read so far, and the size of all lists. The total is 0 if it

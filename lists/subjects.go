@@ -38,6 +38,8 @@ type subjectReader struct {
 	isContact bool   // the name indicates email addresses or phone numbers
 	hasHashes bool   // a hash was seen in an email or phone column
 
+	hasSplitNumber bool // an alias such as 12,345 was also read as a list
+
 	aliases []subjectReader // readers for the alias columns
 }
 

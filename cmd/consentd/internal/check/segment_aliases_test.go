@@ -164,3 +164,56 @@ func TestNoIDIsTakenFromANote(t *testing.T) {
 	defer w.end()
 	w.want(t, "answer a@example.org LEGITIMATE_INTEREST", "current")
 }
+
+func TestSegmentOfZeroBytes(t *testing.T) {
+	t.Parallel()
+	addr := startWithObjectors(t)
+
+	const warning = "warning: the input has zero bytes"
+	for _, tt := range []struct{ in, out, flags, want string }{
+		{"in.csv", "out.txt", "reco", warning},
+		{"in.csv in.txt", "out.csv", "reco --only allow", warning},
+		{"in.csv", "out.csv", "reco --keep-columns", warning},
+		{"in.csv", "out.csv", "reco", "check that the export succeeded"},
+		{"in.csv in.txt", "out.CSV", "reco -o json", "check that the export succeeded"},
+		{"in.csv", "out.txt", "rceo", "UNKNOWN_PERMISSION"},
+		{"in.csv.gz", "out.txt", "reco", "in.csv.gz has zero bytes"},
+		{"in.csv in.ZIP", "out.txt", "reco", "in.ZIP has zero bytes"},
+		{"in.xlsx", "out.csv", "reco --keep-columns", "in.xlsx has zero bytes"},
+	} {
+		out := clitest.WriteFile(t, tt.out, "earlier")
+		args := append(strings.Fields("segment "+tt.flags), "--out", out)
+		for name := range strings.FieldsSeq(tt.in) {
+			args = append(args, "--in", clitest.WriteFile(t, name, ""))
+		}
+		got := clitest.Ask(t, addr, args...)
+
+		wantCode := cli.ExitFailed
+		if tt.want == warning {
+			wantCode = cli.ExitDone
+		}
+		if got.Code != wantCode || !strings.Contains(got.Stderr, tt.want) {
+			t.Errorf("%v = %+v, want exit code %d and %q", args, got, wantCode, tt.want)
+		}
+
+		text, _ := os.ReadFile(out)
+		if isKept := string(text) == "earlier"; isKept != (wantCode == cli.ExitFailed) {
+			t.Errorf("output of %v = %q, want it replaced only on success", args, text)
+		}
+	}
+}
+
+func TestCommandsWarnOfGroupedAliases(t *testing.T) {
+	t.Parallel()
+	addr := startWithObjectors(t, 12)
+	in := clitest.WriteFile(t, "in.csv", "user_id,number\na,\"12,345\"\nb,\"13,345\"\n")
+	const want = "thousands separator"
+
+	for _, command := range filters {
+		got := clitest.Ask(t, addr, append(strings.Fields(command), in, "--column", "user_id",
+			"--also-column", "number")...)
+		if strings.Contains(got.Stdout, "12,345") || strings.Count(got.Stderr, want) != 1 {
+			t.Errorf("%s = %+v, want a denial of 12,345 and one %q", command, got, want)
+		}
+	}
+}
