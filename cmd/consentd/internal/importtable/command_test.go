@@ -438,3 +438,19 @@ func TestTableWithoutOptOutsIsOneImport(t *testing.T) {
 		t.Errorf("import-table after an undo = %s, want no --undo hint", got)
 	}
 }
+
+func TestEmptyFilesAreNamed(t *testing.T) {
+	t.Parallel()
+	addr := startServer(t, policy)
+	path := optOutTable(t, "anna")
+	us, uk := clitest.WriteFile(t, "us.csv", ""), clitest.WriteFile(t, "uk.csv", "\ufeff\n")
+	header := clitest.WriteFile(t, "header.csv", "id,picks,at\n")
+
+	want := "skipped 2 empty files: " + us + ", " + uk + "."
+	for _, mode := range []string{"--dry-run", "-o json", "--compare"} {
+		got := clitest.Ask(t, addr, append(command(path, picksFlags+mode), us, header, uk)...)
+		if got.Code != cli.ExitDone || strings.Count(got.Stderr, want) != 1 {
+			t.Errorf("import-table %s = %+v, want success and one %q", mode, got, want)
+		}
+	}
+}
