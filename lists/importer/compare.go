@@ -227,13 +227,17 @@ var idSeed = maphash.MakeSeed()
 
 // add adds an id, and reports whether it is new.
 func (s idSet) add(id string) bool {
+	key := hashID(id)
+	_, isKnown := s[key]
+	s[key] = struct{}{}
+	return !isKnown
+}
+
+// hashID returns the same hash for all spellings of an id.
+func hashID(id string) uint64 {
 	id = consent.RestoreSubject(id)
 	if normalized, isUsable := consent.NormalizeSubject(id, false); isUsable {
 		id = normalized
 	}
-
-	key := maphash.String(idSeed, id)
-	_, isKnown := s[key]
-	s[key] = struct{}{}
-	return !isKnown
+	return maphash.String(idSeed, id)
 }

@@ -87,3 +87,26 @@ func TestSkippedChecksAreReported(t *testing.T) {
 		}
 	}
 }
+
+// TestUncheckedReplaysAreReported repeats an undated opt-out with a role that can't read answers.
+func TestUncheckedReplaysAreReported(t *testing.T) {
+	testlong.Skip(t)
+	t.Parallel()
+	addr, tokens := startWithCallers(t)
+	clitest.Must(t, addr, "policy", "apply", clitest.WriteFile(t, "p.yaml", changedIDsPolicy),
+		"--token-file", tokens["policy"])
+
+	list := clitest.WriteFile(t, "left.csv", "user_id\nanna\nben\n")
+	const warning = "still allowed in 2 rows with a repeated, undated opt-out (first at left.csv:2)"
+	for i, tt := range []struct {
+		role  string
+		warns bool
+	}{{"record", false}, {"record", true}, {"refuse", true}, {centreCaller, false}} {
+		got := clitest.Ask(t, addr, "import", list, "--permission", "reco", "--all-rows",
+			"withdrawn", "--column", "user_id", "--token-file", tokens[tt.role])
+		if got.Code != 0 || strings.Contains(got.Stderr, warning) != tt.warns {
+			t.Errorf("import %d as %s = %+v, want success and warning: %t",
+				i, tt.role, got, tt.warns)
+		}
+	}
+}

@@ -37,6 +37,8 @@ type ImportOutput struct {
 	Questions questions `json:"questions,omitempty"`
 	// Changes lists the decisions that would change. It is set only for dry runs.
 	Changes *importer.Changes `json:"changes,omitempty"`
+	// IgnoredOptOuts is set if undated opt-outs had no effect, and may leave a person allowed.
+	IgnoredOptOuts *importer.IgnoredOptOuts `json:"ignored_opt_outs,omitempty"`
 
 	// MissedPhones is the number of rows whose opt-out lacks a readable phone number.
 	MissedPhones int   `json:"missed_phones,omitempty"`
@@ -75,6 +77,7 @@ type importRun struct {
 	progress        *cli.Progress
 	out             ImportOutput
 	proofGaps       proofGaps
+	replays         importer.Replays
 	unversioned     int  // consents without a notice version, where the policy may need one
 	withoutEvent    int  // usable rows with neither a consent nor an opt-out
 	ignored         int  // rows with lists.Row.Ignored
@@ -123,6 +126,7 @@ func (i *importRun) run(ctx context.Context, server *client.Client) error {
 			cli.CountOf(out.WithoutSaleDay, "row"))
 	}
 	out.Questions.addNotes(i.list, i.flags.answers)
+	i.warnIgnoredOptOuts(ctx, server)
 	i.warnNewProof(ctx, server)
 	i.unversioned = i.countUnversioned(ctx, server)
 	if dryRun {
@@ -255,6 +259,39 @@ func (i *importRun) countUnversioned(ctx context.Context, server *client.Client)
 		}
 	}
 	return count
+}
+
+// warnIgnoredOptOuts warns about the undated opt-outs that had no effect, and leave a person
+// allowed. A failed check doesn't fail the import.
+func (i *importRun) warnIgnoredOptOuts(ctx context.Context, server *client.Client) {
+	i.progress.Wait("checking the repeated opt-outs")
+	found, err := i.replays.Check(cli.ExtraCall(ctx), server, i.cli.NamedTenant())
+	i.progress.Clear()
+	if found == nil {
+		return
+	}
+	i.out.IgnoredOptOuts = found
+
+	first := fmt.Sprintf(" (first at %s:%d)", cli.OneLine(found.File), found.Line)
+	if found.Allowed > 0 {
+		i.cli.Messagef("warning: the person is still allowed in %s with an undated opt-out%s, "+
+			"because it repeats an earlier import", cli.CountOf(found.Allowed, "row"), first)
+		first = ""
+	}
+	if found.Unchecked > 0 {
+		cause, _ := i.cli.ErrorText(err)
+		i.cli.Messagef("warning: skipped the check whether the person is still allowed in %s "+
+			"with a repeated, undated opt-out%s. Cause: %s",
+			cli.CountOf(found.Unchecked, "row"), first, cause)
+	}
+
+	hint := "hint: to record a second opt-out, add its time in a column unsubscribed_at, and " +
+		"import the list again. Use withdrawn_at for a permission without messages, and " +
+		"occurred_at in NDJSON"
+	if len(i.flags.columns) > 0 {
+		hint += ". If --map names an opt-out column, put the time in that column instead"
+	}
+	i.cli.Messagef("%s", hint)
 }
 
 // warnNewProof warns if an earlier import recorded the same consents with a different proof. It
@@ -522,6 +559,7 @@ func (i *importRun) addRejected(summary *importer.Summary, row *importer.Row) {
 // row if part of it was skipped.
 func (i *importRun) addUsable(summary *importer.Summary, row *importer.Row) {
 	i.proofGaps.add(row.Events)
+	i.replays.Add(row)
 	if len(row.Events) == 0 {
 		i.withoutEvent++
 	}
