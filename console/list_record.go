@@ -37,6 +37,8 @@ type recordedList struct {
 	err      error       // the error that stopped the operation
 	isUndone atomic.Bool // an undo of this import has started
 
+	ignored *importer.IgnoredOptOuts // undated opt-outs that had no effect, or nil
+
 	undone client.UndoneImport // undo only: the result
 	later  []importer.LaterRow // undo only: rows with later events, which still apply
 }
@@ -83,7 +85,9 @@ func (c *Console) importList(ctx context.Context, check *listCheck, u *upload, i
 	}
 	defer list.Close() //nolint:errcheck // it is in memory
 
+	var replays importer.Replays
 	visit := func(soFar *importer.Summary, row *importer.Row) {
+		replays.Add(row)
 		if row.Reason() == "" {
 			into.add(&row.Row)
 		}
@@ -97,6 +101,9 @@ func (c *Console) importList(ctx context.Context, check *listCheck, u *upload, i
 	server := check.owner.client.ForTenant(c.o.Tenant)
 	options := importer.Options{Tenant: c.o.Tenant, RefusalsOnly: into.part == recordOptOuts}
 	summary, err := importer.Import(ctx, server, list, options, visit)
+
+	// The result counts the rows that couldn't be checked, and the page needs no cause.
+	into.ignored, _ = replays.Check(ctx, server, c.o.Tenant)
 
 	into.summary = *summary
 	into.number = summary.Number
@@ -166,6 +173,7 @@ type outcomeData struct {
 	Undone     uint64 // number of ids reverted
 	Later      []importer.LaterRow
 	MoreLater  bool
+	Ignored    *importer.IgnoredOptOuts
 }
 
 func showRecordedList(r *request, c listCheck, _ *listCheck) error {
@@ -182,6 +190,7 @@ func showRecordedList(r *request, c listCheck, _ *listCheck) error {
 		Later:     recorded.later[:min(len(recorded.later), maxLater)],
 		MoreLater: len(recorded.later) > maxLater,
 		IsDenied:  errors.Is(recorded.err, client.ErrPermissionDenied),
+		Ignored:   recorded.ignored,
 	}
 	if c.result != nil {
 		data.List = c.path
