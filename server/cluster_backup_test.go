@@ -198,6 +198,7 @@ func TestDrainFinishesUpload(t *testing.T) {
 }
 
 func testDrainFinishes(t *testing.T, method string) {
+	t.Helper()
 	r := newRig(t)
 	begun, release := make(chan struct{}), make(chan struct{})
 	r.replica.restore = func() {
