@@ -179,8 +179,8 @@ func (c *Client) Erase(ctx context.Context, subject string, otherIDs ...string) 
 }
 
 // EraseAt is like Erase, but sends the time of the erasure. Use it if a sync may still send the
-// person's old sales (see docs/requests.md#erasure). A consent that is newer than that time stays
-// valid, and is logged.
+// person's old sales (see docs/requests.md#erasure). Pass the current time, because a newer consent
+// stays valid. Such a consent is logged.
 func (c *Client) EraseAt(
 	ctx context.Context, occurredAt time.Time, subject string, otherIDs ...string,
 ) error {

@@ -362,12 +362,18 @@ func (r *request) preview(status int, events []*consentv1.Event, mistake string)
 func stillAllowed(
 	words *people.Renderer, reply *consentv1.WriteEventsResponse, event *consentv1.Event,
 ) (list []people.AnswerText) {
-	subjects := reply.GetComparison().GetSubjects()
-	if !people.EventOf(event).IsDenial() || len(subjects) == 0 {
+	if !people.EventOf(event).IsDenial() {
 		return nil
 	}
 
-	for _, a := range subjects[0].GetAnswers() {
+	// A linked id may have another answer.
+	var answers []*consentv1.ComparedAnswer
+	for _, subject := range reply.GetComparison().GetSubjects() {
+		answers = append(answers, subject.GetAnswers()...)
+	}
+
+	isListed := map[string]bool{}
+	for _, a := range answers {
 		name := a.GetPermission()
 		_, widest := answerdiff.Widest(a)
 		isNamed := slices.Contains(event.GetScope().GetPermissions(), name)
@@ -375,7 +381,8 @@ func stillAllowed(
 		hasLaterConsent := slices.ContainsFunc(reply.GetLaterConsents(),
 			func(later *consentv1.LaterConsent) bool { return later.GetPermission() == name })
 
-		if isNamed && isAllowed && !hasLaterConsent {
+		if isNamed && isAllowed && !hasLaterConsent && !isListed[name] {
+			isListed[name] = true
 			answer := people.Answer{Permission: name, Usual: a.GetAfter(), Widest: widest}
 			list = append(list, words.Answer(answer))
 		}

@@ -40,11 +40,10 @@ func UnclassifiedWarning(policy *consent.Policy, document []byte) string {
 	}
 
 	return "objections to marketing don't affect these purposes, because the policy doesn't " +
-		"classify them: " + strings.Join(slices.Compact(purposes), ", ") + ". Set " +
-		"direct_marketing: true if a purpose advertises to people, profiling_for_marketing: true " +
-		"if it builds or uses a profile for advertising, and gpc: objection to honor Global " +
-		"Privacy Control. Recommendations and ads need the last two. If a purpose isn't " +
-		"marketing, set direct_marketing: false"
+		"classify them: " + strings.Join(slices.Compact(purposes), ", ") + ". Recommendations " +
+		"and ads need profiling_for_marketing: true, because they use a profile for advertising, " +
+		"and gpc: objection, which honors Global Privacy Control. Set direct_marketing: true " +
+		"for marketing messages, and direct_marketing: false if a purpose isn't marketing"
 }
 
 // classification holds the keys that say whether a purpose or a channel is marketing.

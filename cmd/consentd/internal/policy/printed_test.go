@@ -22,7 +22,7 @@ const checkout = "../../../.."
 var (
 	echoedPolicy = regexp.MustCompile(`echo '(purposes:[^']*)'`)
 	fencedPolicy = regexp.MustCompile("(?s)```yaml\n([^`]*purposes:[^`]*)```")
-	filePolicy   = regexp.MustCompile(`(?ms)\A(.*^purposes:.*)`)
+	filePolicy   = regexp.MustCompile(`(?s)\A((?:.*\n)?purposes:.*)`)
 	rawPolicy    = regexp.MustCompile("`((?:[^`]*\n)?purposes:[^`]*)`")
 	quotedPolicy = regexp.MustCompile(`"(purposes: [^"]*)"`)
 

@@ -16,14 +16,19 @@ func reportStillAllowed(c *cli.Context, w *recordWrite) {
 	objection := people.EventOf(w.events[0])
 	objection.Scope.Channels = nil
 	isObjection := w.events[0].GetKind() == consentv1.EventKind_EVENT_KIND_OBJECTED
-	subjects := w.reply.GetComparison().GetSubjects()
-	if !isObjection || objection.Scope.IsEmpty() || len(subjects) == 0 {
+	if !isObjection || objection.Scope.IsEmpty() {
 		return
+	}
+
+	// The consent may be under a linked id.
+	var answers []*consentv1.ComparedAnswer
+	for _, subject := range w.reply.GetComparison().GetSubjects() {
+		answers = append(answers, subject.GetAnswers()...)
 	}
 
 	var causes []string
 	permissions := map[string][]string{} // by cause
-	for _, compared := range subjects[0].GetAnswers() {
+	for _, compared := range answers {
 		name := compared.GetPermission()
 		allowed := compared.GetAfter()
 		if !isAllowed(allowed) {
@@ -37,7 +42,9 @@ func reportStillAllowed(c *cli.Context, w *recordWrite) {
 		if permissions[cause] == nil {
 			causes = append(causes, cause)
 		}
-		permissions[cause] = append(permissions[cause], name)
+		if !slices.Contains(permissions[cause], name) {
+			permissions[cause] = append(permissions[cause], name)
+		}
 	}
 
 	for _, cause := range causes {

@@ -500,6 +500,13 @@ func TestObjectionThatLeavesAPermissionAllowed(t *testing.T) {
 		}
 	}
 
+	// Support records the objection under the address, and the consent is under a linked id.
+	clitest.Must(t, addr, "record", "link", "user-0", "anna@example.com")
+	got := clitest.Ask(t, addr, "record", "object", "anna@example.com", "picks/web", "--marketing")
+	if !strings.Contains(got.Stderr, "this objection: picks/web"+marketing) {
+		t.Errorf("record object under a linked id = %+v, want the warning", got)
+	}
+
 	// The key also applies the objections that were recorded without it.
 	classified := strings.Replace(policy, "picks: {", "picks: {profiling_for_marketing: true, ", 1)
 	clitest.Must(t, addr, "policy", "apply", clitest.WriteFile(t, "policy.yaml", classified))
