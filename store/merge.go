@@ -75,7 +75,9 @@ func (m *Merger) NewShare(ctx context.Context, cluster *Store) (float64, error) 
 		}
 		return ctx.Err() == nil
 	})
-	return float64(newWords) / float64(max(allWords, 1)), errors.Join(ctx.Err(), m.source.memory.Err())
+
+	share := float64(newWords) / float64(max(allWords, 1))
+	return share, errors.Join(ctx.Err(), m.source.memory.Err())
 }
 
 // Merge reads the cluster's state from a snapshot stream, and adds the source's restrictions and

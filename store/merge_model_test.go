@@ -86,7 +86,8 @@ func (f *fork) drawRetraction(rt *rapid.T, w *forkedWrite, accept func(*consent.
 		side = f.source
 	}
 	key := drawForkedKey(rt)
-	events := slices.DeleteFunc(history(side.tb, side.store, key), func(e consent.RecordedEvent) bool {
+	events := history(side.tb, side.store, key)
+	events = slices.DeleteFunc(events, func(e consent.RecordedEvent) bool {
 		return !accept(&e.Event) || e.RetainedUntil != 0
 	})
 	if len(events) == 0 {
@@ -234,7 +235,7 @@ func (f *fork) drawAny(rt *rapid.T, w *forkedWrite) {
 	}
 }
 
-// TestMergeOfOwnBackupChangesNothing merges an older backup of the cluster, which has nothing to add.
+// TestMergeOfOwnBackupChangesNothing merges an older backup, which has nothing to add.
 func TestMergeOfOwnBackupChangesNothing(t *testing.T) {
 	testlong.Skip(t)
 	t.Parallel()

@@ -127,7 +127,7 @@ func (m policyMerger) reasonToSkip(
 		case err != nil:
 			return "", err
 		case version != 0:
-			return fmt.Sprintf("the cluster had it as version %d, and has replaced it", version), nil
+			return fmt.Sprintf("the cluster had it as version %d, and replaced it", version), nil
 		case source.PutAt <= own.PutAt:
 			return "the cluster's policy was applied later", nil
 		}
@@ -140,7 +140,7 @@ func (m policyMerger) reasonToSkip(
 	return "", nil // copyVersions skips a policy that can't be bound
 }
 
-// versionOf returns the cluster's newest version of a tenant's policy with the given document, or 0.
+// versionOf returns the cluster's newest policy version with the given document, or 0.
 func (m policyMerger) versionOf(tenant string, document []byte) (int64, error) {
 	ours := m.before[tenant]
 	for version := ours.Policy.Version; version > 0; version-- {

@@ -50,8 +50,10 @@ func (f *feeder) merge(source []byte) MergeReport {
 func TestMergeLetsDeletedIDsExpire(t *testing.T) {
 	t.Parallel()
 	for name, write := range map[string]func(f *retentionFeeder, key Key){
-		"a consent":                func(f *retentionFeeder, key Key) { f.give(key) },
-		"a consent without a time": func(f *retentionFeeder, key Key) { f.write(key, granted(0, "ads")) },
+		"a consent": func(f *retentionFeeder, key Key) { f.give(key) },
+		"a consent without a time": func(f *retentionFeeder, key Key) {
+			f.write(key, granted(0, "ads"))
+		},
 		"a consent from a fast clock": func(f *retentionFeeder, key Key) {
 			f.write(key, granted(f.stamp+minute, "ads"))
 		},
@@ -131,11 +133,13 @@ func TestMergeSkipsConsentsOfPurgedTenant(t *testing.T) {
 			t.Errorf("recreated = %t: report (-want +got):\n%s", isRecreated, diff)
 		}
 		if again := f.merge(old); again.Added != 0 {
-			t.Errorf("recreated = %t: second merge added %d events, want 0", isRecreated, again.Added)
+			t.Errorf("recreated = %t: second merge added %d events, want 0",
+				isRecreated, again.Added)
 		}
 		got := []consent.Reason{f.decide(withdrawn, "ads"), f.decide(objector, "stats")}
 		if !slices.Equal(got, []consent.Reason{consent.ReasonNoConsent, consent.ReasonObjected}) {
-			t.Errorf("recreated = %t: decisions = %v, want NO_CONSENT and OBJECTED", isRecreated, got)
+			t.Errorf("recreated = %t: decisions = %v, want NO_CONSENT and OBJECTED",
+				isRecreated, got)
 		}
 	}
 }
@@ -222,7 +226,7 @@ func TestMergePolicies(t *testing.T) {
 			}
 
 			if isSame := test.steps == "aA"; isSame != (len(report.Policies) == 0) {
-				t.Fatalf("reported policies = %+v, want one unless they are the same", report.Policies)
+				t.Fatalf("reported policies = %+v, want one unless they are equal", report.Policies)
 			}
 			for _, p := range report.Policies {
 				isSkipped := p.SkippedBecause != ""
@@ -321,7 +325,8 @@ func TestMergerErrors(t *testing.T) {
 	cancel()
 
 	options := Options{Logger: discardLogger, Changes: fewChanges}
-	if _, err := NewMerger(t.Context(), options, bytes.NewReader(truncated)); !errors.Is(err, ErrSnapshot) {
+	_, err := NewMerger(t.Context(), options, bytes.NewReader(truncated))
+	if !errors.Is(err, ErrSnapshot) {
 		t.Errorf("NewMerger(truncated stream) = %v, want ErrSnapshot", err)
 	}
 

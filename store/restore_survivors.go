@@ -40,8 +40,8 @@ type survivorKeeper struct {
 
 	backupReader *backupReader
 
-	// merge is nil in a restore, whose result must be the same on the replicas of all releases. Only
-	// one replica runs a merge, so the code behind this field may change freely.
+	// merge is nil in a restore, whose result must be the same on the replicas of all releases.
+	// Only one replica runs a merge, so the code behind this field may change freely.
 	merge *mergeFilter
 
 	// These default to the constants of the same names, and tests override them. A maxCopiedBytes

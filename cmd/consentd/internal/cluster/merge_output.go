@@ -151,8 +151,8 @@ func (o *mergeOutput) printTenants(w io.Writer) {
 
 func (o *mergeOutput) printPolicies(w io.Writer) {
 	for _, p := range o.SkippedPolicies {
-		fmt.Fprintf(w, "tenant %s: kept policy version %d, and skipped the source's version %d: %s\n",
-			p.Tenant, p.Kept, p.Source, p.Reason)
+		fmt.Fprintf(w, "tenant %s: kept policy version %d, and skipped the source's "+
+			"version %d: %s\n", p.Tenant, p.Kept, p.Source, p.Reason)
 	}
 
 	for _, p := range o.Policies {

@@ -148,7 +148,8 @@ func printKept(w io.Writer, reply *consentv1.RestoreResponse, keepsRestrictions 
 		fmt.Fprintln(w, "if some of these events are wrong, retract them: see \"Undo a bad "+
 			"deploy\" in docs/repair.md")
 	}
-	fmt.Fprintf(w, "new consents since %s are missing, unless they have a start or end date\n", since)
+	fmt.Fprintf(w, "new consents since %s are missing, unless they have a start or end date\n",
+		since)
 }
 
 // restoreFile restores a backup with the options in the first message, and shows the progress.
