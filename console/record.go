@@ -362,18 +362,12 @@ func (r *request) preview(status int, events []*consentv1.Event, mistake string)
 func stillAllowed(
 	words *people.Renderer, reply *consentv1.WriteEventsResponse, event *consentv1.Event,
 ) (list []people.AnswerText) {
-	if !people.EventOf(event).IsDenial() {
+	subjects := reply.GetComparison().GetSubjects()
+	if !people.EventOf(event).IsDenial() || len(subjects) == 0 {
 		return nil
 	}
 
-	// A linked id may have another answer.
-	var answers []*consentv1.ComparedAnswer
-	for _, subject := range reply.GetComparison().GetSubjects() {
-		answers = append(answers, subject.GetAnswers()...)
-	}
-
-	isListed := map[string]bool{}
-	for _, a := range answers {
+	for _, a := range subjects[0].GetAnswers() {
 		name := a.GetPermission()
 		_, widest := answerdiff.Widest(a)
 		isNamed := slices.Contains(event.GetScope().GetPermissions(), name)
@@ -381,8 +375,7 @@ func stillAllowed(
 		hasLaterConsent := slices.ContainsFunc(reply.GetLaterConsents(),
 			func(later *consentv1.LaterConsent) bool { return later.GetPermission() == name })
 
-		if isNamed && isAllowed && !hasLaterConsent && !isListed[name] {
-			isListed[name] = true
+		if isNamed && isAllowed && !hasLaterConsent {
 			answer := people.Answer{Permission: name, Usual: a.GetAfter(), Widest: widest}
 			list = append(list, words.Answer(answer))
 		}

@@ -1,6 +1,7 @@
 package record
 
 import (
+	"context"
 	"slices"
 
 	"github.com/consentd/consentd/cmd/internal/cli"
@@ -12,45 +13,65 @@ import (
 // reportStillAllowed warns if an objection leaves a permission allowed that it names, directly or
 // by its purpose. Channels and --all are exempt, because they normally include permissions that
 // should continue, such as order emails. A suppression never names a permission.
-func reportStillAllowed(c *cli.Context, w *recordWrite) {
+func reportStillAllowed(ctx context.Context, c *cli.Context, w *recordWrite) {
 	objection := people.EventOf(w.events[0])
 	objection.Scope.Channels = nil
 	isObjection := w.events[0].GetKind() == consentv1.EventKind_EVENT_KIND_OBJECTED
-	if !isObjection || objection.Scope.IsEmpty() {
+	subjects := w.reply.GetComparison().GetSubjects()
+	if !isObjection || objection.Scope.IsEmpty() || len(subjects) == 0 {
 		return
 	}
 
-	// The consent may be under a linked id.
-	var answers []*consentv1.ComparedAnswer
-	for _, subject := range w.reply.GetComparison().GetSubjects() {
-		answers = append(answers, subject.GetAnswers()...)
-	}
-
+	bases := basesUnderLinkedIDs(ctx, c, w)
 	var causes []string
 	permissions := map[string][]string{} // by cause
-	for _, compared := range answers {
+	for _, compared := range subjects[0].GetAnswers() {
 		name := compared.GetPermission()
 		allowed := compared.GetAfter()
 		if !isAllowed(allowed) {
 			_, allowed = answerdiff.Widest(compared)
 		}
-		if !isAllowed(allowed) || !objection.Covers(name) || w.isOverridden(name) {
+		if isAllowed(allowed) {
+			bases[name] = allowed.GetBasis()
+		}
+
+		basis, remains := bases[name]
+		if !remains || !objection.Covers(name) || w.isOverridden(name) {
 			continue
 		}
 
-		cause := whyStillAllowed(w.events[0].GetObjection(), allowed.GetBasis())
+		cause := whyStillAllowed(w.events[0].GetObjection(), basis)
 		if permissions[cause] == nil {
 			causes = append(causes, cause)
 		}
-		if !slices.Contains(permissions[cause], name) {
-			permissions[cause] = append(permissions[cause], name)
-		}
+		permissions[cause] = append(permissions[cause], name)
 	}
 
 	for _, cause := range causes {
 		c.Messagef("consentd: warning: still allowed after this objection: %s. %s",
 			joinNames(permissions[cause]), cause)
 	}
+}
+
+// basesUnderLinkedIDs returns the basis of each permission that a linked id still has after the
+// write. Support often records an objection under an address, while the consent is under the
+// customer number. A comparison omits such unchanged answers, and reading them needs the role read.
+func basesUnderLinkedIDs(
+	ctx context.Context, c *cli.Context, w *recordWrite,
+) map[string]consentv1.Basis {
+	bases := map[string]consentv1.Basis{}
+	if w.flags.dryRun || !w.reply.GetComparison().GetSubjects()[0].GetLinked() {
+		return bases
+	}
+
+	// The write has succeeded regardless of an error.
+	subject := w.events[0].GetSubject()
+	linked, _ := allowedLinked(cli.ExtraCall(ctx), c, subject, w.reply.GetRevision())
+	for _, allowed := range linked {
+		// The reason of an ALLOW is named after its basis.
+		bases[allowed.Permission] = consentv1.Basis(consentv1.Basis_value["BASIS_"+allowed.Reason])
+	}
+	return bases
 }
 
 // isOverridden reports whether a later event overrides the write for a permission. reportEffects

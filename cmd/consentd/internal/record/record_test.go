@@ -502,9 +502,11 @@ func TestObjectionThatLeavesAPermissionAllowed(t *testing.T) {
 
 	// Support records the objection under the address, and the consent is under a linked id.
 	clitest.Must(t, addr, "record", "link", "user-0", "anna@example.com")
-	got := clitest.Ask(t, addr, "record", "object", "anna@example.com", "picks/web", "--marketing")
-	if !strings.Contains(got.Stderr, "this objection: picks/web"+marketing) {
-		t.Errorf("record object under a linked id = %+v, want the warning", got)
+	got := clitest.Ask(t, addr, "record", "object", "anna@example.com", "picks/web", "orders",
+		"offers/email", "--marketing")
+	if !strings.Contains(got.Stderr, "this objection: picks/web"+marketing) ||
+		!strings.Contains(got.Stderr, "this objection: orders. A person can't") {
+		t.Errorf("record object under a linked id = %+v, want a warning for two permissions", got)
 	}
 
 	// The key also applies the objections that were recorded without it.
