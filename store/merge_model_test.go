@@ -224,14 +224,23 @@ func TestMergerAgainstModel(t *testing.T) {
 	})
 }
 
-// drawAny draws a write of any kind, including replays.
+// drawAny draws a write of any kind, including replays. It retracts no erasure, because a merge
+// then rightly brings the erased restrictions back.
 func (f *fork) drawAny(rt *rapid.T, w *forkedWrite) {
+	isRetractable := func(e *consent.Event) bool { return e.Kind != consent.Erased }
+
 	switch what := rapid.IntRange(0, 9).Draw(rt, "what"); {
 	case what == 0:
 		w.events = linkEvents(0, nthKey(1), nthKey(rapid.Uint64Range(2, 3).Draw(rt, "alias")))
-	case what == 1 && f.drawRetraction(rt, w, func(*consent.Event) bool { return true }):
+	case what == 1 && f.drawRetraction(rt, w, isRetractable):
 	default:
-		w.events = []KeyedEvent{{drawForkedKey(rt), drawAnyFact(rt)}}
+		// A guardian's answer is sent alone. An erasure keeps it but strips its other attributes,
+		// and a merge would count the unstripped event as new.
+		e := drawAnyFact(rt)
+		if answer := e.Attributes.GuardianAuthorised; answer != nil {
+			e.Attributes = consent.Attributes{GuardianAuthorised: answer}
+		}
+		w.events = []KeyedEvent{{drawForkedKey(rt), e}}
 	}
 }
 
