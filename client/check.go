@@ -211,31 +211,26 @@ func (c *Client) checkRemote(
 		return reply{}, errBreakerOpen
 	}
 
-	// Limit the first attempt to half the timeout, to leave time for a fallback if the server
-	// hangs.
-	attemptEnd := deadline
-	if hasFallbacks {
-		attemptEnd = began.Add(limit / 2)
-	}
+	share := c.shareTime(began, limit)
 	err = c.query(ctx, deadline, q.Consistency, func(required consent.Consistency) (err error) {
-		r, err = c.checkOnce(ctx, attemptEnd, q, permissions, required)
-		hadHalfTime := attemptEnd != deadline
-		if hadHalfTime && errors.Is(err, context.DeadlineExceeded) && ctx.Err() == nil {
-			c.streams.leave(cmp.Or(r.stream, stream, c.streams.current.Load()))
-			err = errFirstAttemptTimeout
-		}
-		attemptEnd = deadline
-		return err
+		r, err = c.checkOnce(ctx, share.attemptEnd(deadline), q, permissions, required)
+		return c.finishAttempt(ctx, &share, r.stream, err)
 	})
 
-	// Report the result to the circuit breaker (the shared stream reports its successes itself).
-	// Ignore errors from checks with a consistency requirement, which may have been waiting for the
-	// leader.
+	// A check with a consistency requirement may have been waiting for the leader, so its errors
+	// and its duration say nothing about the server.
+	mayHaveWaited := q.Consistency != consent.Consistency{}
 	switch {
 	case err == nil:
-		routeOf(ctx).replica().noteAnswer()
-	case q.Consistency == consent.Consistency{}:
+		routeOf(ctx).replica().noteAnswer() // the shared stream reports its successes itself
+	case !mayHaveWaited:
 		c.noteCheck(c.lastServer(ctx, stream), err, began, limit)
+		if r.stream != nil && !share.isSplit && errors.Is(err, context.DeadlineExceeded) {
+			r.stream.progress.TimedOut(r.sentAt, c.o.now())
+		}
+	}
+	if !mayHaveWaited {
+		c.noteDuration(&share, err)
 	}
 	return r, err
 }
@@ -260,7 +255,7 @@ func (c *Client) checkOnce(
 		r.sentAt = sentAt
 	}
 	if err != nil {
-		return reply{stream: r.stream}, err
+		return reply{stream: r.stream, sentAt: r.sentAt}, err
 	}
 
 	err = c.setAge(&r.dataState, required, r.sentAt)

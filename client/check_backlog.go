@@ -6,20 +6,41 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/consentd/consentd/client/internal/backlog"
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/apierrors"
 )
 
-// This file puts a check on a stream, also if the current stream is full: see package backlog.
+// This file puts a check on a stream. A full stream doesn't prove overload: its checks may be in
+// transit to a distant replica, or be cache misses that wait for a slow one. So the client drains
+// that stream and opens another, until its window is full. Further checks wait in order.
+//
+// Unary calls are no alternative. They take three times the CPU time, so each one would lengthen
+// the backlog.
+
+const (
+	// maxUnansweredChecks is below the number of concurrent calls that a server admits from one
+	// caller by default.
+	maxUnansweredChecks = 3600
+	// minCheckWeight is the least that a check takes of the window. Larger checks take their size.
+	minCheckWeight = 4 << 10
+	// windowBytes limits the unanswered checks of all streams. That also limits the streams to
+	// about 450, so writes still find room among a connection's 1,024.
+	windowBytes = maxUnansweredChecks * minCheckWeight
+
+	// minAwaited checks are sent even if the server is behind, so that the client notices a
+	// recovery. With more, the checks of a large fleet would be an overload by themselves.
+	minAwaited = 2
+	// rejectionPause keeps callers that check in a loop from spinning on errBacklog, which would
+	// take the CPU time that the other checks need.
+	rejectionPause = 5 * time.Millisecond
+)
 
 // errBacklog is returned for a check that wasn't sent, because too many others are unanswered.
 var errBacklog = asError(apierrors.WithText(consent.ErrOverloaded, "the server is overloaded: "+
 	"too many checks are waiting for answers. Send fewer checks, or add capacity"))
 
-// rejectionPause keeps callers that check in a loop from spinning on errBacklog, which would take
-// the CPU time that the other checks need.
-const rejectionPause = 5 * time.Millisecond
+// weight returns the call's share of the window.
+func (c *call) weight() int64 { return int64(max(c.size, minCheckWeight)) }
 
 // timeLeft returns the time until the call's deadline. Every check has one.
 func (c *call) timeLeft(ctx context.Context) time.Duration {
@@ -27,111 +48,96 @@ func (c *call) timeLeft(ctx context.Context) time.Duration {
 	return left
 }
 
-// placement is the result of putting a call on a stream.
-type placement struct {
-	stream   *checkStream
-	mustSend bool // the caller must flush the stream's queue
-}
-
-// place puts a call on the current stream or its successor, and waits for room if necessary.
+// place waits for room in the window, and puts a call on a stream, which later frees that room. It
+// also reports whether the caller must flush the stream's queue.
 func (p *streamPool) place(
 	ctx context.Context, c *call, required consent.Consistency,
-) (placement, error) {
-	if p.backlog.IsEmpty() {
-		placed, err := p.tryPlace(ctx, c, required)
-		if !errors.Is(err, errStreamFull) {
-			return placed, err
-		}
+) (s *checkStream, mustSend bool, err error) {
+	if err := p.awaitRoom(ctx, c); err != nil {
+		return nil, false, err
 	}
-	if !p.backlog.IsWorthWaiting(c.timeLeft(ctx)) {
-		return placement{}, errBacklog
+
+	s, mustSend, err = p.enqueue(ctx, c, required)
+	if err != nil {
+		p.window.Release(c.weight())
 	}
-	return p.placeInTurn(ctx, c, required)
+	if errors.Is(err, errBacklog) {
+		time.Sleep(min(rejectionPause, c.timeLeft(ctx)))
+	}
+	return s, mustSend, err
 }
 
-// placeInTurn is like place, but gives precedence to the calls that are already waiting.
-func (p *streamPool) placeInTurn(
-	ctx context.Context, c *call, required consent.Consistency,
-) (placed placement, err error) {
-	limited, cancel := withDeadline(ctx, c.deadline)
+// awaitRoom takes the call's share of the window.
+func (p *streamPool) awaitRoom(ctx context.Context, c *call) error {
+	if p.window.TryAcquire(c.weight()) {
+		return nil
+	}
+
+	ctx, cancel := withDeadline(ctx, c.deadline)
 	defer cancel()
-
-	waitErr := p.backlog.Wait(limited, func() bool {
-		if s := p.current.Load(); s != nil && !s.hasTime(c.timeLeft(ctx)) {
-			err = errBacklog
-			return true
-		}
-		placed, err = p.tryPlace(ctx, c, required)
-		return !errors.Is(err, errStreamFull)
-	})
-
-	switch {
-	case waitErr == nil:
-		return placed, err
-	case errors.Is(waitErr, backlog.ErrFull):
-		return placement{}, errBacklog
-	case errors.Is(waitErr, context.DeadlineExceeded):
-		return placement{}, fmt.Errorf("%w (%w)", waitErr, errBacklog)
-	default:
-		return placement{}, waitErr
+	err := p.window.Acquire(ctx, c.weight())
+	if errors.Is(err, context.DeadlineExceeded) {
+		return fmt.Errorf("%w (%w)", err, errBacklog)
 	}
+	return err
 }
 
-// tryPlace is like place, but returns errStreamFull instead of waiting for room.
-func (p *streamPool) tryPlace(
+// enqueue puts a call on the current stream, or on its successor if that stream is full.
+func (p *streamPool) enqueue(
 	ctx context.Context, c *call, required consent.Consistency,
-) (placement, error) {
+) (*checkStream, bool, error) {
 	for {
 		s, err := p.get(ctx, c.deadline)
 		if err != nil {
-			return placement{}, err
+			return nil, false, err
 		}
 
 		// The age of an answer starts here, so it excludes the wait for a stream.
 		c.sentAt = p.now()
-		mustSend, err := s.enqueue(c, required)
-		if errors.Is(err, errStreamFull) {
-			err = s.retire(c.timeLeft(ctx))
-		}
+		mustSend, err := s.enqueue(ctx, c, required)
 		if !errors.Is(err, errDraining) {
-			return placement{s, mustSend}, err
+			return s, mustSend, err
 		}
 		p.current.CompareAndSwap(s, nil)
 	}
 }
 
-// hasTime reports whether a call that joins the backlog is likely to be answered in the time left.
-func (s *checkStream) hasTime(left time.Duration) bool {
+// admit returns errBacklog if a call must be shed, and errDraining if it needs another stream. The
+// caller holds the lock.
+func (s *checkStream) admit(ctx context.Context, c *call) error {
+	switch {
+	case s.draining:
+		return errDraining
+	case s.awaited >= minAwaited && s.isBehind(ctx, c):
+		return errBacklog
+	case s.unansweredBytes+c.size > maxUnansweredBytes:
+		routeOf(s.pool.ctx).last.Store(nil) // the next stream need not avoid this server
+		s.draining = true
+		s.closeIfDrained()
+		return errDraining
+	}
+	return nil
+}
+
+// isBehind reports whether checks time out, and the server's queue is too long for a call.
+func (s *checkStream) isBehind(ctx context.Context, c *call) bool {
+	if !s.progress.IsShedding(c.sentAt) {
+		return false
+	}
+
 	var rtt time.Duration
 	if s.replica != nil {
 		rtt = s.replica.health.RTT()
 	}
-	return s.pool.backlog.HasTime(s.pool.now(), left, rtt)
+	return s.progress.IsBehind(c.sentAt, c.timeLeft(ctx), rtt)
 }
 
-// retire drains a full stream, so that a new one takes its place, and returns errDraining. It
-// returns errBacklog instead if the call that needs the room has no time, and errStreamFull if
-// too many streams are retired.
-func (s *checkStream) retire(left time.Duration) error {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-
-	switch {
-	case s.draining:
-		return errDraining
-	case s.awaited == 0:
-		// All callers have given up, so the stream ends at once, and needs no capacity.
-	case !s.hasTime(left):
-		return errBacklog
-	default:
-		var ok bool
-		if s.retiredWeight, ok = s.pool.backlog.TryRetire(s.awaited, left); !ok {
-			return errStreamFull
-		}
+// freeWindow returns the room of answered checks to the window. A draining stream keeps its room
+// until it ends, or a few slow checks could keep any number of streams open. The caller holds the
+// lock.
+func (s *checkStream) freeWindow(weight int64) {
+	if !s.draining {
+		s.weight -= weight
+		s.pool.window.Release(weight)
 	}
-
-	routeOf(s.pool.ctx).last.Store(nil) // the next stream need not avoid this server
-	s.draining = true
-	s.closeIfDrained()
-	return errDraining
 }

@@ -4,7 +4,8 @@ import (
 	"context"
 	"errors"
 	"log/slog"
-	"net"
+	"math/rand/v2"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -16,9 +17,8 @@ import (
 	"github.com/consentd/consentd/internal/ctxsleep"
 	"github.com/consentd/consentd/internal/test/testlong"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+	"github.com/consentd/consentd/proto/wire"
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/health"
-	"google.golang.org/grpc/test/bufconn"
 )
 
 // queueingServer models a server's capacity in the simulated time of a synctest bubble.
@@ -26,22 +26,43 @@ type queueingServer struct {
 	consentv1.UnimplementedPermissionServiceServer
 	cost  time.Duration            // of a check; all streams share one CPU
 	delay map[string]time.Duration // by subject; it takes no CPU time
+	// latency is added to the delay of every subject, in nanoseconds. It can change during a test.
+	latency atomic.Int64
 
 	mu     sync.Mutex
 	idleAt time.Time // when the CPU has worked off its queue
 
+	asked      atomic.Int64 // number of checks and lists
 	unary      atomic.Int64 // number of unary checks
 	open, most atomic.Int64 // current and highest number of streams
 }
 
 // answerTime queues a check, and returns the time of its answer.
 func (s *queueingServer) answerTime(subject string) time.Time {
+	s.asked.Add(1)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.idleAt = time.Now().Add(max(time.Until(s.idleAt), 0) + s.cost)
 
 	// Rounding up lets checks share a message.
-	return s.idleAt.Add(s.delay[subject] + time.Millisecond - 1).Truncate(time.Millisecond)
+	delay := s.delay[subject] + time.Duration(s.latency.Load())
+	return s.idleAt.Add(delay + time.Millisecond - 1).Truncate(time.Millisecond)
+}
+
+// pause keeps the CPU busy for a while.
+func (s *queueingServer) pause(d time.Duration) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.idleAt = time.Now().Add(d)
+}
+
+// allow returns the answer to a check, which may have signals.
+func allow(id uint64, q *consentv1.CheckRequest) *consentv1.StreamCheckResponse {
+	reply := allowReply(id, q.GetPermissions()[0])
+	if q.GetSignals() != nil {
+		reply.GetCheck().Considered = wire.ConsideredAll(0, wire.SignalsOf(q.GetSignals())).Message()
+	}
+	return reply
 }
 
 func (s *queueingServer) Check(
@@ -49,7 +70,14 @@ func (s *queueingServer) Check(
 ) (*consentv1.CheckResponse, error) {
 	s.unary.Add(1)
 	err := ctxsleep.For(ctx, time.Until(s.answerTime(request.GetSubject())))
-	return allowReply(0, request.GetPermissions()[0]).GetCheck(), err
+	return allow(0, request).GetCheck(), err
+}
+
+func (s *queueingServer) CheckSegment(stream consentv1.PermissionService_CheckSegmentServer) error {
+	if err := ctxsleep.For(stream.Context(), time.Until(s.answerTime(anna))); err != nil {
+		return err
+	}
+	return new(memoryReplica).CheckSegment(stream)
 }
 
 func (s *queueingServer) StreamCheck(stream consentv1.PermissionService_StreamCheckServer) error {
@@ -68,9 +96,9 @@ func (s *queueingServer) StreamCheck(stream consentv1.PermissionService_StreamCh
 		}
 
 		due := map[time.Time][]*consentv1.StreamCheckResponse{}
-		for _, q := range append(message.GetAlso(), message) {
+		for _, q := range append([]*consentv1.StreamCheckRequest{message}, message.GetAlso()...) {
 			at := s.answerTime(q.GetCheck().GetSubject())
-			due[at] = append(due[at], allowReply(q.GetCorrelationId(), newsletter))
+			due[at] = append(due[at], allow(q.GetCorrelationId(), q.GetCheck()))
 		}
 		for at, replies := range due {
 			answering.Go(func() {
@@ -85,29 +113,52 @@ func (s *queueingServer) StreamCheck(stream consentv1.PermissionService_StreamCh
 	}
 }
 
-// backlogTest sends checks to a queueingServer, and counts the results.
+// bidRequest has the size of an ad server's signals. A stream holds 55 such checks.
+var bidRequest = &Signals{
+	TCString: strings.Repeat("C", 850), Vendors: slices.Repeat([]uint32{755}, 30),
+}
+
+// backlogTest sends checks to queueingServers, and counts the results.
 type backlogTest struct {
 	*testing.T
-	client *Client
+	clients []*Client // each check uses a random one
+	signals *Signals  // of the checks that offer starts
 
 	callers          sync.WaitGroup
 	answered, failed atomic.Int64
+	rejected         atomic.Int64 // failures that name an overload
 	lastError        atomic.Pointer[error]
 }
 
-// withBacklog runs a test, which must not cause a unary call.
+var quietly = WithLogger(slog.New(slog.DiscardHandler))
+
+// withBacklog runs a test with one client.
 func withBacklog(t *testing.T, server *queueingServer, test func(*backlogTest)) {
+	t.Helper()
+	withFleet(t, server, 1, test)
+}
+
+// withFleet runs a test, which must not cause a unary call.
+func withFleet(t *testing.T, server *queueingServer, clients int, test func(*backlogTest)) {
 	t.Helper()
 	resetCallPool(t)
 	synctest.Test(t, func(t *testing.T) {
 		dialer := fakeMemoryServer(t, func(g *grpc.Server) {
 			consentv1.RegisterPermissionServiceServer(g, server)
 		})
-		b := &backlogTest{
-			T: t, client: dial(t, oneAddress, dialer, WithLogger(slog.New(slog.DiscardHandler))),
+		b := &backlogTest{T: t}
+		for range clients {
+			b.clients = append(b.clients, dial(t, oneAddress, dialer, quietly))
 		}
 		test(b)
 		b.callers.Wait()
+
+		for _, c := range b.clients {
+			c.Close()
+			if !c.streams.window.TryAcquire(windowBytes) {
+				t.Error("a part of the window is still taken after Close, want none")
+			}
+		}
 	})
 
 	if got := server.unary.Load(); got > 0 {
@@ -122,20 +173,29 @@ func (b *backlogTest) check(q Question, timeout time.Duration) time.Duration {
 
 	began := time.Now()
 	q.Permission = newsletter
-	if _, err := b.client.Check(ctx, q); err != nil {
+	_, err := b.clients[rand.N(len(b.clients))].Check(ctx, q)
+	b.count(err)
+	return time.Since(began)
+}
+
+func (b *backlogTest) count(err error) {
+	if errors.Is(err, consent.ErrOverloaded) && strings.Contains(err.Error(), "overloaded") {
+		b.rejected.Add(1)
+	}
+	if err != nil {
 		b.failed.Add(1)
 		b.lastError.Store(&err)
 	} else {
 		b.answered.Add(1)
 	}
-	return time.Since(began)
 }
 
 // offer starts a number of checks in each millisecond of a duration.
 func (b *backlogTest) offer(subject string, perMilli int, duration, timeout time.Duration) {
+	q := Question{Subject: subject, Signals: b.signals}
 	for range duration / time.Millisecond {
 		for range perMilli {
-			b.callers.Go(func() { b.check(Question{Subject: subject}, timeout) })
+			b.callers.Go(func() { b.check(q, timeout) })
 		}
 		time.Sleep(time.Millisecond)
 	}
@@ -169,34 +229,160 @@ func TestBurstSucceeds(t *testing.T) {
 	}
 }
 
-// TestOverloadDoesNotCollapse offers 1.5 times a capacity of 25,000 checks/s.
+// TestOverloadDoesNotCollapse offers bid requests at 1.5 times a capacity of 4,000 checks/s. The
+// server also spends its time on checks whose callers have given up.
 func TestOverloadDoesNotCollapse(t *testing.T) {
-	const duration, capacity = 400 * time.Millisecond, 10_000
-	withBacklog(t, &queueingServer{cost: duration / capacity}, func(b *backlogTest) {
-		b.offer(anna, 38, duration, 50*time.Millisecond)
-		b.callers.Wait()
-		if got := b.answered.Load(); got < capacity*9/10 {
-			b.Errorf("%d checks were answered, want at least 90%% of %d", got, capacity)
-		}
+	const duration, capacity = 1500 * time.Millisecond, 6000
+	for _, clients := range []int{1, 10, 30} {
+		withFleet(t, &queueingServer{cost: duration / capacity}, clients, func(b *backlogTest) {
+			b.signals = bidRequest
+			b.offer(anna, 6, duration, 50*time.Millisecond)
+			b.callers.Wait()
+			if got := b.answered.Load(); got < capacity*8/10 {
+				b.Errorf("%d clients got %d answers, want at least 80%% of %d", clients, got,
+					capacity)
+			}
+			if b.rejected.Load() == 0 {
+				b.Errorf("%d clients got no ErrOverloaded that says so", clients)
+			}
 
-		err := *b.lastError.Load()
-		if !errors.Is(err, consent.ErrOverloaded) || !strings.Contains(err.Error(), "overloaded") {
-			b.Errorf("Check() under overload = %v, want an ErrOverloaded that says so", err)
-		}
-		if took := b.check(Question{Subject: anna}, time.Second); took > 2*time.Millisecond {
-			b.Errorf("Check() after the overload took %s, want at most 2ms", took)
-		}
+			time.Sleep(50 * time.Millisecond) // the server works off the abandoned checks
+			if took := b.check(Question{Subject: anna}, time.Second); took > 2*time.Millisecond {
+				b.Errorf("Check() after the overload took %s, want at most 2ms", took)
+			}
+		})
+	}
+}
+
+// TestDistantSidecarIsNotOverloaded has an idle sidecar whose cache misses take most of their
+// timeout. A pause then makes some of them time out, which must not cost a whole second.
+func TestDistantSidecarIsNotOverloaded(t *testing.T) {
+	const ms = time.Millisecond
+	for latency, timeout := range map[time.Duration]time.Duration{
+		150 * ms: 200 * ms, 30 * ms: 50 * ms,
+	} {
+		server := &queueingServer{delay: map[string]time.Duration{anna: latency}}
+		withBacklog(t, server, func(b *backlogTest) {
+			b.signals = bidRequest
+			b.offer(anna, 2, 2*timeout, timeout)
+			b.wantNoFailure()
+
+			server.pause(timeout / 2)
+			b.offer(anna, 2, 4*timeout, timeout)
+			b.callers.Wait()
+			if b.failed.Swap(0) == 0 {
+				b.Fatal("the pause failed no check")
+			}
+			b.offer(anna, 2, 2*timeout, timeout)
+			b.wantNoFailure()
+		})
+	}
+}
+
+// TestShortDeadlinesHarmNoOtherCheck has a distant sidecar, and a caller whose checks all time out.
+func TestShortDeadlinesHarmNoOtherCheck(t *testing.T) {
+	const latency, timeout = 30 * time.Millisecond, 50 * time.Millisecond
+	server := &queueingServer{delay: map[string]time.Duration{anna: latency}}
+	withBacklog(t, server, func(b *backlogTest) {
+		b.offer(anna, 2, timeout, timeout)
+
+		hasty := &backlogTest{T: b.T, clients: b.clients}
+		defer hasty.callers.Wait()
+		hasty.callers.Go(func() { hasty.offer(anna, 1, 4*timeout, latency*2/3) })
+		b.offer(anna, 2, 4*timeout, timeout)
+		b.wantNoFailure()
 	})
 }
 
-// TestShortDeadlineDoesNotWait fills the streams before any answer has shown the server's latency.
-func TestShortDeadlineDoesNotWait(t *testing.T) {
-	const deadline = 50 * time.Millisecond
-	server := &queueingServer{delay: map[string]time.Duration{anna: 2 * deadline}}
-	withBacklog(t, server, func(b *backlogTest) {
-		b.offer(anna, 2000, time.Millisecond, deadline)
-		if took := b.check(Question{Subject: anna}, deadline); took > rejectionPause {
-			b.Errorf("Check() behind full streams took %s, want at most %s", took, rejectionPause)
+// TestSlowMissRejectsNothing lets a cache miss time out, alone and amid hits. Each fan-out
+// afterwards takes most of its timeout.
+func TestSlowMissRejectsNothing(t *testing.T) {
+	const miss, timeout = "new-visitor", 50 * time.Millisecond
+	for _, hits := range []int{0, 1} {
+		server := &queueingServer{
+			cost: 100 * time.Microsecond, delay: map[string]time.Duration{miss: time.Hour},
+		}
+		withBacklog(t, server, func(b *backlogTest) {
+			b.offer(miss, 1, time.Millisecond, timeout)
+			b.offer(anna, hits, timeout, timeout)
+			b.callers.Wait()
+			if got := b.failed.Swap(0); got != 1 {
+				b.Fatalf("%d checks failed, want only the miss", got)
+			}
+
+			b.offer(anna, 17, timeout, timeout)
+			b.wantNoFailure()
+		})
+	}
+}
+
+// TestFanOutsAfterOverload leaves the server idle between fan-outs, which is no lag.
+func TestFanOutsAfterOverload(t *testing.T) {
+	const timeout = 50 * time.Millisecond
+	withBacklog(t, &queueingServer{cost: 100 * time.Microsecond}, func(b *backlogTest) {
+		b.offer(anna, 30, timeout, timeout)
+		b.callers.Wait()
+		if b.failed.Swap(0) == 0 {
+			b.Fatal("the overload failed no check")
+		}
+
+		for range 4 {
+			time.Sleep(2 * timeout)
+			b.offer(anna, 100, 2*time.Millisecond, timeout)
+		}
+		b.wantNoFailure()
+	})
+}
+
+// TestStreamsAreLimited has the two workloads that need the most streams. A connection has only
+// 1,024, and writes need some too.
+func TestStreamsAreLimited(t *testing.T) {
+	const miss, mostStreams = "new-visitor", 450
+	halfAStream := &Signals{TCString: strings.Repeat("C", maxUnansweredBytes/2)}
+	thirdOfAStream := &Signals{TCString: strings.Repeat("C", maxUnansweredBytes/3)}
+
+	for name, load := range map[string]func(*backlogTest){
+		"huge checks": func(b *backlogTest) {
+			b.signals = halfAStream
+			b.offer(miss, 600, time.Millisecond, defaultTimeout)
+		},
+		"a miss on each full stream": func(b *backlogTest) {
+			for range 600 {
+				b.signals = nil
+				b.offer(miss, 1, time.Millisecond, defaultTimeout)
+				b.signals = thirdOfAStream
+				b.offer(anna, 3, time.Millisecond, defaultTimeout)
+			}
+		},
+	} {
+		server := &queueingServer{delay: map[string]time.Duration{
+			anna: time.Millisecond, miss: 1500 * time.Millisecond,
+		}}
+		withBacklog(t, server, func(b *backlogTest) {
+			load(b)
+			b.wantNoFailure()
+		})
+		if got := server.most.Load(); got > mostStreams {
+			t.Errorf("%s: the client had %d streams at once, want at most %d", name, got,
+				mostStreams)
+		}
+	}
+}
+
+// TestSendNeverBlocks overfills the window and the connection of a server that reads nothing.
+func TestSendNeverBlocks(t *testing.T) {
+	const timeout = 50 * time.Millisecond
+	resetCallPool(t)
+	synctest.Test(t, func(t *testing.T) {
+		c, n := dialNetwork(t, oneAddress, quietly)
+		n.replicas[0].freeze(true)
+
+		b := &backlogTest{T: t, clients: []*Client{c}, signals: bidRequest}
+		began := time.Now()
+		b.offer(anna, 2*maxUnansweredChecks, time.Millisecond, timeout)
+		b.callers.Wait()
+		if took := time.Since(began); took > timeout {
+			t.Errorf("the last check returned after %s, want %s", took, timeout)
 		}
 	})
 }
@@ -263,7 +449,7 @@ func TestCloseEndsTheBacklog(t *testing.T) {
 			b.Errorf("Check() behind a backlog = %v, want DeadlineExceeded and ErrOverloaded", err)
 		}
 
-		b.client.Close()
+		b.clients[0].Close()
 		synctest.Wait()
 		if got := b.failed.Load(); got != 5001 {
 			b.Errorf("%d checks have returned after Close, want 5001", got)
@@ -286,27 +472,10 @@ func TestOversizedCheckIsUnary(t *testing.T) {
 
 // TestBacklogFailsOver has several streams to a server that answers no check.
 func TestBacklogFailsOver(t *testing.T) {
-	resetCallPool(t)
-	synctest.Test(t, func(t *testing.T) {
-		listeners := map[string]*bufconn.Listener{}
-		for address, server := range map[string]*queueingServer{
-			sidecar: {delay: map[string]time.Duration{anna: time.Hour}}, oneAddress: {},
-		} {
-			listeners[address] = bufconn.Listen(1 << 20)
-			serveOn(t, listeners[address], health.NewServer(), func(g *grpc.Server) {
-				consentv1.RegisterPermissionServiceServer(g, server)
-			})
-		}
-		dialer := grpc.WithContextDialer(func(ctx context.Context, to string) (net.Conn, error) {
-			return listeners[to].DialContext(ctx)
-		})
-		b := &backlogTest{
-			T: t, client: dial(t, sidecar, WithFallback(oneAddress), WithDialOptions(dialer)),
-		}
-		synctest.Wait() // for both connections
-
-		b.check(Question{Subject: "cached"}, time.Second)
-		b.offer(anna, 1000, time.Millisecond, 400*time.Millisecond)
-		b.wantNoFailure()
+	withPool(t, nil, func(p *poolTest) {
+		p.check(Question{Subject: anna}, time.Second)
+		p.servers[0].latency.Store(int64(time.Hour))
+		p.offer(anna, 1000, time.Millisecond, 400*time.Millisecond)
+		p.wantNoFailure()
 	})
 }

@@ -63,8 +63,8 @@
 //
 // # Retries
 //
-// Checks that the server can't keep up with wait in the client. A check fails with
-// consent.ErrOverloaded instead if the backlog is too long for its deadline.
+// Checks that the server can't keep up with wait. Once checks time out in its queue, the client
+// rejects the excess with consent.ErrOverloaded.
 //
 // Checks are retried after STALE, NOT_READY, NO_LEADER, OVERLOADED and broken connections: eight
 // attempts in about a second, or three under overload, within a retry budget. They fail fast if no

@@ -169,7 +169,7 @@ func (c *Client) leaveIfStalled(r *replica) {
 	stream := c.streams.current.Load()
 	isStalled := stream != nil && stream.replica == r && r.health.State() == serverstate.Stalled
 	if isStalled && r.hasAlternative(serverstate.State.IsResponsive) {
-		c.streams.leave(stream)
+		c.streams.leave(r)
 	}
 }
 

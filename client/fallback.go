@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"math/bits"
 	"reflect"
+	"time"
 
 	"google.golang.org/grpc/attributes"
 	"google.golang.org/grpc/credentials"
@@ -26,8 +27,9 @@ type fallback struct {
 // WithTLS, WithTokenFile, WithToken and WithPlaintext configure the fallback's connection. The
 // primary target's options don't apply to it, so it is also used if the primary rejects the caller.
 //
-// Check, CheckAll and Filter move to a fallback after half of their timeout. BatchCheck doesn't,
-// because a large batch may need all of that time.
+// Check, CheckAll and Filter move to a fallback after half of their timeout, unless all servers
+// have just proved slower than that. BatchCheck doesn't, because a large batch may need all of its
+// time.
 //
 // Reads stay monotonic across servers: each answer is at least as new as all earlier ones. With
 // fallbacks, a hostname in any target stands for a single server, so list replicas individually.
@@ -95,6 +97,71 @@ func (t serverTokens) GetRequestMetadata(
 // a fallback.
 var errFirstAttemptTimeout = fmt.Errorf("no response within half of the timeout: %w",
 	ErrUnreachable)
+
+// timeShare divides the timeout of a check or list among its attempts.
+type timeShare struct {
+	began   time.Time
+	timeout time.Duration
+	// isSplit is set if the first attempt gets only half of the timeout, to leave time for a
+	// fallback if the server hangs.
+	isSplit bool
+	// isPatient is set if there are fallbacks, but the servers are too slow for a split.
+	isPatient bool
+	attempts  int // finished attempts
+}
+
+func (c *Client) shareTime(began time.Time, timeout time.Duration) timeShare {
+	share := timeShare{began: began, timeout: timeout}
+	if len(c.o.conn.fallbacks) > 0 {
+		share.isPatient = c.patience.Covers(began, timeout)
+		share.isSplit = !share.isPatient
+	}
+	return share
+}
+
+// attemptEnd returns the deadline of the next attempt, given that of the whole read.
+func (s *timeShare) attemptEnd(deadline time.Time) time.Time {
+	if s.isSplit && s.attempts == 0 {
+		return s.began.Add(s.timeout / 2)
+	}
+	return deadline
+}
+
+// finishAttempt leaves a server that may hang. It returns the attempt's error, or
+// errFirstAttemptTimeout if a fallback can use the remaining time. stream is nil for a unary call
+// or a list.
+func (c *Client) finishAttempt(
+	ctx context.Context, s *timeShare, stream *checkStream, err error,
+) error {
+	s.attempts++
+	if err == nil || s.attempts > 1 || !errors.Is(err, context.DeadlineExceeded) {
+		return err
+	}
+
+	server := routeOf(ctx).replica()
+	if stream != nil {
+		server = stream.replica
+	}
+	switch {
+	case s.isSplit && ctx.Err() == nil:
+		c.streams.leave(server)
+		return errFirstAttemptTimeout
+	case s.isPatient && server != nil && !server.health.HasAnsweredSince(s.began):
+		// A server that answers other reads is merely as slow as the rest.
+		c.streams.leave(server)
+	}
+	return err
+}
+
+// noteDuration decides from the result of a read whether later ones get their whole timeout.
+func (c *Client) noteDuration(s *timeShare, err error) {
+	switch {
+	case s.isPatient && err == nil && time.Since(s.began) <= s.timeout/2:
+		c.patience.NoteFast(s.began)
+	case s.isPatient && err == nil, s.isSplit && s.attempts > 1 && isTimeout(err):
+		c.patience.NoteSlow(time.Now(), s.timeout)
+	}
+}
 
 // refusedError is an authentication or authorization failure at some of the targets. It wraps
 // ErrUnreachable, so that the call is retried at another target.

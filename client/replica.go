@@ -20,6 +20,8 @@ type replica struct {
 	address string
 	order   int // 0 for the first target, and ascending for fallbacks
 	health  *serverstate.Machine
+	// progress covers the checks on the shared streams.
+	progress serverstate.Progress
 
 	dialedAt  time.Time                   // start of the last dial; guarded by the policy
 	conn      atomic.Pointer[trackedConn] // the result of the last handshake

@@ -288,6 +288,11 @@ func (m *Machine) Answered() {
 	}
 }
 
+// HasAnsweredSince reports whether the server has answered a check after a time.
+func (m *Machine) HasAnsweredSince(t time.Time) bool {
+	return m.breaker.answeredAt.Load() > t.UnixNano()
+}
+
 // TimedOut records a check that got no answer within its time limit.
 func (m *Machine) TimedOut(began time.Time, limit time.Duration) {
 	m.apply(func(now time.Time) { m.breaker.noteTimeout(now, began, limit) })

@@ -1,0 +1,40 @@
+package serverstate
+
+import (
+	"testing"
+	"time"
+)
+
+// TestPatience begins with a slow read that had a timeout of 100 ms.
+func TestPatience(t *testing.T) {
+	const timeout = 100 * time.Millisecond
+	nothing := func(*Patience) {}
+	for name, tt := range map[string]struct {
+		then    func(*Patience)
+		now     int
+		timeout time.Duration
+		want    bool
+	}{
+		"a similar timeout":     {nothing, 5000, timeout * 3 / 2, true},
+		"a much longer timeout": {nothing, 1, 2 * timeout, false},
+		"expired":               {nothing, 5001, timeout, false},
+		"an early fast read":    {func(p *Patience) { p.NoteFast(at(1000)) }, 2000, timeout, true},
+		"a later fast read":     {func(p *Patience) { p.NoteFast(at(1001)) }, 2000, timeout, false},
+		"extended": {
+			func(p *Patience) { p.NoteSlow(at(4000), timeout) }, 9000, timeout, true,
+		},
+		"not extended by a short timeout": {
+			func(p *Patience) { p.NoteSlow(at(4000), timeout/2) }, 5001, timeout / 2, false,
+		},
+		"not narrowed by a short timeout": {
+			func(p *Patience) { p.NoteSlow(at(4000), timeout/2) }, 4001, timeout, true,
+		},
+	} {
+		p := new(Patience)
+		p.NoteSlow(at(0), timeout)
+		tt.then(p)
+		if got := p.Covers(at(tt.now), tt.timeout); got != tt.want {
+			t.Errorf("%s: Covers() = %t, want %t", name, got, tt.want)
+		}
+	}
+}

@@ -1,0 +1,89 @@
+package serverstate
+
+import (
+	"sync/atomic"
+	"time"
+)
+
+// sheddingTime is how long after a timeout a client may reject checks.
+const sheddingTime = time.Second
+
+// Progress tracks how far a server has worked through the checks of one client, and so tells the
+// client when to shed load. Otherwise an overloaded server's queue would grow until the server
+// answers only checks whose callers have given up.
+//
+// Progress is safe for concurrent use. Concurrent calls may overwrite each other's results, which
+// the next answer corrects.
+type Progress struct {
+	// These times are in Unix nanoseconds.
+	lastSent atomic.Int64 // the send time of the newest check
+	reached  atomic.Int64 // the server has reached the checks that were sent at this time
+	timedOut atomic.Int64 // when a check last timed out in the server's queue
+	began    atomic.Int64 // when the shedding began
+
+	// fastest is the lowest latency of the checks that were sent since began, or 0. Shedding first
+	// drains the queue, so this latency is mostly distance. A sidecar's round trip to its replica
+	// shows nowhere else.
+	fastest atomic.Int64
+}
+
+// Sent records a check.
+func (p *Progress) Sent(now time.Time) {
+	at := now.UnixNano()
+
+	// The time in which the server had nothing to answer is no lag.
+	if wasIdle := p.lastSent.Swap(at) <= p.reached.Load(); wasIdle {
+		p.reached.Store(at - 1)
+	}
+}
+
+// Answered records the answer to a check, even a late one.
+func (p *Progress) Answered(sentAt, now time.Time) {
+	at := sentAt.UnixNano()
+	if at > p.reached.Load() {
+		p.reached.Store(at)
+	}
+
+	latency, fastest := max(int64(now.Sub(sentAt)), 1), p.fastest.Load()
+	if at > p.began.Load() && (fastest == 0 || latency < fastest) {
+		p.fastest.Store(latency)
+	}
+}
+
+// TimedOut records a check that had its caller's whole timeout, and wasn't answered.
+func (p *Progress) TimedOut(sentAt, now time.Time) {
+	at := sentAt.UnixNano()
+	switch {
+	case at < p.reached.Load():
+		return // later checks have passed this one, as hits pass a slow cache miss
+	case at >= p.lastSent.Load():
+		return // no check waits behind it
+	case int64(now.Sub(sentAt)) < p.fastest.Load():
+		return // its timeout was too short even for an idle server
+	}
+
+	if !p.IsShedding(now) {
+		p.began.Store(now.UnixNano())
+		p.fastest.Store(0)
+	}
+	p.timedOut.Store(now.UnixNano())
+}
+
+// IsShedding reports whether a check has recently timed out in the server's queue.
+func (p *Progress) IsShedding(now time.Time) bool {
+	// The clock may have been set back since then.
+	return time.Duration(now.UnixNano()-p.timedOut.Load()).Abs() < sheddingTime
+}
+
+// IsBehind reports whether the server's queue would take more than half of a check's spare time,
+// which is the time that is left after the round trip.
+func (p *Progress) IsBehind(now time.Time, left, rtt time.Duration) bool {
+	reached := p.reached.Load()
+	if isIdle := p.lastSent.Load() <= reached; isIdle {
+		return false
+	}
+
+	distance := max(rtt, time.Duration(p.fastest.Load()))
+	queueing := time.Duration(now.UnixNano()-reached) - distance
+	return queueing > (left-distance)/2
+}

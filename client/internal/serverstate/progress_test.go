@@ -1,0 +1,88 @@
+package serverstate
+
+import (
+	"testing"
+	"time"
+)
+
+// at returns a time that lies a number of milliseconds after a fixed one.
+func at(ms int) time.Time { return time.Unix(1e9, 0).Add(time.Duration(ms) * time.Millisecond) }
+
+// backlogged returns the progress of a server with a latency of 10 ms that has fallen behind. Its
+// checks from 100 and 110 ms are unanswered.
+func backlogged() *Progress {
+	p := new(Progress)
+	p.Sent(at(0))
+	p.Answered(at(0), at(10))
+	p.Sent(at(100))
+	p.Sent(at(110))
+	return p
+}
+
+func TestWhichTimeoutsStartShedding(t *testing.T) {
+	for name, tt := range map[string]struct {
+		sent, timedOut int
+		answered       []int
+		want           bool
+	}{
+		"in a queue":                 {sent: 100, timedOut: 150, want: true},
+		"passed by a later check":    {sent: 100, timedOut: 150, answered: []int{110}},
+		"the last check":             {sent: 110, timedOut: 160},
+		"shorter than every latency": {sent: 100, timedOut: 105},
+	} {
+		p := backlogged()
+		for _, sent := range tt.answered {
+			p.Answered(at(sent), at(sent+10))
+		}
+		p.TimedOut(at(tt.sent), at(tt.timedOut))
+		if got := p.IsShedding(at(170)); got != tt.want {
+			t.Errorf("%s: IsShedding() = %t, want %t", name, got, tt.want)
+		}
+	}
+}
+
+func TestSheddingEnds(t *testing.T) {
+	p := backlogged()
+	p.TimedOut(at(100), at(150))
+	for now, want := range map[int]bool{1149: true, 1150: false, -3_600_000: false} {
+		if got := p.IsShedding(at(now)); got != want {
+			t.Errorf("IsShedding(%d ms) = %t, want %t", now, got, want)
+		}
+	}
+}
+
+// TestIsBehind asks for a check with 100 ms left, after a timeout at 150 ms.
+func TestIsBehind(t *testing.T) {
+	type answer struct{ sent, answered int }
+	for name, tt := range map[string]struct {
+		probe    *answer // a check that was sent after the timeout
+		timeouts bool    // another check times out after that answer
+		rtt, now int
+		want     bool
+	}{
+		"short queue":           {now: 149},
+		"long queue":            {now: 151, want: true},
+		"distant server":        {rtt: 60, now: 179},
+		"distant and busy":      {rtt: 60, now: 181, want: true},
+		"distant upstream":      {probe: &answer{160, 220}, now: 239},
+		"busy upstream":         {probe: &answer{160, 220}, now: 241, want: true},
+		"after another timeout": {probe: &answer{160, 220}, timeouts: true, now: 239},
+	} {
+		p := backlogged()
+		p.TimedOut(at(100), at(150))
+		if probe := tt.probe; probe != nil {
+			for i := range 3 {
+				p.Sent(at(probe.sent + i))
+			}
+			p.Answered(at(probe.sent), at(probe.answered))
+		}
+		if tt.timeouts {
+			p.TimedOut(at(161), at(230))
+		}
+
+		rtt := time.Duration(tt.rtt) * time.Millisecond
+		if got := p.IsBehind(at(tt.now), 100*time.Millisecond, rtt); got != tt.want {
+			t.Errorf("%s: IsBehind() = %t, want %t", name, got, tt.want)
+		}
+	}
+}
