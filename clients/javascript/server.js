@@ -13,6 +13,11 @@ const maxHandshakes = 4;
 const slowHandshake = 200; // milliseconds after which one stops counting, in case it has stalled
 const maxHedges = 8;
 const reconnectInterval = 500; // milliseconds, while a server is unavailable
+const patienceDuration = 5000; // milliseconds
+
+// A pool with both fast and slow answers must not lose its slow ones. After this many fast answers
+// in a row, a caller loses at most about 4 % of any random mix.
+const fastAnswers = 8;
 
 // Limits concurrent checks. Opening a connection takes more CPU time than a check, so a burst that
 // opened one per check would time out before reading any response. The limit grows quickly while
@@ -82,9 +87,31 @@ class Throttle {
   }
 }
 
+// The memory of slow answers, during which a client with fallbacks doesn't cut attempts short.
+// Patience begins with a slow check, and ends after some time or a run of fast answers.
+class Patience {
+  #until = 0;
+  #fastAnswersLeft = 0;
+
+  get isActive() { return this.#fastAnswersLeft > 0 && performance.now() < this.#until; }
+
+  /** @param {boolean} isSlow */
+  note(isSlow) {
+    if (isSlow) {
+      this.#until = performance.now() + patienceDuration;
+      this.#fastAnswersLeft = fastAnswers;
+    } else if (this.#fastAnswersLeft > 0) {
+      this.#fastAnswersLeft -= 1;
+    }
+  }
+
+  end() { this.#fastAnswersLeft = 0; }
+}
+
 // The address of a server, with its token and connections.
 class Server {
   isUnavailable = false; // a response on the current connections has said so
+  hedgePatience = new Patience(); // while it is active, reads aren't hedged
 
   #reconnectAt = 0;
   /** @type {Set<Promise<unknown>>} The hedges in flight. */
@@ -246,7 +273,8 @@ class Server {
 
     const first = send(agent);
     const second = half.then(async () => {
-      if (!requests[0].reusedSocket) return first;
+      const mayHedge = kind === 'writes' || !this.hedgePatience.isActive;
+      if (!mayHedge || !requests[0].reusedSocket) return first;
 
       // An overloaded server is silent too, so only a few reads are hedged at a time.
       while (kind !== 'writes' && this.#hedges.size >= maxHedges) {
@@ -312,4 +340,4 @@ function readToken(path) {
   return token;
 }
 
-module.exports = { Server };
+module.exports = { Patience, Server };

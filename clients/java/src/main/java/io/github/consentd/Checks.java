@@ -28,7 +28,7 @@ final class Checks {
     try {
       return client.session.read(mode.fullyConsistent(), consistency -> {
         String request = request(client, mode, subject, permissions, consistency);
-        return client.servers.call(PATH, request, Retry.CHECK, deadline,
+        return client.servers.call(PATH, request, Retry.CHECK, deadline, !mode.fullyConsistent(),
             exchange -> {
               Json response = exchange.json();
               List<Answer> answers = answers(response, subject, permissions);

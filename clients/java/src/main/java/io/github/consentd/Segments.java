@@ -111,11 +111,12 @@ record Segments(Client client, Client.Mode mode, String permission) {
         "similar_goods", mode.similarGoods(), "tenant", client.options.tenant());
     String subjects = Json.write(Json.object("subjects", Json.object("ids", ids)));
 
+    boolean isSample = retry == Retry.CHECK && !mode.fullyConsistent();
     try {
       return client.session.read(mode.fullyConsistent(), consistency -> {
         segment.put("consistency", consistency);
         String message = Json.write(Json.object("segment", segment)) + "\n" + subjects;
-        return client.servers.call("/v1/segments", message, retry, deadline, response -> {
+        return client.servers.call("/v1/segments", message, retry, deadline, isSample, response -> {
           R result = decoder.decode(response);
           client.reporter.noteAnswered(response.sentAt());
           return result;

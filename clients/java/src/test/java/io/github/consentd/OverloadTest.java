@@ -106,6 +106,7 @@ class OverloadTest {
   }
 
   private static Pool poolWithoutHedges(String url) {
-    return new Pool(new Endpoint(new Endpoint.Config(url, null, null)), new Budget(0, LONG));
+    var endpoint = new Endpoint(new Endpoint.Config(url, null, null));
+    return new Pool(endpoint, new Budget(0, LONG), new Patience());
   }
 }
