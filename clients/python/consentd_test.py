@@ -15,6 +15,7 @@ import threading
 import time
 import unittest
 import warnings
+from collections.abc import Callable
 from contextlib import suppress
 from datetime import datetime, timezone
 from hashlib import sha256
@@ -104,6 +105,33 @@ class TestFailover(unittest.TestCase):
             with mock.patch("time.monotonic", return_value=now):
                 run(client._call("/v1/check", "{}", lambda *_: None, timeout=8, rounds=1))
         self.assertEqual(attempts, [(URL, 4), (fallback, 8), (fallback, 8), (fallback, 4)])
+
+    def test_patience_expires_and_spares_writes(self) -> None:
+        now = 100.0
+        attempts = list[tuple[str, int]]()
+
+        class Hung(Consentd):
+            async def _exchange(self, request: Request) -> Reply:
+                nonlocal now
+                attempts.append((request.server.url, round(request.time_left())))
+                now = request.deadline
+                raise TimeoutError("timed out")
+
+        def first_attempt(call: Callable[[str, str], object]) -> tuple[str, int]:
+            attempts.clear()
+            with self.assertRaises(ConsentdError):
+                call("anna", "news")
+            return attempts[0]
+
+        fallback = "http://127.0.0.1:7446"
+        client = Hung(URL, timeout=2, write_timeout=2, on_error=id, fallbacks=[Consentd(fallback)])
+        with mock.patch("time.monotonic", lambda: now), mock.patch("time.sleep"):
+            self.assertEqual(first_attempt(client.check), (URL, 1))
+            self.assertEqual(first_attempt(client.check), (URL, 2))
+            self.assertEqual(first_attempt(client.withdraw), (URL, 1))
+            self.assertEqual(first_attempt(client.check), (fallback, 2))
+            now += 5
+            self.assertEqual(first_attempt(client.check), (URL, 1))
 
     def test_silent_fallback_restores_the_reserve(self) -> None:
         client = Consentd(URL)

@@ -124,6 +124,8 @@ type driverCall struct {
 	Subject     string `json:"subject"`
 	Permission  string `json:"permission"`
 	CancelAfter int    `json:"cancelAfter,omitempty"` // in milliseconds
+
+	FullyConsistent bool `json:"fullyConsistent"` // for Python, Java and JavaScript
 }
 
 // driverResult is the outcome of a call: the decision reason for a check, the allowed ids for a

@@ -63,10 +63,11 @@ final class Driver {
           .execute(Thread.currentThread()::interrupt);
     }
 
+    Consentd reader = call.get("fullyConsistent").is(true) ? client.fullyConsistent() : client;
     try {
       return switch (call.get("action").string()) {
-        case "check" -> client.check(subject, permission).reason();
-        case "filter" -> String.join(",", client.filter(permission, List.of(subject)));
+        case "check" -> reader.check(subject, permission).reason();
+        case "filter" -> String.join(",", reader.filter(permission, List.of(subject)));
         default -> {
           client.withdraw(subject, permission);
           yield "done";

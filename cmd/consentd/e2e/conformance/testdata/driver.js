@@ -11,12 +11,14 @@ const options = { tokenFile, timeout, writeTimeout };
 const fallbacks = config.fallback ? [new Consentd(config.fallback, options)] : [];
 const client = new Consentd(config.url, { ...options, fallbacks });
 
-async function outcomeOf({ action, subject, permission, cancelAfter }) {
+async function outcomeOf({ action, subject, permission, cancelAfter, fullyConsistent }) {
   const signal = cancelAfter ? AbortSignal.timeout(cancelAfter) : undefined;
   try {
-    if (action === 'filter') return (await client.filter(permission, [subject])).join();
+    if (action === 'filter') {
+      return (await client.filter(permission, [subject], { fullyConsistent })).join();
+    }
     if (action === 'withdraw') return await client.withdraw(subject, permission) ?? 'done';
-    return (await client.check(subject, permission, { signal })).reason;
+    return (await client.check(subject, permission, { signal, fullyConsistent })).reason;
   } catch (error) {
     if (error instanceof Denied) return error.reason;
     if (error instanceof ConsentdError) return `error ${error.reason}`;

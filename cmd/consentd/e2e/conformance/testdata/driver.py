@@ -23,10 +23,13 @@ def connect(kind):
 
 
 def start(client, call):
+    subject, permission = call["subject"], call["permission"]
+    is_consistent = call["fullyConsistent"]
+    if call["action"] == "withdraw":
+        return client.withdraw(subject, permission)
     if call["action"] == "filter":
-        return client.filter(call["permission"], [call["subject"]])
-    method = client.withdraw if call["action"] == "withdraw" else client.check
-    return method(call["subject"], call["permission"])
+        return client.filter(permission, [subject], fully_consistent=is_consistent)
+    return client.check(subject, permission, fully_consistent=is_consistent)
 
 
 def outcome_of(result):

@@ -1,0 +1,163 @@
+//go:build unix
+
+//nolint:thelper // the functions for forEachPool are subtests, not helpers
+package conformance_test
+
+import (
+	"testing"
+	"time"
+
+	"github.com/consentd/consentd/internal/test/clitest"
+	"github.com/consentd/consentd/internal/test/testlong"
+	"github.com/consentd/consentd/internal/test/testnet"
+	"github.com/consentd/consentd/internal/test/testwait"
+)
+
+const (
+	poolTimeout = time.Second
+	slowAnswer  = poolTimeout * 6 / 10
+)
+
+// pool is a client whose first server and fallback are proxies for the same sidecar.
+type pool struct {
+	caller
+
+	sidecar         *server
+	first, fallback *testnet.Proxy
+}
+
+// forEachPool runs a scenario for each client that adapts to slow servers. The servers begin fast.
+//
+// A busy machine can make any check time out. So the scenario is repeated with a new client until
+// it returns true, which it never does for a faulty client.
+func forEachPool(t *testing.T, want string, scenario func(*testing.T, pool) bool) {
+	t.Helper()
+	testlong.Skip(t)
+	t.Parallel()
+	replica := startReplica(t, clitest.Checked)
+
+	forEachTCPPath(t, func(t *testing.T, p path) {
+		if p.streams == 0 {
+			t.Skip("PHP doesn't adapt to slow servers, and filters cover Java's single requests")
+		}
+		if p.driver == nil {
+			t.Skip("GO-SDK-PENDING")
+		}
+
+		sidecar := startSidecar(t, clitest.Checked, replica)
+		testwait.For(t, want, func() bool {
+			first := testnet.NewProxy(t, p.address(sidecar), 0)
+			fallback := testnet.NewProxy(t, p.address(sidecar), 0)
+			c := p.use(t, sidecar, clientConfig{
+				URL: p.url(first.Address), Fallback: p.url(fallback.Address),
+				Timeout: int(poolTimeout.Milliseconds()),
+			})
+			return scenario(t, pool{c, sidecar, first, fallback})
+		})
+	})
+}
+
+func (p pool) setRoundTrip(d time.Duration) {
+	p.first.SetRoundTrip(d)
+	p.fallback.SetRoundTrip(d)
+}
+
+func (p pool) answers() bool { return p.check(anna) == allowed }
+
+// adaptsTo delays both servers, and returns whether the client loses at most one answer.
+func (p pool) adaptsTo(roundTrip time.Duration) bool {
+	p.setRoundTrip(roundTrip)
+	p.check(anna)
+	return p.answers()
+}
+
+// answersWhileFirstHangs returns whether a check is answered while the first server hangs.
+func (p pool) answersWhileFirstHangs() bool {
+	defer p.first.Freeze()()
+	return p.answers()
+}
+
+// requests returns the number of checks and filters that the sidecar has received.
+func (p pool) requests(t *testing.T) int {
+	streamed := p.sidecar.metric(t, "grpc_server_msg_received_total", `grpc_method="StreamCheck"`)
+	return streamed + p.sidecar.calls(t, "Check") + p.sidecar.calls(t, "CheckSegment")
+}
+
+func TestSlowPoolGetsOneRequestPerCall(t *testing.T) {
+	forEachPool(t, "one request for each answer", func(t *testing.T, p pool) bool {
+		// The shorter delay lies between a first attempt's hedge and its timeout.
+		for _, roundTrip := range []time.Duration{poolTimeout * 3 / 10, slowAnswer} {
+			// The filter outlasts the earlier hedges, and leaves an idle connection for the next.
+			if !p.adaptsTo(roundTrip) || p.filter(anna) != anna {
+				return false
+			}
+
+			// The last check gives a hedge time to reach the sidecar.
+			before := p.requests(t)
+			isAnswered := p.filter(anna) == anna && p.answers() && p.answers()
+			if !isAnswered || p.requests(t) != before+3 {
+				return false
+			}
+		}
+		return true
+	})
+}
+
+func TestSlowPoolLosesOneCheckToHungServer(t *testing.T) {
+	forEachPool(t, "an answer to the second check", func(_ *testing.T, p pool) bool {
+		// Filters suffice to make the client patient.
+		p.setRoundTrip(slowAnswer)
+		p.filter(anna)
+		if p.filter(anna) != anna {
+			return false
+		}
+
+		defer p.first.Freeze()()
+		p.check(anna)
+		return p.answers()
+	})
+}
+
+func TestRecoveredPoolLosesNoCheckToHungServer(t *testing.T) {
+	forEachPool(t, "a failover within one check", func(_ *testing.T, p pool) bool {
+		if !p.adaptsTo(slowAnswer) {
+			return false
+		}
+
+		p.setRoundTrip(0)
+		for range 8 {
+			p.check(anna)
+		}
+		return p.answersWhileFirstHangs()
+	})
+}
+
+// TestFullyConsistentChecksDoNotSlowFailover delays the calls as a wait for the leader does.
+func TestFullyConsistentChecksDoNotSlowFailover(t *testing.T) {
+	forEachPool(t, "a failover within one check", func(_ *testing.T, p pool) bool {
+		p.setRoundTrip(slowAnswer)
+		actions := []string{"check", "filter"}
+		concurrently(len(actions), func(i int) {
+			p.caller(driverCall{
+				Action: actions[i], Subject: anna, Permission: permission, FullyConsistent: true,
+			})
+		})
+
+		p.setRoundTrip(0)
+		return p.answersWhileFirstHangs()
+	})
+}
+
+// TestSingleTimeoutsKeepFirstServer resembles a sidecar whose replicas hang. Its cache misses time
+// out, and it is the only server that can answer the other checks.
+func TestSingleTimeoutsKeepFirstServer(t *testing.T) {
+	forEachPool(t, "an answer after each timeout", func(_ *testing.T, p pool) bool {
+		defer p.fallback.Freeze()()
+		for range 2 {
+			if p.answersWhileFirstHangs() || !p.answers() {
+				return false
+			}
+		}
+		return true
+	})
+}
