@@ -29,7 +29,7 @@ type pool struct {
 // forEachPool runs a scenario for each client that adapts to slow servers. The servers begin fast.
 //
 // A busy machine can make any check time out. So the scenario is repeated with a new client until
-// it returns true, which it never does for a faulty client.
+// it returns true.
 func forEachPool(t *testing.T, want string, scenario func(*testing.T, pool) bool) {
 	t.Helper()
 	testlong.Skip(t)
@@ -75,6 +75,12 @@ func (p pool) adaptsTo(roundTrip time.Duration) bool {
 func (p pool) answersWhileFirstHangs() bool {
 	defer p.first.Freeze()()
 	return p.answers()
+}
+
+// failsOver returns whether one check waits for the hung first server, and is still answered.
+func (p pool) failsOver() bool {
+	began := time.Now()
+	return p.answersWhileFirstHangs() && time.Since(began) > poolTimeout/4
 }
 
 // requests returns the number of checks and filters that the sidecar has received.
@@ -128,7 +134,7 @@ func TestRecoveredPoolLosesNoCheckToHungServer(t *testing.T) {
 		for range 8 {
 			p.check(anna)
 		}
-		return p.answersWhileFirstHangs()
+		return p.failsOver()
 	})
 }
 
@@ -144,7 +150,7 @@ func TestFullyConsistentChecksDoNotSlowFailover(t *testing.T) {
 		})
 
 		p.setRoundTrip(0)
-		return p.answersWhileFirstHangs()
+		return p.failsOver()
 	})
 }
 
