@@ -106,7 +106,6 @@ class OverloadTest {
   }
 
   private static Pool poolWithoutHedges(String url) {
-    var endpoint = new Endpoint(new Endpoint.Config(url, null, null));
-    return new Pool(endpoint, new Budget(0, LONG), new Patience());
+    return new Pool(new Endpoint(new Endpoint.Config(url, null, null)), new Budget(0, LONG));
   }
 }
