@@ -157,7 +157,7 @@ func (c *Client) finishAttempt(
 func (c *Client) noteDuration(s *timeShare, err error) {
 	switch {
 	case s.isPatient && err == nil && time.Since(s.began) <= s.timeout/2:
-		c.patience.NoteFast(s.began)
+		c.patience.NoteFast()
 	case s.isPatient && err == nil, s.isSplit && s.attempts > 1 && isTimeout(err):
 		c.patience.NoteSlow(time.Now(), s.timeout)
 	}

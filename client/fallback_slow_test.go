@@ -162,7 +162,7 @@ func TestHungServerOfFastPool(t *testing.T) {
 			p.setLatency(latency)
 			p.load(kind, interval, 3*timeout, timeout)
 			p.setLatency(0)
-			p.load(kind, interval, 4*time.Second, timeout)
+			p.load(kind, interval, 3*time.Second, timeout) // the penalties end too
 		}
 	}
 

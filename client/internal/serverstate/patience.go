@@ -9,9 +9,9 @@ import (
 const (
 	// patienceTime is how long the servers count as slow after the last slow read.
 	patienceTime = 5 * time.Second
-	// recoveryTime replaces patienceTime while reads are fast. One fast read proves nothing,
-	// because it may be a cache hit.
-	recoveryTime = time.Second
+	// fastReads in a row end the patience earlier. One proves nothing, because it may be a cache
+	// hit. With eight, a caller loses at most about 4 % of any random mix of fast and slow reads.
+	fastReads = 8
 )
 
 // Patience remembers that all servers of a client need more than half of a read's timeout. A first
@@ -20,7 +20,7 @@ const (
 //
 // Patience is safe for concurrent use.
 type Patience struct {
-	isOn atomic.Bool // lets reads skip the lock while the servers are fast
+	fastReadsLeft atomic.Int64 // while it is 0 or less, reads skip the lock
 
 	mu      sync.Mutex
 	slowAt  time.Time     // the end of the last slow read
@@ -30,7 +30,7 @@ type Patience struct {
 // Covers reports whether the first attempt of a read should get its whole timeout. Half of a much
 // longer timeout than the slow read's may still be enough.
 func (p *Patience) Covers(now time.Time, timeout time.Duration) bool {
-	if !p.isOn.Load() {
+	if p.fastReadsLeft.Load() <= 0 {
 		return false
 	}
 
@@ -49,24 +49,16 @@ func (p *Patience) NoteSlow(now time.Time, timeout time.Duration) {
 		return
 	}
 	p.slowAt, p.timeout = now, timeout
-	p.isOn.Store(true)
+	p.fastReadsLeft.Store(fastReads)
 }
 
 // NoteFast records a covered read that needed only half of its timeout.
-func (p *Patience) NoteFast(began time.Time) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-
-	// Slow reads that began after the last one take up to a timeout to show.
-	if began.Sub(p.slowAt) > max(recoveryTime, p.timeout) {
-		p.isOn.Store(false)
-	}
-}
+func (p *Patience) NoteFast() { p.fastReadsLeft.Add(-1) }
 
 // isOnAt lets the patience expire, and reports whether it is still on. The caller holds the lock.
 func (p *Patience) isOnAt(now time.Time) bool {
 	if now.Sub(p.slowAt) > patienceTime {
-		p.isOn.Store(false)
+		p.fastReadsLeft.Store(0)
 	}
-	return p.isOn.Load()
+	return p.fastReadsLeft.Load() > 0
 }

@@ -9,6 +9,14 @@ import (
 func TestPatience(t *testing.T) {
 	const timeout = 100 * time.Millisecond
 	nothing := func(*Patience) {}
+	fast := func(reads int) func(*Patience) {
+		return func(p *Patience) {
+			for range reads {
+				p.NoteFast()
+			}
+		}
+	}
+
 	for name, tt := range map[string]struct {
 		then    func(*Patience)
 		now     int
@@ -18,8 +26,8 @@ func TestPatience(t *testing.T) {
 		"a similar timeout":     {nothing, 5000, timeout * 3 / 2, true},
 		"a much longer timeout": {nothing, 1, 2 * timeout, false},
 		"expired":               {nothing, 5001, timeout, false},
-		"an early fast read":    {func(p *Patience) { p.NoteFast(at(1000)) }, 2000, timeout, true},
-		"a later fast read":     {func(p *Patience) { p.NoteFast(at(1001)) }, 2000, timeout, false},
+		"seven fast reads":      {fast(7), 1, timeout, true},
+		"eight fast reads":      {fast(8), 1, timeout, false},
 		"extended": {
 			func(p *Patience) { p.NoteSlow(at(4000), timeout) }, 9000, timeout, true,
 		},

@@ -209,6 +209,7 @@ func callSDK(ctx context.Context, c *client.Client, call driverCall) (outcome st
 	default:
 		var answer client.Answer
 		question := client.Question{Subject: call.Subject, Permission: call.Permission}
+		question.Consistency.Full = call.FullyConsistent
 		answer, err = c.Check(ctx, question)
 		outcome = answer.Reason.String()
 	}

@@ -40,9 +40,6 @@ func forEachPool(t *testing.T, want string, scenario func(*testing.T, pool) bool
 		if p.streams == 0 {
 			t.Skip("PHP doesn't adapt to slow servers, and filters cover Java's single requests")
 		}
-		if p.driver == nil {
-			t.Skip("GO-SDK-PENDING")
-		}
 
 		sidecar := startSidecar(t, clitest.Checked, replica)
 		testwait.For(t, want, func() bool {
