@@ -13,6 +13,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/consentd/consentd/server/internal/intake"
 	"github.com/consentd/consentd/server/internal/transport"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials"
@@ -87,6 +88,8 @@ type Options struct {
 	Authenticates bool
 	// Stats observes all calls. It may be nil.
 	Stats stats.Handler
+	// Intake paces single checks and new connections. It may be nil.
+	Intake *intake.Queue
 	// MaxConnectionAge is the age at which clients are asked to reconnect, or 0 for no limit.
 	MaxConnectionAge time.Duration
 }
@@ -98,6 +101,7 @@ type Gateway struct {
 	identity Identity
 	logger   *slog.Logger
 	stats    stats.Handler
+	intake   *intake.Queue
 	maxAge   maxAge
 
 	guard  *siteGuard
@@ -129,6 +133,7 @@ func New(o Options) (*Gateway, error) {
 		identity: o.Identity,
 		logger:   o.Logger,
 		stats:    o.Stats,
+		intake:   o.Intake,
 		maxAge:   maxAge(o.MaxConnectionAge),
 		guard:    guard,
 		routes:   routes,
@@ -138,7 +143,16 @@ func New(o Options) (*Gateway, error) {
 	routes.addPage("/readyz", g.serveHealth)
 	routes.addPage("/livez", func(w http.ResponseWriter, _ *http.Request) { fmt.Fprintln(w, "ok") })
 	g.server = newHTTPServer(g, g.maxAge, o.Logger)
+	g.server.ConnState = g.paceConnection
 	return g, nil
+}
+
+// paceConnection delays a new connection. The HTTP server reports that state from its accept loop,
+// so the TLS handshake and all later connections wait too.
+func (g *Gateway) paceConnection(_ net.Conn, state http.ConnState) {
+	if state == http.StateNew {
+		g.intake.AdmitHTTPConnection()
+	}
 }
 
 func newHTTPServer(handler http.Handler, age maxAge, logger *slog.Logger) *http.Server {

@@ -1,0 +1,182 @@
+package intake
+
+import (
+	"context"
+	"errors"
+	"net"
+	"sync"
+	"sync/atomic"
+	"syscall"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/credentials"
+	"google.golang.org/grpc/peer"
+)
+
+// Waiting in an interceptor would be too late for gRPC: the server would go on reading, and start
+// up to 1,024 goroutines per connection. So a connection counts the calls in the bytes that it
+// reads, and pays for them before its next read. It does so only after the interceptor has seen a
+// single check on it. The messages of a stream aren't calls, and cost nothing.
+//
+// grpc.InTapHandle could count only the checks, but it adds an allocation to every call.
+
+// ServerOptions returns options that install the credentials and the unary interceptor, and that
+// pace the TCP and Unix connections with single checks.
+func (q *Queue) ServerOptions(
+	creds credentials.TransportCredentials, intercept grpc.UnaryServerInterceptor,
+) []grpc.ServerOption {
+	if q != nil {
+		paced := &pacedCredentials{TransportCredentials: creds, queue: q}
+		creds, intercept = paced, paced.noteChecks(intercept)
+	}
+	return []grpc.ServerOption{grpc.Creds(creds), grpc.UnaryInterceptor(intercept)}
+}
+
+// pacedCredentials wraps connections after their handshake. A listener can't do that, because gRPC
+// and package direct need the concrete type of the accepted connection.
+type pacedCredentials struct {
+	credentials.TransportCredentials
+	queue *Queue
+
+	// conns holds each open *conn, keyed by the pointer to its local address. That pointer leads
+	// from a call's peer to its connection, without a new type that a stats.Handler would see.
+	conns sync.Map
+}
+
+// ServerHandshake implements credentials.TransportCredentials.
+func (p *pacedCredentials) ServerHandshake(raw net.Conn) (net.Conn, credentials.AuthInfo, error) {
+	secured, info, err := p.TransportCredentials.ServerHandshake(raw)
+	if err != nil {
+		return nil, nil, err
+	}
+
+	// Copy the address, because a listener may use one value for all of its connections.
+	c := &conn{Conn: secured, owner: p, frames: newFrameScanner()}
+	switch local := secured.LocalAddr().(type) {
+	case *net.TCPAddr:
+		c.local = new(*local)
+	case *net.UnixAddr:
+		c.local = new(*local)
+	default:
+		return secured, info, nil
+	}
+
+	p.conns.Store(c.local, c)
+	return withReadOnReady(c), info, nil
+}
+
+// noteChecks returns an interceptor that marks the connection of a single check, and calls next.
+func (p *pacedCredentials) noteChecks(
+	next grpc.UnaryServerInterceptor,
+) grpc.UnaryServerInterceptor {
+	return func(
+		ctx context.Context, request any, info *grpc.UnaryServerInfo, handler grpc.UnaryHandler,
+	) (any, error) {
+		if isSingleCheck(info.FullMethod) {
+			if c := p.connOf(ctx); c != nil && !c.carriesChecks.Load() {
+				c.carriesChecks.Store(true)
+			}
+		}
+		return next(ctx, request, info, handler)
+	}
+}
+
+// connOf returns the connection of a call, or nil if it is closed or isn't wrapped.
+func (p *pacedCredentials) connOf(ctx context.Context) *conn {
+	from, ok := peer.FromContext(ctx)
+	if !ok {
+		return nil
+	}
+
+	// Other types of addresses may not even be valid map keys.
+	switch from.LocalAddr.(type) {
+	case *net.TCPAddr, *net.UnixAddr:
+		stored, _ := p.conns.Load(from.LocalAddr)
+		c, _ := stored.(*conn)
+		return c
+	default:
+		return nil
+	}
+}
+
+// conn is a gRPC connection that waits for its turn between reads. gRPC has one reader at a time.
+type conn struct {
+	net.Conn
+	owner         *pacedCredentials
+	local         net.Addr
+	carriesChecks atomic.Bool
+
+	frames frameScanner
+	calls  int64 // the number of calls in the last read
+}
+
+func (c *conn) Read(p []byte) (int, error) {
+	c.awaitTurn()
+	n, err := c.Conn.Read(p)
+	c.calls = c.frames.countCalls(p[:n])
+	return n, err
+}
+
+// awaitTurn pays for the calls in the last read.
+func (c *conn) awaitTurn() {
+	if c.calls > 0 && c.carriesChecks.Load() {
+		c.owner.queue.admit(c.calls * grpcCallCost)
+	}
+	c.calls = 0
+}
+
+func (c *conn) LocalAddr() net.Addr { return c.local }
+
+func (c *conn) Close() error {
+	c.owner.conns.Delete(c.local)
+	return c.Conn.Close()
+}
+
+// SyscallConn implements syscall.Conn, through which channelz reads the socket's options.
+func (c *conn) SyscallConn() (syscall.RawConn, error) {
+	if socket, ok := c.Conn.(syscall.Conn); ok {
+		return socket.SyscallConn()
+	}
+	return nil, errors.ErrUnsupported
+}
+
+// The framing of HTTP/2, from sections 3.4, 4.1 and 6.2 of RFC 9113.
+const (
+	prefaceBytes     = 24
+	frameHeaderBytes = 9
+	headersFrame     = 0x1
+)
+
+// frameScanner follows the frame boundaries in a client's bytes. It leaves validation to gRPC.
+type frameScanner struct {
+	skip   int // the number of bytes before the next frame header
+	header [frameHeaderBytes]byte
+	filled int // the number of bytes in header
+}
+
+func newFrameScanner() frameScanner { return frameScanner{skip: prefaceBytes} }
+
+// countCalls consumes the next bytes, and returns their number of HEADERS frames. A gRPC client
+// sends one for each call.
+func (s *frameScanner) countCalls(data []byte) (calls int64) {
+	for len(data) > s.skip {
+		data = data[s.skip:]
+		s.skip = 0
+
+		copied := copy(s.header[s.filled:], data)
+		data = data[copied:]
+		s.filled += copied
+		if s.filled < frameHeaderBytes {
+			return calls
+		}
+
+		s.filled = 0
+		s.skip = int(s.header[0])<<16 | int(s.header[1])<<8 | int(s.header[2])
+		if s.header[3] == headersFrame {
+			calls++
+		}
+	}
+
+	s.skip -= len(data)
+	return calls
+}

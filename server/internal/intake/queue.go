@@ -1,0 +1,117 @@
+// Package intake keeps a flood of single checks from starving Raft and writes of CPU time.
+//
+// Each unary check has its own goroutine, and Go has no priorities. In a flood, every step of a
+// heartbeat or a write would wait behind thousands of runnable goroutines. A concurrency limit
+// doesn't help, because those goroutines haven't reached it yet.
+//
+// A [Queue] therefore starts checks in rounds, and waits for a network poll between two rounds. Go
+// polls as soon as a CPU has nothing to run, so a server with spare capacity hardly waits. On a
+// saturated server, other work waits for about one round, and the excess stays in the sockets.
+//
+// An HTTP/1 connection has one request at a time, so the gateway can wait in its handler. A gRPC
+// connection has many, so it waits before it is read: see [Queue.ServerOptions].
+package intake
+
+import (
+	"runtime"
+	"sync"
+	"sync/atomic"
+
+	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+)
+
+// Costs are roughly proportional to CPU time.
+const (
+	grpcCallCost       = 1
+	httpCheckCost      = 2
+	httpConnectionCost = 8
+
+	// roundCredit is the total cost that a round admits per CPU. It takes a few milliseconds.
+	roundCredit = 32
+)
+
+// Scheduler separates the rounds. pacer.Poller implements it.
+type Scheduler interface {
+	// YieldToNetwork returns after the goroutines with network input have had a chance to run.
+	YieldToNetwork()
+}
+
+// Queue admits single checks in rounds, and rejects nothing. It is safe for concurrent use. A nil
+// Queue paces nothing.
+type Queue struct {
+	scheduler Scheduler
+	credit    atomic.Int64  // the remainder of the current round; negative once it is exceeded
+	head      chan struct{} // held by the first waiter; a channel keeps the others in order
+
+	stop    sync.Once
+	stopped chan struct{}
+}
+
+// NewQueue returns a queue, which starts no goroutine.
+func NewQueue(s Scheduler) *Queue {
+	return &Queue{scheduler: s, head: make(chan struct{}, 1), stopped: make(chan struct{})}
+}
+
+// AdmitHTTPCall waits for a round with room if the method is a single check.
+//
+// A check keeps its place after its deadline. If it left early, its client would send the next
+// request, and the server would spend its CPU time on reading requests and reporting timeouts.
+func (q *Queue) AdmitHTTPCall(method string) {
+	if q != nil && isSingleCheck(method) {
+		q.admit(httpCheckCost)
+	}
+}
+
+// AdmitHTTPConnection waits for a round with room. HTTP/1 clients reconnect after each timeout, so
+// a flood of checks turns into a flood of TLS handshakes.
+func (q *Queue) AdmitHTTPConnection() {
+	if q != nil {
+		q.admit(httpConnectionCost)
+	}
+}
+
+// Stop ends all pacing, so that no waiter delays a shutdown.
+func (q *Queue) Stop() {
+	if q != nil {
+		q.stop.Do(func() { close(q.stopped) })
+	}
+}
+
+// isSingleCheck reports whether a method is a unary check or batch.
+func isSingleCheck(method string) bool {
+	return method == consentv1.PermissionService_Check_FullMethodName ||
+		method == consentv1.PermissionService_BatchCheck_FullMethodName
+}
+
+// admit waits until a round has room for the cost. A cost above a round's credit takes one round.
+func (q *Queue) admit(cost int64) {
+	if q.spend(cost) || q.isStopped() {
+		return
+	}
+
+	select {
+	case q.head <- struct{}{}:
+		defer func() { <-q.head }()
+	case <-q.stopped:
+		return
+	}
+
+	// An earlier waiter may have begun a round in the meantime.
+	if q.spend(cost) {
+		return
+	}
+	q.scheduler.YieldToNetwork()
+	q.credit.Store(roundCredit*int64(runtime.GOMAXPROCS(0)) - cost)
+}
+
+// spend deducts the cost from the current round, and reports whether the round had room for it.
+func (q *Queue) spend(cost int64) bool { return q.credit.Add(-cost) >= 0 }
+
+func (q *Queue) isStopped() bool {
+	select {
+	case <-q.stopped:
+		return true
+	default:
+		return false
+	}
+}
