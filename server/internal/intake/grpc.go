@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 	"syscall"
 
+	"github.com/consentd/consentd/server/internal/auth"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/peer"
@@ -27,7 +28,7 @@ func (q *Queue) ServerOptions(
 ) []grpc.ServerOption {
 	if q != nil {
 		paced := &pacedCredentials{TransportCredentials: creds, queue: q}
-		creds, intercept = paced, paced.noteChecks(intercept)
+		creds, intercept = paced, paced.noteCalls(intercept)
 	}
 	return []grpc.ServerOption{grpc.Creds(creds), grpc.UnaryInterceptor(intercept)}
 }
@@ -65,17 +66,15 @@ func (p *pacedCredentials) ServerHandshake(raw net.Conn) (net.Conn, credentials.
 	return withReadOnReady(c), info, nil
 }
 
-// noteChecks returns an interceptor that marks the connection of a single check, and calls next.
-func (p *pacedCredentials) noteChecks(
+// noteCalls returns an interceptor that marks connections with checks or writes, and calls next.
+func (p *pacedCredentials) noteCalls(
 	next grpc.UnaryServerInterceptor,
 ) grpc.UnaryServerInterceptor {
 	return func(
 		ctx context.Context, request any, info *grpc.UnaryServerInfo, handler grpc.UnaryHandler,
 	) (any, error) {
-		if isSingleCheck(info.FullMethod) {
-			if c := p.connOf(ctx); c != nil && !c.carriesChecks.Load() {
-				c.carriesChecks.Store(true)
-			}
+		if c := p.connOf(ctx); c != nil {
+			c.noteCall(info.FullMethod)
 		}
 		return next(ctx, request, info, handler)
 	}
@@ -99,30 +98,50 @@ func (p *pacedCredentials) connOf(ctx context.Context) *conn {
 	}
 }
 
+// writerShare is the length of a turn for a connection that has carried a write, relative to other
+// connections. A write can't overtake the checks in its socket, so that backlog has to stay short.
+const writerShare = 4
+
 // conn is a gRPC connection that waits for its turn between reads. gRPC has one reader at a time.
 type conn struct {
 	net.Conn
 	owner         *pacedCredentials
 	local         net.Addr
 	carriesChecks atomic.Bool
+	carriesWrites atomic.Bool
 
 	frames frameScanner
-	calls  int64 // the number of calls in the last read
+	cost   int64 // the cost of the calls in the last read
+}
+
+func (c *conn) noteCall(method string) {
+	switch {
+	case isSingleCheck(method):
+		c.carriesChecks.Store(true)
+	case auth.IsWrite(method):
+		c.carriesWrites.Store(true)
+	}
 }
 
 func (c *conn) Read(p []byte) (int, error) {
 	c.awaitTurn()
 	n, err := c.Conn.Read(p)
-	c.calls = c.frames.countCalls(p[:n])
+	c.cost = c.frames.costOf(p[:n])
 	return n, err
 }
 
 // awaitTurn pays for the calls in the last read.
 func (c *conn) awaitTurn() {
-	if c.calls > 0 && c.carriesChecks.Load() {
-		c.owner.queue.admit(c.calls * grpcCallCost)
+	cost := c.cost
+	c.cost = 0
+	if cost == 0 || !c.carriesChecks.Load() {
+		return
 	}
-	c.calls = 0
+
+	if c.carriesWrites.Load() {
+		cost = max(cost/writerShare, 1)
+	}
+	c.owner.queue.admit(cost)
 }
 
 func (c *conn) LocalAddr() net.Addr { return c.local }
@@ -140,11 +159,13 @@ func (c *conn) SyscallConn() (syscall.RawConn, error) {
 	return nil, errors.ErrUnsupported
 }
 
-// The framing of HTTP/2, from sections 3.4, 4.1 and 6.2 of RFC 9113.
+// The framing of HTTP/2, from sections 3.4, 4.1, 6.1 and 6.2 of RFC 9113.
 const (
 	prefaceBytes     = 24
 	frameHeaderBytes = 9
+	dataFrame        = 0x0
 	headersFrame     = 0x1
+	endStreamFlag    = 0x1
 )
 
 // frameScanner follows the frame boundaries in a client's bytes. It leaves validation to gRPC.
@@ -156,9 +177,9 @@ type frameScanner struct {
 
 func newFrameScanner() frameScanner { return frameScanner{skip: prefaceBytes} }
 
-// countCalls consumes the next bytes, and returns their number of HEADERS frames. A gRPC client
-// sends one for each call.
-func (s *frameScanner) countCalls(data []byte) (calls int64) {
+// costOf consumes the next bytes, and returns the cost of their calls. A gRPC client begins each
+// call with one HEADERS frame, and sets END_STREAM on the call's last DATA frame.
+func (s *frameScanner) costOf(data []byte) (cost int64) {
 	for len(data) > s.skip {
 		data = data[s.skip:]
 		s.skip = 0
@@ -167,16 +188,19 @@ func (s *frameScanner) countCalls(data []byte) (calls int64) {
 		data = data[copied:]
 		s.filled += copied
 		if s.filled < frameHeaderBytes {
-			return calls
+			return cost
 		}
 
 		s.filled = 0
 		s.skip = int(s.header[0])<<16 | int(s.header[1])<<8 | int(s.header[2])
-		if s.header[3] == headersFrame {
-			calls++
+		switch kind, flags := s.header[3], s.header[4]; {
+		case kind == headersFrame:
+			cost += grpcHeadersCost
+		case kind == dataFrame && flags&endStreamFlag != 0:
+			cost += grpcRequestCost
 		}
 	}
 
 	s.skip -= len(data)
-	return calls
+	return cost
 }

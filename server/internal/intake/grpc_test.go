@@ -10,49 +10,50 @@ import (
 	"syscall"
 	"testing"
 
+	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/peer"
 )
 
-const (
-	preface   = "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
-	dataFrame = 0x0
-)
+const preface = "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
 
 // frame returns an HTTP/2 frame. Its payload would be misread as HEADERS frames if it weren't
 // skipped.
-func frame(kind byte, length int) []byte {
-	header := []byte{byte(length >> 16), byte(length >> 8), byte(length), kind, 0, 0, 0, 0, 1}
+func frame(kind, flags byte, length int) []byte {
+	header := []byte{byte(length >> 16), byte(length >> 8), byte(length), kind, flags, 0, 0, 0, 1}
 	return append(header, bytes.Repeat([]byte{headersFrame}, length)...)
 }
 
 // FuzzFrameScanner builds a frame from each byte of the input, and reads the frames in pieces.
 func FuzzFrameScanner(f *testing.F) {
 	for _, pieceBytes := range []uint16{0, 4, 8, 23, 1 << 15} {
-		f.Add([]byte{4, 1, 0, 1, 1, 11, 20, 251, 250, 9, 3, 1}, pieceBytes)
+		f.Add([]byte{4, 1, 0, 1, 10, 11, 16, 20, 251, 250, 9, 3, 1}, pieceBytes)
 	}
 	f.Fuzz(func(t *testing.T, frames []byte, pieceBytes uint16) {
 		input := []byte(preface)
 		var want int64
 		for _, b := range frames[:min(len(frames), 32)] {
 			kind, size := b%10, int(b/10)
-			input = append(input, frame(kind, size*size*size*5)...)
+			flags := byte(size % 4)
+			input = append(input, frame(kind, flags, size*size*size*5)...)
 			if kind == headersFrame {
-				want++
+				want += grpcHeadersCost
+			} else if kind == dataFrame && flags%2 == 1 {
+				want += grpcRequestCost
 			}
 		}
 
 		scanner := newFrameScanner()
 		var got int64
 		for piece := range slices.Chunk(input, int(pieceBytes)+1) {
-			got += scanner.countCalls(piece)
+			got += scanner.costOf(piece)
 		}
 		if got != want {
-			t.Errorf("countCalls() = %d in total, want %d", got, want)
+			t.Errorf("costOf() = %d in total, want %d", got, want)
 		}
 
-		scanner.countCalls(frames) // malformed input must not cause a panic
+		scanner.costOf(frames) // malformed input must not cause a panic
 	})
 }
 
@@ -118,7 +119,7 @@ func (r *connRig) intercept(t *testing.T, method string) {
 		return method, nil
 	}
 	info := &grpc.UnaryServerInfo{FullMethod: method}
-	if got, err := r.creds.noteChecks(next)(r.context(t), nil, info, nil); got != method {
+	if got, err := r.creds.noteCalls(next)(r.context(t), nil, info, nil); got != method {
 		t.Fatalf("interceptor returned %v, %v, want the next interceptor's response", got, err)
 	}
 }
@@ -127,7 +128,7 @@ func TestConnectionPaysForCallsBeforeItsNextRead(t *testing.T) {
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
 	r := newConnRig(t)
 	r.intercept(t, checkMethod)
-	call, message := frame(headersFrame, 3), frame(dataFrame, 5)
+	call, message := frame(headersFrame, 0, 3), frame(dataFrame, 0, 5)
 
 	for _, step := range []struct {
 		name       string
@@ -145,6 +146,37 @@ func TestConnectionPaysForCallsBeforeItsNextRead(t *testing.T) {
 		r.transfer(t, step.data)
 		if got := r.scheduler.rounds.Load(); got != step.wantRounds {
 			t.Fatalf("rounds after %s = %d, want %d", step.name, got, step.wantRounds)
+		}
+	}
+}
+
+func TestTurnsFavorWritersAndCanceledCalls(t *testing.T) {
+	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
+	const write = consentv1.RecordService_WriteEvents_FullMethodName
+	canceled := frame(headersFrame, 0, 3)
+	complete := slices.Concat(canceled, frame(dataFrame, endStreamFlag, 5))
+
+	for _, test := range []struct {
+		name       string
+		methods    []string
+		call       []byte
+		wantRounds int64
+	}{
+		{"checks", []string{checkMethod}, complete, 8},
+		{"checks without requests", []string{checkMethod}, canceled, 2},
+		{"checks and writes", []string{write, checkMethod}, complete, 2},
+		{"only writes", []string{write}, complete, 0},
+	} {
+		r := newConnRig(t)
+		for _, method := range test.methods {
+			r.intercept(t, method)
+		}
+		for range 2 * roundCredit {
+			r.transfer(t, test.call)
+		}
+
+		if got := r.scheduler.rounds.Load(); got != test.wantRounds {
+			t.Errorf("%s: rounds = %d, want %d", test.name, got, test.wantRounds)
 		}
 	}
 }

@@ -22,12 +22,16 @@ import (
 
 // Costs are roughly proportional to CPU time.
 const (
-	grpcCallCost       = 1
-	httpCheckCost      = 2
-	httpConnectionCost = 8
+	// A gRPC call has two parts. A client with a backlog cancels most calls before it has sent
+	// their requests, and its opt-outs wait behind those calls.
+	grpcHeadersCost = 1
+	grpcRequestCost = 3
+
+	httpCheckCost      = 4
+	httpConnectionCost = 32
 
 	// roundCredit is the total cost that a round admits per CPU. It takes a few milliseconds.
-	roundCredit = 32
+	roundCredit = 128
 )
 
 // Scheduler separates the rounds. pacer.Poller implements it.

@@ -34,9 +34,9 @@ func TestRounds(t *testing.T) {
 		arrive     func(*Queue)
 		want       int64
 	}{
-		{"checks", 1, call(checkMethod), 4},
+		{"checks", 1, call(checkMethod), 2},
 		{"checks on more CPUs", 4, call(checkMethod), 1},
-		{"batches", 1, call(consentv1.PermissionService_BatchCheck_FullMethodName), 4},
+		{"batches", 1, call(consentv1.PermissionService_BatchCheck_FullMethodName), 2},
 		{"connections", 1, (*Queue).AdmitHTTPConnection, 16},
 		{"costs above a round", 1, func(q *Queue) { q.admit(10 * roundCredit) }, arrivals},
 		{"writes", 1, call(consentv1.RecordService_WriteEvents_FullMethodName), 0},

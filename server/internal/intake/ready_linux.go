@@ -64,7 +64,7 @@ func (c *readyConn) ReadOnReady(size int, pool mem.BufferPool) (*[]byte, int, er
 	case read.n == 0:
 		return nil, 0, io.EOF
 	}
-	c.calls = c.frames.countCalls((*read.buffer)[:read.n])
+	c.cost = c.frames.costOf((*read.buffer)[:read.n])
 	return read.buffer, read.n, nil
 }
 
