@@ -17,7 +17,7 @@
 //
 // Imports need additional throttling, because most of their cost is outside their loops: see
 // Pacer.BeginWrite, and Loop.Rest for compactions. Small lists aren't bulk work: see
-// Pacer.BeginList.
+// Pacer.BeginList. The server paces floods of single checks itself, with a Poller.
 package pacer
 
 import (
