@@ -322,11 +322,11 @@ func TestSidecarPacesNothing(t *testing.T) {
 }
 
 // blockChecks sends checks on a connection of their own, until that connection waits for a round.
-// The round begins when the returned function is called.
-func (r *intakeRig) blockChecks(t *testing.T) (release func()) {
+// The round begins when the test ends.
+func (r *intakeRig) blockChecks(t *testing.T) {
 	t.Helper()
 	before := r.scheduler.rounds.Load()
-	release = r.scheduler.hold()
+	t.Cleanup(r.scheduler.hold())
 
 	ctx, cancel := context.WithCancel(background(t))
 	defer cancel()
@@ -339,13 +339,12 @@ func (r *intakeRig) blockChecks(t *testing.T) (release func()) {
 	}()
 
 	testwait.For(t, "a check to wait", func() bool { return r.scheduler.rounds.Load() > before })
-	return release
 }
 
 func TestOtherCallsPassWaitingChecks(t *testing.T) {
 	r := newIntakeRig(t, socketKinds[0])
 	sendHTTPProbe(t, r) // opens the HTTP connection
-	defer r.blockChecks(t)()
+	r.blockChecks(t)
 
 	for _, send := range []func(*testing.T, *intakeRig){
 		sendOptOut, sendProbe, sendStream, sendHTTPOptOut, sendHTTPProbe,
@@ -356,7 +355,7 @@ func TestOtherCallsPassWaitingChecks(t *testing.T) {
 
 func TestDrainReleasesWaitingChecks(t *testing.T) {
 	r := newIntakeRig(t, socketKinds[0])
-	defer r.blockChecks(t)()
+	r.blockChecks(t)
 
 	var isAdmitted atomic.Bool
 	go func() {
