@@ -76,6 +76,12 @@ func TestTransitions(t *testing.T) {
 			{(*Machine).Responded, Healthy}, {wait(falseAlarmMemory + ms), Healthy},
 			{unresponsive(400 * ms), Silent},
 		},
+		"overdue responses keep the doubled timeout": {
+			{unresponsive(400 * ms), Silent}, {(*Machine).Responded, Healthy},
+			{wait(falseAlarmMemory), Healthy},
+			{unresponsive(700 * ms), Suspect}, {(*Machine).Responded, Healthy},
+			{wait(falseAlarmMemory), Healthy}, {unresponsive(700 * ms), Suspect},
+		},
 		"distant server": {
 			{measured(300 * ms), Healthy}, {unresponsive(500 * ms), Healthy},
 			{unresponsive(600 * ms), Suspect}, {unresponsive(700 * ms), Silent},
