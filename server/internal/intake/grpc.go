@@ -63,7 +63,7 @@ func (p *pacedCredentials) ServerHandshake(raw net.Conn) (net.Conn, credentials.
 	}
 
 	p.conns.Store(c.local, c)
-	return withReadOnReady(c), info, nil
+	return c, info, nil
 }
 
 // noteCalls returns an interceptor that marks connections with checks or writes, and calls next.
