@@ -36,8 +36,9 @@ const (
 )
 
 // errBacklog is returned for a check that wasn't sent, because too many others are unanswered.
-var errBacklog = asError(apierrors.WithText(consent.ErrOverloaded, "the server is overloaded: "+
-	"too many checks are waiting for answers. Send fewer checks, or add capacity"))
+var errBacklog = asError(apierrors.WithText(consent.ErrOverloaded, "the server is overloaded "+
+	"or slow: too many checks are waiting for answers. Send fewer checks, add capacity, or raise "+
+	"the timeout"))
 
 // weight returns the call's share of the window.
 func (c *call) weight() int64 { return int64(max(c.size, minCheckWeight)) }
@@ -105,12 +106,18 @@ func (p *streamPool) enqueue(
 // admit returns errBacklog if a call must be shed, and errDraining if it needs another stream. The
 // caller holds the lock.
 func (s *checkStream) admit(ctx context.Context, c *call) error {
+	isFull := s.unansweredBytes+c.size > maxUnansweredBytes
+	// Many clients can overload a replica before any of them fills a stream. A sidecar has few, and
+	// its cache hits must pass slow misses.
+	isSidecar := s.replica != nil && s.replica.isSidecar.Load()
+	mayShed := s.awaited >= minAwaited && (isFull || !isSidecar)
+
 	switch {
 	case s.draining:
 		return errDraining
-	case s.awaited >= minAwaited && s.isBehind(ctx, c):
+	case mayShed && s.isBehind(ctx, c):
 		return errBacklog
-	case s.unansweredBytes+c.size > maxUnansweredBytes:
+	case isFull:
 		routeOf(s.pool.ctx).last.Store(nil) // the next stream need not avoid this server
 		s.draining = true
 		s.closeIfDrained()

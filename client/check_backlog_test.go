@@ -233,8 +233,13 @@ func TestBurstSucceeds(t *testing.T) {
 // server also spends its time on checks whose callers have given up.
 func TestOverloadDoesNotCollapse(t *testing.T) {
 	const duration, capacity = 1500 * time.Millisecond, 6000
-	for _, clients := range []int{1, 10, 30} {
+	for _, tt := range []struct {
+		clients   int
+		isSidecar bool
+	}{{1, true}, {1, false}, {10, false}, {30, false}} {
+		clients := tt.clients
 		withFleet(t, &queueingServer{cost: duration / capacity}, clients, func(b *backlogTest) {
+			b.clients[0].servers().replicas[0].isSidecar.Store(tt.isSidecar)
 			b.signals = bidRequest
 			b.offer(anna, 6, duration, 50*time.Millisecond)
 			b.callers.Wait()
@@ -294,24 +299,35 @@ func TestShortDeadlinesHarmNoOtherCheck(t *testing.T) {
 	})
 }
 
-// TestSlowMissRejectsNothing lets a cache miss time out, alone and amid hits. Each fan-out
-// afterwards takes most of its timeout.
-func TestSlowMissRejectsNothing(t *testing.T) {
+// TestSlowMissesRejectNoHit has a hit after every twenty misses, which all time out.
+func TestSlowMissesRejectNoHit(t *testing.T) {
 	const miss, timeout = "new-visitor", 50 * time.Millisecond
-	for _, hits := range []int{0, 1} {
-		server := &queueingServer{
-			cost: 100 * time.Microsecond, delay: map[string]time.Duration{miss: time.Hour},
-		}
+	for name, tt := range map[string]struct {
+		missTakes time.Duration
+		isSidecar bool
+	}{
+		"hung misses":              {time.Hour, false},
+		"late misses at a sidecar": {60 * time.Millisecond, true},
+	} {
+		server := &queueingServer{delay: map[string]time.Duration{miss: tt.missTakes}}
 		withBacklog(t, server, func(b *backlogTest) {
-			b.offer(miss, 1, time.Millisecond, timeout)
-			b.offer(anna, hits, timeout, timeout)
-			b.callers.Wait()
-			if got := b.failed.Swap(0); got != 1 {
-				b.Fatalf("%d checks failed, want only the miss", got)
-			}
+			b.clients[0].servers().replicas[0].isSidecar.Store(tt.isSidecar)
+			misses := &backlogTest{T: b.T, clients: b.clients}
+			defer misses.callers.Wait()
 
-			b.offer(anna, 17, timeout, timeout)
-			b.wantNoFailure()
+			for range 10 {
+				b.offer(anna, 1, time.Millisecond, timeout)
+				for range 20 {
+					time.Sleep(5 * time.Millisecond)
+					misses.offer(miss, 1, time.Millisecond, timeout)
+				}
+			}
+			b.offer(anna, 100, time.Millisecond, timeout)
+
+			b.callers.Wait()
+			if got := b.failed.Load(); got > 0 || misses.failed.Load() == 0 {
+				b.Errorf("%s: %d hits failed, want only misses to fail", name, got)
+			}
 		})
 	}
 }
@@ -360,12 +376,12 @@ func TestStreamsAreLimited(t *testing.T) {
 		}}
 		withBacklog(t, server, func(b *backlogTest) {
 			load(b)
+			synctest.Wait()
+			if got := server.open.Load(); got > mostStreams {
+				b.Errorf("%s: the client has %d streams, want at most %d", name, got, mostStreams)
+			}
 			b.wantNoFailure()
 		})
-		if got := server.most.Load(); got > mostStreams {
-			t.Errorf("%s: the client had %d streams at once, want at most %d", name, got,
-				mostStreams)
-		}
 	}
 }
 

@@ -212,3 +212,16 @@ func TestHungServerOfSlowPool(t *testing.T) {
 		})
 	}
 }
+
+// TestHungReplicaOfList has no fallbacks, so only the stream's silence moves a check in time.
+func TestHungReplicaOfList(t *testing.T) {
+	resetCallPool(t)
+	synctest.Test(t, func(t *testing.T) {
+		c, replicas := dialMemory(t, eachReplica, WithTimeout(600*time.Millisecond))
+		synctest.Wait() // for all connections
+		answersLate(replicas, time.Hour, nil)
+		if err := checkWith(nil)(t.Context(), c); err != nil {
+			t.Errorf("Check() = %v, want an answer from another replica", err)
+		}
+	})
+}

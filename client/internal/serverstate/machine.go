@@ -70,7 +70,7 @@ const (
 
 	// If a server responds after being marked Silent, it was only overloaded or paused. Each such
 	// false alarm doubles the silence timeout, up to maxDoublings times. The timeout is reset after
-	// falseAlarmMemory without an overdue response, so a server that stays slow keeps its calls.
+	// falseAlarmMemory in which half of it would have been enough.
 	maxDoublings     = 4
 	falseAlarmMemory = 5 * time.Second
 
@@ -99,7 +99,7 @@ type Machine struct {
 
 	isRTTMeasured bool // if false, rtt is estimated from the dial time
 	falseAlarms   int
-	overdueAt     time.Time // when an overdue response last arrived
+	longSilenceAt time.Time // when a silence last needed the doubled timeout
 
 	redialedAt time.Time // when the current redial started; zero if none
 	nextRedial time.Time
@@ -250,7 +250,7 @@ func (m *Machine) ProbeDelay() time.Duration { return max(Tick, 2*min(m.RTT(), m
 // tolerated silence, for connections that carry an import, backup or restore.
 func (m *Machine) Unresponsive(since time.Duration, isBusy bool) {
 	m.apply(func(now time.Time) {
-		if now.Sub(m.overdueAt) > falseAlarmMemory {
+		if now.Sub(m.longSilenceAt) > falseAlarmMemory {
 			m.falseAlarms = 0
 		}
 
@@ -258,6 +258,9 @@ func (m *Machine) Unresponsive(since time.Duration, isBusy bool) {
 		tolerated := max(minSilence-overdue, overdue+Tick) << m.falseAlarms
 		if isBusy {
 			tolerated *= bulkFactor
+		}
+		if since >= tolerated/2 {
+			m.longSilenceAt = now
 		}
 
 		switch {
@@ -274,9 +277,7 @@ func (m *Machine) Responded() {
 	m.apply(func(now time.Time) {
 		if m.silence == Silent {
 			m.falseAlarms = min(m.falseAlarms+1, maxDoublings)
-		}
-		if m.silence != Healthy {
-			m.overdueAt = now
+			m.longSilenceAt = now
 		}
 		m.silence = Healthy
 	})

@@ -76,11 +76,15 @@ func TestTransitions(t *testing.T) {
 			{(*Machine).Responded, Healthy}, {wait(falseAlarmMemory + ms), Healthy},
 			{unresponsive(400 * ms), Silent},
 		},
-		"overdue responses keep the doubled timeout": {
+		"only long silences keep the doubled timeout": {
 			{unresponsive(400 * ms), Silent}, {(*Machine).Responded, Healthy},
 			{wait(falseAlarmMemory), Healthy},
 			{unresponsive(700 * ms), Suspect}, {(*Machine).Responded, Healthy},
-			{wait(falseAlarmMemory), Healthy}, {unresponsive(700 * ms), Suspect},
+			{wait(falseAlarmMemory), Healthy},
+			{unresponsive(700 * ms), Suspect}, {(*Machine).Responded, Healthy},
+			{wait(falseAlarmMemory), Healthy},
+			{unresponsive(300 * ms), Suspect}, {(*Machine).Responded, Healthy},
+			{wait(ms), Healthy}, {unresponsive(400 * ms), Silent},
 		},
 		"distant server": {
 			{measured(300 * ms), Healthy}, {unresponsive(500 * ms), Healthy},

@@ -21,6 +21,7 @@ type Progress struct {
 	timedOut atomic.Int64 // when a check last timed out in the server's queue
 	began    atomic.Int64 // when the shedding began
 
+	latency atomic.Int64 // of the answer that last advanced reached
 	// fastest is the lowest latency of the checks that were sent since began, or 0. Shedding first
 	// drains the queue, so this latency is mostly distance. A sidecar's round trip to its replica
 	// shows nowhere else.
@@ -39,12 +40,13 @@ func (p *Progress) Sent(now time.Time) {
 
 // Answered records the answer to a check, even a late one.
 func (p *Progress) Answered(sentAt, now time.Time) {
-	at := sentAt.UnixNano()
+	at, latency := sentAt.UnixNano(), max(int64(now.Sub(sentAt)), 1)
 	if at > p.reached.Load() {
 		p.reached.Store(at)
+		p.latency.Store(latency)
 	}
 
-	latency, fastest := max(int64(now.Sub(sentAt)), 1), p.fastest.Load()
+	fastest := p.fastest.Load()
 	if at > p.began.Load() && (fastest == 0 || latency < fastest) {
 		p.fastest.Store(latency)
 	}
@@ -52,13 +54,15 @@ func (p *Progress) Answered(sentAt, now time.Time) {
 
 // TimedOut records a check that had its caller's whole timeout, and wasn't answered.
 func (p *Progress) TimedOut(sentAt, now time.Time) {
-	at := sentAt.UnixNano()
+	at, waited := sentAt.UnixNano(), int64(now.Sub(sentAt))
 	switch {
 	case at < p.reached.Load():
 		return // later checks have passed this one, as hits pass a slow cache miss
 	case at >= p.lastSent.Load():
 		return // no check waits behind it
-	case int64(now.Sub(sentAt)) < p.fastest.Load():
+	case p.latency.Load() < waited/2:
+		return // a growing queue delays answers first, so this check or its server hangs
+	case waited < p.fastest.Load():
 		return // its timeout was too short even for an idle server
 	}
 

@@ -8,12 +8,14 @@ import (
 // at returns a time that lies a number of milliseconds after a fixed one.
 func at(ms int) time.Time { return time.Unix(1e9, 0).Add(time.Duration(ms) * time.Millisecond) }
 
-// backlogged returns the progress of a server with a latency of 10 ms that has fallen behind. Its
-// checks from 100 and 110 ms are unanswered.
-func backlogged() *Progress {
+// backlogged returns the progress of a server that has fallen behind. Its latency has grown from
+// 10 ms to last, and its checks from 100 and 110 ms are unanswered.
+func backlogged(last int) *Progress {
 	p := new(Progress)
 	p.Sent(at(0))
 	p.Answered(at(0), at(10))
+	p.Sent(at(20))
+	p.Answered(at(20), at(20+last))
 	p.Sent(at(100))
 	p.Sent(at(110))
 	return p
@@ -21,18 +23,19 @@ func backlogged() *Progress {
 
 func TestWhichTimeoutsStartShedding(t *testing.T) {
 	for name, tt := range map[string]struct {
-		sent, timedOut int
-		answered       []int
-		want           bool
+		latency, sent, timedOut int
+		isPassed, want          bool
 	}{
-		"in a queue":                 {sent: 100, timedOut: 150, want: true},
-		"passed by a later check":    {sent: 100, timedOut: 150, answered: []int{110}},
-		"the last check":             {sent: 110, timedOut: 160},
-		"shorter than every latency": {sent: 100, timedOut: 105},
+		"in a queue":                 {latency: 40, sent: 100, timedOut: 150, want: true},
+		"passed by a later check":    {latency: 40, sent: 100, timedOut: 150, isPassed: true},
+		"the last check":             {latency: 40, sent: 110, timedOut: 160},
+		"after a prompt answer":      {latency: 20, sent: 100, timedOut: 150},
+		"shorter than every latency": {latency: 40, sent: 100, timedOut: 105},
 	} {
-		p := backlogged()
-		for _, sent := range tt.answered {
-			p.Answered(at(sent), at(sent+10))
+		p := backlogged(tt.latency)
+		if tt.isPassed {
+			p.Sent(at(111))
+			p.Answered(at(110), at(149))
 		}
 		p.TimedOut(at(tt.sent), at(tt.timedOut))
 		if got := p.IsShedding(at(170)); got != tt.want {
@@ -42,7 +45,7 @@ func TestWhichTimeoutsStartShedding(t *testing.T) {
 }
 
 func TestSheddingEnds(t *testing.T) {
-	p := backlogged()
+	p := backlogged(40)
 	p.TimedOut(at(100), at(150))
 	for now, want := range map[int]bool{1149: true, 1150: false, -3_600_000: false} {
 		if got := p.IsShedding(at(now)); got != want {
@@ -68,7 +71,7 @@ func TestIsBehind(t *testing.T) {
 		"busy upstream":         {probe: &answer{160, 220}, now: 241, want: true},
 		"after another timeout": {probe: &answer{160, 220}, timeouts: true, now: 239},
 	} {
-		p := backlogged()
+		p := backlogged(40)
 		p.TimedOut(at(100), at(150))
 		if probe := tt.probe; probe != nil {
 			for i := range 3 {

@@ -24,6 +24,7 @@ type pool struct {
 
 	sidecar         *server
 	first, fallback *testnet.Proxy
+	usesHTTP        bool
 }
 
 // forEachPool runs a scenario for each client that adapts to slow servers. The servers begin fast.
@@ -31,6 +32,13 @@ type pool struct {
 // A busy machine can make any check time out. So the scenario is repeated with a new client until
 // it returns true.
 func forEachPool(t *testing.T, want string, scenario func(*testing.T, pool) bool) {
+	t.Helper()
+	forEachPoolWith(t, poolTimeout, want, scenario)
+}
+
+func forEachPoolWith(
+	t *testing.T, timeout time.Duration, want string, scenario func(*testing.T, pool) bool,
+) {
 	t.Helper()
 	testlong.Skip(t)
 	t.Parallel()
@@ -47,9 +55,9 @@ func forEachPool(t *testing.T, want string, scenario func(*testing.T, pool) bool
 			fallback := testnet.NewProxy(t, p.address(sidecar), 0)
 			c := p.use(t, sidecar, clientConfig{
 				URL: p.url(first.Address), Fallback: p.url(fallback.Address),
-				Timeout: int(poolTimeout.Milliseconds()),
+				Timeout: int(timeout.Milliseconds()),
 			})
-			return scenario(t, pool{c, sidecar, first, fallback})
+			return scenario(t, pool{c, sidecar, first, fallback, p.driver != nil})
 		})
 	})
 }
@@ -162,5 +170,31 @@ func TestSingleTimeoutsKeepFirstServer(t *testing.T) {
 			}
 		}
 		return true
+	})
+}
+
+// TestProbesDoNotProlongPatience has so few checks that their fast answers don't end the patience.
+// The timeout is short, so the first server is probed more often than the patience expires.
+func TestProbesDoNotProlongPatience(t *testing.T) {
+	const timeout, interval = 400 * time.Millisecond, 800 * time.Millisecond
+	forEachPoolWith(t, timeout, "a probe that fails over", func(t *testing.T, p pool) bool {
+		if !p.usesHTTP {
+			t.Skip("the Go SDK probes with health checks")
+		}
+
+		defer p.first.Freeze()()
+		thaw := p.fallback.Freeze()
+		p.check(anna)
+		thaw()
+
+		checks := time.NewTicker(interval)
+		defer checks.Stop()
+		for range 20 {
+			<-checks.C
+			if began := time.Now(); p.answers() && time.Since(began) >= timeout*4/10 {
+				return true
+			}
+		}
+		return false
 	})
 }
