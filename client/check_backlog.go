@@ -28,8 +28,8 @@ const (
 	windowBytes = maxUnansweredChecks * minCheckWeight
 
 	// minAwaited checks are sent even if the server is behind, so that the client notices a
-	// recovery. With more, the checks of a large fleet would be an overload by themselves.
-	minAwaited = 2
+	// recovery. With fewer, a fleet leaves the server idle too often.
+	minAwaited = 8
 	// rejectionPause keeps callers that check in a loop from spinning on errBacklog, which would
 	// take the CPU time that the other checks need.
 	rejectionPause = 5 * time.Millisecond
@@ -110,7 +110,7 @@ func (s *checkStream) admit(ctx context.Context, c *call) error {
 	// Many clients can overload a replica before any of them fills a stream. A sidecar has few, and
 	// its cache hits must pass slow misses.
 	isSidecar := s.replica != nil && s.replica.isSidecar.Load()
-	mayShed := s.awaited >= minAwaited && (isFull || !isSidecar)
+	mayShed := (isFull && s.awaited > 0) || (!isSidecar && s.awaited >= minAwaited)
 
 	switch {
 	case s.draining:

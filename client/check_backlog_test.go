@@ -229,10 +229,10 @@ func TestBurstSucceeds(t *testing.T) {
 	}
 }
 
-// TestOverloadDoesNotCollapse offers bid requests at 1.5 times a capacity of 4,000 checks/s. The
+// TestOverloadDoesNotCollapse offers bid requests at 1.5 times a capacity of 8,000 checks/s. The
 // server also spends its time on checks whose callers have given up.
 func TestOverloadDoesNotCollapse(t *testing.T) {
-	const duration, capacity = 1500 * time.Millisecond, 6000
+	const duration, capacity = 1250 * time.Millisecond, 10_000
 	for _, tt := range []struct {
 		clients   int
 		isSidecar bool
@@ -241,7 +241,7 @@ func TestOverloadDoesNotCollapse(t *testing.T) {
 		withFleet(t, &queueingServer{cost: duration / capacity}, clients, func(b *backlogTest) {
 			b.clients[0].servers().replicas[0].isSidecar.Store(tt.isSidecar)
 			b.signals = bidRequest
-			b.offer(anna, 6, duration, 50*time.Millisecond)
+			b.offer(anna, 12, duration, 50*time.Millisecond)
 			b.callers.Wait()
 			if got := b.answered.Load(); got < capacity*8/10 {
 				b.Errorf("%d clients got %d answers, want at least 80%% of %d", clients, got,
