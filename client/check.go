@@ -225,8 +225,8 @@ func (c *Client) checkRemote(
 		routeOf(ctx).replica().noteAnswer() // the shared stream reports its successes itself
 	case !mayHaveWaited:
 		c.noteCheck(c.lastServer(ctx, stream), err, began, limit)
-		if r.stream != nil && !share.isSplit && errors.Is(err, context.DeadlineExceeded) {
-			r.stream.progress.TimedOut(r.sentAt, c.o.now())
+		if !share.isSplit && errors.Is(err, context.DeadlineExceeded) {
+			c.streams.noteTimeout(&r, limit)
 		}
 	}
 	if !mayHaveWaited {

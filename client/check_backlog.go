@@ -62,10 +62,36 @@ func (p *streamPool) place(
 	if err != nil {
 		p.window.Release(c.weight())
 	}
-	if errors.Is(err, errBacklog) {
-		time.Sleep(min(rejectionPause, c.timeLeft(ctx)))
-	}
 	return s, mustSend, err
+}
+
+// noteTimeout records a check that had its caller's whole timeout, and wasn't answered.
+func (p *streamPool) noteTimeout(r *reply, timeout time.Duration) {
+	now := p.now()
+	if r.stream != nil {
+		r.stream.progress.TimedOut(r.sentAt, now)
+	}
+
+	// Hung cache misses make a crowd too, but hits pass them.
+	if r.stream == nil || !r.stream.progress.WasPassed(r.sentAt, timeout/2) {
+		p.crowd.TimedOut(now, timeout)
+	}
+}
+
+// isCrowded reports whether checks time out, and a new one would wait behind too many others.
+func (p *streamPool) isCrowded(ctx context.Context, deadline time.Time) bool {
+	if !p.crowd.IsShedding(p.now()) {
+		return false
+	}
+	left, _ := timeLeft(ctx, deadline)
+	return p.crowd.Exceeds(left)
+}
+
+// reject returns errBacklog after a pause.
+func reject(ctx context.Context, deadline time.Time) error {
+	left, _ := timeLeft(ctx, deadline)
+	time.Sleep(min(rejectionPause, left))
+	return errBacklog
 }
 
 // awaitRoom takes the call's share of the window.

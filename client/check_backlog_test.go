@@ -332,6 +332,25 @@ func TestSlowMissesRejectNoHit(t *testing.T) {
 	}
 }
 
+// TestCrowdIsLimited gets no answer from which it could learn a latency, as on a saturated CPU.
+func TestCrowdIsLimited(t *testing.T) {
+	const timeout = 50 * time.Millisecond
+	server := &queueingServer{delay: map[string]time.Duration{anna: time.Hour}}
+	withBacklog(t, server, func(b *backlogTest) {
+		b.offer(anna, 20, timeout-time.Millisecond, timeout)
+		if got := b.failed.Load(); got > 0 {
+			b.Errorf("%d checks failed before the first timeout, want none", got)
+		}
+
+		b.offer(anna, 20, timeout, timeout)
+		before := server.asked.Load()
+		b.offer(anna, 20, 2*timeout, timeout)
+		if sent := server.asked.Load() - before; sent < 400 || sent > 600 {
+			b.Errorf("%d checks were sent within two timeouts, want about 500", sent)
+		}
+	})
+}
+
 // TestFanOutsAfterOverload leaves the server idle between fan-outs, which is no lag.
 func TestFanOutsAfterOverload(t *testing.T) {
 	const timeout = 50 * time.Millisecond

@@ -73,10 +73,17 @@ func (p *Progress) TimedOut(sentAt, now time.Time) {
 	p.timedOut.Store(now.UnixNano())
 }
 
+// WasPassed reports whether a later check has been answered, and took less than the limit.
+func (p *Progress) WasPassed(sentAt time.Time, limit time.Duration) bool {
+	return sentAt.UnixNano() < p.reached.Load() && p.latency.Load() < int64(limit)
+}
+
 // IsShedding reports whether a check has recently timed out in the server's queue.
-func (p *Progress) IsShedding(now time.Time) bool {
-	// The clock may have been set back since then.
-	return time.Duration(now.UnixNano()-p.timedOut.Load()).Abs() < sheddingTime
+func (p *Progress) IsShedding(now time.Time) bool { return isRecent(p.timedOut.Load(), now) }
+
+// isRecent reports whether a timeout still justifies shedding. The clock may have been set back.
+func isRecent(timedOut int64, now time.Time) bool {
+	return time.Duration(now.UnixNano()-timedOut).Abs() < sheddingTime
 }
 
 // IsBehind reports whether the server's queue would take more than half of a check's spare time,
