@@ -23,9 +23,12 @@ const (
 	maxUnansweredChecks = 3600
 	// minCheckWeight is the least that a check takes of the window. Larger checks take their size.
 	minCheckWeight = 4 << 10
-	// windowBytes limits the unanswered checks of all streams. That also limits the streams to
-	// about 450, so writes still find room among a connection's 1,024.
+	// windowBytes limits the unanswered checks of all streams.
 	windowBytes = maxUnansweredChecks * minCheckWeight
+	// streamBytes limits those of one stream to 900, because a server defers only 1,024 of them.
+	streamBytes = windowBytes / 4
+	// maxCheckBytes keeps a full message below the server's limit. Larger checks are unary calls.
+	maxCheckBytes = 64<<10 - 1
 
 	// minAwaited checks are sent even if the server is behind, so that the client notices a
 	// recovery. With fewer, a fleet leaves the server idle too often.
@@ -132,24 +135,26 @@ func (p *streamPool) enqueue(
 // admit returns errBacklog if a call must be shed, and errDraining if it needs another stream. The
 // caller holds the lock.
 func (s *checkStream) admit(ctx context.Context, c *call) error {
-	isFull := s.unansweredBytes+c.size > maxUnansweredBytes
-	// Many clients can overload a replica before any of them fills a stream. A sidecar has few, and
-	// its cache hits must pass slow misses.
-	isSidecar := s.replica != nil && s.replica.isSidecar.Load()
-	mayShed := (isFull && s.awaited > 0) || (!isSidecar && s.awaited >= minAwaited)
-
 	switch {
 	case s.draining:
 		return errDraining
-	case mayShed && s.isBehind(ctx, c):
+	case s.isBusy() && s.isBehind(ctx, c):
 		return errBacklog
-	case isFull:
+	case s.weight+c.weight() > streamBytes:
 		routeOf(s.pool.ctx).last.Store(nil) // the next stream need not avoid this server
 		s.draining = true
 		s.closeIfDrained()
 		return errDraining
 	}
 	return nil
+}
+
+// isBusy reports whether the stream has enough checks in flight to reject others. Many clients can
+// overload a replica with a few checks each. A sidecar has few clients, and its cache hits must
+// pass slow misses, so it needs a long queue.
+func (s *checkStream) isBusy() bool {
+	isSidecar := s.replica != nil && s.replica.isSidecar.Load()
+	return s.awaited >= minAwaited && (!isSidecar || s.unansweredBytes > nonBlockingBytes)
 }
 
 // isBehind reports whether checks time out, and the server's queue is too long for a call.
@@ -163,14 +168,4 @@ func (s *checkStream) isBehind(ctx context.Context, c *call) bool {
 		rtt = s.replica.health.RTT()
 	}
 	return s.progress.IsBehind(c.sentAt, c.timeLeft(ctx), rtt)
-}
-
-// freeWindow returns the room of answered checks to the window. A draining stream keeps its room
-// until it ends, or a few slow checks could keep any number of streams open. The caller holds the
-// lock.
-func (s *checkStream) freeWindow(weight int64) {
-	if !s.draining {
-		s.weight -= weight
-		s.pool.window.Release(weight)
-	}
 }

@@ -113,7 +113,7 @@ func (s *queueingServer) StreamCheck(stream consentv1.PermissionService_StreamCh
 	}
 }
 
-// bidRequest has the size of an ad server's signals. A stream holds 55 such checks.
+// bidRequest has the size of an ad server's signals. 55 such checks exceed nonBlockingBytes.
 var bidRequest = &Signals{
 	TCString: strings.Repeat("C", 850), Vendors: slices.Repeat([]uint32{755}, 30),
 }
@@ -369,38 +369,35 @@ func TestFanOutsAfterOverload(t *testing.T) {
 	})
 }
 
-// TestStreamsAreLimited has the two workloads that need the most streams. A connection has only
-// 1,024, and writes need some too.
+// TestStreamsAreLimited sends more huge checks than the window holds. A connection has only 1,024
+// streams, and writes need some too.
 func TestStreamsAreLimited(t *testing.T) {
-	const miss, mostStreams = "new-visitor", 450
-	halfAStream := &Signals{TCString: strings.Repeat("C", maxUnansweredBytes/2)}
-	thirdOfAStream := &Signals{TCString: strings.Repeat("C", maxUnansweredBytes/3)}
+	const checks, size = 600, maxCheckBytes / 2
+	server := &queueingServer{delay: map[string]time.Duration{anna: 400 * time.Millisecond}}
+	withBacklog(t, server, func(b *backlogTest) {
+		b.signals = &Signals{TCString: strings.Repeat("C", size)}
+		b.offer(anna, checks, time.Millisecond, defaultTimeout)
+		synctest.Wait()
+		if got := server.asked.Load() * size; got > windowBytes {
+			b.Errorf("%d bytes are unanswered, want at most %d", got, windowBytes)
+		}
+		b.wantNoFailure()
+	})
+	if got := server.most.Load(); got > 10 {
+		t.Errorf("the client had %d streams at once, want at most 10", got)
+	}
+}
 
-	for name, load := range map[string]func(*backlogTest){
-		"huge checks": func(b *backlogTest) {
-			b.signals = halfAStream
-			b.offer(miss, 600, time.Millisecond, defaultTimeout)
-		},
-		"a miss on each full stream": func(b *backlogTest) {
-			for range 600 {
-				b.signals = nil
-				b.offer(miss, 1, time.Millisecond, defaultTimeout)
-				b.signals = thirdOfAStream
-				b.offer(anna, 3, time.Millisecond, defaultTimeout)
-			}
-		},
-	} {
-		server := &queueingServer{delay: map[string]time.Duration{
-			anna: time.Millisecond, miss: 1500 * time.Millisecond,
-		}}
-		withBacklog(t, server, func(b *backlogTest) {
-			load(b)
-			synctest.Wait()
-			if got := server.open.Load(); got > mostStreams {
-				b.Errorf("%s: the client has %d streams, want at most %d", name, got, mostStreams)
-			}
-			b.wantNoFailure()
-		})
+// TestBidRequestsShareAStream has more bytes in flight than a caller may send by itself.
+func TestBidRequestsShareAStream(t *testing.T) {
+	server := &queueingServer{delay: map[string]time.Duration{anna: 20 * time.Millisecond}}
+	withBacklog(t, server, func(b *backlogTest) {
+		b.signals = bidRequest
+		b.offer(anna, 20, 100*time.Millisecond, defaultTimeout)
+		b.wantNoFailure()
+	})
+	if got := server.most.Load(); got != 1 {
+		t.Errorf("the client had %d streams at once, want 1", got)
 	}
 }
 
@@ -498,7 +495,7 @@ func TestOversizedCheckIsUnary(t *testing.T) {
 		consentv1.RegisterPermissionServiceServer(g, server)
 	}))
 
-	q := Question{Subject: anna, Permission: strings.Repeat("p", maxUnansweredBytes)}
+	q := Question{Subject: anna, Permission: strings.Repeat("p", maxCheckBytes)}
 	answer, err := c.Check(t.Context(), q)
 	if unary := server.unary.Load(); err != nil || !answer.Allowed || unary != 1 {
 		t.Errorf("Check() = %+v, %v with %d unary calls, want ALLOW with 1", answer, err, unary)

@@ -155,10 +155,13 @@ func (c *Client) finishAttempt(
 
 // noteDuration decides from the result of a read whether later ones get their whole timeout.
 func (c *Client) noteDuration(s *timeShare, err error) {
+	wasAnswered := s.isPatient && err == nil
+	wasHalfTooShort := s.isSplit && s.attempts > 1 && isTimeout(err)
+
 	switch {
-	case s.isPatient && err == nil && time.Since(s.began) <= s.timeout/2:
+	case wasAnswered && time.Since(s.began) <= s.timeout/2:
 		c.patience.NoteFast()
-	case s.isPatient && err == nil, s.isSplit && s.attempts > 1 && isTimeout(err):
+	case wasAnswered, wasHalfTooShort:
 		c.patience.NoteSlow(time.Now(), s.timeout)
 	}
 }
