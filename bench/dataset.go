@@ -6,11 +6,12 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/consentd/consentd/bench/internal/bid"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"google.golang.org/protobuf/types/known/timestamppb"
 )
 
-// permission is the permission that all scenarios check.
+// permission is the permission that the data set records.
 const permission = "offers/email"
 
 // policy is the benchmark tenant's policy: consent with double opt-in.
@@ -24,8 +25,8 @@ purposes:
         double_opt_in: true
 `
 
-// IsPolicy reports whether a document is the policy that Run installs in its tenant.
-func IsPolicy(document string) bool { return document == policy }
+// IsPolicy reports whether a document is a policy that Run installs in its tenants.
+func IsPolicy(document string) bool { return document == policy || document == bid.Policy(policy) }
 
 // createdReason is the policy reason that marks a tenant as created by Run.
 const createdReason = "consentd bench created this tenant for test data"

@@ -1,9 +1,12 @@
 package bench
 
 import (
+	"crypto/sha256"
 	"fmt"
 	"math"
 	"testing"
+
+	"github.com/consentd/consentd/bench/internal/bid"
 )
 
 func TestDatasetAllowsItsShare(t *testing.T) {
@@ -103,6 +106,17 @@ func TestNewVisitorsNeverRepeat(t *testing.T) {
 		got := float64(len(denied)) / (loads * runs * requests)
 		if math.Abs(got-share) > 0.01 {
 			t.Errorf("share of new visitors = %.3f, want %.1f", got, share)
+		}
+	}
+}
+
+// A changed policy would lock bench out of the tenants that earlier releases have written.
+func TestPoliciesNeverChange(t *testing.T) {
+	for document, want := range map[string]string{
+		policy: "479a4d1c955f56d7", bid.Policy(policy): "ea85bdc2efc30a8c",
+	} {
+		if got := fmt.Sprintf("%.8x", sha256.Sum256([]byte(document))); got != want {
+			t.Errorf("hash of the policy with %d bytes = %s, want %s", len(document), got, want)
 		}
 	}
 }

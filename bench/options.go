@@ -28,8 +28,10 @@ type Options struct {
 	//   - empty-p50, empty-p99: the same for the empty handler
 	//   - added-p50, added-p99: the difference between the two
 	//   - overall-p99: the server's check latency across all runs so far, including pauses
+	//   - round-trip: the median time of a health check at the server, unless those checks fail
 	BesideEmpty bool
-	// Tenant for the test data, in which Run installs its own policy. Empty: "bench".
+	// Tenant for the test data, in which Run installs its own policy. Empty: "bench", or
+	// "bench-ads" for the scenario bid-request, which needs another policy.
 	Tenant  string
 	Ops     []string // addresses of the servers' /metrics, for CPU time and profiles
 	Reach   []string // addresses that withdrawals must reach. Empty: the addresses of Target
@@ -42,7 +44,9 @@ type Options struct {
 	Arrivals Arrivals // inter-arrival time distribution. Empty: Even
 	// Maximum number of requests in flight. 0: 64 in a closed loop, 256 in an open loop.
 	Callers int
-	Conns   int // connections that the workers share. 0: 1
+	// Connections that the workers share. 0: 1. In a scenario that uses the SDK, several
+	// connections are spread over the addresses of Target, and don't fail over.
+	Conns int
 
 	// These fields apply only to ScenarioFleet, where Rate is the total check rate across all
 	// caches.
@@ -98,6 +102,7 @@ var ErrOptions = errors.New("invalid options")
 
 const (
 	defaultTenant = "bench"
+	bidTenant     = "bench-ads"
 	maxWarmup     = 5 * time.Second
 	maxSubjects   = 100_000_000
 	maxCallers    = 16_384
@@ -106,6 +111,9 @@ const (
 
 // setDefaults applies defaults to unset options.
 func (o *Options) setDefaults(s *Scenario) {
+	if s.Name == scenarioBid {
+		o.Tenant = cmp.Or(o.Tenant, bidTenant)
+	}
 	o.Tenant = cmp.Or(o.Tenant, defaultTenant)
 	o.Arrivals = cmp.Or(o.Arrivals, Even)
 	if !o.Closed {
@@ -217,7 +225,7 @@ func (o *Options) settings() Settings {
 	}
 
 	switch o.Scenario {
-	case scenarioSDK:
+	case scenarioSDK, scenarioBid:
 		s.Client = report.ClientSDK
 	case ScenarioFleet:
 		s.Client = report.ClientCaches

@@ -30,7 +30,10 @@ func RunEmpty(ctx context.Context, o Options) (*Report, error) { return runEmpty
 func runEmpty(
 	ctx context.Context, o Options, measure func(context.Context, Options) (*Report, error),
 ) (*Report, error) {
-	if o.Scenario != scenarioSDK {
+	switch o.Scenario {
+	case scenarioSDK, scenarioBid:
+		o.Scenario = scenarioSDK
+	default:
 		o.Scenario = "check"
 	}
 	o.Target = o.Empty

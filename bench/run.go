@@ -21,12 +21,14 @@ import (
 	"errors"
 	"math"
 	"math/rand/v2"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/consentd/consentd/internal/ctxsleep"
 	"golang.org/x/sync/errgroup"
+	healthpb "google.golang.org/grpc/health/grpc_health_v1"
 )
 
 // Run benchmarks a server and returns the report. It first writes the data set if it is missing. If
@@ -74,6 +76,7 @@ func Run(ctx context.Context, o Options) (*Report, error) {
 			return nil, err
 		}
 		if o.BesideEmpty && ctx.Err() == nil {
+			l.addRoundTrip(ctx, result)
 			if err := compareWithEmpty(ctx, o, result); err != nil && ctx.Err() == nil {
 				return nil, err
 			}
@@ -118,6 +121,26 @@ func compareWithEmpty(ctx context.Context, o Options, result *Result) error {
 		newFigure("added-p50", checks.P50-empty.P50, "µs"),
 		newFigure("added-p99", checks.P99-empty.P99, "µs"))
 	return nil
+}
+
+// addRoundTrip adds the median time of a few health checks to result, unless one of them fails. A
+// health check reads no records. Unlike a TCP handshake, it also passes through any proxy.
+func (l *load) addRoundTrip(ctx context.Context, result *Result) {
+	ctx, cancel := context.WithTimeout(ctx, l.o.Timeout)
+	defer cancel()
+
+	health := healthpb.NewHealthClient(l.conns[0])
+	var micros [5]float64
+	for i := range micros {
+		began := time.Now()
+		if _, err := health.Check(ctx, &healthpb.HealthCheckRequest{}); err != nil {
+			return
+		}
+		micros[i] = float64(time.Since(began)) / float64(time.Microsecond)
+	}
+
+	slices.Sort(micros[:])
+	result.Extra = append(result.Extra, newFigure("round-trip", micros[len(micros)/2], "µs"))
 }
 
 // run holds the state of one benchmark run or phase.

@@ -145,6 +145,8 @@ func testScenarios(t *testing.T, _ *stallingState, o bench.Options) {
 			o.Scenario, o.Rate, o.Timeout = s.Name, 20, time.Minute
 			o.NewVisitors = 0.5
 			switch s.Name {
+			case "bid-request":
+				o.Tenant = "" // this scenario has its own policy
 			case "batch-1000", "segment-10k", "segment-100k", "import":
 				o.Rate = 2 // a single request
 			}

@@ -21,6 +21,7 @@ type Scenario struct {
 	// runPhases, if set, runs a multi-phase scenario instead of a single run.
 	runPhases    func(context.Context, *load) (*Result, error)
 	needsCluster bool
+	usesSDK      bool
 }
 
 // callerFunc sends the i-th request. Each worker has its own. ctx carries the request timeout and
@@ -36,6 +37,7 @@ const ScenarioFleet = "fleet"
 const (
 	scenarioOverload = "overload"
 	scenarioSDK      = "check-stream"
+	scenarioBid      = "bid-request"
 )
 
 var scenarios = []Scenario{
@@ -44,8 +46,13 @@ var scenarios = []Scenario{
 		defaultRate: 2000, newCaller: newCheckCaller,
 	},
 	{
-		Name: scenarioSDK, Doc: "checks through the Go SDK, over one shared stream",
-		Unit: "checks", defaultRate: 10_000, newCaller: newSDKCaller,
+		Name: scenarioSDK, Doc: "checks through the Go SDK, over one stream per connection",
+		Unit: "checks", defaultRate: 10_000, newCaller: newSDKCaller, usesSDK: true,
+	},
+	{
+		Name: scenarioBid,
+		Doc:  "like check-stream, with an alias, a TC string of 750 characters and 50 vendors",
+		Unit: "checks", defaultRate: 5000, newCaller: newBidCaller, usesSDK: true,
 	},
 	{
 		Name: "batch-10", Doc: "batches of 10 checks", Unit: "decisions", defaultRate: 1000,

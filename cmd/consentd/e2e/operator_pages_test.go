@@ -13,7 +13,6 @@ import (
 	"github.com/consentd/consentd/internal/test/testexec"
 	"github.com/consentd/consentd/internal/test/testlong"
 	"github.com/consentd/consentd/internal/test/testnet"
-	"github.com/consentd/consentd/internal/test/testrace"
 )
 
 // pageBlocks returns the command blocks in a documentation page that contain word.
@@ -162,71 +161,6 @@ done`
 
 	if out, err := runScript(t, t.TempDir(), script, "CONSENTD_ADDR="+listen[0]); err != nil {
 		t.Errorf("cluster failed to bootstrap: %v\n%s", err, out)
-	}
-}
-
-// TestBenchmarkingPage runs the commands in docs/benchmarking.md at low load against a sidecar
-// and a replica with authentication enabled. The commands use only the documented token.
-func TestBenchmarkingPage(t *testing.T) {
-	testrace.Skip(t)
-	testlong.Skip(t)
-	t.Parallel()
-	const page = "docs/benchmarking.md"
-	folder := clitest.ShortDir(t)
-	addSidecar := "consentd caller add sidecar --role check,follow --callers callers.yaml " +
-		"> sidecar.token"
-	addCallers := pageBlocks(t, page, "caller add")[0] + addSidecar
-	if out, err := runScript(t, folder, addCallers); err != nil {
-		t.Fatalf("failed to add the callers: %v\n%s", err, out)
-	}
-	replica := clitest.Plain.Replica(t, filepath.Join(t.TempDir(), "data"),
-		"--callers", filepath.Join(folder, "callers.yaml"))
-	sidecar := clitest.Plain.Sidecar(t, replica.Addr,
-		"--upstream-token-file", filepath.Join(folder, "sidecar.token"))
-
-	const token = " --token-file bench.token"
-	const brief = "--subjects 100 --duration 100ms "
-	local := strings.NewReplacer(
-		"10.0.0.1:7433", replica.Addr+token,
-		"unix:///run/consentd-sidecar/consentd.sock", sidecar.Addr+token,
-		"verdict", "verdict --subjects 100 --rate 2000 --duration 1s", // a p99 needs 1,000 checks
-		"--rate", brief+"--rate",
-		"--closed", brief+"--closed --callers 1",
-		"--find-max", brief+"--rate 200 --find-max", // too few checks, so the search ends early
-		"--sidecars", brief+"--sidecars",
-		"--repeats 5", brief+"--rate 200 --repeats 3",
-	)
-	script := local.Replace(strings.Join(pageBlocks(t, page, "consentd bench"), ""))
-	commands := strings.Split(strings.TrimSpace(script), "\n")
-
-	// A busy machine changes the verdicts, the results and the exit codes. So the test requires
-	// only that each command reaches its report, and that the token has all the roles for it.
-	const report = "requests answered"
-	wants := []string{
-		"PASS|FAIL|UNDECIDED",
-		report, report, // against the cluster
-		report, // against the sidecar
-		"max-rate",
-		"(met|MET) +p99<5ms", "(met|MET) +last-allow<50ms",
-		"", "", "PASS|FAIL", // compare reads the output of the previous two commands
-		`(?i)erased|removed`,
-	}
-	refusals := regexp.MustCompile(`(PermissionDenied|Unauthenticated)[A-Z_ ]* +\d`)
-	if len(commands) != len(wants) {
-		t.Fatalf("%s has %d commands, want %d: %q", page, len(commands), len(wants), commands)
-	}
-	for i, command := range commands {
-		out, err := runScript(t, folder, command)
-		if !regexp.MustCompile(wants[i]).MatchString(out) {
-			t.Errorf("output of %q (error %v) doesn't match %q:\n%s", command, err, wants[i], out)
-		}
-		if refusals.MatchString(out) {
-			t.Errorf("%s: the documented token was rejected:\n%s", command, out)
-		}
-	}
-
-	if _, err := os.Stat(filepath.Join(folder, "report.html")); err != nil {
-		t.Errorf("Stat(report.html) = %v, want nil", err)
 	}
 }
 

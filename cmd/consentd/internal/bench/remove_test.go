@@ -6,6 +6,8 @@ import (
 	"testing"
 
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 
 	"github.com/consentd/consentd/cmd/internal/cli"
 	"github.com/consentd/consentd/internal/test/clitest"
@@ -35,6 +37,28 @@ func TestBenchRemovePurgesItsOwnTenant(t *testing.T) {
 			t.Errorf("policy list after bench --remove = %+v, want UNKNOWN_TENANT", got)
 		}
 	}
+}
+
+// "bench --remove" also covers the tenant of bid-request, unless that tenant has a real policy.
+func TestBenchRemoveCoversBidRequests(t *testing.T) {
+	t.Parallel()
+	addr := clitest.StartServer(t)
+	const first = "erased 0 ids of tenant bench\n"
+	wantRemoved := func(want string) {
+		t.Helper()
+		got := clitest.Ask(t, addr, "bench", "--addr", addr, "--remove")
+		if got.Code != cli.ExitDone || got.Stdout != want {
+			t.Errorf("bench --remove = %+v, want success with the output %q", got, want)
+		}
+	}
+
+	clitest.Must(t, addr, "bench", "--addr", addr, "--scenario", "bid-request", "--subjects", "20",
+		"--rate", "200", "--duration", "100ms", "--new-visitors", "50%", "--require", "wrong=0")
+	wantRemoved(first + "erased 21 ids of tenant bench-ads\n")
+	wantRemoved(first)
+
+	clitest.Must(t, addr, "policy", "apply", clitest.ShopPolicy, "--tenant", "bench-ads")
+	wantRemoved(first)
 }
 
 // "bench --remove" must preserve real objections in tenants that use the benchmark's policy.
@@ -100,8 +124,11 @@ type serverWithoutPurge struct {
 }
 
 func (s *serverWithoutPurge) GetPolicy(
-	context.Context, *consentv1.GetPolicyRequest,
+	_ context.Context, request *consentv1.GetPolicyRequest,
 ) (*consentv1.GetPolicyResponse, error) {
+	if request.GetTenant() != "bench" {
+		return nil, status.Error(codes.NotFound, "unknown tenant")
+	}
 	return &consentv1.GetPolicyResponse{Policy: s.policy}, nil
 }
 

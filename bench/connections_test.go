@@ -1,0 +1,48 @@
+package bench_test
+
+import (
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"google.golang.org/grpc"
+
+	"github.com/consentd/consentd/bench"
+	"github.com/consentd/consentd/bench/internal/empty"
+	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+)
+
+func TestStreamsSpreadOverAddresses(t *testing.T) {
+	t.Parallel()
+	var streams [4]atomic.Int32
+	var addresses []string
+	for i := range streams {
+		count := func(
+			service any, s grpc.ServerStream, info *grpc.StreamServerInfo, next grpc.StreamHandler,
+		) error {
+			if info.FullMethod == consentv1.PermissionService_StreamCheck_FullMethodName {
+				streams[i].Add(1)
+			}
+			return next(service, s)
+		}
+		server := empty.NewServer("offers/email", grpc.ChainStreamInterceptor(count))
+		t.Cleanup(server.Stop)
+
+		listener, _ := listen(t, "unix")
+		go server.Serve(listener)
+		addresses = append(addresses, "unix://"+listener.Addr().String())
+	}
+
+	// The workers of an open loop take turns, so each connection gets some of the 400 checks.
+	measure(t, bench.Options{
+		Scenario: "check-stream", Target: strings.Join(addresses, ","), Conns: 8, Callers: 400,
+		Rate: 2000, Duration: 200 * time.Millisecond, Warmup: -1, Subjects: 10, Allowed: 1,
+		Timeout: time.Minute,
+	})
+	for i := range streams {
+		if got := streams[i].Load(); got < 2 {
+			t.Errorf("server %d got %d streams, want at least 2", i, got)
+		}
+	}
+}
