@@ -136,12 +136,19 @@ type driverCall struct {
 	// NewEvery makes the Go and Java drivers replace every nth id in a call with a new UUID,
 	// starting with the first id.
 	NewEvery int `json:"new_every"`
+	// NewPercent makes the Go driver replace the id with a new UUID in this share of the calls.
+	NewPercent int `json:"new_percent,omitempty"`
+	// TokenFile makes the Go SDK use TLS and a token.
+	TokenFile string `json:"token_file,omitempty"`
 
 	isWrite bool
 }
 
 // allowedAt returns the expected number of allowed ids for a call that starts at position.
 func (c driverCall) allowedAt(position int) (allowed int) {
+	if position%100 < c.NewPercent {
+		return 0
+	}
 	for i := range max(1, c.Length) {
 		isNew := c.NewEvery > 0 && i%c.NewEvery == 0
 		if c.isWrite || !isNew && (position+i)%2 == 0 {

@@ -18,33 +18,12 @@ import (
 // BenchmarkNewVisitors compares a sidecar with its replica under an ad server's workload. The Go
 // SDK sends the requests over a Unix socket.
 func BenchmarkNewVisitors(b *testing.B) {
-	replica, g := startWithDataset(b)
+	replica, _ := startWithDataset(b)
 	run(b, replica.Program, "policy", "apply", "../examples/shop/policy.yaml",
 		"--addr", replica.socket)
 	sidecar := newSidecar(b, 1, []*process{replica})
 	sidecar.start()
 	sidecar.awaitReady()
-
-	// Measure latency at 2,000 checks/s, with 80% of the checks for ids that never repeat.
-	b.Run("latency", func(b *testing.B) {
-		g, f := generator{b, g.program}, figures{}
-		load := []string{
-			"--scenario", "check-stream", "--rate", everydayRate, "--new-visitors", "80%",
-		}
-		for b.Loop() {
-			missed, direct := g.measure(sidecar.socket, load...), g.measure(replica.socket, load...)
-			f.addLatency("", missed)
-			f.addLatency("replica-", direct)
-			f.addRatios("", missed, direct)
-			f.add("p99-ratio", missed.Latency.P99/direct.Latency.P99)
-
-			// Also measure over TCP, because a remote replica can't use direct connections.
-			overTCP := g.measure(replica.address, load...)
-			f.addLatency("tcp-", overTCP)
-			f.add("tcp-p99-ratio", missed.Latency.P99/overTCP.Latency.P99)
-		}
-		f.reportMedians(b)
-	})
 
 	// Measure server CPU time with 64 callers when every check is a cache miss.
 	b.Run("cpu", func(b *testing.B) {

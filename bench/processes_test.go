@@ -43,6 +43,14 @@ type process struct {
 // ready.
 func startProcesses(tb testing.TB, size int) []*process {
 	tb.Helper()
+	all := newProcesses(tb, size)
+	startAll(all)
+	return all
+}
+
+// newProcesses configures the replicas of startProcesses.
+func newProcesses(tb testing.TB, size int) []*process {
+	tb.Helper()
 	dir := tb.TempDir()
 	binary, key := filepath.Join(dir, "consentd"), filepath.Join(dir, "key")
 	run(
@@ -70,12 +78,18 @@ func startProcesses(tb testing.TB, size int) []*process {
 				strings.Join(addresses, ","),
 			)
 		}
+	}
+	return all
+}
+
+// startAll starts the processes, and waits until all are ready.
+func startAll(all []*process) {
+	for _, p := range all {
 		p.start()
 	}
 	for _, p := range all {
 		p.awaitReady()
 	}
-	return all
 }
 
 // newAlone configures an empty standalone replica that also listens on a Unix socket.

@@ -18,8 +18,7 @@ import (
 )
 
 // BenchmarkRedis compares sidecar checks with a Redis GET of a flag, using each language's standard
-// Redis client. Each iteration runs one turn per system. Percentiles cover all calls, and ratios
-// are medians across turns.
+// Redis client. Each iteration runs one turn per system. See compare for the results.
 //
 // It requires redis-server, Debian's python3-redis, a JDK, and npm install in testdata/languages.
 func BenchmarkRedis(b *testing.B) {
@@ -51,41 +50,10 @@ func BenchmarkRedis(b *testing.B) {
 	})
 }
 
-// BenchmarkUncached is like BenchmarkRedis, but no check is a cache hit, and Redis is on TCP. The
-// Go SDK calls a replica over TCP, or a sidecar on its Unix socket. "Known" ids are in the data
-// set, and "new" ids are never repeated.
-func BenchmarkUncached(b *testing.B) {
-	replica := startHTTPReplica(b)
-	redis := startRedis(b, anyCPU, replica.ids)
-	sidecar := replica.startFilledSidecar(b, anyCPU)
-	d := launchDriver(b, "go", anyCPU, replica.ids, permission, replica.ca)
-
-	for _, test := range []struct {
-		name, url string
-		newEvery  int
-	}{
-		{"replica/known", replica.address, 0},
-		{"replica/new", replica.address, 1},
-		{"sidecar/new", sidecar.socket, 1},
-	} {
-		measure := func(callers, calls int) {
-			b.Run(fmt.Sprintf("%s/callers=%d", test.name, callers), func(b *testing.B) {
-				check := driverCall{
-					Way: "check", URL: test.url, Callers: callers, NewEvery: test.newEvery,
-				}
-				get := check
-				get.Way, get.URL = "redis", redis.tcp
-				d.in(b).compare("redis", calls, check, get)
-			})
-		}
-		measure(1, 500)
-		measure(64, 4000)
-	}
-}
-
 // BenchmarkCandidates is like BenchmarkRedis, but compares filtering a list of ids with MGET, using
 // a single caller. In the "unknown" lists, 20% of the ids are new, so the sidecar must query the
-// replica. The "learner" case sends such lists to a learner instead, which has all records.
+// replica. The "replica" case sends such lists to the replica instead. In that case, all clients
+// use TCP, as they would with a remote server.
 func BenchmarkCandidates(b *testing.B) {
 	replica := startHTTPReplica(b)
 	forEachPlacement(b, func(b *testing.B, p placement) {
@@ -99,7 +67,7 @@ func compareLists(b *testing.B, replica *httpReplica, p placement, language stri
 	const idsPerTurn = 15_000
 	redis := startRedis(b, p.server, replica.ids)
 	d := launchDriver(b, language, p.client, replica.ids, permission, replica.ca)
-	measure := func(b *testing.B, server endpoints, newEvery int) {
+	measure := func(b *testing.B, server, redis endpoints, newEvery int) {
 		for _, length := range []int{100, 500} {
 			b.Run(fmt.Sprintf("ids=%d", length), func(b *testing.B) {
 				filter := server.call(language, "filter", 1)
@@ -116,24 +84,26 @@ func compareLists(b *testing.B, replica *httpReplica, p placement, language stri
 
 	// Use a large cache, so that new ids don't evict cached ids.
 	sidecar := replica.startFilledSidecar(b, p.server, "--cache-size", "256MiB")
-	b.Run("cached", func(b *testing.B) { measure(b, sidecar, 0) })
+	b.Run("cached", func(b *testing.B) { measure(b, sidecar, redis, 0) })
 
 	// The other cases involve a third process, for which a placement has no CPU.
 	if p == unpinned {
-		b.Run("unknown", func(b *testing.B) { measure(b, sidecar, 5) })
-		b.Run("learner", func(b *testing.B) {
-			measure(b, startLearner(b, replica.Program, replica.ids), 5)
+		b.Run("unknown", func(b *testing.B) { measure(b, sidecar, redis, 5) })
+		b.Run("replica", func(b *testing.B) {
+			remote := endpoints{replica.address, replica.url("http")}
+			measure(b, remote, endpoints{redis.tcp, redis.tcp}, 5)
 		})
 	}
 }
 
-// endpoints holds the URLs of a server.
-type endpoints struct{ socket, tcp string }
+// endpoints holds the URLs of a server. Go normally uses a Unix socket, and the other languages
+// always use TCP.
+type endpoints struct{ forGo, tcp string }
 
-// call returns a call to the server. Go uses the Unix socket, and the other languages use TCP.
+// call returns a call to the server.
 func (e endpoints) call(language, way string, callers int) driverCall {
 	if language == "go" {
-		return driverCall{Way: way, URL: e.socket, Callers: callers}
+		return driverCall{Way: way, URL: e.forGo, Callers: callers}
 	}
 	return driverCall{Way: way, URL: e.tcp, Callers: callers}
 }
@@ -158,28 +128,6 @@ func (r *httpReplica) startFilledSidecar(b *testing.B, cpus cpuList, flags ...st
 	return urls
 }
 
-// startLearner starts a leader that allows the ids at even indexes, and returns its learner. The
-// cluster is separate from the sidecar's, so that its heartbeats don't disturb other measurements.
-func startLearner(b *testing.B, program string, ids []string) endpoints {
-	b.Helper()
-	dir := shortDir(b)
-	key := filepath.Join(dir, "key")
-	run(b, program, "keys", "new", key)
-	newMember := func(name string) *process {
-		path := filepath.Join(dir, name)
-		return newDaemon(b, program, path, "serve", "--node-id", name, "--data-dir", path,
-			"--raft-listen", testnet.FreeAddress(b), "--pseudonym-key-file", key)
-	}
-
-	leader := newMember("leader")
-	leader.startWithHTTP("--policy", "../examples/shop/policy.yaml")
-	leader.allowEven(b, ids)
-
-	learner := newMember("learner")
-	learner.socket = "unix://" + filepath.Join(dir, "s")
-	return learner.startWithHTTP("--learner", "--join", leader.address, "--listen", learner.socket)
-}
-
 // fillCache warms the sidecar's cache by checking every id.
 func fillCache(b *testing.B, s sdk, ids []string) {
 	b.Helper()
@@ -192,7 +140,7 @@ func fillCache(b *testing.B, s sdk, ids []string) {
 
 // startRedis starts a server without persistence, or skips the benchmark if Redis isn't installed.
 // It stores "1" for the ids at even indexes, and "0" for the others.
-func startRedis(b *testing.B, cpus cpuList, ids []string) endpoints {
+func startRedis(b *testing.B, cpus cpuList, ids []string, flags ...string) endpoints {
 	b.Helper()
 	if _, err := exec.LookPath("redis-server"); err != nil {
 		b.Skip(err)
@@ -208,7 +156,7 @@ func startRedis(b *testing.B, cpus cpuList, ids []string) endpoints {
 	program, args := cpus.pin("redis-server", []string{
 		"--bind", host, "--port", port, "--unixsocket", socket, "--save", "", "--dir", dir,
 	})
-	interleave.Start(b, "unix", socket, program, args...)
+	interleave.Start(b, "unix", socket, program, append(args, flags...)...)
 
 	var commands bytes.Buffer
 	for i, id := range ids {
@@ -223,34 +171,46 @@ func startRedis(b *testing.B, cpus cpuList, ids []string) endpoints {
 }
 
 // compare measures consentd and a rival in alternating turns, each with the given number of calls.
+// The results cover all calls of a side, and each ratio is the quotient of two reported values.
 func (d *driver) compare(rival string, calls int, ours, theirs driverCall) {
 	for range d.warmupTurns {
 		d.run(ours, calls)
 		d.run(theirs, calls)
 	}
 
-	f := figures{}
-	took := map[string][]time.Duration{}
-	measure := func(prefix string, call driverCall) (p50, p99, rate float64) {
-		result := d.runTurn(call, calls)
-		took[prefix] = append(took[prefix], result.Nanoseconds...)
-		rate = float64(calls) / result.Elapsed.Seconds()
-		f.add(prefix+"calls/s", rate)
-		return percentile(result.Nanoseconds, .5), percentile(result.Nanoseconds, .99), rate
-	}
+	var own, other driverResult
 	for d.b.Loop() {
-		p50, p99, rate := measure("", ours)
-		rivalP50, rivalP99, rivalRate := measure(rival+"-", theirs)
-		f.add("p50-ratio", p50/rivalP50)
-		f.add("p99-ratio", p99/rivalP99)
-		f.add("rate-ratio", rate/rivalRate)
+		own.add(d.runTurn(ours, calls))
+		other.add(d.runTurn(theirs, calls))
 	}
 
-	for prefix, all := range took {
-		f.add(prefix+"p50-µs", percentile(all, .5))
-		f.add(prefix+"p99-µs", percentile(all, .99))
+	report := func(name, unit string, value, baseline float64) {
+		d.b.ReportMetric(value, unit)
+		d.b.ReportMetric(baseline, rival+"-"+unit)
+		d.b.ReportMetric(value/baseline, name+"-ratio")
 	}
-	f.reportMedians(d.b)
+	d.b.ReportMetric(0, "ns/op") // the iteration time is meaningless
+	report("rate", "calls/s", own.rate(), other.rate())
+	report("mean", "mean-µs", own.mean(), other.mean())
+	report("p50", "p50-µs", percentile(own.Nanoseconds, .5), percentile(other.Nanoseconds, .5))
+	report("p99", "p99-µs", percentile(own.Nanoseconds, .99), percentile(other.Nanoseconds, .99))
+}
+
+// add adds the calls of another turn.
+func (r *driverResult) add(turn driverResult) {
+	r.Nanoseconds = append(r.Nanoseconds, turn.Nanoseconds...)
+	r.Elapsed += turn.Elapsed
+}
+
+func (r *driverResult) rate() float64 { return float64(len(r.Nanoseconds)) / r.Elapsed.Seconds() }
+
+// mean returns the mean latency in microseconds.
+func (r *driverResult) mean() float64 {
+	var sum time.Duration
+	for _, took := range r.Nanoseconds {
+		sum += took
+	}
+	return float64(sum) / 1e3 / float64(len(r.Nanoseconds))
 }
 
 // percentile returns a percentile in microseconds. It sorts the durations.

@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	"errors"
+	"fmt"
 	"strings"
 	"time"
 
@@ -10,14 +11,23 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
 
+	"github.com/consentd/consentd/bench/internal/bid"
 	"github.com/consentd/consentd/client"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
-func (w way) connectToConsentd(ctx context.Context, permission string) (*target, error) {
+func (w way) connectToConsentd(ctx context.Context, s setup) (*target, error) {
+	permission := s.permission
 	var options []client.Option
 	if w.Way == "unary" {
 		options = append(options, client.WithUnaryCalls())
+	}
+	if w.TokenFile != "" {
+		config, err := s.ca.Config()
+		if err != nil {
+			return nil, err
+		}
+		options = append(options, client.WithTLS(config), client.WithTokenFile(w.TokenFile))
 	}
 	c, err := client.Dial(ctx, w.URL, options...)
 	if err != nil {
@@ -42,6 +52,8 @@ func (w way) connectToConsentd(ctx context.Context, permission string) (*target,
 	switch w.Way {
 	case "filter":
 		return &target{measured: filter}, nil
+	case "bid", "consistent-bid":
+		return &target{measured: newBidCall(c, s.ids, w.Way == "consistent-bid")}, nil
 	case "grant":
 		return &target{measured: grant, readBack: withRetries(check, time.Second)}, nil
 	default:
@@ -49,12 +61,42 @@ func (w way) connectToConsentd(ctx context.Context, permission string) (*target,
 	}
 }
 
-func (w way) connectToRedis() *target {
-	network, address, _ := strings.Cut(w.URL, "://")
-	if network == "redis" {
-		network = "tcp"
+// newBidCall returns a call that checks a bid request, and verifies the allowed vendors. The ids at
+// even indexes accept all bidders.
+func newBidCall(c *client.Client, all []string, isFullyConsistent bool) call {
+	visitors := bid.NewVisitors()
+	indexes := map[string]uint64{}
+	for _, id := range all {
+		indexes[id] = uint64(len(indexes))
 	}
-	c := redis.NewClient(&redis.Options{Network: network, Addr: address, PoolSize: w.Callers})
+
+	return func(ctx context.Context, ids []string) (int, error) {
+		visitor := indexes[ids[0]]
+		acceptsAll := visitor%2 == 0
+		question := visitors.Question(ids[0], visitor, acceptsAll)
+		question.Consistency.Full = isFullyConsistent
+
+		answer, err := c.Check(ctx, question)
+		if err == nil && !visitors.IsRight(answer, acceptsAll) {
+			return 0, fmt.Errorf("wrong answer for visitor %d: %+v", visitor, answer)
+		}
+		return oneIf(answer.Allowed), err
+	}
+}
+
+func (w way) connectToRedis(s setup) (*target, error) {
+	options, err := redis.ParseURL(w.URL)
+	if err != nil {
+		return nil, err
+	}
+	options.PoolSize = w.Callers
+	if options.TLSConfig != nil {
+		if options.TLSConfig, err = s.ca.Config(); err != nil {
+			return nil, err
+		}
+	}
+
+	c := redis.NewClient(options)
 	if w.Way == "redis" {
 		return &target{measured: func(ctx context.Context, ids []string) (int, error) {
 			flag, err := c.Get(ctx, ids[0]).Result()
@@ -62,7 +104,7 @@ func (w way) connectToRedis() *target {
 				return 0, nil // an unknown id is denied
 			}
 			return oneIf(flag == "1"), err
-		}}
+		}}, nil
 	}
 
 	return &target{measured: func(ctx context.Context, ids []string) (allowed int, err error) {
@@ -71,7 +113,7 @@ func (w way) connectToRedis() *target {
 			allowed += oneIf(flag == "1")
 		}
 		return allowed, err
-	}}
+	}}, nil
 }
 
 // connectToEtcd returns a target that stores a consent's proof under its id.

@@ -16,20 +16,24 @@ import (
 
 	"github.com/google/uuid"
 	"golang.org/x/sync/errgroup"
+
+	"github.com/consentd/consentd/client"
 )
 
 // way identifies a client configuration: the call type, the server and the concurrency.
 type way struct {
-	Way     string `json:"way"`
-	URL     string `json:"url"`
-	Callers int    `json:"callers"`
+	Way       string `json:"way"`
+	URL       string `json:"url"`
+	Callers   int    `json:"callers"`
+	TokenFile string `json:"token_file"`
 }
 
 type turn struct {
 	way
-	Positions []int `json:"positions"`
-	Length    int   `json:"length"`
-	NewEvery  int   `json:"new_every"`
+	Positions  []int `json:"positions"`
+	Length     int   `json:"length"`
+	NewEvery   int   `json:"new_every"`
+	NewPercent int   `json:"new_percent"`
 }
 
 type result struct {
@@ -47,21 +51,27 @@ type target struct {
 	readBack call // set if the measured call is a write
 }
 
+// setup holds the values that the command line gives to all turns.
+type setup struct {
+	ids        []string
+	permission string
+	ca         client.TLSFiles
+}
+
 func main() {
-	if err := serve(context.Background(), os.Args[1], os.Args[2]); !errors.Is(err, io.EOF) {
+	text, err := os.ReadFile(os.Args[1]) //nolint:gosec // the benchmark names its own file
+	if err != nil {
+		log.Fatal(err)
+	}
+	s := setup{strings.Fields(string(text)), os.Args[2], client.TLSFiles{CA: os.Args[3]}}
+	if err := serve(context.Background(), s); !errors.Is(err, io.EOF) {
 		log.Fatal(err)
 	}
 }
 
 // serve reads JSON benchmark requests from standard input until EOF. It runs each one, and writes
 // the result to standard output.
-func serve(ctx context.Context, idsFile, permission string) error {
-	text, err := os.ReadFile(idsFile) //nolint:gosec // the benchmark names its own file
-	if err != nil {
-		return err
-	}
-	ids := strings.Fields(string(text))
-
+func serve(ctx context.Context, s setup) (err error) {
 	targets := map[way]*target{}
 	turns, results := json.NewDecoder(os.Stdin), json.NewEncoder(os.Stdout)
 	for {
@@ -70,12 +80,12 @@ func serve(ctx context.Context, idsFile, permission string) error {
 			return err
 		}
 		if targets[t.way] == nil {
-			if targets[t.way], err = t.connect(ctx, permission); err != nil {
+			if targets[t.way], err = t.connect(ctx, s); err != nil {
 				return err
 			}
 		}
 
-		r, err := t.run(ctx, targets[t.way], ids)
+		r, err := t.run(ctx, targets[t.way], s.ids)
 		if err != nil {
 			return err
 		}
@@ -85,10 +95,10 @@ func serve(ctx context.Context, idsFile, permission string) error {
 	}
 }
 
-func (w way) connect(ctx context.Context, permission string) (*target, error) {
+func (w way) connect(ctx context.Context, s setup) (*target, error) {
 	switch w.Way {
 	case "redis", "mget":
-		return w.connectToRedis(), nil
+		return w.connectToRedis(s)
 	case "put":
 		return w.connectToEtcd(5 * time.Second)
 	case "put-failover":
@@ -96,7 +106,7 @@ func (w way) connect(ctx context.Context, permission string) (*target, error) {
 		// timeout to fail over quickly.
 		return w.connectToEtcd(100 * time.Millisecond)
 	default:
-		return w.connectToConsentd(ctx, permission)
+		return w.connectToConsentd(ctx, s)
 	}
 }
 
@@ -107,6 +117,9 @@ func (t turn) run(ctx context.Context, server *target, ids []string) (result, er
 		lists[i] = slices.Clone(ids[at : at+max(1, t.Length)])
 		for n := 0; t.NewEvery > 0 && n < len(lists[i]); n += t.NewEvery {
 			lists[i][n] = uuid.NewString()
+		}
+		if at%100 < t.NewPercent {
+			lists[i][0] = uuid.NewString()
 		}
 	}
 
