@@ -3,6 +3,7 @@ package bench_test
 import (
 	"context"
 	"slices"
+	"sync/atomic"
 	"testing"
 	"unicode/utf8"
 
@@ -40,7 +41,7 @@ func BenchmarkNearHit(b *testing.B) {
 //
 // The floor measures the work that remains with any decoder: the same check without signals, UTF-8
 // validation of the string, and one vendor list per result. The "registered" variants use a policy
-// with 1,500 registered vendors.
+// with 1,500 registered vendors. The "stream" variants go to a replica instead of the cache.
 func BenchmarkAdRequest(b *testing.B) {
 	near := dialAdServer(b, testads.Policy)
 	near.runHits(b, "uuid", testads.IDFormats[0].IDs(visitors))
@@ -72,6 +73,43 @@ func BenchmarkAdRequest(b *testing.B) {
 		near.runAdRequests(b, shape.Name, questions)
 		registered.runAdRequests(b, shape.Name+"-registered", questions)
 	}
+
+	runStreamedAdRequests(b, requests)
+}
+
+// runStreamedAdRequests measures the CPU time of client and replica, with several times as many
+// bytes in flight as a caller may send by itself. The baseline has no alias and no signals.
+func runStreamedAdRequests(b *testing.B, requests []testads.Request) {
+	b.Helper()
+	const callers, checksPerOp = 256, 16
+	node := openNode(b)
+	putPolicy(b, node, "ads", testads.Policy)
+	remote := dialSDK(b, serveNode(b, node), client.WithTenant("ads"))
+
+	var plain, bids []client.Question
+	for _, r := range requests {
+		q := client.Question{Subject: r.Subject, Permission: testads.Permissions[0]}
+		plain = append(plain, q)
+
+		q.AlsoKnownAs = client.NewIDs(r.Alias)
+		q.Signals = &client.Signals{TCString: r.TCString, Vendors: r.Vendors}
+		bids = append(bids, q)
+	}
+
+	run := func(name string, questions []client.Question) {
+		var next atomic.Int64
+		runConcurrently(b, name, callers, 1, func() error {
+			for range checksPerOp {
+				q := questions[next.Add(1)%visitors]
+				if _, err := remote.Check(context.Background(), q); err != nil {
+					return err
+				}
+			}
+			return nil
+		})
+	}
+	run("stream-plain", plain)
+	run("stream-bid", bids)
 }
 
 // runAdRequests benchmarks one check with a vendor list per visitor.
