@@ -16,18 +16,15 @@ import (
 
 	"github.com/consentd/consentd/cluster/chaos/released"
 	"github.com/consentd/consentd/internal/test/testlong"
+	"github.com/consentd/consentd/internal/test/testrelease"
 )
 
 // TestExportedNamesOfReleases generates a program that uses every exported name of a release with
 // its released type, and type-checks the program against the current packages.
 func TestExportedNamesOfReleases(t *testing.T) {
 	testlong.SkipUnlessFull(t)
-	for _, commit := range []string{
-		released.First, released.Second, released.Third, released.Fourth, released.Fifth,
-		released.Sixth, released.Seventh, released.Eighth, released.Ninth, released.Tenth,
-		released.Eleventh,
-	} {
-		sources, err := released.Sources(t.Context(), commit, t.TempDir())
+	for _, release := range testrelease.Compared("0.1.0") {
+		sources, err := released.Sources(t.Context(), release.Commit, t.TempDir())
 		if errors.Is(err, released.ErrNoHistory) {
 			t.Skip(err)
 		}
@@ -47,7 +44,7 @@ func TestExportedNamesOfReleases(t *testing.T) {
 				if e := new(types.Error); errors.As(err, e) && !e.Soft { // e.g. unused imports are soft
 					line := strings.Split(program, "\n")[fset.Position(e.Pos).Line-1]
 					t.Errorf("%s: incompatible API change since release %s: %s\n%s",
-						path, commit, e.Msg, line)
+						path, release.Version, e.Msg, line)
 				}
 			}}
 			_, _ = config.Check("uses", fset, []*ast.File{file}, nil)

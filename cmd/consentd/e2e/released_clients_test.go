@@ -17,13 +17,11 @@ import (
 	"github.com/consentd/consentd/internal/test/testlong"
 	"github.com/consentd/consentd/internal/test/testnet"
 	"github.com/consentd/consentd/internal/test/testrace"
+	"github.com/consentd/consentd/internal/test/testrelease"
 )
 
 // comparedReleases lists the releases whose tests and outputs are compared with the current code.
-var comparedReleases = []string{
-	released.Fifth, released.Sixth, released.Seventh, released.Eighth, released.Ninth,
-	released.Tenth, released.Eleventh,
-}
+var comparedReleases = testrelease.Compared("0.4.0")
 
 func releasedSources(t *testing.T, commit string) (dir string) {
 	t.Helper()
@@ -46,11 +44,11 @@ func releasedSources(t *testing.T, commit string) (dir string) {
 // compilers and JVMs can starve a process of CPU time for that long.
 func TestReleasedClientTests(t *testing.T) {
 	testrace.Skip(t)
-	for _, commit := range comparedReleases {
-		t.Run(commit, func(t *testing.T) {
-			sources := releasedSources(t, commit)
+	for _, release := range comparedReleases {
+		t.Run(release.Version, func(t *testing.T) {
+			sources := releasedSources(t, release.Commit)
 			replaceClientPackages(t, sources)
-			amendReleasedTests(t, commit, sources)
+			amendReleasedTests(t, release, sources)
 			overlay := writeOverlay(t, sources)
 
 			t.Run("examples of the Go SDK", func(t *testing.T) {
@@ -171,10 +169,10 @@ var streamAmendments = []amendment{
 	{javaStreamTest, "@Test\n  void slowEchoIsRejected", "void slowEchoIsRejected"},
 }
 
-func amendReleasedTests(t *testing.T, commit, sources string) {
+func amendReleasedTests(t *testing.T, release testrelease.Release, sources string) {
 	t.Helper()
 	patches := amendments
-	if slices.Index(comparedReleases, commit) < slices.Index(comparedReleases, released.Tenth) {
+	if release.IsBefore("0.9.0") {
 		patches = slices.Concat(amendments, streamAmendments)
 	}
 
@@ -302,9 +300,9 @@ try {
 func TestReleasedClientPackages(t *testing.T) {
 	testrace.Skip(t)
 	t.Parallel()
-	for _, commit := range comparedReleases {
-		t.Run(commit, func(t *testing.T) {
-			sources := releasedSources(t, commit)
+	for _, release := range comparedReleases {
+		t.Run(release.Version, func(t *testing.T) {
+			sources := releasedSources(t, release.Commit)
 			api := testnet.FreeAddress(t)
 			policy := clitest.WriteFile(t, "policy.yaml", "purposes: {offers: {bases: [consent]}}")
 			clitest.Plain.Replica(t, filepath.Join(t.TempDir(), "data"),

@@ -84,10 +84,10 @@ purposes:
 func TestReleasedCommands(t *testing.T) {
 	testrace.Skip(t)
 	t.Parallel()
-	for _, commit := range comparedReleases {
-		t.Run(commit, func(t *testing.T) {
-			shop := filepath.Join(releasedSources(t, commit), "examples", "shop")
-			path, err := released.Build(t.Context(), commit, t.TempDir())
+	for _, compared := range comparedReleases {
+		t.Run(compared.Version, func(t *testing.T) {
+			shop := filepath.Join(releasedSources(t, compared.Commit), "examples", "shop")
+			path, err := released.Build(t.Context(), compared.Commit, t.TempDir())
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -96,7 +96,7 @@ func TestReleasedCommands(t *testing.T) {
 
 			today := clitest.Plain
 			older := programs{commandLine: release, backup: release, server: today}
-			if commit == released.Fifth {
+			if compared.Version == "0.4.0" {
 				older.backup = today // see backupCommands
 			}
 

@@ -13,11 +13,11 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"github.com/consentd/consentd/cluster/chaos/released"
 	"github.com/consentd/consentd/internal/test/clitest"
 	"github.com/consentd/consentd/internal/test/testlong"
 	"github.com/consentd/consentd/internal/test/testnet"
 	"github.com/consentd/consentd/internal/test/testrace"
+	"github.com/consentd/consentd/internal/test/testrelease"
 )
 
 // TestReleasedData opens data directories and backups written by each release. Every replica must
@@ -27,17 +27,15 @@ func TestReleasedData(t *testing.T) {
 	testrace.Skip(t)
 	testlong.Skip(t)
 	t.Parallel()
-	releases := []string{released.First, released.Eleventh}
-	if testlong.Full() {
-		releases = append(releases, released.Second, released.Third, released.Fourth,
-			released.Fifth, released.Sixth, released.Seventh, released.Eighth, released.Ninth,
-			released.Tenth)
+	releases := testrelease.All
+	if !testlong.Full() {
+		releases = []testrelease.Release{releases[0], testrelease.Last}
 	}
 
 	// The releases are tested sequentially, because each needs seven processes.
 	for _, release := range releases {
-		t.Run(release, func(t *testing.T) {
-			recorded := filepath.Join("testdata", "releases", release)
+		t.Run(release.Version, func(t *testing.T) {
+			recorded := filepath.Join("testdata", "releases", release.Commit)
 			dir := unpackRecorded(t, filepath.Join(recorded, "data.tar.gz"))
 			key := filepath.Join(dir, "pseudonym.key")
 
