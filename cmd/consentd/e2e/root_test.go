@@ -513,7 +513,7 @@ func TestCommandsOfReleases(t *testing.T) {
 	testrace.Skip(t)
 	t.Parallel()
 	for name, release := range map[string]clitest.Program{"first": clitest.FirstRelease,
-		"second": clitest.SecondRelease} {
+		"second": clitest.SecondRelease, "last": clitest.LastRelease} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			root := root.NewCommand(&cli.Context{Process: cli.Process{Version: cli.NewVersion("devel", "unknown")}})
