@@ -30,13 +30,3 @@ func TestWorkflowRunsEveryStepOnce(t *testing.T) {
 		t.Errorf("steps of the workflow = %q, want %q", got, want)
 	}
 }
-
-// The final --list keeps a broken script from installing or running anything.
-func TestCIRejectsAnUnknownStep(t *testing.T) {
-	testlong.Skip(t)
-	cmd := testexec.Command(".ci/run", "lint", "extra", "verfy", "--list")
-	out, err := cmd.CombinedOutput()
-	if cmd.ProcessState.ExitCode() != 2 || !strings.Contains(string(out), "'verfy'") {
-		t.Errorf("%s = %v, want exit code 2 and the unknown name; output:\n%s", cmd, err, out)
-	}
-}

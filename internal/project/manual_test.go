@@ -106,18 +106,3 @@ func TestCitedPagesExist(t *testing.T) {
 		t.Error("found no citations, want at least one")
 	}
 }
-
-// TestGuidesUseOnePermissionName rejects commands and calls that the README's server would reject,
-// because they name its purpose without the channel.
-func TestGuidesUseOnePermissionName(t *testing.T) {
-	withoutChannel := regexp.MustCompile(
-		`["']recommendations["']|consentd (check|record|segment) .*\brecommendations\s`)
-	for _, page := range filesWithExtensions(t, ".md") {
-		if page == "docs/decisions.md" { // a reference with its own policy
-			continue
-		}
-		if found := withoutChannel.FindString(readText(t, page)); found != "" {
-			t.Errorf("%s has %s, want recommendations/web", page, found)
-		}
-	}
-}

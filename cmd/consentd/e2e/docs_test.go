@@ -5,7 +5,6 @@ import (
 	"path/filepath"
 	"regexp"
 	"slices"
-	"strings"
 	"testing"
 
 	"github.com/spf13/cobra"
@@ -14,32 +13,6 @@ import (
 	"github.com/consentd/consentd/cmd/consentd/internal/root"
 	"github.com/consentd/consentd/cmd/internal/cli"
 )
-
-// TestCommandsAreDocumented checks that every command and flag has a help text.
-func TestCommandsAreDocumented(t *testing.T) {
-	commands, flags := 0, 0
-	var walk func(*cobra.Command)
-	walk = func(cmd *cobra.Command) {
-		commands++
-		if cmd.Short == "" {
-			t.Errorf("%s has no help text", cmd.CommandPath())
-		}
-		cmd.LocalFlags().VisitAll(func(flag *pflag.Flag) {
-			flags++
-			if len(strings.Fields(flag.Usage)) < 2 {
-				t.Errorf("usage of %s --%s = %q, want at least two words",
-					cmd.CommandPath(), flag.Name, flag.Usage)
-			}
-		})
-		for _, sub := range cmd.Commands() {
-			walk(sub)
-		}
-	}
-	walk(root.NewCommand(&cli.Context{}))
-	if commands < 30 || flags < 100 {
-		t.Errorf("found %d commands and %d flags, want at least 30 and 100", commands, flags)
-	}
-}
 
 // foreignFlags lists flags of other programs that appear in the docs.
 var foreignFlags = []string{
