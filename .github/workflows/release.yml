@@ -31,7 +31,7 @@ jobs:
       - name: Build programs, packages, images, the chart, the clients, a bill of materials and checksums
         id: packages
         run: make packages VERSION="$GITHUB_REF_NAME" IMAGE_REGISTRY="$REGISTRY_HOST/${GITHUB_REPOSITORY_OWNER,,}"
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v6
         with:
           name: dist
           path: dist
@@ -47,7 +47,7 @@ jobs:
       contents: write # for the release
       packages: write # for the images and the chart
     steps:
-      - uses: actions/download-artifact@v5
+      - uses: actions/download-artifact@v7
         with:
           name: dist
           path: dist
