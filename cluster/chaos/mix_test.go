@@ -34,6 +34,7 @@ func TestProcesses(t *testing.T) {
 	for seed := range Seeds(t, Runs(t, 1)) {
 		t.Run(fmt.Sprintf("seed %d", seed), func(t *testing.T) {
 			plan := stretch(NewPlan(seed, Faults(t, nemeses), 3, 4*time.Second))
+			plan = withoutImpossibleFaults(t, plan)
 			result := report.Begin(t, seed, plan)
 			r := newRun(t, seed, plan)
 			result.Ops = r.runPlan(plan)

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strconv"
 	"syscall"
+	"testing"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -82,8 +83,56 @@ func (r *run) ignoreLog(d *rand.Rand) func() {
 // blockIO is the cgroup directory for block I/O throttling.
 const blockIO = "/sys/fs/cgroup/blkio"
 
-// slowDisk throttles a replica's disk to a few writes per second or less. It requires root and
-// cgroup v1, and is otherwise a no-op.
+// diskThrottle is a cgroup that limits the writes of its processes to one disk.
+type diskThrottle struct{ group, device string }
+
+// newDiskThrottle creates a throttle without limits for the disk of dir. It requires root, cgroup
+// v1, and a disk that the kernel can throttle.
+func newDiskThrottle(dir, name string) (diskThrottle, error) {
+	var disk unix.Stat_t
+	if err := unix.Stat(dir, &disk); err != nil {
+		return diskThrottle{}, err
+	}
+
+	number := uint64(disk.Dev) //nolint:unconvert // an int32 on macOS
+	throttle := diskThrottle{
+		group:  filepath.Join(blockIO, fmt.Sprintf("consentd-chaos-%d-%s", os.Getpid(), name)),
+		device: fmt.Sprintf("%d:%d", unix.Major(number), unix.Minor(number)),
+	}
+	if err := os.Mkdir(throttle.group, 0o755); err != nil {
+		return diskThrottle{}, err
+	}
+	if err := throttle.limit("write_iops_device", 0); err != nil {
+		return diskThrottle{}, errors.Join(err, os.Remove(throttle.group))
+	}
+	return throttle, nil
+}
+
+// limit sets one of the limits. 0 removes it.
+func (d diskThrottle) limit(file string, most int) error {
+	return os.WriteFile(filepath.Join(d.group, "blkio.throttle."+file),
+		fmt.Appendf(nil, "%s %d", d.device, most), 0)
+}
+
+// withoutImpossibleFaults removes the slow disks from a plan if this machine can't inject them. The
+// other steps are unchanged, so a seed selects them on every machine.
+func withoutImpossibleFaults(t *testing.T, plan Plan) Plan {
+	t.Helper()
+	isSlowDisk := func(s Step) bool { return s.Fault == slowDisk }
+	if !slices.ContainsFunc(plan, isSlowDisk) {
+		return plan
+	}
+
+	probe, err := newDiskThrottle(t.TempDir(), "probe")
+	if err != nil {
+		t.Logf("leaving out the fault %q: %v", slowDisk, err)
+		return slices.DeleteFunc(plan, isSlowDisk)
+	}
+	_ = os.Remove(probe.group)
+	return plan
+}
+
+// slowDisk throttles a replica's disk to a few writes per second or less.
 func (r *run) slowDisk(d *rand.Rand) func() {
 	all := r.running()
 	if len(all) == 0 {
@@ -93,36 +142,27 @@ func (r *run) slowDisk(d *rand.Rand) func() {
 	if leader := r.knownLeader(); leader != nil && d.IntN(2) == 0 {
 		target = leader
 	}
-	var disk unix.Stat_t
-	if err := unix.Stat(r.dir, &disk); err != nil {
-		r.t.Fatal(err)
-	}
-	number := uint64(disk.Dev) //nolint:unconvert // an int32 on macOS
-	device := fmt.Sprintf("%d:%d", unix.Major(number), unix.Minor(number))
-	group := filepath.Join(blockIO, fmt.Sprintf("consentd-chaos-%d-%s", os.Getpid(), target.id))
-	if os.Mkdir(group, 0o755) != nil {
+	throttle, err := newDiskThrottle(r.dir, target.id)
+	if err != nil { // an overlapping step already throttles the replica
 		return nil
 	}
-	limit := func(file string, most int) error {
-		return os.WriteFile(filepath.Join(group, "blkio.throttle."+file),
-			fmt.Appendf(nil, "%s %d", device, most), 0)
-	}
-	slow := limit("write_iops_device", 2+d.IntN(30))
+	slow := throttle.limit("write_iops_device", 2+d.IntN(30))
 	if d.IntN(2) == 0 {
-		slow = limit("write_bps_device", 512) // 8s per page
+		slow = throttle.limit("write_bps_device", 512) // 8s per page
 	}
 	move := func(to string) error {
 		return os.WriteFile(filepath.Join(to, "cgroup.procs"),
 			[]byte(strconv.Itoa(target.process.PID())), 0)
 	}
-	if slow == nil && move(group) == nil {
+	if slow == nil && move(throttle.group) == nil {
 		r.countEffect()
 	}
 	return func() {
-		_ = errors.Join(limit("write_iops_device", 0), limit("write_bps_device", 0))
+		_ = throttle.limit("write_iops_device", 0)
+		_ = throttle.limit("write_bps_device", 0)
 		if target.process != nil {
 			_ = move(blockIO)
 		}
-		_ = os.Remove(group)
+		_ = os.Remove(throttle.group)
 	}
 }
