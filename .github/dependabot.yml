@@ -1,0 +1,25 @@
+version: 2
+updates:
+  - package-ecosystem: gomod
+    directories:
+      - /
+      - /bench/peers
+      - /bench/rivals
+      - /console/browser
+      - /examples/adserver
+      - /tools
+      - /tools/packages
+      - /tools/protoc
+    schedule:
+      interval: monthly
+    # Several modules import the main one or must match its protobuf version, so they change together.
+    groups:
+      modules:
+        patterns: ["*"]
+  - package-ecosystem: github-actions
+    directory: /
+    schedule:
+      interval: monthly
+    groups:
+      actions:
+        patterns: ["*"]
