@@ -67,25 +67,30 @@ over the configuration file (--config). See docs/cli.md for exit codes and JSON 
 	c.Prepare(root)
 	c.AddFlags(root.PersistentFlags())
 
+	const administration = "Administration"
+	root.SetHelpCommandGroupID(administration)
+	root.SetCompletionCommandGroupID(administration)
+
 	for _, group := range []struct {
 		title    string
 		commands []*cobra.Command
 	}{
 		{"Checks and events", []*cobra.Command{
-			check.NewCommand(c), record.NewCommand(c), record.NewSubjectCommand(c),
-			console.NewCommand(c),
+			check.NewCommand(c), record.NewCommand(c), check.NewSegmentCommand(c),
+			check.NewWatchCommand(c), importtable.NewCommand(c),
 		}},
 		{"Servers", []*cobra.Command{
 			serve.NewCommand(c), sidecar.NewCommand(c), daemon.NewReadyCommand(c),
 		}},
-		{"Imports and audiences", []*cobra.Command{
-			lists.NewAuditCommand(c), lists.NewImportCommand(c), importtable.NewCommand(c),
-			check.NewSegmentCommand(c), check.NewWatchCommand(c),
-		}},
-		{"Administration", []*cobra.Command{
+		{administration, []*cobra.Command{
 			policy.NewCommand(c, policytest.NewCommand(c, check.Describe)),
 			cluster.NewCommand(c), caller.NewCommand(c),
 			cluster.NewKeysCommand(c), policy.NewTenantCommand(c), bench.NewCommand(c),
+			newVersionCommand(c),
+		}},
+		{"Mailing lists, console and data subject requests", []*cobra.Command{
+			lists.NewAuditCommand(c), lists.NewImportCommand(c), console.NewCommand(c),
+			record.NewSubjectCommand(c),
 		}},
 	} {
 		root.AddGroup(&cobra.Group{ID: group.title, Title: group.title + ":"})
@@ -94,13 +99,15 @@ over the configuration file (--config). See docs/cli.md for exit codes and JSON 
 			root.AddCommand(command)
 		}
 	}
+	return root
+}
 
-	root.AddCommand(&cobra.Command{
+func newVersionCommand(c *cli.Context) *cobra.Command {
+	return &cobra.Command{
 		Use: "version", Short: "Print the version", Example: "  consentd version -o json",
 		Args: cobra.NoArgs,
 		RunE: c.WrapRun(func(*cobra.Command, []string) error {
 			return c.Print(c.Version, func(w io.Writer) { fmt.Fprint(w, c.Version.Line()) })
 		}),
-	})
-	return root
+	}
 }
