@@ -189,8 +189,9 @@ var (
 
 // A cluster that has lost its data lacks the policy too. With only the policy back, it would allow
 // objectors.
-const unknownPermissionHint = "correct the name. If it worked before, rule out lost data. If it " +
-	"is new, add it to the policy"
+const unknownPermissionHint = "check the spelling. If this name worked before, the cluster may " +
+	"have lost its data, including opt-outs: first read deploy/monitoring/README.md#lost-data. " +
+	"If the permission is new, add it to the policy"
 
 // UnknownPermission returns an ErrUnknownPermission. The message includes the name only if it is
 // syntactically valid, because any other text may be a subject's id.
