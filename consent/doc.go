@@ -2,6 +2,10 @@
 // events into a compact record, and decides from a policy, a record and a time whether a use of the
 // person's data is allowed.
 //
+// Applications call package client, and need only a few declarations from here: [Decision] with its
+// [Reason] and [Obligations], [Revision], and errors such as [ErrStale], [ErrOverloaded] and
+// [ErrOutcomeUnknown]. The rest is for consentd's servers and caches.
+//
 // Every replica runs this code on the same input, so it must be deterministic. The package doesn't
 // perform I/O, read the clock, start goroutines or log. The caller supplies times and histories,
 // and stores the results. In consentd, that caller is package store.
@@ -161,8 +165,6 @@
 //	fold*      the fold; begin with fold.go, fold_marks.go and fold_grants.go
 //	summary*   the same fold without the history
 //
-// For replays, read fold_replay_dating.go first. DESIGN.md lists every file, and covers rejected
+// For replays, read fold_replay_dating.go first. README.md lists every file, and covers rejected
 // alternatives, trade-offs and limits.
-//
-// Programs that use package client import this package for its reasons, obligations and errors.
 package consent

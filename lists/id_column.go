@@ -39,7 +39,7 @@ type GuessWarner interface {
 }
 
 // ConfirmColumn checks a guessed id column against the other candidate columns. If the guess is
-// ambiguous, it returns a *FileError that wraps a *RowError with the candidates. See DESIGN.md for
+// ambiguous, it returns a *FileError that wraps a *RowError with the candidates. See README.md for
 // the rule.
 //
 // Call ConfirmColumn before reading the first row. It scans a list only if more than one column

@@ -169,7 +169,7 @@
 //  16. Nothing proportional to the data set runs under the apply lock, or is awaited there. While
 //     that lock is held, no opt-out is acknowledged.
 //
-// DESIGN.md describes the mechanisms behind these guarantees, their trade-offs, and the exceptions
+// README.md describes the mechanisms behind these guarantees, their trade-offs, and the exceptions
 // to the last invariant.
 //
 // Released names in this package keep working, but new programs should use package client.

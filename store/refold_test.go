@@ -14,7 +14,7 @@ import (
 func TestMigrationReachesNewestFold(t *testing.T) {
 	if foldrules.Oldest != foldrules.Newest {
 		t.Errorf("foldrules.Newest = %d, want %d: stored records would keep the old fold. "+
-			`See "Change the fold" in consent/DESIGN.md`, foldrules.Newest, foldrules.Oldest)
+			`See "Change the fold" in consent/README.md`, foldrules.Newest, foldrules.Oldest)
 	}
 }
 

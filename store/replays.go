@@ -8,7 +8,7 @@ import (
 
 // Attributes, links and privacy signal opt-outs are stored as sent, even if they are replays. Each
 // replay replaces the previous one, so a history contains only the original and the newest replay.
-// DESIGN.md explains why replays aren't dropped on arrival.
+// README.md explains why replays aren't dropped on arrival.
 
 // replayPruner keeps resent events from growing a subject's history, by removing the previous
 // resent copy when a new one is added.

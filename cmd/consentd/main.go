@@ -2,7 +2,7 @@
 //
 // The serve command runs a replica, and the sidecar command runs a near cache. The other commands
 // are gRPC clients and implement no legal rules. Data is written to standard output and messages to
-// standard error, so they can be redirected separately. See DESIGN.md for the architecture.
+// standard error, so they can be redirected separately. See cmd/README.md for the architecture.
 package main
 
 import (

@@ -94,11 +94,11 @@ func receiverType(d *ast.FuncDecl) string {
 	}
 }
 
-// TestDesignNamesFiles checks that the files mentioned in each package's DESIGN.md exist.
-func TestDesignNamesFiles(t *testing.T) {
-	pages, err := filepath.Glob("*/DESIGN.md")
+// TestReadmesNameFiles checks that the files mentioned in each top-level README.md exist.
+func TestReadmesNameFiles(t *testing.T) {
+	pages, err := filepath.Glob("*/README.md")
 	if err != nil || len(pages) == 0 {
-		t.Fatalf("Glob(*/DESIGN.md) = %d files, %v, want at least one", len(pages), err)
+		t.Fatalf("Glob(*/README.md) = %d files, %v, want at least one", len(pages), err)
 	}
 	for _, name := range pages {
 		page, err := os.ReadFile(name)
@@ -126,7 +126,7 @@ func TestFileMapsAreComplete(t *testing.T) {
 		{"cmd", "Packages", "internal/[a-z]*", "](%s)"},
 		{"cmd", "Packages", "consentd/internal/[a-z]*", "](%s)"},
 	} {
-		_, fileMap, _ := strings.Cut(readText(t, tt.dir+"/DESIGN.md"), "\n## "+tt.heading+"\n")
+		_, fileMap, _ := strings.Cut(readText(t, tt.dir+"/README.md"), "\n## "+tt.heading+"\n")
 		fileMap, _, _ = strings.Cut(fileMap, "\n## ")
 
 		names, err := fs.Glob(os.DirFS(tt.dir), tt.pattern)
@@ -136,7 +136,7 @@ func TestFileMapsAreComplete(t *testing.T) {
 		for _, name := range names {
 			isExempt := name == "doc.go" || strings.HasSuffix(name, "_test.go")
 			if !isExempt && !strings.Contains(fileMap, fmt.Sprintf(tt.entry, name)) {
-				t.Errorf("%s/DESIGN.md lacks %s: add it under %q", tt.dir, name, tt.heading)
+				t.Errorf("%s/README.md lacks %s: add it under %q", tt.dir, name, tt.heading)
 			}
 		}
 	}
