@@ -25,6 +25,7 @@ import (
 	"github.com/consentd/consentd/internal/test/testexec"
 	"github.com/consentd/consentd/internal/test/testlong"
 	"github.com/consentd/consentd/internal/test/testnet"
+	"github.com/consentd/consentd/internal/test/testrace"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
@@ -53,7 +54,7 @@ var binary = sync.OnceValues(func() (string, error) {
 	path := filepath.Join(buildDir, "consentd")
 	// Omitting debug symbols halves the link time.
 	build := exec.Command("go", "build", "-buildvcs=false", "-ldflags=-s -w", "-o", path)
-	if raceDetector {
+	if testrace.Enabled() {
 		build.Args = append(build.Args, "-race")
 		build.Env = append(os.Environ(), "CGO_ENABLED=1")
 	}

@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/consentd/consentd/internal/test/testlong"
+	"github.com/consentd/consentd/internal/test/testrace"
 )
 
 var (
@@ -46,7 +47,7 @@ func TestTopics(t *testing.T) {
 
 func chosenLength(full int) int {
 	switch {
-	case hasRaceDetector:
+	case testrace.Enabled():
 		return 2
 	case !testlong.Full():
 		return full - 1 + *deeper
