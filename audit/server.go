@@ -14,6 +14,7 @@ import (
 
 	"github.com/consentd/consentd/client"
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/optionalcall"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
@@ -38,7 +39,7 @@ func (a *Auditor) decide(ctx context.Context, rows []*Row) error {
 
 	// Mark the check as optional, so that no alert fires if the caller is authorized only for
 	// Explain. In that case every result has an error, and all rows fall back to Explain.
-	extra := metadata.AppendToOutgoingContext(ctx, "consentd-extra", "1")
+	extra := metadata.AppendToOutgoingContext(ctx, optionalcall.Header, "1")
 	var checked []client.Result
 	err := a.server.Retry(extra, func(ctx context.Context) (err error) {
 		checked, err = a.server.BatchCheck(ctx, questions)

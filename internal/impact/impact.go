@@ -49,16 +49,20 @@ func (c People) String() string {
 }
 
 // Opening returns a summary for command output, such as "3 people become allowed".
-func (c People) Opening() string {
+func (c People) Opening() string { return c.OpeningOf("people") }
+
+// OpeningOf is like [People.Opening], with another plural noun.
+func (c People) OpeningOf(plural string) string {
 	switch {
 	case c.Number == 1 && c.Refused == 1:
 		return "1 person becomes allowed after an earlier opt-out"
 	case c.Number == 1:
 		return "1 person becomes allowed"
 	case c.Refused == 0:
-		return c.String() + " become allowed"
+		return fmt.Sprintf("%d %s become allowed", c.Number, plural)
 	}
-	return fmt.Sprintf("%s become allowed; %d of them after an earlier opt-out", c, c.Refused)
+	return fmt.Sprintf("%d %s become allowed; %d of them after an earlier opt-out",
+		c.Number, plural, c.Refused)
 }
 
 // comparedPermission holds the old and new versions of a permission. One of them may be nil.

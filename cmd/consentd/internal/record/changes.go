@@ -199,8 +199,7 @@ func reportOpened(c *cli.Context, w *recordWrite) {
 	}
 	if opened := changedPermissions(comparison, answerdiff.Gains); opened != "" {
 		// The server counts each id as a person, but these ids usually belong to the same one.
-		count := strings.Replace(cli.PeopleOutput(comparison.GetOpened()).Opening(),
-			"people", "ids", 1)
+		count := cli.PeopleOutput(comparison.GetOpened()).OpeningOf("ids")
 		c.Messagef("consentd: %s: %s", count, opened)
 	}
 	if w.flags.dryRun && !comparison.GetAllChecksCompared() {
