@@ -24,20 +24,20 @@ import (
 // migration. The test runs CHAOSRUNS/10 times.
 func TestMigration(t *testing.T) {
 	testlong.SkipUnlessFull(t)
-	commits := slices.Sorted(maps.Keys(outdatedReleases))
+	versions := slices.Sorted(maps.Keys(outdatedReleases))
 	report := NewReport(t, "migrations")
 
 	for seed := range Seeds(t, max(1, Runs(t, 1)/10)) {
-		commit := commits[seed%uint64(len(commits))]
-		t.Run(fmt.Sprintf("seed %d from %s", seed, commit), func(t *testing.T) {
-			program := olderProgram(t, outdatedReleases[commit])
+		version := versions[seed%uint64(len(versions))]
+		t.Run(fmt.Sprintf("seed %d from %s", seed, version), func(t *testing.T) {
+			program := olderProgram(t, outdatedReleases[version])
 			if program == "" {
 				t.Skip(released.ErrNoHistory)
 			}
 			rng := rand.New(rand.NewPCG(seed, 7))
 			plan := newMigrationPlan(rng)
 			result := report.Begin(t, seed, plan)
-			report.logf(t, "seed %d: from %s", seed, commit)
+			report.logf(t, "seed %d: from %s", seed, version)
 
 			m := &migration{run: newRunOf(t, seed, 3, 0, program, program, program), rng: rng}
 			result.Ops = m.upgradeUnderLoad(plan)
@@ -52,14 +52,14 @@ func TestMigration(t *testing.T) {
 	}
 }
 
-// outdatedReleases maps the commit of each release with outdated rules to its build function.
+// outdatedReleases maps the version of each release with outdated rules to its build function.
 var outdatedReleases = map[string]func() (string, error){
-	released.First:  firstRelease,
-	released.Second: releaseBuilder(released.Second),
-	released.Third:  releaseBuilder(released.Third),
-	released.Fourth: releaseBuilder(released.Fourth),
-	released.Fifth:  releaseBuilder(released.Fifth),
-	released.Sixth:  releaseBuilder(released.Sixth),
+	"0.1.0":     firstRelease,
+	"0.2.0":     releaseBuilder("0.2.0"),
+	"0.3.0":     releaseBuilder("0.3.0"),
+	"0.4.0-pre": releaseBuilder("0.4.0-pre"),
+	"0.4.0":     releaseBuilder("0.4.0"),
+	"0.5.0":     releaseBuilder("0.5.0"),
 }
 
 // migration is a chaos run that starts on an outdated release.

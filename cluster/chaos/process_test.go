@@ -26,6 +26,7 @@ import (
 	"github.com/consentd/consentd/internal/test/testlong"
 	"github.com/consentd/consentd/internal/test/testnet"
 	"github.com/consentd/consentd/internal/test/testrace"
+	"github.com/consentd/consentd/internal/test/testrelease"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
@@ -69,14 +70,14 @@ var binary = sync.OnceValues(func() (string, error) {
 
 // firstRelease and lastRelease each build a release once. The Git clone must contain the release's
 // commit.
-var firstRelease, lastRelease = releaseBuilder(released.First), releaseBuilder(released.Last)
+var firstRelease, lastRelease = releaseBuilder("0.1.0"), releaseBuilder(testrelease.Last.Version)
 
-func releaseBuilder(commit string) func() (program string, err error) {
+func releaseBuilder(version string) func() (program string, err error) {
 	return sync.OnceValues(func() (string, error) {
 		if !testlong.Full() {
 			return "", fmt.Errorf("%w, and with LONG=1", released.ErrNoHistory)
 		}
-		return released.Build(context.Background(), commit, buildDir)
+		return released.Build(context.Background(), testrelease.Commit(version), buildDir)
 	})
 }
 

@@ -219,7 +219,7 @@ func TestChangedIDsOfFifthRelease(t *testing.T) {
 	t.Parallel()
 	data, policy := filepath.Join(t.TempDir(), "data"), clitest.WriteFile(t, "p.yaml", changedIDsPolicy)
 
-	old := clitest.FifthRelease.Replica(t, data, "--policy", policy)
+	old := clitest.Release("0.4.0").Replica(t, data, "--policy", policy)
 	clitest.Must(t, old.Addr, "record", "object", "15.0", "reco")
 	grantAds(t, old.Addr, "16.0")
 	grantAds(t, old.Addr, "17.0")
@@ -235,7 +235,7 @@ func TestChangedIDsOfFifthRelease(t *testing.T) {
 	all.want(t, "17.0", "ads", false)
 	all.want(t, "17", "ads", false)
 
-	sidecar := clitest.FifthRelease.Sidecar(t, addr).Addr
+	sidecar := clitest.Release("0.4.0").Sidecar(t, addr).Addr
 	grantAds(t, addr, "18.0")
 	clitest.Must(t, sidecar, "check", "18.0", "ads", "--fully-consistent")
 	clitest.Must(t, addr, "record", "withdraw", "18.0", "ads")

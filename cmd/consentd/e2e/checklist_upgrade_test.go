@@ -31,7 +31,7 @@ func TestSwitchToNarrowRoles(t *testing.T) {
 	}
 
 	setCallers(strings.NewReplacer("forms", "record", "erase-person", "erase").Replace(narrow))
-	site.program = clitest.TenthRelease
+	site.program = clitest.Release("0.9.0")
 	site.startServers(t)
 
 	shop := site.caller(t, "shop", site.sidecarAddr)

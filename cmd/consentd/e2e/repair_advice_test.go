@@ -127,7 +127,7 @@ func (r *repair) removedVoter() {
 func (r *repair) lostWrites() {
 	r.forkWithOldCopy()
 	upstream := r.n2.Addr + "," + r.n3.Addr
-	older := clitest.FifthRelease
+	older := clitest.Release("0.4.0")
 	if _, err := older(); err != nil { // unavailable with -short or without git history
 		older = clitest.Plain
 	}

@@ -23,6 +23,7 @@ import (
 	"github.com/consentd/consentd/internal/test/clitest"
 	"github.com/consentd/consentd/internal/test/testlong"
 	"github.com/consentd/consentd/internal/test/testrace"
+	"github.com/consentd/consentd/internal/test/testrelease"
 )
 
 func TestMain(m *testing.M) { clitest.Main(m, root.Main, root.Run) }
@@ -512,10 +513,10 @@ func TestJourneyThroughSidecar(t *testing.T) {
 func TestCommandsOfReleases(t *testing.T) {
 	testrace.Skip(t)
 	t.Parallel()
-	for name, release := range map[string]clitest.Program{"first": clitest.FirstRelease,
-		"second": clitest.SecondRelease, "last": clitest.LastRelease} {
-		t.Run(name, func(t *testing.T) {
+	for _, version := range []string{"0.1.0", "0.2.0", testrelease.Last.Version} {
+		t.Run(version, func(t *testing.T) {
 			t.Parallel()
+			release := clitest.Release(version)
 			root := root.NewCommand(&cli.Context{Process: cli.Process{Version: cli.NewVersion("devel", "unknown")}})
 			root.InitDefaultHelpCmd()
 			root.InitDefaultCompletionCmd()

@@ -21,6 +21,7 @@ import (
 	"github.com/consentd/consentd/internal/test/testlong"
 	"github.com/consentd/consentd/internal/test/testnet"
 	"github.com/consentd/consentd/internal/test/testrace"
+	"github.com/consentd/consentd/internal/test/testrelease"
 	"github.com/consentd/consentd/internal/test/testwait"
 )
 
@@ -36,20 +37,20 @@ var (
 	Checked Program = os.Executable
 	// Plain is built without the race detector, for tests of output and data rather than
 	// concurrency.
-	Plain           Program = sync.OnceValues(buildPlain)
-	FirstRelease            = releasedProgram(released.First)
-	SecondRelease           = releasedProgram(released.Second)
-	ThirdRelease            = releasedProgram(released.Third)
-	FourthRelease           = releasedProgram(released.Fourth)
-	FifthRelease            = releasedProgram(released.Fifth)
-	SixthRelease            = releasedProgram(released.Sixth)
-	SeventhRelease          = releasedProgram(released.Seventh)
-	EighthRelease           = releasedProgram(released.Eighth)
-	NinthRelease            = releasedProgram(released.Ninth)
-	TenthRelease            = releasedProgram(released.Tenth)
-	EleventhRelease         = releasedProgram(released.Eleventh)
-	LastRelease             = releasedProgram(released.Last)
+	Plain Program = sync.OnceValues(buildPlain)
+	// LastRelease is the newest release.
+	LastRelease = Release(testrelease.Last.Version)
 )
+
+// releasedPrograms maps commits to their programs, so that each release is built once.
+var releasedPrograms sync.Map
+
+// Release returns the program of a version in [testrelease.All], such as "0.8.0".
+func Release(version string) Program {
+	commit := testrelease.Commit(version)
+	program, _ := releasedPrograms.LoadOrStore(commit, releasedProgram(commit))
+	return program.(Program)
+}
 
 func releasedProgram(commit string) Program {
 	return sync.OnceValues(func() (string, error) {

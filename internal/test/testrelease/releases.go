@@ -38,6 +38,9 @@ func Compared(since string) []Release {
 	return All[index(since):]
 }
 
+// Commit returns the commit of a version. It panics if the version is unknown.
+func Commit(version string) string { return All[index(version)].Commit }
+
 // IsBefore reports whether r is older than the given version.
 func (r Release) IsBefore(version string) bool { return index(r.Version) < index(version) }
 

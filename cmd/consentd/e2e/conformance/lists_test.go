@@ -101,9 +101,9 @@ func (p path) useWithFallback(t *testing.T, sidecar, fallback *server) caller {
 func TestListsAtOlderServer(t *testing.T) {
 	testlong.SkipUnlessFull(t)
 	t.Parallel()
-	replica := startReplica(t, clitest.NinthRelease)
+	replica := startReplica(t, clitest.Release("0.8.0"))
 	forEachListPath(t, func(t *testing.T, p path) {
-		sidecar := startSidecar(t, clitest.NinthRelease, replica)
+		sidecar := startSidecar(t, clitest.Release("0.8.0"), replica)
 		c := p.useForLists(t, sidecar, clientConfig{Timeout: patient})
 
 		p.awaitUse(t, sidecar, c)

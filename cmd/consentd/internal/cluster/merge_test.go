@@ -345,7 +345,7 @@ func TestMergeWithOldRelease(t *testing.T) {
 	m.record(m.source, "withdraw bert")
 
 	// An old server would restore a backup into its empty cluster, if it were asked to.
-	old := clitest.EleventhRelease.Replica(t, filepath.Join(t.TempDir(), "data"),
+	old := clitest.Release("0.10.0").Replica(t, filepath.Join(t.TempDir(), "data"),
 		"--pseudonym-key-file", m.key)
 	tenants := clitest.Must(t, old.Addr, "tenant", "list")
 	wantOutput(t, m.run(old.Addr, "--yes"), cli.ExitFailed, "upgrade it to 0.11.0", "is unchanged")
@@ -353,7 +353,7 @@ func TestMergeWithOldRelease(t *testing.T) {
 		t.Errorf("tenants of the old server = %q, want %q", after, tenants)
 	}
 
-	program, err := clitest.EleventhRelease()
+	program, err := clitest.Release("0.10.0")()
 	if err != nil {
 		t.Fatal(err)
 	}

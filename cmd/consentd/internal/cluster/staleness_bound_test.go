@@ -17,7 +17,7 @@ func TestStalenessBoundWithReleases(t *testing.T) {
 	t.Parallel()
 	c := clitest.LastRelease.Cluster(t, 3)
 	all := strings.Join(c.Addrs(), ",")
-	sidecar := clitest.SecondRelease.Sidecar(t, all)
+	sidecar := clitest.Release("0.2.0").Sidecar(t, all)
 	runAs(t, c, c.Members[0], clitest.Plain)
 	clitest.Must(t, c.Members[0].Addr, "cluster", "set", "--max-staleness", "20s")
 

@@ -84,17 +84,17 @@ var upgradeCases = []upgradeCase{
 func TestAnswersAfterAnUpgrade(t *testing.T) {
 	testrace.Skip(t)
 	t.Parallel()
-	for name, release := range map[string]clitest.Program{"first": clitest.FirstRelease,
-		"second": clitest.SecondRelease} {
-		t.Run(name, func(t *testing.T) {
+	for _, version := range []string{"0.1.0", "0.2.0"} {
+		t.Run(version, func(t *testing.T) {
 			t.Parallel()
+			release := clitest.Release(version)
 			m := release.NewCluster(t).Add(t, "--bootstrap-expect", "1")
 			m.Start(t)
 			clitest.Must(t, m.Addr, "policy", "apply",
 				clitest.WriteFile(t, "policy.yaml", upgradePolicy))
 			var cases []upgradeCase
 			for i, tt := range upgradeCases {
-				before := map[string]string{"first": tt.first, "second": tt.second}[name]
+				before := map[string]string{"0.1.0": tt.first, "0.2.0": tt.second}[version]
 				if before == "" {
 					continue
 				}
@@ -104,8 +104,8 @@ func TestAnswersAfterAnUpgrade(t *testing.T) {
 					clitest.Must(t, m.Addr, slices.Concat([]string{"record"}, args)...)
 				}
 				if got := upgradeDecision(t, m.Addr, subject, tt.permission); got != before {
-					t.Errorf("%s: decision of the %s release = %s, want %s",
-						tt.name, name, got, before)
+					t.Errorf("%s: decision of %s = %s, want %s",
+						tt.name, version, got, before)
 				}
 				cases = append(cases, tt)
 				cases[len(cases)-1].events = []string{subject}

@@ -50,7 +50,7 @@ func TestMixedVersionPolicies(t *testing.T) {
 	for _, m := range c.Members[1:] {
 		runAs(t, c, m, clitest.Plain)
 	}
-	sidecar := clitest.FourthRelease.Sidecar(t, strings.Join(c.Addrs(), ","))
+	sidecar := clitest.Release("0.4.0-pre").Sidecar(t, strings.Join(c.Addrs(), ","))
 	looser := strings.Replace(withTexts, "double_opt_in: true", "double_opt_in: false", 1)
 	leader := c.WaitStatus(t, old, "a cluster of three", clitest.Healthy(3, 3)).Leader
 	follower := c.Except(leader)[0]

@@ -36,7 +36,7 @@ func TestUpgradeFromARelease(t *testing.T) {
 		leaderFirst bool
 		child       bool // the upgrade changes recordChild's decision
 	}{
-		"data of the first, the leader last": {clitest.FirstRelease, false, true},
+		"data of 0.1.0, the leader last":     {clitest.Release("0.1.0"), false, true},
 		"data of the last, the leader first": {clitest.LastRelease, true, false},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -275,11 +275,10 @@ func decision(t *testing.T, addr, subject, permission string) string {
 func TestUndoAfterAnUpgrade(t *testing.T) {
 	testrace.Skip(t)
 	t.Parallel()
-	for name, release := range map[string]clitest.Program{"first": clitest.FirstRelease,
-		"second": clitest.SecondRelease} {
-		t.Run(name, func(t *testing.T) {
+	for _, version := range []string{"0.1.0", "0.2.0"} {
+		t.Run(version, func(t *testing.T) {
 			t.Parallel()
-			testUndoAfterAnUpgrade(t, release)
+			testUndoAfterAnUpgrade(t, clitest.Release(version))
 		})
 	}
 }
@@ -331,7 +330,7 @@ func testUndoAfterAnUpgrade(t *testing.T, release clitest.Program) {
 func TestRetractAfterAnUpgrade(t *testing.T) {
 	testrace.Skip(t)
 	t.Parallel()
-	c := clitest.FirstRelease.NewCluster(t)
+	c := clitest.Release("0.1.0").NewCluster(t)
 	m := c.Add(t, "--bootstrap-expect", "1")
 	m.Start(t)
 	const anna = "anna@example.com"
@@ -346,7 +345,7 @@ func TestRetractAfterAnUpgrade(t *testing.T) {
 	m.Program = clitest.Plain
 	m.Start(t)
 	near := "unix://" + filepath.Join(c.Dir, "c.sock")
-	sidecar := clitest.FirstRelease.Start(t, near, "sidecar", "--upstream", m.Addr, "--listen",
+	sidecar := clitest.Release("0.1.0").Start(t, near, "sidecar", "--upstream", m.Addr, "--listen",
 		near, "--ops-listen", "127.0.0.1:0")
 	sidecar.WaitReady(t)
 	if got := clitest.Ask(t, near, "check", anna, "newsletter/phone"); got.Code != cli.ExitDenied {

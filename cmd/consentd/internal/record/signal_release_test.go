@@ -28,7 +28,7 @@ func TestSignalsOfFifthRelease(t *testing.T) {
 		}
 	}
 
-	old := clitest.FifthRelease.Replica(t, data, "--policy", policy)
+	old := clitest.Release("0.4.0").Replica(t, data, "--policy", policy)
 	got := clitest.Ask(t, old.Addr, append(accepts("carl"), "--gpc")...)
 	if got.Code != cli.ExitFailed || !strings.Contains(got.Stderr, "upgrade the replicas") {
 		t.Errorf("record signal --gpc against 0.4.0 = %+v, want ExitFailed with an upgrade hint",
