@@ -40,8 +40,9 @@ import (
 type testCase struct {
 	exchange
 	Name string `json:"name"`
-	// Call is the Python name of a method, or "unanswered" for the number of failed checks. If Call
-	// is empty, the case runs once for each method that checks permissions.
+	// Call is the Python name of a method, "allowed_vendors" for the vendors that a check allows,
+	// or "unanswered" for the number of failed checks. If Call is empty, the case runs once for
+	// each method that checks permissions.
 	Call     string          `json:"call"`
 	Subject  json.RawMessage `json:"subject"` // "anna" by default
 	Question json.RawMessage `json:"question"`

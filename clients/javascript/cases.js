@@ -67,6 +67,8 @@ async function call(consentd, method, test) {
       return String(consentd.unanswered);
     case 'allowed':
       return word(await consentd.allowed(subject, permission, question));
+    case 'allowed_vendors':
+      return `[${await consentd.allowedVendors(subject, permission, question)}]`;
     case 'answer': {
       const answer = await consentd.answer(subject, permission, question);
       return answer ? `allowed ${describe(answer)}` : 'denied';

@@ -37,7 +37,8 @@ const usualStart = /{"correlation_id":"(\d+)","check":{"results":\[/y;
 const usualResult = new RegExp(
   `{"permission":"(${plain})","answer":{"allowed":(true|false),"decision":"(\\w+)",` +
   `"reason":"(\\w+)","basis":"\\w+","obligations":(${list('"\\w+"')}),` +
-  `(?:"next_change":"${plain}",)?(?:"cache_for":"${plain}",)?"allowed_vendors":${list(integer)},` +
+  `(?:"next_change":"${plain}",)?(?:"cache_for":"${plain}",)?` +
+  `"allowed_vendors":(${list(integer)}),` +
   `(?:"may_ask_from":"${plain}",)?"ignored_signals":(${list('"\\w+"')})`, 'y');
 const usualEnd = new RegExp(
   `],"revision":"(${plain})","policy_version":"\\d+","age":"(${plain})",` +
@@ -55,7 +56,8 @@ const flatMessage = `{${elements(`"[\\w/.-]*":${oneOrList(scalar)}`)}}`;
 const newField = new RegExp(`,"(\\w+)":${oneOrList(`(?:${scalar}|${flatMessage})`)}`, 'y');
 
 // The fields that the client reads in each message. They must never be skipped.
-const answerFields = ['allowed', 'decision', 'reason', 'obligations', 'ignored_signals'];
+const answerFields = [
+  'allowed', 'decision', 'reason', 'obligations', 'allowed_vendors', 'ignored_signals'];
 const resultFields = ['permission', 'answer', 'status'];
 const checkFields = ['results', 'revision', 'age', 'considered', 'staleness_bound_ms'];
 const envelopeFields = ['correlation_id', 'check', 'status', 'also'];
@@ -137,7 +139,8 @@ class UsualLine {
 
       const answer = {
         allowed: found[2] === 'true', decision: found[3], reason: found[4],
-        obligations: parseList(found[5]), ignored_signals: parseList(found[6]),
+        obligations: parseList(found[5]), allowed_vendors: parseList(found[6]),
+        ignored_signals: parseList(found[7]),
       };
       results.push({ permission: found[1], answer });
     } while (this.#skip(','));

@@ -104,6 +104,8 @@ function call(Consentd $consentd, string $method, array $case): string
             return (string) $consentd->unanswered;
         case 'allowed':
             return $word($consentd->allowed($subject, PERMISSION, ...$options));
+        case 'allowed_vendors':
+            return json_encode($consentd->allowedVendors($subject, PERMISSION, ...$options));
         case 'answer':
             $answer = $consentd->answer($subject, PERMISSION, ...$options);
             return $answer ? 'allowed ' . describe($answer) : 'denied';

@@ -87,6 +87,9 @@ def call(consentd: Any, method: str, case: dict[str, Any]) -> str:
         return str(consentd.unanswered)
     if method == "allowed":
         return "allowed" if consentd.allowed(subject, permission, **question) else "denied"
+    if method == "allowed_vendors":
+        vendors = consentd.check(subject, permission, **question).allowed_vendors
+        return str(sorted(vendors)).replace(" ", "")
     if method == "check_all":
         answers = consentd.check_all(subject, [permission], **question)
         return "allowed" if answers and permission in answers else "denied"

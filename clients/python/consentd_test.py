@@ -17,6 +17,7 @@ import unittest
 import warnings
 from collections.abc import Callable
 from contextlib import suppress
+from dataclasses import astuple
 from datetime import datetime, timezone
 from hashlib import sha256
 from http.server import BaseHTTPRequestHandler, HTTPServer
@@ -214,6 +215,12 @@ class TestAnswers(unittest.TestCase):
         answer = Answer(True, "CONSENT", frozenset(), frozenset(["gpc"]))
         self.assertEqual({answer}, {YES})
         self.assertEqual(YES.ignored_signals, frozenset())
+
+    def test_allowed_vendors_change_no_comparison_or_tuple(self) -> None:
+        answer = Answer(True, "CONSENT", frozenset(), allowed_vendors=frozenset([7]))
+        self.assertEqual({answer}, {YES})
+        self.assertEqual(astuple(answer), (True, "CONSENT", frozenset(), frozenset()))
+        self.assertEqual(pickle.loads(pickle.dumps(answer)).allowed_vendors, {7})
 
     def test_is_dict(self) -> None:
         answers = Answers({"news": NO, "offers": YES})

@@ -79,6 +79,22 @@ final class Consentd implements ExtendedClient
         }
     }
 
+    /**
+     * Returns the allowed ones among $signals['vendors'] in ascending order, even if another vendor
+     * denies the check. The parameters are as in allowed().
+     *
+     * @return list<int>
+     * @throws ConsentdError if the check fails
+     */
+    public function allowedVendors(
+        mixed $subject, string $permission, mixed $alsoKnownAs = null,
+        array $signals = [], bool $similarGoods = false, bool $fullyConsistent = false,
+    ): array {
+        $question = [$alsoKnownAs, $signals, $similarGoods, $fullyConsistent];
+        [[, , $vendors]] = $this->results($subject, [$permission], ...$question);
+        return $vendors;
+    }
+
     public function answer(
         mixed $subject, string $permission, mixed $alsoKnownAs = null,
         array $signals = [], bool $similarGoods = false, bool $fullyConsistent = false,
@@ -522,7 +538,7 @@ final class Consentd implements ExtendedClient
         ($this->onError ?? Log::warning(...))(new ConsentdError($message));
     }
 
-    /** @return list<array{bool, Answer}> */
+    /** @return list<array{bool, Answer, list<int>}> */
     private function results(
         mixed $subject, array $permissions, mixed $alsoKnownAs, array $signals,
         bool $similarGoods, bool $fullyConsistent,
@@ -530,7 +546,7 @@ final class Consentd implements ExtendedClient
         $permissions = array_values($permissions);
         $known = self::known($alsoKnownAs, $signals, $similarGoods);
         if (Ids::isNobody($subject)) { // such as a visitor who isn't logged in
-            return array_fill(0, count($permissions), [false, new Answer('NO_ID', [])]);
+            return array_fill(0, count($permissions), [false, new Answer('NO_ID', []), []]);
         }
         $expected = [
             'also_known_as' => count($known['also_known_as']),

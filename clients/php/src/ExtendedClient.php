@@ -5,8 +5,8 @@ declare(strict_types=1);
 namespace Consentd;
 
 /**
- * The methods of Consentd except eraseAt(), so that applications can mock it in tests. Neither
- * interface gets new methods, because they would break the classes that implement it.
+ * More methods of Consentd, so that applications can mock it in tests. Neither interface gets new
+ * methods, because they would break the classes that implement it.
  */
 interface ExtendedClient extends Client
 {

@@ -59,7 +59,7 @@ final class Reply
         return $seen === '' || $isOlder ? $known : $seen;
     }
 
-    /** @return array{list<array{bool, Answer}>, string} the results, and their revision */
+    /** @return array{list<array{bool, Answer, list<int>}>, string} the results and revision */
     public static function answers(
         string $text, array $permissions, array $expected, float $sent,
     ): array {
@@ -73,8 +73,8 @@ final class Reply
             throw new \UnexpectedValueException("results don't match the requested permissions");
         }
         // json_decode returns arrays for both objects and lists, so inspect the raw JSON.
-        if (preg_match('/"ignored_signals"\s*:\s*\{/', $text)) {
-            throw new \UnexpectedValueException("ignored_signals isn't a list of strings");
+        if (preg_match('/"(ignored_signals|allowed_vendors)"\s*:\s*\{/', $text, $found)) {
+            throw new \UnexpectedValueException("$found[1] isn't a list");
         }
         self::requireFresh($reply, $sent);
         return [array_map(self::answer(...), $reply['results']), $reply['revision'] ?? ''];
@@ -95,7 +95,7 @@ final class Reply
         }
     }
 
-    /** @return array{bool, Answer} */
+    /** @return array{bool, Answer, list<int>} the decision, its details and the allowed vendors */
     private static function answer(array $result): array
     {
         $answer = $result['answer'] ?? throw self::status($result['status']);
@@ -105,17 +105,19 @@ final class Reply
         $allowed = $answer['allowed'] === true && $answer['decision'] === 'DECISION_ALLOW';
         $reason = str_replace('REASON_', '', (string) $answer['reason']);
         $obligations = self::obligations($answer);
-        return [$allowed, new Answer($reason, $obligations, self::ignoredSignals($answer))];
+        $ignoredSignals = self::listOf(is_string(...), $answer, 'ignored_signals');
+        $vendors = self::listOf(is_int(...), $answer, 'allowed_vendors');
+        return [$allowed, new Answer($reason, $obligations, $ignoredSignals), $vendors];
     }
 
-    /** @return list<string> the names of the ignored signals, also those of a later server */
-    private static function ignoredSignals(array $answer): array
+    /** Returns an optional list, whose elements must all pass $hasType. */
+    private static function listOf(\Closure $hasType, array $answer, string $name): array
     {
-        $names = $answer['ignored_signals'] ?? [];
-        if (!is_array($names) || array_filter($names, is_string(...)) !== $names) {
-            throw new \UnexpectedValueException("ignored_signals isn't a list of strings");
+        $list = $answer[$name] ?? [];
+        if (!is_array($list) || array_filter($list, $hasType) !== $list) {
+            throw new \UnexpectedValueException("$name has the wrong type");
         }
-        return $names;
+        return $list;
     }
 
     /** @return list<string> */

@@ -120,6 +120,8 @@ final class Cases {
         var words = new ArrayList<>(new TreeSet<>(answer.ignoredSignals()));
         words.add(0, decision(answer.allowed()) + " " + answer.reason());
         return String.join(", ignored ", words);
+      case "allowed_vendors":
+        return Json.write(new TreeSet<>(consentd.check(subject(), PERMISSION).allowedVendors()));
       case "check_all":
         Map<String, Answer> answers = consentd.checkAll(subject(), List.of(PERMISSION));
         return decision(answers.get(PERMISSION).allowed());
@@ -174,10 +176,14 @@ final class Cases {
 
   private Subject subject() {
     Json signals = question.get("signals");
-    requireNames(signals, "tc_string", "gpc");
+    requireNames(signals, "tc_string", "gpc", "vendors");
     Subject subject = Subject.of(id()).withTcString(string(signals.get("tc_string"), null));
     if (signals.get("gpc").isPresent()) {
       subject = subject.withGpc(signals.get("gpc").is(true));
+    }
+    if (signals.get("vendors").isPresent()) {
+      subject = subject.withVendors(
+          signals.get("vendors").list().stream().map(id -> (int) id.integer()).toList());
     }
 
     Json aliases = question.get("also_known_as");
