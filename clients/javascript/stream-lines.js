@@ -26,7 +26,7 @@ const integer = String.raw`(?:0|[1-9]\d{0,8})`;
 const list = (element) => String.raw`\[(?:${element}(?:,${element})*)?\]`;
 
 const signal = `(?:"(?:tc_string|gpp)":(?:${string}|null)|"gpc":${flag}|` +
-  `"(?:gpp_sid|vendors)":(?:${list(integer)}|null))`;
+  `"gpp_sid":(?:${list(`-?${integer}`)}|null)|"vendors":(?:${list(integer)}|null))`;
 const decodableCheck = new RegExp(
   `^{"subject":${string},"permissions":${list(string)},"also_known_as":${list(string)},` +
   `"signals":{(?:${signal},?)*},"similar_goods":${flag},"tenant":${string},` +

@@ -35,6 +35,8 @@ var clientQuestions = []string{
 		` "consistency": {"fully_consistent": true}}`,
 	`{"subject":"jürgen","permissions":["newsletter\/email"],"also_known_as":[],"signals":{},` +
 		`"similar_goods":false,"tenant":"","consistency":{"at_least":"1.2"}}`,
+	`{"signals":{"gpp_sid":[-1]}}`, `{"signals": {"gpp_sid": [0, -1, 8], "vendors": []}}`,
+	`{"signals":{"tc_string":null,"gpp":null,"gpp_sid":null,"gpc":null,"vendors":null}}`,
 }
 
 const batch = `{"questions": [{"subject": "a", "permissions": ["p"], "similar_goods": true,
@@ -92,7 +94,9 @@ func TestReadFallsBackToProtojson(t *testing.T) {
 		`{"subject": "a`, `{"subject": "a\`, `{"permissions": ["a",]}`, `{"permissions": "a"}`,
 		`{"similar_goods": 1}`, `{"similar_goods": truetrue}`, `{"subject_type": 1}`,
 		`{"subject_type": "CONSUMER"}`, `{"signals": {"vendors": [01]}}`,
-		`{"signals": {"vendors": [-1]}}`,
+		`{"signals": {"vendors": [-1]}}`, `{"signals": {"gpp_sid": [-1, -1]}}`,
+		`{"signals": {"gpp_sid": [-12]}}`, `{"signals": {"gpp_sid": [null]}}`,
+		`{"signals": {"gpc": null, "gpc": true}}`, `{"signals": {"gpc": nulltrue}}`,
 		`{"signals": {"vendors": [1.0]}}`, `{"signals": {"vendors": [4294967296]}}`,
 		`{"signals": {"vendors": ["1"]}}`, `{"signals": {"vendors": [,]}}`, `{"questions": []}`,
 		`{"consistency": {"at_least": "", "fully_consistent": true}}`,

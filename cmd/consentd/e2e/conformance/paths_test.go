@@ -120,16 +120,18 @@ type clientConfig struct {
 // driverCall describes a call for the client under test to make.
 type driverCall struct {
 	ID          int    `json:"id"`
-	Action      string `json:"action"` // "check", "filter", "withdraw" or "pid"
+	Action      string `json:"action"` // "check", "vendors", "filter", "withdraw" or "pid"
 	Subject     string `json:"subject"`
 	Permission  string `json:"permission"`
 	CancelAfter int    `json:"cancelAfter,omitempty"` // in milliseconds
 
 	FullyConsistent bool `json:"fullyConsistent"` // for Python, Java and JavaScript
+
+	Signals json.RawMessage `json:"signals,omitempty"` // for "vendors"
 }
 
-// driverResult is the outcome of a call: the decision reason for a check, the allowed ids for a
-// filter, "done" for a write, "canceled", or "error " followed by the error reason.
+// driverResult is the outcome of a call: the decision reason for a check, the allowed vendors, the
+// allowed ids for a filter, "done" for a write, "canceled", or "error " and the error reason.
 type driverResult struct {
 	ID      int    `json:"id"`
 	Outcome string `json:"outcome"`
@@ -204,6 +206,8 @@ func callSDK(ctx context.Context, c *client.Client, call driverCall) (outcome st
 	case "filter":
 		ids, _ := c.Filter(ctx, call.Permission, []string{call.Subject})
 		return strings.Join(ids, ",")
+	case "vendors":
+		outcome, err = allowedVendors(ctx, c, call)
 	case "withdraw":
 		outcome, err = "done", c.Withdraw(ctx, call.Subject, call.Permission)
 	default:

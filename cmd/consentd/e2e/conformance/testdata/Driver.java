@@ -1,5 +1,7 @@
 package io.github.consentd;
 
+import static java.util.stream.Collectors.joining;
+
 import java.lang.reflect.Field;
 import java.nio.file.Path;
 import java.time.Duration;
@@ -9,6 +11,7 @@ import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ExecutorService;
 import java.util.concurrent.Executors;
 import java.util.concurrent.TimeUnit;
+import java.util.stream.IntStream;
 
 /**
  * Makes the calls of paths_test.go with the Java client. The arguments are "stream" or "requests",
@@ -55,6 +58,18 @@ final class Driver {
     return field;
   }
 
+  private static Subject withSignals(String id, Json signals) {
+    return Subject.of(id)
+        .withTcString((String) signals.get("tc_string").value())
+        .withGpp((String) signals.get("gpp").value(), integers(signals.get("gpp_sid")).toArray())
+        .withGpc(signals.get("gpc").is(true))
+        .withVendors(integers(signals.get("vendors")).boxed().toList());
+  }
+
+  private static IntStream integers(Json list) {
+    return list.list().stream().mapToInt(number -> (int) number.integer());
+  }
+
   private static String outcome(Consentd client, Json call) {
     String subject = call.get("subject").string();
     String permission = call.get("permission").string();
@@ -67,6 +82,8 @@ final class Driver {
     try {
       return switch (call.get("action").string()) {
         case "check" -> reader.check(subject, permission).reason();
+        case "vendors" -> reader.check(withSignals(subject, call.get("signals")), permission)
+            .allowedVendors().stream().sorted().map(String::valueOf).collect(joining(","));
         case "filter" -> String.join(",", reader.filter(permission, List.of(subject)));
         default -> {
           client.withdraw(subject, permission);

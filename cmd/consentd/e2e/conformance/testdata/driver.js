@@ -11,11 +11,14 @@ const options = { tokenFile, timeout, writeTimeout };
 const fallbacks = config.fallback ? [new Consentd(config.fallback, options)] : [];
 const client = new Consentd(config.url, { ...options, fallbacks });
 
-async function outcomeOf({ action, subject, permission, cancelAfter, fullyConsistent }) {
+async function outcomeOf({ action, subject, permission, cancelAfter, fullyConsistent, signals }) {
   const signal = cancelAfter ? AbortSignal.timeout(cancelAfter) : undefined;
   try {
     if (action === 'filter') {
       return (await client.filter(permission, [subject], { fullyConsistent })).join();
+    }
+    if (action === 'vendors') {
+      return (await client.allowedVendors(subject, permission, { signals })).join();
     }
     if (action === 'withdraw') return await client.withdraw(subject, permission) ?? 'done';
     return (await client.check(subject, permission, { signal, fullyConsistent })).reason;

@@ -22,6 +22,8 @@ while ($line = fgets(STDIN)) {
     try {
         $outcome = match ($call->action) {
             'check' => $client->check($call->subject, $call->permission)->reason,
+            'vendors' => implode(',', $client->allowedVendors(
+                $call->subject, $call->permission, signals: (array) $call->signals)),
             'filter' => implode(',', $client->filter($call->permission, [$call->subject])),
             'withdraw' => $client->withdraw($call->subject, $call->permission) ?? 'done',
         };

@@ -29,10 +29,13 @@ def start(client, call):
         return client.withdraw(subject, permission)
     if call["action"] == "filter":
         return client.filter(permission, [subject], fully_consistent=is_consistent)
-    return client.check(subject, permission, fully_consistent=is_consistent)
+    return client.check(
+        subject, permission, signals=call.get("signals"), fully_consistent=is_consistent)
 
 
-def outcome_of(result):
+def outcome_of(call, result):
+    if call["action"] == "vendors":
+        return ",".join(map(str, sorted(result.allowed_vendors)))
     return ",".join(result) if isinstance(result, list) else getattr(result, "reason", "done")
 
 
@@ -42,7 +45,7 @@ def report(call, outcome):
 
 def run_in_thread(client, call):
     try:
-        report(call, outcome_of(start(client, call)))
+        report(call, outcome_of(call, start(client, call)))
     except ConsentdError as error:
         report(call, f"error {error.reason}")
     except Exception as error:  # the thread pool would swallow the exception
@@ -53,7 +56,7 @@ async def run_as_task(client, call):
     cancel_after = call.get("cancelAfter", 0) / 1000 or None
     try:
         answer = await asyncio.wait_for(start(client, call), cancel_after)
-        report(call, outcome_of(answer))
+        report(call, outcome_of(call, answer))
     except ConsentdError as error:
         report(call, f"error {error.reason}")
     except asyncio.TimeoutError:
