@@ -59,6 +59,7 @@ var unusualStreamLines = []string{
 	`{"also": [], "also": []}`, `{"also": [{"check": {}, "check": {}}]}`,
 	`{"also": [{"also": [{}]}]}`, `{"also": [null]}`, `{"check": null}`, `{"correlationId": 1}`,
 	`{"correlation_id": 18446744073709551616}`, `{"correlation_id": -1}`,
+	`{"correlation_id": 100000000000000000000}`,
 	`{"correlation_id": 1e3}`, `{"correlation_id": 01}`, `{"correlation_id": "01"}`,
 	`{"correlation_id": ""}`, `{"correlation_id": " 1"}`, `{"correlation_id": "1 "}`,
 	`{"correlation_id": "1}`, `{"correlation_id": 1"}`,
@@ -81,6 +82,16 @@ func TestReadKnowsWhatClientsSend(t *testing.T) {
 	}
 	if !Read(batch, new(wire.BatchQuestions)) {
 		t.Error("Read(batch) = false, want true")
+	}
+}
+
+func TestReadAllocatesOnceForVendors(t *testing.T) {
+	allocations := func(vendors int) float64 {
+		text := `{"signals":{"vendors":[` + strings.Repeat("755,", vendors-1) + `1]}}`
+		return testing.AllocsPerRun(10, func() { Read(text, new(wire.Question)) })
+	}
+	if got, want := allocations(1000), allocations(1); got != want {
+		t.Errorf("Read(1,000 vendors) made %v allocations, want %v as for one", got, want)
 	}
 }
 
