@@ -20,12 +20,12 @@ function checkPlain(what, value) {
 // Throws for an unknown option, which may carry an opt-out, and for an invalid timeout.
 function checkOptions(what, options, names) {
   checkPlain(what, options);
-  for (const [name, value] of Object.entries(options)) {
+  for (const name of Object.keys(options)) {
     if (!names.includes(name)) {
       throw new TypeError(`unknown option ${name}: expected one of ${names.join(', ')}`);
     }
-    const isTime = name.toLowerCase().endsWith('timeout') && value !== undefined;
-    if (isTime && !(typeof value === 'number' && value > 0 && value < 1e8)) {
+    const value = name === 'timeout' || name === 'writeTimeout' ? options[name] : undefined;
+    if (value !== undefined && !(typeof value === 'number' && value > 0 && value < 1e8)) {
       throw new TypeError(
         `${name} must be a number of milliseconds, not the ${typeof value} ${value}`);
     }

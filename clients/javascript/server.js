@@ -189,9 +189,9 @@ class Server {
   }
 
   // Returns the response, or throws after the timeout.
-  exchange(path, body, milliseconds, isWrite, signal) {
+  exchange(path, body, milliseconds, isWrite, signal, mayStream) {
     if (this.isUnavailable) this.#reconnectIfDue();
-    if (path === '/v1/check') return this.#checks.check(body, milliseconds, signal);
+    if (mayStream) return this.#checks.check(body, milliseconds, signal);
     return this.#request(path, body, milliseconds, isWrite, signal);
   }
 

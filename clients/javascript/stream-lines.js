@@ -4,6 +4,7 @@
 const { parse } = require('./replies.js');
 
 const maxLineLength = 16 << 20;
+const needsEscape = /[^ !#-[\]-~]/;
 
 /**
  * @typedef {object} Response
@@ -16,21 +17,12 @@ const maxLineLength = 16 << 20;
  * @typedef {{id: number, response: Response}} StreamAnswer
  */
 
-// These are parts of patterns for JSON. A string has no \u escape, which JSON.stringify writes for
-// half of a surrogate pair.
-const string = String.raw`"[^"\\]*(?:\\[^u][^"\\]*)*"`;
+// These are parts of patterns for JSON.
 const plain = String.raw`[ !#-\[\]-~]*`; // the content of a string in ASCII without escapes
 const flag = '(?:true|false|null)';
 const integer = String.raw`(?:0|[1-9]\d{0,8})`;
 /** @param {string} element */
 const list = (element) => String.raw`\[(?:${element}(?:,${element})*)?\]`;
-
-const signal = `(?:"(?:tc_string|gpp)":(?:${string}|null)|"gpc":${flag}|` +
-  `"gpp_sid":(?:${list(`-?${integer}`)}|null)|"vendors":(?:${list(integer)}|null))`;
-const decodableCheck = new RegExp(
-  `^{"subject":${string},"permissions":${list(string)},"also_known_as":${list(string)},` +
-  `"signals":{(?:${signal},?)*},"similar_goods":${flag},"tenant":${string},` +
-  `"consistency":{(?:"at_least":${string}|"fully_consistent":true)}}$`);
 
 // These match the parts of an answer that a server usually writes, and no repeated field.
 const usualStart = /{"correlation_id":"(\d+)","check":{"results":\[/y;
@@ -64,9 +56,66 @@ const envelopeFields = ['correlation_id', 'check', 'status', 'also'];
 
 /**
  * Returns whether the server can decode a check. Any other check would end the stream.
- * @param {string} body from JSON.stringify
+ * @param {Record<string, any>} check a CheckRequest
  */
-function isDecodable(body) { return decodableCheck.test(body); }
+function isDecodable({ subject, permissions, also_known_as, signals, similar_goods, tenant }) {
+  const { tc_string, gpp, gpp_sid, gpc, vendors } = signals;
+  return isText(subject) && isListOf(isText, permissions) && isListOf(isText, also_known_as) &&
+    typeof similar_goods === 'boolean' && isText(tenant) &&
+    isText(tc_string ?? '') && isText(gpp ?? '') && typeof (gpc ?? false) === 'boolean' &&
+    isListOf(isInt32, gpp_sid ?? []) && isListOf(isUint32, vendors ?? []);
+}
+
+/** @param {unknown} value An id may be an object, such as a MongoDB ObjectId. */
+function isText(value) {
+  const text = typeof value === 'object' ? JSON.parse(JSON.stringify(value) ?? 'null') : value;
+  return typeof text === 'string' && text.isWellFormed();
+}
+
+/** @param {any} value */
+const isInt32 = (value) => typeof value === 'number' && value === (value | 0);
+/** @param {any} value */
+const isUint32 = (value) => typeof value === 'number' && value === value >>> 0;
+
+/**
+ * @param {(element: unknown) => boolean} isElement
+ * @param {unknown} value
+ */
+function isListOf(isElement, value) {
+  // Array.every would skip the holes of a sparse array, which JSON has as null.
+  return Array.isArray(value) && value.findIndex((element) => !isElement(element)) < 0;
+}
+
+/**
+ * Returns the JSON of a decodable check. JSON.stringify takes longer, above all for a TC string.
+ * @param {Record<string, any>} check a CheckRequest
+ */
+function encodeCheck(check) {
+  let signals = '';
+  for (const name of Object.keys(check.signals)) {
+    const value = check.signals[name];
+    if (value !== undefined) signals += `${signals && ','}"${name}":${encode(value)}`;
+  }
+
+  const { at_least: revision } = check.consistency;
+  const consistency = revision === undefined
+    ? '"fully_consistent":true' : `"at_least":${encode(revision)}`;
+  return `{"subject":${encode(check.subject)},"permissions":${encodeTexts(check.permissions)},` +
+    `"also_known_as":${encodeTexts(check.also_known_as)},"signals":{${signals}},` +
+    `"similar_goods":${check.similar_goods},"tenant":${encode(check.tenant)},` +
+    `"consistency":{${consistency}}}`;
+}
+
+/** @param {unknown[]} texts */
+function encodeTexts(texts) {
+  return `[${texts.reduce((json, text) => `${json}${json && ','}${encode(text)}`, '')}]`;
+}
+
+/** @param {unknown} value */
+function encode(value) {
+  const isPlain = typeof value === 'string' && !needsEscape.test(value);
+  return isPlain ? `"${value}"` : JSON.stringify(value);
+}
 
 /** Splits chunks of text into lines. */
 class LineDecoder {
@@ -206,4 +255,4 @@ function responseOf({ check, status }) {
   };
 }
 
-module.exports = { LineDecoder, UsualLine, isDecodable, parseAnswers };
+module.exports = { LineDecoder, UsualLine, encodeCheck, isDecodable, parseAnswers };

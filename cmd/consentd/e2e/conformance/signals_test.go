@@ -68,8 +68,10 @@ func bidRequests() []bidRequest {
 		{"ads/us", `"gpp": "DBABTA~1YYN", "gpp_sid": [6], "vendors": [12]`, ""},
 		{"ads/us", `"gpp": "DBAA", "gpp_sid": [-1], "vendors": [12]`, "12"},
 		{"ads/us", `"vendors": [12], "gpp_sid": [-1]`, "12"},
-		{"ads/us", `"tc_string": "", "gpp": "", "gpp_sid": [-1], "gpc": false, "vendors": [12]`, "12"},
-		{"ads/us", `"tc_string": null, "gpp": null, "gpp_sid": null, "gpc": null, "vendors": null`, ""},
+		{"ads/us", `"tc_string": "", "gpp": "", "gpp_sid": [-1], "vendors": [12]`, "12"},
+		{"ads/us", `"tc_string": null, "gpp": null, "gpp_sid": null, "vendors": null`, ""},
+		{"ads/us", maySell + `"gpc": false, "vendors": [12]`, "12"},
+		{"ads/us", maySell + `"gpc": null, "vendors": [12]`, "12"},
 		{"ads/us", `"gpp_sid": [-1], "vendors": [0]`, "error INVALID_ARGUMENT"},
 		{"unknown", `"gpp_sid": [-1], "vendors": [12]`, "error UNKNOWN_PERMISSION"},
 	}

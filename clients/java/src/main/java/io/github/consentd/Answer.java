@@ -1,5 +1,7 @@
 package io.github.consentd;
 
+import static java.util.Collections.unmodifiableSet;
+
 import java.io.Serializable;
 import java.util.Objects;
 import java.util.Set;
@@ -23,7 +25,7 @@ public final class Answer implements Serializable {
   /** The reason for the decision. */
   private final String reason;
   /** The obligations. */
-  @SuppressWarnings("serial") // Set.copyOf returns serializable sets
+  @SuppressWarnings("serial") // the sets are serializable
   private final Set<Obligation> obligations;
   /** The ignored signals. */
   @SuppressWarnings("serial")
@@ -32,18 +34,14 @@ public final class Answer implements Serializable {
   @SuppressWarnings("serial")
   private final Set<Integer> allowedVendors;
 
+  /** The answer keeps the sets, so the caller must not change them. */
   Answer(boolean allowed, String reason, Set<Obligation> obligations, Set<String> ignoredSignals,
       Set<Integer> allowedVendors) {
     this.allowed = allowed;
     this.reason = reason;
-    this.obligations = copyOf(obligations);
-    this.ignoredSignals = copyOf(ignoredSignals);
-    this.allowedVendors = copyOf(allowedVendors);
-  }
-
-  /** Set.copyOf would build a temporary HashSet even for the usual, empty set. */
-  private static <T> Set<T> copyOf(Set<T> set) {
-    return set.isEmpty() ? Set.of() : Set.copyOf(set);
+    this.obligations = unmodifiableSet(obligations);
+    this.ignoredSignals = unmodifiableSet(ignoredSignals);
+    this.allowedVendors = unmodifiableSet(allowedVendors);
   }
 
   static Answer denial(String reason) {

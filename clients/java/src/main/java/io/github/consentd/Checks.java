@@ -116,8 +116,9 @@ final class Checks {
     for (Json signal : answer.get("ignored_signals").list()) {
       ignoredSignals.add(signal.required().string());
     }
-    var vendors = new HashSet<Integer>();
-    for (Json vendor : answer.get("allowed_vendors").list()) {
+    List<Json> listed = answer.get("allowed_vendors").list();
+    var vendors = new HashSet<Integer>(2 * listed.size()); // large enough not to rehash
+    for (Json vendor : listed) {
       vendors.add((int) vendor.required().integer());
     }
 

@@ -97,7 +97,9 @@ record Json(Object value) {
 
   /** Appends a value. */
   static void write(Object value, StringBuilder out) {
-    if (value instanceof String || value instanceof Instant) {
+    if (value instanceof Integer number) { // tests for the interfaces below are slow for a vendor
+      out.append(number.intValue());
+    } else if (value instanceof String || value instanceof Instant) {
       quote(value.toString(), out);
     } else if (value instanceof Map<?, ?> object) {
       String separator = "";
