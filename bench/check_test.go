@@ -17,6 +17,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/test/testrace"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
@@ -97,7 +98,7 @@ func (s service) check(id string) error {
 // handler that decodes the same messages. The client sends pre-encoded requests and ignores the
 // responses, so it allocates equally in both cases.
 func TestCheckAllocatesNothingMore(t *testing.T) {
-	if racing {
+	if testrace.Enabled() {
 		t.Skip("sync.Pool drops items under the race detector; make test runs this test " +
 			"without -race")
 	}

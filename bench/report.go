@@ -15,6 +15,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/consentd/consentd/bench/report"
+	"github.com/consentd/consentd/internal/optionalcall"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
@@ -173,7 +174,7 @@ func (l *load) serverInfo(ctx context.Context) string {
 	defer cancel()
 
 	// Mark the call as optional, so that the server doesn't log its rejection.
-	ctx = metadata.AppendToOutgoingContext(ctx, "consentd-extra", "1")
+	ctx = metadata.AppendToOutgoingContext(ctx, optionalcall.Header, "1")
 	cluster, err := consentv1.NewClusterServiceClient(l.conns[0]).GetClusterStatus(
 		ctx, &consentv1.GetClusterStatusRequest{},
 	)

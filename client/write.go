@@ -49,10 +49,12 @@ func (e *WriteError) Unwrap() []error {
 	return []error{e.Err}
 }
 
-// Write atomically writes 1 to 1,000 events for one tenant, and returns once they are durable. If
-// WaitFor is EVERYWHERE, it also waits until no replica, sidecar or near cache can answer from an
-// older state. That wait lasts for the staleness bound, and is added to WithWriteTimeout, but not
-// to the context's deadline. The tenant defaults to the client's. Later checks by this client
+// Write atomically writes 1 to 5,000 events for up to 1,000 ids of one tenant, and returns once
+// they are durable. Older servers may accept only 1,000 events.
+//
+// If WaitFor is EVERYWHERE, it also waits until no replica, sidecar or near cache can answer from
+// an older state. That wait lasts for the staleness bound, and is added to WithWriteTimeout, but
+// not to the context's deadline. The tenant defaults to the client's. Later checks by this client
 // reflect the write.
 //
 // There is one exception to atomicity. With consent.ErrStorageFull, the server still records the

@@ -13,6 +13,7 @@ import (
 	"testing"
 
 	"github.com/consentd/consentd/internal/test/testlong"
+	"github.com/consentd/consentd/internal/test/testrace"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/proto/wire"
 	"github.com/consentd/consentd/server/internal/convert"
@@ -200,7 +201,7 @@ func (r *httpRig) sendJSON(t *testing.T, path, request string) *status.Status {
 // test" reruns these tests without -race.
 func wantCheap(t *testing.T, size int, call func() *status.Status) *status.Status {
 	t.Helper()
-	if racing {
+	if testrace.Enabled() {
 		return call()
 	}
 
@@ -229,7 +230,7 @@ func atReplicaAndSidecar(t *testing.T, test func(*testing.T, *httpRig)) {
 
 func TestLongListsAreRefusedCheaply(t *testing.T) {
 	testlong.Skip(t)
-	if racing {
+	if testrace.Enabled() {
 		t.Skip("too slow with -race; 'make test' runs this test without it")
 	}
 

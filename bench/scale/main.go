@@ -5,7 +5,7 @@
 // The replicas are local processes, whose resource usage is read from /proc.
 //
 // The exit status is 1 if a check or withdrawal failed or a decision was wrong, and 2 if an
-// operation itself failed. bench/DESIGN.md describes the method.
+// operation itself failed. bench/README.md describes the method.
 package main
 
 import (

@@ -2,7 +2,7 @@
 // store on disk, with an injected clock, and deletes the expired ones every day.
 //
 // The exit status is 1 if memory or disk usage grew beyond the limit, and 2 on error.
-// bench/DESIGN.md describes the method.
+// bench/README.md describes the method.
 package main
 
 import (

@@ -1,4 +1,4 @@
-// Delivers an outbox's forms. All clients share the design: see client/DESIGN.md.
+// Delivers an outbox's forms. All clients share the design: see client/README.md.
 'use strict';
 
 const { decode, probeChoice, recordForm } = require('./form.js');

@@ -5,7 +5,7 @@ declare(strict_types=1);
 namespace Consentd;
 
 /**
- * One pass over an outbox. All clients share the design: see client/DESIGN.md.
+ * One pass over an outbox. All clients share the design: see client/README.md.
  *
  * @internal
  * @phpstan-import-type Row from StoredForms

@@ -29,7 +29,8 @@ var (
 	// ErrNoPolicy is returned when the latest policy is requested for a tenant that has records but
 	// no policy.
 	ErrNoPolicy = WithText(consent.ErrUnknownVersion, "this tenant has no policy yet. If it had "+
-		"one before, rule out lost data. If it is new, apply one")
+		"one before, the cluster may have lost its data, including opt-outs: first read "+
+		"deploy/monitoring/README.md#lost-data. If the tenant is new, apply one")
 
 	// ErrUnimplemented is returned for an unknown method or service.
 	ErrUnimplemented = WithText(apierrors.ErrUnimplemented,

@@ -9,7 +9,7 @@ import java.util.Map;
 import java.util.Set;
 import java.util.stream.Collectors;
 
-/** One pass over an outbox. All clients share the design: see client/DESIGN.md. */
+/** One pass over an outbox. All clients share the design: see client/README.md. */
 final class FormDelivery {
   private static final System.Logger LOG = System.getLogger("io.github.consentd");
 
