@@ -31,7 +31,7 @@ var checklistJobs = map[string]func(*checklistCaller){
 	"Operate the cluster, apply policies, and purge the rehearsal":             operateCluster,
 	"Scrape metrics":                                                           observeCluster,
 	"Take backups":                                                             takeBackups,
-	"Benchmark, limited by `--tenants bench`":                                  runBenchmark,
+	"Benchmark, limited by `--tenants bench,bench-ads`":                        runBenchmark,
 	"Use the console for data protection":                                      useConsole,
 }
 
@@ -49,7 +49,7 @@ func checklistRows(t *testing.T) (rows []checklistRow) {
 	table, _, _ = strings.Cut(table, "\n\n")
 
 	link := regexp.MustCompile(`\[([^]]+)\]\([^)]+\)`)
-	tenants := regexp.MustCompile(`--tenants \w+`)
+	tenants := regexp.MustCompile(`--tenants [\w,-]+`)
 	for line := range strings.Lines(link.ReplaceAllString(table, "$1")) {
 		cells := strings.Split(line, "|")
 		job, roles := strings.TrimSpace(cells[1]), strings.Trim(cells[2], " `")
@@ -306,6 +306,8 @@ func takeBackups(c *checklistCaller) {
 func runBenchmark(c *checklistCaller) {
 	c.run("bench --subjects 20 --rate 100 --duration 200ms --warmup 0s --require wrong=0 --html "+
 		filepath.Join(c.TempDir(), "report.html"), "p99")
+	c.run("bench --scenario bid-request --subjects 20 --rate 100 --duration 200ms --warmup 0s "+
+		"--require wrong=0", "p99")
 }
 
 func useConsole(c *checklistCaller) {
