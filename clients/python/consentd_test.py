@@ -17,7 +17,7 @@ import unittest
 import warnings
 from collections.abc import Callable
 from contextlib import suppress
-from dataclasses import astuple
+from dataclasses import astuple, dataclass
 from datetime import datetime, timezone
 from hashlib import sha256
 from http.server import BaseHTTPRequestHandler, HTTPServer
@@ -221,6 +221,14 @@ class TestAnswers(unittest.TestCase):
         self.assertEqual({answer}, {YES})
         self.assertEqual(astuple(answer), (True, "CONSENT", frozenset(), frozenset()))
         self.assertEqual(pickle.loads(pickle.dumps(answer)).allowed_vendors, {7})
+
+    def test_allowed_vendors_take_no_argument_of_a_subclass(self) -> None:
+        @dataclass(frozen=True)
+        class Noted(Answer):
+            note: str = ""
+
+        answer = Noted(True, "CONSENT", frozenset(), frozenset(), "cached")
+        self.assertEqual((answer.note, answer.allowed_vendors), ("cached", frozenset()))
 
     def test_is_dict(self) -> None:
         answers = Answers({"news": NO, "offers": YES})
