@@ -1,6 +1,7 @@
 package bench_test
 
 import (
+	"errors"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -10,13 +11,15 @@ import (
 
 	"github.com/consentd/consentd/bench"
 	"github.com/consentd/consentd/bench/internal/empty"
+	"github.com/consentd/consentd/internal/test/testnet"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
+// TestStreamsSpreadOverAddresses also lists a replica that is down, which must get no connection.
 func TestStreamsSpreadOverAddresses(t *testing.T) {
 	t.Parallel()
 	var streams [4]atomic.Int32
-	var addresses []string
+	addresses := []string{testnet.FreeAddress(t)}
 	for i := range streams {
 		count := func(
 			service any, s grpc.ServerStream, info *grpc.StreamServerInfo, next grpc.StreamHandler,
@@ -44,5 +47,15 @@ func TestStreamsSpreadOverAddresses(t *testing.T) {
 		if got := streams[i].Load(); got < 2 {
 			t.Errorf("server %d got %d streams, want at least 2", i, got)
 		}
+	}
+}
+
+// TestBidRequestsNeedTheirOwnTenant keeps their policy out of the other scenarios' default tenant,
+// from which a token without the role operate couldn't remove it.
+func TestBidRequestsNeedTheirOwnTenant(t *testing.T) {
+	t.Parallel()
+	err := bench.Options{Scenario: "bid-request", Tenant: "bench"}.Validate()
+	if !errors.Is(err, bench.ErrOptions) || !strings.Contains(err.Error(), "bench-ads") {
+		t.Errorf("Validate() = %v, want ErrOptions that names bench-ads", err)
 	}
 }

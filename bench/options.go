@@ -165,6 +165,9 @@ func (o *Options) validate() error {
 	switch {
 	case !isFleet && (o.Caches != 0 || o.WriteRate != 0):
 		return invalid("--caches and --write-rate require --scenario %s", ScenarioFleet)
+	case o.Scenario == scenarioBid && o.Tenant == defaultTenant:
+		return invalid("--scenario %s can't share the tenant %s: omit --tenant, and add %s to the "+
+			"token's tenants", scenarioBid, defaultTenant, bidTenant)
 	case isFleet && (o.Caches < 1 || o.Caches > maxCaches):
 		return invalid("--caches %d must be between 1 and %d", o.Caches, maxCaches)
 	case !(o.WriteRate <= maxWriteRate):
