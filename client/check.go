@@ -226,7 +226,7 @@ func (c *Client) checkRemote(
 	case !mayHaveWaited:
 		c.noteCheck(c.lastServer(ctx, stream), err, began, limit)
 		if !share.isSplit && errors.Is(err, context.DeadlineExceeded) {
-			c.streams.noteTimeout(&r, limit)
+			c.streams.noteTimeout(&r, limit, time.Since(began))
 		}
 	}
 	if !mayHaveWaited {

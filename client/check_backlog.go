@@ -69,19 +69,15 @@ func (p *streamPool) place(
 }
 
 // noteTimeout records a check that had its caller's whole timeout, and wasn't answered.
-func (p *streamPool) noteTimeout(r *reply, timeout time.Duration) {
+func (p *streamPool) noteTimeout(r *reply, timeout, waited time.Duration) {
 	now := p.now()
 	if r.stream != nil {
 		r.stream.progress.TimedOut(r.sentAt, now)
 	}
-
-	// Hung cache misses make a crowd too, but hits pass them.
-	if r.stream == nil || !r.stream.progress.WasPassed(r.sentAt, timeout/2) {
-		p.crowd.TimedOut(now, timeout)
-	}
+	p.crowd.TimedOut(now, timeout, waited)
 }
 
-// isCrowded reports whether checks time out, and a new one would wait behind too many others.
+// isCrowded reports whether callers starve, and a new check would wait behind too many others.
 func (p *streamPool) isCrowded(ctx context.Context, deadline time.Time) bool {
 	if !p.crowd.IsShedding(p.now()) {
 		return false

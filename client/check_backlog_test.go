@@ -332,14 +332,28 @@ func TestSlowMissesRejectNoHit(t *testing.T) {
 	}
 }
 
-// TestCrowdIsLimited gets no answer from which it could learn a latency, as on a saturated CPU.
+// starvedContext has an earlier deadline than the one that ends it, as on a saturated CPU.
+type starvedContext struct {
+	context.Context //nolint:containedctx // it wraps a context
+	deadline        time.Time
+}
+
+func (c starvedContext) Deadline() (time.Time, bool) { return c.deadline, true }
+
+// TestCrowdIsLimited gets no answer from which it could learn a latency.
 func TestCrowdIsLimited(t *testing.T) {
 	const timeout = 50 * time.Millisecond
 	server := &queueingServer{delay: map[string]time.Duration{anna: time.Hour}}
 	withBacklog(t, server, func(b *backlogTest) {
-		b.offer(anna, 20, timeout-time.Millisecond, timeout)
-		if got := b.failed.Load(); got > 0 {
-			b.Errorf("%d checks failed before the first timeout, want none", got)
+		b.callers.Go(func() {
+			ctx, cancel := context.WithTimeout(b.Context(), 2*timeout)
+			defer cancel()
+			starved := starvedContext{ctx, time.Now().Add(timeout)}
+			b.clients[0].Check(starved, Question{Subject: anna, Permission: newsletter})
+		})
+		b.offer(anna, 20, 2*timeout-time.Millisecond, timeout)
+		if got := b.rejected.Load(); got > 0 {
+			b.Errorf("%d checks were rejected before a caller was late, want none", got)
 		}
 
 		b.offer(anna, 20, timeout, timeout)
@@ -348,6 +362,26 @@ func TestCrowdIsLimited(t *testing.T) {
 		if sent := server.asked.Load() - before; sent < 400 || sent > 600 {
 			b.Errorf("%d checks were sent within two timeouts, want about 500", sent)
 		}
+	})
+}
+
+// TestSingleTimeoutsHarmNoCrowd has many checks in flight to an idle but distant sidecar. One
+// other check is slow, and one has a nearly spent deadline.
+func TestSingleTimeoutsHarmNoCrowd(t *testing.T) {
+	const straggler, timeout = "straggler", 50 * time.Millisecond
+	server := &queueingServer{delay: map[string]time.Duration{
+		anna: 30 * time.Millisecond, straggler: 2 * timeout,
+	}}
+	withBacklog(t, server, func(b *backlogTest) {
+		b.offer(anna, 20, timeout, timeout)
+
+		others := &backlogTest{T: b.T, clients: b.clients}
+		defer others.callers.Wait()
+		others.offer(straggler, 1, time.Millisecond, timeout)
+		others.offer(anna, 1, time.Millisecond, time.Millisecond)
+
+		b.offer(anna, 20, 3*timeout, timeout)
+		b.wantNoFailure()
 	})
 }
 
@@ -383,8 +417,10 @@ func TestStreamsAreLimited(t *testing.T) {
 		}
 		b.wantNoFailure()
 	})
-	if got := server.most.Load(); got > 10 {
-		t.Errorf("the client had %d streams at once, want at most 10", got)
+
+	// Fewer streams would each hold more plain checks than a server defers.
+	if got := server.most.Load(); got < 4 || got > 10 {
+		t.Errorf("the client had %d streams at once, want 4 to 10", got)
 	}
 }
 

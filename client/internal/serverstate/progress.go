@@ -73,11 +73,6 @@ func (p *Progress) TimedOut(sentAt, now time.Time) {
 	p.timedOut.Store(now.UnixNano())
 }
 
-// WasPassed reports whether a later check has been answered, and took less than the limit.
-func (p *Progress) WasPassed(sentAt time.Time, limit time.Duration) bool {
-	return sentAt.UnixNano() < p.reached.Load() && p.latency.Load() < int64(limit)
-}
-
 // IsShedding reports whether a check has recently timed out in the server's queue.
 func (p *Progress) IsShedding(now time.Time) bool { return isRecent(p.timedOut.Load(), now) }
 
