@@ -44,8 +44,9 @@ type Options struct {
 	Arrivals Arrivals // inter-arrival time distribution. Empty: Even
 	// Maximum number of requests in flight. 0: 64 in a closed loop, 256 in an open loop.
 	Callers int
-	// Connections that the workers share. 0: 1. In a scenario that uses the SDK, several
-	// connections are spread over the addresses of Target, and don't fail over.
+	// Connections that the workers share. 0: 1, or one per address for bid-request. In a scenario
+	// that uses the SDK, several connections are spread over the reachable addresses of Target, and
+	// don't fail over.
 	Conns int
 
 	// These fields apply only to ScenarioFleet, where Rate is the total check rate across all
@@ -113,6 +114,7 @@ const (
 func (o *Options) setDefaults(s *Scenario) {
 	if s.Name == scenarioBid {
 		o.Tenant = cmp.Or(o.Tenant, bidTenant)
+		o.Conns = cmp.Or(o.Conns, 1+strings.Count(o.Target, ","))
 	}
 	o.Tenant = cmp.Or(o.Tenant, defaultTenant)
 	o.Arrivals = cmp.Or(o.Arrivals, Even)

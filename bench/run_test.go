@@ -17,6 +17,7 @@ import (
 	"github.com/consentd/consentd/bench"
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/test/testlong"
+	"github.com/consentd/consentd/internal/test/testnet"
 	"github.com/consentd/consentd/server"
 )
 
@@ -115,6 +116,7 @@ func TestRun(t *testing.T) {
 		run  func(*testing.T, *stallingState, bench.Options)
 	}{
 		{"scenarios", testScenarios},
+		{"bid requests use every address", testBidConnections},
 		{"stalls count in an open loop", testStalls},
 		{"drops are counted", testDrops},
 		{"the rate counts answers in the window", testLateAnswers},
@@ -162,6 +164,17 @@ func testScenarios(t *testing.T, _ *stallingState, o bench.Options) {
 					run.Errors, run.ErrorsBy, run.Units, run.Unit, run.Checked, s.Unit)
 			}
 		})
+	}
+}
+
+// testBidConnections checks that the default measures a whole pool, not one of its replicas.
+func testBidConnections(t *testing.T, _ *stallingState, o bench.Options) {
+	t.Helper()
+	o.Scenario, o.Tenant, o.Conns = "bid-request", "bid-pool", 0
+	o.Target += "," + testnet.FreeAddress(t)
+	o.Rate, o.Duration, o.Timeout = 20, 100*time.Millisecond, time.Minute
+	if got := measure(t, o).Settings.Connections; got != 2 {
+		t.Errorf("two addresses got %d connections, want 2", got)
 	}
 }
 
