@@ -137,8 +137,7 @@ func newDeploy(t *testing.T) *deploy {
 	}
 	d.addr = "unix://" + filepath.Join(clitest.ShortDir(t), "s.sock")
 	clitest.Plain.Start(t, d.addr, "serve", "--listen", d.addr, "--ops-listen", "127.0.0.1:0",
-		"--data-dir", filepath.Join(dir, "data"), "--callers", callers, "--max-staleness", "30s",
-	).WaitReady(t)
+		"--data-dir", filepath.Join(dir, "data"), "--callers", callers).WaitReady(t)
 
 	policy := clitest.WriteFile(t, "policy.yaml", deployPolicy)
 	for _, tenant := range []string{cli.DefaultTenant, controlTenant} {

@@ -83,12 +83,10 @@ func (a askers) want(t *testing.T, id, permission string, want bool) {
 	}
 }
 
-// startChangedIDsServer starts a replica with a long staleness bound, because a stall of a busy
-// machine can exceed the default, and checks then fail closed.
 func startChangedIDsServer(t *testing.T) (addr string) {
 	t.Helper()
 	policy := clitest.WriteFile(t, "p.yaml", changedIDsPolicy)
-	return clitest.StartServer(t, "--policy", policy, "--max-staleness", "1m")
+	return clitest.StartServer(t, "--policy", policy)
 }
 
 func grantAds(t *testing.T, addr, id string) {

@@ -103,7 +103,7 @@ func TestExampleClientsAuthenticate(t *testing.T) {
 	callers := fmt.Sprintf("callers: {shop: {token_sha256: %x, roles: [check, record]}}\n",
 		sha256.Sum256([]byte(token)))
 	clitest.Plain.Replica(t, filepath.Join(t.TempDir(), "data"), "--listen", api,
-		"--tls-cert", files.Cert, "--tls-key", files.Key, "--max-staleness", "1m",
+		"--tls-cert", files.Cert, "--tls-key", files.Key,
 		"--callers", clitest.WriteFile(t, "callers.yaml", callers))
 	tokenFile := clitest.WriteFile(t, "token", token+"\n")
 
@@ -286,8 +286,7 @@ func checkPythonTypes(t *testing.T, paths ...string) {
 // binary.
 func TestNodeClient(t *testing.T) {
 	t.Parallel()
-	p := clitest.Plain.Replica(t, filepath.Join(t.TempDir(), "data"), "--listen", "127.0.0.1:0",
-		"--max-staleness", "1m")
+	p := clitest.Plain.Replica(t, filepath.Join(t.TempDir(), "data"), "--listen", "127.0.0.1:0")
 	clitest.Must(t, p.Addr, "record", "grant", "anna@example.com", "recommendations/web",
 		"--notice-version", "3", "--method", "web_form", "--source", "account",
 		"--proof", "forms/1")

@@ -20,7 +20,7 @@ import (
 // test for "make test", which leaves the per-command test packages to "go test ./...".
 func TestEveryCommand(t *testing.T) {
 	t.Parallel()
-	cluster := clitest.Plain.Cluster(t, 3, "--max-staleness=1m")
+	cluster := clitest.Plain.Cluster(t, 3)
 	replicas := strings.Join(cluster.Addrs(), ",")
 	sidecar := clitest.Plain.Sidecar(t, replicas)
 

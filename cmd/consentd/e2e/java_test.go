@@ -103,7 +103,7 @@ func TestJavaExampleFailsClosed(t *testing.T) {
 
 	t.Run("a withdrawal outlives its caller", func(t *testing.T) {
 		addr := testnet.FreeAddress(t)
-		startWithInterestPolicy(t, "--listen", addr, "--max-staleness", "30s")
+		startWithInterestPolicy(t, "--listen", addr)
 		java.expect(t, "connect "+addr, "connected")
 		java.expect(t, "check anna offers", "allowed=true")
 
@@ -161,7 +161,7 @@ func TestForwardAuthRecipe(t *testing.T) {
 	t.Parallel()
 	java := lookRuntime(t, "java")
 	api := testnet.FreeAddress(t)
-	replica := startWithInterestPolicy(t, "--http-listen", api, "--max-staleness", "30s")
+	replica := startWithInterestPolicy(t, "--http-listen", api)
 	for _, subject := range []string{"jürgen@example.com", "ben@example.com"} {
 		clitest.Must(t, replica.Addr, "record", "object", subject, "offers")
 	}

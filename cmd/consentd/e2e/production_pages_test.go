@@ -58,7 +58,7 @@ func (s productionSite) run(t *testing.T, script string) string {
 }
 
 // start launches a serve or sidecar command without waiting for readiness. The extra flags are
-// added to the documented command.
+// added to the documented command, which keeps its timers.
 func (s productionSite) start(t *testing.T, command string, more ...string) *clitest.ServerProcess {
 	t.Helper()
 	args := strings.Fields(command)[1:]
@@ -69,7 +69,7 @@ func (s productionSite) start(t *testing.T, command string, more ...string) *cli
 			args[i] = filepath.Join(s.folder, arg)
 		}
 	}
-	args = append(args, "--ops-listen", "127.0.0.1:0")
+	args = append(args, "--ops-listen", "127.0.0.1:0", clitest.RealTimers)
 	if s.program == nil {
 		s.program = clitest.Plain
 	}

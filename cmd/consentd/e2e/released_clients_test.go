@@ -306,7 +306,7 @@ func TestReleasedClientPackages(t *testing.T) {
 			api := testnet.FreeAddress(t)
 			policy := clitest.WriteFile(t, "policy.yaml", "purposes: {offers: {bases: [consent]}}")
 			clitest.Plain.Replica(t, filepath.Join(t.TempDir(), "data"),
-				"--policy", policy, "--http-listen", api, "--max-staleness", "30s")
+				"--policy", policy, "--http-listen", api)
 
 			for language, program := range releasedPrograms {
 				t.Run(language, func(t *testing.T) {

@@ -13,7 +13,6 @@ import (
 	"github.com/consentd/consentd/cluster/chaos/released"
 	"github.com/consentd/consentd/internal/test/clitest"
 	"github.com/consentd/consentd/internal/test/testrace"
-	"github.com/consentd/consentd/internal/test/testwait"
 )
 
 // everydayCommands is a script whose piped output and exit codes must stay backward compatible.
@@ -150,11 +149,7 @@ func runEverydayCommands(t *testing.T, with programs, shop string) (results []co
 	env := []string{"CONSENTD_ADDR=" + addr, "CONSENTD_TIMEOUT=1m"}
 	run := func(program clitest.Program, script string, isOffline bool) {
 		for command := range strings.SplitSeq(strings.TrimSpace(script), "\n") {
-			var got clitest.Result
-			testwait.For(t, "a fresh answer to "+command, func() bool {
-				got = program.Run(t, env, strings.Fields(expand.Replace(command))...)
-				return !strings.Contains(got.Stderr, "(STALE)") // can happen on a busy machine
-			})
+			got := program.Run(t, env, strings.Fields(expand.Replace(command))...)
 			got.Stdout = shorten.Replace(got.Stdout)
 			results = append(results, commandResult{got, command, isOffline})
 		}

@@ -129,7 +129,9 @@ type ServerProcess struct {
 // addresses.
 func (p Program) Start(t *testing.T, addr string, args ...string) *ServerProcess {
 	t.Helper()
+	args, env := withTimers(args)
 	s := &ServerProcess{Addr: addr, Cmd: p.Command(t, args...)}
+	s.Cmd.Env = append(s.Cmd.Env, env...)
 	logs, err := s.Cmd.StderrPipe()
 	if err != nil {
 		t.Fatal(err)

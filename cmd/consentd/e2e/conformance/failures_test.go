@@ -137,7 +137,7 @@ func TestNoFailoverToAnotherCluster(t *testing.T) {
 		addr := newSocket(t)
 		start := func(dataDir string) {
 			replica.ServerProcess = clitest.Checked.ReplicaAt(t, addr, dataDir,
-				"--http-listen", replica.httpAddr, "--max-staleness", "30s")
+				"--http-listen", replica.httpAddr)
 		}
 		volume := filepath.Join(t.TempDir(), "data")
 		start(volume)

@@ -35,12 +35,11 @@ func newSocket(t *testing.T) string {
 	return "unix://" + filepath.Join(clitest.ShortDir(t), "http.sock")
 }
 
-// startReplica starts a replica seeded with anna and ben. Its default staleness bound is long
-// enough that checks don't fail on a slow machine.
+// startReplica starts a replica seeded with anna and ben.
 func startReplica(t *testing.T, program clitest.Program, flags ...string) *server {
 	t.Helper()
 	s := &server{httpAddr: newSocket(t)}
-	flags = append([]string{"--http-listen", s.httpAddr, "--max-staleness", "30s"}, flags...)
+	flags = append([]string{"--http-listen", s.httpAddr}, flags...)
 	s.ServerProcess = program.Replica(t, filepath.Join(t.TempDir(), "data"), flags...)
 
 	s.grant(t, anna)

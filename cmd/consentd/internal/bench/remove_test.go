@@ -64,8 +64,7 @@ func TestBenchRemoveCoversBidRequests(t *testing.T) {
 // "bench --remove" must preserve real objections in tenants that use the benchmark's policy.
 func TestBenchRemoveKeepsRealOptOuts(t *testing.T) {
 	t.Parallel()
-	server := clitest.LaunchServer("unix://"+clitest.ShortDir(t)+"/s", "--data-dir", t.TempDir(),
-		"--election-timeout", "100ms")
+	server := clitest.LaunchServer("unix://"+clitest.ShortDir(t)+"/s", "--data-dir", t.TempDir())
 	addr := server.StopAfter(t).Log.WaitReady(t).Listen[0]
 	in := func(tenant string, args ...string) string {
 		t.Helper()

@@ -92,9 +92,8 @@ func TestLargeSegment(t *testing.T) {
 		fmt.Fprintf(&ids, "u%0*d\n", idBytes-1, i+1)
 	}
 	got := clitest.Call{
-		Args: []string{
-			"segment", "newsletter/email", "--in", "-", "-o", "json", "--timeout", "1m",
-		}, Stdin: ids.String(), Env: clitest.SettingsFor(t, addr),
+		Args:  []string{"segment", "newsletter/email", "--in", "-", "-o", "json"},
+		Stdin: ids.String(), Env: clitest.SettingsFor(t, addr),
 	}.Run(t)
 	if got.Code != cli.ExitDone {
 		t.Fatalf("segment exit code = %d, want 0; stderr:\n%s", got.Code, got.Stderr)

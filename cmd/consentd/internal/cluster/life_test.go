@@ -25,7 +25,7 @@ func TestMain(m *testing.M) { clitest.Main(m, root.Main, root.Run) }
 func TestClusterLifecycle(t *testing.T) {
 	testlong.Skip(t)
 	t.Parallel()
-	c := clitest.Checked.Cluster(t, 3)
+	c := clitest.Checked.Cluster(t, 3, clitest.RealTimers)
 	out := c.WaitStatus(t, c.Members[0], "a cluster of three", clitest.Healthy(3, 3))
 	if out.FailuresTolerated != 1 || out.ClusterID == "" || out.MaxStaleness == nil ||
 		*out.MaxStaleness != "2s" {
@@ -78,10 +78,7 @@ func replaceLeader(t *testing.T, c *clitest.Cluster, leader string) {
 	lost := c.Member(t, leader)
 	lost.Kill(t)
 	survivors := c.Except(leader)
-	clitest.Must(
-		t, survivors[0].Addr, "record", "withdraw", "berta", "newsletter/email", "--timeout",
-		clitest.Timeout.String(),
-	)
+	clitest.Must(t, survivors[0].Addr, "record", "withdraw", "berta", "newsletter/email")
 	out := c.WaitStatus(t, survivors[1], "another leader", func(out clitest.ClusterState) bool {
 		return out.Leader != "" && out.Leader != leader
 	})
@@ -103,7 +100,8 @@ func replaceLeader(t *testing.T, c *clitest.Cluster, leader string) {
 // growAndShrink adds a fourth replica and removes another.
 func growAndShrink(t *testing.T, c *clitest.Cluster) {
 	t.Helper()
-	fourth := c.Add(t, "--bootstrap-expect", "3", "--join", strings.Join(c.Addrs(), ","))
+	fourth := c.Add(t, clitest.RealTimers, "--bootstrap-expect", "3",
+		"--join", strings.Join(c.Addrs(), ","))
 	fourth.Start(t)
 	c.WaitStatus(t, fourth, "a fourth that votes", clitest.Healthy(4, 4))
 	clitest.CheckWithdrawn(t, fourth.Addr, []string{"anna", "berta"})
@@ -186,7 +184,7 @@ func TestCloneIsRefused(t *testing.T) {
 func TestReadiness(t *testing.T) {
 	testlong.Skip(t)
 	t.Parallel()
-	c := clitest.Plain.Cluster(t, 2)
+	c := clitest.Plain.Cluster(t, 2, clitest.RealTimers)
 	left, lost := c.Members[0], c.Members[1]
 	c.WaitStatus(t, left, "a cluster of two", clitest.Healthy(2, 2))
 	lost.Kill(t)
@@ -226,11 +224,7 @@ func TestJoinByCommand(t *testing.T) {
 		ClusterID string `json:"cluster_id"`
 	}
 	out := clitest.Decode[joinOutput](
-		t,
-		clitest.Must(
-			t, waiting.Addr, "cluster", "join", first.Addr, "-o", "json", "--timeout",
-			clitest.Timeout.String(),
-		),
+		t, clitest.Must(t, waiting.Addr, "cluster", "join", first.Addr, "-o", "json"),
 	)
 	waiting.WaitReady(t)
 	learner := c.Add(t, "--learner", "--join", first.Addr)

@@ -40,8 +40,7 @@ func TestRollingUpgrade(t *testing.T) {
 
 func rollFrom(t *testing.T, program clitest.Program) {
 	t.Helper()
-	// Freshness proofs and leader elections take longer on a busy machine.
-	c := program.Cluster(t, 3, "--max-staleness", "1m", "--election-timeout", "1s")
+	c := program.Cluster(t, 3)
 	c.WaitStatus(t, c.Members[0], "a cluster of three", clitest.Healthy(3, 3))
 	load := startRollingLoad(t, c.Addrs())
 	for _, m := range c.Members {

@@ -15,7 +15,7 @@ import (
 func TestStalenessBoundWithReleases(t *testing.T) {
 	testrace.Skip(t)
 	t.Parallel()
-	c := clitest.LastRelease.Cluster(t, 3)
+	c := clitest.LastRelease.Cluster(t, 3, clitest.RealTimers)
 	all := strings.Join(c.Addrs(), ",")
 	sidecar := clitest.Release("0.2.0").Sidecar(t, all)
 	runAs(t, c, c.Members[0], clitest.Plain)

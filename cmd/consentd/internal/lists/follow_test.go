@@ -520,8 +520,8 @@ func TestFollowStaysInItsCluster(t *testing.T) {
 	addr := "unix://" + filepath.Join(clitest.ShortDir(t), "s.sock")
 	serve := func(t *testing.T) {
 		t.Helper()
-		clitest.LaunchServer(addr, "--data-dir", t.TempDir(), "--policy", clitest.ShopPolicy,
-			"--election-timeout", "100ms").StopAfter(t).Log.WaitReady(t)
+		clitest.LaunchServer(addr, "--data-dir", t.TempDir(), "--policy", clitest.ShopPolicy).
+			StopAfter(t).Log.WaitReady(t)
 	}
 	f := startFollow(t, addr)
 	t.Run("own cluster", func(t *testing.T) {

@@ -396,9 +396,7 @@ func validPermissions(t *testing.T, document string) (names []string) {
 func startDevServer(t *testing.T) (addr string) {
 	t.Helper()
 	addr = "unix://" + filepath.Join(clitest.ShortDir(t), "dev.sock")
-
-	// Parallel tests compete for CPU, so use a long staleness bound to avoid spurious failures.
-	server := clitest.LaunchServer(addr, "--dev", "--log-level", "info", "--max-staleness", "1m")
+	server := clitest.LaunchServer(addr, "--dev", "--log-level", "info")
 	server.StopAfter(t).Log.WaitReady(t)
 	return addr
 }

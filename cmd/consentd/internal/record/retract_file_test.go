@@ -474,7 +474,7 @@ func TestRetractFileAfterKill(t *testing.T) {
 func TestRetractFileDuringFailover(t *testing.T) {
 	testlong.SkipUnlessFull(t)
 	t.Parallel()
-	c := clitest.Checked.Cluster(t, 3, "--election-timeout", "500ms")
+	c := clitest.Checked.Cluster(t, 3)
 	leader := c.WaitStatus(t, c.Members[0], "a healthy cluster", clitest.Healthy(3, 3)).Leader
 	s := bulkShopAt(t, c.Except(leader)[0].Addr)
 	ids := numberedIDs(2000)

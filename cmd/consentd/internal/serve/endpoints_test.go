@@ -64,10 +64,8 @@ type dialChecks func(
 func TestConnectionsAreRenewed(t *testing.T) {
 	testlong.Skip(t)
 	t.Parallel()
-	p := clitest.Checked.Replica(
-		t, filepath.Join(t.TempDir(), "data"), "--max-connection-age", "1s", "--listen",
-		"127.0.0.1:0", "--max-staleness", "1m", // tolerate delays on a busy machine
-	)
+	p := clitest.Checked.Replica(t, filepath.Join(t.TempDir(), "data"),
+		"--max-connection-age", "1s", "--listen", "127.0.0.1:0")
 	for name, dial := range map[string]dialChecks{
 		"SDK": sdkChecks, "near cache": nearChecks, "unary": unaryChecks,
 		"one stream": streamedChecks,

@@ -145,7 +145,6 @@ func TestWrittenEventsAreCounted(t *testing.T) {
 	check("a retraction", eventCounts{"withdrawn": 1, "retracted": 1, "revocation": 1})
 
 	// The caller leaves while the committed write waits for the staleness bound.
-	clitest.Must(t, addr, "cluster", "set", "--max-staleness", "1m")
 	request = erasures("gone-", 3)
 	request.WaitFor = consentv1.WaitFor_WAIT_FOR_EVERYWHERE
 	ctx, leave := context.WithCancel(t.Context())
@@ -276,7 +275,7 @@ func TestClusterCountsEachEventOnce(t *testing.T) {
 	testlong.Skip(t)
 	t.Parallel()
 	// The long timeout avoids a failover, in which a write may not be counted.
-	cluster := clitest.Plain.Cluster(t, 3, "--election-timeout", "2s", "--max-staleness", "30s")
+	cluster := clitest.Plain.Cluster(t, 3, "--election-timeout", "2s")
 	status := cluster.WaitStatus(t, cluster.Members[0], "a healthy cluster", clitest.Healthy(3, 3))
 	follower := cluster.Except(status.Leader)[0]
 	sidecar := clitest.Plain.Sidecar(t, follower.Addr)

@@ -37,7 +37,7 @@ const (
 // TestAlertsInPrometheus runs the shipped rules and the dashboard's queries in a real Prometheus,
 // which scrapes three replicas and a sidecar.
 func TestAlertsInPrometheus(t *testing.T) {
-	cluster := clitest.Plain.Cluster(t, 3, "--listen", "127.0.0.1:0")
+	cluster := clitest.Plain.Cluster(t, 3, clitest.RealTimers, "--listen", "127.0.0.1:0")
 	cluster.WaitStatus(t, cluster.Members[0], "a healthy cluster", clitest.Healthy(3, 3))
 	backup := filepath.Join(t.TempDir(), "backup")
 	clitest.Must(t, cluster.Members[0].Addr, "cluster", "backup", backup)

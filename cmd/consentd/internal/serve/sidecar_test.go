@@ -265,7 +265,7 @@ func TestPausedSidecar(t *testing.T) {
 func TestSidecarOfACluster(t *testing.T) {
 	testlong.Skip(t)
 	t.Parallel()
-	c := clitest.Plain.Cluster(t, 3)
+	c := clitest.Plain.Cluster(t, 3, clitest.RealTimers)
 	recordConsent(t, c.Members[0].Addr)
 	sidecar := clitest.Plain.Sidecar(t, strings.Join(c.Addrs(), ","))
 	conn := clitest.Dial(t, sidecar.Addr)
@@ -283,10 +283,7 @@ func TestSidecarOfACluster(t *testing.T) {
 		waitDecision(t, conn, "ALLOW") // served by the two remaining replicas
 		m.Start(t)
 	}
-	clitest.Must(
-		t, sidecar.Addr, "record", "withdraw", clitest.Subject, "newsletter/email", "--timeout",
-		clitest.Timeout.String(),
-	)
+	clitest.Must(t, sidecar.Addr, "record", "withdraw", clitest.Subject, "newsletter/email")
 	if before := waitDecision(t, conn, "DENY"); slices.Contains(before, "ALLOW") {
 		t.Errorf("results after a withdrawal through the sidecar = %v, want no ALLOW", before)
 	}
