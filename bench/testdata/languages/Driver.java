@@ -41,7 +41,8 @@ public class Driver {
       return ids -> consentd.filter(permission, ids).size();
     }
     if (way.equals("single")) {
-      String alias = "single,-request"; // StreamLines.accepts keeps ",-" off the stream
+      // StreamLines.accepts keeps a character with surrogates off the stream.
+      String alias = "single-" + Character.toString(0x1F600);
       return ids -> consentd.allowed(Subject.of(ids.get(0)).withAliases(alias), permission) ? 1 : 0;
     }
     return ids -> consentd.allowed(ids.get(0), permission) ? 1 : 0;
