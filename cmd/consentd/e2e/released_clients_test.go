@@ -114,6 +114,11 @@ var amendments = []amendment{
 		"clients/python/stream_test.py", `[["stream"], ["stream"], ["single"]]`,
 		`[["stream"], ["stream"], ["stream"]]`,
 	},
+	// Since 0.11.0, a negative number keeps a check off the stream only if it is a vendor.
+	{
+		javaStreamTest, `List.of(-1), List.of(1, -1), "x"`,
+		`Json.object("vendors", List.of(-1)), Json.object("vendors", List.of(1, -1)), "x"`,
+	},
 	// Comparisons are dropped after a fixed one-second timeout, so on an overloaded machine the
 	// test would wait for them forever. Since 0.7.0, the test includes its own workaround.
 	{
