@@ -69,7 +69,7 @@ type choice struct {
 	allowed  []uint32
 }
 
-// NewVisitors returns visitors who made their choice two days ago.
+// NewVisitors returns visitors with two-day-old TC strings.
 func NewVisitors() *Visitors {
 	// The bidders' ids are among the vendors, and above those that personalize overwrites.
 	const bidders, firstBidder, bidderStep = 50, 105, 21
