@@ -46,9 +46,9 @@ func (c stallingConn) Write(p []byte) (int, error) {
 	return c.Conn.Write(p)
 }
 
-// TestConnectOutlastsStall checks that Connect gives a busy server the full --timeout to respond.
-func TestConnectOutlastsStall(t *testing.T) {
-	t.Parallel()
+// startStalling starts a stallingServer, and returns a Context with its address.
+func startStalling(t *testing.T) *Context {
+	t.Helper()
 	listener, err := new(net.ListenConfig).Listen(t.Context(), "tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -57,14 +57,42 @@ func TestConnectOutlastsStall(t *testing.T) {
 	server := grpc.NewServer()
 	healthpb.RegisterHealthServer(server, stalling)
 	go server.Serve(stalling) // returns after Stop
-	defer server.Stop()
+	t.Cleanup(server.Stop)
 
 	c := new(Context)
 	c.Addr = listener.Addr().String()
 	c.Timeout = time.Minute
-	conn, err := c.Connect(t.Context())
+	return c
+}
+
+// TestConnectOutlastsStall checks that Connect gives a busy server the full --timeout to respond.
+func TestConnectOutlastsStall(t *testing.T) {
+	t.Parallel()
+	conn, err := startStalling(t).Connect(t.Context())
 	if err != nil {
 		t.Fatal(err)
 	}
 	conn.Close()
+}
+
+// TestSharedConnectionOutlastsStall checks that calls keep their client, even if it has to replace
+// its first connection.
+func TestSharedConnectionOutlastsStall(t *testing.T) {
+	t.Parallel()
+	c := startStalling(t)
+	defer c.ShareConnection()()
+
+	clients := map[*Connection]bool{}
+	for range 3 {
+		err := c.Call(t.Context(), func(_ context.Context, server *Connection) error {
+			clients[server] = true
+			return nil
+		})
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	if len(clients) != 1 {
+		t.Errorf("three calls used %d clients, want 1", len(clients))
+	}
 }
