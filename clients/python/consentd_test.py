@@ -227,6 +227,9 @@ class TestAnswers(unittest.TestCase):
         class Noted(Answer):
             note: str = ""
 
+            def __post_init__(self) -> None:
+                assert self.note
+
         answer = Noted(True, "CONSENT", frozenset(), frozenset(), "cached")
         self.assertEqual((answer.note, answer.allowed_vendors), ("cached", frozenset()))
 
