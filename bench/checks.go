@@ -66,11 +66,11 @@ func answered(isRight bool) outcome {
 // newSDKCaller sends checks through the Go SDK, as an application would. The SDK retries when that
 // is safe, which hides some errors from the report.
 func newSDKCaller(l *load, _ *grpc.ClientConn) callerFunc {
-	sdk := l.sdk()
+	check := l.sdkCheck()
 	return func(ctx context.Context, i uint64) outcome {
 		n := l.keys.pick(i)
 		question := client.Question{Subject: l.subject(n), Permission: permission}
-		answer, err := sdk.Check(ctx, question)
+		answer, err := check(ctx, question)
 		if err != nil {
 			return outcome{err: err}
 		}
@@ -81,7 +81,7 @@ func newSDKCaller(l *load, _ *grpc.ClientConn) callerFunc {
 // newBidCaller sends an ad server's checks through the Go SDK. The TC string decides the answer,
 // so new visitors accept all bidders as often as the subjects of the data set do.
 func newBidCaller(l *load, _ *grpc.ClientConn) callerFunc {
-	sdk := l.sdk()
+	check := l.sdkCheck()
 	return func(ctx context.Context, i uint64) outcome {
 		n := l.keys.pick(i)
 		visitor := n
@@ -90,7 +90,7 @@ func newBidCaller(l *load, _ *grpc.ClientConn) callerFunc {
 		}
 		acceptsAll := l.data.allows(visitor)
 
-		answer, err := sdk.Check(ctx, l.visitors.Question(l.subject(n), visitor, acceptsAll))
+		answer, err := check(ctx, l.visitors.Question(l.subject(n), visitor, acceptsAll))
 		if err != nil {
 			return outcome{err: err}
 		}

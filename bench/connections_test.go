@@ -50,6 +50,38 @@ func TestStreamsSpreadOverAddresses(t *testing.T) {
 	}
 }
 
+func TestStreamsFailOver(t *testing.T) {
+	t.Parallel()
+	var addresses []string
+	var servers [2]*grpc.Server
+	crash := func(
+		service any, s grpc.ServerStream, info *grpc.StreamServerInfo, next grpc.StreamHandler,
+	) error {
+		if info.FullMethod == consentv1.PermissionService_StreamCheck_FullMethodName {
+			go servers[0].Stop()
+			<-s.Context().Done()
+		}
+		return next(service, s)
+	}
+	servers[0] = empty.NewServer("offers/email", grpc.ChainStreamInterceptor(crash))
+	servers[1] = empty.NewServer("offers/email")
+	for _, server := range servers {
+		t.Cleanup(server.Stop)
+		listener, _ := listen(t, "unix")
+		go server.Serve(listener)
+		addresses = append(addresses, "unix://"+listener.Addr().String())
+	}
+
+	run := measure(t, bench.Options{
+		Scenario: "check-stream", Target: strings.Join(addresses, ","), Conns: 2, Callers: 400,
+		Rate: 2000, Duration: 200 * time.Millisecond, Warmup: -1, Subjects: 10, Allowed: 1,
+		Timeout: time.Minute,
+	}).Runs[0]
+	if run.Checked == 0 || len(run.ErrorsBy) > 0 {
+		t.Errorf("got %d answers and the errors %v, want only answers", run.Checked, run.ErrorsBy)
+	}
+}
+
 // TestBidRequestsNeedTheirOwnTenant keeps their policy out of the other scenarios' default tenant,
 // from which a token without the role operate couldn't remove it.
 func TestBidRequestsNeedTheirOwnTenant(t *testing.T) {

@@ -45,8 +45,7 @@ type Options struct {
 	// Maximum number of requests in flight. 0: 64 in a closed loop, 256 in an open loop.
 	Callers int
 	// Connections that the workers share. 0: 1, or one per address for bid-request. In a scenario
-	// that uses the SDK, several connections are spread over the reachable addresses of Target, and
-	// don't fail over.
+	// that uses the SDK, several connections are spread over the reachable addresses of Target.
 	Conns int
 
 	// These fields apply only to ScenarioFleet, where Rate is the total check rate across all
