@@ -28,7 +28,7 @@ var (
 	// ErrOutcomeUnknown is returned when a write may or may not have happened.
 	ErrOutcomeUnknown = errors.New("the outcome of the write is unknown: retry with the same " +
 		"request id")
-	// ErrOverloaded is returned when too many writes are pending.
+	// ErrOverloaded is returned when too many writes or checks are pending.
 	ErrOverloaded = errors.New("overloaded: retry with backoff")
 	// ErrRequestReused is returned for a request id that was used before with another payload.
 	ErrRequestReused = errors.New("the request id was already used for a different write: " +
@@ -62,8 +62,8 @@ var (
 	ErrImportUndone = errors.New("the import was undone: import the list again")
 	// ErrUnknownTenant is returned for a tenant without any writes.
 	ErrUnknownTenant = errors.New("unknown tenant: check the spelling. If this name worked " +
-		"before, the cluster may have lost its data, including opt-outs: first read " +
-		"deploy/monitoring/README.md#lost-data. If the tenant is new, apply a policy")
+		"before, the cluster may have lost its data, including opt-outs: change nothing, " +
+		"and read deploy/monitoring/README.md#lost-data. If the tenant is new, apply a policy")
 	// ErrUnknownVersion is returned when the tenant has no policy of that version.
 	ErrUnknownVersion = errors.New("unknown policy version: run 'consentd policy list'")
 	// ErrPastUnknown is returned for a historical check whose events are no longer available. The

@@ -103,6 +103,7 @@ record grant anna@example.com newsletter/email --at 2020-01-09 --notice-version 
 check anna@example.com newsletter/email
 check anna@example.com newsletter/email newsletter/pigeon
 check anna@example.com newsletter/email newsletter/pigeon -o json
+check anna@example.com newsletter
 check anna@example.com newsletter/email --at-least nonsense
 subject show nobody@example.com
 subject show nobody@example.com -o json

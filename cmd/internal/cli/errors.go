@@ -113,7 +113,7 @@ func StatusText(s *statuspb.Status) string {
 	case "UNKNOWN_PERMISSION":
 		text += ": 'consentd policy show' lists the permissions"
 	case "UNKNOWN_TENANT":
-		text += ": see --tenant, or 'consentd policy apply FILE' for a new tenant"
+		text += ": see --tenant and 'consentd tenant list'"
 	case "UNKNOWN_VERSION":
 		text += ": 'consentd policy apply FILE' adds one"
 	case "PERMISSION_DENIED":

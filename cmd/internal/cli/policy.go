@@ -42,8 +42,11 @@ func (c *Context) CheckDeclared(ctx context.Context, names ...string) error {
 	if err != nil || len(unknown) == 0 {
 		return err
 	}
-	meant := "; available:"
-	if nearest := consent.Nearest(unknown[0], permissions); nearest != "" {
+	meant := ": " + apierrors.UnknownPermissionHint + ". Available:"
+	hasPurpose := func(name string) bool { return strings.HasPrefix(name, unknown[0]+"/") }
+	if i := slices.IndexFunc(permissions, hasPurpose); i >= 0 {
+		meant = fmt.Sprintf(": add a channel, as in %s. Available:", permissions[i])
+	} else if nearest := consent.Nearest(unknown[0], permissions); nearest != "" {
 		meant = fmt.Sprintf(": did you mean %s? Available:", nearest)
 	}
 	return apierrors.WithText(client.ErrUnknownPermission, fmt.Sprintf(
@@ -140,8 +143,8 @@ func PeopleOutput(o *consentv1.PeopleCount) *impact.People {
 
 // NoPolicyText returns the warning for a write to a tenant without a policy.
 func NoPolicyText(tenant string) string {
-	return fmt.Sprintf("tenant %q has no policy, so this changes no decision until it has one. If "+
-		"you meant another tenant, repeat the command with --tenant", tenant)
+	return fmt.Sprintf("tenant %q has no policy, so this changes no decision until it has one. "+
+		"Check its spelling: if you meant another tenant, repeat the command with --tenant", tenant)
 }
 
 // UncoveredText returns the warning for an event with a name that the policy doesn't define.

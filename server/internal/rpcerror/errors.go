@@ -28,9 +28,10 @@ var (
 
 	// ErrNoPolicy is returned when the latest policy is requested for a tenant that has records but
 	// no policy.
-	ErrNoPolicy = WithText(consent.ErrUnknownVersion, "this tenant has no policy yet. If it had "+
-		"one before, the cluster may have lost its data, including opt-outs: first read "+
-		"deploy/monitoring/README.md#lost-data. If the tenant is new, apply one")
+	ErrNoPolicy = WithText(consent.ErrUnknownVersion, "this tenant has no policy yet: check its "+
+		"spelling. If it had one before, the cluster may have lost its data, including opt-outs: "+
+		"change nothing, and read deploy/monitoring/README.md#lost-data. If the tenant is new, "+
+		"apply one")
 
 	// ErrUnimplemented is returned for an unknown method or service.
 	ErrUnimplemented = WithText(apierrors.ErrUnimplemented,
