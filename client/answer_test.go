@@ -95,7 +95,7 @@ var queryKinds = map[string]func(context.Context, *Client) (ages, error){
 // TestAnswersIncludeTransitTime checks that an answer's age includes the duration of the call,
 // whichever clock advanced, and that no answer exceeds the staleness bound.
 func TestAnswersIncludeTransitTime(t *testing.T) {
-	const bound, took = 2 * time.Second, 800 * time.Millisecond
+	const bound, took = fixtureBound, 800 * time.Millisecond
 	for name, ask := range queryKinds {
 		for transport, more := range map[string][]Option{
 			"stream": nil, "unary": {WithUnaryCalls()},

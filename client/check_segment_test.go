@@ -196,7 +196,7 @@ func TestSegmentsReadSlowly(t *testing.T) {
 			t.Helper()
 			other := dial(t, c.conn.Target())
 			write(t, other)
-			clock.jump(6*time.Second, [2]bool{true, true})
+			clock.jump(3*fixtureBound, [2]bool{true, true})
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -226,9 +226,9 @@ func TestSegmentsReadSlowly(t *testing.T) {
 					t.Errorf("CheckSegment() after a withdrawal = ALLOW (age %v), want DENY",
 						chunk.Age)
 				}
-				if chunk.Age+chunk.CacheFor > defaultBound {
+				if chunk.Age+chunk.CacheFor > fixtureBound {
 					t.Errorf("chunk %d: Age + CacheFor = %v + %v, want at most %v",
-						chunks, chunk.Age, chunk.CacheFor, defaultBound)
+						chunks, chunk.Age, chunk.CacheFor, fixtureBound)
 				}
 			}
 			if chunks != chunksAhead {
@@ -298,7 +298,7 @@ func TestAllowedSubjectsRechecks(t *testing.T) {
 		}{
 			{"nothing happens", func(*testing.T, *Client, *jumpingClock) {}, 2 * minRecheck},
 			{"the answers expire", func(_ *testing.T, _ *Client, clock *jumpingClock) {
-				clock.jump(6*time.Second, [2]bool{true, true})
+				clock.jump(3*fixtureBound, [2]bool{true, true})
 			}, 2 * minRecheck},
 			{"the client withdraws", func(t *testing.T, c *Client, _ *jumpingClock) {
 				t.Helper()
@@ -309,7 +309,7 @@ func TestAllowedSubjectsRechecks(t *testing.T) {
 			) {
 				t.Helper()
 				write(t, dial(t, c.conn.Target()))
-				clock.jump(6*time.Second, [2]bool{true, true})
+				clock.jump(3*fixtureBound, [2]bool{true, true})
 			}, 1},
 		} {
 			t.Run(name+"/"+tt.name, func(t *testing.T) {

@@ -8,7 +8,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/consentd/consentd/cluster"
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/checkcore"
 	"github.com/consentd/consentd/internal/test/testnet"
@@ -51,8 +50,7 @@ type directLists struct {
 
 func newDirectLists(t *testing.T) *directLists {
 	t.Helper()
-	r := &fixture{node: openNodeWith(t, cluster.Options{MaxStaleness: time.Minute})}
-	r.fill(t)
+	r := newFixture(t, 0)
 
 	d := new(directLists)
 	d.server = r.serve(t, "unix://"+testnet.SocketPath(t),

@@ -12,7 +12,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/consentd/consentd/cluster"
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/checkcore"
 	"github.com/consentd/consentd/internal/test/logtest"
@@ -59,10 +58,7 @@ func wantFiltered(t *testing.T, c *Client, ids []string, want ...string) {
 func TestFilter(t *testing.T) {
 	for name, dialCaching := range cachingClients {
 		t.Run(name, func(t *testing.T) {
-			// On a slow machine, the long list takes more than the default staleness bound.
-			r := &fixture{node: openNodeWith(t, cluster.Options{MaxStaleness: time.Minute})}
-			r.fill(t)
-			r.serveAll(t, 1)
+			r := newFixture(t, 1)
 			c, _ := dialCaching(t, r)
 
 			upper := strings.ToUpper(anna)
@@ -91,11 +87,7 @@ func TestFilter(t *testing.T) {
 func TestFilterFetchesOnlyNewIDs(t *testing.T) {
 	for name, dialCaching := range cachingClients {
 		t.Run(name, func(t *testing.T) {
-			// The long staleness bound keeps fetches from timing out and the cache from going stale
-			// on a slow machine.
-			r := &fixture{node: openNodeWith(t, cluster.Options{MaxStaleness: time.Minute})}
-			r.fill(t)
-			r.serveAll(t, 1)
+			r := newFixture(t, 1)
 			c, near := dialCaching(t, r)
 			wantFills := func(ids []string, want int) {
 				t.Helper()

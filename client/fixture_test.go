@@ -75,17 +75,7 @@ func (s *faultyState) View(ctx context.Context, c consent.Consistency) (consent.
 // newFixture returns a fixture with a dedicated node.
 func newFixture(tb testing.TB, servers int, change ...func(*server.Options)) *fixture {
 	tb.Helper()
-	r := &fixture{node: openNodeWith(tb, cluster.Options{})}
-	r.fill(tb)
-	r.serveAll(tb, servers, change...)
-	return r
-}
-
-// openNodeWith returns an in-memory node that is closed at the end of the test.
-func openNodeWith(tb testing.TB, o cluster.Options) *cluster.Node {
-	tb.Helper()
-	o.InMemory = true
-	node, err := cluster.Open(context.Background(), o)
+	node, err := openNode()
 	if err != nil {
 		tb.Fatal(err)
 	}
@@ -94,7 +84,11 @@ func openNodeWith(tb testing.TB, o cluster.Options) *cluster.Node {
 			tb.Error(err)
 		}
 	})
-	return node
+
+	r := &fixture{node: node}
+	r.fill(tb)
+	r.serveAll(tb, servers, change...)
+	return r
 }
 
 // sharedNode is shared by all read-only fixtures, because starting a node takes longer than most
@@ -123,8 +117,13 @@ func readOnlyFixture(tb testing.TB, servers int) *fixture {
 	return r
 }
 
+// fixtureBound is the staleness bound of all fixtures. It tolerates a busy machine, and tests pass
+// it with a jumpingClock.
+const fixtureBound = time.Minute
+
 func openNode() (*cluster.Node, error) {
-	return cluster.Open(context.Background(), cluster.Options{InMemory: true})
+	options := cluster.Options{InMemory: true, MaxStaleness: fixtureBound}
+	return cluster.Open(context.Background(), options)
 }
 
 // AtExit holds functions that run after all tests and examples.

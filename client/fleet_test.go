@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/client/internal/serverstate"
-	"github.com/consentd/consentd/cluster"
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/test/testlong"
 	"github.com/consentd/consentd/internal/test/testnet"
@@ -78,14 +77,10 @@ func (f *follower) look(ctx context.Context, subject string) error {
 	return err
 }
 
-// fleetFixture returns a fixture whose replicas have a one-minute staleness bound, so that caches
-// don't go stale on a slow machine.
+// fleetFixture returns a fixture whose servers act as replicas.
 func fleetFixture(t *testing.T, servers int, change ...func(*server.Options)) *fixture {
 	t.Helper()
-	r := &fixture{node: openNodeWith(t, cluster.Options{MaxStaleness: time.Minute})}
-	r.fill(t)
-	r.serveAll(t, servers, append(change, asReplica)...)
-	return r
+	return newFixture(t, servers, append(change, asReplica)...)
 }
 
 // startSidecar starts a sidecar backed by f and returns its address.

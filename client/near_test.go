@@ -64,9 +64,9 @@ func TestNearAgreesWithReplica(t *testing.T) {
 				}
 			}
 			if err == nil &&
-				(got.CacheFor <= 0 || got.CacheFor > 2*time.Second ||
+				(got.CacheFor <= 0 || got.CacheFor > fixtureBound ||
 					got.Revision.Epoch != want.Revision.Epoch) {
-				t.Errorf("near cache Check(%+v) = %+v, want CacheFor in (0, 2s] and the "+
+				t.Errorf("near cache Check(%+v) = %+v, want CacheFor in (0, 1m] and the "+
 					"replica's epoch", q, got)
 			}
 		}
@@ -223,7 +223,7 @@ func TestNearOutlivesReplicas(t *testing.T) {
 		Question{Subject: anna, Permission: newsletter}); err != nil {
 		t.Errorf("Check() within the staleness bound = %+v, %v, want no error", answer, err)
 	}
-	clock.jump(defaultBound, [2]bool{true, true})
+	clock.jump(fixtureBound, [2]bool{true, true})
 	if _, err := c.Check(t.Context(),
 		Question{Subject: anna, Permission: newsletter}); !errors.Is(err, consent.ErrNotReady) {
 		t.Errorf("Check() past the staleness bound = %v, want ErrNotReady", err)
@@ -251,11 +251,11 @@ func TestMaxStaleness(t *testing.T) {
 			t.Errorf("%s: BatchCheck() = %v, want ErrStale", name, err)
 		}
 	}
-	c := r.dial(t, WithNearCache(nearBytes), WithMaxStaleness(time.Minute))
+	c := r.dial(t, WithNearCache(nearBytes), WithMaxStaleness(time.Hour))
 	answer, err := c.Check(t.Context(), Question{Subject: anna, Permission: newsletter})
-	if err != nil || answer.CacheFor > 2*time.Second {
-		t.Errorf("Check() with WithMaxStaleness(1m) = %+v, %v, want CacheFor capped at the "+
-			"cluster's 2s bound", answer, err)
+	if err != nil || answer.CacheFor > fixtureBound {
+		t.Errorf("Check() with WithMaxStaleness(1h) = %+v, %v, want CacheFor capped at the "+
+			"cluster's bound", answer, err)
 	}
 }
 

@@ -28,7 +28,8 @@ func TestLostReplica(t *testing.T) {
 		_, stop = start(t, s.dir, "serve", "--data-dir", filepath.Join(s.dir, "data-"+id),
 			"--node-id", id, "--listen", address, "--ops-listen", "127.0.0.1:0", "--raft-listen",
 			"127.0.0.1:0", "--join", s.address, "--bootstrap-expect", "3", "--callers", s.callers(),
-			"--pseudonym-key-file", key, "--policy", shopFiles+"policy.yaml")
+			"--pseudonym-key-file", key, "--policy", shopFiles+"policy.yaml",
+			"--max-staleness=30s", "--election-timeout=2s")
 	}
 	b := s.officer()
 	b.open("/cluster")

@@ -93,7 +93,8 @@ func newShop(t *testing.T) *shop {
 	s.addCaller("mara.vogel", "officer")
 	s.addCaller("jonas.brandt", "marketing")
 	start(t, s.dir, "serve", "--data-dir", filepath.Join(s.dir, "data"), "--listen", s.address,
-		"--ops-listen", "127.0.0.1:0", "--callers", s.callers(), "--policy", s.policy())
+		"--ops-listen", "127.0.0.1:0", "--callers", s.callers(), "--policy", s.policy(),
+		"--max-staleness=30s")
 	var err error
 	s.client, err = s.dial(t.Context(), s.token("shop-checkout"))
 	if err != nil {

@@ -29,9 +29,7 @@ func TestCertificateRenewalUnderLoad(t *testing.T) {
 	expiry := time.Now().Add(40 * time.Second)
 	files := ca.Issue(t, "consentd", nodes, func(c *x509.Certificate) { c.NotAfter = expiry })
 
-	// Long timeouts prevent spurious elections and stale checks on a busy machine.
-	cluster := clitest.Plain.Cluster(t, 3, "--election-timeout=3s", "--max-staleness=12s",
-		"--tls-cert", files.Cert, "--tls-key", files.Key,
+	cluster := clitest.Plain.Cluster(t, 3, "--tls-cert", files.Cert, "--tls-key", files.Key,
 		"--peer-tls-cert", files.Cert, "--peer-tls-key", files.Key, "--peer-tls-ca", files.CA)
 	ca.IssueInto(t, files, "consentd", nodes)
 	sidecar := clitest.Plain.Sidecar(t, strings.Join(cluster.Addrs(), ","),

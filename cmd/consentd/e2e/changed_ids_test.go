@@ -210,9 +210,9 @@ func TestRetryWithChangedID(t *testing.T) {
 	all.want(t, "16.0", "ads", false)
 }
 
-// TestChangedIDsOfFifthRelease upgrades data that release 0.4.0 recorded under float-formatted ids.
+// TestChangedIDsOfRelease040 upgrades data that release 0.4.0 recorded under float-formatted ids.
 // It also queries a 0.4.0 sidecar, which reads only one form of each id.
-func TestChangedIDsOfFifthRelease(t *testing.T) {
+func TestChangedIDsOfRelease040(t *testing.T) {
 	testlong.SkipUnlessFull(t)
 	t.Parallel()
 	data, policy := filepath.Join(t.TempDir(), "data"), clitest.WriteFile(t, "p.yaml", changedIDsPolicy)

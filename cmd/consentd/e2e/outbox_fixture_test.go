@@ -331,7 +331,8 @@ func (o *outboxExample) serve(t *testing.T, fault writeFault) *client.Client {
 		}
 	}
 
-	node, err := cluster.Open(t.Context(), cluster.Options{InMemory: true})
+	node, err := cluster.Open(t.Context(),
+		cluster.Options{InMemory: true, MaxStaleness: time.Minute})
 	check(err)
 	t.Cleanup(func() { check(node.Close()) })
 	testwait.For(t, "the replica to be ready", func() bool { return node.Ready() == nil })

@@ -111,7 +111,7 @@ type repair struct {
 
 func newRepair(t *testing.T, commands []string) *repair {
 	t.Helper()
-	c := clitest.Plain.Cluster(t, 3, "--max-staleness", "4s") // stop notices take up to the bound
+	c := clitest.Plain.Cluster(t, 3, clitest.ShortBound)
 	t.Cleanup(func() { logMembersIfFailed(t, c) })
 	r := &repair{
 		Cluster: c, t: t, n1: c.Members[0], n2: c.Members[1], n3: c.Members[2], commands: commands,

@@ -5,6 +5,7 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
@@ -49,7 +50,8 @@ func startWithCallers(t *testing.T) (addr string, tokens map[string]string) {
 		t.Fatal(err)
 	}
 	t.Cleanup(file.Close)
-	node, err := cluster.Open(t.Context(), cluster.Options{DataDir: filepath.Join(dir, "data")})
+	node, err := cluster.Open(t.Context(),
+		cluster.Options{DataDir: filepath.Join(dir, "data"), MaxStaleness: time.Minute})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -127,9 +127,9 @@ func TestStartIsPersistedBeforeReporting(t *testing.T) {
 	}
 }
 
-// TestLossesOfTheFifthRelease checks that the lost-write errors that 0.4.0 sends on shutdown and on
+// TestLossesOfRelease040 checks that the lost-write errors that 0.4.0 sends on shutdown and on
 // later starts are recognized. A ready replica with the same id must not clear the loss.
-func TestLossesOfTheFifthRelease(t *testing.T) {
+func TestLossesOfRelease040(t *testing.T) {
 	for _, text := range []string{
 		"the cluster has lost acknowledged writes: n2 remembers newer data of n1",
 		"the data directory can't be used: the cluster has lost acknowledged writes: entry 9",

@@ -41,7 +41,7 @@ func TestUpgradeFromARelease(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			c := tt.release.Cluster(t, 3, clitest.RealTimers)
+			c := tt.release.Cluster(t, 3, clitest.ShortBound)
 			if tt.child {
 				recordChild(t, c.Members[0].Addr)
 				stopAll(t, c.Members)

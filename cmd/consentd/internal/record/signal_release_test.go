@@ -13,9 +13,9 @@ import (
 	"github.com/consentd/consentd/internal/test/testtcf"
 )
 
-// TestSignalsOfFifthRelease records TC strings on a 0.4.0 replica, and records them again after an
+// TestSignalsOfRelease040 records TC strings on a 0.4.0 replica, and records them again after an
 // upgrade.
-func TestSignalsOfFifthRelease(t *testing.T) {
+func TestSignalsOfRelease040(t *testing.T) {
 	testrace.Skip(t)
 	testlong.SkipUnlessFull(t)
 	t.Parallel()

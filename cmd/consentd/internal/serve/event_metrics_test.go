@@ -274,8 +274,7 @@ func TestBulkOperationsAreCounted(t *testing.T) {
 func TestClusterCountsEachEventOnce(t *testing.T) {
 	testlong.Skip(t)
 	t.Parallel()
-	// The long timeout avoids a failover, in which a write may not be counted.
-	cluster := clitest.Plain.Cluster(t, 3, "--election-timeout", "2s")
+	cluster := clitest.Plain.Cluster(t, 3)
 	status := cluster.WaitStatus(t, cluster.Members[0], "a healthy cluster", clitest.Healthy(3, 3))
 	follower := cluster.Except(status.Leader)[0]
 	sidecar := clitest.Plain.Sidecar(t, follower.Addr)
