@@ -7,9 +7,7 @@ updates:
       - /bench/rivals
       - /console/browser
       - /examples/adserver
-      - /tools
       - /tools/packages
-      - /tools/protoc
     schedule:
       interval: monthly
     # Several modules import the main one or must match its protobuf version, so they change together.
