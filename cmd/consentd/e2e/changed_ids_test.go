@@ -41,11 +41,7 @@ func newAskers(t *testing.T, replica string) askers {
 		"sidecar": {clitest.Plain.Sidecar(t, replica).Addr, nil},
 		"cache":   {replica, []client.Option{client.WithNearCache(16 << 20)}},
 	} {
-		c, err := client.Dial(t.Context(), to.addr, to.options...)
-		if err != nil {
-			t.Fatal(err)
-		}
-		t.Cleanup(c.Close)
+		c := clitest.SDK(t, to.addr, to.options...)
 
 		all[name+" Check"] = func(id, permission string) (bool, error) {
 			q := client.Question{Subject: id, Permission: permission, Consistency: full}

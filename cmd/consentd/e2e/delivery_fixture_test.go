@@ -23,6 +23,7 @@ import (
 	"google.golang.org/protobuf/encoding/protojson"
 
 	"github.com/consentd/consentd/client"
+	"github.com/consentd/consentd/internal/test/clitest"
 	"github.com/consentd/consentd/internal/test/testnet"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
@@ -90,14 +91,10 @@ func (d *drivenClient) connect(t *testing.T, token string) {
 		}
 		return invoke(ctx, method, request, reply, conn, options...)
 	}
-	sdk, err := client.Dial(t.Context(), d.grpc,
+	sdk := clitest.SDK(t, d.grpc,
 		client.WithToken(token), client.WithTimeout(time.Minute),
 		client.WithLogger(slog.New(slog.NewTextHandler(d.openLog(t), nil))),
 		client.WithDialOptions(grpc.WithChainUnaryInterceptor(intercept)))
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(sdk.Close)
 	d.sdk = sdk
 }
 

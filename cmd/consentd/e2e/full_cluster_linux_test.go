@@ -94,7 +94,7 @@ func TestFullClusterRecordsOptOuts(t *testing.T) {
 		c.Except(status.Leader)[1]
 	web := testnet.FreeAddress(t)
 	sidecar := clitest.Plain.Sidecar(t, follower.Addr, "--http-listen", web)
-	sdk := dialSDK(t, leader.Addr)
+	sdk := clitest.SDK(t, leader.Addr)
 
 	const recorded = "blocking events were recorded"
 	command := func(args string) writePath { return viaCommand(leader.Addr, args) }
@@ -199,16 +199,6 @@ func statsOnlyString() string {
 		".IF5wBAABAAgABoAvMAAA"
 }
 
-func dialSDK(t *testing.T, addr string) *client.Client {
-	t.Helper()
-	sdk, err := client.Dial(t.Context(), addr)
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(sdk.Close)
-	return sdk
-}
-
 func messageOf(err error) string {
 	if err == nil {
 		return ""
@@ -223,7 +213,7 @@ func viaSDK(addr string) writePath {
 		if err := protojson.Unmarshal([]byte(input), request); err != nil {
 			t.Fatal(err)
 		}
-		_, err := dialSDK(t, addr).Write(t.Context(), request)
+		_, err := clitest.SDK(t, addr).Write(t.Context(), request)
 		return messageOf(err)
 	}
 }

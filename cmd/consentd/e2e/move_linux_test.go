@@ -264,11 +264,7 @@ func (s *movingShop) move() {
 		t.Fatalf("compare() after the consumer caught up = %q, want no differences", found)
 	}
 
-	c, err := client.Dial(t.Context(), addr)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer c.Close()
+	c := clitest.SDK(t, addr)
 	for round := range 4 { // consentd now makes the decisions
 		s.set(round%2 == 0, 7, 12, 22+round)
 		if round == 2 {

@@ -20,6 +20,7 @@ import (
 	"github.com/consentd/consentd/client"
 	"github.com/consentd/consentd/cluster"
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/test/clitest"
 	"github.com/consentd/consentd/internal/test/testexec"
 	"github.com/consentd/consentd/internal/test/testnet"
 	"github.com/consentd/consentd/internal/test/testwait"
@@ -364,8 +365,5 @@ func (o *outboxExample) serve(t *testing.T, fault writeFault) *client.Client {
 		check(<-served)
 	})
 
-	sdk, err := client.Dial(t.Context(), o.grpc, client.WithToken(formsToken))
-	check(err)
-	t.Cleanup(sdk.Close)
-	return sdk
+	return clitest.SDK(t, o.grpc, client.WithToken(formsToken))
 }

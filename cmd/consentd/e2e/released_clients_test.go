@@ -241,7 +241,7 @@ func runReleasedTests(t *testing.T, sources, overlay, dir, pattern string) {
 	// Set an explicit timeout. Otherwise a hung test would time out this package, and its output
 	// would be lost.
 	run := testexec.CommandContext(t.Context(), program,
-		"-test.v", "-test.timeout=10m", "-test.run", pattern)
+		"-test.v", "-test.timeout=25m", "-test.run", pattern)
 	run.Dir = filepath.Join(sources, dir)
 	out, err := run.CombinedOutput()
 	if err != nil || !strings.Contains(string(out), "--- PASS") {

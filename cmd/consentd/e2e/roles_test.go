@@ -225,12 +225,9 @@ func TestCountAtSidecarUsesEitherToken(t *testing.T) {
 		{"b", forms, codes.PermissionDenied},
 		{"b", "", codes.Unauthenticated},
 	} {
-		sdk, err := client.Dial(t.Context(), sidecar.Addr, client.WithTokenFile(tt.token),
+		sdk := clitest.SDK(t, sidecar.Addr, client.WithTokenFile(tt.token),
 			client.WithTimeout(clitest.Timeout))
-		if err != nil {
-			t.Fatal(err)
-		}
-		_, err = consentv1.NewRecordServiceClient(sdk.Conn()).CountRecords(t.Context(),
+		_, err := consentv1.NewRecordServiceClient(sdk.Conn()).CountRecords(t.Context(),
 			&consentv1.CountRecordsRequest{Tenant: tt.tenant, Subjects: []string{"anna"}})
 		sdk.Close()
 

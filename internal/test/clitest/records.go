@@ -1,6 +1,7 @@
 package clitest
 
 import (
+	"context"
 	"fmt"
 	"slices"
 	"strings"
@@ -78,6 +79,20 @@ func Dial(t *testing.T, addr string) *grpc.ClientConn {
 	}
 	t.Cleanup(func() { _ = conn.Close() })
 	return conn
+}
+
+// SDK returns a ready client, which is closed at the end of the test. It waits longer than the
+// SDK's default of five seconds.
+func SDK(t *testing.T, addr string, options ...client.Option) *client.Client {
+	t.Helper()
+	ctx, cancel := context.WithTimeout(t.Context(), Timeout)
+	defer cancel()
+	c, err := client.Dial(ctx, addr, options...)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(c.Close)
+	return c
 }
 
 // FindEvent looks up an event by kind in the subject's history, and returns its name and output

@@ -186,11 +186,7 @@ func (p path) connect(t *testing.T, config clientConfig) caller {
 		options = append(options, client.WithFallback(config.Fallback, token))
 	}
 
-	c, err := client.Dial(t.Context(), config.URL, options...)
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(c.Close)
+	c := clitest.SDK(t, config.URL, options...)
 	return func(call driverCall) string { return callSDK(t.Context(), c, call) }
 }
 

@@ -104,8 +104,8 @@ func (p path) use(t *testing.T, s *server, config clientConfig) caller {
 	return c
 }
 
-// awaitUse sends checks until the server has the expected streams and receives no more unary
-// requests.
+// awaitUse sends checks until the server has the expected streams, and receives unary requests only
+// if the path has no streams. A slow first request can leave a client at its fallback for a while.
 func (p path) awaitUse(t *testing.T, s *server, c caller) {
 	t.Helper()
 	testwait.For(t, "checks to use path "+p.name, func() bool {
@@ -121,8 +121,8 @@ func (p path) awaitUse(t *testing.T, s *server, c caller) {
 			}
 			allAnswered = allAnswered && outcome == allowed
 		}
-		isInUse := p.streams == 0 || hasStreams && s.calls(t, "Check") == requests
-		return allAnswered && isInUse
+		gotRequests := s.calls(t, "Check") > requests
+		return allAnswered && hasStreams && gotRequests == (p.streams == 0)
 	})
 }
 

@@ -46,7 +46,9 @@ func TestUpgradeFromARelease(t *testing.T) {
 				recordChild(t, c.Members[0].Addr)
 				stopAll(t, c.Members)
 				startAllAs(t, c.Members, clitest.LastRelease)
-				waitChildDecision(t, c.Members[0].Addr)
+				for _, m := range c.Members {
+					waitChildDecision(t, m.Addr)
+				}
 			}
 			epoch := epochOf(t, c.Members[0].Addr)
 
@@ -128,13 +130,7 @@ func dialSDK(t *testing.T, target string, options ...client.Option) *client.Clie
 	t.Helper()
 
 	// On a busy machine, a write may wait a long time for a leader election.
-	options = append(options, client.WithWriteTimeout(clitest.Timeout))
-	c, err := client.Dial(t.Context(), target, options...)
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { c.Close() })
-	return c
+	return clitest.SDK(t, target, append(options, client.WithWriteTimeout(clitest.Timeout))...)
 }
 
 // startSteadyChecks runs checks with each client. A failed check fails the test.

@@ -36,11 +36,7 @@ func TestCompareFindsPlantedDifferences(t *testing.T) {
 	testlong.Skip(t)
 	t.Parallel()
 	addr := startServer(t, policy)
-	server, err := client.Dial(t.Context(), addr, client.WithTimeout(clitest.Timeout))
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer server.Close()
+	server := clitest.SDK(t, addr, client.WithTimeout(clitest.Timeout))
 
 	round := 0
 	testrapid.Check(t, func(r *rapid.T) {

@@ -177,11 +177,7 @@ func TestSameAnswersAsDirectWrites(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			addr := startServer(t, policy)
-			server, err := client.Dial(t.Context(), addr, client.WithTimeout(clitest.Timeout))
-			if err != nil {
-				t.Fatal(err)
-			}
-			defer server.Close()
+			server := clitest.SDK(t, addr, client.WithTimeout(clitest.Timeout))
 
 			round := 0
 			testrapid.Check(t, func(r *rapid.T) {

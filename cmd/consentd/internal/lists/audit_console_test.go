@@ -76,17 +76,13 @@ func uploadToConsole(
 			tenant = name
 		}
 	}
-	c, err := client.Dial(t.Context(), addr, client.WithTimeout(time.Minute))
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(c.Close)
+	c := clitest.SDK(t, addr, client.WithTimeout(time.Minute))
 	var pages *console.Console
 	s := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		pages.ServeHTTP(w, r)
 	}))
 	t.Cleanup(s.Close)
-	pages, err = console.New(console.Options{
+	pages, err := console.New(console.Options{
 		Hosts: []string{s.Listener.Addr().String()}, Client: c, Tenant: tenant,
 	})
 	if err != nil {

@@ -703,11 +703,7 @@ func TestLinkAfterSlowClock(t *testing.T) {
 // importLive sends lines as one message of a live import.
 func importLive(t *testing.T, addr string, texts []string) {
 	t.Helper()
-	sdk, err := client.Dial(t.Context(), addr, client.WithTimeout(clitest.Timeout))
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer sdk.Close()
+	sdk := clitest.SDK(t, addr, client.WithTimeout(clitest.Timeout))
 
 	var lines []*streamLine
 	for i, text := range texts {

@@ -340,10 +340,7 @@ func TestMonitoredMetricsExist(t *testing.T) {
 	clitest.Must(t, sidecar.Addr, "record", "withdraw", "anna@example.com", "newsletter/email")
 	clitest.Ask(t, sidecar.Addr, "check", "anna@example.com", "newsletter/email")
 	clitest.Ask(t, replica.Addr, "check", "anna@example.com", "newsletter/email")
-	comparing, err := client.Dial(t.Context(), sidecar.Addr)
-	if err != nil {
-		t.Fatal(err)
-	}
+	comparing := clitest.SDK(t, sidecar.Addr)
 	comparing.Compare(client.Question{Subject: "anna@example.com", Permission: "newsletter/email"},
 		true)
 	comparing.Close()

@@ -55,10 +55,7 @@ func TestAlertsInPrometheus(t *testing.T) {
 
 	t.Log("scenario: clients connect to and disconnect from a healthy cluster")
 	pollSlowly(t, "cancelled health watches", func() bool {
-		leaving, err := client.Dial(t.Context(), cluster.Members[0].Addr)
-		if err != nil {
-			t.Fatal(err)
-		}
+		leaving := clitest.SDK(t, cluster.Members[0].Addr)
 		leaving.Close()
 		const cancelled = `grpc_server_handled_total{grpc_method="Watch",grpc_code="Canceled"}`
 		return len(p.query(t, "rate("+cancelled+"[1h]) > 0")) > 0
@@ -116,10 +113,7 @@ type application struct {
 
 func startApplication(t *testing.T, addr string) *application {
 	t.Helper()
-	c, err := client.Dial(t.Context(), addr)
-	if err != nil {
-		t.Fatal(err)
-	}
+	c := clitest.SDK(t, addr)
 	app := &application{
 		ctx: t.Context(), client: c,
 		stub: consentv1.NewPermissionServiceClient(clitest.Dial(t, addr)),

@@ -193,11 +193,7 @@ func TestSidecarOutlivesItsApplication(t *testing.T) {
 	t.Parallel()
 	replica := clitest.StartServer(t)
 	p := clitest.Checked.Sidecar(t, replica, "--shutdown-delay", "1h")
-	application, err := client.Dial(t.Context(), p.Addr, client.WithTimeout(clitest.Timeout))
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer application.Close()
+	application := clitest.SDK(t, p.Addr, client.WithTimeout(clitest.Timeout))
 	p.Signal(t, syscall.SIGTERM)
 	p.Log.WaitMessage(t, "shutting down, still accepting calls")
 	p.WaitStatus(t, "/readyz", http.StatusServiceUnavailable)

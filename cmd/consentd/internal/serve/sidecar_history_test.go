@@ -35,11 +35,7 @@ func TestSidecarMatchesReplica(t *testing.T) {
 	t.Parallel()
 	replica := clitest.Plain.Replica(t, filepath.Join(t.TempDir(), "data"))
 	sidecar := clitest.Plain.Sidecar(t, replica.Addr)
-	near, err := client.Dial(t.Context(), sidecar.Addr, client.WithNearCache(16<<20))
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(near.Close)
+	near := clitest.SDK(t, sidecar.Addr, client.WithNearCache(16<<20))
 	r, s := clitest.Dial(t, replica.Addr), clitest.Dial(t, sidecar.Addr)
 	random := rand.New(rand.NewPCG(4, 7))
 	var subjects []string

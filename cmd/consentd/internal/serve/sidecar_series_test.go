@@ -5,7 +5,6 @@ import (
 	"regexp"
 	"testing"
 
-	"github.com/consentd/consentd/client"
 	"github.com/consentd/consentd/internal/test/clitest"
 )
 
@@ -15,11 +14,7 @@ func TestIdleSidecarHasFewSeries(t *testing.T) {
 	t.Parallel()
 	replica := clitest.Plain.Replica(t, filepath.Join(t.TempDir(), "data"))
 	sidecar := clitest.Plain.Sidecar(t, replica.Addr)
-	c, err := client.Dial(t.Context(), sidecar.Addr)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer c.Close()
+	clitest.SDK(t, sidecar.Addr)
 
 	_, metrics := sidecar.Get(t, "/metrics")
 	series := regexp.MustCompile(`(?m)^[a-z]`).FindAllString(metrics, -1)
