@@ -95,7 +95,8 @@ var queryKinds = map[string]func(context.Context, *Client) (ages, error){
 // TestAnswersIncludeTransitTime checks that an answer's age includes the duration of the call,
 // whichever clock advanced, and that no answer exceeds the staleness bound.
 func TestAnswersIncludeTransitTime(t *testing.T) {
-	const bound, took = fixtureBound, 800 * time.Millisecond
+	// A replica renews its freshness proof in proportion to the bound, so took must scale with it.
+	const bound, took = fixtureBound, fixtureBound * 2 / 5
 	for name, ask := range queryKinds {
 		for transport, more := range map[string][]Option{
 			"stream": nil, "unary": {WithUnaryCalls()},
