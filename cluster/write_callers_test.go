@@ -116,7 +116,9 @@ func TestCallersInMixedVersionCluster(t *testing.T) {
 	first := c.build()
 	old := testexec.Command(program, "serve", "--data-dir", first.o.DataDir, "--node-id", "n1",
 		"--listen", first.listen, "--raft-listen", first.peerAddress, "--ops-listen", "127.0.0.1:0",
-		"--pseudonym-key-file", c.key, "--bootstrap-expect", "1")
+		"--pseudonym-key-file", c.key, "--bootstrap-expect", "1",
+		"--election-timeout", first.o.ElectionTimeout.String(),
+		"--max-staleness", first.o.MaxStaleness.String())
 	if err := old.Start(); err != nil {
 		t.Fatal(err)
 	}
