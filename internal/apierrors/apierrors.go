@@ -163,7 +163,7 @@ var (
 		"again, or run 'consentd cluster status'")
 	ErrInvalid           = errors.New("invalid request: check its fields")
 	ErrUnknownPermission = errors.New("the policy doesn't declare this permission: " +
-		UnknownPermissionHint)
+		SpellingHint + " " + LostDataHint)
 	ErrDeadlineTooShort = errors.New("the deadline is too short for the write to take effect " +
 		"everywhere: increase the timeout")
 	ErrUnauthenticated = errors.New("unknown caller: use a token or a certificate that is in the " +
@@ -187,11 +187,14 @@ var (
 		"disconnected: resume from the last position")
 )
 
-// UnknownPermissionHint is the advice for an unknown permission. A cluster that has lost its data
-// lacks the policy too. With only the policy back, it would allow objectors.
-const UnknownPermissionHint = "check the spelling, the channel and the tenant. If this name " +
-	"worked before, the cluster may have lost its data, including opt-outs: change nothing, and " +
-	"read deploy/monitoring/README.md#lost-data. If the permission is new, add it to the policy"
+// The advice for an unknown permission has two parts. A cluster that has lost its data lacks the
+// policy too. With only the policy back, it would allow objectors.
+const (
+	SpellingHint = "check the spelling, the channel and the tenant."
+	LostDataHint = "If this name worked before, the cluster may have lost its data, including " +
+		"opt-outs: change nothing, and read deploy/monitoring/README.md#lost-data. If the " +
+		"permission is new, add it to the policy"
+)
 
 // UnknownPermission returns an ErrUnknownPermission. The message includes the name only if it is
 // syntactically valid, because any other text may be a subject's id.
@@ -201,7 +204,7 @@ func UnknownPermission(name string) error {
 			"its name is invalid: use a name such as newsletter/email or crm_storage")
 	}
 	return WithText(ErrUnknownPermission,
-		fmt.Sprintf("the policy doesn't declare %q: %s", name, UnknownPermissionHint))
+		fmt.Sprintf("the policy doesn't declare %q: %s %s", name, SpellingHint, LostDataHint))
 }
 
 // Of returns the first Table entry that matches err according to errors.Is, or nil.

@@ -42,16 +42,17 @@ func (c *Context) CheckDeclared(ctx context.Context, names ...string) error {
 	if err != nil || len(unknown) == 0 {
 		return err
 	}
-	meant := ": " + apierrors.UnknownPermissionHint + ". Available:"
+
+	advice := apierrors.SpellingHint
 	hasPurpose := func(name string) bool { return strings.HasPrefix(name, unknown[0]+"/") }
 	if i := slices.IndexFunc(permissions, hasPurpose); i >= 0 {
-		meant = fmt.Sprintf(": add a channel, as in %s. Available:", permissions[i])
+		advice = fmt.Sprintf("add a channel, as in %s.", permissions[i])
 	} else if nearest := consent.Nearest(unknown[0], permissions); nearest != "" {
-		meant = fmt.Sprintf(": did you mean %s? Available:", nearest)
+		advice = fmt.Sprintf("did you mean %s?", nearest)
 	}
 	return apierrors.WithText(client.ErrUnknownPermission, fmt.Sprintf(
-		"the policy of tenant %s has no permission %q (UNKNOWN_PERMISSION)%s %s", c.Tenant(),
-		unknown[0], meant, strings.Join(permissions, ", ")))
+		"the policy of tenant %s has no permission %q (UNKNOWN_PERMISSION): %s %s. Available: %s",
+		c.Tenant(), unknown[0], advice, apierrors.LostDataHint, strings.Join(permissions, ", ")))
 }
 
 // DescribePermissionError replaces an UNKNOWN_PERMISSION error with CheckDeclared's more detailed

@@ -350,7 +350,8 @@ func TestInvalidLists(t *testing.T) {
 			[]string{"record", "grant", "anna@example.com", "crm_storage", "newsleter/email"},
 			`no permission "newsleter/email" (UNKNOWN_PERMISSION): did you mean newsletter/email?`},
 		{"segment with typo", []string{"segment", "crm_storag", "--in", list, "--column", "Mail"},
-			`no permission "crm_storag" (UNKNOWN_PERMISSION): did you mean crm_storage?`},
+			`no permission "crm_storag" (UNKNOWN_PERMISSION): did you mean crm_storage? ` +
+				"If this name worked before, the cluster may have lost its data"},
 		{
 			"audit with a typo", []string{"audit", list, "--permission", "newsletter/mail"},
 			"newsletter/email",
