@@ -25,9 +25,11 @@ func main() {
 		"consentd address: host:port or unix:///path")
 	listen := flag.String("listen", "127.0.0.1:8080", "listen address of the shop")
 	near := flag.Int64("near-cache", 0, "size of the in-process cache in bytes, at least 16777216")
+	timeout := flag.Duration("timeout", checkTimeout, "deadline of a call to consentd")
 	flag.Parse()
+
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
-	err := run(ctx, *addr, *listen, *near)
+	err := run(ctx, *addr, *listen, *near, *timeout)
 	stop()
 	if err != nil {
 		fmt.Fprintln(os.Stderr, "recommender:", err)
@@ -35,9 +37,9 @@ func main() {
 	}
 }
 
-func run(ctx context.Context, addr, listen string, near int64) error {
+func run(ctx context.Context, addr, listen string, near int64, timeout time.Duration) error {
 	// Use WithoutWaiting so that the shop starts even if consentd is unreachable.
-	options := []client.Option{client.WithTimeout(checkTimeout), client.WithoutWaiting()}
+	options := []client.Option{client.WithTimeout(timeout), client.WithoutWaiting()}
 	if near > 0 {
 		options = append(options, client.WithNearCache(near))
 	}

@@ -1,7 +1,6 @@
 package e2e
 
 import (
-	"fmt"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -56,16 +55,12 @@ func TestRecommenderReadme(t *testing.T) {
 		"kill -0 %1; kill -0 %2; sleep 0.1; done\n" +
 		pageBlocks(t, page, "curl")[0]
 	script = strings.NewReplacer(
-		"bin/consentd", "consentd", "go run ./examples/recommender", "./shop",
+		"bin/consentd", "consentd", "go run ./examples/recommender", "./shop --timeout 30s",
 		"examples/shop/", checkout(t)+"/examples/shop/",
 		"127.0.0.1:7433", replica, "127.0.0.1:8080", shop,
-		// Retry the page, because a busy machine may exceed its 50ms timeout for consentd.
-		"curl -b visitor=anna 127.0.0.1:8080\n", "page\n",
 	).Replace(script)
-	const patientPage = "page() { for _ in {1..100}; do " +
-		"curl -s -b visitor=anna %s | grep CONSENT && return; done; }"
 
-	out, err := runScript(t, folder, fmt.Sprintf(patientPage, shop)+"\n"+script)
+	out, err := runScript(t, folder, script)
 	if err != nil {
 		t.Fatalf("commands from %s failed: %v\n%s", page, err, out)
 	}

@@ -161,36 +161,29 @@ func TestImportDuringRestore(t *testing.T) {
 }
 
 // TestImportGivesUp checks that the error after a permanent connection failure reports the number
-// of processed rows. If the first chunk times out on a busy machine, the test retries with a longer
-// timeout.
+// of processed rows.
 func TestImportGivesUp(t *testing.T) {
 	testlong.Skip(t)
 	t.Parallel()
+	f := &flakyServer{written: map[uint64]bool{}, broken: func(chunk int) error {
+		if chunk > 1 {
+			return clitest.StatusError(t, codes.Unavailable, "NOT_READY", "shutting down")
+		}
+		return nil
+	}}
+	addr := clitest.StartFake(t,
+		func(s *grpc.Server) { consentv1.RegisterRecordServiceServer(s, f) })
+
+	got := clitest.Call{
+		Args: []string{
+			"import", "-", "--format=ndjson", "--addr", addr, "--timeout", clitest.ExpiringTimeout,
+		},
+		Stdin: clitest.EventLines("s", 2*chunkRows),
+	}.Run(t)
 	want := fmt.Sprintf("rows processed: %d,", chunkRows)
-	for _, timeout := range []string{"5s", "1m"} {
-		f := &flakyServer{written: map[uint64]bool{}, broken: func(chunk int) error {
-			if chunk > 1 {
-				return clitest.StatusError(t, codes.Unavailable, "NOT_READY", "shutting down")
-			}
-			return nil
-		}}
-		addr := clitest.StartFake(t,
-			func(s *grpc.Server) { consentv1.RegisterRecordServiceServer(s, f) })
-		got := clitest.Call{
-			Args: []string{
-				"import", "-", "--format", "ndjson", "--addr", addr, "--timeout", timeout,
-			},
-			Stdin: clitest.EventLines("s", 2*chunkRows),
-		}.Run(t)
-		if got.Code != cli.ExitFailed || got.Stdout != "" {
-			t.Fatalf("import = %+v, want ExitFailed and empty stdout", got)
-		}
-		if strings.Contains(got.Stderr, want) {
-			return
-		}
-		t.Logf("import --timeout %s: stderr = %q, want it to contain %q", timeout, got.Stderr, want)
+	if got.Code != cli.ExitFailed || got.Stdout != "" || !strings.Contains(got.Stderr, want) {
+		t.Errorf("import = %+v, want ExitFailed, empty stdout and %q", got, want)
 	}
-	t.Fail()
 }
 
 func TestImportRefused(t *testing.T) {

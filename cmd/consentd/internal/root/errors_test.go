@@ -2,7 +2,6 @@ package root
 
 import (
 	"context"
-	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -115,13 +114,10 @@ func TestServerErrorFormatting(t *testing.T) {
 	}
 }
 
-// patience lists the --timeout values to try for calls that never succeed. On a busy machine, the
-// first may expire before the request is sent.
-var patience = []string{"1s", "30s"}
-
 // TestUnknownOutcome checks that the error for a write that may have been applied includes the
 // request id for a retry.
 func TestUnknownOutcome(t *testing.T) {
+	testlong.Skip(t)
 	t.Parallel()
 	tests := []struct {
 		name string
@@ -141,20 +137,17 @@ func TestUnknownOutcome(t *testing.T) {
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
+			t.Parallel()
 			addr := clitest.StartFake(t, func(s *grpc.Server) {
 				consentv1.RegisterRecordServiceServer(s, failingServer{err: tt.err})
 			})
-			for _, timeout := range patience {
-				got := clitest.Run(t, "record", "withdraw", "anna", "--all", "--addr", addr,
-					"--timeout", timeout)
-				open := strings.Contains(got.Stderr, "retry the command with --request-id 0")
-				if open == tt.open && got.Code != cli.ExitDone {
-					return
-				}
-				t.Logf("--timeout %s: exit code = %d, retry hint = %t, want nonzero, %t:\n%s",
-					timeout, got.Code, open, tt.open, got.Stderr)
+
+			got := clitest.Run(t, "record", "withdraw", "anna", "--all", "--addr", addr,
+				"--timeout", clitest.ExpiringTimeout)
+			open := strings.Contains(got.Stderr, "retry the command with --request-id 0")
+			if open != tt.open || got.Code == cli.ExitDone {
+				t.Errorf("record withdraw = %+v, want a failure with retry hint = %t", got, tt.open)
 			}
-			t.Fail()
 		})
 	}
 	if got := clitest.Run(
@@ -182,6 +175,7 @@ func (hangingServer) CheckSegment(s consentv1.PermissionService_CheckSegmentServ
 }
 
 func TestTimeout(t *testing.T) {
+	testlong.Skip(t)
 	t.Parallel()
 	addr := clitest.StartFake(t, func(s *grpc.Server) {
 		consentv1.RegisterPermissionServiceServer(s, hangingServer{})
@@ -190,17 +184,16 @@ func TestTimeout(t *testing.T) {
 	if testlong.Full() { // segment retries for a minute
 		commands = append(commands, []string{"segment", "a/b", "--in", "-"})
 	}
+
+	const want = "timed out after " + clitest.ExpiringTimeout
 	for _, args := range commands {
-		isSaid := slices.ContainsFunc(patience, func(timeout string) bool {
-			got := clitest.Call{Args: append(args, "--addr", addr, "--timeout", timeout),
-				Stdin: "anna\n"}.Run(t)
-			t.Logf("consentd %v = %+v", args, got)
-			return got.Code == cli.ExitFailed &&
-				strings.Contains(got.Stderr, "timed out after "+timeout)
+		t.Run(args[0], func(t *testing.T) {
+			t.Parallel()
+			args = append(args, "--addr", addr, "--timeout", clitest.ExpiringTimeout)
+			got := clitest.Call{Args: args, Stdin: "anna\n"}.Run(t)
+			if got.Code != cli.ExitFailed || !strings.Contains(got.Stderr, want) {
+				t.Errorf("consentd %v = %+v, want ExitFailed and %q", args, got, want)
+			}
 		})
-		if !isSaid {
-			t.Errorf("consentd %v didn't report a timeout, want ExitFailed and \"timed out after\"",
-				args)
-		}
 	}
 }
