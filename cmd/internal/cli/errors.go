@@ -100,6 +100,9 @@ func (c *Context) ErrorText(err error) (text string, invalid bool) {
 	case s.Code() == codes.Internal && strings.Contains(s.Message(), "invalid UTF-8"):
 		// gRPC refuses to marshal strings that aren't valid UTF-8.
 		return "an argument isn't valid UTF-8: set the terminal to UTF-8", true
+	case reason == "UNKNOWN_TENANT":
+		// The name may come from the environment or a file, where the user doesn't see it.
+		details = fmt.Sprintf(". This command used the tenant %q", c.Tenant()) + details
 	}
 	return StatusText(s.Proto()) + details, reason == "INVALID_ARGUMENT"
 }
@@ -114,8 +117,6 @@ func StatusText(s *statuspb.Status) string {
 		text += ": 'consentd policy show' lists the permissions"
 	case "UNKNOWN_TENANT":
 		text += ": see --tenant and 'consentd tenant list'"
-	case "UNKNOWN_VERSION":
-		text += ": 'consentd policy apply FILE' adds one"
 	case "PERMISSION_DENIED":
 		text += ": an operator can add roles and tenants in the server's callers file"
 	case "ETAG_MISMATCH":

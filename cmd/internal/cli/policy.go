@@ -9,6 +9,8 @@ import (
 	"slices"
 	"strings"
 
+	"google.golang.org/grpc/status"
+
 	"github.com/consentd/consentd/client"
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/apierrors"
@@ -55,14 +57,21 @@ func (c *Context) CheckDeclared(ctx context.Context, names ...string) error {
 		c.Tenant(), unknown[0], advice, apierrors.LostDataHint, strings.Join(permissions, ", ")))
 }
 
-// DescribePermissionError replaces an UNKNOWN_PERMISSION error with CheckDeclared's more detailed
-// error, if possible. It returns other errors unchanged.
+// DescribePermissionError replaces an UNKNOWN_PERMISSION error with a more detailed error, if it
+// can read the policy or the tenant has none. It returns other errors unchanged.
 func (c *Context) DescribePermissionError(ctx context.Context, err error, named ...string) error {
-	if errors.Is(err, client.ErrUnknownPermission) {
-		described := c.CheckDeclared(ctx, named...)
-		if errors.Is(described, client.ErrUnknownPermission) {
-			return described
-		}
+	if !errors.Is(err, client.ErrUnknownPermission) {
+		return err
+	}
+
+	switch described := c.CheckDeclared(ctx, named...); {
+	case errors.Is(described, client.ErrUnknownPermission):
+		return described
+	case ReasonOf(status.Convert(described).Proto()) == "UNKNOWN_VERSION":
+		// An opt-out creates its tenant, even if the name is misspelled.
+		return apierrors.WithText(client.ErrUnknownPermission, fmt.Sprintf(
+			"tenant %q has no policy (UNKNOWN_PERMISSION): check its spelling. %s",
+			c.Tenant(), apierrors.LostDataHint))
 	}
 	return err
 }

@@ -31,7 +31,7 @@ var (
 	ErrNoPolicy = WithText(consent.ErrUnknownVersion, "this tenant has no policy yet: check its "+
 		"spelling. If it had one before, the cluster may have lost its data, including opt-outs: "+
 		"change nothing, and read deploy/monitoring/README.md#lost-data. If the tenant is new, "+
-		"apply one")
+		"run 'consentd policy apply FILE'")
 
 	// ErrUnimplemented is returned for an unknown method or service.
 	ErrUnimplemented = WithText(apierrors.ErrUnimplemented,

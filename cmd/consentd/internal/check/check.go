@@ -4,7 +4,6 @@ package check
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"io"
 	"slices"
@@ -15,6 +14,7 @@ import (
 	"github.com/consentd/consentd/cmd/consentd/internal/timeflag"
 	"github.com/consentd/consentd/cmd/internal/cli"
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/apierrors"
 	"github.com/consentd/consentd/internal/checkcore"
 	"github.com/consentd/consentd/internal/ignoredsignals"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
@@ -275,10 +275,8 @@ func (out *Output) describeUnknownPermissions(ctx context.Context, c *cli.Contex
 		if decision.Error == nil || decision.Error.Reason != "UNKNOWN_PERMISSION" {
 			continue
 		}
-		err := c.CheckDeclared(ctx, decision.Permission)
-		if errors.Is(err, client.ErrUnknownPermission) {
-			decision.Error.Message = err.Error()
-		}
+		err := apierrors.WithText(client.ErrUnknownPermission, decision.Error.Message)
+		decision.Error.Message = c.DescribePermissionError(ctx, err, decision.Permission).Error()
 	}
 }
 

@@ -370,6 +370,28 @@ func TestFactsAfterErasure(t *testing.T) {
 	}
 }
 
+// TestErrorsNameMisspelledTenant also covers a tenant that a misspelled opt-out has created. The
+// server then reports an unknown permission instead.
+func TestErrorsNameMisspelledTenant(t *testing.T) {
+	t.Parallel()
+	addr := clitest.StartShop(t)
+	optOut := clitest.Ask(t, addr, "record", "withdraw", "anna", "--all", "--tenant", "created")
+	if !strings.HasPrefix(optOut.Stderr, `consentd: tenant "created"`) {
+		t.Errorf("record withdraw = %+v, want the first warning to name the tenant", optOut)
+	}
+
+	ids := clitest.WriteFile(t, "ids.txt", "anna\n")
+	for _, tenant := range []string{"absent", "created"} {
+		want := `tenant "` + tenant + `"`
+		for _, args := range [][]string{{"check", "anna"}, {"segment", "--in", ids}} {
+			got := clitest.Ask(t, addr, append(args, "newsletter/email", "--tenant", tenant)...)
+			if got.Code != cli.ExitFailed || !strings.Contains(got.Stderr, want) {
+				t.Errorf("consentd %v = %+v, want ExitFailed and %s", args, got, want)
+			}
+		}
+	}
+}
+
 // TestUnknownSubject checks the warning for an opt-out with a misspelled id. The warning comes from
 // the write response, so it also reaches callers that can't read records.
 func TestUnknownSubject(t *testing.T) {
