@@ -166,7 +166,7 @@ func TestFilterRejectsStaleCache(t *testing.T) {
 	})
 
 	r.servers[0].kill()
-	clock.jump(time.Minute, [2]bool{true, true})
+	clock.jump(3*fixtureBound, [2]bool{true, true})
 	got, err := c.Filter(t.Context(), newsletter, []string{anna})
 	if got != nil || !isAny(err, consent.ErrStale, consent.ErrNotReady) {
 		t.Errorf("Filter() = %q, %v, want ErrStale or ErrNotReady", got, err)

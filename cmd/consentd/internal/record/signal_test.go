@@ -95,7 +95,7 @@ func TestRecordSignalFailures(t *testing.T) {
 			"nothing was written (--dry-run)"},
 		{"an old server", "--tc-string C", status.Error(codes.Unimplemented, "unknown method"),
 			cli.ExitFailed, "unknown method"},
-		{"a lost reply", "--tc-string C --timeout 1s", status.Error(codes.Internal, "broken"),
+		{"a lost reply", "--tc-string C", status.Error(codes.Internal, "broken"),
 			cli.ExitFailed,
 			"outcome of the write is unknown: retry the command with --request-id "},
 	} {

@@ -10,6 +10,7 @@ import (
 	"google.golang.org/genproto/googleapis/rpc/errdetails"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/consentd/consentd/cmd/internal/cli"
@@ -117,7 +118,6 @@ func TestServerErrorFormatting(t *testing.T) {
 // TestUnknownOutcome checks that the error for a write that may have been applied includes the
 // request id for a retry.
 func TestUnknownOutcome(t *testing.T) {
-	testlong.Skip(t)
 	t.Parallel()
 	tests := []struct {
 		name string
@@ -137,7 +137,9 @@ func TestUnknownOutcome(t *testing.T) {
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
-			t.Parallel()
+			if status.Code(tt.err) == codes.Unavailable {
+				testlong.Skip(t) // the command retries until its timeout
+			}
 			addr := clitest.StartFake(t, func(s *grpc.Server) {
 				consentv1.RegisterRecordServiceServer(s, failingServer{err: tt.err})
 			})
