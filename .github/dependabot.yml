@@ -1,6 +1,7 @@
 version: 2
 updates:
   - package-ecosystem: gomod
+    # tools and tools/protoc have only indirect requirements, so update them with go get.
     directories:
       - /
       - /bench/peers
