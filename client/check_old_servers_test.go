@@ -13,7 +13,7 @@ import (
 	"google.golang.org/grpc/codes"
 )
 
-// personQuestions are requests with fields that servers from the first release ignore.
+// personQuestions are requests with fields that servers from release 0.1.0 ignore.
 var personQuestions = map[string]Question{
 	"an alias": {AlsoKnownAs: NewIDs("cookie-1")},
 	"seven aliases": {AlsoKnownAs: NewIDs("cookie-1", "cookie-2", "cookie-3", "cookie-4",

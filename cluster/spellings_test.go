@@ -10,7 +10,7 @@ import (
 	"github.com/consentd/consentd/internal/subjectid"
 )
 
-// The first release may have recorded a consent under a non-canonical form of an email address.
+// Release 0.1.0 may have recorded a consent under a non-canonical form of an email address.
 // Reads and withdrawals that use the canonical form must apply to that consent too.
 func TestAddressSpellings(t *testing.T) {
 	const kept, canonical = "anna@xn--mller-kva.de", "anna@müller.de"
@@ -218,7 +218,7 @@ func checkHistory(t *testing.T, n *Node, subject string, want ...consent.EventKi
 	}
 }
 
-// A sidecar from the first release requests addresses in a legacy form. That form must map to the
+// A sidecar from release 0.1.0 requests addresses in a legacy form. That form must map to the
 // same bucket as the canonical address, so that the sidecar receives its changes.
 func TestOldReadersReceiveChanges(t *testing.T) {
 	n := openNode(t, memoryOptions(t, vfs.NewMem()))

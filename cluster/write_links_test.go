@@ -22,11 +22,11 @@ func linkOf(tb testing.TB, subject string, others ...string) consent.Write {
 	return w
 }
 
-// firstReleaseConn makes a near cache identify itself as the first release, which predates rule
+// release010Conn makes a near cache identify itself as release 0.1.0, which predates rule
 // versions.
-type firstReleaseConn struct{ grpc.ClientConnInterface }
+type release010Conn struct{ grpc.ClientConnInterface }
 
-func (c firstReleaseConn) Invoke(
+func (c release010Conn) Invoke(
 	ctx context.Context, method string, args, reply any, opts ...grpc.CallOption,
 ) error {
 	if fill, isFill := args.(*consentv1.FillRequest); isFill {
@@ -35,16 +35,16 @@ func (c firstReleaseConn) Invoke(
 	return c.ClientConnInterface.Invoke(ctx, method, args, reply, opts...)
 }
 
-func (c firstReleaseConn) NewStream(
+func (c release010Conn) NewStream(
 	ctx context.Context, desc *grpc.StreamDesc, method string, opts ...grpc.CallOption,
 ) (grpc.ClientStream, error) {
 	stream, err := c.ClientConnInterface.NewStream(ctx, desc, method, opts...)
-	return firstReleaseStream{stream}, err
+	return release010Stream{stream}, err
 }
 
-type firstReleaseStream struct{ grpc.ClientStream }
+type release010Stream struct{ grpc.ClientStream }
 
-func (s firstReleaseStream) SendMsg(m any) error {
+func (s release010Stream) SendMsg(m any) error {
 	if watch, isWatch := m.(*consentv1.WatchRequest); isWatch && watch.GetStart() != nil {
 		watch.GetStart().Rules = uint32(consent.FirstRules)
 	}
@@ -97,7 +97,7 @@ func TestLinkedEverywhere(t *testing.T) {
 			}
 			t.Cleanup(api.stop)
 			addCache("a near cache of "+id, api.conn)
-			addCache("a near cache of the first release and "+id, firstReleaseConn{api.conn})
+			addCache("a near cache of release 0.1.0 and "+id, release010Conn{api.conn})
 		}
 		ids := []string{"anna@example.org", "customer 7", "app 3"}
 		check := func(when string, at consent.Revision, want bool) {
@@ -143,7 +143,7 @@ func allowsEmail(t *consent.Tenant, r consent.Record) bool {
 		t.Policy.Permission("newsletter/email"), r, consent.Question{}, now).Allowed
 }
 
-// TestLinkedSpellings links an address whose opt-out was recorded by the first release under a
+// TestLinkedSpellings links an address whose opt-out was recorded by release 0.1.0 under a
 // non-canonical form.
 func TestLinkedSpellings(t *testing.T) {
 	const kept, canonical, other = "anna@xn--mller-kva.de", "anna@müller.de", "customer 7"

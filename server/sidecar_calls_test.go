@@ -121,7 +121,7 @@ func TestBatchIsNotSplit(t *testing.T) {
 }
 
 // TestRefusedItemsHaveResults checks that the sidecar fills in results for rejected items, which
-// replicas running the first release omit.
+// replicas running release 0.1.0 omit.
 func TestRefusedItemsHaveResults(t *testing.T) {
 	p := newSidecar(t, nothingCached)
 	refused := rpcerror.Status(rpcerror.Invalid("subject", "so it is")).Proto()

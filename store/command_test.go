@@ -31,7 +31,7 @@ func nextPolicy(tb testing.TB, version int) []byte {
 }
 
 // TestVersionsApplyAlike checks that two software versions reach the same state from the same log.
-// In the log, a leader on the first release has proposed a policy that only the newer version can
+// In the log, a leader on release 0.1.0 has proposed a policy that only the newer version can
 // parse.
 func TestVersionsApplyAlike(t *testing.T) {
 	t.Parallel()

@@ -19,7 +19,7 @@ func TestMigrationReachesNewestFold(t *testing.T) {
 }
 
 // TestInterruptedRefoldOpensWhole opens the data of releases that stopped during a refold. The
-// refold commands of the first release have outdated rules, and those of the second don't.
+// refold commands of release 0.1.0 have outdated rules, and those of 0.2.0 don't.
 func TestInterruptedRefoldOpensWhole(t *testing.T) {
 	t.Parallel()
 	for _, rules := range []consent.Rules{consent.SixthRules, consent.SeventhRules} {

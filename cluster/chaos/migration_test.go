@@ -54,7 +54,7 @@ func TestMigration(t *testing.T) {
 
 // outdatedReleases maps the version of each release with outdated rules to its build function.
 var outdatedReleases = map[string]func() (string, error){
-	"0.1.0":     firstRelease,
+	"0.1.0":     release010,
 	"0.2.0":     releaseBuilder("0.2.0"),
 	"0.3.0":     releaseBuilder("0.3.0"),
 	"0.4.0-pre": releaseBuilder("0.4.0-pre"),

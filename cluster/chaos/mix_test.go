@@ -104,7 +104,7 @@ func newRun(t *testing.T, seed uint64, plan Plan) *run {
 		r.oldest = r.replicas[voters-1]
 	}
 
-	r.sidecarRelease = firstRelease
+	r.sidecarRelease = release010
 	if rng.IntN(2) == 0 {
 		r.sidecarRelease = lastRelease
 	}

@@ -16,7 +16,7 @@ import (
 )
 
 // sendSignals sends SIGHUP and SIGPIPE to all current-version processes, which must keep running.
-// The first release doesn't survive these signals.
+// Release 0.1.0 doesn't survive these signals.
 func (r *run) sendSignals(*rand.Rand) func() {
 	all := r.current()
 	for _, s := range r.sidecars {

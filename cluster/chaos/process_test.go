@@ -68,9 +68,9 @@ var binary = sync.OnceValues(func() (string, error) {
 	return path, err
 })
 
-// firstRelease and lastRelease each build a release once. The Git clone must contain the release's
+// release010 and lastRelease each build a release once. The Git clone must contain the release's
 // commit.
-var firstRelease, lastRelease = releaseBuilder("0.1.0"), releaseBuilder(testrelease.Last.Version)
+var release010, lastRelease = releaseBuilder("0.1.0"), releaseBuilder(testrelease.Last.Version)
 
 func releaseBuilder(version string) func() (program string, err error) {
 	return sync.OnceValues(func() (string, error) {

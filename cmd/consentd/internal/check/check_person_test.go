@@ -64,7 +64,7 @@ func TestCheckFailsIfServerIgnoresFields(t *testing.T) {
 	}{
 		{"nothing asked", "", nil, true},
 		{"all", "--also a --also b --tc-string C --gpp D --gpc", all, true},
-		{"first release", "--also a --also b --tc-string C --gpp D --gpc", nil, false},
+		{"release 0.1.0", "--also a --also b --tc-string C --gpp D --gpc", nil, false},
 		{"one of two ids", "--also a --also b", &consentv1.Considered{AlsoKnownAs: 1}, false},
 		{"other signals", "--tc-string C --gpc", &consentv1.Considered{Gpc: true}, false},
 		{"no GPP", "--gpp D", nil, false},

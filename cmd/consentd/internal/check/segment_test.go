@@ -133,8 +133,8 @@ func TestSegmentNamesUnusedIDs(t *testing.T) {
 // fakeBatches denies people with an objection under any id, and allows everybody else.
 type fakeBatches struct {
 	consentv1.UnimplementedPermissionServiceServer
-	objected     []string
-	firstRelease bool // ignore aliases, like the first release
+	objected   []string
+	release010 bool // ignore aliases, like release 0.1.0
 }
 
 func (f *fakeBatches) BatchCheck(
@@ -147,7 +147,7 @@ func (f *fakeBatches) BatchCheck(
 		item := &consentv1.BatchCheckItem{}
 		reply.Items = append(reply.Items, item)
 		ids := []string{question.GetSubject()}
-		if !f.firstRelease && len(question.GetAlsoKnownAs()) > 0 {
+		if !f.release010 && len(question.GetAlsoKnownAs()) > 0 {
 			ids = append(ids, question.GetAlsoKnownAs()...)
 			item.Considered = &consentv1.Considered{AlsoKnownAs: uint32(len(ids) - 1)}
 		}
@@ -275,7 +275,7 @@ func TestSegmentWithRowsOfOneSubject(t *testing.T) {
 // only if no row has an alias.
 func TestSegmentOfAnOldServer(t *testing.T) {
 	t.Parallel()
-	addr := startFakeBatches(t, &fakeBatches{firstRelease: true})
+	addr := startFakeBatches(t, &fakeBatches{release010: true})
 	for further, code := range map[string]int{"": cli.ExitDone,
 		"anna@example.com": cli.ExitFailed} {
 		users := clitest.WriteFile(t, "users.csv", "customer,email\n1001,\n1002,"+further+"\n")

@@ -12,7 +12,7 @@ import (
 	"github.com/consentd/consentd/internal/test/testwait"
 )
 
-// upgradePolicy uses only features that the first release supports.
+// upgradePolicy uses only features that release 0.1.0 supports.
 const upgradePolicy = `
 purposes:
   newsletter: {direct_marketing: true, bases: [consent, existing_customer], channels: {email: {}}}

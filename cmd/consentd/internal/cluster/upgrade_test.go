@@ -216,7 +216,7 @@ func stateOnDisk(t *testing.T, m *clitest.Member) (index uint64, hash [32]byte) 
 	return s.Head().Revision.Index, hash
 }
 
-// recordChild records a history that the first release wrongly allows. A guardian authorizes a
+// recordChild records a history that release 0.1.0 wrongly allows. A guardian authorizes a
 // child's first consent, and the child later gives a second consent without authorization.
 func recordChild(t *testing.T, addr string) {
 	t.Helper()
@@ -238,7 +238,7 @@ func recordChild(t *testing.T, addr string) {
 		clitest.Must(t, addr, append([]string{"record"}, event...)...)
 	}
 	if got := decision(t, addr, "leon", "recommendations/web"); got != "ALLOW" {
-		t.Fatalf("decision of the first release = %s, want ALLOW", got)
+		t.Fatalf("decision of release 0.1.0 = %s, want ALLOW", got)
 	}
 }
 
@@ -320,9 +320,9 @@ func testUndoAfterAnUpgrade(t *testing.T, release clitest.Program) {
 	}
 }
 
-// TestRetractAfterAnUpgrade retracts an event that the first release recorded and restored from a
-// backup. After that restore, several events share a revision and position. A sidecar from the
-// first release must apply the retraction.
+// TestRetractAfterAnUpgrade retracts an event that release 0.1.0 recorded and restored from a
+// backup. After that restore, several events share a revision and position. A sidecar from
+// release 0.1.0 must apply the retraction.
 func TestRetractAfterAnUpgrade(t *testing.T) {
 	testrace.Skip(t)
 	t.Parallel()
