@@ -163,7 +163,7 @@ var (
 		"again, or run 'consentd cluster status'")
 	ErrInvalid           = errors.New("invalid request: check its fields")
 	ErrUnknownPermission = errors.New("the policy doesn't declare this permission: " +
-		SpellingHint + " " + LostDataHint)
+		SpellingHint + " " + UndeclaredHint)
 	ErrDeadlineTooShort = errors.New("the deadline is too short for the write to take effect " +
 		"everywhere: increase the timeout")
 	ErrUnauthenticated = errors.New("unknown caller: use a token or a certificate that is in the " +
@@ -187,13 +187,13 @@ var (
 		"disconnected: resume from the last position")
 )
 
-// The advice for an unknown permission has two parts. A cluster that has lost its data lacks the
-// policy too. With only the policy back, it would allow objectors.
+// The advice for an unknown permission warns before it suggests a policy. A cluster that has lost
+// its data lacks the policy too. With only the policy back, it would allow objectors.
 const (
 	SpellingHint = "check the spelling, the channel and the tenant."
 	LostDataHint = "If this name worked before, the cluster may have lost its data, including " +
-		"opt-outs: change nothing, and read deploy/monitoring/README.md#lost-data. If the " +
-		"permission is new, add it to the policy"
+		"opt-outs: change nothing, and read deploy/monitoring/README.md#lost-data."
+	UndeclaredHint = LostDataHint + " If the permission is new, add it to the policy"
 )
 
 // UnknownPermission returns an ErrUnknownPermission. The message includes the name only if it is
@@ -204,7 +204,7 @@ func UnknownPermission(name string) error {
 			"its name is invalid: use a name such as newsletter/email or crm_storage")
 	}
 	return WithText(ErrUnknownPermission,
-		fmt.Sprintf("the policy doesn't declare %q: %s %s", name, SpellingHint, LostDataHint))
+		fmt.Sprintf("the policy doesn't declare %q: %s %s", name, SpellingHint, UndeclaredHint))
 }
 
 // Of returns the first Table entry that matches err according to errors.Is, or nil.

@@ -54,7 +54,7 @@ func (c *Context) CheckDeclared(ctx context.Context, names ...string) error {
 	}
 	return apierrors.WithText(client.ErrUnknownPermission, fmt.Sprintf(
 		"the policy of tenant %s has no permission %q (UNKNOWN_PERMISSION): %s %s. Available: %s",
-		c.Tenant(), unknown[0], advice, apierrors.LostDataHint, strings.Join(permissions, ", ")))
+		c.Tenant(), unknown[0], advice, apierrors.UndeclaredHint, strings.Join(permissions, ", ")))
 }
 
 // DescribePermissionError replaces an UNKNOWN_PERMISSION error with a more detailed error, if it
@@ -70,8 +70,8 @@ func (c *Context) DescribePermissionError(ctx context.Context, err error, named 
 	case ReasonOf(status.Convert(described).Proto()) == "UNKNOWN_VERSION":
 		// An opt-out creates its tenant, even if the name is misspelled.
 		return apierrors.WithText(client.ErrUnknownPermission, fmt.Sprintf(
-			"tenant %q has no policy (UNKNOWN_PERMISSION): check its spelling. %s",
-			c.Tenant(), apierrors.LostDataHint))
+			"tenant %q has no policy (UNKNOWN_PERMISSION): check its spelling. %s If the tenant "+
+				"is new, run 'consentd policy apply FILE'", c.Tenant(), apierrors.LostDataHint))
 	}
 	return err
 }

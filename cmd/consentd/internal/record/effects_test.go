@@ -388,6 +388,9 @@ func TestErrorsNameMisspelledTenant(t *testing.T) {
 			if got.Code != cli.ExitFailed || !strings.Contains(got.Stderr, want) {
 				t.Errorf("consentd %v = %+v, want ExitFailed and %s", args, got, want)
 			}
+			if !strings.Contains(got.Stderr, "If the tenant is new") {
+				t.Errorf("consentd %v = %+v, want advice about the tenant", args, got)
+			}
 		}
 	}
 }
