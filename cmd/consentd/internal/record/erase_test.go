@@ -33,7 +33,6 @@ func TestReceiptNamesErasedAge(t *testing.T) {
 func TestManyIDsShareConnections(t *testing.T) {
 	t.Parallel()
 	addr := clitest.StartShop(t)
-	const maxConnections = 6
 
 	for name, tt := range map[string]struct {
 		args      []string
@@ -53,6 +52,7 @@ func TestManyIDsShareConnections(t *testing.T) {
 			proxy := testnet.NewProxy(t, addr, 0)
 
 			got := clitest.Ask(t, proxy.Address, args...)
+			maxConnections := min(tt.ids-1, 15) // each pause of a second may add four
 			if got.Code != tt.code || proxy.Connections() > maxConnections {
 				t.Errorf("record %v = exit code %d with %d connections, want %d with at most %d",
 					tt.args, got.Code, proxy.Connections(), tt.code, maxConnections)

@@ -13,6 +13,7 @@ import (
 
 	"github.com/consentd/consentd/cmd/internal/cli"
 	"github.com/consentd/consentd/internal/test/clitest"
+	"github.com/consentd/consentd/internal/test/testlong"
 	"github.com/consentd/consentd/internal/test/testtcf"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
@@ -100,6 +101,9 @@ func TestRecordSignalFailures(t *testing.T) {
 			"outcome of the write is unknown: retry the command with --request-id "},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
+			if status.Code(tt.err) == codes.Internal {
+				testlong.Skip(t) // the command retries until its timeout
+			}
 			addr := startFakeSignals(t, &fakeSignals{err: tt.err})
 			got := clitest.Run(t, append([]string{"record", "signal", "anna", "--addr", addr},
 				strings.Fields(tt.args)...)...)
