@@ -100,7 +100,7 @@ func (c *Context) ErrorText(err error) (text string, invalid bool) {
 	case s.Code() == codes.Internal && strings.Contains(s.Message(), "invalid UTF-8"):
 		// gRPC refuses to marshal strings that aren't valid UTF-8.
 		return "an argument isn't valid UTF-8: set the terminal to UTF-8", true
-	case reason == "UNKNOWN_TENANT":
+	case reason == "UNKNOWN_TENANT", reason == "UNKNOWN_VERSION":
 		// The name may come from the environment or a file, where the user doesn't see it.
 		details = fmt.Sprintf(". This command used the tenant %q", c.Tenant()) + details
 	}

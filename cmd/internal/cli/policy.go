@@ -70,8 +70,7 @@ func (c *Context) DescribePermissionError(ctx context.Context, err error, named 
 	case ReasonOf(status.Convert(described).Proto()) == "UNKNOWN_VERSION":
 		// An opt-out creates its tenant, even if the name is misspelled.
 		return apierrors.WithText(client.ErrUnknownPermission, fmt.Sprintf(
-			"tenant %q has no policy (UNKNOWN_PERMISSION): check its spelling. %s If the tenant "+
-				"is new, run 'consentd policy apply FILE'", c.Tenant(), apierrors.LostDataHint))
+			"tenant %q has no policy (UNKNOWN_PERMISSION): %s", c.Tenant(), NoPolicyAdvice))
 	}
 	return err
 }
@@ -150,6 +149,10 @@ func PeopleOutput(o *consentv1.PeopleCount) *impact.People {
 	}
 	return &impact.People{Number: o.GetPeople(), Refused: o.GetRefused()}
 }
+
+// NoPolicyAdvice is the advice for a command that fails because its tenant has no policy.
+const NoPolicyAdvice = "check its spelling. " + apierrors.LostDataHint +
+	" If the tenant is new, run 'consentd policy apply FILE'"
 
 // NoPolicyText returns the warning for a write to a tenant without a policy.
 func NoPolicyText(tenant string) string {

@@ -199,9 +199,8 @@ func requireOnlyBlockingEvents(list *lists.Reader, tenant string) error {
 	}
 
 	if !hasEvents || mayAllow {
-		return fmt.Errorf("tenant %q has no policy: add one with 'consentd policy apply FILE', "+
-			"or select another tenant with --tenant. If you are about to restore a backup, "+
-			"restore it before you import any consents", tenant)
+		return fmt.Errorf("tenant %q has no policy: %s. If you are about to restore a backup, "+
+			"restore it before you import any consents", tenant, cli.NoPolicyAdvice)
 	}
 	return nil
 }

@@ -380,16 +380,25 @@ func TestErrorsNameMisspelledTenant(t *testing.T) {
 		t.Errorf("record withdraw = %+v, want the first warning to name the tenant", optOut)
 	}
 
+	advice := regexp.MustCompile(`spelling\..* may have lost its data.* If the tenant is new`)
 	ids := clitest.WriteFile(t, "ids.txt", "anna\n")
+	list := clitest.WriteFile(t, "list.csv", "email,status\nanna@example.com,subscribed\n")
 	for _, tenant := range []string{"absent", "created"} {
 		want := `tenant "` + tenant + `"`
-		for _, args := range [][]string{{"check", "anna"}, {"segment", "--in", ids}} {
-			got := clitest.Ask(t, addr, append(args, "newsletter/email", "--tenant", tenant)...)
+		for _, args := range [][]string{
+			{"check", "anna"},
+			{"check", "anna", "newsletter/email"},
+			{"segment", "--in", ids, "newsletter/email"},
+			{"policy", "show"},
+			{"audit", list, "--permission", "newsletter/email"},
+			{"import", list, "--permission", "newsletter/email"},
+		} {
+			got := clitest.Ask(t, addr, append(args, "--tenant", tenant)...)
 			if got.Code != cli.ExitFailed || !strings.Contains(got.Stderr, want) {
 				t.Errorf("consentd %v = %+v, want ExitFailed and %s", args, got, want)
 			}
-			if !strings.Contains(got.Stderr, "If the tenant is new") {
-				t.Errorf("consentd %v = %+v, want advice about the tenant", args, got)
+			if !advice.MatchString(got.Stderr) {
+				t.Errorf("consentd %v = %+v, want a match for %q", args, got, advice)
 			}
 		}
 	}
