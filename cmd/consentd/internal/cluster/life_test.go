@@ -21,7 +21,7 @@ import (
 func TestMain(m *testing.M) { clitest.Main(m, root.Main, root.Run) }
 
 // TestClusterLifecycle takes a three-process cluster through bootstrap, writes and reads on
-// followers, leader failover and membership changes.
+// followers, and leader failover.
 func TestClusterLifecycle(t *testing.T) {
 	testlong.Skip(t)
 	t.Parallel()
@@ -45,7 +45,6 @@ func TestClusterLifecycle(t *testing.T) {
 	}
 	readFromFollower(t, c, out.Leader)
 	replaceLeader(t, c, out.Leader)
-	growAndShrink(t, c)
 }
 
 // readFromFollower writes on one follower and reads from the other.
@@ -97,11 +96,17 @@ func replaceLeader(t *testing.T, c *clitest.Cluster, leader string) {
 	}
 }
 
-// growAndShrink adds a fourth replica and removes another.
-func growAndShrink(t *testing.T, c *clitest.Cluster) {
-	t.Helper()
-	fourth := c.Add(t, clitest.RealTimers, "--bootstrap-expect", "3",
-		"--join", strings.Join(c.Addrs(), ","))
+// TestGrowAndShrink adds a fourth replica, makes it the leader, and replaces another.
+func TestGrowAndShrink(t *testing.T) {
+	testlong.Skip(t)
+	t.Parallel()
+	c := clitest.Checked.Cluster(t, 3)
+	c.WaitStatus(t, c.Members[0], "a cluster of three", clitest.Healthy(3, 3))
+	for _, id := range []string{"anna", "berta"} {
+		clitest.Must(t, c.Members[0].Addr, "record", "withdraw", id, "newsletter/email")
+	}
+
+	fourth := c.Add(t, "--bootstrap-expect", "3", "--join", strings.Join(c.Addrs(), ","))
 	fourth.Start(t)
 	c.WaitStatus(t, fourth, "a fourth that votes", clitest.Healthy(4, 4))
 	clitest.CheckWithdrawn(t, fourth.Addr, []string{"anna", "berta"})
@@ -109,11 +114,13 @@ func growAndShrink(t *testing.T, c *clitest.Cluster) {
 	c.WaitStatus(t, c.Members[0], "the fourth leads", func(out clitest.ClusterState) bool {
 		return out.Leader == "n4"
 	})
+
 	clitest.Must(t, c.Members[0].Addr, "cluster", "demote", "n1")
 	c.WaitStatus(t, fourth, "a learner", clitest.Healthy(4, 3))
 	clitest.Must(t, c.Members[0].Addr, "cluster", "promote", "n1")
 	c.WaitStatus(t, fourth, "no learner", clitest.Healthy(4, 4))
 	clitest.Must(t, c.Members[1].Addr, "cluster", "snapshot")
+
 	removed := c.Member(t, "n3")
 	clitest.Must(t, c.Members[1].Addr, "cluster", "remove", "n3")
 	c.WaitStatus(t, fourth, "a cluster without the third", clitest.Healthy(3, 3))
