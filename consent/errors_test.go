@@ -39,7 +39,7 @@ func TestRequestTimeError(t *testing.T) {
 			"a stamp that is ahead",
 			RequestTimeError{Err: ErrRequestExpired, Made: now,
 				Stamp: now + 6*requestWindow, Agreed: true},
-			"a replica runs release 0.1.0",
+			"a replica runs the first release",
 		},
 		{
 			"a leader with another time",
