@@ -14,8 +14,8 @@ func TestNearest(t *testing.T) {
 		"newsleter/email": "newsletter/email", "double_optin": "double_opt_in",
 		"double-opt-in": "double_opt_in", "confirm_witin": "confirm_within", "ad": "ads",
 		"newsletter/pigeon": "", "newsletter/psot": "newsletter/post", "adz": "ads", "ads": "ads",
-		longest[1:] + "b": longest,
-		"x":               "", "": "", "shoe_size": "", strings.Repeat("newsletter", 100): "",
+		"newsletter/sms": "", "newsletter/app": "", longest[1:] + "b": longest,
+		"x": "", "": "", "shoe_size": "", strings.Repeat("newsletter", 100): "",
 	} {
 		if got := Nearest(name, names); got != want {
 			t.Errorf("Nearest(%.40q) = %q, want %q", name, got, want)
