@@ -60,7 +60,8 @@ func (c *Context) CheckDeclared(ctx context.Context, names ...string) error {
 // DescribePermissionError replaces an UNKNOWN_PERMISSION error with a more detailed error, if it
 // can read the policy or the tenant has none. It returns other errors unchanged.
 func (c *Context) DescribePermissionError(ctx context.Context, err error, named ...string) error {
-	if !errors.Is(err, client.ErrUnknownPermission) {
+	isRawStatus := ReasonOf(status.Convert(err).Proto()) == "UNKNOWN_PERMISSION"
+	if !isRawStatus && !errors.Is(err, client.ErrUnknownPermission) {
 		return err
 	}
 
@@ -157,7 +158,9 @@ const NoPolicyAdvice = "check its spelling. " + apierrors.LostDataHint +
 // NoPolicyText returns the warning for a write to a tenant without a policy.
 func NoPolicyText(tenant string) string {
 	return fmt.Sprintf("tenant %q has no policy, so this changes no decision until it has one. "+
-		"Check its spelling: if you meant another tenant, repeat the command with --tenant", tenant)
+		"Check its spelling: if you meant another tenant, repeat the command with --tenant. %s "+
+		"If the tenant is new, apply a policy and repeat the command, because only a policy "+
+		"reveals a misspelled permission", tenant, apierrors.LostDataHint)
 }
 
 // UncoveredText returns the warning for an event with a name that the policy doesn't define.

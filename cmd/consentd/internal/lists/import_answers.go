@@ -92,6 +92,9 @@ func withList(
 
 	err = use(server.Client, list)
 	c.ReportHashes(list.HashedColumns())
+	if !hasPolicy {
+		return c.DescribePermissionError(ctx, err, f.options.Permission)
+	}
 	return err
 }
 

@@ -381,6 +381,7 @@ func TestErrorsNameMisspelledTenant(t *testing.T) {
 	}
 
 	advice := regexp.MustCompile(`spelling\..* may have lost its data.* If the tenant is new`)
+	optOuts := clitest.WriteFile(t, "out.csv", "email,status\nanna@example.com,unsubscribed\n")
 	ids := clitest.WriteFile(t, "ids.txt", "anna\n")
 	list := clitest.WriteFile(t, "list.csv", "email,status\nanna@example.com,subscribed\n")
 	for _, tenant := range []string{"absent", "created"} {
@@ -391,6 +392,7 @@ func TestErrorsNameMisspelledTenant(t *testing.T) {
 			{"segment", "--in", ids, "newsletter/email"},
 			{"policy", "show"},
 			{"audit", list, "--permission", "newsletter/email"},
+			{"audit", optOuts, "--permission", "newsletter/email"},
 			{"import", list, "--permission", "newsletter/email"},
 		} {
 			got := clitest.Ask(t, addr, append(args, "--tenant", tenant)...)
@@ -400,6 +402,33 @@ func TestErrorsNameMisspelledTenant(t *testing.T) {
 			if !advice.MatchString(got.Stderr) {
 				t.Errorf("consentd %v = %+v, want a match for %q", args, got, advice)
 			}
+		}
+	}
+}
+
+// TestRepeatedOptOutRevealsMisspelling follows the advice for an opt-out that precedes the policy.
+func TestRepeatedOptOutRevealsMisspelling(t *testing.T) {
+	t.Parallel()
+	addr := clitest.StartShop(t)
+	policy := clitest.WriteFile(t, "policy.yaml",
+		clitest.Run(t, "policy", "template", "--for", "newsletter").Stdout)
+	optOuts := clitest.WriteFile(t, "out.csv", "email,status\nanna@example.com,unsubscribed\n")
+
+	advice := regexp.MustCompile(`spelling.* lost its data.* apply a policy and repeat the command`)
+	for tenant, args := range map[string][]string{
+		"recorded": {"record", "withdraw", "anna", "newsleter/email"},
+		"imported": {"import", optOuts, "--permission", "newsleter/email"},
+	} {
+		args = append(args, "--tenant", tenant)
+		got := clitest.Ask(t, addr, args...)
+		if !advice.MatchString(got.Stderr) {
+			t.Errorf("consentd %v = %+v, want a match for %q", args, got, advice)
+		}
+
+		clitest.Must(t, addr, "policy", "apply", policy, "--tenant", tenant)
+		got = clitest.Ask(t, addr, args...)
+		if got.Code == 0 || !strings.Contains(got.Stderr, "did you mean newsletter/email?") {
+			t.Errorf("repeated consentd %v = %+v, want a failure and the right name", args, got)
 		}
 	}
 }
