@@ -61,7 +61,9 @@ type Stale struct {
 	log     *slog.Logger
 	now     func() time.Time
 	limiter *Limiter
-	since   time.Time // when the current outage began; zero if none was logged
+
+	since    time.Time // when the current outage began; zero if there is none
+	isLogged bool      // whether the current outage was logged
 }
 
 // NewStale returns a Stale that warns with message.
@@ -70,16 +72,25 @@ func NewStale(log *slog.Logger, message string, now func() time.Time) *Stale {
 }
 
 // Update logs the start or the end of an outage. Pass a nil error while checks succeed, and
-// otherwise the outage's cause and start time.
+// otherwise the outage's cause and start time. The first start time of an outage is kept, even if
+// the rate limit delays its warning.
 func (s *Stale) Update(why error, since time.Time) {
-	switch {
-	case why != nil && s.since.IsZero() && s.limiter.Allow(""):
-		s.since = since
-		s.log.Warn(s.message, "since", since, "error", why)
-	case why == nil && !s.since.IsZero():
-		s.log.Info("answering checks again",
-			"stale_for", s.now().Sub(s.since).Round(time.Millisecond))
+	if why == nil {
+		if s.isLogged {
+			s.log.Info("answering checks again",
+				"stale_for", s.now().Sub(s.since).Round(time.Millisecond))
+		}
 		s.since = time.Time{}
+		s.isLogged = false
+		return
+	}
+
+	if s.since.IsZero() {
+		s.since = since
+	}
+	if !s.isLogged && s.limiter.Allow("") {
+		s.isLogged = true
+		s.log.Warn(s.message, "since", s.since, "error", why)
 	}
 }
 

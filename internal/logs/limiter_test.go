@@ -54,3 +54,23 @@ func TestStaleLogIsRateLimited(t *testing.T) {
 		}
 	}
 }
+
+// The second outage's warning waits for the rate limit, and its caller passes the current time.
+func TestStaleLogsTheTrueLengthOfASecondOutage(t *testing.T) {
+	var log strings.Builder
+	now := time.Unix(0, 0)
+	s := NewStale(slog.New(slog.NewTextHandler(&log, nil)), "checks are STALE",
+		func() time.Time { return now })
+
+	for _, seconds := range []int{1, 2, 12} {
+		for range seconds {
+			s.Update(errors.New("lost"), now)
+			now = now.Add(time.Second)
+		}
+		s.Update(nil, time.Time{})
+		now = now.Add(time.Second)
+	}
+	if !strings.HasSuffix(log.String(), "stale_for=12s\n") {
+		t.Errorf("log doesn't end with stale_for=12s:\n%s", log.String())
+	}
+}
