@@ -2,12 +2,14 @@ package cluster
 
 import (
 	"context"
+	"errors"
 	"slices"
 	"time"
 
 	"github.com/consentd/consentd/cluster/internal/election"
 	"github.com/consentd/consentd/cluster/internal/membership/health"
 	"github.com/consentd/consentd/cluster/internal/membership/peerstate"
+	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/ctxsleep"
 	"github.com/consentd/consentd/internal/freshness"
 	peerv1 "github.com/consentd/consentd/proto/peer/v1"
@@ -27,6 +29,45 @@ import (
 // LostWrites returns consent.ErrLostWrites, including the recovery commands, if the cluster is
 // known to have lost acknowledged writes. All Views are stale in that case. It is lock-free.
 func (n *Node) LostWrites() error { return n.notes.Loss() }
+
+var errEpochTimeout = errors.New("the state transfer didn't finish in half of the call's timeout")
+
+// resetCaches starts a new epoch with the cluster's current state. A cache that has seen lost
+// writes is ahead of the log, and answers no checks for the rest of its epoch.
+//
+// Callers with a deadline, such as older versions of the CLI, expect a quick removal. resetCaches
+// leaves them half of their time, and returns errEpochTimeout if the other half isn't enough.
+func (n *Node) resetCaches(ctx context.Context) error {
+	if deadline, ok := ctx.Deadline(); ok {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeoutCause(ctx, time.Until(deadline)/2, errEpochTimeout)
+		defer cancel()
+	}
+
+	n.restoreActivity.setStage("starting a new epoch")
+	defer n.restoreActivity.setStage("")
+
+	// Wait for a pending restore to end. If a replica crashed during an earlier attempt, its state
+	// transfer has to expire first.
+	err := n.startEpoch(ctx)
+	for errors.Is(err, consent.ErrRestoring) && ctxsleep.For(ctx, restoreKeepAlive) == nil {
+		err = n.startEpoch(ctx)
+	}
+
+	if err != nil && ctx.Err() != nil {
+		return context.Cause(ctx)
+	}
+	return err
+}
+
+// startEpoch transfers this replica's state, or returns consent.ErrRestoring during a restore.
+func (n *Node) startEpoch(ctx context.Context) error {
+	// A pending restore occupies memory, so the transfer's capacity check would be too strict.
+	if err := n.refuseSecondRestore(ctx, randomEpoch()); err != nil {
+		return err
+	}
+	return n.transferState(ctx, func() bool { return true })
+}
 
 // repairNoticeTimeout limits the wait for other members to learn that lost writes were restored or
 // abandoned.

@@ -89,6 +89,12 @@ type GoneMemberRemover interface {
 	RemoveGoneMember(ctx context.Context, id string) (lost *consentv1.MemberStop, err error)
 }
 
+// memberAbandoner is a Cluster that also reports whether such a removal has started a new epoch. It
+// is preferred to GoneMemberRemover.
+type memberAbandoner interface {
+	AbandonMember(ctx context.Context, id string) (*consentv1.RemoveMemberResponse, error)
+}
+
 func (s *clusterService) RemoveMember(
 	ctx context.Context, r *consentv1.RemoveMemberRequest,
 ) (*consentv1.RemoveMemberResponse, error) {
@@ -97,15 +103,18 @@ func (s *clusterService) RemoveMember(
 		return response, changeMember(ctx, r.GetId(), s.Cluster.RemoveMember)
 	}
 
-	remover, ok := s.Cluster.(GoneMemberRemover)
-	if !ok {
-		return nil, rpcerror.ErrUnimplemented
-	}
-	removeGone := func(ctx context.Context, id string) (err error) {
-		response.Lost, err = remover.RemoveGoneMember(ctx, id)
+	err := changeMember(ctx, r.GetId(), func(ctx context.Context, id string) (err error) {
+		switch cluster := s.Cluster.(type) {
+		case memberAbandoner:
+			response, err = cluster.AbandonMember(ctx, id)
+		case GoneMemberRemover:
+			response.Lost, err = cluster.RemoveGoneMember(ctx, id)
+		default:
+			err = rpcerror.ErrUnimplemented
+		}
 		return err
-	}
-	return response, changeMember(ctx, r.GetId(), removeGone)
+	})
+	return response, err
 }
 
 func (s *clusterService) PromoteMember(

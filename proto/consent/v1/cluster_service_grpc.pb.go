@@ -51,7 +51,8 @@ type ClusterServiceClient interface {
 	JoinCluster(ctx context.Context, in *JoinClusterRequest, opts ...grpc.CallOption) (*JoinClusterResponse, error)
 	// RemoveMember removes a replica from the cluster. The replica can't rejoin under the same id
 	// with its old data. Removing a replica that may hold the last copy of acknowledged writes
-	// requires gone_for_good.
+	// requires gone_for_good. If that abandons lost writes, the call first starts a new epoch, which
+	// takes as long as a restore, and may use half of the time until the call's deadline.
 	RemoveMember(ctx context.Context, in *RemoveMemberRequest, opts ...grpc.CallOption) (*RemoveMemberResponse, error)
 	// PromoteMember promotes a learner to a voter. The learner must have caught up.
 	PromoteMember(ctx context.Context, in *PromoteMemberRequest, opts ...grpc.CallOption) (*PromoteMemberResponse, error)
@@ -275,7 +276,8 @@ type ClusterServiceServer interface {
 	JoinCluster(context.Context, *JoinClusterRequest) (*JoinClusterResponse, error)
 	// RemoveMember removes a replica from the cluster. The replica can't rejoin under the same id
 	// with its old data. Removing a replica that may hold the last copy of acknowledged writes
-	// requires gone_for_good.
+	// requires gone_for_good. If that abandons lost writes, the call first starts a new epoch, which
+	// takes as long as a restore, and may use half of the time until the call's deadline.
 	RemoveMember(context.Context, *RemoveMemberRequest) (*RemoveMemberResponse, error)
 	// PromoteMember promotes a learner to a voter. The learner must have caught up.
 	PromoteMember(context.Context, *PromoteMemberRequest) (*PromoteMemberResponse, error)

@@ -14,7 +14,6 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/consentd/consentd/cmd/internal/cli"
-	"github.com/consentd/consentd/internal/repair"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
@@ -156,50 +155,6 @@ All replicas must be running the new version. The command is idempotent. You can
 		}
 		return cli.Object{{Name: "finalized", Value: true}}, "the upgrade is finalized", err
 	})
-}
-
-func newClusterRemoveCommand(c *cli.Context) *cobra.Command {
-	var goneForGood bool
-	remove := clusterCommand(c, cobra.Command{
-		Use: "remove ID", Short: "Remove a replica from the cluster",
-		Long: `Remove a replica from the cluster. The replica's process exits, and its data
-directory can't be reused. That directory may hold opt-outs that the cluster lacks, so run
-'consentd cluster merge' before you delete it. To add the replica back, start it with an empty one.
-
-If a stopped replica is known to hold the only copy of acknowledged writes, the command refuses to
-remove it until its data is merged. The error message lists the commands for that.
-
-If that replica's disk is lost, --gone-for-good forces the removal and abandons the writes. A
-cluster that stopped answering checks because of them then resumes, so record the missing
-withdrawals again first. 'consentd cluster status' shows the time from which writes are missing.`,
-		Example: "  consentd cluster remove n3", Args: oneMember,
-	}, func(ctx context.Context, s clusterService, args []string) (any, string, error) {
-		reply, err := s.RemoveMember(ctx, &consentv1.RemoveMemberRequest{
-			Id: args[0], GoneForGood: goneForGood,
-		})
-		out := cli.Object{{Name: "id", Value: args[0]}}
-		sentence := args[0] + " removed from the cluster"
-		if lost := reply.GetLost(); lost != nil {
-			out = append(out,
-				cli.Member{Name: "writes_missing_since", Value: cli.OutputTime(lost.GetMissingSince())})
-			since := "an unknown time"
-			if lost.GetMissingSince() != nil {
-				since = cli.TimeText(lost.GetMissingSince().AsTime())
-			}
-			sentence += "\nwarning: acknowledged writes since " + since + " are missing, " +
-				"including withdrawals: replay them from your application logs before you " +
-				"contact anyone"
-		} else if err == nil {
-			// The cluster can't know whether a stopped replica has writes that it has lost.
-			c.Messagef("note: if %s has readable data that you haven't merged, it may include "+
-				"opt-outs that the cluster lacks. %s", args[0],
-				repair.Steps(repair.Merge(repair.AnyDirectory)))
-		}
-		return out, sentence, err
-	})
-	remove.Flags().BoolVar(&goneForGood, "gone-for-good", false,
-		"remove the replica even if it may hold the only copy of acknowledged writes")
-	return remove
 }
 
 type clusterService = consentv1.ClusterServiceClient

@@ -53,6 +53,7 @@ func (f *fakeCluster) RemoveMember(
 	f.asked = r
 	reply := &consentv1.RemoveMemberResponse{}
 	if r.GetGoneForGood() {
+		reply.NewEpoch = new(false)
 		reply.Lost = &consentv1.MemberStop{
 			MissingSince: &timestamppb.Timestamp{Seconds: 1_800_000_000},
 		}

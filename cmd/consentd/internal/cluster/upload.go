@@ -60,20 +60,13 @@ func sendBackup[Request, Reply any](
 		return nil, errors.New("the backup is incomplete: the file is empty. Use another copy")
 	}
 
-	watched, stop := context.WithCancel(ctx)
-	var watching sync.WaitGroup
-	watching.Go(func() {
-		watch := restoreWatch{
-			limit:           c.Timeout + restoreStallTimeout,
-			verifyAllowance: time.Duration(sent/unseenBytesPerSecond) * time.Second,
-		}
-		if err := watch.run(watched, c, server, progress); err != nil {
-			cancel(err)
-		}
-	})
+	watch := restoreWatch{
+		limit:           c.Timeout + restoreStallTimeout,
+		verifyAllowance: time.Duration(sent/unseenBytesPerSecond) * time.Second,
+	}
+	stop := watch.start(ctx, cancel, c, server, progress)
 	reply, err := stream.CloseAndRecv()
 	stop()
-	watching.Wait()
 
 	if cause := context.Cause(ctx); cause != nil && !errors.Is(cause, context.Canceled) {
 		return nil, cause // --timeout, or no progress
@@ -120,9 +113,32 @@ type restoreWatch struct {
 	// verifyAllowance is extra time for backup verification. It is added to the timeout until the
 	// replica first reports progress.
 	verifyAllowance time.Duration
+	// startLimit, if nonzero, is the timeout of a call that may not need a restore. It applies until
+	// the replica reports one.
+	startLimit time.Duration
 
+	hasStarted    bool // the replica has reported a restore
 	work, applied uint64
 	movedAt       time.Time
+}
+
+// start calls run in the background until stop is called. A stalled restore cancels the call.
+func (w *restoreWatch) start(
+	ctx context.Context, cancelCall context.CancelCauseFunc, c *cli.Context,
+	server *cli.Connection, progress *cli.Progress,
+) (stop func()) {
+	ctx, cancel := context.WithCancel(ctx)
+	var watching sync.WaitGroup
+	watching.Go(func() {
+		if err := w.run(ctx, c, server, progress); err != nil {
+			cancelCall(err)
+		}
+	})
+
+	return func() {
+		cancel()
+		watching.Wait()
+	}
 }
 
 // run displays progress until ctx is done. It returns an error if the restore stalls.
@@ -166,6 +182,16 @@ func (w *restoreWatch) run(
 // While the restore is being replicated, a rising applied index counts as progress. The replica
 // itself aborts the restore if the members stall.
 func (w *restoreWatch) observe(status *consentv1.GetClusterStatusResponse, now time.Time) error {
+	if isRestorePending(status) || status.GetRestoreStage() != "" {
+		w.hasStarted = true
+	}
+	if w.startLimit > 0 && !w.hasStarted {
+		if now.Sub(w.movedAt) > w.startLimit {
+			return context.DeadlineExceeded
+		}
+		return nil
+	}
+
 	if work := status.GetRestoreWork(); work > 0 && work != w.work {
 		w.work = work
 		w.movedAt = now
