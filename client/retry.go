@@ -57,6 +57,11 @@ func (c *Client) query(
 	attempt func(consent.Consistency) error,
 ) (err error) {
 	defer func() { err = asError(err) }()
+
+	// The replicas may not know that they lack opt-outs which the near cache has seen.
+	if loss := c.near.knownLoss(); loss != nil {
+		return loss
+	}
 	required, own := c.required(asked)
 
 	// Derive the start time from the deadline, if there is one, to save a clock read.

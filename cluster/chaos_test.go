@@ -181,6 +181,10 @@ func (r *chaosRun) runPlan(plan chaos.Plan) []chaos.Op {
 	timeout := time.AfterFunc(time.Minute, stopCalm)
 	defer timeout.Stop()
 	<-done
+
+	for _, n := range r.near {
+		r.wantNoLoss(n)
+	}
 	return r.load.Recorder.Ops()
 }
 

@@ -127,7 +127,17 @@ func (r *chaosRun) replaceCache(i int, seed uint64) {
 	next := r.newCache(fmt.Sprintf("%.2s, anew %d", old.name, r.replacedCaches), seed)
 	r.load.Replace(old.name, next.name, next)
 	r.near[i] = next
+	r.wantNoLoss(old)
 	old.close()
+}
+
+// wantNoLoss fails the run if a near cache considers itself ahead of the cluster, because no fault
+// loses writes.
+func (r *chaosRun) wantNoLoss(n *chaosNear) {
+	r.tb.Helper()
+	if err := n.LostWrites(); err != nil {
+		r.tb.Errorf("near cache %s: LostWrites() = %v, want nil", n.name, err)
+	}
 }
 
 // waitCaches waits until all near caches have caught up.

@@ -12,9 +12,9 @@ var (
 	// allows.
 	ErrStale = errors.New("the data is older than the staleness bound allows: try again, or call " +
 		"another replica")
-	// ErrLostWrites is returned for checks after the cluster has lost acknowledged writes. It wraps
-	// ErrStale, but retrying doesn't help until an operator restores the writes or accepts the
-	// loss.
+	// ErrLostWrites is returned for checks after the cluster has lost acknowledged writes, or
+	// writes that a cache has seen. It wraps ErrStale, but retrying doesn't help until an operator
+	// restores the writes or accepts the loss.
 	ErrLostWrites = fmt.Errorf("the cluster has lost acknowledged writes (%w)", ErrStale)
 	// ErrNotReady is returned until the local state is first confirmed to be current, and during
 	// shutdown.

@@ -267,6 +267,8 @@ func TestFilledFollowsChanges(t *testing.T) {
 // tenant. Once the replica catches up, it must send that tenant's changes.
 func TestWatchResumedAhead(t *testing.T) {
 	r := newRig(t)
+	beforeTheStream := time.Now()
+	r.memory.freshAsOf = func() time.Time { return beforeTheStream }
 	w := r.watchFrom(t, &consentv1.WatchStart{
 		Tenants: []string{"brand"}, Epoch: memoryEpoch, Position: 2,
 	})

@@ -249,10 +249,15 @@ func (r *run) checkHistory(ops []Op) error {
 	)
 }
 
-// checkLossReports returns an error if any replica has reported lost writes. None of the faults
-// loses writes, and a false positive would stop the whole cluster from serving checks.
+// checkLossReports returns an error if any replica or sidecar has reported lost writes. None of the
+// faults loses writes, and a false positive would stop checks until an operator intervenes.
 func (r *run) checkLossReports() error {
-	for _, o := range r.withRemoved() {
+	processes := r.withRemoved()
+	for _, s := range r.sidecars {
+		processes = append(processes, s.replica)
+	}
+
+	for _, o := range processes {
 		for line := range strings.Lines(o.log()) {
 			if strings.Contains(line, "lost acknowledged writes") {
 				return fmt.Errorf("%s reported lost writes: %s", o.id, line)

@@ -262,7 +262,8 @@ groups:
           summary: '{{ $labels.instance }}: the sidecar is {{ if eq $labels.problem "memory" }}nearly out of memory{{ else }}{{ $labels.problem }}{{ end }}'
           runbook: >-
             If the sidecar is down, check its log. If it is stale, its /readyz shows the cause: restore its connection
-            to at least one replica. If it is low on memory, add memory or lower --cache-size.
+            to at least one replica. If it is stale but ready, writes were lost: follow the error in its log.
+            If it is low on memory, add memory or lower --cache-size.
 
       - alert: ConsentdOtherCluster
         expr: count by (job) (consentd_upstream_cluster_mismatch == 1)
@@ -445,7 +446,7 @@ groups:
           runbook: >-
             If the replicas are stale too, the cluster has lost its quorum: see ConsentdNoLeader. Otherwise the sidecars
             can't reach a replica, or the replicas reject their credentials. Query consentd_fresh == 0 to list them, and
-            check their /readyz for the cause.
+            check their /readyz for the cause. If they are ready, writes were lost: follow the error in their logs.
 
       - alert: ConsentdReplicaTrails
         expr: max by (job) (consentd_raft_commit_index) - on (job) group_right () consentd_applied_index > 10000

@@ -49,6 +49,13 @@ const ProbeHeader = "consentd-probe"
 // separate reason, because released clients already handle STALE.
 const LostWritesKey = "lost_writes"
 
+// ErrCacheAhead is returned for checks by a cache that has seen writes which the cluster no longer
+// has. Replicas send its text to older caches.
+var ErrCacheAhead = WithText(consent.ErrLostWrites, "this cache has seen writes that the cluster "+
+	"no longer has, for example because a disk was reverted to a snapshot. Replay the opt-outs "+
+	"since then, and then restart the process that has the cache: the sidecar, or the application "+
+	"if it uses the in-process cache. See \"Cache ahead of the cluster\" in docs/repair.md")
+
 // OtherClusterKey is the metadata key that marks the errors of a sidecar whose replicas have become
 // another cluster. Clients must not fail over to those replicas.
 const OtherClusterKey = "other_cluster"

@@ -35,13 +35,14 @@ type publisher interface {
 // recently the replica was up to date. It arrives after all changes that it covers, so it holds for
 // the cache too. That is true even after reconnecting to a replica that is behind the cache,
 // because the cache already has all of that replica's changes. The cache never goes back to an
-// earlier position or epoch.
+// earlier position or epoch. If the cluster does, the cache stops answering: see lossState.
 //
 // A reader has no clock and no goroutine, and isn't safe for concurrent use.
 type reader struct {
 	cache       publisher
 	tenants     []string // tenants to follow; empty means all
 	bounds      *bounds
+	loss        *lossState
 	pings       *pings
 	fills       *fillQueue
 	now         func() time.Time
@@ -256,7 +257,8 @@ func (r *reader) pong(m *consentv1.WatchPong) error {
 			Earliest: consent.TimeOf(first.AsTime()), Latest: consent.TimeOf(last.AsTime()),
 		})
 	}
-	r.noteLoss(m.GetLostWrites())
+	r.confirmReset(m, ping)
+	r.loss.update(m, r.cache.Reached().Epoch)
 	r.noteMigration(m.GetMigration())
 
 	// A pong without a usable freshness proof fails the waiting callers, but not the stream.
@@ -296,43 +298,36 @@ func proofAge(m *consentv1.WatchPong) *durationpb.Duration {
 	return m.GetAge()
 }
 
+// confirmReset applies the pending reset, if a pong's freshness proof is newer than the last change
+// to the cache. Otherwise the reset may come from a lagging replica that is in an earlier epoch.
+func (r *reader) confirmReset(m *consentv1.WatchPong, ping *ping) {
+	age := proofAge(m)
+	if r.pendingReset == nil || age == nil {
+		return
+	}
+	if ping.provenAt(age.AsDuration()).After(*r.publishedAt) {
+		r.publishReset()
+	}
+}
+
 // prove publishes the freshness proof in a pong, or returns errNotProven.
 func (r *reader) prove(m *consentv1.WatchPong, ping *ping) error {
 	age := proofAge(m)
-	if age == nil {
+	if age == nil || r.pendingReset != nil {
 		return errNotProven
 	}
-	asOf := ping.provenAt(age.AsDuration())
 
-	// The pending reset may come from a lagging replica that is still in an earlier epoch. Apply it
-	// only if the replica's freshness proof is newer than the last change to the cache.
-	if r.pendingReset != nil {
-		if !asOf.After(*r.publishedAt) {
-			return errNotProven
-		}
-		r.publishReset()
-	}
-
-	r.provenAt = asOf
 	validFor := r.bounds.effective()
-	if m.GetLostWrites() != nil || m.GetMigration() != nil {
+	switch {
+	case r.loss.err() != nil || m.GetMigration() != nil:
 		// Checks must fail in these cases, so make the cache stale immediately. Its state can still
 		// be used to prepare opt-out writes.
 		validFor = 0
 	}
-	r.cache.Prove(asOf, validFor)
-	return nil
-}
 
-// noteLoss sets the error that checks return while the cluster has lost writes, or clears it if
-// lost is nil.
-func (r *reader) noteLoss(lost *consentv1.WatchLostWrites) {
-	if lost == nil {
-		r.bounds.loss.Store(nil)
-		return
-	}
-	loss := apierrors.WithText(consent.ErrLostWrites, lost.GetError())
-	r.bounds.loss.Store(&loss)
+	r.provenAt = ping.provenAt(age.AsDuration())
+	r.cache.Prove(r.provenAt, validFor)
+	return nil
 }
 
 // noteMigration sets the error that checks return during a migration, or clears it if migration is

@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"log/slog"
 	"slices"
 	"sync/atomic"
 	"testing"
@@ -25,8 +26,8 @@ func newReader(t *testing.T, cache publisher, wanted ...string) *reader {
 	t.Helper()
 	r := &reader{
 		cache: cache, tenants: wanted, bounds: &bounds{own: time.Second},
-		pings: newPings(new(atomic.Uint64)),
-		now:   func() time.Time { return sentAt }, publishedAt: new(time.Time),
+		pings: newPings(new(atomic.Uint64)), loss: &lossState{log: slog.New(slog.DiscardHandler)},
+		now: func() time.Time { return sentAt }, publishedAt: new(time.Time),
 		resets: new(atomic.Uint64), caughtUp: make(chan struct{}),
 	}
 	for range 3 {
@@ -514,8 +515,8 @@ func TestReaderStopsDecisionsAfterALoss(t *testing.T) {
 	lost.GetPong().LostWrites = &consentv1.WatchLostWrites{Error: "restore", Age: durationpb.New(0)}
 
 	r.mustApply(t, lost)
-	loss := r.bounds.loss.Load()
-	if loss == nil || !errors.Is(*loss, consent.ErrLostWrites) || (*loss).Error() != "restore" {
+	loss := r.loss.err()
+	if !errors.Is(loss, consent.ErrLostWrites) || loss.Error() != "restore" {
 		t.Errorf("recorded loss = %v, want ErrLostWrites with the message \"restore\"", loss)
 	}
 	if rec.asOf.IsZero() || rec.bound != 0 {
@@ -524,9 +525,9 @@ func TestReaderStopsDecisionsAfterALoss(t *testing.T) {
 	}
 
 	r.mustApply(t, pongOf(2, 100, 0, time.Second))
-	if r.bounds.loss.Load() != nil || rec.bound != time.Second {
+	if r.loss.err() != nil || rec.bound != time.Second {
 		t.Errorf("after recovery: got loss %v and staleness bound %s, want nil and 1s",
-			r.bounds.loss.Load(), rec.bound)
+			r.loss.err(), rec.bound)
 	}
 }
 
@@ -544,7 +545,7 @@ func TestReaderStopsDecisionsDuringAMigration(t *testing.T) {
 		t.Errorf("got proof time %v and staleness bound %s, want a nonzero time and a zero bound",
 			rec.asOf, rec.bound)
 	}
-	if r.bounds.loss.Load() != nil {
+	if r.loss.err() != nil {
 		t.Error("migration was incorrectly recorded as lost writes")
 	}
 	cause := r.bounds.migration.Load()

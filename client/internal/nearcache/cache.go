@@ -61,7 +61,7 @@ type Options struct {
 	// tenants. An empty name means the default tenant, and is rejected by replicas with
 	// --require-tenant.
 	Tenants []string
-	// Logger, if non-nil, logs change stream interruptions.
+	// Logger, if non-nil, logs change stream interruptions and lost writes.
 	Logger *slog.Logger
 	// Now is the clock, which must return monotonic readings. The default is time.Now.
 	Now func() time.Time
@@ -119,7 +119,7 @@ func New(o Options, calls Calls) (*Cache, error) {
 		rpc: consentv1.NewWatchServiceClient(o.Conn), calls: calls, cache: n.cache, fills: n.fills,
 		tenants: o.Tenants, bounds: bounds{own: o.MaxStaleness}, rounds: freshness.NewRounds(),
 		now: o.Now, log: o.Logger, startedAt: o.Now(), flush: make(chan struct{}, 1),
-		outages: newOutageLog(o.Logger, o.Now),
+		outages: newOutageLog(o.Logger, o.Now), loss: lossState{log: o.Logger},
 	}
 
 	n.ctx, n.cancel = context.WithCancel(context.Background())
@@ -228,13 +228,9 @@ func (n *Cache) Ready() error {
 }
 
 // LostWrites returns a consent.ErrLostWrites with recovery instructions if the cluster has detected
-// the loss of acknowledged writes, and otherwise nil. No View is fresh in that state.
-func (n *Cache) LostWrites() error {
-	if loss := n.watcher.bounds.loss.Load(); loss != nil {
-		return *loss
-	}
-	return nil
-}
+// the loss of acknowledged writes, or no longer has writes that this cache has seen. No View is
+// fresh in that state. Otherwise LostWrites returns nil.
+func (n *Cache) LostWrites() error { return n.watcher.loss.err() }
 
 // Migrating returns a consent.ErrStale while replicas may diverge after an upgrade, and otherwise
 // nil. No View is fresh in that state, which clears automatically.

@@ -33,6 +33,7 @@ type watcher struct {
 	flush   chan struct{} // requests a ping, which makes the replica flush its pending changes
 	tenants []string
 	bounds  bounds
+	loss    lossState
 	rounds  *freshness.Rounds
 	now     func() time.Time
 	log     *slog.Logger
@@ -122,7 +123,7 @@ func (w *watcher) newStream(route context.Context) *changeStream {
 		reader: reader{
 			cache: w.cache, tenants: w.tenants, bounds: &w.bounds, pings: newPings(&w.lastPing),
 			fills: w.fills, now: w.now, publishedAt: &w.publishedAt, resets: &w.resets,
-			caughtUp: make(chan struct{}),
+			loss: &w.loss, caughtUp: make(chan struct{}),
 		},
 	}
 	s.ctx, s.cancel = context.WithCancelCause(route)
@@ -178,8 +179,6 @@ type bounds struct {
 	// everywhere is the maximum time for a write to become visible in all processes, in
 	// nanoseconds.
 	everywhere atomic.Int64
-	// loss is the error that checks return while the cluster reports lost writes, or nil.
-	loss atomic.Pointer[error]
 	// migration is the error that checks return while replicas may diverge after an upgrade.
 	migration atomic.Pointer[error]
 }

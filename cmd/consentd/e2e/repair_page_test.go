@@ -20,12 +20,13 @@ import (
 
 // repairTests maps each section of docs/repair.md that contains commands to its test.
 var repairTests = map[string]func(*repair){
-	"Merge a data directory":   (*repair).mergeByPage,
-	"Replace a failed replica": (*repair).deadReplica,
-	"Loss of quorum":           (*repair).lostMajority,
-	"Cluster mismatch":         (*repair).emptyClusterByPage,
-	"Lost writes":              (*repair).discardLostWrites,
-	"Cloned replica":           (*repair).clone,
+	"Merge a data directory":     (*repair).mergeByPage,
+	"Replace a failed replica":   (*repair).deadReplica,
+	"Loss of quorum":             (*repair).lostMajority,
+	"Cluster mismatch":           (*repair).emptyClusterByPage,
+	"Lost writes":                (*repair).discardLostWrites,
+	"Cache ahead of the cluster": (*repair).revertedVolumes,
+	"Cloned replica":             (*repair).clone,
 }
 
 // repairCommands returns the commands in docs/repair.md in order, keyed by section heading.
@@ -150,12 +151,19 @@ func (r *repair) emptyClusterByPage() {
 }
 
 func (r *repair) discardLostWrites() {
+	sidecar := clitest.Plain.Sidecar(r.t, strings.Join(r.Addrs(), ","))
+	r.waitAnswer(sidecar.Addr, "dora", "ALLOW")
 	r.forkWithOldCopy()
 	r.outvote()
 	r.waitNoAnswer(r.n2.Addr)
+	r.waitNoAnswer(sidecar.Addr)
 
-	r.run(r.n1, r.n2, r.commands...)
+	r.withdraw(sidecar.Addr, "dora")
+	if out := r.run(r.n1, r.n2, r.commands...); !strings.Contains(out, "without a restart") {
+		r.t.Errorf("the removal printed %q, want it to say that no restart is needed", out)
+	}
 	r.waitAnswer(r.n3.Addr, "anna", "ALLOW") // Anna's withdrawal is discarded
+	r.waitAnswer(sidecar.Addr, "dora", "WITHDRAWN")
 }
 
 func (r *repair) deadReplica() {

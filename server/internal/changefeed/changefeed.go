@@ -10,6 +10,7 @@
 // state, and is sent after all changes up to that state. While checks are suspended (after lost
 // writes, or during a migration), the age is sent in a different field. A sidecar that knows that
 // field stays ready and forwards opt-outs, but answers no checks. Older sidecars become unready.
+// The same field stops a near cache that has seen writes which the cluster no longer has.
 //
 // Each stream reads the change log itself, so a slow stream delays no other stream. A near cache
 // that accepts no message for two staleness bounds, or falls behind the change log, is disconnected
@@ -138,11 +139,13 @@ func (s *Service) newReader(
 		return nil, rpcerror.Invalid("start.epoch", "required when start.position is set")
 	}
 
+	position := consent.Revision{Epoch: start.GetEpoch(), Index: start.GetPosition()}
 	r := &reader{
 		service:      s,
 		stream:       stream,
 		ctx:          stream.Context(),
-		position:     consent.Revision{Epoch: start.GetEpoch(), Index: start.GetPosition()},
+		resumed:      resumption{from: position, at: s.now()},
+		position:     position,
 		rules:        consent.Rules(start.GetRules()),
 		pings:        make(chan ping, maxPings),
 		sendTimedOut: make(chan struct{}, 1),

@@ -42,6 +42,7 @@ type reader struct {
 	ctx     context.Context
 	tenants map[string]bool // the tenants that the near cache follows; nil for all
 	rules   consent.Rules   // newest rules version that the near cache supports
+	resumed resumption
 
 	// mu serializes sends, and protects the following fields.
 	mu            sync.Mutex
@@ -49,6 +50,7 @@ type reader struct {
 	tenantNumbers map[uint32]bool          // internal numbers of the followed tenants
 	numbersAt     uint64                   // log index as of which tenantNumbers is complete
 	caughtUp      bool                     // the initial catch-up is complete
+	isCacheAhead  bool                     // see noteCacheAhead
 	sequence      uint64                   // sequence number of the last message sent
 	subjectBuf    []consent.ChangedSubject // scratch buffer
 	bucketBuf     []uint32                 // scratch buffer
@@ -106,22 +108,32 @@ func (r *reader) queuePing(request *consentv1.WatchPing) error {
 	}
 
 	p := ping{id: request.GetId(), receivedAt: r.service.now()}
-	if !request.GetFull() {
+	if !request.GetFull() && !r.mayBeCacheAhead() {
 		r.pings <- p
 		return nil
 	}
 
-	// The ping asks for full consistency, so this server must confirm that it is up to date as of
-	// the ping's arrival. Do that in the background to avoid blocking other messages.
+	// This server must confirm that it is up to date as of the ping's arrival. Do that in the
+	// background to avoid blocking other messages.
 	r.service.tasks.Go(func() {
-		p.err = r.service.tasks.Try(r.ctx, func() error {
-			view, err := r.service.state.View(r.ctx, consent.Consistency{Full: true})
-			p.view = &view
-			return err
-		})
+		if request.GetFull() {
+			p.view, p.err = r.provenView(r.ctx)
+		} else {
+			r.tryProof()
+		}
 		r.pings <- p
 	})
 	return nil
+}
+
+// provenView returns a view whose freshness proof began after the call.
+func (r *reader) provenView(ctx context.Context) (*consent.View, error) {
+	var view consent.View
+	err := r.service.tasks.Try(ctx, func() (err error) {
+		view, err = r.service.state.View(ctx, consent.Consistency{Full: true})
+		return err
+	})
+	return &view, err
 }
 
 // sendLoop brings the near cache to the current position, and then sends changes and pongs.
@@ -266,6 +278,7 @@ func (r *reader) sendPong(p ping) error {
 		if err := r.sendProvenChanges(p.view); err != nil {
 			return err
 		}
+		pong.CacheAhead = r.noteCacheAhead(p.view)
 		r.setProof(pong, p.view, p.receivedAt)
 	}
 
@@ -318,9 +331,18 @@ func (r *reader) setAge(pong *consentv1.WatchPong, view *consent.View, age time.
 
 	// A staleness bound of zero means that the view was loaded while checks were suspended. Omit
 	// the age in that case, so that the near cache doesn't consider itself fresh.
-	if view.Bound > 0 {
-		pong.Age = durationpb.New(age)
+	if view.Bound == 0 {
+		return
 	}
+
+	// Older near caches ignore pong.CacheAhead, but they stop answering for lost writes.
+	if pong.GetCacheAhead() {
+		pong.LostWrites = &consentv1.WatchLostWrites{
+			Error: apierrors.ErrCacheAhead.Error(), Age: durationpb.New(age),
+		}
+		return
+	}
+	pong.Age = durationpb.New(age)
 }
 
 // sendRecords sends the requested records, preceded by all changes up to their positions.

@@ -81,7 +81,7 @@ func (p *Proxy) Explain(
 		// Point-in-time results can't go stale, so the call may outlast the staleness bound.
 		err = p.invoke(ctx, method, r, response)
 	} else {
-		err = p.read(ctx, method, r, response)
+		err = p.decide(ctx, method, r, response)
 	}
 	if err != nil {
 		return response, err

@@ -34,11 +34,7 @@ type hasAge interface {
 func (p *Proxy) read(
 	ctx context.Context, method string, r readRequest, response proto.Message,
 ) error {
-	consistency, err := convert.Consistency(r.GetConsistency())
-	if err != nil {
-		return err
-	}
-	view, err := p.views.View(ctx, consistency)
+	view, err := p.viewFor(ctx, r)
 	if err != nil {
 		return err
 	}
@@ -46,6 +42,27 @@ func (p *Proxy) read(
 	// Forward reads even if lost writes have suspended checks. The replica rejects any read that
 	// involves a decision.
 	return p.readAt(ctx, p.views.DespiteLoss(view), method, r, response)
+}
+
+// decide is like read, but fails while checks are suspended. The replica may not know that it lacks
+// writes which this sidecar has seen.
+func (p *Proxy) decide(
+	ctx context.Context, method string, r readRequest, response proto.Message,
+) error {
+	view, err := p.viewFor(ctx, r)
+	if err != nil {
+		return err
+	}
+	return p.readAt(ctx, view, method, r, response)
+}
+
+// viewFor returns a view that satisfies a request's consistency requirement.
+func (p *Proxy) viewFor(ctx context.Context, r readRequest) (consent.View, error) {
+	consistency, err := convert.Consistency(r.GetConsistency())
+	if err != nil {
+		return consent.View{}, err
+	}
+	return p.views.View(ctx, consistency)
 }
 
 // readAt forwards a read at view's revision or later. view must already satisfy the request's

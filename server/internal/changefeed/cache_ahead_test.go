@@ -1,0 +1,164 @@
+package changefeed
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/apierrors"
+	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+	"github.com/consentd/consentd/server/internal/tasks"
+)
+
+// provingReplica renews its freshness proof only on request. Like a real replica, it first applies
+// all committed entries. Tests change its fields only while the stream is idle.
+type provingReplica struct {
+	fakeReplica
+	epoch     uint64
+	committed uint64
+	provenAt  time.Time
+	hasQuorum bool
+	loss      error
+}
+
+func (r *provingReplica) head() consent.Revision {
+	return consent.Revision{Epoch: r.epoch, Index: r.revision().Index}
+}
+
+func (r *provingReplica) LostWrites() error { return r.loss }
+
+func (r *provingReplica) Changes(
+	after consent.Revision, _ int, _ []consent.ChangedSubject,
+) (consent.Changes, error) {
+	head := r.head()
+	if after.Epoch != 0 && after.Epoch != head.Epoch {
+		return consent.Changes{}, consent.ErrEpoch
+	}
+	head.Index = max(head.Index, after.Index)
+	return consent.Changes{To: head}, nil
+}
+
+func (r *provingReplica) View(ctx context.Context, c consent.Consistency) (consent.View, error) {
+	if c.Full {
+		if !r.hasQuorum {
+			<-ctx.Done()
+			return consent.View{}, consent.ErrStale
+		}
+
+		time.Sleep(time.Millisecond) // virtual time
+		r.provenAt = time.Now()
+		for r.revision().Index < r.committed {
+			r.advance()
+		}
+	}
+	head := &consent.Head{Revision: r.head()}
+	return consent.View{Head: head, FreshAsOf: r.provenAt, Bound: testBound}, nil
+}
+
+// resumeAt opens a stream for a near cache at a position, and returns a function that pings.
+func resumeAt(t *testing.T, replica *provingReplica, position uint64) func() *consentv1.WatchPong {
+	t.Helper()
+	service := New(Options{
+		Log: replica, State: replica, Tasks: tasks.NewGroup(slog.New(slog.DiscardHandler)),
+		Now: time.Now,
+	})
+
+	pongs := make(chan *consentv1.WatchPong)
+	stream := &memoryStream{ctx: t.Context(), asked: make(chan *consentv1.WatchRequest)}
+	stream.send = func(m *consentv1.WatchResponse) error {
+		if pong := m.GetPong(); pong != nil {
+			pongs <- pong
+		}
+		return nil
+	}
+	go func() { _ = service.Watch(stream) }()
+	stream.asked <- &consentv1.WatchRequest{Message: &consentv1.WatchRequest_Start{
+		Start: &consentv1.WatchStart{Epoch: testEpoch, Position: position},
+	}}
+
+	return func() *consentv1.WatchPong {
+		defer synctest.Wait()
+		stream.asked <- &consentv1.WatchRequest{
+			Message: &consentv1.WatchRequest_Ping{Ping: &consentv1.WatchPing{Id: 1}},
+		}
+		return <-pongs
+	}
+}
+
+func newProvingReplica(applied, committed uint64) *provingReplica {
+	return &provingReplica{
+		fakeReplica: fakeReplica{index: applied}, epoch: testEpoch, committed: committed,
+		provenAt: time.Now().Add(-time.Second), hasQuorum: true,
+	}
+}
+
+func wantAnswers(t *testing.T, when string, pong *consentv1.WatchPong) {
+	t.Helper()
+	if pong.GetCacheAhead() || pong.GetLostWrites() != nil || pong.GetAge() == nil {
+		t.Errorf("pong %s = %v, want an age and no loss", when, pong)
+	}
+}
+
+func wantCacheAhead(t *testing.T, when string, pong *consentv1.WatchPong, cause error) {
+	t.Helper()
+	lost := pong.GetLostWrites()
+	isComplete := pong.GetCacheAhead() && lost.GetError() == cause.Error() && lost.GetAge() != nil
+	if !isComplete || pong.GetAge() != nil {
+		t.Errorf("pong %s = %v, want cache_ahead, and lost_writes with %q instead of an age",
+			when, pong, cause)
+	}
+}
+
+func TestCacheAheadOfTheCluster(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		replica := newProvingReplica(99, 99)
+		ping := resumeAt(t, replica, 100)
+		wantCacheAhead(t, "at the start", ping(), apierrors.ErrCacheAhead)
+
+		for range 50 {
+			replica.advance()
+		}
+		wantCacheAhead(t, "after the log has grown", ping(), apierrors.ErrCacheAhead)
+
+		replica.loss = errors.New("merge n1")
+		wantCacheAhead(t, "while the cluster reports a loss", ping(), replica.loss)
+
+		replica.loss = nil
+		replica.epoch++
+		wantAnswers(t, "in a new epoch", ping())
+	})
+}
+
+func TestLaggingReplicaRaisesNoAlarm(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		replica := newProvingReplica(10, 100)
+		replica.hasQuorum = false
+		ping := resumeAt(t, replica, 100)
+
+		began := time.Now()
+		wantAnswers(t, "during an election", ping())
+		if took := time.Since(began); took > maxProofWait {
+			t.Errorf("pong during an election took %v, want at most %v", took, maxProofWait)
+		}
+
+		time.Sleep(24 * time.Hour) // virtual time
+		wantAnswers(t, "after a long pause", ping())
+
+		replica.hasQuorum = true
+		wantAnswers(t, "after catching up", ping())
+	})
+}
+
+// The replica's proof is new, but its position belongs to another epoch than the near cache's.
+func TestOtherEpochRaisesNoAlarm(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		replica := newProvingReplica(10, 10)
+		replica.epoch++
+		replica.provenAt = time.Now().Add(time.Millisecond)
+		wantAnswers(t, "after a restore", resumeAt(t, replica, 100)())
+	})
+}
