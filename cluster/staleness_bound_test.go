@@ -181,3 +181,24 @@ func TestStalenessBoundWithoutAVoter(t *testing.T) {
 		set(30*time.Second, "")
 	})
 }
+
+// A sidecar that connects after the change needs a proof that is valid under the new bound.
+func TestLoweredBoundRenewsEveryProof(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		const low = 4 * time.Second
+		c := newCluster(t, 3, 1, func(o *Options) { o.MaxStaleness = time.Hour })
+		time.Sleep(time.Minute) // virtual time
+		if _, err := c.node("n1").SetMaxStaleness(t.Context(), low); err != nil {
+			t.Fatal(err)
+		}
+
+		time.Sleep(2 * settleInterval)
+		for _, id := range c.ids {
+			view, err := c.node(id).View(t.Context(), consent.Consistency{})
+			if age, _ := view.Age(c.node(id).now()); err != nil || age > low {
+				t.Errorf("%s: View() = age %v, error %v, want at most %v", id, age, err, low)
+			}
+		}
+	})
+}

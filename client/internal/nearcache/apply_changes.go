@@ -317,15 +317,24 @@ func (r *reader) prove(m *consentv1.WatchPong, ping *ping) error {
 		return errNotProven
 	}
 
+	// After the bound drops from 30 s to 2 s, the replica's proof may be 3 s old. The cluster
+	// promises the lower bound only once the old one has passed, so keep the previous proof and its
+	// bound until a new proof arrives.
 	validFor := r.bounds.effective()
+	isLowered := validFor < r.bounds.proven
+	awaitsNewProof := isLowered && ping.round == nil && age.AsDuration() > validFor/proofPart
+
 	switch {
 	case r.loss.err() != nil || m.GetMigration() != nil:
 		// Checks must fail in these cases, so make the cache stale immediately. Its state can still
 		// be used to prepare opt-out writes.
 		validFor = 0
+	case awaitsNewProof:
+		return errNotProven
 	}
 
 	r.provenAt = ping.provenAt(age.AsDuration())
+	r.bounds.proven = validFor
 	r.cache.Prove(r.provenAt, validFor)
 	return nil
 }

@@ -117,6 +117,7 @@ func (s *changeStream) read() error {
 		hadCaughtUp := s.reader.hasCaughtUp()
 		formerProof := s.reader.provenAt
 		formerReset := s.reader.pendingReset
+		formerBound := s.bounds.effective()
 		if err := s.reader.apply(m); err != nil {
 			return err
 		}
@@ -129,6 +130,13 @@ func (s *changeStream) read() error {
 		// one.
 		if s.reader.pendingReset != nil && s.reader.pendingReset != formerReset {
 			s.rounds.Request()
+		}
+
+		// Under a lowered bound, the replica's proof may be too old, and the next periodic ping too
+		// far away.
+		if s.bounds.effective() < formerBound {
+			s.rounds.Request()
+			signal(s.flush)
 		}
 
 		switch {
@@ -237,6 +245,7 @@ func (s *changeStream) write() {
 			renew.Reset(s.bounds.renewInterval())
 			err = s.sendPeriodicPing()
 		case <-s.flush:
+			renew.Reset(s.bounds.renewInterval())
 			err = s.sendPeriodicPing()
 		case <-heartbeat.C:
 			err = s.onHeartbeat(heartbeat)

@@ -250,3 +250,50 @@ func TestFailedMovesAreRetried(t *testing.T) {
 		t.Errorf("move delay after the backoff expired = %v, want at most %v", got, 2*moveDelay)
 	}
 }
+
+// TestLoweredBoundFailsNoCheck lowers the bound while the replica's proof is older than the new
+// bound. Changes keep arriving, so there are no heartbeats.
+func TestLoweredBoundFailsNoCheck(t *testing.T) {
+	const high, low, roundTrip = 30 * time.Second, 2 * time.Second, 20 * time.Millisecond
+
+	for name, ageAtChange := range map[string]time.Duration{"old proof": 3 * time.Second, "new": 0} {
+		t.Run(name, func(t *testing.T) {
+			inBubble(t, nil, func(r *fixture) {
+				r.beginWithBound(high)
+				go func() {
+					for age := ageAtChange; ; {
+						select {
+						case ping := <-r.stream.Pings:
+							time.Sleep(roundTrip)
+							if ping.GetFull() {
+								age = 0
+							}
+							m := watchtest.Pong(ping, 10, age)
+							m.GetPong().Bound = durationpb.New(low)
+							r.stream.Send(m)
+						case <-r.stream.Gone:
+							return
+						}
+					}
+				}()
+
+				var view consent.View
+				for i := range uint64(2000) {
+					time.Sleep(5 * time.Millisecond)
+					r.stream.Send(watchtest.Changes(11+i, nil))
+					view, _ = r.View(r.t.Context(), consent.Consistency{})
+					if age, isFresh := view.Age(time.Now()); !isFresh {
+						r.t.Fatalf("View() has age %v and bound %v, want it fresh", age, view.Bound)
+					}
+				}
+				if streams := r.Stats().Streams; view.Bound != low || streams != 1 {
+					r.t.Errorf("got bound %v and %d streams, want %v and 1",
+						view.Bound, streams, low)
+				}
+
+				r.Close()
+				time.Sleep(roundTrip) // virtual time: lets the replica's goroutine end
+			})
+		})
+	}
+}

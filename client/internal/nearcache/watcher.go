@@ -179,6 +179,8 @@ type bounds struct {
 	// everywhere is the maximum time for a write to become visible in all processes, in
 	// nanoseconds.
 	everywhere atomic.Int64
+	// proven is the bound of the last published freshness proof. Only the reader uses it.
+	proven time.Duration
 	// migration is the error that checks return while replicas may diverge after an upgrade.
 	migration atomic.Pointer[error]
 }
