@@ -3,10 +3,12 @@ package record
 import (
 	"bufio"
 	"bytes"
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 	"time"
 
@@ -21,10 +23,17 @@ import (
 
 // eventLines returns the lines of an events file for one id.
 func eventLines(tenant, id string, history []*consentv1.RecordedEvent) ([]byte, error) {
+	// A filter must find the id "1002" even if psql has padded it. But an application may also have
+	// written under the padded id, and only a retraction with that spelling reaches both records.
+	owner := cli.Object{{Name: "subject", Value: withoutPadding(id)}}
+	if withoutPadding(id) != id {
+		owner = append(owner, cli.Member{Name: "listed_as", Value: id})
+	}
+	owner = append(owner, cli.Member{Name: "tenant", Value: tenant})
+
 	var text []byte
 	for _, event := range history {
-		owner := cli.Object{{Name: "subject", Value: id}, {Name: "tenant", Value: tenant}}
-		line, err := cli.ToLine(append(owner, cli.SortableOutput(event)...))
+		line, err := cli.ToLine(slices.Concat(owner, cli.SortableOutput(event)))
 		if err != nil {
 			return nil, err
 		}
@@ -32,6 +41,9 @@ func eventLines(tenant, id string, history []*consentv1.RecordedEvent) ([]byte, 
 	}
 	return text, nil
 }
+
+// withoutPadding removes the whitespace around an id, unless the id has nothing else.
+func withoutPadding(id string) string { return cmp.Or(strings.TrimSpace(id), id) }
 
 // eventRef identifies an event in an id's history. The time is part of it, because events can share
 // a revision and a position after a restore by 0.1.0.
@@ -116,6 +128,7 @@ func jsonValues(in io.Reader) (*textfile.Values, error) {
 func parseEventLine(value []byte, tenant string) (id string, _ eventRef, _ error) {
 	var line struct {
 		Subject  string  `json:"subject"`
+		ListedAs string  `json:"listed_as"`
 		Tenant   string  `json:"tenant"`
 		Revision string  `json:"revision"`
 		Position *uint32 `json:"position"`
@@ -137,5 +150,10 @@ func parseEventLine(value []byte, tenant string) (id string, _ eventRef, _ error
 		return "", eventRef{}, fmt.Errorf("the event belongs to tenant %q, not %q: set --tenant, "+
 			"and use one file per tenant", line.Tenant, tenant)
 	}
-	return line.Subject, eventRef{revision, *line.Position, consent.TimeOf(occurredAt)}, nil
+
+	id = line.Subject
+	if withoutPadding(line.ListedAs) == id {
+		id = line.ListedAs
+	}
+	return id, eventRef{revision, *line.Position, consent.TimeOf(occurredAt)}, nil
 }

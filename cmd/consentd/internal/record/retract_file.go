@@ -351,9 +351,9 @@ func groupBy(targets []*target, edgesOf func(*target) []edge) (groups [][]*targe
 	return groups
 }
 
-// normalizedID returns the same string for all spellings of an address.
+// normalizedID returns the same string for all spellings of an address, and for a padded id.
 func normalizedID(id string) string {
-	normalized, _ := consent.NormalizeSubject(id, false) // the server has accepted the id
+	normalized, _ := consent.NormalizeSubject(withoutPadding(id), false) // the server accepted it
 	return normalized
 }
 

@@ -155,9 +155,12 @@ func newSubjectHistoryCommand(c *cli.Context) *cobra.Command {
 
 To list the events of many ids, use --ids. It prints one line of JSON per event, in the order of
 the ids, and reads fully consistent data by default. Filter the lines, and pass them to 'consentd
-record retract --events' to undo a bad deploy.`,
+record retract --events' to undo a bad deploy.
+
+The field subject has the id without surrounding whitespace. If the list pads the id, listed_as has
+that spelling, because an application may have recorded events under it.`,
 		Example: `  consentd subject history user-42 -o json
-  consentd subject history --ids customers.csv --column email > all.ndjson`,
+  consentd subject history --ids customers.csv --column id --column email > all.ndjson`,
 		Args: f.checkArgs,
 		RunE: c.WrapRun(func(cmd *cobra.Command, args []string) error {
 			if len(f.ids) > 0 {
@@ -182,7 +185,7 @@ record retract --events' to undo a bad deploy.`,
 	cmd.Flags().BoolVar(&f.retained, "include-retained", false,
 		"include records that were retained after an erasure (Sec. 7a UWG)")
 	cmd.Flags().StringArrayVar(&f.ids, "ids", nil, idsUsage)
-	cmd.Flags().StringVar(&f.column, "column", "", "id column of the CSV file")
+	cmd.Flags().StringArrayVar(&f.columns, "column", nil, "id `column` of the CSV file; repeatable")
 	f.AddConsistency(cmd)
 	return cmd
 }

@@ -6,6 +6,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
+	"maps"
 	"slices"
 	"strings"
 
@@ -34,8 +36,8 @@ type historyFlags struct {
 	cli.CheckFlags
 	retained bool
 
-	ids    []string // paths from --ids
-	column string
+	ids     []string // paths from --ids
+	columns []string
 }
 
 // checkArgs checks the arguments of subject history, and rejects the flags of its other form.
@@ -60,14 +62,15 @@ func (f *historyFlags) checkArgs(cmd *cobra.Command, args []string) error {
 
 // listedID is an id in a file of --ids.
 type listedID struct {
-	id, file string
-	line     int
+	id, file    string
+	line        int
+	mayBeHeader bool
 }
 
 // listHistories prints one line of JSON for each event of the ids in --ids. As in an export,
 // invalid rows are reported and skipped, and the command then fails.
 func listHistories(ctx context.Context, c *cli.Context, f *historyFlags) error {
-	ids, invalid, err := f.readIDs(c)
+	list, err := f.readIDs(c)
 	if err != nil {
 		return err
 	}
@@ -78,21 +81,53 @@ func listHistories(ctx context.Context, c *cli.Context, f *historyFlags) error {
 	}
 	defer server.Close()
 
-	events, known, err := f.printHistories(ctx, c, timeflag.PeopleOf(c, server), ids)
+	counts, err := f.printHistories(ctx, c, timeflag.PeopleOf(c, server), list.ids)
 	if err != nil {
 		c.Messagef("consentd: the listing is incomplete: discard it, and rerun the command")
 		return err
 	}
 
-	c.Messagef("consentd: listed %s of %s", cli.CountOf(events, "event"), cli.CountOf(known, "id"))
-	if events == 0 {
-		c.Messagef("consentd: no events found: check --column and --tenant")
-	}
-	if invalid > 0 {
+	counts.report(c)
+	if invalid := len(list.invalidRows); invalid > 0 {
 		return fmt.Errorf("the listing lacks %s: correct or delete each one, and rerun the command",
 			cli.CountOf(invalid, "invalid row"))
 	}
 	return nil
+}
+
+// listingCounts describes a listing.
+type listingCounts struct {
+	events  int
+	known   int        // the number of ids that have events
+	unknown []listedID // the ids without events
+}
+
+// add counts an id and its number of events.
+func (n *listingCounts) add(listed listedID, events int) {
+	n.events += events
+	switch {
+	case events > 0:
+		n.known++
+	case !listed.mayBeHeader:
+		n.unknown = append(n.unknown, listed)
+	}
+}
+
+// report prints the counts. An id without events may have been altered, as by a spreadsheet that
+// drops leading zeros, and that person's wrong events would then escape the repair.
+func (n *listingCounts) report(c *cli.Context) {
+	c.Messagef("consentd: listed %s of %s", cli.CountOf(n.events, "event"),
+		cli.CountOf(n.known, "id"))
+
+	switch {
+	case n.events == 0:
+		c.Messagef("consentd: no events found: check --column and --tenant")
+	case len(n.unknown) > 0:
+		first := n.unknown[0]
+		c.Messagef("consentd: no events found for %d of %d ids, such as %s:%d. If they should "+
+			"have events, check their spelling, such as case and leading zeros", len(n.unknown),
+			n.known+len(n.unknown), first.file, first.line)
+	}
 }
 
 // unnamedColumn is the name that package lists gives the column of a file without a header.
@@ -106,69 +141,135 @@ func isPlaceholder(id string) bool {
 	return isAccepted && lists.CheckOptOut(optOut) != nil && !subjectid.IsRounded(id)
 }
 
-// readIDs returns the distinct ids of the lists, and the number of invalid rows.
-func (f *historyFlags) readIDs(c *cli.Context) (ids []listedID, invalid int, _ error) {
+// idList collects the distinct ids in the files of --ids, one column after the other.
+type idList struct {
+	cli     *cli.Context
+	columns []string // a single "" lets the reader choose the column
+
+	ids      []listedID
+	isListed map[string]bool
+
+	// The keys are row numbers.
+	invalidRows map[uint64]bool
+	emptyCells  map[uint64]int
+
+	unusedBy map[string]int // the number of read columns that differ from a likely id column
+}
+
+// readIDs reads every column of --column. It reads the files once for each, because the reader's
+// rules for alias columns would drop made-up ids such as "null".
+func (f *historyFlags) readIDs(c *cli.Context) (*idList, error) {
+	l := &idList{
+		cli: c, columns: f.columns, isListed: map[string]bool{},
+		invalidRows: map[uint64]bool{}, emptyCells: map[uint64]int{}, unusedBy: map[string]int{},
+	}
+	if len(l.columns) == 0 {
+		l.columns = []string{""}
+	}
+
+	// Standard input can be read only once, so later columns get a copy.
+	var copied bytes.Buffer
+	stdin := c.Stdin
+	if len(l.columns) > 1 {
+		stdin = io.TeeReader(stdin, &copied)
+	}
+	for _, column := range l.columns {
+		if err := l.readColumn(f.ids, column, stdin); err != nil {
+			return nil, err
+		}
+		stdin = bytes.NewReader(copied.Bytes())
+	}
+
+	if len(l.ids) == 0 {
+		return nil, errors.New("no ids found: check the file of --ids, and --column")
+	}
+	for _, name := range slices.Sorted(maps.Keys(l.unusedBy)) {
+		if l.unusedBy[name] == len(l.columns) {
+			c.Messagef("consentd: column %q may contain more ids: to list them too, pass "+
+				"--column once for each id column", name)
+		}
+	}
+	return l, nil
+}
+
+// readColumn adds the ids in one column of the files.
+func (l *idList) readColumn(paths []string, column string, stdin io.Reader) error {
 	// Row.Duplicate ignores the case of addresses, which some tenants distinguish.
-	list, err := lists.Open(f.ids, lists.Options{
-		Format: lists.CSV, SubjectsOnly: true, Unmarked: true, Stdin: c.Stdin, Column: f.column,
+	list, err := lists.Open(paths, lists.Options{
+		Format: lists.CSV, SubjectsOnly: true, Unmarked: true, Stdin: stdin, Column: column,
 	})
 	if err != nil {
-		return nil, 0, err
+		return err
 	}
 	defer list.Close() //nolint:errcheck // read-only
 
 	// The header of a single column may be an id, such as "user". A real header has no events.
-	isListed := map[string]bool{}
 	for _, schema := range list.Schemas() {
-		if f.column == "" && len(schema.Unused) == 1 && schema.Unused[0] != unnamedColumn {
-			isListed[schema.Unused[0]] = true
-			ids = append(ids, listedID{schema.Unused[0], schema.File, 1})
+		if column == "" && len(schema.Unused) == 1 && schema.Unused[0] != unnamedColumn {
+			l.add(listedID{id: schema.Unused[0], file: schema.File, line: 1, mayBeHeader: true})
 		}
 	}
 
 	file := ""
 	for row := range exportRows(list, 0) {
+		if row.listErr != nil {
+			return row.listErr
+		}
+
 		followsTitle := row.File != file && row.Line > 2 && len(list.Header()) == 1
 		if followsTitle {
-			c.Messagef("%s:%d: warning: earlier lines were read as a title: move any ids among "+
-				"them to the end", row.File, row.Line)
+			l.cli.Messagef("%s:%d: warning: earlier lines were read as a title: move any ids "+
+				"among them to the end", row.File, row.Line)
 		}
 		file = row.File
+		l.addRow(row.Row)
+	}
 
-		switch {
-		case row.listErr != nil:
-			return nil, 0, row.listErr
-		case row.Err != nil && !isPlaceholder(row.Subject):
-			c.Messagef("%s:%d: %v", row.File, row.Line, row.Err)
-			invalid++
-		case !isListed[row.Subject]:
-			isListed[row.Subject] = true
-			ids = append(ids, listedID{row.Subject, row.File, row.Line})
+	if column == l.columns[0] { // the warnings are the same for every column
+		tableflags.ReportWarnings(l.cli, list)
+	}
+	for _, name := range list.UnusedIDColumns() {
+		l.unusedBy[name]++
+	}
+	return nil
+}
+
+// addRow adds a row's id, or reports the row as invalid.
+func (l *idList) addRow(row lists.Row) {
+	// A customer may have no address, so one id in any of the columns is enough.
+	if strings.TrimSpace(row.Subject) == "" {
+		l.emptyCells[row.Number]++
+		if l.emptyCells[row.Number] < len(l.columns) {
+			return
 		}
 	}
 
-	if len(ids) == 0 {
-		return nil, 0, errors.New("no ids found: check the file of --ids, and --column")
+	if row.Err != nil && !isPlaceholder(row.Subject) {
+		l.cli.Messagef("%s:%d: %v", row.File, row.Line, row.Err)
+		l.invalidRows[row.Number] = true
+		return
 	}
-
-	tableflags.ReportWarnings(c, list)
-	for _, name := range list.UnusedIDColumns() {
-		c.Messagef("consentd: column %q may contain more ids: list them with --column %[1]q", name)
-	}
-	return ids, invalid, nil
+	l.add(listedID{id: row.Subject, file: row.File, line: row.Line})
 }
 
-// printHistories prints the events in the order of the ids. It returns the number of events, and
-// the number of ids that have any.
+func (l *idList) add(listed listedID) {
+	if !l.isListed[listed.id] {
+		l.isListed[listed.id] = true
+		l.ids = append(l.ids, listed)
+	}
+}
+
+// printHistories prints the events in the order of the ids, and counts them.
 func (f *historyFlags) printHistories(
 	ctx context.Context, c *cli.Context, tenant *people.Tenant, ids []listedID,
-) (events, known int, _ error) {
+) (*listingCounts, error) {
 	// A stale replica would omit the newest events, which would then escape their retraction.
 	required := cmp.Or(f.Consistency(), cli.FullyConsistent())
 
 	listing := newPass(c, "listing", len(ids))
 	defer listing.Clear()
 
+	counts := &listingCounts{}
 	for chunk := range slices.Chunk(ids, bufferedHistories) {
 		texts := make([][]byte, len(chunk))
 		err := listing.run(ctx, len(chunk), func(ctx context.Context, i int) error {
@@ -181,7 +282,7 @@ func (f *historyFlags) printHistories(
 			return err
 		})
 		if err != nil {
-			return 0, 0, err
+			return nil, err
 		}
 
 		// Standard output may be the terminal that shows the progress.
@@ -189,17 +290,14 @@ func (f *historyFlags) printHistories(
 			listing.Clear()
 		}
 		if err := c.Write(slices.Concat(texts...), nil); err != nil {
-			return 0, 0, err
+			return nil, err
 		}
 
-		for _, text := range texts {
-			events += bytes.Count(text, []byte("\n"))
-			if len(text) > 0 {
-				known++
-			}
+		for i, text := range texts {
+			counts.add(chunk[i], bytes.Count(text, []byte("\n")))
 		}
 	}
-	return events, known, nil
+	return counts, nil
 }
 
 // lineError adds a position in an input file to the error of a call, if that line's id has caused

@@ -2,6 +2,7 @@ package record
 
 import (
 	"context"
+	"fmt"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -28,9 +29,8 @@ func TestListHistories(t *testing.T) {
 		Args:  strings.Fields("subject history --ids - --column customer"),
 		Stdin: file, Env: append(clitest.SettingsFor(t, s.addr), "CONSENTD_OUTPUT=yaml"),
 	}.Run(t)
-	if got.Code != cli.ExitDone || strings.Contains(got.Stderr, "no events") {
-		t.Errorf("exit code = %d, stderr = %q, want no advice", got.Code, got.Stderr)
-	}
+	wantResult(t, got, cli.ExitDone, fmt.Sprintf(
+		"no events found for 1 of %d ids, such as standard input:%d.", len(ids)+1, len(ids)+3))
 
 	var listed, want []string
 	for line := range strings.Lines(got.Stdout) {
@@ -42,6 +42,95 @@ func TestListHistories(t *testing.T) {
 	}
 	if !slices.Equal(listed, want) {
 		t.Errorf("subject history --ids = %q, want %q", listed, want)
+	}
+}
+
+// subjectsOf returns the subject of each line of a listing.
+func subjectsOf(t *testing.T, listing string) (subjects []string) {
+	t.Helper()
+	for line := range strings.Lines(listing) {
+		subjects = append(subjects, clitest.Decode[listedEvent](t, line).Subject)
+	}
+	return subjects
+}
+
+func TestListColumns(t *testing.T) {
+	t.Parallel()
+	s := newBulkShop(t)
+	s.writeEach([]string{"1001", "1002", "null", "a@example.com", "b@example.com"}, withdrawalOf)
+	const both = "--column customer_id --column email"
+
+	for _, tt := range []struct {
+		name, flags, file, want string
+		says                    string // without it, the command may report only the listed events
+		code                    int
+	}{
+		{name: "header of the only column", file: "customer_id\n1001\n", want: "1001"},
+		{
+			name: "empty cells and a made-up id", flags: both,
+			file: "customer_id,email\n1001,a@example.com\n1002,\n,b@example.com\n1001,null\n",
+			want: "1001 1002 a@example.com b@example.com null",
+		},
+		{
+			name: "a third id column", flags: both,
+			file: "customer_id,email,cookie_id\n1001,a@example.com,c\n",
+			want: "1001 a@example.com", says: `column "cookie_id" may contain more ids`,
+		},
+		{
+			name: "a row without any id", flags: both,
+			file: "customer_id,email,name\n1001,,Anna\n,,Ben\n", want: "1001",
+			says: "the listing lacks 1 invalid row", code: cli.ExitFailed,
+		},
+		{
+			name: "an invalid id in the last column", flags: "--column email --column customer_id",
+			file: "customer_id,email\n1.23457E+15,a@example.com\n", want: "a@example.com",
+			says: "the listing lacks 1 invalid row", code: cli.ExitFailed,
+		},
+		{
+			name: "a missing column", flags: "--column phone --column email",
+			file: "customer_id,email\n1001,a@example.com\n",
+			says: `column "phone" not found`, code: cli.ExitFailed,
+		},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			for _, path := range []string{"-", clitest.WriteFile(t, "ids.csv", tt.file)} {
+				got := clitest.Call{
+					Args:  append(strings.Fields("subject history "+tt.flags), "--ids", path),
+					Stdin: tt.file, Env: clitest.SettingsFor(t, s.addr),
+				}.Run(t)
+
+				wantResult(t, got, tt.code, tt.says)
+				if listed := strings.Join(subjectsOf(t, got.Stdout), " "); listed != tt.want {
+					t.Errorf("subject history --ids %s = %q, want %q", path, listed, tt.want)
+				}
+				if tt.says == "" && strings.Count(got.Stderr, "\n") != 1 {
+					t.Errorf("stderr = %q, want only the counts", got.Stderr)
+				}
+			}
+		})
+	}
+}
+
+// TestListPaddedIDs lists ids as psql pads them. The application has recorded the events of 1001
+// without padding, and those of 1002 with it, so that 1002 has a record under each spelling.
+func TestListPaddedIDs(t *testing.T) {
+	t.Parallel()
+	s := newBulkShop(t)
+	recorded := []string{"1001", "    1002"}
+	s.writeEach(recorded, grantOf)
+	s.writeEach(recorded, withdrawalOf)
+
+	wrong := s.list("WITHDRAWN", "    1001", "    1002", "1002")
+	got, want := subjectsOf(t, wrong), []string{"1001", "1002", "1002"}
+	if !slices.Equal(got, want) {
+		t.Errorf("subject history --ids = %q, want %q", got, want)
+	}
+
+	if summary := s.summary(wrong, "--yes"); summary.Events != 2 || summary.IDs != 2 {
+		t.Errorf("record retract --events = %+v, want 2 events of 2 ids", summary)
+	}
+	for _, id := range []string{"1001", "1002", "    1002"} {
+		s.wantAllowed(id, true)
 	}
 }
 
@@ -87,10 +176,7 @@ func TestListMadeUpIDs(t *testing.T) {
 				list := clitest.WriteFile(t, "ids.txt", strings.Join(ids, "\n"))
 				got := clitest.Ask(t, s.addr, "subject", "history", "--ids", list)
 
-				var listed []string
-				for line := range strings.Lines(got.Stdout) {
-					listed = append(listed, clitest.Decode[listedEvent](t, line).Subject)
-				}
+				listed := subjectsOf(t, got.Stdout)
 				want := slices.DeleteFunc(ids, func(id string) bool { return id == "" })
 				if got.Code != cli.ExitDone || !slices.Equal(listed, want) {
 					t.Errorf("subject history --ids = %q, %q, want %q", listed, got.Stderr, want)
