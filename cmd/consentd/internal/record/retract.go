@@ -43,7 +43,10 @@ record again.
 To retract many events, pass lines of 'consentd subject history --ids' with --events. The command
 validates the whole file, counts the ids that become allowed or denied, including linked ids, and
 asks for confirmation. It skips events that are already retracted, so you can rerun it after an
-interruption. It requires the roles read and record.`,
+interruption. It requires the roles read and record.
+
+If an id's history is too long for retractions, the command retracts the events of all other ids,
+prints a remedy for that id, and exits with code 1.`,
 		Example: `  consentd record retract user-42 AQAAAAAAAAAFAAAAAAAAAAc/0 --reason "wrong user"
   consentd record retract --events wrong.ndjson --reason "bad deploy" --dry-run`,
 		Args: flags.checkArgs,

@@ -27,7 +27,8 @@ import (
 // id's whole history. The server would reject a larger write, but only after seconds.
 const maxHistoryReads = 50_000
 
-// errTooLarge is returned for retractions that need several writes.
+// errTooLarge is returned for retractions that don't fit in one write. For a single retraction, it
+// means that the id's history is too long.
 var errTooLarge = errors.New("too many retractions for one write")
 
 // fileRetraction retracts the events in the file of --events.
@@ -36,6 +37,7 @@ type fileRetraction struct {
 	server   *cli.Connection
 	file     string                // the file's name in messages
 	template *consentv1.Retraction // the reason and the author
+	skipped  skippedEvents
 }
 
 // target is an id with its events in the file.
@@ -53,7 +55,16 @@ func (t *target) only(events []targetEvent) []*target {
 	if len(events) == 0 {
 		return nil
 	}
-	return []*target{{id: t.id, events: events, historyLength: t.historyLength}}
+	part := *t
+	part.events = events
+	return []*target{&part}
+}
+
+// where is like only, for the events that meet a condition.
+func (t *target) where(keep func(targetEvent) bool) []*target {
+	return t.only(slices.DeleteFunc(slices.Clone(t.events), func(e targetEvent) bool {
+		return !keep(e)
+	}))
 }
 
 // targetEvent is a line with the facts from the history.
@@ -72,7 +83,9 @@ func retractFile(ctx context.Context, c *cli.Context, f *retractFlags) error {
 	if err != nil {
 		return err
 	}
-	r := &fileRetraction{cli: c, template: template}
+	r := &fileRetraction{
+		cli: c, template: template, skipped: skippedEvents{byID: map[string]*target{}},
+	}
 	ids, err := r.read(f.eventFiles[0])
 	if err != nil {
 		return err
@@ -84,17 +97,20 @@ func retractFile(ctx context.Context, c *cli.Context, f *retractFlags) error {
 	}
 	defer r.server.Close()
 
-	groups, summary, err := r.plan(ctx, ids)
+	summary := newRetractSummary(f.dryRun)
+	targets, groups, err := r.plan(ctx, ids, summary)
 	if err != nil {
 		c.Messagef("consentd: nothing was written")
 		return err
 	}
-	summary.DryRun = f.dryRun
+	summary.countEvents(r.skipped.without(targets))
 	summary.warn(c)
 
 	switch {
 	case f.dryRun:
 		c.Messagef("consentd: nothing was written (--dry-run)")
+	case len(groups) == 0 && len(r.skipped.byID) > 0:
+		c.Messagef("consentd: nothing was written")
 	case len(groups) == 0:
 		c.Messagef("consentd: nothing to retract: all events were already retracted")
 	default:
@@ -105,8 +121,15 @@ func retractFile(ctx context.Context, c *cli.Context, f *retractFlags) error {
 			c.Messagef("consentd: the retraction is incomplete: rerun the command to finish it")
 			return err
 		}
+
+		// Each retraction lengthens a history, which may have become too long since the preview.
+		summary.countEvents(r.skipped.without(targets))
 	}
-	return c.Print(summary, summary.printTable)
+
+	if err := c.Print(summary, summary.printTable); err != nil {
+		return err
+	}
+	return r.skipped.report(c, r.file)
 }
 
 // read parses the file at path.
@@ -124,10 +147,11 @@ func (r *fileRetraction) read(path string) ([]linesOfID, error) {
 	return readEventLines(in, r.file, r.cli.Tenant())
 }
 
-// plan validates the file against the server, and returns the groups to write and their effect.
+// plan validates the file against the server, and adds its effect to the summary. It returns the
+// file's ids, and the groups to write.
 func (r *fileRetraction) plan(
-	ctx context.Context, ids []linesOfID,
-) ([][]*target, *retractSummary, error) {
+	ctx context.Context, ids []linesOfID, summary *retractSummary,
+) (targets []*target, groups [][]*target, _ error) {
 	targets, err := r.lookUpAll(ctx, ids)
 	if err != nil {
 		return nil, nil, err
@@ -136,14 +160,13 @@ func (r *fileRetraction) plan(
 		return nil, nil, err
 	}
 
-	summary := newRetractSummary(targets)
+	var pending []*target
 	for _, t := range targets {
-		t.events = slices.DeleteFunc(t.events, func(e targetEvent) bool { return e.isRetracted })
+		pending = append(pending, t.where(func(e targetEvent) bool { return !e.isRetracted })...)
 	}
-	targets = slices.DeleteFunc(targets, func(t *target) bool { return len(t.events) == 0 })
 
-	groups, err := r.previewAll(ctx, groupBy(targets, possibleLinks), summary)
-	return groups, summary, err
+	groups, err = r.previewAll(ctx, groupBy(pending, possibleLinks), summary)
+	return targets, groups, err
 }
 
 // previewAll adds the effect of the groups to the summary, and returns the groups to write. A group
@@ -157,10 +180,18 @@ func (r *fileRetraction) previewAll(
 	var counting sync.Mutex
 	var divided [][]*target
 	err := previews.run(ctx, len(groups), func(ctx context.Context, i int) error {
-		parts := groupBy(groups[i], directLinks)
-		response, err := r.send(ctx, groups[i], true)
+		group := groups[i]
+		parts := groupBy(group, directLinks)
+		response, err := r.send(ctx, group, true)
 		if errors.Is(err, errTooLarge) && len(parts) == 1 {
-			response, err = r.previewLarge(ctx, groups[i])
+			if group, err = r.skipLongHistories(ctx, group); err != nil || len(group) == 0 {
+				return err
+			}
+
+			// Each preview starts from the current state, so only the first write can be previewed.
+			// It has the whole effect if only the copies of links are left for later.
+			originals, _ := splitCopies(group)
+			response, err = r.send(ctx, originals, true)
 		}
 		if err != nil && !errors.Is(err, errTooLarge) {
 			return err
@@ -171,8 +202,8 @@ func (r *fileRetraction) previewAll(
 		if response.GetComparison() == nil && len(parts) > 1 {
 			divided = append(divided, parts...)
 		} else {
-			previewed = append(previewed, groups[i])
-			summary.addPreview(len(groups[i]), response.GetComparison())
+			previewed = append(previewed, group)
+			summary.addPreview(len(group), response.GetComparison())
 		}
 		return nil
 	})
@@ -367,29 +398,37 @@ func (r *fileRetraction) writeGroups(ctx context.Context, groups [][]*target) er
 	})
 }
 
-// previewLarge validates the retractions of a group that needs several writes. It returns
-// errTooLarge unless the first write has the whole effect, because each preview starts from the
-// current state.
-func (r *fileRetraction) previewLarge(
+// skipLongHistories returns the group without the ids whose histories are too long. One retraction
+// shows whether an id's history is too long for any.
+func (r *fileRetraction) skipLongHistories(
 	ctx context.Context, group []*target,
-) (*consentv1.WriteEventsResponse, error) {
-	// One retraction shows whether an id's history is too long for any.
+) (rest []*target, _ error) {
 	for _, t := range group {
-		if _, err := r.send(ctx, t.only(t.events[:1]), true); err != nil {
+		switch _, err := r.send(ctx, t.only(t.events[:1]), true); {
+		case err == nil:
+			rest = append(rest, t)
+		case errors.Is(err, errTooLarge):
+			r.skipped.add(t)
+		default:
 			return nil, err
 		}
 	}
-
-	if originals, copies := splitCopies(group); len(copies) > 0 {
-		return r.send(ctx, originals, true)
-	}
-	return nil, errTooLarge
+	return rest, nil
 }
 
-// write retracts the events of a group, in one write if they fit.
+// write retracts the events of a group, in one write if they fit. After an id's first skipped
+// event, its blocking events stay too, so that they still override its remaining wrong consents.
 func (r *fileRetraction) write(ctx context.Context, group []*target) error {
+	if group = r.skipped.filter(group); len(group) == 0 {
+		return nil
+	}
 	if _, err := r.send(ctx, group, false); !errors.Is(err, errTooLarge) {
 		return err
+	}
+
+	if isIndivisible := len(group) == 1 && len(group[0].events) == 1; isIndivisible {
+		r.skipped.add(group[0])
+		return nil
 	}
 
 	first, second := splitCopies(group)
@@ -447,7 +486,7 @@ func halves(group []*target) (first, second []*target) {
 }
 
 // send writes or previews the retractions of a group in one request. The SDK retries it during a
-// failover or an overload. send returns errTooLarge if fewer retractions may succeed.
+// failover or an overload. send returns errTooLarge if the retractions don't fit.
 func (r *fileRetraction) send(
 	ctx context.Context, group []*target, isPreview bool,
 ) (*consentv1.WriteEventsResponse, error) {
@@ -464,7 +503,7 @@ func (r *fileRetraction) send(
 	response, err := r.server.Write(ctx, &consentv1.WriteEventsRequest{
 		Events: events, ValidateOnly: isPreview, Compare: isPreview,
 	})
-	if isDivisible && errors.Is(err, consent.ErrLongHistory) {
+	if errors.Is(err, consent.ErrLongHistory) {
 		return nil, errTooLarge
 	}
 	if err != nil {

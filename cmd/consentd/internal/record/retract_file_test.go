@@ -135,8 +135,7 @@ func TestMalformedFileChangesNothing(t *testing.T) {
 	s.wantRetractions(0, "anna", "ben")
 }
 
-// TestRejectedPreviewChangesNothing lets the server reject only the last id, as it does for a
-// history that is too long for a retraction.
+// TestRejectedPreviewChangesNothing lets the server reject only the last id.
 func TestRejectedPreviewChangesNothing(t *testing.T) {
 	t.Parallel()
 	s := newBulkShop(t)
@@ -144,13 +143,13 @@ func TestRejectedPreviewChangesNothing(t *testing.T) {
 	proxy := s.proxy(func(_ context.Context, request any) error {
 		write, _ := request.(*consentv1.WriteEventsRequest)
 		if write != nil && write.GetEvents()[0].GetSubject() == "ben" {
-			return clitest.StatusError(t, codes.FailedPrecondition, "HISTORY_TOO_LONG", "too long")
+			return clitest.StatusError(t, codes.FailedPrecondition, "TOO_MANY_LINKS", "too many")
 		}
 		return nil
 	})
 
 	got := clitest.Ask(t, proxy, s.retractArgs(s.list("", "anna", "ben"), "--yes")...)
-	wantResult(t, got, cli.ExitFailed, "nothing was written", "wrong.ndjson:2: too long")
+	wantResult(t, got, cli.ExitFailed, "nothing was written", "wrong.ndjson:2: too many")
 	s.wantRetractions(0, "anna", "ben")
 }
 
@@ -296,11 +295,11 @@ func TestRecordLostRepeatAgain(t *testing.T) {
 	grant.OccurredAt = timestamppb.New(time.Now().Add(-48 * time.Hour))
 	s.write(grant, dated)
 	s.write(dated)
-	s.summary(s.list("WITHDRAWN", "anna"), "--yes")
+	wrong := s.list("WITHDRAWN", "anna")
 
-	s.write(dated)
-	s.wantAllowed("anna", true)
-	clitest.Must(t, s.addr, "record", "withdraw", "anna", byPhone)
+	clitest.Must(t, s.addr, "record", "withdraw", "anna", byPhone, "--source", "repair-1",
+		"--at", dated.GetOccurredAt().AsTime().Format(time.RFC3339Nano))
+	s.summary(wrong, "--yes")
 	s.wantAllowed("anna", false)
 }
 

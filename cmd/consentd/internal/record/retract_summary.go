@@ -53,21 +53,23 @@ func (c *changedIDs) add(
 	}
 }
 
-// newRetractSummary counts the events of a file.
-func newRetractSummary(targets []*target) *retractSummary {
-	s := &retractSummary{
-		Kinds:   map[string]int{},
+func newRetractSummary(isDryRun bool) *retractSummary {
+	return &retractSummary{
+		DryRun:  isDryRun,
 		Allowed: changedIDs{Permissions: map[string]int{}},
 		Denied:  changedIDs{Permissions: map[string]int{}},
 	}
+}
 
+// countEvents sets the counts of events and their ids.
+func (s *retractSummary) countEvents(targets []*target) {
 	ids := map[string]bool{}
 	pending := map[eventKey]consentv1.EventKind{}
-	skipped := map[eventKey]bool{}
+	retracted := map[eventKey]bool{}
 	for _, t := range targets {
 		for _, event := range t.events {
 			if event.isRetracted {
-				skipped[keyOf(t, event)] = true
+				retracted[keyOf(t, event)] = true
 			} else {
 				ids[normalizedID(t.id)] = true
 				pending[keyOf(t, event)] = event.kind
@@ -75,8 +77,9 @@ func newRetractSummary(targets []*target) *retractSummary {
 		}
 	}
 
+	s.Kinds, s.OptOuts, s.Erasures = map[string]int{}, 0, 0
 	for key, kind := range pending {
-		delete(skipped, key) // a link may be retracted under only one of its ids
+		delete(retracted, key) // a link may be retracted under only one of its ids
 		s.Kinds[cli.NameOf(kind)]++
 		switch kind {
 		case consentv1.EventKind_EVENT_KIND_REFUSED, consentv1.EventKind_EVENT_KIND_WITHDRAWN,
@@ -86,8 +89,7 @@ func newRetractSummary(targets []*target) *retractSummary {
 			s.Erasures++
 		}
 	}
-	s.Events, s.IDs, s.AlreadyRetracted = len(pending), len(ids), len(skipped)
-	return s
+	s.Events, s.IDs, s.AlreadyRetracted = len(pending), len(ids), len(retracted)
 }
 
 // eventKey is equal for the copies of a link under its ids, and for an event that is listed under

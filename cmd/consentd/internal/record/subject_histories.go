@@ -306,9 +306,7 @@ func (f *historyFlags) printHistories(
 func lineError(c *cli.Context, file string, line int, err error) error {
 	text, isInvalid := c.ErrorText(err)
 	isInvalidID := isInvalid && strings.HasPrefix(text, "subject")
-	exceedsLimit := errors.Is(err, consent.ErrLongHistory) ||
-		errors.Is(err, consent.ErrTooManyLinks)
-	if !isInvalidID && !exceedsLimit {
+	if !isInvalidID && !errors.Is(err, consent.ErrTooManyLinks) {
 		return err
 	}
 	return fmt.Errorf("%s:%d: %s", file, line, text)
