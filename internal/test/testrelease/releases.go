@@ -24,6 +24,7 @@ var All = []Release{
 	{"0.8.0", released.Ninth},
 	{"0.9.0", released.Tenth},
 	{"0.10.0", released.Eleventh},
+	{"0.11.0", released.Twelfth},
 }
 
 // Last is the newest release.
