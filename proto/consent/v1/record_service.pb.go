@@ -284,8 +284,11 @@ type WriteEventsResponse struct {
 	// With wait_for COMMITTED: how long after this response the write is in effect everywhere at the
 	// latest. Waiting that long is equivalent to EVERYWHERE. Unset if the server can't tell.
 	EverywhereWithin *durationpb.Duration `protobuf:"bytes,11,opt,name=everywhere_within,json=everywhereWithin,proto3" json:"everywhere_within,omitempty"`
-	unknownFields    protoimpl.UnknownFields
-	sizeCache        protoimpl.SizeCache
+	// Up to 100 blocking events that have no effect, because they equal a retracted event. If such an
+	// event is real, write it again with a new evidence.source.
+	StillRetracted []*StillRetracted `protobuf:"bytes,12,rep,name=still_retracted,json=stillRetracted,proto3" json:"still_retracted,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *WriteEventsResponse) Reset() {
@@ -391,6 +394,13 @@ func (x *WriteEventsResponse) GetRedated() []uint32 {
 func (x *WriteEventsResponse) GetEverywhereWithin() *durationpb.Duration {
 	if x != nil {
 		return x.EverywhereWithin
+	}
+	return nil
+}
+
+func (x *WriteEventsResponse) GetStillRetracted() []*StillRetracted {
+	if x != nil {
+		return x.StillRetracted
 	}
 	return nil
 }
@@ -770,6 +780,63 @@ func (x *LaterConsent) GetGivenAt() *timestamppb.Timestamp {
 	return nil
 }
 
+// StillRetracted is a blocking event that has no effect, because it equals a retracted event. It is
+// no longer reported once the id has another event with the same kind and scope that is at least as
+// new. For a refusal, that may also be a withdrawal.
+type StillRetracted struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The index of the event in the request or row. For a signal, it is the index in recorded.
+	Event uint32 `protobuf:"varint,1,opt,name=event,proto3" json:"event,omitempty"`
+	// The time of the retracted event.
+	OccurredAt    *timestamppb.Timestamp `protobuf:"bytes,2,opt,name=occurred_at,json=occurredAt,proto3" json:"occurred_at,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *StillRetracted) Reset() {
+	*x = StillRetracted{}
+	mi := &file_consent_v1_record_service_proto_msgTypes[7]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *StillRetracted) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*StillRetracted) ProtoMessage() {}
+
+func (x *StillRetracted) ProtoReflect() protoreflect.Message {
+	mi := &file_consent_v1_record_service_proto_msgTypes[7]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use StillRetracted.ProtoReflect.Descriptor instead.
+func (*StillRetracted) Descriptor() ([]byte, []int) {
+	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{7}
+}
+
+func (x *StillRetracted) GetEvent() uint32 {
+	if x != nil {
+		return x.Event
+	}
+	return 0
+}
+
+func (x *StillRetracted) GetOccurredAt() *timestamppb.Timestamp {
+	if x != nil {
+		return x.OccurredAt
+	}
+	return nil
+}
+
 // UncoveredName is a name that no policy declares. An event with such a name is accepted, because
 // blocking events are never rejected, and takes effect once a policy declares the name. The old
 // name of a renamed channel isn't reported for an opt-out or its revocation, because these apply to
@@ -788,7 +855,7 @@ type UncoveredName struct {
 
 func (x *UncoveredName) Reset() {
 	*x = UncoveredName{}
-	mi := &file_consent_v1_record_service_proto_msgTypes[7]
+	mi := &file_consent_v1_record_service_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -800,7 +867,7 @@ func (x *UncoveredName) String() string {
 func (*UncoveredName) ProtoMessage() {}
 
 func (x *UncoveredName) ProtoReflect() protoreflect.Message {
-	mi := &file_consent_v1_record_service_proto_msgTypes[7]
+	mi := &file_consent_v1_record_service_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -813,7 +880,7 @@ func (x *UncoveredName) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UncoveredName.ProtoReflect.Descriptor instead.
 func (*UncoveredName) Descriptor() ([]byte, []int) {
-	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{7}
+	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *UncoveredName) GetKind() string {
@@ -854,7 +921,7 @@ type RecordUsesRequest struct {
 
 func (x *RecordUsesRequest) Reset() {
 	*x = RecordUsesRequest{}
-	mi := &file_consent_v1_record_service_proto_msgTypes[8]
+	mi := &file_consent_v1_record_service_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -866,7 +933,7 @@ func (x *RecordUsesRequest) String() string {
 func (*RecordUsesRequest) ProtoMessage() {}
 
 func (x *RecordUsesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_consent_v1_record_service_proto_msgTypes[8]
+	mi := &file_consent_v1_record_service_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -879,7 +946,7 @@ func (x *RecordUsesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecordUsesRequest.ProtoReflect.Descriptor instead.
 func (*RecordUsesRequest) Descriptor() ([]byte, []int) {
-	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{8}
+	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *RecordUsesRequest) GetTenant() string {
@@ -940,7 +1007,7 @@ type RecordUsesResponse struct {
 
 func (x *RecordUsesResponse) Reset() {
 	*x = RecordUsesResponse{}
-	mi := &file_consent_v1_record_service_proto_msgTypes[9]
+	mi := &file_consent_v1_record_service_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -952,7 +1019,7 @@ func (x *RecordUsesResponse) String() string {
 func (*RecordUsesResponse) ProtoMessage() {}
 
 func (x *RecordUsesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_consent_v1_record_service_proto_msgTypes[9]
+	mi := &file_consent_v1_record_service_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -965,7 +1032,7 @@ func (x *RecordUsesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecordUsesResponse.ProtoReflect.Descriptor instead.
 func (*RecordUsesResponse) Descriptor() ([]byte, []int) {
-	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{9}
+	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *RecordUsesResponse) GetRevision() string {
@@ -1034,7 +1101,7 @@ type RecordSignalRequest struct {
 
 func (x *RecordSignalRequest) Reset() {
 	*x = RecordSignalRequest{}
-	mi := &file_consent_v1_record_service_proto_msgTypes[10]
+	mi := &file_consent_v1_record_service_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1046,7 +1113,7 @@ func (x *RecordSignalRequest) String() string {
 func (*RecordSignalRequest) ProtoMessage() {}
 
 func (x *RecordSignalRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_consent_v1_record_service_proto_msgTypes[10]
+	mi := &file_consent_v1_record_service_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1059,7 +1126,7 @@ func (x *RecordSignalRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecordSignalRequest.ProtoReflect.Descriptor instead.
 func (*RecordSignalRequest) Descriptor() ([]byte, []int) {
-	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{10}
+	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *RecordSignalRequest) GetTenant() string {
@@ -1126,7 +1193,7 @@ type RecordedSignal struct {
 
 func (x *RecordedSignal) Reset() {
 	*x = RecordedSignal{}
-	mi := &file_consent_v1_record_service_proto_msgTypes[11]
+	mi := &file_consent_v1_record_service_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1138,7 +1205,7 @@ func (x *RecordedSignal) String() string {
 func (*RecordedSignal) ProtoMessage() {}
 
 func (x *RecordedSignal) ProtoReflect() protoreflect.Message {
-	mi := &file_consent_v1_record_service_proto_msgTypes[11]
+	mi := &file_consent_v1_record_service_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1151,7 +1218,7 @@ func (x *RecordedSignal) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecordedSignal.ProtoReflect.Descriptor instead.
 func (*RecordedSignal) Descriptor() ([]byte, []int) {
-	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{11}
+	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *RecordedSignal) GetPermission() string {
@@ -1190,13 +1257,16 @@ type RecordSignalResponse struct {
 	IgnoredSignals []string `protobuf:"bytes,5,rep,name=ignored_signals,json=ignoredSignals,proto3" json:"ignored_signals,omitempty"`
 	// As in WriteEventsResponse.
 	EverywhereWithin *durationpb.Duration `protobuf:"bytes,6,opt,name=everywhere_within,json=everywhereWithin,proto3" json:"everywhere_within,omitempty"`
-	unknownFields    protoimpl.UnknownFields
-	sizeCache        protoimpl.SizeCache
+	// The opt-outs that have no effect, because they equal a retracted event. If such an opt-out is
+	// real, write it with WriteEvents, with its time and a source of your own.
+	StillRetracted []*StillRetracted `protobuf:"bytes,7,rep,name=still_retracted,json=stillRetracted,proto3" json:"still_retracted,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *RecordSignalResponse) Reset() {
 	*x = RecordSignalResponse{}
-	mi := &file_consent_v1_record_service_proto_msgTypes[12]
+	mi := &file_consent_v1_record_service_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1208,7 +1278,7 @@ func (x *RecordSignalResponse) String() string {
 func (*RecordSignalResponse) ProtoMessage() {}
 
 func (x *RecordSignalResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_consent_v1_record_service_proto_msgTypes[12]
+	mi := &file_consent_v1_record_service_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1221,7 +1291,7 @@ func (x *RecordSignalResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecordSignalResponse.ProtoReflect.Descriptor instead.
 func (*RecordSignalResponse) Descriptor() ([]byte, []int) {
-	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{12}
+	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *RecordSignalResponse) GetRevision() string {
@@ -1266,6 +1336,13 @@ func (x *RecordSignalResponse) GetEverywhereWithin() *durationpb.Duration {
 	return nil
 }
 
+func (x *RecordSignalResponse) GetStillRetracted() []*StillRetracted {
+	if x != nil {
+		return x.StillRetracted
+	}
+	return nil
+}
+
 // Import holds the options of an import.
 type Import struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
@@ -1286,7 +1363,7 @@ type Import struct {
 
 func (x *Import) Reset() {
 	*x = Import{}
-	mi := &file_consent_v1_record_service_proto_msgTypes[13]
+	mi := &file_consent_v1_record_service_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1298,7 +1375,7 @@ func (x *Import) String() string {
 func (*Import) ProtoMessage() {}
 
 func (x *Import) ProtoReflect() protoreflect.Message {
-	mi := &file_consent_v1_record_service_proto_msgTypes[13]
+	mi := &file_consent_v1_record_service_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1311,7 +1388,7 @@ func (x *Import) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Import.ProtoReflect.Descriptor instead.
 func (*Import) Descriptor() ([]byte, []int) {
-	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{13}
+	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *Import) GetTenant() string {
@@ -1355,7 +1432,7 @@ type ImportRow struct {
 
 func (x *ImportRow) Reset() {
 	*x = ImportRow{}
-	mi := &file_consent_v1_record_service_proto_msgTypes[14]
+	mi := &file_consent_v1_record_service_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1367,7 +1444,7 @@ func (x *ImportRow) String() string {
 func (*ImportRow) ProtoMessage() {}
 
 func (x *ImportRow) ProtoReflect() protoreflect.Message {
-	mi := &file_consent_v1_record_service_proto_msgTypes[14]
+	mi := &file_consent_v1_record_service_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1380,7 +1457,7 @@ func (x *ImportRow) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImportRow.ProtoReflect.Descriptor instead.
 func (*ImportRow) Descriptor() ([]byte, []int) {
-	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{14}
+	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *ImportRow) GetRow() uint64 {
@@ -1407,7 +1484,7 @@ type ImportRows struct {
 
 func (x *ImportRows) Reset() {
 	*x = ImportRows{}
-	mi := &file_consent_v1_record_service_proto_msgTypes[15]
+	mi := &file_consent_v1_record_service_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1419,7 +1496,7 @@ func (x *ImportRows) String() string {
 func (*ImportRows) ProtoMessage() {}
 
 func (x *ImportRows) ProtoReflect() protoreflect.Message {
-	mi := &file_consent_v1_record_service_proto_msgTypes[15]
+	mi := &file_consent_v1_record_service_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1432,7 +1509,7 @@ func (x *ImportRows) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImportRows.ProtoReflect.Descriptor instead.
 func (*ImportRows) Descriptor() ([]byte, []int) {
-	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{15}
+	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *ImportRows) GetRows() []*ImportRow {
@@ -1455,7 +1532,7 @@ type ImportEventsRequest struct {
 
 func (x *ImportEventsRequest) Reset() {
 	*x = ImportEventsRequest{}
-	mi := &file_consent_v1_record_service_proto_msgTypes[16]
+	mi := &file_consent_v1_record_service_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1467,7 +1544,7 @@ func (x *ImportEventsRequest) String() string {
 func (*ImportEventsRequest) ProtoMessage() {}
 
 func (x *ImportEventsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_consent_v1_record_service_proto_msgTypes[16]
+	mi := &file_consent_v1_record_service_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1480,7 +1557,7 @@ func (x *ImportEventsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImportEventsRequest.ProtoReflect.Descriptor instead.
 func (*ImportEventsRequest) Descriptor() ([]byte, []int) {
-	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{16}
+	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *ImportEventsRequest) GetMessage() isImportEventsRequest_Message {
@@ -1533,14 +1610,16 @@ type ImportRowResult struct {
 	// One effect per event in the row. Empty if status is set.
 	Effects []Effect `protobuf:"varint,2,rep,packed,name=effects,proto3,enum=consent.v1.Effect" json:"effects,omitempty"`
 	// Set if the row was rejected.
-	Status        *status.Status `protobuf:"bytes,3,opt,name=status,proto3" json:"status,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Status *status.Status `protobuf:"bytes,3,opt,name=status,proto3" json:"status,omitempty"`
+	// As in WriteEventsResponse. Empty if status is set.
+	StillRetracted []*StillRetracted `protobuf:"bytes,4,rep,name=still_retracted,json=stillRetracted,proto3" json:"still_retracted,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *ImportRowResult) Reset() {
 	*x = ImportRowResult{}
-	mi := &file_consent_v1_record_service_proto_msgTypes[17]
+	mi := &file_consent_v1_record_service_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1552,7 +1631,7 @@ func (x *ImportRowResult) String() string {
 func (*ImportRowResult) ProtoMessage() {}
 
 func (x *ImportRowResult) ProtoReflect() protoreflect.Message {
-	mi := &file_consent_v1_record_service_proto_msgTypes[17]
+	mi := &file_consent_v1_record_service_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1565,7 +1644,7 @@ func (x *ImportRowResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImportRowResult.ProtoReflect.Descriptor instead.
 func (*ImportRowResult) Descriptor() ([]byte, []int) {
-	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{17}
+	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *ImportRowResult) GetRow() uint64 {
@@ -1589,6 +1668,13 @@ func (x *ImportRowResult) GetStatus() *status.Status {
 	return nil
 }
 
+func (x *ImportRowResult) GetStillRetracted() []*StillRetracted {
+	if x != nil {
+		return x.StillRetracted
+	}
+	return nil
+}
+
 // ImportEventsResponse is the response to one ImportRows message. Responses arrive in order.
 type ImportEventsResponse struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
@@ -1608,7 +1694,7 @@ type ImportEventsResponse struct {
 
 func (x *ImportEventsResponse) Reset() {
 	*x = ImportEventsResponse{}
-	mi := &file_consent_v1_record_service_proto_msgTypes[18]
+	mi := &file_consent_v1_record_service_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1620,7 +1706,7 @@ func (x *ImportEventsResponse) String() string {
 func (*ImportEventsResponse) ProtoMessage() {}
 
 func (x *ImportEventsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_consent_v1_record_service_proto_msgTypes[18]
+	mi := &file_consent_v1_record_service_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1633,7 +1719,7 @@ func (x *ImportEventsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImportEventsResponse.ProtoReflect.Descriptor instead.
 func (*ImportEventsResponse) Descriptor() ([]byte, []int) {
-	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{18}
+	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *ImportEventsResponse) GetResults() []*ImportRowResult {
@@ -1680,7 +1766,7 @@ type BeginImportRequest struct {
 
 func (x *BeginImportRequest) Reset() {
 	*x = BeginImportRequest{}
-	mi := &file_consent_v1_record_service_proto_msgTypes[19]
+	mi := &file_consent_v1_record_service_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1692,7 +1778,7 @@ func (x *BeginImportRequest) String() string {
 func (*BeginImportRequest) ProtoMessage() {}
 
 func (x *BeginImportRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_consent_v1_record_service_proto_msgTypes[19]
+	mi := &file_consent_v1_record_service_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1705,7 +1791,7 @@ func (x *BeginImportRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BeginImportRequest.ProtoReflect.Descriptor instead.
 func (*BeginImportRequest) Descriptor() ([]byte, []int) {
-	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{19}
+	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *BeginImportRequest) GetTenant() string {
@@ -1725,7 +1811,7 @@ type BeginImportResponse struct {
 
 func (x *BeginImportResponse) Reset() {
 	*x = BeginImportResponse{}
-	mi := &file_consent_v1_record_service_proto_msgTypes[20]
+	mi := &file_consent_v1_record_service_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1737,7 +1823,7 @@ func (x *BeginImportResponse) String() string {
 func (*BeginImportResponse) ProtoMessage() {}
 
 func (x *BeginImportResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_consent_v1_record_service_proto_msgTypes[20]
+	mi := &file_consent_v1_record_service_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1750,7 +1836,7 @@ func (x *BeginImportResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BeginImportResponse.ProtoReflect.Descriptor instead.
 func (*BeginImportResponse) Descriptor() ([]byte, []int) {
-	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{20}
+	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *BeginImportResponse) GetNumber() uint64 {
@@ -1773,7 +1859,7 @@ type UndoImportRequest struct {
 
 func (x *UndoImportRequest) Reset() {
 	*x = UndoImportRequest{}
-	mi := &file_consent_v1_record_service_proto_msgTypes[21]
+	mi := &file_consent_v1_record_service_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1785,7 +1871,7 @@ func (x *UndoImportRequest) String() string {
 func (*UndoImportRequest) ProtoMessage() {}
 
 func (x *UndoImportRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_consent_v1_record_service_proto_msgTypes[21]
+	mi := &file_consent_v1_record_service_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1798,7 +1884,7 @@ func (x *UndoImportRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UndoImportRequest.ProtoReflect.Descriptor instead.
 func (*UndoImportRequest) Descriptor() ([]byte, []int) {
-	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{21}
+	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *UndoImportRequest) GetTenant() string {
@@ -1849,7 +1935,7 @@ type UndoImportResponse struct {
 
 func (x *UndoImportResponse) Reset() {
 	*x = UndoImportResponse{}
-	mi := &file_consent_v1_record_service_proto_msgTypes[22]
+	mi := &file_consent_v1_record_service_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1861,7 +1947,7 @@ func (x *UndoImportResponse) String() string {
 func (*UndoImportResponse) ProtoMessage() {}
 
 func (x *UndoImportResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_consent_v1_record_service_proto_msgTypes[22]
+	mi := &file_consent_v1_record_service_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1874,7 +1960,7 @@ func (x *UndoImportResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UndoImportResponse.ProtoReflect.Descriptor instead.
 func (*UndoImportResponse) Descriptor() ([]byte, []int) {
-	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{22}
+	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *UndoImportResponse) GetSubjects() uint64 {
@@ -1944,7 +2030,7 @@ type CountRecordsRequest struct {
 
 func (x *CountRecordsRequest) Reset() {
 	*x = CountRecordsRequest{}
-	mi := &file_consent_v1_record_service_proto_msgTypes[23]
+	mi := &file_consent_v1_record_service_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1956,7 +2042,7 @@ func (x *CountRecordsRequest) String() string {
 func (*CountRecordsRequest) ProtoMessage() {}
 
 func (x *CountRecordsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_consent_v1_record_service_proto_msgTypes[23]
+	mi := &file_consent_v1_record_service_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1969,7 +2055,7 @@ func (x *CountRecordsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CountRecordsRequest.ProtoReflect.Descriptor instead.
 func (*CountRecordsRequest) Descriptor() ([]byte, []int) {
-	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{23}
+	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *CountRecordsRequest) GetTenant() string {
@@ -1998,7 +2084,7 @@ type CountRecordsResponse struct {
 
 func (x *CountRecordsResponse) Reset() {
 	*x = CountRecordsResponse{}
-	mi := &file_consent_v1_record_service_proto_msgTypes[24]
+	mi := &file_consent_v1_record_service_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2010,7 +2096,7 @@ func (x *CountRecordsResponse) String() string {
 func (*CountRecordsResponse) ProtoMessage() {}
 
 func (x *CountRecordsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_consent_v1_record_service_proto_msgTypes[24]
+	mi := &file_consent_v1_record_service_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2023,7 +2109,7 @@ func (x *CountRecordsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CountRecordsResponse.ProtoReflect.Descriptor instead.
 func (*CountRecordsResponse) Descriptor() ([]byte, []int) {
-	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{24}
+	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *CountRecordsResponse) GetWithRecord() uint32 {
@@ -2057,7 +2143,7 @@ type ListImportsRequest struct {
 
 func (x *ListImportsRequest) Reset() {
 	*x = ListImportsRequest{}
-	mi := &file_consent_v1_record_service_proto_msgTypes[25]
+	mi := &file_consent_v1_record_service_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2069,7 +2155,7 @@ func (x *ListImportsRequest) String() string {
 func (*ListImportsRequest) ProtoMessage() {}
 
 func (x *ListImportsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_consent_v1_record_service_proto_msgTypes[25]
+	mi := &file_consent_v1_record_service_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2082,7 +2168,7 @@ func (x *ListImportsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListImportsRequest.ProtoReflect.Descriptor instead.
 func (*ListImportsRequest) Descriptor() ([]byte, []int) {
-	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{25}
+	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *ListImportsRequest) GetTenant() string {
@@ -2142,7 +2228,7 @@ type ListedImport struct {
 
 func (x *ListedImport) Reset() {
 	*x = ListedImport{}
-	mi := &file_consent_v1_record_service_proto_msgTypes[26]
+	mi := &file_consent_v1_record_service_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2154,7 +2240,7 @@ func (x *ListedImport) String() string {
 func (*ListedImport) ProtoMessage() {}
 
 func (x *ListedImport) ProtoReflect() protoreflect.Message {
-	mi := &file_consent_v1_record_service_proto_msgTypes[26]
+	mi := &file_consent_v1_record_service_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2167,7 +2253,7 @@ func (x *ListedImport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListedImport.ProtoReflect.Descriptor instead.
 func (*ListedImport) Descriptor() ([]byte, []int) {
-	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{26}
+	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *ListedImport) GetNumber() uint64 {
@@ -2228,7 +2314,7 @@ type ListImportsResponse struct {
 
 func (x *ListImportsResponse) Reset() {
 	*x = ListImportsResponse{}
-	mi := &file_consent_v1_record_service_proto_msgTypes[27]
+	mi := &file_consent_v1_record_service_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2240,7 +2326,7 @@ func (x *ListImportsResponse) String() string {
 func (*ListImportsResponse) ProtoMessage() {}
 
 func (x *ListImportsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_consent_v1_record_service_proto_msgTypes[27]
+	mi := &file_consent_v1_record_service_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2253,7 +2339,7 @@ func (x *ListImportsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListImportsResponse.ProtoReflect.Descriptor instead.
 func (*ListImportsResponse) Descriptor() ([]byte, []int) {
-	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{27}
+	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *ListImportsResponse) GetImports() []*ListedImport {
@@ -2302,7 +2388,7 @@ type GetRecordRequest struct {
 
 func (x *GetRecordRequest) Reset() {
 	*x = GetRecordRequest{}
-	mi := &file_consent_v1_record_service_proto_msgTypes[28]
+	mi := &file_consent_v1_record_service_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2314,7 +2400,7 @@ func (x *GetRecordRequest) String() string {
 func (*GetRecordRequest) ProtoMessage() {}
 
 func (x *GetRecordRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_consent_v1_record_service_proto_msgTypes[28]
+	mi := &file_consent_v1_record_service_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2327,7 +2413,7 @@ func (x *GetRecordRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetRecordRequest.ProtoReflect.Descriptor instead.
 func (*GetRecordRequest) Descriptor() ([]byte, []int) {
-	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{28}
+	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *GetRecordRequest) GetTenant() string {
@@ -2371,7 +2457,7 @@ type PermissionRecord struct {
 
 func (x *PermissionRecord) Reset() {
 	*x = PermissionRecord{}
-	mi := &file_consent_v1_record_service_proto_msgTypes[29]
+	mi := &file_consent_v1_record_service_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2383,7 +2469,7 @@ func (x *PermissionRecord) String() string {
 func (*PermissionRecord) ProtoMessage() {}
 
 func (x *PermissionRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_consent_v1_record_service_proto_msgTypes[29]
+	mi := &file_consent_v1_record_service_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2396,7 +2482,7 @@ func (x *PermissionRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PermissionRecord.ProtoReflect.Descriptor instead.
 func (*PermissionRecord) Descriptor() ([]byte, []int) {
-	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{29}
+	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *PermissionRecord) GetPermission() string {
@@ -2483,7 +2569,7 @@ type Mark struct {
 
 func (x *Mark) Reset() {
 	*x = Mark{}
-	mi := &file_consent_v1_record_service_proto_msgTypes[30]
+	mi := &file_consent_v1_record_service_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2495,7 +2581,7 @@ func (x *Mark) String() string {
 func (*Mark) ProtoMessage() {}
 
 func (x *Mark) ProtoReflect() protoreflect.Message {
-	mi := &file_consent_v1_record_service_proto_msgTypes[30]
+	mi := &file_consent_v1_record_service_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2508,7 +2594,7 @@ func (x *Mark) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Mark.ProtoReflect.Descriptor instead.
 func (*Mark) Descriptor() ([]byte, []int) {
-	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{30}
+	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *Mark) GetKind() EventKind {
@@ -2567,7 +2653,7 @@ type SubjectRecord struct {
 
 func (x *SubjectRecord) Reset() {
 	*x = SubjectRecord{}
-	mi := &file_consent_v1_record_service_proto_msgTypes[31]
+	mi := &file_consent_v1_record_service_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2579,7 +2665,7 @@ func (x *SubjectRecord) String() string {
 func (*SubjectRecord) ProtoMessage() {}
 
 func (x *SubjectRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_consent_v1_record_service_proto_msgTypes[31]
+	mi := &file_consent_v1_record_service_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2592,7 +2678,7 @@ func (x *SubjectRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SubjectRecord.ProtoReflect.Descriptor instead.
 func (*SubjectRecord) Descriptor() ([]byte, []int) {
-	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{31}
+	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *SubjectRecord) GetPermissions() []*PermissionRecord {
@@ -2693,7 +2779,7 @@ type GetRecordResponse struct {
 
 func (x *GetRecordResponse) Reset() {
 	*x = GetRecordResponse{}
-	mi := &file_consent_v1_record_service_proto_msgTypes[32]
+	mi := &file_consent_v1_record_service_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2705,7 +2791,7 @@ func (x *GetRecordResponse) String() string {
 func (*GetRecordResponse) ProtoMessage() {}
 
 func (x *GetRecordResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_consent_v1_record_service_proto_msgTypes[32]
+	mi := &file_consent_v1_record_service_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2718,7 +2804,7 @@ func (x *GetRecordResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetRecordResponse.ProtoReflect.Descriptor instead.
 func (*GetRecordResponse) Descriptor() ([]byte, []int) {
-	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{32}
+	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *GetRecordResponse) GetRecord() *SubjectRecord {
@@ -2767,7 +2853,7 @@ type ListEventsRequest struct {
 
 func (x *ListEventsRequest) Reset() {
 	*x = ListEventsRequest{}
-	mi := &file_consent_v1_record_service_proto_msgTypes[33]
+	mi := &file_consent_v1_record_service_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2779,7 +2865,7 @@ func (x *ListEventsRequest) String() string {
 func (*ListEventsRequest) ProtoMessage() {}
 
 func (x *ListEventsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_consent_v1_record_service_proto_msgTypes[33]
+	mi := &file_consent_v1_record_service_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2792,7 +2878,7 @@ func (x *ListEventsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListEventsRequest.ProtoReflect.Descriptor instead.
 func (*ListEventsRequest) Descriptor() ([]byte, []int) {
-	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{33}
+	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *ListEventsRequest) GetTenant() string {
@@ -2868,7 +2954,7 @@ type RecordedEvent struct {
 
 func (x *RecordedEvent) Reset() {
 	*x = RecordedEvent{}
-	mi := &file_consent_v1_record_service_proto_msgTypes[34]
+	mi := &file_consent_v1_record_service_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2880,7 +2966,7 @@ func (x *RecordedEvent) String() string {
 func (*RecordedEvent) ProtoMessage() {}
 
 func (x *RecordedEvent) ProtoReflect() protoreflect.Message {
-	mi := &file_consent_v1_record_service_proto_msgTypes[34]
+	mi := &file_consent_v1_record_service_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2893,7 +2979,7 @@ func (x *RecordedEvent) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecordedEvent.ProtoReflect.Descriptor instead.
 func (*RecordedEvent) Descriptor() ([]byte, []int) {
-	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{34}
+	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *RecordedEvent) GetEvent() *Event {
@@ -2985,7 +3071,7 @@ type ListEventsResponse struct {
 
 func (x *ListEventsResponse) Reset() {
 	*x = ListEventsResponse{}
-	mi := &file_consent_v1_record_service_proto_msgTypes[35]
+	mi := &file_consent_v1_record_service_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2997,7 +3083,7 @@ func (x *ListEventsResponse) String() string {
 func (*ListEventsResponse) ProtoMessage() {}
 
 func (x *ListEventsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_consent_v1_record_service_proto_msgTypes[35]
+	mi := &file_consent_v1_record_service_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3010,7 +3096,7 @@ func (x *ListEventsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListEventsResponse.ProtoReflect.Descriptor instead.
 func (*ListEventsResponse) Descriptor() ([]byte, []int) {
-	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{35}
+	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *ListEventsResponse) GetEvents() []*RecordedEvent {
@@ -3048,7 +3134,7 @@ const file_consent_v1_record_service_proto_rawDesc = "" +
 	"\rvalidate_only\x18\x04 \x01(\bB\x03\xe0A\x01R\fvalidateOnly\x123\n" +
 	"\bwait_for\x18\x05 \x01(\x0e2\x13.consent.v1.WaitForB\x03\xe0A\x01R\awaitFor\x12\x1d\n" +
 	"\acompare\x18\x06 \x01(\bB\x03\xe0A\x01R\acompare\x12\x1f\n" +
-	"\bcompared\x18\a \x03(\tB\x03\xe0A\x01R\bcompared\"\xdb\x04\n" +
+	"\bcompared\x18\a \x03(\tB\x03\xe0A\x01R\bcompared\"\xa5\x05\n" +
 	"\x13WriteEventsResponse\x12\x1f\n" +
 	"\brevision\x18\x01 \x01(\tB\x03\xe0A\x03R\brevision\x121\n" +
 	"\aeffects\x18\x02 \x03(\x0e2\x12.consent.v1.EffectB\x03\xe0A\x03R\aeffects\x125\n" +
@@ -3064,7 +3150,8 @@ const file_consent_v1_record_service_proto_rawDesc = "" +
 	"\x15unclear_confirmations\x18\t \x03(\rB\x03\xe0A\x03R\x14unclearConfirmations\x12\x1d\n" +
 	"\aredated\x18\n" +
 	" \x03(\rB\x03\xe0A\x03R\aredated\x12K\n" +
-	"\x11everywhere_within\x18\v \x01(\v2\x19.google.protobuf.DurationB\x03\xe0A\x03R\x10everywhereWithin\"\xb5\x01\n" +
+	"\x11everywhere_within\x18\v \x01(\v2\x19.google.protobuf.DurationB\x03\xe0A\x03R\x10everywhereWithin\x12H\n" +
+	"\x0fstill_retracted\x18\f \x03(\v2\x1a.consent.v1.StillRetractedB\x03\xe0A\x03R\x0estillRetracted\"\xb5\x01\n" +
 	"\n" +
 	"Comparison\x12<\n" +
 	"\bsubjects\x18\x01 \x03(\v2\x1b.consent.v1.ComparedSubjectB\x03\xe0A\x03R\bsubjects\x124\n" +
@@ -3097,7 +3184,11 @@ const file_consent_v1_record_service_proto_rawDesc = "" +
 	"\n" +
 	"permission\x18\x02 \x01(\tB\x03\xe0A\x03R\n" +
 	"permission\x12:\n" +
-	"\bgiven_at\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampB\x03\xe0A\x03R\agivenAt\"Z\n" +
+	"\bgiven_at\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampB\x03\xe0A\x03R\agivenAt\"m\n" +
+	"\x0eStillRetracted\x12\x19\n" +
+	"\x05event\x18\x01 \x01(\rB\x03\xe0A\x03R\x05event\x12@\n" +
+	"\voccurred_at\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampB\x03\xe0A\x03R\n" +
+	"occurredAt\"Z\n" +
 	"\rUncoveredName\x12\x17\n" +
 	"\x04kind\x18\x01 \x01(\tB\x03\xe0A\x03R\x04kind\x12\x17\n" +
 	"\x04name\x18\x02 \x01(\tB\x03\xe0A\x03R\x04name\x12\x17\n" +
@@ -3137,7 +3228,7 @@ const file_consent_v1_record_service_proto_rawDesc = "" +
 	"permission\x18\x01 \x01(\tB\x03\xe0A\x03R\n" +
 	"permission\x12.\n" +
 	"\x04kind\x18\x02 \x01(\x0e2\x15.consent.v1.EventKindB\x03\xe0A\x03R\x04kind\x12/\n" +
-	"\x06effect\x18\x03 \x01(\x0e2\x12.consent.v1.EffectB\x03\xe0A\x03R\x06effect\"\xca\x02\n" +
+	"\x06effect\x18\x03 \x01(\x0e2\x12.consent.v1.EffectB\x03\xe0A\x03R\x06effect\"\x94\x03\n" +
 	"\x14RecordSignalResponse\x12\x1f\n" +
 	"\brevision\x18\x01 \x01(\tB\x03\xe0A\x03R\brevision\x12;\n" +
 	"\brecorded\x18\x02 \x03(\v2\x1a.consent.v1.RecordedSignalB\x03\xe0A\x03R\brecorded\x125\n" +
@@ -3145,7 +3236,8 @@ const file_consent_v1_record_service_proto_rawDesc = "" +
 	"\n" +
 	"request_id\x18\x04 \x01(\tB\x03\xe0A\x03R\trequestId\x12,\n" +
 	"\x0fignored_signals\x18\x05 \x03(\tB\x03\xe0A\x03R\x0eignoredSignals\x12K\n" +
-	"\x11everywhere_within\x18\x06 \x01(\v2\x19.google.protobuf.DurationB\x03\xe0A\x03R\x10everywhereWithin\"\x85\x01\n" +
+	"\x11everywhere_within\x18\x06 \x01(\v2\x19.google.protobuf.DurationB\x03\xe0A\x03R\x10everywhereWithin\x12H\n" +
+	"\x0fstill_retracted\x18\a \x03(\v2\x1a.consent.v1.StillRetractedB\x03\xe0A\x03R\x0estillRetracted\"\x85\x01\n" +
 	"\x06Import\x12\x1b\n" +
 	"\x06tenant\x18\x01 \x01(\tB\x03\xe0A\x01R\x06tenant\x12(\n" +
 	"\rvalidate_only\x18\x02 \x01(\bB\x03\xe0A\x01R\fvalidateOnly\x12\x1b\n" +
@@ -3160,11 +3252,12 @@ const file_consent_v1_record_service_proto_rawDesc = "" +
 	"\x13ImportEventsRequest\x121\n" +
 	"\x06import\x18\x01 \x01(\v2\x12.consent.v1.ImportB\x03\xe0A\x01H\x00R\x06import\x121\n" +
 	"\x04rows\x18\x02 \x01(\v2\x16.consent.v1.ImportRowsB\x03\xe0A\x01H\x00R\x04rowsB\t\n" +
-	"\amessage\"\x8c\x01\n" +
+	"\amessage\"\xd6\x01\n" +
 	"\x0fImportRowResult\x12\x15\n" +
 	"\x03row\x18\x01 \x01(\x04B\x03\xe0A\x03R\x03row\x121\n" +
 	"\aeffects\x18\x02 \x03(\x0e2\x12.consent.v1.EffectB\x03\xe0A\x03R\aeffects\x12/\n" +
-	"\x06status\x18\x03 \x01(\v2\x12.google.rpc.StatusB\x03\xe0A\x03R\x06status\"\xfe\x01\n" +
+	"\x06status\x18\x03 \x01(\v2\x12.google.rpc.StatusB\x03\xe0A\x03R\x06status\x12H\n" +
+	"\x0fstill_retracted\x18\x04 \x03(\v2\x1a.consent.v1.StillRetractedB\x03\xe0A\x03R\x0estillRetracted\"\xfe\x01\n" +
 	"\x14ImportEventsResponse\x12:\n" +
 	"\aresults\x18\x01 \x03(\v2\x1b.consent.v1.ImportRowResultB\x03\xe0A\x03R\aresults\x12.\n" +
 	"\x10acknowledged_row\x18\x02 \x01(\x04B\x03\xe0A\x03R\x0facknowledgedRow\x12\x1f\n" +
@@ -3335,7 +3428,7 @@ func file_consent_v1_record_service_proto_rawDescGZIP() []byte {
 }
 
 var file_consent_v1_record_service_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_consent_v1_record_service_proto_msgTypes = make([]protoimpl.MessageInfo, 36)
+var file_consent_v1_record_service_proto_msgTypes = make([]protoimpl.MessageInfo, 37)
 var file_consent_v1_record_service_proto_goTypes = []any{
 	(WaitFor)(0),                  // 0: consent.v1.WaitFor
 	(PermissionState)(0),          // 1: consent.v1.PermissionState
@@ -3346,152 +3439,157 @@ var file_consent_v1_record_service_proto_goTypes = []any{
 	(*ComparedAnswer)(nil),        // 6: consent.v1.ComparedAnswer
 	(*ComparedCheck)(nil),         // 7: consent.v1.ComparedCheck
 	(*LaterConsent)(nil),          // 8: consent.v1.LaterConsent
-	(*UncoveredName)(nil),         // 9: consent.v1.UncoveredName
-	(*RecordUsesRequest)(nil),     // 10: consent.v1.RecordUsesRequest
-	(*RecordUsesResponse)(nil),    // 11: consent.v1.RecordUsesResponse
-	(*RecordSignalRequest)(nil),   // 12: consent.v1.RecordSignalRequest
-	(*RecordedSignal)(nil),        // 13: consent.v1.RecordedSignal
-	(*RecordSignalResponse)(nil),  // 14: consent.v1.RecordSignalResponse
-	(*Import)(nil),                // 15: consent.v1.Import
-	(*ImportRow)(nil),             // 16: consent.v1.ImportRow
-	(*ImportRows)(nil),            // 17: consent.v1.ImportRows
-	(*ImportEventsRequest)(nil),   // 18: consent.v1.ImportEventsRequest
-	(*ImportRowResult)(nil),       // 19: consent.v1.ImportRowResult
-	(*ImportEventsResponse)(nil),  // 20: consent.v1.ImportEventsResponse
-	(*BeginImportRequest)(nil),    // 21: consent.v1.BeginImportRequest
-	(*BeginImportResponse)(nil),   // 22: consent.v1.BeginImportResponse
-	(*UndoImportRequest)(nil),     // 23: consent.v1.UndoImportRequest
-	(*UndoImportResponse)(nil),    // 24: consent.v1.UndoImportResponse
-	(*CountRecordsRequest)(nil),   // 25: consent.v1.CountRecordsRequest
-	(*CountRecordsResponse)(nil),  // 26: consent.v1.CountRecordsResponse
-	(*ListImportsRequest)(nil),    // 27: consent.v1.ListImportsRequest
-	(*ListedImport)(nil),          // 28: consent.v1.ListedImport
-	(*ListImportsResponse)(nil),   // 29: consent.v1.ListImportsResponse
-	(*GetRecordRequest)(nil),      // 30: consent.v1.GetRecordRequest
-	(*PermissionRecord)(nil),      // 31: consent.v1.PermissionRecord
-	(*Mark)(nil),                  // 32: consent.v1.Mark
-	(*SubjectRecord)(nil),         // 33: consent.v1.SubjectRecord
-	(*GetRecordResponse)(nil),     // 34: consent.v1.GetRecordResponse
-	(*ListEventsRequest)(nil),     // 35: consent.v1.ListEventsRequest
-	(*RecordedEvent)(nil),         // 36: consent.v1.RecordedEvent
-	(*ListEventsResponse)(nil),    // 37: consent.v1.ListEventsResponse
-	(*Event)(nil),                 // 38: consent.v1.Event
-	(Effect)(0),                   // 39: consent.v1.Effect
-	(*timestamppb.Timestamp)(nil), // 40: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),   // 41: google.protobuf.Duration
-	(*PeopleCount)(nil),           // 42: consent.v1.PeopleCount
-	(*Answer)(nil),                // 43: consent.v1.Answer
-	(SubjectType)(0),              // 44: consent.v1.SubjectType
-	(*SubjectList)(nil),           // 45: consent.v1.SubjectList
-	(*Signals)(nil),               // 46: consent.v1.Signals
-	(EventKind)(0),                // 47: consent.v1.EventKind
-	(*status.Status)(nil),         // 48: google.rpc.Status
-	(*Flip)(nil),                  // 49: consent.v1.Flip
-	(*Estimate)(nil),              // 50: consent.v1.Estimate
-	(*Consistency)(nil),           // 51: consent.v1.Consistency
-	(ObjectionKind)(0),            // 52: consent.v1.ObjectionKind
-	(*Scope)(nil),                 // 53: consent.v1.Scope
-	(*Attributes)(nil),            // 54: consent.v1.Attributes
+	(*StillRetracted)(nil),        // 9: consent.v1.StillRetracted
+	(*UncoveredName)(nil),         // 10: consent.v1.UncoveredName
+	(*RecordUsesRequest)(nil),     // 11: consent.v1.RecordUsesRequest
+	(*RecordUsesResponse)(nil),    // 12: consent.v1.RecordUsesResponse
+	(*RecordSignalRequest)(nil),   // 13: consent.v1.RecordSignalRequest
+	(*RecordedSignal)(nil),        // 14: consent.v1.RecordedSignal
+	(*RecordSignalResponse)(nil),  // 15: consent.v1.RecordSignalResponse
+	(*Import)(nil),                // 16: consent.v1.Import
+	(*ImportRow)(nil),             // 17: consent.v1.ImportRow
+	(*ImportRows)(nil),            // 18: consent.v1.ImportRows
+	(*ImportEventsRequest)(nil),   // 19: consent.v1.ImportEventsRequest
+	(*ImportRowResult)(nil),       // 20: consent.v1.ImportRowResult
+	(*ImportEventsResponse)(nil),  // 21: consent.v1.ImportEventsResponse
+	(*BeginImportRequest)(nil),    // 22: consent.v1.BeginImportRequest
+	(*BeginImportResponse)(nil),   // 23: consent.v1.BeginImportResponse
+	(*UndoImportRequest)(nil),     // 24: consent.v1.UndoImportRequest
+	(*UndoImportResponse)(nil),    // 25: consent.v1.UndoImportResponse
+	(*CountRecordsRequest)(nil),   // 26: consent.v1.CountRecordsRequest
+	(*CountRecordsResponse)(nil),  // 27: consent.v1.CountRecordsResponse
+	(*ListImportsRequest)(nil),    // 28: consent.v1.ListImportsRequest
+	(*ListedImport)(nil),          // 29: consent.v1.ListedImport
+	(*ListImportsResponse)(nil),   // 30: consent.v1.ListImportsResponse
+	(*GetRecordRequest)(nil),      // 31: consent.v1.GetRecordRequest
+	(*PermissionRecord)(nil),      // 32: consent.v1.PermissionRecord
+	(*Mark)(nil),                  // 33: consent.v1.Mark
+	(*SubjectRecord)(nil),         // 34: consent.v1.SubjectRecord
+	(*GetRecordResponse)(nil),     // 35: consent.v1.GetRecordResponse
+	(*ListEventsRequest)(nil),     // 36: consent.v1.ListEventsRequest
+	(*RecordedEvent)(nil),         // 37: consent.v1.RecordedEvent
+	(*ListEventsResponse)(nil),    // 38: consent.v1.ListEventsResponse
+	(*Event)(nil),                 // 39: consent.v1.Event
+	(Effect)(0),                   // 40: consent.v1.Effect
+	(*timestamppb.Timestamp)(nil), // 41: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),   // 42: google.protobuf.Duration
+	(*PeopleCount)(nil),           // 43: consent.v1.PeopleCount
+	(*Answer)(nil),                // 44: consent.v1.Answer
+	(SubjectType)(0),              // 45: consent.v1.SubjectType
+	(*SubjectList)(nil),           // 46: consent.v1.SubjectList
+	(*Signals)(nil),               // 47: consent.v1.Signals
+	(EventKind)(0),                // 48: consent.v1.EventKind
+	(*status.Status)(nil),         // 49: google.rpc.Status
+	(*Flip)(nil),                  // 50: consent.v1.Flip
+	(*Estimate)(nil),              // 51: consent.v1.Estimate
+	(*Consistency)(nil),           // 52: consent.v1.Consistency
+	(ObjectionKind)(0),            // 53: consent.v1.ObjectionKind
+	(*Scope)(nil),                 // 54: consent.v1.Scope
+	(*Attributes)(nil),            // 55: consent.v1.Attributes
 }
 var file_consent_v1_record_service_proto_depIdxs = []int32{
-	38, // 0: consent.v1.WriteEventsRequest.events:type_name -> consent.v1.Event
+	39, // 0: consent.v1.WriteEventsRequest.events:type_name -> consent.v1.Event
 	0,  // 1: consent.v1.WriteEventsRequest.wait_for:type_name -> consent.v1.WaitFor
-	39, // 2: consent.v1.WriteEventsResponse.effects:type_name -> consent.v1.Effect
-	40, // 3: consent.v1.WriteEventsResponse.stamp:type_name -> google.protobuf.Timestamp
-	9,  // 4: consent.v1.WriteEventsResponse.uncovered:type_name -> consent.v1.UncoveredName
+	40, // 2: consent.v1.WriteEventsResponse.effects:type_name -> consent.v1.Effect
+	41, // 3: consent.v1.WriteEventsResponse.stamp:type_name -> google.protobuf.Timestamp
+	10, // 4: consent.v1.WriteEventsResponse.uncovered:type_name -> consent.v1.UncoveredName
 	8,  // 5: consent.v1.WriteEventsResponse.later_consents:type_name -> consent.v1.LaterConsent
 	4,  // 6: consent.v1.WriteEventsResponse.comparison:type_name -> consent.v1.Comparison
-	41, // 7: consent.v1.WriteEventsResponse.everywhere_within:type_name -> google.protobuf.Duration
-	5,  // 8: consent.v1.Comparison.subjects:type_name -> consent.v1.ComparedSubject
-	42, // 9: consent.v1.Comparison.opened:type_name -> consent.v1.PeopleCount
-	6,  // 10: consent.v1.ComparedSubject.answers:type_name -> consent.v1.ComparedAnswer
-	43, // 11: consent.v1.ComparedAnswer.before:type_name -> consent.v1.Answer
-	43, // 12: consent.v1.ComparedAnswer.after:type_name -> consent.v1.Answer
-	43, // 13: consent.v1.ComparedAnswer.widest_before:type_name -> consent.v1.Answer
-	43, // 14: consent.v1.ComparedAnswer.widest_after:type_name -> consent.v1.Answer
-	7,  // 15: consent.v1.ComparedAnswer.other_checks:type_name -> consent.v1.ComparedCheck
-	44, // 16: consent.v1.ComparedCheck.subject_type:type_name -> consent.v1.SubjectType
-	43, // 17: consent.v1.ComparedCheck.before:type_name -> consent.v1.Answer
-	43, // 18: consent.v1.ComparedCheck.after:type_name -> consent.v1.Answer
-	40, // 19: consent.v1.LaterConsent.given_at:type_name -> google.protobuf.Timestamp
-	40, // 20: consent.v1.RecordUsesRequest.used_at:type_name -> google.protobuf.Timestamp
-	45, // 21: consent.v1.RecordUsesRequest.subjects:type_name -> consent.v1.SubjectList
-	46, // 22: consent.v1.RecordSignalRequest.signals:type_name -> consent.v1.Signals
-	40, // 23: consent.v1.RecordSignalRequest.occurred_at:type_name -> google.protobuf.Timestamp
-	0,  // 24: consent.v1.RecordSignalRequest.wait_for:type_name -> consent.v1.WaitFor
-	47, // 25: consent.v1.RecordedSignal.kind:type_name -> consent.v1.EventKind
-	39, // 26: consent.v1.RecordedSignal.effect:type_name -> consent.v1.Effect
-	13, // 27: consent.v1.RecordSignalResponse.recorded:type_name -> consent.v1.RecordedSignal
-	40, // 28: consent.v1.RecordSignalResponse.stamp:type_name -> google.protobuf.Timestamp
-	41, // 29: consent.v1.RecordSignalResponse.everywhere_within:type_name -> google.protobuf.Duration
-	38, // 30: consent.v1.ImportRow.events:type_name -> consent.v1.Event
-	16, // 31: consent.v1.ImportRows.rows:type_name -> consent.v1.ImportRow
-	15, // 32: consent.v1.ImportEventsRequest.import:type_name -> consent.v1.Import
-	17, // 33: consent.v1.ImportEventsRequest.rows:type_name -> consent.v1.ImportRows
-	39, // 34: consent.v1.ImportRowResult.effects:type_name -> consent.v1.Effect
-	48, // 35: consent.v1.ImportRowResult.status:type_name -> google.rpc.Status
-	19, // 36: consent.v1.ImportEventsResponse.results:type_name -> consent.v1.ImportRowResult
-	9,  // 37: consent.v1.ImportEventsResponse.uncovered:type_name -> consent.v1.UncoveredName
-	49, // 38: consent.v1.UndoImportResponse.flips:type_name -> consent.v1.Flip
-	40, // 39: consent.v1.ListedImport.began_at:type_name -> google.protobuf.Timestamp
-	40, // 40: consent.v1.ListedImport.undone_at:type_name -> google.protobuf.Timestamp
-	28, // 41: consent.v1.ListImportsResponse.imports:type_name -> consent.v1.ListedImport
-	49, // 42: consent.v1.ListImportsResponse.flips:type_name -> consent.v1.Flip
-	50, // 43: consent.v1.ListImportsResponse.estimate:type_name -> consent.v1.Estimate
-	51, // 44: consent.v1.GetRecordRequest.consistency:type_name -> consent.v1.Consistency
-	1,  // 45: consent.v1.PermissionRecord.state:type_name -> consent.v1.PermissionState
-	40, // 46: consent.v1.PermissionRecord.since:type_name -> google.protobuf.Timestamp
-	40, // 47: consent.v1.PermissionRecord.confirmed_at:type_name -> google.protobuf.Timestamp
-	40, // 48: consent.v1.PermissionRecord.last_used_at:type_name -> google.protobuf.Timestamp
-	40, // 49: consent.v1.PermissionRecord.valid_from:type_name -> google.protobuf.Timestamp
-	40, // 50: consent.v1.PermissionRecord.expires_at:type_name -> google.protobuf.Timestamp
-	47, // 51: consent.v1.Mark.kind:type_name -> consent.v1.EventKind
-	52, // 52: consent.v1.Mark.objection:type_name -> consent.v1.ObjectionKind
-	53, // 53: consent.v1.Mark.scope:type_name -> consent.v1.Scope
-	40, // 54: consent.v1.Mark.at:type_name -> google.protobuf.Timestamp
-	31, // 55: consent.v1.SubjectRecord.permissions:type_name -> consent.v1.PermissionRecord
-	32, // 56: consent.v1.SubjectRecord.marks:type_name -> consent.v1.Mark
-	54, // 57: consent.v1.SubjectRecord.attributes:type_name -> consent.v1.Attributes
-	40, // 58: consent.v1.SubjectRecord.erased_at:type_name -> google.protobuf.Timestamp
-	40, // 59: consent.v1.SubjectRecord.suppressed_at:type_name -> google.protobuf.Timestamp
-	40, // 60: consent.v1.SubjectRecord.restricted_at:type_name -> google.protobuf.Timestamp
-	40, // 61: consent.v1.SubjectRecord.newest_event_at:type_name -> google.protobuf.Timestamp
-	40, // 62: consent.v1.SubjectRecord.authorised_until:type_name -> google.protobuf.Timestamp
-	40, // 63: consent.v1.SubjectRecord.linked_at:type_name -> google.protobuf.Timestamp
-	32, // 64: consent.v1.SubjectRecord.linked_denials:type_name -> consent.v1.Mark
-	33, // 65: consent.v1.GetRecordResponse.record:type_name -> consent.v1.SubjectRecord
-	41, // 66: consent.v1.GetRecordResponse.age:type_name -> google.protobuf.Duration
-	51, // 67: consent.v1.ListEventsRequest.consistency:type_name -> consent.v1.Consistency
-	38, // 68: consent.v1.RecordedEvent.event:type_name -> consent.v1.Event
-	40, // 69: consent.v1.RecordedEvent.stamp:type_name -> google.protobuf.Timestamp
-	40, // 70: consent.v1.RecordedEvent.retained_until:type_name -> google.protobuf.Timestamp
-	40, // 71: consent.v1.RecordedEvent.retracted_at:type_name -> google.protobuf.Timestamp
-	36, // 72: consent.v1.ListEventsResponse.events:type_name -> consent.v1.RecordedEvent
-	2,  // 73: consent.v1.RecordService.WriteEvents:input_type -> consent.v1.WriteEventsRequest
-	10, // 74: consent.v1.RecordService.RecordUses:input_type -> consent.v1.RecordUsesRequest
-	12, // 75: consent.v1.RecordService.RecordSignal:input_type -> consent.v1.RecordSignalRequest
-	18, // 76: consent.v1.RecordService.ImportEvents:input_type -> consent.v1.ImportEventsRequest
-	21, // 77: consent.v1.RecordService.BeginImport:input_type -> consent.v1.BeginImportRequest
-	23, // 78: consent.v1.RecordService.UndoImport:input_type -> consent.v1.UndoImportRequest
-	27, // 79: consent.v1.RecordService.ListImports:input_type -> consent.v1.ListImportsRequest
-	25, // 80: consent.v1.RecordService.CountRecords:input_type -> consent.v1.CountRecordsRequest
-	30, // 81: consent.v1.RecordService.GetRecord:input_type -> consent.v1.GetRecordRequest
-	35, // 82: consent.v1.RecordService.ListEvents:input_type -> consent.v1.ListEventsRequest
-	3,  // 83: consent.v1.RecordService.WriteEvents:output_type -> consent.v1.WriteEventsResponse
-	11, // 84: consent.v1.RecordService.RecordUses:output_type -> consent.v1.RecordUsesResponse
-	14, // 85: consent.v1.RecordService.RecordSignal:output_type -> consent.v1.RecordSignalResponse
-	20, // 86: consent.v1.RecordService.ImportEvents:output_type -> consent.v1.ImportEventsResponse
-	22, // 87: consent.v1.RecordService.BeginImport:output_type -> consent.v1.BeginImportResponse
-	24, // 88: consent.v1.RecordService.UndoImport:output_type -> consent.v1.UndoImportResponse
-	29, // 89: consent.v1.RecordService.ListImports:output_type -> consent.v1.ListImportsResponse
-	26, // 90: consent.v1.RecordService.CountRecords:output_type -> consent.v1.CountRecordsResponse
-	34, // 91: consent.v1.RecordService.GetRecord:output_type -> consent.v1.GetRecordResponse
-	37, // 92: consent.v1.RecordService.ListEvents:output_type -> consent.v1.ListEventsResponse
-	83, // [83:93] is the sub-list for method output_type
-	73, // [73:83] is the sub-list for method input_type
-	73, // [73:73] is the sub-list for extension type_name
-	73, // [73:73] is the sub-list for extension extendee
-	0,  // [0:73] is the sub-list for field type_name
+	42, // 7: consent.v1.WriteEventsResponse.everywhere_within:type_name -> google.protobuf.Duration
+	9,  // 8: consent.v1.WriteEventsResponse.still_retracted:type_name -> consent.v1.StillRetracted
+	5,  // 9: consent.v1.Comparison.subjects:type_name -> consent.v1.ComparedSubject
+	43, // 10: consent.v1.Comparison.opened:type_name -> consent.v1.PeopleCount
+	6,  // 11: consent.v1.ComparedSubject.answers:type_name -> consent.v1.ComparedAnswer
+	44, // 12: consent.v1.ComparedAnswer.before:type_name -> consent.v1.Answer
+	44, // 13: consent.v1.ComparedAnswer.after:type_name -> consent.v1.Answer
+	44, // 14: consent.v1.ComparedAnswer.widest_before:type_name -> consent.v1.Answer
+	44, // 15: consent.v1.ComparedAnswer.widest_after:type_name -> consent.v1.Answer
+	7,  // 16: consent.v1.ComparedAnswer.other_checks:type_name -> consent.v1.ComparedCheck
+	45, // 17: consent.v1.ComparedCheck.subject_type:type_name -> consent.v1.SubjectType
+	44, // 18: consent.v1.ComparedCheck.before:type_name -> consent.v1.Answer
+	44, // 19: consent.v1.ComparedCheck.after:type_name -> consent.v1.Answer
+	41, // 20: consent.v1.LaterConsent.given_at:type_name -> google.protobuf.Timestamp
+	41, // 21: consent.v1.StillRetracted.occurred_at:type_name -> google.protobuf.Timestamp
+	41, // 22: consent.v1.RecordUsesRequest.used_at:type_name -> google.protobuf.Timestamp
+	46, // 23: consent.v1.RecordUsesRequest.subjects:type_name -> consent.v1.SubjectList
+	47, // 24: consent.v1.RecordSignalRequest.signals:type_name -> consent.v1.Signals
+	41, // 25: consent.v1.RecordSignalRequest.occurred_at:type_name -> google.protobuf.Timestamp
+	0,  // 26: consent.v1.RecordSignalRequest.wait_for:type_name -> consent.v1.WaitFor
+	48, // 27: consent.v1.RecordedSignal.kind:type_name -> consent.v1.EventKind
+	40, // 28: consent.v1.RecordedSignal.effect:type_name -> consent.v1.Effect
+	14, // 29: consent.v1.RecordSignalResponse.recorded:type_name -> consent.v1.RecordedSignal
+	41, // 30: consent.v1.RecordSignalResponse.stamp:type_name -> google.protobuf.Timestamp
+	42, // 31: consent.v1.RecordSignalResponse.everywhere_within:type_name -> google.protobuf.Duration
+	9,  // 32: consent.v1.RecordSignalResponse.still_retracted:type_name -> consent.v1.StillRetracted
+	39, // 33: consent.v1.ImportRow.events:type_name -> consent.v1.Event
+	17, // 34: consent.v1.ImportRows.rows:type_name -> consent.v1.ImportRow
+	16, // 35: consent.v1.ImportEventsRequest.import:type_name -> consent.v1.Import
+	18, // 36: consent.v1.ImportEventsRequest.rows:type_name -> consent.v1.ImportRows
+	40, // 37: consent.v1.ImportRowResult.effects:type_name -> consent.v1.Effect
+	49, // 38: consent.v1.ImportRowResult.status:type_name -> google.rpc.Status
+	9,  // 39: consent.v1.ImportRowResult.still_retracted:type_name -> consent.v1.StillRetracted
+	20, // 40: consent.v1.ImportEventsResponse.results:type_name -> consent.v1.ImportRowResult
+	10, // 41: consent.v1.ImportEventsResponse.uncovered:type_name -> consent.v1.UncoveredName
+	50, // 42: consent.v1.UndoImportResponse.flips:type_name -> consent.v1.Flip
+	41, // 43: consent.v1.ListedImport.began_at:type_name -> google.protobuf.Timestamp
+	41, // 44: consent.v1.ListedImport.undone_at:type_name -> google.protobuf.Timestamp
+	29, // 45: consent.v1.ListImportsResponse.imports:type_name -> consent.v1.ListedImport
+	50, // 46: consent.v1.ListImportsResponse.flips:type_name -> consent.v1.Flip
+	51, // 47: consent.v1.ListImportsResponse.estimate:type_name -> consent.v1.Estimate
+	52, // 48: consent.v1.GetRecordRequest.consistency:type_name -> consent.v1.Consistency
+	1,  // 49: consent.v1.PermissionRecord.state:type_name -> consent.v1.PermissionState
+	41, // 50: consent.v1.PermissionRecord.since:type_name -> google.protobuf.Timestamp
+	41, // 51: consent.v1.PermissionRecord.confirmed_at:type_name -> google.protobuf.Timestamp
+	41, // 52: consent.v1.PermissionRecord.last_used_at:type_name -> google.protobuf.Timestamp
+	41, // 53: consent.v1.PermissionRecord.valid_from:type_name -> google.protobuf.Timestamp
+	41, // 54: consent.v1.PermissionRecord.expires_at:type_name -> google.protobuf.Timestamp
+	48, // 55: consent.v1.Mark.kind:type_name -> consent.v1.EventKind
+	53, // 56: consent.v1.Mark.objection:type_name -> consent.v1.ObjectionKind
+	54, // 57: consent.v1.Mark.scope:type_name -> consent.v1.Scope
+	41, // 58: consent.v1.Mark.at:type_name -> google.protobuf.Timestamp
+	32, // 59: consent.v1.SubjectRecord.permissions:type_name -> consent.v1.PermissionRecord
+	33, // 60: consent.v1.SubjectRecord.marks:type_name -> consent.v1.Mark
+	55, // 61: consent.v1.SubjectRecord.attributes:type_name -> consent.v1.Attributes
+	41, // 62: consent.v1.SubjectRecord.erased_at:type_name -> google.protobuf.Timestamp
+	41, // 63: consent.v1.SubjectRecord.suppressed_at:type_name -> google.protobuf.Timestamp
+	41, // 64: consent.v1.SubjectRecord.restricted_at:type_name -> google.protobuf.Timestamp
+	41, // 65: consent.v1.SubjectRecord.newest_event_at:type_name -> google.protobuf.Timestamp
+	41, // 66: consent.v1.SubjectRecord.authorised_until:type_name -> google.protobuf.Timestamp
+	41, // 67: consent.v1.SubjectRecord.linked_at:type_name -> google.protobuf.Timestamp
+	33, // 68: consent.v1.SubjectRecord.linked_denials:type_name -> consent.v1.Mark
+	34, // 69: consent.v1.GetRecordResponse.record:type_name -> consent.v1.SubjectRecord
+	42, // 70: consent.v1.GetRecordResponse.age:type_name -> google.protobuf.Duration
+	52, // 71: consent.v1.ListEventsRequest.consistency:type_name -> consent.v1.Consistency
+	39, // 72: consent.v1.RecordedEvent.event:type_name -> consent.v1.Event
+	41, // 73: consent.v1.RecordedEvent.stamp:type_name -> google.protobuf.Timestamp
+	41, // 74: consent.v1.RecordedEvent.retained_until:type_name -> google.protobuf.Timestamp
+	41, // 75: consent.v1.RecordedEvent.retracted_at:type_name -> google.protobuf.Timestamp
+	37, // 76: consent.v1.ListEventsResponse.events:type_name -> consent.v1.RecordedEvent
+	2,  // 77: consent.v1.RecordService.WriteEvents:input_type -> consent.v1.WriteEventsRequest
+	11, // 78: consent.v1.RecordService.RecordUses:input_type -> consent.v1.RecordUsesRequest
+	13, // 79: consent.v1.RecordService.RecordSignal:input_type -> consent.v1.RecordSignalRequest
+	19, // 80: consent.v1.RecordService.ImportEvents:input_type -> consent.v1.ImportEventsRequest
+	22, // 81: consent.v1.RecordService.BeginImport:input_type -> consent.v1.BeginImportRequest
+	24, // 82: consent.v1.RecordService.UndoImport:input_type -> consent.v1.UndoImportRequest
+	28, // 83: consent.v1.RecordService.ListImports:input_type -> consent.v1.ListImportsRequest
+	26, // 84: consent.v1.RecordService.CountRecords:input_type -> consent.v1.CountRecordsRequest
+	31, // 85: consent.v1.RecordService.GetRecord:input_type -> consent.v1.GetRecordRequest
+	36, // 86: consent.v1.RecordService.ListEvents:input_type -> consent.v1.ListEventsRequest
+	3,  // 87: consent.v1.RecordService.WriteEvents:output_type -> consent.v1.WriteEventsResponse
+	12, // 88: consent.v1.RecordService.RecordUses:output_type -> consent.v1.RecordUsesResponse
+	15, // 89: consent.v1.RecordService.RecordSignal:output_type -> consent.v1.RecordSignalResponse
+	21, // 90: consent.v1.RecordService.ImportEvents:output_type -> consent.v1.ImportEventsResponse
+	23, // 91: consent.v1.RecordService.BeginImport:output_type -> consent.v1.BeginImportResponse
+	25, // 92: consent.v1.RecordService.UndoImport:output_type -> consent.v1.UndoImportResponse
+	30, // 93: consent.v1.RecordService.ListImports:output_type -> consent.v1.ListImportsResponse
+	27, // 94: consent.v1.RecordService.CountRecords:output_type -> consent.v1.CountRecordsResponse
+	35, // 95: consent.v1.RecordService.GetRecord:output_type -> consent.v1.GetRecordResponse
+	38, // 96: consent.v1.RecordService.ListEvents:output_type -> consent.v1.ListEventsResponse
+	87, // [87:97] is the sub-list for method output_type
+	77, // [77:87] is the sub-list for method input_type
+	77, // [77:77] is the sub-list for extension type_name
+	77, // [77:77] is the sub-list for extension extendee
+	0,  // [0:77] is the sub-list for field type_name
 }
 
 func init() { file_consent_v1_record_service_proto_init() }
@@ -3504,18 +3602,18 @@ func file_consent_v1_record_service_proto_init() {
 	file_consent_v1_permission_service_proto_init()
 	file_consent_v1_policy_service_proto_init()
 	file_consent_v1_record_service_proto_msgTypes[4].OneofWrappers = []any{}
-	file_consent_v1_record_service_proto_msgTypes[16].OneofWrappers = []any{
+	file_consent_v1_record_service_proto_msgTypes[17].OneofWrappers = []any{
 		(*ImportEventsRequest_Import)(nil),
 		(*ImportEventsRequest_Rows)(nil),
 	}
-	file_consent_v1_record_service_proto_msgTypes[34].OneofWrappers = []any{}
+	file_consent_v1_record_service_proto_msgTypes[35].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_consent_v1_record_service_proto_rawDesc), len(file_consent_v1_record_service_proto_rawDesc)),
 			NumEnums:      2,
-			NumMessages:   36,
+			NumMessages:   37,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

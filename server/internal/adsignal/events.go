@@ -349,16 +349,25 @@ func (s *Statement) isNewClickAfter(refusal *consent.Event, h *History) bool {
 
 // Report lists written events and their effects for the response. It omits two kinds of auxiliary
 // events: the revocation that precedes a consent, and the profiling objection that accompanies a
-// general objection.
+// general objection. It also returns the events in retracted, with their indexes in that list.
 func Report(
-	events []consent.Event, effects []consentv1.Effect,
-) (list []*consentv1.RecordedSignal) {
+	events []consent.Event, effects []consentv1.Effect, retracted []*consentv1.StillRetracted,
+) (list []*consentv1.RecordedSignal, listedRetracted []*consentv1.StillRetracted) {
 	for i, effect := range effects {
 		permission := events[i].Scope.Permissions[0]
 		precedesConsent := i+1 < len(events) && events[i+1].Kind == consent.Granted &&
 			events[i+1].Scope.Permissions[0] == permission
 		if precedesConsent || events[i].Objection == consent.ObjectionProfiling {
 			continue
+		}
+
+		for _, optOut := range retracted {
+			if int(optOut.GetEvent()) == i {
+				listedRetracted = append(listedRetracted, &consentv1.StillRetracted{
+					Event:      uint32(len(list)), //nolint:gosec // at most two per permission
+					OccurredAt: optOut.GetOccurredAt(),
+				})
+			}
 		}
 
 		// Report a renewed opt-out as unchanged, because only its timestamp is new.
@@ -369,5 +378,5 @@ func Report(
 			Permission: permission, Kind: consentv1.EventKind(events[i].Kind), Effect: effect,
 		})
 	}
-	return list
+	return list, listedRetracted
 }

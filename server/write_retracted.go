@@ -1,0 +1,178 @@
+package server
+
+import (
+	"context"
+	"slices"
+
+	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/protoevent"
+	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+)
+
+// An event that equals a retracted one stays retracted, so that a sync can't bring a mistake back.
+// But Anna's real opt-out may have been retracted along with the wrong ones. Resending it then
+// leaves her allowed, and its sender has to learn that.
+//
+// The effect can't say so, because an opt-out that is merely older than another is Superseded too.
+// The server therefore reads the history after the write. Like the other warnings, the lookup is
+// best effort, and involves neither the log nor the other replicas.
+
+// retractedFinder finds the blocking events of one write that stay retracted.
+type retractedFinder struct {
+	histories   historyReader
+	tenantAfter tenantAfterWrite
+	stamp       consent.Time // the time of the write
+
+	read map[string]*retractedHistory // by subject
+}
+
+func (t *writeTenant) newRetractedFinder(
+	result *consent.WriteResult, tenantAfter tenantAfterWrite,
+) *retractedFinder {
+	return &retractedFinder{
+		histories: t.shared.histories, tenantAfter: tenantAfter, stamp: result.Stamp,
+	}
+}
+
+// among returns up to maxReported of the events that stay retracted, given their effects.
+func (f *retractedFinder) among(
+	ctx context.Context, events []consent.SubjectEvent, effects []consent.Effect,
+) (list []*consentv1.StillRetracted) {
+	for i := 0; i < len(effects) && len(list) < maxReported; i++ {
+		if effects[i] != consent.Superseded || !events[i].Event.IsDenial() {
+			continue
+		}
+		history := f.historyOf(ctx, events[i].Subject)
+		if history == nil {
+			continue
+		}
+
+		original := history.originalOf(events[i].Event.Clamped(f.stamp), f.stamp)
+		if history.isRetracted[original.ID()] && !history.hasReplacement(&original) {
+			list = append(list, &consentv1.StillRetracted{
+				Event: uint32(i), OccurredAt: protoevent.Timestamp(original.OccurredAt),
+			})
+		}
+	}
+	return list
+}
+
+// historyOf returns a subject's history, or nil if it has no retraction or can't be read. It reads
+// each subject once.
+func (f *retractedFinder) historyOf(ctx context.Context, subject string) *retractedHistory {
+	history, isRead := f.read[subject]
+	if isRead {
+		return history
+	}
+
+	if tenant := f.tenantAfter(); tenant != nil {
+		history = f.histories.readIfRetracted(ctx, tenant, subject)
+	}
+	if f.read == nil {
+		f.read = map[string]*retractedHistory{}
+	}
+	f.read[subject] = history
+	return history
+}
+
+// retractedHistory holds the blocking events of a subject that has retractions.
+type retractedHistory struct {
+	blocking []consent.Event // including the retracted events
+	applying []consent.Event // excluding them
+
+	// isRetracted has the target of each effective retraction. A retraction outlasts its target,
+	// for example if the target's import is undone.
+	isRetracted map[consent.EventID]bool
+}
+
+// readIfRetracted returns a subject's history, or nil if it has no retraction or can't be read.
+func (h historyReader) readIfRetracted(
+	ctx context.Context, tenant *consent.Tenant, subject string,
+) *retractedHistory {
+	// Few subjects have a retraction, and searching for one kind decodes no other events.
+	var retractions []consent.Event
+	page := consent.HistoryPage{Kind: consent.Retracted}
+	err := h.eachEvent(ctx, tenant, subject, page, func(e *consent.RecordedEvent) {
+		retractions = append(retractions, e.Event)
+	})
+	if err != nil || len(retractions) == 0 {
+		return nil
+	}
+
+	history := &retractedHistory{isRetracted: map[consent.EventID]bool{}}
+	for i, retractedBy := range consent.Retractions(retractions) {
+		if retractedBy < 0 {
+			history.isRetracted[retractions[i].Retraction.Of] = true
+		}
+	}
+
+	err = h.eachEvent(ctx, tenant, subject, consent.HistoryPage{}, func(e *consent.RecordedEvent) {
+		if !e.Event.IsDenial() {
+			return
+		}
+		history.blocking = append(history.blocking, e.Event)
+		if !history.isRetracted[e.Event.ID()] {
+			history.applying = append(history.applying, e.Event)
+		}
+	})
+	if err != nil {
+		return nil
+	}
+	return history
+}
+
+// originalOf returns the recorded event that an event replays if it arrives at the given time. If
+// there is none, it returns the event itself.
+func (h *retractedHistory) originalOf(sent consent.Event, arrival consent.Time) consent.Event {
+	if i := new(consent.FoldContext).IndexOfOriginal(h.blocking, sent); i >= 0 {
+		return h.blocking[i]
+	}
+
+	// The store moves an opt-out from a slow clock to the time of a recent consent. It moves the
+	// replay too, as long as that consent is recent.
+	for i := range h.blocking {
+		stored := &h.blocking[i]
+		isRecent := arrival-stored.OccurredAt <= consent.MaxClockSkew
+		if !isRecent || stored.OccurredAt-stored.MovedBy != sent.OccurredAt {
+			continue
+		}
+
+		moved := sent
+		moved.OccurredAt = stored.OccurredAt
+		if moved.ID() == stored.ID() {
+			return moved
+		}
+	}
+	return sent
+}
+
+// hasReplacement reports whether another event does all that a retracted event would do. Once
+// Anna's opt-out is recorded under a new source, the nightly sync has nothing left to warn about.
+func (h *retractedHistory) hasReplacement(retracted *consent.Event) bool {
+	for i := range h.applying {
+		other := &h.applying[i]
+		if other.OccurredAt >= retracted.OccurredAt && blocksTheSame(other, retracted) {
+			return true
+		}
+	}
+	return false
+}
+
+// blocksTheSame reports whether other takes away all that event does, apart from their times.
+func blocksTheSame(other, event *consent.Event) bool {
+	hasSameScope := slices.Equal(other.Scope.Permissions, event.Scope.Permissions) &&
+		slices.Equal(other.Scope.Purposes, event.Scope.Purposes) &&
+		slices.Equal(other.Scope.Channels, event.Scope.Channels)
+
+	switch {
+	case !hasSameScope || other.Objection != event.Objection:
+		return false
+	case event.Kind == consent.Refused:
+		return other.Kind == consent.Refused || other.Kind == consent.Withdrawn
+	case event.Kind == consent.Granted:
+		// The reference selects the consents that an invalid consent cancels.
+		return other.Kind == consent.Granted && other.Evidence.Reference == event.Evidence.Reference
+	default:
+		return other.Kind == event.Kind
+	}
+}
