@@ -66,6 +66,8 @@ func (e *WriteError) Unwrap() []error {
 //     typo. The Uncovered field lists the names.
 //   - LaterConsents lists consents that are newer than the opt-out, and so remain valid. If the
 //     person actually opted out after them, write the opt-out again without OccurredAt.
+//   - StillRetracted identifies opt-outs that have no effect, because they equal a retracted event.
+//     If such an opt-out is real, write it again with a new Evidence.Source.
 //   - UnknownSubjects identifies opt-outs for ids that had no record, and may be misspelled.
 //
 // Write also logs these cases, except when a refusal is recorded for an unknown id. Ids are never
@@ -277,6 +279,7 @@ func (c *Client) RecordSignal(
 		if err == nil && dropsObjection(request, reply) {
 			return nil, errObjectionDropped
 		}
+		c.logRetractedSignals(request, reply)
 		return reply, err
 	}
 	return runWrite(ctx, c, request, true, write)

@@ -21,20 +21,60 @@ func (c *Client) logWriteWarnings(
 	}
 
 	c.logLaterConsents(r, reply)
+	c.logStillRetracted(r, reply)
 
 	for i, event := range r.GetEvents() {
-		text := eventWarning(event, i, reply)
-		if text == "" {
+		if text := eventWarning(event, i, reply); text != "" {
+			c.logEventWarning(text, r, event)
+		}
+	}
+}
+
+// logEventWarning logs a warning for each name in an event's scope.
+func (c *Client) logEventWarning(
+	text string, r *consentv1.WriteEventsRequest, event *consentv1.Event,
+) {
+	names := namesIn(event.GetScope())
+	if event.GetScope().GetEverything() || len(names) == 0 {
+		names = []string{"everything"}
+	}
+	for _, name := range names {
+		c.logWriteWarning(slog.LevelWarn, text, r, "permission", name)
+	}
+}
+
+// logStillRetracted logs the opt-outs that have no effect because they equal a retracted event.
+func (c *Client) logStillRetracted(
+	r *consentv1.WriteEventsRequest, reply *consentv1.WriteEventsResponse,
+) {
+	for _, retracted := range reply.GetStillRetracted() {
+		if int(retracted.GetEvent()) >= len(r.GetEvents()) {
 			continue
 		}
+		event := r.GetEvents()[retracted.GetEvent()]
 
-		names := namesIn(event.GetScope())
-		if event.GetScope().GetEverything() || len(names) == 0 {
-			names = []string{"everything"}
+		text := "opt-out has no effect, because it equals a retracted event: if it is real, " +
+			"record it again with the same time and a new source"
+		if event.GetKind() == consentv1.EventKind_EVENT_KIND_ERASED { // EraseAt takes no source
+			text = "erasure has no effect, because it equals a retracted event: if it is real, " +
+				"erase the id again with the current time"
 		}
-		for _, name := range names {
-			c.logWriteWarning(slog.LevelWarn, text, r, "permission", name)
+		c.logEventWarning(text, r, event)
+	}
+}
+
+// logRetractedSignals is logStillRetracted for a signal, whose source the caller can't choose.
+func (c *Client) logRetractedSignals(
+	r *consentv1.RecordSignalRequest, reply *consentv1.RecordSignalResponse,
+) {
+	for _, retracted := range reply.GetStillRetracted() {
+		if int(retracted.GetEvent()) >= len(reply.GetRecorded()) {
+			continue
 		}
+		c.logWriteWarning(slog.LevelWarn, "signal's opt-out has no effect, because it equals a "+
+			"retracted event: if it is real, record it with Write, with the kind and time in the "+
+			"response and a new source", r, "permission",
+			reply.GetRecorded()[retracted.GetEvent()].GetPermission())
 	}
 }
 
@@ -103,7 +143,7 @@ func namesIn(s *consentv1.Scope) []string {
 
 // logWriteWarning logs a rate-limited warning about a name in a written event.
 func (c *Client) logWriteWarning(
-	level slog.Level, text string, r *consentv1.WriteEventsRequest, kind, name string,
+	level slog.Level, text string, r interface{ GetTenant() string }, kind, name string,
 ) {
 	tenant := cmp.Or(r.GetTenant(), defaultTenant)
 	if c.warnLimiter.Allow(strings.Join([]string{text, tenant, kind, name}, " ")) {

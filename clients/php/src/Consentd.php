@@ -503,6 +503,9 @@ final class Consentd implements ExtendedClient
             $stamp = (int) (new \DateTimeImmutable($reply['stamp']))->format('Uv');
             $this->behind = max(0, $stamp - self::milliseconds() + 1);
         }
+        if ($reply['still_retracted'] ?? []) {
+            $this->reportRetracted($events[0]['kind']);
+        }
         if ($names = implode(', ', array_column($reply['uncovered'] ?? [], 'name'))) {
             throw new ConsentdError("recorded, but the policy doesn't cover $names", 'UNCOVERED');
         }
@@ -511,6 +514,17 @@ final class Consentd implements ExtendedClient
                 . 'after it, record the opt-out again without occurred_at');
         }
         return $reply;
+    }
+
+    private function reportRetracted(string $kind): void
+    {
+        if ($kind === 'EVENT_KIND_ERASED') { // eraseAt() takes no source
+            $this->warn('the erasure has no effect, because it equals a retracted event: if it is '
+                . 'real, erase the id again with the current time');
+        } else {
+            $this->warn('the opt-out has no effect, because it equals a retracted event: if it is '
+                . 'real, record it again with the same time and a new source');
+        }
     }
 
     private function reportWarnings(array $event, array $reply): void

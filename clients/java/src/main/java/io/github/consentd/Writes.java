@@ -50,8 +50,9 @@ final class Writes {
     request.putAll(flags);
 
     long deadline = Client.deadlineAfter(client.options.writeTimeout());
+    Json written;
     try {
-      return client.servers.call(PATH, Json.write(request), retry, deadline,
+      written = client.servers.call(PATH, Json.write(request), retry, deadline,
           exchange -> {
             Json response = exchange.json();
             String revision = response.get("revision").string();
@@ -65,6 +66,20 @@ final class Writes {
     } finally {
       client.session.countWrite();
     }
+
+    if (!written.get("still_retracted").list().isEmpty()) {
+      client.reporter.warn(retractionWarning(events.get(0)));
+    }
+    return written;
+  }
+
+  private static String retractionWarning(Map<String, Object> event) {
+    if ("EVENT_KIND_ERASED".equals(event.get("kind"))) { // eraseAt takes no source
+      return "the erasure has no effect, because it equals a retracted event: if it is real, "
+          + "erase the id again with the current time";
+    }
+    return "the opt-out has no effect, because it equals a retracted event: if it is real, "
+        + "record it again with the same time and a new source";
   }
 
   /** Fails if the policy lacks a name: the permission that the caller meant is still allowed. */
@@ -88,6 +103,7 @@ final class Writes {
   private static void validate(Json response) {
     uncovered(response);
     response.get("later_consents").list();
+    response.get("still_retracted").list();
     response.get("unknown_subjects").list();
   }
 
