@@ -60,6 +60,8 @@ type Counts struct {
 	Partial    int            `json:"partial"`
 	// LostOptOuts counts the rows that have, or may have, an opt-out that isn't recorded.
 	LostOptOuts int `json:"lost_opt_outs,omitempty"`
+	// StillRetracted counts the rows that have an entry in Row.StillRetracted.
+	StillRetracted int `json:"still_retracted,omitempty"`
 }
 
 // Contents summarizes the events in the accepted rows.
@@ -109,6 +111,9 @@ type Row struct {
 	lists.Row
 	Effects []consentv1.Effect // one per event
 	Refused *statuspb.Status   // why the server refused the row, or nil
+	// StillRetracted lists the blocking events that have no effect, because they equal a retracted
+	// event.
+	StillRetracted []*consentv1.StillRetracted
 }
 
 // Reason returns the row's rejection code in upper snake case, or "" if the row was accepted.
@@ -243,7 +248,10 @@ func (r *run) countReply(reply *consentv1.ImportEventsResponse) {
 		s.countUncovered(name, r.uncounted)
 	}
 	for _, result := range reply.GetResults() {
-		r.count(&Row{Row: r.uncounted[0], Effects: result.GetEffects(), Refused: result.GetStatus()})
+		r.count(&Row{
+			Row: r.uncounted[0], Effects: result.GetEffects(), Refused: result.GetStatus(),
+			StillRetracted: result.GetStillRetracted(),
+		})
 		r.uncounted = r.uncounted[1:]
 		r.countUnsendable()
 	}
@@ -270,6 +278,9 @@ func (r *run) count(row *Row) {
 	}
 	if row.LostOptOut {
 		s.LostOptOuts++
+	}
+	if len(row.StillRetracted) > 0 {
+		s.StillRetracted++
 	}
 
 	switch reason := row.Reason(); {

@@ -24,6 +24,8 @@ type job struct {
 
 	out   output
 	epoch uint64 // epoch of the revisions seen so far; a restore changes it
+
+	retracted map[uint64][]*consentv1.StillRetracted // by row number
 }
 
 func (j *job) close() {
@@ -64,8 +66,10 @@ func (j *job) validateSamples(ctx context.Context) error {
 // write imports the opt-outs, and only then the consents.
 func (j *job) write(ctx context.Context) error {
 	j.out.OptOuts, j.out.Consents = &results{}, &results{}
+	j.retracted = map[uint64][]*consentv1.StillRetracted{}
 
 	err := j.writeRows(ctx, "opt-outs", consenttable.No, j.out.OptOuts)
+	err = cmp.Or(err, j.warnStillRetracted())
 	if err == nil {
 		err = j.writeRows(ctx, "consents", consenttable.Yes, j.out.Consents)
 	}
@@ -120,6 +124,9 @@ func (j *job) writeRows(
 		for _, result := range response.GetResults() {
 			rejected.add(result.GetRow(), result)
 			counts.add(result)
+			if retracted := result.GetStillRetracted(); len(retracted) > 0 {
+				j.retracted[result.GetRow()] = retracted
+			}
 		}
 		progress.Renew(int64(counts.rows()), int64(j.table.Len(answer)), func() string {
 			return fmt.Sprintf("wrote %d rows with %s", counts.rows(), name)

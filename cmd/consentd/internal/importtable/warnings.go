@@ -30,6 +30,25 @@ func (j *job) warnUnknownIDs(ctx context.Context) error {
 	return nil
 }
 
+// warnStillRetracted warns about each opt-out that equals a retracted event. It reads the table's
+// opt-outs again, because the import doesn't keep the rows that it has sent.
+func (j *job) warnStillRetracted() error {
+	if len(j.retracted) == 0 {
+		return nil
+	}
+
+	for row, err := range j.table.Events(consenttable.No) {
+		if err != nil {
+			return err
+		}
+		retracted := j.retracted[row.GetRow()]
+		for _, text := range j.cli.RetractionWarnings(row.GetEvents(), retracted) {
+			j.cli.Messagef("consentd: warning: %s", text)
+		}
+	}
+	return nil
+}
+
 // warnExpired warns about the people whose latest answer is an expired consent.
 func (j *job) warnExpired(ctx context.Context) error {
 	hasLifetime := slices.ContainsFunc(j.out.Permissions, func(c consenttable.Counts) bool {

@@ -493,6 +493,11 @@ func (f *follower) settle(line *streamLine, result *consentv1.ImportRowResult) {
 	if refused == nil {
 		line.settled = true
 		line.isUrgent = false
+
+		events := []*consentv1.Event{line.event}
+		for _, text := range f.cli.RetractionWarnings(events, result.GetStillRetracted()) {
+			f.cli.Messagef("consentd: %s: %s", line.name(), text)
+		}
 		return
 	}
 

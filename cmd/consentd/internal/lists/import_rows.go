@@ -560,6 +560,9 @@ func (i *importRun) addRejected(summary *importer.Summary, row *importer.Row) {
 func (i *importRun) addUsable(summary *importer.Summary, row *importer.Row) {
 	i.proofGaps.add(row.Events)
 	i.replays.Add(row)
+	for _, text := range i.cli.RetractionWarnings(row.Events, row.StillRetracted) {
+		i.progress.Messagef("%s:%d: %s", row.File, row.Line, text)
+	}
 	if len(row.Events) == 0 {
 		i.withoutEvent++
 	}

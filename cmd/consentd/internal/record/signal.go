@@ -119,6 +119,8 @@ func recordSignal(
 		c.Messagef("consentd: event recorded, but the follow-up check failed: %s", text)
 	}
 
+	retracted := reportRetractedSignals(c, request.GetSubject(), reply)
+
 	var reported []string
 	for _, r := range reply.GetRecorded() {
 		recorded := recordedSignal{
@@ -131,10 +133,9 @@ func recordSignal(
 		}
 		out.Recorded = append(out.Recorded, recorded)
 
-		// Skip duplicate messages, and permissions that reportStillDenied already covered.
 		text := effectText(&consentv1.Event{Kind: r.GetKind()}, r.GetEffect())
-		if text != "" && !slices.Contains(reported, text) &&
-			!slices.Contains(standing, r.GetPermission()) {
+		isExplained := slices.Contains(standing, r.GetPermission()) || slices.Contains(retracted, r)
+		if text != "" && !isExplained && !slices.Contains(reported, text) {
 			reported = append(reported, text)
 			c.Messagef("consentd: %s: %s", r.GetPermission(), text)
 		}
@@ -155,6 +156,28 @@ func recordSignal(
 	}
 
 	return c.Print(out, out.table)
+}
+
+// reportRetractedSignals warns about a signal's opt-outs that equal retracted events, and returns
+// them.
+func reportRetractedSignals(
+	c *cli.Context, subject string, reply *consentv1.RecordSignalResponse,
+) (reported []*consentv1.RecordedSignal) {
+	var events []*consentv1.Event
+	for _, recorded := range reply.GetRecorded() {
+		events = append(events, &consentv1.Event{
+			Subject: subject, Kind: recorded.GetKind(),
+			Scope: &consentv1.Scope{Permissions: []string{recorded.GetPermission()}},
+		})
+	}
+	for _, text := range c.RetractionWarnings(events, reply.GetStillRetracted()) {
+		c.Messagef("consentd: warning: %s", text)
+	}
+
+	for _, retracted := range reply.GetStillRetracted() {
+		reported = append(reported, reply.GetRecorded()[retracted.GetEvent()])
+	}
+	return reported
 }
 
 // table prints one row per recorded choice, if any.

@@ -1,0 +1,179 @@
+package root
+
+import (
+	"regexp"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/consentd/consentd/cmd/internal/cli"
+	"github.com/consentd/consentd/internal/test/clitest"
+	"github.com/consentd/consentd/internal/test/testtcf"
+)
+
+// These tests retract an opt-out, resend it, and follow the advice of each command that writes.
+
+const rankingPolicy = `
+tcf: {vendor: 755, consent: [1], interest: [2]}
+purposes:
+  ranking:
+    {bases: [legitimate_interest], assessment: wiki/1, notice_at_collection: true,
+     profiling_for_marketing: true, gpc: objection, tcf: [2], channels: {web: }}
+`
+
+func startRanking(t *testing.T) (addr string) {
+	t.Helper()
+	return clitest.StartServer(t, "--policy", clitest.WriteFile(t, "policy.yaml", rankingPolicy))
+}
+
+// retractBlocking retracts all of an id's events, except its valid consents.
+func retractBlocking(t *testing.T, addr, id string) {
+	t.Helper()
+	ids := clitest.WriteFile(t, "ids.txt", id+"\n")
+	var wrong strings.Builder
+	for line := range strings.Lines(clitest.Must(t, addr, "subject", "history", "--ids", ids)) {
+		if !strings.Contains(line, "forms/valid") {
+			wrong.WriteString(line)
+		}
+	}
+	clitest.Must(t, addr, "record", "retract", "--reason", "bad deploy", "--author", "ops", "--yes",
+		"--events", clitest.WriteFile(t, "wrong.ndjson", wrong.String()))
+}
+
+// answerFor returns the decision and the reason for an id.
+func answerFor(t *testing.T, addr, id string) string {
+	t.Helper()
+	got := clitest.Ask(t, addr, "check", "--fully-consistent", "-o", "json", "--", id, "ranking/web")
+	out := clitest.Decode[struct {
+		Decisions []struct{ Decision, Reason string }
+	}](t, got.Stdout)
+	return out.Decisions[0].Decision + " " + out.Decisions[0].Reason
+}
+
+// stderrOf runs a command that has to succeed, and returns its standard error.
+func stderrOf(t *testing.T, addr, command, stdin string) string {
+	t.Helper()
+	call := clitest.Call{
+		Args: strings.Fields(command), Stdin: stdin, Env: clitest.SettingsFor(t, addr),
+	}
+	got := call.Run(t)
+	if got.Code != cli.ExitDone {
+		t.Fatalf("consentd %s = %+v, want success", command, got)
+	}
+	return got.Stderr
+}
+
+var advisedCommand = regexp.MustCompile(`equals a retracted event.* run: consentd (.*)`)
+
+func TestAdvisedCommandReplacesRetractedOptOut(t *testing.T) {
+	t.Parallel()
+	yesterday := testtcf.Day(time.Now().AddDate(0, 0, -1))
+	at := yesterday.Add(9*time.Hour + 250*time.Millisecond).Format(time.RFC3339Nano)
+	rejection := testtcf.RejectAll(yesterday).String()
+	event := func(fields string) string {
+		return `{"subject": "anna", "occurred_at": "` + at + `", ` + fields + "}\n"
+	}
+	const list = "import FILE --permission ranking/web"
+
+	for name, tt := range map[string]struct{ command, file, advised string }{
+		"dated list":   {list, "id,withdrawn_at\nanna," + at + "\n", "withdraw anna ranking/web"},
+		"undated list": {list + " --all-rows withdrawn", "id\nanna\n", "withdraw anna ranking/web"},
+		"stream": {"import - --follow", event(`"kind": "WITHDRAWN"`),
+			"withdraw anna --at " + at + " --source resent --all"},
+		"table": {
+			"import-table FILE --id id --answer ok=ranking/web --chosen-at at " +
+				"--method app --source settings --proof exports/1",
+			"id,ok,at\nanna,false," + at + "\n", "withdraw anna ranking/web --at " + at,
+		},
+		"refusal": {"import FILE", event(`"kind": "REFUSED", "scope": {"purposes": ["ranking"]}`),
+			"withdraw anna purposes=ranking"},
+		"objection": {"import FILE",
+			event(`"kind": "OBJECTED", "objection": "PROFILING", "scope": {"channels": ["web"]}`),
+			"object anna channels=web objection=profiling"},
+		"suppression":  {"import FILE", event(`"kind": "SUPPRESSED"`), "suppress anna"},
+		"restriction":  {"import FILE", event(`"kind": "RESTRICTED"`), "restrict anna"},
+		"erasure":      {"import FILE", event(`"kind": "ERASED"`), "erase anna"},
+		"bounce":       {"import FILE", event(`"kind": "UNDELIVERABLE"`), "undeliverable anna"},
+		"invalidation": {"import FILE", event(`"kind": "INVALIDATED"`), "invalidate anna"},
+		"invalid consent": {"import FILE",
+			event(`"kind": "GRANTED", "scope": {"permissions": ["ranking/web"]}, ` +
+				`"evidence": {"method": "PRE_TICKED", "reference": "forms/1"}`),
+			"grant anna ranking/web"},
+		"GPC": {"record signal anna --gpc --at " + at, "", "object anna ranking/web --at " + at},
+		"TC string": {"record signal anna --tc-string " + rejection + " --at " + at, "",
+			"withdraw anna ranking/web --at " + at},
+		"TC string without a time": {"record signal anna --tc-string " + rejection, "",
+			"withdraw anna ranking/web --at " + yesterday.Format(time.DateOnly) + "T23:59:59.999Z"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			addr := startRanking(t)
+			command := strings.Replace(tt.command, "FILE", clitest.WriteFile(t, "list", tt.file), 1)
+			send := func() string { return stderrOf(t, addr, command, tt.file) }
+
+			send()
+			want := strings.Replace(answerFor(t, addr, "anna"), "REFUSED", "WITHDRAWN", 1)
+			retractBlocking(t, addr, "anna")
+
+			stderr := send()
+			advice := advisedCommand.FindAllStringSubmatch(stderr, -1)
+			if len(advice) != 1 || !strings.HasPrefix(advice[0][1], "record "+tt.advised) {
+				t.Fatalf("replay printed %q, want one command record %s", stderr, tt.advised)
+			}
+			if strings.Contains(stderr, "a later event") {
+				t.Errorf("replay printed %q, want no blame on a later event", stderr)
+			}
+
+			stderrOf(t, addr, advice[0][1], "")
+			if got := answerFor(t, addr, "anna"); got != want {
+				t.Errorf("answer after %s = %s, want %s", advice[0][1], got, want)
+			}
+			if stderr := send(); advisedCommand.MatchString(stderr) {
+				t.Errorf("replay after the advice printed %q, want no warning", stderr)
+			}
+		})
+	}
+}
+
+func TestNewSourceReplacesRetractedOptOut(t *testing.T) {
+	t.Parallel()
+	for name, tt := range map[string]struct {
+		command     string
+		isSlowClock bool // the opt-out is moved to the time of a consent
+	}{
+		"withdrawal": {command: "record withdraw anna ranking/web"},
+		"objection":  {command: "record object anna --all"},
+		"erasure":    {command: "record erase anna"},
+		"slow clock": {command: "record withdraw anna ranking/web", isSlowClock: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			addr := startRanking(t)
+			at := time.Now().Add(-time.Hour)
+			if tt.isSlowClock {
+				at = time.Now().Add(-time.Minute)
+				stderrOf(t, addr, "record grant anna ranking/web --method app --source settings "+
+					"--proof forms/valid", "")
+			}
+			send := func(flags string) string {
+				return stderrOf(t, addr, tt.command+" --at "+at.Format(time.RFC3339)+flags, "")
+			}
+
+			send("")
+			retractBlocking(t, addr, "anna")
+			for _, flags := range []string{" --dry-run", ""} {
+				const advice = "run the command again with the same --at and a new --source"
+				if got := send(flags); !strings.Contains(got, advice) {
+					t.Errorf("replay%s printed %q, want %q", flags, got, advice)
+				}
+			}
+
+			if got := send(" --source support"); strings.Contains(got, "retracted") {
+				t.Errorf("command with a new source printed %q, want no warning", got)
+			}
+			if got := answerFor(t, addr, "anna"); !strings.HasPrefix(got, "DENY") {
+				t.Errorf("answer after a new source = %s, want DENY", got)
+			}
+		})
+	}
+}
