@@ -130,6 +130,43 @@ func TestOptOutThatLeavesAPermissionAllowed(t *testing.T) {
 	}
 }
 
+// retractAll retracts every event of an id.
+func retractAll(t *testing.T, c *client.Client, id string) {
+	t.Helper()
+	for _, e := range events(t, c, id) {
+		write(t, c, &consentv1.Event{
+			Subject: id, Kind: consentv1.EventKind_EVENT_KIND_RETRACTED,
+			Retraction: &consentv1.Retraction{
+				Revision: e.GetRevision(), Position: e.Position, Reason: "mistake", Author: "desk",
+			},
+		})
+	}
+}
+
+// TestRetractedOptOutIsReported records a retracted opt-out again, and follows the advice.
+func TestRetractedOptOutIsReported(t *testing.T) {
+	t.Parallel()
+	c := newClient(t)
+	putPolicy(t, c, actionsPolicy)
+	b := open(t, c)
+	fields := url.Values{"scope": {"offers/post"}, "at": {"2026-01-10"}, "proof": {"tickets/1"}}
+	b.say(anna, "withdraw", fields)
+	retractAll(t, c, anna)
+
+	const advice = "record it with another ticket or file"
+	preview, recorded := b.say(anna, "withdraw", fields)
+	preview.mustHave(t, advice)
+	recorded.mustHave(t, advice)
+
+	fields.Set("proof", "tickets/2")
+	_, recorded = b.say(anna, "withdraw", fields)
+	got := allowed(t, c, anna)
+	if strings.Contains(recorded.text, advice) || strings.Contains(got, "offers/post") {
+		t.Errorf("another ticket leaves %q allowed, want no offers/post, and no advice on:\n%s",
+			got, recorded.text)
+	}
+}
+
 // TestMisspeltNewAddress checks that a person isn't linked to an address with a likely typo.
 func TestMisspeltNewAddress(t *testing.T) {
 	t.Parallel()

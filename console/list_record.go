@@ -23,7 +23,7 @@ const (
 	undoList      = "undo"
 )
 
-// maxLater limits the people listed on the result page of an undo.
+// maxLater limits the people listed on the result page of an import or undo.
 const maxLater = 100
 
 // recordedList tracks an import or undo that was started from the console.
@@ -38,6 +38,8 @@ type recordedList struct {
 	isUndone atomic.Bool // an undo of this import has started
 
 	ignored *importer.IgnoredOptOuts // undated opt-outs that had no effect, or nil
+	// retracted has the ids of the first rows whose opt-outs equal a retracted event.
+	retracted []string
 
 	undone client.UndoneImport // undo only: the result
 	later  []importer.LaterRow // undo only: rows with later events, which still apply
@@ -88,6 +90,10 @@ func (c *Console) importList(ctx context.Context, check *listCheck, u *upload, i
 	var replays importer.Replays
 	visit := func(soFar *importer.Summary, row *importer.Row) {
 		replays.Add(row)
+		if len(row.StillRetracted) > 0 && len(into.retracted) < maxLater {
+			first := row.Events[row.StillRetracted[0].GetEvent()]
+			into.retracted = append(into.retracted, first.GetSubject())
+		}
 		if row.Reason() == "" {
 			into.add(&row.Row)
 		}
@@ -174,6 +180,9 @@ type outcomeData struct {
 	Later      []importer.LaterRow
 	MoreLater  bool
 	Ignored    *importer.IgnoredOptOuts
+
+	Retracted     []string // the ids of the first RetractedRows
+	RetractedRows int
 }
 
 func showRecordedList(r *request, c listCheck, _ *listCheck) error {
@@ -191,6 +200,7 @@ func showRecordedList(r *request, c listCheck, _ *listCheck) error {
 		MoreLater: len(recorded.later) > maxLater,
 		IsDenied:  errors.Is(recorded.err, client.ErrPermissionDenied),
 		Ignored:   recorded.ignored,
+		Retracted: recorded.retracted, RetractedRows: recorded.summary.StillRetracted,
 	}
 	if c.result != nil {
 		data.List = c.path
