@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
+	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 	"github.com/consentd/consentd/cluster/internal/datadir"
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/test/testlong"
@@ -218,6 +219,52 @@ func interruptMerge(t *testing.T, c *testCluster, victim string, round int) (isM
 	load.wantKept(t, n)
 	wantNoScratch(t, n)
 	return isMerged
+}
+
+// The copy of one side becomes unreadable while the two are combined. Like any disk error, that
+// also stops the replica.
+func TestMergeWithFailedRead(t *testing.T) {
+	testlong.Skip(t)
+	t.Parallel()
+
+	// A Merger starts with an empty ledger, and then creates these.
+	const sourceLedger, clusterLedger = "000002/", "000003/"
+	for side, ledger := range map[string]string{"source": sourceLedger, "cluster": clusterLedger} {
+		t.Run(side, func(t *testing.T) {
+			var isBroken, isMerging atomic.Bool
+			fs := errorfs.Wrap(vfs.NewMem(), errorfs.InjectorFunc(func(op errorfs.Op) error {
+				_, path, isScratch := strings.Cut(op.Path, "/merge-")
+				if isScratch && strings.Contains(path, clusterLedger) {
+					isMerging.Store(true)
+				}
+				isRead := op.Kind == errorfs.OpFileReadAt && strings.Contains(path, ledger)
+				if isRead && isMerging.Load() && isBroken.Load() {
+					return errorfs.ErrInjected
+				}
+				return nil
+			}))
+			o := memoryOptions(t, fs)
+			n := openNode(t, o)
+			source := makeSource(t, o.PseudonymKeyFile, "source", 10)
+			mustWrite(t, n, withdrawal(t, "anna"))
+			epoch := n.store.Head().Revision.Epoch
+
+			isBroken.Store(true)
+			_, err := n.Merge(t.Context(), bytes.NewReader(source))
+			if !errors.Is(err, errorfs.ErrInjected) {
+				t.Errorf("Merge() = %v, want the failed read", err)
+			}
+
+			isBroken.Store(false)
+			_ = n.Close() // the replica has stopped
+			n = openNode(t, o)
+			isSame := n.store.Head().Revision.Epoch == epoch && len(historyOf(t, n, "anna")) == 1
+			if !isSame || countKnown(t, n, "source", 10) != 0 {
+				t.Error("the failed merge changed the cluster, want the same epoch and events")
+			}
+			wantNoScratch(t, n)
+		})
+	}
 }
 
 // Two merges that start together take turns, and neither loses the other's source or a write.

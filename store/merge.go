@@ -86,12 +86,13 @@ func (m *Merger) NewShare(ctx context.Context, cluster *Store) (float64, error) 
 func (m *Merger) Merge(
 	ctx context.Context, cluster io.Reader, rules consent.Rules,
 ) (MergeReport, Stats, error) {
-	defer context.AfterFunc(ctx, m.merged.Interrupt)()
-	if err := m.merged.Restore(cluster); err != nil {
+	// The rules order arrivals by log index, and then by time. The indexes of two logs can't be
+	// compared, so the events of both sides get the same one, as they do in a restore.
+	plan := &restorePlan{index: 1, rules: rules}
+	to, err := m.unpackCluster(ctx, cluster, plan)
+	if err != nil {
 		return MergeReport{}, Stats{}, err
 	}
-
-	to := m.merged.state.Load()
 	defer m.evict(to)
 	defer m.discardSource()
 
@@ -104,10 +105,29 @@ func (m *Merger) Merge(
 		retention: m.source.retention.Load(),
 	}
 
-	plan := &restorePlan{index: to.meta.applied + 1, rules: rules}
 	keeper := m.merged.newSurvivorKeeper(ctx, from, to, plan)
 	report, err := mergeStates(keeper)
 	return report, m.merged.Stats(), errors.Join(err, keeper.close(), snapshot.Close())
+}
+
+// unpackCluster makes the cluster's stream the merged store's state, with the plan's log index.
+func (m *Merger) unpackCluster(
+	ctx context.Context, cluster io.Reader, plan *restorePlan,
+) (*state, error) {
+	s := m.merged
+	number := s.dir.nextNumber()
+	unpacked, err := s.buildReindexed(ctx, s.dir.ledgerPath(number), cluster, plan, nil)
+	if err != nil {
+		return nil, err
+	}
+
+	s.applying.Lock()
+	defer s.applying.Unlock()
+	if err := s.switchTo(number, unpacked); err != nil {
+		unpacked.ledger.release()
+		return nil, err
+	}
+	return unpacked, nil
 }
 
 // mergeStates runs the stages of a merge. The keeper copies from the source to the cluster's state.

@@ -2,10 +2,15 @@ package store
 
 import (
 	"bytes"
+	"context"
 	"fmt"
+	"io"
 	"slices"
+	"sync/atomic"
 	"testing"
 
+	"github.com/cockroachdb/pebble/v2/vfs"
+	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 	"github.com/google/go-cmp/cmp"
 	"pgregory.net/rapid"
 
@@ -207,19 +212,172 @@ func TestMergerAgainstModel(t *testing.T) {
 		f := newFork(t, rt)
 		f.grow(rt, f.drawModeled)
 
-		model := newFeederFor(t, rt)
-		model.putRestored(0)
-		for i := range f.writes {
-			if f.isMerged(i) {
-				f.writes[i].applyTo(model)
-			}
-		}
-
 		stream, _ := mergeStreams(t, snapshotOf(t, f.cluster.store), snapshotOf(t, f.source.store))
 		now := f.cluster.stamp + minute
 		got := openStream(t, rt, stream).answers(forkedSubjects, now)
-		if diff := cmp.Diff(model.answers(forkedSubjects, now), got); diff != "" {
+		if diff := cmp.Diff(f.model(t, rt).answers(forkedSubjects, now), got); diff != "" {
 			rt.Fatalf("allowed permissions (-model +merged):\n%s", diff)
+		}
+	})
+}
+
+// model returns a single store that has received the writes that a merge must reflect.
+func (f *fork) model(t *testing.T, rt *rapid.T) *feeder {
+	t.Helper()
+	model := newFeederFor(t, rt)
+	model.putRestored(0)
+	for i := range f.writes {
+		if f.isMerged(i) {
+			f.writes[i].applyTo(model)
+		}
+	}
+	return model
+}
+
+// drawTimedAnswer lets seconds or minutes pass, and draws a link, or an answer with its own time.
+// An opt-out may come from a slow clock. Every consent has an end date, so that a merge adds it.
+func (f *fork) drawTimedAnswer(rt *rapid.T, w *forkedWrite) {
+	pauses := []consent.Time{0, 20 * second, 2 * minute, 6 * minute}
+	f.cluster.stamp += rapid.SampledFrom(pauses).Draw(rt, "pause")
+	sentAt := f.cluster.stamp + second/2
+
+	permissions := rapid.SampledFrom([][]string{
+		{"news/email"}, {"stock/email"}, {"news/email", "stock/email"},
+	}).Draw(rt, "permissions")
+	kind := rapid.SampledFrom([]consent.EventKind{
+		consent.Granted, consent.Granted, consent.Withdrawn, consent.Refused, consent.Linked,
+	}).Draw(rt, "kind")
+
+	e := granted(sentAt, permissions...)
+	switch kind {
+	case consent.Linked:
+		w.events = linkEvents(0, nthKey(1), nthKey(rapid.Uint64Range(2, 3).Draw(rt, "alias")))
+		return
+	case consent.Granted:
+		e.Terms.ExpiresAt = firstStamp + 24*hour
+	default:
+		lag := rapid.SampledFrom([]consent.Time{0, minute, 4 * minute}).Draw(rt, "clock lag")
+		e = event(kind, sentAt-lag, permissions...)
+	}
+
+	// Two opt-outs that are moved to the same consent would otherwise be equal, and their side
+	// would store only the first.
+	e.Evidence.Reference = fmt.Sprint("form-", len(f.writes))
+	w.events = []KeyedEvent{{drawForkedKey(rt), e}}
+}
+
+// TestMergeKeepsOrderOfAnswers covers answers that are so close that their order of arrival
+// matters. The cluster must agree with the model after a merge, after further writes, and after a
+// second merge.
+func TestMergeKeepsOrderOfAnswers(t *testing.T) {
+	testlong.Skip(t)
+	t.Parallel()
+	testrapid.Check(t, func(rt *rapid.T) {
+		f := newFork(t, rt)
+		f.write(forkedWrite{
+			inCluster: true, inSource: true, events: linkEvents(0, nthKey(1), nthKey(2)),
+		})
+		f.grow(rt, f.drawTimedAnswer)
+		source := snapshotOf(t, f.source.store)
+
+		compare := func(when string) {
+			now := f.cluster.stamp + minute
+			want := f.model(t, rt).answers(forkedSubjects, now)
+			if diff := cmp.Diff(want, f.cluster.answers(forkedSubjects, now)); diff != "" {
+				for _, w := range f.writes {
+					rt.Logf("cluster=%t source=%t:", w.inCluster, w.inSource)
+					logWrite(rt, w.stamp+second, &WriteCommand{Events: w.events})
+				}
+				rt.Fatalf("allowed permissions %s (-model +merged):\n%s", when, diff)
+			}
+		}
+
+		f.cluster.merge(source)
+		compare("after the merge")
+
+		for range rapid.IntRange(0, 3).Draw(rt, "later writes") {
+			w := forkedWrite{inCluster: true}
+			f.drawTimedAnswer(rt, &w)
+			f.write(w)
+		}
+		compare("after further writes")
+
+		if report := f.cluster.merge(source); report.Added != 0 {
+			rt.Fatalf("second merge added %d events, want 0", report.Added)
+		}
+		compare("after the second merge")
+	})
+}
+
+// readFault fails one of the reads of a merge, whether from a stream or from a file.
+type readFault struct{ readsLeft atomic.Int64 }
+
+// next returns an error for the read that fails.
+func (f *readFault) next() error {
+	if f.readsLeft.Add(-1) == 0 {
+		return errorfs.ErrInjected
+	}
+	return nil
+}
+
+// faultyStream is a stream that stays broken after a failed read, as a connection does.
+type faultyStream struct {
+	from  io.Reader
+	fault *readFault
+	err   error
+}
+
+func (s *faultyStream) Read(p []byte) (int, error) {
+	if s.err == nil {
+		s.err = s.fault.next()
+	}
+	if s.err != nil {
+		return 0, s.err
+	}
+	return s.from.Read(p[:min(len(p), 512)])
+}
+
+// mergeWithFault merges two streams while the n-th read fails, or none if n is 0. It also returns
+// the number of reads.
+func mergeWithFault(
+	ctx context.Context, cluster, source []byte, n int64,
+) (merged []byte, reads int64, err error) {
+	fault := &readFault{}
+	fault.readsLeft.Store(n)
+	fs := errorfs.Wrap(vfs.NewMem(), errorfs.InjectorFunc(func(op errorfs.Op) error {
+		if op.Kind != errorfs.OpFileRead && op.Kind != errorfs.OpFileReadAt {
+			return nil
+		}
+		return fault.next()
+	}))
+	open := func(stream []byte) io.Reader {
+		return &faultyStream{from: bytes.NewReader(stream), fault: fault}
+	}
+
+	merged, _, err = tryMerge(ctx, fs, open(cluster), open(source))
+	return merged, n - fault.readsLeft.Load(), err
+}
+
+// TestMergeWithFailedRead fails one read of either side. Only a Merger's result reaches the
+// cluster, so there must be none, unless it is complete. Pebble retries some reads, and needs no
+// result from others.
+func TestMergeWithFailedRead(t *testing.T) {
+	testlong.Skip(t)
+	t.Parallel()
+	testrapid.Check(t, func(rt *rapid.T) {
+		f := newFork(t, rt)
+		f.grow(rt, f.drawModeled)
+		cluster, source := snapshotOf(t, f.cluster.store), snapshotOf(t, f.source.store)
+		want, reads, err := mergeWithFault(t.Context(), cluster, source, 0)
+		if err != nil {
+			rt.Fatal(err)
+		}
+
+		// Rapid prefers small numbers, which would rarely get beyond unpacking the source.
+		n := reads - int64(mix(rapid.Uint64().Draw(rt, "failing read"))%uint64(reads))
+		got, _, err := mergeWithFault(t.Context(), cluster, source, n)
+		if err == nil && !bytes.Equal(got, want) {
+			rt.Fatalf("merge whose read %d of %d fails has another result, want an error", n, reads)
 		}
 	})
 }

@@ -4,38 +4,52 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"io"
 	"slices"
 	"strings"
 	"testing"
 
+	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/retention"
 )
 
-// mergeStreams merges two snapshot streams with a Merger, and returns a valid stream.
+// tryMerge merges two snapshot streams with a Merger that keeps its files in fs.
+func tryMerge(
+	ctx context.Context, fs vfs.FS, cluster, source io.Reader,
+) ([]byte, MergeReport, error) {
+	options := Options{FS: fs, Logger: discardLogger, Changes: fewChanges}
+	merger, err := NewMerger(ctx, options, source)
+	if err != nil {
+		return nil, MergeReport{}, err
+	}
+	defer merger.Close() //nolint:errcheck // a replica ignores it too
+
+	report, _, err := merger.Merge(ctx, cluster, consent.NewestRules)
+	if err != nil {
+		return nil, MergeReport{}, err
+	}
+
+	var merged bytes.Buffer
+	_, err = merger.WriteTo(&merged)
+	return merged.Bytes(), report, err
+}
+
+// mergeStreams merges two snapshot streams, and returns a valid stream.
 func mergeStreams(tb testing.TB, cluster, source []byte) ([]byte, MergeReport) {
 	tb.Helper()
-	options := Options{Logger: discardLogger, Changes: fewChanges}
-	merger, err := NewMerger(tb.Context(), options, bytes.NewReader(source))
+	merged, report, err := tryMerge(tb.Context(), vfs.NewMem(),
+		bytes.NewReader(cluster), bytes.NewReader(source))
 	if err != nil {
 		tb.Fatal(err)
 	}
 
-	var merged bytes.Buffer
-	report, _, err := merger.Merge(tb.Context(), bytes.NewReader(cluster), consent.NewestRules)
-	if err == nil {
-		_, err = merger.WriteTo(&merged)
-	}
-	if err := errors.Join(err, merger.Close()); err != nil {
-		tb.Fatal(err)
-	}
-
-	if _, err := Inspect(bytes.NewReader(merged.Bytes())); err != nil {
+	if _, err := Inspect(bytes.NewReader(merged)); err != nil {
 		tb.Fatalf("Inspect(merged state) = %v, want a valid stream", err)
 	}
-	return merged.Bytes(), report
+	return merged, report
 }
 
 // merge merges a stream into the feeder's state, and restores the result as a cluster does.

@@ -134,15 +134,8 @@ func (b *restoreBuilder) buildState() error {
 		}
 	}
 
-	inspector, err := newInspector(s.options.Rules)
-	if err != nil {
-		return err
-	}
-	reindex := &reindexer{
-		index: b.index, epoch: b.epoch, inspector: inspector, progress: b.progress,
-	}
-	restored, err := s.build(b.ctx, s.dir.ledgerPath(b.ledgerNumber), b.pieces, reindex)
-	inspector.ledger.release()
+	dir := s.dir.ledgerPath(b.ledgerNumber)
+	restored, err := s.buildReindexed(b.ctx, dir, b.pieces, &b.restorePlan, b.progress)
 
 	// Check for local disk errors first, which s.build would report as an invalid stream. Rejecting
 	// the restore for a local error would make this replica diverge.

@@ -280,6 +280,7 @@ func (k *survivorKeeper) add(subject Key, history []storedEvent, first, end int)
 	if k.merge != nil {
 		hasLostOptOuts := isForgotten || k.merge.mayBePurged(replaced.Tenant())
 		survivors = withoutDeleted(txn, subject, survivors, plain, hasLostOptOuts)
+		survivors = withCorrectedClocks(txn, subject, survivors, history)
 	}
 
 	isShort := len(chunk) < k.chunkLength()

@@ -20,15 +20,8 @@ func keeperFor(
 ) (_ *survivorKeeper, release func()) {
 	tb.Helper()
 	plan := &restorePlan{epoch: restoredEpoch, index: s.Applied() + 1, rules: consent.NewestRules}
-	inspector, err := newInspector(s.options.Rules)
-	if err != nil {
-		tb.Fatal(err)
-	}
-	defer inspector.ledger.release()
-
-	reindex := &reindexer{index: plan.index, epoch: plan.epoch, inspector: inspector}
 	dir := s.dir.ledgerPath(s.dir.nextNumber())
-	restored, err := s.build(tb.Context(), dir, bytes.NewReader(stream), reindex)
+	restored, err := s.buildReindexed(tb.Context(), dir, bytes.NewReader(stream), plan, nil)
 	if err != nil {
 		tb.Fatal(err)
 	}

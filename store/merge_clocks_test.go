@@ -1,0 +1,62 @@
+package store
+
+import (
+	"testing"
+
+	"github.com/consentd/consentd/consent"
+)
+
+// retractDated retracts an event that has its own time.
+func (f *retentionFeeder) retractDated(key Key, of consent.Event) {
+	f.tb.Helper()
+	f.write(key, consent.Event{
+		Kind: consent.Retracted, Retraction: consent.Retraction{Of: of.ID()},
+	})
+}
+
+// One side has a consent, and the other a withdrawal that is dated a second before it.
+func TestMergeCorrectsSlowClock(t *testing.T) {
+	t.Parallel()
+	for _, test := range []struct {
+		name        string
+		delay       consent.Time // from the consent's arrival to the withdrawal's
+		isRetracted bool
+		want        consent.Reason
+	}{
+		{"the withdrawal arrived later", minute, false, consent.ReasonWithdrawn},
+		{"the withdrawal arrived first", -second / 2, false, consent.ReasonConsent},
+		{"the withdrawal is a late delivery", 6 * minute, false, consent.ReasonConsent},
+		{"the withdrawal is retracted", minute, true, consent.ReasonConsent},
+	} {
+		for _, withdrawnAt := range []string{"cluster", "source"} {
+			for ids, withdrawer := range map[string]Key{"one id": nthKey(1), "linked": nthKey(2)} {
+				t.Run(test.name+"/"+withdrawnAt+"/"+ids, func(t *testing.T) {
+					cluster, source := newRetentionFeeder(t), newRetentionFeeder(t)
+					cluster.mustApply(Command{Write: &WriteCommand{
+						Tenant: testTenant, RequestID: cluster.id(),
+						Events: linkEvents(0, nthKey(1), nthKey(2)),
+					}})
+					giving, withdrawing := source, cluster
+					if withdrawnAt == "source" {
+						giving, withdrawing = cluster, source
+					}
+
+					at := firstStamp + hour
+					giving.stamp, withdrawing.stamp = at, at+test.delay
+					giving.giveUntilTomorrow(nthKey(1))
+					withdrawal := event(consent.Withdrawn, at-second, "ads")
+					withdrawing.write(withdrawer, withdrawal)
+					if test.isRetracted {
+						withdrawing.retractDated(withdrawer, withdrawal)
+					}
+
+					cluster.stamp = at + hour
+					cluster.merge(snapshotOf(t, source.store))
+					if got := cluster.decide(nthKey(1), "ads"); got != test.want {
+						t.Errorf("decision = %v, want %v", got, test.want)
+					}
+				})
+			}
+		}
+	}
+}
