@@ -27,6 +27,9 @@ type MergeReport struct {
 	// Added counts the source's events that were added, excluding links and retractions.
 	// AddedConsents counts the consents among them, all of which have a start or end date.
 	Added, AddedConsents uint64
+	// MissingConsents counts the consents that only the source had, and that weren't added. It
+	// omits those that were retracted, erased or undone, or that retention would delete.
+	MissingConsents uint64
 	// AddedTenants lists the tenants that only the source had, sorted.
 	AddedTenants []string
 	// WithoutConsents lists the source's tenants that the cluster may have purged, sorted. None of
@@ -153,6 +156,7 @@ func mergeStates(k *survivorKeeper) (report MergeReport, err error) {
 	}
 
 	report.Added, report.AddedConsents = k.kept, k.keptConsents
+	report.MissingConsents = k.missingConsents
 	for _, name := range slices.Sorted(maps.Keys(k.from.tenants)) {
 		if k.to.tenants()[name] == nil {
 			continue // the source has nothing to add to this tenant

@@ -423,8 +423,8 @@ func TestMergeOfOwnBackupChangesNothing(t *testing.T) {
 		if diff := cmp.Diff(histories, f.cluster.forkedHistories()); diff != "" {
 			rt.Fatalf("histories (-before +after):\n%s", diff)
 		}
-		if report.Added != 0 {
-			rt.Fatalf("merge added %d events, want 0", report.Added)
+		if report.Added != 0 || report.MissingConsents != 0 {
+			rt.Fatalf("report = %+v, want no added event and no missing consent", report)
 		}
 	})
 }

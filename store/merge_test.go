@@ -25,7 +25,7 @@ func tryMerge(
 	if err != nil {
 		return nil, MergeReport{}, err
 	}
-	defer merger.Close() //nolint:errcheck // a replica ignores it too
+	defer merger.Close() // a replica ignores this error too
 
 	report, _, err := merger.Merge(ctx, cluster, consent.NewestRules)
 	if err != nil {
@@ -86,7 +86,9 @@ func TestMergeLetsDeletedIDsExpire(t *testing.T) {
 				t.Fatalf("first pass deleted %d ids, want 1", deleted)
 			}
 
-			f.merge(old)
+			if missing := f.merge(old).MissingConsents; missing != 0 {
+				t.Errorf("MissingConsents = %d, want 0", missing)
+			}
 			f.deleteExpired()
 			if left := f.keyTypesOf(key); left != "" {
 				t.Errorf("key types of the id after a merge and a pass = %q, want none", left)
@@ -132,7 +134,8 @@ func TestMergeSkipsConsentsOfPurgedTenant(t *testing.T) {
 		f.write(withdrawn, event(consent.Withdrawn, 0, "ads"))
 		f.purge()
 		want := MergeReport{
-			Added: 1, AddedTenants: []string{testTenant}, WithoutConsents: []string{testTenant},
+			Added: 1, MissingConsents: 1,
+			AddedTenants: []string{testTenant}, WithoutConsents: []string{testTenant},
 			Policies: []MergedPolicy{{Tenant: testTenant, Source: 2, After: 2}},
 		}
 		if isRecreated {

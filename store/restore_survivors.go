@@ -52,8 +52,9 @@ type survivorKeeper struct {
 	tenants map[uint32]string // tenant names by number, as before the restore
 	hashed  []Key             // the subjects whose hashes keepEvidence has copied
 
-	kept         uint64 // number of kept events, excluding links and retractions
-	keptConsents uint64 // how many of the kept events are consents
+	kept            uint64 // number of kept events, excluding links and retractions
+	keptConsents    uint64 // how many of the kept events are consents
+	missingConsents uint64 // see MergeReport.MissingConsents
 
 	// The subject most recently passed to add, its record in the backup, and its next event
 	// ordinal.
@@ -280,6 +281,11 @@ func (k *survivorKeeper) add(subject Key, history []storedEvent, first, end int)
 	if k.merge != nil {
 		hasLostOptOuts := isForgotten || k.merge.mayBePurged(replaced.Tenant())
 		survivors = withoutDeleted(txn, subject, survivors, plain, hasLostOptOuts)
+		if !isForgotten {
+			omitted := omittedEvents(plain, first, end, survivors)
+			erasedAt := max(replaced.ErasedAt(), k.backup.ErasedAt())
+			k.missingConsents += countMissingConsents(txn, subject, omitted, erasedAt)
+		}
 		survivors = withCorrectedClocks(txn, subject, survivors, history)
 	}
 
