@@ -190,7 +190,7 @@ func (m *merge) combine(ctx context.Context, first uint64) error {
 func (m *merge) log(revision consent.Revision) {
 	n := m.node
 	n.log.Info("merged a backup", "index", revision.Index, "denials_added", m.report.Added,
-		"people_allowed", m.sender.report.Allowed)
+		"consents_missing", m.report.MissingConsents, "people_allowed", m.sender.report.Allowed)
 
 	for _, policy := range m.report.Policies {
 		if policy.SkippedBecause == "" {
@@ -207,6 +207,7 @@ func (m *merge) response(revision consent.Revision) *consentv1.MergeResponse {
 		Revision:               revision.String(),
 		DenialsAdded:           m.report.Added,
 		ConsentsAdded:          m.report.AddedConsents,
+		ConsentsMissing:        new(m.report.MissingConsents),
 		TenantsAdded:           m.report.AddedTenants,
 		TenantsWithoutConsents: m.report.WithoutConsents,
 		Policies: mapped(m.report.Policies, func(p store.MergedPolicy) *consentv1.MergedPolicy {

@@ -20,6 +20,8 @@ type mergeOutput struct {
 	SourceAsOf    string `json:"source_as_of"`
 	Added         uint64 `json:"denials_added"`
 	AddedConsents uint64 `json:"consents_added"`
+	// MissingConsents is null if the server doesn't count them.
+	MissingConsents *uint64 `json:"consents_missing"`
 	// The cluster may have rejected consents in this period. It has lost none that it acknowledged.
 	ReplayFrom  string `json:"replay_from"`
 	ReplayUntil string `json:"replay_until"`
@@ -57,7 +59,8 @@ func newMergeOutput(
 		Revision:      reply.GetRevision(),
 		SourceCluster: source.ClusterID, SourceAsOf: cli.TimeText(source.MadeAt),
 		Added: reply.GetDenialsAdded(), AddedConsents: reply.GetConsentsAdded(),
-		ReplayFrom: cli.TimeText(began), ReplayUntil: cli.TimeText(time.Now()),
+		MissingConsents: reply.ConsentsMissing,
+		ReplayFrom:      cli.TimeText(began), ReplayUntil: cli.TimeText(time.Now()),
 
 		// An empty list must not become null in JSON.
 		Tenants:         append([]string{}, reply.GetTenantsAdded()...),
@@ -126,7 +129,7 @@ func (o *mergeOutput) text(w io.Writer) {
 		fmt.Fprintf(w, "these include %s with a start or end date\n",
 			cli.CountOf(o.AddedConsents, "consent"))
 	}
-	fmt.Fprintf(w, "replay the consents that only the source had, if any, up to %s\n", o.SourceAsOf)
+	o.printMissingConsents(w)
 	fmt.Fprintf(w, "retry the writes that were rejected with RESTORING, if any, from %s to %s\n",
 		o.ReplayFrom, o.ReplayUntil)
 
@@ -134,6 +137,19 @@ func (o *mergeOutput) text(w io.Writer) {
 	o.printPolicies(w)
 	if o.PeopleAllowed == 0 && len(o.WithoutRecord) == 0 {
 		fmt.Fprintln(w, "people who become allowed: 0")
+	}
+}
+
+func (o *mergeOutput) printMissingConsents(w io.Writer) {
+	switch missing := o.MissingConsents; {
+	case missing == nil:
+		fmt.Fprintf(w, "replay the consents that only the source had, if any, up to %s: the "+
+			"server is too old to count them\n", o.SourceAsOf)
+	case *missing == 0:
+		fmt.Fprintln(w, "consents that only the source had: 0")
+	default:
+		fmt.Fprintf(w, "consents that only the source had: %d. They weren't added, so replay the "+
+			"consents that the source received up to %s\n", *missing, o.SourceAsOf)
 	}
 }
 

@@ -105,6 +105,7 @@ type mergeProxy struct {
 	to    consentv1.ClusterServiceClient
 	steps atomic.Int32
 	hook  func(step int) error
+	isOld bool // answers as 0.11.0 does
 }
 
 // The steps of a merge, as a mergeProxy counts them.
@@ -115,9 +116,13 @@ const (
 
 // proxy returns the address of a mergeProxy for the cluster. An error of the hook fails the call.
 func (m *merging) proxy(hook func(step int) error) string {
-	to := consentv1.NewClusterServiceClient(clitest.Dial(m.t, m.cluster))
+	return m.start(&mergeProxy{hook: hook})
+}
+
+func (m *merging) start(p *mergeProxy) string {
+	p.to = consentv1.NewClusterServiceClient(clitest.Dial(m.t, m.cluster))
 	return clitest.StartFake(m.t, func(s *grpc.Server) {
-		consentv1.RegisterClusterServiceServer(s, &mergeProxy{to: to, hook: hook})
+		consentv1.RegisterClusterServiceServer(s, p)
 	})
 }
 
@@ -162,6 +167,9 @@ func (p *mergeProxy) Merge(
 	}
 	if err := p.hook(int(p.steps.Add(1))); err != nil {
 		return err
+	}
+	if p.isOld {
+		reply.ConsentsMissing = nil
 	}
 	return in.SendAndClose(reply)
 }
@@ -387,6 +395,41 @@ func TestMergeCountsWhoBecomesAllowed(t *testing.T) {
 	wantOutput(t, m.run(m.cluster, "--yes"), cli.ExitDone, "include 1 consent", calls+" of tenant")
 }
 
+func TestMergeAdvisesReplayOfMissingConsents(t *testing.T) {
+	t.Parallel()
+	m := newMerging(t)
+	grant := func(addr, subject string) {
+		clitest.Must(t, addr, "record", "grant", subject, calls, "--method", "web_form",
+			"--source", "shop", "--proof", "forms/"+subject, "--notice-version", "3")
+	}
+	grant(m.source, "anna")
+	grant(m.source, "bert")
+	m.record(m.source, "grant carl expires_at=2090-01-01")
+
+	wantOutput(t, m.run(m.cluster, "--yes"), cli.ExitDone, "only the source had: 2",
+		"replay the consents")
+	wantOutput(t, m.run(m.cluster, "--yes", "-o", "json"), cli.ExitDone, `"consents_missing": 2`)
+
+	grant(m.cluster, "anna")
+	grant(m.cluster, "bert")
+	m.wantReasons(map[string]string{"anna": "ALLOW", "bert": "ALLOW", "carl": "ALLOW"})
+	got := m.run(m.cluster, "--yes")
+	if !strings.Contains(got.Stdout, "source had: 0") || strings.Contains(got.Stdout, "replay") {
+		t.Errorf("cluster merge after the replay = %+v, want a count of 0 and no advice", got)
+	}
+	wantOutput(t, m.run(m.cluster, "--yes", "-o", "json"), cli.ExitDone, `"consents_missing": 0`)
+}
+
+func TestMergeAtServerThatCountsNoConsents(t *testing.T) {
+	t.Parallel()
+	m := newMerging(t)
+	m.record(m.source, "grant anna")
+	old := m.start(&mergeProxy{hook: func(int) error { return nil }, isOld: true})
+
+	wantOutput(t, m.run(old, "--yes"), cli.ExitDone, "replay the consents", "too old to count")
+	wantOutput(t, m.run(old, "--yes", "-o", "json"), cli.ExitDone, `"consents_missing": null`)
+}
+
 // A restore keeps a consent with an end date, and must not call it an opt-out or missing.
 func TestRestoreReportsKeptConsents(t *testing.T) {
 	t.Parallel()
@@ -512,9 +555,7 @@ func TestMergeDataDir(t *testing.T) {
 	replica.Kill(t)
 
 	before := readTree(t, data)
-	if got := clitest.Must(t, m.cluster, args...); !strings.Contains(got, "replay the consents") {
-		t.Errorf("cluster merge = %q, want the period to replay", got)
-	}
+	wantOutput(t, clitest.Ask(t, m.cluster, args...), cli.ExitDone, "added 1 event")
 	if !cmp.Equal(before, readTree(t, data)) {
 		t.Error("cluster merge changed the data directory, want the same files")
 	}
