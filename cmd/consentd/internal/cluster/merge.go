@@ -179,7 +179,7 @@ func (m *merge) writeSource(ctx context.Context, w io.Writer) error {
 		return err
 	}
 
-	in, size, err := m.c.OpenInput(m.file)
+	in, size, err := openBackup(m.c, m.file)
 	if err != nil {
 		return err
 	}

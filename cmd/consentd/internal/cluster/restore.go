@@ -170,7 +170,7 @@ func restoreFile(
 			"cluster status'), or accept the loss with --drop-denials")
 	}
 
-	in, size, err := c.OpenInput(path)
+	in, size, err := openBackup(c, path)
 	if err != nil {
 		return nil, err
 	}
