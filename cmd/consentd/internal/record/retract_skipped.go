@@ -69,8 +69,8 @@ func (s *skippedEvents) report(c *cli.Context, file string) error {
 			cli.ShellQuote(id))
 		printRemedies(c, t)
 	}
-	return fmt.Errorf("can't retract the events of %s, but the other ids aren't affected: see the "+
-		"remedies above", cli.CountOf(len(s.byID), "id"))
+	return fmt.Errorf("can't retract the events of %s, but the other ids aren't affected: follow "+
+		"the remedies above instead of running this command again", cli.CountOf(len(s.byID), "id"))
 }
 
 // printRemedies prints the commands that take the place of an id's retractions.
@@ -94,6 +94,7 @@ func printRemedies(c *cli.Context, t *target) {
 			command("unlink", "OTHER_ID", id))
 	}
 	c.Messagef("  If the id is made up, erase it: %s", command("erase", id))
-	c.Messagef("  If it is a person's id, record the opposite events. For a wrong consent: %s",
+	c.Messagef("  If it is a person's id, a wrong refusal or withdrawal ends with their next "+
+		"consent. For a wrong consent: %s",
 		command("invalidate", id, "PERMISSION"))
 }
