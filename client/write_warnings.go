@@ -73,8 +73,8 @@ func (c *Client) logRetractedSignals(
 		}
 		c.logWriteWarning(slog.LevelWarn, "signal's opt-out has no effect, because it equals a "+
 			"retracted event: if it is real, record it with Write, with the kind and time in the "+
-			"response and a new source", r, "permission",
-			reply.GetRecorded()[retracted.GetEvent()].GetPermission())
+			"response and a new source, which for an objection must begin with gpc/ or gpp/",
+			r, "permission", reply.GetRecorded()[retracted.GetEvent()].GetPermission())
 	}
 }
 

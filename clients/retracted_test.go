@@ -213,7 +213,7 @@ func TestResentSignalStaysRetracted(t *testing.T) {
 	_, err = sdk.Write(t.Context(), &consentv1.WriteEventsRequest{Events: []*consentv1.Event{{
 		Subject: "anna", Kind: signal.GetKind(), OccurredAt: retracted.GetOccurredAt(),
 		Scope:    &consentv1.Scope{Permissions: []string{signal.GetPermission()}},
-		Evidence: &consentv1.Evidence{Source: "resent"},
+		Evidence: &consentv1.Evidence{Source: "gpc/resent"},
 	}}})
 	if err != nil {
 		t.Fatal(err)

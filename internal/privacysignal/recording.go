@@ -110,6 +110,21 @@ func (a *Answers) ObjectionSource() string {
 	}
 }
 
+// ObjectionPrefix returns "gpc/" or "gpp/" for the source of a signal's objection, and otherwise
+// "". Any source with that prefix counts as the signal too, so that a retracted objection can be
+// recorded again under a new source.
+func ObjectionPrefix(source string) string {
+	const prefixGPC = SourceGPC + "/"
+	switch {
+	case source == SourceGPC, strings.HasPrefix(source, prefixGPC):
+		return prefixGPC
+	case strings.HasPrefix(source, SourceGPP):
+		return SourceGPP
+	default:
+		return ""
+	}
+}
+
 // USSection reports whether a US section is in force. It returns an error if a section in
 // force is missing or can't be read.
 func (a *Answers) USSection() (isInForce bool, err error) {

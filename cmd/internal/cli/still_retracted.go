@@ -5,6 +5,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/consentd/consentd/internal/privacysignal"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
@@ -31,7 +32,10 @@ func (c *Context) RetractionWarnings(
 func (c *Context) commandToResend(event *consentv1.Event, at time.Time) string {
 	verb, takesAll := verbToResend(event.GetKind())
 	operands := scopeArguments(event.GetScope())
-	flags := []string{"--at", at.Format(time.RFC3339Nano), "--source", "resent"}
+
+	// A later TC string could revoke a signal's objection if its source lost the signal's prefix.
+	source := privacysignal.ObjectionPrefix(event.GetEvidence().GetSource()) + "resent"
+	flags := []string{"--at", at.Format(time.RFC3339Nano), "--source", source}
 	if len(operands) == 0 && takesAll {
 		flags = append(flags, "--all")
 	}

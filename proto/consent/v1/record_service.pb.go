@@ -1258,7 +1258,8 @@ type RecordSignalResponse struct {
 	// As in WriteEventsResponse.
 	EverywhereWithin *durationpb.Duration `protobuf:"bytes,6,opt,name=everywhere_within,json=everywhereWithin,proto3" json:"everywhere_within,omitempty"`
 	// The opt-outs that have no effect, because they equal a retracted event. If such an opt-out is
-	// real, write it with WriteEvents, with its time and a source of your own.
+	// real, write it with WriteEvents, with its time and a new source. Begin an objection's source
+	// with "gpc/" or "gpp/", so that no later TC string revokes it.
 	StillRetracted []*StillRetracted `protobuf:"bytes,7,rep,name=still_retracted,json=stillRetracted,proto3" json:"still_retracted,omitempty"`
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache

@@ -212,9 +212,7 @@ func isStringConsent(e *consent.Event) bool {
 }
 
 func isSignalObjection(e *consent.Event) bool {
-	source := e.Evidence.Source
-	return e.Kind == consent.Objected &&
-		(source == privacysignal.SourceGPC || strings.HasPrefix(source, privacysignal.SourceGPP))
+	return e.Kind == consent.Objected && privacysignal.ObjectionPrefix(e.Evidence.Source) != ""
 }
 
 // mayOverride reports whether an event can override an earlier opt-out.

@@ -119,7 +119,7 @@ func recordSignal(
 		c.Messagef("consentd: event recorded, but the follow-up check failed: %s", text)
 	}
 
-	retracted := reportRetractedSignals(c, request.GetSubject(), reply)
+	retracted := reportRetractedSignals(c, request, reply)
 
 	var reported []string
 	for _, r := range reply.GetRecorded() {
@@ -161,14 +161,23 @@ func recordSignal(
 // reportRetractedSignals warns about a signal's opt-outs that equal retracted events, and returns
 // them.
 func reportRetractedSignals(
-	c *cli.Context, subject string, reply *consentv1.RecordSignalResponse,
+	c *cli.Context, request *consentv1.RecordSignalRequest, reply *consentv1.RecordSignalResponse,
 ) (reported []*consentv1.RecordedSignal) {
+	objectionSource := privacysignal.SourceGPP
+	if request.GetSignals().GetGpc() {
+		objectionSource = privacysignal.SourceGPC
+	}
+
 	var events []*consentv1.Event
 	for _, recorded := range reply.GetRecorded() {
-		events = append(events, &consentv1.Event{
-			Subject: subject, Kind: recorded.GetKind(),
+		event := &consentv1.Event{
+			Subject: request.GetSubject(), Kind: recorded.GetKind(),
 			Scope: &consentv1.Scope{Permissions: []string{recorded.GetPermission()}},
-		})
+		}
+		if event.GetKind() == consentv1.EventKind_EVENT_KIND_OBJECTED {
+			event.Evidence = &consentv1.Evidence{Source: objectionSource}
+		}
+		events = append(events, event)
 	}
 	for _, text := range c.RetractionWarnings(events, reply.GetStillRetracted()) {
 		c.Messagef("consentd: warning: %s", text)

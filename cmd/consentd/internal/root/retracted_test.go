@@ -177,3 +177,31 @@ func TestNewSourceReplacesRetractedOptOut(t *testing.T) {
 		})
 	}
 }
+
+// A click on a banner revokes a person's own objection, but not the objection of a signal.
+func TestResentSignalSurvivesALaterTCString(t *testing.T) {
+	t.Parallel()
+	const policy = `
+tcf: {vendor: 755, consent: [1, 3, 4]}
+purposes:
+  ranking:
+    {bases: [consent], profiling_for_marketing: true, gpc: objection, tcf: [1, 3, 4],
+     channels: {web: }}
+`
+	addr := clitest.StartServer(t, "--policy", clitest.WriteFile(t, "policy.yaml", policy))
+	yesterday := testtcf.Day(time.Now().AddDate(0, 0, -1))
+	at := func(hour time.Duration) string {
+		return " --at " + yesterday.Add(hour*time.Hour).Format(time.RFC3339)
+	}
+
+	signal := "record signal anna --gpc" + at(9)
+	stderrOf(t, addr, signal, "")
+	retractBlocking(t, addr, "anna")
+	stderrOf(t, addr, advisedCommand.FindStringSubmatch(stderrOf(t, addr, signal, ""))[1], "")
+
+	stderrOf(t, addr, "record signal anna --tc-string "+testtcf.AcceptAll(yesterday).String()+at(10),
+		"")
+	if got, want := answerFor(t, addr, "anna"), "DENY OBJECTED_MARKETING"; got != want {
+		t.Errorf("answer after a later TC string = %s, want %s", got, want)
+	}
+}
