@@ -28,7 +28,8 @@ type MergeReport struct {
 	// AddedConsents counts the consents among them, all of which have a start or end date.
 	Added, AddedConsents uint64
 	// MissingConsents counts the consents that only the source had, and that weren't added. It
-	// omits those that were retracted, erased or undone, or that retention would delete.
+	// omits those that were retracted, erased or undone, that retention would delete, or whose
+	// tenant is in WithoutConsents.
 	MissingConsents uint64
 	// AddedTenants lists the tenants that only the source had, sorted.
 	AddedTenants []string

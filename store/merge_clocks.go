@@ -6,59 +6,84 @@ import (
 	"github.com/consentd/consentd/consent"
 )
 
-// withCorrectedClocks applies the clock skew correction that neither side could make, because one
-// had the consent and the other the opt-out. sent is the source's history.
+// A merge applies the clock skew correction that neither side could make, because one had the
+// consent and the other the opt-out.
 //
 // Anna consents at 12:00 at one side. At 12:01, she unsubscribes at the other, through a system
 // whose clock reads 11:59. A single server would have moved the opt-out to 12:00. Answers under
 // linked ids need no help, because the records compare them: see consent.Record.WithSlowClock.
-func withCorrectedClocks(
+
+// moveSourceOptOuts moves each opt-out of the source to the last of the cluster's consents that it
+// cancels. sent is the source's history.
+func moveSourceOptOuts(
 	txn *entryTxn, subject Key, survivors []consent.Survivor, sent []storedEvent,
-) []consent.Survivor {
-	kept := survivors[:0]
-	for _, survivor := range survivors {
-		theirs := sent[survivor.Of]
-		theirs.event = &survivor.Event
+) {
+	for i := range survivors {
+		theirs := sent[survivors[i].Of]
+		theirs.event = &survivors[i].Event
+		if !theirs.event.Live {
+			continue
+		}
 
-		switch {
-		case theirs.event.Live:
-			moveToConsents(txn, subject, &theirs)
-		case isConsent(theirs.event):
-			removeCanceled(txn, subject, &theirs)
-			if len(theirs.event.Scope.Permissions) == 0 {
-				continue
+		eachEventWithinSkew(txn, subject, theirs.event.OccurredAt, func(ours *storedEvent) {
+			// An earlier merge may have moved the opt-out to a consent that is gone by now.
+			moved := movedTo(*theirs.event, ours.at)
+			wasMoved := ours.event.SentAt() == moved.SentAt() && ours.event.ID() == moved.ID()
+			if wasMoved || cancelsDespiteClock(&theirs, ours) {
+				*theirs.event = moved
 			}
-		}
-		kept = append(kept, survivor)
+		})
 	}
-	return kept
 }
 
-// moveToConsents moves an opt-out of the source to the last of the cluster's consents that it
-// cancels.
-func moveToConsents(txn *entryTxn, subject Key, optOut *storedEvent) {
-	event := optOut.event
-	sentAt := event.SentAt()
+// movedClusterOptOuts returns a copy of each opt-out of the cluster that cancels a consent which
+// only the source has. The copy has the time of that consent, so it also survives the consent's
+// replay. The original has to stay, because retractions refer to its id, which includes its time.
+func movedClusterOptOuts(
+	txn *entryTxn, subject Key, consents []*storedEvent, inCluster map[consent.EventID]storedEvent,
+) (copies []storedEvent) {
+	// Only the last consent that an opt-out cancels matters.
+	isDecided := map[eventPosition]bool{}
+	for _, given := range slices.Backward(consents) {
+		_, isKnown := inCluster[given.event.ID()]
+		from := max(given.at, consent.MaxClockSkew) - consent.MaxClockSkew
 
-	eachEventWithinSkew(txn, subject, event.OccurredAt, func(ours *storedEvent) {
-		if cancelsDespiteClock(optOut, ours) {
-			event.OccurredAt, event.MovedBy = ours.at, ours.at-sentAt
-		}
-	})
+		eachEventWithinSkew(txn, subject, from, func(ours *storedEvent) {
+			if isDecided[ours.eventPosition] || !cancelsDespiteClock(ours, given) {
+				return
+			}
+			isDecided[ours.eventPosition] = true
+
+			if !isKnown && !isRetractedIn(txn, subject, ours.event) {
+				copied := *ours
+				copied.event = new(movedTo(*ours.event, given.at))
+				copies = append(copies, copied)
+			}
+		})
+	}
+	return copies
 }
 
-// removeCanceled removes the permissions that the cluster's opt-outs cancel from a consent of the
-// source. Moving those opt-outs instead would change their ids, which retractions refer to.
-func removeCanceled(txn *entryTxn, subject Key, given *storedEvent) {
-	scope := &given.event.Scope
-	from := max(given.at, consent.MaxClockSkew) - consent.MaxClockSkew
-
-	eachEventWithinSkew(txn, subject, from, func(ours *storedEvent) {
-		if cancelsDespiteClock(ours, given) && !isRetractedIn(txn, subject, ours.event) {
-			others := slices.Clone(scope.Permissions)
-			scope.Permissions = slices.DeleteFunc(others, ours.event.Covers)
+// consentsIn returns the consents in history[first:end] that aren't retracted. plain has the events
+// of the whole history.
+func consentsIn(
+	history []storedEvent, plain []consent.Event, first, end int,
+) (consents []*storedEvent) {
+	retractedBy := consent.Retractions(plain)
+	for i := first; i < end; i++ {
+		isRetracted := i < len(retractedBy) && retractedBy[i] >= 0
+		if isConsent(&plain[i]) && !isRetracted {
+			consents = append(consents, &history[i])
 		}
-	})
+	}
+	return consents
+}
+
+// movedTo returns an opt-out with a corrected time.
+func movedTo(optOut consent.Event, at consent.Time) consent.Event {
+	optOut.MovedBy = at - optOut.SentAt()
+	optOut.OccurredAt = at
+	return optOut
 }
 
 // eachEventWithinSkew visits the cluster's events from the given time until MaxClockSkew later.

@@ -60,3 +60,64 @@ func TestMergeCorrectsSlowClock(t *testing.T) {
 		}
 	}
 }
+
+// The source has an ordinary consent, which the merge leaves to a replay.
+func TestReplayAfterMergeKeepsSlowOptOut(t *testing.T) {
+	t.Parallel()
+	at := firstStamp + hour
+	for name, optOut := range map[string]consent.Event{
+		"withdrawal": event(consent.Withdrawn, at-minute, "ads"),
+		"erasure":    event(consent.Erased, at-minute),
+	} {
+		for _, withdrawnAt := range []string{"cluster", "source"} {
+			t.Run(name+"/"+withdrawnAt, func(t *testing.T) {
+				cluster, source := newRetentionFeeder(t), newRetentionFeeder(t)
+				giving, withdrawing := source, cluster
+				if withdrawnAt == "source" {
+					giving, withdrawing = cluster, source
+				}
+
+				giving.stamp, withdrawing.stamp = at, at+minute
+				giving.write(nthKey(1), granted(at, "ads"))
+				withdrawing.write(nthKey(1), optOut)
+
+				cluster.stamp = at + hour
+				backup := snapshotOf(t, source.store)
+				cluster.merge(backup)
+				if added := cluster.merge(backup).Added; added != 0 {
+					t.Errorf("second merge added %d events, want 0", added)
+				}
+
+				cluster.write(nthKey(1), granted(at, "ads"))
+				if got := cluster.decide(nthKey(1), "ads"); got == consent.ReasonConsent {
+					t.Errorf("decision after the replay = %v, want a denial", got)
+				}
+			})
+		}
+	}
+}
+
+// The cluster's slow withdrawal cancels only a part of the source's consent.
+func TestMergedConsentStaysRetractable(t *testing.T) {
+	t.Parallel()
+	at := firstStamp + hour
+	given := granted(at, "ads", "calls/phone")
+	given.Terms.ExpiresAt = at + 24*hour
+
+	cluster, source := newRetentionFeeder(t), newRetentionFeeder(t)
+	source.stamp, cluster.stamp = at, at+minute
+	source.write(nthKey(1), given)
+	cluster.write(nthKey(1), event(consent.Withdrawn, at-minute, "calls/phone"))
+
+	cluster.stamp = at + hour
+	cluster.merge(snapshotOf(t, source.store))
+	if got := cluster.decide(nthKey(1), "ads"); got != consent.ReasonConsent {
+		t.Fatalf("decision after the first merge = %v, want CONSENT", got)
+	}
+
+	source.retractDated(nthKey(1), given)
+	cluster.merge(snapshotOf(t, source.store))
+	if got := cluster.decide(nthKey(1), "ads"); got == consent.ReasonConsent {
+		t.Errorf("decision after merging the retraction = %v, want a denial", got)
+	}
+}

@@ -134,8 +134,7 @@ func TestMergeSkipsConsentsOfPurgedTenant(t *testing.T) {
 		f.write(withdrawn, event(consent.Withdrawn, 0, "ads"))
 		f.purge()
 		want := MergeReport{
-			Added: 1, MissingConsents: 1,
-			AddedTenants: []string{testTenant}, WithoutConsents: []string{testTenant},
+			Added: 1, AddedTenants: []string{testTenant}, WithoutConsents: []string{testTenant},
 			Policies: []MergedPolicy{{Tenant: testTenant, Source: 2, After: 2}},
 		}
 		if isRecreated {

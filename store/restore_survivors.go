@@ -281,12 +281,12 @@ func (k *survivorKeeper) add(subject Key, history []storedEvent, first, end int)
 	if k.merge != nil {
 		hasLostOptOuts := isForgotten || k.merge.mayBePurged(replaced.Tenant())
 		survivors = withoutDeleted(txn, subject, survivors, plain, hasLostOptOuts)
-		if !isForgotten {
+		if !hasLostOptOuts {
 			omitted := omittedEvents(plain, first, end, survivors)
 			erasedAt := max(replaced.ErasedAt(), k.backup.ErasedAt())
 			k.missingConsents += countMissingConsents(txn, subject, omitted, erasedAt)
 		}
-		survivors = withCorrectedClocks(txn, subject, survivors, history)
+		moveSourceOptOuts(txn, subject, survivors, history)
 	}
 
 	isShort := len(chunk) < k.chunkLength()
@@ -315,9 +315,17 @@ func (k *survivorKeeper) add(subject Key, history []storedEvent, first, end int)
 	tenant := k.tenants[replaced.Tenant()]
 	k.addLostSubmissions(subject, s, tenant)
 
+	var moved []storedEvent
+	if k.merge != nil {
+		moved = movedClusterOptOuts(txn, subject, consentsIn(history, plain, first, end), inBackup)
+	}
+
 	txn.ordinal = k.next
 	for _, survivor := range survivors {
 		k.writeSurvivor(tenant, survivor.Event, &history[survivor.Of], inBackup)
+	}
+	for i := range moved {
+		k.writeSurvivor(tenant, *moved[i].event, &moved[i], inBackup)
 	}
 	k.next = txn.ordinal
 

@@ -149,7 +149,7 @@ func (o *mergeOutput) printMissingConsents(w io.Writer) {
 		fmt.Fprintln(w, "consents that only the source had: 0")
 	default:
 		fmt.Fprintf(w, "consents that only the source had: %d. They weren't added, so replay the "+
-			"consents that the source received up to %s\n", *missing, o.SourceAsOf)
+			"consents that the source received up to %s, with their original times\n", *missing, o.SourceAsOf)
 	}
 }
 
@@ -160,8 +160,8 @@ func (o *mergeOutput) printTenants(w io.Writer) {
 	}
 
 	for _, tenant := range o.WithoutConsents {
-		fmt.Fprintf(w, "tenant %s: added no consents, because the cluster may have purged it\n",
-			tenant)
+		fmt.Fprintf(w, "tenant %s: added no consents, because the cluster may have purged it. They "+
+			"aren't counted above. Replay them only if you have never purged this tenant\n", tenant)
 	}
 }
 
