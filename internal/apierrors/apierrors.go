@@ -53,8 +53,8 @@ const LostWritesKey = "lost_writes"
 // has. Replicas send its text to older caches.
 var ErrCacheAhead = WithText(consent.ErrLostWrites, "this cache has seen writes that the cluster "+
 	"no longer has, for example because a disk was reverted to a snapshot. Replay the opt-outs "+
-	"since then, and then restart the process that has the cache: the sidecar, or the application "+
-	"if it uses the in-process cache. See \"Cache ahead of the cluster\" in docs/repair.md")
+	"and erasures since the snapshot, and then restart the sidecar, or the application if it uses "+
+	"the in-process cache. See \"Cache ahead of the cluster\" in docs/repair.md")
 
 // OtherClusterKey is the metadata key that marks the errors of a sidecar whose replicas have become
 // another cluster. Clients must not fail over to those replicas.

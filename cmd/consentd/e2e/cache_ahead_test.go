@@ -8,12 +8,13 @@ import (
 	"github.com/consentd/consentd/client"
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/test/clitest"
+	"github.com/consentd/consentd/internal/test/logtest"
 	"github.com/consentd/consentd/internal/test/testlong"
 	"github.com/consentd/consentd/internal/test/testrace"
 	"github.com/consentd/consentd/internal/test/testwait"
 )
 
-const cacheAheadAdvice = "Replay the opt-outs since then, and then restart"
+const cacheAheadAdvice = "Replay the opt-outs and erasures since the snapshot, and then restart"
 
 // revertedVolumes reverts the disks of all replicas, under two sidecars and two in-process caches.
 func (r *repair) revertedVolumes() {
@@ -48,6 +49,8 @@ func (r *repair) revertedVolumes() {
 		wantReason(application, "anna", consent.ReasonWithdrawn)
 	}
 
+	watch := r.startWatch(sidecar.Addr)
+
 	for _, m := range r.Members {
 		m.Kill(r.t)
 	}
@@ -67,8 +70,12 @@ func (r *repair) revertedVolumes() {
 	// The opt-outs are replayed through a sidecar, and the log grows past its former length.
 	r.withdraw(sidecar.Addr, "anna")
 	r.withdraw(sidecar.Addr, "dora")
+	clitest.Must(r.t, sidecar.Addr, "record", "erase", "bert") // reads the history for a receipt
 	r.optOut(sidecar.Addr, 60)
 	wantAllStale()
+	if got := strings.Count(watch.String(), "interrupted"); got > 10 {
+		r.t.Errorf("watch reported %d interruptions, want it to wait for the repair", got)
+	}
 
 	restarted.Stop(r.t)
 	r.waitAnswer(clitest.Plain.Sidecar(r.t, addrs).Addr, "dora", "WITHDRAWN")
@@ -78,6 +85,27 @@ func (r *repair) revertedVolumes() {
 	for _, application := range applications {
 		wantReason(application, "dora", consent.ReasonWithdrawn)
 	}
+}
+
+// startWatch watches Dora's permission until the test ends, and returns the command's output.
+func (r *repair) startWatch(addr string) *logtest.Recorder {
+	r.t.Helper()
+	output := new(logtest.Recorder)
+	watch := clitest.Plain.Command(r.t, "watch", repairedPermission, "--addr", addr,
+		"--ids", clitest.WriteFile(r.t, "ids.txt", "dora\n"))
+	watch.Stdout, watch.Stderr = output, output
+	if err := watch.Start(); err != nil {
+		r.t.Fatal(err)
+	}
+	r.t.Cleanup(func() {
+		_ = watch.Process.Kill()
+		_ = watch.Wait()
+	})
+
+	testwait.For(r.t, "the watch to begin", func() bool {
+		return strings.Contains(output.String(), "dora")
+	})
+	return output
 }
 
 // wantSidecarAhead checks that a sidecar is ready, and fails every kind of check with the advice.

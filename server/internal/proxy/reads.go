@@ -29,8 +29,8 @@ type hasAge interface {
 	GetAge() *durationpb.Duration
 }
 
-// read sends a request to a replica, and fills in the response. The response is at least as new as
-// the local state.
+// read sends a request to a replica, and fills in the response. Unless checks are suspended, the
+// response is at least as new as the local state.
 func (p *Proxy) read(
 	ctx context.Context, method string, r readRequest, response proto.Message,
 ) error {
@@ -39,9 +39,15 @@ func (p *Proxy) read(
 		return err
 	}
 
-	// Forward reads even if lost writes have suspended checks. The replica rejects any read that
-	// involves a decision.
-	return p.readAt(ctx, p.views.DespiteLoss(view), method, r, response)
+	if view.Bound > 0 {
+		return p.readAt(ctx, view, method, r, response)
+	}
+
+	// Forward reads even if lost writes have suspended checks, because an erasure's receipt needs
+	// them. The replica may never reach the local revision then, so the read doesn't require it.
+	namesRevision := r.GetConsistency().GetAtLeast() != ""
+	invoke := func(ctx context.Context) error { return p.invoke(ctx, method, r, response) }
+	return p.callFresh(ctx, p.views.DespiteLoss(view), namesRevision, response, invoke)
 }
 
 // decide is like read, but fails while checks are suspended. The replica may not know that it lacks
