@@ -129,7 +129,11 @@ func TestAbandoningWithoutAnEpoch(t *testing.T) {
 
 	t.Run("short deadline", func(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
-			c := newClusterWithLoss(t, nil)
+			// The removal itself then takes six seconds.
+			c := newClusterWithLoss(t, func(o *Options) {
+				o.MaxStaleness = 30 * time.Second
+				o.tuning.electionTimeout = 1500 * time.Millisecond
+			})
 			piece := store.Command{Restore: &store.RestoreCommand{Epoch: 5, Replace: true}}
 			if _, err := c.node("n2").commit(t.Context(), piece); err != nil {
 				t.Fatal(err)

@@ -30,22 +30,23 @@ import (
 // known to have lost acknowledged writes. All Views are stale in that case. It is lock-free.
 func (n *Node) LostWrites() error { return n.notes.Loss() }
 
-var errEpochTimeout = errors.New("the state transfer didn't finish in half of the call's timeout")
+var errEpochTimeout = errors.New("the state transfer didn't fit the call's timeout")
 
 // resetCaches starts a new epoch with the cluster's current state. A cache that has seen lost
 // writes is ahead of the log, and answers no checks for the rest of its epoch.
 //
 // Callers with a deadline, such as older versions of the CLI, expect a quick removal. resetCaches
-// leaves them half of their time, and returns errEpochTimeout if the other half isn't enough.
+// uses half of their spare time, and returns errEpochTimeout if that isn't enough.
 func (n *Node) resetCaches(ctx context.Context) error {
 	if deadline, ok := ctx.Deadline(); ok {
+		// Before the leader removes a stopped member, it waits this long for it to become healthy.
+		removalTime := electionsPerBound * n.options.tuning.electionTimeout
+		spare := time.Until(deadline) - removalTime
+
 		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeoutCause(ctx, time.Until(deadline)/2, errEpochTimeout)
+		ctx, cancel = context.WithTimeoutCause(ctx, spare/2, errEpochTimeout)
 		defer cancel()
 	}
-
-	n.restoreActivity.setStage("starting a new epoch")
-	defer n.restoreActivity.setStage("")
 
 	// Wait for a pending restore to end. If a replica crashed during an earlier attempt, its state
 	// transfer has to expire first.

@@ -52,7 +52,7 @@ type ClusterServiceClient interface {
 	// RemoveMember removes a replica from the cluster. The replica can't rejoin under the same id
 	// with its old data. Removing a replica that may hold the last copy of acknowledged writes
 	// requires gone_for_good. If that abandons lost writes, the call first starts a new epoch, which
-	// takes as long as a restore, and may use half of the time until the call's deadline.
+	// takes as long as a restore, and is skipped if it doesn't fit the call's deadline.
 	RemoveMember(ctx context.Context, in *RemoveMemberRequest, opts ...grpc.CallOption) (*RemoveMemberResponse, error)
 	// PromoteMember promotes a learner to a voter. The learner must have caught up.
 	PromoteMember(ctx context.Context, in *PromoteMemberRequest, opts ...grpc.CallOption) (*PromoteMemberResponse, error)
@@ -277,7 +277,7 @@ type ClusterServiceServer interface {
 	// RemoveMember removes a replica from the cluster. The replica can't rejoin under the same id
 	// with its old data. Removing a replica that may hold the last copy of acknowledged writes
 	// requires gone_for_good. If that abandons lost writes, the call first starts a new epoch, which
-	// takes as long as a restore, and may use half of the time until the call's deadline.
+	// takes as long as a restore, and is skipped if it doesn't fit the call's deadline.
 	RemoveMember(context.Context, *RemoveMemberRequest) (*RemoveMemberResponse, error)
 	// PromoteMember promotes a learner to a voter. The learner must have caught up.
 	PromoteMember(context.Context, *PromoteMemberRequest) (*PromoteMemberResponse, error)

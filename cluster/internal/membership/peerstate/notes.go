@@ -401,8 +401,9 @@ func (n *Notes) CheckLastCopy(id string) error {
 	if !stop.GetHasLastCopy() {
 		return nil
 	}
-	return nodeerr.Refuse("%s has stopped: %s. If its data is lost, run 'consentd cluster remove "+
-		"%s --gone-for-good'", id, DescribeStop(stop), id)
+	return nodeerr.Refuse("%s has stopped: %s. If its data is lost, first replay all opt-outs "+
+		"and erasures that the cluster may lack, and then run 'consentd cluster remove %s "+
+		"--gone-for-good'", id, DescribeStop(stop), id)
 }
 
 // Peers returns the other members at their last reported addresses, or else at their addresses in

@@ -81,7 +81,7 @@ func describeLoss(id string, stop *consentv1.MemberStop) string {
 	}
 
 	return fmt.Sprintf("%s, and answers no checks until they are merged or abandoned. Stop %s. "+
-		"%s. If its data is gone, first record the withdrawals%s again, and then run '%s "+
+		"%s. If its data is gone, first replay all opt-outs and erasures%s, and then run '%s "+
 		"--gone-for-good'. These commands need a leader",
 		raftfix.ErrCommittedLost, id, repair.Steps(commands...), since, removal)
 }

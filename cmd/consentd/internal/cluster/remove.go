@@ -25,8 +25,8 @@ If a stopped replica is known to hold the only copy of acknowledged writes, the 
 remove it until its data is merged. The error message lists the commands for that.
 
 If that replica's disk is lost, --gone-for-good forces the removal and abandons the writes. A
-cluster that stopped answering checks because of them then resumes, so record the missing
-withdrawals again first. 'consentd cluster status' shows the time from which writes are missing.
+cluster that stopped answering checks because of them then resumes, so first replay all missing
+opt-outs and erasures. 'consentd cluster status' shows the time from which writes are missing.
 
 Such a cluster first starts a new epoch, which resets all caches. That takes as long as a restore,
 and only opt-outs are recorded meanwhile. The command waits as long as it makes progress. If it is
@@ -101,7 +101,8 @@ func printRemoval(c *cli.Context, id string, reply *consentv1.RemoveMemberRespon
 		out = append(out,
 			cli.Member{Name: "writes_missing_since", Value: cli.OutputTime(lost.GetMissingSince())})
 		text += "\nwarning: acknowledged writes since " + since + " are missing, including " +
-			"withdrawals: replay them from your application logs before you contact anyone"
+			"opt-outs and erasures: replay them from your application logs before you contact " +
+			"anyone"
 	} else {
 		// The cluster can't know whether a stopped replica has writes that it has lost.
 		c.Messagef("note: if %s has readable data that you haven't merged, it may include "+
@@ -112,7 +113,8 @@ func printRemoval(c *cli.Context, id string, reply *consentv1.RemoveMemberRespon
 	if reply.GetNewEpoch() {
 		out = append(out, cli.Member{Name: "new_epoch", Value: true})
 		text += "\nthe cluster has started a new epoch, so sidecars and in-process caches " +
-			"recover without a restart"
+			"recover without a restart, unless you have also run force-new\n" +
+			"restart the outbox workers, and retry any writes that were rejected with RESTORING"
 	}
 	if cause := missingEpochCause(reply); cause != "" {
 		out = append(out, cli.Member{Name: "restart_clients", Value: true})
