@@ -155,7 +155,7 @@ func TestUndoBadDeployWithResending(t *testing.T) {
 			d := newDeploy(t, 40)
 
 			// Events are backdated instead of waiting as the page says.
-			fromRepairPage(t, `events are ten minutes old`)
+			fromRepairPage(t, `last event is ten minutes old`)
 			const wait = 10 * time.Minute
 			d.backdatedBy = wait
 			d.visitAll(d.people[:20])
