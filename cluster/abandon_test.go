@@ -50,7 +50,7 @@ func TestAbandoningLostWritesStartsAnEpoch(t *testing.T) {
 
 		"after Ctrl-C": func(t *testing.T, c *testCluster) {
 			t.Helper()
-			c.delay("n3", "n2", 100*time.Millisecond)
+			c.delay("n3", "n2", 10*time.Millisecond) // leaves time to interrupt the transfer
 			defer c.heal()
 
 			ctx, cancel := context.WithCancel(t.Context())
@@ -66,6 +66,7 @@ func TestAbandoningLostWritesStartsAnEpoch(t *testing.T) {
 			_, err := c.node("n3").AbandonMember(ctx, "n1")
 			wantError(t, err, context.Canceled)
 			c.wantNoAnswers("n1", "n2", "n3")
+			wantWithdrawal(t, c.node("n2"), "bert")
 		},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -149,7 +149,8 @@ func (o *mergeOutput) printMissingConsents(w io.Writer) {
 		fmt.Fprintln(w, "consents that only the source had: 0")
 	default:
 		fmt.Fprintf(w, "consents that only the source had: %d. They weren't added, so replay the "+
-			"consents that the source received up to %s, with their original times\n", *missing, o.SourceAsOf)
+			"consents that the source received up to %s, with their original times\n",
+			*missing, o.SourceAsOf)
 	}
 }
 
