@@ -190,17 +190,17 @@ purposes:
 `
 	addr := clitest.StartServer(t, "--policy", clitest.WriteFile(t, "policy.yaml", policy))
 	yesterday := testtcf.Day(time.Now().AddDate(0, 0, -1))
-	at := func(hour time.Duration) string {
-		return " --at " + yesterday.Add(hour*time.Hour).Format(time.RFC3339)
+	at := func(sinceMidnight time.Duration) string {
+		return " --at " + yesterday.Add(sinceMidnight).Format(time.RFC3339)
 	}
 
-	signal := "record signal anna --gpc" + at(9)
+	signal := "record signal anna --gpc" + at(9*time.Hour)
 	stderrOf(t, addr, signal, "")
 	retractBlocking(t, addr, "anna")
 	stderrOf(t, addr, advisedCommand.FindStringSubmatch(stderrOf(t, addr, signal, ""))[1], "")
 
-	stderrOf(t, addr, "record signal anna --tc-string "+testtcf.AcceptAll(yesterday).String()+at(10),
-		"")
+	acceptance := testtcf.AcceptAll(yesterday).String()
+	stderrOf(t, addr, "record signal anna --tc-string "+acceptance+at(10*time.Hour), "")
 	if got, want := answerFor(t, addr, "anna"), "DENY OBJECTED_MARKETING"; got != want {
 		t.Errorf("answer after a later TC string = %s, want %s", got, want)
 	}
