@@ -66,6 +66,9 @@ func (r *repair) revertedVolumes() {
 		}
 	}
 	wantAllStale()
+	testwait.For(r.t, "the watch to print the advice", func() bool {
+		return strings.Contains(watch.String(), cacheAheadAdvice)
+	})
 
 	// The opt-outs are replayed through a sidecar, and the log grows past its former length.
 	r.withdraw(sidecar.Addr, "anna")
@@ -74,7 +77,7 @@ func (r *repair) revertedVolumes() {
 	r.optOut(sidecar.Addr, 60)
 	wantAllStale()
 	if got := strings.Count(watch.String(), "interrupted"); got > 10 {
-		r.t.Errorf("watch reported %d interruptions, want it to wait for the repair", got)
+		r.t.Errorf("watch reported %d interruptions, want one for each cause", got)
 	}
 
 	restarted.Stop(r.t)

@@ -144,23 +144,12 @@ func (w *watcher) run(ctx context.Context, timeout time.Duration) error {
 		if err := w.out.interrupted(err); err != nil {
 			return err
 		}
-		if err := w.waitResumed(ctx); err != nil {
-			return err
-		}
-	}
-}
 
-// waitResumed is like waitReady without a timeout, but also waits while checks are suspended, as
-// after lost writes. The near cache is ready in that state.
-func (w *watcher) waitResumed(ctx context.Context) error {
-	for {
-		if err := w.waitReady(ctx, 0); err != nil {
+		// After lost writes, the near cache is ready, and follow fails again at once.
+		if err := ctxsleep.For(ctx, watchInterval); err != nil {
 			return err
 		}
-		if w.near.LostWrites() == nil && w.near.Migrating() == nil {
-			return nil
-		}
-		if err := ctxsleep.For(ctx, watchInterval); err != nil {
+		if err := w.waitReady(ctx, 0); err != nil {
 			return err
 		}
 	}

@@ -77,6 +77,9 @@ const (
 )
 
 func (w *watcher) begin(ctx context.Context) error {
+	if err := w.near.LostWrites(); err != nil {
+		return err
+	}
 	view, err := w.near.View(ctx, consent.Consistency{})
 	if err != nil {
 		return err
@@ -116,7 +119,7 @@ func (w *watcher) follow(ctx context.Context) error {
 			return ctx.Err()
 		}
 
-		if err := w.near.Ready(); err != nil {
+		if err := cmp.Or(w.near.Ready(), w.near.LostWrites()); err != nil {
 			return err
 		}
 		if streams() != first {

@@ -33,6 +33,7 @@ type watchOutput struct {
 	json     *json.Encoder // wraps the buffered writer above
 	complete bool          // all answers were printed at least once
 	aliveAt  time.Time     // time of the last "current" line
+	cause    string        // why the watch is interrupted; empty while its answers are current
 }
 
 // watchHeartbeat is the interval between heartbeat lines.
@@ -99,6 +100,7 @@ var causeText = map[watchCause]string{
 // current marks the end of a full set of answers.
 func (o *watchOutput) current(reasons []consent.Reason) error {
 	o.complete, o.aliveAt = true, time.Time{}
+	o.cause = ""
 	if o.cli.Format != cli.FormatTable {
 		return o.heartbeat(len(reasons))
 	}
@@ -124,9 +126,14 @@ func (o *watchOutput) heartbeat(subjects int) error {
 }
 
 // interrupted warns that the watch was interrupted, so the answers may be stale until they are all
-// printed again.
+// printed again. It doesn't repeat the warning while the cause stays the same.
 func (o *watchOutput) interrupted(why error) error {
 	text, _ := o.cli.ErrorText(why)
+	if text == o.cause {
+		return nil
+	}
+
+	o.cause = text
 	if o.cli.Format == cli.FormatTable {
 		o.cli.Messagef("watch interrupted, results may be stale: %s", text)
 		return nil
