@@ -4,6 +4,7 @@ import (
 	"errors"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/consentd/consentd/client"
 	"github.com/consentd/consentd/consent"
@@ -121,10 +122,12 @@ func (r *repair) wantSidecarAhead(sidecar *clitest.ServerProcess) {
 	})
 
 	list := clitest.WriteFile(r.t, "ids.txt", "anna\nuncached\n")
+	past := time.Now().Add(-time.Second).Format(time.RFC3339)
 	for _, command := range [][]string{
 		{"check", "uncached", repairedPermission},
 		{"check", "anna", repairedPermission, "--fully-consistent"},
 		{"check", "anna", repairedPermission, "--explain"},
+		{"check", "anna", repairedPermission, "--at", past},
 		{"segment", repairedPermission, "--in", list},
 	} {
 		got := clitest.Ask(r.t, sidecar.Addr, command...)

@@ -77,11 +77,15 @@ func (p *Proxy) Explain(
 	response := new(consentv1.ExplainResponse)
 
 	var err error
-	if r.GetAt() != nil {
+	switch {
+	case r.GetAt() == nil:
+		err = p.decide(ctx, method, r, response)
+	case p.isSuspended(ctx):
+		// Lost writes may affect a past decision too.
+		err = consent.ErrStale
+	default:
 		// Point-in-time results can't go stale, so the call may outlast the staleness bound.
 		err = p.invoke(ctx, method, r, response)
-	} else {
-		err = p.decide(ctx, method, r, response)
 	}
 	if err != nil {
 		return response, err
@@ -91,6 +95,12 @@ func (p *Proxy) Explain(
 		return response, errNotConsidered
 	}
 	return response, nil
+}
+
+// isSuspended reports whether this sidecar has suspended its checks, as after lost writes.
+func (p *Proxy) isSuspended(ctx context.Context) bool {
+	view, err := p.views.View(ctx, consent.Consistency{})
+	return err == nil && view.Bound == 0
 }
 
 // errNotConsidered is returned when a replica ignored aliases or signals, and may therefore have
