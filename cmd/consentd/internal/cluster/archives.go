@@ -27,14 +27,22 @@ type archiveFormat struct {
 // The files are redirected, because GNU tar takes a name with a colon for a remote host.
 var (
 	gzipFormat = archiveFormat{
-		name: "gzip", unpack: "gzip -dc < %s > %s", result: "%s", filter: "gzip -dc",
+		name:   "gzip",
+		unpack: "gzip -dc < %s > %s",
+		result: "%s",
+		filter: "gzip -dc",
 	}
 	tarFormat = archiveFormat{
-		name: "tar.gz", unpack: "mkdir %[2]s && tar -xzf - -C %[2]s < %[1]s",
-		result: "the backup in %s/", filter: "tar -xzOf -",
+		name:   "tar.gz",
+		unpack: "mkdir %[2]s && tar -xzf - -C %[2]s < %[1]s",
+		result: "the backup in %s/",
+		filter: "tar -xzOf -",
 	}
 	zipFormat = archiveFormat{
-		name: "ZIP", unpack: "unzip %s -d %s", result: "the backup in %s/", filter: "funzip",
+		name:   "ZIP",
+		unpack: "unzip %s -d %s",
+		result: "the backup in %s/",
+		filter: "funzip",
 	}
 )
 
