@@ -4,7 +4,9 @@ import (
 	"context"
 	"crypto/tls"
 	"crypto/x509"
+	"errors"
 	"fmt"
+	"io"
 	"net"
 	"net/http"
 	"runtime"
@@ -25,7 +27,7 @@ import (
 	"google.golang.org/grpc/stats"
 )
 
-// roundCounter is an intake.Scheduler that counts the rounds of single checks.
+// roundCounter is an intake.Scheduler that counts the rounds of paced calls.
 type roundCounter struct {
 	rounds atomic.Int64
 	held   atomic.Pointer[chan struct{}] // if set, rounds wait until it is closed
@@ -170,7 +172,11 @@ func TestStatsHandlerSeesStandardPeers(t *testing.T) {
 // repeats is the number of calls or messages in a test: several rounds with GOMAXPROCS=1.
 const repeats = 100
 
-const checkJSON = `{"subject": "` + anna + `", "permissions": ["crm_storage"]}`
+const (
+	checkJSON   = `{"subject": "` + anna + `", "permissions": ["crm_storage"]}`
+	segmentJSON = `{"segment": {"permission": "crm_storage"}}` + "\n"
+	chunkJSON   = `{"subjects": {"ids": ["` + anna + `"]}}` + "\n"
+)
 
 // traffic is a kind of request, and whether a replica paces it.
 type traffic struct {
@@ -201,6 +207,38 @@ func sendBatch(t *testing.T, r *intakeRig) {
 			Permissions: []string{"crm_storage"},
 			Questions:   []*consentv1.CheckQuestion{{Subject: anna}},
 		}))
+}
+
+func sendList(t *testing.T, r *intakeRig) {
+	t.Helper()
+	sendChunks(t, r, 1)
+}
+
+// sendChunks sends a segment with one id in each chunk.
+func sendChunks(t *testing.T, r *intakeRig, chunks int) {
+	t.Helper()
+	stream := must[consentv1.PermissionService_CheckSegmentClient](t)(
+		r.permissions.CheckSegment(background(t)))
+	send := func(request *consentv1.CheckSegmentRequest) {
+		if err := stream.Send(request); err != nil {
+			t.Fatal(err)
+		}
+	}
+
+	send(&consentv1.CheckSegmentRequest{Message: &consentv1.CheckSegmentRequest_Segment{
+		Segment: &consentv1.Segment{Permission: "crm_storage"},
+	}})
+	for range chunks {
+		send(&consentv1.CheckSegmentRequest{Message: &consentv1.CheckSegmentRequest_Subjects{
+			Subjects: &consentv1.SubjectList{Ids: []string{anna}},
+		}})
+		must[*consentv1.CheckSegmentResponse](t)(stream.Recv())
+	}
+
+	_ = stream.CloseSend() // Recv reports an error
+	if _, err := stream.Recv(); !errors.Is(err, io.EOF) {
+		t.Fatalf("Recv() after the last chunk = %v, want EOF", err)
+	}
 }
 
 func sendOptOut(t *testing.T, r *intakeRig) {
@@ -252,6 +290,11 @@ var (
 var grpcTraffic = []traffic{
 	{"checks", true, repeated(sendCheck)},
 	{"batches", true, repeated(sendBatch)},
+	{"lists", true, repeated(sendList)},
+	{"segment", false, func(t *testing.T, r *intakeRig) {
+		t.Helper()
+		sendChunks(t, r, repeats)
+	}},
 	{"opt-outs", false, repeated(sendOptOut)},
 	{"probes", false, repeated(sendProbe)},
 	{"stream", false, sendStream},
@@ -266,6 +309,9 @@ var httpTraffic = []traffic{
 	{"checks", true, repeated(sendHTTPCheck)},
 	{"batches", true, repeated(overHTTP(http.MethodPost, "/v1/checks",
 		`{"permissions": ["crm_storage"], "questions": [{"subject": "`+anna+`"}]}`))},
+	{"lists", true, repeated(overHTTP(http.MethodPost, "/v1/segments", segmentJSON+chunkJSON))},
+	{"segment", false, overHTTP(http.MethodPost, "/v1/segments",
+		segmentJSON+strings.Repeat(chunkJSON, repeats))},
 	{"forward auth", true, repeated(func(t *testing.T, r *intakeRig) {
 		t.Helper()
 		const path = gateway.ForwardAuthPath + "?permission=crm_storage"
@@ -285,7 +331,7 @@ var httpTraffic = []traffic{
 		strings.Repeat(`{"check": `+checkJSON+"}\n", repeats))},
 }
 
-func TestReplicaPacesOnlySingleChecks(t *testing.T) {
+func TestReplicaPacesOnlyCallsWithChecks(t *testing.T) {
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
 	run := func(name string, kind socketKind, sent traffic) {
 		t.Run(name+"/"+sent.name, func(t *testing.T) {

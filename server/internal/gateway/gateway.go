@@ -88,7 +88,7 @@ type Options struct {
 	Authenticates bool
 	// Stats observes all calls. It may be nil.
 	Stats stats.Handler
-	// Intake paces single checks and new connections. It may be nil.
+	// Intake paces checks, lists and new connections. It may be nil.
 	Intake *intake.Queue
 	// MaxConnectionAge is the age at which clients are asked to reconnect, or 0 for no limit.
 	MaxConnectionAge time.Duration

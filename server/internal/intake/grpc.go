@@ -16,21 +16,25 @@ import (
 
 // Waiting in an interceptor would be too late for gRPC: the server would go on reading, and start
 // up to 1,024 goroutines per connection. So a connection counts the calls in the bytes that it
-// reads, and pays for them before its next read. It does so only after the interceptor has seen a
-// single check on it. The messages of a stream aren't calls, and cost nothing.
+// reads, and pays for them before its next read. It does so only after an interceptor has seen a
+// check or a list on it. The messages of a stream aren't calls, and cost nothing.
 //
 // grpc.InTapHandle could count only the checks, but it adds an allocation to every call.
 
-// ServerOptions returns options that install the credentials and the unary interceptor, and that
-// pace the TCP and Unix connections with single checks.
+// ServerOptions returns options that install the credentials and the interceptors, and that pace
+// the TCP and Unix connections with checks or lists.
 func (q *Queue) ServerOptions(
-	creds credentials.TransportCredentials, intercept grpc.UnaryServerInterceptor,
+	creds credentials.TransportCredentials,
+	unary grpc.UnaryServerInterceptor,
+	stream grpc.StreamServerInterceptor,
 ) []grpc.ServerOption {
 	if q != nil {
 		paced := &pacedCredentials{TransportCredentials: creds, queue: q}
-		creds, intercept = paced, paced.noteCalls(intercept)
+		creds, unary, stream = paced, paced.noteCalls(unary), paced.noteStreams(stream)
 	}
-	return []grpc.ServerOption{grpc.Creds(creds), grpc.UnaryInterceptor(intercept)}
+	return []grpc.ServerOption{
+		grpc.Creds(creds), grpc.UnaryInterceptor(unary), grpc.StreamInterceptor(stream),
+	}
 }
 
 // pacedCredentials wraps connections after their handshake. A listener can't do that, because gRPC
@@ -80,6 +84,21 @@ func (p *pacedCredentials) noteCalls(
 	}
 }
 
+// noteStreams is like noteCalls for streaming methods, of which a list is one.
+func (p *pacedCredentials) noteStreams(
+	next grpc.StreamServerInterceptor,
+) grpc.StreamServerInterceptor {
+	return func(
+		service any, stream grpc.ServerStream, info *grpc.StreamServerInfo,
+		handler grpc.StreamHandler,
+	) error {
+		if c := p.connOf(stream.Context()); c != nil {
+			c.noteCall(info.FullMethod)
+		}
+		return next(service, stream, info, handler)
+	}
+}
+
 // connOf returns the connection of a call, or nil if it is closed or isn't wrapped.
 func (p *pacedCredentials) connOf(ctx context.Context) *conn {
 	from, ok := peer.FromContext(ctx)
@@ -116,7 +135,7 @@ type conn struct {
 
 func (c *conn) noteCall(method string) {
 	switch {
-	case isSingleCheck(method):
+	case isPaced(method):
 		c.carriesChecks.Store(true)
 	case auth.IsWrite(method):
 		c.carriesWrites.Store(true)

@@ -1,8 +1,8 @@
-// Package intake keeps a flood of single checks from starving Raft and writes of CPU time.
+// Package intake keeps a flood of checks or lists from starving Raft and writes of CPU time.
 //
-// Each unary check has its own goroutine, and Go has no priorities. In a flood, every step of a
-// heartbeat or a write would wait behind thousands of runnable goroutines. A concurrency limit
-// doesn't help, because those goroutines haven't reached it yet.
+// Each unary check and each list has its own goroutine, and Go has no priorities. In a flood, every
+// step of a heartbeat or a write would wait behind thousands of runnable goroutines. A concurrency
+// limit doesn't help, because those goroutines haven't reached it yet.
 //
 // A [Queue] therefore starts checks in rounds, and waits for a network poll between two rounds. Go
 // polls as soon as a CPU has nothing to run, so a server with spare capacity hardly waits. On a
@@ -40,8 +40,8 @@ type Scheduler interface {
 	YieldToNetwork()
 }
 
-// Queue admits single checks in rounds, and rejects nothing. It is safe for concurrent use. A nil
-// Queue paces nothing.
+// Queue admits checks and lists in rounds, and rejects nothing. It is safe for concurrent use. A
+// nil Queue paces nothing.
 type Queue struct {
 	scheduler Scheduler
 	credit    atomic.Int64  // the remainder of the current round; negative once it is exceeded
@@ -56,12 +56,12 @@ func NewQueue(s Scheduler) *Queue {
 	return &Queue{scheduler: s, head: make(chan struct{}, 1), stopped: make(chan struct{})}
 }
 
-// AdmitHTTPCall waits for a round with room if the method is a single check.
+// AdmitHTTPCall waits for a round with room if the method is a check, a batch or a list.
 //
 // A check keeps its place after its deadline. If it left early, its client would send the next
 // request, and the server would spend its CPU time on reading requests and reporting timeouts.
 func (q *Queue) AdmitHTTPCall(method string) {
-	if q != nil && isSingleCheck(method) {
+	if q != nil && isPaced(method) {
 		q.admit(httpCheckCost)
 	}
 }
@@ -81,10 +81,12 @@ func (q *Queue) Stop() {
 	}
 }
 
-// isSingleCheck reports whether a method is a unary check or batch.
-func isSingleCheck(method string) bool {
+// isPaced reports whether applications call a method once for each of their own requests. A whole
+// audience uses the method of a list too, but is only one call.
+func isPaced(method string) bool {
 	return method == consentv1.PermissionService_Check_FullMethodName ||
-		method == consentv1.PermissionService_BatchCheck_FullMethodName
+		method == consentv1.PermissionService_BatchCheck_FullMethodName ||
+		method == consentv1.PermissionService_CheckSegment_FullMethodName
 }
 
 // admit waits until a round has room for the cost. A cost above a round's credit takes one round.
