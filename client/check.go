@@ -225,12 +225,12 @@ func (c *Client) checkRemote(
 		routeOf(ctx).replica().noteAnswer() // the shared stream reports its successes itself
 	case !mayHaveWaited:
 		c.noteCheck(c.lastServer(ctx, stream), err, began, limit)
-		if !share.isSplit && errors.Is(err, context.DeadlineExceeded) {
-			c.streams.noteTimeout(&r, limit, time.Since(began))
+		if r.stream != nil && !share.isSplit && errors.Is(err, context.DeadlineExceeded) {
+			r.stream.progress.TimedOut(r.sentAt, c.o.now())
 		}
 	}
 	if !mayHaveWaited {
-		c.noteDuration(&share, err)
+		c.noteDuration(ctx, &share, err)
 	}
 	return r, err
 }

@@ -18,21 +18,27 @@ import (
 // the backlog.
 
 const (
-	// maxUnansweredChecks is below the number of concurrent calls that a server admits from one
-	// caller by default.
-	maxUnansweredChecks = 3600
-	// minCheckWeight is the least that a check takes of the window. Larger checks take their size.
+	// maxAwaitedChecks is below the number of concurrent calls that a server admits from one caller
+	// by default.
+	maxAwaitedChecks = 3600
+	// minCheckWeight is the least that a check weighs. A larger check weighs its size.
 	minCheckWeight = 4 << 10
-	// windowBytes limits the unanswered checks of all streams.
-	windowBytes = maxUnansweredChecks * minCheckWeight
-	// streamBytes limits those of one stream to 900, because a server defers only 1,024 of them.
-	streamBytes = windowBytes / 4
+	// awaitedBytes limits the checks whose callers are waiting, on all streams.
+	awaitedBytes = maxAwaitedChecks * minCheckWeight
+	// windowBytes limits all unanswered checks, and a check counts awaitedFactor times while its
+	// caller waits. So canceled misses leave room for hits, but can't fill the memory.
+	windowBytes   = awaitedFactor * awaitedBytes
+	awaitedFactor = 8
+	// streamBytes limits a stream to 900 unanswered checks, because a server defers only 1,024.
+	streamBytes = awaitedBytes / 4
 	// maxCheckBytes keeps a full message below the server's limit. Larger checks are unary calls.
 	maxCheckBytes = 64<<10 - 1
 
 	// minAwaited checks are sent even if the server is behind, so that the client notices a
 	// recovery. With fewer, a fleet leaves the server idle too often.
 	minAwaited = 8
+	// minAwaitedAtSidecar leaves room for cache hits beside 3,000 misses/s that take over 50 ms.
+	minAwaitedAtSidecar = 160
 	// rejectionPause keeps callers that check in a loop from spinning on errBacklog, which would
 	// take the CPU time that the other checks need.
 	rejectionPause = 5 * time.Millisecond
@@ -43,8 +49,11 @@ var errBacklog = asError(apierrors.WithText(consent.ErrOverloaded, "the server i
 	"or slow: too many checks are waiting for answers. Send fewer checks, add capacity, or raise "+
 	"the timeout"))
 
-// weight returns the call's share of the window.
+// weight returns the call's share of the window until it is answered, or its stream ends.
 func (c *call) weight() int64 { return int64(max(c.size, minCheckWeight)) }
+
+// awaitedWeight returns that share while the caller waits.
+func (c *call) awaitedWeight() int64 { return awaitedFactor * c.weight() }
 
 // timeLeft returns the time until the call's deadline. Every check has one.
 func (c *call) timeLeft(ctx context.Context) time.Duration {
@@ -52,8 +61,8 @@ func (c *call) timeLeft(ctx context.Context) time.Duration {
 	return left
 }
 
-// place waits for room in the window, and puts a call on a stream, which later frees that room. It
-// also reports whether the caller must flush the stream's queue.
+// place waits for room in the window, and puts a call on a stream. It also reports whether the
+// caller must flush the stream's queue.
 func (p *streamPool) place(
 	ctx context.Context, c *call, required consent.Consistency,
 ) (s *checkStream, mustSend bool, err error) {
@@ -63,27 +72,9 @@ func (p *streamPool) place(
 
 	s, mustSend, err = p.enqueue(ctx, c, required)
 	if err != nil {
-		p.window.Release(c.weight())
+		p.window.Release(c.awaitedWeight())
 	}
 	return s, mustSend, err
-}
-
-// noteTimeout records a check that had its caller's whole timeout, and wasn't answered.
-func (p *streamPool) noteTimeout(r *reply, timeout, waited time.Duration) {
-	now := p.now()
-	if r.stream != nil {
-		r.stream.progress.TimedOut(r.sentAt, now)
-	}
-	p.crowd.TimedOut(now, timeout, waited)
-}
-
-// isCrowded reports whether callers starve, and a new check would wait behind too many others.
-func (p *streamPool) isCrowded(ctx context.Context, deadline time.Time) bool {
-	if !p.crowd.IsShedding(p.now()) {
-		return false
-	}
-	left, _ := timeLeft(ctx, deadline)
-	return p.crowd.Exceeds(left)
 }
 
 // reject returns errBacklog after a pause.
@@ -95,13 +86,13 @@ func reject(ctx context.Context, deadline time.Time) error {
 
 // awaitRoom takes the call's share of the window.
 func (p *streamPool) awaitRoom(ctx context.Context, c *call) error {
-	if p.window.TryAcquire(c.weight()) {
+	if p.window.TryAcquire(c.awaitedWeight()) {
 		return nil
 	}
 
 	ctx, cancel := withDeadline(ctx, c.deadline)
 	defer cancel()
-	err := p.window.Acquire(ctx, c.weight())
+	err := p.window.Acquire(ctx, c.awaitedWeight())
 	if errors.Is(err, context.DeadlineExceeded) {
 		return fmt.Errorf("%w (%w)", err, errBacklog)
 	}
@@ -149,8 +140,10 @@ func (s *checkStream) admit(ctx context.Context, c *call) error {
 // overload a replica with a few checks each. A sidecar has few clients, and its cache hits must
 // pass slow misses, so it needs a long queue.
 func (s *checkStream) isBusy() bool {
-	isSidecar := s.replica != nil && s.replica.isSidecar.Load()
-	return s.awaited >= minAwaited && (!isSidecar || s.unansweredBytes > nonBlockingBytes)
+	if s.replica != nil && s.replica.isSidecar.Load() {
+		return s.awaited >= minAwaitedAtSidecar && s.unansweredBytes > nonBlockingBytes
+	}
+	return s.awaited >= minAwaited
 }
 
 // isBehind reports whether checks time out, and the server's queue is too long for a call.

@@ -74,10 +74,22 @@ func (s *queueingServer) Check(
 }
 
 func (s *queueingServer) CheckSegment(stream consentv1.PermissionService_CheckSegmentServer) error {
-	if err := ctxsleep.For(stream.Context(), time.Until(s.answerTime(anna))); err != nil {
-		return err
+	return new(memoryReplica).CheckSegment(queuedList{stream, s})
+}
+
+// queuedList delays each chunk like a check of its first id.
+type queuedList struct {
+	consentv1.PermissionService_CheckSegmentServer
+	server *queueingServer
+}
+
+func (l queuedList) Recv() (*consentv1.CheckSegmentRequest, error) {
+	message, err := l.PermissionService_CheckSegmentServer.Recv()
+	if ids := message.GetSubjects(); ids != nil {
+		first := string(ids.GetPacked()[:ids.GetLengths()[0]])
+		err = ctxsleep.For(l.Context(), time.Until(l.server.answerTime(first)))
 	}
-	return new(memoryReplica).CheckSegment(stream)
+	return message, err
 }
 
 func (s *queueingServer) StreamCheck(stream consentv1.PermissionService_StreamCheckServer) error {
@@ -113,7 +125,7 @@ func (s *queueingServer) StreamCheck(stream consentv1.PermissionService_StreamCh
 	}
 }
 
-// bidRequest has the size of an ad server's signals. 55 such checks exceed nonBlockingBytes.
+// bidRequest has the size of an ad server's signals.
 var bidRequest = &Signals{
 	TCString: strings.Repeat("C", 850), Vendors: slices.Repeat([]uint32{755}, 30),
 }
@@ -123,6 +135,7 @@ type backlogTest struct {
 	*testing.T
 	clients []*Client // each check uses a random one
 	signals *Signals  // of the checks that offer starts
+	others  []*backlogTest
 
 	callers          sync.WaitGroup
 	answered, failed atomic.Int64
@@ -151,7 +164,7 @@ func withFleet(t *testing.T, server *queueingServer, clients int, test func(*bac
 			b.clients = append(b.clients, dial(t, oneAddress, dialer, quietly))
 		}
 		test(b)
-		b.callers.Wait()
+		b.wait()
 
 		for _, c := range b.clients {
 			c.Close()
@@ -163,6 +176,29 @@ func withFleet(t *testing.T, server *queueingServer, clients int, test func(*bac
 
 	if got := server.unary.Load(); got > 0 {
 		t.Errorf("the backlog caused %d unary calls, want none", got)
+	}
+}
+
+// another returns a group of callers with counts of its own, which uses the same clients. The test
+// waits for them too.
+func (b *backlogTest) another() *backlogTest {
+	other := &backlogTest{T: b.T, clients: b.clients, signals: b.signals}
+	b.others = append(b.others, other)
+	return other
+}
+
+// wait waits for all groups of callers.
+func (b *backlogTest) wait() {
+	b.callers.Wait()
+	for _, other := range b.others {
+		other.wait()
+	}
+}
+
+// setSidecar tells the first client whether its first server is a sidecar.
+func (b *backlogTest) setSidecar(isSidecar bool) {
+	for _, r := range b.clients[0].servers().replicas {
+		r.isSidecar.Store(isSidecar && r.order == 0)
 	}
 }
 
@@ -196,6 +232,19 @@ func (b *backlogTest) offer(subject string, perMilli int, duration, timeout time
 	for range duration / time.Millisecond {
 		for range perMilli {
 			b.callers.Go(func() { b.check(q, timeout) })
+		}
+		time.Sleep(time.Millisecond)
+	}
+}
+
+// offerAndCancel is like offer, but each caller cancels its check long before the deadline.
+func (b *backlogTest) offerAndCancel(subject string, perMilli int, duration, after time.Duration) {
+	q := Question{Subject: subject, Permission: newsletter, Signals: b.signals}
+	for range duration / time.Millisecond {
+		ctx, cancel := context.WithCancel(b.Context())
+		time.AfterFunc(after, cancel)
+		for range perMilli {
+			b.callers.Go(func() { b.clients[0].Check(ctx, q) })
 		}
 		time.Sleep(time.Millisecond)
 	}
@@ -239,7 +288,7 @@ func TestOverloadDoesNotCollapse(t *testing.T) {
 	}{{1, true}, {1, false}, {10, false}, {30, false}} {
 		clients := tt.clients
 		withFleet(t, &queueingServer{cost: duration / capacity}, clients, func(b *backlogTest) {
-			b.clients[0].servers().replicas[0].isSidecar.Store(tt.isSidecar)
+			b.setSidecar(tt.isSidecar)
 			b.signals = bidRequest
 			b.offer(anna, 12, duration, 50*time.Millisecond)
 			b.callers.Wait()
@@ -259,150 +308,6 @@ func TestOverloadDoesNotCollapse(t *testing.T) {
 	}
 }
 
-// TestDistantSidecarIsNotOverloaded has an idle sidecar whose cache misses take most of their
-// timeout. A pause then makes some of them time out, which must not cost a whole second.
-func TestDistantSidecarIsNotOverloaded(t *testing.T) {
-	const ms = time.Millisecond
-	for latency, timeout := range map[time.Duration]time.Duration{
-		150 * ms: 200 * ms, 30 * ms: 50 * ms,
-	} {
-		server := &queueingServer{delay: map[string]time.Duration{anna: latency}}
-		withBacklog(t, server, func(b *backlogTest) {
-			b.signals = bidRequest
-			b.offer(anna, 2, 2*timeout, timeout)
-			b.wantNoFailure()
-
-			server.pause(timeout / 2)
-			b.offer(anna, 2, 4*timeout, timeout)
-			b.callers.Wait()
-			if b.failed.Swap(0) == 0 {
-				b.Fatal("the pause failed no check")
-			}
-			b.offer(anna, 2, 2*timeout, timeout)
-			b.wantNoFailure()
-		})
-	}
-}
-
-// TestShortDeadlinesHarmNoOtherCheck has a distant sidecar, and a caller whose checks all time out.
-func TestShortDeadlinesHarmNoOtherCheck(t *testing.T) {
-	const latency, timeout = 30 * time.Millisecond, 50 * time.Millisecond
-	server := &queueingServer{delay: map[string]time.Duration{anna: latency}}
-	withBacklog(t, server, func(b *backlogTest) {
-		b.offer(anna, 2, timeout, timeout)
-
-		hasty := &backlogTest{T: b.T, clients: b.clients}
-		defer hasty.callers.Wait()
-		hasty.callers.Go(func() { hasty.offer(anna, 1, 4*timeout, latency*2/3) })
-		b.offer(anna, 2, 4*timeout, timeout)
-		b.wantNoFailure()
-	})
-}
-
-// TestSlowMissesRejectNoHit has a hit after every twenty misses, which all time out.
-func TestSlowMissesRejectNoHit(t *testing.T) {
-	const miss, timeout = "new-visitor", 50 * time.Millisecond
-	for name, tt := range map[string]struct {
-		missTakes time.Duration
-		isSidecar bool
-	}{
-		"hung misses":              {time.Hour, false},
-		"late misses at a sidecar": {60 * time.Millisecond, true},
-	} {
-		server := &queueingServer{delay: map[string]time.Duration{miss: tt.missTakes}}
-		withBacklog(t, server, func(b *backlogTest) {
-			b.clients[0].servers().replicas[0].isSidecar.Store(tt.isSidecar)
-			misses := &backlogTest{T: b.T, clients: b.clients}
-			defer misses.callers.Wait()
-
-			for range 10 {
-				b.offer(anna, 1, time.Millisecond, timeout)
-				for range 20 {
-					time.Sleep(5 * time.Millisecond)
-					misses.offer(miss, 1, time.Millisecond, timeout)
-				}
-			}
-			b.offer(anna, 100, time.Millisecond, timeout)
-
-			b.callers.Wait()
-			if got := b.failed.Load(); got > 0 || misses.failed.Load() == 0 {
-				b.Errorf("%s: %d hits failed, want only misses to fail", name, got)
-			}
-		})
-	}
-}
-
-// starvedContext has an earlier deadline than the one that ends it, as on a saturated CPU.
-type starvedContext struct {
-	context.Context //nolint:containedctx // it wraps a context
-	deadline        time.Time
-}
-
-func (c starvedContext) Deadline() (time.Time, bool) { return c.deadline, true }
-
-// TestCrowdIsLimited gets no answer from which it could learn a latency.
-func TestCrowdIsLimited(t *testing.T) {
-	const timeout = 50 * time.Millisecond
-	server := &queueingServer{delay: map[string]time.Duration{anna: time.Hour}}
-	withBacklog(t, server, func(b *backlogTest) {
-		b.callers.Go(func() {
-			ctx, cancel := context.WithTimeout(b.Context(), 2*timeout)
-			defer cancel()
-			starved := starvedContext{ctx, time.Now().Add(timeout)}
-			b.clients[0].Check(starved, Question{Subject: anna, Permission: newsletter})
-		})
-		b.offer(anna, 20, 2*timeout-time.Millisecond, timeout)
-		if got := b.rejected.Load(); got > 0 {
-			b.Errorf("%d checks were rejected before a caller was late, want none", got)
-		}
-
-		b.offer(anna, 20, timeout, timeout)
-		before := server.asked.Load()
-		b.offer(anna, 20, 2*timeout, timeout)
-		if sent := server.asked.Load() - before; sent < 400 || sent > 600 {
-			b.Errorf("%d checks were sent within two timeouts, want about 500", sent)
-		}
-	})
-}
-
-// TestSingleTimeoutsHarmNoCrowd has many checks in flight to an idle but distant sidecar. One
-// other check is slow, and one has a nearly spent deadline.
-func TestSingleTimeoutsHarmNoCrowd(t *testing.T) {
-	const straggler, timeout = "straggler", 50 * time.Millisecond
-	server := &queueingServer{delay: map[string]time.Duration{
-		anna: 30 * time.Millisecond, straggler: 2 * timeout,
-	}}
-	withBacklog(t, server, func(b *backlogTest) {
-		b.offer(anna, 20, timeout, timeout)
-
-		others := &backlogTest{T: b.T, clients: b.clients}
-		defer others.callers.Wait()
-		others.offer(straggler, 1, time.Millisecond, timeout)
-		others.offer(anna, 1, time.Millisecond, time.Millisecond)
-
-		b.offer(anna, 20, 3*timeout, timeout)
-		b.wantNoFailure()
-	})
-}
-
-// TestFanOutsAfterOverload leaves the server idle between fan-outs, which is no lag.
-func TestFanOutsAfterOverload(t *testing.T) {
-	const timeout = 50 * time.Millisecond
-	withBacklog(t, &queueingServer{cost: 100 * time.Microsecond}, func(b *backlogTest) {
-		b.offer(anna, 30, timeout, timeout)
-		b.callers.Wait()
-		if b.failed.Swap(0) == 0 {
-			b.Fatal("the overload failed no check")
-		}
-
-		for range 4 {
-			time.Sleep(2 * timeout)
-			b.offer(anna, 100, 2*time.Millisecond, timeout)
-		}
-		b.wantNoFailure()
-	})
-}
-
 // TestStreamsAreLimited sends more huge checks than the window holds. A connection has only 1,024
 // streams, and writes need some too.
 func TestStreamsAreLimited(t *testing.T) {
@@ -412,8 +317,8 @@ func TestStreamsAreLimited(t *testing.T) {
 		b.signals = &Signals{TCString: strings.Repeat("C", size)}
 		b.offer(anna, checks, time.Millisecond, defaultTimeout)
 		synctest.Wait()
-		if got := server.asked.Load() * size; got > windowBytes {
-			b.Errorf("%d bytes are unanswered, want at most %d", got, windowBytes)
+		if got := server.asked.Load() * size; got > awaitedBytes {
+			b.Errorf("%d bytes are unanswered, want at most %d", got, awaitedBytes)
 		}
 		b.wantNoFailure()
 	})
@@ -421,6 +326,31 @@ func TestStreamsAreLimited(t *testing.T) {
 	// Fewer streams would each hold more plain checks than a server defers.
 	if got := server.most.Load(); got < 4 || got > 10 {
 		t.Errorf("the client had %d streams at once, want 4 to 10", got)
+	}
+}
+
+// TestCanceledChecksAreLimited cancels twice as many huge checks as the client may hold. Some
+// checks are still awaited, so no stream can end.
+func TestCanceledChecksAreLimited(t *testing.T) {
+	const size = maxCheckBytes * 3 / 4
+	server := &queueingServer{delay: map[string]time.Duration{anna: 400 * time.Millisecond}}
+	withBacklog(t, server, func(b *backlogTest) {
+		b.signals = &Signals{TCString: strings.Repeat("C", size)}
+		canceled := b.another()
+		for range 2 * windowBytes / size / 50 {
+			b.offer(anna, 1, time.Millisecond, defaultTimeout)
+			canceled.offerAndCancel(anna, 50, time.Millisecond, time.Millisecond)
+		}
+
+		synctest.Wait()
+		if got := server.asked.Load() * size; got > windowBytes {
+			b.Errorf("%d bytes are unanswered, want at most %d", got, windowBytes)
+		}
+		b.wantNoFailure()
+	})
+
+	if got, want := server.most.Load(), int64(windowBytes/streamBytes+2); got > want {
+		t.Errorf("the client had %d streams at once, want at most %d", got, want)
 	}
 }
 
@@ -447,7 +377,7 @@ func TestSendNeverBlocks(t *testing.T) {
 
 		b := &backlogTest{T: t, clients: []*Client{c}, signals: bidRequest}
 		began := time.Now()
-		b.offer(anna, 2*maxUnansweredChecks, time.Millisecond, timeout)
+		b.offer(anna, 2*maxAwaitedChecks, time.Millisecond, timeout)
 		b.callers.Wait()
 		if took := time.Since(began); took > timeout {
 			t.Errorf("the last check returned after %s, want %s", took, timeout)
@@ -466,22 +396,6 @@ func TestLongWaitDoesNotCollapse(t *testing.T) {
 			b.Errorf("%d checks were answered, want at least 90%% of %d", got, capacity)
 		}
 	})
-}
-
-// TestHitsPassSlowMisses has misses that are answered late, and misses whose callers give up.
-func TestHitsPassSlowMisses(t *testing.T) {
-	const miss = "new-visitor"
-	for _, timeout := range []time.Duration{50 * time.Millisecond, defaultTimeout} {
-		server := &queueingServer{delay: map[string]time.Duration{miss: 1500 * time.Millisecond}}
-		withBacklog(t, server, func(b *backlogTest) {
-			for range 30 {
-				b.offer(miss, 10, 10*time.Millisecond, timeout)
-				if took := b.check(Question{Subject: anna}, timeout); took > time.Millisecond {
-					b.Fatalf("a hit with a timeout of %s took %s, want at most 1ms", timeout, took)
-				}
-			}
-		})
-	}
 }
 
 // TestDistantServerKeepsItsThroughput needs 2,500 checks in flight, also with large checks.

@@ -1,6 +1,7 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -27,9 +28,10 @@ type fallback struct {
 // WithTLS, WithTokenFile, WithToken and WithPlaintext configure the fallback's connection. The
 // primary target's options don't apply to it, so it is also used if the primary rejects the caller.
 //
-// Check, CheckAll and Filter move to a fallback after half of their timeout, unless all servers
-// have just proved slower than that. BatchCheck doesn't, because a large batch may need all of its
-// time.
+// Check, CheckAll and Filter move to a fallback after half of their timeout, unless the servers are
+// too slow or too distant for that. They also stay if their deadline is nearly spent: less than
+// 20 ms away, and less than half of WithTimeout. BatchCheck always stays, because a large batch may
+// need all of its time.
 //
 // Reads stay monotonic across servers: each answer is at least as new as all earlier ones. With
 // fallbacks, a hostname in any target stands for a single server, so list replicas individually.
@@ -105,18 +107,43 @@ type timeShare struct {
 	// isSplit is set if the first attempt gets only half of the timeout, to leave time for a
 	// fallback if the server hangs.
 	isSplit bool
-	// isPatient is set if there are fallbacks, but the servers are too slow for a split.
+	// isPatient is set if there are fallbacks, but the servers are too slow or distant for a split.
 	isPatient bool
 	attempts  int // finished attempts
 }
 
+// minSplitTimeout is the time below which a deadline counts as nearly spent. Missing half of such a
+// deadline doesn't show that the server hangs, so it must not move all reads to a fallback.
+const minSplitTimeout = 20 * time.Millisecond
+
 func (c *Client) shareTime(began time.Time, timeout time.Duration) timeShare {
 	share := timeShare{began: began, timeout: timeout}
-	if len(c.o.conn.fallbacks) > 0 {
-		share.isPatient = c.patience.Covers(began, timeout)
+	if len(c.o.conn.fallbacks) == 0 {
+		return share
+	}
+
+	missTime := c.missTime()
+	isNearlySpent := timeout < min(minSplitTimeout, c.o.timeout/2) || timeout < missTime
+	if !isNearlySpent {
+		isHalfTooTight := missTime > timeout/3
+		share.isPatient = isHalfTooTight || c.patience.Covers(began, timeout)
 		share.isSplit = !share.isPatient
 	}
 	return share
+}
+
+// missTime estimates how long a cache miss takes, as the round-trip time to the nearest fallback.
+// It returns 0 unless the first server is a sidecar.
+func (c *Client) missTime() (nearest time.Duration) {
+	for _, r := range c.servers().replicas {
+		switch rtt := r.health.RTT(); {
+		case r.order == 0 && !r.isSidecar.Load():
+			return 0
+		case r.order > 0 && rtt > 0:
+			nearest = min(cmp.Or(nearest, rtt), rtt)
+		}
+	}
+	return nearest
 }
 
 // attemptEnd returns the deadline of the next attempt, given that of the whole read.
@@ -154,13 +181,16 @@ func (c *Client) finishAttempt(
 }
 
 // noteDuration decides from the result of a read whether later ones get their whole timeout.
-func (c *Client) noteDuration(s *timeShare, err error) {
+func (c *Client) noteDuration(ctx context.Context, s *timeShare, err error) {
 	wasAnswered := s.isPatient && err == nil
 	wasHalfTooShort := s.isSplit && s.attempts > 1 && isTimeout(err)
 
 	switch {
 	case wasAnswered && time.Since(s.began) <= s.timeout/2:
-		c.patience.NoteFast()
+		// A sidecar's fast answers may be cache hits, which say nothing about its misses.
+		if server := c.lastServer(ctx, nil); server == nil || !server.isSidecar.Load() {
+			c.patience.NoteFast()
+		}
 	case wasAnswered, wasHalfTooShort:
 		c.patience.NoteSlow(time.Now(), s.timeout)
 	}

@@ -21,6 +21,7 @@ type Progress struct {
 	timedOut atomic.Int64 // when a check last timed out in the server's queue
 	began    atomic.Int64 // when the shedding began
 
+	waited  atomic.Int64 // the wait of the check that last timed out
 	latency atomic.Int64 // of the answer that last advanced reached
 	// fastest is the lowest latency of the checks that were sent since began, or 0. Shedding first
 	// drains the queue, so this latency is mostly distance. A sidecar's round trip to its replica
@@ -64,28 +65,34 @@ func (p *Progress) TimedOut(sentAt, now time.Time) {
 		return // a growing queue delays answers first, so this check or its server hangs
 	case waited < p.fastest.Load():
 		return // its timeout was too short even for an idle server
+	case p.IsShedding(now) && isClearlyLonger(p.waited.Load(), waited):
+		return // it must not prolong the shedding of checks with a longer timeout
 	}
 
 	if !p.IsShedding(now) {
 		p.began.Store(now.UnixNano())
 		p.fastest.Store(0)
 	}
+	p.waited.Store(waited)
 	p.timedOut.Store(now.UnixNano())
 }
 
-// IsShedding reports whether a check has recently timed out in the server's queue.
-func (p *Progress) IsShedding(now time.Time) bool { return isRecent(p.timedOut.Load(), now) }
+// isClearlyLonger compares two timeouts. Those of one caller differ by less than a quarter.
+func isClearlyLonger(timeout, other int64) bool { return timeout > other+other/4 }
 
-// isRecent reports whether a timeout still justifies shedding. The clock may have been set back.
-func isRecent(timedOut int64, now time.Time) bool {
-	return time.Duration(now.UnixNano()-timedOut).Abs() < sheddingTime
+// IsShedding reports whether a check has recently timed out in the server's queue.
+func (p *Progress) IsShedding(now time.Time) bool {
+	sinceTimeout := time.Duration(now.UnixNano() - p.timedOut.Load())
+	return sinceTimeout.Abs() < sheddingTime // the clock may have been set back
 }
 
 // IsBehind reports whether the server's queue would take more than half of a check's spare time,
-// which is the time that is left after the round trip.
+// which is the time that is left after the round trip. A check with clearly more time than those
+// that timed out is never behind.
 func (p *Progress) IsBehind(now time.Time, left, rtt time.Duration) bool {
 	reached := p.reached.Load()
-	if isIdle := p.lastSent.Load() <= reached; isIdle {
+	isIdle := p.lastSent.Load() <= reached
+	if isIdle || isClearlyLonger(int64(left), p.waited.Load()) {
 		return false
 	}
 

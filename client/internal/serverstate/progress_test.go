@@ -89,3 +89,23 @@ func TestIsBehind(t *testing.T) {
 		}
 	}
 }
+
+// TestShortTimeoutsShedOnlyShortChecks has one timeout of 50 ms, and then only those of 20 ms.
+func TestShortTimeoutsShedOnlyShortChecks(t *testing.T) {
+	p := backlogged(40)
+	p.TimedOut(at(100), at(150))
+	for _, now := range []int{700, 1200} {
+		p.Sent(at(now - 20))
+		p.Sent(at(now - 10))
+		p.TimedOut(at(now-20), at(now))
+	}
+
+	for left, want := range map[time.Duration]bool{
+		20 * time.Millisecond: true,
+		50 * time.Millisecond: false,
+	} {
+		if got := p.IsShedding(at(1200)) && p.IsBehind(at(1200), left, 0); got != want {
+			t.Errorf("a check with %s left is rejected = %t, want %t", left, got, want)
+		}
+	}
+}
