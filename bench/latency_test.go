@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"context"
 	"fmt"
-	"io"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -51,21 +50,9 @@ func (g generator) command(target string, duration time.Duration, more ...string
 
 // start starts a command, and returns a function that waits for its result.
 func (g generator) start(command []string) (wait func() bench.Result) {
-	finish := g.startAllowingErrors(command, os.Stderr)
-	return func() bench.Result {
-		r := finish()
-		if r.Errors > 0 {
-			g.b.Fatalf("%q reported the errors %v, want none", command, r.ErrorsBy)
-		}
-		return r
-	}
-}
-
-// startAllowingErrors is like start, but requests may fail. Answers must still be right.
-func (g generator) startAllowingErrors(command []string, stderr io.Writer) func() bench.Result {
 	var out bytes.Buffer
 	cmd := testexec.CommandContext(g.b.Context(), command[0], command[1:]...)
-	cmd.Stdout, cmd.Stderr = &out, stderr
+	cmd.Stdout, cmd.Stderr = &out, os.Stderr
 	if err := cmd.Start(); err != nil {
 		g.b.Fatal(err)
 	}
@@ -78,6 +65,9 @@ func (g generator) startAllowingErrors(command []string, stderr io.Writer) func(
 		}
 		if r.Wrong() > 0 {
 			g.b.Fatalf("%q reported %d wrong decisions, want none", command, r.Wrong())
+		}
+		if failures := r.Runs[0].ErrorsBy; r.Runs[0].Errors > 0 {
+			g.b.Fatalf("%q reported the errors %v, want none", command, failures)
 		}
 		return r.Runs[0]
 	}

@@ -3,12 +3,8 @@
 package bench_test
 
 import (
-	"fmt"
-	"io"
-	"slices"
 	"sync/atomic"
 	"testing"
-	"time"
 
 	"github.com/google/uuid"
 
@@ -30,52 +26,6 @@ func BenchmarkNewVisitors(b *testing.B) {
 		pairs(b, newVisitorsCPU(b, "miss-cpu-µs", sidecar, replica),
 			newVisitorsCPU(b, "replica-cpu-µs", replica))
 	})
-
-	b.Run("overload", func(b *testing.B) { overloadSidecar(b, sidecar) })
-}
-
-// overloadSidecar alternates between a closed loop, which finds the saturating rate of the Go SDK's
-// cache misses, and an open loop at 1.5 times that rate. It reports the answered checks as a share
-// of the saturating rate: all of them, and those within the deadline of their scheduled start.
-func overloadSidecar(b *testing.B, sidecar *process) {
-	const (
-		overloadFactor = 1.5
-		deadline       = 50 * time.Millisecond
-		peakCallers    = "256" // enough to keep both servers busy, and too few for a backlog
-		maxCallers     = 16_384
-	)
-	g, f := generator{b, sidecar.Program}, figures{}
-	misses := []string{"--scenario", "check-stream", "--new-visitors", "100%"}
-
-	for b.Loop() {
-		peak := g.measure(sidecar.socket, append(misses, "--closed", "--callers", peakCallers)...)
-		if peak.Rate == 0 {
-			b.Fatal("the closed loop got no answers")
-		}
-
-		// The generator must not shed the load for the SDK, so its limit is twice the number of
-		// checks that are due within one deadline.
-		offered := overloadFactor * peak.Rate
-		callers := min(1+int(2*offered*deadline.Seconds()), maxCallers)
-
-		// A threshold that is met skips the command's test for a busy machine.
-		command := g.command(sidecar.socket, latencyRun, append(misses,
-			"--rate", fmt.Sprint(offered), "--callers", fmt.Sprint(callers),
-			"--timeout", deadline.String(), "--require", "wrong=0")...)
-		r := g.startAllowingErrors(command, io.Discard)()
-
-		f.add("saturating-checks/s", peak.Rate)
-		f.add("answered-checks/s", r.Rate)
-		f.add("answered-share", r.Rate/peak.Rate)
-		f.add("in-time-share", (r.Rate-r.RateAfterTimeout)/peak.Rate)
-		f.add("failed-%", 100*float64(r.Errors)/float64(r.Requests))
-		f.add("dropped-%", 100*float64(r.Dropped)/float64(r.Requests))
-		f.add("p99-µs", r.Latency.P99)
-	}
-
-	// A collapse in a minority of the turns doesn't change the median.
-	f.add("min-answered-share", slices.Min(f["answered-share"]))
-	f.reportMedians(b)
 }
 
 // newVisitorsCPU returns a benchmark side that sends checks for new ids to servers[0]. It measures

@@ -25,22 +25,30 @@ const anyCPU cpuList = ""
 
 var unpinned = placement{"unpinned", anyCPU, anyCPU}
 
-// forEachPlacement runs a sub-benchmark for each placement that this machine supports.
-func forEachPlacement(b *testing.B, benchmark func(*testing.B, placement)) {
+// pinnableCPUs returns the CPUs that this process may use, or none if taskset is missing.
+func pinnableCPUs(b *testing.B) (cpus []cpuList) {
 	b.Helper()
+	if _, err := exec.LookPath("taskset"); err != nil {
+		return nil
+	}
+
 	var allowed unix.CPUSet
 	if err := unix.SchedGetaffinity(0, &allowed); err != nil {
 		b.Fatal(err)
 	}
-	var cpus []cpuList
 	for cpu := 0; len(cpus) < allowed.Count(); cpu++ {
 		if allowed.IsSet(cpu) {
 			cpus = append(cpus, cpuList(strconv.Itoa(cpu)))
 		}
 	}
+	return cpus
+}
 
+// forEachPlacement runs a sub-benchmark for each placement that this machine supports.
+func forEachPlacement(b *testing.B, benchmark func(*testing.B, placement)) {
+	b.Helper()
 	placements := []placement{unpinned}
-	if _, err := exec.LookPath("taskset"); err == nil && len(cpus) > 1 {
+	if cpus := pinnableCPUs(b); len(cpus) > 1 {
 		placements = append(placements,
 			placement{"same-cpu", cpus[0], cpus[0]}, placement{"two-cpus", cpus[0], cpus[1]})
 	}
