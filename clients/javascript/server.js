@@ -14,10 +14,7 @@ const slowHandshake = 200; // milliseconds after which one stops counting, in ca
 const maxHedges = 8;
 const reconnectInterval = 500; // milliseconds, while a server is unavailable
 const patienceDuration = 5000; // milliseconds
-
-// A pool with both fast and slow answers must not lose its slow ones. After this many fast answers
-// in a row, a caller loses at most about 4 % of any random mix.
-const fastAnswers = 8;
+const fastAnswers = 8; // in a row, which suggest that the servers have recovered
 
 // Limits concurrent checks. Opening a connection takes more CPU time than a check, so a burst that
 // opened one per check would time out before reading any response. The limit grows quickly while
@@ -88,24 +85,31 @@ class Throttle {
 }
 
 // The memory of slow answers, during which a client with fallbacks doesn't cut attempts short.
-// Patience begins with a slow check, and ends after some time or a run of fast answers.
+// Patience begins with a slow check, and ends after some time or a run of fast answers. If a slow
+// check follows such a run within that time, the answers are mixed, like a sidecar's cache hits and
+// misses. Then only time ends the patience.
 class Patience {
   #until = 0;
   #fastAnswersLeft = 0;
+  #isMixed = false;
 
-  get isActive() { return this.#fastAnswersLeft > 0 && performance.now() < this.#until; }
+  get isActive() {
+    return (this.#isMixed || this.#fastAnswersLeft > 0) && performance.now() < this.#until;
+  }
 
   /** @param {boolean} isSlow */
   note(isSlow) {
     if (isSlow) {
-      this.#until = performance.now() + patienceDuration;
+      const now = performance.now();
+      this.#isMixed = now < this.#until && (this.#isMixed || this.#fastAnswersLeft === 0);
+      this.#until = now + patienceDuration;
       this.#fastAnswersLeft = fastAnswers;
     } else if (this.#fastAnswersLeft > 0) {
       this.#fastAnswersLeft -= 1;
     }
   }
 
-  end() { this.#fastAnswersLeft = 0; }
+  end() { this.#until = 0; }
 }
 
 // The address of a server, with its token and connections.

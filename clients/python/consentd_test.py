@@ -134,6 +134,36 @@ class TestFailover(unittest.TestCase):
             now += 5
             self.assertEqual(first_attempt(client.check), (URL, 1))
 
+    def test_hung_sidecar_is_left_after_mixed_answers(self) -> None:
+        now = 100.0
+        durations: dict[str, float] = {}
+
+        class Simulated(Consentd):
+            async def _exchange(self, request: Request) -> Reply:
+                nonlocal now
+                now = min(now + durations[request.server.url], request.deadline)
+                if now == request.deadline:
+                    raise TimeoutError("timed out")
+                return Reply(200)
+
+        def is_answered(at_sidecar: float, at_fallback: float) -> bool:
+            durations.update({URL: at_sidecar, fallback: at_fallback})
+            with suppress(ConsentdError):
+                return run(client._call(
+                    "/v1/check", "{}", lambda *_: True, timeout=0.05, rounds=3, is_sample=True))
+            return False
+
+        fallback = "http://127.0.0.1:7446"
+        client = Simulated(URL, fallbacks=[Consentd(fallback)])
+        hit, miss, hang = (0.001, 0.03), (0.03, 0.03), (60, 0.001)
+        with mock.patch("time.monotonic", lambda: now), mock.patch("time.sleep"):
+            answers = [is_answered(*check) for check in ([miss] + [hit] * 20) * 10]
+            self.assertEqual(answers.count(False), 2)
+            self.assertEqual([is_answered(*hang) for _ in range(3)], [False, False, True])
+
+            now += 5
+            self.assertTrue(is_answered(*hang))
+
     def test_silent_fallback_restores_the_reserve(self) -> None:
         client = Consentd(URL)
         client._answered_at = 5

@@ -3,14 +3,14 @@
 import time
 
 _DURATION = 5  # seconds
-
-# A pool with both fast and slow answers must not lose its slow ones. After this many fast answers
-# in a row, a caller loses at most about 4 % of any random mix.
-_FAST_ANSWERS = 8
+_FAST_ANSWERS = 8  # in a row, which suggest that the servers have recovered
 
 
 class Patience:
     """Patience begins with a slow check, and ends after some time or a run of fast answers.
+
+    If a slow check follows such a run within that time, the answers are mixed, like a sidecar's
+    cache hits and misses. Then only time ends the patience.
 
     It takes no lock, because a lost count is harmless.
     """
@@ -18,16 +18,19 @@ class Patience:
     def __init__(self) -> None:
         self._until = 0.0
         self._fast_answers_left = 0
+        self._is_mixed = False
 
     def is_active(self) -> bool:
-        return self._fast_answers_left > 0 and time.monotonic() < self._until
+        return (self._is_mixed or self._fast_answers_left > 0) and time.monotonic() < self._until
 
     def note(self, is_slow: bool) -> None:
         if is_slow:
-            self._until = time.monotonic() + _DURATION
+            now = time.monotonic()
+            self._is_mixed = now < self._until and (self._is_mixed or self._fast_answers_left <= 0)
+            self._until = now + _DURATION
             self._fast_answers_left = _FAST_ANSWERS
         elif self._fast_answers_left > 0:
             self._fast_answers_left -= 1
 
     def end(self) -> None:
-        self._fast_answers_left = 0
+        self._until = 0.0

@@ -4,26 +4,29 @@ import java.util.concurrent.TimeUnit;
 
 /**
  * The memory of slow answers, during which a client with fallbacks doesn't cut attempts short.
- * Patience begins with a slow check, and ends after some time or a run of fast answers. It takes no
- * lock, because a lost count is harmless.
+ * Patience begins with a slow check, and ends after some time or a run of fast answers. If a slow
+ * check follows such a run within that time, the answers are mixed, like a sidecar's cache hits and
+ * misses. Then only time ends the patience. It takes no lock, because a lost count is harmless.
  */
 final class Patience {
   private static final long DURATION_NANOS = TimeUnit.SECONDS.toNanos(5);
 
-  // A pool with both fast and slow answers must not lose its slow ones. After this many fast
-  // answers in a row, a caller loses at most about 4 % of any random mix.
+  // This many fast answers in a row suggest that the servers have recovered.
   private static final int FAST_ANSWERS = 8;
 
-  private volatile long until;
+  private volatile long until = System.nanoTime();
   private volatile int fastAnswersLeft;
+  private volatile boolean isMixed;
 
   boolean isActive() {
-    return fastAnswersLeft > 0 && System.nanoTime() - until < 0;
+    return (isMixed || fastAnswersLeft > 0) && System.nanoTime() - until < 0;
   }
 
   void note(boolean isSlow) {
     if (isSlow) {
-      until = System.nanoTime() + DURATION_NANOS;
+      long now = System.nanoTime();
+      isMixed = now - until < 0 && (isMixed || fastAnswersLeft <= 0);
+      until = now + DURATION_NANOS;
       fastAnswersLeft = FAST_ANSWERS;
     } else if (fastAnswersLeft > 0) {
       fastAnswersLeft--;
@@ -31,6 +34,6 @@ final class Patience {
   }
 
   void end() {
-    fastAnswersLeft = 0;
+    until = System.nanoTime();
   }
 }
