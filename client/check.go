@@ -230,7 +230,7 @@ func (c *Client) checkRemote(
 		}
 	}
 	if !mayHaveWaited {
-		c.noteDuration(ctx, &share, err)
+		c.noteDuration(&share, err)
 	}
 	return r, err
 }

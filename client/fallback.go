@@ -181,16 +181,13 @@ func (c *Client) finishAttempt(
 }
 
 // noteDuration decides from the result of a read whether later ones get their whole timeout.
-func (c *Client) noteDuration(ctx context.Context, s *timeShare, err error) {
+func (c *Client) noteDuration(s *timeShare, err error) {
 	wasAnswered := s.isPatient && err == nil
 	wasHalfTooShort := s.isSplit && s.attempts > 1 && isTimeout(err)
 
 	switch {
 	case wasAnswered && time.Since(s.began) <= s.timeout/2:
-		// A sidecar's fast answers may be cache hits, which say nothing about its misses.
-		if server := c.lastServer(ctx, nil); server == nil || !server.isSidecar.Load() {
-			c.patience.NoteFast()
-		}
+		c.patience.NoteFast()
 	case wasAnswered, wasHalfTooShort:
 		c.patience.NoteSlow(time.Now(), s.timeout)
 	}

@@ -95,8 +95,9 @@ func TestSlowReplicasDoNotBypassSidecar(t *testing.T) {
 			p.load(kind, interval, 20*interval, timeout)
 		}
 
-		// The first miss has to show that the fallbacks are no faster.
-		for range 20 {
+		// The first misses have to show that the fallbacks are no faster, and that the hits are no
+		// recovery.
+		for range 40 {
 			missAndHits()
 		}
 		for range 40 {

@@ -1,6 +1,7 @@
 package serverstate
 
 import (
+	"math"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -9,8 +10,7 @@ import (
 const (
 	// patienceTime is how long the servers count as slow after the last slow read.
 	patienceTime = 5 * time.Second
-	// fastReads in a row end the patience earlier. One proves nothing, because it may be a cache
-	// hit. With eight, a caller loses at most about 4 % of any random mix of fast and slow reads.
+	// fastReads in a row suggest that the servers have recovered, and end the patience earlier.
 	fastReads = 8
 )
 
@@ -25,6 +25,9 @@ type Patience struct {
 	mu      sync.Mutex
 	slowAt  time.Time     // the end of the last slow read
 	timeout time.Duration // of that read
+	// isMixed is set if a slow read has followed a run of fast ones, as a sidecar's misses follow
+	// its hits. Then only time ends the patience.
+	isMixed bool
 }
 
 // Covers reports whether the first attempt of a read should get its whole timeout. Half of a much
@@ -45,11 +48,17 @@ func (p *Patience) NoteSlow(now time.Time, timeout time.Duration) {
 	defer p.mu.Unlock()
 
 	// A much shorter timeout says nothing about the reads that are covered now.
-	if p.isOnAt(now) && 2*timeout <= p.timeout {
+	isOn := p.isOnAt(now)
+	if isOn && 2*timeout <= p.timeout {
 		return
 	}
+
+	p.isMixed = now.Sub(p.slowAt) <= patienceTime && (p.isMixed || !isOn)
 	p.slowAt, p.timeout = now, timeout
 	p.fastReadsLeft.Store(fastReads)
+	if p.isMixed {
+		p.fastReadsLeft.Store(math.MaxInt64)
+	}
 }
 
 // NoteFast records a covered read that needed only half of its timeout.

@@ -16,6 +16,13 @@ func TestPatience(t *testing.T) {
 			}
 		}
 	}
+	fastSlowFast := func(slowAt int) func(*Patience) {
+		return func(p *Patience) {
+			fast(8)(p)
+			p.NoteSlow(at(slowAt), timeout)
+			fast(100)(p)
+		}
+	}
 
 	for name, tt := range map[string]struct {
 		then    func(*Patience)
@@ -28,6 +35,9 @@ func TestPatience(t *testing.T) {
 		"expired":               {nothing, 5001, timeout, false},
 		"seven fast reads":      {fast(7), 1, timeout, true},
 		"eight fast reads":      {fast(8), 1, timeout, false},
+		"mixed reads":           {fastSlowFast(4000), 9000, timeout, true},
+		"mixed reads expire":    {fastSlowFast(4000), 9001, timeout, false},
+		"two separate spells":   {fastSlowFast(5001), 5002, timeout, false},
 		"extended": {
 			func(p *Patience) { p.NoteSlow(at(4000), timeout) }, 9000, timeout, true,
 		},

@@ -54,7 +54,7 @@ func TestSheddingEnds(t *testing.T) {
 	}
 }
 
-// TestIsBehind asks for a check with 100 ms left, after a timeout at 150 ms.
+// TestIsBehind asks for a check with 100 ms left, after a timeout at 180 ms.
 func TestIsBehind(t *testing.T) {
 	type answer struct{ sent, answered int }
 	for name, tt := range map[string]struct {
@@ -67,12 +67,12 @@ func TestIsBehind(t *testing.T) {
 		"long queue":            {now: 151, want: true},
 		"distant server":        {rtt: 60, now: 179},
 		"distant and busy":      {rtt: 60, now: 181, want: true},
-		"distant upstream":      {probe: &answer{160, 220}, now: 239},
-		"busy upstream":         {probe: &answer{160, 220}, now: 241, want: true},
-		"after another timeout": {probe: &answer{160, 220}, timeouts: true, now: 239},
+		"distant upstream":      {probe: &answer{190, 250}, now: 269},
+		"busy upstream":         {probe: &answer{190, 250}, now: 271, want: true},
+		"after another timeout": {probe: &answer{190, 250}, timeouts: true, now: 269},
 	} {
 		p := backlogged(40)
-		p.TimedOut(at(100), at(150))
+		p.TimedOut(at(100), at(180))
 		if probe := tt.probe; probe != nil {
 			for i := range 3 {
 				p.Sent(at(probe.sent + i))
@@ -80,7 +80,7 @@ func TestIsBehind(t *testing.T) {
 			p.Answered(at(probe.sent), at(probe.answered))
 		}
 		if tt.timeouts {
-			p.TimedOut(at(161), at(230))
+			p.TimedOut(at(191), at(271))
 		}
 
 		rtt := time.Duration(tt.rtt) * time.Millisecond
