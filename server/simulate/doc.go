@@ -18,6 +18,9 @@
 // traffic to two tenants, only one of which sets forget_after. Their answers must match, except for
 // the two limitations in docs/retention.md.
 //
+// TestOptOutTimes plays short random histories of all kinds of opt-outs and revocations, and
+// compares each id's latest opt-out time with an oracle of its own.
+//
 // # What to read
 //
 // Start with oracle_test.go, which derives the expected decision from the person's most recent
