@@ -11,6 +11,7 @@ import tempfile
 import unittest
 from collections import ChainMap
 from collections.abc import AsyncIterator, Awaitable, Iterator
+from datetime import datetime, timezone
 from decimal import Decimal
 from pathlib import Path
 from types import MappingProxyType
@@ -25,6 +26,7 @@ URL = "http://127.0.0.1:7436"
 REVISION = "AQAAAAAAAAABAAAAAAAAAAI"
 ANNA = UUID("0b1f6c1e-7a52-4c0e-9d3b-5f2a8e4d6c71")
 NUMBERS = {"": 0, "NULL": 0, "16": 29, "later denial": 99, "later basis": 19}  # default: 3
+TIMES = {"16": 1_798_761_600_123, "negative": -1}  # default: 0
 
 logging.getLogger("consentd").addHandler(logging.NullHandler())
 
@@ -81,9 +83,14 @@ class Answering(Client):
             return Reply(400)
 
         numbers = [NUMBERS.get(one, 3) for one in more[0]["subjects"]["ids"]]
+        answers = bytes(numbers)
+        if self.request["segment"]["form"] == "SEGMENT_FORM_OPT_OUT_TIMES":
+            answers = b"".join(
+                TIMES.get(one, 0).to_bytes(8, "big", signed=True)
+                for one in more[0]["subjects"]["ids"])
         result = {
             "subjects": len(numbers), "cache_for": "60s",
-            "answers": base64.b64encode(bytes(numbers[self.lost_answers:])).decode(),
+            "answers": base64.b64encode(answers[self.lost_answers:]).decode(),
             "allowed": [index for index, number in enumerate(numbers) if number == 3],
             "unusable": [index for index, number in enumerate(numbers) if number == 0]}
         return Reply(200, "", json.dumps({"result": result}).encode() + b'\n{"status":{"code":0}}')
@@ -233,6 +240,26 @@ class TestBlocking(unittest.TestCase):
         with self.assertRaisesRegex(ConsentdError, "upgrade"):
             result_of(self.client.reasons("news", ["later basis"]))
 
+    def test_opt_out_times_keep_their_places(self) -> None:
+        want = [None, None, datetime(2027, 1, 1, 0, 0, 0, 123000, timezone.utc), None]
+        got = result_of(self.client.opt_out_times("news", iter([17, None, 16, "NULL"] * 3000)))
+
+        self.assertTrue(got == want * 3000, got[:len(want)])
+        self.assertEqual(self.client.without_id, 6000)
+        self.assertEqual(self.client.request["segment"]["consistency"], {"fully_consistent": True})
+
+    def test_opt_out_times_fail_closed(self) -> None:
+        with self.assertRaisesRegex(ConsentdError, "out of range"):
+            result_of(self.client.opt_out_times("news", ["negative"]))
+
+        self.client.lost_answers = 8
+        with self.assertRaisesRegex(ConsentdError, "8 bytes for the opt-out times of 2 ids"):
+            result_of(self.client.opt_out_times("news", [16, 17]))
+
+        self.client.lost_answers, self.client.replies_left = 0, 1
+        with self.assertRaisesRegex(ConsentdError, "no reply"):
+            result_of(self.client.opt_out_times("news", range(1, 6000), timeout=0.01))
+
     def test_copy_has_options_and_writes(self) -> None:
         client = self.new(URL, tenant="shop", fallbacks=[Consentd("https://127.0.0.1:7446")])
         result_of(client.withdraw(16, "news"))
@@ -266,6 +293,8 @@ class TestAwaited(TestBlocking):
             yield 16
 
         self.assertEqual(result_of(self.client.reasons("news", cursor())), ["NO_ID", "OBJECTED"])
+        times = result_of(self.client.opt_out_times("news", cursor()))
+        self.assertEqual([at is not None for at in times], [False, True])
 
 
 if __name__ == "__main__":
