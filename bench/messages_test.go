@@ -151,10 +151,13 @@ func openManyBatch(b *testing.B, s service) func() error {
 
 func openManySegment(b *testing.B, s service) func() error {
 	b.Helper()
+	return openSegment(b, s, consentv1.SegmentForm_SEGMENT_FORM_BITS)
+}
+
+func openSegment(b *testing.B, s service, form consentv1.SegmentForm) func() error {
+	b.Helper()
 	segment := &consentv1.CheckSegmentRequest{Message: &consentv1.CheckSegmentRequest_Segment{
-		Segment: &consentv1.Segment{
-			Permission: permission, Form: consentv1.SegmentForm_SEGMENT_FORM_BITS,
-		},
+		Segment: &consentv1.Segment{Permission: permission, Form: form},
 	}}
 	list := &consentv1.SubjectList{}
 	for _, id := range s.ids[:chunked] {
@@ -164,7 +167,9 @@ func openManySegment(b *testing.B, s service) func() error {
 	chunk := &consentv1.CheckSegmentRequest{
 		Message: &consentv1.CheckSegmentRequest_Subjects{Subjects: list},
 	}
-	verifySegment(b, s, segment, chunk)
+	if form == consentv1.SegmentForm_SEGMENT_FORM_BITS {
+		verifySegment(b, s, segment, chunk)
+	}
 	stream, text := s.openRaw(
 		b, consentv1.PermissionService_CheckSegment_FullMethodName, rawCodec{},
 	), encoded(b, chunk)

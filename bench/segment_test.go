@@ -9,6 +9,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/consentd/consentd/client"
+	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/test/testads"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
@@ -54,6 +55,25 @@ func BenchmarkSidecarSegment(b *testing.B) {
 			f.reportMedians(b)
 		})
 	}
+}
+
+// BenchmarkSegmentForms measures the CPU time of opt-out times at a replica. The baseline is the
+// reasons of the same ids. Half of the ids have consented, and a quarter have withdrawn.
+func BenchmarkSegmentForms(b *testing.B) {
+	node := startNode(b)
+	s := serve(b, "unix", replicaOptions(node))
+
+	write := consent.Write{Tenant: tenant, RequestID: newRequestID()}
+	for n := 1; n < chunked; n += 4 {
+		write.Events = append(write.Events,
+			consent.SubjectEvent{Subject: s.ids[n], Event: consent.Event{Kind: consent.Withdrawn}})
+	}
+	if _, err := node.Write(b.Context(), write); err != nil {
+		b.Fatal(err)
+	}
+
+	runCalls(b, "reasons", openSegment(b, s, consentv1.SegmentForm_SEGMENT_FORM_REASONS))
+	runCalls(b, "times", openSegment(b, s, consentv1.SegmentForm_SEGMENT_FORM_OPT_OUT_TIMES))
 }
 
 // grantEvenIDs writes a confirmed consent for the ids at even positions.
