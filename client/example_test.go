@@ -274,6 +274,38 @@ func ExampleClient_CheckPeople() {
 	// anna@example.com false OBJECTED_MARKETING
 }
 
+// Data from before an opt-out must be deleted, even if the person has consented again.
+func ExampleClient_OptOutTimes() {
+	ctx, target, stop := ownReplica()
+	defer stop()
+	c, err := client.Dial(ctx, target)
+	if err != nil {
+		fmt.Println(err)
+		return
+	}
+	defer c.Close()
+	must(c.Write(ctx, &consentv1.WriteEventsRequest{Events: []*consentv1.Event{{
+		Subject: "anna@example.com", Kind: consentv1.EventKind_EVENT_KIND_WITHDRAWN,
+		OccurredAt: timestamppb.New(time.Date(2025, time.March, 3, 9, 30, 0, 0, time.UTC)),
+	}}}))
+
+	subjects := slices.Values([]string{"anna@example.com", "ben@example.com"})
+	newsletter := client.Segment{Permission: "newsletter/email"}
+	for chunk, err := range c.OptOutTimes(ctx, newsletter, subjects) {
+		if err != nil {
+			fmt.Println(err)
+			return
+		}
+		for i, at := range chunk.Times {
+			if !at.IsZero() {
+				fmt.Println("delete the data of", chunk.Subjects[i], "up to", at)
+			}
+		}
+	}
+	// Output:
+	// delete the data of anna@example.com up to 2025-03-03 09:30:00 +0000 UTC
+}
+
 // Use Conn and Retry to call RPCs that have no Client method.
 func ExampleClient_Retry() {
 	ctx, target, stop := replica()
