@@ -21,6 +21,9 @@ type Row struct {
 	// Subject is the person's id as it appears in the list. It is also set in invalid rows, if it
 	// could be read.
 	Subject string
+	// InvalidSubject is set if only ids are read, and Subject is the text of an invalid id cell,
+	// such as NULL. Otherwise a non-empty Subject was read reliably, even if Err is set.
+	InvalidSubject bool
 	// AlsoKnownAs holds the aliases from Options.FurtherColumns. If an id looks formula-escaped,
 	// such as '-7a, it also holds the unescaped form.
 	AlsoKnownAs []string

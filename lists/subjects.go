@@ -235,6 +235,7 @@ func (l *subjectLayout) read(row *Row, cells []string) {
 	if err == nil && len(found) > 1 {
 		row.Err = errSeveralSubjects
 	}
+	row.InvalidSubject = row.Err != nil
 }
 
 // findSubject returns the id column: Options.Column, the standard address column of the product
