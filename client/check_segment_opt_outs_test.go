@@ -87,12 +87,14 @@ func TestOptOutTimesNeverMistakesAFailureForNoOptOut(t *testing.T) {
 		server fixedSegments
 		want   error
 	}{
-		"unknown form":  {fixedSegments{err: invalid("segment.form", "")}, consent.ErrUpgrade},
-		"other field":   {fixedSegments{err: invalid("segment.tenant", "")}, ErrInvalid},
-		"no answers":    {fixedSegments{}, consent.ErrUpgrade},
-		"a decision":    {fixedSegments{answers: []byte{0}}, consent.ErrUpgrade},
-		"two times":     {fixedSegments{answers: make([]byte, 16)}, consent.ErrUpgrade},
-		"invalid index": {fixedSegments{answers: make([]byte, 8), unusable: []uint32{1}}, ErrInternal},
+		"unknown form": {fixedSegments{err: invalid("segment.form", "")}, consent.ErrUpgrade},
+		"other field":  {fixedSegments{err: invalid("segment.tenant", "")}, ErrInvalid},
+		"no answers":   {fixedSegments{}, consent.ErrUpgrade},
+		"a decision":   {fixedSegments{answers: []byte{0}}, consent.ErrUpgrade},
+		"two times":    {fixedSegments{answers: make([]byte, 16)}, consent.ErrUpgrade},
+		"invalid index": {
+			fixedSegments{answers: make([]byte, 8), unusable: []uint32{1}}, ErrInternal,
+		},
 	} {
 		c := dial(t, fakeServer(t, func(s *grpc.Server) {
 			consentv1.RegisterPermissionServiceServer(s, tt.server)

@@ -52,9 +52,9 @@ func (f *segmentFlags) validateOptOutTimes() error {
 // optOutLookup writes the opt-out times of a segment's list.
 type optOutLookup struct {
 	*segment
-	pending []optOutRow // rows that await times, oldest first
-	shared  *sharedTimes
-	escaped int // number of written ids that got a spreadsheet escape character
+	pending []optOutRow  // rows that await times, oldest first
+	shared  *sharedTimes // nil without alias columns
+	escaped int          // number of written ids that got a spreadsheet escape character
 }
 
 // optOutRow is a row that awaits the times of its ids.

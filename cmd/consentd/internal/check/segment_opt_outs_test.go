@@ -173,7 +173,8 @@ func TestFailedOptOutTimesKeepTheOutput(t *testing.T) {
 			func() []string { return env })
 
 		text, _ := os.ReadFile(out)
-		if code != tt.code || !strings.Contains(stderr.String(), tt.want) || string(text) != "earlier" {
+		isKept := string(text) == "earlier"
+		if code != tt.code || !strings.Contains(stderr.String(), tt.want) || !isKept {
 			t.Errorf("segment %s = %d, %q and the output %.40q, want %d, %q and the earlier output",
 				tt.args, code, stderr.String(), text, tt.code, tt.want)
 		}
