@@ -2,116 +2,248 @@ package e2e
 
 import (
 	"fmt"
-	"os"
+	"math"
+	"net/http"
+	"net/http/httptest"
+	"net/http/httputil"
+	"net/url"
 	"strings"
+	"sync/atomic"
 	"testing"
 
+	"github.com/google/go-cmp/cmp"
+
 	"github.com/consentd/consentd/internal/test/clitest"
-	"github.com/consentd/consentd/internal/test/testexec"
-	"github.com/consentd/consentd/internal/test/testnet"
 )
 
-// sweepPolicy takes the oldest valid version of the notice.
-const sweepPolicy = `
-notice: {current: %[1]d, min_material: %[1]d}
-purposes:
-  recommendations:
-    channels: {web: }
-    bases: [consent]
-    profiling_for_marketing: true
+// sweptPeople are the cases of the sweep. A row such as "anna:20" is a profile of 20 days ago, and
+// a login such as "anna:c1" is a customer id and a cookie.
+var sweptPeople = []struct {
+	name          string
+	events        []string
+	logins        string
+	deleted, kept string
+}{
+	{
+		name:    "withdrew, which was recorded after newer data",
+		events:  []string{"grant anna 30", "withdraw anna 10"},
+		deleted: "anna:20 anna:5",
+	}, {
+		name:    "objected",
+		events:  []string{"grant ben 30", "object ben 10"},
+		deleted: "ben:20 ben:5",
+	}, {
+		name:    "erased or suppressed",
+		events:  []string{"grant cara 30", "erase cara 10", "suppress carl 10"},
+		deleted: "cara:20 cara:5 carl:5",
+	}, {
+		name:    "expired, which doesn't pass to the other id of a login",
+		events:  []string{"grant dora 400", "grant c1 400", "grant dirk 30"},
+		logins:  "dirk:c1",
+		deleted: "dora:20 c1:20",
+		kept:    "dirk:20",
+	}, {
+		name:    "refused in one of two browsers while logged out",
+		events:  []string{"grant emil 30", "grant c2 30", "grant c3 30", "refuse c2 10"},
+		logins:  "emil:c2 emil:c3",
+		deleted: "emil:20 emil:5 c2:5 c3:20",
+		kept:    "c3:5",
+	}, {
+		name:    "cookies of a withdrawn account with an integer id and no profile",
+		events:  []string{"grant 16 30", "grant c4 30", "withdraw 16 10", "grant c5 8"},
+		logins:  "16:c4 16:c5",
+		deleted: "c4:20 c4:5 c5:20",
+		kept:    "c5:5",
+	}, {
+		name:    "withdrew and agreed again",
+		events:  []string{"grant 17 30", "grant c6 30", "withdraw 17 10", "grant 17 8"},
+		logins:  "17:c6",
+		deleted: "17:20 17:10 17:NULL c6:20",
+		kept:    "17:5 c6:5",
+	}, {
+		name:    "erased and agreed again",
+		events:  []string{"grant finn 30", "erase finn 10", "grant finn 8"},
+		deleted: "finn:20",
+		kept:    "finn:5",
+	}, {
+		name:    "objected by a letter that was recorded late, and agreed again",
+		events:  []string{"grant gina 30", "grant gina 8", "object gina 10"},
+		deleted: "gina:20",
+		kept:    "gina:5",
+	}, {
+		name:    "a cookie refused before the account consented",
+		events:  []string{"grant c8 30", "refuse c7 10", "grant hugo 8"},
+		logins:  "hugo:c7 hugo:c8",
+		deleted: "hugo:20 c7:5",
+		kept:    "hugo:5 c8:5",
+	}, {
+		name:   "renewed a consent, or was never asked",
+		events: []string{"grant ida 30", "grant ida 8"},
+		kept:   "ida:20 ida:NULL ivo:20",
+	}, {
+		name:    "shares a browser with somebody who withdrew",
+		events:  []string{"grant jan 30", "withdraw jana 10"},
+		logins:  "jan:c9 jana:c9",
+		deleted: "c9:20",
+		kept:    "jan:20",
+	}, {
+		name: "missing ids and placeholders connect nobody",
+		events: []string{
+			"grant kai 30", "grant c10 30", "refuse undefined 10", "withdraw kim 10", "refuse c11 10",
+		},
+		logins: "kai:NULL kai: kai:undefined kim:NULL kim: kim:undefined NULL:c10 NULL:c11",
+		kept:   "kai:20 c10:20 NULL:20 :20",
+	}, {
+		name:   "restricted account",
+		events: []string{"withdraw lena 10", "restrict lena 9", "refuse c12 10"},
+		logins: "lena:c12",
+		kept:   "lena:20 c12:20",
+	}, {
+		name:   "restricted cookie",
+		events: []string{"erase max 10", "restrict c13 9"},
+		logins: "max:c13 max:c14",
+		kept:   "max:20 c13:20 c14:20",
+	}, {
+		name:    "a suppression hides a restriction",
+		events:  []string{"restrict nina 10", "suppress nina 9"},
+		deleted: "nina:20",
+	},
+}
+
+// createTables has columns without types, so that an id can be an integer.
+const createTables = `
+import sqlite3
+with sqlite3.connect("profiles.db") as db:
+    db.execute("CREATE TABLE profiles (customer_id, created_at, label)")
+    db.execute("CREATE TABLE logins (customer_id, cookie)")
 `
 
-// createProfiles puts the named people behind more visitors than fit in one request.
-const createProfiles = `
+// fillTables takes the current time, the rows and the logins. It adds more visitors than fit in
+// one request.
+const fillTables = `
 import sqlite3
-ids = [None, "", *(f"visitor-{n}" for n in range(12_000)), "agreed", "withdrew", "refused",
-       "objected", "no-ads", "erased", "restricted", "suppressed"]
+
+def parse(pair):
+    return [None if v == "NULL" else int(v) if v.isdigit() else v for v in pair.split(":")]
+
+now, labels, logins = %d, %q.split(), %q.split()
 with sqlite3.connect("profiles.db") as db:
-    db.execute("CREATE TABLE profiles (customer_id TEXT)")
-    db.executemany("INSERT INTO profiles VALUES (?)", zip(ids))
+    for label in [f"visitor-{n}:20" for n in range(6000)] + labels:
+        owner, days = parse(label)
+        created_at = days and now - days * 86400
+        db.execute("INSERT INTO profiles VALUES (?, ?, ?)", (owner, created_at, label))
+    db.executemany("INSERT INTO logins VALUES (?, ?)", map(parse, logins))
     db.execute("CREATE TABLE original AS SELECT * FROM profiles")
 `
 
-const printDeletedProfiles = `
+const printDeletedRows = `
 import sqlite3
-query = "SELECT * FROM original EXCEPT SELECT * FROM profiles ORDER BY 1"
+query = "SELECT label FROM original EXCEPT SELECT label FROM profiles"
 print(*(row[0] for row in sqlite3.connect("profiles.db").execute(query)))
 `
 
 // crashSweep ends the process without any cleanup at the third deletion.
 const crashSweep = `
-import os
 db.set_trace_callback(lambda sql: "DELETE" in sql and db.total_changes == 2 and os._exit(9))
+`
+
+// replaceRow simulates the application, which writes a new profile during a run.
+const replaceRow = `
+db.execute("UPDATE profiles SET created_at = strftime('%s') + 0 WHERE label = 'c12:20'")
 `
 
 // TestDeletingProfilesPage runs the sweep in docs/deleting-profiles.md.
 func TestDeletingProfilesPage(t *testing.T) {
 	t.Parallel()
-	python := lookRuntime(t, "/usr/bin/python3")
-	page, err := os.ReadFile("../../../docs/deleting-profiles.md")
-	if err != nil {
-		t.Fatal(err)
-	}
-	_, recipe, _ := strings.Cut(string(page), "```python\n")
-	recipe, _, _ = strings.Cut(recipe, "```")
+	site := newRecommenderSite(t, "Run checks, filter segments")
+	api, answersLeft := startFailingProxy(t, site.api)
+	recipe := strings.Join(fragments(t, "docs/deleting-profiles.md", "python"), "\n")
+	recipe = strings.ReplaceAll(recipe, "http://127.0.0.1:7436", api)
 
-	policy := func(notice int) string {
-		return clitest.WriteFile(t, "policy.yaml", fmt.Sprintf(sweepPolicy, notice))
-	}
-	api, folder := testnet.FreeAddress(t), t.TempDir()
-	addr := clitest.StartServer(t, "--policy", policy(1), "--http-listen", api)
-	recipe = strings.ReplaceAll(recipe, "127.0.0.1:7436", api)
-	installClient(t, "python", folder)
-
-	for _, id := range []string{"agreed", "withdrew", "erased", "restricted"} {
-		clitest.Must(t, addr, "record", "grant", id, "recommendations/web", "--notice-version", "1",
-			"--method", "web_form", "--source", "account", "--proof", "forms/"+id)
-	}
-	for _, event := range []string{
-		"withdraw withdrew recommendations/web", "refuse refused recommendations/web",
-		"object objected recommendations/web", "object no-ads --all --marketing", "erase erased",
-		"restrict restricted", "withdraw restricted recommendations/web",
-		"restrict suppressed", "suppress suppressed",
-	} {
-		clitest.Must(t, addr, strings.Fields("record "+event)...)
+	if out := site.python(t, createTables+recipe); !strings.HasPrefix(out, "deleted: 0 ") {
+		t.Errorf("output for empty tables = %q, want no deletion", out)
 	}
 
-	run := func(code string) string {
-		cmd := testexec.CommandContext(t.Context(), python, "-c", code)
-		cmd.Dir = folder
-		out, err := cmd.CombinedOutput()
-		if err != nil {
-			return fmt.Sprintf("%s%v", out, err)
-		}
-		return string(out)
+	var rows, logins, optedOut string
+	for _, person := range sweptPeople {
+		site.record(t, person.events...)
+		rows += " " + person.deleted + " " + person.kept
+		logins += " " + person.logins
+		optedOut += " " + person.deleted
 	}
-	sweep := func(name, wantOutput, wantDeleted string, edits ...string) {
+	if out := site.python(t, fmt.Sprintf(fillTables, site.now.Unix(), rows, logins)); out != "" {
+		t.Fatalf("filling the tables failed: %s", out)
+	}
+
+	sweep := func(edits ...string) string {
+		return site.python(t, strings.NewReplacer(edits...).Replace(recipe))
+	}
+	want := func(step, output, wantOutput, wantDeleted string) {
 		t.Helper()
-		out := run(strings.NewReplacer(edits...).Replace(recipe))
-		deleted := run(printDeletedProfiles)
-		if !strings.Contains(out, wantOutput) || deleted != wantDeleted+"\n" {
-			t.Errorf("%s: deleted profiles = %q, want %q and the output %q; output:\n%s",
-				name, deleted, wantDeleted, wantOutput, out)
+		if !strings.Contains(output, wantOutput) {
+			t.Errorf("%s: output = %q, want it to contain %q", step, output, wantOutput)
+		}
+		deleted := site.python(t, printDeletedRows)
+		if diff := cmp.Diff(rowsByCase(wantDeleted), rowsByCase(deleted)); diff != "" {
+			t.Fatalf("%s: deleted rows mismatch (-want +got):\n%s", step, diff)
 		}
 	}
-	if out := run(createProfiles); out != "" {
-		t.Fatalf("creating the profiles failed: %s", out)
+
+	want("misspelled permission", sweep("recommendations/web", "recomendations"),
+		"UNKNOWN_PERMISSION", "")
+	want("crash", sweep(`"profiles.db")`, `"profiles.db")`+crashSweep), "exit status 9", "")
+
+	// The outage begins later each time, until a run ends before it.
+	for answers := int64(0); ; answers = 2*answers + 1 {
+		answersLeft.Store(answers)
+		output := sweep("token_file=", "timeout=0.2, token_file=", "timeout=30", "timeout=0.2")
+		if answersLeft.Load() >= 0 {
+			break
+		}
+		want(fmt.Sprintf("outage after %d requests", answers), output, "ConsentdError", "")
 	}
+	answersLeft.Store(math.MaxInt64)
+	want("run after the outage", sweep(), "deleted: ", optedOut)
 
-	sweep("outage", "ConsentdError", "",
-		api+`"`, testnet.FreeAddress(t)+`", timeout=0.2`, "timeout=30", "timeout=0.2")
-	sweep("misspelled permission", "UNKNOWN_PERMISSION", "", "recommendations/web", "recomendations")
-	sweep("crash", "exit status 9", "refused withdrew", "\nids =", crashSweep+"ids =")
+	site.staff(t, "policy", "apply",
+		clitest.WriteFile(t, "policy.yaml", fmt.Sprintf(recommenderPolicy, 2)))
+	want("notice change", sweep(), "NOTICE_OUTDATED", optedOut)
 
-	const optedOut = "erased no-ads objected refused suppressed withdrew"
-	sweep("run after the crash", "deleted: 4 unusable ids: 2", optedOut)
+	site.record(t, "unrestrict lena 1")
+	optedOut += " lena:20"
+	want("end of a restriction", sweep("\ntimes =", replaceRow+"times ="), "deleted: ", optedOut)
+	want("next run", sweep(), "deleted: 1 ", optedOut+" c12:20")
+}
 
-	clitest.Must(t, addr, "policy", "apply", policy(2))
-	wantInOrder(t, clitest.Ask(t, addr, "check", "agreed", "recommendations/web").Stdout,
-		"NOTICE_OUTDATED")
-	sweep("notice change", "deleted: 0", optedOut)
+// rowsByCase maps each of the rows to the name of its case in sweptPeople.
+func rowsByCase(rows string) map[string]string {
+	cases := map[string]string{}
+	for _, row := range strings.Fields(rows) {
+		cases[row] = "unknown row"
+		for _, person := range sweptPeople {
+			if strings.Contains(" "+person.deleted+" "+person.kept+" ", " "+row+" ") {
+				cases[row] = person.name
+			}
+		}
+	}
+	return cases
+}
 
-	clitest.Must(t, addr, "record", "unrestrict", "restricted")
-	sweep("end of the restriction", "deleted: 1",
-		"erased no-ads objected refused restricted suppressed withdrew")
+// startFailingProxy returns the URL of a proxy for an HTTP API. Each request decrements answersLeft,
+// and fails if the result is negative.
+func startFailingProxy(t *testing.T, api string) (proxyURL string, answersLeft *atomic.Int64) {
+	t.Helper()
+	answersLeft = new(atomic.Int64)
+	answersLeft.Store(math.MaxInt64)
+
+	proxy := httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "http", Host: api})
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if answersLeft.Add(-1) < 0 {
+			w.WriteHeader(http.StatusServiceUnavailable)
+			return
+		}
+		proxy.ServeHTTP(w, r)
+	}))
+	t.Cleanup(server.Close)
+	return server.URL, answersLeft
 }
