@@ -89,7 +89,8 @@ func TestGettingStarted(t *testing.T) {
 				rerunWithToken(t, language)
 			wants := []string{
 				output + "user-42\n", "ERASED",
-				"NO_CONSENT", "ALLOW CONSENT", "WITHDRAWN", output + "user-45\n",
+				"NO_CONSENT", "ALLOW CONSENT", "WITHDRAWN", "OBJECTED_MARKETING",
+				output + "user-45\n",
 			}
 
 			var last string
