@@ -1,6 +1,7 @@
 package e2e
 
 import (
+	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -186,6 +187,59 @@ func TestAudiencesPageInProduction(t *testing.T) {
 	replica.Stop(t)
 	if out, err := runScript(t, site.folder, job); err == nil || strings.Contains(out, "Bonn") {
 		t.Errorf("job during an outage = %q, %v, want an error and no row", out, err)
+	}
+}
+
+// createClicks takes the current Unix time, the type of the click times, and a filter. Each id has
+// three clicks: an hour before, at, and an hour after the time of the opt-outs.
+const createClicks = `
+COPY (SELECT customer_id, hours,
+             (make_timestamp(1000000 * (%d + 3600 * hours))::VARCHAR || '+00')::%s AS clicked_at
+      FROM unnest(['12', '0012', 'Eva@Example.com', 'eva@example.com', 'ben', 'cara', 'dora',
+                   'unasked', '=1+1', '', NULL]) AS ids(customer_id), range(-1, 2) AS times(hours)
+      WHERE %s) TO 'clicks.parquet';
+COPY (FROM (VALUES ('12', NULL), ('12', ''), ('12', 'c1'), ('cara', 'c2'), ('cara', 'c3'),
+                   ('dora', 'c4'), (NULL, 'c4')) AS logins(customer_id, cookie)) TO 'logins.parquet'`
+
+// TestAudiencesPageTraining filters clicks as docs/audiences.md describes, with the checklist's
+// token.
+func TestAudiencesPageTraining(t *testing.T) {
+	t.Parallel()
+	lookRuntime(t, "duckdb")
+	site := newRecommenderSite(t, "Run checks, filter segments")
+	site.record(t, "grant 12 30", "withdraw 0012 10", "grant 0012 8",
+		"erase eva@example.com 10", "grant eva@example.com 8", "grant ben 30", "withdraw ben 10",
+		"refuse c3 10", "grant cara 8", "grant dora 30", "refuse c4 10",
+		"withdraw =1+1 10", "grant =1+1 8")
+	job := audienceRecipe(t, "## Training data")
+
+	const everybody = "0012:1 12:-1 12:0 12:1 Eva@Example.com:1 cara:1 eva@example.com:1"
+	for _, tt := range []struct{ name, zone, timeType, filter, want string }{
+		{"TIMESTAMP east of UTC", "Asia/Tokyo", "TIMESTAMP", "true", everybody},
+		{"TIMESTAMP west of UTC", "America/Denver", "TIMESTAMP", "true", everybody},
+		{"TIMESTAMPTZ", "America/Denver", "TIMESTAMPTZ", "true", everybody},
+		{"no clicks", "UTC", "TIMESTAMP", "false", ""},
+		{"no opt-outs", "UTC", "TIMESTAMP", "customer_id = '12'", "12:-1 12:0 12:1"},
+	} {
+		create := fmt.Sprintf(createClicks, site.daysAgo(10).Unix(), tt.timeType, tt.filter)
+		script := "set -e\nduckdb -c \"" + create + "\"\n(" + job + ")\n" + `duckdb -list -noheader -c "
+			SELECT customer_id || ':' || hours FROM 'training.parquet' ORDER BY 1" > kept`
+		out, err := runScript(t, site.folder, script,
+			"TZ="+tt.zone, "CONSENTD_ADDR="+site.addr, "CONSENTD_TOKEN_FILE=app.token")
+		if err != nil {
+			t.Fatalf("%s: the job failed: %v\n%s", tt.name, err, out)
+		}
+
+		if got := strings.Join(strings.Fields(site.run(t, "cat kept")), " "); got != tt.want {
+			t.Errorf("%s: kept clicks = %q, want %q", tt.name, got, tt.want)
+		}
+	}
+	wantInOrder(t, site.run(t, "cat summary.json"), "policy_version")
+
+	out, err := runScript(t, site.folder, job, "CONSENTD_ADDR="+testnet.FreeAddress(t))
+	_, statErr := os.Stat(filepath.Join(site.folder, "training.parquet"))
+	if err == nil || statErr == nil {
+		t.Errorf("job during an outage = %q, %v, want an error and no training.parquet", out, err)
 	}
 }
 
