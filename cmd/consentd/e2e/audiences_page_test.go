@@ -199,7 +199,11 @@ COPY (SELECT customer_id, hours,
                    'unasked', '=1+1', '', NULL]) AS ids(customer_id), range(-1, 2) AS times(hours)
       WHERE %s) TO 'clicks.parquet';
 COPY (FROM (VALUES ('12', NULL), ('12', ''), ('12', 'c1'), ('cara', 'c2'), ('cara', 'c3'),
-                   ('dora', 'c4'), (NULL, 'c4')) AS logins(customer_id, cookie)) TO 'logins.parquet'`
+                   ('dora', 'c4'), (NULL, 'c4')) AS logins(customer_id, cookie))
+TO 'logins.parquet'`
+
+const saveKeptClicks = `duckdb -list -noheader > kept \
+	-c "SELECT customer_id || ':' || hours FROM 'training.parquet' ORDER BY 1"`
 
 // TestAudiencesPageTraining filters clicks as docs/audiences.md describes, with the checklist's
 // token.
@@ -222,8 +226,7 @@ func TestAudiencesPageTraining(t *testing.T) {
 		{"no opt-outs", "UTC", "TIMESTAMP", "customer_id = '12'", "12:-1 12:0 12:1"},
 	} {
 		create := fmt.Sprintf(createClicks, site.daysAgo(10).Unix(), tt.timeType, tt.filter)
-		script := "set -e\nduckdb -c \"" + create + "\"\n(" + job + ")\n" + `duckdb -list -noheader -c "
-			SELECT customer_id || ':' || hours FROM 'training.parquet' ORDER BY 1" > kept`
+		script := "set -e\nduckdb -c \"" + create + "\"\n(" + job + ")\n" + saveKeptClicks
 		out, err := runScript(t, site.folder, script,
 			"TZ="+tt.zone, "CONSENTD_ADDR="+site.addr, "CONSENTD_TOKEN_FILE=app.token")
 		if err != nil {

@@ -89,7 +89,8 @@ var sweptPeople = []struct {
 	}, {
 		name: "missing ids and placeholders connect nobody",
 		events: []string{
-			"grant kai 30", "grant c10 30", "refuse undefined 10", "withdraw kim 10", "refuse c11 10",
+			"grant kai 30", "grant c10 30", "refuse undefined 10", "withdraw kim 10",
+			"refuse c11 10",
 		},
 		logins: "kai:NULL kai: kai:undefined kim:NULL kim: kim:undefined NULL:c10 NULL:c11",
 		kept:   "kai:20 c10:20 NULL:20 :20",
@@ -229,8 +230,8 @@ func rowsByCase(rows string) map[string]string {
 	return cases
 }
 
-// startFailingProxy returns the URL of a proxy for an HTTP API. Each request decrements answersLeft,
-// and fails if the result is negative.
+// startFailingProxy returns the URL of a proxy for an HTTP API. Each request decrements
+// answersLeft, and fails if the result is negative.
 func startFailingProxy(t *testing.T, api string) (proxyURL string, answersLeft *atomic.Int64) {
 	t.Helper()
 	answersLeft = new(atomic.Int64)

@@ -32,7 +32,7 @@ func TestIDsPageLogin(t *testing.T) {
 	t.Parallel()
 	site := newRecommenderSite(t, "Record forms")
 	site.record(t, "withdraw withdrew-before 30", "withdraw withdrew-since 10", "erase erased 10")
-	advice := fragments(t, "docs/ids.md", "python")[0]
+	twoLogins := strings.Repeat(fragments(t, "docs/ids.md", "python")[0], 2)
 
 	for customer, reason := range map[string]string{
 		"new":             "CONSENT",
@@ -40,8 +40,8 @@ func TestIDsPageLogin(t *testing.T) {
 		"withdrew-since":  "WITHDRAWN",
 		"erased":          "ERASED",
 	} {
-		twoLogins := strings.Repeat(advice, 2)
-		got := site.python(t, fmt.Sprintf(logIn, site.api, customer, site.daysAgo(20).Unix(), twoLogins))
+		program := fmt.Sprintf(logIn, site.api, customer, site.daysAgo(20).Unix(), twoLogins)
+		got := site.python(t, program)
 		if want := strings.Repeat(reason+"\n", 2); got != want {
 			t.Errorf("reasons of %q after a login = %q, want %q", customer, got, want)
 		}

@@ -71,8 +71,9 @@ func (s *recommenderSite) record(t *testing.T, events ...string) {
 		args := []string{"record", kind, id, "--at", s.daysAgo(days).Format(time.RFC3339)}
 		switch kind {
 		case "grant":
-			args = append(args, "recommendations/web", "--notice-version", "1", "--method", "banner",
-				"--source", "shop", "--proof", fmt.Sprintf("forms/%x-%d", id, days))
+			args = append(args, "recommendations/web", "--notice-version", "1",
+				"--method", "banner", "--source", "shop",
+				"--proof", fmt.Sprintf("forms/%x-%d", id, days))
 		case "withdraw", "refuse", "object":
 			args = append(args, "recommendations/web")
 		}
