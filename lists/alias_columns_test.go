@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/nyaruka/phonenumbers"
+	"github.com/nyaruka/phonenumbers/v2"
 	"pgregory.net/rapid"
 
 	"github.com/consentd/consentd/internal/test/testrace"

@@ -8,7 +8,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/nyaruka/phonenumbers"
+	"github.com/nyaruka/phonenumbers/v2"
 	"golang.org/x/net/publicsuffix"
 
 	"github.com/consentd/consentd/consent"

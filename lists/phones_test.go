@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/nyaruka/phonenumbers"
+	"github.com/nyaruka/phonenumbers/v2"
 	"pgregory.net/rapid"
 
 	"github.com/consentd/consentd/internal/test/testrapid"
@@ -29,6 +29,7 @@ func TestPhones(t *testing.T) {
 			"+1 202 555 0123|1-202-555-0123|+1 202 555 0123 ext. 12|202-555-0123 x12"},
 		{"US", "+491713920001", "011 49 171 3920001|0049 171 3920001|+491713920001"},
 		{"", "+4989100000", "+4989100000"},
+		{"NO", "+4749024874", "490 24 874|4749024874|+47 490 24 874"}, // a range from 2026
 	}
 	for _, tt := range tests {
 		for cell := range strings.SplitSeq(tt.cells, "|") {
@@ -116,7 +117,7 @@ func TestPhonesRoundTrip(t *testing.T) {
 		"IN", "JP", "AU"}
 	testrapid.Check(t, func(t *rapid.T) {
 		country := rapid.SampledFrom(countries).Draw(t, "country")
-		number := phonenumbers.GetExampleNumberForType(country, phonenumbers.MOBILE)
+		number := phonenumbers.GetExampleNumberForTypeInRegion(country, phonenumbers.MOBILE)
 		last := rapid.Uint64Range(0, 9999).Draw(t, "last digits")
 		national := number.GetNationalNumber()/10_000*10_000 + last
 		number.NationalNumber = &national
@@ -150,7 +151,7 @@ func TestRandomPhones(t *testing.T) {
 		for range rapid.IntRange(1, 3).Draw(t, "numbers") {
 			kind := rapid.SampledFrom([]phonenumbers.PhoneNumberType{phonenumbers.MOBILE,
 				phonenumbers.FIXED_LINE}).Draw(t, "kind")
-			number := phonenumbers.GetExampleNumberForType(country, kind)
+			number := phonenumbers.GetExampleNumberForTypeInRegion(country, kind)
 			last := rapid.Uint64Range(0, 9999).Draw(t, "last digits")
 			national := number.GetNationalNumber()/10_000*10_000 + last
 			number.NationalNumber = &national
