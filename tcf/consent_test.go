@@ -297,6 +297,8 @@ func FuzzParse(f *testing.F) {
 	}
 	f.Add("DBACNY~CPXxRfAPXxRfAAfKABENB-CgAAAAAAAAAAYgAAAAAAAA~1YNN")
 	f.Add("DBABrGA~BVVVkkkkkpFY.YA~BVWSSSVY.YA~BVWSSVY~BVWSSVg.YA~BVVkklWA~BVWSSZFg.YA")
+	f.Add("DBABEYA~YBABY.AhVQ.YA")
+	f.Add("DBABkZg~YBAA.AhWg~ZBABY.AhVQ.kkk~aBAA.AhVQ~BVVV.kkk")
 	f.Fuzz(func(t *testing.T, text string) {
 		if c, err := Parse(text); err == nil {
 			ask(&c)

@@ -14,7 +14,7 @@ const (
 	SectionCanada    Section = 5
 	SectionUSPrivacy Section = 6
 	SectionUS        Section = 7  // the national section; state sections are 8 to 27
-	sectionMaryland  Section = 24 // the first section without a version field
+	sectionMaryland  Section = 24 // the first section whose core has no version field
 	lastStateSection Section = 27
 )
 

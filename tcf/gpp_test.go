@@ -4,6 +4,10 @@ import (
 	"errors"
 	"strings"
 	"testing"
+
+	"pgregory.net/rapid"
+
+	"github.com/consentd/consentd/internal/test/testrapid"
 )
 
 // TestHeaders checks the section ids decoded from GPP headers.
@@ -123,7 +127,15 @@ func TestOptOutsOf(t *testing.T) {
 		{"nothing in Indiana", 25, "BRWg.AAA", OptOuts{}, nil},
 		{"another agreement in Maryland", 24, "CRWg.QA", OptOuts{}, nil},
 		{"no agreement in Kentucky", 26, "AhWg", OptOuts{}, nil},
-		{"an opt-out behind a header in Indiana", 25, "ZBAA.AgBA", OptOuts{}, ErrSection},
+		{"an opt-out behind a header in Indiana", 25, "ZBAA.AgBA", OptOuts{Sale: true}, nil},
+		{"GPC behind a header in Maryland", 24, "YBABY.AhWg.YA", OptOuts{GPC: true}, nil},
+		{"another state's header", 25, "YBAA.AhWg", OptOuts{}, ErrSection},
+		{"a later version in the header", 24, "YCAA.AhWg", OptOuts{}, ErrSection},
+		{"an unknown subsection in the header", 25, "ZBABM.AhWg.AAA", OptOuts{}, ErrSegment},
+		{"a listed subsection is missing", 24, "YBABY.AhWg", OptOuts{}, ErrTruncated},
+		{"a cut header", 24, "YBAB.AhWg.QA", OptOuts{}, ErrTruncated},
+		{"only a header", 24, "YBAA", OptOuts{}, ErrTruncated},
+		{"two headers", 24, "YBAA.YBAA.AhWg", OptOuts{}, ErrSection},
 		{"a service provider in Kentucky", 26, "BZWg.AAA", OptOuts{Doubtful: true}, nil},
 		{"sensitive data in Rhode Island", 27, "BRWg.AAE", OptOuts{SensitiveData: true}, nil},
 		{"a cut part in Rhode Island", 27, "BRWg.AA", OptOuts{}, ErrTruncated},
@@ -154,6 +166,28 @@ func TestOptOutsOf(t *testing.T) {
 			}
 		})
 	}
+}
+
+// TestSectionHeaderChangesNoOptOut parses random sections with and without their header.
+func TestSectionHeaderChangesNoOptOut(t *testing.T) {
+	headers := map[Section]string{24: "YB", 25: "ZB", 26: "aB", 27: "bB"}
+	testrapid.Check(t, func(t *rapid.T) {
+		id := Section(rapid.IntRange(24, 27).Draw(t, "section"))
+		core := rapid.StringMatching(`[\w-][Q-Za-z][\w-]{2}`).Draw(t, "core")
+		subsection := rapid.StringMatching(`(\.[\w-]{1,3})?`).Draw(t, "subsection")
+		listed := "AA"
+		if subsection != "" {
+			listed = "ABY"
+		}
+		padding := rapid.SampledFrom([]string{"", "A", "AAA", "="}).Draw(t, "padding")
+
+		want, wantErr := ParseOptOuts(id, core+subsection)
+		text := headers[id] + listed + padding + "." + core + subsection
+		if got, err := ParseOptOuts(id, text); got != want || !errors.Is(err, wantErr) {
+			t.Fatalf("ParseOptOuts(%d, %q) = %+v, %v, want %+v, %v",
+				id, text, got, err, want, wantErr)
+		}
+	})
 }
 
 func TestGPC(t *testing.T) {

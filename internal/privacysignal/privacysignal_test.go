@@ -552,6 +552,7 @@ func FuzzDecode(f *testing.F) {
 		f.Add(text, "", int32(0))
 		f.Add("", "DBACMMA~"+text+"~"+usOptOut, int32(7))
 	}
+	f.Add("", "DBABEYA~YBABY.AhVQ.QA", int32(24))
 	f.Fuzz(func(t *testing.T, tc, gpp string, sid int32) {
 		r := wire.Signals{TCString: tc, GPP: gpp}
 		if sid != 0 {

@@ -93,7 +93,7 @@ func Read(
 	}
 
 	hasString, stringProblem := s.readTCString(r, sent, policy)
-	hasOptOuts, optOutProblem := s.readOptOuts(sent, policy)
+	hasOptOuts, optOutProblem := s.readOptOuts(r, sent, policy)
 
 	s.answers = slices.DeleteFunc(s.answers, func(a permissionAnswer) bool {
 		return a.inString == answersNothing && !a.objects
@@ -136,7 +136,10 @@ func (s *Statement) readTCString(
 	}
 	if err != nil {
 		s.ignored |= field
-		return true, errProvesNothing(field, err.Error())
+		mayDeny := func(p *consent.Permission) bool {
+			return p.TCF != 0 || p.NeedsDeviceConsent() || (field == wire.SignalGPP && p.HonoursGPC)
+		}
+		return true, errProvesNothing(field, err.Error()+objectionAdvice(r, field, policy, mayDeny))
 	}
 
 	s.tcString = evidence
@@ -222,7 +225,7 @@ func (s *Statement) checkTime(r *consentv1.RecordSignalRequest) error {
 // readOptOuts reads Global Privacy Control and the US sections of the GPP string. It reports
 // whether the request has either, and any problem that prevents recording them.
 func (s *Statement) readOptOuts(
-	sent *wire.Signals, policy *consent.Policy,
+	r *consentv1.RecordSignalRequest, sent *wire.Signals, policy *consent.Policy,
 ) (isSent bool, problem error) {
 	decoded := privacysignal.Decode(sent)
 	hasSection, unreadable := decoded.USSection()
@@ -253,7 +256,9 @@ func (s *Statement) readOptOuts(
 	if unreadable != nil {
 		s.ignored |= wire.SignalGPP
 		s.withholdConsents()
-		return true, errProvesNothing(wire.SignalGPP, unreadable.Error())
+		mayDeny := func(p *consent.Permission) bool { return p.HonoursGPC }
+		advice := objectionAdvice(r, wire.SignalGPP, policy, mayDeny)
+		return true, errProvesNothing(wire.SignalGPP, unreadable.Error()+advice)
 	}
 	return true, nil
 }
@@ -275,6 +280,36 @@ func (s *Statement) withholdConsents() {
 func errProvesNothing(field wire.SignalSet, cause string) error {
 	return rpcerror.Invalid("signals."+field.String(), "nothing was written, because %s",
 		strings.TrimPrefix(cause, "tcf: "))
+}
+
+// objectionAdvice returns the end of the error for an unreadable string: the command that records
+// an opt-out from the permissions that the string may deny. It is empty if there are none.
+func objectionAdvice(
+	r *consentv1.RecordSignalRequest, field wire.SignalSet, policy *consent.Policy,
+	mayDeny func(*consent.Permission) bool,
+) string {
+	var names []string
+	for i := range policy.Permissions {
+		if p := &policy.Permissions[i]; mayDeny(p) {
+			names = append(names, p.Name)
+		}
+	}
+	if len(names) == 0 {
+		return ""
+	}
+
+	command := "consentd record object"
+	if r.GetTenant() != "" {
+		command += " --tenant " + r.GetTenant()
+	}
+	// The prefix of the source keeps a later TC string from revoking the objection.
+	if field == wire.SignalGPP {
+		command += " --source " + privacysignal.SourceGPP + "unreadable"
+	}
+
+	// An error never contains an id. The command record signal replaces the placeholder.
+	command += " SUBJECT " + strings.Join(names, " ")
+	return ". If the person opted out, run '" + command + "'"
 }
 
 func errNoSignal(sent *wire.Signals) error {

@@ -50,7 +50,10 @@ it refuses device access, it also refuses the permissions that have terminal_equ
 hash of the string is stored.
 
 Global Privacy Control and "do not sell" signals (CCPA) are recorded as an objection to each
-permission that has "gpc: objection". A TC string never revokes that objection.`,
+permission that has "gpc: objection". A TC string never revokes that objection.
+
+An unreadable string records nothing. The error has a 'record object' command to run if the person
+opted out.`,
 		Example: `  consentd record signal user-42 --tc-string CQSbk4AQSbk4ANwAAAEN...
   consentd record signal user-42 --tc-string - < consent.txt
   consentd record signal user-42 --gpc`,
@@ -103,7 +106,7 @@ func recordSignal(
 		return err
 	})
 	if err != nil {
-		return err
+		return withSubject(c, err, request.GetSubject())
 	}
 
 	out := signalOutput{
@@ -156,6 +159,25 @@ func recordSignal(
 	}
 
 	return c.Print(out, out.table)
+}
+
+// withSubject fills the id into the command that the server advises for an unreadable string.
+func withSubject(c *cli.Context, err error, subject string) error {
+	text, isInvalid := c.ErrorText(err)
+	before, after, hasPlaceholder := strings.Cut(text, " SUBJECT ")
+	if !isInvalid || !hasPlaceholder {
+		return err
+	}
+
+	operand := cli.ShellQuote(subject)
+	if looksLikeFlag := strings.HasPrefix(subject, "-"); looksLikeFlag {
+		operand = "-- " + operand
+	}
+
+	// The command ends the line without quotes, so that it can be copied whatever the id is.
+	permissions, _, _ := strings.Cut(after, "'")
+	return cli.UsageErrorf("%s %s %s", strings.Replace(before, "run '", "run: ", 1), operand,
+		permissions)
 }
 
 // reportRetractedSignals warns about a signal's opt-outs that equal retracted events, and returns

@@ -240,6 +240,7 @@ func TestRecordObjectingSignals(t *testing.T) {
 	for subject, flags := range map[string]string{
 		"anna":  "--gpc",
 		"berta": "--gpp " + testtcf.DoNotSell + " --gpp-sid 8",
+		"cara":  "--gpp DBABEYA~YBABY.AhVQ.QA --gpp-sid 24",
 	} {
 		t.Run(flags, func(t *testing.T) {
 			args := strings.Fields("record signal " + subject + " -o json " + flags)
@@ -268,6 +269,39 @@ func TestRecordObjectingSignals(t *testing.T) {
 					"ExitDenied", got)
 			}
 		})
+	}
+}
+
+// TestUnreadableStringAdvisesObjection runs the command that the error prints.
+func TestUnreadableStringAdvisesObjection(t *testing.T) {
+	t.Parallel()
+	addr := startAdvertiser(t)
+
+	for subject, flags := range map[string]string{
+		"anna":  "--gpp DBABEYA~YCABY.AhVQ.QA --gpp-sid 24",
+		"berta": "--gpp DBABEYA~YBABY.AhVQ",
+		"-17":   "--gpp garbage",
+		"dora":  "--tc-string " + allRefused[:20],
+	} {
+		clitest.Must(t, addr, "record", "signal", "--tc-string", allAgreed, "--", subject)
+
+		got := clitest.Ask(t, addr, strings.Fields("record signal "+flags+" -- "+subject)...)
+		_, advice, isAdvised := strings.Cut(got.Stderr, "run: consentd ")
+		if got.Code != cli.ExitUsage || !isAdvised || strings.Contains(got.Stderr, "treated as") {
+			t.Fatalf("record signal %s = %+v, want an error with a command", flags, got)
+		}
+		command, _, _ := strings.Cut(advice, "\n")
+		clitest.Must(t, addr, strings.Fields(command)...)
+
+		if strings.HasPrefix(flags, "--gpp") { // a TC string never revokes "do not sell"
+			click := time.Now()
+			clitest.Must(t, addr, "record", "signal", "--at", click.Format(time.RFC3339Nano),
+				"--tc-string", testtcf.AcceptAll(click).String(), "--", subject)
+		}
+		got = clitest.Ask(t, addr, "check", "--fully-consistent", "--", subject, "ads/web")
+		if got.Code != cli.ExitDenied || !strings.Contains(got.Stdout, "OBJECTED") {
+			t.Errorf("check after %q = %+v, want DENY OBJECTED", command, got)
+		}
 	}
 }
 
