@@ -51,6 +51,14 @@ func EncodeForm(
 ) (string, error) {
 	form := encodedForm{map[string]bool{}, options.withDefaults()}
 	maps.Copy(form.Choices, choices)
+
+	// A no applies in any letter case, as at the server. It replaces a yes to the same permission.
+	for name, yes := range choices {
+		if !yes {
+			delete(form.Choices, name)
+			form.Choices[strings.ToLower(name)] = false
+		}
+	}
 	if err := form.validate(subject); err != nil {
 		return "", err
 	}

@@ -340,6 +340,8 @@ func TestWriteWarningsAreLogged(t *testing.T) {
 		{"nothing", withdrawn(anna, over(newsletter)), nil},
 		{"a misspelt permission", withdrawn(anna, over(misspelt)),
 			[]string{"level=ERROR", "kind=permission name=" + misspelt, "applies to no permission"}},
+		{"a misspelt permission in uppercase", withdrawn(anna, over("Nwesletter")),
+			[]string{"level=ERROR", "kind=permission name=nwesletter", "applies to no permission"}},
 		{"one of two names", withdrawn(anna, over(newsletter, misspelt)),
 			[]string{"level=WARN", "kind=permission name=" + misspelt, "check the spelling"}},
 		{"a click for mail and calls", confirmed,

@@ -94,8 +94,11 @@ func (c *Client) logLaterConsents(
 func uncoveredWarning(
 	r *consentv1.WriteEventsRequest, reply *consentv1.WriteEventsResponse, kind, name string,
 ) (level slog.Level, text string) {
+	// The server reports an opt-out's names in lowercase.
+	isName := func(sent string) bool { return strings.EqualFold(sent, name) }
+
 	for i, event := range r.GetEvents() {
-		usesName := kind == "tenant" || slices.Contains(namesIn(event.GetScope()), name)
+		usesName := kind == "tenant" || slices.ContainsFunc(namesIn(event.GetScope()), isName)
 		if !usesName {
 			continue
 		}

@@ -83,6 +83,7 @@ func TestFailedOptOuts(t *testing.T) {
 		{"misspelled purpose", "POST /v1/events", "", edit(typo, "permissions", "purposes"), missed},
 		{"misspelled channel", "POST /v1/events", "", edit(typo, "permissions", "channels"), missed},
 		{"one of two misspelled", "POST /v1/events", "", edit(write, `"]`, `", "adds"]`), missed},
+		{"uppercase typo", "POST /v1/events", "", edit(write, "newsletter", "Adds"), missed},
 		{"id as permission", "POST /v1/events", "", edit(write, "newsletter", "anna"), missed},
 		{"id as tenant", "POST /v1/events", "", with(`"tenant": "anna"`, write), missed},
 		{"placeholder id", "POST /v1/events", "", edit(write, "anna", "customer-undefined"), missed},

@@ -247,13 +247,12 @@ function encodeForm(subject, choices, options, earlier) {
   checkText('subject', subject && idOf(Object(subject).toJSON?.() ?? subject), 1);
   checkText('source', source, 1);
   checkText('token', token, 0);
-  checkChoices(choices);
+  let kept = checkedChoices(choices);
   if (!methods.includes(method)) throw invalid('method', method, `one of ${methods.join(', ')}`);
   if (!Number.isInteger(noticeVersion) || noticeVersion < 0 || noticeVersion >= 2 ** 32) {
     throw invalid('noticeVersion', noticeVersion, 'an unsigned 32-bit integer');
   }
 
-  let kept = Object.entries(choices);
   for (const row of token ? earlier : []) {
     let old;
     try {
@@ -276,15 +275,23 @@ function checkText(name, text, minBytes) {
   }
 }
 
-/** @param {Record<string, unknown>} choices */
-function checkChoices(choices) {
+/**
+ * Returns valid choices. A no applies in any letter case, as at the server, and beats a yes.
+ * @type {(choices: Record<string, unknown>) => [string, boolean][]}
+ */
+function checkedChoices(choices) {
   checkPlain('choices', choices);
-  for (const [name, choice] of Object.entries(choices)) {
+
+  const checked = new Map();
+  for (const [given, choice] of Object.entries(choices)) {
+    const name = choice === false ? given.toLowerCase() : given;
     if (!permissionPattern.test(name)) {
       throw invalid('permission', name, 'a lowercase name, such as newsletter/email');
     }
     if (typeof choice !== 'boolean') throw invalid(`choice for ${name}`, choice, 'true or false');
+    checked.set(name, choice && checked.get(name) !== false);
   }
+  return [...checked];
 }
 
 /** @param {StoredForm} row */

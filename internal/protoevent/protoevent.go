@@ -5,17 +5,49 @@ package protoevent
 import (
 	"cmp"
 	"fmt"
+	"slices"
+	"strings"
 	"time"
 
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/blocking"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
 // Event converts a protobuf event to a consent.Event. It ignores the subject, retraction and link
 // fields.
+//
+// A policy has only lowercase names. So that an opt-out from Recommendations/Web isn't lost, the
+// names of a blocking event are converted to lowercase.
 func Event(e *consentv1.Event) consent.Event {
+	event := eventAsSent(e)
+	if blocking.IsWhole(&event) {
+		scope := &event.Scope
+		scope.Permissions = lowercase(scope.Permissions)
+		scope.Purposes = lowercase(scope.Purposes)
+		scope.Channels = lowercase(scope.Channels)
+	}
+	return event
+}
+
+// lowercase returns names in lowercase. It copies the slice before it changes a name, because the
+// slice belongs to the message.
+func lowercase(names []string) []string {
+	hasUppercase := func(name string) bool { return name != strings.ToLower(name) }
+	if !slices.ContainsFunc(names, hasUppercase) {
+		return names
+	}
+
+	lower := make([]string, len(names))
+	for i, name := range names {
+		lower[i] = strings.ToLower(name)
+	}
+	return lower
+}
+
+func eventAsSent(e *consentv1.Event) consent.Event {
 	scope := e.GetScope()
 	evidence := e.GetEvidence()
 	terms := e.GetTerms()

@@ -35,7 +35,7 @@ final class StoredForms
         self::checkText('subject', Ids::subjectOf($subject), minBytes: 1);
         self::checkText('source', $source, minBytes: 1);
         self::checkText('token', $token, minBytes: 0);
-        self::checkChoices($choices);
+        $choices = self::checkedChoices($choices);
         if (!in_array($method, Form::METHODS, true)) {
             throw Form::invalid('method', $method, 'one of ' . implode(', ', Form::METHODS));
         }
@@ -122,9 +122,16 @@ final class StoredForms
         }
     }
 
-    private static function checkChoices(array $choices): void
+    /**
+     * Returns valid choices. A no applies in any letter case, as at the server, and beats a yes.
+     *
+     * @return array<string, bool>
+     */
+    private static function checkedChoices(array $choices): array
     {
-        foreach ($choices as $permission => $choice) {
+        $checked = [];
+        foreach ($choices as $name => $choice) {
+            $permission = $choice === false ? strtolower((string) $name) : $name;
             if (!Names::isValid((string) $permission)) {
                 throw Form::invalid(
                     'permission', $permission, 'a lowercase name, such as newsletter/email');
@@ -132,6 +139,8 @@ final class StoredForms
             if (!is_bool($choice)) {
                 throw Form::invalid("choice for $permission", $choice, 'true or false');
             }
+            $checked[$permission] = $choice && ($checked[$permission] ?? true);
         }
+        return $checked;
     }
 }

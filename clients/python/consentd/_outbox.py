@@ -32,7 +32,7 @@ def encode_form(
     _check_text("subject", id_of(subject), min_bytes=1)
     _check_text("source", source, min_bytes=1)
     _check_text("token", token, min_bytes=0)
-    _check_choices(choices)
+    choices = _checked_choices(choices)
     if method not in get_args(Method):
         raise _invalid("method", method, f"one of {', '.join(get_args(Method))}")
     if type(notice_version) is not int or not 0 <= notice_version < 1 << 32:
@@ -73,11 +73,17 @@ def _check_text(name: str, text: object, min_bytes: int) -> None:
         f"invalid {name}: must be {min_bytes} to {_MAX_BYTES} bytes of UTF-8", "INVALID_ARGUMENT")
 
 
-def _check_choices(choices: object) -> None:
+def _checked_choices(choices: object) -> dict[str, bool]:
+    """Returns valid choices. A no applies in any letter case, as at the server, and beats a yes."""
     if not isinstance(choices, Mapping):
         raise _invalid("choices", choices, "a dict")
-    for permission, choice in choices.items():
+
+    checked: dict[str, bool] = {}
+    for name, choice in choices.items():
+        permission = name.lower() if isinstance(name, str) and choice is False else name
         if not isinstance(permission, str) or not PERMISSION.fullmatch(permission):
             raise _invalid("permission", permission, "a lowercase name, such as newsletter/email")
         if not isinstance(choice, bool):
             raise _invalid(f"choice for {permission}", choice, "True or False")
+        checked[permission] = choice and checked.get(permission, True)
+    return checked

@@ -229,9 +229,12 @@ func TestOutboxNeverDelaysOptOuts(t *testing.T) {
 		o.submit(t, "misspelled-no", "ads=false", "stats=true")
 		o.submit(t, "early-yes", "offers=true", "stats=false")
 		o.submit(t, "early-yes", "stats=true", "ads=false")
+		o.submit(t, "uppercase-no", "Ads=false", "STATS=false", "stats=true")
 		o.submit(t, "last", "ads=false")
 		o.waitUntilPending(t, "last")
 
+		wantAnswer(t, sdk, "uppercase-no", "ads", "REFUSED")
+		wantAnswer(t, sdk, "uppercase-no", "stats", "REFUSED")
 		wantAnswer(t, sdk, "early-yes", "stats", "REFUSED")
 		wantAnswer(t, sdk, "early-yes", "ads", "REFUSED")
 		wantAnswer(t, sdk, "misspelled-no", "ads", "REFUSED")

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/blocking"
 	"github.com/consentd/consentd/internal/protoevent"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/server/internal/rpcerror"
@@ -203,6 +204,66 @@ func TestEventRoundTrip(t *testing.T) {
 		}
 		if diff := cmp.Diff(want, protoevent.Message(&event), protocmp.Transform()); diff != "" {
 			t.Errorf("event round trip mismatch (-want +got):\n%s", diff)
+		}
+	}
+}
+
+// TestBlockingEventsIgnoreCase checks that the log gets lowercase names, which are the only ones
+// that older replicas accept, and that the case of any other event stays an error.
+func TestBlockingEventsIgnoreCase(t *testing.T) {
+	scopes := func(spell func(string) string) []*consentv1.Scope {
+		return []*consentv1.Scope{
+			{Permissions: []string{"ads", spell("Recommendations/Web")}},
+			{Purposes: []string{spell("ADS")}, Channels: []string{spell("Email")}},
+		}
+	}
+	events := []*consentv1.Event{
+		{
+			Kind:     consentv1.EventKind_EVENT_KIND_GRANTED,
+			Evidence: &consentv1.Evidence{Method: consentv1.Method_METHOD_PRE_TICKED},
+		},
+		attributes(&consentv1.Attributes{GuardianAuthorised: new(false)}),
+		attributes(&consentv1.Attributes{GuardianAuthorised: new(true)}),
+	}
+	for kind := range consentv1.EventKind_name {
+		events = append(events, &consentv1.Event{Kind: consentv1.EventKind(kind)})
+	}
+
+	for _, sent := range events {
+		for i, mixed := range scopes(strings.Clone) {
+			sent.Scope = scopes(strings.ToLower)[i]
+			want, err := Event(sent)
+			isAccepted := err == nil && blocking.IsWhole(&want)
+
+			sent.Scope = mixed
+			got, err := Event(sent)
+			if (err == nil) != isAccepted || isAccepted && got.ID() != want.ID() {
+				t.Errorf("Event(%v) = %+v, %v, want accepted in lowercase: %t",
+					sent, got.Scope, err, isAccepted)
+			}
+			if diff := cmp.Diff(scopes(strings.Clone)[i], mixed, protocmp.Transform()); diff != "" {
+				t.Errorf("Event(%v) changed the request (-want +got):\n%s", sent, diff)
+			}
+		}
+	}
+}
+
+func TestInvalidNameGetsValidExample(t *testing.T) {
+	type scope = consentv1.Scope
+	for field, scopeOf := range map[string]func(...string) *scope{
+		"permissions": func(names ...string) *scope { return &scope{Permissions: names} },
+		"purposes":    func(names ...string) *scope { return &scope{Purposes: names} },
+		"channels":    func(names ...string) *scope { return &scope{Channels: names} },
+	} {
+		sent := &consentv1.Event{Kind: consentv1.EventKind_EVENT_KIND_WITHDRAWN}
+		sent.Scope = scopeOf(anna)
+		_, err := Event(sent)
+		wantViolation(t, err, "scope."+field)
+
+		_, example, _ := strings.Cut(err.Error(), "such as ")
+		sent.Scope = scopeOf(example)
+		if _, err := Event(sent); err != nil {
+			t.Errorf("Event(%v) with the error's example failed: %v", sent, err)
 		}
 	}
 }

@@ -270,17 +270,18 @@ func checkNames(s *consent.Scope) error {
 		field    string
 		names    []string
 		validate func(string) error
+		example  string
 	}{
-		{"scope.permissions", s.Permissions, consent.ValidPermission},
-		{"scope.purposes", s.Purposes, consent.ValidName},
-		{"scope.channels", s.Channels, consent.ValidName},
+		{"scope.permissions", s.Permissions, consent.ValidPermission, "newsletter/email"},
+		{"scope.purposes", s.Purposes, consent.ValidName, "newsletter"},
+		{"scope.channels", s.Channels, consent.ValidName, "email"},
 	}
 
 	for _, list := range lists {
 		for i, name := range list.names {
 			if list.validate(name) != nil {
 				return rpcerror.Invalid(list.field, "invalid name at position %d: use a to z, "+
-					"0 to 9, _ - and ., such as newsletter/email", i+1)
+					"0 to 9, _ - and ., such as %s", i+1, list.example)
 			}
 		}
 	}

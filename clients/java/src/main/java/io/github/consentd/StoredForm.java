@@ -121,7 +121,10 @@ public record StoredForm(long id, String subject, String text, long millis) {
     ((Map<?, ?>) choices).forEach((name, yes) -> {
       require(name instanceof String && yes instanceof Boolean,
           "invalid choice " + name + "=" + yes + ": map each permission to true or false");
-      copy.put((String) name, (Boolean) yes);
+
+      // A no applies in any letter case, as at the server, and beats a yes.
+      String permission = (Boolean) yes ? (String) name : ((String) name).toLowerCase(Locale.ROOT);
+      copy.merge(permission, (Boolean) yes, Boolean::logicalAnd);
     });
     return copy;
   }
