@@ -160,7 +160,8 @@ func (o *Options) applyDefaults(event *consentv1.Event) error {
 		if isDenial(event) {
 			event.OccurredAt = o.defaultTime().last()
 		}
-		event.Undated = isDenial(event) || (isConsent(event) && !o.NewConsents)
+		isNew := (takesNewDate(event) && o.NewOptOuts) || (isConsent(event) && o.NewConsents)
+		event.Undated = (isDenial(event) || isConsent(event)) && !isNew
 	}
 	switch {
 	case isDenial(event):

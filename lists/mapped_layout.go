@@ -131,6 +131,7 @@ func (l *mappedLayout) read(row *Row, cells []string) {
 func (l *mappedLayout) readEvents(row *Row, b *eventBuilder, cells []string) {
 	b.fillRow(row, l.options, l.addEvents(b, cells))
 	b.addOtherChannels(row, b.elsewhere, nil, nil)
+	b.dateNewOptOuts(row)
 }
 
 // addEvents adds the events from the mapped columns, and the opt-outs from unmapped columns. It

@@ -123,6 +123,10 @@ type Options struct {
 	// is false, their age is unknown, so they never override a blocking event, whenever it was
 	// recorded.
 	NewConsents bool
+	// NewOptOuts declares that opt-outs without a timestamp are new, and dates them at AtLatest. If
+	// it is false, the server takes one that repeats an earlier import for a replay. It requires
+	// At, which must not be in the future, and doesn't apply to erasures.
+	NewOptOuts bool
 	// DenialsOnly drops all events except blocking events. Auto then also accepts a plain list of ids.
 	DenialsOnly bool
 	// IgnoreBought moves the blocking events of bought lists to Row.Ignored.
@@ -212,6 +216,7 @@ func (o *Options) normalize() error {
 		return err
 	}
 
+	o.Permission = strings.ToLower(o.Permission)
 	o.DenialsOnly = o.DenialsOnly || o.IsBought()
 	var err error
 	if o.Encoding, err = textfile.ParseEncoding(o.Encoding); err != nil {
@@ -247,6 +252,9 @@ func (o *Options) checkValues() error {
 	if !o.At.IsZero() && !isRecordable(o.At) {
 		return fmt.Errorf("invalid time %s: the year must be from 1970 to 2248",
 			o.At.Format(time.RFC3339))
+	}
+	if o.NewOptOuts && o.At.IsZero() {
+		return errors.New("new opt-outs require a time: set At to the time of the export")
 	}
 
 	if _, err := parseStatuses(o.Statuses); err != nil {

@@ -56,6 +56,11 @@ are idempotent unless an opt-out is dated in the future, so you can rerun an int
 The exit code is 1 if an opt-out may have been lost, if rows are waiting for your answers, or if
 no row was usable.
 
+An undated opt-out that repeats an earlier import is ignored. If the person has consented since,
+import warns, but the exit code stays 0. If the list has only those who opted out since the last
+import, add --new-opt-outs and --at. Never do so for a full export, whose old opt-outs would cancel
+newer consents.
+
 With --follow, import reads events from standard input, one JSON object per line, and prints each
 line's position once it is stored. On SIGTERM, it records the lines that it has already read.
 While the server has no policy or accepts only blocking events, consents are held back, but they
@@ -125,7 +130,7 @@ func requireFiles(_ *cobra.Command, args []string) error {
 
 // setOptions validates the flags, and sets the options that depend on several of them.
 func (f *importFlags) setOptions(stdin io.Reader) error {
-	err := f.setTimes()
+	err := f.resolve()
 	if err != nil {
 		return err
 	}

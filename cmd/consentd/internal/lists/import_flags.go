@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/spf13/pflag"
 
@@ -37,7 +38,7 @@ func (f *listFlags) add(flags *pflag.FlagSet) {
 		"notice version for rows that don't have one")
 	flags.Func("at",
 		"latest possible `time` of undated consents (default: the row's last change; the consent "+
-			"is skipped if there is none)", f.at.Set)
+			"is skipped if there is none), and of opt-outs with --new-opt-outs", f.at.Set)
 	f.times.AddFlag(flags, "UTC for flags, unknown for lists")
 	flags.Func("all-rows",
 		"`kind` of event for every row of a list that has only "+
@@ -46,6 +47,9 @@ func (f *listFlags) add(flags *pflag.FlagSet) {
 
 	flags.BoolVar(&o.NewConsents, "new-consents", false,
 		"treat undated consents as given at --at, so that they override earlier opt-outs")
+	flags.BoolVar(&o.NewOptOuts, "new-opt-outs", false,
+		"treat undated opt-outs as made at --at, so that they override earlier consents; only for "+
+			"a list of those who opted out since the last import, never for a full export")
 	flags.Func("method", "consent collection `method` for rows that don't have one: "+
 		strings.Join(cli.EnumNames(consentv1.Method(0).Descriptor()), ", ")+
 		"; with bought_list, only the list's opt-outs apply, including to your own subscribers",
@@ -101,13 +105,24 @@ func (f *listFlags) confirmColumn(
 	return tableflags.ConfirmColumn(ctx, c, list, use)
 }
 
-// setTimes sets the options that depend on the time zone.
-func (f *listFlags) setTimes() error {
+// resolve completes the options once all flags are known.
+func (f *listFlags) resolve() error {
+	f.options.Permission = strings.ToLower(f.options.Permission)
+
 	if f.options.NewConsents && f.at.IsZero() {
 		return cli.UsageErrorf("--new-consents requires --at with the day on which the consents " +
 			"were given")
 	}
 	f.times.SetRowTimes(&f.options, f.at)
+
+	// The server replaces a future time, such as the end of today, with the time of each import. A
+	// rerun would then cancel the consents in between.
+	now := time.Now()
+	if f.options.NewOptOuts && (f.at.IsZero() || f.options.AtLatest.After(now)) {
+		return cli.UsageErrorf("--new-opt-outs requires --at with the time of the export, which "+
+			"must be in the past%s. A date means the end of that day, so add the time to today's "+
+			"date, as in --at %s", f.times.ZoneHint(), now.UTC().Format(time.RFC3339))
+	}
 	return nil
 }
 

@@ -51,7 +51,7 @@ func (s *listPrompter) askForProof(
 			return false, nil
 		}
 	}
-	return given, s.flags.setTimes()
+	return given, s.flags.resolve()
 }
 
 // proofQuestion is a prompt for the consent time or for one proof field.

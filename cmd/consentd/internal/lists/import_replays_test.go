@@ -206,3 +206,26 @@ func TestManyReplaysAreChecked(t *testing.T) {
 	resubscribe(t, addr, "newsletter/email", "p300@example.com", "p599@example.com")
 	wantIgnored(t, addr, list.String(), leftFlags, 2, 302)
 }
+
+// TestOptOutInUppercase imports opt-outs from a permission that the policy spells in lowercase.
+func TestOptOutInUppercase(t *testing.T) {
+	t.Parallel()
+	addr := startWithPolicy(t, replayPolicy)
+	for id, tt := range map[string]struct{ list, flags string }{
+		"anna": {"user_id\nanna\n", "--permission Reco/Web --all-rows withdrawn"},
+		"ben":  {`{"subject":"ben","kind":"REFUSED","scope":{"permissions":["Reco/Web"]}}`, ""},
+		"cara": {`{"subject":"cara","kind":"OBJECTED","scope":{"channels":["WEB"]}}`, ""},
+	} {
+		resubscribe(t, addr, "reco/web", id)
+		wantIgnored(t, addr, tt.list, tt.flags, 0, 0)
+		wantDecision(t, addr, id, "reco/web", "DENY")
+	}
+}
+
+func wantDecision(t *testing.T, addr, id, permission, want string) {
+	t.Helper()
+	got := clitest.Ask(t, addr, "check", id, permission, "--fully-consistent")
+	if !strings.Contains(got.Stdout, want) {
+		t.Errorf("check %s %s = %+v, want %s", id, permission, got, want)
+	}
+}

@@ -292,6 +292,14 @@ func (i *importRun) warnIgnoredOptOuts(ctx context.Context, server *client.Clien
 		hint += ". If --map names an opt-out column, put the time in that column instead"
 	}
 	i.cli.Messagef("%s", hint)
+
+	// A list with consents is probably a full export, and the flag doesn't apply to erasures.
+	mayBeNew := i.out.Events["GRANTED"] == 0 && i.out.Events["ERASED"] == 0
+	if mayBeNew && !i.flags.options.NewOptOuts {
+		i.cli.Messagef("hint: if the list has only those who opted out since the last import, " +
+			"you can instead add --new-opt-outs, and --at with the time of the export. Never do " +
+			"so for a full export, whose old opt-outs would cancel newer consents")
+	}
 }
 
 // warnNewProof warns if an earlier import recorded the same consents with a different proof. It

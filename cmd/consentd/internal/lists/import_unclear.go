@@ -206,7 +206,7 @@ func (c *explicitCommand) addColumn(flag, column string) {
 // isPortable reports whether import-table can read the files as they are.
 func (c *explicitCommand) isPortable() bool {
 	o := c.options
-	needsListFlags := o.NewConsents || o.IsBought()
+	needsListFlags := o.NewConsents || o.NewOptOuts || o.IsBought()
 	return c.table.IsPortable && c.typed.hasPlainFiles() && !needsListFlags
 }
 
