@@ -68,7 +68,7 @@ func TestDistantReplicasDoNotBypassSidecar(t *testing.T) {
 	}
 }
 
-// TestHungSidecarWithDistantReplicasIsLeft loses only the reads of the first two timeouts.
+// TestHungSidecarWithDistantReplicasIsLeft loses only the reads that start within one timeout.
 func TestHungSidecarWithDistantReplicasIsLeft(t *testing.T) {
 	const interval, timeout = 10 * time.Millisecond, 50 * time.Millisecond
 	forEachReadKindAt(t, 30*time.Millisecond, func(p *poolTest, kind readKind) {
@@ -77,7 +77,7 @@ func TestHungSidecarWithDistantReplicasIsLeft(t *testing.T) {
 
 		p.load(kind, interval, timeout, timeout)
 		if got := p.load(kind, interval, time.Second, timeout); got.failed > 0 {
-			p.Errorf("got %+v after two timeouts, want no failure", got)
+			p.Errorf("got %+v after the first timeouts, want no failure", got)
 		}
 	})
 }
