@@ -2,6 +2,7 @@ package lists
 
 import (
 	"errors"
+	"fmt"
 	"strings"
 	"testing"
 	"time"
@@ -31,6 +32,33 @@ func formatInterval(first, last time.Time) string {
 		return first.Format(time.DateOnly)
 	}
 	return first.Format(layout) + " to " + last.Format(layout)
+}
+
+// TestMonthNamesInOptOuts checks that a month isn't read as a word, such as "may" for a permission.
+func TestMonthNamesInOptOuts(t *testing.T) {
+	mapped := map[string]string{"subject": "email", "withdrawn_at": "unsubscribed_at"}
+	for _, names := range []string{
+		"Jan Feb Mar Apr May Jun Jul Aug Sep Oct Nov Dec",
+		"January February March April May June July August September October November December",
+		"Januar Februar März April Mai Juni Juli August September Oktober November Dezember",
+		"janvier février mars avril mai juin juillet août septembre octobre novembre décembre",
+		"enero febrero marzo abril mayo junio julio agosto septiembre octubre noviembre diciembre",
+		"gen feb mar apr mag giu lug ago set ott nov dic",
+		"jan feb mrt apr mei jun jul aug sep okt nov dec",
+	} {
+		for i, name := range strings.Fields(names) {
+			list := "email,unsubscribed_at\na@example.org,16 " + name + " 2024\n"
+			want := fmt.Sprintf("email,unsubscribed_at\na@example.org,2024-%02d-16\n", i+1)
+
+			for _, o := range []Options{
+				{Permission: "newsletter/email", Format: Auto},
+				{Permission: "newsletter/email", Format: CSV, Columns: mapped},
+			} {
+				equal(t, name, formatRow(readList(t, o, list)[0]),
+					formatRow(readList(t, o, want)[0]))
+			}
+		}
+	}
 }
 
 // TestParseTime parses times in Europe/Berlin, where daylight saving time starts on 29 March 2026
