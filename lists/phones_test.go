@@ -30,10 +30,60 @@ func TestPhones(t *testing.T) {
 		{"US", "+491713920001", "011 49 171 3920001|0049 171 3920001|+491713920001"},
 		{"", "+4989100000", "+4989100000"},
 		{"NO", "+4749024874", "490 24 874|4749024874|+47 490 24 874"}, // a range from 2026
+
+		// Zimbabwe has retired lengths.
+		{"", "+26371234567", "+263 71234567"},
+		{"", "+263012345678", "+263 0012345678"},
+		{"ZW", "+263921234", "263 921234 x12"},
 	}
 	for _, tt := range tests {
 		for cell := range strings.SplitSeq(tt.cells, "|") {
 			equal(t, cell+" in "+tt.country, must[string](t)(parsePhone(cell, tt.country)), tt.want)
+		}
+	}
+}
+
+// TestRetiredPhones checks that a person who is stored under a number from a retired range can
+// still opt out, however the number is written.
+func TestRetiredPhones(t *testing.T) {
+	for _, tt := range []struct {
+		country, trunkPrefix, national string
+		isMobile                       bool
+	}{
+		{"FO", "", "881234", false},
+		{"GE", "0", "544101234", true},
+		{"GE", "0", "544115234", true},
+		{"MC", "0", "49123456", true},
+		{"NO", "", "45361234", false}, // mobile, but too short to be read without a country
+		{"SI", "0", "49123456", true},
+		{"SY", "0", "911234567", true},
+		{"VN", "0", "8012345", false},
+		{"ZW", "0", "14234", false},
+		{"ZW", "0", "921234", false},
+		{"ZW", "0", "41234567", false},
+		{"ZW", "0", "2131234567", false},
+	} {
+		code := CallingCode(tt.country)
+		want := code + tt.national
+		countries := map[string]string{
+			tt.national:                  tt.country,
+			tt.trunkPrefix + tt.national: tt.country,
+			want[1:]:                     tt.country,
+			want:                         "",
+			"00" + want[1:]:              "",
+		}
+		countries[code+" "+tt.trunkPrefix+tt.national] = ""
+		if tt.country == "VN" {
+			delete(countries, want[1:]) // ambiguous, because it is also a national mobile number
+		}
+		if tt.isMobile {
+			countries[code[1:]+" "+tt.national] = ""
+		}
+
+		for cell, country := range countries {
+			if got, err := parsePhone(cell, country); got != want {
+				t.Errorf("parsePhone(%q, %q) = %q, %v, want %s", cell, country, got, err, want)
+			}
 		}
 	}
 }

@@ -34,6 +34,11 @@ func For(country string) *Plan {
 	}
 
 	p := &Plan{code: strconv.Itoa(code)}
+	if country == "ZW" {
+		// The library has dropped these lengths, but package lists still accepts them.
+		p.lengths = []int32{5, 6, 8}
+	}
+
 	var prefixes []string
 	for _, region := range all.GetMetadata() {
 		if int(region.GetCountryCode()) != code {
