@@ -112,6 +112,20 @@ func TestAudiencesPage(t *testing.T) {
 		job.wantChecked(t, "checked.parquet")
 	})
 
+	// DuckDB guesses the quoting from the first 20,480 rows. Only a rejected row has quotes.
+	t.Run("DuckDB with a late unusable id", func(t *testing.T) {
+		job.run(t, "duckdb", "-c", `COPY (
+			SELECT if(n = 50000, 'undefined', 'c' || n) AS customer_id FROM range(50001) AS ids(n)
+		) TO 'audience.parquet'`)
+		job.run(t, "bash", "-c", audienceRecipe(t, "## DuckDB"))
+
+		denied := job.run(t, "duckdb", "-list", "-noheader", "-c",
+			"SELECT customer_id FROM 'checked.parquet' WHERE NOT allowed")
+		if want := "undefined\n"; denied != want {
+			t.Errorf("denied ids = %q, want %q", denied, want)
+		}
+	})
+
 	t.Run("pandas", func(t *testing.T) {
 		out := job.run(t, python, "-c", audienceRecipe(t, "## pandas"))
 		if want := "2 rows have no usable id\n"; !strings.HasSuffix(out, want) {
@@ -191,16 +205,19 @@ func TestAudiencesPageInProduction(t *testing.T) {
 }
 
 // createClicks takes the current Unix time, the type of the click times, and a filter. Each id has
-// three clicks: an hour before, at, and an hour after the time of the opt-outs.
+// three clicks: an hour before, at, and an hour after the time of the opt-outs. The ids c1 to c5
+// are cookies, and Ben shares c5 with customer 12.
 const createClicks = `
 COPY (SELECT customer_id, hours,
              (make_timestamp(1000000 * (%d + 3600 * hours))::VARCHAR || '+00')::%s AS clicked_at
       FROM unnest(['12', '0012', 'Eva@Example.com', 'eva@example.com', 'ben', 'cara', 'dora',
-                   'unasked', '=1+1', '', NULL]) AS ids(customer_id), range(-1, 2) AS times(hours)
-      WHERE %s) TO 'clicks.parquet';
+                   'unasked', '=1+1', 'c1', 'c2', 'c5', '', NULL]) AS ids(customer_id),
+           range(-1, 2) AS times(hours)
+      WHERE %[3]s) TO 'clicks.parquet';
 COPY (FROM (VALUES ('12', NULL), ('12', ''), ('12', 'c1'), ('cara', 'c2'), ('cara', 'c3'),
-                   ('dora', 'c4'), (NULL, 'c4')) AS logins(customer_id, cookie))
-TO 'logins.parquet'`
+                   ('dora', 'c4'), (NULL, 'c4'), ('ben', 'c5'), ('12', 'c5')
+           ) AS logins(customer_id, cookie)
+      WHERE %[3]s) TO 'logins.parquet'`
 
 const saveKeptClicks = `duckdb -list -noheader > kept \
 	-c "SELECT customer_id || ':' || hours FROM 'training.parquet' ORDER BY 1"`
@@ -214,10 +231,11 @@ func TestAudiencesPageTraining(t *testing.T) {
 	site.record(t, "grant 12 30", "withdraw 0012 10", "grant 0012 8",
 		"erase eva@example.com 10", "grant eva@example.com 8", "grant ben 30", "withdraw ben 10",
 		"refuse c3 10", "grant cara 8", "grant dora 30", "refuse c4 10",
-		"withdraw =1+1 10", "grant =1+1 8")
+		"withdraw =1+1 10", "grant =1+1 8", "grant c1 30", "grant c2 30", "grant c5 30")
 	job := audienceRecipe(t, "## Training data")
 
-	const everybody = "0012:1 12:-1 12:0 12:1 Eva@Example.com:1 cara:1 eva@example.com:1"
+	const everybody = "0012:1 12:-1 12:0 12:1 =1+1:1 Eva@Example.com:1 " +
+		"c1:-1 c1:0 c1:1 c2:1 cara:1 eva@example.com:1"
 	for _, tt := range []struct{ name, zone, timeType, filter, want string }{
 		{"TIMESTAMP east of UTC", "Asia/Tokyo", "TIMESTAMP", "true", everybody},
 		{"TIMESTAMP west of UTC", "America/Denver", "TIMESTAMP", "true", everybody},
@@ -231,6 +249,9 @@ func TestAudiencesPageTraining(t *testing.T) {
 			"TZ="+tt.zone, "CONSENTD_ADDR="+site.addr, "CONSENTD_TOKEN_FILE=app.token")
 		if err != nil {
 			t.Fatalf("%s: the job failed: %v\n%s", tt.name, err, out)
+		}
+		if strings.Contains(out, "--only") {
+			t.Errorf("%s: output = %q, want no advice to change the command", tt.name, out)
 		}
 
 		if got := strings.Join(strings.Fields(site.run(t, "cat kept")), " "); got != tt.want {
