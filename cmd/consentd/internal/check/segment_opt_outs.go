@@ -152,6 +152,13 @@ func (l *optOutLookup) addChunk(chunk *client.OptOutChunk) error {
 			row.ids[row.answered] = ""
 			row.err = cmp.Or(row.err, errRejectedID)
 		}
+
+		// The reader also takes a whole array for an alias, but only its own opt-out shows that
+		// it is one.
+		if id := row.ids[row.answered]; at.IsZero() && id != row.subject && isArray(id) {
+			row.ids[row.answered] = ""
+		}
+
 		row.latest = later(row.latest, at)
 		row.answered++
 		if row.answered < len(row.ids) {
@@ -166,6 +173,12 @@ func (l *optOutLookup) addChunk(chunk *client.OptOutChunk) error {
 
 	l.pending = slices.Delete(l.pending, 0, finished)
 	return nil
+}
+
+// isArray reports whether an alias cell is written like [a] or {a,b}. {a} may be a GUID.
+func isArray(cell string) bool {
+	return strings.HasPrefix(cell, "[") ||
+		(strings.HasPrefix(cell, "{") && strings.Contains(cell, ","))
 }
 
 // finishRow counts a row that has all of its times, and writes it unless the list has aliases.

@@ -88,6 +88,17 @@ func TestOptOutTimes(t *testing.T) {
 			in:    "id,a,b\nu2,650-555-0104,\n",
 			want:  "u2" + march + "650-555-0104" + march + "+16505550104" + march,
 		},
+		"arrays": {
+			flags: aliases,
+			in:    "id,a,b\n" + `u1,"[c1, c2]","{c3,c4}"` + "\n" + `u2,"[""late""]",` + "\n",
+			want: "u1" + march + "c1" + march + "c2" + march + "c3" + march + "c4" + march +
+				"u2" + april + "late" + april,
+		},
+		"id in braces": {
+			flags: aliases,
+			in:    "id,a,b\nu1,{c1},\n",
+			want:  "u1" + march + "{c1}" + march + "c1" + march,
+		},
 		"placeholders": {
 			flags: aliases,
 			in:    "id,a,b\nu1,NULL,NA\nu2,NULL,NA\nu1,undefined,0\nu3,undefined,0\nNA,c1,\n",
