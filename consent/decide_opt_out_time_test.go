@@ -88,6 +88,8 @@ purposes:
 		want             Time
 	}{
 		{"objection during a contract", support, []Event{contract, objection}, 0},
+		{"restriction during a contract", support,
+			[]Event{contract, objection, eventOn(Restricted, 3)}, 0},
 		{"objection after a contract", support, []Event{contract, objection, contractEnd}, onDay(2)},
 		{"suppression during a contract", receipts, []Event{contract, eventOn(Suppressed, 2)}, 0},
 		{"suppression without a contract", receipts, []Event{eventOn(Suppressed, 2)}, onDay(2)},
@@ -97,6 +99,9 @@ purposes:
 		{"other newsletter after a consent", offers, []Event{grantOn(1, offers), unsubscribe}, 0},
 		{"other newsletter before a consent", offers,
 			[]Event{unsubscribe, grantOn(3, offers)}, onDay(2)},
+		// The record keeps only the second unsubscribe, but the first one denied the offers.
+		{"other newsletter again with a consent", offers,
+			[]Event{unsubscribe, eventOn(Withdrawn, 3, email), grantOn(3, offers)}, onDay(3)},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			p, r := f.permission(t, tt.permission), FoldHistory(tt.history, f.c)

@@ -75,7 +75,7 @@ func TestOptOutTimes(t *testing.T) {
 		},
 		"latest time": {
 			flags: aliases,
-			in:    "id,a,b\nu1,c1,\nu2,c2,late\nu1,late,\n",
+			in:    "id,a,b\nu1,c1,\nu2,c2,late\nu1,late,\nu1,,\n",
 			want:  "u1" + april + "c1" + march + "u2" + april + "c2" + april + "late" + april,
 		},
 		"one id in two spellings": {
