@@ -302,6 +302,9 @@ func objectionAdvice(
 	if r.GetTenant() != "" {
 		command += " --tenant " + r.GetTenant()
 	}
+	if at := r.GetOccurredAt(); at != nil {
+		command += " --at " + at.AsTime().Format(time.RFC3339Nano)
+	}
 	// The prefix of the source keeps a later TC string from revoking the objection.
 	if field == wire.SignalGPP {
 		command += " --source " + privacysignal.SourceGPP + "unreadable"

@@ -305,6 +305,18 @@ func TestUnreadableStringAdvisesObjection(t *testing.T) {
 	}
 }
 
+// TestAdvisedObjectionKeepsItsTime backfills an unreadable string. With today's date, the objection
+// would cancel every consent since.
+func TestAdvisedObjectionKeepsItsTime(t *testing.T) {
+	t.Parallel()
+	const at = "--at 2025-03-03T08:30:00Z"
+	got := clitest.Ask(t, startAdvertiser(t),
+		strings.Fields("record signal anna --gpp garbage "+at)...)
+	if !strings.Contains(got.Stderr, at) {
+		t.Errorf("record signal %s = %+v, want a command with that time", at, got)
+	}
+}
+
 // TestRecordIgnoredSignal records Global Privacy Control under a policy that doesn't set "gpc:
 // objection".
 func TestRecordIgnoredSignal(t *testing.T) {
