@@ -138,10 +138,11 @@ func (s *checkStream) admit(ctx context.Context, c *call) error {
 
 // isBusy reports whether the stream has enough checks in flight to reject others. Many clients can
 // overload a replica with a few checks each. A sidecar has few clients, and its cache hits must
-// pass slow misses, so it needs a long queue.
+// pass slow misses, so it needs a long queue. A prompt answer shows that it has none.
 func (s *checkStream) isBusy() bool {
 	if s.replica != nil && s.replica.isSidecar.Load() {
-		return s.awaited >= minAwaitedAtSidecar && s.unansweredBytes > nonBlockingBytes
+		hasMany := s.awaited >= minAwaitedAtSidecar && s.unansweredBytes > nonBlockingBytes
+		return hasMany && !s.progress.WasPrompt()
 	}
 	return s.awaited >= minAwaited
 }

@@ -104,6 +104,30 @@ func TestRareHitsPassSlowMisses(t *testing.T) {
 	}
 }
 
+// TestOneHitShowsThatSidecarIsIdle has so many slow misses that the client rejects some. After a
+// prompt answer, it must not take the wait for the next one for a queue.
+func TestOneHitShowsThatSidecarIsIdle(t *testing.T) {
+	const ms = time.Millisecond
+	server := &queueingServer{delay: map[string]time.Duration{newVisitor: 70 * ms}}
+	withBacklog(t, server, func(b *backlogTest) {
+		b.setSidecar(true)
+		b.signals = bidRequest
+		b.offer(anna, 1, ms, 50*ms)
+		misses := b.another()
+		misses.offer(newVisitor, 8, 150*ms, 50*ms)
+		if misses.rejected.Load() == 0 {
+			b.Fatal("the client rejected no miss")
+		}
+
+		b.offer(anna, 1, ms, time.Second)
+		for range 8 {
+			misses.offer(newVisitor, 8, 40*ms, 50*ms)
+			b.offer(anna, 1, ms, 50*ms)
+		}
+		b.wantNoFailure()
+	})
+}
+
 // TestHitsPassCanceledMisses cancels more misses than the window holds. A few are still awaited, so
 // no stream can end.
 func TestHitsPassCanceledMisses(t *testing.T) {

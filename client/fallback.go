@@ -113,8 +113,9 @@ type timeShare struct {
 }
 
 // minSplitTimeout is the time below which a deadline counts as nearly spent. Missing half of such a
-// deadline doesn't show that the server hangs, so it must not move all reads to a fallback.
-const minSplitTimeout = 20 * time.Millisecond
+// deadline doesn't show that the server hangs, so it must not move all reads to a fallback. A
+// context with a timeout of 20 ms must still be split, although a little of it has passed.
+const minSplitTimeout = 19 * time.Millisecond
 
 func (c *Client) shareTime(began time.Time, timeout time.Duration) timeShare {
 	share := timeShare{began: began, timeout: timeout}
@@ -125,7 +126,7 @@ func (c *Client) shareTime(began time.Time, timeout time.Duration) timeShare {
 	missTime := c.missTime()
 	isNearlySpent := timeout < min(minSplitTimeout, c.o.timeout/2) || timeout < missTime
 	if !isNearlySpent {
-		isHalfTooTight := missTime > timeout/3
+		isHalfTooTight := missTime > timeout*2/5
 		share.isPatient = isHalfTooTight || c.patience.Covers(began, timeout)
 		share.isSplit = !share.isPatient
 	}

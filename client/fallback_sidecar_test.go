@@ -16,7 +16,7 @@ func (p *poolTest) wantAllAtSidecar() {
 // TestNearlySpentDeadlineStaysAtSidecar has a few cache misses that need more time than they have.
 func TestNearlySpentDeadlineStaysAtSidecar(t *testing.T) {
 	const ms = time.Millisecond
-	for _, left := range []time.Duration{ms, 5 * ms, 19 * ms} {
+	for _, left := range []time.Duration{ms, 5 * ms, 18 * ms} {
 		forEachReadKind(t, func(p *poolTest, kind readKind) {
 			p.setSidecar(true)
 			p.servers[0].delay[newVisitor] = left + ms
@@ -33,15 +33,23 @@ func TestNearlySpentDeadlineStaysAtSidecar(t *testing.T) {
 	}
 }
 
-// TestShortDefaultTimeoutFailsOver has a client whose reads always have little time.
-func TestShortDefaultTimeoutFailsOver(t *testing.T) {
-	const timeout = 10 * time.Millisecond
-	withPool(t, []Option{WithTimeout(timeout)}, func(p *poolTest) {
-		p.servers[0].latency.Store(int64(time.Hour))
-		if got := p.load(readKinds["bid request"], timeout, time.Second, timeout); got.failed > 0 {
-			p.Errorf("got %+v from a hung server with fallbacks, want no failure", got)
-		}
-	})
+// TestTightReadsFailOver has reads that are just long enough to be split, at a hung sidecar.
+func TestTightReadsFailOver(t *testing.T) {
+	const ms = time.Millisecond
+	for name, tt := range map[string]struct{ byDefault, timeout, rtt time.Duration }{
+		"a short default timeout": {byDefault: 10 * ms, timeout: 10 * ms},
+		"a context with 20 ms":    {byDefault: defaultTimeout, timeout: 20*ms - ms/10},
+		"fallbacks 19 ms away":    {byDefault: defaultTimeout, timeout: 50 * ms, rtt: 19 * ms},
+	} {
+		withDistantPool(t, tt.rtt, []Option{WithTimeout(tt.byDefault)}, func(p *poolTest) {
+			p.setSidecar(true)
+			p.servers[0].latency.Store(int64(time.Hour))
+			got := p.load(readKinds["bid request"], 10*ms, time.Second, tt.timeout)
+			if got.failed > 0 {
+				p.Errorf("%s: got %+v, want no failure", name, got)
+			}
+		})
+	}
 }
 
 // TestDistantReplicasDoNotBypassSidecar has rare cache misses that take a little longer than the

@@ -86,6 +86,9 @@ func (p *Progress) IsShedding(now time.Time) bool {
 	return sinceTimeout.Abs() < sheddingTime // the clock may have been set back
 }
 
+// WasPrompt reports whether the newest answered check was far from timing out.
+func (p *Progress) WasPrompt() bool { return p.latency.Load() < p.waited.Load()/8 }
+
 // IsBehind reports whether the server's queue would take more than half of a check's spare time,
 // which is the time that is left after the round trip. A check with clearly more time than those
 // that timed out is never behind.
