@@ -46,6 +46,7 @@ type Queue struct {
 	scheduler Scheduler
 	credit    atomic.Int64  // the remainder of the current round; negative once it is exceeded
 	head      chan struct{} // held by the first waiter; a channel keeps the others in order
+	httpLists atomic.Int64  // number of waiting or running lists over HTTP
 
 	stop    sync.Once
 	stopped chan struct{}
@@ -56,7 +57,7 @@ func NewQueue(s Scheduler) *Queue {
 	return &Queue{scheduler: s, head: make(chan struct{}, 1), stopped: make(chan struct{})}
 }
 
-// AdmitHTTPCall waits for a round with room if the method is a check, a batch or a list.
+// AdmitHTTPCall waits for a round with room if the method is a check or a batch.
 //
 // A check keeps its place after its deadline. If it left early, its client would send the next
 // request, and the server would spend its CPU time on reading requests and reporting timeouts.
@@ -64,6 +65,20 @@ func (q *Queue) AdmitHTTPCall(method string) {
 	if q != nil && isPaced(method) {
 		q.admit(httpCheckCost)
 	}
+}
+
+// AdmitHTTPStream is like AdmitHTTPCall for a streaming method, of which only lists wait. The
+// caller must call release after the call.
+//
+// A list costs as much as one check for each unfinished list, so a flood starts one list per round.
+// Any fixed cost either delays ordinary lists, or lets a flood with long timeouts cause elections.
+func (q *Queue) AdmitHTTPStream(method string) (release func()) {
+	if q == nil || !isPaced(method) {
+		return func() {}
+	}
+
+	q.admit(httpCheckCost * q.httpLists.Add(1))
+	return func() { q.httpLists.Add(-1) }
 }
 
 // AdmitHTTPConnection waits for a round with room. HTTP/1 clients reconnect after each timeout, so

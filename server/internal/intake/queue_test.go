@@ -11,7 +11,10 @@ import (
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
-const checkMethod = consentv1.PermissionService_Check_FullMethodName
+const (
+	checkMethod = consentv1.PermissionService_Check_FullMethodName
+	listMethod  = consentv1.PermissionService_CheckSegment_FullMethodName
+)
 
 // countingScheduler counts the rounds, and never waits.
 type countingScheduler struct{ rounds atomic.Int64 }
@@ -37,6 +40,8 @@ func TestRounds(t *testing.T) {
 		{"checks", 1, call(checkMethod), 2},
 		{"checks on more CPUs", 4, call(checkMethod), 1},
 		{"batches", 1, call(consentv1.PermissionService_BatchCheck_FullMethodName), 2},
+		{"lists in sequence", 1, func(q *Queue) { q.AdmitHTTPStream(listMethod)() }, 2},
+		{"concurrent lists", 1, func(q *Queue) { q.AdmitHTTPStream(listMethod) }, 53},
 		{"connections", 1, (*Queue).AdmitHTTPConnection, 16},
 		{"costs above a round", 1, func(q *Queue) { q.admit(10 * roundCredit) }, arrivals},
 		{"writes", 1, call(consentv1.RecordService_WriteEvents_FullMethodName), 0},
