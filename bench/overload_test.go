@@ -29,12 +29,12 @@ const (
 	overloadDeadline = 50 * time.Millisecond
 	overloadTurn     = 3 * time.Second
 	// saturatingCallers keep the replica busy, and are too few for a backlog.
-	saturatingCallers = 128
+	saturatingCallers = 256
 )
 
 // BenchmarkOverload offers a replica 1.5 times its saturating rate of bid requests, through a fleet
 // of Go clients. It reports the timely answers as a share of the saturating rate, which it measures
-// before each turn. The replica has only a fraction of a core, so that the clients have CPU time
+// before each turn. The replica has only a tenth of a core, so that the clients have CPU time
 // left: their share of a core is reported too.
 func BenchmarkOverload(b *testing.B) {
 	cpus := pinnableCPUs(b)
@@ -79,7 +79,7 @@ func startSmallReplica(b *testing.B, cpu cpuList) *process {
 	replica := newProcesses(b, 1)[0]
 	replica.Args = append(replica.Args, "--policy", policy)
 	replica.Program, replica.Args = cpu.pin("nice",
-		append([]string{"-n", "5", replica.Program}, replica.Args...))
+		append([]string{"-n", "10", replica.Program}, replica.Args...))
 	startAll([]*process{replica})
 
 	program, args := cpu.pin("sh", []string{"-c", "while :; do :; done"})
