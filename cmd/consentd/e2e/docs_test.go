@@ -21,7 +21,7 @@ var foreignFlags = []string{
 	"retry", "retry-delay", "retry-all-errors", "unbuffered", "argjson",
 	"take-ownership", "server-side", "install", "allow-downgrades", "no-interaction", "name",
 	"rm", "wait", "volumes", "key", "profile", "no-deps", "batch", "uri", "collection", "fields",
-	"skip-safe-updates",
+	"skip-safe-updates", "endian",
 	"cascade", "ignore-not-found", "logs", "overwrite", "set", "skip-tests", "untar", "version",
 }
 

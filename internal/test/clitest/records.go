@@ -99,7 +99,7 @@ func SDK(t *testing.T, addr string, options ...client.Option) *client.Client {
 // line.
 func FindEvent(t *testing.T, addr, subject, kind string) (name, line string) {
 	t.Helper()
-	history := Must(t, addr, "subject", "history", subject)
+	history := Must(t, addr, "subject", "history", subject, "--fully-consistent")
 	for line := range strings.Lines(history) {
 		if fields := strings.Fields(line); len(fields) > 2 && fields[1] == kind {
 			return fields[len(fields)-1], line
