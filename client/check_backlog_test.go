@@ -281,6 +281,7 @@ func TestBurstSucceeds(t *testing.T) {
 // TestOverloadDoesNotCollapse offers bid requests at 1.5 times a capacity of 8,000 checks/s. The
 // server also spends its time on checks whose callers have given up.
 func TestOverloadDoesNotCollapse(t *testing.T) {
+	testlong.Skip(t)
 	const duration, capacity = 1250 * time.Millisecond, 10_000
 	for _, tt := range []struct {
 		clients   int
@@ -332,6 +333,7 @@ func TestStreamsAreLimited(t *testing.T) {
 // TestCanceledChecksAreLimited cancels twice as many huge checks as the client may hold. Some
 // checks are still awaited, so no stream can end.
 func TestCanceledChecksAreLimited(t *testing.T) {
+	testlong.Skip(t)
 	const size = maxCheckBytes * 3 / 4
 	server := &queueingServer{delay: map[string]time.Duration{anna: 400 * time.Millisecond}}
 	withBacklog(t, server, func(b *backlogTest) {

@@ -12,6 +12,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/test/testlong"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
@@ -83,6 +84,7 @@ func (s fixedSegments) CheckSegment(stream consentv1.PermissionService_CheckSegm
 }
 
 func TestOptOutTimesNeverMistakesAFailureForNoOptOut(t *testing.T) {
+	testlong.Skip(t)
 	for name, tt := range map[string]struct {
 		server fixedSegments
 		want   error

@@ -3,6 +3,8 @@ package client
 import (
 	"testing"
 	"time"
+
+	"github.com/consentd/consentd/internal/test/testlong"
 )
 
 // wantAllAtSidecar fails if the fallbacks have got any request.
@@ -92,6 +94,7 @@ func TestHungSidecarWithDistantReplicasIsLeft(t *testing.T) {
 
 // TestSlowReplicasDoNotBypassSidecar has replicas that need 30 of 50 ms, and so do cache misses.
 func TestSlowReplicasDoNotBypassSidecar(t *testing.T) {
+	testlong.Skip(t)
 	const interval, timeout = 10 * time.Millisecond, 50 * time.Millisecond
 	forEachReadKind(t, func(p *poolTest, kind readKind) {
 		p.setSidecar(true)
