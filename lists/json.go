@@ -160,8 +160,10 @@ func (o *Options) applyDefaults(event *consentv1.Event) error {
 		if isDenial(event) {
 			event.OccurredAt = o.defaultTime().last()
 		}
-		isNew := (takesNewDate(event) && o.NewOptOuts) || (isConsent(event) && o.NewConsents)
-		event.Undated = (isDenial(event) || isConsent(event)) && !isNew
+		isNewOptOut := takesNewDate(event) && o.NewOptOuts
+		isUndatedDenial := isDenial(event) && !isNewOptOut
+		isUndatedConsent := isConsent(event) && !o.NewConsents
+		event.Undated = isUndatedDenial || isUndatedConsent
 	}
 	switch {
 	case isDenial(event):

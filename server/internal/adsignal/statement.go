@@ -137,7 +137,9 @@ func (s *Statement) readTCString(
 	if err != nil {
 		s.ignored |= field
 		mayDeny := func(p *consent.Permission) bool {
-			return p.TCF != 0 || p.NeedsDeviceConsent() || (field == wire.SignalGPP && p.HonoursGPC)
+			mayRefuse := p.TCF != 0 || p.NeedsDeviceConsent()
+			mayObject := field == wire.SignalGPP && p.HonoursGPC // in a US section
+			return mayRefuse || mayObject
 		}
 		return true, errProvesNothing(field, err.Error()+objectionAdvice(r, field, policy, mayDeny))
 	}
