@@ -215,7 +215,7 @@ func (l *load) packChunk(list *consentv1.SubjectList, from uint64) {
 	for k := range uint64(segmentChunk) {
 		before := len(list.GetPacked())
 		list.Packed = l.appendSubject(list.GetPacked(), l.keys.pick(from+k))
-		length := uint32(len(list.GetPacked()) - before) //nolint:gosec // an ID is short
+		length := uint32(len(list.GetPacked()) - before)
 		list.Lengths = append(list.GetLengths(), length)
 	}
 }

@@ -52,7 +52,7 @@ type dataset struct {
 }
 
 func newDataset(o *Options) dataset {
-	subjects := uint64(o.Subjects) //nolint:gosec // validated
+	subjects := uint64(o.Subjects)
 	return dataset{subjects: subjects, allowed: uint64(o.Allowed * (1 << 32)), seed: o.Seed}
 }
 
@@ -145,7 +145,7 @@ type keyPicker struct {
 }
 
 func newKeyPicker(o *Options) keyPicker {
-	d := keyPicker{n: uint64(o.Subjects), seed: mix64(o.Seed + 1)} //nolint:gosec // validated
+	d := keyPicker{n: uint64(o.Subjects), seed: mix64(o.Seed + 1)}
 	d.newVisitors = uint64(o.NewVisitors * (1 << 32))
 
 	if o.Skew > 0 {

@@ -87,7 +87,7 @@ func (p *process) importSubjects(size int) {
 		acknowledged = reply.GetAcknowledgedRow()
 	}
 	if err := <-sent; err != nil ||
-		acknowledged != uint64(size) { //nolint:gosec // no size is negative
+		acknowledged != uint64(size) {
 		p.tb.Fatalf("ImportEvents() acknowledged %d rows, want %d (send error: %v)",
 			acknowledged, size, err)
 	}
@@ -107,7 +107,7 @@ func sendSubjects(stream consentv1.RecordService_ImportEventsClient, size int) e
 				events = events[1:]
 				events[0].Kind = consentv1.EventKind_EVENT_KIND_WITHDRAWN
 			}
-			row := uint64(n + 1) //nolint:gosec // counted from 0
+			row := uint64(n + 1)
 			rows.Rows = append(rows.Rows, &consentv1.ImportRow{Row: row, Events: events})
 		}
 		message := &consentv1.ImportEventsRequest_Rows{Rows: rows}
@@ -269,7 +269,7 @@ func drawChunks(count, from int) []sampleChunk {
 		for _, n := range numbers[i*chunkSubjects : (i+1)*chunkSubjects] {
 			id := subjectID(n)
 			list.Packed = append(list.Packed, id...)
-			list.Lengths = append(list.Lengths, uint32(len(id))) //nolint:gosec // no id is long
+			list.Lengths = append(list.Lengths, uint32(len(id)))
 			chunks[i].allowed += int64(1 - n%2)
 		}
 		chunks[i].message = &consentv1.CheckSegmentRequest{

@@ -41,7 +41,7 @@ func checkOpenFiles(ctx context.Context, o *Options, limit uint64) error {
 	const otherFiles = 64
 
 	replicas := countAddresses(ctx, o.Target)
-	needed := uint64((o.Caches+o.Conns)*replicas + otherFiles) //nolint:gosec // validated
+	needed := uint64((o.Caches+o.Conns)*replicas + otherFiles)
 	if limit == 0 || needed <= limit {
 		return nil
 	}
@@ -101,12 +101,12 @@ func (l *load) startFleet(ctx context.Context) error {
 
 // newFleetCaller returns a function that sends each check to a randomly chosen cache.
 func newFleetCaller(l *load, _ *grpc.ClientConn) callerFunc {
-	caches := uint64(l.fleet.Len()) //nolint:gosec // bounded length
+	caches := uint64(l.fleet.Len())
 	return func(ctx context.Context, i uint64) outcome {
 		// Use a different request sequence in each run, or later runs would get only cache hits.
 		i += l.fleetRuns << 40
 		n := l.keys.pick(i)
-		number := int(mix64(i) % caches) //nolint:gosec // below a length
+		number := int(mix64(i) % caches)
 		answer, err := l.fleet.Check(ctx, number, l.subject(n))
 
 		o := outcome{err: err}

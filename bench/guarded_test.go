@@ -150,7 +150,7 @@ func BenchmarkSegmentPath(b *testing.B) {
 	list := new(consentv1.SubjectList)
 	for _, id := range append(subjectIDs(), "stranger") {
 		list.Packed = append(list.Packed, id...)
-		list.Lengths = append(list.Lengths, uint32(len(id))) //nolint:gosec // an id is short
+		list.Lengths = append(list.Lengths, uint32(len(id)))
 	}
 	chunk := encoded(b, &consentv1.CheckSegmentRequest{
 		Message: &consentv1.CheckSegmentRequest_Subjects{Subjects: list},

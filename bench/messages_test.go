@@ -162,7 +162,7 @@ func openSegment(b *testing.B, s service, form consentv1.SegmentForm) func() err
 	list := &consentv1.SubjectList{}
 	for _, id := range s.ids[:chunked] {
 		list.Packed = append(list.Packed, id...)
-		list.Lengths = append(list.Lengths, uint32(len(id))) //nolint:gosec // an ID is short
+		list.Lengths = append(list.Lengths, uint32(len(id)))
 	}
 	chunk := &consentv1.CheckSegmentRequest{
 		Message: &consentv1.CheckSegmentRequest_Subjects{Subjects: list},
@@ -301,7 +301,7 @@ func (h mapHandler) CheckSegment(stream consentv1.PermissionService_CheckSegment
 			}
 			at += length
 		}
-		subjects := uint32(len(list.GetLengths())) //nolint:gosec // short
+		subjects := uint32(len(list.GetLengths()))
 		reply := &consentv1.CheckSegmentResponse{Answers: answers, Subjects: subjects}
 		if err := stream.Send(reply); err != nil {
 			return err

@@ -96,7 +96,7 @@ func (s service) repeatSegment(ctx context.Context, onReply func()) error {
 	list := new(consentv1.SubjectList)
 	for _, id := range slices.Repeat(s.ids, 5) {
 		list.Packed = append(list.Packed, id...)
-		list.Lengths = append(list.Lengths, uint32(len(id))) //nolint:gosec // an id is short
+		list.Lengths = append(list.Lengths, uint32(len(id)))
 	}
 
 	// Send errors are ignored, because Recv returns the stream's error.

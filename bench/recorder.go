@@ -26,7 +26,7 @@ func newHistogram() *hdrhistogram.Histogram { return hdrhistogram.New(1, maxTick
 
 // ticks converts a duration to histogram units.
 func ticks(d time.Duration) int32 {
-	return int32(min(max(int64(d/tick), 1), maxTicks)) //nolint:gosec // within bounds
+	return int32(min(max(int64(d/tick), 1), maxTicks))
 }
 
 // outcome is the result of one request.

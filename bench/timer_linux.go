@@ -22,7 +22,7 @@ func newPreciseTimer() *preciseTimer {
 	if err != nil {
 		return &preciseTimer{}
 	}
-	return &preciseTimer{fd: fd, file: os.NewFile(uintptr(fd), "timer")} //nolint:gosec // positive
+	return &preciseTimer{fd: fd, file: os.NewFile(uintptr(fd), "timer")}
 }
 
 // sleep waits for d, which must be positive. If the timerfd fails, it falls back to a runtime

@@ -57,7 +57,7 @@ func newImportCaller(l *load, conn *grpc.ClientConn) callerFunc {
 		at := time.Now().Add(-time.Hour)
 		for i := range rows {
 			rows[i] = &consentv1.ImportRow{
-				Row:    uint64(i) + 1, //nolint:gosec // non-negative
+				Row:    uint64(i) + 1,
 				Events: []*consentv1.Event{granted(l.newSubject(), at)},
 			}
 		}

@@ -46,7 +46,6 @@ func newEntry(k key, filled FillResult) entry {
 	words = append(words, filled.Record...)
 	spare := min(cap(words)-len(words), maxSpare)
 
-	//nolint:gosec // neither is negative
 	words[0] = k.tag(filled.Revision.Epoch) | uint64(spare)<<lengthBits | uint64(len(words))
 	words[1] = filled.Revision.Index<<bucketBits | uint64(filled.Bucket)
 	return entry{unsafe.SliceData(words)}
@@ -62,7 +61,7 @@ func (e entry) words() []uint64 { return unsafe.Slice(e.first, *e.first&(1<<leng
 // bytes returns the size of the entry's allocation.
 func (e entry) bytes() int64 {
 	spare := *e.first >> lengthBits & maxSpare
-	return 8 * int64(uint64(len(e.words()))+spare) //nolint:gosec // both are small
+	return 8 * int64(uint64(len(e.words()))+spare)
 }
 
 // matches reports whether e belongs to the given key and epoch.
@@ -77,7 +76,7 @@ func (e entry) second() uint64 { return unsafe.Slice(e.first, entryHeader)[1] }
 func (e entry) position() uint64 { return e.second() >> bucketBits }
 
 func (e entry) bucket() uint32 {
-	return uint32(e.second() & (1<<bucketBits - 1)) //nolint:gosec // in range
+	return uint32(e.second() & (1<<bucketBits - 1))
 }
 
 // record returns the entry's record, nil if it is empty. The record shares the entry's memory.

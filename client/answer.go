@@ -159,7 +159,7 @@ func (s *dataState) result(r *wire.Result) Result {
 			Allowed:     r.Decision == consentv1.Decision_DECISION_ALLOW, // any other value denies
 			Reason:      consent.Reason(uint8Of(r.Reason)),
 			Basis:       consent.Basis(uint8Of(r.Basis)),
-			Obligations: consent.Obligations(r.Obligations), //nolint:gosec // both fit
+			Obligations: consent.Obligations(r.Obligations),
 			NextChange:  consent.TimeOf(r.NextChange),
 		},
 		Revision: s.revision, PolicyVersion: s.policyVersion, Age: s.age,

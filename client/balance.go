@@ -63,7 +63,7 @@ type lbPolicy struct {
 	servers   atomic.Pointer[servers]
 	turn      atomic.Uint32 // the picker's round-robin counter
 	cluster   *clusterPinner
-	ctx       context.Context //nolint:containedctx // ends with Close
+	ctx       context.Context // ends with Close
 	cancel    context.CancelFunc
 
 	callMu    sync.Mutex // serializes calls into the child balancers, as gRPC requires

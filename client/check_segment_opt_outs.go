@@ -84,7 +84,7 @@ func optOutsOf(
 	}
 	for i := range subjects {
 		if millis := binary.BigEndian.Uint64(answers[optOutTimeBytes*i:]); millis != 0 {
-			chunk.Times[i] = time.UnixMilli(int64(millis)).UTC() //nolint:gosec // sent as an int64
+			chunk.Times[i] = time.UnixMilli(int64(millis)).UTC()
 		}
 	}
 

@@ -106,7 +106,7 @@ func (c *Client) sendComparisons() {
 
 		if err := c.compareAll(batch, unanswered); err != nil {
 			queue.mu.Lock()
-			queue.unanswered += unanswered + uint32(len(batch)) //nolint:gosec // a batch is small
+			queue.unanswered += unanswered + uint32(len(batch))
 			queue.mu.Unlock()
 			c.logUncompared(err)
 		}

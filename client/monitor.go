@@ -30,7 +30,7 @@ import (
 type monitor struct {
 	replica *replica
 	conn    *trackedConn
-	ctx     context.Context //nolint:containedctx // used by probes; ends with the connection
+	ctx     context.Context // used by probes; ends with the connection
 	stop    context.CancelFunc
 
 	// owed is the value that conn.reads must reach. Until it does, a response is outstanding.

@@ -77,7 +77,7 @@ func (p *picker) Pick(info balancer.PickInfo) (balancer.PickResult, error) {
 	if call != nil && call.kind.isLongLived() {
 		turn = rand.Uint32()
 	}
-	chosen := best[turn%uint32(len(best))] //nolint:gosec // few servers
+	chosen := best[turn%uint32(len(best))]
 
 	if route != nil {
 		route.last.Store(chosen)

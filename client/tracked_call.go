@@ -132,7 +132,7 @@ func (c *shared) trackStream(
 
 type trackedStream struct {
 	grpc.ClientStream
-	ctx  context.Context //nolint:containedctx // the context of the stream
+	ctx  context.Context
 	call *trackedCall
 }
 

@@ -212,7 +212,7 @@ func shiftWallClock(t time.Time, by time.Duration) time.Time {
 		wall uint64
 		ext  int64
 		loc  *time.Location
-	})(unsafe.Pointer(&t)) //nolint:gosec // a test's clock
+	})(unsafe.Pointer(&t))
 	inside.wall += uint64(by/time.Second) << nanosecondBits
 	return t
 }

@@ -73,7 +73,7 @@ func (n *Node) Report(context.Context) (*peerv1.ReportResponse, error) {
 func (n *Node) restoreState() *peerv1.RestoreState {
 	percent, _ := n.store.RestoreProgress()
 	return &peerv1.RestoreState{
-		Percent:    uint32(percent), //nolint:gosec // up to 100
+		Percent:    uint32(percent),
 		BuiltEpoch: n.store.BuiltRestore(),
 	}
 }

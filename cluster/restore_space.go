@@ -25,14 +25,14 @@ const (
 
 // sizeOfState estimates the size of a restore of the state with the given statistics.
 func sizeOfState(stats store.Stats) restore.Size {
-	ledger := int64(stats.DiskBytes) //nolint:gosec // non-negative size
+	ledger := int64(stats.DiskBytes)
 	return restore.Size{Stream: ledger, Records: int64(stats.RecordBytes), Ledger: ledger}
 }
 
 // streamBound overestimates the length of a state's stream, which is known only once it is sent.
 // Progress reports need a total.
 func streamBound(size restore.Size) uint64 {
-	return uint64(2*size.Ledger + size.Records) //nolint:gosec // non-negative size
+	return uint64(2*size.Ledger + size.Records)
 }
 
 // admitRestore returns consent.ErrStorageFull if any reachable member lacks capacity for the

@@ -21,7 +21,7 @@ func (n *Node) Status(ctx context.Context) (*consentv1.GetClusterStatusResponse,
 	status := &consentv1.GetClusterStatusResponse{
 		Leader:            cluster.Leader,
 		Term:              cluster.Term,
-		FailuresTolerated: uint32(cluster.FailuresTolerated()), //nolint:gosec // small count
+		FailuresTolerated: uint32(cluster.FailuresTolerated()),
 		NodeId:            n.dir.NodeID(),
 		ClusterId:         n.dir.Binding().ClusterID,
 		MaxStaleness:      durationpb.New(n.stalenessBound()),
@@ -53,7 +53,7 @@ func (n *Node) Status(ctx context.Context) (*consentv1.GetClusterStatusResponse,
 
 	n.restoreActivity.fillStatus(status)
 	if percent, pending := n.store.RestoreProgress(); pending {
-		status.RestorePercent = proto.Uint32(uint32(percent)) //nolint:gosec // up to 100
+		status.RestorePercent = proto.Uint32(uint32(percent))
 	}
 	if leader := cluster.Find(cluster.Leader); leader != nil {
 		status.LeadsSince = health.Timestamp(leader.Report.GetLeadsSinceS())

@@ -50,7 +50,7 @@ func (n *Node) BeginImport(ctx context.Context, tenant string, number uint64) (u
 	if nodeerr.IsAny(err, consent.ErrUpgrade, consent.ErrStorageFull, consent.ErrRestoring) {
 		return 0, nil
 	}
-	return uint64(result.Stamp), err //nolint:gosec // a stamp is never negative
+	return uint64(result.Stamp), err
 }
 
 // Imports lists up to limit of a tenant's imports, from the import number newest downward, using a

@@ -140,7 +140,7 @@ func (p *policyParser) listVersions(n node) (versions vendorlines.Versions, ok b
 		}
 
 		version, ok := p.Integer(value, 1, vendorlines.LastVersion)
-		versions[purpose] = uint16(version) //nolint:gosec // at most LastVersion
+		versions[purpose] = uint16(version)
 		return ok
 	})
 	return versions, ok

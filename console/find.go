@@ -260,7 +260,7 @@ func (r *request) knownOf(ids []string) (known []string, err error) {
 func (r *request) recordOf(ctx context.Context, id string) (*consentv1.SubjectRecord, error) {
 	record, err := r.tenant().Record(ctx, id, current())
 	if errors.Is(err, consent.ErrUnknownTenant) || errors.Is(err, client.ErrInvalid) {
-		return nil, nil //nolint:nilnil // no record can exist
+		return nil, nil // no record can exist
 	}
 	return record, err
 }

@@ -107,7 +107,7 @@ func undoImport(r *request) error {
 	return r.begin(check, undo, func() {
 		undo.undone, undo.err = server.UndoImport(ctx, number, func(soFar client.UndoneImport) {
 			imported.isUndone.Store(true)
-			subjects := int(soFar.Subjects) //nolint:gosec // non-negative count
+			subjects := int(soFar.Subjects)
 			r.console.checks.update(func() { check.rows = subjects })
 		})
 		r.console.o.Logger.Info("undid an import", "number", number, "people", undo.undone.Subjects,

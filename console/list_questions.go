@@ -421,7 +421,7 @@ func (r *request) setListOptions(o *lists.Options, form url.Values, end string) 
 		"date_order": func(text string) { o.DateOrder, _ = lists.ParseDateOrder(text) },
 		"notice_version": func(text string) {
 			version, _ := strconv.ParseUint(text, 10, 32)
-			o.NoticeVersion = uint32(version) //nolint:gosec // it has 32 bits
+			o.NoticeVersion = uint32(version)
 		},
 		"all_rows": func(text string) {
 			o.DenialsOnly = text == "records"

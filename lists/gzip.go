@@ -33,7 +33,7 @@ func (s *fileSet) isGzippedList(name string) bool {
 }
 
 func openGzip(name string) (io.ReadCloser, error) {
-	in, err := os.Open(name) //nolint:gosec // user-supplied path
+	in, err := os.Open(name)
 	if err != nil {
 		return nil, err
 	}

@@ -211,7 +211,7 @@ func (t *wordTrie) add(word string, means meaning) {
 		}
 		next := t.nodes[at].next[c-'a']
 		if next == 0 {
-			next = uint16(len(t.nodes)) //nolint:gosec // the vocabulary is small
+			next = uint16(len(t.nodes))
 			t.nodes = append(t.nodes, wordNode{})
 			t.nodes[at].next[c-'a'] = next
 		}

@@ -48,7 +48,7 @@ func (s *permissionService) Compare(
 	response := new(consentv1.CompareResponse)
 	for i, difference := range differences {
 		if difference != nil {
-			difference.Index = uint32(i) //nolint:gosec // below maxOwnDecisions
+			difference.Index = uint32(i)
 			response.Differences = append(response.Differences, difference)
 		}
 	}
@@ -129,10 +129,10 @@ func (s *permissionService) compare(
 	}
 
 	isAllowed := own.GetDecision() == consentv1.Decision_DECISION_ALLOW
-	counted := consent.Reason(reason) //nolint:gosec // a newer replica may have other reasons
+	counted := consent.Reason(reason) // a newer replica may have other reasons
 	s.comparisons.Add(isAllowed, own.GetPermission(), counted)
 	if decision == own.GetDecision() {
-		return nil, nil //nolint:nilnil // no difference
+		return nil, nil // no difference
 	}
 	return &consentv1.Difference{Reason: reason}, nil
 }

@@ -159,7 +159,7 @@ func (r *pageRetractions) protoRecordedEvent(
 	}
 
 	if n := len(e.Event.Linked); n > 1 { // the list includes the subject's own id
-		message.LinkedIds = uint32(n - 1) //nolint:gosec // a group has up to 100 ids
+		message.LinkedIds = uint32(n - 1)
 		message.Link = linkName(e.Event.Linked)
 	}
 	if e.Event.Kind == consent.Retracted {

@@ -112,7 +112,7 @@ func (txn *entryTxn) erasedForms(subject Key, s *pendingSubject) func() []consen
 // formList converts a map from formEvidence keys to timestamps into a list sorted by hash.
 func formList(firsts map[Key]consent.Time) (list []consent.ErasedForm) {
 	for _, key := range slices.SortedFunc(maps.Keys(firsts), compareKeys) {
-		hash := uint16(key[1]) //nolint:gosec // as in formEvidence
+		hash := uint16(key[1])
 		list = append(list, consent.ErasedForm{Hash: hash, At: firsts[key]})
 	}
 	return list

@@ -39,7 +39,7 @@ func TestFoldedWithoutHistory(t *testing.T) {
 				backup = snapshotOf(t, s)
 			case 1:
 				if backup != nil {
-					f.replace(t, uint64(i), backup) //nolint:gosec // small
+					f.replace(t, uint64(i), backup)
 				}
 			}
 			if commands := l.commands(); len(commands) > 0 {
@@ -84,7 +84,7 @@ func TestErasedInSteps(t *testing.T) {
 				l.written = append(l.written, erasure)
 				f.apply(f.command(erasure.Key, erasure.Event))
 			case 2:
-				f.replace(t, uint64(i+1), snapshotOf(t, s)) //nolint:gosec // small
+				f.replace(t, uint64(i+1), snapshotOf(t, s))
 			default:
 				f.apply(l.commands()...)
 			}

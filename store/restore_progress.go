@@ -57,8 +57,8 @@ func (p *restoreProgress) addWritten(pairBytes int) {
 		return
 	}
 
-	const lengthBytes = 2                        // typical size of the two length prefixes
-	p.written += uint64(pairBytes + lengthBytes) //nolint:gosec // bounded length
+	const lengthBytes = 2 // typical size of the two length prefixes
+	p.written += uint64(pairBytes + lengthBytes)
 	p.reach(writingLedger, float64(p.written)/float64(p.size))
 }
 

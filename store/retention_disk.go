@@ -36,7 +36,7 @@ type deletionCounter struct {
 }
 
 func (c *deletionCounter) add(subjects int) {
-	c.total.Add(uint64(subjects)) //nolint:gosec // bounded length
+	c.total.Add(uint64(subjects))
 }
 
 // ReclaimDisk runs a throttled compaction after a bulk deletion. It defers the compaction while
@@ -57,7 +57,7 @@ func (s *Store) ReclaimDisk(ctx context.Context) error {
 			counter.uncompacted = max(counter.uncompacted, inherited)
 		}
 
-		left := uint64(st.memory.Len()) //nolint:gosec // bounded length
+		left := uint64(st.memory.Len())
 		if recent > 0 || counter.uncompacted < max(minCompactedDeletions, left/compactedShare) {
 			return nil
 		}

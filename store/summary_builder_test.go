@@ -11,8 +11,8 @@ import (
 
 // stepContext calls a function before each step of building a summary.
 type stepContext struct {
-	context.Context //nolint:containedctx // it is one
-	before          func()
+	context.Context
+	before func()
 }
 
 func (c stepContext) Err() error {

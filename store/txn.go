@@ -108,7 +108,7 @@ func newEntryTxn(st *state, index uint64, times EntryTimes, clocked bool, comman
 		imports:       map[uint64]*importState{},
 		retention:     retentionChanges{State: st.retention.Load()},
 	}
-	txn.nextTenant += uint32(len(txn.retention.Purged)) //nolint:gosec // bounded by MaxTenant
+	txn.nextTenant += uint32(len(txn.retention.Purged))
 	txn.meta.applied = index
 	txn.meta.stamp = times.Stamp
 

@@ -85,7 +85,7 @@ func quadOf(four string) uint64 {
 }
 
 // bit returns one bit. Beyond the end of the segment it is false.
-func (s segment) bit(at int) bool { return s.digit(uint(at)) == 1 } //nolint:gosec // see digit
+func (s segment) bit(at int) bool { return s.digit(uint(at)) == 1 }
 
 // digit is like bit, but returns 0 or 1. A negative offset wraps around, and reads as 0.
 func (s segment) digit(at uint) uint64 {
@@ -113,7 +113,7 @@ func (c *cursor) take(bits int) int {
 	if c.skip(bits); c.short {
 		return 0
 	}
-	return int(c.read(at, bits)) //nolint:gosec // 36 bits at most
+	return int(c.read(at, bits))
 }
 
 func (c *cursor) skip(bits int) {

@@ -138,7 +138,7 @@ func (c *Consent) parseSegment(text string) error {
 }
 
 func (c *Consent) number(at, bits int) int {
-	return int(c.read(at, bits)) //nolint:gosec // 36 bits at most
+	return int(c.read(at, bits))
 }
 
 func (c *Consent) read(at, bits int) uint64 {
@@ -153,7 +153,7 @@ func (c *Consent) time(at int) time.Time { return timeOf(c.read(at, timeBits)) }
 
 // timeOf converts deciseconds since the Unix epoch to a time.Time.
 func timeOf(tenths uint64) time.Time {
-	return time.UnixMilli(int64(tenths) * 100).UTC() //nolint:gosec // 36 bits at most
+	return time.UnixMilli(int64(tenths) * 100).UTC()
 }
 
 // Created returns when the TC string was created. Newer CMPs set it to the same time as Updated.

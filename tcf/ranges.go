@@ -63,13 +63,13 @@ func (r *rangeReader) decodeFixed() {
 			buffer |= quad << ((wordBits - quadBits - buffered) & (wordBits - 1))
 		}
 
-		first := uint32(buffer << 1 >> (wordBits - idBits)) //nolint:gosec // 16 bits
+		first := uint32(buffer << 1 >> (wordBits - idBits))
 		last := first
 		isGroup := buffer>>(wordBits-1) == 1
 		buffer <<= singleBits
 		buffered -= singleBits
 		if isGroup {
-			last = uint32(buffer >> (wordBits - idBits)) //nolint:gosec // 16 bits
+			last = uint32(buffer >> (wordBits - idBits))
 			buffer <<= idBits
 			buffered -= idBits
 		}
@@ -90,7 +90,7 @@ func (r *rangeReader) decodeFibonacci() {
 	for r.n = 0; ranges.next(); r.n++ {
 		// The conversions can't overflow: 4,095 deltas of up to maxFibonacciBits digits fit in 30
 		// bits.
-		r.batch[r.n] = idRange{uint32(ranges.first), uint32(ranges.last)} //nolint:gosec // as above
+		r.batch[r.n] = idRange{uint32(ranges.first), uint32(ranges.last)}
 	}
 	r.cursor = ranges.in
 }

@@ -77,8 +77,8 @@ func byBasisOf(consent, interest Purposes) byBasis {
 	return byBasis(interest)<<32 | byBasis(consent)
 }
 
-func (b byBasis) consent() Purposes  { return Purposes(b) }       //nolint:gosec // the low half
-func (b byBasis) interest() Purposes { return Purposes(b >> 32) } //nolint:gosec // the high half
+func (b byBasis) consent() Purposes  { return Purposes(b) }
+func (b byBasis) interest() Purposes { return Purposes(b >> 32) }
 
 // notDeleted is a flag in the unused bit 0 of a purpose set. It is set for vendors without a
 // deletion date, so that one mask comparison checks both purposes and deletion.
@@ -319,7 +319,7 @@ func (c *Consent) removeRestricted(
 
 // purposesAt decodes the purpose bitfield at a bit offset in the TC string's core segment.
 func (c *Consent) purposesAt(at int) Purposes {
-	field := uint32(c.read(at, purposeCount)) //nolint:gosec // 24 bits
+	field := uint32(c.read(at, purposeCount))
 	return Purposes(bits.Reverse32(field) >> (32 - purposeCount - 1))
 }
 

@@ -119,12 +119,12 @@ func (s *vendorSet) addAmong(found *Positions, ids []uint32) {
 
 // amongBits implements among for a bitfield-encoded set and up to 64 ids.
 func (s *vendorSet) amongBits(ids []uint32) (found uint64) {
-	in, before, last := s.in, uint(s.at-1), uint(s.last) //nolint:gosec // at is positive
+	in, before, last := s.in, uint(s.at-1), uint(s.last)
 	for i, id := range ids {
 		if uint(id) > last {
 			break
 		}
-		found |= in.digit(before+uint(id)) << (uint(i) % wordBits) //nolint:gosec // valid index
+		found |= in.digit(before+uint(id)) << (uint(i) % wordBits)
 	}
 	return found
 }

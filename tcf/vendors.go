@@ -148,7 +148,7 @@ func (c *cursor) takeRestrictions(r *restrictions) (fits bool) {
 		purpose, kind := c.takeRestrictionHeader()
 		slot := &r.byPurpose[slotOf(purpose)]
 		if slot.n == 0 {
-			slot.at = int32(at) //nolint:gosec // 4,095 restrictions fit into 2^31 bits
+			slot.at = int32(at) // 4,095 restrictions fit into 2^31 bits
 		}
 		slot.n++
 		slot.kinds |= kind

@@ -102,7 +102,7 @@ func biddersByGoGDPR(r *testads.Request) (allowed bidders, err error) {
 		}
 		allowed[i] = make([]uint32, 0, len(r.Vendors))
 		for _, id := range r.Vendors {
-			if goGDPRAllows(&c, uint16(id), purposes) { //nolint:gosec // ids have 16 bits
+			if goGDPRAllows(&c, uint16(id), purposes) {
 				allowed[i] = append(allowed[i], id)
 			}
 		}
@@ -121,7 +121,7 @@ func goGDPRAllows(c *vendorconsent.ConsentMetadata, vendor uint16, purposes []in
 	}
 
 	for _, number := range purposes {
-		id := uint8(number) //nolint:gosec // see adPurposes
+		id := uint8(number)
 		purpose := consentconstants.Purpose(id)
 		isRestricted := c.CheckPubRestriction(id, notAllowed, vendor) ||
 			c.CheckPubRestriction(id, needsInterest, vendor)

@@ -28,7 +28,7 @@ type command struct {
 }
 
 func (c *commands) start(ctx context.Context, args ...string) (*command, error) {
-	cmd := exec.CommandContext(ctx, c.program, args...) //nolint:gosec // user-supplied path
+	cmd := exec.CommandContext(ctx, c.program, args...)
 	started := &command{owner: c, cmd: cmd, ended: make(chan struct{})}
 	cmd.Stdout, cmd.Stderr = &started.output, &started.output
 

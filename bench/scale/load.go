@@ -106,11 +106,11 @@ func repeat(interval time.Duration, done <-chan struct{}, f func()) {
 // of its first id.
 func (l *load) randomGroup() int {
 	groups := l.people.Size / population.GroupSize
-	return rand.IntN(groups) * population.GroupSize //nolint:gosec // test data
+	return rand.IntN(groups) * population.GroupSize
 }
 
 func (l *load) check(ctx context.Context, member *replica) {
-	i := l.randomGroup() + 1 + rand.IntN(population.GroupSize-1) //nolint:gosec // test data
+	i := l.randomGroup() + 1 + rand.IntN(population.GroupSize-1)
 	permission, want := l.people.Check(i)
 
 	began := time.Now()

@@ -69,7 +69,7 @@ func openPublisher(o options) (*publisher, error) {
 	}
 	p := &publisher{
 		store: s, idsPerDay: o.ids / o.days, now: start,
-		random: rand.New(rand.NewPCG(1, 0)), //nolint:gosec // test data
+		random: rand.New(rand.NewPCG(1, 0)),
 	}
 
 	for _, command := range []store.Command{
@@ -156,7 +156,7 @@ func (p *publisher) commit(command store.Command) error {
 
 // requestID returns a UUIDv7 with the current time.
 func (p *publisher) requestID() (id consent.RequestID) {
-	binary.BigEndian.PutUint64(id[:], uint64(p.now)<<16|7<<12) //nolint:gosec // after 1970
+	binary.BigEndian.PutUint64(id[:], uint64(p.now)<<16|7<<12)
 	binary.BigEndian.PutUint64(id[8:], 2<<62|p.random.Uint64()>>2)
 	return id
 }

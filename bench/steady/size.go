@@ -50,7 +50,7 @@ func residentBytes() uint64 {
 	if _, err := fmt.Sscan(string(text), &mapped, &resident); err != nil {
 		return 0
 	}
-	return resident * uint64(os.Getpagesize()) //nolint:gosec // non-negative size
+	return resident * uint64(os.Getpagesize())
 }
 
 const rowFormat = "%-9v %10v %10v %11v %11v %8v %13v %13v %10v\n"

@@ -45,7 +45,6 @@ func NewReport(tb testing.TB, name string) *Report {
 	if path := os.Getenv("CHAOSOUT"); path != "" {
 		var err error
 		const flags = os.O_CREATE | os.O_APPEND | os.O_WRONLY
-		//nolint:gosec // user-supplied path
 		if r.out, err = os.OpenFile(path, flags, 0o644); err != nil {
 			tb.Fatalf("failed to open $CHAOSOUT: %v", err)
 		}

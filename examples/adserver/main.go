@@ -79,7 +79,7 @@ func serve(ctx context.Context, address string, handler http.Handler) error {
 	case <-ctx.Done():
 	}
 
-	//nolint:contextcheck // the old context has ended
+	// ctx has ended, so the shutdown needs a context of its own.
 	end, cancel := context.WithTimeout(context.Background(), 5*time.Second)
 	defer cancel()
 	return server.Shutdown(end)

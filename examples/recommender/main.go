@@ -58,7 +58,7 @@ func run(ctx context.Context, addr, listen string, near int64, timeout time.Dura
 	finished := make(chan error, 1)
 	go func() {
 		<-ctx.Done()
-		//nolint:contextcheck // requests in progress finish after the signal
+		// Requests in progress finish after the signal.
 		finished <- server.Shutdown(context.Background())
 	}()
 	if err := server.Serve(listener); !errors.Is(err, http.ErrServerClosed) {

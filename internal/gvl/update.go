@@ -151,7 +151,7 @@ func (l *List) changes(ids []int, inPolicy map[int]tcf.Registration) (changes []
 // it flexible. Existing registrations keep their version. New ones get listVersion, because older
 // TC strings don't cover them.
 func recordSinceVersions(before, after *tcf.Registration, listVersion int) {
-	version := uint16(listVersion) //nolint:gosec // Read has checked it
+	version := uint16(listVersion)
 	sameBasis := before.Consent&after.Consent | before.Interest&after.Interest
 
 	for purpose := range (after.Consent | after.Interest).All {

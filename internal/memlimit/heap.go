@@ -21,7 +21,6 @@ func readHeap() heapUsage {
 		{Name: "/gc/heap/live:bytes"},
 	}
 	metrics.Read(samples)
-	//nolint:gosec // non-negative size
 	value := func(i int) int64 { return int64(samples[i].Value.Uint64()) }
 	total, released, free, objects, live := value(0), value(1), value(2), value(3), value(4)
 

@@ -55,7 +55,7 @@ func (s *systemScheduler) waitForPoller() (err error) {
 	isWritten := false
 	return reader.Read(func(fd uintptr) (isDone bool) {
 		if isWritten {
-			_, _ = unix.Read(int(fd), message[:]) //nolint:gosec // a descriptor is small
+			_, _ = unix.Read(int(fd), message[:])
 			return true
 		}
 		_, err := s.writer.Write(message[:])

@@ -182,7 +182,6 @@ func permissionSettings(p *consent.Permission) settings {
 		s["notice.texts"] = Value{mappingText(p.NoticeTexts, translationsText), p.NoticeTexts}
 	}
 	for basis, ground := range p.Article9Ground {
-		//nolint:gosec // the index is a Basis
 		s["article_9_grounds."+consent.Basis(basis).String()] = valueOf(ground)
 	}
 

@@ -253,7 +253,7 @@ func (a *Answers) groupVendors(
 	own.verdict = a.findOwn(p, permission, now)
 	own.about = p.TCF
 	own.isOwn = p.TCF.Vendor != 0 || own.verdict.signal.Kind == consent.SignalRefused
-	ownID := uint32(p.TCF.Vendor) //nolint:gosec // 16 bits
+	ownID := uint32(p.TCF.Vendor)
 	if at, found := slices.BinarySearch(ids, ownID); found {
 		own.vendors.Add(at)
 	}

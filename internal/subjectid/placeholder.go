@@ -1,8 +1,8 @@
 package subjectid
 
 import (
-	"crypto/md5"  //nolint:gosec // recognizes hashes, and protects nothing
-	"crypto/sha1" //nolint:gosec // as above
+	"crypto/md5" // recognizes hashes, and protects nothing
+	"crypto/sha1"
 	"crypto/sha256"
 	"encoding/hex"
 	"slices"
@@ -124,8 +124,8 @@ func hashAll() (hashes map[string]bool, starts *[1 << 15]bool) {
 
 // hashesOf returns the MD5, SHA-1 and SHA-256 of a string in lowercase hex.
 func hashesOf(text string) []string {
-	short := md5.Sum([]byte(text))   //nolint:gosec // as above
-	medium := sha1.Sum([]byte(text)) //nolint:gosec // as above
+	short := md5.Sum([]byte(text))
+	medium := sha1.Sum([]byte(text))
 	long := sha256.Sum256([]byte(text))
 	return []string{
 		hex.EncodeToString(short[:]), hex.EncodeToString(medium[:]), hex.EncodeToString(long[:]),

@@ -250,7 +250,7 @@ func (s *scanner) versions(start string) (versions Versions) {
 		purpose := s.number(LastPurpose)
 		s.expect(": ")
 		s.failed = s.failed || versions[purpose] != 0
-		versions[purpose] = uint16(s.number(LastVersion)) //nolint:gosec // at most LastVersion
+		versions[purpose] = uint16(s.number(LastVersion))
 	}
 	s.expect("}")
 	return versions

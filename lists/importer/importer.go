@@ -226,7 +226,7 @@ func (r *run) rows(yield func(*consentv1.ImportRow, error) bool) {
 // IsRefusal reports whether e's kind alone makes it a blocking event. It is false for erasures and
 // invalid consents.
 func IsRefusal(e *consentv1.Event) bool {
-	kind := consent.Event{Kind: consent.EventKind(e.GetKind())} //nolint:gosec // small numbers
+	kind := consent.Event{Kind: consent.EventKind(e.GetKind())}
 	return kind.IsDenial() && e.GetKind() != consentv1.EventKind_EVENT_KIND_ERASED
 }
 

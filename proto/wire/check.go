@@ -72,7 +72,7 @@ func (q *Question) append(b []byte) ([]byte, error) {
 	for _, p := range q.Permissions {
 		b = appendRepeatedString(b, 3, p)
 	}
-	b = appendVarint(b, 4, uint64(q.SubjectType)) //nolint:gosec // as in protobuf
+	b = appendVarint(b, 4, uint64(q.SubjectType))
 	b = appendVarint(b, 5, protowire.EncodeBool(q.SimilarGoods))
 	var err error
 	if q.Consistency != nil {
@@ -127,7 +127,7 @@ func (q *Question) readFast(text string, names *[]string) bool {
 		case 3<<3 | bytesType:
 			*names = append(*names, r.utf8())
 		case 4<<3 | varintType:
-			q.SubjectType = consentv1.SubjectType(r.varint()) //nolint:gosec // as in protobuf
+			q.SubjectType = consentv1.SubjectType(r.varint())
 		case 5<<3 | varintType:
 			q.SimilarGoods = r.varint() != 0
 		case 6<<3 | bytesType:
@@ -211,7 +211,7 @@ func (r *Reply) append(b []byte) ([]byte, error) {
 // appendReplyMeta appends the fields that all responses share.
 func appendReplyMeta(b []byte, revision string, policyVersion int64, age time.Duration) []byte {
 	b = appendString(b, 2, revision)
-	b = appendVarint(b, 3, uint64(policyVersion)) //nolint:gosec // as in protobuf
+	b = appendVarint(b, 3, uint64(policyVersion))
 	return appendDuration(b, 4, age)
 }
 
@@ -223,12 +223,12 @@ func appendStalenessBound(b []byte, bound time.Duration) []byte {
 }
 
 func (r *fieldReader) stalenessBound() time.Duration {
-	return FromMillis(uint32(r.varint())) //nolint:gosec // as in protobuf
+	return FromMillis(uint32(r.varint()))
 }
 
 // ToMillis converts a staleness bound to milliseconds for a response, rounding down.
 func ToMillis(bound time.Duration) uint32 {
-	return uint32(min(max(bound.Milliseconds(), 0), math.MaxUint32)) //nolint:gosec // in range
+	return uint32(min(max(bound.Milliseconds(), 0), math.MaxUint32))
 }
 
 // FromMillis converts a response's staleness bound to a duration.
@@ -245,9 +245,9 @@ func (r *Result) append(b []byte) ([]byte, error) {
 	}
 
 	b, at := beginMessage(b, 2)
-	b = appendVarint(b, 1, uint64(r.Decision)) //nolint:gosec // as in protobuf
-	b = appendVarint(b, 2, uint64(r.Reason))   //nolint:gosec // as above
-	b = appendVarint(b, 3, uint64(r.Basis))    //nolint:gosec // as above
+	b = appendVarint(b, 1, uint64(r.Decision))
+	b = appendVarint(b, 2, uint64(r.Reason))
+	b = appendVarint(b, 3, uint64(r.Basis))
 
 	if r.Obligations != 0 {
 		var list int
@@ -286,7 +286,7 @@ func (r *Result) append(b []byte) ([]byte, error) {
 }
 
 func appendTime(b []byte, field byte, t time.Time) []byte {
-	nanos := int32(t.Nanosecond()) //nolint:gosec // below a billion
+	nanos := int32(t.Nanosecond())
 	return appendTimestamp(b, field, t.Unix(), nanos)
 }
 
@@ -324,7 +324,7 @@ func (r *fieldReader) meta(tag byte, revision *string, policyVersion *int64, age
 	case 2<<3 | bytesType:
 		*revision = r.utf8()
 	case 3<<3 | varintType:
-		*policyVersion = int64(r.varint()) //nolint:gosec // as in protobuf
+		*policyVersion = int64(r.varint())
 	case 4<<3 | bytesType:
 		*age = r.duration()
 	default:
@@ -364,15 +364,15 @@ func (r *Result) readAnswer(from *fieldReader) {
 	for fields.more() {
 		switch fields.tag() {
 		case 1<<3 | varintType:
-			r.Decision = consentv1.Decision(fields.varint()) //nolint:gosec // as in protobuf
+			r.Decision = consentv1.Decision(fields.varint())
 		case 2<<3 | varintType:
-			r.Reason = consentv1.Reason(fields.varint()) //nolint:gosec // as above
+			r.Reason = consentv1.Reason(fields.varint())
 		case 3<<3 | varintType:
-			r.Basis = consentv1.Basis(fields.varint()) //nolint:gosec // as above
+			r.Basis = consentv1.Basis(fields.varint())
 		case 4<<3 | bytesType:
 			list := fieldReader{left: fields.lengthDelimited()}
 			for list.more() {
-				o := consentv1.Obligation(list.varint()) //nolint:gosec // as above
+				o := consentv1.Obligation(list.varint())
 				r.Obligations = r.Obligations.with(o)
 			}
 			fields.require(!list.slow)

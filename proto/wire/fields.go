@@ -69,8 +69,8 @@ func appendDuration(b []byte, field byte, d time.Duration) []byte {
 
 func appendTimestamp(b []byte, field byte, seconds int64, nanos int32) []byte {
 	b, at := beginMessage(b, field)
-	b = appendVarint(b, 1, uint64(seconds))      //nolint:gosec // as in protobuf
-	b = appendVarint(b, 2, uint64(int64(nanos))) //nolint:gosec // as above
+	b = appendVarint(b, 1, uint64(seconds))
+	b = appendVarint(b, 2, uint64(int64(nanos)))
 	return endMessage(b, at)
 }
 
@@ -81,14 +81,14 @@ func appendPacked[N int32 | uint32](b []byte, field byte, numbers []N) []byte {
 	}
 	b, at := beginMessage(b, field)
 	for _, n := range numbers {
-		b = protowire.AppendVarint(b, uint64(int64(n))) //nolint:gosec // as in protobuf
+		b = protowire.AppendVarint(b, uint64(int64(n)))
 	}
 	return endMessage(b, at)
 }
 
 // fieldSize returns the size of a length-delimited field with n bytes of content.
 func fieldSize(n int) int {
-	return 1 + protowire.SizeVarint(uint64(n)) + n //nolint:gosec // no length is negative
+	return 1 + protowire.SizeVarint(uint64(n)) + n
 }
 
 // beginMessage starts a nested message. Its fields are appended next, and then endMessage is
@@ -169,7 +169,7 @@ func packedVarints[N int32 | uint32](r *fieldReader, list []N) []N {
 			list = append(list, N(n))
 			packed.left = packed.left[1:]
 		} else {
-			list = append(list, N(packed.varint())) //nolint:gosec // as in protobuf
+			list = append(list, N(packed.varint()))
 		}
 	}
 	r.require(!packed.slow)
@@ -224,9 +224,9 @@ func (r *fieldReader) secondsAndNanos() (seconds int64, nanos int32) {
 	for m.more() {
 		switch m.tag() {
 		case 1<<3 | varintType:
-			seconds = int64(m.varint()) //nolint:gosec // as in protobuf
+			seconds = int64(m.varint())
 		case 2<<3 | varintType:
-			nanos = int32(m.varint()) //nolint:gosec // as above
+			nanos = int32(m.varint())
 		default:
 			m.slow = true
 		}

@@ -31,7 +31,7 @@ func (unpaced) Pace() {}
 // BatchQuestions, Chunk and this API's generated messages. The result may alias data, which must
 // not be modified afterwards.
 func UnmarshalPaced(data []byte, into any, p Pacer) error {
-	text := unsafe.String(unsafe.SliceData(data), len(data)) //nolint:gosec // data is never changed
+	text := unsafe.String(unsafe.SliceData(data), len(data)) // data is never changed
 	switch m := into.(type) {
 	case *BatchQuestions:
 		return m.readPaced(text, p)

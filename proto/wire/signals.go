@@ -127,12 +127,12 @@ type Considered struct {
 // ConsideredAll returns the value for a response that considered all aliases and signals of its
 // request.
 func ConsideredAll(alsoKnownAs int, s *Signals) Considered {
-	c := Considered{AlsoKnownAs: uint32(alsoKnownAs)} //nolint:gosec // bounded length
+	c := Considered{AlsoKnownAs: uint32(alsoKnownAs)}
 	if s != nil {
 		c.TCString = s.TCString != ""
 		c.GPP = s.GPP != ""
 		c.GPC = s.GPC
-		c.Vendors = uint32(len(s.Vendors)) //nolint:gosec // bounded length
+		c.Vendors = uint32(len(s.Vendors))
 	}
 	return c
 }
@@ -204,7 +204,7 @@ func (r *fieldReader) considered() (c Considered) {
 	for p.more() {
 		switch p.tag() {
 		case 1<<3 | varintType:
-			c.AlsoKnownAs = uint32(p.varint()) //nolint:gosec // as in protobuf
+			c.AlsoKnownAs = uint32(p.varint())
 		case 2<<3 | varintType:
 			c.TCString = p.varint() != 0
 		case 3<<3 | varintType:
@@ -212,7 +212,7 @@ func (r *fieldReader) considered() (c Considered) {
 		case 4<<3 | varintType:
 			c.GPC = p.varint() != 0
 		case 5<<3 | varintType:
-			c.Vendors = uint32(p.varint()) //nolint:gosec // as in protobuf
+			c.Vendors = uint32(p.varint())
 		default:
 			p.slow = true
 		}

@@ -78,7 +78,7 @@ func NewVisitors() *Visitors {
 	var refused []int
 	for i := range bidders {
 		id := firstBidder + i*bidderStep
-		v.bidders = append(v.bidders, uint32(id)) //nolint:gosec // below ownVendor
+		v.bidders = append(v.bidders, uint32(id))
 		if i%2 == 0 {
 			v.half.allowed = append(v.half.allowed, v.bidders[i])
 		} else {

@@ -111,7 +111,7 @@ type person struct {
 
 func (p Population) person(i int) person {
 	const day = 24 * time.Hour
-	random := rand.New(rand.NewPCG(uint64(i%p.Sample), 0)) //nolint:gosec // test data
+	random := rand.New(rand.NewPCG(uint64(i%p.Sample), 0))
 	drawn := person{
 		age:       10*day + time.Duration(random.Int64N(int64(320*day))),
 		reference: random.Uint64(),

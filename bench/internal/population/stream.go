@@ -38,7 +38,7 @@ func readStore(s *store.Store) ([]pair, error) {
 	// The store has just written the stream, so it is well-formed. An empty key ends it.
 	field := func() []byte {
 		length, _ := binary.ReadUvarint(&stream)
-		return stream.Next(int(length)) //nolint:gosec // a length within the buffer
+		return stream.Next(int(length))
 	}
 	var pairs []pair
 	for key := field(); len(key) > 0; key = field() {

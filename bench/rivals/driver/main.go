@@ -59,7 +59,7 @@ type setup struct {
 }
 
 func main() {
-	text, err := os.ReadFile(os.Args[1]) //nolint:gosec // the benchmark names its own file
+	text, err := os.ReadFile(os.Args[1])
 	if err != nil {
 		log.Fatal(err)
 	}

@@ -39,7 +39,7 @@ type Cache struct {
 	unaryFills sync.WaitGroup
 	batched    atomic.Uint64      // number of records fetched by batches
 	retries    retrybudget.Budget // limits retries of record fetches by unary RPC
-	ctx        context.Context    //nolint:containedctx // ends with Close
+	ctx        context.Context    // ends with Close
 	cancel     context.CancelFunc
 	done       chan struct{} // closed when the watcher goroutine exits
 

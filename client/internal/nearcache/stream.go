@@ -48,7 +48,7 @@ const (
 // changeStream is a single Watch stream, with one reader goroutine and one writer goroutine.
 type changeStream struct {
 	*watcher
-	ctx    context.Context //nolint:containedctx // has the stream's route, and ends with the stream
+	ctx    context.Context // has the stream's route, and ends with the stream
 	cancel context.CancelCauseFunc
 	stream grpc.BidiStreamingClient[consentv1.WatchRequest, consentv1.WatchResponse]
 	reader reader

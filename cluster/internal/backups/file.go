@@ -117,7 +117,6 @@ func createPart(path string) (*os.File, error) {
 			"choose another name", path)
 	}
 
-	//nolint:gosec // configured path
 	file, err := os.OpenFile(path, os.O_RDWR|os.O_CREATE|os.O_TRUNC, 0o600)
 	if err != nil {
 		return nil, fmt.Errorf("failed to write the backup: %w", err)

@@ -155,7 +155,7 @@ func (s *Scheduler) read(
 	decode func(io.Reader) (clusterID string, err error),
 ) (backupState, error) {
 	path := filepath.Join(s.dir, name)
-	opened, err := os.Open(path) //nolint:gosec // in the operator's directory
+	opened, err := os.Open(path)
 	if err != nil {
 		return 0, err
 	}

@@ -45,7 +45,7 @@ func CreateKey(path string) error {
 // ReadKey returns the key in a file, and warns if other users can read it. The error for a missing
 // file also wraps os.ErrNotExist.
 func ReadKey(path string, log *slog.Logger) (key [16]byte, err error) {
-	text, err := os.ReadFile(path) //nolint:gosec // configured path
+	text, err := os.ReadFile(path)
 	if err != nil {
 		return key, fmt.Errorf("%w: %w: make it readable by the consentd user, or copy it from "+
 			"another replica or from your key backup", ErrKeyUnusable, err)
@@ -136,7 +136,6 @@ func placeWithoutReplacing(fs vfs.FS, temp, path string) error {
 	}
 
 	// Hard links may be unsupported, so reserve the name with an empty file and rename over it.
-	//nolint:gosec // configured path
 	empty, err := os.OpenFile(path, os.O_CREATE|os.O_EXCL, 0o600)
 	if err != nil {
 		return err

@@ -50,6 +50,6 @@ func (f *meteredFile) ReadAt(p []byte, offset int64) (int, error) {
 }
 
 func (f *meteredFile) count(n int, err error) (int, error) {
-	f.bytes.Add(uint64(max(n, 0))) //nolint:gosec // non-negative
+	f.bytes.Add(uint64(max(n, 0)))
 	return n, err
 }

@@ -118,7 +118,7 @@ func (s *Store) firstWithin(lowest, highest, maxBytes uint64) uint64 {
 // searchIndex binary-searches [lowest, highest] for the first index that satisfies the predicate,
 // like sort.Search. It returns highest+1 if there is none.
 func searchIndex(lowest, highest uint64, holds func(index uint64) bool) uint64 {
-	count := int(highest - lowest + 1) //nolint:gosec // no log is that long
+	count := int(highest - lowest + 1)
 	return lowest + uint64(sort.Search(count, func(i int) bool {
 		return holds(lowest + uint64(i))
 	}))

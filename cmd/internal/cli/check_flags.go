@@ -183,7 +183,7 @@ func (f *SignalFlags) Signals(c *Context, cmd *cobra.Command) (*consentv1.Signal
 
 	hasString := f.tcString != "" || f.gpp != ""
 	if !hasString && !f.gpc && len(f.vendors) == 0 {
-		return nil, nil //nolint:nilnil // nil means no signals
+		return nil, nil // nil means no signals
 	}
 	return &consentv1.Signals{
 		TcString: f.tcString, Gpp: f.gpp, GppSid: f.gppSID, Gpc: f.gpc, Vendors: f.vendors,

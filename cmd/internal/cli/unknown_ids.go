@@ -42,7 +42,7 @@ func (s *IDSample) Add(id string) {
 		s.ids = append(s.ids, strings.Clone(id)) // avoid pinning a large buffer
 		return
 	}
-	if at := rand.IntN(s.seen); at < SampleSize { //nolint:gosec // not security-sensitive
+	if at := rand.IntN(s.seen); at < SampleSize {
 		s.ids[at] = strings.Clone(id)
 	}
 }

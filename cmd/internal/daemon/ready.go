@@ -54,7 +54,7 @@ func CheckReady(ctx context.Context, opsListen string) error {
 		DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
 			return new(net.Dialer).DialContext(ctx, network, target)
 		},
-		//nolint:gosec // no secrets are sent, and the certificate may not cover loopback
+		// No secrets are sent, and the certificate may not cover loopback.
 		TLSClientConfig: &tls.Config{InsecureSkipVerify: true}, DisableKeepAlives: true,
 	}}
 

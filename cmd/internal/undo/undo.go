@@ -77,8 +77,8 @@ func Preview(ctx context.Context, c *cli.Context, number uint64) error {
 		out.Subjects += listed.GetSubjects()
 	}
 	for _, change := range out.Changes.Permissions {
-		out.NowAllowed += uint64(change.Allowed) //nolint:gosec // non-negative count
-		out.NowDenied += uint64(change.Denied)   //nolint:gosec // non-negative count
+		out.NowAllowed += uint64(change.Allowed)
+		out.NowDenied += uint64(change.Denied)
 	}
 
 	if !reply.GetAllChecksCompared() {

@@ -40,7 +40,7 @@ func run(ctx context.Context, o options, out io.Writer) (err error) {
 	}
 	defer func() { err = servers.Close(err) }()
 
-	random := rand.New(rand.NewPCG(o.seed, 0)) //nolint:gosec // seeded for reproducibility
+	random := rand.New(rand.NewPCG(o.seed, 0))
 	people := population(random, o.people)
 	var events []*consentv1.Event // consent choices made before the first ad request
 	for i := range people {

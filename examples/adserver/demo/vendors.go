@@ -47,7 +47,6 @@ func policyWithVendors(ctx context.Context, o options, dir string) (string, erro
 		}
 	}
 
-	//nolint:gosec // user-supplied path
 	out, err := exec.CommandContext(ctx, o.consentd, "policy", "vendors", policy,
 		list).CombinedOutput()
 	if err != nil {

@@ -33,7 +33,7 @@ func (p *ServerProcess) FillMemory(t *testing.T) uint64 {
 		limit -= 1 << 20
 	}
 
-	bytes := uint64(limit) //nolint:gosec // non-negative size
+	bytes := uint64(limit)
 	p.LimitDataSize(t, bytes)
 	return bytes
 }

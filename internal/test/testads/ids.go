@@ -70,7 +70,7 @@ func token(r *rand.Rand, e *base64.Encoding) string { return e.EncodeToString(ra
 func randomBytes(r *rand.Rand, n int) []byte {
 	bytes := make([]byte, n)
 	for i := range bytes {
-		bytes[i] = byte(r.UintN(256)) //nolint:gosec // below 256
+		bytes[i] = byte(r.UintN(256))
 	}
 	return bytes
 }

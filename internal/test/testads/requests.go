@@ -127,7 +127,7 @@ func (s Shape) request(r *rand.Rand) Request {
 
 	request := Request{Subject: UUID(r), Alias: UUID(r), TCString: choice.String()}
 	for _, id := range others[:bidders] {
-		request.Vendors = append(request.Vendors, uint32(id)) //nolint:gosec // below 1,500
+		request.Vendors = append(request.Vendors, uint32(id))
 	}
 	slices.Sort(request.Vendors)
 	return request

@@ -207,7 +207,7 @@ func (r relationship) isWorksheetOf(sheet []xml.Attr) bool {
 func (w *Workbook) comments(sheet string) (map[int]string, error) {
 	folder, name := path.Split(sheet)
 	if w.part(folder+"_rels/"+name+".rels") == nil {
-		return nil, nil //nolint:nilnil // the sheet has no comments
+		return nil, nil // the sheet has no comments
 	}
 
 	related, err := w.relationships(sheet)

@@ -41,7 +41,7 @@ func completeFile(path string) error {
 	if text, err = complete(text); err != nil {
 		return fmt.Errorf("%s: %w", path, err)
 	}
-	return os.WriteFile(path, text, 0o644) //nolint:gosec // it is public
+	return os.WriteFile(path, text, 0o644)
 }
 
 // complete returns the finished document.

@@ -364,7 +364,7 @@ func Report(
 		for _, optOut := range retracted {
 			if int(optOut.GetEvent()) == i {
 				listedRetracted = append(listedRetracted, &consentv1.StillRetracted{
-					Event:      uint32(len(list)), //nolint:gosec // at most two per permission
+					Event:      uint32(len(list)),
 					OccurredAt: optOut.GetOccurredAt(),
 				})
 			}

@@ -33,13 +33,13 @@ var (
 // caller is nil if the call needs no authentication.
 func (g *Gate) authorize(ctx context.Context, method string) (*callers.Caller, error) {
 	if g.callers == nil {
-		return nil, nil //nolint:nilnil // no authentication
+		return nil, nil // no authentication
 	}
 
 	// An unknown method requires no role, and fails later with UNIMPLEMENTED.
 	needs := methodAccess[method]
 	if needs.open {
-		return nil, nil //nolint:nilnil // no authentication
+		return nil, nil // no authentication
 	}
 	if needs.replicas {
 		err := authenticateReplica(ctx)

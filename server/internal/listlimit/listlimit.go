@@ -158,7 +158,7 @@ type counter struct {
 // add adds elements to a list's count.
 func (c *counter) add(f *field, lens *lengths, elements int) {
 	length := int(lens[f.slot]) + elements
-	lens[f.slot] = int32(length) //nolint:gosec // no request has 2 GiB
+	lens[f.slot] = int32(length)
 
 	t := &c.tallies[f.slot]
 	t.total += elements

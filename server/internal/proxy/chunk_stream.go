@@ -26,7 +26,7 @@ const finishTimeout = time.Second
 //
 // Run needs a dedicated goroutine. One other goroutine may call the remaining methods.
 type chunkStream struct {
-	ctx    context.Context //nolint:containedctx // the context of the stream
+	ctx    context.Context
 	cancel context.CancelFunc
 
 	chunks  chan *wire.Chunk

@@ -50,4 +50,4 @@ func (t *Table) Bound(key consent.Pseudonym) (events int, ok bool) {
 // slotOf needs no hash function, because a pseudonym is a keyed hash.
 func (t *Table) slotOf(key consent.Pseudonym) *slot { return &t.slots[key[0]%slots] }
 
-func saturated(events int) uint8 { return uint8(min(events, Max+1)) } //nolint:gosec // in range
+func saturated(events int) uint8 { return uint8(min(events, Max+1)) }

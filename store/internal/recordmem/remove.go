@@ -45,7 +45,7 @@ func (m *Memory) removeFromShard(keys []Key) (dead uint64) {
 
 	// Shrink the table if it would be more than half empty.
 	left := s.count.Load() - uint64(len(removed))
-	size := min(len(old), max(minTable, 2*int(left))) //nolint:gosec // a table fits into a chunk
+	size := min(len(old), max(minTable, 2*int(left)))
 	next, slots := m.newTable(number, size)
 	for _, entry := range old {
 		if entry != 0 && !removed[slot(entry)] {

@@ -214,14 +214,14 @@ func (n *Notifier) Receive(
 // as divergent if it has a higher term than the stopped replica, or is newer than its last write.
 func lastCommonTime(log *raftlog.Store, stopped *peerv1.StoppedMember) *timestamppb.Timestamp {
 	first, last := log.Bounds()
-	entries := int(last - first + 1) //nolint:gosec // it fits in memory
+	entries := int(last - first + 1)
 
 	// The binary search moves right after each shared entry, so the last one it visits is the
 	// newest.
 	var common *timestamppb.Timestamp
 	sort.Search(entries, func(i int) (isLater bool) {
 		var entry raft.Log
-		err := log.GetLog(first+uint64(i), &entry) //nolint:gosec // at least 0
+		err := log.GetLog(first+uint64(i), &entry)
 		if entry.Term > stopped.GetTerm() || entry.AppendedAt.UnixMicro() > stopped.GetWrittenUs() {
 			return true
 		}

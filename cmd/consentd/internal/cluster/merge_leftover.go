@@ -28,7 +28,7 @@ func (m *merge) checkLeftover(clusterID string, epoch uint64) error {
 		return err
 	}
 
-	file, err := os.Open(path) //nolint:gosec // in the operator's directory
+	file, err := os.Open(path)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}

@@ -229,8 +229,8 @@ func printAllowed(w io.Writer, reply allowedReport) {
 		return
 	}
 	allowed := impact.People{
-		Number:  int64(reply.GetPeopleAllowed()), //nolint:gosec // non-negative count
-		Refused: int64(reply.GetPeopleRefused()), //nolint:gosec // non-negative count
+		Number:  int64(reply.GetPeopleAllowed()),
+		Refused: int64(reply.GetPeopleRefused()),
 	}
 	fmt.Fprintln(w, allowed.Opening()+". 'consentd subject show ID' prints a person's pseudonym:")
 	for _, p := range reply.GetAllowed() {

@@ -20,7 +20,7 @@ func TestMixedVersionHistories(t *testing.T) {
 	c.WaitStatus(t, c.Members[0], "a cluster of three", clitest.Healthy(3, 3))
 	runAs(t, c, c.Members[0], clitest.Plain)
 	sdk := dialSDK(t, strings.Join(c.Addrs(), ","))
-	random := rand.New(rand.NewPCG(1, 2)) //nolint:gosec // so that each run writes the same
+	random := rand.New(rand.NewPCG(1, 2))
 	began := time.Now().Add(-time.Hour)
 	for batch := range 60 {
 		events := make([]*consentv1.Event, 40)

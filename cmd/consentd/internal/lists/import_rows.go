@@ -514,7 +514,6 @@ func (i *importRun) add(summary *importer.Summary, row *importer.Row) {
 			"belong to import %d", i.out.Number)
 	}
 	i.out.Counts = summary.Counts
-	//nolint:gosec // non-negative count
 	i.progress.Show(uint64(summary.Rows), summary.Done, summary.Total)
 
 	i.warnSkippedIDCheck(row.Events)

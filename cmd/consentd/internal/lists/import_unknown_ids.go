@@ -52,7 +52,7 @@ func (i *importRun) warnSkippedIDCheck(events []*consentv1.Event) {
 // consent is expected to be a new person.
 func needsRecord(events []*consentv1.Event) bool {
 	isOptOut := func(e *consentv1.Event) bool {
-		return consent.EventKind(e.GetKind()).IsDenial() //nolint:gosec // the kinds match
+		return consent.EventKind(e.GetKind()).IsDenial()
 	}
 	isConsent := func(e *consentv1.Event) bool {
 		return e.GetKind() == consentv1.EventKind_EVENT_KIND_GRANTED

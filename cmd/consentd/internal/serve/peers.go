@@ -168,7 +168,7 @@ func openPeering(
 	ctx context.Context, p *peersConfig, apiTLS bool, log *slog.Logger,
 ) (*peering, error) {
 	if p.standalone() {
-		return nil, nil //nolint:nilnil // nil means standalone
+		return nil, nil // nil means standalone
 	}
 	o := cluster.PeerMuxOptions{
 		Listen: p.listen, Advertise: p.advertise, AllowPlaintext: p.plaintext, Logger: log,
