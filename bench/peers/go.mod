@@ -3,10 +3,10 @@ module github.com/consentd/consentd/bench/peers
 go 1.26.8
 
 require (
-	github.com/authzed/authzed-go v1.10.0
+	github.com/authzed/authzed-go v1.11.0
 	github.com/cerbos/cerbos/api/genpb v0.54.1-0.20260813080016-d7e58838e7d9
 	github.com/consentd/consentd v0.0.0
-	github.com/openfga/api/proto v0.0.0-20260319214821-f153694bfc20
+	github.com/openfga/api/proto v0.0.0-20260928071936-c0650ce2169b
 	github.com/openfga/go-sdk v0.8.4
 	google.golang.org/grpc v1.86.0
 	google.golang.org/protobuf v1.36.12

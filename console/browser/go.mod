@@ -3,8 +3,8 @@ module github.com/consentd/consentd/console/browser
 go 1.26.8
 
 require (
-	github.com/chromedp/cdproto v0.161.4
-	github.com/chromedp/chromedp v0.24.8
+	github.com/chromedp/cdproto v0.162.7
+	github.com/chromedp/chromedp v0.25.0
 	github.com/consentd/consentd v0.0.0
 	github.com/google/uuid v1.6.0
 	google.golang.org/protobuf v1.36.12
