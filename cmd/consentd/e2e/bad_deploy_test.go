@@ -70,8 +70,8 @@ func legitimateActions() []action {
 	}
 }
 
-// TestUndoBadDeploy runs the section "Undo a bad deploy" of docs/repair.md after each bug. A
-// second tenant gets only the legitimate events, and both must then give the same answers.
+// TestUndoBadDeploy follows docs/bad-deploy.md after each bug. A second tenant gets only the
+// legitimate events, and both must then give the same answers.
 func TestUndoBadDeploy(t *testing.T) {
 	testlong.Skip(t)
 	t.Parallel()
@@ -100,7 +100,7 @@ func TestUndoBadDeploy(t *testing.T) {
 
 			kinds := `IN("` + bug.kind + `"))`
 			if bug.kind == "LINKED" {
-				kinds += " " + fromRepairPage(t, `and \.subject == "\w+"`)
+				kinds += " " + fromDeployPage(t, `and \.subject == "\w+"`)
 			}
 			d.runPage("repairer", "wrong.ndjson", map[string]string{
 				`"shop"`: `"crm"`, exampleKinds: kinds, exampleBegin: began, exampleEnd: ended,
@@ -123,7 +123,7 @@ type visit struct {
 	cookie string
 }
 
-// TestUndoBadDeployWithResending runs the section after bugs that also lose real events, so that a
+// TestUndoBadDeployWithResending follows the page after bugs that also lose real events, so that a
 // retraction alone can't repair them.
 func TestUndoBadDeployWithResending(t *testing.T) {
 	testlong.Skip(t)
@@ -140,7 +140,7 @@ func TestUndoBadDeployWithResending(t *testing.T) {
 			distort: func(v *visit, _ string) { v.Choices = boxes(false, false) },
 		},
 		"yes and no swapped": {
-			kinds: fromRepairPage(t, `IN\("GRANTED", "REFUSED"\)`) + ")",
+			kinds: fromDeployPage(t, `IN\("GRANTED", "REFUSED"\)`) + ")",
 			distort: func(v *visit, _ string) {
 				v.Choices = boxes(!v.Choices["recommendations/web"], !v.Choices["newsletter/email"])
 			},
@@ -155,7 +155,7 @@ func TestUndoBadDeployWithResending(t *testing.T) {
 			d := newDeploy(t, 40)
 
 			// Events are backdated instead of waiting as the page says.
-			fromRepairPage(t, `last event is ten minutes old`)
+			fromDeployPage(t, `last event is ten minutes old`)
 			const wait = 10 * time.Minute
 			d.backdatedBy = wait
 			d.visitAll(d.people[:20])
@@ -478,7 +478,7 @@ func (d *deploy) nextInstant() string {
 // of the example's. It returns the working directory.
 func (d *deploy) runPage(caller, word string, actual map[string]string) (folder string) {
 	d.t.Helper()
-	script := "set -e\n" + strings.Join(pageBlocks(d.t, "docs/repair.md", word), "")
+	script := "set -e\n" + strings.Join(pageBlocks(d.t, "docs/bad-deploy.md", word), "")
 	var replacements []string
 	for example, value := range actual {
 		if !strings.Contains(script, example) {
@@ -502,12 +502,12 @@ func (d *deploy) runPage(caller, word string, actual map[string]string) (folder 
 	return folder
 }
 
-// fromRepairPage returns the text of the page that matches a pattern.
-func fromRepairPage(t *testing.T, pattern string) string {
+// fromDeployPage returns the text of the page that matches a pattern.
+func fromDeployPage(t *testing.T, pattern string) string {
 	t.Helper()
-	found := regexp.MustCompile(pattern).FindString(readCheckout(t, "docs/repair.md"))
+	found := regexp.MustCompile(pattern).FindString(readCheckout(t, "docs/bad-deploy.md"))
 	if found == "" {
-		t.Fatalf("docs/repair.md lacks %s", pattern)
+		t.Fatalf("docs/bad-deploy.md lacks %s", pattern)
 	}
 	return found
 }

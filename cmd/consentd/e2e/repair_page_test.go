@@ -36,7 +36,7 @@ func repairCommands(t *testing.T) map[string][]string {
 	if err != nil {
 		t.Fatal(err)
 	}
-	command := regexp.MustCompile("(?:\n    |`)(consentd cluster [^`\n]*)")
+	command := regexp.MustCompile("(?:\n {4,}|`)(consentd cluster [^`\n]*)")
 	commands := map[string][]string{}
 	for _, section := range strings.Split(string(page), "\n## ")[1:] {
 		heading, text, _ := strings.Cut(section, "\n")

@@ -287,7 +287,7 @@ func TestRetractLinksToHub(t *testing.T) {
 	wantSummary(t, s.summary(wrong, "--yes"), retractSummary{AlreadyRetracted: 2 * n})
 }
 
-// TestRecordLostRepeatAgain follows docs/repair.md for a real opt-out that repeated a wrong one.
+// TestRecordLostRepeatAgain follows docs/bad-deploy.md for a real repeat of a wrong opt-out.
 func TestRecordLostRepeatAgain(t *testing.T) {
 	t.Parallel()
 	s := newBulkShop(t)
