@@ -424,6 +424,13 @@ func (out *clusterOutput) problems() (problems []string) {
 	if out.Leader == "" {
 		problems = append(problems, "no leader")
 	}
+
+	// A new replica hears from the leader before it has received the list of members.
+	isSelf := func(m memberOutput) bool { return m.ID == out.NodeID }
+	if out.Leader != "" && !slices.ContainsFunc(out.Members, isSelf) {
+		problems = append(problems, out.NodeID+" isn't a member yet")
+	}
+
 	for _, m := range out.Members {
 		switch {
 		case !m.Healthy:

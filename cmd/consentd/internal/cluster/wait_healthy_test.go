@@ -79,3 +79,23 @@ func TestWaitRenewedByProgress(t *testing.T) {
 		})
 	}
 }
+
+// A new replica hears from the leader before it has received the list of members. It may then
+// replay older lists, which lack it too.
+func TestWaitsUntilNewReplicaIsMember(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		n1, n2 := memberOutput{ID: "n1", Healthy: true}, memberOutput{ID: "n2", Healthy: true}
+		lists := [][]memberOutput{{}, {n1}, {n1, n2}}
+		read := func(context.Context) (*clusterOutput, error) {
+			out := &clusterOutput{NodeID: "n2", Leader: "n1", Members: lists[0]}
+			lists = lists[1:]
+			return out, nil
+		}
+
+		out, err := pollUntilHealthy(t.Context(), new(cli.Context), waitLimit{time: maxStall}, read)
+		if err != nil || len(out.Members) != 2 {
+			t.Errorf("pollUntilHealthy() = members %v, %v, want n1 and n2", out.Members, err)
+		}
+	})
+}
