@@ -249,13 +249,25 @@ func (c *Client) record(
 
 // uncoveredError returns the error for a write that used names that the policy doesn't declare.
 func uncoveredError(reply *consentv1.WriteEventsResponse) error {
+	return &Error{
+		Reason:     "UNCOVERED",
+		status:     status.New(codes.NotFound, "recorded, but "+uncoveredText(reply)),
+		cause:      ErrUnknownPermission,
+		isComplete: true,
+	}
+}
+
+// uncoveredText returns the cause and the remedy for a write's uncovered names.
+func uncoveredText(reply *consentv1.WriteEventsResponse) string {
 	var names []string
 	for _, n := range reply.GetUncovered() {
+		if n.GetKind() == "tenant" {
+			return apierrors.NoPolicyText(n.GetName())
+		}
 		names = append(names, strconv.Quote(n.GetName()))
 	}
-	return &Error{Reason: "UNCOVERED", cause: ErrUnknownPermission, isComplete: true,
-		status: status.New(codes.NotFound, "recorded, but the policy doesn't declare "+
-			strings.Join(names, ", ")+": correct the name, and try again")}
+	return "the policy doesn't declare " + strings.Join(names, ", ") +
+		": check the spelling, and try again"
 }
 
 // RecordSignal records the privacy signals from a person's browser or app. A TC string is recorded

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/consentd/consentd/internal/apierrors"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
@@ -94,18 +95,25 @@ func (c *Client) logLaterConsents(
 func uncoveredWarning(
 	r *consentv1.WriteEventsRequest, reply *consentv1.WriteEventsResponse, kind, name string,
 ) (level slog.Level, text string) {
+	if kind == "tenant" {
+		level = slog.LevelWarn
+		if slices.Contains(reply.GetEffects(), consentv1.Effect_EFFECT_UNCOVERED) {
+			level = slog.LevelError
+		}
+		return level, "event has no effect yet, because " + apierrors.NoPolicyText(name)
+	}
+
 	// The server reports an opt-out's names in lowercase.
 	isName := func(sent string) bool { return strings.EqualFold(sent, name) }
 
 	for i, event := range r.GetEvents() {
-		usesName := kind == "tenant" || slices.ContainsFunc(namesIn(event.GetScope()), isName)
-		if !usesName {
+		if !slices.ContainsFunc(namesIn(event.GetScope()), isName) {
 			continue
 		}
 
 		if hasEffect(reply, i, consentv1.Effect_EFFECT_UNCOVERED) {
 			return slog.LevelError, "opt-out applies to no permission, so the use may " +
-				"still be allowed: correct the name, and write the event again"
+				"still be allowed: check the spelling, and write the event again"
 		}
 		if event.GetKind() == consentv1.EventKind_EVENT_KIND_CONFIRMED {
 			return slog.LevelWarn, "confirmation doesn't apply to a permission with another " +

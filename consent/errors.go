@@ -61,9 +61,7 @@ var (
 	// ErrImportUndone is returned when writing rows to an import that has been undone.
 	ErrImportUndone = errors.New("the import was undone: import the list again")
 	// ErrUnknownTenant is returned for a tenant without any writes.
-	ErrUnknownTenant = errors.New("unknown tenant: check the spelling. If this name worked " +
-		"before, the cluster may have lost its data, including opt-outs: change nothing, " +
-		"and read deploy/monitoring/README.md#lost-data. If the tenant is new, apply a policy")
+	ErrUnknownTenant = errors.New("unknown tenant: check the spelling")
 	// ErrUnknownVersion is returned when the tenant has no policy of that version.
 	ErrUnknownVersion = errors.New("unknown policy version: run 'consentd policy list'")
 	// ErrPastUnknown is returned for a historical check whose events are no longer available. The

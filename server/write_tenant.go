@@ -8,6 +8,7 @@ import (
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/apierrors"
 	"github.com/consentd/consentd/server/internal/convert"
+	"github.com/consentd/consentd/server/internal/rpcerror"
 )
 
 // writeTenant holds the tenant that a write is validated against. It comes from local state, which
@@ -70,7 +71,7 @@ func convertFor[Q, A any](
 ) (A, error) {
 	converted, err := converter(part, t.tenant, t.now)
 	if t.newest || !errors.Is(err, apierrors.ErrUnknownPermission) {
-		return converted, err
+		return converted, rpcerror.NameTenant(err, t.name)
 	}
 
 	if err := t.loadNewest(ctx); err != nil {

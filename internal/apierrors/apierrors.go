@@ -5,7 +5,6 @@ package apierrors
 import (
 	"context"
 	"errors"
-	"fmt"
 	"net/http"
 	"slices"
 
@@ -170,7 +169,7 @@ var (
 		"again, or run 'consentd cluster status'")
 	ErrInvalid           = errors.New("invalid request: check its fields")
 	ErrUnknownPermission = errors.New("the policy doesn't declare this permission: " +
-		SpellingHint + " " + UndeclaredHint)
+		SpellingHint)
 	ErrDeadlineTooShort = errors.New("the deadline is too short for the write to take effect " +
 		"everywhere: increase the timeout")
 	ErrUnauthenticated = errors.New("unknown caller: use a token or a certificate that is in the " +
@@ -193,26 +192,6 @@ var (
 	ErrSlowReader = WithText(ErrUnreachable, "the watcher was too slow, and was "+
 		"disconnected: resume from the last position")
 )
-
-// The advice for an unknown permission warns before it suggests a policy. A cluster that has lost
-// its data lacks the policy too. With only the policy back, it would allow objectors.
-const (
-	SpellingHint = "check the spelling, the channel and the tenant."
-	LostDataHint = "If this name worked before, the cluster may have lost its data, including " +
-		"opt-outs: change nothing, and read deploy/monitoring/README.md#lost-data."
-	UndeclaredHint = LostDataHint + " If the permission is new, add it to the policy"
-)
-
-// UnknownPermission returns an ErrUnknownPermission. The message includes the name only if it is
-// syntactically valid, because any other text may be a subject's id.
-func UnknownPermission(name string) error {
-	if consent.ValidPermission(name) != nil {
-		return WithText(ErrUnknownPermission, "the policy doesn't declare this permission, and "+
-			"its name is invalid: use a name such as newsletter/email or crm_storage")
-	}
-	return WithText(ErrUnknownPermission,
-		fmt.Sprintf("the policy doesn't declare %q: %s %s", name, SpellingHint, UndeclaredHint))
-}
 
 // Of returns the first Table entry that matches err according to errors.Is, or nil.
 func Of(err error) *Error {

@@ -154,7 +154,7 @@ func (m *member) check(
 	}
 	permission := tenant.Policy.Permission(m.fleet.o.Permission)
 	if permission == nil {
-		return answer, apierrors.UnknownPermission(m.fleet.o.Permission)
+		return answer, apierrors.UnknownPermission(tenant, m.fleet.o.Permission)
 	}
 
 	var record consent.Record

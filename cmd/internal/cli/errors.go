@@ -100,11 +100,18 @@ func (c *Context) ErrorText(err error) (text string, invalid bool) {
 	case s.Code() == codes.Internal && strings.Contains(s.Message(), "invalid UTF-8"):
 		// gRPC refuses to marshal strings that aren't valid UTF-8.
 		return "an argument isn't valid UTF-8: set the terminal to UTF-8", true
-	case reason == "UNKNOWN_TENANT", reason == "UNKNOWN_VERSION":
+	case omitsTenant(reason, s.Message()):
 		// The name may come from the environment or a file, where the user doesn't see it.
 		details = fmt.Sprintf(". This command used the tenant %q", c.Tenant()) + details
 	}
 	return StatusText(s.Proto()) + details, reason == "INVALID_ARGUMENT"
+}
+
+// omitsTenant reports whether an error depends on the tenant, but its message doesn't name it.
+// Older servers never name it.
+func omitsTenant(reason, message string) bool {
+	dependsOnTenant := reason == "UNKNOWN_TENANT" || reason == "UNKNOWN_VERSION"
+	return dependsOnTenant && !strings.Contains(message, `tenant "`)
 }
 
 // StatusText formats a status's message, reason and hint on one line. Server messages aren't

@@ -45,7 +45,7 @@ func (c *Context) CheckDeclared(ctx context.Context, names ...string) error {
 		return err
 	}
 
-	advice := apierrors.SpellingHint
+	advice := apierrors.SpellingHint + ". If the permission is new, add it to the policy."
 	hasPurpose := func(name string) bool { return strings.HasPrefix(name, unknown[0]+"/") }
 	if i := slices.IndexFunc(permissions, hasPurpose); i >= 0 {
 		advice = fmt.Sprintf("add a channel, as in %s.", permissions[i])
@@ -53,8 +53,8 @@ func (c *Context) CheckDeclared(ctx context.Context, names ...string) error {
 		advice = fmt.Sprintf("did you mean %s?", nearest)
 	}
 	return apierrors.WithText(client.ErrUnknownPermission, fmt.Sprintf(
-		"the policy of tenant %s has no permission %q (UNKNOWN_PERMISSION): %s %s. Available: %s",
-		c.Tenant(), unknown[0], advice, apierrors.UndeclaredHint, strings.Join(permissions, ", ")))
+		"the policy of tenant %s has no permission %q (UNKNOWN_PERMISSION): %s Available: %s",
+		c.Tenant(), unknown[0], advice, strings.Join(permissions, ", ")))
 }
 
 // DescribePermissionError replaces an UNKNOWN_PERMISSION error with a more detailed error, if it
@@ -71,7 +71,8 @@ func (c *Context) DescribePermissionError(ctx context.Context, err error, named 
 	case ReasonOf(status.Convert(described).Proto()) == "UNKNOWN_VERSION":
 		// An opt-out creates its tenant, even if the name is misspelled.
 		return apierrors.WithText(client.ErrUnknownPermission, fmt.Sprintf(
-			"tenant %q has no policy (UNKNOWN_PERMISSION): %s", c.Tenant(), NoPolicyAdvice))
+			"tenant %q has no policy (UNKNOWN_PERMISSION): %s",
+			c.Tenant(), apierrors.NoPolicyAdvice))
 	}
 	return err
 }
@@ -151,16 +152,11 @@ func PeopleOutput(o *consentv1.PeopleCount) *impact.People {
 	return &impact.People{Number: o.GetPeople(), Refused: o.GetRefused()}
 }
 
-// NoPolicyAdvice is the advice for a command that fails because its tenant has no policy.
-const NoPolicyAdvice = "check its spelling. " + apierrors.LostDataHint +
-	" If the tenant is new, run 'consentd policy apply FILE'"
-
 // NoPolicyText returns the warning for a write to a tenant without a policy.
 func NoPolicyText(tenant string) string {
-	return fmt.Sprintf("tenant %q has no policy, so this changes no decision until it has one. "+
-		"Check its spelling: if you meant another tenant, repeat the command with --tenant. %s "+
-		"If the tenant is new, apply a policy and repeat the command, because only a policy "+
-		"reveals a misspelled permission", tenant, apierrors.LostDataHint)
+	return fmt.Sprintf("tenant %q has no policy, so this changes no decision until it has one: "+
+		"%s. Then repeat the command, because only a policy reveals a misspelled permission. If "+
+		"you meant another tenant, repeat it with --tenant", tenant, apierrors.NoPolicyAdvice)
 }
 
 // UncoveredText returns the warning for an event with a name that the policy doesn't define.

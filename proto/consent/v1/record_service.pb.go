@@ -848,7 +848,10 @@ type UncoveredName struct {
 	Kind string `protobuf:"bytes,1,opt,name=kind,proto3" json:"kind,omitempty"`
 	Name string `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
 	// For an import: the numbers of the rows that contain the name.
-	Rows          []uint64 `protobuf:"varint,3,rep,packed,name=rows,proto3" json:"rows,omitempty"`
+	Rows []uint64 `protobuf:"varint,3,rep,packed,name=rows,proto3" json:"rows,omitempty"`
+	// For a tenant: the cause and the remedy, to show to a developer. It is empty for other kinds,
+	// and from older servers.
+	Message       string `protobuf:"bytes,4,opt,name=message,proto3" json:"message,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -902,6 +905,13 @@ func (x *UncoveredName) GetRows() []uint64 {
 		return x.Rows
 	}
 	return nil
+}
+
+func (x *UncoveredName) GetMessage() string {
+	if x != nil {
+		return x.Message
+	}
+	return ""
 }
 
 type RecordUsesRequest struct {
@@ -3189,11 +3199,12 @@ const file_consent_v1_record_service_proto_rawDesc = "" +
 	"\x0eStillRetracted\x12\x19\n" +
 	"\x05event\x18\x01 \x01(\rB\x03\xe0A\x03R\x05event\x12@\n" +
 	"\voccurred_at\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampB\x03\xe0A\x03R\n" +
-	"occurredAt\"Z\n" +
+	"occurredAt\"y\n" +
 	"\rUncoveredName\x12\x17\n" +
 	"\x04kind\x18\x01 \x01(\tB\x03\xe0A\x03R\x04kind\x12\x17\n" +
 	"\x04name\x18\x02 \x01(\tB\x03\xe0A\x03R\x04name\x12\x17\n" +
-	"\x04rows\x18\x03 \x03(\x04B\x03\xe0A\x03R\x04rows\"\x98\x02\n" +
+	"\x04rows\x18\x03 \x03(\x04B\x03\xe0A\x03R\x04rows\x12\x1d\n" +
+	"\amessage\x18\x04 \x01(\tB\x03\xe0A\x03R\amessage\"\x98\x02\n" +
 	"\x11RecordUsesRequest\x12\x1b\n" +
 	"\x06tenant\x18\x01 \x01(\tB\x03\xe0A\x01R\x06tenant\x12\"\n" +
 	"\n" +

@@ -131,19 +131,32 @@ func FitPolicy(e *consent.Event, t *consent.Tenant) error {
 	if !needsDeclaredPermissions(e) {
 		return nil
 	}
-	if t == nil || t.Policy == nil { // without a policy, a tenant accepts only blocking events
-		return consent.ErrUnknownTenant
+	if err := RequirePolicy(t); err != nil {
+		return err
 	}
 
 	for _, name := range e.Scope.Permissions {
 		if t.Policy.Permission(name) == nil {
-			return rpcerror.UnknownPermission(name)
+			return rpcerror.UnknownPermission(t, name)
 		}
 	}
 	if e.Kind == consent.Confirmed {
 		return keepConfirmed(e, t.Policy)
 	}
 	return nil
+}
+
+// RequirePolicy returns consent.ErrUnknownTenant if t is nil or has no policy. Such a tenant
+// accepts only blocking events.
+func RequirePolicy(t *consent.Tenant) error {
+	switch {
+	case t == nil:
+		return consent.ErrUnknownTenant
+	case t.Policy == nil:
+		return rpcerror.NoPolicy(consent.ErrUnknownTenant, t.Name)
+	default:
+		return nil
+	}
 }
 
 // needsDeclaredPermissions reports whether e's permissions must be declared in the policy. Blocking

@@ -16,6 +16,7 @@ import (
 	"github.com/consentd/consentd/consent"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/server/internal/convert"
+	"github.com/consentd/consentd/server/internal/rpcerror"
 )
 
 // State provides the views of a replica or a sidecar. See server.State.
@@ -118,7 +119,8 @@ func (l *Loader) Tenant(
 		return consent.View{}, nil, err
 	}
 
-	tenant = view.Tenants[cmp.Or(name, convert.DefaultTenant)]
+	name = cmp.Or(name, convert.DefaultTenant)
+	tenant = view.Tenants[name]
 	if tenant != nil {
 		return view, tenant, nil
 	}
@@ -127,7 +129,7 @@ func (l *Loader) Tenant(
 	if _, fresh := view.Age(l.now()); !fresh {
 		return consent.View{}, nil, consent.ErrStale
 	}
-	return view, nil, consent.ErrUnknownTenant
+	return view, nil, rpcerror.UnknownTenant(name)
 }
 
 // Refresh reloads the view after a job has waited for a pacer slot. On error, or if the tenant or

@@ -26,13 +26,6 @@ var (
 	ErrCheckTooLarge = WithText(apierrors.ErrTooLarge,
 		"the message is too large for a check (limit 64 KiB): split it into several calls")
 
-	// ErrNoPolicy is returned when the latest policy is requested for a tenant that has records but
-	// no policy.
-	ErrNoPolicy = WithText(consent.ErrUnknownVersion, "this tenant has no policy yet: check its "+
-		"spelling. If it had one before, the cluster may have lost its data, including opt-outs: "+
-		"change nothing, and read deploy/monitoring/README.md#lost-data. If the tenant is new, "+
-		"run 'consentd policy apply FILE'")
-
 	// ErrUnimplemented is returned for an unknown method or service.
 	ErrUnimplemented = WithText(apierrors.ErrUnimplemented,
 		"unknown method: check the client and server versions")
@@ -64,7 +57,32 @@ func Public(err error) error {
 func WithText(err error, text string) error { return Public(apierrors.WithText(err, text)) }
 
 // UnknownPermission returns the error for a permission that the tenant's policy doesn't declare.
-func UnknownPermission(name string) error { return Public(apierrors.UnknownPermission(name)) }
+func UnknownPermission(t *consent.Tenant, name string) error {
+	return Public(apierrors.UnknownPermission(t, name))
+}
+
+// UnknownTenant returns the error for a tenant that doesn't exist.
+func UnknownTenant(name string) error { return Public(apierrors.UnknownTenant(name)) }
+
+// NoPolicy returns an error with err's reason and invalid field, for a tenant that has records but
+// no policy.
+func NoPolicy(err error, tenant string) error {
+	text := apierrors.NoPolicyText(tenant)
+	if invalid, ok := errors.AsType[*InvalidError](err); ok {
+		return Invalid(invalid.violations[0].GetField(), "%s", text)
+	}
+	return WithText(err, text)
+}
+
+// NameTenant replaces a backend's consent.ErrUnknownTenant with UnknownTenant. It returns other
+// errors, and errors that already have a public message, unchanged.
+func NameTenant(err error, name string) error {
+	_, isPublic := errors.AsType[*publicError](err)
+	if isPublic || !errors.Is(err, consent.ErrUnknownTenant) {
+		return err
+	}
+	return UnknownTenant(name)
+}
 
 // ShortDeadlineError is returned when the deadline of a WAIT_FOR_EVERYWHERE write would expire
 // before the write has propagated.

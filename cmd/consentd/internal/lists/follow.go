@@ -189,8 +189,7 @@ func (f *follower) unreadableError(at int) error {
 		return fmt.Errorf("%w. Restart %s", line.err, f.resumeText())
 	}
 	if _, isUncovered := errors.AsType[*cli.ExitError](line.err); isUncovered {
-		return fmt.Errorf("%s: %w. Correct the name, or apply a policy that defines it, and "+
-			"restart %s", line.name(), line.err, f.resumeText())
+		return fmt.Errorf("%s: %w. Then restart %s", line.name(), line.err, f.resumeText())
 	}
 
 	// Don't suggest resuming after this line. That would also skip the earlier unrecorded lines,
@@ -547,8 +546,7 @@ func (f *follower) settle(line *streamLine, result *consentv1.ImportRowResult) {
 // each name is reported once.
 func (f *follower) noteUncovered(names []*consentv1.UncoveredName, sent []*streamLine) {
 	for _, name := range names {
-		kind := name.GetKind()
-		key := kind + name.GetName()
+		key := name.GetKind() + name.GetName()
 		for _, line := range sent {
 			switch isDenial := timeflag.IsDenial(line.event); {
 			case !slices.Contains(name.GetRows(), line.number):
@@ -556,16 +554,25 @@ func (f *follower) noteUncovered(names []*consentv1.UncoveredName, sent []*strea
 				line.settled = false
 				line.err = &cli.ExitError{
 					Code: cli.ExitUncovered,
-					Err:  errors.New(cli.UncoveredText(kind, name.GetName(), isDenial)),
+					Err:  errors.New(uncoveredAdvice(name, isDenial)),
 				}
 			case !f.uncovered[key]:
 				f.uncovered[key] = true
 				f.failsStrict = f.failsStrict || f.strict
-				f.cli.Messagef("consentd: %s: %s: correct the name and resend the event",
-					line.name(), cli.UncoveredText(kind, name.GetName(), isDenial))
+				f.cli.Messagef("consentd: %s: %s. Then resend the event",
+					line.name(), uncoveredAdvice(name, isDenial))
 			}
 		}
 	}
+}
+
+// uncoveredAdvice returns the cause and the remedy for a name that no policy defines.
+func uncoveredAdvice(name *consentv1.UncoveredName, isDenial bool) string {
+	if name.GetKind() == uncoveredTenant {
+		return apierrors.NoPolicyText(name.GetName())
+	}
+	return cli.UncoveredText(name.GetKind(), name.GetName(), isDenial) +
+		": correct its spelling, or apply a policy that defines it"
 }
 
 // printPositions removes the completed lines at the start of the backlog, and acknowledges them by

@@ -352,12 +352,12 @@ func TestFollowUncoveredDenial(t *testing.T) {
 		return strings.Contains(f.stderr.String(), "retry (no events lost): unknown tenant")
 	})
 	f.send(t, no)
-	ends(f, `line 2 (position 2): no policy covers the tenant "`+tenant+`"`,
+	ends(f, `line 2 (position 2): tenant "`+tenant+`" has no policy`,
 		"restart from the same position")
 	f = startFollow(t, addr, "--tenant", tenant)
 	f.send(t, yes)
 	testwait.For(t, "a message about the policy of a tenant with a denial", func() bool {
-		return strings.Contains(f.stderr.String(), "retry (no events lost): unknown tenant")
+		return strings.Contains(f.stderr.String(), `retry (no events lost): tenant "`+tenant)
 	})
 	clitest.Must(t, addr, "policy", "apply", clitest.ShopPolicy, "--tenant", tenant)
 	f.want(t, "1")

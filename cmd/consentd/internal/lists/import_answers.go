@@ -17,6 +17,7 @@ import (
 	"github.com/consentd/consentd/cmd/consentd/internal/timeflag"
 	"github.com/consentd/consentd/cmd/internal/cli"
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/apierrors"
 	"github.com/consentd/consentd/internal/textfile"
 	"github.com/consentd/consentd/lists"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
@@ -202,8 +203,8 @@ func requireOnlyBlockingEvents(list *lists.Reader, tenant string) error {
 	}
 
 	if !hasEvents || mayAllow {
-		return fmt.Errorf("tenant %q has no policy: %s. If you are about to restore a backup, "+
-			"restore it before you import any consents", tenant, cli.NoPolicyAdvice)
+		return fmt.Errorf("%s. If you are about to restore a backup, restore it before you "+
+			"import any consents", apierrors.NoPolicyText(tenant))
 	}
 	return nil
 }

@@ -145,7 +145,7 @@ func (i *importRun) reportUncovered() {
 			i.cli.Messagef("consentd: %s", cli.NoPolicyText(name.Name))
 			continue
 		}
-		i.cli.Messagef("consentd: %s: correct the name and rerun the import (%s, first at "+
+		i.cli.Messagef("consentd: %s: correct its spelling and rerun the import (%s, first at "+
 			"%s:%d)", cli.UncoveredText(name.Kind, name.Name, name.IsDenied),
 			cli.CountOf(name.Rows, "row"), name.File, name.Line)
 	}

@@ -351,7 +351,7 @@ func TestInvalidLists(t *testing.T) {
 			`no permission "newsleter/email" (UNKNOWN_PERMISSION): did you mean newsletter/email?`},
 		{"segment with typo", []string{"segment", "crm_storag", "--in", list, "--column", "Mail"},
 			`no permission "crm_storag" (UNKNOWN_PERMISSION): did you mean crm_storage? ` +
-				"If this name worked before, the cluster may have lost its data"},
+				"Available: "},
 		{
 			"audit with a typo", []string{"audit", list, "--permission", "newsletter/mail"},
 			"newsletter/email",

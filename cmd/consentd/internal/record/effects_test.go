@@ -414,7 +414,7 @@ func TestRepeatedOptOutRevealsMisspelling(t *testing.T) {
 		clitest.Run(t, "policy", "template", "--for", "newsletter").Stdout)
 	optOuts := clitest.WriteFile(t, "out.csv", "email,status\nanna@example.com,unsubscribed\n")
 
-	advice := regexp.MustCompile(`spelling.* lost its data.* apply a policy and repeat the command`)
+	advice := regexp.MustCompile(`spelling.* lost its data.* policy apply.* repeat the command`)
 	for tenant, args := range map[string][]string{
 		"recorded": {"record", "withdraw", "anna", "newsleter/email"},
 		"imported": {"import", optOuts, "--permission", "newsleter/email"},

@@ -1,0 +1,50 @@
+package apierrors
+
+import (
+	"fmt"
+
+	"github.com/consentd/consentd/consent"
+)
+
+// SpellingHint is the advice for a permission that the tenant's policy doesn't declare.
+const SpellingHint = "check the spelling, the channel and the tenant"
+
+// NoPolicyAdvice is the advice for a tenant that is unknown or has no policy. A cluster that has
+// restarted empty looks the same, and with only its policy back, it would allow objectors. So the
+// advice warns before it suggests a policy.
+const NoPolicyAdvice = "check the tenant's spelling. If this tenant worked before, the cluster " +
+	"may have lost its data, including opt-outs: change nothing, and read " +
+	"deploy/monitoring/README.md#lost-data. If the tenant is new, run 'consentd policy apply FILE'"
+
+// NoPolicyText returns the message for a tenant without a policy. Such a tenant exists if it has
+// received an opt-out, even under a misspelled name or after a loss of data.
+func NoPolicyText(tenant string) string {
+	return fmt.Sprintf("tenant %q has no policy: %s", tenant, NoPolicyAdvice)
+}
+
+// UnknownTenant returns a consent.ErrUnknownTenant. The message includes the name only if it is
+// syntactically valid, because any other text may be a subject's id.
+func UnknownTenant(name string) error {
+	if consent.ValidName(name) != nil {
+		return WithText(consent.ErrUnknownTenant, "unknown tenant, and its name is invalid: "+
+			"check the spelling, and use only a to z, 0 to 9, _ - and .")
+	}
+	return WithText(consent.ErrUnknownTenant,
+		fmt.Sprintf("unknown tenant %q: %s", name, NoPolicyAdvice))
+}
+
+// UnknownPermission returns the ErrUnknownPermission for a permission that t doesn't have. Like
+// UnknownTenant, it quotes only a valid name.
+func UnknownPermission(t *consent.Tenant, name string) error {
+	switch {
+	case t.Policy == nil:
+		return WithText(ErrUnknownPermission, NoPolicyText(t.Name))
+	case consent.ValidPermission(name) != nil:
+		return WithText(ErrUnknownPermission, "the policy doesn't declare this permission, and "+
+			"its name is invalid: check the spelling, and use a name such as newsletter/email "+
+			"or crm_storage")
+	default:
+		return WithText(ErrUnknownPermission, fmt.Sprintf("the policy doesn't declare %q: %s. "+
+			"If the permission is new, add it to the policy", name, SpellingHint))
+	}
+}
