@@ -507,7 +507,9 @@ final class Consentd implements ExtendedClient
             $this->reportRetracted($events[0]['kind']);
         }
         if ($names = implode(', ', array_column($reply['uncovered'] ?? [], 'name'))) {
-            throw new ConsentdError("recorded, but the policy doesn't cover $names", 'UNCOVERED');
+            $typo = "the policy doesn't cover $names: check the spelling";
+            $cause = ($reply['uncovered'][0]['message'] ?? '') ?: $typo;
+            throw new ConsentdError("recorded, but $cause", 'UNCOVERED');
         }
         if ($reply['later_consents'] ?? []) {
             $this->warn('a later consent overrides this event: if the person opted out '

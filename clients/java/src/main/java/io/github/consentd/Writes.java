@@ -85,11 +85,16 @@ final class Writes {
   /** Fails if the policy lacks a name: the permission that the caller meant is still allowed. */
   static void requireCovered(Json response) {
     List<String> names = uncovered(response);
-    if (!names.isEmpty()) {
-      throw new ConsentdException("UNCOVERED",
-          "recorded, but the policy doesn't cover " + String.join(", ", names)
-              + ": check the spelling");
+    if (names.isEmpty()) {
+      return;
     }
+
+    String cause = "the policy doesn't cover " + String.join(", ", names) + ": check the spelling";
+    Object message = response.get("uncovered").list().get(0).get("message").value();
+    if (message instanceof String text && !text.isEmpty()) {
+      cause = text;
+    }
+    throw new ConsentdException("UNCOVERED", "recorded, but " + cause);
   }
 
   static void warnOfLaterConsents(Client client, Json response) {
