@@ -39,7 +39,7 @@ func TestTableIsComplete(t *testing.T) {
 			continue
 		}
 
-		want := fmt.Sprintf("%#q | %d | %s", known.Code, known.HTTP, retryAdvice(known.Repeat))
+		want := fmt.Sprintf("%#q | %d | %s", known.Code, known.HTTP, retryAdvice(known))
 		if got := documented[name]; got != want {
 			t.Errorf("docs/errors.md has %q for %s, want %q", got, name, want)
 		}
@@ -47,8 +47,10 @@ func TestTableIsComplete(t *testing.T) {
 }
 
 // retryAdvice returns the value of the Retry column in docs/errors.md.
-func retryAdvice(repeat Repeat) string {
-	switch {
+func retryAdvice(known *Error) string {
+	switch repeat := known.Repeat; {
+	case known.Reason == consentv1.ErrorReason_STORAGE_FULL: // only an operator can end it
+		return "later"
 	case repeat&Doubt != 0:
 		return "same id"
 	case repeat&Write != 0:
