@@ -79,6 +79,10 @@ var shippedPolicies = []shippedPolicy{
 		},
 	},
 	{
+		name: "quickstart", template: "--for quickstart",
+		printed: map[string]useKind{"recommendations/web": profiling, "statistics": statistics},
+	},
+	{
 		name: "germany", template: "--country DE",
 		printed: map[string]useKind{
 			"newsletter/email": newsletter, "newsletter/sms": newsletter,

@@ -25,7 +25,7 @@ var (
 	presets embed.FS
 )
 
-var presetNames = []string{"ads", "recommendations", "newsletter", "shop"}
+var presetNames = []string{"ads", "recommendations", "newsletter", "shop", "quickstart"}
 
 func newPolicyTemplateCommand(c *cli.Context) *cobra.Command {
 	var countries []string
@@ -33,12 +33,14 @@ func newPolicyTemplateCommand(c *cli.Context) *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "template", Short: "Print a starter policy for a use case or a set of countries",
 		Long: `Print a starter policy. Use --for to get a minimal, consent-based policy for a
-common use case.
+common use case. --for quickstart prints the policy that the manual's examples use, with the
+permissions recommendations/web and statistics.
 
 Use --country to get a policy whose comments summarize what each country's advertising law allows,
 and whether that summary was verified against the law. Have a lawyer review the lines that you
 use.`,
-		Example: `  consentd policy template --for newsletter > policy.yaml
+		Example: `  consentd policy template --for quickstart > policy.yaml
+  consentd policy template --for newsletter > policy.yaml
   consentd policy template --country DE,AT,FR > policy.yaml`,
 		Args: cli.NoArguments,
 		RunE: c.WrapRun(func(cmd *cobra.Command, _ []string) error {

@@ -2,6 +2,7 @@ package policy
 
 import (
 	"maps"
+	"reflect"
 	"regexp"
 	"slices"
 	"strings"
@@ -259,6 +260,25 @@ func TestPresets(t *testing.T) {
 						name, p.Name, history, d.Allowed, history != nil, d)
 				}
 			}
+		}
+	}
+}
+
+// TestQuickstartTemplateKeepsItsMeaning compares the template with the policy that the quickstart
+// of 0.11.0 printed. Users have recorded consents under that policy.
+func TestQuickstartTemplateKeepsItsMeaning(t *testing.T) {
+	const released = "purposes: {recommendations: {bases: [consent], channels: {web: }, " +
+		"profiling_for_marketing: true, gpc: objection, terminal_equipment: true, " +
+		"expires_after: 13mo}, statistics: {bases: [consent], direct_marketing: false, " +
+		"terminal_equipment: true, expires_after: 13mo}}"
+	document := clitest.Run(t, "policy", "template", "--for", "quickstart").Stdout
+
+	if got, want := mustParse(t, document), mustParse(t, released); !reflect.DeepEqual(got, want) {
+		t.Errorf("ParsePolicy(template) = %+v, want %+v", got, want)
+	}
+	for line := range strings.Lines(document) {
+		if !strings.Contains(line, " # ") {
+			t.Errorf("the template's line %q has no comment", line)
 		}
 	}
 }
