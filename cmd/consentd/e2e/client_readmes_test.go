@@ -20,14 +20,14 @@ import (
 // readmeProgram matches the file name and source of the example program in a client's README.
 var readmeProgram = regexp.MustCompile("(?s)Save this as `([a-z.]+)`.*?```[a-z]+\n(.*?)```\n")
 
-// readmePolicy matches the policy in the README of a client.
-var readmePolicy = regexp.MustCompile(`echo '(.*)' >policy\.yaml`)
+// readmePolicy matches the command that prints the policy in the README of a client.
+var readmePolicy = regexp.MustCompile(`consentd (policy template .*) > policy\.yaml`)
 
 // clientProgram is an example program for a client library, along with the policy from the
 // library's README.
 type clientProgram struct{ language, name, text, policy string }
 
-// readReadme returns a client's README and the policy it contains.
+// readReadme returns a client's README and the policy that it uses.
 func readReadme(t *testing.T, language string) (readme, policy string) {
 	t.Helper()
 	readme = readCheckout(t, "clients/"+language+"/README.md")
@@ -35,7 +35,7 @@ func readReadme(t *testing.T, language string) (readme, policy string) {
 	if found == nil {
 		t.Fatalf("the README for %s has no policy", language)
 	}
-	return readme, found[1]
+	return readme, clitest.Run(t, strings.Fields(found[1])...).Stdout
 }
 
 // firstProgram returns the example program that is inlined in a client's README.

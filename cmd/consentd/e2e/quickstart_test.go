@@ -68,6 +68,10 @@ func TestGettingStarted(t *testing.T) {
 	testrace.Skip(t)
 	t.Parallel()
 	quickstart := inlineExamples(t, readCheckout(t, "docs/quickstart.md"))
+
+	// The indented lines of the policy would be taken for commands.
+	quickstart = strings.Replace(quickstart, fragments(t, "docs/quickstart.md", "yaml")[0], "", 1)
+
 	section := func(heading string) string {
 		_, text, found := strings.Cut(quickstart, "# "+heading+"\n")
 		if !found {

@@ -10,6 +10,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/google/go-cmp/cmp"
+
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/test/clitest"
 	"github.com/consentd/consentd/internal/test/testlong"
@@ -97,7 +99,7 @@ func TestPrintedPoliciesAreSafeToCopy(t *testing.T) {
 
 	policies := printedPolicies(t)
 	for _, path := range []string{
-		"docs/ads.md", "deploy/compose.md", "examples/shop/policy.yaml", "consent/example_test.go",
+		"docs/ads.md", "examples/shop/policy.yaml", "consent/example_test.go",
 		"bench/steady/publisher.go",
 	} {
 		if policies[path] == nil {
@@ -167,28 +169,17 @@ func testOptOutsDeny(t *testing.T, tn *tenant, document string) {
 	}
 }
 
-// TestStarterPolicy checks that the guides print the same policy, and that an application which
-// was tested against serve --dev gets the same decisions from it.
+// TestStarterPolicy checks that the quickstart shows the template that the guides use, and that an
+// application which was tested against serve --dev gets the same decisions from it.
 func TestStarterPolicy(t *testing.T) {
 	t.Parallel()
-	policies := printedPolicies(t)
-	starter := policies["docs/quickstart.md"]
-	if len(starter) != 1 {
-		t.Fatalf("the quickstart has the policies %q, want one", starter)
-	}
-
-	for _, page := range []string{
-		"docs/audiences.md", "deploy/README.md", "deploy/compose.md", "deploy/kubernetes/README.md",
-		"clients/java/README.md", "clients/javascript/README.md", "clients/php/README.md",
-		"clients/python/README.md",
-	} {
-		if got := policies[page]; len(got) == 0 || got[0] != starter[0] {
-			t.Errorf("%s has the policies %q, want the quickstart's first", page, got)
-		}
+	starter := clitest.Run(t, "policy", "template", "--for", "quickstart").Stdout
+	if diff := cmp.Diff([]string{starter}, printedPolicies(t)["docs/quickstart.md"]); diff != "" {
+		t.Errorf("the quickstart's policies mismatch (-template +page):\n%s", diff)
 	}
 
 	dev := mustParse(t, clitest.Must(t, startDevServer(t), "policy", "show"))
-	for _, got := range mustParse(t, starter[0]).Permissions {
+	for _, got := range mustParse(t, starter).Permissions {
 		if want := dev.Permission(got.Name); !reflect.DeepEqual(&got, want) {
 			t.Errorf("starter permission = %+v, want that of serve --dev: %+v", got, want)
 		}
