@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"unicode/utf8"
 )
 
 var (
@@ -74,6 +75,21 @@ func TestCommandsCanBePastedIntoZsh(t *testing.T) {
 	for _, name := range filesWithExtensions(t, ".md") {
 		for _, problem := range zshProblems(readText(t, name)) {
 			t.Errorf("%s: %s", name, problem)
+		}
+	}
+}
+
+// TestCommandsFitOnAScreen checks all pages, because a reader has to scroll to see the end of a
+// long line, and may run it unread.
+func TestCommandsFitOnAScreen(t *testing.T) {
+	const maxLength = 160
+	for _, name := range filesWithExtensions(t, ".md") {
+		commands := strings.Join(shellBlocks(readText(t, name)), "")
+		for line := range strings.SplitSeq(commands, "\n") {
+			if length := utf8.RuneCountInString(line); length > maxLength {
+				t.Errorf("%s: the line %.60q has %d characters, want at most %d: continue it "+
+					"after a backslash", name, line, length, maxLength)
+			}
 		}
 	}
 }

@@ -95,7 +95,7 @@ func newComposeProject(t *testing.T) *composeProject {
 	if err := json.Unmarshal(out, &config); err != nil {
 		t.Fatal(err)
 	}
-	dev := regexp.MustCompile(`docker run .* (serve .*)`).FindStringSubmatch(
+	dev := regexp.MustCompile(`docker run .* \\\n +(serve .*)`).FindStringSubmatch(
 		readFile(t, "../../deploy/compose.md"))
 	config.Services["consentd"] = service{Command: strings.Fields(dev[1])}
 
