@@ -219,3 +219,29 @@ func TestKeepColumnsFailsHalfWay(t *testing.T) {
 		t.Errorf("output directory = %v, %v, want no files", left, err)
 	}
 }
+
+func TestKeepColumnsReportsEscapedCells(t *testing.T) {
+	t.Parallel()
+	addr := startWithObjectors(t, 2)
+
+	for _, tt := range []struct{ name, flags, table, want string }{
+		{"allowed rows", "", "id,a,b\n1,-0.12;0.33,+5%\n2,=A1,=A2\n3,x,=A3\n", "escaped 3 cells "},
+		{"header", "", "id,=a\n1,x\n", "escaped 1 cell "},
+		{"JSON summary", "-o json", "id,a\n1,+5%\n", "escaped 1 cell "},
+		{"many chunks", "", "id,a\n" + numberedRows("%d,+5%%\n", 12_000), "escaped 12000 cells "},
+		{"only a denied row", "", "id,a\n1,x\n2,=A1\n", ""},
+		{"ids, numbers and escaped cells", "", "id,a\n=1+1,-0.5\n3,'=A1\n", ""},
+		{"JSON Lines", "", `{"id":1,"=a":"+5%"}`, ""},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			args := keepColumnsArgs(t, "--column id "+tt.flags, tt.table)
+			got := clitest.Ask(t, addr, append(args, "--out", filepath.Join(t.TempDir(), "out"))...)
+			if got.Code != cli.ExitDone || !strings.Contains(got.Stderr, tt.want) {
+				t.Errorf("segment = %+v, want success and the message %q", got, tt.want)
+			}
+			if warns := strings.Contains(got.Stderr, "never escaped"); warns != (tt.want != "") {
+				t.Errorf("segment = %+v, want a warning: %t", got, !warns)
+			}
+		})
+	}
+}
