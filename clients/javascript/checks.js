@@ -45,8 +45,25 @@ function knownOf(options, names) {
     throw new TypeError('alsoKnownAs has signals: pass them as signals');
   }
   return {
-    also_known_as: ids.map(idOf), signals, similar_goods: options.similarGoods ?? false,
+    also_known_as: ids.map(idOf), signals: withArrays(signals),
+    similar_goods: options.similarGoods ?? false,
   };
+}
+
+// Returns the signals with arrays in place of other collections, which JSON would encode as {}.
+function withArrays(signals) {
+  let listed = signals;
+  for (const name of ['gpp_sid', 'vendors']) {
+    const given = signals[name];
+    if (typeof given !== 'object' || Array.isArray(given) || !given?.[Symbol.iterator]) continue;
+
+    // A second check with these signals would find an iterator empty, and ignore the ids.
+    if (typeof given.next === 'function') {
+      throw new TypeError(`${name} is an iterator, which can be read only once: pass an array`);
+    }
+    listed = { ...listed, [name]: [...given] };
+  }
+  return listed;
 }
 
 // Returns whether a value can be an id. Integers of 2^53 or more may have been rounded to somebody

@@ -52,6 +52,32 @@ test('a URL can point to a Unix socket', async (t) => {
   }
 });
 
+test('vendors may be any collection', async (t) => {
+  const sent = [];
+  const { url } = await serve(t, ({ permissions: [permission], signals }) => {
+    sent.push(signals);
+    return {
+      results: [{ permission, answer: { ...yes, allowed_vendors: signals.vendors } }],
+      considered: { vendors: signals.vendors.length },
+    };
+  });
+  const consentd = new client.Consentd(url);
+  const earlier = await consentd.allowedVendors('anna', 'ads', { signals: { vendors: [7, 8] } });
+
+  for (const vendors of [new Set([7, 8]), Uint32Array.of(7, 8), earlier]) {
+    const signals = { vendors, gpp_sid: new Set([2]) };
+    assert.deepEqual(await consentd.allowedVendors('anna', 'ads', { signals }), [7, 8]);
+    assert.deepEqual(sent.at(-1), { vendors: [7, 8], gpp_sid: [2] });
+  }
+
+  const once = { signals: { vendors: [7, 8].values() } };
+  await assert.rejects(async () => consentd.allowedVendors('anna', 'ads', once), /pass an array/);
+
+  // A string must not be split into the vendors 7, 5 and 5.
+  await assert.rejects(consentd.allowedVendors('anna', 'ads', { signals: { vendors: '755' } }));
+  assert.deepEqual(sent.at(-1), { vendors: '755' });
+});
+
 test('options must be plain objects, so that no opt-out signal is lost', async (t) => {
   let asked = 0;
   const { url } = await serve(t, (question) => {

@@ -15,17 +15,19 @@ import threading
 import time
 import unittest
 import warnings
-from collections.abc import Callable
+from array import array
+from collections.abc import Callable, Collection
 from contextlib import suppress
 from dataclasses import astuple, dataclass
 from datetime import datetime, timezone
 from hashlib import sha256
 from http.server import BaseHTTPRequestHandler, HTTPServer
-from typing import Any
+from typing import Any, cast
 from unittest import mock
 
 from consentd import Answer, Answers, AsyncConsentd, Consentd, ConsentdError, Difference, FormError
 from consentd._aio import _Connection, _Pool
+from consentd._calls import AnySignals, known_of
 from consentd._client import Reply, Request, Server, run
 from consentd._http import _handshake
 from consentd._ids import id_of
@@ -79,6 +81,51 @@ class TestCancelledWithdrawal(unittest.IsolatedAsyncioTestCase):
                 with suppress(asyncio.TimeoutError):
                     await asyncio.wait_for(client.withdraw("anna", "news"), 0.01)
         self.assertIn("nobody waits for any more", logs.output[0])
+
+
+class TestCollectionsOfVendors(unittest.IsolatedAsyncioTestCase):
+    """An ad server collects its bidders' vendor ids in a set."""
+
+    def setUp(self) -> None:
+        self.sent = list[object]()
+
+    async def exchange(self, request: Request) -> Reply:
+        """Records the signals of a check, and allows all of its vendors."""
+        signals = json.loads(request.body)["signals"]
+        self.sent.append({name: sorted(ids) for name, ids in signals.items()})
+        answer = {
+            "allowed": True, "decision": "DECISION_ALLOW", "reason": "REASON_CONSENT",
+            "allowed_vendors": signals["vendors"]}
+        return Reply(200, "", json.dumps({
+            "results": [{"permission": "ads", "answer": answer}],
+            "considered": {"vendors": len(signals["vendors"])}}).encode())
+
+    async def test_are_sent_as_lists(self) -> None:
+        client, awaited = Consentd(URL), AsyncConsentd(URL)
+        for one in client, awaited:
+            setattr(one, "_exchange", self.exchange)
+        earlier = client.check("anna", "ads", signals={"vendors": [7, 8]})
+
+        collections: list[Collection[int]] = [
+            (7, 8), {7, 8}, frozenset([7, 8]), {7: "a", 8: "b"}.keys(), {"a": 7, "b": 8}.values(),
+            range(7, 9), array("I", [7, 8]), earlier.allowed_vendors]
+        for vendors in collections:
+            with self.subTest(type(vendors).__name__):
+                self.sent.clear()
+                signals: AnySignals = {"vendors": vendors, "gpp_sid": {2}}
+
+                first = client.check("anna", "ads", signals=signals)
+                second = await awaited.check("anna", "ads", signals=signals)
+                self.assertEqual([first.allowed_vendors, second.allowed_vendors], [{7, 8}] * 2)
+                self.assertEqual(self.sent, [{"vendors": [7, 8], "gpp_sid": [2]}] * 2)
+
+    def test_iterator_is_rejected(self) -> None:
+        with self.assertRaisesRegex(TypeError, "vendors is an iterator.*pass a list"):
+            known_of((), {"vendors": cast(Any, iter([7, 8]))})
+
+    def test_text_is_not_split_into_vendors(self) -> None:
+        for text in "755", b"755", bytearray(b"755"):
+            self.assertIs(known_of((), {"vendors": cast(Any, text)})[1]["vendors"], text)
 
 
 class TestServer(unittest.TestCase):

@@ -14,8 +14,8 @@ interface Client
      * @param string|int|null $subject
      * @param string|int|list<string|int|null>|null $alsoKnownAs aliases of the person; null is
      *     ignored
-     * @param array{tc_string?: string, gpp?: string, gpp_sid?: list<int>, gpc?: bool,
-     *     vendors?: list<int>} $signals consent strings and GPC from the person's browser
+     * @param array{tc_string?: string, gpp?: string, gpp_sid?: array<int>, gpc?: bool,
+     *     vendors?: array<int>} $signals consent strings and GPC from the person's browser
      * @param bool $fullyConsistent include the latest writes of other processes
      */
     public function allowed(

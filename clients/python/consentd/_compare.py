@@ -5,7 +5,7 @@ import os
 import threading
 from typing import Any
 
-from ._calls import Ids, Signals, Subject, known_of
+from ._calls import AnySignals, Ids, Subject, known_of
 from ._client import Client, RareLog, log, run, to_fields
 from ._ids import id_of
 from ._names import without_name
@@ -42,7 +42,7 @@ class ComparingClient(Client):
 
 def compare(
     client: ComparingClient, /, subject: Subject, permission: str, own: bool, *, also_known_as: Ids = (),
-    signals: Signals | None = None, similar_goods: bool = False,
+    signals: AnySignals = None, similar_goods: bool = False,
 ) -> None:
     """Shadow mode: compares the application's own decision with consentd's.
 

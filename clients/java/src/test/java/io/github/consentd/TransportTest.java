@@ -20,8 +20,10 @@ import java.nio.file.Files;
 import java.nio.file.Path;
 import java.time.Duration;
 import java.util.ArrayList;
+import java.util.Collection;
 import java.util.Collections;
 import java.util.List;
+import java.util.Map;
 import java.util.Set;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.FutureTask;
@@ -90,6 +92,23 @@ class TransportTest {
     for (String url : List.of("", "a:7436", "http://", "ftp://a", "http://a:65536", "unix:a")) {
       var error = assertThrows(IllegalArgumentException.class, Consentd.builder(url)::build);
       assertTrue(error.getMessage().startsWith("invalid URL"), error.getMessage());
+    }
+  }
+
+  @Test
+  void vendorsMayBeAnyCollection() throws Exception {
+    Consentd consentd = builder.build();
+    Collection<Integer> vendors = Map.of(8, "bidder").keySet();
+
+    // The second check lists the allowed vendors of the first.
+    for (int i = 0; i < 2; i++) {
+      Subject visitor = Subject.of("anna").withVendors(vendors);
+      var answer = CompletableFuture.supplyAsync(() -> consentd.check(visitor, "ads"));
+      String request = respond(answer(true,
+          ", \"allowed_vendors\": [8]", ", \"considered\": {\"vendors\": 1}"));
+      assertTrue(request.contains("{\"vendors\":[8]}"), request);
+      vendors = answer.get().allowedVendors();
+      assertEquals(Set.of(8), vendors);
     }
   }
 
