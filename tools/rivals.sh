@@ -13,5 +13,6 @@ for server in redis-server etcd; do
 done
 npm --prefix bench/testdata/languages install --no-audit --no-fund --no-package-lock
 GO="$go" tools/bench.sh "$commit" -benchtime=9x -bench='Redis|BidRequest|Candidates|Etcd' ./bench
+GO="$go" tools/bench.sh "$commit" -benchtime=100000x -count=5 -bench=NearHit ./bench
 GO="$go -C bench/rivals" tools/bench.sh "$commit" -timeout=20m -benchtime=10x -bench='CacheHit|HitRatio' .
 GO="$go -C bench/peers" tools/bench.sh "$commit" -timeout=90m -benchtime=20x -bench=Peers .
