@@ -349,30 +349,34 @@ func TestCheckAfterTimeouts(t *testing.T) {
 	})
 }
 
-// TestBurst verifies that 500 concurrent checks all succeed when the server takes 50 ms per check.
-// It doesn't run in parallel, because other tests would compete for CPU.
+// TestBurst verifies that 500 concurrent checks all succeed. The server answers none until 32 have
+// arrived, so the client must open more connections, and must not drop the checks in its queue.
 func TestBurst(t *testing.T) {
+	t.Parallel()
 	eachLanguage(t, func(t language) {
+		if strings.HasSuffix(t.Name(), "/php") {
+			t.Skip("PHP makes one check at a time")
+		}
+
+		const checks, concurrent = 500, 32
+		var arrived atomic.Int32
+		gate := make(chan struct{})
 		server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			_, _ = io.Copy(io.Discard, r.Body)
-			time.Sleep(50 * time.Millisecond)
-			_, _ = io.WriteString(w, yes)
+			if arrived.Add(1) == concurrent {
+				close(gate)
+			}
+			select {
+			case <-gate:
+				_, _ = io.WriteString(w, yes)
+			case <-r.Context().Done():
+			}
 		}))
 		t.Cleanup(server.CloseClientConnections)
-		questions := 500
-		if t.Name() == "TestBurst/php" { // PHP runs checks sequentially
-			questions = 20
-		}
-		client := t.start(server.URL, "2", "")
-		for tries := 1; ; tries++ {
-			allowed, took := client.ask(questions, "together")
-			if allowed == questions {
-				return
-			}
-			if tries == 5 {
-				t.Fatalf("%d of %d checks were allowed in %s, want all", allowed, questions, took)
-			}
-			time.Sleep(2 * time.Second) // other processes may be competing for CPU
+
+		client := t.start(server.URL, "30", "")
+		if allowed, took := client.ask(checks, "together"); allowed != checks {
+			t.Errorf("%d of %d checks were allowed in %s, want all", allowed, checks, took)
 		}
 	})
 }

@@ -431,17 +431,40 @@ test('a burst succeeds in a runtime without eventLoopUtilization', async (t) => 
 });
 
 test('a connection is reused after a check times out', async (t) => {
-  const { server, url } = await serve(t, (question) => sleep(500, allow(question)));
-  const ports = [];
-  server.on('request', ({ socket }) => ports.push(socket.remotePort));
-  const isReused = () => new Set(ports).size < ports.length;
-  for (let i = 0; i < 10 && !isReused(); i += 1) { // a busy machine may need several tries
-    const hasty = new client.Consentd(url, { timeout: 200, onError() {} });
-    assert.equal(await hasty.allowed('anna', 'news'), false);
-    await sleep(700);
-    await hasty.allowed('anna', 'news');
-  }
-  assert.ok(isReused());
+  // Time passes only when the test says so. These timers replace Node's mock timers, which lose a
+  // timer if the client of an earlier test clears one of its own.
+  let now = 0;
+  const timers = new Set();
+  t.mock.method(performance, 'now', () => now);
+  t.mock.method(globalThis, 'clearTimeout', (timer) => timers.delete(timer));
+  t.mock.method(globalThis, 'setTimeout', (run, delay) => {
+    const timer = { run, at: now + delay, unref: () => timer };
+    timers.add(timer);
+    return timer;
+  });
+  const pass = (milliseconds) => {
+    now += milliseconds;
+    for (const timer of [...timers]) if (timer.at <= now && timers.delete(timer)) timer.run();
+  };
+
+  let answer;
+  const mayAnswer = new Promise((resolve) => { answer = resolve; });
+  const { server, url } = await serve(t, (question) => mayAnswer.then(() => allow(question)));
+  const connect = t.mock.method(Agent.prototype, 'createConnection');
+  const consentd = new client.Consentd(url, { timeout: 200, onError() {} });
+
+  const late = consentd.allowed('anna', 'news');
+  await once(server, 'request');
+  pass(200);
+  assert.equal(await late, false);
+
+  pass(300);
+  answer();
+  const socket = connect.mock.calls[0].result;
+  await Promise.race([once(socket, 'free'), once(socket, 'close')]);
+
+  assert.equal(await consentd.allowed('anna', 'news'), true);
+  assert.equal(connect.mock.callCount(), 1);
 });
 
 test('a withdrawal bypasses hung connections', async (t) => {
