@@ -86,6 +86,26 @@ func forEachTCPPath(t *testing.T, test func(*testing.T, path)) {
 	})
 }
 
+// wantHalf requires a scenario to succeed in two of four attempts. It is for scenarios that depend
+// on a client's real timers, which a busy machine can exceed. It omits the attempts that can't
+// change the result.
+func wantHalf(t *testing.T, want string, succeeds func() bool) {
+	t.Helper()
+	const attempts = 4
+	for successes, failures := 0, 0; successes < attempts/2; {
+		if succeeds() {
+			successes++
+			continue
+		}
+
+		failures++
+		t.Logf("attempt %d failed", successes+failures)
+		if failures > attempts/2 {
+			t.Fatalf("%d of %d attempts failed, want %s in at least half", failures, attempts, want)
+		}
+	}
+}
+
 // compileJava compiles the Java client and its driver into clitest.Dir.
 var compileJava = sync.OnceValues(func() ([]byte, error) {
 	return exec.Command("javac", "-J-XX:TieredStopAtLevel=1", "-d", clitest.Dir, "-sourcepath",

@@ -36,9 +36,12 @@ func TestHealthyServerKeepsItsConnections(t *testing.T) {
 		c := p.use(t, sidecar, config)
 		opened := func() int { return network.Connections() + sidecar.calls(t, "StreamCheck") }
 
-		// A timeout or a stream's renewal opens a connection too, so one clean attempt is enough.
 		expectNoReconnect := func(call func(subject string) string, want string) {
-			testwait.For(t, want+" without a reconnect", func() bool {
+			// The sidecar needs time to notice the change, and a first write may open a connection.
+			testwait.For(t, want, func() bool { return call("visitor") == want })
+
+			// A timeout or a hedge opens a connection too.
+			wantHalf(t, want+" without a reconnect", func() bool {
 				p.awaitUse(t, sidecar, c)
 				before := opened()
 				if call("visitor") != want {

@@ -28,9 +28,7 @@ type pool struct {
 }
 
 // forEachPool runs a scenario for each client that adapts to slow servers. The servers begin fast.
-//
-// A busy machine can make any check time out. So the scenario is repeated with a new client until
-// it returns true.
+// Each attempt has a new client.
 func forEachPool(t *testing.T, want string, scenario func(*testing.T, pool) bool) {
 	t.Helper()
 	forEachPoolWith(t, poolTimeout, want, scenario)
@@ -50,16 +48,29 @@ func forEachPoolWith(
 		}
 
 		sidecar := startSidecar(t, clitest.Checked, replica)
-		testwait.For(t, want, func() bool {
+		wantHalf(t, want, func() bool {
 			first := testnet.NewProxy(t, p.address(sidecar), 0)
 			fallback := testnet.NewProxy(t, p.address(sidecar), 0)
-			c := p.use(t, sidecar, clientConfig{
+			c := p.connect(t, clientConfig{
 				URL: p.url(first.Address), Fallback: p.url(fallback.Address),
 				Timeout: int(timeout.Milliseconds()),
 			})
+			warmUp(t, c)
+			p.awaitUse(t, sidecar, c)
 			return scenario(t, pool{c, sidecar, first, fallback, p.driver != nil})
 		})
 	})
+}
+
+// warmUp makes a client's first check and filter, which are slow in a new process. They are fully
+// consistent, because the client would take an ordinary slow call for a slow server.
+func warmUp(t *testing.T, c caller) {
+	for action, want := range map[string]string{"check": allowed, "filter": anna} {
+		call := driverCall{
+			Action: action, Subject: anna, Permission: permission, FullyConsistent: true,
+		}
+		testwait.For(t, "a first "+action, func() bool { return c(call) == want })
+	}
 }
 
 func (p pool) setRoundTrip(d time.Duration) {
@@ -83,9 +94,10 @@ func (p pool) answersWhileFirstHangs() bool {
 }
 
 // failsOver returns whether one check waits for the hung first server, and is still answered.
+// The Go SDK also detects a silent stream, so its wait has no minimum.
 func (p pool) failsOver() bool {
 	began := time.Now()
-	return p.answersWhileFirstHangs() && time.Since(began) > poolTimeout/4
+	return p.answersWhileFirstHangs() && (!p.usesHTTP || time.Since(began) > poolTimeout/4)
 }
 
 // requests returns the number of checks and filters that the sidecar has received.
