@@ -67,7 +67,7 @@ func TestCredentials(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, short.Scenario = range []string{"check", "check-stream", "import"} {
-		run := measureAnswers(t, short)
+		run := measure(t, short).Runs[0]
 		if run.Checked == 0 || !onlyTransient(run.ErrorsBy) {
 			t.Errorf("Run(%s) = %+v, want Checked > 0 and only transient errors",
 				short.Scenario, run)

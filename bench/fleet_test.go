@@ -8,6 +8,7 @@ import (
 	"net/http/httptest"
 	"slices"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -70,36 +71,24 @@ func (r fleetRun) hasNote(words string) bool {
 	return strings.Contains(strings.Join(r.Notes, "\n"), words)
 }
 
-// runFleet retries the benchmark until isUsable accepts a run, because a busy machine may yield too
-// few results. If newFaults is non-nil, each attempt uses a new fault injector.
-func runFleet(
-	t *testing.T, o bench.Options, newFaults func() *faults, isUsable func(fleetRun) bool,
-) (run fleetRun) {
+// runFleet runs the benchmark with the given faults, and returns the result of each repetition.
+func runFleet(ctx context.Context, t *testing.T, o bench.Options, f *faults) (runs []fleetRun) {
 	t.Helper()
-	for range 10 {
-		if newFaults != nil {
-			o.Conn.More = newFaults().dialOptions()
-		}
-		report, err := bench.Run(t.Context(), o)
-		if err != nil {
-			t.Fatal(err)
-		}
-
-		run = fleetRun{report.Runs[len(report.Runs)-1], map[string]float64{}}
-		for _, f := range run.Extra {
-			run.figures[f.Name] = f.Value
-		}
-		if isUsable(run) {
-			return run
-		}
+	o.Conn.More = f.dialOptions()
+	report, err := bench.Run(ctx, o)
+	if err != nil {
+		t.Fatal(err)
 	}
-	t.Fatalf("no usable run in 10 attempts; last result: %+v", run)
-	return run
+
+	for _, result := range report.Runs {
+		run := fleetRun{result, map[string]float64{}}
+		for _, figure := range result.Extra {
+			run.figures[figure.Name] = figure.Value
+		}
+		runs = append(runs, run)
+	}
+	return runs
 }
-
-func isAnswered(r fleetRun) bool { return r.figures["unanswered-checks"] == 0 }
-
-func hasWithdrawals(r fleetRun) bool { return isAnswered(r) && r.figures["withdrawal-count"] > 0 }
 
 // faults injects faults into a fleet's change streams.
 type faults struct {
@@ -174,7 +163,8 @@ func (s *faultyStream) RecvMsg(message any) error {
 func testFleetFigures(t *testing.T, o bench.Options) {
 	t.Helper()
 	o.Repeats = 2 // the second run must also have cache misses
-	run := runFleet(t, o, nil, hasWithdrawals)
+	o.Duration = time.Second
+	run := runFleet(t.Context(), t, o, new(faults))[1]
 
 	for _, name := range []string{
 		"miss-p50", "miss-p99", "withdrawal-p50", "withdrawal-last-cache-max", "write-rate",
@@ -184,8 +174,8 @@ func testFleetFigures(t *testing.T, o bench.Options) {
 			t.Errorf("metric %s = %v, want > 0", name, run.figures[name])
 		}
 	}
-	if run.Wrong > 0 || run.Requests != 20 {
-		t.Errorf("got %d wrong decisions and %d requests, want 0 and 20", run.Wrong, run.Requests)
+	if run.Wrong > 0 || run.Requests != 100 || run.figures["unanswered-checks"] > 0 {
+		t.Errorf("got %+v, want 100 requests, and no wrong or missing answer", run.Result)
 	}
 
 	if _, found := run.figures["all-replicas-cpu"]; found || !run.hasNote("with --ops") {
@@ -210,10 +200,17 @@ func testFleetUsage(t *testing.T, o bench.Options) {
 	defer noMetrics.Close()
 	o.Ops = []string{noMetrics.URL, replica(1), replica(-1)}
 
-	run := runFleet(t, o, nil, func(r fleetRun) bool { return r.figures["replica-2-cpu"] > 1 })
-	if run.figures["replica-2-cpu"] > 1000 || run.figures["replica-2-followers"] != 3 {
-		t.Errorf("metrics after %s = %v, want replica-2-cpu <= 1000 and replica-2-followers = 3",
-			o.Duration, run.figures)
+	// The run lasts until its first progress report, which follows the first scrape.
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	o.Duration = time.Minute
+	o.Observe = func(bench.Moment, time.Duration) { cancel() }
+
+	run := runFleet(ctx, t, o, new(faults))[0]
+	cores := run.figures["replica-2-cpu"]
+	if cores <= 0 || cores > 1000 || run.figures["replica-2-followers"] != 3 {
+		t.Errorf("metrics = %v, want 0 < replica-2-cpu <= 1000 and replica-2-followers = 3",
+			run.figures)
 	}
 	for _, name := range []string{
 		"replica-1-cpu", "replica-1-followers", "replica-2-memory", "replica-3-cpu",
@@ -233,113 +230,115 @@ func testFleetFolding(t *testing.T, o bench.Options) {
 	t.Helper()
 	var isUnfolded atomic.Bool
 	isHigh := func(fill *consentv1.FillResponse) bool { return fill.GetBucket() >= 1<<13 }
-	newFaults := func() *faults {
-		return &faults{edit: func(n int64, m *consentv1.WatchResponse) bool {
-			if caughtUp := m.GetCaughtUp(); caughtUp != nil && n%2 == 0 {
-				caughtUp.AcceptsFills = false
-			}
-			if slices.ContainsFunc(m.GetFilled().GetResponses(), isHigh) {
-				isUnfolded.Store(true)
-			}
-			return true
-		}}
-	}
+	f := &faults{edit: func(n int64, m *consentv1.WatchResponse) bool {
+		if caughtUp := m.GetCaughtUp(); caughtUp != nil && n%2 == 0 {
+			caughtUp.AcceptsFills = false
+		}
+		if slices.ContainsFunc(m.GetFilled().GetResponses(), isHigh) {
+			isUnfolded.Store(true)
+		}
+		return true
+	}}
 
-	if run := runFleet(t, o, newFaults, hasWithdrawals); run.Wrong > 0 || isUnfolded.Load() {
-		t.Errorf("got %d wrong decisions, unfolded bucket seen = %t, want 0, false",
-			run.Wrong, isUnfolded.Load())
+	// Every run ends with a withdrawal that is verified in all caches.
+	run := runFleet(t.Context(), t, o, f)[0]
+	if run.Wrong > 0 || run.figures["unanswered-checks"] > 0 || !f.isWithdrawn.Load() {
+		t.Errorf("got %+v, want a withdrawal, and no wrong or missing answer", run.Result)
+	}
+	if isUnfolded.Load() {
+		t.Error("a cache received an unfolded bucket")
 	}
 }
 
 func testFleetStreamRetries(t *testing.T, o bench.Options) {
 	t.Helper()
-	var last *faults
-	newFaults := func() *faults {
-		last = &faults{refusal: status.Error(codes.Unavailable, "down"), refusals: 3}
-		return last
-	}
+	f := &faults{refusal: status.Error(codes.Unavailable, "down"), refusals: 3}
+	got := runFleet(t.Context(), t, o, f)[0].figures["stream-retries"]
 
-	// On a busy machine, additional streams may fail, so retry until the count is exact.
-	run := runFleet(t, o, newFaults, func(fleetRun) bool {
-		return last.streams.Load() == fleetCaches+3
-	})
-	if got := run.figures["stream-retries"]; got != 3 {
-		t.Errorf("got %v stream retries, want 3", got)
+	// On a busy machine, more streams may fail than the refused ones.
+	if reopened := float64(f.streams.Load() - fleetCaches); got < 3 || got > reopened {
+		t.Errorf("got %v stream retries, want 3 to %v", got, reopened)
 	}
 }
 
+// One cache receives the first withdrawal only after the run's window has ended, so the run
+// measures no other withdrawal.
 func testFleetSlowCache(t *testing.T, o bench.Options) {
 	t.Helper()
-	const delay = 100 * time.Millisecond
-	o.WriteRate = 5
-	o.Duration = 400 * time.Millisecond
-	newFaults := func() *faults {
-		f := new(faults)
-		f.edit = func(n int64, m *consentv1.WatchResponse) bool {
-			if n == 1 && len(m.GetChanges().GetBuckets()) > 0 && f.isWithdrawn.Load() {
-				time.Sleep(delay)
-			}
-			return true
+	o.Duration = time.Second
+	delay := sync.OnceFunc(func() { time.Sleep(o.Duration) })
+	f := new(faults)
+	f.edit = func(n int64, m *consentv1.WatchResponse) bool {
+		if n == 1 && m.GetChanges() != nil && f.isWithdrawn.Load() {
+			delay()
 		}
-		return f
+		return true
 	}
 
-	half := float64(delay.Microseconds()) / 2
-	runFleet(t, o, newFaults, func(r fleetRun) bool {
-		return r.figures["withdrawal-p50"] < half && r.figures["withdrawal-last-cache-p50"] > half
-	})
+	figures := runFleet(t.Context(), t, o, f)[0].figures
+	usual, last := figures["withdrawal-p50"], figures["withdrawal-last-cache-p50"]
+	if half := float64(o.Duration.Microseconds()) / 2; usual >= half || last <= half {
+		t.Errorf("withdrawal-p50 = %.0f µs and withdrawal-last-cache-p50 = %.0f µs, want only "+
+			"the second above %.0f µs", usual, last, half)
+	}
 }
 
 // Only one cache loses invalidations, so the run has to verify every cache.
 func testFleetLostInvalidation(t *testing.T, o bench.Options) {
 	t.Helper()
 	o.WriteRate = -1
-	newFaults := func() *faults {
-		return &faults{edit: func(n int64, m *consentv1.WatchResponse) bool {
-			if changes := m.GetChanges(); changes != nil && n == 1 {
-				changes.Buckets = nil
-			}
-			return true
-		}}
+	o.Duration, o.Repeats = 100*time.Millisecond, 12
+	f := &faults{edit: func(n int64, m *consentv1.WatchResponse) bool {
+		if changes := m.GetChanges(); changes != nil && n == 1 {
+			changes.Buckets = nil
+		}
+		return true
+	}}
+
+	detections := 0
+	for _, run := range runFleet(t.Context(), t, o, f) {
+		if run.Wrong > 1 || run.hasNote("after a withdrawal are wrong") != (run.Wrong == 1) {
+			t.Errorf("got %d wrong decisions and notes %q, want at most 1, with a note about the "+
+				"withdrawal", run.Wrong, run.Notes)
+		}
+		if _, found := run.figures["withdrawal-p50"]; found || !run.hasNote("wasn't measured: no") {
+			t.Errorf("without writes: metrics = %v, notes = %q, want withdrawal-p50 reported as "+
+				"not measured", run.figures, run.Notes)
+		}
+		if run.Wrong > 0 {
+			detections++
+		}
 	}
 
-	// The cache stores records asynchronously, so the withdrawal may arrive before the record is
-	// cached.
-	run := runFleet(t, o, newFaults, func(r fleetRun) bool { return r.Wrong > 0 })
-	if run.Wrong != 1 || !run.hasNote("after a withdrawal are wrong") {
-		t.Errorf("got %d wrong decisions and notes %q, want 1 and a note about the withdrawal",
-			run.Wrong, run.Notes)
-	}
-	if _, found := run.figures["withdrawal-p50"]; found || !run.hasNote("wasn't measured: no") {
-		t.Errorf("without writes: metrics = %v, notes = %q, want withdrawal-p50 reported as not "+
-			"measured", run.figures, run.Notes)
+	// The cache stores records asynchronously, so a withdrawal may find no record to invalidate.
+	if want := o.Repeats / 2; detections < want {
+		t.Errorf("%d of %d runs found the wrong decision, want at least %d",
+			detections, o.Repeats, want)
 	}
 }
 
 // hideWithdrawals returns a fault injector that drops all changes once a withdrawal has been sent.
 // If keepsProofs is set, the caches still receive freshness proofs.
-func hideWithdrawals(keepsProofs bool) func() *faults {
-	return func() *faults {
-		f := new(faults)
-		f.edit = func(_ int64, m *consentv1.WatchResponse) bool {
-			isHidden := f.isWithdrawn.Load()
-			if pong := m.GetPong(); pong != nil {
-				pong.Bound, pong.EverywhereWithin = durationpb.New(500*time.Millisecond), nil
-				pong.Position = 0
-				if isHidden && !keepsProofs {
-					pong.Age = nil
-				}
+func hideWithdrawals(keepsProofs bool) *faults {
+	f := new(faults)
+	f.edit = func(_ int64, m *consentv1.WatchResponse) bool {
+		isHidden := f.isWithdrawn.Load()
+		if pong := m.GetPong(); pong != nil {
+			pong.Bound, pong.EverywhereWithin = durationpb.New(2*time.Second), nil
+			pong.Position, pong.Age = 0, durationpb.New(0)
+			if isHidden && !keepsProofs {
+				pong.Age = nil
 			}
-			return !isHidden || m.GetChanges() == nil
 		}
-		return f
+		return !isHidden || m.GetChanges() == nil
 	}
+	return f
 }
 
 func testFleetAllowAfterBound(t *testing.T, o bench.Options) {
 	t.Helper()
 	o.WriteRate = -1
-	run := runFleet(t, o, hideWithdrawals(true), isAnswered)
+	run := runFleet(t.Context(), t, o, hideWithdrawals(true))[0]
 	if run.Wrong != fleetCaches || run.figures["withdrawal-overdue"] != fleetCaches {
 		t.Errorf("got %d wrong decisions, want %d and as many overdue withdrawals; metrics: %v",
 			run.Wrong, fleetCaches, run.figures)
@@ -349,12 +348,11 @@ func testFleetAllowAfterBound(t *testing.T, o bench.Options) {
 func testFleetStaleCache(t *testing.T, o bench.Options) {
 	t.Helper()
 	o.WriteRate = -1
-	run := runFleet(t, o, hideWithdrawals(false), func(r fleetRun) bool {
-		return r.figures["withdrawal-overdue"] == fleetCaches
-	})
-	if run.Wrong > 0 || run.figures["unanswered-checks"] < fleetCaches {
-		t.Errorf("got %d wrong decisions and metrics %v, want 0 and at least %d unanswered checks",
-			run.Wrong, run.figures, fleetCaches)
+	run := runFleet(t.Context(), t, o, hideWithdrawals(false))[0]
+	if run.Wrong > 0 || run.figures["unanswered-checks"] < fleetCaches ||
+		run.figures["withdrawal-overdue"] != fleetCaches {
+		t.Errorf("got %d wrong decisions and metrics %v, want 0, and an overdue withdrawal and an "+
+			"unanswered check in each of %d caches", run.Wrong, run.figures, fleetCaches)
 	}
 }
 

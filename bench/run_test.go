@@ -51,22 +51,17 @@ func (s *stallingState) View(ctx context.Context, c consent.Consistency) (consen
 }
 
 // measureStalled measures a server that stalls for the given duration, starting at the first check.
-// It retries the run if the machine was too busy to send any request.
 func (s *stallingState) measureStalled(
 	t *testing.T, o bench.Options, takes time.Duration,
-) (run bench.Result) {
+) bench.Result {
 	t.Helper()
+	over := make(chan struct{})
+	end := sync.OnceFunc(func() { close(over) })
+	s.stall.Store(&stall{takes: takes, over: over, end: end})
 	defer s.stall.Store(nil)
-	for range 20 {
-		over := make(chan struct{})
-		end := sync.OnceFunc(func() { close(over) })
-		s.stall.Store(&stall{takes: takes, over: over, end: end})
-		run = measure(t, o).Runs[0]
-		end()
-		if run.Dropped < run.Requests {
-			break
-		}
-	}
+	defer end()
+
+	run := measure(t, o).Runs[0]
 	t.Logf("result: %+v", run)
 	return run
 }
@@ -155,7 +150,7 @@ func testScenarios(t *testing.T, _ *stallingState, o bench.Options) {
 			if s.Name != "overload" { // overload has several phases
 				o.Duration = 100 * time.Millisecond
 			}
-			run := measureAnswers(t, o)
+			run := measure(t, o).Runs[0]
 			t.Logf("result: %+v", run)
 			if !onlyTransient(run.ErrorsBy) || run.Rate > 0 && run.Units == 0 || run.Checked == 0 ||
 				run.Unit != s.Unit {
@@ -176,18 +171,6 @@ func testBidConnections(t *testing.T, _ *stallingState, o bench.Options) {
 	if got := measure(t, o).Settings.Connections; got != 2 {
 		t.Errorf("two addresses got %d connections, want 2", got)
 	}
-}
-
-// measureAnswers runs a short measurement, and retries if the machine was too busy to respond.
-func measureAnswers(t *testing.T, o bench.Options) (run bench.Result) {
-	t.Helper()
-	for range 20 {
-		run = measure(t, o).Runs[0]
-		if run.Checked > 0 || !onlyTransient(run.ErrorsBy) {
-			break
-		}
-	}
-	return run
 }
 
 // onlyTransient reports whether all errors are due to an overloaded machine.

@@ -81,10 +81,16 @@ func openNode(tb testing.TB) *cluster.Node {
 // openNodeIn is like openNode, but lets the caller choose in-memory or on-disk storage.
 func openNodeIn(tb testing.TB, memory bool) *cluster.Node {
 	tb.Helper()
-	node, err := cluster.Open(tb.Context(), cluster.Options{
-		DataDir: filepath.Join(tb.TempDir(), "data"), Logger: slog.New(slog.DiscardHandler),
+	o := cluster.Options{
+		DataDir:  filepath.Join(tb.TempDir(), "data"),
+		Logger:   slog.New(slog.DiscardHandler),
 		InMemory: memory,
-	})
+	}
+	if _, isTest := tb.(*testing.T); isTest {
+		o.MaxStaleness = time.Minute // no answer goes stale on a busy machine
+	}
+
+	node, err := cluster.Open(tb.Context(), o)
 	if err != nil {
 		tb.Fatal(err)
 	}
