@@ -64,33 +64,45 @@ func serverWith(t *testing.T, r *replica, o Options) banner {
 	return banner{front, t}
 }
 
-func sidecarOf(t *testing.T, r *replica) banner {
+// countingNode counts the writes that a server proposes. The log index can't show them, because the
+// leader also appends entries in the background.
+type countingNode struct {
+	*cluster.Node
+	writes atomic.Int64
+}
+
+func (n *countingNode) Write(ctx context.Context, w consent.Write) (consent.WriteResult, error) {
+	n.writes.Add(1)
+	return n.Node.Write(ctx, w)
+}
+
+// Preview ignores the deadline, because the server writes a replay if its preview is slow.
+func (n *countingNode) Preview(ctx context.Context, w consent.Write) (consent.WriteResult, error) {
+	return n.Node.Preview(context.WithoutCancel(ctx), w)
+}
+
+// countedServer is a server whose writes are counted.
+type countedServer struct {
+	banner
+	counter *countingNode
+}
+
+func countedServerOf(t *testing.T, r *replica, isSidecar bool) countedServer {
 	t.Helper()
+	counter := &countingNode{Node: r.node}
 	o := optionsOf(r.node)
-	behindSidecar(t, &o)
-	return serverWith(t, r, o)
-}
-
-// index returns the leader's applied index after all acknowledged writes.
-func (s site) index(t *testing.T) uint64 {
-	t.Helper()
-	view, err := s.leader.node.View(background(t), consent.Consistency{Full: true})
-	return must[consent.View](t)(view, err).Revision.Index
-}
-
-// writes reports whether call appends a log entry. It requires an entry on all three attempts,
-// because the leader also appends entries in the background.
-func (s site) writes(t *testing.T, prepare, call func()) bool {
-	t.Helper()
-	for range 3 {
-		prepare()
-		before := s.index(t)
-		call()
-		if s.index(t) == before {
-			return false
-		}
+	o.Records = counter
+	if isSidecar {
+		behindSidecar(t, &o)
 	}
-	return true
+	return countedServer{serverWith(t, r, o), counter}
+}
+
+// writes reports whether call makes the server propose a log entry.
+func (s countedServer) writes(call func()) bool {
+	before := s.counter.writes.Load()
+	call()
+	return s.counter.writes.Load() > before
 }
 
 // denies reports whether a linearizable check of "ads" on the leader is denied.
@@ -149,10 +161,10 @@ func (s site) repeatsWriteNothing(t *testing.T) {
 	var never time.Time
 	click := agreedAt.Add(9 * time.Hour)
 	tomorrow := time.Now().UTC().Truncate(24*time.Hour).AddDate(0, 0, 1)
-	servers := map[string]banner{
-		"leader":   {s.leader, t},
-		"follower": {s.followers[0], t},
-		"sidecar":  sidecarOf(t, s.followers[1]),
+	servers := map[string]countedServer{
+		"leader":   countedServerOf(t, s.leader, false),
+		"follower": countedServerOf(t, s.followers[0], false),
+		"sidecar":  countedServerOf(t, s.followers[1], true),
 	}
 
 	for _, tt := range []struct {
@@ -174,7 +186,7 @@ func (s site) repeatsWriteNothing(t *testing.T) {
 			first := b.signal(subject, tt.signals, tt.at)
 
 			var repeat *consentv1.RecordSignalResponse
-			if s.writes(t, func() {}, func() { repeat = b.signal(subject, tt.signals, tt.at) }) {
+			if b.writes(func() { repeat = b.signal(subject, tt.signals, tt.at) }) {
 				t.Errorf("%s: replayed signal appended a log entry, want none", subject)
 			}
 
@@ -194,7 +206,7 @@ func (s site) repeatsWriteNothing(t *testing.T) {
 }
 
 func (s site) unrelatedEventsRenewNothing(t *testing.T) {
-	b := banner{s.leader, t}
+	b := countedServerOf(t, s.leader, false)
 	var never time.Time
 	today := time.Now().UTC().Truncate(24 * time.Hour)
 	must[*consentv1.PutPolicyResponse](t)(b.policies.PutPolicy(background(t),
@@ -215,7 +227,8 @@ func (s site) unrelatedEventsRenewNothing(t *testing.T) {
 
 	view := func() { b.signal("regular", gpc, never) }
 	view()
-	if s.writes(t, ordinaryTraffic, view) {
+	ordinaryTraffic()
+	if b.writes(view) {
 		t.Error("replayed signal appended a log entry after unrelated writes, want none")
 	}
 
@@ -226,7 +239,7 @@ func (s site) unrelatedEventsRenewNothing(t *testing.T) {
 	if !s.denies(t, "stranger", "regular") {
 		t.Error("Check() after a consent and a repeated GPC signal = ALLOW, want DENY")
 	}
-	if s.writes(t, func() {}, view) {
+	if b.writes(view) {
 		t.Error("replayed signal appended a log entry after the opt-out was renewed, want none")
 	}
 }
