@@ -148,25 +148,29 @@ func apply(t *testing.T, rafts []muxRaft, number int) {
 	t.Fatal(err)
 }
 
-// wantVisible checks that all replicas apply an entry before the commit timeout.
+// wantVisible checks that all replicas apply most entries before the commit timeout. A busy machine
+// may delay a few.
 func wantVisible(t *testing.T, rafts []muxRaft) {
 	t.Helper()
-	const tries = 3 // a busy machine may exceed the timeout once
-	for range tries {
+	const entries, maxLate = 10, 2
+	late := 0
+	for i := range entries {
 		began := time.Now()
-		apply(t, rafts, 0)
+		apply(t, rafts, i)
 		last := waitLeader(t, rafts).AppliedIndex()
 		testwait.For(t, "an entry to be replicated", func() bool {
 			return !slices.ContainsFunc(rafts, func(r muxRaft) bool {
 				return r.AppliedIndex() < last
 			})
 		})
-		if time.Since(began) < muxCommitTimeout {
-			return
+		if time.Since(began) >= muxCommitTimeout {
+			late++
 		}
 	}
-	t.Errorf("entry wasn't applied on all replicas within %s in any of %d attempts",
-		muxCommitTimeout, tries)
+	if late > maxLate {
+		t.Errorf("%d of %d entries took over %s to reach all replicas, want at most %d",
+			late, entries, muxCommitTimeout, maxLate)
+	}
 }
 
 func distinct(entries [][]byte) int {

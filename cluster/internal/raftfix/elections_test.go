@@ -52,7 +52,7 @@ func TestSlowVote(t *testing.T) {
 	} {
 		t.Run(sync.String(), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				m, leader, other := electSlowly(t, sync, false)
+				m, leader, other := electSlowly(t, sync, 10*time.Minute, false)
 				defer m.close()
 				if leader == nil {
 					t.Fatal("no leader was elected within ten minutes")
@@ -72,10 +72,10 @@ func TestSlowVote(t *testing.T) {
 }
 
 // electSlowly starts three voters, slows down the disk of one follower, and partitions the leader.
-// It returns the new leader and the remaining voter, or nil if no leader is elected within ten
-// minutes.
+// It returns the new leader and the remaining voter, or nil if no leader is elected within the
+// limit.
 func electSlowly(
-	t *testing.T, sync time.Duration, plain bool,
+	t *testing.T, sync, limit time.Duration, plain bool,
 ) (m *memCluster, leader, other *memRaft) {
 	t.Helper()
 	m = startMemCluster(t, 3, testCommitTimeout, plain)
@@ -83,7 +83,7 @@ func electSlowly(
 	time.Sleep(time.Second)
 	others[0].disk.sync.Store(int64(sync))
 	m.setCut(true, dead, others...)
-	for began := time.Now(); time.Since(began) < 10*time.Minute; time.Sleep(10 * time.Millisecond) {
+	for began := time.Now(); time.Since(began) < limit; time.Sleep(10 * time.Millisecond) {
 		for i, r := range others {
 			if r.State() == raft.Leader {
 				return m, r, others[1-i]

@@ -23,7 +23,6 @@ import (
 	"github.com/consentd/consentd/internal/test/clitest"
 	"github.com/consentd/consentd/internal/test/testca"
 	"github.com/consentd/consentd/internal/test/testnet"
-	"github.com/consentd/consentd/internal/test/testwait"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
@@ -369,33 +368,43 @@ func TestTwoClusters(t *testing.T) {
 	first, second := clitest.StartServer(t), clitest.StartServer(t)
 	backup := filepath.Join(t.TempDir(), "empty.backup")
 	clitest.Must(t, first, "cluster", "backup", backup)
+	histories := func() (of [2]string) {
+		for i, server := range []string{first, second} {
+			of[i] = clitest.Ask(t, server, "subject", "history", "anna").Stdout
+		}
+		return of
+	}
+
 	for _, args := range [][]string{
 		{"check", "anna", "newsletter/email"},
 		{"record", "withdraw", "anna", "newsletter/email"},
 		{"cluster", "restore", backup, "--replace", "--drop-denials"},
 	} {
-		var got clitest.Result
-		var before [2]string
-		history := func() (of [2]string) {
-			for i, server := range []string{first, second} {
-				of[i] = clitest.Ask(t, server, "subject", "history", "anna").Stdout
-			}
-			return of
-		}
-		testwait.For(t, "both servers to answer in time", func() bool {
+		// A command waits only 200 ms for the second server, which a busy machine can exceed.
+		const attempts, minRefusals = 5, 3
+		refusals := 0
+		for range attempts {
 			clitest.GrantSubject(t, first, "anna")
-			before = history()
-			got = clitest.Ask(t, first+","+second, args...)
-			return strings.Contains(got.Stderr, "request not sent")
-		})
-		if got.Code != cli.ExitFailed || got.Stdout != "" ||
-			!strings.Contains(got.Stderr, filepath.Dir(first[7:])) ||
-			!strings.Contains(got.Stderr, filepath.Dir(second[7:])) {
-			t.Errorf("consentd %s = %+v, want an error that lists both addresses", args, got)
+			before := histories()
+			got := clitest.Ask(t, first+","+second, args...)
+			if !strings.Contains(got.Stderr, "request not sent") {
+				continue
+			}
+
+			refusals++
+			if got.Code != cli.ExitFailed || got.Stdout != "" ||
+				!strings.Contains(got.Stderr, filepath.Dir(first[7:])) ||
+				!strings.Contains(got.Stderr, filepath.Dir(second[7:])) {
+				t.Errorf("consentd %s = %+v, want an error that lists both addresses", args, got)
+			}
+			if after := histories(); after != before || before[0] == before[1] {
+				t.Errorf("histories after %s = %q, want %q (unchanged and distinct)",
+					args, after, before)
+			}
 		}
-		if after := history(); after != before || before[0] == before[1] {
-			t.Errorf("histories after %s = %q, want %q (unchanged and distinct)",
-				args, after, before)
+		if refusals < minRefusals {
+			t.Errorf("consentd %s was refused in %d of %d attempts, want at least %d",
+				args, refusals, attempts, minRefusals)
 		}
 	}
 }
