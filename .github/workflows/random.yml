@@ -25,3 +25,16 @@ jobs:
       - run: LONG=1 CONSENTD_SEED=$SEED RAPID_SEED=$SEED RAPID_CHECKS=1000 go test -count=1 -timeout=1h ./consent ./store
       - run: env -u CI make test-random SEED="$SEED" # without CI, tests skip the programs that aren't installed
       - run: make chaos CHAOSSEED="$SEED"
+  # A test that fails only now and then shows up here, rather than in somebody's pull request.
+  repeat:
+    runs-on: ubuntu-latest
+    container:
+      image: golang:1.26-bookworm
+      options: --init
+    timeout-minutes: 240 # longer than Go's timeout, which prints the stacks of a hung test
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
+      - run: env -u CI make test COUNT=20 # with CI, tests expect the programs that .ci/run installs
