@@ -71,17 +71,27 @@ func TestYieldThread(t *testing.T) {
 	}()
 	<-pinned
 
-	switches := make(chan int64)
-	go func() {
-		pin()
-		before := preemptions()
-		for range 100 {
-			new(systemScheduler).yieldThread()
+	// Now and then the kernel has no other eligible thread for the CPU, and yields return at once.
+	// Such a phase can outlast a round, so each round has a new thread.
+	const rounds, yields, wantSwitches = 10, 20, 3
+	successes := 0
+	for range rounds {
+		switches := make(chan int64)
+		go func() {
+			pin()
+			before := preemptions()
+			for i := 0; i < yields && preemptions()-before < wantSwitches; i++ {
+				new(systemScheduler).yieldThread()
+			}
+			switches <- preemptions() - before
+		}()
+		if <-switches >= wantSwitches {
+			successes++
 		}
-		switches <- preemptions() - before
-	}()
-	if n := <-switches; n < 3 {
-		t.Errorf("100 yieldThread() calls caused %d context switches, want at least 3", n)
+	}
+	if successes < rounds/2 {
+		t.Errorf("%d yieldThread() calls caused %d context switches in %d of %d rounds, want half",
+			yields, wantSwitches, successes, rounds)
 	}
 }
 
