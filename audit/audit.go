@@ -54,9 +54,15 @@ type Auditor struct {
 // New returns an auditor. It reads the whole list to group the rows by person, unless RecordsOnly
 // is set and the list has no alias columns.
 func New(server *client.Client, list *lists.Reader, o Options) (*Auditor, error) {
-	a := &Auditor{o: o, server: server, list: list, known: knownExplanations{
-		detailed: o.Detailed, samples: map[answer]*consentv1.Explanation{},
-	}}
+	a := &Auditor{
+		o:      o,
+		server: server,
+		list:   list,
+		known: knownExplanations{
+			detailed: o.Detailed,
+			samples:  map[answer]*consentv1.Explanation{},
+		},
+	}
 
 	var err error
 	if list.HasFurtherColumns() {
@@ -266,8 +272,11 @@ func (s *Summary) Add(row *Row) {
 	s.ByReason[name]++
 	if _, known := s.Reasons[name]; !known {
 		s.Reasons[name] = Reason{
-			Number: row.Answer.GetAnswer().GetReason(), Allowed: allowed,
-			Remedy: row.Remedy(), Advice: row.decided().GetAdvice(), Months: map[time.Time]int{},
+			Number:  row.Answer.GetAnswer().GetReason(),
+			Allowed: allowed,
+			Remedy:  row.Remedy(),
+			Advice:  row.decided().GetAdvice(),
+			Months:  map[time.Time]int{},
 		}
 	}
 	if !allowed && !row.month.IsZero() {

@@ -31,7 +31,9 @@ func ConfirmColumn(ctx context.Context, list *lists.Reader, use ColumnUse) error
 	// Mark the calls as optional, so that an authorization failure doesn't trigger an alert.
 	ctx = metadata.AppendToOutgoingContext(ctx, optionalcall.Header, "1")
 	return list.ConfirmColumn(ctx, serverRecords(use), lists.ColumnUse{
-		Permission: use.Question.Permission, IsLasting: use.IsLasting, Warner: use.Warner,
+		Permission: use.Question.Permission,
+		IsLasting:  use.IsLasting,
+		Warner:     use.Warner,
 	})
 }
 

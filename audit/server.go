@@ -32,8 +32,10 @@ func (a *Auditor) decide(ctx context.Context, rows []*Row) error {
 			return err
 		}
 		questions[i] = client.Question{
-			Subject: row.Subject, Permission: a.o.Permission,
-			SimilarGoods: a.o.SimilarGoods, AlsoKnownAs: client.NewIDs(row.aliases...),
+			Subject:      row.Subject,
+			Permission:   a.o.Permission,
+			SimilarGoods: a.o.SimilarGoods,
+			AlsoKnownAs:  client.NewIDs(row.aliases...),
 		}
 	}
 
@@ -146,9 +148,12 @@ func (a *Auditor) explainRequest(row *Row) *consentv1.ExplainRequest {
 	isDated := a.o.DatesIn != nil && len(row.events) == 0 && mayBeBlocked
 
 	return &consentv1.ExplainRequest{
-		Subject: row.Subject, Permissions: []string{a.o.Permission},
-		SimilarGoods: a.o.SimilarGoods, Suppose: row.listEvents(), OmitSteps: !isDated,
-		AlsoKnownAs: row.aliases,
+		Subject:      row.Subject,
+		Permissions:  []string{a.o.Permission},
+		SimilarGoods: a.o.SimilarGoods,
+		Suppose:      row.listEvents(),
+		OmitSteps:    !isDated,
+		AlsoKnownAs:  row.aliases,
 	}
 }
 

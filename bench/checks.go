@@ -103,7 +103,8 @@ func newBatchCaller(size uint64) func(*load, *grpc.ClientConn) callerFunc {
 	const method = consentv1.PermissionService_BatchCheck_FullMethodName
 	return func(l *load, conn *grpc.ClientConn) callerFunc {
 		question := &consentv1.BatchCheckRequest{
-			Tenant: l.o.Tenant, Permissions: []string{permission},
+			Tenant:      l.o.Tenant,
+			Permissions: []string{permission},
 		}
 		for range size {
 			question.Questions = append(question.Questions, &consentv1.CheckQuestion{})
@@ -177,8 +178,9 @@ func newSegmentCaller(size uint64) func(*load, *grpc.ClientConn) callerFunc {
 			}
 
 			segment := &consentv1.CheckSegmentRequest_Segment{Segment: &consentv1.Segment{
-				Tenant: l.o.Tenant, Permission: permission,
-				Form: consentv1.SegmentForm_SEGMENT_FORM_BITS,
+				Tenant:     l.o.Tenant,
+				Permission: permission,
+				Form:       consentv1.SegmentForm_SEGMENT_FORM_BITS,
 			}}
 			// A failed Send ends the stream, and Recv returns the reason.
 			_ = stream.Send(&consentv1.CheckSegmentRequest{Message: segment})

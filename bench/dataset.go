@@ -97,11 +97,15 @@ func scope() *consentv1.Scope { return &consentv1.Scope{Permissions: []string{pe
 
 func granted(subject string, at time.Time) *consentv1.Event {
 	return &consentv1.Event{
-		Subject: subject, Kind: consentv1.EventKind_EVENT_KIND_GRANTED,
-		OccurredAt: timestamppb.New(at), Scope: scope(),
+		Subject:    subject,
+		Kind:       consentv1.EventKind_EVENT_KIND_GRANTED,
+		OccurredAt: timestamppb.New(at),
+		Scope:      scope(),
 		Evidence: &consentv1.Evidence{
-			NoticeVersion: 1, Method: consentv1.Method_METHOD_WEB_FORM, Source: "bench",
-			Reference: "forms/1",
+			NoticeVersion: 1,
+			Method:        consentv1.Method_METHOD_WEB_FORM,
+			Source:        "bench",
+			Reference:     "forms/1",
 		},
 	}
 }
@@ -109,15 +113,19 @@ func granted(subject string, at time.Time) *consentv1.Event {
 // confirmed returns a grant and its confirmation.
 func confirmed(subject string, at time.Time) []*consentv1.Event {
 	return []*consentv1.Event{granted(subject, at), {
-		Subject: subject, Kind: consentv1.EventKind_EVENT_KIND_CONFIRMED,
-		OccurredAt: timestamppb.New(at.Add(time.Minute)), Scope: scope(),
+		Subject:    subject,
+		Kind:       consentv1.EventKind_EVENT_KIND_CONFIRMED,
+		OccurredAt: timestamppb.New(at.Add(time.Minute)),
+		Scope:      scope(),
 	}}
 }
 
 func withdrawn(subject string, at time.Time) *consentv1.Event {
 	return &consentv1.Event{
-		Subject: subject, Kind: consentv1.EventKind_EVENT_KIND_WITHDRAWN,
-		OccurredAt: timestamppb.New(at), Scope: scope(),
+		Subject:    subject,
+		Kind:       consentv1.EventKind_EVENT_KIND_WITHDRAWN,
+		OccurredAt: timestamppb.New(at),
+		Scope:      scope(),
 	}
 }
 
@@ -156,8 +164,11 @@ func newKeyPicker(o *Options) keyPicker {
 
 		half := math.Pow(0.5, o.Skew)
 		d.zipf = &zipf{
-			n: float64(d.n), zeta: zeta, half: half, alpha: 1 / (1 - o.Skew),
-			eta: (1 - math.Pow(2/float64(d.n), 1-o.Skew)) / (1 - (1+half)/zeta),
+			n:     float64(d.n),
+			zeta:  zeta,
+			half:  half,
+			alpha: 1 / (1 - o.Skew),
+			eta:   (1 - math.Pow(2/float64(d.n), 1-o.Skew)) / (1 - (1+half)/zeta),
 		}
 	}
 	return d

@@ -80,7 +80,9 @@ func fullyConsistent() *consentv1.Consistency {
 // returns nil if the response contains no answer.
 func (l *load) checkMarker(ctx context.Context) (answer *consentv1.Answer, err error) {
 	request := &consentv1.CheckRequest{
-		Tenant: l.o.Tenant, Subject: l.data.marker(), Permissions: []string{permission},
+		Tenant:      l.o.Tenant,
+		Subject:     l.data.marker(),
+		Permissions: []string{permission},
 		Consistency: fullyConsistent(),
 	}
 
@@ -99,8 +101,10 @@ func (l *load) checkMarker(ctx context.Context) (answer *consentv1.Answer, err e
 // because regular checks would warm a sidecar's cache before the run.
 func (l *load) readReasons(ctx context.Context, from, to uint64) (reasons []byte, err error) {
 	segment := &consentv1.CheckSegmentRequest_Segment{Segment: &consentv1.Segment{
-		Tenant: l.o.Tenant, Permission: permission, Consistency: fullyConsistent(),
-		Form: consentv1.SegmentForm_SEGMENT_FORM_REASONS,
+		Tenant:      l.o.Tenant,
+		Permission:  permission,
+		Consistency: fullyConsistent(),
+		Form:        consentv1.SegmentForm_SEGMENT_FORM_REASONS,
 	}}
 	chunk := &consentv1.CheckSegmentRequest_Subjects{Subjects: &consentv1.SubjectList{}}
 	for n := from; n < to; n++ {

@@ -101,7 +101,8 @@ func (s *search) completeReport(rate float64) {
 		s.last.Verdicts = nil
 		for _, t := range s.slo {
 			s.last.Verdicts = append(s.last.Verdicts, Verdict{
-				Threshold: t.String(), Why: "not met at any rate",
+				Threshold: t.String(),
+				Why:       "not met at any rate",
 			})
 		}
 	}

@@ -66,8 +66,11 @@ func countAddresses(ctx context.Context, target string) int {
 // startFleet starts the caches. The caller must call l.close to stop them, even after an error.
 func (l *load) startFleet(ctx context.Context) error {
 	l.fleet = fleet.New(fleet.Options{
-		Target: l.o.Target, Conn: l.o.Conn, Tenant: l.o.Tenant, Permission: permission,
-		Timeout: l.o.Timeout,
+		Target:     l.o.Target,
+		Conn:       l.o.Conn,
+		Tenant:     l.o.Tenant,
+		Permission: permission,
+		Timeout:    l.o.Timeout,
 	})
 
 	l.o.Message("starting %d caches", l.o.Caches)

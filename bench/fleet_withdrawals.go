@@ -45,8 +45,11 @@ type withdrawalProbe struct {
 
 func newWithdrawalProbe(l *load) *withdrawalProbe {
 	return &withdrawalProbe{
-		load: l, due: make(chan fleet.Consent), written: make(chan *fleet.Withdrawal, 1),
-		toEach: newHistogram(), toLast: newHistogram(),
+		load:    l,
+		due:     make(chan fleet.Consent),
+		written: make(chan *fleet.Withdrawal, 1),
+		toEach:  newHistogram(),
+		toLast:  newHistogram(),
 	}
 }
 

@@ -52,9 +52,10 @@ func (r *run) collect() {
 	w := r.drain()
 	now := time.Now()
 	m := Moment{
-		At:   (now.Sub(r.began) - r.o.Warmup).Seconds(),
-		Rate: float64(w.counters.answered) / now.Sub(r.lastRead).Seconds(),
-		P50:  micros(w.latency, 50), P99: micros(w.latency, 99),
+		At:     (now.Sub(r.began) - r.o.Warmup).Seconds(),
+		Rate:   float64(w.counters.answered) / now.Sub(r.lastRead).Seconds(),
+		P50:    micros(w.latency, 50),
+		P99:    micros(w.latency, 99),
 		Errors: w.counters.errors + w.counters.dropped,
 	}
 
@@ -84,12 +85,18 @@ func (r *run) result(figures []Figure) (*Result, error) {
 	ran := measured.Seconds()
 	total := &r.total.counters
 	result := &Result{
-		Seconds: ran, Unit: r.scenario.Unit, Requests: total.requests, Late: total.late,
-		Dropped: total.dropped, Errors: total.errors, ErrorsBy: total.errorKinds,
-		Wrong: total.wrong, Checked: total.checked,
-		Series: r.series,
-		Extra:  append(figures, r.total.kindFigures()...),
-		Client: newUsage(r.after.generator-r.before.generator, total.answeredUnits),
+		Seconds:  ran,
+		Unit:     r.scenario.Unit,
+		Requests: total.requests,
+		Late:     total.late,
+		Dropped:  total.dropped,
+		Errors:   total.errors,
+		ErrorsBy: total.errorKinds,
+		Wrong:    total.wrong,
+		Checked:  total.checked,
+		Series:   r.series,
+		Extra:    append(figures, r.total.kindFigures()...),
+		Client:   newUsage(r.after.generator-r.before.generator, total.answeredUnits),
 	}
 
 	if !r.o.Closed {

@@ -220,12 +220,25 @@ func (o *Options) validateTarget(s *Scenario) error {
 // settings converts the options to report settings.
 func (o *Options) settings() Settings {
 	s := Settings{
-		Client: report.ClientGRPC, Scenario: o.Scenario, Target: cmp.Or(o.Called, o.Target),
-		Transport: "tcp", Loop: "open", Rate: o.Rate, Arrivals: string(o.Arrivals),
-		Callers: o.Callers, Connections: o.Conns, Repeats: o.Repeats,
-		Seconds: o.Duration.Seconds(), Warmup: o.Warmup.Seconds(),
-		Seed: o.Seed, Subjects: o.Subjects, Skew: o.Skew, Allowed: o.Allowed,
-		NewVisitors: o.NewVisitors, Caches: o.Caches, WriteRate: o.WriteRate,
+		Client:      report.ClientGRPC,
+		Scenario:    o.Scenario,
+		Target:      cmp.Or(o.Called, o.Target),
+		Transport:   "tcp",
+		Loop:        "open",
+		Rate:        o.Rate,
+		Arrivals:    string(o.Arrivals),
+		Callers:     o.Callers,
+		Connections: o.Conns,
+		Repeats:     o.Repeats,
+		Seconds:     o.Duration.Seconds(),
+		Warmup:      o.Warmup.Seconds(),
+		Seed:        o.Seed,
+		Subjects:    o.Subjects,
+		Skew:        o.Skew,
+		Allowed:     o.Allowed,
+		NewVisitors: o.NewVisitors,
+		Caches:      o.Caches,
+		WriteRate:   o.WriteRate,
 	}
 
 	switch o.Scenario {

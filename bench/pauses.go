@@ -214,8 +214,13 @@ func (i intervals) medianLatency(whole Latency) *Latency {
 		return (all[(len(all)-1)/2] + all[len(all)/2]) / 2
 	}
 	return &Latency{
-		Mean: whole.Mean, Max: whole.Max,
-		P50: at(50), P90: at(90), P99: at(99), P999: at(99.9), P9999: at(99.99),
+		Mean:  whole.Mean,
+		Max:   whole.Max,
+		P50:   at(50),
+		P90:   at(90),
+		P99:   at(99),
+		P999:  at(99.9),
+		P9999: at(99.99),
 	}
 }
 

@@ -114,7 +114,9 @@ func (p *poller) poll(
 	ctx context.Context, expected string, isDone func(allowed, answered bool) bool,
 ) error {
 	question := &consentv1.CheckRequest{
-		Tenant: p.tenant, Subject: p.subject, Permissions: []string{permission},
+		Tenant:      p.tenant,
+		Subject:     p.subject,
+		Permissions: []string{permission},
 	}
 
 	for {

@@ -110,7 +110,9 @@ func (r *recorder) record(o outcome, at timestamps) {
 			kind = o.kind + ": " + kind
 		}
 		r.counters.add(counters{
-			errors: 1, errorKinds: map[string]uint64{kind: 1}, longest: at.answered.Sub(at.due),
+			errors:     1,
+			errorKinds: map[string]uint64{kind: 1},
+			longest:    at.answered.Sub(at.due),
 		})
 	} else {
 		t.latency = ticks(at.answered.Sub(at.due))
@@ -159,7 +161,9 @@ type window struct {
 
 func newWindow() *window {
 	return &window{
-		latency: newHistogram(), lag: newHistogram(), kinds: map[string]*hdrhistogram.Histogram{},
+		latency: newHistogram(),
+		lag:     newHistogram(),
+		kinds:   map[string]*hdrhistogram.Histogram{},
 	}
 }
 

@@ -124,10 +124,14 @@ func NewProgress(w io.Writer, style ProgressStyle, width func() int) *Progress {
 // environmentOf describes the generator's machine. Values unknown to the system are empty.
 func environmentOf(o *Options) Environment {
 	e := Environment{
-		Version: o.Version, Commit: o.Commit, Toolchain: runtime.Version(),
-		Kernel: runtime.GOOS + " " + runtime.GOARCH, Processors: runtime.GOMAXPROCS(0),
-		SameHost: o.local(), Processor: fileField("/proc/cpuinfo", "model name"),
-		Load: firstWords("/proc/loadavg", 3),
+		Version:    o.Version,
+		Commit:     o.Commit,
+		Toolchain:  runtime.Version(),
+		Kernel:     runtime.GOOS + " " + runtime.GOARCH,
+		Processors: runtime.GOMAXPROCS(0),
+		SameHost:   o.local(),
+		Processor:  fileField("/proc/cpuinfo", "model name"),
+		Load:       firstWords("/proc/loadavg", 3),
 	}
 	if release := firstWords("/proc/sys/kernel/osrelease", 1); release != "" {
 		e.Kernel = "Linux " + release + " " + runtime.GOARCH

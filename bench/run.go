@@ -52,7 +52,10 @@ func Run(ctx context.Context, o Options) (*Report, error) {
 	}
 
 	report := &Report{
-		Schema: Schema, Began: time.Now(), Settings: o.settings(), Environment: environmentOf(&o),
+		Schema:      Schema,
+		Began:       time.Now(),
+		Settings:    o.settings(),
+		Environment: environmentOf(&o),
 	}
 	l, err := newLoad(ctx, &o, scenario)
 	if err != nil {
@@ -174,8 +177,11 @@ func (l *load) run(ctx context.Context, o Options, maxWaiting int) (*Result, err
 
 func (l *load) newRun(o Options, maxWaiting int) *run {
 	return &run{
-		load: l, o: &o, schedule: newSchedule(&o), queue: make(chan uint64, maxWaiting),
-		total: newWindow(),
+		load:     l,
+		o:        &o,
+		schedule: newSchedule(&o),
+		queue:    make(chan uint64, maxWaiting),
+		total:    newWindow(),
 	}
 }
 

@@ -51,8 +51,9 @@ func newUsage(seconds float64, units uint64) Usage {
 // usages reads CPU times from the servers' /metrics, with a short timeout in case a server is down.
 func (l *load) usages(ctx context.Context) usages {
 	u := usages{
-		at: time.Now(), generator: processCPU().Seconds(),
-		servers: time.Duration(l.killedCPU.Load()).Seconds(),
+		at:        time.Now(),
+		generator: processCPU().Seconds(),
+		servers:   time.Duration(l.killedCPU.Load()).Seconds(),
 	}
 	if l.fleet != nil {
 		u.changeMessages = l.fleet.ChangeMessages()

@@ -27,7 +27,8 @@ func newWriteCaller(l *load, conn *grpc.ClientConn) callerFunc {
 	records := consentv1.NewRecordServiceClient(conn)
 	return func(ctx context.Context, _ uint64) outcome {
 		write := &consentv1.WriteEventsRequest{
-			Tenant: l.o.Tenant, Events: []*consentv1.Event{granted(l.newSubject(), time.Now())},
+			Tenant: l.o.Tenant,
+			Events: []*consentv1.Event{granted(l.newSubject(), time.Now())},
 		}
 		reply, err := records.WriteEvents(ctx, write)
 		if err != nil {

@@ -156,7 +156,12 @@ func newCache(o Options, buckets int) (*Cache, error) {
 	}
 
 	c := &Cache{
-		fillFunc: o.Fill, now: o.Now, buckets: buckets, hasher: newHasher(), l1: l1, store: store,
+		fillFunc: o.Fill,
+		now:      o.Now,
+		buckets:  buckets,
+		hasher:   newHasher(),
+		l1:       l1,
+		store:    store,
 	}
 	c.ctx, c.cancel = context.WithCancel(context.Background())
 

@@ -146,9 +146,14 @@ func (s *dataState) cacheFor(remote time.Duration) time.Duration {
 // result converts one result of a response.
 func (s *dataState) result(r *wire.Result) Result {
 	if !r.Answered {
-		return Result{Err: itemError(r.Status), Answer: Answer{
-			Revision: s.revision, PolicyVersion: s.policyVersion, Age: s.age,
-		}}
+		return Result{
+			Err: itemError(r.Status),
+			Answer: Answer{
+				Revision:      s.revision,
+				PolicyVersion: s.policyVersion,
+				Age:           s.age,
+			},
+		}
 	}
 	if r.Obligations&^knownObligations != 0 {
 		return Result{Err: errUnknownObligation}
@@ -162,8 +167,11 @@ func (s *dataState) result(r *wire.Result) Result {
 			Obligations: consent.Obligations(r.Obligations),
 			NextChange:  consent.TimeOf(r.NextChange),
 		},
-		Revision: s.revision, PolicyVersion: s.policyVersion, Age: s.age,
-		CacheFor: s.cacheFor(r.CacheFor), IgnoredSignals: r.IgnoredSignals,
+		Revision:       s.revision,
+		PolicyVersion:  s.policyVersion,
+		Age:            s.age,
+		CacheFor:       s.cacheFor(r.CacheFor),
+		IgnoredSignals: r.IgnoredSignals,
 	}
 	if rare := r.Rare; rare != nil {
 		answer.MayAskFrom = consent.TimeOf(rare.MayAskFrom)

@@ -184,7 +184,8 @@ func (p *lbPolicy) ResolverError(err error) {
 	only := p.groups[0]
 	p.mu.Unlock()
 	only.UpdateState(balancer.State{
-		ConnectivityState: connectivity.TransientFailure, Picker: base.NewErrPicker(err),
+		ConnectivityState: connectivity.TransientFailure,
+		Picker:            base.NewErrPicker(err),
 	})
 }
 
@@ -350,8 +351,10 @@ func (g *group) NewSubConn(
 	p := g.policy
 	address := addresses[0]
 	r := &replica{
-		group: g, address: address.Addr, inFlight: map[*trackedCall]struct{}{},
-		health: serverstate.New(p.servers.Load().states.Outage()),
+		group:    g,
+		address:  address.Addr,
+		inFlight: map[*trackedCall]struct{}{},
+		health:   serverstate.New(p.servers.Load().states.Outage()),
 	}
 	if f := fallbackOf(address.Attributes); f != nil {
 		r.order = f.order

@@ -119,7 +119,8 @@ func batchRequest(
 	tenant string, questions []Question, bad map[int]error,
 ) *consentv1.BatchCheckRequest {
 	request := &consentv1.BatchCheckRequest{
-		Tenant: tenant, Questions: make([]*consentv1.CheckQuestion, len(questions)),
+		Tenant:    tenant,
+		Questions: make([]*consentv1.CheckQuestion, len(questions)),
 	}
 	for i := range questions {
 		q := &questions[i]
@@ -129,9 +130,12 @@ func batchRequest(
 		}
 
 		request.Questions[i] = &consentv1.CheckQuestion{
-			Subject: q.Subject, Permissions: []string{q.Permission},
-			SubjectType: consentv1.SubjectType(q.SubjectType), SimilarGoods: q.SimilarGoods,
-			AlsoKnownAs: q.alsoKnownAs(), Signals: q.Signals.Message(),
+			Subject:      q.Subject,
+			Permissions:  []string{q.Permission},
+			SubjectType:  consentv1.SubjectType(q.SubjectType),
+			SimilarGoods: q.SimilarGoods,
+			AlsoKnownAs:  q.alsoKnownAs(),
+			Signals:      q.Signals.Message(),
 		}
 	}
 	return request

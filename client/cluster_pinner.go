@@ -182,8 +182,10 @@ func (r *replica) askCluster() (clusterAnswer, error) {
 	r.clients.Store(clients)
 
 	return clusterAnswer{
-		cluster: get(apierrors.ClusterHeader), conn: r.conn.Load(),
-		node: get(apierrors.NodeHeader), instance: get(apierrors.InstanceHeader),
+		cluster:   get(apierrors.ClusterHeader),
+		conn:      r.conn.Load(),
+		node:      get(apierrors.NodeHeader),
+		instance:  get(apierrors.InstanceHeader),
 		isServing: response.GetStatus() == healthpb.HealthCheckResponse_SERVING,
 	}, err
 }

@@ -161,9 +161,13 @@ func (c *Client) compareAll(batch []comparison, unanswered uint32) error {
 			decision = consentv1.Decision_DECISION_ALLOW
 		}
 		request.Decisions = append(request.Decisions, &consentv1.OwnDecision{
-			Subject: q.Subject, Permission: q.Permission, Decision: decision,
-			SubjectType: consentv1.SubjectType(q.SubjectType), SimilarGoods: q.SimilarGoods,
-			AlsoKnownAs: q.alsoKnownAs(), Signals: q.Signals.Message(),
+			Subject:      q.Subject,
+			Permission:   q.Permission,
+			Decision:     decision,
+			SubjectType:  consentv1.SubjectType(q.SubjectType),
+			SimilarGoods: q.SimilarGoods,
+			AlsoKnownAs:  q.alsoKnownAs(),
+			Signals:      q.Signals.Message(),
 		})
 	}
 

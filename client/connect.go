@@ -126,12 +126,16 @@ func (o ConnOptions) dialOptions(t target, c *shared) []grpc.DialOption {
 		grpc.WithStaticStreamWindowSize(flowWindow),
 		grpc.WithStaticConnWindowSize(flowWindow),
 		grpc.WithKeepaliveParams(keepalive.ClientParameters{
-			Time: pingInterval, Timeout: pingTimeout, PermitWithoutStream: true,
+			Time:                pingInterval,
+			Timeout:             pingTimeout,
+			PermitWithoutStream: true,
 		}),
 		grpc.WithConnectParams(grpc.ConnectParams{
 			Backoff: backoff.Config{
-				BaseDelay: minDialBackoff, Multiplier: 1.6, Jitter: dialJitter,
-				MaxDelay: longestBackoff,
+				BaseDelay:  minDialBackoff,
+				Multiplier: 1.6,
+				Jitter:     dialJitter,
+				MaxDelay:   longestBackoff,
 			},
 			MinConnectTimeout: connectTimeout,
 		}),
@@ -183,7 +187,8 @@ func (o ConnOptions) transport(t target) trackedCredentials {
 		return trackedCredentials{TransportCredentials: insecure.NewCredentials()}
 	}
 	transport := trackedCredentials{
-		TransportCredentials: credentials.NewTLS(o.TLS), serverName: o.TLS.ServerName,
+		TransportCredentials: credentials.NewTLS(o.TLS),
+		serverName:           o.TLS.ServerName,
 	}
 
 	// Reload the CA file from TLSFiles.Config, unless the program has replaced RootCAs.

@@ -80,8 +80,12 @@ func (c *Client) Import(
 		defer stop()
 
 		r := importRun{
-			client: c, options: o, read: next, yield: yield, epoch: c.session.revision().Epoch,
-			number: o.Number,
+			client:  c,
+			options: o,
+			read:    next,
+			yield:   yield,
+			epoch:   c.session.revision().Epoch,
+			number:  o.Number,
 		}
 		if err := r.run(withRoute(ctx)); err != nil && !errors.Is(err, errStopped) {
 			yield(nil, err)
@@ -279,8 +283,10 @@ func (r *importRun) send(
 
 	err := stream.Send(&consentv1.ImportEventsRequest{
 		Message: &consentv1.ImportEventsRequest_Import{Import: &consentv1.Import{
-			Tenant: r.client.requestTenant, ValidateOnly: r.options.ValidateOnly,
-			Number: number, Live: r.options.Live,
+			Tenant:       r.client.requestTenant,
+			ValidateOnly: r.options.ValidateOnly,
+			Number:       number,
+			Live:         r.options.Live,
 		}},
 	})
 

@@ -201,7 +201,9 @@ func (c *Client) erase(ctx context.Context, occurredAt *timestamppb.Timestamp, i
 			return invalid("subject", "is empty: pass the person's id")
 		}
 		request.Events = append(request.Events, &consentv1.Event{
-			Subject: id, Kind: consentv1.EventKind_EVENT_KIND_ERASED, OccurredAt: occurredAt,
+			Subject:    id,
+			Kind:       consentv1.EventKind_EVENT_KIND_ERASED,
+			OccurredAt: occurredAt,
 		})
 	}
 
@@ -238,8 +240,10 @@ func (c *Client) record(
 	}
 
 	reply, err := c.Write(ctx, &consentv1.WriteEventsRequest{Events: []*consentv1.Event{{
-		Subject: subject, Kind: kind, Evidence: proof,
-		Scope: &consentv1.Scope{Permissions: permissions},
+		Subject:  subject,
+		Kind:     kind,
+		Evidence: proof,
+		Scope:    &consentv1.Scope{Permissions: permissions},
 	}}})
 	if err != nil || len(reply.GetUncovered()) == 0 {
 		return err

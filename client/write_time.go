@@ -254,8 +254,10 @@ func (c *Client) writeThenParts(
 		id[i] = ^id[i]
 	}
 	second, err := sendWrite(ctx, c, &consentv1.WriteEventsRequest{
-		Tenant: request.GetTenant(), RequestId: id.String(), Events: split.events,
-		WaitFor: request.GetWaitFor(),
+		Tenant:    request.GetTenant(),
+		RequestId: id.String(),
+		Events:    split.events,
+		WaitFor:   request.GetWaitFor(),
 	}, c.records.WriteEvents)
 	if failed, ok := errors.AsType[*WriteError](err); ok {
 		// The first request has succeeded, so the error must not say that nothing was written.

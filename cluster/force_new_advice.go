@@ -67,7 +67,8 @@ func (n *Node) adviseForceNew(h *health.Cluster) forceNewAdvice {
 	case len(answering)+len(silent) < majority:
 		// There would be no quorum even if all unreachable voters returned.
 		return forceNewAdvice{
-			survivor: survivor.ID, isRequired: true,
+			survivor:   survivor.ID,
+			isRequired: true,
 			text: fmt.Sprintf("%s %s. First %s", newest, health.JoinIDs(stoppedForGood, " and "),
 				steps),
 		}

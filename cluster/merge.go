@@ -80,7 +80,10 @@ func (m *merge) run(ctx context.Context, epoch uint64) (*consentv1.MergeResponse
 	// lack some.
 	m.sender = newRestoreSender(ctx, n, max(m.source.info.Rules, n.rules.NewestKnown()),
 		store.RestoreCommand{
-			Epoch: epoch, Replace: true, KeepDenials: true, Size: streamBound(size),
+			Epoch:       epoch,
+			Replace:     true,
+			KeepDenials: true,
+			Size:        streamBound(size),
 		})
 	defer m.sender.close()
 
@@ -212,7 +215,10 @@ func (m *merge) response(revision consent.Revision) *consentv1.MergeResponse {
 		TenantsWithoutConsents: m.report.WithoutConsents,
 		Policies: mapped(m.report.Policies, func(p store.MergedPolicy) *consentv1.MergedPolicy {
 			return &consentv1.MergedPolicy{
-				Tenant: p.Tenant, Source: p.Source, Before: p.Before, After: p.After,
+				Tenant:         p.Tenant,
+				Source:         p.Source,
+				Before:         p.Before,
+				After:          p.After,
 				SkippedBecause: p.SkippedBecause,
 			}
 		}),

@@ -145,7 +145,9 @@ func (n *Node) verifyUpload(upload io.Reader, backup *storedBackup) error {
 	backup.info = backupInfoOf(info)
 	backup.sum = [sha256.Size]byte(sum.Sum(nil))
 	backup.size = restore.Size{
-		Stream: meter.Stream(), Records: info.Contents.RecordBytes, Ledger: meter.Ledger(),
+		Stream:  meter.Stream(),
+		Records: info.Contents.RecordBytes,
+		Ledger:  meter.Ledger(),
 	}
 	return nil
 }

@@ -153,9 +153,15 @@ var topKeys = map[string]Rules{"tcf": SecondRules, marketingKey: ThirdRules}
 
 // noteKeys maps the keys that don't affect decisions to the rules version that added them.
 var noteKeys = map[string]Rules{
-	"title": ThirdRules, "public_description": ThirdRules, "ask_again_after": ThirdRules,
-	"keep_proof_for": ThirdRules, "recipients": FifthRules, "storage_period": FifthRules,
-	"origin": FifthRules, "controller": SixthRules, "forget_after": EighthRules,
+	"title":              ThirdRules,
+	"public_description": ThirdRules,
+	"ask_again_after":    ThirdRules,
+	"keep_proof_for":     ThirdRules,
+	"recipients":         FifthRules,
+	"storage_period":     FifthRules,
+	"origin":             FifthRules,
+	"controller":         SixthRules,
+	"forget_after":       EighthRules,
 }
 
 // withoutNotes removes the noteKeys and notice texts that the reader doesn't support. It also

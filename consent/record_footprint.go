@@ -23,7 +23,10 @@ type Footprint struct {
 // everything, or dates that the person set.
 func (r Record) Footprint(t *Tenant, f *Footprint) (isComplete bool) {
 	*f = Footprint{
-		Newest: r.Newest(), Consents: f.Consents[:0], OptOuts: f.OptOuts[:0], Forms: f.Forms[:0],
+		Newest:   r.Newest(),
+		Consents: f.Consents[:0],
+		OptOuts:  f.OptOuts[:0],
+		Forms:    f.Forms[:0],
 	}
 
 	for i := range r.grantCount() {
@@ -119,7 +122,8 @@ func (r Record) UntimedConsents(p *Policy) iter.Seq[UntimedConsent] {
 			}
 
 			untimed := UntimedConsent{
-				At: g.at, Form: uint16(hash & hashMask),
+				At:              g.at,
+				Form:            uint16(hash & hashMask),
 				YieldsToOptOuts: isUndated || hash == hashLacksTime,
 			}
 			if index, isDeclared := p.byID[g.permission]; isDeclared {

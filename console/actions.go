@@ -52,85 +52,98 @@ const (
 // actions lists the actions in menu order.
 var actions = []action{
 	{
-		Name: actionWithdraw, Says: phrase{"Stop this", "Das möchte ich nicht mehr"},
+		Name:   actionWithdraw,
+		Says:   phrase{"Stop this", "Das möchte ich nicht mehr"},
 		Hint:   phrase{"Such as a newsletter, or calls", "Etwa einen Newsletter oder Anrufe"},
 		Fields: []string{"scope", "received"},
 		events: aboutScope(consentv1.EventKind_EVENT_KIND_WITHDRAWN),
 	},
 	{
-		Name: "object", Says: phrase{"Stop everything", "Ich möchte gar nichts mehr"},
+		Name:   "object",
+		Says:   phrase{"Stop everything", "Ich möchte gar nichts mehr"},
 		Hint:   phrase{"Or all advertising", "Oder gar keine Werbung"},
 		Fields: []string{"kind", "received"},
 		Done:   phrase{"The objection is recorded", "Der Widerspruch ist erfasst"},
 		events: (*request).objection,
 	},
 	{
-		Name: actionProfile, Says: phrase{"Don't profile me", "Bilden Sie kein Profil von mir"},
+		Name:   actionProfile,
+		Says:   phrase{"Don't profile me", "Bilden Sie kein Profil von mir"},
 		Hint:   phrase{"Other advertising goes on", "Andere Werbung geht weiter"},
 		Fields: []string{"profiling", "received"},
 		Done:   phrase{"The objection is recorded", "Der Widerspruch ist erfasst"},
 		events: (*request).objection,
 	},
 	{
-		Name: "move", Says: phrase{"I have a new address", "Ich habe eine neue Adresse"},
+		Name:   "move",
+		Says:   phrase{"I have a new address", "Ich habe eine neue Adresse"},
 		Hint:   phrase{"Or a new phone number", "Oder eine neue Telefonnummer"},
 		Fields: []string{"address"},
 		Done:   phrase{"The new address is recorded", "Die neue Adresse ist erfasst"},
 		events: (*request).move,
 	},
 	{
-		Name: "child", Says: phrase{"My child is 13", "Mein Kind ist 13"},
+		Name:   "child",
+		Says:   phrase{"My child is 13", "Mein Kind ist 13"},
 		Hint:   phrase{"And what the parents say", "Und was die Eltern sagen"},
 		Fields: []string{"child", "received"},
 		Done:   phrase{"The age is recorded", "Das Alter ist erfasst"},
 		events: (*request).child,
 	},
 	{
-		Name: "restrict", Says: phrase{"Restrict my data", "Schränken Sie meine Daten ein"},
+		Name:   "restrict",
+		Says:   phrase{"Restrict my data", "Schränken Sie meine Daten ein"},
 		Hint:   phrase{"Until a dispute is settled", "Bis ein Streit geklärt ist"},
 		Fields: []string{"restriction", "received"},
 		Done:   phrase{"That is recorded", "Das ist erfasst"},
 		events: (*request).restriction,
 	},
 	{
-		Name: actionCorrect, Says: phrase{"That is wrong", "Das stimmt nicht"},
+		Name:   actionCorrect,
+		Says:   phrase{"That is wrong", "Das stimmt nicht"},
 		Hint:   phrase{"An entry, a fact, or a bounce", "Ein Eintrag, eine Angabe oder ein Rückläufer"},
 		Fields: []string{"entry"},
 		Done:   phrase{"The correction is recorded", "Die Berichtigung ist erfasst"},
 		events: (*request).correction,
 	},
 	{
-		Name: "fact", Title: phrase{"A fact is wrong", "Eine Angabe stimmt nicht"},
+		Name:   "fact",
+		Title:  phrase{"A fact is wrong", "Eine Angabe stimmt nicht"},
 		Fields: []string{"facts", "proof"},
 		Done:   phrase{"The correction is recorded", "Die Berichtigung ist erfasst"},
 		events: (*request).facts,
 	},
 	{
-		Name: "bounce", Title: phrase{"Messages come back", "Nachrichten kommen zurück"},
+		Name:   "bounce",
+		Title:  phrase{"Messages come back", "Nachrichten kommen zurück"},
 		Fields: []string{"bounce", "proof"},
 		Done:   phrase{"That is recorded", "Das ist erfasst"},
 		events: (*request).bounce,
 	},
 	{
-		Name: actionAgain, Says: phrase{"I want it again", "Ich möchte es wieder"},
+		Name:   actionAgain,
+		Says:   phrase{"I want it again", "Ich möchte es wieder"},
 		Hint:   phrase{"A new consent, with its proof", "Eine neue Einwilligung mit Nachweis"},
 		Fields: []string{"wanted", "consent"},
 		Done:   phrase{"The consent is recorded", "Die Einwilligung ist erfasst"},
 		events: (*request).resubscribe,
 	},
 	{
-		Name: actionConfirm, Title: phrase{"The person has confirmed it", "Die Person hat es bestätigt"},
+		Name:   actionConfirm,
+		Title:  phrase{"The person has confirmed it", "Die Person hat es bestätigt"},
 		Fields: []string{"wanted", "confirmation"},
 		Done:   phrase{"The confirmation is recorded", "Die Bestätigung ist erfasst"},
 		events: aboutScope(consentv1.EventKind_EVENT_KIND_CONFIRMED),
 	},
 	{
-		Name: "prove", Says: phrase{"Prove it, or send me my data", "Ich möchte Auskunft"},
+		Name: "prove",
+		Says: phrase{"Prove it, or send me my data", "Ich möchte Auskunft"},
 		Hint: phrase{"One consent, or a full copy", "Zu einer Einwilligung oder zu allem"},
 		Page: "letter",
 	},
 	{
-		Name: actionErase, Says: phrase{"Delete me", "Löschen Sie mich"},
+		Name:   actionErase,
+		Says:   phrase{"Delete me", "Löschen Sie mich"},
 		Hint:   phrase{"And never write to me again", "Und schreiben Sie mir nie wieder"},
 		Done:   phrase{"The person is erased", "Die Person ist gelöscht"},
 		events: (*request).erasure,
@@ -167,10 +180,14 @@ func (f frame) Said() []action {
 // eventFromForm builds an event for the person from the form's time and evidence fields. It returns
 // the event even if the time is invalid.
 func (r *request) eventFromForm(kind consentv1.EventKind) (*consentv1.Event, error) {
-	event := &consentv1.Event{Subject: r.who.ID, Kind: kind, Evidence: &consentv1.Evidence{
-		Method:    consentv1.Method(consentv1.Method_value[r.PostFormValue("method")]),
-		Reference: strings.TrimSpace(r.PostFormValue("proof")),
-	}}
+	event := &consentv1.Event{
+		Subject: r.who.ID,
+		Kind:    kind,
+		Evidence: &consentv1.Evidence{
+			Method:    consentv1.Method(consentv1.Method_value[r.PostFormValue("method")]),
+			Reference: strings.TrimSpace(r.PostFormValue("proof")),
+		},
+	}
 	isDenial := people.EventOf(event).IsDenial()
 
 	// The server timestamps a blocking event that has no time. Other events default to the time of
@@ -298,21 +315,25 @@ func (r *request) move() ([]*consentv1.Event, error) {
 	}
 
 	events := []*consentv1.Event{{
-		Subject: r.who.ID, Kind: consentv1.EventKind_EVENT_KIND_LINKED, Linked: ids,
+		Subject: r.who.ID,
+		Kind:    consentv1.EventKind_EVENT_KIND_LINKED,
+		Linked:  ids,
 	}}
 
 	old := kindsOf(r.who.ID)
 	if slices.Contains(old, consent.KindPhone) {
 		// Invalidate the old number's consents, because the number may be reassigned.
 		events = append(events, &consentv1.Event{
-			Subject: r.who.ID, Kind: consentv1.EventKind_EVENT_KIND_INVALIDATED,
-			Scope: &consentv1.Scope{Everything: true},
+			Subject: r.who.ID,
+			Kind:    consentv1.EventKind_EVENT_KIND_INVALIDATED,
+			Scope:   &consentv1.Scope{Everything: true},
 		})
 	}
 	if old != nil {
 		events = append(events, &consentv1.Event{
-			Subject: r.who.ID, Kind: consentv1.EventKind_EVENT_KIND_UNDELIVERABLE,
-			Scope: &consentv1.Scope{Channels: r.channels(old)},
+			Subject: r.who.ID,
+			Kind:    consentv1.EventKind_EVENT_KIND_UNDELIVERABLE,
+			Scope:   &consentv1.Scope{Channels: r.channels(old)},
 		})
 	}
 	return events, nil
@@ -424,11 +445,13 @@ func (r *request) correction() ([]*consentv1.Event, error) {
 		return nil, &mistakeError{"Choose the wrong entry", "Bitte den falschen Eintrag wählen"}
 	}
 	return []*consentv1.Event{{
-		Subject: r.who.ID, Kind: consentv1.EventKind_EVENT_KIND_RETRACTED,
+		Subject: r.who.ID,
+		Kind:    consentv1.EventKind_EVENT_KIND_RETRACTED,
 		Retraction: &consentv1.Retraction{
-			Revision: revision, Position: new(uint32(number)),
-			Reason: strings.TrimSpace(r.PostFormValue("reason")),
-			Author: strings.TrimSpace(r.PostFormValue("author")),
+			Revision: revision,
+			Position: new(uint32(number)),
+			Reason:   strings.TrimSpace(r.PostFormValue("reason")),
+			Author:   strings.TrimSpace(r.PostFormValue("author")),
 		},
 	}}, nil
 }

@@ -50,7 +50,8 @@ func showCluster(r *request) error {
 	now := time.Now()
 	caller := r.session.client
 	data := clusterData{
-		AsOf: now.In(r.console.o.Zone).Format(time.TimeOnly), Flags: r.console.o.CommandFlags,
+		AsOf:  now.In(r.console.o.Zone).Format(time.TimeOnly),
+		Flags: r.console.o.CommandFlags,
 	}
 
 	status, err := clusterStatus(r.Context(), caller)
@@ -61,7 +62,8 @@ func showCluster(r *request) error {
 	// The plots are shown even if no replica answers.
 	if samples := r.console.history.record(status, now); len(samples) > 0 {
 		data.Load = &loadData{
-			Since: r.clock(samples[0].at), Until: r.clock(samples[len(samples)-1].at),
+			Since:  r.clock(samples[0].at),
+			Until:  r.clock(samples[len(samples)-1].at),
 			Checks: r.plot(samples, now, func(s loadSample) float64 { return s.checks }),
 			Latency: r.plot(samples, now, func(s loadSample) float64 { return s.p99 },
 				func(s loadSample) float64 { return s.p50 }),

@@ -113,7 +113,8 @@ func findPerson(r *request) error {
 		return r.render(http.StatusOK, "find-country", data)
 	case isMistake:
 		return r.render(http.StatusBadRequest, "people", findData{
-			Subject: typed, Mistake: mistake[r.language],
+			Subject: typed,
+			Mistake: mistake[r.language],
 		})
 	case err != nil:
 		return err

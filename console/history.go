@@ -51,7 +51,8 @@ const (
 // describeEvent formats a history entry.
 func describeEvent(words *people.Renderer, e *consentv1.RecordedEvent) eventData {
 	entry := eventData{
-		EventText: words.Event(e), IsUse: e.GetEvent().GetKind() == consentv1.EventKind_EVENT_KIND_USED,
+		EventText: words.Event(e),
+		IsUse:     e.GetEvent().GetKind() == consentv1.EventKind_EVENT_KIND_USED,
 	}
 	if e.Position != nil && e.GetRetractedAt() == nil && e.GetRetainedUntil() == nil {
 		entry.Name = fmt.Sprintf("%s/%d", e.GetRevision(), e.GetPosition())

@@ -130,7 +130,8 @@ func sendConfirmation(r *request) error {
 // defaults to that of the UI.
 func (r *request) sendLetter(kind string, write func(io.Writer, people.Letter) error) error {
 	l := people.Letter{
-		Language: cmp.Or(r.PostFormValue("language"), r.tag()), Zone: r.console.o.Zone,
+		Language:  cmp.Or(r.PostFormValue("language"), r.tag()),
+		Zone:      r.console.o.Zone,
 		Addressee: strings.TrimSpace(r.PostFormValue("addressee")),
 	}
 	if !slices.Contains(people.Languages(), l.Language) {

@@ -262,9 +262,12 @@ func (c *Console) openList(ctx context.Context, check *listCheck) (*lists.Reader
 	}
 
 	err = audit.ConfirmColumn(ctx, list, audit.ColumnUse{
-		Server: check.owner.client.ForTenant(c.o.Tenant), Tenant: c.o.Tenant, IsLasting: true,
+		Server:    check.owner.client.ForTenant(c.o.Tenant),
+		Tenant:    c.o.Tenant,
+		IsLasting: true,
 		Question: client.Segment{
-			Permission: check.options.Permission, SimilarGoods: check.similarGoods,
+			Permission:   check.options.Permission,
+			SimilarGoods: check.similarGoods,
 		},
 	})
 	if err != nil {
@@ -332,8 +335,11 @@ func (c *Console) decideRows(
 	ctx context.Context, check *listCheck, list *lists.Reader, result *listResult,
 ) error {
 	auditor, err := audit.New(check.owner.client.ForTenant(c.o.Tenant), list, audit.Options{
-		Permission: check.options.Permission, SimilarGoods: check.similarGoods,
-		RecordsOnly: check.options.SubjectsOnly, Detailed: true, DatesIn: c.o.Zone,
+		Permission:   check.options.Permission,
+		SimilarGoods: check.similarGoods,
+		RecordsOnly:  check.options.SubjectsOnly,
+		Detailed:     true,
+		DatesIn:      c.o.Zone,
 	})
 	if err != nil {
 		return err

@@ -43,8 +43,11 @@ func showImports(r *request) error {
 	reply, err := people.Ask(ctx, r.session.client,
 		consentv1.NewRecordServiceClient(r.session.client.Conn()).ListImports,
 		&consentv1.ListImportsRequest{
-			Tenant: r.console.o.Tenant, Number: data.Number, PageSize: pageSize,
-			PageToken: r.FormValue("page"), AllowEstimate: true,
+			Tenant:        r.console.o.Tenant,
+			Number:        data.Number,
+			PageSize:      pageSize,
+			PageToken:     r.FormValue("page"),
+			AllowEstimate: true,
 		})
 	data.IsOld = errors.Is(err, client.ErrUnimplemented)
 	if errors.Is(err, consent.ErrUnknownImport) || page == "list-undo" && data.Number == 0 {

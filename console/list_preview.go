@@ -63,8 +63,10 @@ func previewList(r *request, now listCheck, check *listCheck) error {
 
 	words := r.words(0)
 	data := recordData{
-		listData: r.describeCheck(&now), Part: part, Sequence: len(now.recorded),
-		Ways: deniedChannels(words, now.result.others),
+		listData: r.describeCheck(&now),
+		Part:     part,
+		Sequence: len(now.recorded),
+		Ways:     deniedChannels(words, now.result.others),
 	}
 	if part == recordOptOuts {
 		data.Consents = 0
@@ -101,7 +103,9 @@ func (data *recordData) setChanges(words *people.Renderer, changes *importer.Cha
 			}
 
 			shown := listChange{
-				Permission: words.Permission(name), Allowed: change.Allowed, Denied: change.Denied,
+				Permission: words.Permission(name),
+				Allowed:    change.Allowed,
+				Denied:     change.Denied,
 			}
 			if change.OptedOut != nil {
 				shown.OptedOut, shown.KnowsOptedOut = *change.OptedOut, true

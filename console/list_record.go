@@ -161,10 +161,16 @@ type importData struct {
 func (r *request) recordedLists(c *listCheck) (all []importData) {
 	for i, one := range c.recorded {
 		all = append(all, importData{
-			Path: fmt.Sprintf("%s/recorded/%d", c.path, i+1), Part: one.part,
-			At: r.words(0).Time(one.at), Number: one.number, IsUndone: one.isUndone.Load(),
-			OptOuts: len(one.refusals), Bounces: len(one.bounces), Consents: len(one.consents),
-			Written: one.summary.Written, Rejected: one.summary.Rejected,
+			Path:     fmt.Sprintf("%s/recorded/%d", c.path, i+1),
+			Part:     one.part,
+			At:       r.words(0).Time(one.at),
+			Number:   one.number,
+			IsUndone: one.isUndone.Load(),
+			OptOuts:  len(one.refusals),
+			Bounces:  len(one.bounces),
+			Consents: len(one.consents),
+			Written:  one.summary.Written,
+			Rejected: one.summary.Rejected,
 		})
 	}
 	return all
@@ -195,12 +201,15 @@ func showRecordedList(r *request, c listCheck, _ *listCheck) error {
 	}
 	recorded := c.recorded[n-1]
 	data := outcomeData{
-		importData: r.recordedLists(&c)[n-1], Name: c.name, Undone: recorded.undone.Subjects,
-		Later:     recorded.later[:min(len(recorded.later), maxLater)],
-		MoreLater: len(recorded.later) > maxLater,
-		IsDenied:  errors.Is(recorded.err, client.ErrPermissionDenied),
-		Ignored:   recorded.ignored,
-		Retracted: recorded.retracted, RetractedRows: recorded.summary.StillRetracted,
+		importData:    r.recordedLists(&c)[n-1],
+		Name:          c.name,
+		Undone:        recorded.undone.Subjects,
+		Later:         recorded.later[:min(len(recorded.later), maxLater)],
+		MoreLater:     len(recorded.later) > maxLater,
+		IsDenied:      errors.Is(recorded.err, client.ErrPermissionDenied),
+		Ignored:       recorded.ignored,
+		Retracted:     recorded.retracted,
+		RetractedRows: recorded.summary.StillRetracted,
 	}
 	if c.result != nil {
 		data.List = c.path

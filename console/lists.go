@@ -353,9 +353,14 @@ func (r *request) receiveList() (upload, error) {
 		similarGoods: form.Get("similar_goods") == "yes",
 	}
 	u.options = lists.Options{
-		Format: lists.Auto, Permission: form.Get("permission"), MaxUnpacked: maxUpload,
-		Answers: &lists.Answers{}, Undecided: true, Country: r.country(),
-		Policy: r.words(0).Policy(), IgnoreBought: true,
+		Format:       lists.Auto,
+		Permission:   form.Get("permission"),
+		MaxUnpacked:  maxUpload,
+		Answers:      &lists.Answers{},
+		Undecided:    true,
+		Country:      r.country(),
+		Policy:       r.words(0).Policy(),
+		IgnoreBought: true,
 	}
 
 	// If the form doesn't say where the list came from, treat it as a purchased list, whose

@@ -163,7 +163,9 @@ func (r *request) showAttempt(o *outcome) error {
 	if o.attempt != nil {
 		// The write is still in progress.
 		return &client.WriteError{
-			RequestID: o.RequestID, Unknown: true, Err: errors.New("write still in progress"),
+			RequestID: o.RequestID,
+			Unknown:   true,
+			Err:       errors.New("write still in progress"),
 		}
 	}
 	return o.err
@@ -230,8 +232,10 @@ func (o *outcome) write(
 	ctx context.Context, r *request, events []*consentv1.Event,
 ) (*consentv1.WriteEventsResponse, *people.Receipt, error) {
 	return r.write(ctx, &consentv1.WriteEventsRequest{
-		RequestId: o.RequestID, Events: events, Compare: true,
-		WaitFor: consentv1.WaitFor_WAIT_FOR_COMMITTED,
+		RequestId: o.RequestID,
+		Events:    events,
+		Compare:   true,
+		WaitFor:   consentv1.WaitFor_WAIT_FOR_COMMITTED,
 	})
 }
 

@@ -78,8 +78,12 @@ type channel struct {
 // renderForm shows a form, with an optional validation error.
 func (r *request) renderForm(status int, mistake string) error {
 	data := formData{
-		person: r.who, action: r.action(), Words: r.words(0), RequestID: newRequestID(),
-		Mistake: mistake, Wrong: r.wrong,
+		person:    r.who,
+		action:    r.action(),
+		Words:     r.words(0),
+		RequestID: newRequestID(),
+		Mistake:   mistake,
+		Wrong:     r.wrong,
 	}
 	if data.action == nil || r.ParseForm() != nil {
 		return errNotFound
@@ -156,8 +160,11 @@ func (r *request) bounceChannels(words *people.Renderer) (channels []channel) {
 // renderErasure shows the erasure form, with the result of a dry run.
 func (r *request) renderErasure(status int, data formData) error {
 	reply, receipt, err := r.write(r.Context(), &consentv1.WriteEventsRequest{
-		ValidateOnly: true, Compare: true, Events: []*consentv1.Event{{
-			Subject: data.ID, Kind: consentv1.EventKind_EVENT_KIND_ERASED,
+		ValidateOnly: true,
+		Compare:      true,
+		Events: []*consentv1.Event{{
+			Subject: data.ID,
+			Kind:    consentv1.EventKind_EVENT_KIND_ERASED,
 		}},
 	})
 	if err != nil {
@@ -315,7 +322,9 @@ type change struct{ Before, After people.AnswerText }
 func (r *request) preview(status int, events []*consentv1.Event, mistake string) error {
 	events = datedDenials(events, r.firstSent())
 	reply, _, err := r.write(r.Context(), &consentv1.WriteEventsRequest{
-		Events: events, ValidateOnly: true, Compare: true,
+		Events:       events,
+		ValidateOnly: true,
+		Compare:      true,
 	})
 	if errors.Is(err, client.ErrInvalid) && r.action().Name == actionConfirm {
 		return r.renderForm(http.StatusBadRequest, r.say(phrase{
@@ -328,8 +337,14 @@ func (r *request) preview(status int, events []*consentv1.Event, mistake string)
 	}
 
 	data := previewData{
-		person: r.who, action: r.action(), Words: r.words(0), Reply: reply, Sent: r.PostForm,
-		IsUnknown: r.isUnknown(r.who.ID), IsUnclear: reply.GetComparison() == nil, Mistake: mistake,
+		person:    r.who,
+		action:    r.action(),
+		Words:     r.words(0),
+		Reply:     reply,
+		Sent:      r.PostForm,
+		IsUnknown: r.isUnknown(r.who.ID),
+		IsUnclear: reply.GetComparison() == nil,
+		Mistake:   mistake,
 	}
 	if data.IsUnclear && !slices.ContainsFunc(events, isBlocking) {
 		return &mistakeError{
@@ -422,10 +437,14 @@ func describeChanges(words *people.Renderer, compared *consentv1.Comparison) (li
 			widestBefore, widestAfter := answerdiff.Widest(a)
 			c := change{
 				words.Answer(people.Answer{
-					Permission: a.GetPermission(), Usual: a.GetBefore(), Widest: widestBefore,
+					Permission: a.GetPermission(),
+					Usual:      a.GetBefore(),
+					Widest:     widestBefore,
 				}),
 				words.Answer(people.Answer{
-					Permission: a.GetPermission(), Usual: a.GetAfter(), Widest: widestAfter,
+					Permission: a.GetPermission(),
+					Usual:      a.GetAfter(),
+					Widest:     widestAfter,
 				}),
 			}
 			if c.Before.Allowed != c.After.Allowed || c.Before.Partly != c.After.Partly {

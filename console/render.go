@@ -159,9 +159,14 @@ func (f frame) May(name string) bool { return f.session != nil && f.session.may(
 // render writes a page.
 func (r *request) render(status int, name string, data any) error {
 	f := frame{
-		Lang: r.tag(), Theme: r.cookie("theme"), Zone: r.console.o.Zone.String(), Path: "/",
-		SignedIn: r.session != nil, ByToken: r.console.o.SignIn != nil, Data: data,
-		session: r.session,
+		Lang:     r.tag(),
+		Theme:    r.cookie("theme"),
+		Zone:     r.console.o.Zone.String(),
+		Path:     "/",
+		SignedIn: r.session != nil,
+		ByToken:  r.console.o.SignIn != nil,
+		Data:     data,
+		session:  r.session,
 	}
 	if r.session != nil {
 		f.Caller = r.session.name
@@ -277,8 +282,12 @@ func failureOf(err error) (status int, kind string) {
 func (r *request) fail(err error) {
 	status, kind := failureOf(err)
 	page := failure{
-		Kind: kind, Detail: err.Error(), Person: r.PathValue("person"), Path: r.URL.RequestURI(),
-		IsKept: r.URL.Query().Has("preview"), IsFull: errors.Is(err, consent.ErrStorageFull),
+		Kind:   kind,
+		Detail: err.Error(),
+		Person: r.PathValue("person"),
+		Path:   r.URL.RequestURI(),
+		IsKept: r.URL.Query().Has("preview"),
+		IsFull: errors.Is(err, consent.ErrStorageFull),
 	}
 	if mistake, found := errors.AsType[*mistakeError](err); found {
 		page.Detail = mistake[r.language]

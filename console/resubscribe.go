@@ -72,17 +72,22 @@ func (r *request) consentFromForm() (*consentv1.Event, error) {
 // it repeats a dry run of the write until no new reason appears.
 func (r *request) findRevocations(given *consentv1.Event) error {
 	confirmed := &consentv1.Event{
-		Subject: given.GetSubject(), Kind: consentv1.EventKind_EVENT_KIND_CONFIRMED,
-		OccurredAt: given.GetOccurredAt(), Scope: given.GetScope(),
+		Subject:    given.GetSubject(),
+		Kind:       consentv1.EventKind_EVENT_KIND_CONFIRMED,
+		OccurredAt: given.GetOccurredAt(),
+		Scope:      given.GetScope(),
 		Evidence: &consentv1.Evidence{
-			Method: consentv1.Method_METHOD_IN_PERSON, Reference: given.GetEvidence().GetReference(),
+			Method:    consentv1.Method_METHOD_IN_PERSON,
+			Reference: given.GetEvidence().GetReference(),
 		},
 	}
 
 	for isNew := true; isNew; {
 		isNew = false
 		reply, _, err := r.write(r.Context(), &consentv1.WriteEventsRequest{
-			Events: append(r.withRevocations(given), confirmed), ValidateOnly: true, Compare: true,
+			Events:       append(r.withRevocations(given), confirmed),
+			ValidateOnly: true,
+			Compare:      true,
 		})
 		if err != nil {
 			return err
@@ -104,8 +109,11 @@ func (r *request) findRevocations(given *consentv1.Event) error {
 func (r *request) withRevocations(given *consentv1.Event) (events []*consentv1.Event) {
 	lifted := func(kind consentv1.EventKind, scope *consentv1.Scope) {
 		events = append(events, &consentv1.Event{
-			Subject: given.GetSubject(), Kind: kind, OccurredAt: given.GetOccurredAt(), Scope: scope,
-			Evidence: given.GetEvidence(),
+			Subject:    given.GetSubject(),
+			Kind:       kind,
+			OccurredAt: given.GetOccurredAt(),
+			Scope:      scope,
+			Evidence:   given.GetEvidence(),
 		})
 	}
 	if r.PostFormValue("unsuppress") != "" {
@@ -192,7 +200,8 @@ type wish struct {
 // wishes returns the permissions that are denied, and that a consent may allow.
 func (r *request) wishes(words *people.Renderer) (list []wish, err error) {
 	answers, _, err := r.tenant().Answers(r.Context(), &consentv1.ExplainRequest{
-		Subject: r.who.ID, Consistency: current(),
+		Subject:     r.who.ID,
+		Consistency: current(),
 	})
 	for _, a := range answers {
 		permission := words.Policy().Permission(a.Permission)

@@ -62,8 +62,14 @@ func (s *sessions) begin(
 	seals, _ := cipher.NewGCMWithRandomNonce(block) // can't fail for AES
 	ended, end := context.WithCancel(context.Background())
 	next := &session{
-		client: c, isOwn: isOwn, name: caller.GetName(), roles: caller.GetRoles(),
-		work: &work{seals: seals}, began: time.Now(), ended: ended, end: end,
+		client: c,
+		isOwn:  isOwn,
+		name:   caller.GetName(),
+		roles:  caller.GetRoles(),
+		work:   &work{seals: seals},
+		began:  time.Now(),
+		ended:  ended,
+		end:    end,
 	}
 	s.mutex.Lock()
 	defer s.mutex.Unlock()

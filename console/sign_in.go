@@ -76,7 +76,11 @@ func (r *request) sessionCookie() string {
 // setCookie sets a cookie, or deletes it if the value is empty.
 func (r *request) setCookie(name, value string) {
 	cookie := http.Cookie{
-		Name: name, Value: value, Path: "/", HttpOnly: true, Secure: r.TLS != nil,
+		Name:     name,
+		Value:    value,
+		Path:     "/",
+		HttpOnly: true,
+		Secure:   r.TLS != nil,
 		SameSite: http.SameSiteStrictMode,
 	}
 	if value == "" {
@@ -240,7 +244,8 @@ func signOut(r *request) error {
 // changeSettings stores the language and theme in cookies.
 func changeSettings(r *request) error {
 	for name, values := range map[string][]string{
-		"language": {"en", "de"}, "theme": {"system", "light", "dark"},
+		"language": {"en", "de"},
+		"theme":    {"system", "light", "dark"},
 	} {
 		if value := r.PostFormValue(name); slices.Contains(values, value) {
 			r.setCookie(name, value)

@@ -37,8 +37,10 @@ type answerIndex struct {
 
 func newAnswerIndex(a *Answers, r *Reader) *answerIndex {
 	return &answerIndex{
-		answers: a, reader: r,
-		columns: make([]columnIndex, len(r.files)), lists: make([]*answeredList, len(r.files)),
+		answers: a,
+		reader:  r,
+		columns: make([]columnIndex, len(r.files)),
+		lists:   make([]*answeredList, len(r.files)),
 	}
 }
 

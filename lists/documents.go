@@ -258,9 +258,13 @@ func restrictingFacts(a *consentv1.Attributes) *consentv1.Attributes {
 		return answer
 	}
 	rest := &consentv1.Attributes{
-		BirthDate: a.BirthDate, Country: a.Country, GuardianAuthorised: no(a.GuardianAuthorised),
-		AddressFromSale: no(a.AddressFromSale), OptOutNoticeGiven: no(a.OptOutNoticeGiven),
-		ContractActive: no(a.ContractActive), Business: no(a.Business),
+		BirthDate:          a.BirthDate,
+		Country:            a.Country,
+		GuardianAuthorised: no(a.GuardianAuthorised),
+		AddressFromSale:    no(a.AddressFromSale),
+		OptOutNoticeGiven:  no(a.OptOutNoticeGiven),
+		ContractActive:     no(a.ContractActive),
+		Business:           no(a.Business),
 	}
 	if proto.Size(rest) == 0 {
 		return nil

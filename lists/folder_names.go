@@ -225,12 +225,17 @@ func isSureOptOut(name string) bool {
 func statesOptOut(partition string, o *Options) bool {
 	const list = "email\nsomebody@example.org\n"
 	options := Options{
-		Format: Auto, Permission: o.Permission, Policy: o.Policy, Now: o.Now,
-		Statuses: o.Statuses, ColumnMeanings: o.ColumnMeanings,
+		Format:         Auto,
+		Permission:     o.Permission,
+		Policy:         o.Policy,
+		Now:            o.Now,
+		Statuses:       o.Statuses,
+		ColumnMeanings: o.ColumnMeanings,
 	}
 	sample := &file{
-		folder: partition + "/", options: &options,
-		open: func() (io.ReadCloser, error) { return io.NopCloser(strings.NewReader(list)), nil },
+		folder:  partition + "/",
+		options: &options,
+		open:    func() (io.ReadCloser, error) { return io.NopCloser(strings.NewReader(list)), nil },
 	}
 	if sample.inspect() != nil { // fails if the partition isn't about consent
 		return false

@@ -418,7 +418,9 @@ func (s *columnSurvey) verdict(canWarn bool) error {
 		return nil
 	}
 	return &RowError{
-		reason: reasonSeveralSubjects, missing: OptionColumn, columns: names,
+		reason:  reasonSeveralSubjects,
+		missing: OptionColumn,
+		columns: names,
 		message: fmt.Sprintf("ambiguous id column: the candidates are %s, and %s",
 			quoteNames(names), cause),
 	}

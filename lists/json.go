@@ -326,9 +326,13 @@ func (f *file) objects(in io.Reader) (*objectReader, error) {
 	if err != nil {
 		return nil, err
 	}
-	r := &objectReader{values: textfile.NewValues(lines, f.json == jsonArray),
-		header: slices.Clone(f.header[:f.ownColumns()]), columns: map[string]int{},
-		known: f.ownColumns(), options: f.options}
+	r := &objectReader{
+		values:  textfile.NewValues(lines, f.json == jsonArray),
+		header:  slices.Clone(f.header[:f.ownColumns()]),
+		columns: map[string]int{},
+		known:   f.ownColumns(),
+		options: f.options,
+	}
 	for i, name := range r.header {
 		r.columns[name] = i
 	}

@@ -44,8 +44,13 @@ func newMailchimpExport(o *Options, f *file, s *inferredSchema) (*mailchimpExpor
 		}
 	}
 
-	m := &mailchimpExport{options: o, file: f.name, optinTime: found["OPTIN_TIME"],
-		confirmIP: found["CONFIRM_IP"], hasStatusColumn: slices.Contains(s.roles, roleStatus)}
+	m := &mailchimpExport{
+		options:         o,
+		file:            f.name,
+		optinTime:       found["OPTIN_TIME"],
+		confirmIP:       found["CONFIRM_IP"],
+		hasStatusColumn: slices.Contains(s.roles, roleStatus),
+	}
 	if c := found["LAST_CHANGED"]; c != noColumn {
 		m.lastChanged = consentColumn{column: c, name: f.header[c], dates: s.profile.columns[c].dates}
 	}

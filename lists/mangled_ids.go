@@ -25,7 +25,8 @@ var errDamagedID = errors.New("malformed id")
 // damagedID returns the error for a mangled id.
 func damagedID(cell, problem string) error {
 	return &RowError{
-		reason: reasonUnusableSubject, cause: errDamagedID,
+		reason:  reasonUnusableSubject,
+		cause:   errDamagedID,
 		message: "the id " + quoteValue(cell) + " " + problem,
 	}
 }

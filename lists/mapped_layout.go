@@ -235,8 +235,11 @@ type mappedRow struct {
 
 // readFields parses the mapped cells, and adds the events that depend on a single cell.
 func (l *mappedLayout) readFields(b *eventBuilder, cells []string) mappedRow {
-	row := mappedRow{details: &consentv1.Event{Evidence: l.options.evidence(),
-		Terms: &consentv1.GrantTerms{}, Attributes: &consentv1.Attributes{}}}
+	row := mappedRow{details: &consentv1.Event{
+		Evidence:   l.options.evidence(),
+		Terms:      &consentv1.GrantTerms{},
+		Attributes: &consentv1.Attributes{},
+	}}
 
 	for _, f := range l.fields {
 		cell := f.cell(cells)

@@ -302,7 +302,9 @@ func (o *Options) checkOtherFormat() error {
 
 // columnMeanings are the roles that Options.ColumnMeanings can assign.
 var columnMeanings = map[string]columnRole{
-	"consent": roleConsent, "denial": roleUnsubscribed, "nothing": roleOther,
+	"consent": roleConsent,
+	"denial":  roleUnsubscribed,
+	"nothing": roleOther,
 }
 
 // roleGiven returns the role that ColumnMeanings assigns to a column. An alias column with an

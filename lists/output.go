@@ -41,8 +41,12 @@ func (r *Reader) Output() (*Output, error) {
 	}
 	first := r.files[0]
 	o := &Output{
-		isWorkbook: first.book != nil, encoding: first.encoding, delimiter: first.delimiter,
-		lineEnd: cmp.Or(first.lineEnd, "\n"), noHeader: true, isData: r.IsDataTable(),
+		isWorkbook: first.book != nil,
+		encoding:   first.encoding,
+		delimiter:  first.delimiter,
+		lineEnd:    cmp.Or(first.lineEnd, "\n"),
+		noHeader:   true,
+		isData:     r.IsDataTable(),
 	}
 	for _, f := range r.files {
 		if f.encoding != o.encoding {
@@ -134,7 +138,9 @@ func (o *Output) NewWriter(w io.Writer, isASCII bool, added ...string) (*OutputW
 	}
 
 	out.text = &Writer{
-		out: bufio.NewWriterSize(w, textfile.SampleBytes), delimiter: o.delimiter, lineEnd: o.lineEnd,
+		out:       bufio.NewWriterSize(w, textfile.SampleBytes),
+		delimiter: o.delimiter,
+		lineEnd:   o.lineEnd,
 	}
 	if header == nil {
 		return out, nil

@@ -125,8 +125,11 @@ func open(sources []source, o Options) (*Reader, error) {
 	if len(sources) == 0 {
 		return nil, errors.New("no list specified")
 	}
-	r := &Reader{fileSet: fileSet{options: &o}, seen: map[uint64]struct{}{},
-		seed: maphash.MakeSeed()}
+	r := &Reader{
+		fileSet: fileSet{options: &o},
+		seen:    map[uint64]struct{}{},
+		seed:    maphash.MakeSeed(),
+	}
 	for _, from := range sources {
 		if err := r.addInspected(from); err != nil {
 			return nil, errors.Join(err, r.Close())
@@ -483,6 +486,10 @@ func unreadableRow(cause error) error { return rowError(reasonUnreadableRow, "%w
 // optionError returns an error that the caller can fix by setting an option.
 func optionError(missing Option, reason, format string, args ...any) error {
 	err := fmt.Errorf(format, args...)
-	return &RowError{reason: reason, missing: missing, message: err.Error(),
-		cause: errors.Unwrap(err)}
+	return &RowError{
+		reason:  reason,
+		missing: missing,
+		message: err.Error(),
+		cause:   errors.Unwrap(err),
+	}
 }

@@ -28,9 +28,13 @@ func (s status) isDenial() bool { return s >= statusUnsubscribed }
 
 // statusNames are the meanings that Options.Statuses can assign.
 var statusNames = map[string]status{
-	"subscribed": statusSubscribed, "confirmed": statusConfirmed, "pending": statusPending,
-	"unsubscribed": statusUnsubscribed, "bounced": statusBounced, "complained": statusComplained,
-	"none": statusNone,
+	"subscribed":   statusSubscribed,
+	"confirmed":    statusConfirmed,
+	"pending":      statusPending,
+	"unsubscribed": statusUnsubscribed,
+	"bounced":      statusBounced,
+	"complained":   statusComplained,
+	"none":         statusNone,
 }
 
 // parseStatuses parses Options.Statuses.

@@ -350,7 +350,9 @@ func (s *inferredSchema) uniqueColumn(header []string, role columnRole) (column,
 		return found, nil
 	}
 	return noColumn, &RowError{
-		reason: reasonSeveralSubjects, missing: OptionColumn, columns: names,
+		reason:  reasonSeveralSubjects,
+		missing: OptionColumn,
+		columns: names,
 		message: fmt.Sprintf("ambiguous id column: the candidates are %s", quoteNames(names)),
 	}
 }

@@ -68,7 +68,10 @@ func (s *inferredSchema) describeTable(f *file, c *consentColumns, subject colum
 		isStandard = f.json == jsonLines
 	}
 	t := &UnclearTableError{
-		File: f.list, Header: f.header, ID: f.header[subject], Hints: map[string]ColumnHint{},
+		File:       f.list,
+		Header:     f.header,
+		ID:         f.header[subject],
+		Hints:      map[string]ColumnHint{},
 		IsPortable: isText && isStandard && f.encoding == textfile.UTF8 && f.allRows() == 0,
 	}
 	c.table = t
@@ -226,7 +229,9 @@ func (s *inferredSchema) describeAnswers(c *consentColumns, used *consentColumn)
 	}
 
 	answer := AnswerColumn{
-		Column: used.name, Permission: o.Permission, Values: map[string]CellMeaning{},
+		Column:     used.name,
+		Permission: o.Permission,
+		Values:     map[string]CellMeaning{},
 	}
 	hasAnswer := false
 	for word := range profile.words {

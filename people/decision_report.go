@@ -106,7 +106,9 @@ func (t *Tenant) DecisionReport(
 
 	var answers []Answer
 	question := &consentv1.ExplainRequest{
-		Subject: id, Permissions: []string{permission}, Consistency: t.Consistency,
+		Subject:       id,
+		Permissions:   []string{permission},
+		Consistency:   t.Consistency,
 		WithLinkedIds: true,
 	}
 	if report.IsNow {

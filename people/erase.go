@@ -51,7 +51,8 @@ var (
 		Law:    "Art. 17(3)(b), 21(3) GDPR",
 	}
 	keptCalls = Kept{
-		Reason: "proofs of consent to marketing calls", Law: "Art. 17(3)(b) GDPR, Sec. 7a UWG",
+		Reason: "proofs of consent to marketing calls",
+		Law:    "Art. 17(3)(b) GDPR, Sec. 7a UWG",
 	}
 	keptProofs = Kept{
 		Reason: "proofs of consent, against claims about earlier messages",
@@ -116,7 +117,9 @@ func (t *Tenant) receipts(
 	receipts := make([]Receipt, len(before))
 	for i, erasure := range r.GetEvents() {
 		receipts[i] = Receipt{
-			Subject: erasure.GetSubject(), Erased: map[string]int{}, Kept: []Kept{},
+			Subject:   erasure.GetSubject(),
+			Erased:    map[string]int{},
+			Kept:      []Kept{},
 			LinkedIDs: otherIDs(histories, linksOf(histories[i])),
 			AgeErased: isChild(before[i].facts, now) && !isChild(after[i].facts, now),
 		}

@@ -184,10 +184,14 @@ func (t *Tenant) Answers(
 		}
 
 		answers = append(answers, Answer{
-			Permission: e.GetPermission(), Usual: e.GetAnswer(), Widest: other.GetAnswer(),
-			Hindsight: e.GetInHindsight(), WidestHindsight: other.GetInHindsight(),
-			Linked: e.GetAllowedLinked(), WidestLinked: other.GetAllowedLinked(),
-			KnowsLinked: first.GetWithLinkedIds() && second.GetWithLinkedIds(),
+			Permission:      e.GetPermission(),
+			Usual:           e.GetAnswer(),
+			Widest:          other.GetAnswer(),
+			Hindsight:       e.GetInHindsight(),
+			WidestHindsight: other.GetInHindsight(),
+			Linked:          e.GetAllowedLinked(),
+			WidestLinked:    other.GetAllowedLinked(),
+			KnowsLinked:     first.GetWithLinkedIds() && second.GetWithLinkedIds(),
 		})
 	}
 	return answers, version, nil

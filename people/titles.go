@@ -35,8 +35,10 @@ func (l *lazyTitles) get(w *Renderer) *titles {
 // a qualifier.
 func newTitles(w *Renderer) *titles {
 	t := &titles{
-		w: w, purposes: map[string]string{}, permissions: map[string]string{},
-		taken: map[string]bool{},
+		w:           w,
+		purposes:    map[string]string{},
+		permissions: map[string]string{},
+		taken:       map[string]bool{},
 	}
 	if w.policy == nil {
 		return t

@@ -30,8 +30,10 @@ func (t *Tenant) Similar(ctx context.Context, address string) (similar []string,
 	}
 	for ids := range slices.Chunk(typos(address), perCall) {
 		r := &consentv1.BatchCheckRequest{
-			Tenant: t.Name, Permissions: permissions, Consistency: t.Consistency,
-			Questions: []*consentv1.CheckQuestion{{Subject: address}},
+			Tenant:      t.Name,
+			Permissions: permissions,
+			Consistency: t.Consistency,
+			Questions:   []*consentv1.CheckQuestion{{Subject: address}},
 		}
 		for _, id := range ids {
 			r.Questions = append(r.Questions, &consentv1.CheckQuestion{Subject: id})

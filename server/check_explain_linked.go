@@ -76,7 +76,8 @@ func (x *explainer) allowedLinked(p *consent.Permission) (allowed []*consentv1.L
 
 		if decision.Allowed {
 			allowed = append(allowed, &consentv1.LinkedAnswer{
-				Pseudonym: id.pseudonym.String(), Answer: withoutOutlook(protoAnswer(decision)),
+				Pseudonym: id.pseudonym.String(),
+				Answer:    withoutOutlook(protoAnswer(decision)),
 			})
 		}
 	}

@@ -38,7 +38,8 @@ func (s *clusterService) GetClusterStatus(
 		for _, caller := range s.Callers.List().All() {
 			if !caller.Expires.IsZero() {
 				expiring := &consentv1.ExpiringCaller{
-					Name: caller.Name, Expires: timestamppb.New(caller.Expires),
+					Name:    caller.Name,
+					Expires: timestamppb.New(caller.Expires),
 				}
 				response.ExpiringCallers = append(response.ExpiringCallers, expiring)
 			}

@@ -27,8 +27,11 @@ type clusterIdentity struct {
 
 func newClusterIdentity(o Options) *clusterIdentity {
 	return &clusterIdentity{
-		clusterID: o.ClusterID, records: o.Records, upstream: o.Upstream, nodeID: o.NodeID,
-		instance: rand.Text(),
+		clusterID: o.ClusterID,
+		records:   o.Records,
+		upstream:  o.Upstream,
+		nodeID:    o.NodeID,
+		instance:  rand.Text(),
 	}
 }
 

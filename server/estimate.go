@@ -56,7 +56,9 @@ func protoEstimate(sampled int64, fraction impact.Fraction) *consentv1.Estimate 
 		return nil
 	}
 	return &consentv1.Estimate{
-		SampledSubjects: sampled, SampledFraction: float64(fraction), MayMiss: fraction.MayMiss(),
+		SampledSubjects: sampled,
+		SampledFraction: float64(fraction),
+		MayMiss:         fraction.MayMiss(),
 	}
 }
 

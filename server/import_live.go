@@ -187,7 +187,10 @@ func (s *importSession) personOf(
 	// The subject's record lacks the consents of linked ids. Preview the write to get the full
 	// records of those ids.
 	preview, err := s.Records.Preview(ctx, consent.Write{
-		Tenant: s.tenant, Import: true, Events: []consent.SubjectEvent{*sent}, Compared: named,
+		Tenant:   s.tenant,
+		Import:   true,
+		Events:   []consent.SubjectEvent{*sent},
+		Compared: named,
 	})
 	return record, preview.Records, err
 }

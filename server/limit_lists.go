@@ -32,16 +32,24 @@ const (
 // Limits shared by several lists.
 var (
 	permissionsLimit = listlimit.Limit{
-		Each: checkcore.MaxPermissions, Slack: itemSlack, Remedy: "send several checks",
+		Each:   checkcore.MaxPermissions,
+		Slack:  itemSlack,
+		Remedy: "send several checks",
 	}
 	aliasesLimit = listlimit.Limit{
-		Each: checkcore.MaxAliases, Slack: itemSlack, Remedy: "send only ids of this person",
+		Each:   checkcore.MaxAliases,
+		Slack:  itemSlack,
+		Remedy: "send only ids of this person",
 	}
 	scopeLimit = listlimit.Limit{
-		Each: maxScopeNames, Slack: itemSlack, Remedy: "write several events",
+		Each:   maxScopeNames,
+		Slack:  itemSlack,
+		Remedy: "write several events",
 	}
 	chunkLimit = listlimit.Limit{
-		Each: convert.MaxChunkIDs, Slack: callSlack, Remedy: "split the ids into several messages",
+		Each:   convert.MaxChunkIDs,
+		Slack:  callSlack,
+		Remedy: "split the ids into several messages",
 	}
 	// sanityLimit applies to lists that are short in practice and have no limit in their handler.
 	sanityLimit = listlimit.Limit{Each: 1000, Slack: itemSlack, Remedy: "send fewer"}
@@ -53,12 +61,15 @@ var listLimits = map[protoreflect.FullName]listlimit.Limit{
 	"consent.v1.CheckRequest.also_known_as": aliasesLimit,
 	"consent.v1.Signals.gpp_sid":            sanityLimit,
 	"consent.v1.Signals.vendors": {
-		Each: maxVendors, Total: maxBatchVendors, Slack: itemSlack,
+		Each:   maxVendors,
+		Total:  maxBatchVendors,
+		Slack:  itemSlack,
 		Remedy: "send several checks",
 	},
 
 	"consent.v1.BatchCheckRequest.questions": {
-		Each: checkcore.MaxQuestions, Slack: callSlack,
+		Each:   checkcore.MaxQuestions,
+		Slack:  callSlack,
 		Remedy: "send several batches, or check a segment",
 	},
 	"consent.v1.BatchCheckRequest.permissions": permissionsLimit,
@@ -66,8 +77,10 @@ var listLimits = map[protoreflect.FullName]listlimit.Limit{
 	"consent.v1.CheckQuestion.also_known_as":   aliasesLimit,
 
 	"consent.v1.StreamCheckRequest.also": {
-		Each: convert.MaxStreamQuestions - 1, Total: convert.MaxStreamQuestions - 1,
-		Slack: callSlack, Remedy: "send several messages",
+		Each:   convert.MaxStreamQuestions - 1,
+		Total:  convert.MaxStreamQuestions - 1,
+		Slack:  callSlack,
+		Remedy: "send several messages",
 	},
 	"consent.v1.SubjectList.ids":     chunkLimit,
 	"consent.v1.SubjectList.lengths": chunkLimit,
@@ -75,20 +88,28 @@ var listLimits = map[protoreflect.FullName]listlimit.Limit{
 	"consent.v1.ExplainRequest.permissions":   permissionsLimit,
 	"consent.v1.ExplainRequest.also_known_as": aliasesLimit,
 	"consent.v1.ExplainRequest.suppose": {
-		Each: maxSupposed, Slack: callSlack, Remedy: "send fewer events",
+		Each:   maxSupposed,
+		Slack:  callSlack,
+		Remedy: "send fewer events",
 	},
 	"consent.v1.ExplainRequest.also": {
-		Each: maxExplanations - 1, Total: maxExplanations - 1, Slack: callSlack,
+		Each:   maxExplanations - 1,
+		Total:  maxExplanations - 1,
+		Slack:  callSlack,
 		Remedy: "send several calls",
 	},
 
 	"consent.v1.CompareRequest.decisions": {
-		Each: maxOwnDecisions, Slack: callSlack, Remedy: "send several calls",
+		Each:   maxOwnDecisions,
+		Slack:  callSlack,
+		Remedy: "send several calls",
 	},
 	"consent.v1.OwnDecision.also_known_as": aliasesLimit,
 
 	"consent.v1.WriteEventsRequest.events": {
-		Each: maxEvents, Slack: callSlack, Remedy: "send several calls, or import the events",
+		Each:   maxEvents,
+		Slack:  callSlack,
+		Remedy: "send several calls, or import the events",
 	},
 	"consent.v1.WriteEventsRequest.compared": sanityLimit,
 	"consent.v1.Event.linked":                aliasesLimit,
@@ -98,22 +119,32 @@ var listLimits = map[protoreflect.FullName]listlimit.Limit{
 	"consent.v1.Scope.channels":              scopeLimit,
 
 	"consent.v1.CountRecordsRequest.subjects": {
-		Each: maxCountedIDs, Slack: callSlack, Remedy: "send a sample",
+		Each:   maxCountedIDs,
+		Slack:  callSlack,
+		Remedy: "send a sample",
 	},
 
 	"consent.v1.ImportRows.rows": {
-		Each: maxRows, Slack: callSlack, Remedy: "send several messages",
+		Each:   maxRows,
+		Slack:  callSlack,
+		Remedy: "send several messages",
 	},
 	"consent.v1.ImportRow.events": {
-		Each: consent.MaxRowEvents, Slack: rowSlack, Remedy: "send several rows",
+		Each:   consent.MaxRowEvents,
+		Slack:  rowSlack,
+		Remedy: "send several rows",
 	},
 
 	"consent.v1.JoinClusterRequest.peers": {
-		Each: maxPeers, Slack: callSlack, Remedy: "list fewer replicas",
+		Each:   maxPeers,
+		Slack:  callSlack,
+		Remedy: "list fewer replicas",
 	},
 	"consent.v1.WatchStart.tenants": sanityLimit,
 	"consent.v1.WatchFills.requests": {
-		Each: changefeed.MaxFills, Slack: callSlack, Remedy: "send several messages",
+		Each:   changefeed.MaxFills,
+		Slack:  callSlack,
+		Remedy: "send several messages",
 	},
 }
 

@@ -47,7 +47,9 @@ func NewPeerServer(o PeerServerOptions) (*PeerServer, error) {
 	}
 
 	server, err := peerrpc.NewServer(peerrpc.ServerOptions{
-		Backend: o.Backend, Logger: o.Logger, Registerer: o.Registerer,
+		Backend:    o.Backend,
+		Logger:     o.Logger,
+		Registerer: o.Registerer,
 	})
 	if err != nil {
 		return nil, err

@@ -39,8 +39,11 @@ func (s *recordService) ListEvents(
 	}
 
 	page := consent.HistoryPage{
-		AfterTime: after.OccurredAt, AfterIndex: after.Index, AfterOrdinal: after.Ordinal,
-		Limit: limit, IncludeRetained: r.GetIncludeRetained(),
+		AfterTime:       after.OccurredAt,
+		AfterIndex:      after.Index,
+		AfterOrdinal:    after.Ordinal,
+		Limit:           limit,
+		IncludeRetained: r.GetIncludeRetained(),
 	}
 	events, more, err := s.Records.History(ctx, tenant, subject, page)
 	if err != nil {
@@ -62,7 +65,9 @@ func (s *recordService) ListEvents(
 	if more && len(events) > 0 {
 		last := &events[len(events)-1]
 		response.NextPageToken = convert.HistoryPages.Token(convert.HistoryPosition{
-			OccurredAt: last.Event.OccurredAt, Index: last.Index, Ordinal: last.Ordinal,
+			OccurredAt: last.Event.OccurredAt,
+			Index:      last.Index,
+			Ordinal:    last.Ordinal,
 		})
 	}
 	return response, nil
@@ -164,7 +169,8 @@ func (r *pageRetractions) protoRecordedEvent(
 	}
 	if e.Event.Kind == consent.Retracted {
 		message.Event.Retraction = &consentv1.Retraction{
-			Reason: e.Event.Retraction.Reason, Author: e.Event.Retraction.Author,
+			Reason: e.Event.Retraction.Reason,
+			Author: e.Event.Retraction.Author,
 		}
 	}
 

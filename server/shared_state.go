@@ -62,11 +62,16 @@ func newSharedState(o Options) *sharedState {
 	}
 
 	c.gate = auth.NewGate(auth.Options{
-		Callers: o.Callers, RequireTenant: o.RequireTenant, Capacity: o.MaxInFlight,
-		Logger: o.Logger, Now: o.Now,
+		Callers:       o.Callers,
+		RequireTenant: o.RequireTenant,
+		Capacity:      o.MaxInFlight,
+		Logger:        o.Logger,
+		Now:           o.Now,
 	})
 	c.propagation = propagation.NewWaiter(propagation.Options{
-		State: o.State, Views: c.views, IsSidecar: o.Records == nil,
+		State:     o.State,
+		Views:     c.views,
+		IsSidecar: o.Records == nil,
 	})
 	c.reader = newRecordReader(o, c.views, c.tasks)
 	c.histories = historyReader{records: o.Records, views: c.views}
@@ -75,9 +80,14 @@ func newSharedState(o Options) *sharedState {
 	if o.Upstream != nil {
 		c.Upstream = checkcount.Forwarding(o.Upstream)
 		c.proxy = proxy.New(proxy.Options{
-			Upstream: c.Upstream, PlaintextUpstream: o.PlaintextUpstream,
-			Views: c.views, Gate: c.gate, Propagation: c.propagation, Tasks: c.tasks,
-			Pacer: c.pacer, Now: o.Now,
+			Upstream:          c.Upstream,
+			PlaintextUpstream: o.PlaintextUpstream,
+			Views:             c.views,
+			Gate:              c.gate,
+			Propagation:       c.propagation,
+			Tasks:             c.tasks,
+			Pacer:             c.pacer,
+			Now:               o.Now,
 		})
 	}
 	return c

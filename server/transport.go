@@ -71,8 +71,12 @@ type certsRef = certs.Ref
 // stopped. If a file is unreadable or invalid, the error names the file, the cause and the remedy.
 func NewTLS(o TLSOptions) (*TLS, error) {
 	secured, err := transport.NewTLS(transport.TLSOptions{
-		Cert: o.Cert, Key: o.Key, ClientCA: o.ClientCA, Replicas: o.Replicas,
-		Logger: o.Logger, Now: o.Now,
+		Cert:     o.Cert,
+		Key:      o.Key,
+		ClientCA: o.ClientCA,
+		Replicas: o.Replicas,
+		Logger:   o.Logger,
+		Now:      o.Now,
 	})
 	if err != nil {
 		return nil, err

@@ -103,7 +103,8 @@ func protoComparison(
 	}
 
 	response.Opened = &consentv1.PeopleCount{
-		People: compared.Opened.Number, Refused: compared.Opened.Refused,
+		People:  compared.Opened.Number,
+		Refused: compared.Opened.Refused,
 	}
 	return response
 }
@@ -165,8 +166,10 @@ func otherChecks(
 		after := consent.Decide(p, change.After, q, now)
 		if !slices.Contains(omitted, decisions{before.Allowed, after.Allowed}) {
 			checks = append(checks, &consentv1.ComparedCheck{
-				SubjectType: consentv1.SubjectType(q.SubjectType), SimilarGoods: q.SimilarGoods,
-				Before: protoAnswer(before), After: protoAnswer(after),
+				SubjectType:  consentv1.SubjectType(q.SubjectType),
+				SimilarGoods: q.SimilarGoods,
+				Before:       protoAnswer(before),
+				After:        protoAnswer(after),
 			})
 		}
 	}

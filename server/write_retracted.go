@@ -30,7 +30,9 @@ func (t *writeTenant) newRetractedFinder(
 	result *consent.WriteResult, tenantAfter tenantAfterWrite,
 ) *retractedFinder {
 	return &retractedFinder{
-		histories: t.shared.histories, tenantAfter: tenantAfter, stamp: result.Stamp,
+		histories:   t.shared.histories,
+		tenantAfter: tenantAfter,
+		stamp:       result.Stamp,
 	}
 }
 
@@ -50,7 +52,8 @@ func (f *retractedFinder) among(
 		original := history.originalOf(events[i].Event.Clamped(f.stamp), f.stamp)
 		if history.isRetracted[original.ID()] && !history.hasReplacement(&original) {
 			list = append(list, &consentv1.StillRetracted{
-				Event: uint32(i), OccurredAt: protoevent.Timestamp(original.OccurredAt),
+				Event:      uint32(i),
+				OccurredAt: protoevent.Timestamp(original.OccurredAt),
 			})
 		}
 	}

@@ -50,8 +50,9 @@ func (s *recordService) laterConsents(
 				return list
 			}
 			list = append(list, &consentv1.LaterConsent{
-				Event: uint32(i), Permission: later.Permission,
-				GivenAt: protoevent.Timestamp(later.At),
+				Event:      uint32(i),
+				Permission: later.Permission,
+				GivenAt:    protoevent.Timestamp(later.At),
 			})
 		}
 	}
@@ -111,8 +112,11 @@ func (s *recordService) lacksEventAtItsTime(
 	}
 
 	page := consent.HistoryPage{
-		AfterTime: sent.Event.OccurredAt - 1, AfterIndex: math.MaxUint64,
-		AfterOrdinal: math.MaxUint32, Kind: sent.Event.Kind, Limit: 1,
+		AfterTime:    sent.Event.OccurredAt - 1,
+		AfterIndex:   math.MaxUint64,
+		AfterOrdinal: math.MaxUint32,
+		Kind:         sent.Event.Kind,
+		Limit:        1,
 	}
 	next, _, err := s.Records.History(ctx, tenant, sent.Subject, page)
 	return err == nil && (len(next) == 0 || next[0].Event.OccurredAt != sent.Event.OccurredAt)
@@ -143,7 +147,9 @@ func (t *writeTenant) firstBlockingEvents(
 		event := &events[i]
 		if !named[event.Subject] && isBlocking(*event) {
 			list = append(list, firstBlocking{
-				event: i, subject: event.Subject, changed: t.lastChange(ctx, event.Subject, buf),
+				event:   i,
+				subject: event.Subject,
+				changed: t.lastChange(ctx, event.Subject, buf),
 			})
 		}
 

@@ -273,6 +273,8 @@ func (s *Store) Fill(key Key) consent.FillResult {
 	// each record only once.
 	position.Index = max(position.Index, record.Index())
 	return consent.FillResult{
-		Revision: position, Bucket: key.Bucket(), Record: record.ForDecisions(nil),
+		Revision: position,
+		Bucket:   key.Bucket(),
+		Record:   record.ForDecisions(nil),
 	}
 }

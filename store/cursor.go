@@ -23,7 +23,8 @@ func (c *cursor) scanPrefix(prefix []byte, f func(key, value []byte) error) (err
 
 	if c.iter == nil {
 		bounds := pebble.IterOptions{
-			LowerBound: []byte{c.prefix}, UpperBound: []byte{c.prefix + 1},
+			LowerBound: []byte{c.prefix},
+			UpperBound: []byte{c.prefix + 1},
 		}
 		if c.iter, err = c.from.NewIter(&bounds); err != nil {
 			return fmt.Errorf("%w: %w", ErrLedger, err)

@@ -55,9 +55,13 @@ func (a *eventArena) add(key, value []byte) (*storedEvent, error) {
 func (a *eventArena) decodeRecordings(e *storedEvent, header eventHeader) error {
 	in := readFields(header.recordings)
 	first := recording{
-		importNumber: in.Uvarint(), row: in.Uvarint(),
-		at: e.event.OccurredAt, recordedAt: e.recordedAt,
-		undated: e.event.Undated, stamped: e.event.Stamped, caller: e.caller,
+		importNumber: in.Uvarint(),
+		row:          in.Uvarint(),
+		at:           e.event.OccurredAt,
+		recordedAt:   e.recordedAt,
+		undated:      e.event.Undated,
+		stamped:      e.event.Stamped,
+		caller:       e.caller,
 	}
 
 	isSingle := in.Err == nil && first.importNumber != 0 && len(in.Rest)+len(header.replayed) == 0

@@ -249,7 +249,8 @@ func keepSubmissionHashes(
 
 	// Pass only the added hashes. The record already contains the others, possibly thousands.
 	s.record = s.record.WithErasedForms(consent.FoldContext{
-		Index: txn.index, ErasedForms: func() []consent.ErasedForm { return added },
+		Index:       txn.index,
+		ErasedForms: func() []consent.ErasedForm { return added },
 	})
 }
 

@@ -22,8 +22,11 @@ func (w *eventWriter) foldEvents(linkExists []bool) []consent.Effect {
 		keyed := &events[i]
 		completeEvent(txn, keyed, w.write.isRestored())
 		folds[i] = eventFold{
-			write: w.write, position: i, ordinal: txn.ordinal, sentAt: keyed.Event.OccurredAt,
-			key: keyed.Key,
+			write:    w.write,
+			position: i,
+			ordinal:  txn.ordinal,
+			sentAt:   keyed.Event.OccurredAt,
+			key:      keyed.Key,
 		}
 
 		// Skip duplicate self-links. Other duplicate links are stored again, because a late unlink

@@ -28,7 +28,8 @@ func listImports(
 	from pebble.Reader, tenant string, newest uint64, limit, maxSubjects int,
 ) (imports []consent.ListedImport, err error) {
 	iter, err := from.NewIter(&pebble.IterOptions{
-		LowerBound: []byte{prefixImport}, UpperBound: prefixEnd(importKey(newest)),
+		LowerBound: []byte{prefixImport},
+		UpperBound: prefixEnd(importKey(newest)),
 	})
 	if err != nil {
 		return nil, err

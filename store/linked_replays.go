@@ -389,7 +389,9 @@ func assumedOptOuts(events []consent.Event) (optOuts []consent.Event) {
 	for i := range events {
 		if events[i].Kind == consent.EvidenceAdded {
 			optOuts = append(optOuts, consent.Event{
-				Kind: consent.Withdrawn, OccurredAt: events[i].OccurredAt, Evidence: unknown,
+				Kind:       consent.Withdrawn,
+				OccurredAt: events[i].OccurredAt,
+				Evidence:   unknown,
 			})
 		}
 	}

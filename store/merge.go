@@ -105,7 +105,9 @@ func (m *Merger) Merge(
 		return MergeReport{}, Stats{}, err
 	}
 	from := &replacedState{
-		snapshot: snapshot, tenants: m.source.tenants(), memory: m.source.memory,
+		snapshot:  snapshot,
+		tenants:   m.source.tenants(),
+		memory:    m.source.memory,
 		retention: m.source.retention.Load(),
 	}
 

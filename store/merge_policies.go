@@ -66,7 +66,10 @@ func (m policyMerger) mergePolicy(theirs *consent.Tenant) (_ MergedPolicy, diffe
 	diverges = diverges || own.Version != 0 && k.merge.mayBePurged(theirs.Number)
 
 	merged := MergedPolicy{
-		Tenant: theirs.Name, Source: source.Version, Before: own.Version, After: own.Version,
+		Tenant: theirs.Name,
+		Source: source.Version,
+		Before: own.Version,
+		After:  own.Version,
 	}
 	merged.SkippedBecause, err = m.reasonToSkip(theirs, &source, &own, diverges)
 	if err != nil || merged.SkippedBecause != "" {

@@ -56,7 +56,9 @@ func (s *Store) BeginPurge(tenant TenantRef, commit Committer) error {
 		return nil
 	}
 	return commit(Command{Retention: &retention.Command{
-		Step: retention.BeginPurge, Epoch: tenant.Epoch, Tenant: tenant.Number,
+		Step:   retention.BeginPurge,
+		Epoch:  tenant.Epoch,
+		Tenant: tenant.Number,
 	}})
 }
 

@@ -73,18 +73,23 @@ func (s *Store) startBuilder(replaced *replacedState, plan restorePlan) *restore
 	// The directories have the ledger prefix, so that startup removes them after a crash.
 	newSpool := func(suffix string) *spool.Spool {
 		return spool.New(spool.Options{
-			FS: s.options.FS, Dir: s.dir.ledgerPath(number) + suffix,
-			ChunkBytes: spoolChunkBytes, MemoryBytes: spoolMemoryBytes,
+			FS:          s.options.FS,
+			Dir:         s.dir.ledgerPath(number) + suffix,
+			ChunkBytes:  spoolChunkBytes,
+			MemoryBytes: spoolMemoryBytes,
 		})
 	}
 
 	b := &restoreBuilder{
-		restorePlan: plan, store: s, replaced: replaced, ledgerNumber: number,
-		progress: &restoreProgress{size: plan.size},
-		pieces:   newSpool(".pieces"),
-		writes:   &writeQueue{entries: newSpool(".writes")},
-		built:    make(chan struct{}),
-		done:     make(chan struct{}),
+		restorePlan:  plan,
+		store:        s,
+		replaced:     replaced,
+		ledgerNumber: number,
+		progress:     &restoreProgress{size: plan.size},
+		pieces:       newSpool(".pieces"),
+		writes:       &writeQueue{entries: newSpool(".writes")},
+		built:        make(chan struct{}),
+		done:         make(chan struct{}),
 	}
 	b.ctx, b.cancel = context.WithCancel(context.Background())
 	go b.run()

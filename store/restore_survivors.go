@@ -78,11 +78,17 @@ func (s *Store) newSurvivorKeeper(
 	ctx context.Context, from *replacedState, to *state, plan *restorePlan,
 ) *survivorKeeper {
 	k := &survivorKeeper{
-		from: from, to: to, store: s, index: plan.index, rules: plan.rules,
-		ctx: ctx, loop: s.options.Pacer.Loop(),
-		backupReader: newBackupReader(to.ledger.db),
-		keepBatch:    keepBatch, maxCopiedBytes: maxCopiedBytes,
-		tenants: map[uint32]string{},
+		from:           from,
+		to:             to,
+		store:          s,
+		index:          plan.index,
+		rules:          plan.rules,
+		ctx:            ctx,
+		loop:           s.options.Pacer.Loop(),
+		backupReader:   newBackupReader(to.ledger.db),
+		keepBatch:      keepBatch,
+		maxCopiedBytes: maxCopiedBytes,
+		tenants:        map[uint32]string{},
 	}
 	for name, t := range from.tenants {
 		k.tenants[t.Number] = name
@@ -425,7 +431,9 @@ func (k *survivorKeeper) restoredEventsDuring(chunk []storedEvent) map[consent.E
 // record, so that their replays aren't taken for new consents.
 func (k *survivorKeeper) addLostSubmissions(key Key, s *pendingSubject, tenantName string) {
 	foldCtx := consent.FoldContext{
-		Index: k.index, Rules: k.txn.rulesOf(s), ErasedForms: k.txn.erasedForms(key, s),
+		Index:       k.index,
+		Rules:       k.txn.rulesOf(s),
+		ErasedForms: k.txn.erasedForms(key, s),
 	}
 
 	// If the subject has hashes but isn't in the backup, give it an empty record. Otherwise
@@ -449,10 +457,15 @@ func (k *survivorKeeper) writeSurvivor(
 	txn := k.txn
 
 	k.takeTimesOf(&event, original)
-	w := pendingWrite{original: original, WriteCommand: &WriteCommand{
-		Tenant: tenant, Events: []KeyedEvent{{k.subject, event}}, Import: true,
-		Caller: original.caller,
-	}}
+	w := pendingWrite{
+		original: original,
+		WriteCommand: &WriteCommand{
+			Tenant: tenant,
+			Events: []KeyedEvent{{k.subject, event}},
+			Import: true,
+			Caller: original.caller,
+		},
+	}
 
 	if existing, found := inBackup[original.event.ID()]; found {
 		txn.subject(k.subject).addRecordings(&existing, w.recordings(0, txn.now)...)
@@ -562,8 +575,10 @@ func (k *survivorKeeper) comparePolicies(keep bool) (list []ReplacedPolicy, err 
 		}
 
 		replaced := ReplacedPolicy{
-			Tenant: name, Before: tenant.Policy.Version,
-			Backup: backup.Version, After: backup.Version,
+			Tenant: name,
+			Before: tenant.Policy.Version,
+			Backup: backup.Version,
+			After:  backup.Version,
 		}
 		if keep {
 			if replaced.After, err = k.keepPolicies(name, tenant, &backup, diverges); err != nil {

@@ -113,7 +113,9 @@ func (r *retentionChanges) beginPurge(txn *entryTxn, number uint32) {
 	state.Purged[number] = tenant.Name
 	delete(state.Tenants, number)
 	r.purged = append(r.purged, consent.Tenant{
-		Name: tenant.Name, Number: number, Epoch: txn.meta.epoch,
+		Name:   tenant.Name,
+		Number: number,
+		Epoch:  txn.meta.epoch,
 	})
 }
 

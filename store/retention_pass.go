@@ -94,8 +94,10 @@ func (s *Store) DeleteExpired(ctx context.Context, commit Committer) (deleted in
 			if state, found := states[tenant.Number]; found && retention.IsEnabled(tenant.Policy) {
 				rules[tenant.Number] = retention.NewRules(tenant, state.Clock.Trusted)
 				commands[tenant.Number] = retention.Command{
-					Step: retention.DeleteExpired, Tenant: tenant.Number,
-					Policy: tenant.Policy.Version, Scanned: st.head.Load().Revision.Index,
+					Step:    retention.DeleteExpired,
+					Tenant:  tenant.Number,
+					Policy:  tenant.Policy.Version,
+					Scanned: st.head.Load().Revision.Index,
 				}
 			}
 		}
@@ -124,7 +126,11 @@ type deletionPass struct {
 
 func (s *Store) newDeletionPass(ctx context.Context, st *state, commit Committer) *deletionPass {
 	return &deletionPass{
-		ctx: ctx, store: s, state: st, commit: commit, loop: s.options.Pacer.Loop(),
+		ctx:    ctx,
+		store:  s,
+		state:  st,
+		commit: commit,
+		loop:   s.options.Pacer.Loop(),
 	}
 }
 

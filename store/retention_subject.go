@@ -58,12 +58,15 @@ type deletionReader struct {
 func newDeletionReader(from pebble.Reader) (*deletionReader, error) {
 	r := &deletionReader{}
 	iterators := map[byte]**pebble.Iterator{
-		prefixEvent: &r.events, prefixEvidence: &r.hashes, prefixGap: &r.gaps,
+		prefixEvent:    &r.events,
+		prefixEvidence: &r.hashes,
+		prefixGap:      &r.gaps,
 	}
 	for prefix, iter := range iterators {
 		var err error
 		*iter, err = from.NewIter(&pebble.IterOptions{
-			LowerBound: []byte{prefix}, UpperBound: []byte{prefix + 1},
+			LowerBound: []byte{prefix},
+			UpperBound: []byte{prefix + 1},
 		})
 		if err != nil {
 			return nil, errors.Join(fmt.Errorf("%w: %w", ErrLedger, err), r.close())
@@ -84,7 +87,10 @@ func (r *deletionReader) close() (err error) {
 // read collects the ledger keys of an existing subject.
 func (r *deletionReader) read(key Key, record consent.Record) (*deletedSubject, error) {
 	s := &deletedSubject{
-		key: key, record: record, keys: [][]byte{recordKey(nil, key)}, isPlain: true,
+		key:     key,
+		record:  record,
+		keys:    [][]byte{recordKey(nil, key)},
+		isPlain: true,
 	}
 	if record.HasLinks() {
 		s.keys = append(s.keys, linksKey(nil, key))

@@ -120,7 +120,9 @@ func readTenants(
 			return fmt.Errorf("%w: invalid tenant key %x", ErrLedger, key)
 		}
 		tenant := &consent.Tenant{
-			Name: string(value), Number: binary.BigEndian.Uint32(key[1:]), Epoch: epoch,
+			Name:   string(value),
+			Number: binary.BigEndian.Uint32(key[1:]),
+			Epoch:  epoch,
 		}
 		tenants[tenant.Name] = tenant
 

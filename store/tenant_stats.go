@@ -84,7 +84,10 @@ func (s *Store) AddTenantStats(
 			return err
 		}
 		counter := tenantCounter{
-			stats: stats, tenant: t.Number, subjects: subjects, loop: s.options.Pacer.Loop(),
+			stats:     stats,
+			tenant:    t.Number,
+			subjects:  subjects,
+			loop:      s.options.Pacer.Loop(),
 			histories: chunkReader{from: pinned, long: minSummarized},
 		}
 		now := st.head.Load().Stamp

@@ -156,8 +156,11 @@ func (txn *entryTxn) publish() {
 	txn.retention.publishRecords(st, txn.index)
 
 	head := txn.meta.withBounds(consent.Head{
-		Revision: txn.revision(), Stamp: txn.stamp, Now: txn.now, DueBy: txn.dueBy,
-		Tenants: txn.tenantsAfter(),
+		Revision: txn.revision(),
+		Stamp:    txn.stamp,
+		Now:      txn.now,
+		DueBy:    txn.dueBy,
+		Tenants:  txn.tenantsAfter(),
 	})
 
 	// Make near caches resynchronize, because a migration changes records without a log entry.

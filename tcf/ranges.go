@@ -16,7 +16,9 @@ type rangeReader struct {
 
 func (s *vendorSet) readRanges() rangeReader {
 	return rangeReader{
-		cursor: cursor{segment: s.in, at: s.at}, left: s.ranges, isFibonacci: s.isFibonacci,
+		cursor:      cursor{segment: s.in, at: s.at},
+		left:        s.ranges,
+		isFibonacci: s.isFibonacci,
 	}
 }
 

@@ -106,8 +106,10 @@ func NewRegistry(vendors []Registration) *Registry {
 	}
 
 	r := &Registry{
-		purposes: make([]byBasis, last+1), details: make([]details, last+1),
-		gainers: map[int]*Registration{}, onlyByConsent: allPurposes,
+		purposes:      make([]byBasis, last+1),
+		details:       make([]details, last+1),
+		gainers:       map[int]*Registration{},
+		onlyByConsent: allPurposes,
 	}
 	for i := range vendors {
 		v := &vendors[i]
@@ -131,7 +133,9 @@ func NewRegistry(vendors []Registration) *Registry {
 
 		if gained != 0 {
 			r.gainers[v.ID] = &Registration{
-				Vendor: r.vendor(v.ID), Since: v.Since, FlexibleSince: v.FlexibleSince,
+				Vendor:        r.vendor(v.ID),
+				Since:         v.Since,
+				FlexibleSince: v.FlexibleSince,
 			}
 			r.lastGain = max(r.lastGain, lastGain)
 		}
@@ -158,8 +162,10 @@ func (r *Registry) Lookup(id int) (Registration, bool) {
 
 func (r *Registry) vendor(id int) Vendor {
 	return Vendor{
-		ID: id, Consent: r.purposes[id].consent() & allPurposes,
-		Interest: r.purposes[id].interest() & allPurposes, Flexible: r.details[id].flexible,
+		ID:       id,
+		Consent:  r.purposes[id].consent() & allPurposes,
+		Interest: r.purposes[id].interest() & allPurposes,
+		Flexible: r.details[id].flexible,
 	}
 }
 

@@ -77,9 +77,16 @@ func judgeOne(here, before []outcome, c comparison) row {
 	ratios := ratiosOf(here, c)
 	missing := math.NaN()
 	r := row{
-		name: c.name, allocs: allocs, bytes: bytes, ratio: median(ratios), limit: c.limit,
-		allocsBefore: missing, bytesBefore: missing, ratioBefore: missing, slowdownFactor: missing,
-		verdict: verdictFine,
+		name:           c.name,
+		allocs:         allocs,
+		bytes:          bytes,
+		ratio:          median(ratios),
+		limit:          c.limit,
+		allocsBefore:   missing,
+		bytesBefore:    missing,
+		ratioBefore:    missing,
+		slowdownFactor: missing,
+		verdict:        verdictFine,
 	}
 	if r.ratio > c.limit && fastestRatio(here, c) > c.limit {
 		r.verdict = verdictLimit

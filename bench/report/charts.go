@@ -22,8 +22,12 @@ const (
 // frame returns the size of a chart and the area within its axes, for templates.
 func frame() map[string]float64 {
 	return map[string]float64{
-		"Width": plotWidth, "Height": plotHeight, "Left": plotLeft, "Right": plotRight,
-		"Top": plotTop, "Bottom": plotBottom,
+		"Width":  plotWidth,
+		"Height": plotHeight,
+		"Left":   plotLeft,
+		"Right":  plotRight,
+		"Top":    plotTop,
+		"Bottom": plotBottom,
 	}
 }
 
@@ -68,9 +72,14 @@ func (r *Report) percentileChart() plot {
 		curves = append(curves, curve{name: runName(n), style: lineStyle(n), points: points})
 	}
 
-	x := scale{from: 1, to: rarest, position: math.Log10, text: func(v float64) string {
-		return strconv.FormatFloat(math.Round(1e7*(100-100/v))/1e7, 'f', -1, 64) + " %"
-	}}
+	x := scale{
+		from:     1,
+		to:       rarest,
+		position: math.Log10,
+		text: func(v float64) string {
+			return strconv.FormatFloat(math.Round(1e7*(100-100/v))/1e7, 'f', -1, 64) + " %"
+		},
+	}
 	for _, percentile := range []float64{0, 50, 90, 99, 99.9, 99.99, 99.999, 99.9999, 99.99999} {
 		if v := 100 / (100 - percentile); v <= rarest {
 			x.ticks = append(x.ticks, v)
@@ -162,7 +171,9 @@ func (r *Report) rateOverTime(x scale, seconds float64) plot {
 // plotOverTime returns an empty time series plot for a metric.
 func plotOverTime(figure, title string) plot {
 	return plot{
-		ID: figure + "-over-time", Title: title, XLabel: "seconds after warm-up",
+		ID:     figure + "-over-time",
+		Title:  title,
+		XLabel: "seconds after warm-up",
 	}
 }
 

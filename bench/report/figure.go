@@ -106,7 +106,12 @@ func (r Result) measured(name string) (value float64, unit string, found bool) {
 
 	value, unit = r.Extra[at].Value, r.Extra[at].Unit
 	micros := map[string]float64{ // Unicode has two characters that look like µ
-		"ns": 1e-3, "us": 1, "μs": 1, unitMicros: 1, "ms": 1e3, "s": 1e6,
+		"ns":       1e-3,
+		"us":       1,
+		"μs":       1,
+		unitMicros: 1,
+		"ms":       1e3,
+		"s":        1e6,
 	}
 	if factor, isTime := micros[unit]; isTime {
 		return value * factor, unitMicros, true

@@ -329,8 +329,13 @@ func latencyOf(h *hdrhistogram.Histogram) Latency {
 		return inMicroseconds(h.ValueAtPercentile(percentile))
 	}
 	return Latency{
-		Mean: math.Round(h.Mean()) / perMicro, Max: inMicroseconds(h.Max()),
-		P50: at(50), P90: at(90), P99: at(99), P999: at(99.9), P9999: at(99.99),
+		Mean:  math.Round(h.Mean()) / perMicro,
+		Max:   inMicroseconds(h.Max()),
+		P50:   at(50),
+		P90:   at(90),
+		P99:   at(99),
+		P999:  at(99.9),
+		P9999: at(99.99),
 	}
 }
 

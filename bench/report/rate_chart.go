@@ -45,8 +45,11 @@ func WriteRateChart(w io.Writer, title string, all []RateCurve) error {
 	}
 
 	x := scale{
-		ticks: rates, from: rates[0], to: rates[len(rates)-1],
-		text: FormatNumber, position: math.Log10,
+		ticks:    rates,
+		from:     rates[0],
+		to:       rates[len(rates)-1],
+		text:     FormatNumber,
+		position: math.Log10,
 	}
 
 	const millisecond = 1000

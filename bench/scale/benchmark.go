@@ -37,7 +37,10 @@ func newBenchmark(o options) (*benchmark, error) {
 
 	people := population.Population{Size: o.ids, Sample: o.sample, Now: time.Now()}
 	b := &benchmark{
-		options: o, people: people, sockets: sockets, load: newLoad(people),
+		options:  o,
+		people:   people,
+		sockets:  sockets,
+		load:     newLoad(people),
 		commands: &commands{program: o.program},
 	}
 	_, _ = rand.Read(b.key[:]) // it never fails
@@ -142,8 +145,12 @@ func (b *benchmark) run(ctx context.Context, op operation) (result, error) {
 		return result{}, err
 	}
 	measured := result{
-		name: op.name, note: note, took: took,
-		replicas: meter.stop(), command: b.commands.takeUsage(), calls: b.load.takeCalls(),
+		name:     op.name,
+		note:     note,
+		took:     took,
+		replicas: meter.stop(),
+		command:  b.commands.takeUsage(),
+		calls:    b.load.takeCalls(),
 	}
 
 	measured.calls.lost, err = b.load.countLostWithdrawals(ctx)

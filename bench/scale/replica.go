@@ -36,8 +36,10 @@ type replica struct {
 
 func newReplica(o options, name, sockets string) (*replica, error) {
 	r := &replica{
-		name: name, address: "unix://" + filepath.Join(sockets, name),
-		dir: o.dir, dataDir: filepath.Join(o.dir, name),
+		name:    name,
+		address: "unix://" + filepath.Join(sockets, name),
+		dir:     o.dir,
+		dataDir: filepath.Join(o.dir, name),
 	}
 
 	// Reconnect quickly, because gRPC's default backoff would inflate the measured startup time.
@@ -127,7 +129,9 @@ func (r *replica) check(
 
 	response, err := consentv1.NewPermissionServiceClient(r.conn).Check(ctx,
 		&consentv1.CheckRequest{
-			Subject: id, Permissions: []string{permission}, Consistency: consistency,
+			Subject:     id,
+			Permissions: []string{permission},
+			Consistency: consistency,
 		})
 	if err != nil {
 		return false, err
@@ -147,8 +151,9 @@ func (r *replica) withdraw(ctx context.Context, id string) error {
 
 	_, err := consentv1.NewRecordServiceClient(r.conn).WriteEvents(ctx,
 		&consentv1.WriteEventsRequest{Events: []*consentv1.Event{{
-			Subject: id, Kind: consentv1.EventKind_EVENT_KIND_WITHDRAWN,
-			Scope: &consentv1.Scope{Permissions: []string{population.Ads}},
+			Subject: id,
+			Kind:    consentv1.EventKind_EVENT_KIND_WITHDRAWN,
+			Scope:   &consentv1.Scope{Permissions: []string{population.Ads}},
 		}}})
 	return err
 }
@@ -158,7 +163,8 @@ func (r *replica) countAllowed(ctx context.Context, ids []string) (allowed int, 
 	const batchSize = 5_000
 	for batch := range slices.Chunk(ids, batchSize) {
 		request := &consentv1.BatchCheckRequest{
-			Permissions: []string{population.Ads}, Consistency: fullyConsistent,
+			Permissions: []string{population.Ads},
+			Consistency: fullyConsistent,
 		}
 		for _, id := range batch {
 			request.Questions = append(request.Questions, &consentv1.CheckQuestion{Subject: id})

@@ -68,15 +68,18 @@ func openPublisher(o options) (*publisher, error) {
 		return nil, err
 	}
 	p := &publisher{
-		store: s, idsPerDay: o.ids / o.days, now: start,
-		random: rand.New(rand.NewPCG(1, 0)),
+		store:     s,
+		idsPerDay: o.ids / o.days,
+		now:       start,
+		random:    rand.New(rand.NewPCG(1, 0)),
 	}
 
 	for _, command := range []store.Command{
 		{TermStart: &store.TermStart{Term: 1, Epoch: 1, Bound: 2 * time.Second}},
 		{Policy: &store.PolicyCommand{
-			Tenant: tenant, RequestID: p.requestID(),
-			Document: fmt.Appendf(nil, policyFormat, o.days-1, o.days),
+			Tenant:    tenant,
+			RequestID: p.requestID(),
+			Document:  fmt.Appendf(nil, policyFormat, o.days-1, o.days),
 		}},
 	} {
 		if err := p.commit(command); err != nil {
@@ -125,10 +128,16 @@ func (p *publisher) drawEvents() (events []store.KeyedEvent) {
 
 	for range p.idsPerDay {
 		key := store.Key{p.random.Uint64(), p.random.Uint64()}
-		click := consent.Event{Kind: consent.Granted, Scope: banner, Evidence: consent.Evidence{
-			NoticeVersion: 3, Method: consent.MethodBanner, Source: "www",
-			Reference: fmt.Sprintf("clicks/%016x", p.random.Uint64()),
-		}}
+		click := consent.Event{
+			Kind:  consent.Granted,
+			Scope: banner,
+			Evidence: consent.Evidence{
+				NoticeVersion: 3,
+				Method:        consent.MethodBanner,
+				Source:        "www",
+				Reference:     fmt.Sprintf("clicks/%016x", p.random.Uint64()),
+			},
+		}
 
 		switch percentile := p.random.IntN(100); {
 		case percentile < 30:

@@ -81,8 +81,9 @@ func New(policy string) (_ *Server, err error) {
 		return nil, err
 	}
 	if _, _, err := s.node.PutPolicy(ctx, consent.PolicyPut{
-		Tenant: "default", RequestID: consent.RequestID(uuid.Must(uuid.NewV7())),
-		Document: []byte(policy),
+		Tenant:    "default",
+		RequestID: consent.RequestID(uuid.Must(uuid.NewV7())),
+		Document:  []byte(policy),
 	}); err != nil {
 		return nil, err
 	}
@@ -97,9 +98,14 @@ func New(policy string) (_ *Server, err error) {
 	}
 
 	if s.server, err = server.New(server.Options{
-		State: s.node, Records: s.node, Policies: s.node, Cluster: s.node, Watching: s.node,
-		Ready: s.node.Ready, Logger: slog.New(slog.DiscardHandler),
-		HTTP: &server.HTTPOptions{Listener: web},
+		State:    s.node,
+		Records:  s.node,
+		Policies: s.node,
+		Cluster:  s.node,
+		Watching: s.node,
+		Ready:    s.node.Ready,
+		Logger:   slog.New(slog.DiscardHandler),
+		HTTP:     &server.HTTPOptions{Listener: web},
 	}); err != nil {
 		return nil, errors.Join(err, api.Close(), web.Close())
 	}

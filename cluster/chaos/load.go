@@ -118,7 +118,9 @@ type caller struct {
 
 func (l *Load) caller(number int, kind byte) *caller {
 	return &caller{
-		Load: l, name: fmt.Sprintf("%c%d", kind, number), rng: rand.New(rand.NewPCG(
+		Load: l,
+		name: fmt.Sprintf("%c%d", kind, number),
+		rng: rand.New(rand.NewPCG(
 			l.Seed, uint64(number)<<8|uint64(kind),
 		)),
 	}
@@ -154,7 +156,9 @@ func (c *caller) write(context.Context) {
 		panic(fmt.Errorf("generating a request id: %w", err))
 	}
 	w := Write{
-		Kind: Grant, Subject: c.anySubject(), Reference: fmt.Sprintf("%s-%d", c.name, c.writes),
+		Kind:      Grant,
+		Subject:   c.anySubject(),
+		Reference: fmt.Sprintf("%s-%d", c.name, c.writes),
 		RequestID: consent.RequestID(id),
 	}
 	c.writes++
@@ -163,8 +167,11 @@ func (c *caller) write(context.Context) {
 	}
 
 	o := Op{
-		Kind: w.Kind, Subject: w.Subject, Reference: w.Reference, Call: c.Recorder.Now(),
-		Outcome: NotDone,
+		Kind:      w.Kind,
+		Subject:   w.Subject,
+		Reference: w.Reference,
+		Call:      c.Recorder.Now(),
+		Outcome:   NotDone,
 	}
 	for {
 		var replica Replica
@@ -230,8 +237,17 @@ func (c *caller) ask(q Question) {
 	}
 
 	c.Recorder.Add(Op{
-		Kind: Check, Replica: name, Near: isNear, Subject: q.Subject, Call: call,
-		Return: c.Recorder.Now(), Level: q.Level, Asked: q.Asked,
-		Allowed: reply.Allowed, Age: reply.Age, Revision: reply.Revision, Upto: reply.Upto,
+		Kind:     Check,
+		Replica:  name,
+		Near:     isNear,
+		Subject:  q.Subject,
+		Call:     call,
+		Return:   c.Recorder.Now(),
+		Level:    q.Level,
+		Asked:    q.Asked,
+		Allowed:  reply.Allowed,
+		Age:      reply.Age,
+		Revision: reply.Revision,
+		Upto:     reply.Upto,
 	})
 }

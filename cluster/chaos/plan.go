@@ -33,8 +33,10 @@ func NewPlan(seed uint64, faults []string, count int, window time.Duration) Plan
 	plan := make(Plan, count)
 	for i := range plan {
 		plan[i] = Step{
-			Fault: faults[rng.IntN(len(faults))], At: time.Duration(rng.Int64N(int64(window))),
-			For: window/16 + time.Duration(rng.Int64N(int64(window/2))), Dice: rng.Uint64(),
+			Fault: faults[rng.IntN(len(faults))],
+			At:    time.Duration(rng.Int64N(int64(window))),
+			For:   window/16 + time.Duration(rng.Int64N(int64(window/2))),
+			Dice:  rng.Uint64(),
 		}
 	}
 	slices.SortFunc(plan, func(a, b Step) int { return cmp.Compare(a.At, b.At) })

@@ -37,7 +37,9 @@ func PolicyVersionEvent(
 ) Event {
 	line, _, _ := strings.Cut(document, "\n")
 	return Event{
-		Reference: strings.TrimPrefix(line, referenceMark), Revision: revision, Stamp: stamp,
-		Dated: consent.Time(version),
+		Reference: strings.TrimPrefix(line, referenceMark),
+		Revision:  revision,
+		Stamp:     stamp,
+		Dated:     consent.Time(version),
 	}
 }

@@ -133,10 +133,16 @@ func bid(request []byte, to []bidder) []openrtb2.SeatBid {
 		chosen = found
 	}
 
-	return []openrtb2.SeatBid{{Seat: to[0].Name, Bid: []openrtb2.Bid{{
-		ID: r.ID + "-1", ImpID: r.Imp[0].ID, CrID: kind, Price: chosen.price,
-		AdM: "<p>" + chosen.text + "</p>",
-	}}}}
+	return []openrtb2.SeatBid{{
+		Seat: to[0].Name,
+		Bid: []openrtb2.Bid{{
+			ID:    r.ID + "-1",
+			ImpID: r.Imp[0].ID,
+			CrID:  kind,
+			Price: chosen.price,
+			AdM:   "<p>" + chosen.text + "</p>",
+		}},
+	}}
 }
 
 func adFor(keywords string) (ad, bool) {

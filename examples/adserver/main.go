@@ -94,7 +94,8 @@ func tryCheck(ctx context.Context, consentd *client.Client, bidders []bidder) er
 		return err
 	}
 	results, err := consentd.CheckAll(ctx, client.Question{
-		Subject: "nobody", Signals: &client.Signals{Vendors: vendorsOf(bidders)},
+		Subject: "nobody",
+		Signals: &client.Signals{Vendors: vendorsOf(bidders)},
 	}, permissions...)
 	if err != nil {
 		return err

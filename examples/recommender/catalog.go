@@ -38,8 +38,10 @@ func profileOf(visitor string) offer {
 // pageFor picks products and an ad. It reads the visitor's profile only for allowed purposes.
 func pageFor(visitor string, allowed decision) page {
 	p := page{
-		Title: "bestsellers", Products: everybody.products, Ad: ad{"contextual", everybody.ad},
-		Reasons: allowed.reasons,
+		Title:    "bestsellers",
+		Products: everybody.products,
+		Ad:       ad{"contextual", everybody.ad},
+		Reasons:  allowed.reasons,
 	}
 	if allowed.products {
 		p.Title = "recommended for you"

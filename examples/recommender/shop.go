@@ -42,8 +42,9 @@ func check(ctx context.Context, c consentd, visitor string) decision {
 		return decision{reasons: []string{noAnswer, noAnswer}}
 	}
 	return decision{
-		products: isAllowed(results[0]), ad: isAllowed(results[1]),
-		reasons: []string{reasonOf(results[0]), reasonOf(results[1])},
+		products: isAllowed(results[0]),
+		ad:       isAllowed(results[1]),
+		reasons:  []string{reasonOf(results[0]), reasonOf(results[1])},
 	}
 }
 
@@ -102,9 +103,13 @@ func saveAnswer(w http.ResponseWriter, r *http.Request, c consentd) {
 	}
 
 	form := client.Form{
-		Subject: visitor, Choices: map[string]bool{}, SubmittedAt: time.Now(),
-		Method: "web_form", Source: "privacy page", NoticeVersion: noticeVersion,
-		Reference: "forms/" + rand.Text(), // a real shop stores the form under this reference
+		Subject:       visitor,
+		Choices:       map[string]bool{},
+		SubmittedAt:   time.Now(),
+		Method:        "web_form",
+		Source:        "privacy page",
+		NoticeVersion: noticeVersion,
+		Reference:     "forms/" + rand.Text(), // a real shop stores the form under this reference
 	}
 	for _, permission := range permissions {
 		form.Choices[permission] = answer == "yes"

@@ -123,8 +123,10 @@ func (s *Set) limitingCertificate(
 		intermediates.AddCert(certificate)
 	}
 	chains, err := chain[0].Verify(x509.VerifyOptions{
-		Roots: s.Authorities, Intermediates: intermediates, KeyUsages: []x509.ExtKeyUsage{use},
-		CurrentTime: s.now(),
+		Roots:         s.Authorities,
+		Intermediates: intermediates,
+		KeyUsages:     []x509.ExtKeyUsage{use},
+		CurrentTime:   s.now(),
 	})
 	for _, verified := range chains {
 		if c := firstToExpire(verified); latest == nil || c.NotAfter.After(latest.NotAfter) {

@@ -265,7 +265,10 @@ func (c *Column) isSerial(n number) bool {
 // unixUnits maps a Unix timestamp's digit count to its unit. The counts are valid from 2001 to
 // 2286.
 var unixUnits = map[int]time.Duration{
-	10: time.Second, 13: time.Millisecond, 16: time.Microsecond, 19: time.Nanosecond,
+	10: time.Second,
+	13: time.Millisecond,
+	16: time.Microsecond,
+	19: time.Nanosecond,
 }
 
 func (c *Column) readNumber(n number) (Time, error) {

@@ -44,7 +44,8 @@ func (s *Server) serveList(ctx context.Context, conn *Conn) error {
 	defer cancel()
 	stream := &listStream{
 		serverStream: serverStream{conn: conn, ctx: callCtx},
-		codec:        s.ListCodec, unread: request[1:],
+		codec:        s.ListCodec,
+		unread:       request[1:],
 	}
 	err := s.CallList(stream)
 

@@ -113,9 +113,12 @@ func (fs ManifestFS) Create(name string, category vfs.DiskWriteCategory) (vfs.Fi
 	if err != nil || !strings.HasPrefix(fs.PathBase(name), "MANIFEST-") {
 		return f, err
 	}
-	return &manifestFile{File: f, syncName: func() error {
-		return SyncDir(fs.FS, fs.PathDir(name))
-	}}, nil
+	return &manifestFile{
+		File: f,
+		syncName: func() error {
+			return SyncDir(fs.FS, fs.PathDir(name))
+		},
+	}, nil
 }
 
 func (fs ManifestFS) Unwrap() vfs.FS { return fs.FS }

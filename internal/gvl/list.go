@@ -127,7 +127,9 @@ func readVendor(key string, text json.RawMessage) (entry, error) {
 
 	read := entry{name: printable(v.Name)}
 	read.Vendor = vendorlines.Normalize(tcf.Vendor{
-		ID: v.ID, Consent: tcf.PurposesOf(v.Consent...), Interest: tcf.PurposesOf(v.Interest...),
+		ID:       v.ID,
+		Consent:  tcf.PurposesOf(v.Consent...),
+		Interest: tcf.PurposesOf(v.Interest...),
 		Flexible: tcf.PurposesOf(v.Flexible...),
 	})
 	if v.Deleted == "" {

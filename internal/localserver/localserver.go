@@ -36,7 +36,10 @@ type Process struct {
 // New returns an unstarted process that logs to a file in dir.
 func New(dir, name, program string, args ...string) *Process {
 	return &Process{
-		Name: name, Program: program, Args: args, LogFile: filepath.Join(dir, name+".log"),
+		Name:    name,
+		Program: program,
+		Args:    args,
+		LogFile: filepath.Join(dir, name+".log"),
 	}
 }
 

@@ -40,8 +40,11 @@ type Change struct {
 // policy, which only adds permissions.
 func Compare(before, after *consent.Policy) *Diff {
 	d := &Diff{
-		Added: namesOnlyIn(after, before), Removed: namesOnlyIn(before, after),
-		Settings: []Change{}, before: before, after: after,
+		Added:    namesOnlyIn(after, before),
+		Removed:  namesOnlyIn(before, after),
+		Settings: []Change{},
+		before:   before,
+		after:    after,
 	}
 	d.AllowedWithoutRecord, d.DeniedWithoutRecord = impact.WithoutRecord(before, after)
 	if before == nil {

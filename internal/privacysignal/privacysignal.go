@@ -272,8 +272,10 @@ func (a *Answers) findOwnVendor(
 
 	entry, _ := p.Vendors.Lookup(p.TCF.Vendor)
 	entry.Vendor = tcf.Vendor{
-		ID: p.TCF.Vendor, Consent: tcf.Purposes(p.TCF.Consent),
-		Interest: tcf.Purposes(p.TCF.Interest), Flexible: tcf.Purposes(p.TCF.Flexible),
+		ID:       p.TCF.Vendor,
+		Consent:  tcf.Purposes(p.TCF.Consent),
+		Interest: tcf.Purposes(p.TCF.Interest),
+		Flexible: tcf.Purposes(p.TCF.Flexible),
 	}
 	return a.withoutLaterGains(answer, &entry, permission)
 }
@@ -322,14 +324,20 @@ func (a *Answers) find(r *consent.TCF, permission *consent.Permission, now time.
 			return f
 		}
 		if a.hasCanada && !a.isAllowedInCanada(r, permission) {
-			return verdict{signal: consent.Signal{Kind: consent.SignalObjected},
-				cause: optedOut, section: tcf.SectionCanada}
+			return verdict{
+				signal:  consent.Signal{Kind: consent.SignalObjected},
+				cause:   optedOut,
+				section: tcf.SectionCanada,
+			}
 		}
 	}
 
 	if a.gppErr != nil {
-		return verdict{signal: consent.Signal{Kind: consent.SignalInvalid}, cause: unreadable,
-			err: a.gppErr}
+		return verdict{
+			signal: consent.Signal{Kind: consent.SignalInvalid},
+			cause:  unreadable,
+			err:    a.gppErr,
+		}
 	}
 	return answer
 }

@@ -59,8 +59,11 @@ func EvidenceOf(s *wire.Signals) (Evidence, error) {
 	// Ignore base64 padding, which some pages append.
 	sum := sha256.Sum256([]byte(strings.ReplaceAll(text, "=", "")))
 	return Evidence{
-		TCString: text, At: answers.Updated(), Expiry: answers.Expiry(),
-		Source: SourceTCF + strconv.Itoa(cmp), Reference: "sha256:" + hex.EncodeToString(sum[:]),
+		TCString:  text,
+		At:        answers.Updated(),
+		Expiry:    answers.Expiry(),
+		Source:    SourceTCF + strconv.Itoa(cmp),
+		Reference: "sha256:" + hex.EncodeToString(sum[:]),
 	}, nil
 }
 

@@ -517,7 +517,9 @@ func (a *Answers) findStrictest(
 // findVendor is like find, but for a third-party vendor.
 func (a *Answers) findVendor(v tcf.Vendor, permission *consent.Permission, now time.Time) verdict {
 	r := consent.TCF{
-		Vendor: v.ID, Consent: uint32(v.Consent), Interest: uint32(v.Interest),
+		Vendor:   v.ID,
+		Consent:  uint32(v.Consent),
+		Interest: uint32(v.Interest),
 		Flexible: uint32(v.Flexible),
 	}
 	return a.find(&r, permission, now)

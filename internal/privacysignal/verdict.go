@@ -84,8 +84,11 @@ func (s *tcString) find(r *consent.TCF, permission *consent.Permission, now time
 	case !s.given, permission.TCF == 0 && !permission.NeedsDeviceConsent():
 		return verdict{}
 	case s.err != nil:
-		return verdict{signal: consent.Signal{Kind: consent.SignalInvalid}, cause: unreadable,
-			err: s.err}
+		return verdict{
+			signal: consent.Signal{Kind: consent.SignalInvalid},
+			cause:  unreadable,
+			err:    s.err,
+		}
 	case permission.TCF == 0:
 		return s.readDeviceRefusal(r)
 	case r.Publisher && !slices.Contains(permission.Bases, consent.BasisLegitimateInterest):
@@ -106,8 +109,12 @@ const deviceAccess = 1
 // verdict. It is used for permissions without the tcf key, which a TC string can deny but never
 // allow.
 func (s *tcString) readDeviceRefusal(r *consent.TCF) verdict {
-	refusal := verdict{signal: consent.Signal{Kind: consent.SignalRefused}, cause: notAllowed,
-		purpose: deviceAccess, basis: tcf.Refused}
+	refusal := verdict{
+		signal:  consent.Signal{Kind: consent.SignalRefused},
+		cause:   notAllowed,
+		purpose: deviceAccess,
+		basis:   tcf.Refused,
+	}
 	vendor := tcf.Vendor{ID: r.Vendor, Consent: tcf.PurposesOf(deviceAccess)}
 
 	switch {
@@ -140,8 +147,10 @@ func (s *tcString) read(r *consent.TCF, purposes uint32, now time.Time) verdict 
 	}
 
 	answer := verdict{
-		signal: consent.Signal{Kind: deciding.kind}, cause: cmp.Or(deciding.cause, byInterest),
-		purpose: deciding.purpose, basis: deciding.basis,
+		signal:  consent.Signal{Kind: deciding.kind},
+		cause:   cmp.Or(deciding.cause, byInterest),
+		purpose: deciding.purpose,
+		basis:   deciding.basis,
 	}
 	if answer.denies() {
 		return answer
@@ -226,7 +235,9 @@ func (s *tcString) basisFor(r *consent.TCF, purpose int) tcf.Basis {
 	}
 
 	vendor := tcf.Vendor{
-		ID: r.Vendor, Consent: tcf.Purposes(r.Consent), Interest: tcf.Purposes(r.Interest),
+		ID:       r.Vendor,
+		Consent:  tcf.Purposes(r.Consent),
+		Interest: tcf.Purposes(r.Interest),
 		Flexible: tcf.Purposes(r.Flexible),
 	}
 	basis := s.VendorBasis(&vendor, purpose)
@@ -247,8 +258,11 @@ func (s *tcString) limit(answer verdict, now time.Time) verdict {
 	case errors.Is(err, tcf.ErrTooOld):
 		return verdict{cause: invalid, err: err}
 	case err != nil:
-		answer = verdict{signal: consent.Signal{Kind: consent.SignalInvalid}, cause: invalid,
-			err: err}
+		answer = verdict{
+			signal: consent.Signal{Kind: consent.SignalInvalid},
+			cause:  invalid,
+			err:    err,
+		}
 		if errors.Is(err, tcf.ErrFuture) {
 			answer.signal.Until = consent.TimeOf(updated.Add(-tcf.MaxLead))
 		}

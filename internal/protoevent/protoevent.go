@@ -67,8 +67,10 @@ func eventAsSent(e *consentv1.Event) consent.Event {
 			Reference:     evidence.GetReference(),
 		},
 		Terms: consent.Terms{
-			Explicit: terms.GetExplicit(), OverridesRestriction: terms.GetOverridesRestriction(),
-			ValidFrom: Time(terms.GetValidFrom()), ExpiresAt: Time(terms.GetExpiresAt()),
+			Explicit:             terms.GetExplicit(),
+			OverridesRestriction: terms.GetOverridesRestriction(),
+			ValidFrom:            Time(terms.GetValidFrom()),
+			ExpiresAt:            Time(terms.GetExpiresAt()),
 		},
 		Objection:      consent.ObjectionKind(e.GetObjection()),
 		GrantAt:        Time(e.GetGrantAt()),
@@ -84,10 +86,14 @@ func eventAsSent(e *consentv1.Event) consent.Event {
 	}
 
 	event.Attributes = consent.Attributes{
-		BirthDate: Date(a.BirthDate), LastSale: Date(a.LastSale),
-		GuardianAuthorised: a.GuardianAuthorised, AddressFromSale: a.AddressFromSale,
-		OptOutNoticeGiven: a.OptOutNoticeGiven, ContractActive: a.ContractActive,
-		Business: a.Business, Relationship: consent.Relationship(a.GetRelationship()),
+		BirthDate:          Date(a.BirthDate),
+		LastSale:           Date(a.LastSale),
+		GuardianAuthorised: a.GuardianAuthorised,
+		AddressFromSale:    a.AddressFromSale,
+		OptOutNoticeGiven:  a.OptOutNoticeGiven,
+		ContractActive:     a.ContractActive,
+		Business:           a.Business,
+		Relationship:       consent.Relationship(a.GetRelationship()),
 	}
 
 	if country := a.GetCountry(); a.Country != nil {
@@ -157,14 +163,19 @@ func Message(e *consent.Event) *consentv1.Event {
 	}
 	if p := e.Evidence; p != (consent.Evidence{}) {
 		event.Evidence = &consentv1.Evidence{
-			NoticeVersion: p.NoticeVersion, NoticeHash: []byte(p.NoticeHash),
-			Method: consentv1.Method(p.Method), Source: p.Source, Reference: p.Reference,
+			NoticeVersion: p.NoticeVersion,
+			NoticeHash:    []byte(p.NoticeHash),
+			Method:        consentv1.Method(p.Method),
+			Source:        p.Source,
+			Reference:     p.Reference,
 		}
 	}
 	if t := e.Terms; t != (consent.Terms{}) {
 		event.Terms = &consentv1.GrantTerms{
-			Explicit: t.Explicit, OverridesRestriction: t.OverridesRestriction,
-			ValidFrom: Timestamp(t.ValidFrom), ExpiresAt: Timestamp(t.ExpiresAt),
+			Explicit:             t.Explicit,
+			OverridesRestriction: t.OverridesRestriction,
+			ValidFrom:            Timestamp(t.ValidFrom),
+			ExpiresAt:            Timestamp(t.ExpiresAt),
 		}
 	}
 	return event

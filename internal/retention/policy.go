@@ -37,7 +37,8 @@ func (t Tenant) CheckPolicy(next *consent.Tenant, document []byte, current *cons
 		for _, p := range affected(trace) {
 			trace.Newest = newest[p]
 			fault := consent.Fault{
-				Path: "purposes." + p.Purpose, Message: t.conflict(trace, p, current),
+				Path:    "purposes." + p.Purpose,
+				Message: t.conflict(trace, p, current),
 			}
 			if fault.Message != "" && !slices.Contains(faults, fault) {
 				faults = append(faults, fault)

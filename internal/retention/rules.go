@@ -52,8 +52,10 @@ func ShortestPeriod(p *consent.Policy) (shortest consent.Time) {
 // ahead of the true time.
 func NewRules(tenant *consent.Tenant, now consent.Time) *Rules {
 	return &Rules{
-		tenant: tenant, now: now, shortest: ShortestPeriod(tenant.Policy),
-		periods: map[ruleKey]consent.Time{},
+		tenant:   tenant,
+		now:      now,
+		shortest: ShortestPeriod(tenant.Policy),
+		periods:  map[ruleKey]consent.Time{},
 	}
 }
 

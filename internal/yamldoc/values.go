@@ -310,8 +310,14 @@ const (
 
 // durationUnits maps each unit to milliseconds. Months are fixed at 30 days and years at 365, so
 // that durations are deterministic and independent of the calendar.
-var durationUnits = map[string]int64{"min": minute, "h": hour, "d": day, "w": 7 * day,
-	"mo": 30 * day, "y": 365 * day}
+var durationUnits = map[string]int64{
+	"min": minute,
+	"h":   hour,
+	"d":   day,
+	"w":   7 * day,
+	"mo":  30 * day,
+	"y":   365 * day,
+}
 
 // Duration reads a duration in milliseconds, such as 90d; "none" is 0.
 func (f *Faults) Duration(n Node) (int64, bool) {

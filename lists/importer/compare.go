@@ -51,8 +51,11 @@ func Compare(
 	visit func(*lists.Row),
 ) (*Changes, error) {
 	c := &comparison{
-		server: server, options: o,
-		seen: idSet{}, personOf: map[string]string{}, changed: map[string]*changedPeople{},
+		server:   server,
+		options:  o,
+		seen:     idSet{},
+		personOf: map[string]string{},
+		changed:  map[string]*changedPeople{},
 	}
 	err := c.run(ctx, list, visit)
 	c.incomplete = c.incomplete || err != nil
@@ -153,7 +156,10 @@ func (c *comparison) ask(ctx context.Context) error {
 	}
 
 	reply, err := c.server.Write(ctx, &consentv1.WriteEventsRequest{
-		Tenant: c.options.Tenant, Events: c.events, ValidateOnly: true, Compare: true,
+		Tenant:       c.options.Tenant,
+		Events:       c.events,
+		ValidateOnly: true,
+		Compare:      true,
 	})
 	if err != nil && !errors.Is(err, client.ErrInvalid) {
 		return err
@@ -206,7 +212,9 @@ func (c *comparison) count(person, id string, answer *consentv1.ComparedAnswer) 
 func (c *comparison) result() *Changes {
 	slices.Sort(c.blocked)
 	changes := &Changes{
-		Permissions: []Change{}, Incomplete: c.incomplete, Blocked: slices.Compact(c.blocked),
+		Permissions: []Change{},
+		Incomplete:  c.incomplete,
+		Blocked:     slices.Compact(c.blocked),
 	}
 
 	for _, name := range slices.Sorted(maps.Keys(c.changed)) {

@@ -162,17 +162,23 @@ func Import(
 	visit func(*Summary, *Row),
 ) (*Summary, error) {
 	list.KeepDenials((&people.Tenant{Client: server, Name: o.Tenant}).HeldDenials(ctx))
-	r := &run{list: list, o: o, visit: visit, summary: &Summary{
-		Counts:   Counts{ByReason: map[string]int{}},
-		Contents: Contents{Events: map[string]int{}, OtherChannels: map[string]int{}},
-	}}
+	r := &run{
+		list:  list,
+		o:     o,
+		visit: visit,
+		summary: &Summary{
+			Counts:   Counts{ByReason: map[string]int{}},
+			Contents: Contents{Events: map[string]int{}, OtherChannels: map[string]int{}},
+		},
+	}
 	if table := list.Unclear(); table != nil {
 		return r.summary, table
 	}
 
 	var failed error
 	for reply, err := range server.Import(ctx, r.rows, client.ImportOptions{
-		ValidateOnly: o.ValidateOnly, Interrupted: o.Interrupted,
+		ValidateOnly: o.ValidateOnly,
+		Interrupted:  o.Interrupted,
 	}) {
 		if ended, is := errors.AsType[*client.ImportError](err); is {
 			r.summary.Number, ended.Acknowledged = ended.Number, RowOf(ended.Acknowledged)
@@ -249,7 +255,9 @@ func (r *run) countReply(reply *consentv1.ImportEventsResponse) {
 	}
 	for _, result := range reply.GetResults() {
 		r.count(&Row{
-			Row: r.uncounted[0], Effects: result.GetEffects(), Refused: result.GetStatus(),
+			Row:            r.uncounted[0],
+			Effects:        result.GetEffects(),
+			Refused:        result.GetStatus(),
 			StillRetracted: result.GetStillRetracted(),
 		})
 		r.uncounted = r.uncounted[1:]

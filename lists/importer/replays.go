@@ -71,8 +71,11 @@ func (r *Replays) Add(row *Row) {
 		}
 
 		r.all = append(r.all, replay{
-			subject: strings.Clone(event.GetSubject()), optOut: r.template(event, isUnchanged),
-			file: row.File, line: row.Line, row: row.Number,
+			subject: strings.Clone(event.GetSubject()),
+			optOut:  r.template(event, isUnchanged),
+			file:    row.File,
+			line:    row.Line,
+			row:     row.Number,
 		})
 	}
 }
@@ -92,8 +95,10 @@ func isUndatedOptOut(e *consentv1.Event) bool {
 // event keeps its time, because the list may rightly be dated before a newer consent.
 func (r *Replays) template(event *consentv1.Event, isUnchanged bool) *consentv1.Event {
 	optOut := &consentv1.Event{
-		Kind: event.GetKind(), Scope: event.GetScope(), Objection: event.GetObjection(),
-		Evidence: &consentv1.Evidence{Method: event.GetEvidence().GetMethod()},
+		Kind:      event.GetKind(),
+		Scope:     event.GetScope(),
+		Objection: event.GetObjection(),
+		Evidence:  &consentv1.Evidence{Method: event.GetEvidence().GetMethod()},
 	}
 	if !isUnchanged {
 		optOut.OccurredAt = event.GetOccurredAt()
@@ -142,8 +147,10 @@ func (r *Replays) Check(
 		return nil, nil
 	}
 	return &IgnoredOptOuts{
-		Allowed: countRows(allowed), Unchecked: countRows(unchecked),
-		File: reported[0].file, Line: reported[0].line,
+		Allowed:   countRows(allowed),
+		Unchecked: countRows(unchecked),
+		File:      reported[0].file,
+		Line:      reported[0].line,
 	}, err
 }
 

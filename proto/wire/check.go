@@ -60,9 +60,14 @@ func (q *Question) Message() *consentv1.CheckRequest {
 		return q.Whole
 	}
 	return &consentv1.CheckRequest{
-		Tenant: q.Tenant, Subject: q.Subject, Permissions: q.Permissions,
-		SubjectType: q.SubjectType, SimilarGoods: q.SimilarGoods, Consistency: q.Consistency,
-		AlsoKnownAs: q.AlsoKnownAs, Signals: q.Signals.Message(),
+		Tenant:       q.Tenant,
+		Subject:      q.Subject,
+		Permissions:  q.Permissions,
+		SubjectType:  q.SubjectType,
+		SimilarGoods: q.SimilarGoods,
+		Consistency:  q.Consistency,
+		AlsoKnownAs:  q.AlsoKnownAs,
+		Signals:      q.Signals.Message(),
 	}
 }
 

@@ -30,8 +30,11 @@ func SignalsOf(m *consentv1.Signals) *Signals {
 		return nil
 	}
 	return &Signals{
-		TCString: m.GetTcString(), GPP: m.GetGpp(), GPPSID: m.GetGppSid(), GPC: m.GetGpc(),
-		Vendors: m.GetVendors(),
+		TCString: m.GetTcString(),
+		GPP:      m.GetGpp(),
+		GPPSID:   m.GetGppSid(),
+		GPC:      m.GetGpc(),
+		Vendors:  m.GetVendors(),
 	}
 }
 
@@ -41,7 +44,11 @@ func (s *Signals) Message() *consentv1.Signals {
 		return nil
 	}
 	return &consentv1.Signals{
-		TcString: s.TCString, Gpp: s.GPP, GppSid: s.GPPSID, Gpc: s.GPC, Vendors: s.Vendors,
+		TcString: s.TCString,
+		Gpp:      s.GPP,
+		GppSid:   s.GPPSID,
+		Gpc:      s.GPC,
+		Vendors:  s.Vendors,
 	}
 }
 
@@ -166,8 +173,10 @@ func (c Considered) Ignored(alsoKnownAs []string, s *Signals) (parts []string) {
 func ConsideredOf(m *consentv1.Considered) Considered {
 	return Considered{
 		AlsoKnownAs: m.GetAlsoKnownAs(),
-		TCString:    m.GetTcString(), GPP: m.GetGpp(), GPC: m.GetGpc(),
-		Vendors: m.GetVendors(),
+		TCString:    m.GetTcString(),
+		GPP:         m.GetGpp(),
+		GPC:         m.GetGpc(),
+		Vendors:     m.GetVendors(),
 	}
 }
 
@@ -177,7 +186,10 @@ func (c Considered) Message() *consentv1.Considered {
 		return nil
 	}
 	m := &consentv1.Considered{
-		AlsoKnownAs: c.AlsoKnownAs, TcString: c.TCString, Gpp: c.GPP, Gpc: c.GPC,
+		AlsoKnownAs: c.AlsoKnownAs,
+		TcString:    c.TCString,
+		Gpp:         c.GPP,
+		Gpc:         c.GPC,
 	}
 	if c.Vendors != 0 {
 		m.Vendors = &c.Vendors

@@ -215,7 +215,9 @@ func tokenList(entry *yaml.Node) *yaml.Node {
 			// Move the hash's YAML comment to the new list.
 			only := *value
 			*value = yaml.Node{
-				Kind: yaml.SequenceNode, Style: yaml.FlowStyle, Content: []*yaml.Node{&only},
+				Kind:        yaml.SequenceNode,
+				Style:       yaml.FlowStyle,
+				Content:     []*yaml.Node{&only},
 				LineComment: only.LineComment,
 			}
 			only.LineComment = ""
@@ -357,12 +359,14 @@ func (e *Entry) node(now time.Time) *yaml.Node {
 	}
 	if e.MaxChecksPerSecond != 0 {
 		set("max_checks_per_second", &yaml.Node{
-			Kind: yaml.ScalarNode, Value: strconv.FormatInt(e.MaxChecksPerSecond, 10),
+			Kind:  yaml.ScalarNode,
+			Value: strconv.FormatInt(e.MaxChecksPerSecond, 10),
 		})
 	}
 	if e.Token != "" {
 		set("token_sha256", &yaml.Node{
-			Kind: yaml.SequenceNode, Content: []*yaml.Node{hashNode(e.Token, now, 0)},
+			Kind:    yaml.SequenceNode,
+			Content: []*yaml.Node{hashNode(e.Token, now, 0)},
 		})
 	}
 	return node

@@ -37,7 +37,8 @@ func (r *release) writeArchive(target platform) error {
 	for _, completion := range completions {
 		entries = append(entries, entry{
 			name:   path.Join("completions", completion.file),
-			source: filepath.Join(r.scratch, completion.file), mode: 0o644,
+			source: filepath.Join(r.scratch, completion.file),
+			mode:   0o644,
 		})
 	}
 	for i := range entries {
@@ -65,8 +66,12 @@ func writeTar(w io.Writer, entries []entry, at time.Time) error {
 	archive := tar.NewWriter(w)
 	for _, e := range entries {
 		header := &tar.Header{
-			Name: e.name, Mode: int64(e.mode), ModTime: at, Typeflag: tar.TypeReg,
-			Uid: e.owner, Gid: e.owner,
+			Name:     e.name,
+			Mode:     int64(e.mode),
+			ModTime:  at,
+			Typeflag: tar.TypeReg,
+			Uid:      e.owner,
+			Gid:      e.owner,
 		}
 
 		var content []byte

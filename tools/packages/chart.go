@@ -52,7 +52,9 @@ func (r *release) writeChart() error {
 		}
 		for _, name := range names {
 			entries = append(entries, entry{
-				name: path.Join("consentd", name), source: filepath.Join(folder, name), mode: 0o644,
+				name:   path.Join("consentd", name),
+				source: filepath.Join(folder, name),
+				mode:   0o644,
 			})
 		}
 	}

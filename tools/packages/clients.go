@@ -127,7 +127,9 @@ func (r *release) wheelEntries(entries []entry, info, version string) ([]entry, 
 	}
 
 	entries = append(entries, entry{
-		name: path.Join(info, "LICENSE"), source: filepath.Join(r.root, "LICENSE"), mode: 0o644,
+		name:   path.Join(info, "LICENSE"),
+		source: filepath.Join(r.root, "LICENSE"),
+		mode:   0o644,
 	})
 	if err := errors.Join(
 		add("METADATA", "Metadata-Version: 2.1\nName: consentd\nVersion: "+version+

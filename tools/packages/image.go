@@ -106,14 +106,18 @@ func (r *release) containerConfig(program string) v1.Config {
 	var check *v1.HealthConfig
 	if program != "consentd" {
 		check = &v1.HealthConfig{
-			Test: []string{"CMD", program, "--check-ready"}, Interval: 10 * time.Second,
-			Timeout: 10 * time.Second, StartPeriod: time.Minute,
+			Test:        []string{"CMD", program, "--check-ready"},
+			Interval:    10 * time.Second,
+			Timeout:     10 * time.Second,
+			StartPeriod: time.Minute,
 		}
 	}
 
 	return v1.Config{
-		User: fmt.Sprintf("%d:%[1]d", imageUser), Env: []string{"PATH=/usr/bin"},
-		Entrypoint: []string{program}, WorkingDir: "/var/lib/consentd",
+		User:        fmt.Sprintf("%d:%[1]d", imageUser),
+		Env:         []string{"PATH=/usr/bin"},
+		Entrypoint:  []string{program},
+		WorkingDir:  "/var/lib/consentd",
 		Healthcheck: check,
 		Labels: map[string]string{
 			"org.opencontainers.image.title":    program,

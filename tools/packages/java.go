@@ -39,7 +39,8 @@ func (r *release) writeJavaClient(ctx context.Context) error {
 		license,
 		{ // mvn install:install-file reads the coordinates here
 			name:   "META-INF/maven/io.github.consentd/consentd/pom.xml",
-			source: filepath.Join(r.root, "clients", "java", "pom.xml"), mode: 0o644,
+			source: filepath.Join(r.root, "clients", "java", "pom.xml"),
+			mode:   0o644,
 		},
 	}
 

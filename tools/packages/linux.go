@@ -24,13 +24,21 @@ func (r *release) writePackage(target platform, program, format string) error {
 	}
 
 	info := nfpm.WithDefaults(&nfpm.Info{
-		Name: program, Arch: target.arch, Platform: target.os,
-		Version: r.packageVersion(), VersionSchema: "none", Release: "1",
-		Section: "net", Priority: "optional", Maintainer: "The consentd authors",
-		Homepage: "https://github.com/consentd/consentd", License: "Apache-2.0",
+		Name:          program,
+		Arch:          target.arch,
+		Platform:      target.os,
+		Version:       r.packageVersion(),
+		VersionSchema: "none",
+		Release:       "1",
+		Section:       "net",
+		Priority:      "optional",
+		Maintainer:    "The consentd authors",
+		Homepage:      "https://github.com/consentd/consentd",
+		License:       "Apache-2.0",
 		Description: "consent service\n" +
 			"Answers whether a purpose may be pursued for a person over a channel, and why.",
-		MTime: r.time, DisableGlobbing: true,
+		MTime:           r.time,
+		DisableGlobbing: true,
 	})
 	info.RPM.BuildHost = "localhost"
 	info.Contents = r.contentsOf(target, program, format)
@@ -60,8 +68,10 @@ func (r *release) writePackage(target platform, program, format string) error {
 func (r *release) contentsOf(target platform, program, format string) (contents files.Contents) {
 	add := func(source, destination, kind string, mode fs.FileMode) {
 		contents = append(contents, &files.Content{
-			Source: source, Destination: destination, Type: kind,
-			FileInfo: &files.ContentFileInfo{Mode: mode, MTime: r.time},
+			Source:      source,
+			Destination: destination,
+			Type:        kind,
+			FileInfo:    &files.ContentFileInfo{Mode: mode, MTime: r.time},
 		})
 	}
 	service := func(folder, unit, settings string) {

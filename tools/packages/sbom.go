@@ -55,7 +55,9 @@ func (r *release) writeBillOfMaterials() error {
 		Metadata   metadata    `json:"metadata"`
 		Components []component `json:"components"`
 	}{
-		Format: "CycloneDX", Spec: "1.6", Version: 1,
+		Format:  "CycloneDX",
+		Spec:    "1.6",
+		Version: 1,
 		Metadata: metadata{r.time.Format(time.RFC3339),
 			newComponent("application", "github.com/consentd/consentd", r.version)},
 	}

@@ -111,9 +111,12 @@ func (v *Visitors) choice(acceptsAll bool) choice {
 func (v *Visitors) Question(subject string, visitor uint64, acceptsAll bool) client.Question {
 	number := base64.RawURLEncoding.EncodeToString(binary.BigEndian.AppendUint64(nil, visitor))
 	return client.Question{
-		Subject: subject, Permission: "ads", AlsoKnownAs: client.NewIDs("cookie-" + number),
+		Subject:     subject,
+		Permission:  "ads",
+		AlsoKnownAs: client.NewIDs("cookie-" + number),
 		Signals: &client.Signals{
-			TCString: personalize(v.choice(acceptsAll).tcString, number), Vendors: v.bidders,
+			TCString: personalize(v.choice(acceptsAll).tcString, number),
+			Vendors:  v.bidders,
 		},
 	}
 }

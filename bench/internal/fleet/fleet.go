@@ -88,7 +88,9 @@ func (f *Fleet) addMember() (err error) {
 	}
 
 	m.near, err = client.NewNearCache(client.NearOptions{
-		Conn: m.conn, MaxBytes: cache.MinBytes, Tenants: []string{f.o.Tenant},
+		Conn:     m.conn,
+		MaxBytes: cache.MinBytes,
+		Tenants:  []string{f.o.Tenant},
 	})
 	if err != nil {
 		_ = m.conn.Close() // fails only if already closed

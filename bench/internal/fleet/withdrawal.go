@@ -97,8 +97,12 @@ type Withdrawal struct {
 // previous withdrawal.
 func (f *Fleet) Track(ended Consent, revision consent.Revision) *Withdrawal {
 	w := &Withdrawal{
-		fleet: f, ended: ended, revision: revision, acknowledged: time.Now(),
-		delays: make([]atomic.Int64, f.Len()), arrived: make(chan struct{}),
+		fleet:        f,
+		ended:        ended,
+		revision:     revision,
+		acknowledged: time.Now(),
+		delays:       make([]atomic.Int64, f.Len()),
+		arrived:      make(chan struct{}),
 	}
 	w.missing.Store(int64(f.Len()))
 

@@ -34,7 +34,9 @@ func StartConsentd(b *testing.B, p *People) Consentd {
 	b.Helper()
 	dir := ShortDir(b)
 	c := Consentd{
-		People: p, Socket: "unix://" + filepath.Join(dir, "s"), Address: testnet.FreeAddress(b),
+		People:  p,
+		Socket:  "unix://" + filepath.Join(dir, "s"),
+		Address: testnet.FreeAddress(b),
 	}
 
 	binary := filepath.Join(dir, "consentd")
@@ -87,15 +89,21 @@ func (c Consentd) writeConsents(b *testing.B) {
 				continue
 			}
 			request.Events = append(request.Events, &consentv1.Event{
-				Subject: c.People.IDs[n], Kind: consentv1.EventKind_EVENT_KIND_GRANTED,
-				OccurredAt: timestamppb.New(at), Scope: scope,
+				Subject:    c.People.IDs[n],
+				Kind:       consentv1.EventKind_EVENT_KIND_GRANTED,
+				OccurredAt: timestamppb.New(at),
+				Scope:      scope,
 				Evidence: &consentv1.Evidence{
-					NoticeVersion: 3, Method: consentv1.Method_METHOD_WEB_FORM, Source: "bench",
-					Reference: "forms/1",
+					NoticeVersion: 3,
+					Method:        consentv1.Method_METHOD_WEB_FORM,
+					Source:        "bench",
+					Reference:     "forms/1",
 				},
 			}, &consentv1.Event{
-				Subject: c.People.IDs[n], Kind: consentv1.EventKind_EVENT_KIND_CONFIRMED,
-				OccurredAt: timestamppb.New(at.Add(time.Minute)), Scope: scope,
+				Subject:    c.People.IDs[n],
+				Kind:       consentv1.EventKind_EVENT_KIND_CONFIRMED,
+				OccurredAt: timestamppb.New(at.Add(time.Minute)),
+				Scope:      scope,
 			})
 		}
 
@@ -116,13 +124,16 @@ func (c Consentd) SDK(b *testing.B, target string, options ...client.Option) Sid
 	}
 	b.Cleanup(sdk.Close)
 	always := context.Background()
-	return Side{AtOnce: 1, Ask: func(_ int, subjects []int, allowed []bool) error {
-		answer, err := sdk.Check(
-			always, client.Question{Subject: c.People.IDs[subjects[0]], Permission: Permission},
-		)
-		allowed[0] = answer.Allowed
-		return err
-	}}
+	return Side{
+		AtOnce: 1,
+		Ask: func(_ int, subjects []int, allowed []bool) error {
+			answer, err := sdk.Check(
+				always, client.Question{Subject: c.People.IDs[subjects[0]], Permission: Permission},
+			)
+			allowed[0] = answer.Allowed
+			return err
+		},
+	}
 }
 
 // Checks wraps the generated gRPC client. All callers share one connection.
@@ -145,42 +156,49 @@ func Dial(tb testing.TB, target string, p *People) Checks {
 // Unary sends one check per call.
 func (c Checks) Unary() Side {
 	ctx := context.Background()
-	return Side{AtOnce: 1, Ask: func(_ int, subjects []int, allowed []bool) error {
-		reply, err := c.Check(ctx, &consentv1.CheckRequest{
-			Subject: c.People.IDs[subjects[0]], Permissions: []string{Permission},
-		})
-		if err != nil {
+	return Side{
+		AtOnce: 1,
+		Ask: func(_ int, subjects []int, allowed []bool) error {
+			reply, err := c.Check(ctx, &consentv1.CheckRequest{
+				Subject:     c.People.IDs[subjects[0]],
+				Permissions: []string{Permission},
+			})
+			if err != nil {
+				return err
+			}
+			allowed[0], err = allows(reply.GetResults())
 			return err
-		}
-		allowed[0], err = allows(reply.GetResults())
-		return err
-	}}
+		},
+	}
 }
 
 // Batch returns a Side that sends BatchCheck calls of the given size.
 func (c Checks) Batch(atOnce int) Side {
 	ctx := context.Background()
-	return Side{AtOnce: atOnce, Ask: func(_ int, subjects []int, allowed []bool) error {
-		request := &consentv1.BatchCheckRequest{Permissions: []string{Permission}}
-		for _, n := range subjects {
-			request.Questions = append(
-				request.Questions, &consentv1.CheckQuestion{Subject: c.People.IDs[n]},
-			)
-		}
-		reply, err := c.BatchCheck(ctx, request)
-		if err != nil {
-			return err
-		}
-		if len(reply.GetItems()) != len(subjects) {
-			return fmt.Errorf("%d items, want %d", len(reply.GetItems()), len(subjects))
-		}
-		for i, item := range reply.GetItems() {
-			if allowed[i], err = allows(item.GetResults()); err != nil {
+	return Side{
+		AtOnce: atOnce,
+		Ask: func(_ int, subjects []int, allowed []bool) error {
+			request := &consentv1.BatchCheckRequest{Permissions: []string{Permission}}
+			for _, n := range subjects {
+				request.Questions = append(
+					request.Questions, &consentv1.CheckQuestion{Subject: c.People.IDs[n]},
+				)
+			}
+			reply, err := c.BatchCheck(ctx, request)
+			if err != nil {
 				return err
 			}
-		}
-		return nil
-	}}
+			if len(reply.GetItems()) != len(subjects) {
+				return fmt.Errorf("%d items, want %d", len(reply.GetItems()), len(subjects))
+			}
+			for i, item := range reply.GetItems() {
+				if allowed[i], err = allows(item.GetResults()); err != nil {
+					return err
+				}
+			}
+			return nil
+		},
+	}
 }
 
 // allows returns the decision of a single-answer response.

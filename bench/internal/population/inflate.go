@@ -39,7 +39,9 @@ var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 // Inflate expands a stopped replica's store from the sample to the full population.
 func (p Population) Inflate(storeDir string, pseudonyms store.Pseudonymizer) (err error) {
 	s, err := store.Open(store.Options{
-		Dir: storeDir, Pseudonyms: pseudonyms, Logger: slog.New(slog.DiscardHandler),
+		Dir:        storeDir,
+		Pseudonyms: pseudonyms,
+		Logger:     slog.New(slog.DiscardHandler),
 	})
 	if err != nil {
 		return err

@@ -150,7 +150,9 @@ func (p Population) events(i int) []*consentv1.Event {
 	drawn := p.person(i)
 	event := func(kind consentv1.EventKind, after time.Duration, names ...string) *consentv1.Event {
 		e := &consentv1.Event{
-			Subject: ID(i), Kind: kind, OccurredAt: timestamppb.New(p.Now.Add(after - drawn.age)),
+			Subject:    ID(i),
+			Kind:       kind,
+			OccurredAt: timestamppb.New(p.Now.Add(after - drawn.age)),
 		}
 		if len(names) > 0 {
 			e.Scope = &consentv1.Scope{Permissions: names}
@@ -158,8 +160,10 @@ func (p Population) events(i int) []*consentv1.Event {
 		return e
 	}
 	proof := &consentv1.Evidence{
-		NoticeVersion: 3, Method: consentv1.Method_METHOD_BANNER, Source: "www",
-		Reference: fmt.Sprintf("clicks/%016x", drawn.reference),
+		NoticeVersion: 3,
+		Method:        consentv1.Method_METHOD_BANNER,
+		Source:        "www",
+		Reference:     fmt.Sprintf("clicks/%016x", drawn.reference),
 	}
 
 	if i%GroupSize == address {

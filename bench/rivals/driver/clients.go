@@ -44,8 +44,10 @@ func (w way) connectToConsentd(ctx context.Context, s setup) (*target, error) {
 	}
 	grant := func(ctx context.Context, ids []string) (int, error) {
 		return 0, c.Grant(ctx, ids[0], &consentv1.Evidence{
-			NoticeVersion: 3, Method: consentv1.Method_METHOD_WEB_FORM, Source: "bench",
-			Reference: "forms/" + ids[0],
+			NoticeVersion: 3,
+			Method:        consentv1.Method_METHOD_WEB_FORM,
+			Source:        "bench",
+			Reference:     "forms/" + ids[0],
 		}, permission)
 	}
 
@@ -136,7 +138,8 @@ func (w way) connectToEtcd(writeTimeout time.Duration) (*target, error) {
 		return len(response.Kvs), nil
 	}
 	return &target{
-		measured: withRetries(put, writeTimeout), readBack: withRetries(get, time.Second),
+		measured: withRetries(put, writeTimeout),
+		readBack: withRetries(get, time.Second),
 	}, nil
 }
 

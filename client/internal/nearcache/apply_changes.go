@@ -254,7 +254,8 @@ func (r *reader) pong(m *consentv1.WatchPong) error {
 	}
 	if first, last := m.GetEarliestTime(), m.GetLatestTime(); first.IsValid() && last.IsValid() {
 		r.cache.SyncClock(ping.sentAt, consent.Interval{
-			Earliest: consent.TimeOf(first.AsTime()), Latest: consent.TimeOf(last.AsTime()),
+			Earliest: consent.TimeOf(first.AsTime()),
+			Latest:   consent.TimeOf(last.AsTime()),
 		})
 	}
 	r.confirmReset(m, ping)

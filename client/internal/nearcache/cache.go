@@ -116,10 +116,19 @@ func New(o Options, calls Calls) (*Cache, error) {
 
 	n.fills = newFillQueue(n)
 	n.watcher = watcher{
-		rpc: consentv1.NewWatchServiceClient(o.Conn), calls: calls, cache: n.cache, fills: n.fills,
-		tenants: o.Tenants, bounds: bounds{own: o.MaxStaleness}, rounds: freshness.NewRounds(),
-		now: o.Now, log: o.Logger, startedAt: o.Now(), flush: make(chan struct{}, 1),
-		outages: newOutageLog(o.Logger, o.Now), loss: lossState{log: o.Logger},
+		rpc:       consentv1.NewWatchServiceClient(o.Conn),
+		calls:     calls,
+		cache:     n.cache,
+		fills:     n.fills,
+		tenants:   o.Tenants,
+		bounds:    bounds{own: o.MaxStaleness},
+		rounds:    freshness.NewRounds(),
+		now:       o.Now,
+		log:       o.Logger,
+		startedAt: o.Now(),
+		flush:     make(chan struct{}, 1),
+		outages:   newOutageLog(o.Logger, o.Now),
+		loss:      lossState{log: o.Logger},
 	}
 
 	n.ctx, n.cancel = context.WithCancel(context.Background())
@@ -276,8 +285,10 @@ type Stats struct {
 func (n *Cache) Stats() Stats {
 	w := &n.watcher
 	stats := Stats{
-		Stats: n.cache.Stats(), Streams: w.streams.Load(), Resets: w.resets.Load(),
-		Moves: w.moves.Load(),
+		Stats:   n.cache.Stats(),
+		Streams: w.streams.Load(),
+		Resets:  w.resets.Load(),
+		Moves:   w.moves.Load(),
 	}
 
 	batched := n.batched.Load()

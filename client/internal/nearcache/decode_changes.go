@@ -63,7 +63,8 @@ func bindingsOf(m *consentv1.WatchTenant) (map[string]consent.Binding, error) {
 			return nil, errNameID
 		}
 		bindings[p.GetName()] = consent.Binding{
-			ID: consent.NameID(p.GetId()), PurposeID: consent.NameID(p.GetPurposeId()),
+			ID:        consent.NameID(p.GetId()),
+			PurposeID: consent.NameID(p.GetPurposeId()),
 			ChannelID: consent.NameID(p.GetChannelId()),
 		}
 	}
@@ -86,7 +87,8 @@ func sameAddressOf(m *consentv1.WatchTenant) (map[consent.NameID][]consent.Scope
 				return nil, errNameID
 			}
 			byChannel[channel] = append(byChannel[channel], consent.ScopeID{
-				ID: consent.NameID(ids[i]), PurposeID: consent.NameID(purposes[i]),
+				ID:        consent.NameID(ids[i]),
+				PurposeID: consent.NameID(purposes[i]),
 			})
 		}
 	}

@@ -87,9 +87,11 @@ func (f *fill) key() fillKey {
 
 func (f *fill) request() *consentv1.FillRequest {
 	return &consentv1.FillRequest{
-		Tenant: f.wanted.Tenant, Subject: f.wanted.Subject,
-		Epoch: f.wanted.AtLeast.Epoch, Position: f.wanted.AtLeast.Index,
-		Rules: uint32(consent.NewestRules),
+		Tenant:   f.wanted.Tenant,
+		Subject:  f.wanted.Subject,
+		Epoch:    f.wanted.AtLeast.Epoch,
+		Position: f.wanted.AtLeast.Index,
+		Rules:    uint32(consent.NewestRules),
 	}
 }
 

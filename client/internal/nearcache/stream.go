@@ -96,8 +96,10 @@ func (s *changeStream) open() (err error) {
 
 	at := s.cache.Reached()
 	start := &consentv1.WatchStart{
-		Tenants: s.tenants, Epoch: at.Epoch, Position: at.Index,
-		Rules: uint32(consent.NewestRules),
+		Tenants:  s.tenants,
+		Epoch:    at.Epoch,
+		Position: at.Index,
+		Rules:    uint32(consent.NewestRules),
 	}
 	return s.stream.Send(&consentv1.WatchRequest{
 		Message: &consentv1.WatchRequest_Start{Start: start},

@@ -101,8 +101,10 @@ func (w *watcher) run(ctx context.Context) {
 		w.fills.streamEnded(unanswered, w.fillFailure(err))
 		address, _ := w.calls.Describe(route)
 		w.outages.failed(streamFailure{
-			replica: address, silence: w.silence(), err: failure,
-			cause: apierrors.ConnectionCause(status.Convert(err).Message()),
+			replica: address,
+			silence: w.silence(),
+			err:     failure,
+			cause:   apierrors.ConnectionCause(status.Convert(err).Message()),
 		})
 
 		if !stream.reader.provenAt.IsZero() {
@@ -121,9 +123,16 @@ func (w *watcher) newStream(route context.Context) *changeStream {
 		watcher:      w,
 		acceptsFills: make(chan struct{}),
 		reader: reader{
-			cache: w.cache, tenants: w.tenants, bounds: &w.bounds, pings: newPings(&w.lastPing),
-			fills: w.fills, now: w.now, publishedAt: &w.publishedAt, resets: &w.resets,
-			loss: &w.loss, caughtUp: make(chan struct{}),
+			cache:       w.cache,
+			tenants:     w.tenants,
+			bounds:      &w.bounds,
+			pings:       newPings(&w.lastPing),
+			fills:       w.fills,
+			now:         w.now,
+			publishedAt: &w.publishedAt,
+			resets:      &w.resets,
+			loss:        &w.loss,
+			caughtUp:    make(chan struct{}),
 		},
 	}
 	s.ctx, s.cancel = context.WithCancelCause(route)

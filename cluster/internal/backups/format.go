@@ -163,8 +163,11 @@ func Write(
 	defer func() { err = errors.Join(err, snapshot.Close()) }()
 
 	head := header{
-		madeAt: origin.MadeAt, epoch: snapshot.Epoch(), index: snapshot.Index(),
-		keyCheck: origin.KeyCheck, clusterID: origin.ClusterID,
+		madeAt:    origin.MadeAt,
+		epoch:     snapshot.Epoch(),
+		index:     snapshot.Index(),
+		keyCheck:  origin.KeyCheck,
+		clusterID: origin.ClusterID,
 	}
 	if origin.NodeID != "" {
 		head.clusterID += "/" + origin.NodeID

@@ -89,8 +89,15 @@ type SchedulerOptions struct {
 // NewScheduler returns a Scheduler. Call Run to start it.
 func NewScheduler(o SchedulerOptions) *Scheduler {
 	return &Scheduler{
-		dir: o.Dir, every: o.Every, keep: o.Keep, dataDir: o.DataDir,
-		replica: o.Replica, leader: o.Leader, pacer: o.Pacer, warnings: o.Warnings, log: o.Logger,
+		dir:      o.Dir,
+		every:    o.Every,
+		keep:     o.Keep,
+		dataDir:  o.DataDir,
+		replica:  o.Replica,
+		leader:   o.Leader,
+		pacer:    o.Pacer,
+		warnings: o.Warnings,
+		log:      o.Logger,
 	}
 }
 

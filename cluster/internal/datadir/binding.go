@@ -61,7 +61,9 @@ func parseBinding(lines string) (b Binding, ok bool) {
 		values[name] = value
 	}
 	b = Binding{
-		State: State(values["state"]), ClusterID: values["cluster"], Founder: values["founder"],
+		State:     State(values["state"]),
+		ClusterID: values["cluster"],
+		Founder:   values["founder"],
 	}
 	if b.encode() != lines {
 		return b, false

@@ -28,7 +28,10 @@ type Guard struct {
 // replica from serving further requests, and may notify the other replicas.
 func New(log *slog.Logger, stop func(error)) *Guard {
 	return &Guard{
-		log: log, stop: stop, stopped: make(chan struct{}), fatal: make(chan error, 1),
+		log:     log,
+		stop:    stop,
+		stopped: make(chan struct{}),
+		fatal:   make(chan error, 1),
 		limiter: logs.NewLimiter(logs.ErrorInterval, time.Now),
 	}
 }

@@ -83,8 +83,13 @@ type Options struct {
 // NewChanger returns a Changer. Raft must already be running.
 func NewChanger(o Options) *Changer {
 	return &Changer{
-		self: o.Self, replica: o.Replica, raft: o.Raft, notes: o.Notes, log: o.Logger,
-		settleTimeout: o.SettleTimeout, changing: make(chan struct{}, 1),
+		self:          o.Self,
+		replica:       o.Replica,
+		raft:          o.Raft,
+		notes:         o.Notes,
+		log:           o.Logger,
+		settleTimeout: o.SettleTimeout,
+		changing:      make(chan struct{}, 1),
 	}
 }
 
@@ -240,8 +245,10 @@ func (c *Changer) add(
 		return err
 	}
 	if existing != nil {
-		return c.setAddress(ctx, "moving "+id+" to "+address, raftconf.Peer{ID: id,
-			Address: address})
+		return c.setAddress(ctx, "moving "+id+" to "+address, raftconf.Peer{
+			ID:      id,
+			Address: address,
+		})
 	}
 
 	// Delete any stop notice left by a former member with the same id.
@@ -447,8 +454,12 @@ func AddRequest(
 	id, address string, learner, bound bool, instance []byte,
 ) *peerv1.ChangeMembershipRequest {
 	return &peerv1.ChangeMembershipRequest{
-		Change: peerv1.MembershipChange_MEMBERSHIP_CHANGE_ADD,
-		NodeId: id, Address: address, Learner: learner, Bound: bound, Instance: instance,
+		Change:   peerv1.MembershipChange_MEMBERSHIP_CHANGE_ADD,
+		NodeId:   id,
+		Address:  address,
+		Learner:  learner,
+		Bound:    bound,
+		Instance: instance,
 	}
 }
 

@@ -286,10 +286,13 @@ func (g *Gate) allowBlocking(members []projection, recordBytes int64) allowance 
 		return allowance{room: room}
 	}
 
-	return allowance{room: room, rejection: fmt.Sprintf("too few voters have memory left, even "+
-		"for blocking events: replica %s needs %s of %s, and blocking events resume below %s. "+
-		"Raise the memory limit of the replicas", weakest.id, mebibytes(weakest.used),
-		mebibytes(weakest.limit), mebibytes(weakest.used+room))}
+	return allowance{
+		room: room,
+		rejection: fmt.Sprintf("too few voters have memory left, even "+
+			"for blocking events: replica %s needs %s of %s, and blocking events resume below %s. "+
+			"Raise the memory limit of the replicas", weakest.id, mebibytes(weakest.used),
+			mebibytes(weakest.limit), mebibytes(weakest.used+room)),
+	}
 }
 
 // weakestOfQuorum ranks the responding voters by free memory, highest first, and returns the last

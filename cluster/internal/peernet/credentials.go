@@ -133,8 +133,10 @@ func (m *Mux) secure(ctx context.Context, raw net.Conn, isServer bool) (net.Conn
 	defer m.mu.Unlock()
 	if info := m.conns[raw]; info != nil {
 		info.certs = &peerCerts{
-			own: own.Chain, ownUse: ownUse,
-			other: conn.ConnectionState().PeerCertificates, otherUse: otherUse,
+			own:      own.Chain,
+			ownUse:   ownUse,
+			other:    conn.ConnectionState().PeerCertificates,
+			otherUse: otherUse,
 		}
 	}
 	return conn, nil

@@ -73,7 +73,10 @@ func (m *Mux) dial(ctx context.Context, kind byte, id, configured string) (_ net
 	}
 
 	conn, err := m.handshake(ctx, raw, preface{
-		kind: kind, cluster: me.clusterID, from: me.nodeID, to: id,
+		kind:    kind,
+		cluster: me.clusterID,
+		from:    me.nodeID,
+		to:      id,
 	})
 	if err != nil {
 		_ = m.drop(raw)

@@ -64,7 +64,10 @@ const grpcAckTimeout = 3 * time.Second
 
 // keepAlive configures TCP keep-alive, which detects lost machines on idle connections.
 var keepAlive = net.KeepAliveConfig{
-	Enable: true, Idle: 10 * time.Second, Interval: 5 * time.Second, Count: 3,
+	Enable:   true,
+	Idle:     10 * time.Second,
+	Interval: 5 * time.Second,
+	Count:    3,
 }
 
 // Mux multiplexes Raft and peer gRPC connections on one port. Every connection starts with a

@@ -35,8 +35,11 @@ type RaftTransport struct{ *raft.NetworkTransport }
 // closes Raft's connections.
 func (m *Mux) RaftTransport(log hclog.Logger) *RaftTransport {
 	return &RaftTransport{raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
-		Logger: log, Stream: streamLayer{m.raft}, MaxPool: pooledConns,
-		Timeout: rpcTimeout, MsgpackUseNewTimeFormat: true,
+		Logger:                  log,
+		Stream:                  streamLayer{m.raft},
+		MaxPool:                 pooledConns,
+		Timeout:                 rpcTimeout,
+		MsgpackUseNewTimeFormat: true,
 	})}
 }
 

@@ -122,8 +122,12 @@ func (c *commitNotifier) AppendEntriesPipeline(
 	}
 
 	p := &pipeline{
-		AppendPipeline: inner, notifier: c, id: id, address: address,
-		responses: make(chan raft.AppendFuture, responseBuffer), closed: make(chan struct{}),
+		AppendPipeline: inner,
+		notifier:       c,
+		id:             id,
+		address:        address,
+		responses:      make(chan raft.AppendFuture, responseBuffer),
+		closed:         make(chan struct{}),
 	}
 	go p.forward()
 	return p, nil

@@ -107,7 +107,8 @@ func (f *requestFilter) resetLastEntry(leader raft.RPCHeader, term uint64) {
 	f.logs.SetPhantomEntry(f.installed.LastLogIndex)
 	defer f.logs.SetPhantomEntry(0)
 	answer, _ := f.callRaft(raft.RPC{Command: &raft.AppendEntriesRequest{
-		RPCHeader: leader, Term: term,
+		RPCHeader: leader,
+		Term:      term,
 		Entries: []*raft.Log{
 			{Index: f.installed.LastLogIndex, Term: f.installed.LastLogTerm, Type: raft.LogNoop},
 		},

@@ -229,7 +229,8 @@ func (f *requestFilter) redundantResponse(snapshot *raft.InstallSnapshotRequest)
 		return nil
 	}
 	return &raft.RPCResponse{Response: &raft.InstallSnapshotResponse{
-		Term: max(term, snapshot.Term), Success: !fromFormerLeader,
+		Term:    max(term, snapshot.Term),
+		Success: !fromFormerLeader,
 	}}
 }
 

@@ -55,11 +55,17 @@ type Transport struct {
 func New(network Network, log Log, snapshots raft.SnapshotStore, ledger Ledger) *Transport {
 	own := &raftRef{}
 	notifier := &commitNotifier{
-		Network: network, raft: own, log: log, sizer: requestSizer{log, own},
+		Network: network,
+		raft:    own,
+		log:     log,
+		sizer:   requestSizer{log, own},
 	}
 	backoff := &replicationBackoff{Network: notifier, raft: own}
 	elections := &electionBackoff{
-		Network: backoff, raft: own, syncTime: log.SyncTime, ledger: ledger,
+		Network:  backoff,
+		raft:     own,
+		syncTime: log.SyncTime,
+		ledger:   ledger,
 	}
 	filter := &requestFilter{
 		Network:   elections,
@@ -144,7 +150,9 @@ func (t *Transport) Unresponsive(id string, limit time.Duration) bool {
 // LeaderTransfer returns a LeaderTransfer for this replica. NewRaft must be called first.
 func (t *Transport) LeaderTransfer(electionTimeout time.Duration) *LeaderTransfer {
 	return &LeaderTransfer{
-		raft: t.raft.Load(), notifier: t.notifier, timeout: electionTimeout,
+		raft:     t.raft.Load(),
+		notifier: t.notifier,
+		timeout:  electionTimeout,
 		syncTime: t.logs.SyncTime,
 	}
 }

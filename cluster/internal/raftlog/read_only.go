@@ -12,7 +12,9 @@ import (
 // opens a closed log read-only, and uses only the options FS, Dir and Logger.
 func ReadConfiguration(o Options, after uint64) (data []byte, err error) {
 	db, err := store.OpenDatabase(o.Dir, &pebble.Options{
-		FS: o.FS, Logger: o.Logger, ReadOnly: true,
+		FS:       o.FS,
+		Logger:   o.Logger,
+		ReadOnly: true,
 		// Without a listener, Pebble exits the process on a corrupt block.
 		EventListener: &pebble.EventListener{DataCorruption: func(pebble.DataCorruptionInfo) {}},
 	})
@@ -22,7 +24,8 @@ func ReadConfiguration(o Options, after uint64) (data []byte, err error) {
 	defer func() { err = errors.Join(err, db.Close()) }()
 
 	entries, err := db.NewIter(&pebble.IterOptions{
-		LowerBound: entryKey(after + 1), UpperBound: []byte{indexEnd},
+		LowerBound: entryKey(after + 1),
+		UpperBound: []byte{indexEnd},
 	})
 	if err != nil {
 		return nil, err

@@ -437,7 +437,8 @@ func (s *Store) loadBounds() error {
 	}
 
 	it, err := s.db.NewIter(&pebble.IterOptions{
-		LowerBound: []byte{entryPrefix}, UpperBound: []byte{indexEnd},
+		LowerBound: []byte{entryPrefix},
+		UpperBound: []byte{indexEnd},
 	})
 	if err != nil {
 		return err

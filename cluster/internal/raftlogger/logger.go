@@ -34,8 +34,10 @@ type Logger struct {
 // skip a snapshot intentionally. It is logged at debug level.
 func New(log *slog.Logger, snapshotRefusal error) *Logger {
 	return &Logger{
-		Logger: hclog.NewNullLogger(), log: log.With("component", "raft"),
-		limiter: logs.NewLimiter(logs.ErrorInterval, time.Now), refusal: snapshotRefusal,
+		Logger:  hclog.NewNullLogger(),
+		log:     log.With("component", "raft"),
+		limiter: logs.NewLimiter(logs.ErrorInterval, time.Now),
+		refusal: snapshotRefusal,
 		outages: &outages{byAddress: map[raft.ServerAddress]outage{}},
 	}
 }
@@ -172,8 +174,13 @@ func (l *Logger) Info(msg string, args ...any) { l.Log(hclog.Info, msg, args...)
 
 // With implements hclog.Logger.
 func (l *Logger) With(args ...any) hclog.Logger {
-	return &Logger{Logger: l.Logger, log: l.log.With(args...), limiter: l.limiter,
-		outages: l.outages, refusal: l.refusal}
+	return &Logger{
+		Logger:  l.Logger,
+		log:     l.log.With(args...),
+		limiter: l.limiter,
+		outages: l.outages,
+		refusal: l.refusal,
+	}
 }
 
 // peerOf returns the replica that a Raft message is about. Some messages have only its address.

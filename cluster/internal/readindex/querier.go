@@ -72,8 +72,13 @@ type QuerierOptions struct {
 // NewQuerier returns a Querier. Raft must already be running.
 func NewQuerier(o QuerierOptions) *Querier {
 	return &Querier{
-		self: o.Self, member: o.Member, raft: o.Raft, leader: o.Leader, peers: o.Peers,
-		failStop: o.FailStop, pacer: o.Pacer,
+		self:     o.Self,
+		member:   o.Member,
+		raft:     o.Raft,
+		leader:   o.Leader,
+		peers:    o.Peers,
+		failStop: o.FailStop,
+		pacer:    o.Pacer,
 	}
 }
 

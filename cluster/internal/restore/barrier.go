@@ -132,7 +132,9 @@ func (b *Barrier) WaitBuilt(ctx context.Context, build Build) ([]Straggler, erro
 	for _, server := range b.cluster.Servers() {
 		if m := b.member(server.ID); !b.hasReached(m, built) {
 			stragglers = append(stragglers, Straggler{
-				ID: string(server.ID), IsDown: m.isDown, Leads: m.report.GetLeadsSinceS() != 0,
+				ID:     string(server.ID),
+				IsDown: m.isDown,
+				Leads:  m.report.GetLeadsSinceS() != 0,
 			})
 		}
 	}

@@ -251,7 +251,11 @@ func (ss *Store) openReceived(info *Info) (io.ReadCloser, error) {
 	installed := newProgress(ss.options.Logger, "installing a snapshot", info.Meta.Size)
 	installed.report(installed.message)
 	return &receivedStream{
-		store: ss, info: info, file: file, content: decompressed(file), progress: installed,
+		store:    ss,
+		info:     info,
+		file:     file,
+		content:  decompressed(file),
+		progress: installed,
 	}, nil
 }
 

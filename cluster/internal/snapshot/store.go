@@ -165,10 +165,17 @@ func (ss *Store) Create(
 	if version != raft.SnapshotVersionMax {
 		return nil, fmt.Errorf("snapshots of version %d aren't supported", version)
 	}
-	return &sink{store: ss, info: Info{Meta: raft.SnapshotMeta{
-		Version: version, ID: ss.name(index, term), Index: index, Term: term,
-		Configuration: configuration, ConfigurationIndex: configurationIndex,
-	}}}, nil
+	return &sink{
+		store: ss,
+		info: Info{Meta: raft.SnapshotMeta{
+			Version:            version,
+			ID:                 ss.name(index, term),
+			Index:              index,
+			Term:               term,
+			Configuration:      configuration,
+			ConfigurationIndex: configurationIndex,
+		}},
+	}, nil
 }
 
 // name returns an unused snapshot id. It checks for a collision with the existing snapshot, because
@@ -382,9 +389,14 @@ func decodeSnapshot(contents []byte) (*Info, error) {
 
 	return &Info{
 		Meta: raft.SnapshotMeta{
-			Version: raft.SnapshotVersionMax, Index: index, Term: term, Size: int64(size),
-			Configuration: configuration, ConfigurationIndex: configurationIndex,
+			Version:            raft.SnapshotVersionMax,
+			Index:              index,
+			Term:               term,
+			Size:               int64(size),
+			Configuration:      configuration,
+			ConfigurationIndex: configurationIndex,
 		},
-		Covers: covers, Streamed: size > 0,
+		Covers:   covers,
+		Streamed: size > 0,
 	}, nil
 }

@@ -61,10 +61,12 @@ func (q *CheckFlags) Question(subject string) (client.Question, error) {
 		err = UsageErrorf("--at-least: %w", err)
 	}
 	return client.Question{
-		Subject: subject, SubjectType: consent.SubjectType(q.SubjectType()),
-		SimilarGoods: q.SimilarGoods, AlsoKnownAs: client.NewIDs(q.Also...),
-		Consistency: consent.Consistency{AtLeast: revision, Full: q.fullyConsistent},
-		Signals:     wire.SignalsOf(q.Signals),
+		Subject:      subject,
+		SubjectType:  consent.SubjectType(q.SubjectType()),
+		SimilarGoods: q.SimilarGoods,
+		AlsoKnownAs:  client.NewIDs(q.Also...),
+		Consistency:  consent.Consistency{AtLeast: revision, Full: q.fullyConsistent},
+		Signals:      wire.SignalsOf(q.Signals),
 	}, err
 }
 
@@ -186,7 +188,11 @@ func (f *SignalFlags) Signals(c *Context, cmd *cobra.Command) (*consentv1.Signal
 		return nil, nil // nil means no signals
 	}
 	return &consentv1.Signals{
-		TcString: f.tcString, Gpp: f.gpp, GppSid: f.gppSID, Gpc: f.gpc, Vendors: f.vendors,
+		TcString: f.tcString,
+		Gpp:      f.gpp,
+		GppSid:   f.gppSID,
+		Gpc:      f.gpc,
+		Vendors:  f.vendors,
 	}, nil
 }
 

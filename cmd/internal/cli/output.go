@@ -57,7 +57,9 @@ func (*Format) Type() string { return "format" }
 // Print writes data in the requested format. The table function separates columns by tabs.
 func (c *Context) Print(data any, table func(io.Writer)) error {
 	encode := map[Format]func(any) ([]byte, error){
-		formatJSON: ToJSON, FormatYAML: toYAML, FormatNDJSON: ToLine,
+		formatJSON:   ToJSON,
+		FormatYAML:   toYAML,
+		FormatNDJSON: ToLine,
 	}[c.Format]
 	if encode != nil {
 		return c.Write(encode(data))
@@ -226,8 +228,10 @@ func DurationText(d *durationpb.Duration) string { return d.AsDuration().String(
 // AnswerMessage converts an SDK answer to its protobuf message.
 func AnswerMessage(a *client.Answer) *consentv1.Answer {
 	m := &consentv1.Answer{
-		Decision: consentv1.Decision_DECISION_DENY, Reason: consentv1.Reason(a.Reason),
-		Basis: consentv1.Basis(a.Basis), CacheFor: durationpb.New(a.CacheFor),
+		Decision:       consentv1.Decision_DECISION_DENY,
+		Reason:         consentv1.Reason(a.Reason),
+		Basis:          consentv1.Basis(a.Basis),
+		CacheFor:       durationpb.New(a.CacheFor),
 		IgnoredSignals: a.IgnoredSignals.Names(),
 	}
 	if a.Allowed {

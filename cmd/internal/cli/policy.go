@@ -22,7 +22,8 @@ import (
 func (c *Context) Policy(ctx context.Context, version int64) (policy *consentv1.Policy, err error) {
 	err = c.Call(ctx, func(ctx context.Context, server *Connection) error {
 		reply, err := server.Policies.GetPolicy(ctx, &consentv1.GetPolicyRequest{
-			Tenant: c.NamedTenant(), Version: version,
+			Tenant:  c.NamedTenant(),
+			Version: version,
 		})
 		policy = reply.GetPolicy()
 		return err

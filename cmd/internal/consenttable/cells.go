@@ -37,7 +37,8 @@ func parseID(cell string) (string, *problem) {
 	id := consent.RestoreSubject(cell)
 	if _, reason, _ := subjectid.Diagnose(id, false); reason != "" {
 		return "", &problem{
-			what: "the id " + reason, remedy: "export the original ids as text, or exclude the row",
+			what:   "the id " + reason,
+			remedy: "export the original ids as text, or exclude the row",
 		}
 	}
 	return id, nil

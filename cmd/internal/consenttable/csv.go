@@ -27,8 +27,9 @@ func newCSVReader(lines *textfile.Lines, place headerPlace, columns []column) (*
 		}
 	}
 	r := &csvReader{
-		records: textfile.NewRecords(lines, place.delimiter), delimiter: place.delimiter,
-		columns: columns,
+		records:   textfile.NewRecords(lines, place.delimiter),
+		delimiter: place.delimiter,
+		columns:   columns,
 	}
 
 	header, err := r.nextRecord()

@@ -54,9 +54,11 @@ func (t *Table) importRow(c *choice) *consentv1.ImportRow {
 // second opt-out would be dropped as a duplicate of the first.
 func (t *Table) withdrawal(c *choice, permissions []int) *consentv1.Event {
 	return &consentv1.Event{
-		Subject: c.id, Kind: consentv1.EventKind_EVENT_KIND_WITHDRAWN,
-		OccurredAt: timestamppb.New(c.at), Scope: t.scopeOf(permissions),
-		Evidence: &consentv1.Evidence{Source: t.layout.Evidence.Source},
+		Subject:    c.id,
+		Kind:       consentv1.EventKind_EVENT_KIND_WITHDRAWN,
+		OccurredAt: timestamppb.New(c.at),
+		Scope:      t.scopeOf(permissions),
+		Evidence:   &consentv1.Evidence{Source: t.layout.Evidence.Source},
 	}
 }
 
@@ -72,10 +74,16 @@ func (t *Table) appendConsent(
 	}
 
 	events = append(events, &consentv1.Event{
-		Subject: c.id, Kind: consentv1.EventKind_EVENT_KIND_GRANTED,
-		OccurredAt: at, Undated: c.isUndated, Scope: t.scopeOf(permissions), Terms: terms,
+		Subject:    c.id,
+		Kind:       consentv1.EventKind_EVENT_KIND_GRANTED,
+		OccurredAt: at,
+		Undated:    c.isUndated,
+		Scope:      t.scopeOf(permissions),
+		Terms:      terms,
 		Evidence: &consentv1.Evidence{
-			Method: evidence.Method, Source: evidence.Source, Reference: reference,
+			Method:        evidence.Method,
+			Source:        evidence.Source,
+			Reference:     reference,
 			NoticeVersion: evidence.NoticeVersion,
 		},
 	})
@@ -89,9 +97,12 @@ func (t *Table) appendConsent(
 		return events
 	}
 	return append(events, &consentv1.Event{
-		Subject: c.id, Kind: consentv1.EventKind_EVENT_KIND_CONFIRMED,
-		OccurredAt: at, Undated: c.isUndated, Scope: t.scopeOf(confirmed),
-		Evidence: &consentv1.Evidence{Source: evidence.Source, Reference: reference},
+		Subject:    c.id,
+		Kind:       consentv1.EventKind_EVENT_KIND_CONFIRMED,
+		OccurredAt: at,
+		Undated:    c.isUndated,
+		Scope:      t.scopeOf(confirmed),
+		Evidence:   &consentv1.Evidence{Source: evidence.Source, Reference: reference},
 	})
 }
 

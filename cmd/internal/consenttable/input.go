@@ -82,7 +82,10 @@ func copyContent(to io.Writer, path string, stdin io.Reader) error {
 
 // compressors maps the signatures of unsupported compression formats to their programs.
 var compressors = map[string]string{
-	"\x28\xb5\x2f\xfd": "zstd", "\xfd7zXZ\x00": "xz", "BZh": "bzip2", "\x04\x22\x4d\x18": "lz4",
+	"\x28\xb5\x2f\xfd": "zstd",
+	"\xfd7zXZ\x00":     "xz",
+	"BZh":              "bzip2",
+	"\x04\x22\x4d\x18": "lz4",
 }
 
 // decode returns a line reader for file, which may be gzipped. It assumes UTF-8 unless the file

@@ -35,7 +35,8 @@ func (r *jsonReader) next(cells []string) (int, error) {
 	}
 	if line.TooLong {
 		return line.Number, &problem{
-			what: textfile.ErrRowTooLong.Error(), remedy: "export only the columns that you need",
+			what:   textfile.ErrRowTooLong.Error(),
+			remedy: "export only the columns that you need",
 		}
 	}
 
@@ -67,7 +68,8 @@ func (r *jsonReader) checkPaths() error {
 	for i, key := range r.deadEnds {
 		if key != "" && !r.isSet[i] {
 			return &problem{
-				column: r.columns[i].name, what: key + " isn't an object",
+				column: r.columns[i].name,
+				what:   key + " isn't an object",
 				remedy: "export it as an object or null",
 			}
 		}

@@ -60,8 +60,10 @@ type answerCell struct {
 // newRowParser returns a parser for l. The policy must define all of l's permissions.
 func newRowParser(l *Layout, policy *consent.Policy) *rowParser {
 	p := &rowParser{
-		layout: l, policy: policy, purposes: map[string][]int{},
-		times: timeParser{zone: l.Zone},
+		layout:   l,
+		policy:   policy,
+		purposes: map[string][]int{},
+		times:    timeParser{zone: l.Zone},
 	}
 
 	p.addColumn(l.ID, "--id")

@@ -166,7 +166,9 @@ func NewEndpoints(c *cli.Context, config *EndpointConfig) Endpoints {
 			Help: "A metric with a constant value of 1, labeled by version, commit and Go " +
 				"version of consentd.",
 			ConstLabels: prometheus.Labels{
-				"version": v.Version, "commit": v.Commit, "goversion": v.Go,
+				"version":   v.Version,
+				"commit":    v.Commit,
+				"goversion": v.Go,
 			},
 		}, func() float64 { return 1 }))
 	metrics.MustRegister(collectorFunc(memoryMetrics))
@@ -174,7 +176,11 @@ func NewEndpoints(c *cli.Context, config *EndpointConfig) Endpoints {
 	level.Set(config.LogLevel)
 	log := c.NewLogger(level)
 	return Endpoints{
-		config: config, Log: log, logLevel: level, Metrics: metrics, version: v.Version,
+		config:   config,
+		Log:      log,
+		logLevel: level,
+		Metrics:  metrics,
+		version:  v.Version,
 	}
 }
 
@@ -242,8 +248,11 @@ func (f *Endpoints) ServeOps(
 	ready func() error, middleware ...func(http.Handler) http.Handler,
 ) *http.Server {
 	o := server.OpsOptions{
-		Gatherer: f.Metrics, Ready: ready, Profiling: f.config.pprof, LogLevel: f.logLevel,
-		Logger: f.Log,
+		Gatherer:  f.Metrics,
+		Ready:     ready,
+		Profiling: f.config.pprof,
+		LogLevel:  f.logLevel,
+		Logger:    f.Log,
 	}
 	listener := f.opsListener
 	if f.Security.Callers != nil && isOnNetwork(listener) {
@@ -255,8 +264,9 @@ func (f *Endpoints) ServeOps(
 		handler = wrap(handler)
 	}
 	ops := &http.Server{
-		Handler: handler, ReadHeaderTimeout: 5 * time.Second,
-		ErrorLog: slog.NewLogLogger(f.Log.Handler(), slog.LevelWarn),
+		Handler:           handler,
+		ReadHeaderTimeout: 5 * time.Second,
+		ErrorLog:          slog.NewLogLogger(f.Log.Handler(), slog.LevelWarn),
 	}
 	go func() {
 		if err := ops.Serve(listener); !errors.Is(err, http.ErrServerClosed) {
@@ -374,8 +384,12 @@ func (f *Endpoints) Secure(peers server.PeerTLS) (err error) {
 	}
 	if config.Cert != "" || config.Callers != "" && peers != nil {
 		if f.Security.TLS, err = server.NewTLS(server.TLSOptions{
-			Cert: config.Cert, Key: config.key, ClientCA: config.clientCA, Replicas: peers,
-			Logger: f.Log, Now: now,
+			Cert:     config.Cert,
+			Key:      config.key,
+			ClientCA: config.clientCA,
+			Replicas: peers,
+			Logger:   f.Log,
+			Now:      now,
 		}); err != nil {
 			return cli.UsageErrorf("--tls-cert: %w", err)
 		}
@@ -400,7 +414,9 @@ func (f *Endpoints) NewServer(o server.Options) (*server.Server, error) {
 	}
 	if f.http != nil {
 		o.HTTP = &server.HTTPOptions{
-			Listener: f.http, AllowOrigins: f.config.httpOrigins, IsStopping: f.Stopping.Load,
+			Listener:     f.http,
+			AllowOrigins: f.config.httpOrigins,
+			IsStopping:   f.Stopping.Load,
 		}
 		if f.config.Cert != "" { // remote callers must use TLS
 			o.HTTP.Listener = f.Security.TLS.Listener(f.http)

@@ -21,14 +21,16 @@ import (
 func NewReadyCommand(c *cli.Context) *cobra.Command {
 	opsListen := ""
 	cmd := &cobra.Command{
-		Use: "ready [ADDR]", Short: "Check whether a server is ready, for container health checks",
+		Use:   "ready [ADDR]",
+		Short: "Check whether a server is ready, for container health checks",
 		Long: `Check whether a server is ready, which means that its data is fresh. The command
 exits with 0 if it is. Otherwise, it prints the reason and exits with 1.
 
 ADDR is the server's --ops-listen address. If you omit it, the address is taken from the same
 configuration that the server reads. An image's health check can't see the container's arguments,
 so set CONSENTD_OPS_LISTEN or CONSENTD_CONFIG in the container.`,
-		Example: "  consentd ready 127.0.0.1:7434", Args: cobra.MaximumNArgs(1),
+		Example: "  consentd ready 127.0.0.1:7434",
+		Args:    cobra.MaximumNArgs(1),
 		RunE: c.WrapRun(func(cmd *cobra.Command, args []string) error {
 			return CheckReady(cmd.Context(), append(args, opsListen)[0])
 		}),
@@ -55,7 +57,8 @@ func CheckReady(ctx context.Context, opsListen string) error {
 			return new(net.Dialer).DialContext(ctx, network, target)
 		},
 		// No secrets are sent, and the certificate may not cover loopback.
-		TLSClientConfig: &tls.Config{InsecureSkipVerify: true}, DisableKeepAlives: true,
+		TLSClientConfig:   &tls.Config{InsecureSkipVerify: true},
+		DisableKeepAlives: true,
 	}}
 
 	// Try HTTP first. A TLS server responds with 400, in which case retry over HTTPS.

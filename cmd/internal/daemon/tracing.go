@@ -133,12 +133,15 @@ func (f *Endpoints) StartTracing(instance string) {
 			"OTEL_RESOURCE_ATTRIBUTES", "error", err)
 	}
 	limiter := logs.NewLimiter(exportLogInterval, time.Now)
-	f.tracing = &tracing{ratio: config.ratio, provider: sdktrace.NewTracerProvider(
-		sdktrace.WithBatcher(&loggedExporter{exporter, log, limiter}),
-		sdktrace.WithResource(described),
-		// callTracer makes the sampling decision for root spans.
-		sdktrace.WithSampler(sdktrace.ParentBased(sdktrace.AlwaysSample())),
-	)}
+	f.tracing = &tracing{
+		ratio: config.ratio,
+		provider: sdktrace.NewTracerProvider(
+			sdktrace.WithBatcher(&loggedExporter{exporter, log, limiter}),
+			sdktrace.WithResource(described),
+			// callTracer makes the sampling decision for root spans.
+			sdktrace.WithSampler(sdktrace.ParentBased(sdktrace.AlwaysSample())),
+		),
+	}
 }
 
 // serverHandler returns the server-side stats handler, or nil if tracing is disabled.
@@ -147,8 +150,10 @@ func (t *tracing) serverHandler() stats.Handler {
 		return nil
 	}
 	return &callTracer{
-		Handler: otelgrpc.NewServerHandler(t.options()...), ratio: t.ratio, methods: tracedMethods(),
-		steps: t.provider.Tracer("github.com/consentd/consentd"),
+		Handler: otelgrpc.NewServerHandler(t.options()...),
+		ratio:   t.ratio,
+		methods: tracedMethods(),
+		steps:   t.provider.Tracer("github.com/consentd/consentd"),
 	}
 }
 
@@ -159,7 +164,9 @@ func (f *Endpoints) DialOptions() []grpc.DialOption {
 		return nil
 	}
 	return []grpc.DialOption{grpc.WithStatsHandler(&callTracer{
-		Handler: otelgrpc.NewClientHandler(t.options()...), ratio: t.ratio, methods: tracedMethods(),
+		Handler: otelgrpc.NewClientHandler(t.options()...),
+		ratio:   t.ratio,
+		methods: tracedMethods(),
 	})}
 }
 
@@ -223,7 +230,8 @@ type callTracer struct {
 // unsampled is the parent span context for unsampled calls, so that replicas don't sample them
 // either.
 var unsampled = trace.NewSpanContext(trace.SpanContextConfig{
-	TraceID: trace.TraceID{15: 1}, SpanID: trace.SpanID{7: 1},
+	TraceID: trace.TraceID{15: 1},
+	SpanID:  trace.SpanID{7: 1},
 })
 
 // TagRPC implements stats.Handler.

@@ -59,7 +59,9 @@ func Preview(ctx context.Context, c *cli.Context, number uint64) error {
 	err := c.Call(ctx, func(ctx context.Context, server *cli.Connection) (err error) {
 		reply, err = people.Ask(ctx, server.Client, server.Records.ListImports,
 			&consentv1.ListImportsRequest{
-				Tenant: c.NamedTenant(), Number: number, AllowEstimate: true,
+				Tenant:        c.NamedTenant(),
+				Number:        number,
+				AllowEstimate: true,
 			})
 		return err
 	})
@@ -69,7 +71,9 @@ func Preview(ctx context.Context, c *cli.Context, number uint64) error {
 	}
 
 	out := Output{
-		DryRun: true, Number: number, MayMiss: reply.GetEstimate().GetMayMiss(),
+		DryRun:  true,
+		Number:  number,
+		MayMiss: reply.GetEstimate().GetMayMiss(),
 		Changes: changesOf(reply.GetFlips()),
 	}
 	out.Changes.Incomplete = reply.GetEstimate() != nil || !reply.GetAllChecksCompared()
@@ -110,9 +114,12 @@ func Run(
 	}
 
 	out := Output{
-		Number: number, Complete: err == nil, Subjects: undone.Subjects,
-		NowAllowed: undone.NowAllowed, NowDenied: undone.NowDenied,
-		Changes: changesOf(undone.Flips),
+		Number:     number,
+		Complete:   err == nil,
+		Subjects:   undone.Subjects,
+		NowAllowed: undone.NowAllowed,
+		NowDenied:  undone.NowDenied,
+		Changes:    changesOf(undone.Flips),
 	}
 	out.Changes.Incomplete = undone.Undercounted || err != nil
 	if undone.Undercounted {

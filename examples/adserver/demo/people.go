@@ -43,15 +43,23 @@ const withIDs = bidderCount - 1
 var (
 	all        = firstVendors(vendorCount)
 	everything = choice{
-		purposes: []int{1, 2, 3, 4, 7, 9, 10}, interests: []int{2, 7, 9, 10}, features: []int{1},
-		vendors: all, disclosed: all,
+		purposes:  []int{1, 2, 3, 4, 7, 9, 10},
+		interests: []int{2, 7, 9, 10},
+		features:  []int{1},
+		vendors:   all,
+		disclosed: all,
 	}
 	withoutLocation = choice{
-		purposes: everything.purposes, interests: everything.interests,
-		vendors: all, disclosed: all,
+		purposes:  everything.purposes,
+		interests: everything.interests,
+		vendors:   all,
+		disclosed: all,
 	}
 	measurementOnly = choice{
-		purposes: []int{1, 7}, interests: []int{7}, vendors: all, disclosed: all,
+		purposes:  []int{1, 7},
+		interests: []int{7},
+		vendors:   all,
+		disclosed: all,
 	}
 	nothing = choice{disclosed: all}
 )
@@ -100,67 +108,89 @@ func (c choice) made(ago time.Duration) string {
 
 var answers = []answer{
 	{
-		words: "accepted everything", percent: 24, consent: everything.made(0),
-		personalized: withProfiles(withIDs), measured: withIDs,
+		words:        "accepted everything",
+		percent:      24,
+		consent:      everything.made(0),
+		personalized: withProfiles(withIDs),
+		measured:     withIDs,
 	},
 	{
-		words: "accepted all but precise location", percent: 14,
-		consent: withoutLocation.made(0), personalized: withProfiles(withIDs), measured: withIDs,
+		words:        "accepted all but precise location",
+		percent:      14,
+		consent:      withoutLocation.made(0),
+		personalized: withProfiles(withIDs),
+		measured:     withIDs,
 	},
 	{
-		words: "accepted measurement only", percent: 10, consent: measurementOnly.made(0),
+		words:    "accepted measurement only",
+		percent:  10,
+		consent:  measurementOnly.made(0),
 		measured: withIDs,
 	},
 	{words: "rejected everything", percent: 18, consent: nothing.made(0)},
 	{
-		words: "accepted 20 of the bidders", percent: 3,
+		words:        "accepted 20 of the bidders",
+		percent:      3,
 		consent:      everything.with(20 * vendorsPerBidder).made(0),
-		personalized: withProfiles(20), measured: 20,
+		personalized: withProfiles(20),
+		measured:     20,
 	},
 	{
-		words: "accepted the bidders, not the ad server", percent: 2,
+		words:   "accepted the bidders, not the ad server",
+		percent: 2,
 		consent: everything.refusingAdServer().made(0),
 	},
 	{
-		words: "accepted, but the ad server wasn't listed", percent: 2,
+		words:   "accepted, but the ad server wasn't listed",
+		percent: 2,
 		consent: everything.omittingAdServer().made(0),
 	},
 	{words: "accepted more than 13 months ago", percent: 4, consent: everything.made(tooOld)},
 	{words: "no consent string", percent: 6},
 	{words: "malformed consent string", percent: 3, consent: everything.made(0)[:cutAt]},
 	{
-		words: "accepted, but the browser sends GPC", percent: 4, consent: everything.made(0),
-		gpc: true,
+		words:   "accepted, but the browser sends GPC",
+		percent: 4,
+		consent: everything.made(0),
+		gpc:     true,
 	},
 	{
-		words: "withdrew under the customer id", percent: 3, consent: everything.made(0),
+		words:   "withdrew under the customer id",
+		percent: 3,
+		consent: everything.made(0),
 		record: func(p *person) []*consentv1.Event {
 			return []*consentv1.Event{withdrawal(p.customer())}
 		},
 	},
 	{
-		words: "objected to advertising by letter", percent: 2, consent: everything.made(0),
+		words:   "objected to advertising by letter",
+		percent: 2,
+		consent: everything.made(0),
 		record: func(p *person) []*consentv1.Event {
 			return []*consentv1.Event{{
-				Subject: p.customer(), Kind: consentv1.EventKind_EVENT_KIND_OBJECTED,
+				Subject:   p.customer(),
+				Kind:      consentv1.EventKind_EVENT_KIND_OBJECTED,
 				Objection: consentv1.ObjectionKind_OBJECTION_KIND_MARKETING,
 			}}
 		},
 	},
 	{
-		words: "withdrew in this browser, then logged in", percent: 3,
+		words:   "withdrew in this browser, then logged in",
+		percent: 3,
 		consent: everything.made(0),
 		record: func(p *person) []*consentv1.Event {
 			return []*consentv1.Event{withdrawal(p.cookie)}
 		},
 	},
 	{
-		words: "withdrew under a linked email address", percent: 2,
+		words:   "withdrew under a linked email address",
+		percent: 2,
 		consent: everything.made(0),
 		record: func(p *person) []*consentv1.Event {
 			return []*consentv1.Event{withdrawal(p.email), {
-				Subject: p.customer(), Kind: consentv1.EventKind_EVENT_KIND_LINKED,
-				Linked: []string{p.email},
+				Subject: p.customer(),
+				Kind:    consentv1.EventKind_EVENT_KIND_LINKED,
+				Linked:  []string{p.email},
 			}}
 		},
 	},
@@ -168,8 +198,9 @@ var answers = []answer{
 
 func withdrawal(subject string) *consentv1.Event {
 	return &consentv1.Event{
-		Subject: subject, Kind: consentv1.EventKind_EVENT_KIND_WITHDRAWN,
-		Scope: &consentv1.Scope{Permissions: []string{"ad_personalization", "ad_measurement"}},
+		Subject: subject,
+		Kind:    consentv1.EventKind_EVENT_KIND_WITHDRAWN,
+		Scope:   &consentv1.Scope{Permissions: []string{"ad_personalization", "ad_measurement"}},
 	}
 }
 
@@ -192,8 +223,12 @@ func population(random *rand.Rand, size int) []person {
 		for range size * a.percent / 100 {
 			n := len(people)
 			people = append(people, person{
-				answer: a, number: 1000 + n, cookie: uuid(random), buyer: uuid(random),
-				device: uuid(random), email: fmt.Sprintf("customer-%d@example.com", n),
+				answer:   a,
+				number:   1000 + n,
+				cookie:   uuid(random),
+				buyer:    uuid(random),
+				device:   uuid(random),
+				email:    fmt.Sprintf("customer-%d@example.com", n),
 				interest: pick(random, "cycling", "cooking", "travel"),
 				gender:   pick(random, "F", "M", "O"),
 				ip:       fmt.Sprintf("203.0.113.%d", 1+random.IntN(254)),
@@ -217,21 +252,34 @@ func pick(random *rand.Rand, from ...string) string { return from[random.IntN(le
 func (p *person) request(random *rand.Rand, number int) []byte {
 	banner := &openrtb2.Banner{W: new(int64(300)), H: new(int64(250))}
 	r := openrtb2.BidRequest{
-		ID: fmt.Sprintf("request-%d", number), Test: 1,
-		Imp: []openrtb2.Imp{{ID: "1", Banner: banner}},
+		ID:   fmt.Sprintf("request-%d", number),
+		Test: 1,
+		Imp:  []openrtb2.Imp{{ID: "1", Banner: banner}},
 		Site: &openrtb2.Site{
-			Domain: website, Keywords: pick(random, "cycling", "cooking", "travel", "politics"),
-			Page: fmt.Sprintf("https://%s/%d?newsletter=%d", website, random.IntN(500), p.number),
+			Domain:   website,
+			Keywords: pick(random, "cycling", "cooking", "travel", "politics"),
+			Page:     fmt.Sprintf("https://%s/%d?newsletter=%d", website, random.IntN(500), p.number),
 		},
 		User: &openrtb2.User{
-			ID: p.cookie, BuyerUID: p.buyer, Yob: p.born, Gender: p.gender, Keywords: p.interest,
-			EIDs: []openrtb2.EID{{Source: ownIDs, UIDs: []openrtb2.UID{{
-				ID: fmt.Sprint(p.number), AType: adcom1.AgentTypePerson,
-			}}}},
+			ID:       p.cookie,
+			BuyerUID: p.buyer,
+			Yob:      p.born,
+			Gender:   p.gender,
+			Keywords: p.interest,
+			EIDs: []openrtb2.EID{{
+				Source: ownIDs,
+				UIDs: []openrtb2.UID{{
+					ID:    fmt.Sprint(p.number),
+					AType: adcom1.AgentTypePerson,
+				}},
+			}},
 		},
 		Device: &openrtb2.Device{
-			IFA: p.device, IP: p.ip, OS: "Android", Language: "de",
-			Geo: &openrtb2.Geo{Lat: new(52.52), Lon: new(13.40), Country: "DEU"},
+			IFA:      p.device,
+			IP:       p.ip,
+			OS:       "Android",
+			Language: "de",
+			Geo:      &openrtb2.Geo{Lat: new(52.52), Lon: new(13.40), Country: "DEU"},
 		},
 		Regs: new(openrtb2.Regs),
 	}

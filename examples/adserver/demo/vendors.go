@@ -25,8 +25,11 @@ func vendorListFile() []byte {
 			consent, interest = []int{1, 7}, []int{}
 		}
 		vendors[strconv.Itoa(id)] = map[string]any{
-			"id": id, "name": fmt.Sprintf("Vendor %d", id), "purposes": consent,
-			"legIntPurposes": interest, "flexiblePurposes": interest,
+			"id":               id,
+			"name":             fmt.Sprintf("Vendor %d", id),
+			"purposes":         consent,
+			"legIntPurposes":   interest,
+			"flexiblePurposes": interest,
 		}
 	}
 	return toJSON(map[string]any{"gvlSpecificationVersion": 3, "vendors": vendors})

@@ -88,10 +88,14 @@ var scope = &consentv1.Scope{Permissions: []string{"recommendations/web", "ad_pe
 // consent returns a consent event for a visitor who opted in before the demo starts.
 func consent(visitor string) *consentv1.Event {
 	return &consentv1.Event{
-		Subject: visitor, Kind: consentv1.EventKind_EVENT_KIND_GRANTED, Scope: scope,
+		Subject: visitor,
+		Kind:    consentv1.EventKind_EVENT_KIND_GRANTED,
+		Scope:   scope,
 		Evidence: &consentv1.Evidence{
-			NoticeVersion: 3, Method: consentv1.Method_METHOD_WEB_FORM, Source: "privacy page",
-			Reference: "forms/" + visitor,
+			NoticeVersion: 3,
+			Method:        consentv1.Method_METHOD_WEB_FORM,
+			Source:        "privacy page",
+			Reference:     "forms/" + visitor,
 		},
 	}
 }

@@ -142,7 +142,9 @@ func (s *story) withdraw(ctx context.Context, visitor string) (time.Duration, er
 	done := make(chan written, 1)
 	go func() {
 		_, err := s.office.Write(ctx, &consentv1.WriteEventsRequest{Events: []*consentv1.Event{{
-			Subject: visitor, Kind: consentv1.EventKind_EVENT_KIND_WITHDRAWN, Scope: scope,
+			Subject: visitor,
+			Kind:    consentv1.EventKind_EVENT_KIND_WITHDRAWN,
+			Scope:   scope,
 		}}})
 		done <- written{time.Now(), err}
 	}()

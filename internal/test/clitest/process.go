@@ -112,7 +112,9 @@ func (p Program) Run(t *testing.T, env []string, args ...string) Result {
 		t.Fatal(err)
 	}
 	return Result{
-		Code: cmd.ProcessState.ExitCode(), Stdout: stdout.String(), Stderr: stderr.String(),
+		Code:   cmd.ProcessState.ExitCode(),
+		Stdout: stdout.String(),
+		Stderr: stderr.String(),
 	}
 }
 
@@ -326,8 +328,10 @@ func (c *Cluster) Add(t *testing.T, flags ...string) *Member {
 	t.Helper()
 	id := fmt.Sprintf("n%d", len(c.Members)+1)
 	m := &Member{
-		Program: c.program, ID: id, Addr: "unix://" + filepath.Join(c.Dir, id+".sock"),
-		Data: filepath.Join(c.Dir, id),
+		Program: c.program,
+		ID:      id,
+		Addr:    "unix://" + filepath.Join(c.Dir, id+".sock"),
+		Data:    filepath.Join(c.Dir, id),
 		Flags: append([]string{
 			"--node-id", id, "--raft-listen", testnet.FreeAddress(t), "--pseudonym-key-file", c.Key,
 			"--policy", CommonPolicy(t),

@@ -25,8 +25,9 @@ type Net struct {
 // New returns a network without faults.
 func New() *Net {
 	return &Net{
-		links: map[[2]string]*Link{}, transports: map[string]*Transport{},
-		closed: make(chan struct{}),
+		links:      map[[2]string]*Link{},
+		transports: map[string]*Transport{},
+		closed:     make(chan struct{}),
 	}
 }
 

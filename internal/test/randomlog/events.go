@@ -95,7 +95,8 @@ func (l *Log) Retraction(key store.Key) store.KeyedEvent {
 		retraction.Of = mistake.ID()
 	}
 	return store.KeyedEvent{
-		Key: key, Event: consent.Event{Kind: consent.Retracted, Retraction: retraction},
+		Key:   key,
+		Event: consent.Event{Kind: consent.Retracted, Retraction: retraction},
 	}
 }
 
@@ -145,8 +146,11 @@ func (l *Log) time() consent.Time {
 func (l *Log) event(kind consent.EventKind) consent.Event {
 	for {
 		e := consent.Event{
-			Kind: kind, OccurredAt: l.time(), Undated: l.oneIn(8),
-			Scope: l.scope(), Evidence: l.evidence(),
+			Kind:       kind,
+			OccurredAt: l.time(),
+			Undated:    l.oneIn(8),
+			Scope:      l.scope(),
+			Evidence:   l.evidence(),
 		}
 
 		switch kind {

@@ -121,7 +121,9 @@ func (s Shape) request(r *rand.Rand) Request {
 	for _, purpose := range []int{7, 2, 4, 8, 9, 10, 11, 3}[:s.restrictions] {
 		from := 1 + r.IntN(bidders-s.restricted)
 		choice.Restrictions = append(choice.Restrictions, testtcf.Restriction{
-			Purpose: purpose, Type: testtcf.NeedsConsent, Vendors: listed[from:][:s.restricted],
+			Purpose: purpose,
+			Type:    testtcf.NeedsConsent,
+			Vendors: listed[from:][:s.restricted],
 		})
 	}
 

@@ -33,10 +33,13 @@ type CA struct {
 func New(tb testing.TB, edits ...func(*x509.Certificate)) *CA {
 	tb.Helper()
 	template := &x509.Certificate{
-		SerialNumber: big.NewInt(1), Subject: pkix.Name{CommonName: "peers"},
-		IsCA: true, BasicConstraintsValid: true,
-		KeyUsage: x509.KeyUsageCertSign, NotBefore: time.Now().Add(-time.Hour),
-		NotAfter: time.Now().Add(time.Hour),
+		SerialNumber:          big.NewInt(1),
+		Subject:               pkix.Name{CommonName: "peers"},
+		IsCA:                  true,
+		BasicConstraintsValid: true,
+		KeyUsage:              x509.KeyUsageCertSign,
+		NotBefore:             time.Now().Add(-time.Hour),
+		NotAfter:              time.Now().Add(time.Hour),
 	}
 	c := &CA{}
 	c.Certificate, c.key = c.sign(tb, template, edits)
@@ -49,8 +52,9 @@ func (c *CA) Issue(tb testing.TB, nodeID string, edits ...func(*x509.Certificate
 	tb.Helper()
 	dir := tb.TempDir()
 	files := &Files{
-		Cert: filepath.Join(dir, "peer.crt"), Key: filepath.Join(dir, "peer.key"),
-		CA: filepath.Join(dir, "ca.crt"),
+		Cert: filepath.Join(dir, "peer.crt"),
+		Key:  filepath.Join(dir, "peer.key"),
+		CA:   filepath.Join(dir, "ca.crt"),
 	}
 	c.IssueInto(tb, files, nodeID, edits...)
 	return files
@@ -62,10 +66,12 @@ func (c *CA) IssueInto(
 ) {
 	tb.Helper()
 	template := &x509.Certificate{
-		SerialNumber: big.NewInt(time.Now().UnixNano()), DNSNames: []string{nodeID},
-		KeyUsage:    x509.KeyUsageDigitalSignature,
-		ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth},
-		NotBefore:   time.Now().Add(-time.Hour), NotAfter: time.Now().Add(time.Hour),
+		SerialNumber: big.NewInt(time.Now().UnixNano()),
+		DNSNames:     []string{nodeID},
+		KeyUsage:     x509.KeyUsageDigitalSignature,
+		ExtKeyUsage:  []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth},
+		NotBefore:    time.Now().Add(-time.Hour),
+		NotAfter:     time.Now().Add(time.Hour),
 	}
 	certificate, key := c.sign(tb, template, edits)
 	secret, err := x509.MarshalPKCS8PrivateKey(key)

@@ -34,6 +34,7 @@ func Seed(t *testing.T) uint64 {
 func Config(rng *rand.Rand) vfs.CrashCloneCfg {
 	percent := []int{0, 0, 25, 50, 75, 100}[rng.IntN(6)]
 	return vfs.CrashCloneCfg{
-		UnsyncedDataPercent: percent, RNG: rand.New(rand.NewPCG(rng.Uint64(), 0)),
+		UnsyncedDataPercent: percent,
+		RNG:                 rand.New(rand.NewPCG(rng.Uint64(), 0)),
 	}
 }

@@ -27,7 +27,10 @@ type State struct {
 // New returns an empty history that starts at the given revision.
 func New(at consent.Revision, subjects int) *History {
 	return &History{States: []State{{
-		At: at, AckedAt: time.Now(), Policy: 1, lastChange: make([]uint64, subjects),
+		At:         at,
+		AckedAt:    time.Now(),
+		Policy:     1,
+		lastChange: make([]uint64, subjects),
 	}}}
 }
 
@@ -85,7 +88,8 @@ func (s *State) Record(subject int) consent.Record {
 	}
 	event := consent.Event{Kind: consent.Erased, OccurredAt: consent.TimeOf(time.Unix(1.7e9, 0))}
 	record, _ := consent.Fold(nil, event, consent.FoldContext{
-		Tenant: 1, Index: s.lastChange[subject],
+		Tenant: 1,
+		Index:  s.lastChange[subject],
 	})
 	return record
 }
@@ -93,7 +97,10 @@ func (s *State) Record(subject int) consent.Record {
 // Tenant returns the test tenant, with this state's epoch and policy version.
 func (s *State) Tenant() *consent.Tenant {
 	return &consent.Tenant{
-		Name: "shop", Number: 1, Epoch: s.At.Epoch, Policy: &consent.Policy{Version: s.Policy},
+		Name:   "shop",
+		Number: 1,
+		Epoch:  s.At.Epoch,
+		Policy: &consent.Policy{Version: s.Policy},
 	}
 }
 

@@ -77,10 +77,12 @@ func (f *Replica) Watch(
 	}
 
 	s := &Stream{
-		Start: first.GetStart(), Pings: make(chan *consentv1.WatchPing, 1000),
+		Start: first.GetStart(),
+		Pings: make(chan *consentv1.WatchPing, 1000),
 		Fills: make(chan *consentv1.WatchFills, 1000),
 		Out:   make(chan *consentv1.WatchResponse, 1000),
-		Over:  make(chan error, 1), Gone: make(chan struct{}),
+		Over:  make(chan error, 1),
+		Gone:  make(chan struct{}),
 	}
 
 	go func() {
@@ -175,8 +177,10 @@ func (s *Stream) Prove(position uint64) {
 // Reset returns a message that begins a stream at a revision.
 func Reset(epoch, position uint64, tenants ...*consentv1.WatchTenant) *consentv1.WatchResponse {
 	reset := &consentv1.WatchReset{
-		Epoch: epoch, Position: position,
-		Reason: consentv1.WatchResetReason_WATCH_RESET_REASON_START, Tenants: tenants,
+		Epoch:    epoch,
+		Position: position,
+		Reason:   consentv1.WatchResetReason_WATCH_RESET_REASON_START,
+		Tenants:  tenants,
 	}
 	return &consentv1.WatchResponse{Message: &consentv1.WatchResponse_Reset_{Reset_: reset}}
 }
@@ -186,7 +190,9 @@ func Changes(
 	position uint64, buckets []uint32, tenants ...*consentv1.WatchTenant,
 ) *consentv1.WatchResponse {
 	changes := &consentv1.WatchChanges{
-		Position: position, Buckets: EncodeBuckets(buckets), Tenants: tenants,
+		Position: position,
+		Buckets:  EncodeBuckets(buckets),
+		Tenants:  tenants,
 	}
 	return &consentv1.WatchResponse{Message: &consentv1.WatchResponse_Changes{Changes: changes}}
 }

@@ -84,8 +84,11 @@ func (s *Sheet) addMergedCells(text []byte) {
 	for _, found := range mergedPattern.FindAllSubmatch(text, -1) {
 		first, _ := strconv.Atoi(string(found[2]))
 		last, _ := strconv.Atoi(string(found[4]))
-		cell := mergedCell{column: columnIndex(string(found[1])),
-			lastColumn: columnIndex(string(found[3])), lastRow: last}
+		cell := mergedCell{
+			column:     columnIndex(string(found[1])),
+			lastColumn: columnIndex(string(found[3])),
+			lastRow:    last,
+		}
 		if cell.column >= 0 {
 			s.merged[first] = append(s.merged[first], cell)
 		}
@@ -175,8 +178,12 @@ const (
 )
 
 // MarkNames are the headers of the virtual columns that hold a row's comments and formatting.
-var MarkNames = [...]string{comments: "Comments", struckOut: "Struck out", hidden: "Hidden",
-	colored: "Colour"}
+var MarkNames = [...]string{
+	comments:  "Comments",
+	struckOut: "Struck out",
+	hidden:    "Hidden",
+	colored:   "Colour",
+}
 
 // Rows reads the rows of a sheet as a stream.
 type Rows struct {

@@ -182,8 +182,13 @@ func (w *Workbook) readSheets(part string, related []relationship) error {
 			if err != nil {
 				return err
 			}
-			w.Sheets = append(w.Sheets, &Sheet{Name: sheet.Name, Part: entry, Comments: comments,
-				Hidden: sheet.State != "" && sheet.State != "visible", book: w})
+			w.Sheets = append(w.Sheets, &Sheet{
+				Name:     sheet.Name,
+				Part:     entry,
+				Comments: comments,
+				Hidden:   sheet.State != "" && sheet.State != "visible",
+				book:     w,
+			})
 		}
 	}
 

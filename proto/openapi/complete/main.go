@@ -160,7 +160,8 @@ func wrapLine(schema *yaml.Node) error {
 	}{
 		"object", "One line of the stream. The last line has a status instead of a result.",
 		map[string]any{
-			"result": &message, "status": map[string]string{"$ref": "#/components/schemas/Status"},
+			"result": &message,
+			"status": map[string]string{"$ref": "#/components/schemas/Status"},
 		},
 	})
 }

@@ -40,10 +40,13 @@ func (s *Statement) Events(h *History) (events []consent.Event) {
 // stringEvent returns an event for a permission, with the TC string as its evidence.
 func (s *Statement) stringEvent(kind consent.EventKind, p *consent.Permission) consent.Event {
 	return consent.Event{
-		Kind: kind, Scope: consent.Scope{Permissions: []string{p.Name}},
+		Kind:  kind,
+		Scope: consent.Scope{Permissions: []string{p.Name}},
 		Evidence: consent.Evidence{
-			NoticeVersion: p.NoticeCurrent, Method: consent.MethodBanner,
-			Source: s.tcString.Source, Reference: s.tcString.Reference,
+			NoticeVersion: p.NoticeCurrent,
+			Method:        consent.MethodBanner,
+			Source:        s.tcString.Source,
+			Reference:     s.tcString.Reference,
 		},
 	}
 }
@@ -118,9 +121,10 @@ func (s *Statement) objection(
 	kind consent.ObjectionKind, p *consent.Permission, h *History,
 ) consent.Event {
 	e := consent.Event{
-		Kind: consent.Objected, Objection: kind,
-		Scope:    consent.Scope{Permissions: []string{p.Name}},
-		Evidence: consent.Evidence{Source: s.objectionSource},
+		Kind:      consent.Objected,
+		Objection: kind,
+		Scope:     consent.Scope{Permissions: []string{p.Name}},
+		Evidence:  consent.Evidence{Source: s.objectionSource},
 	}
 
 	// Use the caller's timestamp, with two exceptions: if the request has a TC string, the
@@ -375,7 +379,9 @@ func Report(
 			effect = consentv1.Effect_EFFECT_UNCHANGED
 		}
 		list = append(list, &consentv1.RecordedSignal{
-			Permission: permission, Kind: consentv1.EventKind(events[i].Kind), Effect: effect,
+			Permission: permission,
+			Kind:       consentv1.EventKind(events[i].Kind),
+			Effect:     effect,
 		})
 	}
 	return list, listedRetracted

@@ -41,46 +41,61 @@ var methodAccess = map[string]access{
 	consentv1.PermissionService_StreamCheck_FullMethodName:  {roles: anyCheck},
 	consentv1.PermissionService_Compare_FullMethodName:      {roles: anyCheck},
 	consentv1.PermissionService_Explain_FullMethodName: {
-		roles: callers.Read, reads: true, person: true,
+		roles:  callers.Read,
+		reads:  true,
+		person: true,
 	},
 
 	consentv1.RecordService_RecordUses_FullMethodName: {roles: callers.Check, writes: true},
 	consentv1.RecordService_WriteEvents_FullMethodName: {
-		roles: importRoles | callers.Forms | callers.ErasePerson, writes: true,
+		roles:  importRoles | callers.Forms | callers.ErasePerson,
+		writes: true,
 	},
 	consentv1.RecordService_RecordSignal_FullMethodName: {
-		roles: callers.Record | callers.Forms, writes: true,
+		roles:  callers.Record | callers.Forms,
+		writes: true,
 	},
 	consentv1.RecordService_ImportEvents_FullMethodName: {roles: importRoles, writes: true},
 	consentv1.RecordService_BeginImport_FullMethodName:  {roles: importRoles, writes: true},
 	consentv1.RecordService_UndoImport_FullMethodName:   {roles: callers.Record, writes: true},
 	consentv1.RecordService_ListImports_FullMethodName: {
-		roles: callers.Read | callers.Record, reads: true,
+		roles: callers.Read | callers.Record,
+		reads: true,
 	},
 	consentv1.RecordService_CountRecords_FullMethodName: {
-		roles: anyCheck | callers.Read | callers.Record, reads: true,
+		roles: anyCheck | callers.Read | callers.Record,
+		reads: true,
 	},
 	consentv1.RecordService_GetRecord_FullMethodName: {
-		roles: callers.Read, reads: true, person: true,
+		roles:  callers.Read,
+		reads:  true,
+		person: true,
 	},
 	consentv1.RecordService_ListEvents_FullMethodName: {
-		roles: callers.Read, reads: true, person: true,
+		roles:  callers.Read,
+		reads:  true,
+		person: true,
 	},
 
 	consentv1.PolicyService_PutPolicy_FullMethodName: {
-		roles: callers.Policy | callers.Read, logged: true, writes: true,
+		roles:  callers.Policy | callers.Read,
+		logged: true,
+		writes: true,
 	},
 	consentv1.PolicyService_GetPolicy_FullMethodName: {
-		roles: callers.Read | callers.Policy | callers.Operate, reads: true,
+		roles: callers.Read | callers.Policy | callers.Operate,
+		reads: true,
 	},
 	consentv1.PolicyService_ListPolicies_FullMethodName: {
-		roles: callers.Read | callers.Policy | callers.Operate, reads: true,
+		roles: callers.Read | callers.Policy | callers.Operate,
+		reads: true,
 	},
 
 	consentv1.CallerService_GetCaller_FullMethodName: {reads: true},
 
 	consentv1.ClusterService_GetClusterStatus_FullMethodName: {
-		roles: callers.Operate | callers.Observe, reads: true,
+		roles: callers.Operate | callers.Observe,
+		reads: true,
 	},
 	consentv1.ClusterService_JoinCluster_FullMethodName:        operation,
 	consentv1.ClusterService_RemoveMember_FullMethodName:       operation,
@@ -91,7 +106,9 @@ var methodAccess = map[string]access{
 	consentv1.ClusterService_SetMaxStaleness_FullMethodName:    operation,
 	consentv1.ClusterService_TakeSnapshot_FullMethodName:       operation,
 	consentv1.ClusterService_BackUp_FullMethodName: {
-		roles: callers.Operate | callers.BackUp, logged: true, reads: true,
+		roles:  callers.Operate | callers.BackUp,
+		logged: true,
+		reads:  true,
 	},
 	consentv1.ClusterService_Restore_FullMethodName:      operation,
 	consentv1.ClusterService_Merge_FullMethodName:        operation,

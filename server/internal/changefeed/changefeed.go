@@ -190,7 +190,8 @@ func (s *Service) Fill(
 	// A sidecar check is waiting for this record, so deprioritize bulk work.
 	s.pacer.NoteCheck()
 	filled, err := s.log.Fill(ctx, tenant, subject, consent.Revision{
-		Epoch: r.GetEpoch(), Index: r.GetPosition(),
+		Epoch: r.GetEpoch(),
+		Index: r.GetPosition(),
 	})
 	if err != nil {
 		return nil, err

@@ -55,8 +55,11 @@ func (r *reader) sendReset(
 	sendPart := func(more bool) error {
 		return r.send(&consentv1.WatchResponse{Message: &consentv1.WatchResponse_Reset_{
 			Reset_: &consentv1.WatchReset{
-				Epoch: r.position.Epoch, Position: r.position.Index, Reason: reason,
-				Tenants: part, More: more,
+				Epoch:    r.position.Epoch,
+				Position: r.position.Index,
+				Reason:   reason,
+				Tenants:  part,
+				More:     more,
 			},
 		}})
 	}

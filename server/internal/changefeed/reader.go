@@ -338,7 +338,8 @@ func (r *reader) setAge(pong *consentv1.WatchPong, view *consent.View, age time.
 	// Older near caches ignore pong.CacheAhead, but they stop answering for lost writes.
 	if pong.GetCacheAhead() {
 		pong.LostWrites = &consentv1.WatchLostWrites{
-			Error: apierrors.ErrCacheAhead.Error(), Age: durationpb.New(age),
+			Error: apierrors.ErrCacheAhead.Error(),
+			Age:   durationpb.New(age),
 		}
 		return
 	}

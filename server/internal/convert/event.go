@@ -228,7 +228,9 @@ func Event(sent *consentv1.Event) (consent.Event, error) {
 	if r := sent.GetRetraction(); r != nil {
 		// The ID is a placeholder that passes the validation. The handler looks up the real ID.
 		event.Retraction = consent.Retraction{
-			Of: consent.EventID{1}, Reason: r.GetReason(), Author: r.GetAuthor(),
+			Of:     consent.EventID{1},
+			Reason: r.GetReason(),
+			Author: r.GetAuthor(),
 		}
 	}
 

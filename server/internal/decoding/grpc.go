@@ -182,7 +182,10 @@ func (l *Limiter) LimitStreams(
 		limited := &limitedStream{
 			ServerStream: stream,
 			receiver: receiver{
-				limiter: l, method: info.FullMethod, ctx: stream.Context(), decode: stream.RecvMsg,
+				limiter: l,
+				method:  info.FullMethod,
+				ctx:     stream.Context(),
+				decode:  stream.RecvMsg,
 			},
 		}
 		return intercept(service, limited, info, handler)

@@ -116,7 +116,9 @@ func (g *Gateway) askForVisitor(r *http.Request, asked *forwardAuth) (allowed, r
 	}
 
 	question := &consentv1.CheckRequest{
-		Tenant: asked.tenant, Subject: subject, Permissions: asked.permissions,
+		Tenant:      asked.tenant,
+		Subject:     subject,
+		Permissions: asked.permissions,
 	}
 	if slices.Contains(r.Header.Values("Sec-Gpc"), "1") {
 		question.Signals = &consentv1.Signals{Gpc: true}

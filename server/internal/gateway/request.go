@@ -58,7 +58,9 @@ func (g *Gateway) callContext(r *http.Request) (context.Context, context.CancelF
 	ctx := metadata.NewIncomingContext(r.Context(), md)
 	if from, ok := peer.FromContext(ctx); ok && r.TLS != nil {
 		ctx = peer.NewContext(ctx, &peer.Peer{
-			Addr: from.Addr, LocalAddr: from.LocalAddr, AuthInfo: g.identity.AuthInfo(r.TLS),
+			Addr:      from.Addr,
+			LocalAddr: from.LocalAddr,
+			AuthInfo:  g.identity.AuthInfo(r.TLS),
 		})
 	}
 
@@ -72,8 +74,12 @@ func (g *Gateway) callContext(r *http.Request) (context.Context, context.CancelF
 
 // timeoutUnits are the units of the header Grpc-Timeout.
 var timeoutUnits = map[byte]time.Duration{
-	'H': time.Hour, 'M': time.Minute, 'S': time.Second,
-	'm': time.Millisecond, 'u': time.Microsecond, 'n': time.Nanosecond,
+	'H': time.Hour,
+	'M': time.Minute,
+	'S': time.Second,
+	'm': time.Millisecond,
+	'u': time.Microsecond,
+	'n': time.Nanosecond,
 }
 
 // parseTimeout reads the header Grpc-Timeout. The result is 0 for a call without a deadline.

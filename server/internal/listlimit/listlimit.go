@@ -94,8 +94,11 @@ func (b *builder) field(descriptor protoreflect.FieldDescriptor) (f *field, err 
 			descriptor.FullName())
 	}
 	f = &field{
-		name: descriptor.TextName(), jsonName: descriptor.JSONName(),
-		number: descriptor.Number(), kind: descriptor.Kind(), isList: descriptor.IsList(),
+		name:     descriptor.TextName(),
+		jsonName: descriptor.JSONName(),
+		number:   descriptor.Number(),
+		kind:     descriptor.Kind(),
+		isList:   descriptor.IsList(),
 	}
 
 	if f.isList {

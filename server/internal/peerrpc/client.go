@@ -99,7 +99,9 @@ func (c *Client) Propose(
 	began := time.Now()
 
 	request := &peerv1.ProposeRequest{
-		Commands: commands, Callers: consent.CallersOf(ctx), Traced: recorder != nil,
+		Commands: commands,
+		Callers:  consent.CallersOf(ctx),
+		Traced:   recorder != nil,
 	}
 	response, err := callPeer(ctx, c, leader, peerv1.PeerServiceClient.Propose, request)
 
@@ -198,13 +200,17 @@ func newConn(dial func(context.Context) (net.Conn, error)) (*grpc.ClientConn, er
 		grpc.WithTransportCredentials(insecure.NewCredentials()),
 		grpc.WithConnectParams(grpc.ConnectParams{
 			Backoff: backoff.Config{
-				BaseDelay: firstPeerBackoff, Multiplier: 1.6, Jitter: 0.2,
-				MaxDelay: lastPeerBackoff,
+				BaseDelay:  firstPeerBackoff,
+				Multiplier: 1.6,
+				Jitter:     0.2,
+				MaxDelay:   lastPeerBackoff,
 			},
 			MinConnectTimeout: peerConnectTime,
 		}),
 		grpc.WithKeepaliveParams(keepalive.ClientParameters{
-			Time: peerPing, Timeout: peerPingTimeout, PermitWithoutStream: true,
+			Time:                peerPing,
+			Timeout:             peerPingTimeout,
+			PermitWithoutStream: true,
 		}),
 		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(maxPeerBytes)),
 		grpc.WithDisableServiceConfig(),

@@ -78,7 +78,8 @@ func NewServer(o ServerOptions) (*Server, error) {
 		grpc.StaticConnWindowSize(peerWindow),
 		grpc.ConnectionTimeout(transport.HandshakeTimeout),
 		grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{
-			MinTime: peerPing / 2, PermitWithoutStream: true,
+			MinTime:             peerPing / 2,
+			PermitWithoutStream: true,
 		}),
 		grpc.KeepaliveParams(keepalive.ServerParameters{Time: peerPing, Timeout: peerPingTimeout}),
 		grpc.UnaryInterceptor(peerInterceptor(metrics, o.Logger)),

@@ -87,7 +87,8 @@ func (p *Proxy) proxiedService(like *grpc.ServiceDesc) (*grpc.ServiceDesc, error
 			service.Streams = append(service.Streams, *proxied.desc)
 		} else {
 			service.Methods = append(service.Methods, grpc.MethodDesc{
-				MethodName: proxied.desc.StreamName, Handler: proxied.handle,
+				MethodName: proxied.desc.StreamName,
+				Handler:    proxied.handle,
 			})
 		}
 	}

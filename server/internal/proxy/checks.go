@@ -64,7 +64,8 @@ func correctItem(
 
 	for _, name := range convert.Permissions(q, asked) {
 		item.Results = append(item.Results, &consentv1.CheckResult{
-			Permission: name, Result: &consentv1.CheckResult_Status{Status: item.GetStatus()},
+			Permission: name,
+			Result:     &consentv1.CheckResult_Status{Status: item.GetStatus()},
 		})
 	}
 }

@@ -198,7 +198,9 @@ func (p *Proxy) adjustAge(response proto.Message, bound time.Duration, began tim
 	// so at the start.
 	reportedAge := aged.GetAge()
 	view := consent.View{
-		Head: new(consent.Head), FreshAsOf: began.Add(-reportedAge.AsDuration()), Bound: bound,
+		Head:      new(consent.Head),
+		FreshAsOf: began.Add(-reportedAge.AsDuration()),
+		Bound:     bound,
 	}
 	now := p.now()
 	age, fresh := view.Age(now)

@@ -48,7 +48,8 @@ func (e *InvalidError) Add(part string, err error) bool {
 			continue
 		}
 		e.violations = append(e.violations, &violation{
-			Field: part + "." + v.GetField(), Description: v.GetDescription(),
+			Field:       part + "." + v.GetField(),
+			Description: v.GetDescription(),
 		})
 	}
 	return true

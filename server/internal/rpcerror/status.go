@@ -222,7 +222,9 @@ func newStatusWithMetadata(
 	more ...protoadapt.MessageV1,
 ) *status.Status {
 	info := &errdetails.ErrorInfo{
-		Domain: apierrors.Domain, Reason: reason.String(), Metadata: metadata,
+		Domain:   apierrors.Domain,
+		Reason:   reason.String(),
+		Metadata: metadata,
 	}
 	details := append([]protoadapt.MessageV1{info}, more...)
 	if delay, found := retryDelays[reason]; found {

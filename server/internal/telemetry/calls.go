@@ -90,7 +90,8 @@ func NewCalls(log *slog.Logger, untimed ...string) *Calls {
 		sent: newCounter("grpc_server_msg_sent_total",
 			"Total number of messages sent by the server.", labels...),
 		seconds: prometheus.NewHistogramVec(prometheus.HistogramOpts{
-			Name: "grpc_server_handling_seconds", Help: "Duration of RPCs in seconds.",
+			Name:    "grpc_server_handling_seconds",
+			Help:    "Duration of RPCs in seconds.",
 			Buckets: latencyBuckets[:],
 		}, labels),
 		refused: refused,

@@ -48,7 +48,10 @@ type loadSample struct {
 func (l *LoadMonitor) read(now time.Time) loadSample {
 	checks, _ := l.checks.read()
 	return loadSample{
-		at: now, checks: checks, decisions: l.decisions.total(), callers: l.callers.RequestCounts(),
+		at:        now,
+		checks:    checks,
+		decisions: l.decisions.total(),
+		callers:   l.callers.RequestCounts(),
 	}
 }
 

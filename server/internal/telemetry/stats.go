@@ -24,7 +24,10 @@ func ReportCall(
 	from, _ := peer.FromContext(ctx)
 	tagged := handler.TagRPC(ctx, &stats.RPCTagInfo{FullMethodName: method})
 	handler.HandleRPC(tagged, &stats.InHeader{
-		FullMethod: method, Header: md, RemoteAddr: from.Addr, LocalAddr: from.LocalAddr,
+		FullMethod: method,
+		Header:     md,
+		RemoteAddr: from.Addr,
+		LocalAddr:  from.LocalAddr,
 	})
 
 	began := time.Now()

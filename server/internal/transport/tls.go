@@ -173,7 +173,8 @@ func (t *TLS) Handshake(raw net.Conn) (net.Conn, credentials.AuthInfo, error) {
 
 	// The handshake needs no deadline here, because gRPC limits its time.
 	secured := tls.Server(conn, &tls.Config{
-		MinVersion: tls.VersionTLS12, GetConfigForClient: t.config,
+		MinVersion:         tls.VersionTLS12,
+		GetConfigForClient: t.config,
 	})
 	if err := secured.HandshakeContext(context.Background()); err != nil {
 		conn.Close() //nolint:errcheck // the connection is discarded
@@ -226,9 +227,11 @@ func (t *TLS) callerConfig(hello *tls.ClientHelloInfo, protocols ...string) (*tl
 
 	own := t.certs.Current()
 	config := &tls.Config{
-		MinVersion: tls.VersionTLS12, CipherSuites: cipherSuites,
-		Certificates: []tls.Certificate{own.Certificate},
-		NextProtos:   protocols, Time: t.now,
+		MinVersion:             tls.VersionTLS12,
+		CipherSuites:           cipherSuites,
+		Certificates:           []tls.Certificate{own.Certificate},
+		NextProtos:             protocols,
+		Time:                   t.now,
 		SessionTicketsDisabled: true, // resumption would skip certificate verification
 	}
 	if own.Authorities != nil {

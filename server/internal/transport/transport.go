@@ -60,10 +60,13 @@ func ConnectionLimits(maxAge time.Duration) []grpc.ServerOption {
 		grpc.StaticConnWindowSize(streamWindow),
 		grpc.ConnectionTimeout(HandshakeTimeout),
 		grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{
-			MinTime: minPingInterval, PermitWithoutStream: true,
+			MinTime:             minPingInterval,
+			PermitWithoutStream: true,
 		}),
 		grpc.KeepaliveParams(keepalive.ServerParameters{
-			Time: idlePing, Timeout: idlePingTimeout, MaxConnectionAge: maxAge,
+			Time:             idlePing,
+			Timeout:          idlePingTimeout,
+			MaxConnectionAge: maxAge,
 		}),
 	}
 }

@@ -58,8 +58,10 @@ func (s *Sorter) endRun(memoryBytes int) error {
 	})
 
 	run := spool.New(spool.Options{
-		FS: s.fs, Dir: s.fs.PathJoin(s.dir, fmt.Sprintf("run-%06d", len(s.runs))),
-		ChunkBytes: s.runBytes / chunksPerRun, MemoryBytes: memoryBytes,
+		FS:          s.fs,
+		Dir:         s.fs.PathJoin(s.dir, fmt.Sprintf("run-%06d", len(s.runs))),
+		ChunkBytes:  s.runBytes / chunksPerRun,
+		MemoryBytes: memoryBytes,
 	})
 	for _, offset := range s.offsets {
 		_, _, rest := cutPair(s.buffer[offset:])

@@ -47,8 +47,11 @@ func NewTables(db *pebble.DB, options *pebble.Options, dir string) *Tables {
 	options.EnsureDefaults()
 	lowestLevel := len(options.Levels) - 1
 	return &Tables{
-		db: db, fs: options.FS, dir: dir, tableBytes: tableBytes,
-		options: options.MakeWriterOptions(lowestLevel, db.TableFormat()),
+		db:         db,
+		fs:         options.FS,
+		dir:        dir,
+		tableBytes: tableBytes,
+		options:    options.MakeWriterOptions(lowestLevel, db.TableFormat()),
 	}
 }
 

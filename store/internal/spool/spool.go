@@ -110,7 +110,9 @@ func (s *Spool) completeChunk() {
 	s.tail = s.tail[:0]
 	s.files++
 	s.chunks = append(s.chunks, chunk{
-		file: s.files, size: len(s.compressed), checksum: crc32.Checksum(s.compressed,
+		file: s.files,
+		size: len(s.compressed),
+		checksum: crc32.Checksum(s.compressed,
 			codec.Castagnoli),
 	})
 	s.err = s.writeFile(s.files, s.compressed)

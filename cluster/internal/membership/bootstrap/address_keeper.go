@@ -63,9 +63,13 @@ func (b *Bootstrapper) NewAddressKeeper(
 	member Member, r *raft.Raft, mux *peernet.Mux, electionTimeout time.Duration,
 ) *AddressKeeper {
 	return &AddressKeeper{
-		bootstrap: b, member: member, raft: r, mux: mux,
+		bootstrap:  b,
+		member:     member,
+		raft:       r,
+		mux:        mux,
 		maxSilence: maxSilentElections * electionTimeout,
-		waitLog:    waitLogger{log: b.log}, startedAt: time.Now(),
+		waitLog:    waitLogger{log: b.log},
+		startedAt:  time.Now(),
 	}
 }
 

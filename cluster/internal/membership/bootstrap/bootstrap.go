@@ -111,8 +111,14 @@ type Options struct {
 // New returns a Bootstrapper. The data directory must be open.
 func New(o Options) *Bootstrapper {
 	return &Bootstrapper{
-		options: o, replica: o.Replica, peers: o.Peers, dir: o.Dir, failStop: o.FailStop,
-		log: o.Logger, wake: make(chan struct{}, 1), waitLog: waitLogger{log: o.Logger},
+		options:  o,
+		replica:  o.Replica,
+		peers:    o.Peers,
+		dir:      o.Dir,
+		failStop: o.FailStop,
+		log:      o.Logger,
+		wake:     make(chan struct{}, 1),
+		waitLog:  waitLogger{log: o.Logger},
 	}
 }
 
@@ -338,8 +344,9 @@ func (b *Bootstrapper) bootstrapWith(
 	}
 
 	promise := &peerv1.PromiseRequest{
-		FounderId: b.dir.NodeID(), ClusterId: b.dir.Binding().ClusterID,
-		KeyCheck: b.options.KeyCheck[:],
+		FounderId: b.dir.NodeID(),
+		ClusterId: b.dir.Binding().ClusterID,
+		KeyCheck:  b.options.KeyCheck[:],
 	}
 	promiseCtx, cancel := context.WithTimeout(ctx, DiscoveryTimeout)
 	defer cancel()

@@ -86,8 +86,12 @@ func (b *Bootstrapper) joinVia(
 // is this replica's cluster id, or empty for a new replica.
 func (b *Bootstrapper) registerVia(ctx context.Context, members []peerInfo, boundTo string) error {
 	request := &peerv1.EnrolRequest{
-		NodeId: b.dir.NodeID(), Address: string(b.options.Address), KeyCheck: b.options.KeyCheck[:],
-		Learner: b.options.Learner, ClusterId: boundTo, Instance: b.options.Instance,
+		NodeId:    b.dir.NodeID(),
+		Address:   string(b.options.Address),
+		KeyCheck:  b.options.KeyCheck[:],
+		Learner:   b.options.Learner,
+		ClusterId: boundTo,
+		Instance:  b.options.Instance,
 	}
 
 	var failures error

@@ -268,8 +268,11 @@ func (d *Detector) announceStartTo(ctx context.Context, m health.Member, start [
 	}
 
 	return d.peers.ChangeMembership(ctx, m.Peer, &peerv1.ChangeMembershipRequest{
-		Change: peerv1.MembershipChange_MEMBERSHIP_CHANGE_STARTED, NodeId: d.dir.NodeID(),
-		Address: string(d.options.Address), Instance: d.options.Instance, Start: start,
+		Change:   peerv1.MembershipChange_MEMBERSHIP_CHANGE_STARTED,
+		NodeId:   d.dir.NodeID(),
+		Address:  string(d.options.Address),
+		Instance: d.options.Instance,
+		Start:    start,
 	})
 }
 

@@ -59,8 +59,10 @@ type memberFacts struct {
 // Open loads the notes from dir. A missing or damaged file is treated as empty.
 func Open(dir *datadir.Dir, log *slog.Logger) *Notes {
 	notes := &Notes{
-		dir: dir, log: log,
-		reports: map[string]*peerv1.ReportResponse{}, applied: map[string]uint64{},
+		dir:     dir,
+		log:     log,
+		reports: map[string]*peerv1.ReportResponse{},
+		applied: map[string]uint64{},
 	}
 	notes.reported, notes.stopped = readFile(dir)
 	notes.publishLoss()
@@ -276,7 +278,8 @@ func (n *Notes) NoteEmptiedVoter(id string) {
 	}
 	n.update(id, func(note *peerv1.StoppedMember) {
 		note.Stop = &consentv1.MemberStop{
-			Time: timestamppb.Now(), Error: "it was started with an empty data directory",
+			Time:     timestamppb.Now(),
+			Error:    "it was started with an empty data directory",
 			Commands: []string{"consentd cluster remove " + id},
 		}
 	})

@@ -34,7 +34,8 @@ func (e *Error) Unwrap() error { return e.cause }
 // this replica from the cluster.
 func (n *Notifier) replaceError(cause error, commands ...string) *Error {
 	return &Error{cause, &peerv1.StoppedMember{Stop: &consentv1.MemberStop{
-		Error: cause.Error(), Commands: append(commands, n.removeCommand()),
+		Error:    cause.Error(),
+		Commands: append(commands, n.removeCommand()),
 	}}}
 }
 

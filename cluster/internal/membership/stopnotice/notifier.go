@@ -154,7 +154,8 @@ func (n *Notifier) send(
 	ctx context.Context, note *peerv1.StoppedMember, members []raft.Server,
 ) error {
 	notice := &peerv1.ChangeMembershipRequest{
-		Change: peerv1.MembershipChange_MEMBERSHIP_CHANGE_STOPPED, NodeId: n.dir.NodeID(),
+		Change:  peerv1.MembershipChange_MEMBERSHIP_CHANGE_STOPPED,
+		NodeId:  n.dir.NodeID(),
 		Stopped: note,
 	}
 	answers := async.Map(n.notes.Peers(members), func(peer raftconf.Peer) error {

@@ -260,8 +260,10 @@ func (o *localCluster) replica(name string) *localserver.Process {
 // newBenchEmptyCommand returns the command that withBaselineServer runs as a subprocess.
 func newBenchEmptyCommand(c *cli.Context) *cobra.Command {
 	return &cobra.Command{
-		Use: "empty-handler SOCKET", Hidden: true, Args: cobra.ExactArgs(1),
-		Short: "Serve an empty gRPC handler as a baseline",
+		Use:    "empty-handler SOCKET",
+		Hidden: true,
+		Args:   cobra.ExactArgs(1),
+		Short:  "Serve an empty gRPC handler as a baseline",
 		RunE: c.WrapRun(func(cmd *cobra.Command, args []string) error {
 			listener, err := (&net.ListenConfig{}).Listen(cmd.Context(), "unix", args[0])
 			if err != nil {

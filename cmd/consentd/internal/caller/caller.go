@@ -30,17 +30,20 @@ func NewCommand(c *cli.Context) *cobra.Command {
 	group := cli.NewGroup("caller", "Manage callers and roles (authentication, authorization)",
 		f.addCommand(),
 		f.command(cobra.Command{
-			Use: "list", Short: "List callers",
+			Use:   "list",
+			Short: "List callers",
 			Long: "List the callers in the callers file. Each token is shown as the first " +
 				"eight hex digits of its SHA-256 hash.",
 			Example: "  consentd caller list --callers /etc/consentd/callers.yaml",
 			Args:    cli.NoArguments,
 		}, f.list), f.rotateCommand(),
 		f.command(cobra.Command{
-			Use: "remove NAME", Short: "Remove a caller",
+			Use:   "remove NAME",
+			Short: "Remove a caller",
 			Long: "Remove a caller from the callers file. The comment directly above its " +
 				"entry is also removed. Servers reject the caller once they have the new file.",
-			Example: "  consentd caller remove shop-web", Args: callerName,
+			Example: "  consentd caller remove shop-web",
+			Args:    callerName,
 		}, f.remove))
 	group.PersistentFlags().StringVar(&f.file, "callers", "", "callers `FILE` that the servers use")
 	return group
@@ -64,7 +67,8 @@ func (f *callerFlags) command(cmd cobra.Command, run func(name string) error) *c
 
 func (f *callerFlags) addCommand() *cobra.Command {
 	cmd := f.command(cobra.Command{
-		Use: "add NAME", Short: "Add a caller and print its token",
+		Use:   "add NAME",
+		Short: "Add a caller and print its token",
 		Long: `Add a caller to the callers file and print its token. Save the token now: the file
 stores only its hash, so it can't be shown again. The file is created if it doesn't exist, and
 servers that use it accept the new caller within a second of receiving it.
@@ -124,7 +128,8 @@ var roleShorthands = map[string][]string{
 
 func (f *callerFlags) rotateCommand() *cobra.Command {
 	cmd := f.command(cobra.Command{
-		Use: "rotate NAME", Short: "Rotate a caller's token",
+		Use:   "rotate NAME",
+		Short: "Rotate a caller's token",
 		Long: `Create a new token for a caller and print it. The old tokens remain valid, so you
 can rotate without downtime:
 
@@ -198,9 +203,12 @@ func newCallerOutput(list *callers.List, name string) callerOutput {
 		return callerOutput{}
 	}
 	out := callerOutput{
-		Name: name, Roles: caller.Roles.Names(), Tenants: caller.Tenants,
-		Certificates: append([]string{}, caller.Certificates...), Hashes: caller.TokenHashes(),
-		Expired: list.HasExpired(caller),
+		Name:         name,
+		Roles:        caller.Roles.Names(),
+		Tenants:      caller.Tenants,
+		Certificates: append([]string{}, caller.Certificates...),
+		Hashes:       caller.TokenHashes(),
+		Expired:      list.HasExpired(caller),
 	}
 	if !caller.Expires.IsZero() {
 		out.Expires = new(cli.TimeText(caller.Expires))

@@ -334,8 +334,10 @@ func newDecision(
 	permission string, answer *consentv1.Answer, failure *statuspb.Status,
 ) decisionOutput {
 	out := decisionOutput{
-		Permission: permission, Reason: cli.NameOf(answer.GetReason()),
-		Basis: cli.NameOf(answer.GetBasis()), Obligations: cli.NamesOf(answer.GetObligations()),
+		Permission:     permission,
+		Reason:         cli.NameOf(answer.GetReason()),
+		Basis:          cli.NameOf(answer.GetBasis()),
+		Obligations:    cli.NamesOf(answer.GetObligations()),
 		AllowedVendors: answer.GetAllowedVendors(),
 		IgnoredSignals: answer.GetIgnoredSignals(),
 		NextChange:     cli.OutputTime(answer.GetNextChange()),

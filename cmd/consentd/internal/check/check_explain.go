@@ -23,9 +23,16 @@ func explain(
 	permissions []string, out *Output,
 ) error {
 	reply, err := explainByAnyPolicy(ctx, server, &consentv1.ExplainRequest{
-		Tenant: c.NamedTenant(), Subject: out.Subject, Permissions: permissions,
-		SubjectType: q.SubjectType(), SimilarGoods: q.SimilarGoods, Consistency: q.Consistency(),
-		AlsoKnownAs: q.Also, Signals: q.Signals, At: q.At, WithLinkedIds: out.explain,
+		Tenant:        c.NamedTenant(),
+		Subject:       out.Subject,
+		Permissions:   permissions,
+		SubjectType:   q.SubjectType(),
+		SimilarGoods:  q.SimilarGoods,
+		Consistency:   q.Consistency(),
+		AlsoKnownAs:   q.Also,
+		Signals:       q.Signals,
+		At:            q.At,
+		WithLinkedIds: out.explain,
 	})
 	if err != nil {
 		return err
@@ -69,7 +76,8 @@ func newExplainedDecision(explanation *consentv1.Explanation, withDetails bool) 
 		decision.InHindsight = &hindsightOutput{
 			Allowed:  answer.GetDecision() == consentv1.Decision_DECISION_ALLOW,
 			Decision: cli.DecisionName(answer.GetDecision()),
-			Reason:   cli.NameOf(answer.GetReason()), Basis: cli.NameOf(answer.GetBasis()),
+			Reason:   cli.NameOf(answer.GetReason()),
+			Basis:    cli.NameOf(answer.GetBasis()),
 		}
 	}
 	decision.RecordedLater = cli.MessageOutputs(explanation.GetOtherEventsInHindsight())

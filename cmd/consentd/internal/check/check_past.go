@@ -56,8 +56,9 @@ func explainByAnyPolicy(
 	for i, explanation := range reply.GetExplanations() {
 		if answer := explanation.GetInHindsight(); answer != nil {
 			reply.Explanations[i] = &consentv1.Explanation{
-				Permission: explanation.GetPermission(), Answer: answer,
-				DecidedBy: explanation.GetOtherEventsInHindsight(),
+				Permission: explanation.GetPermission(),
+				Answer:     answer,
+				DecidedBy:  explanation.GetOtherEventsInHindsight(),
 			}
 		}
 	}

@@ -25,12 +25,19 @@ import (
 // NewWatchCommand returns the watch command.
 func NewWatchCommand(c *cli.Context) *cobra.Command {
 	var q cli.CheckFlags
-	list := &watchList{cli: c, options: lists.Options{
-		Format: lists.CSV, SubjectsOnly: true, Unmarked: true, Stdin: c.Stdin,
-	}}
+	list := &watchList{
+		cli: c,
+		options: lists.Options{
+			Format:       lists.CSV,
+			SubjectsOnly: true,
+			Unmarked:     true,
+			Stdin:        c.Stdin,
+		},
+	}
 
 	cmd := &cobra.Command{
-		Use: "watch PERMISSION", Short: "Stream the answers for an audience as they change",
+		Use:   "watch PERMISSION",
+		Short: "Stream the answers for an audience as they change",
 		Long: `Print the current answer for each id in a file, then stream changes. An answer can
 change because of an event such as a withdrawal, the passage of time, or a new policy.
 
@@ -90,18 +97,24 @@ func runWatch(
 	defer server.Close()
 
 	asked := client.Segment{
-		Permission: permission, SubjectType: question.SubjectType,
+		Permission:   permission,
+		SubjectType:  question.SubjectType,
 		SimilarGoods: question.SimilarGoods,
 	}
 	list.use = audit.ColumnUse{
-		Server: server.Client, Tenant: c.NamedTenant(), Question: asked, IsLasting: true,
+		Server:    server.Client,
+		Tenant:    c.NamedTenant(),
+		Question:  asked,
+		IsLasting: true,
 	}
 	if err := list.read(ctx, first); err != nil {
 		return c.DescribePermissionError(ctx, err, permission)
 	}
 
 	near, err := client.NewNearCache(client.NearOptions{
-		Conn: server.Conn(), MaxBytes: watchCacheBytes, Tenants: []string{c.NamedTenant()},
+		Conn:     server.Conn(),
+		MaxBytes: watchCacheBytes,
+		Tenants:  []string{c.NamedTenant()},
 	})
 	if err != nil {
 		return err
@@ -109,8 +122,12 @@ func runWatch(
 	defer near.Close()
 
 	w := &watcher{
-		server: server.Client, near: near, list: list, tenantName: c.Tenant(),
-		out: newWatchOutput(c), question: asked,
+		server:     server.Client,
+		near:       near,
+		list:       list,
+		tenantName: c.Tenant(),
+		out:        newWatchOutput(c),
+		question:   asked,
 	}
 	w.question.Buckets = true
 	err = w.run(ctx, c.Timeout)

@@ -81,7 +81,11 @@ func (o *watchOutput) print(subject, name string, allowed bool, cause watchCause
 			kind = "change"
 		}
 		return o.write(watchLine{
-			Type: kind, Subject: subject, Allowed: &allowed, Reason: name, Cause: cause,
+			Type:    kind,
+			Subject: subject,
+			Allowed: &allowed,
+			Reason:  name,
+			Cause:   cause,
 		})
 	}
 	line := fmt.Sprintf("%s  %-5s  %-20s  %s", time.Now().Format(time.TimeOnly),
@@ -94,7 +98,9 @@ func (o *watchOutput) print(subject, name string, allowed bool, cause watchCause
 }
 
 var causeText = map[watchCause]string{
-	causeEvent: "an event", causeTime: "time", causePolicy: "the policy",
+	causeEvent:  "an event",
+	causeTime:   "time",
+	causePolicy: "the policy",
 }
 
 // current marks the end of a full set of answers.

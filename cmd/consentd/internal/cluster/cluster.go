@@ -25,7 +25,8 @@ func NewCommand(c *cli.Context) *cobra.Command {
 		newClusterMergeCommand(c), newClusterForceNewCommand(c),
 		newClusterFinalizeUpgradeCommand(c),
 		clusterCommand(c, cobra.Command{
-			Use: "join ADDR ...", Short: "Join a new replica to a cluster",
+			Use:   "join ADDR ...",
+			Short: "Join a new replica to a cluster",
 			Long: `Join a replica that was started without --join to an existing cluster. Set
 --addr to the new replica, and pass the --listen addresses of existing members as arguments. One
 reachable member is enough.`,
@@ -43,24 +44,29 @@ reachable member is enough.`,
 			return cli.Object{{Name: "cluster_id", Value: id}}, "joined cluster " + id, err
 		}),
 		clusterCommand(c, cobra.Command{
-			Use: "promote ID", Short: "Promote a learner to voter",
+			Use:   "promote ID",
+			Short: "Promote a learner to voter",
 			Long: `Promote a learner to voter. The learner must have caught up. Learners are
 promoted automatically unless they were started with --learner or demoted manually.`,
-			Example: "  consentd cluster promote n4", Args: oneMember,
+			Example: "  consentd cluster promote n4",
+			Args:    oneMember,
 		}, func(ctx context.Context, s clusterService, args []string) (any, string, error) {
 			_, err := s.PromoteMember(ctx, &consentv1.PromoteMemberRequest{Id: args[0]})
 			return cli.Object{{Name: "id", Value: args[0]}}, args[0] + " promoted to voter", err
 		}),
 		clusterCommand(c, cobra.Command{
-			Use: "demote ID", Short: "Demote a voter to learner",
-			Example: "  consentd cluster demote n3", Args: oneMember,
+			Use:     "demote ID",
+			Short:   "Demote a voter to learner",
+			Example: "  consentd cluster demote n3",
+			Args:    oneMember,
 		}, func(ctx context.Context, s clusterService, args []string) (any, string, error) {
 			_, err := s.DemoteMember(ctx, &consentv1.DemoteMemberRequest{Id: args[0]})
 			return cli.Object{{Name: "id", Value: args[0]}},
 				args[0] + " demoted to learner", err
 		}),
 		clusterCommand(c, cobra.Command{
-			Use: "transfer-leader [ID]", Short: "Transfer leadership to another voter",
+			Use:   "transfer-leader [ID]",
+			Short: "Transfer leadership to another voter",
 			Example: `  consentd cluster transfer-leader
   consentd cluster transfer-leader n2`,
 			Args: func(cmd *cobra.Command, args []string) error {
@@ -76,10 +82,12 @@ promoted automatically unless they were started with --learner or demoted manual
 				"leader: " + reply.GetLeader(), err
 		}),
 		clusterCommand(c, cobra.Command{
-			Use: "snapshot", Short: "Take a Raft snapshot on one replica",
+			Use:   "snapshot",
+			Short: "Take a Raft snapshot on one replica",
 			Long: `Take a Raft snapshot on the replica at --addr, and compact its log. Replicas
 also do this automatically. To create a backup, use 'consentd cluster backup' instead.`,
-			Example: "  consentd cluster snapshot --addr 10.0.0.2:7433", Args: cli.NoArguments,
+			Example: "  consentd cluster snapshot --addr 10.0.0.2:7433",
+			Args:    cli.NoArguments,
 		}, func(ctx context.Context, s clusterService, _ []string) (any, string, error) {
 			reply, err := s.TakeSnapshot(ctx, &consentv1.TakeSnapshotRequest{})
 			return cli.Object{{Name: "index", Value: reply.GetIndex()}},
@@ -107,7 +115,8 @@ checks after a loss of quorum.
 
 An increase takes effect immediately. After a decrease, writers can rely on the new bound only
 once the previous bound has elapsed.`,
-		Example: "  consentd cluster set --max-staleness 30s", Args: cli.NoArguments,
+		Example: "  consentd cluster set --max-staleness 30s",
+		Args:    cli.NoArguments,
 	}, func(ctx context.Context, s clusterService, _ []string) (any, string, error) {
 		reply, err := s.SetMaxStaleness(ctx, &consentv1.SetMaxStalenessRequest{
 			MaxStaleness: durationpb.New(maxStaleness),
@@ -140,13 +149,15 @@ once the previous bound has elapsed.`,
 
 func newClusterFinalizeUpgradeCommand(c *cli.Context) *cobra.Command {
 	return clusterCommand(c, cobra.Command{
-		Use: "finalize-upgrade", Short: "Finalize an upgrade that --hold-upgrade holds",
+		Use:   "finalize-upgrade",
+		Short: "Finalize an upgrade that --hold-upgrade holds",
 		Long: `Finalize an upgrade that is held by 'consentd serve --hold-upgrade'. The cluster
 starts to use the new version's rules and policy keys, and can no longer be rolled back in place.
 
 All replicas must be running the new version. The command is idempotent. You can leave
 --hold-upgrade set, which holds the next upgrade too. See docs/upgrading.md.`,
-		Example: "  consentd cluster finalize-upgrade", Args: cli.NoArguments,
+		Example: "  consentd cluster finalize-upgrade",
+		Args:    cli.NoArguments,
 	}, func(ctx context.Context, s clusterService, _ []string) (any, string, error) {
 		_, err := s.FinalizeUpgrade(ctx, &consentv1.FinalizeUpgradeRequest{})
 		if status.Code(err) == codes.Unimplemented {

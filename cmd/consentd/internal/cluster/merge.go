@@ -188,7 +188,9 @@ func (m *merge) writeSource(ctx context.Context, w io.Writer) error {
 	defer progress.Clear()
 
 	_, err = io.Copy(w, cluster.UncompressBackup(&backupInput{
-		from: in, size: size, progress: progress,
+		from:     in,
+		size:     size,
+		progress: progress,
 	}))
 	return err
 }

@@ -56,30 +56,38 @@ func newMergeOutput(
 	reply *consentv1.MergeResponse,
 ) *mergeOutput {
 	out := &mergeOutput{
-		Revision:      reply.GetRevision(),
-		SourceCluster: source.ClusterID, SourceAsOf: cli.TimeText(source.MadeAt),
-		Added: reply.GetDenialsAdded(), AddedConsents: reply.GetConsentsAdded(),
+		Revision:        reply.GetRevision(),
+		SourceCluster:   source.ClusterID,
+		SourceAsOf:      cli.TimeText(source.MadeAt),
+		Added:           reply.GetDenialsAdded(),
+		AddedConsents:   reply.GetConsentsAdded(),
 		MissingConsents: reply.ConsentsMissing,
-		ReplayFrom:      cli.TimeText(began), ReplayUntil: cli.TimeText(time.Now()),
+		ReplayFrom:      cli.TimeText(began),
+		ReplayUntil:     cli.TimeText(time.Now()),
 
 		// An empty list must not become null in JSON.
 		Tenants:         append([]string{}, reply.GetTenantsAdded()...),
 		WithoutConsents: append([]string{}, reply.GetTenantsWithoutConsents()...),
-		Policies:        []policyChange{}, SkippedPolicies: []skippedPolicy{},
-		allowedOutput: newAllowedOutput(reply),
+		Policies:        []policyChange{},
+		SkippedPolicies: []skippedPolicy{},
+		allowedOutput:   newAllowedOutput(reply),
 	}
 
 	for _, p := range reply.GetPolicies() {
 		if p.GetSkippedBecause() != "" {
 			out.SkippedPolicies = append(out.SkippedPolicies, skippedPolicy{
-				Tenant: p.GetTenant(), Source: p.GetSource(), Kept: p.GetBefore(),
+				Tenant: p.GetTenant(),
+				Source: p.GetSource(),
+				Kept:   p.GetBefore(),
 				Reason: p.GetSkippedBecause(),
 			})
 			continue
 		}
 
 		out.Policies = append(out.Policies, policyChange{
-			Tenant: p.GetTenant(), Before: p.GetBefore(), After: p.GetAfter(),
+			Tenant:  p.GetTenant(),
+			Before:  p.GetBefore(),
+			After:   p.GetAfter(),
 			Changes: append([]string{}, policyChanges(ctx, c, p)...),
 		})
 	}
@@ -111,7 +119,8 @@ func readPolicy(
 ) (policy *consent.Policy, err error) {
 	err = c.Call(ctx, func(ctx context.Context, server *cli.Connection) error {
 		reply, err := server.Policies.GetPolicy(ctx, &consentv1.GetPolicyRequest{
-			Tenant: tenant, Version: version,
+			Tenant:  tenant,
+			Version: version,
 		})
 		if err != nil {
 			return err

@@ -16,7 +16,8 @@ import (
 func newClusterRemoveCommand(c *cli.Context) *cobra.Command {
 	request := new(consentv1.RemoveMemberRequest)
 	cmd := &cobra.Command{
-		Use: "remove ID", Short: "Remove a replica from the cluster",
+		Use:   "remove ID",
+		Short: "Remove a replica from the cluster",
 		Long: `Remove a replica from the cluster. The replica's process exits, and its data
 directory can't be reused. That directory may hold opt-outs that the cluster lacks, so run
 'consentd cluster merge' before you delete it. To add the replica back, start it with an empty one.
@@ -31,7 +32,8 @@ opt-outs and erasures. 'consentd cluster status' shows the time from which write
 Such a cluster first starts a new epoch, which resets all caches. That takes as long as a restore,
 and only opt-outs are recorded meanwhile. The command waits as long as it makes progress. If it is
 interrupted, run it again.`,
-		Example: "  consentd cluster remove n3", Args: oneMember,
+		Example: "  consentd cluster remove n3",
+		Args:    oneMember,
 		RunE: c.WrapRun(func(cmd *cobra.Command, args []string) error {
 			request.Id = args[0]
 			reply, err := removeMember(cmd.Context(), c, request)

@@ -18,7 +18,8 @@ import (
 func newClusterRestoreCommand(c *cli.Context) *cobra.Command {
 	first := &consentv1.RestoreRequest{} // the first message carries the options
 	cmd := &cobra.Command{
-		Use: "restore FILE", Short: "Restore a backup into a cluster",
+		Use:   "restore FILE",
+		Short: "Restore a backup into a cluster",
 		Long: `Restore a backup into a running cluster. If FILE is -, the backup is read from
 standard input. The cluster must be empty or contain only blocking events, which are preserved.
 
@@ -80,7 +81,8 @@ type allowedOutput struct {
 
 func newAllowedOutput(reply allowedReport) allowedOutput {
 	return allowedOutput{
-		PeopleAllowed: reply.GetPeopleAllowed(), PeopleRefused: reply.GetPeopleRefused(),
+		PeopleAllowed: reply.GetPeopleAllowed(),
+		PeopleRefused: reply.GetPeopleRefused(),
 		Allowed:       cli.MessageOutputs(reply.GetAllowed()),
 		WithoutRecord: cli.MessageOutputs(reply.GetAllowedWithoutRecord()),
 	}
@@ -104,9 +106,13 @@ func restore(
 	}
 
 	out := restoreOutput{
-		Revision: reply.GetRevision(), Subjects: reply.GetSubjects(), Tenants: reply.GetTenants(),
-		BackedUpAt: cli.OutputTime(reply.GetBackedUpAt()), Kept: reply.GetDenialsKept(),
-		KeptConsents: reply.GetConsentsKept(), Policies: cli.MessageOutputs(reply.GetPolicies()),
+		Revision:      reply.GetRevision(),
+		Subjects:      reply.GetSubjects(),
+		Tenants:       reply.GetTenants(),
+		BackedUpAt:    cli.OutputTime(reply.GetBackedUpAt()),
+		Kept:          reply.GetDenialsKept(),
+		KeptConsents:  reply.GetConsentsKept(),
+		Policies:      cli.MessageOutputs(reply.GetPolicies()),
 		allowedOutput: newAllowedOutput(reply),
 	}
 	return c.Print(out, func(w io.Writer) {

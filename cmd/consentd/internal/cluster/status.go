@@ -23,7 +23,8 @@ func newClusterStatusCommand(c *cli.Context) *cobra.Command {
 	var waits bool
 	var wait time.Duration
 	cmd := &cobra.Command{
-		Use: "status", Short: "Show members and their health",
+		Use:   "status",
+		Short: "Show members and their health",
 		Long: `Show the cluster's members and their health, as seen by the replica at --addr. A
 member that this replica can't reach is shown as unhealthy, with no last contact.
 
@@ -163,18 +164,25 @@ func (s *stopOutput) text(w io.Writer, id string, hasLeader bool) {
 
 func newClusterOutput(reply *consentv1.GetClusterStatusResponse) clusterOutput {
 	out := clusterOutput{
-		ClusterID: reply.GetClusterId(), Leader: reply.GetLeader(), Term: reply.GetTerm(),
-		Members: []memberOutput{}, FailuresTolerated: reply.GetFailuresTolerated(),
-		NodeID: reply.GetNodeId(), LeadsSince: cli.OutputTime(reply.GetLeadsSince()),
-		LastBackup: cli.OutputTime(reply.GetLastBackup()), RestorePercent: reply.RestorePercent,
-		Warnings: append([]string{}, reply.GetWarnings()...), ExpiringCallers: []expiringOutput{},
+		ClusterID:         reply.GetClusterId(),
+		Leader:            reply.GetLeader(),
+		Term:              reply.GetTerm(),
+		Members:           []memberOutput{},
+		FailuresTolerated: reply.GetFailuresTolerated(),
+		NodeID:            reply.GetNodeId(),
+		LeadsSince:        cli.OutputTime(reply.GetLeadsSince()),
+		LastBackup:        cli.OutputTime(reply.GetLastBackup()),
+		RestorePercent:    reply.RestorePercent,
+		Warnings:          append([]string{}, reply.GetWarnings()...),
+		ExpiringCallers:   []expiringOutput{},
 		MaxStaleness: known(reply.GetMaxStaleness() != nil,
 			cli.DurationText(reply.GetMaxStaleness())),
 		EverywhereWithin: known(reply.GetEverywhereWithin().AsDuration() > 0,
 			cli.DurationText(reply.GetEverywhereWithin())),
 		CheckP99MS: known(reply.GetCheckP99() != nil,
 			reply.GetCheckP99().AsDuration().Seconds()*1000),
-		CallerLoads: []loadOutput{}, rules: consent.Rules(reply.GetRules()),
+		CallerLoads:    []loadOutput{},
+		rules:          consent.Rules(reply.GetRules()),
 		UpgradeHolders: append([]string{}, reply.GetUpgradeHolders()...),
 		UpgradeHeld:    reply.GetUpgradeHeld(),
 	}
@@ -192,25 +200,32 @@ func newClusterOutput(reply *consentv1.GetClusterStatusResponse) clusterOutput {
 	for _, m := range reply.GetMembers() {
 		hasMemory, stop := m.GetMemoryBytes() > 0 && m.GetMemoryLimitBytes() > 0, m.GetStopped()
 		out.Members = append(out.Members, memberOutput{
-			ID: m.GetId(), Address: m.GetAddress(), Role: cli.NameOf(m.GetRole()),
+			ID:             m.GetId(),
+			Address:        m.GetAddress(),
+			Role:           cli.NameOf(m.GetRole()),
 			Applied:        known(m.GetAnswered(), m.GetApplied()),
 			LastTerm:       known(m.GetLastIndex() > 0, m.GetLastTerm()),
 			LastIndex:      known(m.GetLastIndex() > 0, m.GetLastIndex()),
 			TrailsLeaderBy: known(m.GetAnswered() && leaderAnswered, m.GetTrailsLeaderBy()),
 			LastContactMS: known(m.GetLastContact() != nil,
 				m.GetLastContact().AsDuration().Milliseconds()),
-			Version: m.GetVersion(), Healthy: m.GetHealthy(), Because: m.GetUnhealthyBecause(),
+			Version:                m.GetVersion(),
+			Healthy:                m.GetHealthy(),
+			Because:                m.GetUnhealthyBecause(),
 			Listen:                 append([]string{}, m.GetListen()...),
 			CertificateExpires:     cli.OutputTime(m.GetCertificateExpires()),
 			PeerCertificateExpires: cli.OutputTime(m.GetPeerCertificateExpires()),
 			MemoryBytes:            known(hasMemory, m.GetMemoryBytes()),
 			MemoryLimitBytes:       known(hasMemory, m.GetMemoryLimitBytes()),
 			Stopped: known(stop != nil, stopOutput{
-				Time: cli.TimeText(stop.GetTime().AsTime()), Error: stop.GetError(),
-				Commands:    append([]string{}, stop.GetCommands()...),
-				HasLastCopy: stop.GetHasLastCopy(), MissingSince: cli.OutputTime(stop.GetMissingSince()),
+				Time:         cli.TimeText(stop.GetTime().AsTime()),
+				Error:        stop.GetError(),
+				Commands:     append([]string{}, stop.GetCommands()...),
+				HasLastCopy:  stop.GetHasLastCopy(),
+				MissingSince: cli.OutputTime(stop.GetMissingSince()),
 			}),
-			diskIOBytes: m.GetDiskIoBytes(), awaitsPromotion: m.GetAwaitsPromotion(),
+			diskIOBytes:     m.GetDiskIoBytes(),
+			awaitsPromotion: m.GetAwaitsPromotion(),
 		})
 	}
 	return out
@@ -500,8 +515,13 @@ func askForViews(ctx context.Context, c *cli.Context, servers []serveraddr.Addre
 				&consentv1.GetClusterStatusRequest{})
 
 			views[i] = viewOutput{
-				Addr: single.Addr, NodeID: reply.GetNodeId(), ClusterID: reply.GetClusterId(),
-				Leader: reply.GetLeader(), Term: reply.GetTerm(), reply: reply, err: err,
+				Addr:      single.Addr,
+				NodeID:    reply.GetNodeId(),
+				ClusterID: reply.GetClusterId(),
+				Leader:    reply.GetLeader(),
+				Term:      reply.GetTerm(),
+				reply:     reply,
+				err:       err,
 			}
 			if err != nil {
 				text, _ := single.ErrorText(err)

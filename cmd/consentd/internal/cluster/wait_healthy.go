@@ -183,7 +183,9 @@ func (p *replicaProgress) observeMember(m *memberOutput) bool {
 	if c == nil {
 		// The first response shows that the member has finished starting.
 		p.members[m.ID] = &catchUp{
-			leastBacklog: backlog, applied: applied, diskIOBytes: m.diskIOBytes,
+			leastBacklog: backlog,
+			applied:      applied,
+			diskIOBytes:  m.diskIOBytes,
 		}
 		return true
 	}

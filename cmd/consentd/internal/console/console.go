@@ -39,7 +39,8 @@ type consoleFlags struct {
 func NewCommand(c *cli.Context) *cobra.Command {
 	f := &consoleFlags{}
 	cmd := &cobra.Command{
-		Use: "console", Short: "Open the web console to look up people and check lists",
+		Use:   "console",
+		Short: "Open the web console to look up people and check lists",
 		Long: `Start the web console and open it in a browser. The console shows who on a mailing
 list may be contacted, and what each person may be contacted for and why. It also has forms for
 recording events such as an opt-out or a change of address.
@@ -229,7 +230,10 @@ func (f *consoleFlags) secure(
 	listener net.Listener, log *slog.Logger,
 ) (secured net.Listener, hosts []string, err error) {
 	store, err := certs.Open(certs.Options{
-		Files: certs.Files{Cert: f.cert, Key: f.key}, Logger: log, Now: time.Now, PrivateKey: true,
+		Files:      certs.Files{Cert: f.cert, Key: f.key},
+		Logger:     log,
+		Now:        time.Now,
+		PrivateKey: true,
 	})
 	if err != nil {
 		return nil, nil, err
@@ -247,7 +251,8 @@ func (f *consoleFlags) secure(
 		}
 	}
 	return tls.NewListener(listener, &tls.Config{
-		MinVersion: tls.VersionTLS13, NextProtos: []string{"h2", "http/1.1"},
+		MinVersion: tls.VersionTLS13,
+		NextProtos: []string{"h2", "http/1.1"},
 		GetCertificate: func(*tls.ClientHelloInfo) (*tls.Certificate, error) {
 			store.Refresh()
 			return &store.Current().Certificate, nil

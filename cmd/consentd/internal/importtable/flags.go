@@ -136,7 +136,9 @@ func (f *flags) addPurpose(value string, permissions ...string) error {
 }
 
 var answerNames = map[string]consenttable.Answer{
-	"yes": consenttable.Yes, "no": consenttable.No, "none": consenttable.None,
+	"yes":  consenttable.Yes,
+	"no":   consenttable.No,
+	"none": consenttable.None,
 }
 
 func (f *flags) setValue(text string) error {

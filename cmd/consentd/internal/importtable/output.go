@@ -127,7 +127,8 @@ func (j *job) earlierImports(ctx context.Context) (imports []earlierImport) {
 
 	records := consentv1.NewRecordServiceClient(j.server.Conn())
 	request := &consentv1.ListImportsRequest{
-		Tenant: j.cli.NamedTenant(), PageSize: maxEarlierImports,
+		Tenant:   j.cli.NamedTenant(),
+		PageSize: maxEarlierImports,
 	}
 	for {
 		page, err := records.ListImports(ctx, request)

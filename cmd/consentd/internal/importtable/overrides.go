@@ -106,7 +106,10 @@ func (o *overrides) compare(ctx context.Context, j *job, events []*consentv1.Eve
 
 	// If the caller may not read answers, the server omits them instead of rejecting the call.
 	reply, err := j.server.Write(ctx, &consentv1.WriteEventsRequest{
-		Tenant: j.cli.NamedTenant(), Events: events, ValidateOnly: true, Compare: true,
+		Tenant:       j.cli.NamedTenant(),
+		Events:       events,
+		ValidateOnly: true,
+		Compare:      true,
 	})
 	if err != nil {
 		return err

@@ -90,7 +90,8 @@ func followEvents(cmd *cobra.Command, c *cli.Context, f *importFlags, args []str
 	defer cancel()
 	lines := make(chan streamLine, maxStreamBatch)
 	go readStream(ctx, c.Stdin, lists.Options{
-		Format: lists.NDJSON, NoticeVersion: f.options.NoticeVersion,
+		Format:        lists.NDJSON,
+		NoticeVersion: f.options.NoticeVersion,
 	}, lines)
 
 	stream := &follower{cli: c, strict: f.strict, uncovered: map[string]bool{}}

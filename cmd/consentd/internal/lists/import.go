@@ -35,7 +35,8 @@ type importFlags struct {
 func NewImportCommand(c *cli.Context) *cobra.Command {
 	var f importFlags
 	cmd := &cobra.Command{
-		Use: "import FILE ...", Short: "Import consents and opt-outs from files or a stream",
+		Use:   "import FILE ...",
+		Short: "Import consents and opt-outs from files or a stream",
 		Long: `Import consents and opt-outs from a mailing tool's export, a table or a stream of
 events. Each FILE can be a CSV file, an Excel workbook (.xlsx), a ZIP archive, a directory, or -
 for standard input. The command starts by printing how it interprets each column.
@@ -221,9 +222,15 @@ func importList(ctx context.Context, c *cli.Context, f *importFlags, paths []str
 					"rows are used: add --map facts_at=COLUMN or --at", strings.Join(facts, ", "))
 			}
 			i := &importRun{
-				cli: c, flags: f, list: list, failOnQuestions: asks, progress: c.NewProgress(),
+				cli:             c,
+				flags:           f,
+				list:            list,
+				failOnQuestions: asks,
+				progress:        c.NewProgress(),
 				out: ImportOutput{
-					Rejects: []rejectOutput{}, Lists: fileOutputs(list), LeftOut: list.SkippedFiles(),
+					Rejects: []rejectOutput{},
+					Lists:   fileOutputs(list),
+					LeftOut: list.SkippedFiles(),
 				},
 			}
 			return i.run(ctx, server)

@@ -326,8 +326,13 @@ func (q *questions) add(row lists.Row, err error, answersPath string) int {
 			"values in that file"
 	}
 	if len(*q) < maxListed {
-		*q = append(*q, questionOutput{Message: message, Rows: 1, File: row.File, Line: row.Line,
-			option: why.Missing()})
+		*q = append(*q, questionOutput{
+			Message: message,
+			Rows:    1,
+			File:    row.File,
+			Line:    row.Line,
+			option:  why.Missing(),
+		})
 	}
 	return 1
 }
@@ -336,10 +341,14 @@ func (q *questions) add(row lists.Row, err error, answersPath string) int {
 // id, so the user must record the opt-out manually.
 func (q *questions) addNotes(list *lists.Reader, answersPath string) {
 	for _, note := range list.Notes() {
-		*q = append(*q, questionOutput{Rows: 1, File: note.Examples[0], Line: note.Line,
+		*q = append(*q, questionOutput{
+			Rows: 1,
+			File: note.Examples[0],
+			Line: note.Line,
 			Message: fmt.Sprintf("%q was skipped, but may be an opt-out: record it with 'consentd "+
 				"record withdraw PERSON PERMISSION', and then set its answer to \"nothing\" in %s",
-				note.Value, answersPath)})
+				note.Value, answersPath),
+		})
 	}
 }
 

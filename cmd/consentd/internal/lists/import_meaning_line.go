@@ -52,7 +52,9 @@ func (l *meaningLine) text(permission string) string {
 // newColumnLine returns the line for a column and its values, with the proposed meanings.
 func newColumnLine(choice *lists.Choice) meaningLine {
 	column := meaningLine{
-		name: cli.OneLine(choice.Column), readAs: choice.ReadAs, meaning: choice.Proposal,
+		name:     cli.OneLine(choice.Column),
+		readAs:   choice.ReadAs,
+		meaning:  choice.Proposal,
 		isDenial: choice.Proposal == lists.WantsNoMail,
 	}
 	// Mark opt-out columns as set, so that the "rest" shortcut doesn't overwrite them.

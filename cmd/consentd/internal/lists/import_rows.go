@@ -104,7 +104,9 @@ func (i *importRun) run(ctx context.Context, server *client.Client) error {
 	}
 
 	summary, failed := importer.Import(ctx, server, i.list, importer.Options{
-		Tenant: i.cli.NamedTenant(), ValidateOnly: dryRun, Interrupted: func(error) {
+		Tenant:       i.cli.NamedTenant(),
+		ValidateOnly: dryRun,
+		Interrupted: func(error) {
 			i.progress.Messagef("consentd: connection lost, resuming at row %d", out.Rows+1)
 		},
 	}, i.add)
@@ -207,7 +209,10 @@ func (i *importRun) printBlockedSubscribers(ctx context.Context, server *client.
 		}
 
 		reply, err := server.Write(cli.ExtraCall(ctx), &consentv1.WriteEventsRequest{
-			Tenant: i.cli.NamedTenant(), Events: row.Events, ValidateOnly: true, Compare: true,
+			Tenant:       i.cli.NamedTenant(),
+			Events:       row.Events,
+			ValidateOnly: true,
+			Compare:      true,
 		})
 		if reply.GetComparison() == nil {
 			unknown = cmp.Or(err, errors.New("the lookup requires valid ids and the check or "+

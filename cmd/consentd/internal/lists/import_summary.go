@@ -58,9 +58,14 @@ func fileOutputs(list *lists.Reader) []fileOutput {
 		}
 
 		out := fileOutput{
-			File: file.File, Format: file.Format, Unused: slices.Concat([]string{}, file.Unused),
-			Timezone: file.Zone, DateOrder: file.DateOrder.String(), MinutesOnly: file.MinutesOnly,
-			DaysOnly: file.DaysOnly, LacksZone: file.LacksZone,
+			File:        file.File,
+			Format:      file.Format,
+			Unused:      slices.Concat([]string{}, file.Unused),
+			Timezone:    file.Zone,
+			DateOrder:   file.DateOrder.String(),
+			MinutesOnly: file.MinutesOnly,
+			DaysOnly:    file.DaysOnly,
+			LacksZone:   file.LacksZone,
 		}
 		for _, column := range file.Columns {
 			out.Columns = append(out.Columns, columnOutput{column.Column, column.Meaning})
@@ -268,9 +273,12 @@ var kindOrder = []string{
 
 // kindTexts holds the singular and plural name of each event kind.
 var kindTexts = map[string][2]string{
-	"GRANTED": {"consent", "consents"}, "CONFIRMED": {"confirmation", "confirmations"},
-	"REQUESTED": {"unanswered request", "unanswered requests"}, "REFUSED": {"refusal", "refusals"},
-	"WITHDRAWN": {"withdrawal", "withdrawals"}, "OBJECTED": {"objection", "objections"},
+	"GRANTED":       {"consent", "consents"},
+	"CONFIRMED":     {"confirmation", "confirmations"},
+	"REQUESTED":     {"unanswered request", "unanswered requests"},
+	"REFUSED":       {"refusal", "refusals"},
+	"WITHDRAWN":     {"withdrawal", "withdrawals"},
+	"OBJECTED":      {"objection", "objections"},
 	"UNDELIVERABLE": {"undeliverable address", "undeliverable addresses"},
 	"SUPPRESSED":    {"suppression", "suppressions"},
 }

@@ -91,7 +91,10 @@ func unclearTableError(table *lists.UnclearTableError, list *lists.Reader, f *im
 
 	described := *table
 	c := &explicitCommand{
-		table: &described, options: &f.options, typed: f.typed, repeatsIDs: repeatsIDs,
+		table:      &described,
+		options:    &f.options,
+		typed:      f.typed,
+		repeatsIDs: repeatsIDs,
 	}
 	c.suspectPurposes()
 	hasPurposes := table.MixesPurposes || described.Purpose != table.Purpose
@@ -433,7 +436,8 @@ func (c *explicitCommand) addWideAnswers() {
 // areBuiltIn reports whether import-table recognizes all the values without --value.
 func areBuiltIn(values map[string]lists.CellMeaning) bool {
 	meanings := map[consenttable.Answer]lists.CellMeaning{
-		consenttable.Yes: lists.CellYes, consenttable.No: lists.CellNo,
+		consenttable.Yes: lists.CellYes,
+		consenttable.No:  lists.CellNo,
 	}
 	for value, meaning := range values {
 		if answer, _ := consenttable.BooleanOf(strings.ToLower(value)); meanings[answer] != meaning {

@@ -27,7 +27,8 @@ type policyFlags struct {
 func newPolicyApplyCommand(c *cli.Context) *cobra.Command {
 	var f policyFlags
 	cmd := &cobra.Command{
-		Use: "apply FILE", Short: "Apply a policy",
+		Use:   "apply FILE",
+		Short: "Apply a policy",
 		Long: `Apply a policy to the tenant, effective immediately. The command is idempotent:
 reapplying the current policy changes nothing.
 
@@ -176,9 +177,15 @@ func putPolicy(
 	var reply *consentv1.PutPolicyResponse
 	err = c.Call(ctx, func(ctx context.Context, server *cli.Connection) error {
 		request := &consentv1.PutPolicyRequest{
-			Tenant: c.NamedTenant(), Document: string(document), Etag: f.etag,
-			RequestId: id.String(), ValidateOnly: f.dryRun, SubjectType: f.SubjectType(),
-			SimilarGoods: f.SimilarGoods, Reason: f.reason, AllowEstimate: true,
+			Tenant:        c.NamedTenant(),
+			Document:      string(document),
+			Etag:          f.etag,
+			RequestId:     id.String(),
+			ValidateOnly:  f.dryRun,
+			SubjectType:   f.SubjectType(),
+			SimilarGoods:  f.SimilarGoods,
+			Reason:        f.reason,
+			AllowEstimate: true,
 		}
 		return server.Retry(ctx, func(ctx context.Context) (err error) {
 			reply, err = server.Policies.PutPolicy(ctx, request)
@@ -277,22 +284,33 @@ func (out *applyOutput) compare(
 func newApplyOutput(reply *consentv1.PutPolicyResponse, dryRun bool) applyOutput {
 	policy := reply.GetPolicy()
 	out := applyOutput{
-		Tenant: policy.GetTenant(), Version: policy.GetVersion(), ETag: policy.GetEtag(),
-		Revision: policy.GetRevision(), Changed: reply.GetChanged(), DryRun: dryRun,
-		Subjects: reply.GetSubjects(), Flips: []flipOutput{}, Added: []string{},
-		Removed: []string{}, Opened: cli.PeopleOutput(reply.GetOpened()),
-		Retitled: []retitledOutput{}, AllParametersCompared: reply.GetAllParametersCompared(),
+		Tenant:                policy.GetTenant(),
+		Version:               policy.GetVersion(),
+		ETag:                  policy.GetEtag(),
+		Revision:              policy.GetRevision(),
+		Changed:               reply.GetChanged(),
+		DryRun:                dryRun,
+		Subjects:              reply.GetSubjects(),
+		Flips:                 []flipOutput{},
+		Added:                 []string{},
+		Removed:               []string{},
+		Opened:                cli.PeopleOutput(reply.GetOpened()),
+		Retitled:              []retitledOutput{},
+		AllParametersCompared: reply.GetAllParametersCompared(),
 	}
 	if e := reply.GetEstimate(); e != nil {
 		out.Estimate = &estimateOutput{
-			SampledSubjects: e.GetSampledSubjects(), SampledFraction: e.GetSampledFraction(),
-			MayMiss: e.GetMayMiss(),
+			SampledSubjects: e.GetSampledSubjects(),
+			SampledFraction: e.GetSampledFraction(),
+			MayMiss:         e.GetMayMiss(),
 		}
 	}
 	if r := reply.GetRetention(); r != nil {
 		out.Retention = &retentionOutput{
-			DeletedSubjects: r.GetDeletedSubjects(), UntimedConsents: r.GetUntimedConsents(),
-			HeldSubjects: r.GetHeldSubjects(), KeptSubjects: r.GetKeptSubjects(),
+			DeletedSubjects: r.GetDeletedSubjects(),
+			UntimedConsents: r.GetUntimedConsents(),
+			HeldSubjects:    r.GetHeldSubjects(),
+			KeptSubjects:    r.GetKeptSubjects(),
 		}
 		if until := r.GetHeldUntil(); until != nil {
 			out.Retention.HeldUntil = new(until.AsTime())
@@ -303,8 +321,9 @@ func newApplyOutput(reply *consentv1.PutPolicyResponse, dryRun bool) applyOutput
 	}
 	for _, flip := range reply.GetFlips() {
 		shown := flipOutput{
-			Permission: flip.GetPermission(), Subjects: flip.GetSubjects(),
-			Refused: flip.GetRefused(),
+			Permission: flip.GetPermission(),
+			Subjects:   flip.GetSubjects(),
+			Refused:    flip.GetRefused(),
 		}
 		shown.From, shown.FromReason = flipSide(flip.GetFromDecision(), flip.GetFromReason())
 		shown.To, shown.ToReason = flipSide(flip.GetToDecision(), flip.GetToReason())

@@ -31,7 +31,8 @@ func newPolicyTemplateCommand(c *cli.Context) *cobra.Command {
 	var countries []string
 	var fallback, preset string
 	cmd := &cobra.Command{
-		Use: "template", Short: "Print a starter policy for a use case or a set of countries",
+		Use:   "template",
+		Short: "Print a starter policy for a use case or a set of countries",
 		Long: `Print a starter policy. Use --for to get a minimal, consent-based policy for a
 common use case. --for quickstart prints the policy that the manual's examples use, with the
 permissions recommendations/web and statistics.
@@ -99,7 +100,10 @@ func countryLaws() map[string]countryLaw {
 			lines = strings.ReplaceAll(unchecked, "LAW", law)
 		}
 		laws[code] = countryLaw{
-			Code: code, Name: name, Age: age, Lines: "    " + strings.ReplaceAll(lines, "\n", "\n    "),
+			Code:  code,
+			Name:  name,
+			Age:   age,
+			Lines: "    " + strings.ReplaceAll(lines, "\n", "\n    "),
 		}
 	}
 	return laws

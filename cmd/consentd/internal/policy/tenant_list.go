@@ -15,7 +15,8 @@ import (
 
 func newTenantListCommand(c *cli.Context) *cobra.Command {
 	return &cobra.Command{
-		Use: "list", Short: "List the tenants",
+		Use:   "list",
+		Short: "List the tenants",
 		Long: `List the tenants, and whether each has a policy. It requires the operate role.
 
 An opt-out is accepted for any tenant, so a mistyped --tenant creates a tenant without a policy.

@@ -28,7 +28,8 @@ type vendorsFlags struct {
 func newPolicyVendorsCommand(c *cli.Context) *cobra.Command {
 	var f vendorsFlags
 	cmd := &cobra.Command{
-		Use: "vendors POLICY LIST", Short: "Update a policy file from the IAB Global Vendor List",
+		Use:   "vendors POLICY LIST",
+		Short: "Update a policy file from the IAB Global Vendor List",
 		Long: `Add or update tcf.vendors in the file POLICY, and show what changed.
 LIST is the IAB Global Vendor List, which is updated weekly. To get it,
 ` + downloadAdvice + `
@@ -200,13 +201,19 @@ func replaceFile(path string, content []byte) error {
 
 func newVendorsOutput(path string, list *gvl.List, result *gvl.Result, dryRun bool) vendorsOutput {
 	out := vendorsOutput{
-		File: path, ListVersion: list.Version, DryRun: dryRun, Vendors: result.Vendors,
-		Changes: []vendorChangeOutput{}, Warnings: cli.FaultOutputs(result.Policy.Warnings),
-		changes: result.Changes,
+		File:        path,
+		ListVersion: list.Version,
+		DryRun:      dryRun,
+		Vendors:     result.Vendors,
+		Changes:     []vendorChangeOutput{},
+		Warnings:    cli.FaultOutputs(result.Policy.Warnings),
+		changes:     result.Changes,
 	}
 	for _, change := range result.Changes {
 		out.Changes = append(out.Changes, vendorChangeOutput{
-			Vendor: change.ID, Name: change.Name, Change: kindOfChange(change),
+			Vendor: change.ID,
+			Name:   change.Name,
+			Change: kindOfChange(change),
 			Before: newRegistrationOutput(change.Before),
 			After:  newRegistrationOutput(change.After),
 		})
@@ -232,7 +239,9 @@ func newRegistrationOutput(r *tcf.Registration) *registrationOutput {
 
 	ids := func(purposes tcf.Purposes) []int { return slices.AppendSeq([]int{}, purposes.All) }
 	out := &registrationOutput{
-		Consent: ids(r.Consent), Interest: ids(r.Interest), Flexible: ids(r.Flexible),
+		Consent:  ids(r.Consent),
+		Interest: ids(r.Interest),
+		Flexible: ids(r.Flexible),
 	}
 	if !r.Deleted.IsZero() {
 		out.Deleted = new(r.Deleted.Format(time.DateOnly))

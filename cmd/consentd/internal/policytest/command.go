@@ -18,7 +18,8 @@ import (
 // NewCommand returns the command. describe formats an explanation as check --explain does.
 func NewCommand(c *cli.Context, describe func(*consentv1.Explanation) string) *cobra.Command {
 	return &cobra.Command{
-		Use: "test FILE...", Short: "Test a policy against expected decisions",
+		Use:   "test FILE...",
+		Short: "Test a policy against expected decisions",
 		Long: `Test a policy against the expected decisions in YAML files of up to 1 MiB, without a
 server. The policy's path is relative to the test file:
 
@@ -41,9 +42,15 @@ The exit code is 0 if all tests pass, 3 if one fails, and 2 for a mistake in a f
 				return cli.UsageErrorf("expected one or more test files, such as policy_test.yaml")
 			}
 
-			r := runner{cli: c, describe: describe, report: report{
-				Tests: []result{}, Errors: []mistake{}, Untested: map[string][]string{},
-			}}
+			r := runner{
+				cli:      c,
+				describe: describe,
+				report: report{
+					Tests:    []result{},
+					Errors:   []mistake{},
+					Untested: map[string][]string{},
+				},
+			}
 			for _, path := range paths {
 				if err := r.runFile(cmd.Context(), path); err != nil {
 					return err

@@ -160,8 +160,11 @@ func (r *runner) runTest(ctx context.Context, s *sandbox, path string, f *file, 
 			return err
 		}
 		outcome.Failures = append(outcome.Failures, failure{
-			Line: want.permission.Line, Permission: name, Explanation: r.describe(explanation),
-			Got: decision + " " + reason, Want: strings.TrimSpace(want.decision + " " + want.reason),
+			Line:        want.permission.Line,
+			Permission:  name,
+			Explanation: r.describe(explanation),
+			Got:         decision + " " + reason,
+			Want:        strings.TrimSpace(want.decision + " " + want.reason),
 		})
 	}
 

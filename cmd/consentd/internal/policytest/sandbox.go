@@ -33,8 +33,11 @@ func withReplica(ctx context.Context, use func(*grpc.ClientConn) error) (err err
 	}
 
 	api, err := server.New(server.Options{
-		State: replica, Records: replica, Policies: replica, Ready: replica.Ready,
-		Logger: slog.New(slog.DiscardHandler),
+		State:    replica,
+		Records:  replica,
+		Policies: replica,
+		Ready:    replica.Ready,
+		Logger:   slog.New(slog.DiscardHandler),
 	})
 	if err != nil {
 		return err
@@ -99,8 +102,9 @@ func (s *sandbox) proofOf(e event) *consentv1.Evidence {
 	}
 
 	proof := &consentv1.Evidence{
-		Method: consentv1.Method_METHOD_PAPER, // it confirms every kind of channel
-		Source: "policy test", Reference: fmt.Sprintf("line %d:%d", e.at.Line, e.at.Column),
+		Method:    consentv1.Method_METHOD_PAPER, // it confirms every kind of channel
+		Source:    "policy test",
+		Reference: fmt.Sprintf("line %d:%d", e.at.Line, e.at.Column),
 	}
 	for _, name := range e.GetScope().GetPermissions() {
 		if permission := s.policy.Permission(name); permission != nil {
@@ -129,9 +133,14 @@ func (s *sandbox) explain(
 	ctx context.Context, r *consentv1.CheckRequest,
 ) (*consentv1.Explanation, error) {
 	request := &consentv1.ExplainRequest{
-		Tenant: r.GetTenant(), Subject: r.GetSubject(), Permissions: r.GetPermissions(),
-		SubjectType: r.GetSubjectType(), SimilarGoods: r.GetSimilarGoods(),
-		AlsoKnownAs: r.GetAlsoKnownAs(), Signals: r.GetSignals(), WithLinkedIds: true,
+		Tenant:        r.GetTenant(),
+		Subject:       r.GetSubject(),
+		Permissions:   r.GetPermissions(),
+		SubjectType:   r.GetSubjectType(),
+		SimilarGoods:  r.GetSimilarGoods(),
+		AlsoKnownAs:   r.GetAlsoKnownAs(),
+		Signals:       r.GetSignals(),
+		WithLinkedIds: true,
 	}
 	response, err := consentv1.NewPermissionServiceClient(s.conn).Explain(ctx, request)
 	if err != nil {

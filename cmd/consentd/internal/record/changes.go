@@ -169,10 +169,13 @@ func newAnswerOutput(subject string, compared *consentv1.ComparedAnswer) answerO
 	after := compared.GetAfter()
 	widestBefore, widestAfter := answerdiff.Widest(compared)
 	return answerOutput{
-		Subject: subject, Permission: compared.GetPermission(), Allowed: isAllowed(after),
-		Decision: cli.DecisionName(after.GetDecision()), Reason: cli.NameOf(after.GetReason()),
-		before: answer{compared.GetBefore(), widestBefore},
-		after:  answer{after, widestAfter},
+		Subject:    subject,
+		Permission: compared.GetPermission(),
+		Allowed:    isAllowed(after),
+		Decision:   cli.DecisionName(after.GetDecision()),
+		Reason:     cli.NameOf(after.GetReason()),
+		before:     answer{compared.GetBefore(), widestBefore},
+		after:      answer{after, widestAfter},
 	}
 }
 
@@ -180,9 +183,12 @@ func newAnswerOutput(subject string, compared *consentv1.ComparedAnswer) answerO
 func newChangeOutput(subject string, compared *consentv1.ComparedAnswer) changeOutput {
 	from, to := compared.GetWidestBefore(), compared.GetWidestAfter()
 	return changeOutput{
-		Subject: subject, Permission: compared.GetPermission(),
-		From: cli.DecisionName(from.GetDecision()), FromReason: cli.NameOf(from.GetReason()),
-		To: cli.DecisionName(to.GetDecision()), ToReason: cli.NameOf(to.GetReason()),
+		Subject:    subject,
+		Permission: compared.GetPermission(),
+		From:       cli.DecisionName(from.GetDecision()),
+		FromReason: cli.NameOf(from.GetReason()),
+		To:         cli.DecisionName(to.GetDecision()),
+		ToReason:   cli.NameOf(to.GetReason()),
 	}
 }
 

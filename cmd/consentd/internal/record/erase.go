@@ -21,14 +21,16 @@ import (
 func newEraseCommand(c *cli.Context, v verb) *cobra.Command {
 	flags := &recordFlags{}
 	cmd := &cobra.Command{
-		Use: v.name + " ID ...", Short: v.short,
+		Use:   v.name + " ID ...",
+		Short: v.short,
 		Long: `Erase the data of one or more ids, and print a receipt. The receipt lists what was
 erased and what is retained, on which legal ground and until when. Opt-outs are retained so that
 the person isn't contacted again.
 
 Linked ids aren't erased automatically, so list all of the person's ids. In a script, put --
 before the ids, so that none is mistaken for a flag or a permission.`,
-		Example: v.example(), Args: cli.RequireSubject,
+		Example: v.example(),
+		Args:    cli.RequireSubject,
 		RunE: c.WrapRun(func(cmd *cobra.Command, ids []string) error {
 			events, err := flags.erasures(v, ids, cmd.ArgsLenAtDash() == 0)
 			if err != nil {

@@ -133,9 +133,11 @@ func newVerbCommand(c *cli.Context, v verb) *cobra.Command {
 	flags := &recordFlags{}
 	operands, scopeHelp := v.arguments()
 	cmd := &cobra.Command{
-		Use: strings.TrimSpace(v.name + " SUBJECT " + operands), Short: v.short,
-		Long: v.short + ".\n\n" + scopeHelp + "\n" + detailHelp(v), Example: v.example(),
-		Args: cli.RequireSubject,
+		Use:     strings.TrimSpace(v.name + " SUBJECT " + operands),
+		Short:   v.short,
+		Long:    v.short + ".\n\n" + scopeHelp + "\n" + detailHelp(v),
+		Example: v.example(),
+		Args:    cli.RequireSubject,
 		RunE: c.WrapRun(func(cmd *cobra.Command, args []string) error {
 			event, err := flags.event(v, args)
 			if err != nil {

@@ -60,7 +60,8 @@ prints a remedy for that id, and exits with code 1.`,
 				return err
 			}
 			return writeAll(cmd.Context(), c, &flags.recordFlags, &consentv1.Event{
-				Subject: args[0], Kind: consentv1.EventKind_EVENT_KIND_RETRACTED,
+				Subject:    args[0],
+				Kind:       consentv1.EventKind_EVENT_KIND_RETRACTED,
 				Retraction: retraction,
 			})
 		}),
@@ -156,7 +157,8 @@ func (f *retractFlags) newRetraction() (*consentv1.Retraction, error) {
 func newUnlinkCommand(c *cli.Context, v verb) *cobra.Command {
 	flags := &retractFlags{}
 	cmd := &cobra.Command{
-		Use: "unlink SUBJECT [ID ...]", Short: v.short,
+		Use:   "unlink SUBJECT [ID ...]",
+		Short: v.short,
 		Long: `Unlink an id from a person's other ids, or retract a mistaken link. Pass SUBJECT
 alone if the person no longer uses that id, such as an old phone number. The other ids stay linked
 to each other. Existing opt-outs still apply to all formerly linked ids, until they are revoked
@@ -169,7 +171,8 @@ was still linked at the time of the invalidation.
 Pass additional ids to declare that they never belonged to the same person as SUBJECT. The links
 between them and SUBJECT are retracted, so each opt-out applies only to its own id. All other
 links of SUBJECT are kept.`,
-		Example: v.example(), Args: cli.RequireSubject,
+		Example: v.example(),
+		Args:    cli.RequireSubject,
 		RunE: c.WrapRun(func(cmd *cobra.Command, args []string) error {
 			if len(args) > 1 {
 				return unlinkIDs(c, cmd, args[0], args[1:], flags)
@@ -225,10 +228,13 @@ func unlinkIDs(
 	var events []*consentv1.Event
 	for _, link := range links {
 		events = append(events, &consentv1.Event{
-			Subject: subject, Kind: consentv1.EventKind_EVENT_KIND_RETRACTED,
+			Subject: subject,
+			Kind:    consentv1.EventKind_EVENT_KIND_RETRACTED,
 			Retraction: &consentv1.Retraction{
-				Revision: link.GetRevision(), Position: link.Position, Reason: reason,
-				Author: author,
+				Revision: link.GetRevision(),
+				Position: link.Position,
+				Reason:   reason,
+				Author:   author,
 			},
 		})
 	}

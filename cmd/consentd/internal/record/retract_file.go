@@ -84,7 +84,9 @@ func retractFile(ctx context.Context, c *cli.Context, f *retractFlags) error {
 		return err
 	}
 	r := &fileRetraction{
-		cli: c, template: template, skipped: skippedEvents{byID: map[string]*target{}},
+		cli:      c,
+		template: template,
+		skipped:  skippedEvents{byID: map[string]*target{}},
 	}
 	ids, err := r.read(f.eventFiles[0])
 	if err != nil {
@@ -270,10 +272,12 @@ func lookUp(of linesOfID, history []*consentv1.RecordedEvent) (_ *target, unknow
 		delete(unmatched, ref)
 
 		event := targetEvent{
-			eventLine: line, kind: recorded.GetEvent().GetKind(),
+			eventLine:   line,
+			kind:        recorded.GetEvent().GetKind(),
 			isBlocking:  timeflag.IsDenial(recorded.GetEvent()),
 			isRetracted: recorded.GetRetractedAt() != nil,
-			link:        recorded.GetLink(), stamp: timeOf(recorded.GetStamp()),
+			link:        recorded.GetLink(),
+			stamp:       timeOf(recorded.GetStamp()),
 		}
 		if isListed {
 			t.events = append(t.events, event)
@@ -501,7 +505,9 @@ func (r *fileRetraction) send(
 	}
 
 	response, err := r.server.Write(ctx, &consentv1.WriteEventsRequest{
-		Events: events, ValidateOnly: isPreview, Compare: isPreview,
+		Events:       events,
+		ValidateOnly: isPreview,
+		Compare:      isPreview,
 	})
 	if errors.Is(err, consent.ErrLongHistory) {
 		return nil, errTooLarge
@@ -517,11 +523,14 @@ func (r *fileRetraction) retractions(group []*target) (events []*consentv1.Event
 	for _, t := range group {
 		for _, event := range t.events {
 			events = append(events, &consentv1.Event{
-				Subject: t.id, Kind: consentv1.EventKind_EVENT_KIND_RETRACTED,
+				Subject: t.id,
+				Kind:    consentv1.EventKind_EVENT_KIND_RETRACTED,
 				Retraction: &consentv1.Retraction{
-					Revision: event.revision.String(), Position: new(event.position),
+					Revision:        event.revision.String(),
+					Position:        new(event.position),
 					EventOccurredAt: timestamppb.New(event.occurredAt.Std()),
-					Reason:          r.template.GetReason(), Author: r.template.GetAuthor(),
+					Reason:          r.template.GetReason(),
+					Author:          r.template.GetAuthor(),
 				},
 			})
 		}

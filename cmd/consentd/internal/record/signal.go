@@ -67,8 +67,11 @@ opted out.`,
 				return cli.UsageErrorf("no signal: set --tc-string, --gpp or --gpc")
 			}
 			request := &consentv1.RecordSignalRequest{
-				Tenant: c.NamedTenant(), Subject: args[0], Signals: sent,
-				ValidateOnly: flags.dryRun, WaitFor: flags.waitFor(),
+				Tenant:       c.NamedTenant(),
+				Subject:      args[0],
+				Signals:      sent,
+				ValidateOnly: flags.dryRun,
+				WaitFor:      flags.waitFor(),
 			}
 			if request.RequestId, err = flags.id(); err != nil {
 				return err
@@ -110,8 +113,10 @@ func recordSignal(
 	}
 
 	out := signalOutput{
-		Revision: reply.GetRevision(), Recorded: []recordedSignal{},
-		IgnoredSignals: reply.GetIgnoredSignals(), DryRun: f.dryRun,
+		Revision:       reply.GetRevision(),
+		Recorded:       []recordedSignal{},
+		IgnoredSignals: reply.GetIgnoredSignals(),
+		DryRun:         f.dryRun,
 	}
 
 	held, settable, err := answersToSignal(ctx, c, request.GetSubject(), reply)
@@ -127,8 +132,9 @@ func recordSignal(
 	var reported []string
 	for _, r := range reply.GetRecorded() {
 		recorded := recordedSignal{
-			Permission: r.GetPermission(), Kind: cli.NameOf(r.GetKind()),
-			Effect: cli.NameOf(r.GetEffect()),
+			Permission: r.GetPermission(),
+			Kind:       cli.NameOf(r.GetKind()),
+			Effect:     cli.NameOf(r.GetEffect()),
 		}
 		if now := held[r.GetPermission()]; now != nil && !f.dryRun {
 			recorded.Decision = cli.DecisionName(now.GetDecision())
@@ -193,8 +199,9 @@ func reportRetractedSignals(
 	var events []*consentv1.Event
 	for _, recorded := range reply.GetRecorded() {
 		event := &consentv1.Event{
-			Subject: request.GetSubject(), Kind: recorded.GetKind(),
-			Scope: &consentv1.Scope{Permissions: []string{recorded.GetPermission()}},
+			Subject: request.GetSubject(),
+			Kind:    recorded.GetKind(),
+			Scope:   &consentv1.Scope{Permissions: []string{recorded.GetPermission()}},
 		}
 		if event.GetKind() == consentv1.EventKind_EVENT_KIND_OBJECTED {
 			event.Evidence = &consentv1.Evidence{Source: objectionSource}
@@ -278,7 +285,9 @@ func addAnswers(
 	var questions []client.Question
 	for _, permission := range permissions {
 		questions = append(questions, client.Question{
-			Subject: subject, Permission: permission, Consistency: consent.Consistency{Full: true},
+			Subject:     subject,
+			Permission:  permission,
+			Consistency: consent.Consistency{Full: true},
 		})
 	}
 

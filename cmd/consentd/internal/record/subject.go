@@ -23,10 +23,12 @@ func NewSubjectCommand(c *cli.Context) *cobra.Command {
 func newSubjectShowCommand(c *cli.Context) *cobra.Command {
 	var q cli.CheckFlags
 	cmd := &cobra.Command{
-		Use: "show SUBJECT", Short: "Show the current record of an id",
+		Use:   "show SUBJECT",
+		Short: "Show the current record of an id",
 		Long: `Show the current record of an id. If the id is linked to other ids, the output also
 shows their opt-outs and what is allowed under each of them.`,
-		Example: "  consentd subject show user-42", Args: oneSubject,
+		Example: "  consentd subject show user-42",
+		Args:    oneSubject,
 		RunE: c.WrapRun(func(cmd *cobra.Command, args []string) error {
 			return showSubject(cmd.Context(), c, args[0], q.Consistency())
 		}),
@@ -42,7 +44,9 @@ func showSubject(
 	var reply *consentv1.GetRecordResponse
 	err := c.Call(ctx, func(ctx context.Context, server *cli.Connection) (err error) {
 		reply, err = server.Records.GetRecord(ctx, &consentv1.GetRecordRequest{
-			Tenant: c.NamedTenant(), Subject: id, Consistency: required,
+			Tenant:      c.NamedTenant(),
+			Subject:     id,
+			Consistency: required,
 		})
 		return err
 	})

@@ -43,10 +43,16 @@ type exportFlags struct {
 }
 
 func newSubjectExportCommand(c *cli.Context) *cobra.Command {
-	f := &exportFlags{language: "en", options: lists.Options{
-		Format: lists.CSV, SubjectsOnly: true, Unmarked: true, Stdin: c.Stdin,
-		LiteralAliases: true, // an export discloses the records of the aliases
-	}}
+	f := &exportFlags{
+		language: "en",
+		options: lists.Options{
+			Format:         lists.CSV,
+			SubjectsOnly:   true,
+			Unmarked:       true,
+			Stdin:          c.Stdin,
+			LiteralAliases: true, // an export discloses the records of the aliases
+		},
+	}
 	cmd := &cobra.Command{
 		Use:   "export SUBJECT",
 		Short: "Export a person's data for a data subject request (DSAR) or a migration",

@@ -160,8 +160,12 @@ type idList struct {
 // rules for alias columns would drop made-up ids such as "null".
 func (f *historyFlags) readIDs(c *cli.Context) (*idList, error) {
 	l := &idList{
-		cli: c, columns: f.columns, isListed: map[string]bool{},
-		invalidRows: map[uint64]bool{}, emptyCells: map[uint64]int{}, unusedBy: map[string]int{},
+		cli:         c,
+		columns:     f.columns,
+		isListed:    map[string]bool{},
+		invalidRows: map[uint64]bool{},
+		emptyCells:  map[uint64]int{},
+		unusedBy:    map[string]int{},
 	}
 	if len(l.columns) == 0 {
 		l.columns = []string{""}
@@ -196,7 +200,11 @@ func (f *historyFlags) readIDs(c *cli.Context) (*idList, error) {
 func (l *idList) readColumn(paths []string, column string, stdin io.Reader) error {
 	// Row.Duplicate ignores the case of addresses, which some tenants distinguish.
 	list, err := lists.Open(paths, lists.Options{
-		Format: lists.CSV, SubjectsOnly: true, Unmarked: true, Stdin: stdin, Column: column,
+		Format:       lists.CSV,
+		SubjectsOnly: true,
+		Unmarked:     true,
+		Stdin:        stdin,
+		Column:       column,
 	})
 	if err != nil {
 		return err

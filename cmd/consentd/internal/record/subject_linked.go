@@ -31,7 +31,9 @@ func allowedLinked(
 	var answers []people.Answer
 	err := c.Call(ctx, func(ctx context.Context, server *cli.Connection) (err error) {
 		answers, _, err = timeflag.PeopleOf(c, server).Answers(ctx, &consentv1.ExplainRequest{
-			Subject: id, Consistency: cli.AtLeast(revision), WithLinkedIds: true,
+			Subject:       id,
+			Consistency:   cli.AtLeast(revision),
+			WithLinkedIds: true,
 		})
 		return err
 	})
@@ -60,8 +62,10 @@ func linkedOutputs(answer people.Answer) (list []linkedOutput) {
 		isListed := func(l linkedOutput) bool { return l.Pseudonym == linked.GetPseudonym() }
 		if !slices.ContainsFunc(list, isListed) {
 			list = append(list, linkedOutput{
-				Permission: answer.Permission, Reason: cli.NameOf(linked.GetAnswer().GetReason()),
-				Pseudonym: linked.GetPseudonym(), OnlyWith: onlyWith,
+				Permission: answer.Permission,
+				Reason:     cli.NameOf(linked.GetAnswer().GetReason()),
+				Pseudonym:  linked.GetPseudonym(),
+				OnlyWith:   onlyWith,
 			})
 		}
 	}

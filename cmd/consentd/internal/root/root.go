@@ -35,7 +35,10 @@ func Run(
 	environ func() []string,
 ) int {
 	return cli.Run(ctx, NewCommand, args, cli.Process{
-		Stdin: stdin, Stdout: stdout, Stderr: stderr, Environ: environ,
+		Stdin:   stdin,
+		Stdout:  stdout,
+		Stderr:  stderr,
+		Environ: environ,
 		Version: cli.NewVersion("devel", "unknown"),
 	})
 }
@@ -104,8 +107,10 @@ over the configuration file (--config). See docs/cli.md for exit codes and JSON 
 
 func newVersionCommand(c *cli.Context) *cobra.Command {
 	return &cobra.Command{
-		Use: "version", Short: "Print the version", Example: "  consentd version -o json",
-		Args: cobra.NoArgs,
+		Use:     "version",
+		Short:   "Print the version",
+		Example: "  consentd version -o json",
+		Args:    cobra.NoArgs,
 		RunE: c.WrapRun(func(*cobra.Command, []string) error {
 			return c.Print(c.Version, func(w io.Writer) { fmt.Fprint(w, c.Version.Line()) })
 		}),

@@ -115,12 +115,24 @@ const (
 func (r *replica) nodeOptions() cluster.Options {
 	s := r.config
 	o := cluster.Options{
-		InMemory: s.dev, DataDir: s.dataDir, NodeID: s.peers.nodeID, PseudonymKeyFile: s.keyFile,
-		MaxStaleness: s.maxStaleness, ElectionTimeout: s.electionTimeout, Logger: r.Log,
-		Version: r.cli.Version.Version, BootstrapExpect: s.peers.bootstrapExpect, Join: s.peers.join,
-		Learner: s.peers.learner, LogRetentionBytes: int64(s.logRetention),
-		Backups: s.backups, Listen: r.ReadyOutput().Listen, Memory: daemon.Memory,
-		HoldUpgrade: s.holdUpgrade, JoinOnly: s.peers.joinOnly, Registerer: r.Metrics,
+		InMemory:               s.dev,
+		DataDir:                s.dataDir,
+		NodeID:                 s.peers.nodeID,
+		PseudonymKeyFile:       s.keyFile,
+		MaxStaleness:           s.maxStaleness,
+		ElectionTimeout:        s.electionTimeout,
+		Logger:                 r.Log,
+		Version:                r.cli.Version.Version,
+		BootstrapExpect:        s.peers.bootstrapExpect,
+		Join:                   s.peers.join,
+		Learner:                s.peers.learner,
+		LogRetentionBytes:      int64(s.logRetention),
+		Backups:                s.backups,
+		Listen:                 r.ReadyOutput().Listen,
+		Memory:                 daemon.Memory,
+		HoldUpgrade:            s.holdUpgrade,
+		JoinOnly:               s.peers.joinOnly,
+		Registerer:             r.Metrics,
 		RequiresAuthentication: r.Security.Callers != nil,
 	}
 	if r.Security.TLS != nil {
@@ -228,8 +240,12 @@ func (r *replica) applyPolicy(ctx context.Context, node *cluster.Node) error {
 	}
 
 	r.policyFile = policyFile{
-		node: node, log: r.Log, path: r.config.policy, tenant: r.cli.Tenant(), document: r.policy,
-		created: r.policyFile.created,
+		node:     node,
+		log:      r.Log,
+		path:     r.config.policy,
+		tenant:   r.cli.Tenant(),
+		document: r.policy,
+		created:  r.policyFile.created,
 	}
 	return r.policyFile.applyIfDue(ctx)
 }

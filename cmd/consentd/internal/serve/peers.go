@@ -171,7 +171,10 @@ func openPeering(
 		return nil, nil // nil means standalone
 	}
 	o := cluster.PeerMuxOptions{
-		Listen: p.listen, Advertise: p.advertise, AllowPlaintext: p.plaintext, Logger: log,
+		Listen:         p.listen,
+		Advertise:      p.advertise,
+		AllowPlaintext: p.plaintext,
+		Logger:         log,
 	}
 	if p.tls.Cert != "" {
 		o.TLS = &p.tls
@@ -188,7 +191,9 @@ func openPeering(
 	}
 	n := &peering{mux: mux}
 	n.peers = server.NewPeersWith(server.PeersOptions{
-		Dial: mux.DialPeer, TLS: n.certificates(), RequireTLS: apiTLS,
+		Dial:       mux.DialPeer,
+		TLS:        n.certificates(),
+		RequireTLS: apiTLS,
 	})
 	return n, nil
 }

@@ -96,7 +96,10 @@ func (f *policyFile) apply(ctx context.Context, newest consent.PolicyVersion, re
 		return err
 	}
 	applied, changed, err := f.node.PutPolicy(ctx, consent.PolicyPut{
-		Tenant: f.tenant, RequestID: id, Document: f.document, ETag: newest.ETag,
+		Tenant:    f.tenant,
+		RequestID: id,
+		Document:  f.document,
+		ETag:      newest.ETag,
 	})
 	if changed || errors.Is(err, consent.ErrOutcomeUnknown) {
 		f.created = newest.Version + 1
@@ -199,11 +202,17 @@ func (f *policyFile) decide(
 		//nolint:nilerr // like a missing note: the policy stays
 		return fileDecision{level: slog.LevelWarn, why: why}, nil
 	case !found:
-		return fileDecision{level: slog.LevelWarn, why: "this replica has no record of an " +
-			"earlier start with a policy file"}, nil
+		return fileDecision{
+			level: slog.LevelWarn,
+			why: "this replica has no record of an " +
+				"earlier start with a policy file",
+		}, nil
 	case note.Sum == sha256.Sum256(f.document):
-		return fileDecision{level: slog.LevelInfo, why: "it hasn't changed since this replica's " +
-			"last start"}, nil
+		return fileDecision{
+			level: slog.LevelInfo,
+			why: "it hasn't changed since this replica's " +
+				"last start",
+		}, nil
 	}
 
 	// The file has changed since its checksum was saved. If it matches a policy version created
@@ -214,9 +223,12 @@ func (f *policyFile) decide(
 			return fileDecision{}, err
 		}
 		if bytes.Equal(earlier.Document, f.document) {
-			return fileDecision{level: slog.LevelWarn, why: fmt.Sprintf(
-				"it was applied since this replica's last start, as version %d, and later "+
-					"replaced", version)}, nil
+			return fileDecision{
+				level: slog.LevelWarn,
+				why: fmt.Sprintf(
+					"it was applied since this replica's last start, as version %d, and later "+
+						"replaced", version),
+			}, nil
 		}
 	}
 	return fileDecision{apply: true, why: "it changed since this replica's last start"}, nil

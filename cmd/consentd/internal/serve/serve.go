@@ -28,7 +28,8 @@ import (
 func NewCommand(c *cli.Context) *cobra.Command {
 	var s serveConfig
 	cmd := &cobra.Command{
-		Use: "serve", Short: "Run a replica",
+		Use:   "serve",
+		Short: "Run a replica",
 		Long: `Run a replica. All data is stored in --data-dir, which only one process can use at
 a time.
 
@@ -54,9 +55,12 @@ lost. Behind a load balancer, set --shutdown-delay.`,
   consentd serve --config /etc/consentd.yaml`,
 		Args: cli.NoArguments,
 		Annotations: cli.RefusedFlags(map[string]string{
-			"addr": "set the address with --listen", "server-name": "omit it",
-			"ca": "use --tls-client-ca", "cert": "use --tls-cert", "cert-key": "use --tls-key",
-			"token-file": "use --callers",
+			"addr":        "set the address with --listen",
+			"server-name": "omit it",
+			"ca":          "use --tls-client-ca",
+			"cert":        "use --tls-cert",
+			"cert-key":    "use --tls-key",
+			"token-file":  "use --callers",
 		}),
 		RunE: c.WrapRun(func(cmd *cobra.Command, _ []string) error {
 			if err := s.setDev(cmd); err != nil {
@@ -106,7 +110,10 @@ func serve(ctx context.Context, c *cli.Context, s *serveConfig) error {
 	}
 
 	r := &replica{
-		Endpoints: daemon.NewEndpoints(c, &s.endpoints), cli: c, config: s, served: make(chan error, 2),
+		Endpoints: daemon.NewEndpoints(c, &s.endpoints),
+		cli:       c,
+		config:    s,
+		served:    make(chan error, 2),
 	}
 	defer r.Close()
 	if err := r.prepare(ctx); err != nil {
@@ -154,10 +161,16 @@ func serve(ctx context.Context, c *cli.Context, s *serveConfig) error {
 // ready, because it may need them to find its cluster. A standalone replica has no discovery.
 func (r *replica) newServices() (*server.Server, error) {
 	o := server.Options{
-		State: &r.clients, Records: &r.clients, Policies: &r.clients, Watching: &r.clients,
-		Cluster: r.clients.Node, Ready: r.ready, Release: r.cli.Version.Version,
-		MaxConnectionAge: r.config.maxConnectionAge, ClusterID: r.clients.ClusterID,
-		NodeID: r.clients.ID(),
+		State:            &r.clients,
+		Records:          &r.clients,
+		Policies:         &r.clients,
+		Watching:         &r.clients,
+		Cluster:          r.clients.Node,
+		Ready:            r.ready,
+		Release:          r.cli.Version.Version,
+		MaxConnectionAge: r.config.maxConnectionAge,
+		ClusterID:        r.clients.ClusterID,
+		NodeID:           r.clients.ID(),
 	}
 	if r.config.dev {
 		o.ClusterID = r.devClusterID
@@ -439,7 +452,10 @@ func (s *serveConfig) setDev(cmd *cobra.Command) error {
 	}
 	const freePort = "127.0.0.1:0"
 	for name, value := range map[string]string{
-		"listen": freePort, "ops-listen": freePort, "http-listen": freePort, "log-level": "warn",
+		"listen":      freePort,
+		"ops-listen":  freePort,
+		"http-listen": freePort,
+		"log-level":   "warn",
 	} {
 		if flag := cmd.Flags().Lookup(name); !flag.Changed {
 			cobra.CheckErr(flag.Value.Set(value))
