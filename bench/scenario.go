@@ -57,8 +57,9 @@ var scenarios = []Scenario{
 		usesSDK:     true,
 	},
 	{
-		Name:        scenarioBid,
-		Doc:         "like check-stream, with an alias, a TC string of 750 characters and 50 vendors",
+		Name: scenarioBid,
+		Doc: "like check-stream, with an alias, a TC string of 750 characters " +
+			"and 50 vendors",
 		Unit:        "checks",
 		defaultRate: 5000,
 		newCaller:   newBidCaller,
@@ -121,8 +122,9 @@ var scenarios = []Scenario{
 		newCaller:   newMixedCaller,
 	},
 	{
-		Name:        "withdraw",
-		Doc:         "checks and withdrawals; time from acknowledgment to the last ALLOW (last-allow)",
+		Name: "withdraw",
+		Doc: "checks and withdrawals; time from acknowledgment to the last ALLOW " +
+			"(last-allow)",
 		Unit:        "checks",
 		defaultRate: 1000,
 		newCaller:   newCheckCaller,
@@ -138,8 +140,9 @@ var scenarios = []Scenario{
 		needsCluster: true,
 	},
 	{
-		Name:        scenarioOverload,
-		Doc:         "checks and batches of 100 at 2x and 10x peak throughput (2x-goodput, 10x-goodput)",
+		Name: scenarioOverload,
+		Doc: "checks and batches of 100 at 2x and 10x peak throughput " +
+			"(2x-goodput, 10x-goodput)",
 		Unit:        "requests",
 		defaultRate: 1,
 		newCaller:   newCheckAndBatchCaller,

@@ -235,7 +235,9 @@ func statesOptOut(partition string, o *Options) bool {
 	sample := &file{
 		folder:  partition + "/",
 		options: &options,
-		open:    func() (io.ReadCloser, error) { return io.NopCloser(strings.NewReader(list)), nil },
+		open: func() (io.ReadCloser, error) {
+			return io.NopCloser(strings.NewReader(list)), nil
+		},
 	}
 	if sample.inspect() != nil { // fails if the partition isn't about consent
 		return false

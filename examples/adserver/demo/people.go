@@ -258,7 +258,8 @@ func (p *person) request(random *rand.Rand, number int) []byte {
 		Site: &openrtb2.Site{
 			Domain:   website,
 			Keywords: pick(random, "cycling", "cooking", "travel", "politics"),
-			Page:     fmt.Sprintf("https://%s/%d?newsletter=%d", website, random.IntN(500), p.number),
+			Page: fmt.Sprintf("https://%s/%d?newsletter=%d",
+				website, random.IntN(500), p.number),
 		},
 		User: &openrtb2.User{
 			ID:       p.cookie,
