@@ -45,6 +45,7 @@ func TestAdviceForUnknownNames(t *testing.T) {
 		}
 		for _, tenant := range []string{"bare", "absent"} {
 			wantAdvice(t, s, tenant, "policy", "show")
+			wantAdvice(t, s, tenant, "policy", "list")
 			wantAdvice(t, s, tenant, "record", "signal", anna, "--gpc")
 		}
 
