@@ -2,8 +2,11 @@ package daemon
 
 import (
 	"log/slog"
+	"os"
 	"strings"
 	"testing"
+
+	"github.com/consentd/consentd/internal/test/testexec"
 )
 
 func TestTracingFlags(t *testing.T) {
@@ -60,5 +63,25 @@ func TestUnsupportedTraceProtocol(t *testing.T) {
 			t.Errorf("StartTracing(%q, %q) warned = %t, want %t",
 				tt.general, tt.traces, got, tt.warns)
 		}
+	}
+}
+
+// OpenTelemetry reports a malformed header on standard error, so the test runs in a subprocess.
+func TestCollectorTokenIsNotLogged(t *testing.T) {
+	const variable, token = "OTEL_EXPORTER_OTLP_HEADERS", "token-4711"
+	if strings.Contains(os.Getenv(variable), token) {
+		f := &Endpoints{config: new(EndpointConfig), Log: slog.Default()}
+		f.config.tracing.endpoint = "http://127.0.0.1:4317" // never dialed, as there are no spans
+		f.StartTracing("n1")
+		f.tracing.provider.Shutdown(t.Context())
+		return
+	}
+
+	server := testexec.Command(os.Args[0], "-test.run=^"+t.Name()+"$")
+	server.Env = append(os.Environ(), variable+"=Authorization: Bearer "+token)
+	out, err := server.CombinedOutput()
+	if err != nil || strings.Contains(string(out), token) {
+		t.Errorf("StartTracing() with a colon in %s = %v, and logged %q, want no token",
+			variable, err, out)
 	}
 }
