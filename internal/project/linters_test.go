@@ -17,10 +17,10 @@ func TestDirectivesNameEnabledLinters(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	directive := regexp.MustCompile(`//nolint:([a-z0-9,]+)`)
+	directive := regexp.MustCompile(`//nolint:(\w+(?:, ?\w+)*)`)
 	for _, name := range filesWithExtensions(t, ".go") {
 		for _, match := range directive.FindAllStringSubmatch(readText(t, name), -1) {
-			for linter := range strings.SplitSeq(match[1], ",") {
+			for linter := range strings.FieldsSeq(strings.ReplaceAll(match[1], ",", " ")) {
 				if !slices.Contains(config.Linters.Enable, linter) {
 					t.Errorf("%s silences %s, which isn't enabled: delete the directive",
 						name, linter)

@@ -24,6 +24,7 @@ var releasedPages = []string{
 
 func readText(t *testing.T, name string) string {
 	t.Helper()
+	trackRoot()
 	text, err := os.ReadFile(name)
 	if err != nil {
 		t.Fatal(err)
@@ -34,6 +35,7 @@ func readText(t *testing.T, name string) string {
 // filesWithExtensions returns the project's own files that have one of the extensions.
 func filesWithExtensions(t *testing.T, extensions ...string) (names []string) {
 	t.Helper()
+	trackRoot()
 	err := filepath.WalkDir(".", func(name string, entry fs.DirEntry, err error) error {
 		switch {
 		case err != nil:
