@@ -44,7 +44,7 @@ func (t *applyTimer) end() {
 	defer t.mu.Unlock()
 	now := time.Now()
 	number := unixMinute(now)
-	minute := &t.minutes[uint64(number)%uint64(len(t.minutes))] // any slot will do
+	minute := &t.minutes[uint64(number)%uint64(len(t.minutes))]
 	if minute.number != number {
 		minute.number, minute.longest = number, 0
 	}

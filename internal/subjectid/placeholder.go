@@ -1,7 +1,7 @@
 package subjectid
 
 import (
-	"crypto/md5" // recognizes hashes, and protects nothing
+	"crypto/md5"
 	"crypto/sha1"
 	"crypto/sha256"
 	"encoding/hex"
