@@ -106,7 +106,7 @@ func (s *Spool) completeChunk() {
 		return
 	}
 
-	s.compressed = s2.Encode(s.compressed[:cap(s.compressed)], s.tail)
+	s.compressed = s2.EncodeSnappy(s.compressed[:cap(s.compressed)], s.tail)
 	s.tail = s.tail[:0]
 	s.files++
 	s.chunks = append(s.chunks, chunk{
