@@ -341,7 +341,7 @@ func ExampleClient_Withdraw() {
 	fmt.Println(c.Withdraw(ctx, "anna@example.com", "newsletter/email"))
 	fmt.Println(c.Allowed(ctx, "anna@example.com", "newsletter/email"))
 	// Output:
-	// recorded, but the policy doesn't declare "newsleter/email": check the spelling, and try again
+	// recorded, but the policy doesn't declare "newsleter/email": correct the name, and try again
 	// <nil>
 	// false
 }

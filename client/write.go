@@ -271,7 +271,7 @@ func uncoveredText(reply *consentv1.WriteEventsResponse) string {
 		names = append(names, strconv.Quote(n.GetName()))
 	}
 	return "the policy doesn't declare " + strings.Join(names, ", ") +
-		": check the spelling, and try again"
+		": correct the name, and try again"
 }
 
 // RecordSignal records the privacy signals from a person's browser or app. A TC string is recorded

@@ -131,7 +131,9 @@ func TestOnlyAMissingPolicyWarnsOfLostData(t *testing.T) {
 
 func wantAdvice(t *testing.T, line, reason string, lacksPolicy bool) {
 	t.Helper()
-	if !strings.HasPrefix(line, reason+" ") || !strings.Contains(line, "spelling") {
+	isAboutSpelling := strings.Contains(line, "spelling") ||
+		strings.Contains(line, "correct the name")
+	if !strings.HasPrefix(line, reason+" ") || !isAboutSpelling {
 		t.Errorf("error = %q, want %s with advice about spelling", line, reason)
 	}
 	for _, text := range []string{"may have lost its data", `tenant "shop"`} {
