@@ -166,7 +166,7 @@ func TestRecordForm(t *testing.T) {
 		},
 		{
 			name: "misspelled no", choices: choices{"adds": false}, wantErr: ErrUnknownPermission,
-			wantText: "opt-outs may not be recorded", mustRetry: true, wantWrites: 1,
+			wantText: "opt-outs may not be in effect", mustRetry: true, wantWrites: 1,
 		},
 		{
 			name: "both misspelled", choices: choices{"adds": false, "stat": true},
@@ -277,7 +277,7 @@ func TestRecordFormDuringOutage(t *testing.T) {
 	c := formFixture(t).dialForms(t, records, WithWriteTimeout(100*time.Millisecond))
 
 	err := c.RecordForm(t.Context(), formAt("42", 0, map[string]bool{"ads": false, "stats": true}))
-	wantFormError(t, err, "opt-outs may not be recorded", false, true)
+	wantFormError(t, err, "opt-outs may not be in effect", false, true)
 	wantReasons(t, c, "42", map[string]string{"ads": "NO_CONSENT"})
 
 	err = c.RecordForm(t.Context(), formAt("42", 0, map[string]bool{"stats": true}))

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/consentd/consentd/client"
 	"github.com/consentd/consentd/client/consenttest"
@@ -20,10 +21,14 @@ import (
 var misspellers = map[string][]string{
 	"python": {runners["python"][0], "-B", "-c", `
 import sys
+from datetime import datetime, timezone
 sys.path.insert(0, "python")
 from consentd import Consentd, ConsentdError
+def refuse(subject, permission):
+    consentd.record_form(subject, {permission: False}, reference="forms/1", source="settings",
+                         method="app", submitted_at=datetime.now(timezone.utc))
 with Consentd(sys.argv[1], tenant=sys.argv[2], timeout=30, write_timeout=30) as consentd:
-    for call in consentd.check, consentd.withdraw, consentd.check:
+    for call in consentd.check, consentd.withdraw, consentd.check, refuse:
         try:
             call("anna", "rankin")
         except ConsentdError as error:
@@ -32,37 +37,52 @@ with Consentd(sys.argv[1], tenant=sys.argv[2], timeout=30, write_timeout=30) as 
 const { Consentd } = require('./javascript/consentd.js');
 const [url, tenant] = process.argv.slice(1);
 const consentd = new Consentd(url, { tenant, timeout: 30000, writeTimeout: 30000 });
+const form = { reference: 'forms/1', source: 'settings', method: 'app', submittedAt: new Date() };
+const print = (error) => console.log(error.reason, error.message);
 (async () => {
   for (const call of ['check', 'withdraw', 'check']) {
-    await consentd[call]('anna', 'rankin').catch((e) => console.log(e.reason, e.message));
+    await consentd[call]('anna', 'rankin').catch(print);
   }
+  await consentd.recordForm('anna', { rankin: false }, form).catch(print);
   await consentd.close();
 })();`},
 	"php": {"php", "-r", `
 spl_autoload_register(
     fn (string $name) => require 'php/src/' . basename(strtr($name, '\\', '/')) . '.php');
 $consentd = new Consentd\Consentd($argv[1], tenant: $argv[2], timeout: 30, writeTimeout: 30);
-foreach (['check', 'withdraw', 'check'] as $call) {
+$refuse = fn (string $subject, string $permission) => $consentd->recordForm(
+    $subject, [$permission => false], 'forms/1', 'settings', 'app', new DateTimeImmutable());
+$check = $consentd->check(...);
+foreach ([$check, $consentd->withdraw(...), $check, $refuse] as $call) {
     try {
-        $consentd->$call('anna', 'rankin');
+        $call('anna', 'rankin');
     } catch (Consentd\ConsentdError $error) {
         echo "$error->reason {$error->getMessage()}\n";
     }
 }`},
 }
 
-// misspellInGo checks a misspelled permission, withdraws it, and checks it again. It returns a line
-// with the reason and the message of each error.
+// misspellInGo checks a misspelled permission, withdraws it, checks it again, and refuses it in a
+// form. It returns a line with the reason and the message of each error.
 func misspellInGo(t *testing.T, sdk *client.Client) (lines string) {
 	t.Helper()
 	check := func() error {
 		_, err := sdk.Check(t.Context(), client.Question{Subject: "anna", Permission: "rankin"})
 		return err
 	}
+	withdraw := func() error { return sdk.Withdraw(t.Context(), "anna", "rankin") }
+	form := client.Form{
+		Subject:     "anna",
+		Choices:     map[string]bool{"rankin": false},
+		Reference:   "forms/1",
+		Source:      "settings",
+		Method:      "app",
+		SubmittedAt: time.Now(),
+	}
 
-	for _, err := range []error{check(), sdk.Withdraw(t.Context(), "anna", "rankin"), check()} {
+	for _, err := range []error{check(), withdraw(), check(), sdk.RecordForm(t.Context(), form)} {
 		if failure, ok := errors.AsType[*client.Error](err); ok {
-			lines += fmt.Sprintln(failure.Reason, failure)
+			lines += fmt.Sprintln(failure.Reason, err)
 		}
 	}
 	return lines
@@ -106,8 +126,8 @@ func TestOnlyAMissingPolicyWarnsOfLostData(t *testing.T) {
 	t.Parallel()
 	testlong.SkipUnlessFull(t)
 	reasons := map[string][]string{
-		"default": {"UNKNOWN_PERMISSION", "UNCOVERED", "UNKNOWN_PERMISSION"},
-		"shop":    {"UNKNOWN_TENANT", "UNCOVERED", "UNKNOWN_PERMISSION"},
+		"default": {"UNKNOWN_PERMISSION", "UNCOVERED", "UNKNOWN_PERMISSION", "UNCOVERED"},
+		"shop":    {"UNKNOWN_TENANT", "UNCOVERED", "UNKNOWN_PERMISSION", "UNCOVERED"},
 	}
 
 	languages := []string{"go", "go with a cache", "python", "javascript", "php", "java"}
@@ -123,6 +143,12 @@ func TestOnlyAMissingPolicyWarnsOfLostData(t *testing.T) {
 
 				for i, line := range lines {
 					wantAdvice(t, line, want[i], tenant == "shop")
+				}
+
+				// The form's opt-out is recorded, but the permission that was meant stays allowed.
+				formError := strings.TrimSpace(lines[len(lines)-1])
+				if want := "opt-outs may not be in effect"; !strings.HasSuffix(formError, want) {
+					t.Errorf("error = %q, want it to end in %q", formError, want)
 				}
 			}
 		})

@@ -234,7 +234,8 @@ function invalid(name, value, expected) {
 function formError(cause, hasNo, optOutsRecorded) {
   const reason = cause instanceof ConsentdError ? cause.reason : 'INVALID_ARGUMENT';
   let message = reason ? cause.message.replace(`${reason}: `, '') : cause.message;
-  if (hasNo) message += `; the form's opt-outs ${optOutsRecorded ? 'are' : 'may not be'} recorded`;
+  const outcome = optOutsRecorded ? 'are recorded' : 'may not be in effect';
+  if (hasNo) message += `; the form's opt-outs ${outcome}`;
   return new FormError(message, reason, { optOutsRecorded, cause });
 }
 

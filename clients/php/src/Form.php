@@ -228,7 +228,7 @@ final class Form
         if ($this->hasNo) {
             $message .= $optOutsRecorded
                 ? "; the form's opt-outs are recorded"
-                : "; the form's opt-outs may not be recorded";
+                : "; the form's opt-outs may not be in effect";
         }
         return new FormError($message, $cause->reason, $cause->getCode(), $optOutsRecorded);
     }

@@ -207,7 +207,7 @@ final class FormWriter {
   private FormException failure(ConsentdException cause, boolean optOutsRecorded) {
     boolean mentionsOptOuts =
         form != null && form.choices != null && form.choices.containsValue(false);
-    String outcome = optOutsRecorded ? "are recorded" : "may not be recorded";
+    String outcome = optOutsRecorded ? "are recorded" : "may not be in effect";
     String suffix = mentionsOptOuts ? "; the form's opt-outs " + outcome : "";
     return new FormException(cause, suffix, optOutsRecorded);
   }
