@@ -1,9 +1,12 @@
 package pacer
 
 import (
+	"bytes"
 	"os"
+	"os/exec"
 	"runtime"
 	"testing"
+	"unsafe"
 
 	"golang.org/x/sys/unix"
 )
@@ -30,89 +33,69 @@ func TestYieldToNetwork(t *testing.T) {
 		}
 	}()
 
-	s, yields := new(systemScheduler), 0
+	// With plain runtime.Gosched, each message would take thousands of yields. So does a rare one
+	// for which the kernel suspends the reader's thread in its system call.
+	const fewYields, wantPrompt = 20, messages * 3 / 4
+	s, prompt := new(systemScheduler), 0
 	for sent := range messages {
 		if _, err := writer.Write([]byte{0}); err != nil {
 			t.Fatal(err)
 		}
+		yields := 0
 		for ; len(received) == sent; yields++ {
 			s.yieldToNetwork()
 		}
+		if yields <= fewYields {
+			prompt++
+		}
 	}
-	// With plain runtime.Gosched, each message would take thousands of yields.
-	if yields > 20*messages {
-		t.Errorf("receiving %d messages took %d yields, want at most 20 per message",
-			messages, yields)
+	if prompt < wantPrompt {
+		t.Errorf("%d of %d messages arrived within %d yields, want at least %d",
+			prompt, messages, fewYields, wantPrompt)
 	}
 }
 
-// TestYieldThread checks that yieldThread gives up the CPU to a busy thread pinned to the same CPU.
+// TestYieldThread checks that yieldThread offers the CPU to the kernel, in a child process that
+// crashes on sched_yield. Whether another thread then runs depends on the kernel and its load.
 func TestYieldThread(t *testing.T) {
-	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(3))
-	processor := oneProcessor(t)
-	pin := func() {
-		runtime.LockOSThread() // the thread exits with the goroutine
-		if err := unix.SchedSetaffinity(0, processor); err != nil {
-			t.Error(err)
+	const childVariable = "CONSENTD_TEST_TRAP_YIELDS"
+	if os.Getenv(childVariable) != "" {
+		runtime.LockOSThread()
+		if err := trapYields(); err != nil {
+			t.Skip(err)
 		}
+		new(systemScheduler).yieldThread()
+		return
 	}
 
-	pinned, done := make(chan struct{}), make(chan struct{})
-	defer close(done)
-	go func() {
-		pin()
-		for close(pinned); ; {
-			select {
-			case <-done:
-				return
-			default:
-			}
-		}
-	}()
-	<-pinned
-
-	// Now and then the kernel has no other eligible thread for the CPU, and yields return at once.
-	// Such a phase can outlast a round, so each round has a new thread.
-	const rounds, yields, wantSwitches = 10, 20, 3
-	successes := 0
-	for range rounds {
-		switches := make(chan int64)
-		go func() {
-			pin()
-			before := preemptions()
-			for i := 0; i < yields && preemptions()-before < wantSwitches; i++ {
-				new(systemScheduler).yieldThread()
-			}
-			switches <- preemptions() - before
-		}()
-		if <-switches >= wantSwitches {
-			successes++
-		}
+	child := exec.CommandContext(t.Context(), os.Args[0], "-test.run=^TestYieldThread$", "-test.v")
+	child.Env = append(os.Environ(), childVariable+"=1", "GOTRACEBACK=single")
+	output, err := child.CombinedOutput()
+	if bytes.Contains(output, []byte("--- SKIP")) {
+		t.Skipf("this system has no seccomp filters:\n%s", output)
 	}
-	if successes < rounds/2 {
-		t.Errorf("%d yieldThread() calls caused %d context switches in %d of %d rounds, want half",
-			yields, wantSwitches, successes, rounds)
+	if !bytes.Contains(output, []byte("SIGSYS")) {
+		t.Errorf("yieldThread() with sched_yield trapped = %v, want SIGSYS:\n%s", err, output)
 	}
 }
 
-// oneProcessor returns a CPU set with a single CPU from this process's affinity mask.
-func oneProcessor(t *testing.T) *unix.CPUSet {
-	t.Helper()
-	var allowed, one unix.CPUSet
-	if err := unix.SchedGetaffinity(0, &allowed); err != nil {
-		t.Fatal(err)
+// trapYields makes sched_yield raise SIGSYS in the current thread. It needs no privileges.
+func trapYields() error {
+	filter := []unix.SockFilter{
+		{Code: unix.BPF_LD | unix.BPF_W | unix.BPF_ABS}, // loads the number of the system call
+		{Code: unix.BPF_JMP | unix.BPF_JEQ | unix.BPF_K, K: unix.SYS_SCHED_YIELD, Jf: 1},
+		{Code: unix.BPF_RET | unix.BPF_K, K: unix.SECCOMP_RET_TRAP},
+		{Code: unix.BPF_RET | unix.BPF_K, K: unix.SECCOMP_RET_ALLOW},
 	}
-	first := 0
-	for !allowed.IsSet(first) {
-		first++
-	}
-	one.Set(first)
-	return &one
-}
+	program := unix.SockFprog{Len: uint16(len(filter)), Filter: &filter[0]}
 
-// preemptions returns the current thread's number of involuntary context switches.
-func preemptions() int64 {
-	var usage unix.Rusage
-	_ = unix.Getrusage(unix.RUSAGE_THREAD, &usage) // can't fail with these arguments
-	return int64(usage.Nivcsw)                     //nolint:unconvert // 32 bits on some systems
+	if err := unix.Prctl(unix.PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0); err != nil {
+		return err
+	}
+	_, _, errno := unix.Syscall(unix.SYS_PRCTL, unix.PR_SET_SECCOMP, unix.SECCOMP_MODE_FILTER,
+		uintptr(unsafe.Pointer(&program)))
+	if errno != 0 {
+		return errno
+	}
+	return nil
 }
