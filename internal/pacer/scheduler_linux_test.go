@@ -71,7 +71,9 @@ func TestYieldThread(t *testing.T) {
 	child := exec.CommandContext(t.Context(), os.Args[0], "-test.run=^TestYieldThread$", "-test.v")
 	child.Env = append(os.Environ(), childVariable+"=1", "GOTRACEBACK=single")
 	output, err := child.CombinedOutput()
-	if bytes.Contains(output, []byte("--- SKIP")) {
+
+	lacksFilters := bytes.Contains(output, []byte("--- SKIP"))
+	if lacksFilters && os.Getenv("CI") == "" {
 		t.Skipf("this system has no seccomp filters:\n%s", output)
 	}
 	if !bytes.Contains(output, []byte("SIGSYS")) {
