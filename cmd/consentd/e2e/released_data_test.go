@@ -66,6 +66,49 @@ func TestReleasedData(t *testing.T) {
 	}
 }
 
+// TestReleasedFiles loads the callers files and answers files that releases have written.
+func TestReleasedFiles(t *testing.T) {
+	t.Parallel()
+	releases := filepath.Join("testdata", "releases")
+	archives, err := filepath.Glob(filepath.Join(releases, "*", "files.tar.gz"))
+	if err != nil || len(archives) == 0 {
+		t.Fatalf("found no recorded files in %s: %v", releases, err)
+	}
+
+	for _, archive := range archives {
+		t.Run(filepath.Base(filepath.Dir(archive)), func(t *testing.T) {
+			dir := unpackRecorded(t, archive)
+			replica := clitest.Plain.Replica(t, filepath.Join(dir, "data"),
+				"--policy", filepath.Join(releases, "policy.yaml"),
+				"--callers", filepath.Join(dir, "callers.yaml"))
+			ask := func(caller string, args ...string) clitest.Result {
+				token := filepath.Join(dir, caller+".token")
+				return clitest.Ask(t, replica.Addr, append(args, "--token-file", token)...)
+			}
+
+			imported := ask("crm", "import", filepath.Join(dir, "list.csv"),
+				"--permission", "newsletter/email", "--notice-version", "1",
+				"--method", "paper", "--source", "fair", "--proof", "cards/2025")
+			if imported.Code != 0 {
+				t.Fatalf("import exited with %d, want 0: %s", imported.Code, imported.Stderr)
+			}
+
+			for _, call := range []struct{ caller, args, want string }{
+				{"shop", "check anna@example.com newsletter/email", "ALLOW"},
+				{"shop", "check ben@example.com newsletter/email", "WITHDRAWN"},
+				{"shop", "check cara@example.com newsletter/email", "NO_CONSENT"},
+				{"shop", "record withdraw anna@example.com newsletter/email", "lacks the role"},
+				{"other-shop", "check anna@example.com newsletter/email", "tenant"},
+			} {
+				got := ask(call.caller, strings.Fields(call.args)...)
+				if output := got.Stdout + got.Stderr; !strings.Contains(output, call.want) {
+					t.Errorf("%s as %s = %q, want %q", call.args, call.caller, output, call.want)
+				}
+			}
+		})
+	}
+}
+
 func unpackRecorded(t *testing.T, archive string) (dir string) {
 	t.Helper()
 	dir = t.TempDir()

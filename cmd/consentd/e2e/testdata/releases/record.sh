@@ -13,12 +13,17 @@
 # COMMIT/one.txt, three.txt and backup.txt have the answers and events that the reference release
 # gives for that data, after it has upgraded the records. The reference is 216d0fa3 for earlier
 # releases. Each later release is its own reference.
+#
+# From ac8d4abd on, COMMIT/files.tar.gz has the files that users keep outside the data directory:
+#
+#   callers.yaml, NAME.token         a callers file, and the token of each caller
+#   list.csv, consentd-answers.yaml  a mailing list, and the answers about its unrecognized values
 set -euo pipefail
 shopt -s inherit_errexit
 export LC_ALL=C
 
 releases=(dedfb0e 2dcdb85 d1179e6f ea9690f1 216d0fa3 3b83cd23 3ba410aa 28c8488a 7b8b8713 8183d46b
-	147b2e37 53c03285)
+	147b2e37 53c03285 ac8d4abd)
 
 here=$(cd "$(dirname "$0")" && pwd)
 work=$(mktemp -d)
@@ -216,6 +221,42 @@ record_three() {
 	stop KILL 1 2 3
 }
 
+add_caller() {
+	must caller add "$@" --callers files/callers.yaml -o json
+	grep -oP '"token": "\K[^"]+' output >"files/$1.token"
+}
+
+record_files() {
+	mkdir files
+	add_caller crm --role check,record,read --expires 2999-01-01
+	add_caller shop --role check-only --tenants default --max-checks-per-second 1000
+	add_caller other-shop --role check-only --tenants other
+	must caller add mesh --role check --certificate spiffe://shop.example/mesh \
+		--callers files/callers.yaml
+	must caller rotate shop --callers files/callers.yaml
+
+	printf '%s\n' 'E-Mail,Newsletter seit,Bemerkung' anna@example.com,2025-02-01,Barzahler \
+		'ben@example.com,2025-02-02,ist sauer' cara@example.com,2025-02-03,Stammtisch \
+		>files/list.csv
+
+	# The import fails, and writes the answers file with a blank for each remark.
+	start asked 1
+	must policy apply policy.yaml
+	ask 1 import files/list.csv --permission newsletter/email --notice-version 1 \
+		</dev/null >output 2>&1 || true
+	stop KILL 1
+	sed -i 's/Barzahler:/& nothing/; s/ist sauer:/& no/; s/Stammtisch:/& left out/' \
+		files/consentd-answers.yaml
+
+	archive files.tar.gz -C files .
+}
+
+# archive NAME ARGUMENT... packs files for the release, without their owners and times.
+archive() {
+	tar -c --sort=name --owner=0 --group=0 --numeric-owner --mtime=@0 --exclude=ballast "${@:2}" |
+		gzip -9n >"$here/$release/$1"
+}
+
 # describe prints the answers and events of all ids, like describePeople in the test.
 describe() {
 	local id
@@ -276,8 +317,8 @@ for release in "${@:2}"; do
 	must keys new pseudonym.key
 	record_one
 	record_three
-	tar -c --sort=name --owner=0 --group=0 --numeric-owner --mtime=@0 --exclude=ballast \
-		one three backup pseudonym.key | gzip -9n >"$here/$release/data.tar.gz"
+	archive data.tar.gz one three backup pseudonym.key
+	if since ac8d4abd; then record_files; fi
 
 	running=$reference
 	expect_replicas one 1
