@@ -14,7 +14,7 @@ func (d *BatchDecider) OptedOutAt(r Record, now Interval) Time {
 
 	var eval evaluation
 	eval.permission = d.permission
-	eval.byPolicy = d.permission.candidateRules()
+	eval.byPolicy = candidateRules(d.permission)
 	eval.record = r
 	eval.question = &d.question
 	eval.now = now
@@ -68,7 +68,7 @@ func (eval *evaluation) currentOfSeveralBases() Basis {
 		return BasisNone
 	}
 
-	eval.byRecord &^= eval.byPolicy[BasisNone]
+	eval.byRecord &^= ruleSet(eval.byPolicy[BasisNone])
 	if deciding, basis := eval.decideByRecord(); eval.allows(deciding) {
 		return basis
 	}

@@ -525,8 +525,8 @@ var generalRules = [ruleCount]rule{
 		facts: func(e *evaluation, _ Basis) []string {
 			line := e.marketingLine()
 			return append(e.businessFacts(), facts("country", e.countryText(MaxTime),
-				"consumers", setText(basisNames[:], line.Consumers, "none"),
-				"businesses", setText(basisNames[:], line.Businesses, "none"))...)
+				"consumers", setText(policyBases[:], line.Consumers, "none"),
+				"businesses", setText(policyBases[:], line.Businesses, "none"))...)
 		},
 	},
 

@@ -118,9 +118,6 @@ const ownRules = ^ruleSet(1<<(rulePhone+1) - 1)
 
 func (s ruleSet) has(id ruleID) bool { return s>>id&1 != 0 }
 
-// rulesByBasis holds a set of rules for each basis. The common rules are under BasisNone.
-type rulesByBasis [BasisPublicTask + 1]ruleSet
-
 // table is the decision table, with indexes for speed.
 //
 // An evaluation accesses the table through a pointer instead of the decisions variable. Conditions
@@ -133,7 +130,7 @@ type table struct {
 	holds   [64]func(e *evaluation, b Basis) bool
 	reasons [ruleCount]Reason
 
-	byBasis rulesByBasis
+	byBasis Candidates
 	// byRecord holds the rules that can match a record, indexed by consent state and traits. The
 	// last state index is used for unknown states.
 	byRecord [StateInvalidated + 2][allTraits + 1]ruleSet
@@ -167,7 +164,7 @@ func (t *table) index(id ruleID) {
 
 	for basis := range t.byBasis {
 		if rule.bases>>basis&1 != 0 {
-			t.byBasis[basis] |= bit
+			t.byBasis[basis] |= uint64(bit)
 		}
 	}
 
@@ -195,40 +192,31 @@ func (t *table) index(id ruleID) {
 	}
 }
 
-// Prepared caches the rules that can match under the policy, so that Decide can skip the others. It
-// is valid until the permission is modified.
-type Prepared struct {
-	rules rulesByBasis
-	// from is a copy of the permission when rules was computed, for detecting later changes.
-	from *Permission
+// ParsePolicy parses a YAML policy document (see docs/policy.md). It rejects unknown keys,
+// duplicate keys and contradictory settings, and returns a *PolicyError with the line and a fix for
+// each error. The policy has no version or NameIDs until Bind is called.
+func ParsePolicy(document []byte) (*Policy, error) { return ParsePolicyBy(document, NewestRules) }
+
+// ParsePolicyBy is like ParsePolicy, but uses the given rules version, and rejects keys that were
+// added later.
+func ParsePolicyBy(document []byte, version Rules) (*Policy, error) {
+	return parsePolicy(document, version, decisions)
 }
 
-// Equal always returns true, so that comparisons of permissions ignore this cached data.
-func (Prepared) Equal(Prepared) bool { return true }
-
-// prepare precomputes the policy-dependent part of each rule's condition.
-func (p *Permission) prepare() {
-	from := *p
-	p.Prepared = Prepared{from: &from}
-	for basis, rules := range decisions.byBasis {
-		p.Prepared.rules[basis] = decisions.filterByPolicy(p, rules, Basis(basis))
+// Candidates returns the rules that can match under p's settings. It implements Table.
+func (t *table) Candidates(p *Permission) (all Candidates) {
+	for basis, rules := range t.byBasis {
+		all[basis] = uint64(t.filterByPolicy(p, ruleSet(rules), Basis(basis)))
 	}
+	return all
 }
 
-// candidateRules returns the prepared rules. It falls back to all rules if the caller constructed
-// or modified the permission through its exported fields.
-func (p *Permission) candidateRules() *rulesByBasis {
-	if from := p.Prepared.from; from != nil && p.rawBytes() == from.rawBytes() {
-		return &p.Prepared.rules
+// candidateRules returns the prepared rules, or all rules if p isn't prepared.
+func candidateRules(p *Permission) *Candidates {
+	if rules := p.candidates(); rules != nil {
+		return rules
 	}
 	return &decisions.byBasis
-}
-
-// rawBytes returns the raw bytes of the struct fields that precede Prepared, for detecting
-// modifications. Changes inside a slice or map go undetected, so rule.policy callbacks must not
-// read their contents.
-func (p *Permission) rawBytes() string {
-	return unsafe.String((*byte)(unsafe.Pointer(p)), unsafe.Offsetof(p.Prepared))
 }
 
 // filterByPolicy returns the subset of rules that can match the given basis under the policy.
@@ -243,14 +231,14 @@ func (t *table) filterByPolicy(p *Permission, rules ruleSet, basis Basis) ruleSe
 	return rules
 }
 
-// policyFaults returns the reasons why basis can never allow p under the policy.
-func (t *table) policyFaults(p *Permission, basis Basis) []string {
-	canMatch := t.filterByPolicy(p, t.byBasis[basis], basis)
+// Faults returns the reasons why basis can never allow p. It implements Table.
+func (t *table) Faults(p *Permission, basis Basis) []string {
+	canMatch := t.filterByPolicy(p, ruleSet(t.byBasis[basis]), basis)
 
 	var faults []string
 	for id := range ruleCount {
 		rule := &t.rules[id]
-		if !t.byBasis[basis].has(id) || rule.fault == nil {
+		if !ruleSet(t.byBasis[basis]).has(id) || rule.fault == nil {
 			continue
 		}
 
@@ -268,7 +256,7 @@ func (t *table) policyFaults(p *Permission, basis Basis) []string {
 // firstMatch returns the first matching rule for basis, or ruleNone. It avoids a call if there are
 // no candidates, which is typical for the common rules.
 func (eval *evaluation) firstMatch(basis Basis) ruleID {
-	if rules := eval.byPolicy[basis] & eval.byRecord; rules != 0 {
+	if rules := ruleSet(eval.byPolicy[basis]) & eval.byRecord; rules != 0 {
 		return eval.firstMatchAmong(rules, basis)
 	}
 	return ruleNone

@@ -156,7 +156,7 @@ func (eval *evaluation) termsRule(basis Basis) ruleID {
 // end dates were ignored.
 func (eval *evaluation) allowsApartFromTerms(basis Basis) bool {
 	const otherRules = ownRules &^ (1<<ruleNotYetValid | 1<<ruleExpired)
-	return eval.allows(eval.firstMatchAmong(eval.byPolicy[basis]&eval.byRecord&otherRules, basis))
+	return eval.allows(eval.firstMatchAmong(ruleSet(eval.byPolicy[basis])&eval.byRecord&otherRules, basis))
 }
 
 // terms returns the start and end dates of a permission's consent, narrowed by the dates of later

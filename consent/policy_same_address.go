@@ -262,7 +262,7 @@ func (p *Policy) WithSameAddress(lists map[NameID][]ScopeID) *Policy {
 		}
 		permission.Former = lists[permission.ID]
 		updated.findRenamed(permission, lists)
-		permission.prepare()
+		permission.prepare(p.table)
 	}
 	return &updated
 }

@@ -13,7 +13,7 @@ import (
 // parseAbridged is a fast path that parses most vendor entries without the YAML parser (see package
 // vendorlines). It returns false if there are errors, or if the result could differ from a full
 // parse.
-func parseAbridged(document []byte, rules Rules) (p *policyParser, ok bool) {
+func parseAbridged(document []byte, rules Rules, t Table) (p *policyParser, ok bool) {
 	if len(document) > maxPolicyBytes {
 		return nil, false
 	}
@@ -30,7 +30,7 @@ func parseAbridged(document []byte, rules Rules) (p *policyParser, ok bool) {
 		}
 	}
 
-	p = newPolicyParser(rules)
+	p = newPolicyParser(rules, t)
 	p.omittedVendors = omitted
 	p.parse(abridged)
 
